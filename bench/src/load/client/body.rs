@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use bytes::{Bytes, BytesMut};
-use flate2::write::GzDecoder;
+use flate2::write::MultiGzDecoder;
 use http::Response;
 use http::header::CONTENT_ENCODING;
 use http_body_util::BodyExt as _;
@@ -14,7 +14,7 @@ use super::{ANSWER_LIMIT, Lease, RequestError};
 /// The body of an answer.
 pub struct Body {
     incoming: Incoming,
-    inflate: Option<GzDecoder<Vec<u8>>>,
+    inflate: Option<MultiGzDecoder<Vec<u8>>>,
     wire_bytes: u64,
     lease: Option<Lease>,
 }
@@ -25,7 +25,7 @@ impl Body {
     pub(super) fn new(response: Response<Incoming>, lease: Option<Lease>) -> Self {
         let encoding = response.headers().get(CONTENT_ENCODING);
         let is_gzip = encoding.is_some_and(|encoding| encoding.as_bytes() == b"gzip");
-        let inflate = is_gzip.then(|| GzDecoder::new(Vec::new()));
+        let inflate = is_gzip.then(|| MultiGzDecoder::new(Vec::new()));
         Self { incoming: response.into_body(), inflate, wire_bytes: 0, lease }
     }
 
@@ -35,8 +35,7 @@ impl Body {
             let Ok(piece) = frame.map_err(RequestError::Body)?.into_data() else { continue };
             self.wire_bytes += piece.len() as u64;
             let Some(inflate) = &mut self.inflate else { return Ok(Some(piece)) };
-            inflate.write_all(&piece).map_err(RequestError::Inflate)?;
-            let plain = std::mem::take(inflate.get_mut());
+            let plain = inflated(inflate, &piece).map_err(RequestError::Inflate)?;
             if !plain.is_empty() {
                 return Ok(Some(plain.into()));
             }
@@ -75,5 +74,33 @@ impl Body {
             gathered.extend_from_slice(&piece);
         }
         Ok(gathered)
+    }
+}
+
+/// All that a piece holds. A compressed WatchList is several gzip members in a row, and its next piece may be long in coming, so
+/// nothing may stay behind in the decoder.
+fn inflated(inflate: &mut MultiGzDecoder<Vec<u8>>, piece: &[u8]) -> std::io::Result<Vec<u8>> {
+    inflate.write_all(piece)?;
+    inflate.flush()?;
+    Ok(std::mem::take(inflate.get_mut()))
+}
+
+#[cfg(test)]
+mod tests {
+    use flate2::Compression;
+    use flate2::write::GzEncoder;
+
+    use super::*;
+
+    #[test]
+    fn each_member_of_a_stream_is_read_as_soon_as_it_has_come() {
+        let mut inflate = MultiGzDecoder::new(Vec::new());
+        for (line, piece_bytes) in [("initial\n".repeat(20_000), 4_096), ("next\n".to_owned(), 3)] {
+            let mut member = GzEncoder::new(Vec::new(), Compression::fast());
+            member.write_all(line.as_bytes()).unwrap();
+            let member = member.finish().unwrap();
+            let pieces = member.chunks(piece_bytes).flat_map(|piece| inflated(&mut inflate, piece).unwrap());
+            assert!(pieces.collect::<Vec<_>>() == line.as_bytes());
+        }
     }
 }
