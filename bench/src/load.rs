@@ -5,11 +5,14 @@
 //! stalls delays no question, so what it makes others wait shows ([`schedule`]). What is right is known from what the
 //! generator itself wrote ([`check`]), not from what another server says.
 
+pub mod audience;
 pub mod check;
 pub mod client;
 pub mod collection;
 pub mod compare;
+pub mod controllers;
 pub mod fill;
+pub mod kubelets;
 pub mod latency;
 pub mod lists;
 pub mod measure;
@@ -18,6 +21,7 @@ pub mod report;
 pub mod run;
 pub mod schedule;
 pub mod servers;
+pub mod soak;
 pub mod storm;
 pub mod target;
 pub mod watches;

@@ -2,8 +2,11 @@
 //! measurement from being made, ends with exit code 1; rows that were measured before are printed all the same.
 
 mod arguments;
+mod controllers;
 mod fill;
+mod kubelets;
 mod lists;
+mod soak;
 mod storm;
 mod watches;
 
@@ -46,6 +49,12 @@ enum BenchCommand {
     Watches(watches::WatchArguments),
     /// Let everybody connect at once and read a collection as a WatchList; how long until all are in sync.
     Storm(storm::StormArguments),
+    /// Run controllers with an informer for each of several kinds: what their start costs, and what following writes does.
+    Controllers(controllers::ControllerArguments),
+    /// Run the informers of kubelets, renew their leases, and patch the statuses of their nodes and pods.
+    Kubelets(kubelets::KubeletArguments),
+    /// Run controllers, writes and lists lap after lap, and show whether the server grows or slows down.
+    Soak(soak::SoakArguments),
 }
 
 /// Measures, prints, and says no if anything was wrong.
@@ -108,6 +117,9 @@ impl BenchCommand {
             Self::Lists(arguments) => arguments.measures(),
             Self::Watches(arguments) => arguments.measures(),
             Self::Storm(arguments) => arguments.measures()?,
+            Self::Controllers(arguments) => arguments.measures()?,
+            Self::Kubelets(arguments) => arguments.measures()?,
+            Self::Soak(arguments) => arguments.measures()?,
         };
         run(&measures, plan, endpoints, report).await
     }

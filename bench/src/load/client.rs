@@ -125,7 +125,19 @@ const TRIES: usize = 4;
 const REFUSAL_BYTES: usize = 65_536;
 
 /// Streams that a server lets be open on one connection: kube-apiserver 100. A few are left for other requests.
-pub const STREAMS_PER_CONNECTION: usize = 90;
+const STREAMS_PER_CONNECTION: usize = 90;
+
+// === impl Wire ===
+
+impl Wire {
+    /// How many connections so many open watches need.
+    pub fn connections_for(self, watches: usize) -> usize {
+        match self {
+            Self::Http1 => watches,
+            Self::Http2 => watches.div_ceil(STREAMS_PER_CONNECTION),
+        }
+    }
+}
 
 // === impl Ask ===
 

@@ -1,5 +1,5 @@
 //! The kinds that are filled and read, their paths, and the names by which the generator knows what is its own: what has
-//! names of its form in namespaces with its prefix, and nodes with it.
+//! names of its form in namespaces with its prefix, and what has no namespace and a name with it.
 
 use std::fmt;
 use std::str::FromStr;
@@ -26,11 +26,17 @@ pub enum Kind {
     Services,
     /// Nodes, which have no namespace.
     Nodes,
+    /// Leases.
+    Leases,
+    /// CSI drivers, which have no namespace.
+    CsiDrivers,
+    /// Runtime classes, which have no namespace.
+    RuntimeClasses,
 }
 
 /// No kind that the generator knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("one of pods, configmaps, secrets, services, nodes")]
+#[error("one of pods, configmaps, secrets, services, nodes, leases, csidrivers, runtimeclasses")]
 pub struct UnknownKind;
 
 /// What of a collection is asked for.
@@ -57,7 +63,16 @@ const PLAIN: AsciiSet = NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').
 
 impl Kind {
     /// All of them.
-    pub const ALL: [Self; 5] = [Self::Pods, Self::ConfigMaps, Self::Secrets, Self::Services, Self::Nodes];
+    pub const ALL: [Self; 8] = [
+        Self::Pods,
+        Self::ConfigMaps,
+        Self::Secrets,
+        Self::Services,
+        Self::Nodes,
+        Self::Leases,
+        Self::CsiDrivers,
+        Self::RuntimeClasses,
+    ];
 
     /// The plural, as paths have it.
     pub fn plural(self) -> &'static str {
@@ -67,19 +82,34 @@ impl Kind {
             Self::Secrets => "secrets",
             Self::Services => "services",
             Self::Nodes => "nodes",
+            Self::Leases => "leases",
+            Self::CsiDrivers => "csidrivers",
+            Self::RuntimeClasses => "runtimeclasses",
+        }
+    }
+
+    /// Group and version, as objects have them.
+    pub fn api_version(self) -> &'static str {
+        match self {
+            Self::Pods | Self::ConfigMaps | Self::Secrets | Self::Services | Self::Nodes => "v1",
+            Self::Leases => "coordination.k8s.io/v1",
+            Self::CsiDrivers => "storage.k8s.io/v1",
+            Self::RuntimeClasses => "node.k8s.io/v1",
         }
     }
 
     /// Whether its objects are in namespaces.
     pub fn is_namespaced(self) -> bool {
-        self != Self::Nodes
+        !matches!(self, Self::Nodes | Self::CsiDrivers | Self::RuntimeClasses)
     }
 
     /// The path of the collection, in one namespace or in all.
     pub fn collection(self, namespace: &str) -> String {
+        let version = self.api_version();
+        let root = if version.contains('/') { "apis" } else { "api" };
         match namespace {
-            "" => format!("/api/v1/{}", self.plural()),
-            namespace => format!("/api/v1/namespaces/{namespace}/{}", self.plural()),
+            "" => format!("/{root}/{version}/{}", self.plural()),
+            namespace => format!("/{root}/{version}/namespaces/{namespace}/{}", self.plural()),
         }
     }
 
@@ -96,6 +126,9 @@ impl Kind {
             Self::Secrets => "secret-",
             Self::Services => "service-",
             Self::Nodes => "weir-bench-node-",
+            Self::Leases => "lease-",
+            Self::CsiDrivers => "weir-bench-driver-",
+            Self::RuntimeClasses => "weir-bench-class-",
         }
     }
 

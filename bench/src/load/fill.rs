@@ -59,7 +59,7 @@ const TRIES: usize = 30;
 
 /// Makes what is missing.
 pub async fn fill(endpoint: &Endpoint, settings: FillSettings) -> Result<Filled, RunError> {
-    let (client, began) = (endpoint.client(), Instant::now());
+    let (client, began) = (endpoint.writing_client(), Instant::now());
     if settings.kind.is_namespaced() {
         for number in 0..settings.namespaces.min(settings.count) {
             let name = namespace(number);
@@ -146,6 +146,7 @@ pub fn node(number: usize) -> String {
 fn key(settings: FillSettings, number: usize) -> ObjectKey {
     match settings.kind {
         Kind::Nodes => ObjectKey::new("", &node(number)),
+        kind if !kind.is_namespaced() => ObjectKey::new("", &format!("{}{number:07}", kind.name_prefix())),
         kind => {
             let namespace = namespace(number % settings.namespaces.max(1));
             ObjectKey::new(&namespace, &format!("{}{number:07}", kind.name_prefix()))

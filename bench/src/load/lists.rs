@@ -47,10 +47,20 @@ impl ListSettings {
     pub async fn run(&self, endpoint: &Endpoint, plan: Plan) -> Result<Row, RunError> {
         let client = endpoint.client();
         let truth = endpoint.truth(&client, self.kind).await?;
-        let scopes = self.scopes(&truth)?;
+        self.run_with(endpoint, (client, Writer::new(endpoint.writing_client(), truth)), plan).await
+    }
+
+    /// The same, judged by a writer that others may write with meanwhile.
+    pub(super) async fn run_with(
+        &self,
+        endpoint: &Endpoint,
+        (client, writer): (Client, Writer),
+        plan: Plan,
+    ) -> Result<Row, RunError> {
+        let scopes = writer.with_truth(|truth| self.scopes(truth))?;
         let lister = Arc::new(Lister {
             endpoint: endpoint.clone(),
-            writer: Writer::new(endpoint.writing_client(), truth),
+            writer,
             client,
             settings: *self,
             scopes,

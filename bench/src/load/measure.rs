@@ -1,10 +1,13 @@
 //! One measurement of any sort, at one endpoint or at two in turn.
 
 use super::compare::Comparison;
+use super::controllers::ControllerSettings;
+use super::kubelets::KubeletSettings;
 use super::lists::ListSettings;
 use super::report::{Report, Row};
 use super::run::{Endpoint, RunError};
 use super::schedule::Plan;
+use super::soak::{SoakSettings, note_growth};
 use super::storm::StormSettings;
 use super::watches::WatchSettings;
 
@@ -17,6 +20,12 @@ pub enum Measure {
     Watches(WatchSettings),
     /// Everybody who connects at once.
     Storm(StormSettings),
+    /// Informers of several kinds.
+    Controllers(ControllerSettings),
+    /// What the nodes of a cluster read and write.
+    Kubelets(KubeletSettings),
+    /// The same load lap after lap; laps take the place of rounds.
+    Soak(SoakSettings),
 }
 
 /// Where.
@@ -40,42 +49,75 @@ pub enum Endpoints {
 impl Measure {
     /// Measures, and adds what came of it to a report, also if a later part fails.
     pub async fn run(&self, endpoints: &Endpoints, plan: Plan, report: &mut Report) -> Result<(), RunError> {
-        let (a, b, rounds) = match endpoints {
-            Endpoints::One(endpoint) => {
-                report.rows.push(self.row(endpoint, plan).await?);
-                return Ok(());
-            }
-            Endpoints::Two { a, b, rounds } => (a, b, (*rounds).max(1)),
+        let (sides, rounds) = match endpoints {
+            Endpoints::One(_) => (1, 1),
+            Endpoints::Two { rounds, .. } => (2, *rounds),
         };
-        let plan = Plan {
-            duration: plan.duration / rounds,
-            most: plan.most.map(|most| most.div_ceil(rounds.into())),
-            ..plan
-        };
-        let mut pairs = Vec::new();
-        for round in 0..rounds {
-            // Who is first has the caches of the machine to warm, so both are in turn.
-            let mut pair = if round % 2 == 0 {
-                let of_a = self.row(a, plan).await?;
-                (of_a, self.row(b, plan).await?)
-            } else {
-                let of_b = self.row(b, plan).await?;
-                (self.row(a, plan).await?, of_b)
-            };
-            pair.0.background_cpu_seconds = pair.1.writing_cpu_seconds;
-            pair.1.background_cpu_seconds = pair.0.writing_cpu_seconds;
-            report.rows.extend([pair.0.clone(), pair.1.clone()]);
-            pairs.push(pair);
+        let Self::Soak(soak) = self else { return self.in_rounds(endpoints, (plan, rounds), report).await };
+        let first = report.rows.len();
+        let measured = self.in_rounds(endpoints, (plan, soak.laps(plan.duration)), report).await;
+        for side in 0..sides {
+            note_growth(report.rows.iter_mut().skip(first + side).step_by(sides));
         }
-        report.comparisons.extend(Comparison::of(&pairs));
+        measured
+    }
+
+    async fn in_rounds(
+        &self,
+        endpoints: &Endpoints,
+        (plan, rounds): (Plan, u32),
+        report: &mut Report,
+    ) -> Result<(), RunError> {
+        let rounds = rounds.max(1);
+        let plan = plan.part(rounds);
+        // For each row of the measurement, the pairs of all rounds.
+        let mut compared: Vec<Vec<(Row, Row)>> = Vec::new();
+        for round in 0..rounds {
+            match endpoints {
+                Endpoints::One(endpoint) => report.rows.extend(self.rows(endpoint, plan).await?),
+                Endpoints::Two { a, b, .. } => {
+                    let pairs = self.pairs((a, b), plan, round).await?;
+                    report.rows.extend(pairs.iter().cloned().flat_map(<[Row; 2]>::from));
+                    compared.resize_with(pairs.len(), Vec::new);
+                    compared.iter_mut().zip(pairs).for_each(|(all, pair)| all.push(pair));
+                }
+            }
+        }
+        report.comparisons.extend(compared.iter().filter_map(|pairs| Comparison::of(pairs)));
         Ok(())
     }
 
-    async fn row(&self, endpoint: &Endpoint, plan: Plan) -> Result<Row, RunError> {
-        match self {
-            Self::Lists(settings) => Box::pin(settings.run(endpoint, plan)).await,
-            Self::Watches(settings) => Box::pin(settings.run(endpoint, plan)).await,
-            Self::Storm(settings) => Box::pin(settings.run(endpoint)).await,
+    /// The rows of one round at both endpoints.
+    async fn pairs(
+        &self,
+        (a, b): (&Endpoint, &Endpoint),
+        plan: Plan,
+        round: u32,
+    ) -> Result<Vec<(Row, Row)>, RunError> {
+        // Who is first has the caches of the machine to warm, so both are in turn.
+        let (of_a, of_b) = if round.is_multiple_of(2) {
+            let of_a = self.rows(a, plan).await?;
+            (of_a, self.rows(b, plan).await?)
+        } else {
+            let of_b = self.rows(b, plan).await?;
+            (self.rows(a, plan).await?, of_b)
+        };
+        let mut pairs: Vec<_> = of_a.into_iter().zip(of_b).collect();
+        for (a, b) in &mut pairs {
+            a.background_cpu_seconds = b.writing_cpu_seconds;
+            b.background_cpu_seconds = a.writing_cpu_seconds;
         }
+        Ok(pairs)
+    }
+
+    async fn rows(&self, endpoint: &Endpoint, plan: Plan) -> Result<Vec<Row>, RunError> {
+        Ok(match self {
+            Self::Lists(settings) => vec![Box::pin(settings.run(endpoint, plan)).await?],
+            Self::Watches(settings) => vec![Box::pin(settings.run(endpoint, plan)).await?],
+            Self::Storm(settings) => vec![Box::pin(settings.run(endpoint)).await?],
+            Self::Controllers(settings) => Box::pin(settings.run(endpoint, plan)).await?,
+            Self::Kubelets(settings) => Box::pin(settings.run(endpoint, plan)).await?,
+            Self::Soak(settings) => vec![Box::pin(settings.run(endpoint, plan)).await?],
+        })
     }
 }

@@ -17,6 +17,7 @@ use super::reading::{ObjectRead, ReadError};
 use super::schedule::Schedule;
 use super::servers::{NoProcess, Reading, ServerPid};
 use super::target::{Target, TargetError};
+use super::writer::Writer;
 
 /// An endpoint that is measured.
 #[derive(Clone)]
@@ -91,7 +92,9 @@ pub enum RunError {
         source: RequestError,
     },
     /// Nothing of the generator's own is there.
-    #[error("there are no {0} in namespaces that begin with weir-bench-: run `weir bench fill` first")]
+    #[error(
+        "there are no {0} in namespaces that begin with weir-bench-: run `weir bench fill --kind {0}` first"
+    )]
     Empty(Kind),
     /// A target.
     #[error(transparent)]
@@ -140,15 +143,53 @@ impl Endpoint {
         Client::new(self.target.clone(), manner, self.lifecycle.clone())
     }
 
+    /// The endpoint as each of these tokens reaches it; without any, as its own user does.
+    pub fn targets(&self, tokens: &[String]) -> Result<Vec<Target>, RunError> {
+        if tokens.is_empty() {
+            return Ok(vec![self.target.clone()]);
+        }
+        tokens.iter().map(|token| Ok(self.target.as_token(token)?)).collect()
+    }
+
+    /// Clients that share no connection, each with room for so many watches. They are connected already: watches that begin
+    /// together would each dial, and the server would pay for handshakes that no real client makes.
+    pub async fn separate_clients(
+        &self,
+        count: usize,
+        watches: usize,
+        tokens: &[String],
+    ) -> Result<Vec<Client>, RunError> {
+        let manner = Manner { connections: self.manner.wire.connections_for(watches), ..self.manner };
+        let (ask, mut clients) = (Ask::get("/version"), Vec::new());
+        for target in self.targets(tokens)?.into_iter().cycle().take(count) {
+            let client = Client::new(target, manner, self.lifecycle.clone());
+            client.fetch(&ask).await.map_err(|source| RunError::Request { what: "connect", source })?;
+            clients.push(client);
+        }
+        Ok(clients)
+    }
+
+    /// A writer of the generator's own objects.
+    pub async fn writer(&self, kind: Kind) -> Result<Writer, RunError> {
+        let client = self.writing_client();
+        let truth = self.truth(&client, kind).await?;
+        Ok(Writer::new(client, truth))
+    }
+
     /// Reads the generator's own objects.
     pub async fn truth(&self, client: &Client, kind: Kind) -> Result<Truth, RunError> {
+        let truth = self.truth_or_empty(client, kind).await?;
+        if truth.is_empty() { Err(RunError::Empty(kind)) } else { Ok(truth) }
+    }
+
+    /// The same where there need not be any.
+    pub async fn truth_or_empty(&self, client: &Client, kind: Kind) -> Result<Truth, RunError> {
         let ask = Ask::get(kind.collection(""));
         let body = client.fetch(&ask).await;
         let body = body.map_err(|source| RunError::Request { what: "read what is there", source })?;
         let (rv, objects) =
             ObjectRead::parse_list(&body).map_err(|source| self.unreadable(&ask.path, source))?;
-        let truth = Truth::new(kind, rv, objects);
-        if truth.is_empty() { Err(RunError::Empty(kind)) } else { Ok(truth) }
+        Ok(Truth::new(kind, rv, objects))
     }
 
     /// An error that names the endpoint and what was asked.
@@ -165,7 +206,7 @@ impl Endpoint {
     pub async fn paced<T, F>(
         &self,
         schedule: Schedule,
-        ask: impl Fn(u64, Instant) -> F,
+        mut ask: impl FnMut(u64, Instant) -> F,
         mut take: impl FnMut(T),
     ) -> Result<(), RunError>
     where

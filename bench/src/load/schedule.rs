@@ -82,6 +82,12 @@ impl Plan {
         Self { rate, duration, most: None, burst: NonZeroU32::MIN }
     }
 
+    /// One of so many equal parts of it.
+    #[must_use]
+    pub fn part(self, of: u32) -> Self {
+        Self { duration: self.duration / of, most: self.most.map(|most| most.div_ceil(of.into())), ..self }
+    }
+
     /// The plan from a moment on.
     pub fn begin(self, began: Instant) -> Schedule {
         let Self { rate, duration, most, burst } = self;

@@ -14,7 +14,6 @@ use super::reading::{EventKind, Lines, Memo};
 use super::report::{Figure, Row};
 use super::run::{Endpoint, RunError, Tally};
 use super::servers::Reading;
-use super::target::Target;
 use super::writer::Writer;
 
 /// A storm.
@@ -62,7 +61,7 @@ impl StormSettings {
         let client = endpoint.client();
         let truth = endpoint.truth(&client, self.kind).await?;
         let scopes = self.scopes(&truth)?;
-        let targets = self.targets(&endpoint.target)?;
+        let targets = endpoint.targets(&self.tokens)?;
         let writer = Writer::new(client, truth);
         let before = endpoint.reading()?;
         let (outcomes, mut come) = mpsc::channel(self.clients.max(1));
@@ -130,13 +129,6 @@ impl StormSettings {
             return Err(RunError::Unfit(format!("{} are on no nodes", self.kind)));
         }
         Ok(nodes.into_iter().map(Scope::Node).collect())
-    }
-
-    fn targets(&self, target: &Target) -> Result<Vec<Target>, RunError> {
-        if self.tokens.is_empty() {
-            return Ok(vec![target.clone()]);
-        }
-        self.tokens.iter().map(|token| Ok(target.as_token(token)?)).collect()
     }
 }
 

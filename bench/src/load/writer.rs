@@ -1,6 +1,8 @@
 //! Writes to the generator's own objects. Each write carries the time that it was due, from which watchers tell how long its
 //! event took, and what was acknowledged is what lists and watches are judged by.
 
+mod patch;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -11,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use weir_core::{ObjectKey, ResourceVersion};
 
+pub use self::patch::Patch;
 use super::check::{Truth, Wrong};
 use super::client::{Ask, Client, RequestError};
 use super::collection::Kind;
@@ -98,20 +101,23 @@ impl Writer {
         }))
     }
 
-    /// The clock by which writes are dated.
-    pub fn clock(&self) -> Clock {
-        self.0.clock
-    }
-
     /// Changes the object whose turn it is.
     pub async fn write(&self, number: u64, due: Instant) -> Result<ResourceVersion, RequestError> {
         let shared = &*self.0;
         let key = &shared.keys[usize::try_from(number).unwrap_or_default() % shared.keys.len()];
+        self.write_to((key, Patch::Annotations), number, due).await
+    }
+
+    /// Changes one object.
+    pub async fn write_to(
+        &self,
+        (key, patch): (&ObjectKey, Patch),
+        number: u64,
+        due: Instant,
+    ) -> Result<ResourceVersion, RequestError> {
+        let shared = &*self.0;
         let _began = shared.begin();
-        let nanos = shared.clock.nanos(due);
-        let value = format!(r#""{DUE_ANNOTATION}":"{nanos}","{NUMBER_ANNOTATION}":"{number}""#);
-        let patch = format!(r#"{{"metadata":{{"annotations":{{{value}}}}}}}"#);
-        let ask = Ask::patch(shared.kind.object(key), patch);
+        let ask = patch.ask(&shared.kind.object(key), number, shared.clock.nanos(due));
         let body = shared.client.fetch(&ask).await?;
         let read = ObjectRead::parse(&body).map_err(|error| RequestError::Unreadable(Box::new(error)));
         let ObjectRead { rv, .. } = read?;

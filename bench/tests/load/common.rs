@@ -5,12 +5,14 @@ use std::time::Duration;
 use weir_bench::load::client::{Encoding, Manner, Wire};
 use weir_bench::load::collection::Kind;
 use weir_bench::load::fill::{FillSettings, fill};
+use weir_bench::load::report::Row;
 use weir_bench::load::run::Endpoint;
 use weir_bench::load::schedule::{Plan, Rate};
 use weir_bench::load::servers::ServerPid;
 use weir_bench::load::target::{Reach, Source, Target};
+use weir_core::GroupVersionResource;
 use weir_daemon::Lifecycle;
-use weir_sim::{ClusterConfig, Handle, Listen, Sim, SimConfig};
+use weir_sim::{ClusterConfig, Handle, Listen, ResourceInfo, Scope, Sim, SimConfig};
 
 pub(crate) struct Bed {
     pub(crate) sim: Sim,
@@ -24,7 +26,11 @@ impl Bed {
     }
 
     pub(crate) async fn with(wire: Wire) -> Self {
-        let cluster = ClusterConfig { instances: 1, ..ClusterConfig::default() };
+        let resources = vec![
+            of_cluster("storage.k8s.io", "csidrivers", "CSIDriver"),
+            of_cluster("node.k8s.io", "runtimeclasses", "RuntimeClass"),
+        ];
+        let cluster = ClusterConfig { instances: 1, resources, ..ClusterConfig::default() };
         let sim = Sim::new(SimConfig { cluster, ..SimConfig::default() });
         let handle = sim.serve(0, Listen::default()).await.unwrap();
         let url = format!("http://{}", handle.addr()).parse().unwrap();
@@ -41,8 +47,14 @@ impl Bed {
     }
 
     pub(crate) async fn filled(kind: Kind, count: usize) -> Self {
+        Self::filled_with(&[kind], count).await
+    }
+
+    pub(crate) async fn filled_with(kinds: &[Kind], count: usize) -> Self {
         let bed = Self::start().await;
-        fill(&bed.endpoint, settings(kind, count)).await.unwrap();
+        for kind in kinds {
+            fill(&bed.endpoint, settings(*kind, count)).await.unwrap();
+        }
         bed
     }
 }
@@ -55,4 +67,12 @@ pub(crate) fn settings(kind: Kind, count: usize) -> FillSettings {
 pub(crate) fn plan(count: u64) -> Plan {
     let steady = Plan::steady(Rate::new(200.0).unwrap(), Duration::from_secs(60));
     Plan { most: Some(count), ..steady }
+}
+
+pub(crate) fn figure(row: &Row, what: &str) -> f64 {
+    row.figures.iter().find(|figure| figure.what == what).unwrap().value
+}
+
+fn of_cluster(group: &str, plural: &str, kind: &str) -> ResourceInfo {
+    ResourceInfo::built_in(GroupVersionResource::new(group, "v1", plural), kind, Scope::Cluster)
 }

@@ -4,9 +4,15 @@
 #[cfg(test)]
 mod common;
 #[cfg(test)]
+mod controllers;
+#[cfg(test)]
 mod fill;
 #[cfg(test)]
+mod kubelets;
+#[cfg(test)]
 mod lists;
+#[cfg(test)]
+mod soak;
 #[cfg(test)]
 mod storm;
 #[cfg(test)]

@@ -101,6 +101,14 @@ pub(super) struct PlanArguments {
     pub(super) count: Option<u64>,
 }
 
+/// Who clients are.
+#[derive(Debug, Args)]
+pub(super) struct TokenArguments {
+    /// A file with a bearer token a line; clients have them in turn. Without it all are the user of the target.
+    #[arg(long, value_name = "FILE")]
+    tokens: Option<PathBuf>,
+}
+
 // === impl TargetArguments ===
 
 impl TargetArguments {
@@ -185,4 +193,25 @@ impl PlanArguments {
     pub(super) fn plan(&self) -> Plan {
         Plan { rate: self.rate, duration: self.duration, most: self.count, burst: NonZeroU32::MIN }
     }
+}
+
+// === impl TokenArguments ===
+
+impl TokenArguments {
+    /// The tokens of the file; none without one.
+    pub(super) fn read(&self) -> Result<Vec<String>, Fault> {
+        let Some(path) = &self.tokens else { return Ok(Vec::new()) };
+        let text = std::fs::read_to_string(path).map_err(|error| Fault::usage("--tokens", error))?;
+        let tokens: Vec<_> = text.lines().map(str::trim).filter(|token| !token.is_empty()).collect();
+        if tokens.is_empty() {
+            return Err(Fault::Usage(format!("--tokens: there is none in {}", path.display())));
+        }
+        Ok(tokens.into_iter().map(str::to_owned).collect())
+    }
+}
+
+/// Reads a length of time after which something is repeated.
+pub(super) fn period(text: &str) -> Result<Duration, String> {
+    let period = duration::parse(text)?;
+    if period.is_zero() { Err("a period is longer than zero".to_owned()) } else { Ok(period) }
 }

@@ -12,7 +12,7 @@ use crate::process::say;
 /// Arguments of `weir bench fill`.
 #[derive(Debug, Args)]
 pub(super) struct FillArguments {
-    /// pods, configmaps, secrets, services or nodes; several with commas between them.
+    /// pods, configmaps, secrets, services, nodes, leases, csidrivers or runtimeclasses; several with commas between them.
     #[arg(long, value_name = "KIND,…", value_delimiter = ',', default_value = "pods")]
     kind: Vec<Kind>,
     /// How many of each there are to be.

@@ -1,7 +1,6 @@
 //! `weir bench storm`.
 
 use std::num::NonZeroU32;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -10,6 +9,7 @@ use weir_bench::load::measure::Measure;
 use weir_bench::load::schedule::{Plan, Rate};
 use weir_bench::load::storm::StormSettings;
 
+use super::arguments::TokenArguments;
 use crate::duration;
 use crate::fault::Fault;
 
@@ -25,9 +25,8 @@ pub(super) struct StormArguments {
     /// Each reads the pods of one node, as kubelets do, instead of everything.
     #[arg(long)]
     by_node: bool,
-    /// A file with a bearer token a line; clients have them in turn. Without it all are the user of the target.
-    #[arg(long, value_name = "FILE")]
-    tokens: Option<PathBuf>,
+    #[command(flatten)]
+    tokens: TokenArguments,
     /// How long the slowest may take.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration::parse)]
     limit: Duration,
@@ -38,20 +37,11 @@ pub(super) struct StormArguments {
 impl StormArguments {
     /// The one measurement; a storm has no schedule.
     pub(super) fn measures(self) -> Result<(Vec<Measure>, Plan), Fault> {
-        let tokens = self.tokens.as_deref().map(read).transpose()?.unwrap_or_default();
+        let tokens = self.tokens.read()?;
         let Self { kind, clients, by_node, limit, .. } = self;
         let settings = StormSettings { kind, clients: clients as usize, by_node, tokens, limit };
         let rate = Rate::new(f64::from(clients)).map_err(|error| Fault::usage("--clients", error))?;
         let plan = Plan { rate, duration: limit, most: None, burst: NonZeroU32::MIN };
         Ok((vec![Measure::Storm(settings)], plan))
     }
-}
-
-fn read(path: &Path) -> Result<Vec<String>, Fault> {
-    let text = std::fs::read_to_string(path).map_err(|error| Fault::usage("--tokens", error))?;
-    let tokens: Vec<_> = text.lines().map(str::trim).filter(|token| !token.is_empty()).collect();
-    if tokens.is_empty() {
-        return Err(Fault::Usage(format!("--tokens: there is none in {}", path.display())));
-    }
-    Ok(tokens.into_iter().map(str::to_owned).collect())
 }

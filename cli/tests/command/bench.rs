@@ -24,8 +24,10 @@ fn rows_are_printed_and_written() {
     let path = |name: &str| weir.directory.join(name).to_str().unwrap().to_owned();
     let (kubeconfig, json, page) = (path("kubeconfig"), path("rows.json"), path("rows.html"));
     let target = ["--kubeconfig", &*kubeconfig];
-    let filled =
-        bench(&target).args(["fill", "--kind", "configmaps,pods", "--count", "20"]).output().unwrap();
+    let filled = bench(&target)
+        .args(["fill", "--kind", "configmaps,pods,services", "--count", "20"])
+        .output()
+        .unwrap();
     assert!(filled.status.success(), "{}", said(&filled.stderr));
     assert!(said(&filled.stdout).starts_with("configmaps: 20 created"), "{}", said(&filled.stdout));
 
@@ -49,6 +51,14 @@ fn rows_are_printed_and_written() {
     assert!(watched.status.success(), "{}", said(&watched.stderr));
     let stormed = bench(&target).args(["storm", "--clients", "5", "--by-node"]).output().unwrap();
     assert!(stormed.status.success(), "{}", said(&stormed.stderr));
+    for command in [
+        "controllers --kind pods,services",
+        "kubelets --nodes 3 --mounts 0",
+        "soak --kind pods --list-rate 50 --lap 30m",
+    ] {
+        let output = bench(&target).args(command.split(' ')).args(count).output().unwrap();
+        assert!(output.status.success(), "{command}: {}", said(&output.stderr));
+    }
     weir.tell(Signal::TERM);
     weir.ended();
 }
@@ -63,6 +73,8 @@ fn what_is_wrong_with_the_command_line_is_said() {
         (&["--server", "http://127.0.0.1:1", "--pid", "4294967295", "lists"], "--pid: cannot read"),
         (&["--server", "http://127.0.0.1:1", "--pid", "a:1", "lists"], "with --compare"),
         (&["lists", "--shape", "some"], "full, paged:N"),
+        (&["soak", "--lap", "0s"], "longer than zero"),
+        (&["--server", "http://127.0.0.1:1", "controllers", "--kind", "pods,pods"], "pods is named twice"),
         (&["lists", "--rate", "0"], "a rate is a number above 0"),
     ] {
         let output = bench(arguments).output().unwrap();

@@ -123,6 +123,12 @@ impl Truth {
         self.objects.keys().cloned().collect()
     }
 
+    /// The keys of the pods of these nodes, in their order.
+    pub fn keys_on(&self, nodes: &BTreeSet<&str>) -> Vec<ObjectKey> {
+        let bound = self.objects.iter().filter(|(_, known)| nodes.contains(known.facts.node.as_str()));
+        bound.map(|(key, _)| key.clone()).collect()
+    }
+
     /// The different namespaces, nodes and tiers that scopes can ask for.
     pub fn distinct(&self, of: fn(&ObjectKey, &str, &str) -> String) -> Vec<String> {
         let values = self.objects.iter().map(|(key, known)| of(key, &known.facts.node, &known.facts.tier));

@@ -71,6 +71,12 @@ impl WatchCheck {
         }
     }
 
+    /// Takes a list in place of initial events: the watch goes on from its revision.
+    pub fn take_list(&mut self, list: ListRead) {
+        (self.from, self.last, self.stage) = (list.rv, list.rv, Stage::Live);
+        self.initial = Some(list);
+    }
+
     /// Takes an event. Errors of the stream are for the caller to judge.
     pub fn take(&mut self, event: &Event) -> Result<(), Wrong> {
         let (rv, last) = (event.rv, self.last);

@@ -33,8 +33,11 @@ impl Made {
             Kind::Secrets => (json!({"kind": "Secret", "type": "Opaque"}), None),
             Kind::Services => (service(number), None),
             Kind::Nodes => (json!({"kind": "Node", "spec": {"podCIDR": "10.0.0.0/24"}}), None),
+            Kind::Leases => (lease(number), None),
+            Kind::CsiDrivers => (json!({"kind": "CSIDriver", "spec": {}}), None),
+            Kind::RuntimeClasses => (json!({"kind": "RuntimeClass", "handler": "runc"}), None),
         };
-        object["apiVersion"] = "v1".into();
+        object["apiVersion"] = settings.kind.api_version().into();
         let metadata = &mut object["metadata"];
         metadata["name"] = key.name().into();
         if !key.namespace().is_empty() {
@@ -73,10 +76,14 @@ fn pad(object: &mut Value, kind: Kind, missing: usize) {
         // Base64 that is its own text; valid as long as its length divides by four.
         Kind::Secrets => object["data"]["value"] = "d2Vp".repeat(missing / 4).into(),
         Kind::ConfigMaps => object["data"]["value"] = "weir ".repeat(missing / 5).into(),
-        Kind::Services | Kind::Nodes => {
+        Kind::Services | Kind::Nodes | Kind::Leases | Kind::CsiDrivers | Kind::RuntimeClasses => {
             object["metadata"]["annotations"]["example.com/notes"] = "weir ".repeat(missing / 5).into();
         }
     }
+}
+
+fn lease(number: usize) -> Value {
+    json!({"kind": "Lease", "spec": {"holderIdentity": node(number), "leaseDurationSeconds": 40}})
 }
 
 fn service(number: usize) -> Value {

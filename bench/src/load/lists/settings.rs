@@ -72,7 +72,7 @@ pub enum Between {
 /// No word for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("one of {0}")]
-pub struct Unknown(&'static str);
+pub struct Unknown(pub(crate) &'static str);
 
 // === impl Form ===
 

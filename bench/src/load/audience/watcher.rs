@@ -5,25 +5,32 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use super::hearing::Hearing;
-use crate::load::check::WatchCheck;
+use super::watch::{Begin, Watch};
+use crate::load::check::{WatchBegin, WatchCheck};
 use crate::load::client::{Ask, Body, Client, RequestError};
-use crate::load::reading::{EventKind, Lines};
+use crate::load::reading::{EventKind, Lines, ListRead};
 use crate::load::run::{Endpoint, RunError};
 
 /// A client that watches.
 pub(super) struct Watcher {
-    pub(super) endpoint: Endpoint,
-    pub(super) client: Client,
-    pub(super) hearing: Arc<Hearing>,
-    pub(super) path: String,
-    pub(super) check: WatchCheck,
-    pub(super) number: usize,
+    endpoint: Endpoint,
+    client: Client,
+    hearing: Arc<Hearing>,
+    path: String,
+    begin: Begin,
+    check: WatchCheck,
+    number: usize,
     /// Whether it has been counted as open.
-    pub(super) is_open: bool,
+    is_open: bool,
+    /// What it has read, decompressed.
+    bytes: u64,
+    /// Its list as it came.
+    listed_wire_bytes: u64,
 }
 
 /// What a watcher has received by its end.
 pub(super) struct Ended {
+    pub(super) number: usize,
     pub(super) check: WatchCheck,
     pub(super) path: String,
     pub(super) events: u64,
@@ -43,25 +50,47 @@ const TRIES: usize = 20;
 // === impl Watcher ===
 
 impl Watcher {
+    /// One that has not asked yet.
+    pub(super) fn new(
+        endpoint: &Endpoint,
+        hearing: &Arc<Hearing>,
+        (number, watch): (usize, &Watch),
+        begin: Begin,
+    ) -> Self {
+        let (kind, newest) = watch.writer.with_truth(|truth| (truth.kind(), truth.newest()));
+        let from = match begin {
+            Begin::Now => WatchBegin::After(newest),
+            Begin::List | Begin::WatchList => WatchBegin::Initial,
+        };
+        Self {
+            endpoint: endpoint.clone(),
+            client: watch.client.clone(),
+            hearing: hearing.clone(),
+            path: watch.scope.path(kind),
+            begin,
+            check: WatchCheck::new(watch.scope.clone(), from),
+            number,
+            is_open: false,
+            bytes: 0,
+            listed_wire_bytes: 0,
+        }
+    }
+
     /// Watches until it is told to end.
     pub(super) async fn run(mut self, done: &CancellationToken) -> Result<Ended, RunError> {
         let (mut events, mut tried, mut is_known) = (0, 0, false);
         loop {
-            let opened = {
-                let _turn = self.hearing.opening.clone().acquire_owned().await;
-                self.client.send(&Ask::get(self.query())).await
-            };
             let before = events;
-            match opened {
-                Ok(answer) => {
+            match self.ask().await? {
+                Ok(body) => {
                     if is_known {
                         self.hearing.reopened_one();
                     }
                     is_known = true;
-                    self.open();
-                    if let StreamEnd::Told = self.read(answer.body, &mut events, done).await? {
-                        let Self { check, path, .. } = self;
-                        return Ok(Ended { check, path, events });
+                    self.open(&body);
+                    if let StreamEnd::Told = self.read(body, &mut events, done).await? {
+                        let Self { number, check, path, .. } = self;
+                        return Ok(Ended { number, check, path, events });
                     }
                 }
                 Err(error) if error.is_final() => return Err(request("watch", error)),
@@ -73,23 +102,44 @@ impl Watcher {
         }
     }
 
+    /// The next stream, or why it was not opened; before the first one the list, if it begins with one.
+    async fn ask(&mut self) -> Result<Result<Body, RequestError>, RunError> {
+        let _turn = self.hearing.opening.clone().acquire_owned().await;
+        if self.begin == Begin::List && !self.check.is_live() {
+            let ask = self.get("resourceVersion=0");
+            let listed = async { self.client.send(&ask).await?.body.all().await };
+            let (body, wire_bytes) = match listed.await {
+                Ok(listed) => listed,
+                Err(error) => return Ok(Err(error)),
+            };
+            let list =
+                ListRead::parse(&body).map_err(|source| self.endpoint.unreadable(&ask.path, source))?;
+            self.check.take_list(list);
+            (self.bytes, self.listed_wire_bytes) = (body.len() as u64, wire_bytes);
+        }
+        Ok(self.client.send(&self.get(&self.query())).await.map(|answer| answer.body))
+    }
+
+    fn get(&self, query: &str) -> Ask {
+        let and = if self.path.ends_with('?') { "" } else { "&" };
+        Ask::get(format!("{}{and}{query}", self.path))
+    }
+
     /// Whoever begins with the collection is there when it has come.
-    fn open(&mut self) {
+    fn open(&mut self, body: &Body) {
         if !self.is_open && self.check.is_live() {
             self.is_open = true;
-            self.hearing.opened();
+            self.hearing.opened(self.bytes, self.listed_wire_bytes + body.wire_bytes());
         }
     }
 
     /// Where the next stream begins.
     fn query(&self) -> String {
-        let Self { path, check, .. } = self;
-        let and = if path.ends_with('?') { "" } else { "&" };
         let watch = "watch=true&allowWatchBookmarks=true";
-        if check.is_live() {
-            return format!("{path}{and}{watch}&resourceVersion={}", check.last());
+        if self.check.is_live() {
+            return format!("{watch}&resourceVersion={}", self.check.last());
         }
-        format!("{path}{and}{watch}&sendInitialEvents=true&resourceVersionMatch=NotOlderThan")
+        format!("{watch}&sendInitialEvents=true&resourceVersionMatch=NotOlderThan")
     }
 
     async fn read(
@@ -108,6 +158,7 @@ impl Watcher {
             };
             // A connection that breaks is as good an end as any; so is half a line before it.
             let Ok(Some(piece)) = piece else { return Ok(self.over()) };
+            self.bytes += piece.len() as u64;
             lines.push(&piece);
             for line in lines.by_ref() {
                 let event = self.hearing.memo.read(&line);
@@ -118,7 +169,7 @@ impl Watcher {
                 }
                 let taken = self.check.take(&event);
                 taken.map_err(|wrong| self.endpoint.wrong(&self.path, wrong))?;
-                self.open();
+                self.open(&body);
                 *events += 1;
                 self.hearing.take(self.number, &event, line.len());
             }

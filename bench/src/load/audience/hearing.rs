@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use weir_core::ResourceVersion;
 
 use crate::load::reading::{Event, EventKind, Memo};
-use crate::load::run::Tally;
+use crate::load::run::{Outcome, Tally};
 use crate::load::writer::Clock;
 
 /// How many histograms there are.
@@ -24,6 +24,8 @@ pub(super) struct Hearing {
     /// How many watches may be opened at once.
     pub(super) opening: Arc<Semaphore>,
     clock: Clock,
+    began: Instant,
+    openings: Mutex<Tally>,
     parts: [Mutex<Tally>; PARTS],
     /// How far each watcher has come.
     reached: Vec<AtomicU64>,
@@ -42,6 +44,8 @@ impl Hearing {
             memo: Memo::default(),
             opening: Arc::new(Semaphore::new(opening)),
             clock,
+            began: now,
+            openings: Mutex::new(Tally::new(now)),
             parts: std::array::from_fn(|_| Mutex::new(Tally::new(now))),
             reached: (0..watchers).map(|_| AtomicU64::new(0)).collect(),
             open: watch::Sender::new(0),
@@ -50,9 +54,16 @@ impl Hearing {
         }
     }
 
-    /// A watcher is there, for the first time.
-    pub(super) fn opened(&self) {
+    /// A watcher is there, for the first time, after it has read so many bytes.
+    pub(super) fn opened(&self, bytes: u64, wire_bytes: u64) {
+        let at = Instant::now();
+        self.openings.lock().take(Outcome::Answered { latency: at - self.began, at, bytes, wire_bytes });
         self.open.send_modify(|open| *open += 1);
+    }
+
+    /// How long each watcher took until it was there, counted from the beginning of all.
+    pub(super) fn take_openings(&self) -> Tally {
+        std::mem::replace(&mut self.openings.lock(), Tally::new(self.began))
     }
 
     /// A watcher goes on after its stream has ended.

@@ -1,0 +1,196 @@
+//! Many watchers, of one collection or of several, and writes by a schedule. Each watcher reads its stream as a client does, goes
+//! on from its last revision where the stream ends, and is judged on every event: order, repetition, and that nothing is lacking
+//! of what was written. A delivery takes from when its write was due until the watcher has its last byte.
+
+mod hearing;
+mod mix;
+mod watch;
+mod watcher;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use self::hearing::Hearing;
+pub use self::mix::{Flow, Mix};
+pub use self::watch::{Begin, Watch};
+use self::watcher::{Ended, Watcher};
+use super::report::{Figure, Row};
+use super::run::{Endpoint, RunError, Tally};
+use super::schedule::{Held, Plan, Schedule};
+use super::writer::Clock;
+
+/// How long watches are waited for until they are open: those that begin with a large collection take long to read it.
+const OPEN_LIMIT: Duration = Duration::from_secs(300);
+
+/// How long deliveries are waited for after the last write. What has not come by then is said to be lacking.
+const SETTLE_LIMIT: Duration = Duration::from_secs(30);
+
+/// How many watches are being opened at once.
+const OPENING: usize = 64;
+
+/// The watchers of a measurement. They end when this is dropped.
+pub struct Audience {
+    endpoint: Endpoint,
+    watches: Vec<Watch>,
+    hearing: Arc<Hearing>,
+    done: CancellationToken,
+    ended: mpsc::Receiver<Result<Ended, RunError>>,
+    /// What it took until all were open.
+    opening: Row,
+}
+
+/// What writes came to.
+struct Written {
+    schedule: Schedule,
+    tally: Tally,
+}
+
+// === impl Audience ===
+
+impl Audience {
+    /// Opens all watches and waits until each has said that it is open.
+    pub async fn open(endpoint: &Endpoint, watches: Vec<Watch>, begin: Begin) -> Result<Self, RunError> {
+        let before = endpoint.reading()?;
+        let hearing = Arc::new(Hearing::new(Clock::start(), (watches.len(), OPENING)));
+        let (outcomes, ended) = mpsc::channel(OPENING);
+        let done = CancellationToken::new();
+        for (number, watch) in watches.iter().enumerate() {
+            let watcher = Watcher::new(endpoint, &hearing, (number, watch), begin);
+            let (outcomes, done) = (outcomes.clone(), done.clone());
+            endpoint.lifecycle.spawn("watcher", async move {
+                // Nobody listens any more after an error.
+                let _ = outcomes.send(watcher.run(&done).await).await;
+            });
+        }
+        let opening = Row::empty(&endpoint.name, Held(1.0));
+        let mut audience = Self { endpoint: endpoint.clone(), watches, hearing, done, ended, opening };
+        audience.opened().await?;
+        audience.opening = Row::of(endpoint, &audience.hearing.take_openings(), &before)?;
+        Ok(audience)
+    }
+
+    /// The row of the opening and that of the deliveries. The first is no figure either before all watches are judged.
+    pub async fn rows(self, what: &str, mix: Mix, plan: Plan) -> Result<Vec<Row>, RunError> {
+        let opening = Row {
+            what: format!("{what}, sync"),
+            unit: "informers",
+            checked: self.opening.count,
+            seconds: self.opening.latency.max / 1e3,
+            // Nothing was written yet, so nothing is to be taken off the other endpoint's figures.
+            writing_cpu_seconds: 0.0,
+            ..self.opening.clone()
+        };
+        Ok(vec![opening, self.deliveries(what, mix, plan).await?])
+    }
+
+    /// Writes, waits for the deliveries, then ends all watches and judges each.
+    pub async fn deliveries(mut self, what: &str, mix: Mix, plan: Plan) -> Result<Row, RunError> {
+        let before = self.endpoint.reading()?;
+        let written = self.write(mix, plan).await?;
+        let wanted = self.settle().await?;
+        let seconds = written.schedule.began().elapsed().as_secs_f64();
+        let heard = self.hearing.tally(written.schedule.began());
+        let mut row = Row::of(&self.endpoint, &heard, &before)?;
+        row.checked = self.finish().await?;
+        (row.what, row.unit, row.seconds) = (what.to_owned(), "deliveries", seconds);
+        row.planned_rate = Some(plan.rate.per_second() * wanted as f64 / written.schedule.len() as f64);
+        row.hold(held(&written, &heard, wanted));
+        row.failures = written.tally.failures();
+        row.figures = self.figures(&written.tally);
+        Ok(row)
+    }
+
+    fn figures(&self, writes: &Tally) -> Vec<Figure> {
+        vec![
+            Figure { what: "writes", value: writes.count() as f64 },
+            Figure { what: "write p50 ms", value: writes.latency.ranks().p50 },
+            Figure { what: "write p99 ms", value: writes.latency.ranks().p99 },
+            Figure { what: "watches open after s", value: self.opening.latency.max / 1e3 },
+            Figure { what: "streams that ended and went on", value: self.hearing.reopened() as f64 },
+        ]
+    }
+
+    async fn opened(&mut self) -> Result<(), RunError> {
+        let (hearing, count) = (self.hearing.clone(), self.watches.len() as u64);
+        let opened = self.watched(OPEN_LIMIT, async move { hearing.open_at_least(count).await }).await?;
+        opened.ok_or_else(|| RunError::Unfit("the watches did not open in time".to_owned()))
+    }
+
+    async fn write(&mut self, mut mix: Mix, plan: Plan) -> Result<Written, RunError> {
+        let schedule = plan.begin(Instant::now());
+        let mut tally = Tally::new(schedule.began());
+        let ask = |number, since| mix.write(number, since);
+        let paced = self.endpoint.paced(schedule, ask, |outcome| tally.take(outcome));
+        tokio::select! {
+            biased;
+            ended = self.ended.recv() => return Err(early(ended)),
+            written = paced => written?,
+        }
+        Ok(Written { schedule, tally })
+    }
+
+    /// Waits until each watcher has come to the last write that it watches; how many deliveries there have to be.
+    async fn settle(&mut self) -> Result<u64, RunError> {
+        let (targets, counts): (Vec<_>, Vec<_>) = self.watches.iter().map(Watch::wanted).unzip();
+        let (hearing, awaited) = (self.hearing.clone(), targets.clone());
+        if self.watched(SETTLE_LIMIT, async move { hearing.reached(&awaited).await }).await?.is_none() {
+            let (endpoint, watchers) = (self.endpoint.name.clone(), self.hearing.lacking(&targets));
+            return Err(RunError::Silent { endpoint, watchers, limit: SETTLE_LIMIT });
+        }
+        Ok(counts.iter().sum())
+    }
+
+    /// Something to wait for, for a limited time, unless a watcher ends before; `None` if it does not come.
+    async fn watched<T>(
+        &mut self,
+        limit: Duration,
+        awaited: impl Future<Output = T>,
+    ) -> Result<Option<T>, RunError> {
+        tokio::select! {
+            biased;
+            ended = self.ended.recv() => Err(early(ended)),
+            () = self.endpoint.lifecycle.token().cancelled() => Err(RunError::Stopped),
+            awaited = tokio::time::timeout(limit, awaited) => Ok(awaited.ok()),
+        }
+    }
+
+    /// Ends all watches, and judges each; how many events were judged.
+    async fn finish(&mut self) -> Result<u64, RunError> {
+        self.done.cancel();
+        let mut checked = 0;
+        for _ in 0..self.watches.len() {
+            let Some(ended) = self.ended.recv().await else { break };
+            let Ended { number, check, path, events } = ended?;
+            let judged = self.watches[number].writer.judge(|truth| check.finish(truth)).await;
+            judged.map_err(|wrong| self.endpoint.wrong(&path, wrong))?;
+            checked += events;
+        }
+        Ok(checked)
+    }
+}
+
+impl Drop for Audience {
+    fn drop(&mut self) {
+        self.done.cancel();
+    }
+}
+
+/// A watcher that ended before it was told to.
+fn early(ended: Option<Result<Ended, RunError>>) -> RunError {
+    match ended {
+        Some(Err(error)) => error,
+        Some(Ok(_)) | None => RunError::Stopped,
+    }
+}
+
+/// Writes have to be held, and what they make has to come as fast as they do.
+fn held(written: &Written, deliveries: &Tally, wanted: u64) -> Held {
+    let Written { schedule, tally } = written;
+    let planned = schedule.due(schedule.len().saturating_sub(1)).duration_since(schedule.began());
+    let came = deliveries.count() as f64 / wanted.max(1) as f64;
+    Held(tally.held(schedule).0.min(came * deliveries.pace(planned)))
+}

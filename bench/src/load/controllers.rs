@@ -1,0 +1,61 @@
+//! Controllers: each has a connection of its own and an informer for each of several kinds, which reads the collection and then
+//! follows it. A list and a WatchList differ only in how an informer begins, so the beginning is a row of its own.
+
+use std::fmt;
+
+use super::audience::{Audience, Begin, Flow, Mix, Watch};
+use super::collection::{Kind, Scope};
+use super::report::Row;
+use super::run::{Endpoint, RunError};
+use super::schedule::Plan;
+use super::writer::Writer;
+
+/// Controllers that are all alike.
+#[derive(Clone, Debug)]
+pub struct ControllerSettings {
+    /// How many.
+    pub count: usize,
+    /// What each has informers of; none twice.
+    pub kinds: Vec<Kind>,
+    /// How informers begin.
+    pub begin: Begin,
+    /// The tokens that controllers have, in turn; none means that all have the endpoint's.
+    pub tokens: Vec<String>,
+}
+
+// === impl ControllerSettings ===
+
+impl ControllerSettings {
+    /// Measures two rows: until all informers are in sync, and the deliveries of writes that go to the kinds in turn.
+    pub async fn run(&self, endpoint: &Endpoint, plan: Plan) -> Result<Vec<Row>, RunError> {
+        let writers = self.writers(endpoint).await?;
+        let mix = Mix::new(writers.iter().map(Flow::of_all))?;
+        let audience = self.open(endpoint, &writers).await?;
+        audience.rows(&self.to_string(), mix, plan).await
+    }
+
+    /// A writer for each kind.
+    pub(super) async fn writers(&self, endpoint: &Endpoint) -> Result<Vec<Writer>, RunError> {
+        let mut writers = Vec::new();
+        for kind in &self.kinds {
+            writers.push(endpoint.writer(*kind).await?);
+        }
+        Ok(writers)
+    }
+
+    /// Starts all informers and waits until they are in sync.
+    pub(super) async fn open(&self, endpoint: &Endpoint, writers: &[Writer]) -> Result<Audience, RunError> {
+        let mut watches = Vec::new();
+        for client in endpoint.separate_clients(self.count, writers.len(), &self.tokens).await? {
+            watches.extend(writers.iter().map(|writer| Watch::new(&client, writer, Scope::All)));
+        }
+        Audience::open(endpoint, watches, self.begin).await
+    }
+}
+
+impl fmt::Display for ControllerSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kinds: Vec<_> = self.kinds.iter().map(|kind| kind.plural()).collect();
+        write!(f, "{} controllers of {} {}", self.count, kinds.join("+"), self.begin)
+    }
+}

@@ -1,0 +1,52 @@
+//! What a write changes. All are merge patches, even where a kubelet replaces the object: a replacement needs the revision of
+//! the write before it, and so could not be sent when it is due.
+
+use serde_json::json;
+
+use super::{DUE_ANNOTATION, NUMBER_ANNOTATION};
+use crate::load::client::Ask;
+
+/// What a write changes besides the annotations that date it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Patch {
+    /// Nothing.
+    Annotations,
+    /// The status of a pod.
+    PodStatus,
+    /// A condition of a node; not `Ready`, which would invite the scheduler.
+    NodeStatus,
+    /// The time at which a lease was renewed.
+    Renewal,
+}
+
+// === impl Patch ===
+
+impl Patch {
+    /// The request for the object at a path.
+    pub(super) fn ask(self, path: &str, number: u64, due_nanos: u64) -> Ask {
+        let message = format!("write {number}");
+        let (subresource, mut patch) = match self {
+            Self::Annotations => ("", json!({})),
+            Self::PodStatus => ("/status", json!({"status": {"message": message}})),
+            Self::NodeStatus => {
+                let condition = json!({"type": "WeirBench", "status": "True", "message": message});
+                ("/status", json!({"status": {"conditions": [condition]}}))
+            }
+            Self::Renewal => ("", json!({"spec": {"renewTime": time_of_day(due_nanos)}})),
+        };
+        patch["metadata"]["annotations"] =
+            json!({DUE_ANNOTATION: due_nanos.to_string(), NUMBER_ANNOTATION: number.to_string()});
+        Ask::patch(format!("{path}{subresource}"), patch.to_string())
+    }
+}
+
+/// On a fixed day: nobody reads these leases, so the date is not worth a calendar.
+fn time_of_day(nanos: u64) -> String {
+    let (seconds, micros) = (nanos / 1_000_000_000, nanos / 1_000 % 1_000_000);
+    format!(
+        "2026-01-01T{:02}:{:02}:{:02}.{micros:06}Z",
+        seconds / 3_600 % 24,
+        seconds / 60 % 60,
+        seconds % 60
+    )
+}

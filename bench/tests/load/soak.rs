@@ -1,0 +1,49 @@
+//! Soaks of three laps, which end by their count of writes.
+
+use std::time::Duration;
+
+use weir_bench::load::audience::Begin;
+use weir_bench::load::measure::{Endpoints, Measure};
+use weir_bench::load::report::Report;
+use weir_bench::load::run::RunError;
+use weir_bench::load::schedule::Rate;
+use weir_bench::load::soak::SoakSettings;
+
+use crate::common::{Bed, figure, plan};
+use crate::controllers::{KINDS, three};
+
+async fn soak(endpoints: Endpoints) -> Result<Report, RunError> {
+    let (lists, lap) = (Rate::new(200.0).unwrap(), Duration::from_secs(20));
+    let soak = Measure::Soak(SoakSettings { controllers: three(Begin::WatchList), lists, lap });
+    let mut report = Report::begin(Vec::new());
+    soak.run(&endpoints, plan(18), &mut report).await?;
+    Ok(report)
+}
+
+#[tokio::test]
+async fn each_lap_is_a_row() {
+    let bed = Bed::filled_with(&KINDS, 10).await;
+    let Report { rows, .. } = soak(Endpoints::One(bed.endpoint.clone())).await.unwrap();
+    let counts: Vec<_> = rows.iter().map(|row| (row.count, figure(row, "lists"), row.failed())).collect();
+    assert_eq!(counts, [(3 * 6, 6.0, 0); 3]);
+    let resident = |lap: usize| rows[lap].servers[0].rss_bytes as f64 / 1e6;
+    assert_eq!(figure(&rows[2], "RSS MB more than in the first lap"), resident(2) - resident(0));
+}
+
+#[tokio::test]
+async fn two_endpoints_take_turns_lap_by_lap() {
+    let bed = Bed::filled_with(&KINDS, 10).await;
+    let endpoints = Endpoints::Two { a: bed.endpoint.clone(), b: bed.endpoint.clone(), rounds: 1 };
+    let report = soak(endpoints).await.unwrap();
+    let laps: Vec<_> = report.rows.iter().map(|row| row.what.split_once(", lap ").unwrap().1).collect();
+    assert_eq!(laps, ["1", "1", "2", "2", "3", "3"]);
+    assert_eq!(report.comparisons.len(), 1);
+}
+
+#[tokio::test]
+async fn a_wrong_answer_ends_it() {
+    let bed = Bed::filled_with(&KINDS, 10).await;
+    bed.sim.instance(0).lose_next(bed.sim.resource("pods").unwrap());
+    let ended = soak(Endpoints::One(bed.endpoint.clone())).await;
+    assert!(matches!(ended, Err(RunError::Wrong { .. })), "{ended:?}");
+}

@@ -1,0 +1,58 @@
+//! `weir bench controllers`: two rows for each way in which informers begin.
+
+use clap::Args;
+use weir_bench::load::audience::Begin;
+use weir_bench::load::collection::Kind;
+use weir_bench::load::controllers::ControllerSettings;
+use weir_bench::load::measure::Measure;
+use weir_bench::load::schedule::Plan;
+
+use super::arguments::{PlanArguments, TokenArguments};
+use crate::fault::Fault;
+
+/// Arguments of `weir bench controllers`.
+#[derive(Debug, Args)]
+pub(super) struct ControllerArguments {
+    /// How many controllers there are, a connection each.
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    controllers: u32,
+    /// The kinds that each has an informer of; writes go to them in turn.
+    #[arg(
+        long,
+        value_name = "KIND,…",
+        value_delimiter = ',',
+        default_value = "pods,configmaps,secrets,services"
+    )]
+    kind: Vec<Kind>,
+    /// How informers begin: watchlist, list, or now (without the collection); several are measured one after the other.
+    #[arg(long, value_name = "BEGIN,…", value_delimiter = ',', default_value = "watchlist")]
+    begin: Vec<Begin>,
+    #[command(flatten)]
+    tokens: TokenArguments,
+    #[command(flatten)]
+    plan: PlanArguments,
+}
+
+// === impl ControllerArguments ===
+
+impl ControllerArguments {
+    /// A measurement for each way to begin.
+    pub(super) fn measures(&self) -> Result<(Vec<Measure>, Plan), Fault> {
+        self.measures_as(Measure::Controllers)
+    }
+
+    /// The same of a measurement that has controllers in it.
+    pub(super) fn measures_as(
+        &self,
+        measure: impl Fn(ControllerSettings) -> Measure,
+    ) -> Result<(Vec<Measure>, Plan), Fault> {
+        let kinds = &self.kind;
+        if let Some(twice) = (0..kinds.len()).find(|index| kinds[..*index].contains(&kinds[*index])) {
+            return Err(Fault::Usage(format!("--kind: {} is named twice", kinds[twice])));
+        }
+        let (count, tokens) = (self.controllers as usize, self.tokens.read()?);
+        let settings =
+            |begin| ControllerSettings { count, kinds: kinds.clone(), begin, tokens: tokens.clone() };
+        Ok((self.begin.iter().copied().map(settings).map(measure).collect(), self.plan.plan()))
+    }
+}

@@ -1,0 +1,59 @@
+//! `weir bench kubelets`. `--rate` is that of the pods' statuses only; the periods default to a real kubelet's.
+
+use std::time::Duration;
+
+use clap::Args;
+use weir_bench::load::audience::Begin;
+use weir_bench::load::kubelets::KubeletSettings;
+use weir_bench::load::measure::Measure;
+use weir_bench::load::schedule::{Plan, Rate};
+
+use super::arguments::{PlanArguments, TokenArguments, period};
+use crate::fault::Fault;
+
+/// Arguments of `weir bench kubelets`.
+#[derive(Debug, Args)]
+#[command(mut_arg("rate", |rate| rate.help("How many statuses of pods are patched a second, over all nodes")))]
+pub(super) struct KubeletArguments {
+    /// How many nodes there are, a connection each. Missing nodes and leases are created.
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=50_000))]
+    nodes: u32,
+    /// How many config maps each watches by name, and how many secrets.
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    mounts: u8,
+    /// How informers begin: watchlist, list, or now (without the collection); several are measured one after the other.
+    #[arg(long, value_name = "BEGIN,…", value_delimiter = ',', default_value = "watchlist")]
+    begin: Vec<Begin>,
+    /// How often each renews its lease.
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = period)]
+    lease_every: Duration,
+    /// How often each patches the status of its node.
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = period)]
+    status_every: Duration,
+    /// How many services change a second; as many mounted config maps do, and as many mounted secrets.
+    #[arg(long, value_name = "N", default_value = "1")]
+    change_rate: Rate,
+    #[command(flatten)]
+    tokens: TokenArguments,
+    #[command(flatten)]
+    plan: PlanArguments,
+}
+
+// === impl KubeletArguments ===
+
+impl KubeletArguments {
+    /// A measurement for each way to begin.
+    pub(super) fn measures(&self) -> Result<(Vec<Measure>, Plan), Fault> {
+        let tokens = self.tokens.read()?;
+        let settings = |begin| KubeletSettings {
+            count: self.nodes as usize,
+            mounts: self.mounts.into(),
+            begin,
+            lease_every: self.lease_every,
+            status_every: self.status_every,
+            changes: self.change_rate,
+            tokens: tokens.clone(),
+        };
+        Ok((self.begin.iter().copied().map(settings).map(Measure::Kubelets).collect(), self.plan.plan()))
+    }
+}
