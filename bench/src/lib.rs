@@ -4,15 +4,17 @@
 //!
 //! Three ways lead to a mirror: [`mirrored`] feeds one by hand, in process; [`served`] is the whole of weir behind TLS, in
 //! front of a simulated apiserver; [`processes`] are shard nodes and proxies with connections between them, in front of the
-//! same.
+//! same. Where that apiserver would be the limit, [`scripted`] takes its place.
 
 pub mod client;
 pub mod cpu;
+pub mod growth;
 pub mod load;
 pub mod memory;
 pub mod mirrored;
 pub mod pods;
 pub mod processes;
 pub mod report;
+pub mod scripted;
 pub mod served;
 pub mod simulated;

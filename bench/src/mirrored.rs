@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use weir_core::interest::Interest;
 use weir_core::message::{Change, ChangeKind, FeedMessage, ListChunk, ListId};
+use weir_core::mirror::MirrorSpec;
 use weir_core::{Object, ResourceVersion, SlotSet, SourceId, Statement, WindowBounds};
 use weir_daemon::Lifecycle;
 use weir_proxy::drain::Drain;
@@ -95,16 +96,26 @@ impl Mirrored {
         (interest, after): (&Arc<Interest>, ResourceVersion),
         initial: Option<Snapshot>,
     ) -> ProxyBody {
-        watch_body::watch(WatchPlan {
-            frames: Frames::new(&pods.spec),
-            initial: initial.map(Into::into),
-            has_end_bookmark: false,
-            follower: Follower::new(self.fanout.follow(interest), after, self.fanout.shards().history()),
-            bookmarks: None,
-            deadline: Instant::now() + std::time::Duration::from_secs(WATCH_SECONDS),
-            turn: Drain::new().turn(),
-        })
+        watch_of(&self.fanout, &pods.spec, (interest, after), initial)
     }
+}
+
+/// [`Mirrored::watch`] of any mirror.
+pub fn watch_of(
+    fanout: &Arc<Fanout>,
+    spec: &Arc<MirrorSpec>,
+    (interest, after): (&Arc<Interest>, ResourceVersion),
+    initial: Option<Snapshot>,
+) -> ProxyBody {
+    watch_body::watch(WatchPlan {
+        frames: Frames::new(spec),
+        initial: initial.map(Into::into),
+        has_end_bookmark: false,
+        follower: Follower::new(fanout.follow(interest), after, fanout.shards().history()),
+        bookmarks: None,
+        deadline: Instant::now() + std::time::Duration::from_secs(WATCH_SECONDS),
+        turn: Drain::new().turn(),
+    })
 }
 
 /// The chunks of a list, as a feed reads it.

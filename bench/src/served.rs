@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use tokio::time::Instant;
 use weir_core::policy::MirrorPolicy;
-use weir_core::{GroupResource, ResourceVersion, WindowBounds};
+use weir_core::{MirrorId, ResourceVersion, WindowBounds};
 use weir_daemon::Lifecycle;
 use weir_daemon::clients::{ClientPort, ClientTls, ListenerCertificate};
 use weir_proxy::auth::Authorizer;
@@ -22,7 +22,7 @@ use weir_proxy::passthrough::Passthrough;
 use weir_sim::Sim;
 
 pub use crate::simulated::{Collection, TOKEN};
-use crate::simulated::{Simulated, mirror};
+use crate::simulated::{Origin, Simulated, mirror};
 
 /// weir's default.
 const SHARDS: usize = 4;
@@ -44,6 +44,43 @@ pub struct Served {
     simulated: Simulated,
 }
 
+/// weir alone, in front of any upstream.
+pub struct Weir {
+    /// Its mirrors, in the order in which they were asked for.
+    pub mirrors: Vec<Arc<Mirror>>,
+    /// Where clients connect.
+    pub address: SocketAddr,
+    /// The CA that clients trust.
+    pub ca_pem: String,
+}
+
+// === impl Weir ===
+
+impl Weir {
+    /// Starts it and waits for its mirrors.
+    pub async fn start(
+        origin: &Origin,
+        ids: &[MirrorId],
+        (shards, bounds): (usize, WindowBounds),
+        lifecycle: &Lifecycle,
+    ) -> Result<Self> {
+        let upstream = origin.reach(lifecycle).await?;
+        let policy = MirrorPolicy { named: ids.iter().map(MirrorId::group_resource).collect() };
+        let backing = Backing::Local { shards, bounds, tick: None };
+        let mirrors = Arc::new(Mirrors::new(upstream.clone(), lifecycle.clone(), (policy, backing)));
+        tokio::time::timeout(LOAD_LIMIT, mirrors.start_named()).await.context("load the mirrors")??;
+        let loaded = ids.iter().map(|id| ready(&mirrors, id)).collect::<Result<_>>()?;
+        let tls = ClientTls::new(ListenerCertificate::Loopback, None)?;
+        let port = ClientPort::bind((Ipv4Addr::LOCALHOST, 0).into(), tls.clone())?;
+        let address = port.local_address();
+        let passthrough = Passthrough::new(upstream.clone(), lifecycle.clone());
+        let proxy = Proxy::new(mirrors, Authorizer::new(upstream), passthrough, Drain::new());
+        let server = Server::new(Arc::new(proxy), lifecycle.clone());
+        lifecycle.spawn_critical("listener", server.run(port));
+        Ok(Self { mirrors: loaded, address, ca_pem: tls.ca_pem().context("a CA of its own")?.to_owned() })
+    }
+}
+
 // === impl Served ===
 
 impl Served {
@@ -51,21 +88,11 @@ impl Served {
     pub async fn start(collection: Collection) -> Result<Self> {
         let lifecycle = Lifecycle::new();
         let simulated = Simulated::start(collection).await?;
-        let upstream = simulated.origin.reach(&lifecycle).await?;
-        let policy = MirrorPolicy { named: [GroupResource::parse("configmaps")].into() };
-        let backing = Backing::Local { shards: SHARDS, bounds: WindowBounds::default(), tick: None };
-        let mirrors = Arc::new(Mirrors::new(upstream.clone(), lifecycle.clone(), (policy, backing)));
-        tokio::time::timeout(LOAD_LIMIT, mirrors.start_named()).await.context("load the mirror")??;
-        let state = mirrors.state(&mirror()).context("no mirror")?;
-        let State::Ready(mirror) = state.borrow().clone() else { bail!("the mirror is not ready") };
-        let tls = ClientTls::new(ListenerCertificate::Loopback, None)?;
-        let port = ClientPort::bind((Ipv4Addr::LOCALHOST, 0).into(), tls.clone())?;
-        let address = port.local_address();
-        let ca_file = simulated.files.write("weir-ca.pem", tls.ca_pem().context("a CA of its own")?)?;
-        let passthrough = Passthrough::new(upstream.clone(), lifecycle.clone());
-        let proxy = Proxy::new(mirrors, Authorizer::new(upstream), passthrough, Drain::new());
-        let server = Server::new(Arc::new(proxy), lifecycle.clone());
-        lifecycle.spawn_critical("listener", server.run(port));
+        let stores = (SHARDS, WindowBounds::default());
+        let Weir { mut mirrors, address, ca_pem } =
+            Weir::start(&simulated.origin, &[mirror()], stores, &lifecycle).await?;
+        let mirror = mirrors.pop().context("no mirror")?;
+        let ca_file = simulated.files.write("weir-ca.pem", &ca_pem)?;
         let sim = simulated.sim.clone();
         Ok(Self { sim, mirror, address, ca_file, lifecycle, simulated })
     }
@@ -84,4 +111,10 @@ impl Served {
         tokio::time::timeout(LOAD_LIMIT, reached).await.context("the write never came")??;
         Ok(begun.elapsed().as_micros() as u64)
     }
+}
+
+fn ready(mirrors: &Mirrors, id: &MirrorId) -> Result<Arc<Mirror>> {
+    let state = mirrors.state(id).context("no mirror")?;
+    let State::Ready(mirror) = state.borrow().clone() else { bail!("the mirror is not ready") };
+    Ok(mirror)
 }

@@ -1,6 +1,7 @@
 //! A simulated apiserver with a collection of config maps, and the files by which weir finds it, from this process or from
 //! another one. It is upstream in every measurement that has one, so its own work is to be kept out of the figures.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
@@ -66,11 +67,9 @@ impl Simulated {
     pub async fn start(collection: Collection) -> Result<Self> {
         let (sim, resource) = filled(collection)?;
         let (tls, files) = (ServerTls::self_made()?, Files::new()?);
-        let handle = sim.serve(0, Listen { listener: None, tls: Some(tls.config) }).await?;
-        let url = format!("https://{}", handle.addr());
-        let ca_file = files.write("upstream-ca.pem", &tls.ca_pem.context("a CA of its own")?)?;
-        let kubeconfig = files.write("kubeconfig", &kubeconfig(&url, &ca_file))?;
-        Ok(Self { sim, origin: Origin { kubeconfig, url }, files, resource, _handle: handle })
+        let handle = sim.serve(0, Listen { listener: None, tls: Some(tls.config.clone()) }).await?;
+        let origin = Origin::write(&files, handle.addr(), &tls)?;
+        Ok(Self { sim, origin, files, resource, _handle: handle })
     }
 
     /// Changes one object.
@@ -87,6 +86,13 @@ impl Simulated {
 // === impl Origin ===
 
 impl Origin {
+    /// Writes a kubeconfig that leads to a listener.
+    pub(crate) fn write(files: &Files, address: SocketAddr, tls: &ServerTls) -> Result<Self> {
+        let url = format!("https://{address}");
+        let ca_file = files.write("upstream-ca.pem", tls.ca_pem.as_ref().context("a CA of its own")?)?;
+        Ok(Self { kubeconfig: files.write("kubeconfig", &kubeconfig(&url, &ca_file))?, url })
+    }
+
     /// Connections to it, of one process.
     pub async fn reach(&self, lifecycle: &Lifecycle) -> Result<Upstream> {
         let origin = Found::Kubeconfig { path: Some(self.kubeconfig.clone()), context: None };
@@ -107,7 +113,7 @@ impl Collection {
 // === impl Files ===
 
 impl Files {
-    fn new() -> Result<Self> {
+    pub(crate) fn new() -> Result<Self> {
         let path = std::env::temp_dir().join(format!("weir-bench-{}", std::process::id()));
         std::fs::create_dir_all(&path).with_context(|| format!("make {}", path.display()))?;
         Ok(Self(path))

@@ -1,23 +1,30 @@
 //! The bounds that the design promises, measured: `cargo bench -p weir-bench --bench bounds`, or with the name of one
 //! measurement behind `--`. Each runs in a process of its own, since memory that one has used would be counted for the
 //! next; clients run in further ones. A broken bound that does not depend on the machine ends with exit code 1.
+//! `curves`, `large-cluster` and `throughput` take the word `small` after their name, to be tried in a debug build.
 
+mod curves;
 mod decisions;
 mod fan_in;
 mod frontiers;
+mod large_cluster;
 mod matching;
 mod memory;
 mod node_memory;
 mod readers;
 mod replay;
+mod rig;
 mod roles;
 mod shards;
+mod throughput;
 mod workers;
 
 use std::ffi::OsString;
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context as _, Result, bail};
+
+use self::rig::Scale;
 
 /// The same allocator with the same options as in the binary: resident bytes are a property of both.
 #[cfg(not(target_env = "msvc"))]
@@ -31,7 +38,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 pub static MALLOC_CONF: &[u8] = b"background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0\0";
 
 /// The measurements, in the order in which they run.
-const ALL: [&str; 9] = [
+const ALL: [&str; 12] = [
     "decisions",
     "memory",
     "fan-in",
@@ -41,6 +48,9 @@ const ALL: [&str; 9] = [
     "node-memory",
     "frontiers",
     "replay",
+    "curves",
+    "large-cluster",
+    "throughput",
 ];
 
 fn main() -> ExitCode {
@@ -86,6 +96,10 @@ fn one(name: &str, rest: &[String]) -> Result<bool> {
             "node-memory" => node_memory::measure().await,
             "frontiers" => frontiers::measure().await,
             "replay" => replay::measure().await,
+            "curves" => curves::measure(Scale::read(rest)?).await,
+            "large-cluster" => large_cluster::measure(Scale::read(rest)?).await,
+            "throughput" => throughput::measure(Scale::read(rest)?).await,
+            "weir" => rig::serve(rest).await,
             "watchers" => fan_in::watchers(rest).await,
             "readers" => readers::readers(rest).await,
             "node" => roles::node(rest).await,

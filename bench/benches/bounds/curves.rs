@@ -1,0 +1,89 @@
+//! How weir's processor time for an update grows with one thing at a time: linearly at most with what the update must touch, and
+//! not with anything else. The time is that of the whole process, so at low rates most of it is waking up and system calls.
+
+use anyhow::{Context as _, Result};
+use weir_bench::growth::exponent;
+use weir_bench::report::{Table, Verdict};
+
+use crate::rig::{Load, Scale};
+
+/// By how much an exponent may exceed its bound: 1.6 times the cost for ten times the size, for caches, trees and noise.
+const ALLOWANCE: f64 = 0.2;
+
+struct Curve {
+    what: &'static str,
+    sizes: &'static [u64],
+    /// The exponent that the design promises.
+    bound: f64,
+    vary: fn(&mut Load, u64),
+}
+
+const CURVES: [Curve; 6] = [
+    Curve {
+        what: "watchers of everything",
+        sizes: &[1, 10, 100, 1_000, 10_000],
+        bound: 1.0,
+        // A rate that two cores hold at the last point; watchers that lag would get their events in cheaper batches.
+        vary: |load, watchers| (load.watchers, load.rate) = (watchers, 10),
+    },
+    Curve {
+        what: "interests, of which one matches",
+        sizes: &[1, 10, 100, 1_000, 10_000],
+        bound: 0.0,
+        vary: |load, nodes| (load.watchers, load.shape.nodes) = (nodes, nodes),
+    },
+    // Every shard has to say that it has nothing at a revision.
+    Curve { what: "shards", sizes: &[1, 4, 16], bound: 1.0, vary: |load, shards| load.shards = shards },
+    Curve {
+        what: "objects of 300 bytes",
+        sizes: &[1_000, 10_000, 100_000, 1_000_000],
+        bound: 0.0,
+        vary: |load, objects| (load.shape.objects, load.shape.bytes) = (objects, 0),
+    },
+    Curve {
+        what: "bytes of each of 1,000 objects",
+        sizes: &[1_000, 10_000, 100_000],
+        bound: 1.0,
+        vary: |load, bytes| (load.shape.objects, load.shape.bytes) = (1_000, bytes as usize),
+    },
+    Curve {
+        what: "updates a second",
+        sizes: &[100, 1_000, 10_000, 50_000],
+        bound: 0.0,
+        vary: |load, rate| load.rate = rate,
+    },
+];
+
+/// Runs the measurement.
+pub(crate) async fn measure(scale: Scale) -> Result<bool> {
+    let title =
+        "CPU for an update, socket to socket; unless varied: 10,000 pods of 1 KB, 4 shards, 1 watcher";
+    let mut table = Table::new(&scale.title(title))?;
+    for curve in &CURVES {
+        curve.measure(&mut table, scale).await?;
+    }
+    Ok(table.holds())
+}
+
+// === impl Curve ===
+
+impl Curve {
+    async fn measure(&self, table: &mut Table, scale: Scale) -> Result<()> {
+        let (mut points, mut are_held) = (Vec::new(), true);
+        for size in self.sizes.iter().copied() {
+            let (mut load, what) = (Load::USUAL, format!("{}: {size}", self.what));
+            (self.vary)(&mut load, size);
+            let measured = load.measure(scale).await.with_context(|| what.clone())?;
+            let void = if measured.is_held() { "" } else { "; VOID, the rate was not held" };
+            table.figure(&what, &format!("{measured}{void}"))?;
+            are_held &= measured.is_held();
+            points.push((size as f64, measured.micros_per_update()));
+        }
+        let (all, last) = (exponent(&points), exponent(&points[points.len() - 2..]));
+        table.bound(
+            &format!("**{}: exponent**", self.what),
+            (&format!("{all:.2}; of the last step {last:.2}"), &format!("{} + {ALLOWANCE}", self.bound)),
+            Verdict::of_timing(are_held && all.max(last) <= self.bound + ALLOWANCE),
+        )
+    }
+}

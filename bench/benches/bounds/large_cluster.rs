@@ -1,0 +1,41 @@
+//! What decides at 15,000 nodes: each watches all services and all endpoint slices, so 100 updates a second are 1.5 million
+//! deliveries. Over sockets that is 1.6 GB a second to encrypt and, on the same machine, to decrypt; so beside it stand the share
+//! of one proxy among 30, and all cursors without their sockets.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use weir_bench::memory::Mega;
+use weir_bench::report::{Table, Verdict};
+use weir_bench::scripted::Resource;
+
+use crate::rig::{Load, Scale, Way};
+
+const LOAD: Load = Load {
+    resources: &[Resource::SERVICES, Resource::SLICES],
+    rate: 100,
+    // A quarter of a second: watchers that lag further do not count as served.
+    most_under_way: 25,
+    length: Duration::from_secs(10),
+    ..Load::USUAL
+};
+
+/// The cursors are last, since they stay in this process until it ends.
+const ROWS: [(&str, u64, Way); 3] = [
+    ("500 nodes, a connection each", 500, Way::Sockets { sharing: 1 }),
+    ("15,000 nodes, 50 on a connection", 15_000, Way::Sockets { sharing: 50 }),
+    ("15,000 nodes as cursors, without sockets", 15_000, Way::Cursors),
+];
+
+/// Runs the measurement.
+pub(crate) async fn measure(scale: Scale) -> Result<bool> {
+    let title =
+        "every node watches 10,000 services and 10,000 endpoint slices of 1 KB, one hub for each kind";
+    let mut table = Table::new(&scale.title(title))?;
+    for (what, watchers, way) in ROWS {
+        let measured = Load { watchers, way, ..LOAD }.measure(scale).await.context(what)?;
+        let figures = format!("{measured}; RSS {}", Mega(measured.rss));
+        table.bound(what, (&figures, "95 % of 100 updates/s"), Verdict::of_timing(measured.is_held()))?;
+    }
+    Ok(table.holds())
+}

@@ -1,0 +1,242 @@
+//! Updates from a scripted upstream through the whole of weir to watchers that check each of them. weir is a new process for
+//! every load, and only its processor time is counted; upstream and watchers are this process, on the same cores.
+
+mod server;
+mod watchers;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use tokio::time::{Instant, sleep, sleep_until};
+use weir_bench::cpu::{self, Share};
+use weir_bench::scripted::{Resource, Script, Scripted, Shape};
+use weir_daemon::{Lifecycle, StopCause};
+
+use self::server::Server;
+pub(crate) use self::server::{Kept, serve};
+use self::watchers::Heard;
+
+/// How often it is looked whether watchers have caught up. They wake nobody, which would cost as much as their reading.
+const LOOK_EVERY: Duration = Duration::from_millis(1);
+/// How long they may take for that after the last update.
+const DRAIN_LIMIT: Duration = Duration::from_secs(60);
+/// Before a measurement the same load runs for this part of its length.
+const WARM_UP_PART: u32 = 5;
+/// Below this share of its rate a figure is not one of that rate.
+const HELD: f64 = 0.95;
+
+/// What weir is given to do.
+#[derive(Clone, Copy)]
+pub(crate) struct Load {
+    /// The collections; updates go to them in turn.
+    pub(crate) resources: &'static [Resource],
+    pub(crate) shape: Shape,
+    pub(crate) shards: u64,
+    pub(crate) kept: Kept,
+    /// Watchers of each collection; a multiple of the nodes.
+    pub(crate) watchers: u64,
+    pub(crate) way: Way,
+    /// Updates a second.
+    pub(crate) rate: u64,
+    /// Updates that may be on their way to the average watcher. Further ones wait, and the rate is not held.
+    pub(crate) most_under_way: u64,
+    pub(crate) length: Duration,
+}
+
+/// How events come to watchers.
+#[derive(Clone, Copy)]
+pub(crate) enum Way {
+    /// Over TLS and HTTP/2, so many watchers sharing a connection.
+    Sockets { sharing: u64 },
+    /// Watchers take the bodies of their watches themselves. All is one process then, and all of it is counted.
+    Cursors,
+}
+
+/// Whether a measurement is made, or only tried.
+#[derive(Clone, Copy)]
+pub(crate) enum Scale {
+    Full,
+    /// A hundredth of the load, which a debug build can bear. Its figures mean nothing.
+    Small,
+}
+
+/// What a load came to.
+pub(crate) struct Measured {
+    load: Load,
+    updates: u64,
+    /// Until the last delivery.
+    took: Duration,
+    cpu: Duration,
+    /// Of this process.
+    own_cpu: Duration,
+    /// Resident bytes of weir at the end.
+    pub(crate) rss: usize,
+    /// Updates in the window of the first collection at the end.
+    pub(crate) window: u64,
+}
+
+struct Rig {
+    load: Load,
+    scripts: Vec<Arc<Script>>,
+    heard: Arc<Heard>,
+    released: u64,
+}
+
+// === impl Scale ===
+
+impl Scale {
+    /// Reads what follows the name of a measurement.
+    pub(crate) fn read(arguments: &[String]) -> Result<Self> {
+        match arguments {
+            [] => Ok(Self::Full),
+            [word] if word == "small" => Ok(Self::Small),
+            _ => bail!("only \"small\" may follow the name of the measurement"),
+        }
+    }
+
+    /// The title of a table at this scale.
+    pub(crate) fn title(self, title: &str) -> String {
+        match self {
+            Self::Full => title.to_owned(),
+            Self::Small => format!("TRIAL at a hundredth of the stated load: {title}"),
+        }
+    }
+
+    fn apply(self, load: Load) -> Load {
+        let Self::Small = self else { return load };
+        let less = |count: u64| count.div_ceil(100);
+        let shape = Shape { objects: less(load.shape.objects), nodes: less(load.shape.nodes), ..load.shape };
+        Load {
+            shape,
+            watchers: less(load.watchers),
+            rate: less(load.rate).max(20),
+            length: load.length / 10,
+            ..load
+        }
+    }
+}
+
+// === impl Load ===
+
+impl Load {
+    /// What measurements vary.
+    pub(crate) const USUAL: Self = Self {
+        resources: &[Resource::PODS],
+        shape: Shape { objects: 10_000, bytes: 1_000, nodes: 1 },
+        shards: 4,
+        kept: Kept::Default,
+        watchers: 1,
+        way: Way::Sockets { sharing: 100 },
+        rate: 500,
+        // 20 MB of events of 1 KB, well within the 64 MiB of a feed's ring.
+        most_under_way: 20_000,
+        length: Duration::from_millis(2_500),
+    };
+
+    /// Starts everything, measures, and ends it. Fails unless every watcher received each of its updates once and in order.
+    pub(crate) async fn measure(self, scale: Scale) -> Result<Measured> {
+        weir_daemon::limits::raise_open_files()?;
+        let (load, lifecycle) = (scale.apply(self), Lifecycle::new());
+        let script = |resource: &Resource| Arc::new(Script::new(*resource, load.shape));
+        let scripts: Vec<_> = load.resources.iter().map(script).collect();
+        let upstream = Scripted::start(scripts.clone(), &lifecycle).await?;
+        let mut rig = Rig { load, scripts, heard: Arc::default(), released: 0 };
+        let mut server = Box::pin(rig.start(&upstream, &lifecycle)).await?;
+        let measured = rig.measure(&mut server).await;
+        server.end().await?;
+        lifecycle.stop(StopCause::Asked);
+        measured
+    }
+
+    fn deliveries_per_update(&self) -> u64 {
+        self.watchers / self.shape.nodes
+    }
+}
+
+// === impl Rig ===
+
+impl Rig {
+    async fn measure(&mut self, server: &mut Server) -> Result<Measured> {
+        let load = self.load;
+        self.update(load.length / WARM_UP_PART).await.context("warm up")?;
+        let (before, own, begun) = (server.state().await?, cpu::used(), Instant::now());
+        let updates = self.update(load.length).await?;
+        let (took, own_cpu, after) = (begun.elapsed(), cpu::used() - own, server.state().await?);
+        ensure!(after.hubs == load.shape.nodes, "{} hubs for {} interests", after.hubs, load.shape.nodes);
+        Ok(Measured {
+            load,
+            updates,
+            took,
+            cpu: after.cpu - before.cpu,
+            own_cpu,
+            rss: after.rss,
+            window: after.window,
+        })
+    }
+
+    /// Releases updates when they are due, for so long, and waits for their deliveries; how many there were.
+    async fn update(&mut self, length: Duration) -> Result<u64> {
+        let (begun, first, rate) = (Instant::now(), self.released, self.load.rate as f64);
+        while begun.elapsed() < length {
+            let due = (begun.elapsed().as_secs_f64() * rate) as u64 + 1;
+            self.release((first + due).min(self.delivered()? + self.load.most_under_way));
+            let next = begun + Duration::from_secs_f64(due as f64 / rate).min(length);
+            // Always until a later tick of the timer, or this would spin at high rates.
+            sleep_until(next.max(Instant::now() + LOOK_EVERY / 10)).await;
+        }
+        while self.delivered()? < self.released {
+            ensure!(begun.elapsed() < length + DRAIN_LIMIT, "deliveries are missing");
+            sleep(LOOK_EVERY).await;
+        }
+        Ok(self.released - first)
+    }
+
+    fn release(&mut self, updates: u64) {
+        self.released = updates;
+        for (turn, script) in (0..).zip(&self.scripts) {
+            script.release(updates.saturating_sub(turn).div_ceil(self.scripts.len() as u64));
+        }
+    }
+
+    fn delivered(&self) -> Result<u64> {
+        Ok(self.heard.deliveries()? / self.load.deliveries_per_update())
+    }
+}
+
+// === impl Measured ===
+
+impl Measured {
+    /// Updates a second that came to all their watchers.
+    pub(crate) fn rate(&self) -> f64 {
+        self.updates as f64 / self.took.as_secs_f64()
+    }
+
+    /// Whether that is the rate that was asked for.
+    pub(crate) fn is_held(&self) -> bool {
+        self.rate() >= HELD * self.load.rate as f64
+    }
+
+    /// weir's processor time for an update.
+    pub(crate) fn micros_per_update(&self) -> f64 {
+        self.cpu.as_secs_f64() * 1e6 / self.updates as f64
+    }
+}
+
+impl fmt::Display for Measured {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (each, deliveries) = (self.micros_per_update(), self.load.deliveries_per_update());
+        write!(f, "{each:.1} µs an update")?;
+        if deliveries > 1 {
+            write!(f, ", {:.2} µs a delivery", each / deliveries as f64)?;
+        }
+        write!(f, " at {:.0}/s; {} of a core", self.rate(), Share::of(self.cpu, self.took))?;
+        match self.load.way {
+            Way::Sockets { .. } => {
+                write!(f, " (upstream and watchers {})", Share::of(self.own_cpu, self.took))
+            }
+            Way::Cursors => f.write_str(" (upstream and watchers included)"),
+        }
+    }
+}

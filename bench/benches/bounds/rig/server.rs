@@ -1,0 +1,112 @@
+//! The weir of a rig: a process of its own, unless its watchers need to reach into it.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use weir_bench::cpu;
+use weir_bench::load::servers::ServerPid;
+use weir_bench::scripted::Resource;
+use weir_bench::served::Weir;
+use weir_bench::simulated::Origin;
+use weir_core::WindowBounds;
+use weir_daemon::Lifecycle;
+
+use super::Load;
+use crate::workers::{Worker, next_told, say};
+
+/// How much history stores keep.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Kept {
+    /// weir's default: never less than 75 s, so all that a measurement writes.
+    Default,
+    /// The same without that minimum: old versions are dropped as fast as new ones come.
+    Short,
+}
+
+/// Where weir runs.
+pub(super) enum Server {
+    Apart(Worker),
+    Here(Weir),
+}
+
+/// What weir has used and holds; hubs and window are those of its first mirror.
+pub(super) struct State {
+    pub(super) cpu: Duration,
+    pub(super) rss: usize,
+    pub(super) hubs: u64,
+    pub(super) window: u64,
+}
+
+// === impl Kept ===
+
+impl Kept {
+    pub(super) fn bounds(self) -> WindowBounds {
+        match self {
+            Self::Default => WindowBounds::default(),
+            Self::Short => WindowBounds { min_age: Duration::ZERO, ..WindowBounds::default() },
+        }
+    }
+}
+
+// === impl Server ===
+
+impl Server {
+    /// Starts the process, which writes its CA to a file; with its address.
+    pub(super) async fn apart(load: &Load, origin: &Origin, ca_file: &Path) -> Result<(Self, SocketAddr)> {
+        let mut arguments = vec![
+            origin.kubeconfig.display().to_string(),
+            origin.url.clone(),
+            ca_file.display().to_string(),
+            load.shards.to_string(),
+            load.kept.bounds().min_age.as_secs().to_string(),
+        ];
+        arguments.extend(load.resources.iter().map(|resource| resource.plural.to_owned()));
+        let mut worker = Worker::of_role("weir", &arguments)?;
+        let address = worker.said("listens").await?.parse()?;
+        Ok((Self::Apart(worker), address))
+    }
+
+    pub(super) async fn state(&mut self) -> Result<State> {
+        let numbers = match self {
+            Self::Apart(worker) => worker.ask("state").await?,
+            Self::Here(weir) => numbers(weir)?.to_vec(),
+        };
+        let [micros, rss, hubs, window] = numbers[..] else { bail!("four numbers were due") };
+        Ok(State { cpu: Duration::from_micros(micros), rss: rss as usize, hubs, window })
+    }
+
+    pub(super) async fn end(self) -> Result<()> {
+        match self {
+            Self::Apart(worker) => worker.end().await,
+            Self::Here(_) => Ok(()),
+        }
+    }
+}
+
+/// The process: says where it listens, and its state whenever it is asked.
+pub(crate) async fn serve(arguments: &[String]) -> Result<bool> {
+    let [kubeconfig, url, ca_file, shards, min_age, resources @ ..] = arguments else {
+        bail!("weir KUBECONFIG URL CA SHARDS MIN_AGE RESOURCE…")
+    };
+    let origin = Origin { kubeconfig: kubeconfig.into(), url: url.clone() };
+    let ids = resources.iter().map(|plural| Resource::named(plural).map(Resource::mirror));
+    let ids: Vec<_> = ids.collect::<Option<_>>().context("a resource without a script")?;
+    let bounds = WindowBounds { min_age: Duration::from_secs(min_age.parse()?), ..WindowBounds::default() };
+    let weir = Weir::start(&origin, &ids, (shards.parse()?, bounds), &Lifecycle::new()).await?;
+    std::fs::write(ca_file, &weir.ca_pem)?;
+    say(&format!("listens {}", weir.address))?;
+    while next_told().await?.is_some() {
+        say(&format!("state {}", numbers(&weir)?.map(|number| number.to_string()).join(" ")))?;
+    }
+    Ok(true)
+}
+
+/// Resident bytes are the kernel's running count: adding up pages would take time that is then counted.
+fn numbers(weir: &Weir) -> Result<[u64; 4]> {
+    let (micros, rss) = (cpu::used().as_micros() as u64, ServerPid(std::process::id()).used()?.rss);
+    let mirror = weir.mirrors.first().context("no mirror")?;
+    let window = mirror.window().context("no window")?;
+    Ok([micros, rss, mirror.fanout().interests() as u64, window.frontier.get() - window.floor.get()])
+}

@@ -1,0 +1,45 @@
+//! Updates of 1 KB through feed, shards and merge to one watcher, with TLS on both sides, for 20 s. The window matters: the
+//! default one keeps all of them, some 3 GB, and frees nothing in that time; the short one is in its steady state.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use weir_bench::memory::Mega;
+use weir_bench::report::{Table, Verdict};
+use weir_bench::scripted::Shape;
+
+use crate::rig::{Kept, Load, Measured, Scale};
+
+const LEAST_RATE: u64 = 100_000;
+
+const STEADY: Load = Load {
+    shape: Shape { objects: 100_000, ..Load::USUAL.shape },
+    rate: LEAST_RATE,
+    length: Duration::from_secs(20),
+    ..Load::USUAL
+};
+
+/// More than can be taken, so the watcher sets the pace; it stays within the 4,096 events of its hub.
+const FLAT_OUT: Load = Load { kept: Kept::Short, rate: 20 * LEAST_RATE, most_under_way: 4_000, ..STEADY };
+
+/// Runs the measurement.
+pub(crate) async fn measure(scale: Scale) -> Result<bool> {
+    let title =
+        "updates of 100,000 pods of 1 KB in turn, through feed, 4 shards and merge to one watcher, 20 s";
+    let mut table = Table::new(&scale.title(title))?;
+    let most = FLAT_OUT.measure(scale).await?;
+    let verdict = Verdict::of_timing(most.rate() >= LEAST_RATE as f64);
+    table.bound(
+        "as fast as they are delivered, window without its 75 s",
+        (&figures(&most), "100,000/s"),
+        verdict,
+    )?;
+    let steady = STEADY.measure(scale).await?;
+    let verdict = Verdict::of_timing(steady.is_held());
+    table.bound("100,000/s by a schedule, default window", (&figures(&steady), "95 % of it"), verdict)?;
+    Ok(table.holds())
+}
+
+fn figures(measured: &Measured) -> String {
+    format!("{measured}; {} updates in the window, RSS {}", measured.window, Mega(measured.rss))
+}

@@ -1,0 +1,24 @@
+//! How a cost grows: the exponent k of `cost = c · size^k`. A fixed cost flattens a fit over the whole curve and can hide a steep
+//! end, so the last step is worth a fit of its own.
+
+/// The slope of the least-squares line through the logarithms of sizes and costs; not a number without two sizes.
+pub fn exponent(points: &[(f64, f64)]) -> f64 {
+    let logarithms = || points.iter().map(|(size, cost)| (size.ln(), cost.ln()));
+    let mean = logarithms().map(|(x, _)| x).sum::<f64>() / points.len() as f64;
+    let covariance: f64 = logarithms().map(|(x, y)| (x - mean) * y).sum();
+    let variance: f64 = logarithms().map(|(x, _)| (x - mean).powi(2)).sum();
+    covariance / variance
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_power_law_gives_its_exponent() {
+        for wanted in [-0.5, 0.0, 1.0, 2.0] {
+            let points = [1.0, 4.0, 100.0_f64].map(|size| (size, 7.0 * size.powf(wanted)));
+            assert!((exponent(&points) - wanted).abs() < 1e-9, "{wanted}");
+        }
+    }
+}

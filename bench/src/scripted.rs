@@ -1,0 +1,140 @@
+//! An upstream whose collections follow scripts, over TLS and HTTP/2. The simulated apiserver parses, merges and keeps what is
+//! written, which costs more than weir spends on it; this one only copies bytes. It answers the lists and watches of a feed,
+//! and passes all else (discovery, reviews) to a simulated apiserver that is empty.
+
+mod script;
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use http::{Request, Response, Uri};
+use http_body::Frame;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use hyper::body::Incoming;
+use hyper::client::conn::http2::{SendRequest, handshake};
+use hyper::server::conn::http2::Builder;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::TlsAcceptor;
+use weir_daemon::Lifecycle;
+use weir_daemon::tls::ServerTls;
+use weir_sim::{ClusterConfig, Handle, Listen, ResourceInfo, Scope, Sim, SimConfig};
+use weir_upstream::TaskExecutor;
+
+pub use self::script::{Expected, LISTED_AT, Resource, Script, Shape};
+use crate::simulated::{Files, Origin};
+
+/// Upstream. It listens until its lifecycle stops.
+pub struct Scripted {
+    /// How it is found.
+    pub origin: Origin,
+    /// A place for further files.
+    pub files: Files,
+    _handle: Handle,
+}
+
+#[derive(Clone)]
+struct Front {
+    scripts: Vec<Arc<Script>>,
+    sim: SendRequest<Incoming>,
+    tls: TlsAcceptor,
+    lifecycle: Lifecycle,
+}
+
+type Body = UnsyncBoxBody<Bytes, hyper::Error>;
+
+// === impl Scripted ===
+
+impl Scripted {
+    /// Listens, and writes a kubeconfig that leads here.
+    pub async fn start(scripts: Vec<Arc<Script>>, lifecycle: &Lifecycle) -> Result<Self> {
+        let handle = empty_sim(&scripts).serve(0, Listen::default()).await?;
+        let stream = TcpStream::connect(handle.addr()).await?;
+        stream.set_nodelay(true)?;
+        let executor = TaskExecutor::until_stop(lifecycle.clone(), "stream");
+        let (sim, connection) = handshake(executor, TokioIo::new(stream)).await?;
+        lifecycle.spawn("connection", async move { drop(connection.await) });
+        let (tls, files) = (ServerTls::self_made()?, Files::new()?);
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let origin = Origin::write(&files, listener.local_addr()?, &tls)?;
+        let front = Front { scripts, sim, tls: tls.config.into(), lifecycle: lifecycle.clone() };
+        lifecycle.spawn("upstream", front.accept(listener));
+        Ok(Self { origin, files, _handle: handle })
+    }
+}
+
+// === impl Front ===
+
+impl Front {
+    async fn accept(self, listener: TcpListener) {
+        while let Some(Ok((stream, _))) = self.lifecycle.token().run_until_cancelled(listener.accept()).await
+        {
+            let served = Box::pin(self.clone().serve(stream));
+            // A connection that fails shows as updates that do not come.
+            self.lifecycle.spawn("connection", async move { drop(served.await) });
+        }
+    }
+
+    async fn serve(self, stream: TcpStream) -> Result<()> {
+        stream.set_nodelay(true)?;
+        let stream = TokioIo::new(self.tls.accept(stream).await?);
+        let builder = Builder::new(TaskExecutor::until_stop(self.lifecycle.clone(), "stream"));
+        Ok(builder.serve_connection(stream, service_fn(move |request| self.clone().answer(request))).await?)
+    }
+
+    async fn answer(mut self, request: Request<Incoming>) -> Result<Response<Body>> {
+        if let Some(body) = self.scripted(request.uri())? {
+            return Ok(Response::builder().header("content-type", "application/json").body(body)?);
+        }
+        Ok(self.sim.send_request(request).await?.map(Body::new))
+    }
+
+    /// The answer of a script, if it is one's to give. A feed uses selectors only to ask for what does not exist.
+    fn scripted(&self, uri: &Uri) -> Result<Option<Body>> {
+        let is_asked =
+            |script: &&Arc<Script>| uri.path().rsplit('/').next() == Some(script.resource().plural);
+        let Some(script) = self.scripts.iter().find(is_asked) else { return Ok(None) };
+        let number = |name| parameter(uri, name).and_then(|text| text.parse::<u64>().ok());
+        let needed = |name| number(name).with_context(|| format!("{uri} lacks {name}"));
+        Ok(match (parameter(uri, "watch"), parameter(uri, "fieldSelector")) {
+            (None, None) => Some(whole(script.page(number("continue").unwrap_or(0), needed("limit")?))),
+            (None, Some(_)) => Some(whole(script.empty_list())),
+            (Some(_), None) => {
+                let from = needed("resourceVersion")?.saturating_sub(LISTED_AT.get());
+                Some(watch(script.clone(), from, Duration::from_secs(needed("timeoutSeconds")?)))
+            }
+            (Some(_), Some(_)) => None,
+        })
+    }
+}
+
+fn empty_sim(scripts: &[Arc<Script>]) -> Sim {
+    let info = |resource: Resource| {
+        ResourceInfo::built_in(resource.mirror().resource, resource.kind, Scope::Namespaced)
+    };
+    let resources = scripts.iter().map(|script| info(script.resource())).collect();
+    let cluster = ClusterConfig { instances: 1, resources, ..ClusterConfig::default() };
+    Sim::new(SimConfig { cluster, ..SimConfig::default() })
+}
+
+fn parameter<'a>(uri: &'a Uri, name: &str) -> Option<&'a str> {
+    uri.query()?.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+}
+
+fn whole(text: String) -> Body {
+    Body::new(Full::from(text).map_err(|never| match never {}))
+}
+
+fn watch(script: Arc<Script>, from: u64, length: Duration) -> Body {
+    let pieces = stream::unfold((script, from), |(script, from)| async move {
+        let (lines, next) = script.lines(from).await;
+        Some((Ok(Frame::data(Bytes::from(lines))), (script, next)))
+    });
+    Body::new(StreamBody::new(pieces.take_until(tokio::time::sleep(length))))
+}

@@ -1,0 +1,243 @@
+//! A collection in which every update follows from its number, so nothing is stored. All events have the same length, with the
+//! revision in the same place: a watcher checks them without parsing, and leaves the machine to weir.
+
+use std::fmt::Write as _;
+use std::ops::Range;
+
+use anyhow::{Result, ensure};
+use tokio::sync::watch;
+use weir_core::{MirrorId, ResourceVersion};
+
+/// The revision before the first update; the following nine billion have as many digits.
+pub const LISTED_AT: ResourceVersion = ResourceVersion::new(1_000_000_000);
+
+/// From one updated object to the next. A prime: all have their turn, and neighbours in time are none in a store.
+const STRIDE: u64 = 7_919;
+
+/// Events that are due together are sent in pieces of about this size.
+const PIECE_BYTES: usize = 64 << 10;
+
+/// A namespaced resource of version v1.
+#[derive(Clone, Copy, Debug)]
+pub struct Resource {
+    group: &'static str,
+    /// Its name in paths.
+    pub plural: &'static str,
+    pub(super) kind: &'static str,
+}
+
+/// What a collection looks like. Whatever their kind, its objects have the body of a pod.
+#[derive(Clone, Copy, Debug)]
+pub struct Shape {
+    /// How many objects; a multiple of `nodes`.
+    pub objects: u64,
+    /// About how many bytes each has; some 300 at least.
+    pub bytes: usize,
+    /// Over how many nodes they are spread.
+    pub nodes: u64,
+}
+
+/// A collection, and how many of its updates have happened.
+#[derive(Debug)]
+pub struct Script {
+    resource: Resource,
+    shape: Shape,
+    type_fields: String,
+    settings: String,
+    released: watch::Sender<u64>,
+}
+
+/// What a watcher has to receive next.
+#[derive(Clone, Debug)]
+pub struct Expected {
+    line_bytes: usize,
+    /// Where in a line the revision stands.
+    digits: Range<usize>,
+    step: u64,
+    next: u64,
+    /// How much of the present line has come, and the number that its digits make so far.
+    read: (usize, u64),
+}
+
+// === impl Resource ===
+
+impl Resource {
+    /// Pods, which alone can be selected by node.
+    pub const PODS: Self = Self { group: "", plural: "pods", kind: "Pod" };
+    /// Services.
+    pub const SERVICES: Self = Self { group: "", plural: "services", kind: "Service" };
+    /// Endpoint slices.
+    pub const SLICES: Self =
+        Self { group: "discovery.k8s.io", plural: "endpointslices", kind: "EndpointSlice" };
+
+    /// The one with this plural.
+    pub fn named(plural: &str) -> Option<Self> {
+        [Self::PODS, Self::SERVICES, Self::SLICES].into_iter().find(|resource| resource.plural == plural)
+    }
+
+    /// Its mirror in JSON.
+    pub fn mirror(self) -> MirrorId {
+        MirrorId::json(self.group, "v1", self.plural)
+    }
+}
+
+// === impl Script ===
+
+impl Script {
+    /// Before its first update.
+    pub fn new(resource: Resource, shape: Shape) -> Self {
+        const SETTING: &str = r#",{"name":"SETTING","value":"0123456789abcdef0123456789abcdef"}"#;
+        let version = resource.mirror().resource.api_version();
+        let type_fields = format!(r#""kind":"{}","apiVersion":"{version}","#, resource.kind);
+        let bare =
+            Self { resource, shape, type_fields, settings: String::new(), released: watch::Sender::new(0) };
+        let mut object = String::new();
+        bare.push_fields(&mut object, 0, LISTED_AT.get());
+        let settings = SETTING.repeat(shape.bytes.saturating_sub(object.len()).div_ceil(SETTING.len()));
+        Self { settings, ..bare }
+    }
+
+    /// What it is a collection of.
+    pub fn resource(&self) -> Resource {
+        self.resource
+    }
+
+    /// Lets updates happen until there were so many.
+    pub fn release(&self, updates: u64) {
+        self.released.send_if_modified(|released| std::mem::replace(released, updates) != updates);
+    }
+
+    /// The path of a watcher's watch, and what has to come in it. Watchers take the nodes in turn, if there are several.
+    pub fn watch(&self, watcher: u64) -> (String, Expected) {
+        let (nodes, collection) = (self.shape.nodes, self.resource.mirror().resource.collection_path());
+        let first = watcher % nodes;
+        let mut path = format!("{collection}?watch=true&resourceVersion={LISTED_AT}");
+        if nodes > 1 {
+            path += &format!("&fieldSelector=spec.nodeName%3Dnode-{:05}", first * STRIDE % nodes);
+        }
+        let (mut line, next) = (String::new(), revision(first));
+        self.push_line(&mut line, first);
+        let start = line.find(&format!("\"{next}\"")).expect("an event has its revision") + 1;
+        let digits = start..start + next.to_string().len();
+        (path, Expected { line_bytes: line.len(), digits, step: nodes, next, read: (0, 0) })
+    }
+
+    /// A page of the list before the first update.
+    pub(super) fn page(&self, from: u64, limit: u64) -> String {
+        let (end, mut items) = ((from + limit).min(self.shape.objects), String::new());
+        for number in from..end {
+            items.push_str(if number == from { "{" } else { ",{" });
+            self.push_fields(&mut items, number, LISTED_AT.get());
+            items.push('}');
+        }
+        let next = if end < self.shape.objects { format!(r#","continue":"{end}""#) } else { String::new() };
+        self.list(LISTED_AT.get(), &next, &items)
+    }
+
+    /// A list of nothing, at the present revision.
+    pub(super) fn empty_list(&self) -> String {
+        self.list(LISTED_AT.get() + *self.released.borrow(), "", "")
+    }
+
+    /// Waits for an update; some events from that one on, and the number of the update after them.
+    pub(super) async fn lines(&self, from: u64) -> (String, u64) {
+        let mut released = self.released.subscribe();
+        let end = *released.wait_for(|released| *released > from).await.expect("the sender is part of this");
+        let (mut lines, mut next) = (String::new(), from);
+        while next < end && lines.len() < PIECE_BYTES {
+            self.push_line(&mut lines, next);
+            next += 1;
+        }
+        (lines, next)
+    }
+
+    fn list(&self, rv: u64, more: &str, items: &str) -> String {
+        let (kind, version) = (self.resource.kind, self.resource.mirror().resource.api_version());
+        let metadata = format!(r#"{{"resourceVersion":"{rv}"{more}}}"#);
+        format!(r#"{{"kind":"{kind}List","apiVersion":"{version}","metadata":{metadata},"items":[{items}]}}"#)
+    }
+
+    fn push_line(&self, text: &mut String, update: u64) {
+        text.push_str(r#"{"type":"MODIFIED","object":{"#);
+        text.push_str(&self.type_fields);
+        self.push_fields(text, update * STRIDE % self.shape.objects, revision(update));
+        text.push_str("}}\n");
+    }
+
+    fn push_fields(&self, text: &mut String, number: u64, rv: u64) {
+        // Writing to a String cannot fail.
+        let _ = write!(
+            text,
+            concat!(
+                r#""metadata":{{"name":"web-{number:07}","namespace":"default","#,
+                r#""uid":"{number:08x}-7c1e-4b5a-9d3f-5e8a2c6b4f10","resourceVersion":"{rv}","#,
+                r#""labels":{{"app":"web","tier":"front"}}}},"#,
+                r#""spec":{{"containers":[{{"name":"web","env":[{{"name":"A"}}{settings}]}}],"#,
+                r#""nodeName":"node-{node:05}"}},"status":{{"phase":"Running"}}"#,
+            ),
+            number = number,
+            rv = rv,
+            settings = self.settings,
+            node = number % self.shape.nodes,
+        );
+    }
+}
+
+// === impl Expected ===
+
+impl Expected {
+    /// Takes a piece of the stream; how many events ended in it. Fails at one that is not the next, or has another length.
+    pub fn take(&mut self, mut piece: &[u8]) -> Result<u64> {
+        let mut events = 0;
+        while !piece.is_empty() {
+            let (at, rv) = self.read;
+            let (part, rest) = piece.split_at(piece.len().min(self.line_bytes - at));
+            let within = |place: usize| place.saturating_sub(at).min(part.len());
+            let digits = &part[within(self.digits.start)..within(self.digits.end)];
+            let rv = digits.iter().fold(rv, |rv, digit| rv * 10 + u64::from(digit.wrapping_sub(b'0')));
+            (self.read, piece) = ((at + part.len(), rv), rest);
+            if self.read.0 == self.line_bytes {
+                let is_right = rv == self.next && part.ends_with(b"\n");
+                ensure!(
+                    is_right,
+                    "{} was due, but this came: {:.300}",
+                    self.next,
+                    String::from_utf8_lossy(part)
+                );
+                (self.read, self.next, events) = ((0, 0), self.next + self.step, events + 1);
+            }
+        }
+        Ok(events)
+    }
+}
+
+fn revision(update: u64) -> u64 {
+    LISTED_AT.get() + 1 + update
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What the watcher of the second of four nodes makes of these updates.
+    fn heard(updates: &[u64], piece_bytes: usize) -> Result<u64> {
+        let script = Script::new(Resource::PODS, Shape { objects: 100, bytes: 1_000, nodes: 4 });
+        let (mut lines, (_, mut expected)) = (String::new(), script.watch(1));
+        updates.iter().for_each(|update| script.push_line(&mut lines, *update));
+        lines.as_bytes().chunks(piece_bytes).map(|piece| expected.take(piece)).sum()
+    }
+
+    #[test]
+    fn events_are_counted_however_they_are_cut() {
+        for piece_bytes in [1, 7, 1_000, 10_000] {
+            assert_eq!(heard(&[1, 5, 9], piece_bytes).unwrap(), 3);
+        }
+    }
+
+    #[test]
+    fn a_gap_a_repeat_and_the_event_of_another_node_are_wrong() {
+        for updates in [[1, 9], [1, 1], [1, 2]] {
+            assert!(heard(&updates, 7).is_err(), "{updates:?}");
+        }
+    }
+}
