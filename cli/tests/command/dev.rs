@@ -45,6 +45,8 @@ impl Running {
         let mut command = Command::new(assert_cmd::cargo::cargo_bin("weir"));
         command.args([first, "--listen", "127.0.0.1:0", "--write-kubeconfig"]);
         command.arg(directory.join("kubeconfig"));
+        // Tests keep to one connection, which one request in a thousand would end.
+        command.args(["--goaway-chance", "0"]);
         change(&mut command);
         // What weir leaves behind of its own would be here.
         command.env("TMPDIR", &directory).stdout(Stdio::piped());
