@@ -136,7 +136,12 @@ impl Interest {
 
     /// The value that an exact term requires of a selectable field, for the index by field.
     pub fn exact_field(&self) -> Option<(usize, &Arc<str>)> {
-        self.fields.iter().find_map(|term| match term.target {
+        self.exact_fields().next()
+    }
+
+    /// The same of all such terms.
+    pub fn exact_fields(&self) -> impl Iterator<Item = (usize, &Arc<str>)> {
+        self.fields.iter().filter_map(|term| match term.target {
             FieldTarget::Field(index) if !term.is_negated => Some((index, &term.value)),
             FieldTarget::Field(_) | FieldTarget::Name | FieldTarget::Namespace | FieldTarget::NeverSet => {
                 None

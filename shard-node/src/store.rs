@@ -83,7 +83,7 @@ pub struct Holdings {
     pub log_events: usize,
     /// Bytes that only the log keeps.
     pub log_bytes: usize,
-    /// Bytes of the indexes by fields.
+    /// Bytes of the indexes by fields and labels.
     pub index_bytes: usize,
 }
 

@@ -211,7 +211,7 @@ impl NodeCell {
         self.node.read().store().holdings()
     }
 
-    /// Whoever selects by a field makes a piece of its index, as long as it is not whole.
+    /// Whoever selects by a field or label makes a piece of its index, as long as it is not whole.
     fn extend_index(&self, interest: &Interest) {
         if self.node.read().store().lacks_index(interest) {
             self.node.write().extend_index(interest);

@@ -88,7 +88,7 @@ impl Held {
         keys.take_while(move |(key, _)| key.as_str().starts_with(&prefix))
     }
 
-    /// What of that has the value that the interest requires of a field, and perhaps more; `None` where no index finds it
+    /// What of that has the value that the interest requires of a field or label, and perhaps more; `None` where no index finds it
     /// sooner.
     pub(super) fn found(
         &self,

@@ -15,7 +15,6 @@ use weir_core::shard_selector::ShardSelector;
 use weir_core::statement::Statement;
 use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet, SourceId, WindowBounds};
 
-use super::snapshot::MAX_SCANNED;
 use super::{Holdings, Listed, Store};
 use crate::testing::{Pod, rv, table};
 use naive::{Naive, Step};
@@ -71,11 +70,11 @@ fn interests() -> Vec<Interest> {
     ]
 }
 
-fn chunk((list, at): (u64, u64), seq: u32, is_last: bool, objects: Vec<Arc<Object>>) -> ListChunk {
+pub(super) fn chunk((list, at): (u64, u64), seq: u32, is_last: bool, objects: Vec<Arc<Object>>) -> ListChunk {
     ListChunk { list: ListId(list), at: rv(at), seq, is_last, objects }
 }
 
-fn request(interest: &Interest, slots: SlotSet, at: ResourceVersion) -> SnapshotRequest {
+pub(super) fn request(interest: &Interest, slots: SlotSet, at: ResourceVersion) -> SnapshotRequest {
     let interest = Arc::new(interest.clone());
     SnapshotRequest { history: History::FIRST, interest, slots, at, from: None, max_objects: 2 }
 }
@@ -121,7 +120,9 @@ fn run(steps: &[Step], bounds: WindowBounds, ask: impl Fn(&Store, &Naive)) {
             }
         }
         // A part of it, so that some questions find the index unmade.
-        store.extend_index(interests().iter().find(|interest| interest.exact_field().is_some()).unwrap());
+        for interest in interests().iter().filter(|interest| interest.scope.namespace.is_none()) {
+            store.extend_index(interest);
+        }
         store.check();
         ask(&store, &naive);
     }
@@ -242,28 +243,6 @@ fn summed(objects: &[Arc<Object>]) -> Counted {
 
 fn bytes(objects: &[Arc<Object>]) -> Vec<String> {
     objects.iter().map(|object| String::from_utf8(object.bytes().to_vec()).unwrap()).collect()
-}
-
-/// A look at all keys would take several holds of the lock.
-#[test]
-fn what_has_a_value_is_found_without_a_look_at_the_rest() {
-    let mut store = Store::new(SlotSet::ALL, WindowBounds::default());
-    let pod = |number: usize| Pod {
-        node: format!("node-{}", number % 1_000),
-        ..Pod::new("ns", &format!("pod-{number:05}"), &format!("uid-{number}"))
-    };
-    store.list(chunk((1, 5), 0, true, (0..2 * MAX_SCANNED).map(|number| pod(number).object(4)).collect()));
-    let fields = table().resolve(&FieldSelector::equals("spec.nodeName", "node-7")).unwrap();
-    let interest = Interest::new(Scope::default(), LabelSelector::everything(), fields, None);
-    let request = SnapshotRequest { max_objects: 100, ..request(&interest, SlotSet::ALL, rv(5)) };
-    let looked = |store: &Store| store.snapshot(&request).unwrap();
-    assert!(looked(&store).next.is_some(), "without an index");
-    while store.lacks_index(&interest) {
-        store.extend_index(&interest);
-    }
-    let found = looked(&store);
-    assert_eq!((found.objects.len(), found.next), (2 * MAX_SCANNED / 1_000, None));
-    assert!(store.holdings().index_bytes > 0);
 }
 
 #[test]

@@ -1,0 +1,63 @@
+//! Which indexes are made and used. That they change no answer is a property of the store's own tests.
+
+use weir_core::interest::Scope;
+use weir_core::message::SnapshotRequest;
+use weir_core::selector::{FieldSelector, LabelSelector};
+use weir_core::{SlotSet, WindowBounds};
+
+use super::*;
+use crate::store::snapshot::MAX_SCANNED;
+use crate::store::tests::{chunk, request};
+use crate::testing::{Pod, rv, table};
+
+/// More pods than one hold of the lock looks at: 4 of each app, and 4 on each node but for the half that is on none.
+fn store() -> Store {
+    let mut store = Store::new(SlotSet::ALL, WindowBounds::default());
+    let pod = |number: usize| Pod {
+        node: if number % 2 == 1 { format!("node-{}", number % 1_000) } else { String::new() },
+        app: format!("app-{}", number % 1_000),
+        ..Pod::new("ns", &format!("pod-{number:05}"), &format!("uid-{number}"))
+    };
+    store.list(chunk((1, 5), 0, true, (0..2 * MAX_SCANNED).map(|number| pod(number).object(4)).collect()));
+    store
+}
+
+fn selecting(labels: &str, node: Option<&str>) -> Interest {
+    let fields = node.map(|node| table().resolve(&FieldSelector::equals("spec.nodeName", node)).unwrap());
+    Interest::new(Scope::default(), LabelSelector::parse(labels).unwrap(), fields.unwrap_or_default(), None)
+}
+
+#[test]
+fn what_has_a_value_is_found_without_a_look_at_the_rest() {
+    for interest in
+        [selecting("", Some("node-7")), selecting("app=app-7", None), selecting("app=app-8", Some(""))]
+    {
+        let mut store = store();
+        let request = SnapshotRequest { max_objects: 100, ..request(&interest, SlotSet::ALL, rv(5)) };
+        assert!(store.snapshot(&request).unwrap().next.is_some(), "without an index");
+        while store.lacks_index(&interest) {
+            store.extend_index(&interest);
+        }
+        let found = store.snapshot(&request).unwrap();
+        assert_eq!((found.objects.len(), found.next), (4, None), "{interest:?}");
+        assert!(store.holdings().index_bytes > 0);
+    }
+}
+
+#[test]
+fn only_so_many_labels_have_an_index_and_none_for_one_namespace() {
+    let mut store = store();
+    let scope = Scope { namespace: Some("ns".into()), name: None };
+    assert!(!store.lacks_index(&Interest::new(
+        scope,
+        LabelSelector::parse("a=b").unwrap(),
+        Vec::new(),
+        None
+    )));
+    for number in 0..=MAX_LABELS {
+        let interest = selecting(&format!("label-{number}=x"), None);
+        assert_eq!(store.lacks_index(&interest), number < MAX_LABELS);
+        store.extend_index(&interest);
+    }
+    assert!(store.lacks_index(&selecting("", Some("node-7"))), "fields have room of their own");
+}
