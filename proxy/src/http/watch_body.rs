@@ -6,6 +6,7 @@ mod frames;
 use std::pin::Pin;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use futures_util::{FutureExt, stream};
 use rand::Rng;
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -113,7 +114,7 @@ impl Sending {
     }
 
     fn body(self) -> ProxyBody {
-        ProxyBody::stream(stream::try_unfold(self, |mut sending| async move {
+        ProxyBody::stream(stream::try_unfold(Box::new(self), |mut sending| async move {
             let is_state = sending.plan.initial.is_some();
             let piece = sending.next().await?;
             if let Some(piece) = piece.as_ref().filter(|_| is_state && sending.members.is_some()) {
@@ -133,52 +134,68 @@ impl Sending {
         }
     }
 
-    /// The next piece; `None` at the end.
+    /// The next piece; `None` at the end. What is rare is boxed: an idle watch holds this future for hours.
     async fn next(&mut self) -> Result<Option<Segments>, BoxError> {
-        if self.is_over || Instant::now() >= self.plan.deadline {
-            return Ok(None);
-        }
-        if self.plan.initial.is_some() {
-            return self.initial_events().await;
-        }
         loop {
+            let now = Instant::now();
+            if self.is_over || now >= self.plan.deadline {
+                return Ok(None);
+            }
+            if self.plan.initial.is_some() {
+                return Box::pin(self.initial_events()).await;
+            }
             if self.plan.turn.has_come() {
                 return Ok(self.leave());
             }
-            let next = tokio::select! {
-                biased;
-                next = advance(&mut self.plan.follower, self.guest.as_ref()) => next,
-                () = self.plan.turn.come() => continue,
-                () = sleep_until(self.plan.deadline) => return Ok(None),
-            };
+            let owes_bookmark = self.next_bookmark.is_some_and(|due| due <= now);
+            let mut next = if owes_bookmark { None } else { self.plan.follower.read_hub() };
+            if next.is_none() {
+                next = Box::pin(self.advance()).await;
+            }
+            let mut piece = Segments::default();
             match next {
-                Next::Events(events) => {
-                    let mut piece = Segments::default();
-                    self.push(&events, &mut piece);
-                    piece.extend(self.due_bookmark());
-                    return Ok(Some(piece));
-                }
-                Next::Ended(_) => return Ok(Some(self.expired())),
-                Next::Nothing(_) => {
-                    if let Some(bookmark) = self.due_bookmark() {
-                        return Ok(Some(bookmark));
-                    }
-                }
+                Some(Next::Events(events)) => self.push(&events, &mut piece),
+                Some(Next::Ended(_)) => return Ok(Some(self.expired())),
+                Some(Next::Nothing(_)) => {}
+                None => continue,
             }
-            let wake = self.next_bookmark.map_or(self.plan.deadline, |at| at.min(self.plan.deadline));
-            if self.alarm.deadline() != wake {
-                self.alarm.as_mut().reset(wake);
+            piece.extend(owes_bookmark.then(|| self.bookmark()).flatten());
+            if !piece.is_empty() {
+                return Ok(Some(piece));
             }
-            tokio::select! {
-                biased;
-                () = self.plan.turn.come() => {}
-                () = self.plan.follower.changed() => {}
-                () = self.alarm.as_mut() => {
-                    if wake >= self.plan.deadline {
-                        return Ok(None);
-                    }
-                }
-            }
+            self.idle().await;
+        }
+    }
+
+    /// What comes next, wherever that is; `None` where the watch is to end before. One that reads the logs of shards waits until
+    /// it is its client's turn.
+    async fn advance(&mut self) -> Option<Next> {
+        let WatchPlan { follower, turn, deadline, .. } = &mut self.plan;
+        let guest = self.guest.as_ref().filter(|_| follower.is_late());
+        let next = async {
+            let _late = OptionFuture::from(guest.map(Guest::late)).await;
+            follower.advance().await
+        };
+        tokio::select! {
+            biased;
+            next = next => Some(next),
+            () = turn.come() => None,
+            () = sleep_until(*deadline) => None,
+        }
+    }
+
+    /// Waits until there may be something to do.
+    async fn idle(&mut self) {
+        let wake = self.next_bookmark.map_or(self.plan.deadline, |at| at.min(self.plan.deadline));
+        if self.alarm.deadline() != wake {
+            self.alarm.as_mut().reset(wake);
+        }
+        // Events first, which it nearly always is: who is woken looks at the other two anyway.
+        tokio::select! {
+            biased;
+            () = self.plan.follower.changed() => {}
+            () = self.plan.turn.come() => {}
+            () = self.alarm.as_mut() => {}
         }
     }
 
@@ -226,12 +243,8 @@ impl Sending {
         self.plan.frames.push(events.iter().map(|event| (event.kind, &*event.object)), to);
     }
 
-    /// A bookmark, if one is due and has something to say.
-    fn due_bookmark(&mut self) -> Option<Segments> {
-        let at = self.next_bookmark?;
-        if Instant::now() < at {
-            return None;
-        }
+    /// The bookmark that is due, if it has something to say.
+    fn bookmark(&mut self) -> Option<Segments> {
         // One that came early comes again when it is due, but as with upstream not before the next look at the clock.
         self.next_bookmark = self.schedule().map(|next| next.max(Instant::now() + BOOKMARKS_APART));
         self.news()
@@ -260,15 +273,6 @@ impl Sending {
         let status = Status::watch_too_old(self.plan.follower.cursor(), floor);
         self.plan.frames.error(&status).into()
     }
-}
-
-/// What comes next. A watch that reads the logs of shards waits until it is its client's turn.
-async fn advance(follower: &mut Follower, guest: Option<&Guest>) -> Next {
-    let _late = match guest.filter(|_| follower.is_late()) {
-        Some(guest) => Some(guest.late().await),
-        None => None,
-    };
-    follower.advance().await
 }
 
 /// A single ERROR event, after which the watch ends.

@@ -77,17 +77,29 @@ impl Follower {
         self.replay.is_some()
     }
 
+    /// What comes next, if the hub can tell. The cursor moves by events only, which spares the lock that all clients of the mirror
+    /// share; who wants to know how far the mirror has come calls [`Follower::advance`].
+    pub fn read_hub(&mut self) -> Option<Next> {
+        match self.lease.read(self.cursor, MAX_EVENTS) {
+            Read::Events(events) => Some(self.given(events)),
+            Read::Nothing if !self.is_late() => Some(Next::Nothing(self.cursor)),
+            Read::Nothing | Read::Behind(_) | Read::Ended(_) => None,
+        }
+    }
+
+    fn given(&mut self, events: Vec<InterestEvent>) -> Next {
+        self.cursor = events.last().map_or(self.cursor, |event| event.rv);
+        self.replay = None;
+        Next::Events(events)
+    }
+
     /// What comes next; waits only for the logs of shards. Dropping the future loses nothing.
     pub async fn advance(&mut self) -> Next {
         let mut deadline = None;
         loop {
             let (frontier, before) = (self.lease.frontier(), self.cursor);
             match self.lease.read(self.cursor, MAX_EVENTS) {
-                Read::Events(events) => {
-                    self.cursor = events.last().map_or(self.cursor, |event| event.rv);
-                    self.replay = None;
-                    return Next::Events(events);
-                }
+                Read::Events(events) => return self.given(events),
                 Read::Nothing => {
                     self.cursor = self.cursor.max(frontier);
                     // A later replay begins where the client is then; the positions of this one may be too old by then.
