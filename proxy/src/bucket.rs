@@ -40,6 +40,14 @@ impl Bucket {
         self.left = (self.left - amount as f64).max(debt);
     }
 
+    /// Takes so much, or what there is; whether that was enough.
+    pub(crate) fn take_up_to(&mut self, amount: u64, now: Instant) -> bool {
+        self.take(amount, now);
+        let is_enough = self.left >= 0.0;
+        self.left = self.left.max(0.0);
+        is_enough
+    }
+
     /// Gives back what was taken for nothing.
     pub(crate) fn give(&mut self, amount: u64, now: Instant) {
         self.refill(now);

@@ -3,6 +3,8 @@
 
 pub mod ahead;
 pub mod answer;
+mod aside;
+mod background;
 pub mod body;
 mod budget;
 pub mod clients;
@@ -20,6 +22,7 @@ mod line;
 mod lingering;
 pub mod list;
 pub mod list_body;
+mod multiplex;
 pub mod pages;
 mod passed_watch;
 pub mod pretty;

@@ -13,7 +13,7 @@ use weir_shard_node::memory::{Admission, Refused};
 
 use super::ahead::{self, Ahead};
 use super::body::ProxyBody;
-use super::clients::{Clients, Guest, PeerAddress};
+use super::clients::{Clients, Guest, PeerAddress, Voucher};
 use super::fail;
 use super::gate::{Gate, Place, Size};
 use super::passed_watch::{self, Framing};
@@ -89,7 +89,11 @@ impl Proxy {
         &self.drain
     }
 
-    /// The answer to a request.
+    pub(super) fn clients(&self) -> &Clients {
+        &self.clients
+    }
+
+    /// The answer to a request. Its future is moved several times, so what few requests need is boxed, here and below.
     pub async fn answer(&self, request: Request<Incoming>) -> Response<ProxyBody> {
         let (mut parts, body) = request.into_parts();
         let identified = certificate::identify(&mut parts);
@@ -101,18 +105,23 @@ impl Proxy {
         if let Some(client) = self.clients.shares(&parts) {
             parts.extensions.insert(client);
         }
+        let claim = self.clients.claim(&parts);
         let served = |body| match guest {
             Some(guest) => guest.served(body),
             None => body,
         };
         match outcome {
             Outcome::Answer(mut response) => {
-                self.clients.answers(&parts, response.status());
+                claim.settle(Voucher::Mirror, response.status());
                 response.headers_mut().entry(AUDIT_ID).or_insert_with(|| audit_id(&parts));
                 response.map(served)
             }
-            Outcome::Pass(why, place) => self.pass((parts, body), (why, place)).await.map(served),
-            Outcome::Refusal => self.refusal(parts, body).await,
+            Outcome::Pass(why, place) => {
+                let response = Box::pin(self.pass((parts, body), (why, place))).await;
+                claim.settle(Voucher::Upstream, response.status());
+                response.map(served)
+            }
+            Outcome::Refusal => Box::pin(self.refusal(parts, body)).await,
         }
     }
 
@@ -189,7 +198,7 @@ impl Proxy {
             Err(reason) => return Ok(Outcome::Pass(pass_of(reason), None)),
         };
         let Some(received) = received else { return self.permitted((parts, request, guest), permit).await };
-        let Some(trail) = self.trail((parts, request), &permit.0, received).await else {
+        let Some(trail) = Box::pin(self.trail((parts, request), &permit.0, received)).await else {
             return Ok(Outcome::Pass(Passed::Audit, None));
         };
         Ok(match self.permitted((parts, request, guest), permit).await {

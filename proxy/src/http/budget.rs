@@ -14,6 +14,8 @@ use tokio_util::io::InspectWriter;
 const WRITTEN: usize = 2 << 10;
 /// The same of what is compressed, which takes longer: 64 KiB.
 const COMPRESSED: usize = 512;
+/// Operations that a request counts for, which may be answered without any: 16 end a poll.
+const REQUEST: usize = 8;
 
 /// A byte stream on which what is written counts by its bytes. When there has been too much, tokio lets its socket take no more until
 /// the next poll.
@@ -33,7 +35,16 @@ pub(super) fn count_writes<S: AsyncWrite>(stream: S) -> InspectWriter<S, impl Fn
 
 /// Counts bytes that were compressed. Waits for the next poll when there has been too much.
 pub(super) async fn spend_on_compressing(bytes: usize) {
-    for _ in 0..bytes / COMPRESSED {
+    spend(bytes / COMPRESSED).await;
+}
+
+/// The same for a request that is about to be read.
+pub(super) async fn spend_on_request() {
+    spend(REQUEST).await;
+}
+
+async fn spend(operations: usize) {
+    for _ in 0..operations {
         coop::consume_budget().await;
     }
 }

@@ -7,8 +7,10 @@
 
 mod account;
 mod guest;
+mod limits;
 mod metrics;
 mod open;
+mod owner;
 #[cfg(test)]
 mod tests;
 mod turns;
@@ -16,11 +18,9 @@ mod turns;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
-use std::num::NonZero;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use http::StatusCode;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 use parking_lot::Mutex;
@@ -33,11 +33,13 @@ use self::account::{Account, Limit};
 use self::guest::Places;
 pub use self::guest::Served;
 pub(super) use self::guest::{Bill, Guest};
+pub use self::limits::ClientLimits;
 use self::metrics::ClientMetrics;
 pub use self::open::AtOnce;
 use self::open::{Full, Kind, Open};
-pub(super) use self::turns::LastServed;
+pub(super) use self::owner::{Owner, Voucher};
 use self::turns::{Several, Turns};
+use super::background::Background;
 use super::body::ProxyBody;
 use super::reading::Outcome;
 use super::request::{ReadRequest, Target};
@@ -46,32 +48,11 @@ pub use crate::bucket::Allowance;
 use crate::known::Known;
 use crate::passthrough::Passed;
 
-/// Clients that are remembered. 10,000 accounts × ~120 bytes ≈ 1.2 MB. Beyond it those that cost nothing for longest are
+/// Clients that are remembered. 10,000 × ~300 bytes ≈ 3 MB. Beyond it those that cost nothing for longest are
 /// forgotten, which is to forgive them.
 const CLIENTS: usize = 10_000;
 /// From so many clients on it is looked which of them have nothing open any more.
 const SWEEP_AT: usize = 1_000;
-
-/// How much a client may cost. The defaults are far beyond what a fleet needs that shares one token: they stop what goes on
-/// for minutes, not what comes at once.
-#[derive(Clone, Copy, Debug)]
-pub struct ClientLimits {
-    /// Refused requests. 5,000 clients of one token whose revisions all went away may be told so once each; one that opens 100
-    /// such watches a second is stopped after a minute.
-    pub refusals: Allowance,
-    /// Bytes of large lists. 5,000 clients of one token that start together may each list 10,000 objects of 2 KiB, which is 100
-    /// GB; one that lists these 50 times a second is stopped when it has had as much, and has 5 lists a second from then on.
-    pub list_bytes: Allowance,
-    /// From how many bytes on a list is large: 500 objects of 8 KiB, listed however often, are not.
-    pub large: u64,
-    /// Connections of one client that are worked on at once, while others ask as well.
-    pub turns: usize,
-    /// What one client may have open: half of what all may.
-    pub of_one: AtOnce,
-    /// What all may have open together. 8,000 lists and 1 GiB of them; 100,000 watches of some 15 KiB are 1.5 GiB; 1,024 that
-    /// are behind read a few hundred events each; 50,000 interests of some KiB.
-    pub of_all: AtOnce,
-}
 
 /// Where a request came from; the server puts it beside the request.
 #[derive(Clone, Copy, Debug)]
@@ -93,12 +74,15 @@ struct Shared {
     state: Mutex<State>,
     several: Arc<Several>,
     of_all: Arc<Open>,
+    background: Background,
     metrics: ClientMetrics,
 }
 
 #[derive(Debug)]
 struct State {
     known: Known<u64, Account>,
+    /// Beyond their connections: who connects anew for each list is heavy all the same.
+    turns: Known<u64, Arc<Turns>>,
     /// As many as there are clients with something open, and at most as many again.
     open: HashMap<u64, Weak<Open>>,
     sweep_at: usize,
@@ -109,21 +93,6 @@ struct State {
 enum Of {
     One,
     All,
-}
-
-// === impl ClientLimits ===
-
-impl Default for ClientLimits {
-    fn default() -> Self {
-        Self {
-            refusals: Allowance { a_second: 10, at_once: 5_000 },
-            list_bytes: Allowance { a_second: 100 << 20, at_once: 100 << 30 },
-            large: 4 << 20,
-            turns: (cores() / 2).max(1),
-            of_one: AtOnce { lists: 4_000, bytes: 512 << 20, watches: 50_000, late: 512, interests: 25_000 },
-            of_all: AtOnce { lists: 8_000, bytes: 1 << 30, watches: 100_000, late: 1_024, interests: 50_000 },
-        }
-    }
 }
 
 // === impl Clients ===
@@ -141,10 +110,23 @@ impl Clients {
 
     fn with(limits: Option<ClientLimits>) -> Self {
         let several = Arc::new(Several::new());
-        let of_all = Open::new(limits.unwrap_or_default().of_all, Turns::new(usize::MAX, several.clone()));
-        let state = State { known: Known::new(CLIENTS), open: HashMap::new(), sweep_at: SWEEP_AT };
+        let of_all = Open::new(limits.unwrap_or_default().of_all);
+        let state = State {
+            known: Known::new(CLIENTS),
+            turns: Known::new(CLIENTS),
+            open: HashMap::new(),
+            sweep_at: SWEEP_AT,
+        };
         let (keys, state, metrics) = (RandomState::new(), Mutex::new(state), ClientMetrics::default());
-        Self(Arc::new(Shared { limits, keys, state, several, of_all: Arc::new(of_all), metrics }))
+        Self(Arc::new(Shared {
+            limits,
+            keys,
+            state,
+            several,
+            of_all: Arc::new(of_all),
+            background: Background::default(),
+            metrics,
+        }))
     }
 
     /// Shows whom the limits hit, and what is open.
@@ -159,17 +141,6 @@ impl Clients {
             let client = self.client(parts);
             self.0.several.note(client);
             parts.extensions.insert(ClientKey(client));
-        }
-    }
-
-    /// A client is given something of a mirror: its connection is worked on in its turns from now on. Who is given nothing, and may be
-    /// nobody, changes nothing of that.
-    pub(super) fn answers(&self, parts: &Parts, status: StatusCode) {
-        if let (Some(limits), Some(last)) = (&self.0.limits, parts.extensions.get::<LastServed>())
-            && status.is_success()
-        {
-            let client = self.client(parts);
-            last.becomes(client, || self.open(client, limits));
         }
     }
 
@@ -236,7 +207,11 @@ impl Clients {
     }
 
     fn address(&self, parts: &Parts) -> u64 {
-        let address = parts.extensions.get::<PeerAddress>().map(|PeerAddress(address)| address);
+        let address = parts.extensions.get::<PeerAddress>().map(|PeerAddress(address)| *address);
+        self.at(address)
+    }
+
+    fn at(&self, address: Option<IpAddr>) -> u64 {
         self.0.keys.hash_one((false, address))
     }
 
@@ -248,8 +223,7 @@ impl Clients {
 
     /// What a client has open.
     fn open(&self, client: u64, limits: &ClientLimits) -> Arc<Open> {
-        let turns = || Turns::new(limits.turns, self.0.several.clone());
-        self.0.state.lock().open(client, || Open::new(limits.of_one, turns()))
+        self.0.state.lock().open(client, || Open::new(limits.of_one))
     }
 
     /// Takes from a client what its last large list cost.
@@ -297,10 +271,6 @@ impl State {
         self.open.insert(client, Arc::downgrade(&open));
         open
     }
-}
-
-fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, NonZero::get)
 }
 
 /// Whether this was the client's own doing: what is wrong with the request stays wrong when it is sent again. A watch from

@@ -1,87 +1,65 @@
 //! What a connection of HTTP/2 sends, in few large writes. Its library writes each frame by itself, 16 KB of a body at most, and
 //! flushes behind each one: a system call and two records of TLS every time.
 //!
-//! The first frame after a pause leaves at once. What follows closely waits until the connection's task runs the next time,
-//! which it is woken for, or until there are 64 KB of it. Other answers have put their frames behind it by then. Nothing waits
-//! for a clock, and nothing is left behind: the task reads from the connection whenever it runs, and that sends what waits.
+//! So a flush does nothing here. Bytes leave when there are enough of them, and by [`Gathered::poll_send`], which `multiplex`
+//! calls whenever the connection's task gives up its core. Nothing waits for a clock.
 
+use std::cell::Cell;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::Instant;
 
-/// Bytes that wait at most, also for a client that does not read: 4 full records of TLS.
-const MOST: usize = 64 << 10;
-/// How long nothing was sent before what comes next leaves at once.
-const PAUSE: Duration = Duration::from_millis(2);
+/// Bytes that wait at most, also for a client that does not read. With the heads of 4 records of TLS they fit the 64 KiB that the
+/// kernel sends as one packet.
+const MOST: usize = 63 << 10;
 
-/// A byte stream whose writes are gathered.
+thread_local! {
+    /// The buffer that was last used on this thread: a connection without traffic holds none.
+    static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
+/// A byte stream whose writes are gathered. Clones are the same stream, and belong to one task.
 #[derive(Debug)]
-pub(super) struct Gathered<S> {
+pub(super) struct Gathered<S>(Arc<Mutex<Buffered<S>>>);
+
+#[derive(Debug)]
+struct Buffered<S> {
     stream: S,
     waiting: Vec<u8>,
     /// Bytes of what waits that have been sent.
     sent: usize,
-    /// Whether the task was woken for what waits.
-    is_woken: bool,
-    /// When something was written last.
-    written: Option<Instant>,
 }
 
 // === impl Gathered ===
 
-impl<S> Gathered<S> {
-    pub(super) fn new(stream: S) -> Self {
-        Self { stream, waiting: Vec::new(), sent: 0, is_woken: false, written: None }
-    }
-
-    fn has_paused(&self) -> bool {
-        self.waiting.is_empty() && self.written.is_none_or(|written| written.elapsed() >= PAUSE)
-    }
-
-    /// Takes as much as may wait.
-    fn gather(&mut self, slices: &[IoSlice<'_>]) -> usize {
-        let before = self.waiting.len();
-        for slice in slices {
-            let room = MOST - self.waiting.len();
-            self.waiting.extend_from_slice(&slice[..slice.len().min(room)]);
-        }
-        self.waiting.len() - before
-    }
-}
-
 impl<S: AsyncWrite + Unpin> Gathered<S> {
+    pub(super) fn new(stream: S) -> Self {
+        Self(Arc::new(Mutex::new(Buffered { stream, waiting: Vec::new(), sent: 0 })))
+    }
+
     /// Sends everything that waits.
-    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while self.sent < self.waiting.len() {
-            let rest = &self.waiting[self.sent..];
-            match ready!(Pin::new(&mut self.stream).poll_write(context, rest))? {
-                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                sent => self.sent += sent,
-            }
-        }
-        ready!(Pin::new(&mut self.stream).poll_flush(context))?;
-        self.waiting.clear();
-        (self.sent, self.is_woken, self.written) = (0, false, Some(Instant::now()));
-        Poll::Ready(Ok(()))
+    pub(super) fn poll_send(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.0.lock().poll_send(context)
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Gathered<S> {
+impl<S> Clone for Gathered<S> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Gathered<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
-        if !this.waiting.is_empty() && this.poll_send(context)?.is_ready() {
-            // A connection without traffic holds no memory for it.
-            this.waiting = Vec::new();
-        }
-        Pin::new(&mut this.stream).poll_read(context, buffer)
+        Pin::new(&mut self.0.lock().stream).poll_read(context, buffer)
     }
 }
 
@@ -95,41 +73,95 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let this = self.get_mut();
-        if this.has_paused() {
-            let written = ready!(Pin::new(&mut this.stream).poll_write_vectored(context, slices))?;
-            this.written = Some(Instant::now());
-            return Poll::Ready(Ok(written));
+        let mut buffered = self.0.lock();
+        if buffered.waiting.len() == MOST {
+            ready!(buffered.poll_send(context))?;
         }
-        if this.waiting.len() == MOST {
-            ready!(this.poll_send(context))?;
-        }
-        Poll::Ready(Ok(this.gather(slices)))
+        Poll::Ready(Ok(buffered.gather(slices)))
     }
 
     fn is_write_vectored(&self) -> bool {
         true
     }
 
-    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
-        if this.waiting.is_empty() {
-            return Pin::new(&mut this.stream).poll_flush(context);
-        }
-        if !std::mem::replace(&mut this.is_woken, true) {
-            context.waker().wake_by_ref();
-        }
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
-        if !this.waiting.is_empty() {
-            ready!(this.poll_send(context))?;
+        let mut buffered = self.0.lock();
+        ready!(buffered.poll_send(context))?;
+        Pin::new(&mut buffered.stream).poll_shutdown(context)
+    }
+}
+
+// === impl Buffered ===
+
+impl<S: AsyncWrite + Unpin> Buffered<S> {
+    /// Takes as much as may wait.
+    fn gather(&mut self, slices: &[IoSlice<'_>]) -> usize {
+        if self.waiting.capacity() == 0 {
+            self.waiting = SPARE.take();
+            self.waiting.reserve_exact(MOST);
         }
-        Pin::new(&mut this.stream).poll_shutdown(context)
+        let before = self.waiting.len();
+        for slice in slices {
+            let room = MOST - self.waiting.len();
+            self.waiting.extend_from_slice(&slice[..slice.len().min(room)]);
+        }
+        self.waiting.len() - before
+    }
+
+    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.waiting.is_empty() {
+            return Poll::Ready(Ok(()));
+        }
+        while self.sent < self.waiting.len() {
+            let rest = &self.waiting[self.sent..];
+            match ready!(Pin::new(&mut self.stream).poll_write(context, rest))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                sent => self.sent += sent,
+            }
+        }
+        ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+        self.waiting.clear();
+        self.sent = 0;
+        SPARE.set(std::mem::take(&mut self.waiting));
+        Poll::Ready(Ok(()))
     }
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use std::future::poll_fn;
+
+    use futures_util::FutureExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn nothing_leaves_before_it_is_sent_and_then_nothing_is_held() {
+        let (mut client, server) = duplex(MOST);
+        let (mut stream, mut read) = (Gathered::new(server), [0; 16]);
+        for frame in [b"one", b"two"] {
+            stream.write_all(frame).await.unwrap();
+            stream.flush().await.unwrap();
+        }
+        assert!(client.read(&mut read).now_or_never().is_none());
+        poll_fn(|context| stream.poll_send(context)).await.unwrap();
+        assert_eq!(client.read(&mut read).await.unwrap(), 6);
+        assert_eq!(stream.0.lock().waiting.capacity(), 0);
+    }
+
+    #[tokio::test]
+    async fn what_waits_for_a_client_that_does_not_read_is_bounded_and_leaves_before_the_end() {
+        let (mut client, server) = duplex(1_000);
+        let (mut stream, mut read) = (Gathered::new(server), Vec::new());
+        let answer: Vec<u8> = (0..=250).cycle().take(3 * MOST).collect();
+        assert!(stream.write_all(&answer).now_or_never().is_none());
+        assert_eq!(stream.0.lock().waiting.capacity(), MOST);
+        tokio::try_join!(stream.shutdown(), client.read_to_end(&mut read)).unwrap();
+        assert!(read == answer[..MOST]);
+    }
+}

@@ -5,9 +5,7 @@
 //! is of use for that while: ended at once it would only come back.
 
 use std::convert::Infallible;
-use std::future::pending;
 use std::net::IpAddr;
-use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,21 +19,22 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus_client::registry::Registry;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tracing::{Instrument, debug};
+use tracing::debug;
 use weir_daemon::Lifecycle;
 use weir_daemon::clients::{ClientPort, ClientTls, Presented};
-use weir_upstream::TaskExecutor;
+use weir_upstream::BoxError;
 
 use super::answer::Proxy;
+use super::background::Socket;
 use super::body::ProxyBody;
 use super::budget;
-use super::clients::{LastServed, PeerAddress};
+use super::clients::{Owner, PeerAddress};
 use super::entrance::{Entrance, EntranceLimits, EntranceMetrics, LetIn};
 use super::gathered::Gathered;
 use super::idle::{Activity, Over, Waits};
 use super::lingering::Lingering;
+use super::multiplex::{STREAMS, StreamExecutor};
 use super::unread::Answers;
 use crate::drain::Drain;
 use crate::passthrough::Seat;
@@ -52,8 +51,6 @@ pub const UNREAD_LIMIT: Duration = Duration::from_secs(60);
 const HEADERS: usize = 1_024;
 /// Bytes of the headers of a request over HTTP/2, as kube-apiserver counts them: 1 MiB, and 32 for each of ten.
 const HEADER_BYTES: u32 = (1 << 20) + 320;
-/// Requests at once on one HTTP/2 connection; client-go puts all its watches on one.
-const STREAMS: u32 = 1_000;
 /// Bytes that HTTP/2 buffers for one stream that its client does not read.
 const STREAM_BUFFER: usize = 64 << 10;
 /// How often a silent HTTP/2 client is asked whether it is there, and how long it may take to say so.
@@ -78,7 +75,7 @@ struct Asker {
     from: IpAddr,
     presented: Option<Arc<Presented>>,
     seat: Seat,
-    last_served: LastServed,
+    owner: Owner,
 }
 
 /// What requests and answers go over.
@@ -183,20 +180,19 @@ impl Server {
         let session = stream.get_ref().1;
         let is_h2 = session.alpn_protocol() == Some(b"h2");
         let presented = tls.presented(session.peer_certificates()).map(Arc::new);
-        let (seat, last_served) = (Seat::new(connected), LastServed::default());
-        let asker =
-            Asker { proxy: self.proxy.clone(), from, presented, seat, last_served: last_served.clone() };
-        let stream = Lingering::new(budget::count_writes(stream));
+        let (seat, owner) = (Seat::new(connected), self.proxy.clients().connected(from));
+        let asker = Asker { proxy: self.proxy.clone(), from, presented, seat, owner: owner.clone() };
+        let stream = Lingering::new(budget::count_writes(Socket::new(stream)));
         let served = match is_h2 {
-            true => last_served.work(self.http2(stream, asker)).await,
-            false => last_served.work(self.http1(stream, asker)).await,
+            true => owner.serve(Box::pin(self.http2(stream, asker))).await,
+            false => owner.serve(Box::pin(self.http1(stream, asker))).await,
         };
         if let Err(error) = served {
             debug!(%error, "client connection ended");
         }
     }
 
-    async fn http1(self, stream: impl ByteStream, asker: Asker) -> Result<(), hyper::Error> {
+    async fn http1(self, stream: impl ByteStream, asker: Asker) -> Result<(), BoxError> {
         let (drain, waits, activity) = (self.drain().clone(), self.waits, Activity::new());
         let stream = activity.hears(stream);
         let answers = Answers::new(activity.clone(), self.metrics.unread());
@@ -205,7 +201,7 @@ impl Server {
             let (asker, is_last, under_way) = (asker.clone(), self.draws_goaway(), begun.begin());
             let sent = sent.clone();
             boxed(async move {
-                let mut response = beside(asker.answer(request)).await;
+                let mut response = asker.answer(request).await;
                 if is_last && response.status() != StatusCode::SWITCHING_PROTOCOLS {
                     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
                 }
@@ -218,21 +214,21 @@ impl Server {
         let connection = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();
         let mut connection = std::pin::pin!(connection);
         tokio::select! {
-            // A request that has come counts before the time that it came at.
+            // A request that has come counts before the time that it came at; and a busy connection leaves no budget to a timer behind it.
             biased;
-            served = connection.as_mut() => return served,
+            () = answers.given_up(waits.unread) => return Ok(()),
+            served = connection.as_mut() => return Ok(served?),
             over = activity.over(waits) => match over {
                 Over::Head => return Ok(()),
                 Over::Idle => connection.as_mut().graceful_shutdown(),
             },
-            () = answers.given_up(waits.unread) => return Ok(()),
             () = told(&drain) => connection.as_mut().graceful_shutdown(),
         }
-        closed(connection, (activity, answers), waits).await
+        Ok(closed(connection, (activity, answers), waits).await?)
     }
 
-    async fn http2(self, stream: impl ByteStream, asker: Asker) -> Result<(), hyper::Error> {
-        let (drain, waits, lifecycle) = (self.drain().clone(), self.waits, self.lifecycle.clone());
+    async fn http2(self, stream: impl ByteStream, asker: Asker) -> Result<(), BoxError> {
+        let (drain, waits, streams) = (self.drain().clone(), self.waits, StreamExecutor::default());
         let (activity, last) = (Activity::new(), CancellationToken::new());
         let answers = Answers::new(activity.clone(), self.metrics.unread());
         let (begun, sent, drawn) = (activity.clone(), answers.clone(), last.clone());
@@ -251,7 +247,7 @@ impl Server {
                 response.map(|body| sent.send(body, under_way))
             })
         });
-        let mut builder = http2::Builder::new(TaskExecutor::new(lifecycle, "client stream"));
+        let mut builder = http2::Builder::new(streams.clone());
         builder
             .timer(TokioTimer::new())
             .max_concurrent_streams(STREAMS)
@@ -259,21 +255,22 @@ impl Server {
             .max_send_buf_size(STREAM_BUFFER)
             .keep_alive_interval(PING_EVERY)
             .keep_alive_timeout(PING_LIMIT);
-        let stream = TokioIo::new(Gathered::new(stream));
-        let mut connection = std::pin::pin!(builder.serve_connection(stream, service));
+        let wire = Gathered::new(stream);
+        let connection = builder.serve_connection(TokioIo::new(wire.clone()), service);
+        let mut multiplexed = streams.drive(connection, wire);
         tokio::select! {
-            // A request that has come counts before the time that it came at.
+            // A request that has come counts before the time that it came at; and a busy connection leaves no budget to a timer behind it.
             biased;
-            served = connection.as_mut() => return served,
+            () = answers.given_up(waits.unread) => return Ok(()),
+            served = &mut multiplexed => return served,
             over = activity.over(waits) => match over {
                 Over::Head => return Ok(()),
-                Over::Idle => connection.as_mut().graceful_shutdown(),
+                Over::Idle => multiplexed.connection().graceful_shutdown(),
             },
-            () = answers.given_up(waits.unread) => return Ok(()),
-            () = last.cancelled() => connection.as_mut().graceful_shutdown(),
-            () = told(&drain) => connection.as_mut().graceful_shutdown(),
+            () = last.cancelled() => multiplexed.connection().graceful_shutdown(),
+            () = told(&drain) => multiplexed.connection().graceful_shutdown(),
         }
-        closed(connection, (activity, answers), waits).await
+        closed(multiplexed, (activity, answers), waits).await
     }
 
     fn draws_goaway(&self) -> bool {
@@ -284,28 +281,15 @@ impl Server {
 // === impl Asker ===
 
 impl Asker {
-    /// Deciding takes a future of some 30 KB.
     async fn answer(self, mut request: Request<Incoming>) -> Response<ProxyBody> {
         request.extensions_mut().insert(PeerAddress(self.from));
         request.extensions_mut().insert(self.seat);
-        request.extensions_mut().insert(self.last_served);
+        request.extensions_mut().insert(self.owner.clone());
         if let Some(presented) = self.presented {
             request.extensions_mut().insert(presented);
         }
-        Box::pin(self.proxy.answer(request)).await
-    }
-}
-
-/// Decides in a task of its own, and not in the turns of a connection: others may wait for what is begun for one answer, a connection to
-/// upstream or a list that is compressed for all. It ends with who waits for it here, whom [`Lifecycle`] knows.
-async fn beside<T: Send + 'static>(deciding: impl Future<Output = T> + Send + 'static) -> T {
-    let mut tasks = JoinSet::new();
-    tasks.spawn(deciding.in_current_span());
-    match tasks.join_next().await {
-        Some(Ok(decided)) => decided,
-        Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
-        // Only who waits here could abort it.
-        Some(Err(_)) | None => pending().await,
+        budget::spend_on_request().await;
+        self.owner.decide(async move { self.proxy.answer(request).await }.boxed()).await
     }
 }
 
@@ -318,16 +302,16 @@ fn boxed<B>(
 }
 
 /// The end of a connection that takes no more requests. What is under way goes on, for as long as it is read.
-async fn closed(
-    connection: impl Future<Output = Result<(), hyper::Error>>,
+async fn closed<E>(
+    connection: impl Future<Output = Result<(), E>>,
     (activity, answers): (Activity, Answers),
     waits: Waits,
-) -> Result<(), hyper::Error> {
+) -> Result<(), E> {
     tokio::select! {
         biased;
+        () = answers.given_up(waits.unread) => Ok(()),
         served = connection => served,
         _ = activity.over(waits.closing()) => Ok(()),
-        () = answers.given_up(waits.unread) => Ok(()),
     }
 }
 

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"path"
 	"slices"
 	"testing"
 	"time"
@@ -60,7 +61,7 @@ func start(ctx context.Context) (*cluster.Cluster, error) {
 // weir starts one that reaches the apiservers directly and mirrors config maps; it ends with the benchmark.
 func weir(b *testing.B, name string, arguments ...string) *cluster.Weir {
 	b.Helper()
-	w, err := plane.StartMeasured(b.Context(), fmt.Sprintf("%s-%s", name, b.Name()), []string{"configmaps"}, arguments...)
+	w, err := plane.StartMeasured(b.Context(), fmt.Sprintf("%s-%s", name, path.Base(b.Name())), []string{"configmaps"}, arguments...)
 	if err != nil {
 		b.Fatal(err)
 	}

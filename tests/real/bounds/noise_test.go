@@ -5,9 +5,12 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
+	"math/rand/v2"
 	"net/http"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,11 +21,27 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// noisy is the variable that makes this program a noisy identity, which asks the server that it names; its CA comes in noisyCA.
+// noisy is the variable that makes this program a noisy identity, which asks the server that it names; its CA comes in noisyCA,
+// and one of the noises in noisyKind.
 const (
-	noisy   = "BOUNDS_NOISY"
-	noisyCA = "BOUNDS_NOISY_CA"
+	noisy     = "BOUNDS_NOISY"
+	noisyCA   = "BOUNDS_NOISY_CA"
+	noisyKind = "BOUNDS_NOISY_KIND"
 )
+
+const everything = "/api/v1/configmaps?resourceVersion=0"
+
+// noises are what is asked for on each connection, again and again. No limit refuses these lists, and no two are compressed
+// together.
+var noises = map[string]func() client.Request{
+	"lists": func() client.Request { return client.Request{Path: everything} },
+	"gzip": func() client.Request {
+		path := fmt.Sprintf("%s&labelSelector=!none-%d", everything, rand.Uint64())
+		return client.Request{Path: path, Header: http.Header{"Accept-Encoding": {"gzip"}}}
+	},
+	"scans":    func() client.Request { return client.Request{Path: everything + "&labelSelector=none"} },
+	"refusals": func() client.Request { return client.Request{Path: everything + "&fieldSelector=spec.none%3D1"} },
+}
 
 const (
 	rounds = 8
@@ -37,6 +56,12 @@ const (
 // processors that are busy for all.
 func BenchmarkOthersBesideANoisyIdentity(b *testing.B) {
 	fillConfigMaps(b, 3_000)
+	for _, kind := range slices.Sorted(maps.Keys(noises)) {
+		b.Run(kind, func(b *testing.B) { othersBeside(b, kind) })
+	}
+}
+
+func othersBeside(b *testing.B, kind string) {
 	weirs := [2]client.Endpoint{weir(b, "one").Endpoint(0), weir(b, "other").Endpoint(0)}
 	askers := [2]*client.Client{}
 	for i, endpoint := range weirs {
@@ -47,7 +72,7 @@ func BenchmarkOthersBesideANoisyIdentity(b *testing.B) {
 	for number := range rounds {
 		quiet := askFor(b, round/2, askers)
 		alone = append(alone, append(quiet[0], quiet[1]...)...)
-		noise := startNoise(b, weirs[number%2])
+		noise := startNoise(b, weirs[number%2], kind)
 		heard := askFor(b, round, askers)
 		beside = append(beside, heard[number%2]...)
 		elsewhere = append(elsewhere, heard[1-number%2]...)
@@ -93,10 +118,10 @@ type noise struct {
 	says    *bufio.Reader
 }
 
-func startNoise(b *testing.B, at client.Endpoint) noise {
+func startNoise(b *testing.B, at client.Endpoint, kind string) noise {
 	b.Helper()
 	command := exec.CommandContext(b.Context(), os.Args[0])
-	command.Env = append(os.Environ(), noisy+"="+at.URL, noisyCA+"="+string(at.CA))
+	command.Env = append(os.Environ(), noisy+"="+at.URL, noisyCA+"="+string(at.CA), noisyKind+"="+kind)
 	command.Stderr = os.Stderr
 	stdin, err := command.StdinPipe()
 	if err != nil {
@@ -129,7 +154,7 @@ func (n noise) end(b *testing.B) (lists, refusals int) {
 	return lists, refusals
 }
 
-// beNoisy lists everything on many connections and is refused on others, all one after the other, until stdin ends.
+// beNoisy asks on many connections without a pause, whatever it is told, until stdin ends.
 func beNoisy(url string) int {
 	const connections = 64
 	endpoint := client.Endpoint{URL: url, CA: []byte(os.Getenv(noisyCA))}
@@ -137,15 +162,12 @@ func beNoisy(url string) int {
 	var lists, refusals atomic.Int64
 	var begun, all sync.WaitGroup
 	begun.Add(connections)
-	for i := range connections {
-		path := "/api/v1/configmaps?resourceVersion=0"
-		if i%4 == 0 {
-			path = "/api/v1/configmaps?resourceVersion=0&fieldSelector=spec.none%3D1"
-		}
+	request := noises[os.Getenv(noisyKind)]
+	for range connections {
 		all.Go(func() {
 			c := client.New(endpoint, cluster.AdminToken, "noise")
 			for first := true; ctx.Err() == nil; first = false {
-				count(ctx, c, path, &lists, &refusals)
+				count(ctx, c, request(), &lists, &refusals)
 				if first {
 					begun.Done()
 				}
@@ -161,8 +183,8 @@ func beNoisy(url string) int {
 	return 0
 }
 
-func count(ctx context.Context, c *client.Client, path string, lists, refusals *atomic.Int64) {
-	response, err := c.Open(ctx, client.Request{Path: path})
+func count(ctx context.Context, c *client.Client, request client.Request, lists, refusals *atomic.Int64) {
+	response, err := c.Open(ctx, request)
 	if err != nil {
 		return
 	}

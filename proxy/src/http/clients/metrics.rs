@@ -10,7 +10,11 @@ use http::request::Parts;
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
-use prometheus_client::metrics::{counter::Counter, family::Family, gauge::ConstGauge};
+use prometheus_client::metrics::{
+    counter::Counter,
+    family::Family,
+    gauge::{ConstGauge, Gauge},
+};
 use prometheus_client::registry::Registry;
 use tracing::warn;
 
@@ -31,8 +35,12 @@ type Label = [(&'static str, String); 2];
 pub(super) struct ClientMetrics {
     limited: Family<Label, Counter>,
     full: Family<[(&'static str, &'static str); 1], Counter>,
+    heavy: Gauge,
     names: Mutex<HashSet<Arc<str>>>,
 }
+
+/// Counts a connection in the background until it is dropped.
+pub(super) struct HeavyConnection(Gauge);
 
 // === impl ClientMetrics ===
 
@@ -49,6 +57,16 @@ impl ClientMetrics {
             "Requests refused for what all clients together have open",
             self.full.clone(),
         );
+        registry.register(
+            "client_connections_heavy",
+            "Connections that give way to others, since their client took much processor time when they last had work",
+            self.heavy.clone(),
+        );
+    }
+
+    pub(super) fn heavy_connection(&self) -> HeavyConnection {
+        self.heavy.inc();
+        HeavyConnection(self.heavy.clone())
     }
 
     /// Counts one that was refused for what all have open, and says so like the others.
@@ -84,6 +102,14 @@ impl ClientMetrics {
         let name: Arc<str> = name.into();
         names.insert(name.clone());
         name
+    }
+}
+
+// === impl HeavyConnection ===
+
+impl Drop for HeavyConnection {
+    fn drop(&mut self) {
+        self.0.dec();
     }
 }
 

@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::account::Limit;
-use super::turns::Turns;
 use crate::http::line::{Held, Line};
 
 /// How long a list is sent and a watch lasts, before it is known.
@@ -39,7 +38,6 @@ pub(super) struct Open {
     watches: Arc<Line>,
     bytes: AtomicU64,
     late: Arc<Semaphore>,
-    turns: Arc<Turns>,
     /// How many watch each.
     interests: Mutex<HashMap<u64, u32>>,
 }
@@ -61,8 +59,8 @@ pub(super) struct Full {
 // === impl Open ===
 
 impl Open {
-    /// So much at once, and connections that are worked on in these turns.
-    pub(super) fn new(at_once: AtOnce, turns: Turns) -> Self {
+    /// So much at once.
+    pub(super) fn new(at_once: AtOnce) -> Self {
         let line = |places, hold| Arc::new(Line::new(places, hold));
         Self {
             at_once,
@@ -70,7 +68,6 @@ impl Open {
             watches: line(at_once.watches, FIRST_WATCH),
             bytes: AtomicU64::new(0),
             late: Arc::new(Semaphore::new(at_once.late as usize)),
-            turns: Arc::new(turns),
             interests: Mutex::default(),
         }
     }
@@ -116,11 +113,6 @@ impl Open {
     pub(super) async fn late(&self) -> Option<OwnedSemaphorePermit> {
         // The semaphore is never closed.
         Arc::clone(&self.late).acquire_owned().await.ok()
-    }
-
-    /// Those in which its connections are worked on.
-    pub(super) fn turns(&self) -> Arc<Turns> {
-        self.turns.clone()
     }
 
     pub(super) fn lists(&self) -> u32 {

@@ -17,6 +17,7 @@ const LIMITS: ClientLimits = ClientLimits {
     list_bytes: Allowance { a_second: 100, at_once: 10_000 },
     large: 500,
     turns: 1,
+    processor: Allowance { a_second: 1, at_once: 1 },
     of_one: AtOnce { lists: 100, bytes: 1 << 20, watches: 100, late: 1, interests: 100 },
     of_all: AtOnce { lists: 200, bytes: 1 << 20, watches: 200, late: 1, interests: 200 },
 };

@@ -1,37 +1,41 @@
 //! Turns in which connections are worked on. While several clients ask, the connections of each have as many turns as half of the
 //! cores: so one that lists on a thousand of them leaves the other half.
 //!
-//! A turn is one poll of a connection's task, in which requests are read and answers encrypted and written. What is
-//! decided, and the bodies of HTTP/2, are made beside it. Others may wait for what is begun there, and must not wait for turns too.
+//! A turn is one poll of a connection's task, in which requests are read and answers made, encrypted and written. The processor
+//! time of each is put down to the client: one that takes much of it is heavy.
 
 use std::collections::VecDeque;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::open::Open;
+use crate::bucket::{Allowance, Bucket};
 
 /// How long it counts that another client has asked.
-const SEVERAL: Duration = Duration::from_secs(1);
+pub(super) const SEVERAL: Duration = Duration::from_secs(1);
+/// How long a client stays heavy behind its last turn too many, so that connections do not move to and fro.
+pub(super) const HEAVY: Duration = Duration::from_secs(1);
 
 /// Whether more than one client asks.
 #[derive(Debug)]
 pub(super) struct Several {
     began: Instant,
-    /// In milliseconds from then on.
-    until: AtomicU64,
     /// Who asked last; 0 where nobody has.
     last: AtomicU64,
+    /// Until when that counts, in milliseconds from `began` on.
+    last_until: AtomicU64,
+    /// The same of the last who was somebody else.
+    other_until: AtomicU64,
 }
 
 /// The turns of one client.
 #[derive(Debug)]
 pub(super) struct Turns {
+    client: u64,
     several: Arc<Several>,
     state: Mutex<State>,
 }
@@ -39,6 +43,9 @@ pub(super) struct Turns {
 #[derive(Debug)]
 struct State {
     free: usize,
+    /// Microseconds of processor time.
+    processor: Bucket,
+    heavy_until: Option<Instant>,
     /// Who waits, by ascending numbers, and what wakes him. As many as the client has connections.
     waiting: VecDeque<(u64, Waker)>,
     next: u64,
@@ -46,31 +53,13 @@ struct State {
 
 /// A turn, until it is dropped.
 #[derive(Debug)]
-struct Turn(Arc<Turns>);
+pub(super) struct Turn(Arc<Turns>);
 
 /// A place among those who wait.
 #[derive(Debug)]
-struct Place {
+pub(super) struct Place {
     turns: Arc<Turns>,
     number: u64,
-}
-
-/// In whose turns a connection is worked on: those of the client that was last given something of a mirror there. Clones are of the same connection.
-#[derive(Clone, Debug, Default)]
-pub(in crate::http) struct LastServed(Arc<Mutex<Option<Last>>>);
-
-/// That client, and what it has open, its turns among that.
-#[derive(Debug)]
-struct Last {
-    client: u64,
-    open: Arc<Open>,
-}
-
-/// Work on a connection that is done in turns.
-pub(in crate::http) struct InTurns<F> {
-    work: Pin<Box<F>>,
-    last: LastServed,
-    place: Option<Place>,
 }
 
 // === impl Several ===
@@ -78,19 +67,22 @@ pub(in crate::http) struct InTurns<F> {
 impl Several {
     /// Nobody has asked yet.
     pub(super) fn new() -> Self {
-        Self { began: Instant::now(), until: AtomicU64::new(0), last: AtomicU64::new(0) }
+        Self { began: Instant::now(), last: 0.into(), last_until: 0.into(), other_until: 0.into() }
     }
 
     /// A client asks.
     pub(super) fn note(&self, client: u64) {
-        let last = self.last.swap(client, Ordering::Relaxed);
-        if last != 0 && last != client {
-            self.until.store(self.elapsed(Instant::now() + SEVERAL), Ordering::Relaxed);
+        let before = self.last_until.swap(self.elapsed(Instant::now() + SEVERAL), Ordering::Relaxed);
+        if self.last.swap(client, Ordering::Relaxed) != client {
+            self.other_until.store(before, Ordering::Relaxed);
         }
     }
 
-    fn are_asking(&self) -> bool {
-        self.elapsed(Instant::now()) < self.until.load(Ordering::Relaxed)
+    /// Whether somebody else than this client asks. It need not ask itself: its answers may take long.
+    fn ask_beside(&self, client: u64) -> bool {
+        let is_last = self.last.load(Ordering::Relaxed) == client;
+        let until = if is_last { &self.other_until } else { &self.last_until };
+        self.elapsed(Instant::now()) < until.load(Ordering::Relaxed)
     }
 
     fn elapsed(&self, now: Instant) -> u64 {
@@ -101,10 +93,41 @@ impl Several {
 // === impl Turns ===
 
 impl Turns {
-    /// So many, while several clients ask.
-    pub(super) fn new(count: usize, several: Arc<Several>) -> Self {
-        let state = State { free: count, waiting: VecDeque::new(), next: 0 };
-        Self { several, state: Mutex::new(state) }
+    /// So many, while several clients ask, of a client that is light while they take no more than these microseconds.
+    pub(super) fn new(client: u64, count: usize, processor: Allowance, several: Arc<Several>) -> Self {
+        let processor = Bucket::full(processor, Instant::now());
+        let state = State { free: count, processor, heavy_until: None, waiting: VecDeque::new(), next: 0 };
+        Self { client, several, state: Mutex::new(state) }
+    }
+
+    /// A turn has taken so much processor time. Nothing is owed: who stops is soon light again.
+    pub(super) fn spend(&self, time: Duration) {
+        let (now, micros) = (Instant::now(), u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
+        let mut state = self.state.lock();
+        if !state.processor.take_up_to(micros, now) {
+            state.heavy_until = Some(now + HEAVY);
+        }
+    }
+
+    /// Nobody is who is alone.
+    pub(super) fn is_heavy(&self) -> bool {
+        self.several.ask_beside(self.client)
+            && self.state.lock().heavy_until.is_some_and(|until| Instant::now() < until)
+    }
+
+    /// A turn, where one is needed.
+    pub(super) fn poll_turn(
+        self: &Arc<Self>,
+        place: &mut Option<Place>,
+        context: &Context<'_>,
+    ) -> Poll<Option<Turn>> {
+        if !self.several.ask_beside(self.client) {
+            *place = None;
+            return Poll::Ready(None);
+        }
+        // Another client may have been served on the connection since.
+        place.take_if(|place| !Arc::ptr_eq(&place.turns, self));
+        self.clone().poll_take(place, context).map(Some)
     }
 
     /// A turn, or a place among those who wait for one.
@@ -188,47 +211,3 @@ impl Drop for Place {
         }
     }
 }
-
-// === impl LastServed ===
-
-impl LastServed {
-    /// This client is answered on the connection; `open` finds what it has.
-    pub(super) fn becomes(&self, client: u64, open: impl FnOnce() -> Arc<Open>) {
-        let mut last = self.0.lock();
-        if last.as_ref().is_none_or(|last| last.client != client) {
-            *last = Some(Last { client, open: open() });
-        }
-    }
-
-    /// Work on this connection.
-    pub(in crate::http) fn work<F>(&self, work: F) -> InTurns<F> {
-        InTurns { work: Box::pin(work), last: self.clone(), place: None }
-    }
-
-    /// A turn, where one is needed.
-    fn poll_turn(&self, place: &mut Option<Place>, context: &Context<'_>) -> Poll<Option<Turn>> {
-        let turns = self.0.lock().as_ref().map(|last| last.open.turns());
-        let Some(turns) = turns.filter(|turns| turns.several.are_asking()) else {
-            *place = None;
-            return Poll::Ready(None);
-        };
-        // Another client may have been served on the connection since.
-        place.take_if(|place| !Arc::ptr_eq(&place.turns, &turns));
-        turns.poll_take(place, context).map(Some)
-    }
-}
-
-// === impl InTurns ===
-
-impl<F: Future> Future for InTurns<F> {
-    type Output = F::Output;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let Self { work, last, place } = &mut *self;
-        let _turn = ready!(last.poll_turn(place, context));
-        work.as_mut().poll(context)
-    }
-}
-
-#[cfg(test)]
-mod tests;

@@ -1,7 +1,6 @@
 //! Connections of several clients, one of which is worked on while others want to be.
 
-use std::future::poll_fn;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::FutureExt;
 use http::header::AUTHORIZATION;
@@ -10,34 +9,53 @@ use http::{Request, StatusCode};
 use tokio::task::JoinSet;
 
 use super::*;
-use crate::http::clients::{ClientLimits, Clients};
+use crate::http::clients::turns::{HEAVY, SEVERAL};
+use crate::http::clients::{Allowance, ClientLimits};
+
+const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+/// More processor time than any test takes.
+const PLENTY: Duration = Duration::from_secs(3_600);
+
+impl Owner {
+    /// Work of a client that stays light.
+    fn work<'a, T: Send + 'a>(&self, future: impl Future<Output = T> + Send + 'a) -> BoxFuture<'a, T> {
+        let mut work = Work { future: Box::pin(future), owner: self.clone(), takes_turns: true };
+        Box::pin(async move { work.run_while(Weight::Light).await.expect("it is light") })
+    }
+
+    fn spend(&self, time: Duration) {
+        self.turns().expect("limits").spend(time);
+    }
+}
 
 /// The head of a request that came over this connection.
-fn request(token: &str, connection: &LastServed) -> Parts {
+fn request(token: &str, connection: &Owner) -> Parts {
     let request = Request::builder().header(AUTHORIZATION, token).extension(connection.clone());
     request.body(()).unwrap().into_parts().0
 }
 
 fn clients(turns: usize) -> Clients {
-    Clients::new(ClientLimits { turns, ..ClientLimits::default() })
+    let micros = PLENTY.as_micros() as u64;
+    let processor = Allowance { a_second: micros, at_once: micros };
+    Clients::new(ClientLimits { turns, processor, ..ClientLimits::default() })
 }
 
 /// This client asks over the connection, and is answered.
-fn ask(clients: &Clients, token: &str, connection: &LastServed) {
+fn ask(clients: &Clients, token: &str, connection: &Owner) {
     let mut request = request(token, connection);
     clients.asks(&mut request);
-    clients.answers(&request, StatusCode::OK);
+    clients.claim(&request).settle(Voucher::Mirror, StatusCode::OK);
 }
 
 /// A connection on which this client has asked.
-fn connection(clients: &Clients, token: &str) -> LastServed {
-    let connection = LastServed::default();
+fn connection(clients: &Clients, token: &str) -> Owner {
+    let connection = clients.connected(ADDRESS);
     ask(clients, token, &connection);
     connection
 }
 
 /// While one connection is worked on: whether another one would be.
-fn is_worked_on_beside(one: &LastServed, other: &LastServed) -> bool {
+fn is_worked_on_beside(one: &Owner, other: &Owner) -> bool {
     one.work(async { other.work(async {}).now_or_never().is_some() }).now_or_never().expect("a turn")
 }
 
@@ -56,6 +74,7 @@ async fn connections_of_one_client_take_turns_while_others_ask_as_well() {
     tokio::time::advance(SEVERAL).await;
     ask(&clients, "other", &two);
     assert!(is_worked_on_beside(&two, &other), "it is alone again");
+    assert!(!is_worked_on_beside(&one, &one.clone()), "who asks no more may still be answered");
 }
 
 #[tokio::test(start_paused = true)]
@@ -70,7 +89,7 @@ async fn who_waits_is_called_in_order_and_who_gives_up_leaves_his_turn_to_the_ne
     let clients = clients(1);
     let [one, two, three, four] = [(); 4].map(|()| connection(&clients, "noisy"));
     let _other = connection(&clients, "other");
-    let (called, work) = (AtomicUsize::new(0), |connection: &LastServed| connection.work(async {}));
+    let (called, work) = (AtomicUsize::new(0), |connection: &Owner| connection.work(async {}));
     let (mut second, mut third, mut fourth) = (work(&two), work(&three), work(&four));
     one.work(async {
         assert!((&mut second).now_or_never().is_none());
@@ -100,7 +119,7 @@ async fn never_more_than_so_many_are_worked_on_and_all_come_to_their_end() {
     let (now, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
     let mut tasks = JoinSet::new();
     for number in 0..200 {
-        let (connection, other) = (connection(&clients, "noisy"), LastServed::default());
+        let (connection, other) = (connection(&clients, "noisy"), clients.connected(ADDRESS));
         let (clients, now, most) = (clients.clone(), now.clone(), most.clone());
         let mut left = 100;
         let work = poll_fn(move |context| {
@@ -125,4 +144,64 @@ async fn never_more_than_so_many_are_worked_on_and_all_come_to_their_end() {
     let all = tasks.join_all();
     tokio::time::timeout(Duration::from_secs(60), all).await.expect("nobody is forgotten");
     assert!((1..=TURNS).contains(&most.load(Ordering::SeqCst)), "{most:?}");
+}
+
+fn is_in_background() -> bool {
+    std::thread::current().name() == Some("background")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_is_in_the_background_while_its_client_is_heavy_and_nothing_else_is() {
+    let clients = clients(1);
+    let [one, two, other] = ["noisy", "noisy", "other"].map(|token| connection(&clients, token));
+    one.spend(2 * PLENTY);
+    assert!(!other.serve(Box::pin(async { is_in_background() })).await, "another client");
+    let work = async {
+        let mut begun = JoinSet::new();
+        begun.spawn(async { is_in_background() });
+        assert_eq!(begun.join_all().await, [false], "what it begins");
+        assert!(is_in_background(), "another connection of the same client");
+        tokio::time::sleep(HEAVY).await;
+        tokio::task::yield_now().await;
+        assert!(!is_in_background(), "it has rested");
+    };
+    two.serve(Box::pin(work)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn made_up_tokens_get_no_turns_of_their_own() {
+    let clients = clients(1);
+    let tries = |token, connection: &Owner, status| {
+        let mut request = request(token, connection);
+        clients.asks(&mut request);
+        clients.claim(&request).settle(Voucher::Upstream, status);
+    };
+    let [one, two] = [(); 2].map(|()| clients.connected(ADDRESS));
+    tries("made", &one, StatusCode::UNAUTHORIZED);
+    tries("up", &two, StatusCode::UNAUTHORIZED);
+    assert!(!is_worked_on_beside(&one, &two), "both are their address's");
+    tries("noisy", &one, StatusCode::OK);
+    tries("overlooked", &one, StatusCode::OK);
+    assert!(is_worked_on_beside(&one, &two) && !is_worked_on_beside(&one, &connection(&clients, "noisy")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_is_heavy_on_a_new_connection_and_in_requests_that_wait_unless_it_is_alone() {
+    let clients = clients(1);
+    connection(&clients, "noisy").spend(2 * PLENTY);
+    let waiting = || tokio::task::yield_now().map(|()| is_in_background()).boxed();
+    assert!(!connection(&clients, "noisy").decide(waiting()).await);
+    connection(&clients, "other");
+    assert!(connection(&clients, "noisy").decide(waiting()).await);
+}
+
+#[tokio::test]
+async fn work_in_the_background_ends_with_who_waits_for_it() {
+    let clients = clients(1);
+    let (noisy, (held, gone)) = (connection(&clients, "noisy"), tokio::sync::oneshot::channel::<()>());
+    connection(&clients, "other");
+    noisy.spend(2 * PLENTY);
+    let endless = std::future::pending().map(move |()| drop(held));
+    assert!(noisy.serve(Box::pin(endless)).now_or_never().is_none());
+    tokio::time::timeout(Duration::from_secs(60), gone).await.expect("it is dropped").unwrap_err();
 }
