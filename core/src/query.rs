@@ -81,7 +81,7 @@ impl Query {
 
     fn decode(&mut self, text: &str) -> String {
         let spaced = with_spaces(text);
-        let bytes: Vec<u8> = percent_encoding::percent_decode_str(&spaced).collect();
+        let bytes = Cow::from(percent_encoding::percent_decode_str(&spaced)).into_owned();
         String::from_utf8(bytes).unwrap_or_else(|error| {
             self.has_foreign_bytes = true;
             String::from_utf8_lossy(error.as_bytes()).into_owned()

@@ -91,8 +91,11 @@ pub fn provider() -> Arc<CryptoProvider> {
     if let Some(installed) = CryptoProvider::get_default() {
         return Arc::clone(installed);
     }
+    // AES-128 first, as Go has it, and so every client and server of Kubernetes: ten rounds in place of fourteen.
+    let mut provider = ring::default_provider();
+    provider.cipher_suites.sort_by_key(|suite| *suite != ring::cipher_suite::TLS13_AES_128_GCM_SHA256);
     // Two threads may come here at once; the second install fails, and both take what is installed.
-    let _ = ring::default_provider().install_default();
+    let _ = provider.install_default();
     CryptoProvider::get_default().map_or_else(|| Arc::new(ring::default_provider()), Arc::clone)
 }
 

@@ -1,5 +1,7 @@
 //! One node of one mirror as this proxy reaches it: in the same process, or over a session. Both say the same things in the
 //! same order; a node that is lost simply holds nothing until its next session.
+//!
+//! Calls to another process are boxed: their futures take kilobytes, which every request would carry.
 
 use std::sync::{Arc, OnceLock};
 
@@ -82,7 +84,7 @@ impl Link {
     pub async fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, Unanswered> {
         match self {
             Self::Local(LocalLink { cell, .. }) => cell.snapshot(request),
-            Self::Remote(mirror) => mirror.snapshot(request).await,
+            Self::Remote(mirror) => Box::pin(mirror.snapshot(request)).await,
         }
     }
 
@@ -107,7 +109,7 @@ impl Link {
             from: Some(SnapshotStart::At(key.as_str().into())),
             max_objects: 1,
         };
-        let found = mirror.snapshot(&request).await?.objects;
+        let found = Box::pin(mirror.snapshot(&request)).await?.objects;
         Ok(found.into_iter().find(|object| object.key() == key))
     }
 
@@ -115,7 +117,7 @@ impl Link {
     pub async fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, Unanswered> {
         match self {
             Self::Local(LocalLink { cell, .. }) => cell.log(request),
-            Self::Remote(mirror) => mirror.log(request).await,
+            Self::Remote(mirror) => Box::pin(mirror.log(request)).await,
         }
     }
 
@@ -123,7 +125,7 @@ impl Link {
     pub async fn count(&self, request: CountRequest) -> Result<Counted, Unanswered> {
         match self {
             Self::Local(LocalLink { cell, .. }) => cell.count(request),
-            Self::Remote(mirror) => mirror.count(&request).await,
+            Self::Remote(mirror) => Box::pin(mirror.count(&request)).await,
         }
     }
 }

@@ -124,7 +124,7 @@ impl Reading<'_> {
         if options.is_watch(path) {
             self.watch(&narrowed, &options).await
         } else {
-            self.list(&narrowed, &options).await
+            Box::pin(self.list(&narrowed, &options)).await
         }
     }
 
@@ -187,7 +187,7 @@ impl Reading<'_> {
             Watched::Pass(Passed::Freshness) => {
                 let list = ListIntent { at: ListAt::Latest(Freshness::Consistent), limit: None };
                 match self.place(self.size(narrowed, &list).await) {
-                    Ok(place) => match watching.answer_after(self.pages(narrowed), place).await? {
+                    Ok(place) => match Box::pin(watching.answer_after(self.pages(narrowed), place)).await? {
                         Some(watched) => return Ok(watched),
                         None => fail::busy("the mirror of this resource cannot answer now, nor can upstream"),
                     },

@@ -144,7 +144,7 @@ impl RemoteFeed {
         let order = rendezvous::order(peers.iter().map(|peer| peer.address().as_str()), &self.id);
         for address in order {
             let Some(peer) = peers.iter().find(|peer| peer.address().as_str() == address) else { continue };
-            let Some(answer) = ask(peer, &prove).await else { continue };
+            let Some(answer) = Box::pin(ask(peer, &prove)).await else { continue };
             match Proof::try_from(answer) {
                 Ok(proof) if proof.entries.is_some() == prove.wants_entries => {
                     self.can_tick.store(proof.can_tick, Ordering::Relaxed);

@@ -119,10 +119,10 @@ impl Reading<'_> {
     ) -> Option<(ProxyBody, bool)> {
         let bodies = self.others.bodies;
         let Some(key) = key else { return Some(self.packed(made()).await) };
-        if !bodies.is_asked_again(&key).await {
+        if !Box::pin(bodies.is_asked_again(&key)).await {
             return Some(self.packed(made()).await);
         }
-        match bodies.body(key, made).await {
+        match Box::pin(bodies.body(key, made)).await {
             Ok(body) => Some((body, true)),
             Err(Unshared::Unmade(made)) => Some(self.packed(made()).await),
             Err(Unshared::Made) => None,
