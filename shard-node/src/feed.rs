@@ -15,6 +15,7 @@ pub mod plan;
 pub mod prove;
 mod question;
 pub mod reader;
+mod recent;
 mod registration;
 pub mod request;
 pub mod ring;

@@ -10,7 +10,8 @@ mod comparison;
 use std::pin::pin;
 use std::time::Duration;
 
-use tokio::sync::OnceCell;
+use futures_util::FutureExt;
+use tokio::sync::{Notify, OnceCell};
 use tokio::time::{Instant, sleep, timeout_at};
 use weir_core::interest::Scope;
 use weir_core::options::Freshness;
@@ -31,6 +32,8 @@ const QUIET_BY_ITSELF: Duration = Duration::from_millis(4);
 /// How long a second watch is not asked for where what upstream holds is: it may be written just now, and upstream itself waits
 /// up to 100 ms for its storage to say how far it is.
 const BESIDE_COMPARISON: Duration = Duration::from_millis(150);
+/// The same where nothing else was asked yet: until the scope's next question, and a wait of upstream's behind that.
+const COMPARISON_ALONE: Duration = Duration::from_millis(250);
 /// How long upstream itself waits for a revision.
 const REVISION_LIMIT: Duration = Duration::from_secs(3);
 
@@ -89,7 +92,7 @@ pub async fn reach(
         Freshness::NotOlderThan(wanted) if mirror.newest().is_some_and(|newest| newest >= wanted) => {
             return newest(mirror).await;
         }
-        Freshness::NotOlderThan(wanted) => become_as_new_as(mirror, scope, wanted).await,
+        Freshness::NotOlderThan(wanted) => Box::pin(become_as_new_as(mirror, scope, wanted)).await,
         Freshness::Consistent => become_consistent(mirror, scope, otherwise).await,
     };
     let outcome = match &reached {
@@ -158,8 +161,9 @@ async fn prove(mirror: &Mirror, scope: &Scope) -> Option<Fresh> {
     }
 }
 
-/// The same without a tick's own answer: by revision, and by comparison beside it where the scope is small. Upstream may take as
-/// long to say its revision as for a list, so a mirror that will need both asks for both at once.
+/// The same without a tick's own answer: by revision, and by comparison beside it where the scope is small. A mirror that will
+/// need the comparison asks for that alone at first: of two questions the first makes upstream ask its storage, and the second,
+/// if anything was written in between, waits 100 ms for the next time.
 async fn by_question(mirror: &Mirror, scope: &Scope, ticking: &Ticking<'_>) -> Option<Fresh> {
     let asked = asked(mirror, scope).await;
     let head_start = match mirror.fanout().pace() {
@@ -169,12 +173,15 @@ async fn by_question(mirror: &Mirror, scope: &Scope, ticking: &Ticking<'_>) -> O
         Pace::Quiet if mirror.newest().is_some_and(|newest| newest < mirror.highest_proved()) => {
             Duration::ZERO
         }
+        Pace::Quiet if scope.name.is_some() => Duration::ZERO,
         Pace::Quiet => QUIET_BY_ITSELF,
     };
-    let known = OnceCell::new();
+    let (known, uncompared) = (OnceCell::new(), Notify::new());
     let comparable = async || known.get_or_init(|| comparable(mirror, scope, &asked)).await.as_ref();
     let compared = async {
-        sleep(head_start).await;
+        if !head_start.is_zero() {
+            sleep(head_start).await;
+        }
         let compared = comparable().await?;
         if compared.name.is_none() {
             // Where a tick is under way, what would be read of many objects is not asked for until it takes long.
@@ -183,14 +190,15 @@ async fn by_question(mirror: &Mirror, scope: &Scope, ticking: &Ticking<'_>) -> O
         by_comparison(mirror, (scope, compared), ResourceVersion::ZERO).await
     };
     let come = async {
-        if asked.name.is_some() {
-            sleep(BESIDE_COMPARISON).await;
+        let is_compared_first = head_start.is_zero() && comparable().await.is_some();
+        if is_compared_first {
+            let _ = timeout_at(Instant::now() + COMPARISON_ALONE, uncompared.notified()).await;
         }
         let revision = mirror.feed().newest(false).await?;
         if let Some(fresh) = come_by_itself(mirror, revision, head_start).await {
             return Some(fresh);
         }
-        if asked.name.is_none()
+        if !is_compared_first
             && comparable().await.is_some()
             && let Some(fresh) = come_by_itself(mirror, revision, BESIDE_COMPARISON).await
         {
@@ -199,7 +207,7 @@ async fn by_question(mirror: &Mirror, scope: &Scope, ticking: &Ticking<'_>) -> O
         bring_to(mirror, revision, ticking).await?;
         Some(newest(mirror).await.ok()?.proved_by(Proof::CatchUp))
     };
-    either(come, compared).await
+    either(come, compared.inspect(|_| uncompared.notify_one())).await
 }
 
 /// The first that comes to something; `None` once neither will. Upstream may refuse one question and answer the other.

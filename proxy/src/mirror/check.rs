@@ -71,7 +71,7 @@ pub async fn differing(
     held: &ScopeContent,
 ) -> Option<usize> {
     let mut snapshot = mirror.shards().snapshot(part, at, None).await.ok()?;
-    let objects = snapshot.next(MAX_OBJECTS + 1).await.ok()?;
+    let objects = snapshot.next(MAX_OBJECTS.max(held.entries().len()) + 1).await.ok()?;
     held.differing(objects.iter().map(|object| &**object))
 }
 

@@ -1,12 +1,14 @@
 //! How many single objects of a namespace upstream is asked for. To look one object up costs upstream less than anything else;
 //! but a namespace whose objects are asked for by the hundred is better listed once for all of them, and then not one of them is
-//! asked for by its name.
+//! asked for by its name. Where callers come from many namespaces at once, one list of the whole collection is cheaper again.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use weir_shard_node::feed::scope::MAX_SHARED;
 
 use crate::bucket::{Allowance, Bucket};
 use crate::known::Known;
@@ -18,10 +20,19 @@ const ALLOWED: Allowance = Allowance { a_second: 5, at_once: 2 };
 const ONE: Duration = Duration::from_millis(200);
 /// Namespaces of which it is known how many there were.
 const KEPT: usize = 1_024;
+/// Objects whose metadata costs upstream about as much as one more request.
+const OBJECTS_A_REQUEST: usize = 100;
+/// How long a namespace counts behind its last caller, which is how far lists are apart; and from how many on they are a crowd.
+const LATELY: Duration = Duration::from_millis(100);
+const CROWD: usize = 8;
 
 /// Who asked of late, by namespace.
 #[derive(Debug)]
-pub struct Points(Mutex<Known<Option<Arc<str>>, Bucket>>);
+pub struct Points {
+    left: Mutex<Known<Option<Arc<str>>, Bucket>>,
+    /// Until when each namespace counts; no more are kept than make a difference.
+    lately: Mutex<HashMap<Option<Arc<str>>, Instant>>,
+}
 
 // === impl Points ===
 
@@ -30,7 +41,7 @@ impl Points {
     /// more of them has none.
     pub fn take(&self, namespace: Option<&Arc<str>>) -> bool {
         let now = Instant::now();
-        let mut known = self.0.lock();
+        let mut known = self.left.lock();
         let left = known.get_or_insert(namespace.cloned(), || Bucket::full(ALLOWED, now));
         let wait = left.wait(now);
         if wait.is_none_or(|wait| wait <= ONE) {
@@ -38,11 +49,23 @@ impl Points {
         }
         wait.is_none()
     }
+
+    /// Counts one more caller. Where they are a crowd: up to how many objects one list of the collection is cheaper than a
+    /// question about each of their namespaces.
+    pub fn crowd(&self, namespace: Option<&Arc<str>>) -> Option<usize> {
+        let now = Instant::now();
+        let mut lately = self.lately.lock();
+        lately.retain(|known, until| *until > now && known.as_ref() != namespace);
+        if lately.len() < MAX_SHARED / OBJECTS_A_REQUEST {
+            lately.insert(namespace.cloned(), now + LATELY);
+        }
+        (lately.len() >= CROWD).then(|| lately.len() * OBJECTS_A_REQUEST)
+    }
 }
 
 impl Default for Points {
     fn default() -> Self {
-        Self(Mutex::new(Known::new(KEPT)))
+        Self { left: Mutex::new(Known::new(KEPT)), lately: Mutex::default() }
     }
 }
 
@@ -51,6 +74,16 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_more_namespaces_have_callers_the_longer_a_list_is_worth_it() {
+        let points = Points::default();
+        for (namespaces, worth) in [(500, Some(MAX_SHARED)), (30, Some(3_000)), (CROWD - 1, None)] {
+            let crowd = |caller: usize| points.crowd(Some(&(caller % namespaces).to_string().into()));
+            assert_eq!((0..1_000).filter_map(crowd).max(), worth, "{namespaces}");
+            advance(LATELY).await;
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn two_at_once_and_five_a_second_of_a_namespace_that_has_no_more_callers() {

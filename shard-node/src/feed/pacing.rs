@@ -1,6 +1,6 @@
 //! When upstream is asked. One question of a kind at a time is not enough of a bound: callers of one namespace may come by the
 //! hundred each second, and those who come soon one after the other are to share a question. A scope whose answers take long is left
-//! alone for as long, so at most half of the time is spent on it however much there is to do; and where many scopes are asked for at
+//! alone for as long, so about half of the time is spent on it however much there is to do; and where many scopes are asked for at
 //! once, they take turns.
 //!
 //! Where other kinds are written meanwhile, upstream cannot answer before its storage has said how far it is. It asks that ten
@@ -17,15 +17,19 @@ use weir_core::ResourceVersion;
 
 /// How far upstream's questions to its storage are apart.
 const APART: Duration = Duration::from_millis(100);
+/// How late a timer may be.
+const LEAD: Duration = Duration::from_millis(2);
 /// An answer that takes so much longer than the fastest has waited for one of them.
 const SLOW: Duration = Duration::from_millis(25);
 /// One that takes so much longer although it was asked at the right time shows that this time was not the right one.
 const IN_VAIN: Duration = Duration::from_millis(80);
 /// How many of them one after the other do: one may be late for any reason.
 const VAIN_AT_LEAST: u32 = 3;
-/// For how long the next ones will too, if anything is written, or it is known that waiting does not help. Those that are asked at
+/// For how long the next ones will too, if anything is written. Those that are asked at
 /// the right time are fast and tell nothing.
 const LASTS: Duration = Duration::from_secs(60);
+/// For how long it is known that waiting does not help: upstream may have been busy for a moment only.
+const VAIN_LASTS: Duration = Duration::from_secs(5);
 /// Writes that are expected since upstream asked its storage, from which on it would have to ask again. An answer is as old as
 /// `OLD` when it is here.
 const TOO_MANY: f64 = 0.3;
@@ -42,6 +46,8 @@ pub(super) struct Pacing<K> {
     scopes: HashMap<K, Instant>,
     /// When upstream asked its storage last, as far as answers show.
     storage_asked: Option<Instant>,
+    /// When the last answer was asked for.
+    last_asked: Option<Instant>,
     /// When the scopes whose turn it is began to be asked for, and how many were.
     turn: Option<(Instant, usize)>,
     last_slow: Option<Instant>,
@@ -65,7 +71,17 @@ struct Writes {
 impl<K> Default for Pacing<K> {
     fn default() -> Self {
         let (scopes, writes, last_vain, in_vain, fastest) = Default::default();
-        Self { scopes, storage_asked: None, turn: None, last_slow: None, last_vain, in_vain, fastest, writes }
+        Self {
+            scopes,
+            storage_asked: None,
+            last_asked: None,
+            turn: None,
+            last_slow: None,
+            last_vain,
+            in_vain,
+            fastest,
+            writes,
+        }
     }
 }
 
@@ -73,6 +89,13 @@ impl<K: Eq + Hash> Pacing<K> {
     /// When a scope may be asked for. It may be past; `None` for at any time.
     pub(super) fn of_scope(&self, scope: &K) -> Option<Instant> {
         self.of_same(scope).max(self.of_any()).max(self.next_turn())
+    }
+
+    /// The same while another question waits at upstream. That asks its storage punctually then, and who is late waits for the
+    /// next time.
+    pub(super) fn of_scope_early(&self, scope: &K) -> Option<Instant> {
+        let due = self.of_same(scope).max(self.of_any());
+        due.and_then(|due| due.checked_sub(LEAD)).max(self.next_turn())
     }
 
     /// A scope is asked for now.
@@ -97,11 +120,17 @@ impl<K: Eq + Hash> Pacing<K> {
     /// When anything may be asked. Where nothing was written since upstream asked its storage, it need not ask again.
     pub(super) fn of_any(&self) -> Option<Instant> {
         self.last_slow.filter(|slow| slow.elapsed() < LASTS)?;
-        if self.last_vain.is_some_and(|vain| vain.elapsed() < LASTS) {
+        if self.last_vain.is_some_and(|vain| vain.elapsed() < VAIN_LASTS) {
             return None;
         }
         let asked = self.storage_asked?;
         (self.writes.expected_in(asked.elapsed() + OLD) >= TOO_MANY).then(|| asked + APART)
+    }
+
+    /// Whether less than one write is expected since the last answer was asked for. Not since it came: a question behind a slow one
+    /// would have upstream ask its storage just before the right time, and the next answer be slow again.
+    pub(super) fn may_stand_still(&self) -> bool {
+        self.last_asked.is_some_and(|asked| self.writes.expected_in(asked.elapsed()) < 1.0)
     }
 
     /// A question was answered that was asked at `since`, of a scope or of none.
@@ -122,6 +151,7 @@ impl<K: Eq + Hash> Pacing<K> {
         }
         // A slow one waited for this, a fast one made upstream do it.
         self.storage_asked = Some(if is_slow { now } else { since });
+        self.last_asked = Some(since);
         self.writes.seen(revision, now);
         if let Some(scope) = scope {
             self.left(scope, since);
@@ -134,7 +164,9 @@ impl<K: Eq + Hash> Pacing<K> {
         if self.scopes.len() >= KEPT {
             self.scopes.retain(|_, due| *due > now);
         }
-        self.scopes.insert(scope, since + APART.max(2 * (now - since)));
+        // To wait for its storage is no work of upstream's.
+        let worked = (now - since).saturating_sub(APART);
+        self.scopes.insert(scope, (since + APART).max(now + worked));
     }
 }
 
@@ -168,126 +200,4 @@ impl Writes {
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::time::advance;
-
-    use super::*;
-
-    const FAST: Duration = Duration::from_millis(3);
-
-    /// An upstream that is written to so many times a second.
-    struct Upstream {
-        pacing: Pacing<&'static str>,
-        began: Instant,
-        writes_a_second: u64,
-    }
-
-    // === impl Upstream ===
-
-    impl Upstream {
-        fn new(writes_a_second: u64) -> Self {
-            Self { pacing: Pacing::default(), began: Instant::now(), writes_a_second }
-        }
-
-        /// A question that takes so long.
-        async fn ask(&mut self, scope: Option<&'static str>, takes: Duration) {
-            let since = Instant::now();
-            advance(takes).await;
-            let written = self.began.elapsed().as_millis() as u64 * self.writes_a_second / 1_000;
-            self.pacing.answered(scope, (since, ResourceVersion::new(1 + written)));
-        }
-
-        /// One that was kept waiting, after another one a second ago.
-        async fn shown_to_wait(writes_a_second: u64) -> Self {
-            let mut upstream = Self::new(writes_a_second);
-            upstream.ask(None, FAST).await;
-            advance(Duration::from_secs(1)).await;
-            upstream.ask(None, Duration::from_millis(90)).await;
-            upstream
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_scope_is_left_alone_behind_a_question_and_others_are_not() {
-        let mut upstream = Upstream::new(0);
-        assert_eq!(upstream.pacing.of_scope(&"a"), None);
-        let asked = Instant::now();
-        upstream.ask(Some("a"), FAST).await;
-        assert_eq!(upstream.pacing.of_scope(&"a"), Some(asked + APART));
-        assert_eq!((upstream.pacing.of_scope(&"b"), upstream.pacing.of_any()), (None, None));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_scope_that_takes_long_is_left_alone_as_long() {
-        let mut upstream = Upstream::new(0);
-        let long = Duration::from_millis(700);
-        upstream.ask(Some("a"), long).await;
-        assert_eq!(upstream.pacing.of_same(&"a"), Some(Instant::now() + long));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn while_upstream_waits_itself_all_wait_for_the_moment_at_which_it_does_not() {
-        let mut upstream = Upstream::shown_to_wait(100).await;
-        let right_time = Some(Instant::now() + APART);
-        assert_eq!((upstream.pacing.of_any(), upstream.pacing.of_scope(&"a")), (right_time, right_time));
-        // What is asked then is fast; what is behind it would not be.
-        advance(APART).await;
-        let asked = Instant::now();
-        upstream.ask(Some("a"), FAST).await;
-        assert_eq!(upstream.pacing.of_any(), Some(asked + APART));
-        advance(LASTS).await;
-        assert_eq!(upstream.pacing.of_any(), None, "it is looked at again whether upstream waits");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn nobody_waits_where_nothing_is_written_meanwhile() {
-        let upstream = Upstream::shown_to_wait(2).await;
-        advance(Duration::from_millis(25)).await;
-        assert_eq!(upstream.pacing.of_any(), None);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn nobody_waits_for_an_upstream_that_is_slow_whenever_it_is_asked() {
-        let mut upstream = Upstream::shown_to_wait(100).await;
-        advance(APART).await;
-        for time in 1..=2 * VAIN_AT_LEAST {
-            upstream.ask(None, Duration::from_millis(90)).await;
-            assert_eq!(upstream.pacing.of_any().is_none(), time >= VAIN_AT_LEAST, "{time}");
-            advance(APART).await;
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn nobody_waits_for_an_upstream_that_is_far_away() {
-        let mut upstream = Upstream::new(100);
-        for _ in 0..5 {
-            upstream.ask(None, Duration::from_millis(60)).await;
-            assert_eq!(upstream.pacing.of_any(), None);
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn many_scopes_take_turns() {
-        let mut pacing = Pacing::default();
-        let began = Instant::now();
-        for scope in 0..AT_ONCE {
-            assert!(pacing.of_scope(&scope).is_none_or(|due| due <= Instant::now()), "{scope}");
-            pacing.asked_for_scope();
-        }
-        assert_eq!(pacing.of_scope(&AT_ONCE), Some(began + APART));
-        advance(APART).await;
-        assert!(pacing.of_scope(&AT_ONCE).is_none_or(|due| due <= Instant::now()));
-        pacing.asked_for_scope();
-        assert!(pacing.of_scope(&0).is_none_or(|due| due <= Instant::now()), "a new turn");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn scopes_that_nobody_asks_for_are_forgotten() {
-        let mut pacing = Pacing::default();
-        let now = || (Instant::now(), ResourceVersion::new(1));
-        (0..KEPT).for_each(|scope| pacing.answered(Some(scope), now()));
-        advance(APART).await;
-        pacing.answered(Some(KEPT), now());
-        assert_eq!(pacing.scopes.len(), 1);
-    }
-}
+mod tests;

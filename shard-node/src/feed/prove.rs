@@ -24,6 +24,7 @@ use weir_upstream::Connection;
 use super::pacing::Pacing;
 pub use super::question::Answered;
 use super::question::Question;
+use super::recent::Recent;
 use super::scope::{Detail, ScopeContent};
 use super::tick::Tick;
 use super::waiting::{Ask, MAX_WAITING, Topic, Waiting};
@@ -55,6 +56,7 @@ pub struct Asking {
     /// What is under way, and since when.
     topics: HashMap<Topic, Instant>,
     pacing: Pacing<Topic>,
+    recent: Recent,
     tick: Option<Arc<Tick>>,
     /// Since when every question fails.
     failing: Option<Instant>,
@@ -67,8 +69,8 @@ pub fn questions(tick: Option<Tick>) -> (Questions, Asking) {
     let (sender, asks) = mpsc::channel(MAX_WAITING);
     let tick = tick.map(Arc::new);
     let questions = Questions { asks: sender, tick: tick.clone() };
-    let (waiting, under_way, topics, pacing) = Default::default();
-    (questions, Asking { asks, waiting, under_way, topics, pacing, tick, failing: None })
+    let (waiting, under_way, topics, pacing, recent) = Default::default();
+    (questions, Asking { asks, waiting, under_way, topics, pacing, recent, tick, failing: None })
 }
 
 // === impl Questions ===
@@ -116,7 +118,7 @@ impl Asking {
         frontier: ResourceVersion,
     ) -> Result<Answered, WatchError> {
         loop {
-            while let Some((topic, asks)) = self.due() {
+            while let Some((topic, asks)) = self.due().or_else(|| self.confirmation()) {
                 let (connection, spec) = (connection.clone(), spec.clone());
                 let tick = self.tick.clone();
                 self.ask(Question { topic, connection, spec, frontier, tick }, asks);
@@ -129,6 +131,7 @@ impl Asking {
                     if let Some(since) = self.topics.remove(&answered.topic) {
                         self.note(&answered, since);
                     }
+                    self.remember(&answered);
                     self.judge(&answered)?;
                     return Ok(answered);
                 }
@@ -147,6 +150,7 @@ impl Asking {
         self.under_way.clear();
         self.failing = None;
         self.topics.clear();
+        self.recent = Recent::default();
         while self.asks.try_recv().is_ok() {}
     }
 
@@ -178,6 +182,32 @@ impl Asking {
         }
     }
 
+    /// The question whether what is recent still holds, if it may, and somebody waits for some of it.
+    fn confirmation(&mut self) -> Option<(Topic, Vec<Ask>)> {
+        let is_served = |topic| self.recent.has(topic) && !self.topics.contains_key(topic);
+        let is_due = !self.topics.contains_key(&Topic::Confirmation)
+            && self.not_before(&Topic::Confirmation).is_none_or(|due| due <= Instant::now())
+            && self.pacing.may_stand_still()
+            && self.waiting.topics().any(is_served);
+        is_due.then(|| {
+            self.waiting.mark();
+            (Topic::Confirmation, Vec::new())
+        })
+    }
+
+    /// Keeps what is recent, and gives what is confirmed to those who came before that was asked.
+    fn remember(&mut self, answered: &Answered) {
+        if answered.topic == Topic::Confirmation {
+            for (topic, content) in self.recent.confirm(answered.revision) {
+                self.waiting.take_marked(topic).into_iter().for_each(|ask| ask.tell(content));
+            }
+        }
+        self.recent.seen(answered.revision.unwrap_or_default());
+        if let Some(content) = &answered.content {
+            self.recent.keep(&answered.topic, content);
+        }
+    }
+
     /// When the next question may be sent that somebody waits for and that is not under way.
     fn next_due(&self) -> Option<Instant> {
         let waiting = self.waiting.topics().filter(|topic| !self.topics.contains_key(topic));
@@ -193,6 +223,10 @@ impl Asking {
             Topic::Newest => self.pacing.of_any().max(self.pacing.of_same(topic)),
             // Nobody shares it with those who ask for other objects, so it need not wait for them.
             topic if topic.is_named() => self.pacing.of_same(topic),
+            Topic::Confirmation => self.pacing.of_same(topic).max(self.pacing.of_same(&Topic::Newest)),
+            Topic::Scope(..) if self.topics.contains_key(&Topic::Confirmation) => {
+                self.pacing.of_scope_early(topic)
+            }
             Topic::Scope(..) => self.pacing.of_scope(topic),
             Topic::Tick => self.tick.as_ref().map(|tick| tick.due()),
         }
@@ -211,7 +245,7 @@ impl Asking {
             Topic::Newest => self.pacing.answered(None, (since, revision)),
             topic if topic.is_named() => self.pacing.left(topic.clone(), since),
             Topic::Scope(..) => self.pacing.answered(Some(topic.clone()), (since, revision)),
-            Topic::Tick => {}
+            Topic::Confirmation | Topic::Tick => {}
         }
     }
 
@@ -253,7 +287,7 @@ async fn until(moment: Option<Instant>) {
 
 impl std::fmt::Debug for Asking {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { asks: _, waiting, under_way, topics, pacing: _, tick, failing } = self;
+        let Self { asks: _, waiting, under_way, topics, pacing: _, recent: _, tick, failing } = self;
         f.debug_struct("Asking")
             .field("waiting", waiting)
             .field("under_way", &under_way.len())

@@ -9,7 +9,7 @@ use weir_core::mirror::MirrorSpec;
 use weir_upstream::Connection;
 
 use super::request::RequestError;
-use super::scope;
+use super::scope::{self, ScopeContent};
 use super::tick::Tick;
 use super::verify::newest_revision;
 use super::waiting::{Ask, Topic};
@@ -25,6 +25,8 @@ pub struct Answered {
     /// Whether a caller wants the feed to get to the revision soon, and it is not there.
     pub catches_up: bool,
     pub(super) refusal: Option<Refusal>,
+    /// All that the scope held, if it was of one.
+    pub(super) content: Option<Arc<ScopeContent>>,
 }
 
 /// How upstream refused a question.
@@ -57,16 +59,10 @@ impl Answered {
 impl Question {
     /// Asks, and tells everyone who waited.
     pub(super) async fn send(self, asks: Vec<Ask>) -> Result<Answered, WatchError> {
-        let unanswered = Answered {
-            topic: self.topic.clone(),
-            revision: None,
-            frontier: self.frontier,
-            catches_up: false,
-            refusal: None,
-        };
+        let unanswered = self.answered(None);
         let is_of_scope = matches!(self.topic, Topic::Scope(..));
         let answered = match self.topic {
-            Topic::Newest => self.newest(asks).await,
+            Topic::Newest | Topic::Confirmation => self.newest(asks).await,
             Topic::Scope(..) => self.scope(asks).await,
             Topic::Tick => return Ok(self.tick(asks).await),
         };
@@ -85,14 +81,13 @@ impl Question {
     async fn scope(self, asks: Vec<Ask>) -> Result<Answered, RequestError> {
         let Topic::Scope(scope, detail) = &self.topic else { return Ok(self.answered(None)) };
         let content = scope::read(&self.connection, &self.spec, (scope, *detail)).await?;
-        let (revision, content) = (content.revision(), Arc::new(content));
-        for ask in asks {
-            // A caller that has gone needs no answer; a scope that is too large has none.
-            if let (Ask::Scope { answer, .. }, true) = (ask, content.is_whole()) {
-                let _ = answer.send(content.clone());
-            }
+        let answered = self.answered(Some(content.revision()));
+        if !content.is_whole() {
+            return Ok(answered);
         }
-        Ok(self.answered(Some(revision)))
+        let content = Arc::new(content);
+        asks.into_iter().for_each(|ask| ask.tell(&content));
+        Ok(Answered { content: Some(content), ..answered })
     }
 
     /// One that fails ends nothing: it only serves nobody.
@@ -120,8 +115,15 @@ impl Question {
         Ok(Answered { catches_up, ..self.answered(Some(revision)) })
     }
 
-    fn answered(self, revision: Option<ResourceVersion>) -> Answered {
-        Answered { topic: self.topic, revision, frontier: self.frontier, catches_up: false, refusal: None }
+    fn answered(&self, revision: Option<ResourceVersion>) -> Answered {
+        Answered {
+            topic: self.topic.clone(),
+            revision,
+            frontier: self.frontier,
+            catches_up: false,
+            refusal: None,
+            content: None,
+        }
     }
 }
 

@@ -27,6 +27,9 @@ use super::request::{self, RequestError};
 /// Objects that a scope may hold to be compared: about 1 MB of metadata.
 pub const MAX_OBJECTS: usize = 1_000;
 
+/// The same for a whole collection whose one list stands in for those of many namespaces.
+pub const MAX_SHARED: usize = 5_000;
+
 /// The same where whole objects are read to be digested: they may be a thousand times as large.
 pub const MAX_DIGESTED: usize = 200;
 
@@ -76,7 +79,8 @@ pub async fn read(
     spec: &MirrorSpec,
     (scope, detail): (&Scope, Detail),
 ) -> Result<ScopeContent, RequestError> {
-    let mut query = format!("limit={}", detail.max_objects());
+    let may_be_shared = detail == Detail::Metadata && *scope == Scope::default();
+    let mut query = format!("limit={}", if may_be_shared { MAX_SHARED } else { detail.max_objects() });
     if let Some(name) = &scope.name {
         let named = FieldSelector::equals("metadata.name", name).to_string();
         query.push_str(&format!("&fieldSelector={}", escape(&named)));
@@ -112,7 +116,7 @@ async fn content(response: Response<Incoming>, detail: Detail) -> Result<ScopeCo
 // === impl Detail ===
 
 impl Detail {
-    /// How many objects a scope may hold.
+    /// How many objects a scope may hold that is asked about for its own sake.
     pub fn max_objects(self) -> usize {
         match self {
             Self::Metadata => MAX_OBJECTS,
@@ -155,7 +159,10 @@ impl ScopeContent {
 
     /// What of it lies in a scope.
     pub fn within(&self, scope: &Scope) -> Self {
-        let entries = self.entries.iter().filter(|entry| scope.contains_key(&entry.key)).cloned();
+        let prefix = scope.prefix();
+        let first = self.entries.partition_point(|entry| entry.key.as_str() < prefix.as_str());
+        let near = self.entries[first..].iter().take_while(|entry| entry.key.as_str().starts_with(&prefix));
+        let entries = near.filter(|entry| scope.contains_key(&entry.key)).cloned();
         Self { entries: entries.collect(), ..*self }
     }
 

@@ -16,6 +16,8 @@ pub(super) const MAX_WAITING: usize = 4_096;
 pub(super) enum Topic {
     Newest,
     Scope(Scope, Detail),
+    /// The newest revision, for those who go on waiting for a scope whose content is `recent`.
+    Confirmation,
     Tick,
 }
 
@@ -29,7 +31,16 @@ pub(super) enum Ask {
 
 /// All of them. There are hundreds of callers at most times, and of topics a few.
 #[derive(Debug, Default)]
-pub(super) struct Waiting(Vec<(Topic, Vec<Ask>)>);
+pub(super) struct Waiting(Vec<Callers>);
+
+/// Those of one topic.
+#[derive(Debug)]
+struct Callers {
+    topic: Topic,
+    /// Who was there when the last confirmation was asked for.
+    marked: Vec<Ask>,
+    later: Vec<Ask>,
+}
 
 // === impl Topic ===
 
@@ -43,6 +54,13 @@ impl Topic {
 // === impl Ask ===
 
 impl Ask {
+    /// Answers who asked what a scope holds. One that has gone needs no answer.
+    pub(super) fn tell(self, content: &Arc<ScopeContent>) {
+        if let Self::Scope { answer, .. } = self {
+            let _ = answer.send(content.clone());
+        }
+    }
+
     fn is_about(&self, topic: &Topic) -> bool {
         match (self, topic) {
             (Self::Newest { .. }, Topic::Newest) | (Self::Tick { .. }, Topic::Tick) => true,
@@ -75,38 +93,61 @@ impl Waiting {
     /// One more; beyond the limit those who have gone leave, and if none has, this one is refused.
     pub(super) fn push(&mut self, ask: Ask) {
         if self.len() >= MAX_WAITING {
-            self.0.iter_mut().for_each(|(_, asks)| asks.retain(|ask| !ask.is_gone()));
-            self.0.retain(|(_, asks)| !asks.is_empty());
+            for Callers { marked, later, .. } in &mut self.0 {
+                marked.retain(|ask| !ask.is_gone());
+                later.retain(|ask| !ask.is_gone());
+            }
+            self.0.retain(|callers| callers.len() > 0);
             if self.len() >= MAX_WAITING {
                 return;
             }
         }
-        match self.0.iter_mut().find(|(topic, _)| ask.is_about(topic)) {
-            Some((_, asks)) => asks.push(ask),
-            None => self.0.push((ask.topic(), vec![ask])),
+        match self.0.iter_mut().find(|callers| ask.is_about(&callers.topic)) {
+            Some(callers) => callers.later.push(ask),
+            None => self.0.push(Callers { topic: ask.topic(), marked: Vec::new(), later: vec![ask] }),
         }
     }
 
     fn len(&self) -> usize {
-        self.0.iter().map(|(_, asks)| asks.len()).sum()
+        self.0.iter().map(Callers::len).sum()
     }
 
     /// What is waited for.
     pub(super) fn topics(&self) -> impl Iterator<Item = &Topic> {
-        self.0.iter().map(|(topic, _)| topic)
+        self.0.iter().map(|callers| &callers.topic)
     }
 
     /// Takes those out who still wait for a topic.
     pub(super) fn take(&mut self, topic: &Topic) -> Vec<Ask> {
-        let at = self.0.iter().position(|(other, _)| other == topic);
-        let mut asks = at.map_or_else(Vec::new, |at| self.0.remove(at).1);
-        asks.retain(|ask| !ask.is_gone());
-        asks
+        let taken = self.0.extract_if(.., |callers| callers.topic == *topic);
+        let asks = taken.flat_map(|callers| callers.marked.into_iter().chain(callers.later));
+        asks.filter(|ask| !ask.is_gone()).collect()
+    }
+
+    /// Marks all who wait now.
+    pub(super) fn mark(&mut self) {
+        self.0.iter_mut().for_each(|callers| callers.marked.append(&mut callers.later));
+    }
+
+    /// Takes those of a topic out who are marked.
+    pub(super) fn take_marked(&mut self, topic: &Topic) -> Vec<Ask> {
+        let callers = self.0.iter_mut().find(|callers| callers.topic == *topic);
+        let marked = callers.map(|callers| std::mem::take(&mut callers.marked));
+        self.0.retain(|callers| callers.len() > 0);
+        marked.unwrap_or_default()
     }
 
     /// Dropping the callers' ends refuses them.
     pub(super) fn clear(&mut self) {
         self.0.clear();
+    }
+}
+
+// === impl Callers ===
+
+impl Callers {
+    fn len(&self) -> usize {
+        self.marked.len() + self.later.len()
     }
 }
 
@@ -159,6 +200,21 @@ mod tests {
         waiting.push(ask);
         assert_eq!(waiting.take(&Topic::Newest).len(), MAX_WAITING);
         drop((answers, answered));
+    }
+
+    #[test]
+    fn g22_a_confirmation_is_not_for_who_came_after_it_was_asked_for() {
+        let mut waiting = Waiting::default();
+        let ((early, mut told), (late, mut untold)) = (scope("a"), scope("a"));
+        let (topic, content) =
+            (early.topic(), Arc::new(ScopeContent::whole(ResourceVersion::new(7), Vec::new())));
+        waiting.push(early);
+        waiting.mark();
+        waiting.push(late);
+        waiting.take_marked(&topic).into_iter().for_each(|ask| ask.tell(&content));
+        assert!(told.try_recv().is_ok() && untold.try_recv().is_err());
+        waiting.mark();
+        assert_eq!(waiting.take(&topic).len(), 1, "who is marked has the next list all the same");
     }
 
     #[test]

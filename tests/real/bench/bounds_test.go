@@ -102,7 +102,7 @@ func TestARunMayAskNoMoreThanOneWithoutWeir(t *testing.T) {
 }
 
 func TestKubeletsAskForEveryNamespaceAndKind(t *testing.T) {
-	p := &plane{stock: stock{}}
+	p := &plane{settings: settings{names: someObjects}, stock: stock{}}
 	for n := range 200 {
 		p.stock[secrets.plural] = append(p.stock[secrets.plural], fmt.Sprintf("%s/s-%d", secrets.collection(space(n%kubeletSpaces)), n))
 		p.stock[configMaps.plural] = append(p.stock[configMaps.plural], fmt.Sprintf("%s/c-%d", configMaps.collection(space(n%wideSpaces)), n))

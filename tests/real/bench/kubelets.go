@@ -58,6 +58,9 @@ func newKubelets(s settings, atWeir bool) *kubelets {
 // measureKubelets runs the scenario at two rates, each at weir and straight at upstream, while another kind is written. The
 // first result is what breaks a bound in counts.
 func measureKubelets(ctx context.Context, p *plane) ([]error, error) {
+	if !p.settings.parts.MatchString("kubelets") {
+		return nil, nil
+	}
 	runs := []*kubelets{
 		newKubelets(p.settings, true), newKubelets(p.settings, false),
 		newKubelets(p.settings.slow(), true), newKubelets(p.settings.slow(), false),
@@ -88,7 +91,7 @@ func (p *plane) wanted(n int) string {
 	if k == configMaps {
 		near = p.near
 	}
-	collection, name := path.Split(near[n/2%len(near)])
+	collection, name := path.Split(near[n/2%min(len(near), p.settings.names)])
 	return strings.TrimSuffix(collection, "/") + watchList + name
 }
 

@@ -103,11 +103,17 @@ func measureLists(ctx context.Context, p *plane) ([]error, error) {
 	for _, f := range forms {
 		for _, busy := range []bool{true, false} {
 			measured := newCell(f, busy)
+			if !p.settings.parts.MatchString(f.title() + ", " + measured.pace()) {
+				continue
+			}
 			if err := p.measureCell(ctx, measured, clients); err != nil {
 				return nil, fmt.Errorf("%s, %s: %w", f.title(), measured.pace(), err)
 			}
 			cells = append(cells, measured)
 		}
+	}
+	if len(cells) == 0 {
+		return nil, nil
 	}
 	printLists(cells)
 	if err := p.printProofs(ctx); err != nil {

@@ -78,7 +78,7 @@ func (p *plane) introduce(ready time.Duration) {
 
 // start brings up the control plane, fills it, and then starts weir, which so begins with a list and an empty window.
 func start(ctx context.Context, s settings) (*plane, error) {
-	c, err := cluster.Start(ctx, cluster.Options{Bare: true})
+	c, err := cluster.Start(ctx, cluster.Options{Bare: true, Lone: s.servers == 1})
 	if err != nil {
 		return nil, err
 	}

@@ -4,6 +4,8 @@
 #   BENCH_SECONDS=8       how long each way of asking is measured in each cell     BENCH_LISTS=40     lists a second, pages a quarter
 #   BENCH_OBJECTS=100000  the large collection     BENCH_WATCHES=10000 BENCH_RATE=1000     WatchLists, and how many a second
 #   BENCH_SERVERS=2       over how many apiservers upstream's own clients are spread; weir's feed reads one
+#   BENCH_NAMES=1000      how many objects of each kind the WatchLists are about; each is an access review every 5 s
+#   BENCH_PARTS='quiet|kubelets'     some of it
 set -euo pipefail
 cd "$(dirname "$0")/.."
 exec go run ./bench

@@ -89,6 +89,15 @@ func (r *rounds) assertFresh(t testing.TB) {
 	}
 }
 
+// assertProved demands that a tenth of the answers were a mirror's, however late upstream is: its own are fresh anyway.
+func (r *rounds) assertProved(t testing.TB) {
+	t.Helper()
+	proved := r.by["mirror; revision"] + r.by["mirror; comparison"] + r.by["mirror; catch-up"]
+	if !modes.IsPlain() && proved*10 < r.asked {
+		t.Errorf("%s: only %d of %d answers were proved: %v", r.lane.kind.plural, proved, r.asked, r.by)
+	}
+}
+
 // length is how many rounds a test makes that has n in an ordinary run.
 func length(n int) int {
 	if modes.IsLong() {
@@ -154,11 +163,15 @@ func TestCS01_BW03_AnswersHoldWhatWasAcknowledged(t *testing.T) {
 	since := time.Now()
 	others := gather(t, gauges)
 	under(t, lagging, seed, func() {
-		runAll(t, []*rounds{
+		made := []*rounds{
 			newRounds(t, all[0], length(quietRounds), readings),
 			newRounds(t, all[1], length(quietRounds), readings),
 			newRounds(t, all[2], length(busyRounds), readings),
-		})
+		}
+		runAll(t, made)
+		for _, r := range made {
+			r.assertProved(t)
+		}
 	})
 	others.assertBusy(t)
 	if !modes.IsPlain() {

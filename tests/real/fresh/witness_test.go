@@ -3,7 +3,6 @@ package fresh
 import (
 	"fmt"
 	"net/url"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -104,7 +103,8 @@ func feedFromA(t testing.TB, kinds ...kind) {
 
 // fillsMirror tells a list that a mirror is made of from a question. They differ in how much they ask for at once.
 func fillsMirror(e audit.Entry) bool {
-	return e.Verb == "list" && strings.Contains(e.URI, "limit=500")
+	asked, err := url.Parse(e.URI)
+	return err == nil && e.Verb == "list" && asked.Query().Get("limit") == "500"
 }
 
 // catchesUp tells a second watch of a feed, which ends soon, from the one that feeds the mirror.

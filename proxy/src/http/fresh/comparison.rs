@@ -54,34 +54,37 @@ pub(super) async fn by_comparison(
     }
 }
 
-/// What upstream is asked about a scope: one object by its name, unless too many of its namespace are. Then it is the namespace, or
-/// everything there is, if that is no more than a namespace may have: one question serves those who ask about all others. A feed
-/// elsewhere would send all of it to each of them.
+/// What upstream is asked about a scope: one object by its name, or its namespace where too many of that are. Everything there is,
+/// where that is cheaper than the questions of all such callers; but a feed elsewhere would send all of it to each of them.
 pub(super) async fn asked(mirror: &Mirror, scope: &Scope) -> Scope {
     let namespace = Scope { namespace: scope.namespace.clone(), name: None };
     if !scope.is_one_object(mirror.spec().is_namespaced) {
         return namespace;
     }
-    if mirror.points().take(scope.namespace.as_ref()) {
-        return scope.clone();
+    let may_be_named = mirror.points().take(scope.namespace.as_ref());
+    let worth = mirror.points().crowd(scope.namespace.as_ref()).max((!may_be_named).then_some(MAX_OBJECTS));
+    if let Some(objects) = worth.filter(|_| mirror.feed().is_here())
+        && holds_at_most(mirror, &Scope::default(), objects).await
+    {
+        return Scope::default();
     }
-    let everything = Scope::default();
-    let is_shared = mirror.feed().is_here() && is_small(mirror, &everything).await;
-    if is_shared { everything } else { namespace }
+    if may_be_named { scope.clone() } else { namespace }
 }
 
 /// What is compared of what was to be asked about; `None` where it is too large. Of a large namespace the one object is, if it is
 /// one that is wanted: that costs upstream no more than the answer would.
 pub(super) async fn comparable(mirror: &Mirror, scope: &Scope, asked: &Scope) -> Option<Scope> {
-    if asked.name.is_some() || is_small(mirror, asked).await {
+    // More than the namespace is asked about only where it was counted before.
+    let is_shared = asked.namespace != scope.namespace;
+    if asked.name.is_some() || is_shared || holds_at_most(mirror, asked, MAX_OBJECTS).await {
         return Some(asked.clone());
     }
     scope.is_one_object(mirror.spec().is_namespaced).then(|| scope.clone())
 }
 
-async fn is_small(mirror: &Mirror, scope: &Scope) -> bool {
+async fn holds_at_most(mirror: &Mirror, scope: &Scope, objects: usize) -> bool {
     let Some(newest) = mirror.newest() else { return false };
     let everything = Arc::new(Interest::all_of(scope.clone()));
-    let counted = mirror.shards().count(&everything, (newest, None), MAX_OBJECTS + 1).await;
-    counted.is_ok_and(|counted| counted.objects <= MAX_OBJECTS)
+    let counted = mirror.shards().count(&everything, (newest, None), objects + 1).await;
+    counted.is_ok_and(|counted| counted.objects <= objects)
 }

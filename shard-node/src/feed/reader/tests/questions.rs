@@ -1,11 +1,13 @@
 //! Questions of a feed that upstream refuses.
 
+use std::sync::Arc;
+
 use tokio::time::Instant;
 use weir_core::interest::Scope;
 use weir_sim::Fits;
 
 use super::super::super::scope::Detail;
-use super::fed::Fed;
+use super::fed::{Fed, LIMIT};
 use super::{FIRST, Standing};
 
 #[tokio::test]
@@ -54,4 +56,18 @@ async fn an_instance_that_fails_every_question_is_left() {
         assert!(began.elapsed().as_secs() < 30, "the feed stays there");
     }
     assert!(began.elapsed().as_secs() >= 10, "{:?}: one failure says nothing", began.elapsed());
+}
+
+#[tokio::test]
+async fn cs01_what_a_scope_held_is_given_again_only_while_nothing_is_written() {
+    let fed = Fed::start(43).await;
+    let _one = fed.feed.open(Standing::at(FIRST, fed.written()));
+    fed.connected().await;
+    let ask = async || fed.feed.scope(Scope::default(), Detail::Metadata).await.expect("a small collection");
+    let confirmed = async { while !Arc::ptr_eq(&ask().await, &ask().await) {} };
+    tokio::time::timeout(LIMIT, confirmed).await.expect("who comes soon behind a list needs no other");
+    for _ in 0..5 {
+        fed.write(1);
+        assert!(ask().await.revision() >= fed.written());
+    }
 }
