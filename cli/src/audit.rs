@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use tracing::warn;
+use weir_core::policy::MirrorPolicy;
 use weir_proxy::audit::file::{FileOptions, LogFile};
 use weir_proxy::audit::webhook::Webhook;
 use weir_proxy::audit::{Audit, Sink};
@@ -43,6 +45,14 @@ impl AuditArguments {
     /// Of what.
     pub(crate) fn audited(&self) -> Audited {
         Audited::of(&self.audit)
+    }
+
+    /// Says so where reads that are to be audited will be in nobody's log: upstream does not see what a mirror answers.
+    pub(crate) fn warn_of_unaudited(&self, policy: &MirrorPolicy) {
+        let audited = self.audited();
+        for resource in policy.named.iter().filter(|resource| !self.has_sink() && audited.names(resource)) {
+            warn!(%resource, "reads from this mirror are in no audit log without --audit-log-path or a webhook");
+        }
     }
 
     /// Opens the file, finds the webhook, and starts the tasks that write to them.

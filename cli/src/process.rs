@@ -111,6 +111,7 @@ impl ListenArguments {
             write_atomically(path, &text).map_err(|error| Fault::usage("--write-kubeconfig", error))?;
         }
         let policy = self.common.policy();
+        self.audit.warn_of_unaudited(&policy);
         let mirrors = Mirrors::new(upstream.clone(), lifecycle.clone(), (policy, backing));
         let mirrors = mirrors.idle_for(self.common.idle).proved_within(self.proof_limit);
         let mirrors = Arc::new(mirrors);

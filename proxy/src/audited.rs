@@ -27,9 +27,14 @@ impl Audited {
 
     /// Whether a resource is among them.
     pub fn covers(&self, resource: &GroupVersionResource) -> bool {
+        self.names(&resource.group_resource())
+    }
+
+    /// The same in any version.
+    pub fn names(&self, resource: &GroupResource) -> bool {
         match self {
             Self::All => true,
-            Self::Only(names) => names.contains(&resource.group_resource()),
+            Self::Only(names) => names.contains(resource),
         }
     }
 }

@@ -27,6 +27,8 @@ const WRITTEN: &str = "canary-written-body";
 
 /// What weir says at its start where no client can show a certificate.
 const NOT_ASKED: &str = "clients are not asked for certificates";
+/// The same where secrets are mirrored without a sink for audit events.
+const UNAUDITED: &str = "in no audit log";
 
 /// An apiserver in this process, the kubeconfig of weir's own identity there, and keys that weir may be started with.
 struct Cluster {
@@ -212,7 +214,7 @@ async fn one_process_leaves_nothing_of_what_it_holds() {
     running.ended();
     let log = log(&running);
     assert!(log.contains("TRACE"), "the log is as talkative as it can be");
-    assert!(!log.contains(NOT_ASKED));
+    assert!(!log.contains(NOT_ASKED) && !log.contains(UNAUDITED));
     let canaries = [canaries(&running), cluster.keys.canaries.clone()].concat();
     search(&running, &canaries);
     let events = std::fs::read_to_string(audit).unwrap();
@@ -251,6 +253,6 @@ async fn shards_and_proxies_leave_nothing_of_what_they_hold_and_say() {
     running.tell(Signal::TERM);
     running.ended();
     let log = log(&running);
-    assert!(log.contains("TRACE") && log.contains(NOT_ASKED));
+    assert!(log.contains("TRACE") && log.contains(NOT_ASKED) && log.contains(UNAUDITED));
     search(&running, &canaries);
 }
