@@ -16,7 +16,7 @@ use crate::process::Process;
 pub(crate) struct RightsArguments {
     /// How many reviews a second are asked again for open watches, in each process. Distinct questions divided by this is how
     /// long it takes to notice a lost right; those that a change of RBAC names are asked first.
-    #[arg(long, value_name = "N", default_value = "15")]
+    #[arg(long, value_name = "N", default_value = "12")]
     pub(crate) recheck_rate: NonZeroU32,
     /// How long an open watch goes on while upstream does not say whether its client still may.
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration::parse)]
