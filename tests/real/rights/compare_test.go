@@ -53,7 +53,7 @@ func still(answer client.Answer) []byte {
 	case bytes.Contains(answer.Body, []byte("meta.k8s.io")) && bytes.Contains(answer.Body, []byte("columnDefinitions")):
 		return nil // a Table says how old things are
 	case strings.Contains(kind, "stream=watch"):
-		return nil // frames that only upstream makes, with bookmarks at moments of its own
+		return withoutBookmarks(answer.Body)
 	case strings.Contains(kind, "protobuf"), strings.Contains(kind, "yaml"):
 		return compare.StillList(kind, answer.Body)
 	case !strings.HasPrefix(kind, "application/json"):
@@ -73,4 +73,18 @@ func still(answer client.Answer) []byte {
 	body := listRevision.ReplaceAll(bytes.Join(lines, nil), []byte("${1}#"))
 	body = ownAddress.ReplaceAll(body, []byte(`"serverAddress":"#"`))
 	return token.ReplaceAll(body, []byte("#"))
+}
+
+// withoutBookmarks is a watch in protobuf but for its bookmarks, which each server sends at moments of its own.
+func withoutBookmarks(body []byte) (kept []byte) {
+	for {
+		frame, err := client.ReadFrame(bytes.NewReader(body))
+		if err != nil {
+			return append(kept, body...)
+		}
+		if frame.Type != "BOOKMARK" {
+			kept = append(kept, frame.Bytes...)
+		}
+		body = body[len(frame.Bytes):]
+	}
 }

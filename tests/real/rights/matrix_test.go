@@ -94,7 +94,7 @@ func (n *tally) judge(c caller, q question, got, want client.Answer) error {
 	if plane.Weir.Plain && q.isSharded && isYes {
 		return nil // that apiserver knows the selector
 	}
-	if plane.Weir.Plain {
+	if plane.Weir.Plain || c.isRefusedByWeir() {
 		return sameAnswer(got, want)
 	}
 	if q.isSharded && !isRefusal(want.Status) {

@@ -27,9 +27,14 @@ func shown() []caller {
 		{name: "untrusted with a lister's token", certificate: untrusted, token: "lister", isJudged: true},
 		{name: "expired with a lister's token", certificate: expired, token: "lister", isJudged: true},
 		{name: "untrusted with a wrong token", certificate: untrusted, token: "wrong"},
+		{name: "untrusted", certificate: untrusted},
+		{name: "expired", certificate: expired},
 		{name: "expired with a wrong token", certificate: expired, token: "wrong"},
 	}
 }
+
+// isRefusedByWeir says that upstream cannot be asked: it would not see the certificate, and take the caller for anonymous.
+func (c caller) isRefusedByWeir() bool { return c.certificate != nil && c.token == "" && !c.isJudged }
 
 // clients are the caller at weir and at upstream.
 func (c caller) clients(t *testing.T) (weir, upstream *client.Client) {
