@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -65,7 +66,17 @@ func (r *reader) isQuiet() bool {
 
 func (r *reader) events() []string { return r.normal().Events }
 
-func (r *reader) normal() compare.Normal { return compare.Normalize(r.sighting(), 0) }
+// columns are those of a Table. kube-apiserver names them in a watch's first event, and again in the next wherever it took the
+// bytes of that one from another watch.
+var columns = regexp.MustCompile(`"columnDefinitions":\[.*?\],"rows":`)
+
+func (r *reader) normal() compare.Normal {
+	normal := compare.Normalize(r.sighting(), 0)
+	for i := 1; i < len(normal.Events); i++ {
+		normal.Events[i] = columns.ReplaceAllString(normal.Events[i], `"columnDefinitions":null,"rows":`)
+	}
+	return normal
+}
 
 func (r *reader) sighting() compare.Sighting {
 	r.mu.Lock()
