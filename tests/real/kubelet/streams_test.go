@@ -196,7 +196,11 @@ func TestUG07_CopiesThatNobodyReads(t *testing.T) {
 			before := resident(t)
 			var outputs []io.Reader
 			for range sessions {
-				command := k.command(t.Context(), "exec", name, "--", "cat", source)
+				// The command goes on behind the file: kube-apiserver itself loses what is unread some seconds after a command's end.
+				command := k.command(t.Context(), "exec", "--stdin", name, "--", "cat", source, "-")
+				if _, err := command.StdinPipe(); err != nil {
+					t.Fatal(err)
+				}
 				out, err := command.StdoutPipe()
 				if err != nil {
 					t.Fatal(err)
@@ -221,7 +225,7 @@ func TestUG07_CopiesThatNobodyReads(t *testing.T) {
 			}
 			for i, output := range outputs {
 				hash := sha256.New()
-				if n, err := io.Copy(hash, output); err != nil || fmt.Sprintf("%x", hash.Sum(nil)) != sum {
+				if n, err := io.CopyN(hash, output, each); err != nil || fmt.Sprintf("%x", hash.Sum(nil)) != sum {
 					t.Errorf("session %d: %d bytes that are not the file's (%v)", i, n, err)
 				}
 			}
