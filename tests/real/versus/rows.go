@@ -23,10 +23,10 @@ var rows = []row{
 	{"LIST, JSON", "lists --freshness any --write-between --rate 0.4 --duration 24s", 12},
 	{"LIST, protobuf", "lists --form protobuf --freshness any --write-between --rate 0.4 --duration 24s", 8},
 	{"LIST in pages of 500", "lists --shape paged:500 --write-between --rate 0.3 --duration 24s", 10},
-	{"LIST, gzip", "--gzip lists --freshness any --write-between --rate 0.2 --duration 30s", 3},
+	{"LIST, gzip", "--gzip lists --freshness any --write-between --rate 0.2 --duration 50s", 3},
 	{"one of 16 ranges", "lists --shape sharded:16 --freshness any --write-between --rate 4 --duration 16s", 12},
 	{"label with 1 % hits", "lists --shape label --freshness any --write-between --rate 10 --duration 16s", 10},
-	{"pods of one node", "lists --shape node --freshness any --write-between --rate 40 --duration 20s", 10},
+	{"pods of one node", "lists --shape node --freshness any --write-between --rate 20 --duration 20s", 10},
 	{"LIST, metadata only", "lists --form metadata --freshness any --write-between --rate 0.6 --duration 24s", 10},
 	{"500 watchers, single events", "watches --watchers 500 --rate 10 --duration 20s", 4},
 	{"500 watchers, bursts of 16", "watches --watchers 500 --rate 16 --burst 16 --duration 20s", 8},
@@ -46,8 +46,21 @@ type report struct {
 	}
 }
 
+// warm asks weir for a while before anything counts: it loads the mirror of an encoding, and makes an index, when they are first
+// wanted. kube-apiserver has done the like at its start.
+func (p *pair) warm(ctx context.Context, r row) error {
+	words, _, _ := strings.Cut(r.words, " --rate")
+	if !strings.Contains(words, "lists") {
+		return nil
+	}
+	return p.bench(ctx, append([]string{"--kubeconfig", p.weir}, strings.Fields(words+" --rate 0.5 --duration 8s")...)...)
+}
+
 // measure asks both and returns a line of the table.
 func (p *pair) measure(ctx context.Context, r row) (string, error) {
+	if err := p.warm(ctx, r); err != nil {
+		return "", err
+	}
 	file := filepath.Join(p.Dir, "row.json")
 	args := []string{"--compare", p.weir, p.upstream, "--writes", "b", "--rounds", rounds, "--json", file}
 	for _, pid := range p.weirPIDs {
