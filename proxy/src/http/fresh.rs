@@ -2,8 +2,8 @@
 //! come to one that upstream gave after the request came in, to a question or to a tick; by comparison, when the mirror holds
 //! exactly the objects that upstream has in the scope now. Both are asked over the connection that feeds the mirror.
 //!
-//! That a stream is alive proves nothing, and neither does another instance's revision. Answers of two questions are never
-//! combined.
+//! That a stream is alive proves nothing, and neither does another instance's revision. Answers that name different revisions
+//! are never combined.
 
 mod comparison;
 

@@ -109,7 +109,7 @@ impl Turns {
         }
     }
 
-    /// Nobody is who is alone.
+    /// Whether the client has taken too much processor time of late, while others ask.
     pub(super) fn is_heavy(&self) -> bool {
         self.several.ask_beside(self.client)
             && self.state.lock().heavy_until.is_some_and(|until| Instant::now() < until)
