@@ -195,12 +195,15 @@ func TestUG07_CopiesThatNobodyReads(t *testing.T) {
 			k.must("", "exec", name, "--", "true") // what the first session needs for good is there
 			before := resident(t)
 			var outputs []io.Reader
+			var inputs []io.Closer
 			for range sessions {
 				// The command goes on behind the file: kube-apiserver itself loses what is unread some seconds after a command's end.
 				command := k.command(t.Context(), "exec", "--stdin", name, "--", "cat", source, "-")
-				if _, err := command.StdinPipe(); err != nil {
+				in, err := command.StdinPipe()
+				if err != nil {
 					t.Fatal(err)
 				}
+				inputs = append(inputs, in)
 				out, err := command.StdoutPipe()
 				if err != nil {
 					t.Fatal(err)
@@ -227,6 +230,10 @@ func TestUG07_CopiesThatNobodyReads(t *testing.T) {
 				hash := sha256.New()
 				if n, err := io.CopyN(hash, output, each); err != nil || fmt.Sprintf("%x", hash.Sum(nil)) != sum {
 					t.Errorf("session %d: %d bytes that are not the file's (%v)", i, n, err)
+				}
+				inputs[i].Close()
+				if n, err := io.Copy(io.Discard, output); n != 0 || err != nil {
+					t.Errorf("session %d: %d bytes behind the file (%v)", i, n, err)
 				}
 			}
 		})
