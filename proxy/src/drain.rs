@@ -5,7 +5,10 @@
 //! closing is the call. One channel for all of them would be a lock that all of them share.
 
 use std::collections::HashMap;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -212,9 +215,18 @@ impl Turn {
 
     /// Waits until the time is set or made shorter.
     async fn called(&mut self) {
+        poll_fn(|context| self.poll_called(context)).await;
+    }
+
+    /// Ready when [`Turn::moment`] has changed.
+    pub fn poll_called(&mut self, context: &mut Context<'_>) -> Poll<()> {
         // The sender is never used: that it is gone is the call.
-        let _ = (&mut self.call).await;
-        self.draw();
+        Pin::new(&mut self.call).poll(context).map(|_| self.draw())
+    }
+
+    /// When the watch is to end, for one that has a timer of its own.
+    pub fn moment(&self) -> Option<Instant> {
+        self.moment.map(|moment| moment.at)
     }
 
     fn look(&mut self) {

@@ -26,8 +26,8 @@ const TURN: usize = 250;
 const TURNS: usize = 40;
 const LISTED_AT: ResourceVersion = ResourceVersion::new(1);
 const MOST_LATER_MICROS: u64 = 2_000;
-/// Ranges and bytes of one event in a body: head, object, end.
-const PARTS: usize = 3;
+/// Ranges and bytes of one event in a body: type, kind, object, end.
+const PARTS: usize = 4;
 const DRAIN_LIMIT: Duration = Duration::from_secs(10);
 
 /// One mirror with one watch.

@@ -3,6 +3,7 @@
 
 mod answering;
 mod deciding;
+mod delivering;
 mod matching;
 mod merging;
 mod objects;

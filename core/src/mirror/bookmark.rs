@@ -1,5 +1,7 @@
 //! Bookmarks of one kind.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::{Format, JsonLayout, MirrorSpec};
@@ -11,8 +13,9 @@ use crate::resource_version::ResourceVersion;
 /// zero values in it, so it is kept and not composed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BookmarkTemplate {
-    plain: Cut,
-    end: Cut,
+    /// Shared: every watch has a clone.
+    plain: Arc<Cut>,
+    end: Arc<Cut>,
 }
 
 /// The bytes before and behind a resourceVersion. In protobuf the last byte of the head is its length, and lengths of what is
@@ -31,17 +34,21 @@ const END_ENTRY: &str = r#""k8s.io/initial-events-end":"true""#;
 // === impl BookmarkTemplate ===
 
 impl BookmarkTemplate {
+    fn new(plain: Cut, end: Cut) -> Self {
+        Self { plain: Arc::new(plain), end: Arc::new(end) }
+    }
+
     /// From the object of a bookmark that ended initial events. `None` when it isn't one.
     pub fn of_end_bookmark(object: &[u8], format: Format) -> Option<Self> {
         match format {
             Format::Json => {
                 let object = std::str::from_utf8(object).ok()?;
                 let plain = without_end_mark(object)?;
-                Some(Self { plain: Cut::at_version(&plain)?, end: Cut::at_version(object)? })
+                Some(Self::new(Cut::at_version(&plain)?, Cut::at_version(object)?))
             }
             Format::Protobuf => {
                 let plain = message::without_annotation(object, END_ANNOTATION).ok()??;
-                Some(Self { plain: Cut::at_digits(&plain)?, end: Cut::at_digits(object)? })
+                Some(Self::new(Cut::at_digits(&plain)?, Cut::at_digits(object)?))
             }
         }
     }
@@ -49,7 +56,7 @@ impl BookmarkTemplate {
     /// From the pieces of [`Self::plain_pieces`] and [`Self::end_pieces`].
     pub fn from_pieces(plain: (Bytes, Bytes), end: (Bytes, Bytes)) -> Self {
         let cut = |(head, tail)| Cut { head, tail };
-        Self { plain: cut(plain), end: cut(end) }
+        Self::new(cut(plain), cut(end))
     }
 
     /// A bookmark of nothing but metadata, for an upstream that never sent one; every client takes it.
@@ -65,7 +72,7 @@ impl BookmarkTemplate {
                     [plain, end].map(|metadata| Message::default().nested(1, &metadata).into_bytes());
                 // Both have metadata.
                 let cut = |object: &[u8]| Cut::at_digits(object).unwrap_or_default();
-                Self { plain: cut(&plain), end: cut(&end) }
+                Self::new(cut(&plain), cut(&end))
             }
         }
     }
@@ -88,7 +95,7 @@ impl BookmarkTemplate {
                 Cut::new(format!(r#"{{{type_meta},"metadata":{{{mark},{version}"#), r#""}}"#.to_owned())
             }
         };
-        Self { plain, end }
+        Self::new(plain, end)
     }
 
     /// The object of an ordinary bookmark at this revision.

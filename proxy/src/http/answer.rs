@@ -145,7 +145,7 @@ impl Proxy {
         let framing = Framing::of(&parts).filter(|_| is_watch);
         let body = match framing {
             Some(framing) => passed_watch::watch((body, why), framing, (self.drain.turn(), place)),
-            None => ProxyBody::Passed(body, place),
+            None => ProxyBody::Passed(Box::new((body, place))),
         };
         Response::from_parts(parts, body)
     }
@@ -332,7 +332,7 @@ impl Proxy {
         }
         let answer = self.passthrough.forward(Request::from_parts(parts, body), Passed::NoPermit).await;
         if answer.status().is_client_error() {
-            answer.map(|body| ProxyBody::Passed(body, None))
+            answer.map(|body| ProxyBody::Passed(Box::new((body, None))))
         } else {
             busy
         }

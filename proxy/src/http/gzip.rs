@@ -115,7 +115,7 @@ impl Packing {
             let mut out = Vec::new();
             match self.ready.pop_front() {
                 Some(chunk) => {
-                    chunk.parts().for_each(|part| packer.push(part, &mut out));
+                    chunk.parts().for_each(|part| packer.push(&part, &mut out));
                     budget::spend_on_compressing(chunk.len()).await;
                 }
                 None => match self.rest.next().await {
@@ -137,8 +137,7 @@ impl Packing {
 /// A piece in parts that are compressed one at a time.
 fn chunks(piece: &Segments) -> VecDeque<Segments> {
     let (mut chunks, mut chunk) = (VecDeque::new(), Segments::default());
-    for part in piece.parts() {
-        let mut part = part.clone();
+    for mut part in piece.parts() {
         while !part.is_empty() {
             chunk.push(part.split_to(part.len().min(CHUNK - chunk.len())));
             if chunk.len() == CHUNK {
@@ -163,7 +162,7 @@ impl Members {
         }
         let packer = self.packer.get_or_insert_with(|| Box::new(Packer::new()));
         let mut out = Vec::with_capacity(piece.len() / 4 + ROOM);
-        piece.parts().for_each(|part| packer.push(part, &mut out));
+        piece.parts().for_each(|part| packer.push(&part, &mut out));
         packer.flush(&mut out);
         packer.finish(&mut out);
         self.packer.take_if(|_| is_last);
@@ -173,9 +172,8 @@ impl Members {
     /// A piece as a member that holds it as it is.
     pub(super) fn stored(piece: &Segments) -> Segments {
         let (mut crc, mut member) = (Crc::new(), Segments::from(Bytes::from_static(HEAD)));
-        for part in piece.parts() {
-            crc.update(part);
-            let mut part = part.clone();
+        for mut part in piece.parts() {
+            crc.update(&part);
             while !part.is_empty() {
                 let block = part.split_to(part.len().min(MAX_STORED));
                 member.push(block_head(block.len() as u16, false));

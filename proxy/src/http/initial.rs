@@ -11,7 +11,7 @@ use crate::shards::snapshot::Snapshot;
 /// A state that is being read, in key order.
 pub enum Initial {
     /// The mirror's.
-    Mirror(Snapshot),
+    Mirror(Box<Snapshot>),
     /// Upstream's, where the mirror could not prove in time that it is fresh.
     Upstream(Box<Pages>),
 }
@@ -30,6 +30,6 @@ impl Initial {
 
 impl From<Snapshot> for Initial {
     fn from(snapshot: Snapshot) -> Self {
-        Self::Mirror(snapshot)
+        Self::Mirror(Box::new(snapshot))
     }
 }

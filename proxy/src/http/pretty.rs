@@ -21,8 +21,8 @@ impl Indenter {
     /// The next piece, indented.
     pub fn indent(&mut self, segments: &Segments) -> Bytes {
         let mut out = Vec::with_capacity(segments.len() * 3 / 2);
-        for byte in segments.parts().flatten() {
-            self.write(*byte, &mut out);
+        for part in segments.parts() {
+            part.iter().for_each(|byte| self.write(*byte, &mut out));
         }
         out.into()
     }

@@ -64,12 +64,15 @@ struct Registered {
     number: u64,
 }
 
+/// The next frame of a body, or its end.
+type Polled = Option<Result<Frame<Segments>, BoxError>>;
+
 /// An answer that is being sent.
 struct Answer {
     /// None once it was given up.
     body: Option<ProxyBody>,
-    /// What there is of it that nobody has asked for.
-    ready: Option<Option<Result<Frame<Segments>, BoxError>>>,
+    /// What there is of it that nobody has asked for; rare.
+    ready: Option<Box<Polled>>,
     client: Reader,
 }
 
@@ -161,10 +164,10 @@ impl Answer {
         Self { body: Some(body), ready: None, client: Reader::Takes(Instant::now()) }
     }
 
-    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Segments>, BoxError>>> {
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Polled> {
         let Some(body) = &mut self.body else { return Poll::Ready(Some(Err(Unread.into()))) };
         let frame = match self.ready.take() {
-            Some(ready) => Poll::Ready(ready),
+            Some(ready) => Poll::Ready(*ready),
             None => Pin::new(body).poll_frame(context),
         };
         self.client = match frame {
@@ -182,7 +185,7 @@ impl Answer {
             (Reader::Takes(since), Some(body)) if now.duration_since(since) >= unread / LOOKS => {
                 if let Poll::Ready(frame) = Pin::new(body).poll_frame(&mut Context::from_waker(Waker::noop()))
                 {
-                    (self.ready, self.client) = (Some(frame), Reader::Leaves(now));
+                    (self.ready, self.client) = (Some(Box::new(frame)), Reader::Leaves(now));
                 }
                 None
             }

@@ -2,15 +2,16 @@
 //! the connection, so a client that does not read costs nothing but its place.
 
 mod frames;
+mod times;
 
+use std::future::poll_fn;
 use std::pin::Pin;
-use std::time::Duration;
+use std::task::{Context, Poll};
 
 use futures_util::future::OptionFuture;
 use futures_util::{FutureExt, stream};
-use rand::Rng;
 use tokio::time::{Instant, Sleep, sleep_until};
-use weir_core::message::{EventKind, InterestEvent};
+use weir_core::message::EventKind;
 use weir_core::mirror::{BookmarkTemplate, MirrorSpec};
 use weir_core::{ResourceVersion, Status};
 use weir_upstream::BoxError;
@@ -21,15 +22,9 @@ use super::clients::{Bill, Guest};
 use super::gzip::Members;
 use super::initial::Initial;
 use crate::drain::Turn;
-use crate::hub::follow::{Follower, Next};
+use crate::hub::Coding;
+use crate::hub::follow::{Follower, FromHub, Next};
 pub use frames::Frames;
-
-/// How often an open watch is told how far it is.
-const BOOKMARK_EVERY: Duration = Duration::from_secs(60);
-/// The least time between two bookmarks.
-const BOOKMARKS_APART: Duration = Duration::from_secs(1);
-/// How long before its end it is told once more.
-const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
 
 /// What a watch is to send.
 pub struct WatchPlan {
@@ -92,7 +87,8 @@ impl WatchPlan {
 // === impl Sending ===
 
 impl Sending {
-    fn new(plan: WatchPlan) -> Self {
+    fn new(mut plan: WatchPlan) -> Self {
+        plan.deadline = times::end(plan.deadline);
         let baseline = plan.follower.cursor();
         let alarm = Box::pin(sleep_until(plan.deadline));
         let mut sending = Self {
@@ -107,7 +103,7 @@ impl Sending {
         };
         // Who owes an end mark is looked at at once, and so may get an ordinary bookmark right behind it.
         sending.next_bookmark = match sending.plan.has_end_bookmark {
-            true => Some(Instant::now() + Duration::from_millis(rand::rng().random_range(0..1_250))),
+            true => Some(times::next_bucket()),
             false => sending.schedule(),
         };
         sending
@@ -115,26 +111,11 @@ impl Sending {
 
     fn body(self) -> ProxyBody {
         ProxyBody::stream(stream::try_unfold(Box::new(self), |mut sending| async move {
-            let is_state = sending.plan.initial.is_some();
-            let piece = sending.next().await?;
-            if let Some(piece) = piece.as_ref().filter(|_| is_state && sending.members.is_some()) {
-                budget::spend_on_compressing(piece.len()).await;
-            }
-            Ok::<_, BoxError>(piece.map(|piece| (sending.packed(piece, is_state), sending)))
+            Ok::<_, BoxError>(sending.next().await?.map(|piece| (piece, sending)))
         }))
     }
 
-    /// A piece as the client takes it.
-    fn packed(&mut self, piece: Segments, is_state: bool) -> Segments {
-        match &mut self.members {
-            Some(_) | None if piece.is_empty() => piece,
-            Some(members) if is_state => members.state(&piece, self.plan.initial.is_none()),
-            Some(_) => Members::stored(&piece),
-            None => piece,
-        }
-    }
-
-    /// The next piece; `None` at the end. What is rare is boxed: an idle watch holds this future for hours.
+    /// The next piece, as the client takes it; `None` at the end. What is rare is boxed: an idle watch holds this future for hours.
     async fn next(&mut self) -> Result<Option<Segments>, BoxError> {
         loop {
             let now = Instant::now();
@@ -142,29 +123,53 @@ impl Sending {
                 return Ok(None);
             }
             if self.plan.initial.is_some() {
-                return Box::pin(self.initial_events()).await;
+                return Box::pin(self.state()).await;
             }
             if self.plan.turn.has_come() {
                 return Ok(self.leave());
             }
             let owes_bookmark = self.next_bookmark.is_some_and(|due| due <= now);
-            let mut next = if owes_bookmark { None } else { self.plan.follower.read_hub() };
-            if next.is_none() {
-                next = Box::pin(self.advance()).await;
+            match if owes_bookmark { FromHub::Unknown } else { self.read_hub() } {
+                FromHub::Encoded(parts) => return Ok(Some(parts.into())),
+                FromHub::Nothing => poll_fn(|context| self.poll_idle(context)).await,
+                FromHub::Unknown => {
+                    if let Some(piece) = Box::pin(self.own_piece(owes_bookmark)).await {
+                        return Ok(Some(piece));
+                    }
+                }
             }
-            let mut piece = Segments::default();
-            match next {
-                Some(Next::Events(events)) => self.push(&events, &mut piece),
-                Some(Next::Ended(_)) => return Ok(Some(self.expired())),
-                Some(Next::Nothing(_)) => {}
-                None => continue,
-            }
-            piece.extend(owes_bookmark.then(|| self.bookmark()).flatten());
-            if !piece.is_empty() {
-                return Ok(Some(piece));
-            }
-            self.idle().await;
         }
+    }
+
+    /// The next events as all clients of the hub have them, without an allocation for any but the first.
+    fn read_hub(&mut self) -> FromHub {
+        let coding = self.coding();
+        let WatchPlan { follower, frames, .. } = &mut self.plan;
+        follower.read_hub(coding, |events| coded(frames.events(events), coding).parts().collect())
+    }
+
+    fn coding(&self) -> Coding {
+        if self.members.is_some() { Coding::Gzip } else { Coding::Identity }
+    }
+
+    /// What there is for this client alone: it is late, has come to an end, or is due for a bookmark.
+    async fn own_piece(&mut self, owes_bookmark: bool) -> Option<Segments> {
+        let next = self.advance().await?;
+        if owes_bookmark {
+            self.next_bookmark = self.schedule();
+        }
+        self.piece(next, owes_bookmark)
+    }
+
+    /// The bytes of what came next, if there are any.
+    fn piece(&mut self, next: Next, has_bookmark: bool) -> Option<Segments> {
+        let mut piece = match next {
+            Next::Events(events) => self.plan.frames.events(&events),
+            Next::Ended(_) => return Some(coded(self.expired(), self.coding())),
+            Next::Nothing(_) => Segments::default(),
+        };
+        piece.extend(has_bookmark.then(|| self.news()).flatten());
+        (!piece.is_empty()).then(|| coded(piece, self.coding()))
     }
 
     /// What comes next, wherever that is; `None` where the watch is to end before. One that reads the logs of shards waits until
@@ -184,19 +189,26 @@ impl Sending {
         }
     }
 
-    /// Waits until there may be something to do.
-    async fn idle(&mut self) {
-        let wake = self.next_bookmark.map_or(self.plan.deadline, |at| at.min(self.plan.deadline));
+    /// Ready when there may be something to do.
+    fn poll_idle(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let WatchPlan { follower, turn, deadline, .. } = &mut self.plan;
+        if follower.poll_changed(context).is_ready() || turn.poll_called(context).is_ready() {
+            return Poll::Ready(());
+        }
+        let wake = [self.next_bookmark, turn.moment()].into_iter().flatten().fold(*deadline, Instant::min);
         if self.alarm.deadline() != wake {
             self.alarm.as_mut().reset(wake);
         }
-        // Events first, which it nearly always is: who is woken looks at the other two anyway.
-        tokio::select! {
-            biased;
-            () = self.plan.follower.changed() => {}
-            () = self.plan.turn.come() => {}
-            () = self.alarm.as_mut() => {}
-        }
+        self.alarm.as_mut().poll(context)
+    }
+
+    /// Initial events, compressed for who takes that.
+    async fn state(&mut self) -> Result<Option<Segments>, BoxError> {
+        let Some(piece) = self.initial_events().await? else { return Ok(None) };
+        let Some(members) = &mut self.members else { return Ok(Some(piece)) };
+        budget::spend_on_compressing(piece.len()).await;
+        let member = members.state(&piece, self.plan.initial.is_none());
+        Ok(Some(if piece.is_empty() { piece } else { member }))
     }
 
     /// A piece of the state. A client that has seen a part of it only has to begin again, so it is let finish for as long as
@@ -228,26 +240,9 @@ impl Sending {
     /// The last piece of a watch whose client is to leave: what there is already, and how far that is.
     fn leave(&mut self) -> Option<Segments> {
         self.is_over = true;
-        let mut piece = Segments::default();
-        match self.plan.follower.advance().now_or_never() {
-            Some(Next::Events(events)) => self.push(&events, &mut piece),
-            Some(Next::Ended(_)) => return Some(self.expired()),
-            // Logs that are still to be read are for the next watch.
-            Some(Next::Nothing(_)) | None => {}
-        }
-        piece.extend(self.news());
-        (!piece.is_empty()).then_some(piece)
-    }
-
-    fn push(&self, events: &[InterestEvent], to: &mut Segments) {
-        self.plan.frames.push(events.iter().map(|event| (event.kind, &*event.object)), to);
-    }
-
-    /// The bookmark that is due, if it has something to say.
-    fn bookmark(&mut self) -> Option<Segments> {
-        // One that came early comes again when it is due, but as with upstream not before the next look at the clock.
-        self.next_bookmark = self.schedule().map(|next| next.max(Instant::now() + BOOKMARKS_APART));
-        self.news()
+        // Logs that are still to be read are for the next watch.
+        let next = self.plan.follower.advance().now_or_never();
+        self.piece(next.unwrap_or(Next::Nothing(self.plan.follower.cursor())), true)
     }
 
     /// A bookmark that says more than the client knew at the start.
@@ -257,14 +252,9 @@ impl Sending {
         (reached > self.baseline).then(|| self.plan.frames.bookmark(template, reached))
     }
 
-    /// When the next bookmark is due: up to a second before the minute or the end, up to 1.25 s behind it.
+    /// When the next bookmark is due.
     fn schedule(&self) -> Option<Instant> {
-        self.plan.bookmarks.as_ref()?;
-        let now = Instant::now();
-        let last = self.plan.deadline.checked_sub(BOOKMARK_BEFORE_END).filter(|last| *last > now)?;
-        let due = last.min(now + BOOKMARK_EVERY);
-        let late = Duration::from_millis(rand::rng().random_range(0..2_250));
-        Some((due + late).checked_sub(Duration::from_secs(1)).unwrap_or(now).max(now))
+        self.plan.bookmarks.as_ref().and_then(|_| times::bookmark(self.plan.deadline))
     }
 
     fn expired(&mut self) -> Segments {
@@ -272,6 +262,14 @@ impl Sending {
         let floor = self.plan.follower.floor();
         let status = Status::watch_too_old(self.plan.follower.cursor(), floor);
         self.plan.frames.error(&status).into()
+    }
+}
+
+/// A piece behind the state.
+fn coded(piece: Segments, coding: Coding) -> Segments {
+    match coding {
+        Coding::Identity => piece,
+        Coding::Gzip => Members::stored(&piece),
     }
 }
 

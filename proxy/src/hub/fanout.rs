@@ -1,15 +1,15 @@
 //! The task side of merges and hubs: carries what nodes say into the merges, what the merges want to the nodes, and what
 //! they release into hubs, and wakes the clients of a hub. All of it for one mirror, under one short lock.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
-use tokio::time::MissedTickBehavior;
+use tokio::time::{MissedTickBehavior, sleep_until};
 use tracing::warn;
 use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
@@ -17,8 +17,9 @@ use weir_core::message::{InterestEvent, LogRequest, Unanswered};
 use weir_core::statement::Statement;
 
 use super::End;
+use super::hubs::Hubs;
 use super::lag::Lag;
-use super::lease::{HubCell, Lease};
+use super::lease::{HubCell, Lease, Listener};
 use super::pace::{Moves, Pace};
 use crate::link::Link;
 use crate::merge::{Asked, CREDIT, InterestId, Merges, NodeIndex, Output, ShardIndex};
@@ -27,6 +28,7 @@ use crate::shards::Shards;
 
 /// How often it is looked at which nodes lag, and what could not be answered is asked again.
 const TICK: Duration = Duration::from_millis(100);
+
 /// Merges and hubs of one mirror.
 #[derive(Debug)]
 pub struct Fanout {
@@ -53,18 +55,9 @@ pub struct Restore {
 #[derive(Debug)]
 struct State {
     merges: Merges,
-    open: HashMap<Arc<Interest>, Arc<HubCell>>,
-    by_id: HashMap<InterestId, Leased>,
+    hubs: Hubs,
     /// Nothing is opened any more.
     is_over: bool,
-}
-
-/// A hub and how many leases are out. They are counted under the lock: two that end at once must not each leave the closing
-/// to the other.
-#[derive(Debug)]
-struct Leased {
-    cell: Arc<HubCell>,
-    leases: usize,
 }
 
 // === impl Fanout ===
@@ -73,7 +66,7 @@ impl Fanout {
     /// Over the nodes of a mirror. Nothing moves until [`Fanout::run`].
     pub fn new(shards: Shards) -> Self {
         let merges = Merges::new(shards.slots().to_vec(), CREDIT);
-        let state = State { merges, open: HashMap::new(), by_id: HashMap::new(), is_over: false };
+        let state = State { merges, hubs: Hubs::default(), is_over: false };
         Self {
             shards,
             state: Mutex::new(state),
@@ -106,6 +99,7 @@ impl Fanout {
         let mut lag = Lag::default();
         loop {
             self.hear();
+            let due = self.state.lock().hubs.wake_due();
             let asks = std::mem::take(&mut *self.asks.lock());
             answers.extend(asks.into_iter().map(|(asked, request)| self.answer(asked, request)));
             tokio::select! {
@@ -117,6 +111,7 @@ impl Fanout {
                     self.carry(&mut state, outputs);
                 }
                 _ = ticks.tick() => self.tick(&mut lag),
+                Some(()) = OptionFuture::from(due.map(sleep_until)) => {}
             }
         }
     }
@@ -163,9 +158,10 @@ impl Fanout {
         (asked, answer)
     }
 
-    /// Leaves nodes that lag behind a replica, and asks again what could not be answered.
+    /// Sweeps hubs, leaves nodes that lag behind a replica, and asks again what could not be answered.
     fn tick(&self, lag: &mut Lag) {
         let mut state = self.state.lock();
+        state.hubs.sweep();
         let followed = state.merges.followed();
         for node in lag.step(followed) {
             warn!(node = node.0, "node lags while a replica goes on, leaving it");
@@ -189,22 +185,19 @@ impl Fanout {
     /// A share of the interest's hub, which begins at the present if nobody else has it open.
     pub fn follow(self: &Arc<Self>, interest: &Arc<Interest>) -> Lease {
         let mut state = self.state.lock();
-        if let Some(cell) = state.open.get(interest).cloned() {
-            if let Some(leased) = state.by_id.get_mut(&cell.id) {
-                leased.leases += 1;
-            }
-            return Lease::new(self, cell);
+        if let Some(cell) = state.hubs.get(interest) {
+            let listener = state.hubs.join(&cell);
+            return Lease::new(self, cell, listener);
         }
         let after = state.merges.frontier();
         let (id, outputs) = state.merges.open(interest.clone(), after);
         let cell = Arc::new(HubCell::new(id, interest.clone(), after));
-        state.open.insert(interest.clone(), cell.clone());
-        state.by_id.insert(id, Leased { cell: cell.clone(), leases: 1 });
+        let listener = state.hubs.join(&cell);
         self.carry(&mut state, outputs);
         if state.is_over {
             self.end_all(&mut state);
         }
-        Lease::new(self, cell)
+        Lease::new(self, cell, listener)
     }
 
     /// Up to where everything of an interest was released.
@@ -225,7 +218,7 @@ impl Fanout {
     }
 
     fn end_all(&self, state: &mut State) {
-        let ids: Vec<_> = state.by_id.keys().copied().collect();
+        let ids: Vec<_> = state.hubs.cells().map(|cell| cell.id).collect();
         for id in ids {
             let mut outputs = state.merges.close(id);
             outputs.push(Output::Ended(id, End::Over));
@@ -250,12 +243,12 @@ impl Fanout {
 
     /// How many distinct interests are open.
     pub fn interests(&self) -> usize {
-        self.state.lock().open.len()
+        self.state.lock().hubs.cells().len()
     }
 
     /// The bytes of the objects in all hubs.
     pub fn bytes(&self) -> usize {
-        self.state.lock().by_id.values().map(|leased| leased.cell.bytes()).sum()
+        self.state.lock().hubs.cells().map(|cell| cell.hub.lock().bytes()).sum()
     }
 
     /// How far all nodes have come; zero while one of them holds nothing.
@@ -295,16 +288,11 @@ impl Fanout {
                     None => queue.extend(state.merges.on_log(asked, Err(Unanswered::Empty))),
                 },
                 Output::Release(id, events) => {
-                    if let Some(leased) = state.by_id.get(&id) {
-                        leased.cell.push(events);
+                    if state.hubs.push(id, events) {
+                        self.wake.notify_one();
                     }
                 }
-                Output::Ended(id, why) => {
-                    if let Some(Leased { cell, .. }) = state.by_id.remove(&id) {
-                        state.open.remove(&cell.interest);
-                        cell.end(why);
-                    }
-                }
+                Output::Ended(id, why) => state.hubs.end(id, why),
                 Output::Restored(highest) => {
                     self.restored.send_modify(|restore| {
                         *restore = Restore { times: restore.times + 1, up_to: highest };
@@ -315,17 +303,12 @@ impl Fanout {
         }
     }
 
-    /// A lease ends; an interest that has ended by itself is gone already.
-    pub(super) fn release(&self, cell: &HubCell) {
+    /// A lease ends.
+    pub(super) fn release(&self, id: InterestId, listener: &Listener) {
         let mut state = self.state.lock();
-        let Some(leased) = state.by_id.get_mut(&cell.id) else { return };
-        leased.leases -= 1;
-        if leased.leases > 0 {
-            return;
+        if state.hubs.leave(id, listener) {
+            let outputs = state.merges.close(id);
+            self.carry(&mut state, outputs);
         }
-        state.open.remove(&cell.interest);
-        state.by_id.remove(&cell.id);
-        let outputs = state.merges.close(cell.id);
-        self.carry(&mut state, outputs);
     }
 }

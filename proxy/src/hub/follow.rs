@@ -2,8 +2,12 @@
 //! and on in the hub. The client is a position and nothing else; a slow one is simply late.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 use weir_core::message::{InterestEvent, LogRequest, Unanswered};
@@ -11,7 +15,7 @@ use weir_core::statement::Progress;
 use weir_core::{History, ResourceVersion, SlotSet};
 
 use super::lease::Lease;
-use super::{End, Read};
+use super::{Coding, End, Read, Run};
 use crate::merge::ShardIndex;
 
 #[cfg(test)]
@@ -47,6 +51,17 @@ pub enum Next {
     Ended(End),
 }
 
+/// What the hub alone has for a client.
+#[derive(Debug)]
+pub enum FromHub {
+    /// The bytes of the next events.
+    Encoded(Arc<[Bytes]>),
+    /// Nothing yet.
+    Nothing,
+    /// It cannot tell; [`Follower::advance`] does.
+    Unknown,
+}
+
 /// Reading the logs of all shards up to where the hub begins.
 #[derive(Debug)]
 struct Replay {
@@ -77,14 +92,30 @@ impl Follower {
         self.replay.is_some()
     }
 
-    /// What comes next, if the hub can tell. The cursor moves by events only, which spares the lock that all clients of the mirror
-    /// share; who wants to know how far the mirror has come calls [`Follower::advance`].
-    pub fn read_hub(&mut self) -> Option<Next> {
-        match self.lease.read(self.cursor, MAX_EVENTS) {
-            Read::Events(events) => Some(self.given(events)),
-            Read::Nothing if !self.is_late() => Some(Next::Nothing(self.cursor)),
-            Read::Nothing | Read::Behind(_) | Read::Ended(_) => None,
-        }
+    /// What comes next, encoded here unless another client has. The cursor moves by events only, which spares the lock that all
+    /// clients of the mirror share; who wants to know how far the mirror has come calls [`Follower::advance`].
+    pub fn read_hub(
+        &mut self,
+        coding: Coding,
+        encode: impl FnOnce(&[InterestEvent]) -> Arc<[Bytes]>,
+    ) -> FromHub {
+        let cursor = self.cursor;
+        let found = self.lease.read(|hub| {
+            hub.run(cursor, MAX_EVENTS, coding).cloned().ok_or_else(|| hub.read(cursor, MAX_EVENTS))
+        });
+        let run = match found {
+            Ok(run) => run,
+            Err(Read::Events(events)) => {
+                let Some((first, last)) = events.first().zip(events.last()) else { return FromHub::Nothing };
+                let run = Run { events: first.rv..=last.rv, coding, parts: encode(&events) };
+                self.lease.share(run.clone());
+                run
+            }
+            Err(Read::Nothing) if !self.is_late() => return FromHub::Nothing,
+            Err(Read::Nothing | Read::Behind(_) | Read::Ended(_)) => return FromHub::Unknown,
+        };
+        (self.cursor, self.replay) = (*run.events.end(), None);
+        FromHub::Encoded(run.parts)
     }
 
     fn given(&mut self, events: Vec<InterestEvent>) -> Next {
@@ -98,7 +129,7 @@ impl Follower {
         let mut deadline = None;
         loop {
             let (frontier, before) = (self.lease.frontier(), self.cursor);
-            match self.lease.read(self.cursor, MAX_EVENTS) {
+            match self.lease.read(|hub| hub.read(before, MAX_EVENTS)) {
                 Read::Events(events) => return self.given(events),
                 Read::Nothing => {
                     self.cursor = self.cursor.max(frontier);
@@ -142,8 +173,7 @@ impl Follower {
             if self.cursor < window.floor {
                 return false;
             }
-            let Some(lease) = self.lease.again() else { return false };
-            (self.lease, self.replay) = (lease, None);
+            (self.lease, self.replay) = (self.lease.again(), None);
             return true;
         }
         false
@@ -151,12 +181,17 @@ impl Follower {
 
     /// Waits until there may be more.
     pub async fn changed(&mut self) {
-        self.lease.changed().await;
+        poll_fn(|context| self.poll_changed(context)).await;
+    }
+
+    /// Ready when there may be more.
+    pub fn poll_changed(&mut self, context: &Context<'_>) -> Poll<()> {
+        self.lease.poll_changed(context)
     }
 
     /// One step towards the hub's floor: the events up to where all ranges have come.
     async fn replay_to(&mut self, floor: ResourceVersion) -> Result<Vec<InterestEvent>, Unanswered> {
-        let Some(interest) = self.lease.interest().cloned() else { return Err(Unanswered::Empty) };
+        let interest = self.lease.interest().clone();
         let wanted = interest.slots();
         let history = self.history.ok_or(Unanswered::Empty)?;
         let (shards, cursor) = (self.lease.shards().clone(), self.cursor);

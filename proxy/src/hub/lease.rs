@@ -1,15 +1,16 @@
 //! What a client has of a hub: a share of it, and a wake-up. The hub is open as long as somebody has a share.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
 
+use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
-use weir_core::message::InterestEvent;
 
 use super::fanout::Fanout;
-use super::{End, Hub, HubBounds, Read};
+use super::{Hub, HubBounds, Run};
 use crate::merge::InterestId;
 use crate::shards::Shards;
 
@@ -18,75 +19,95 @@ use crate::shards::Shards;
 pub(super) struct HubCell {
     pub(super) id: InterestId,
     pub(super) interest: Arc<Interest>,
-    hub: Mutex<Hub>,
-    /// Counts what was added, so that a client can wait for more.
-    added: watch::Sender<u64>,
+    pub(super) hub: Mutex<Hub>,
+}
+
+/// The wake-up of one client. It stays with the hub between two events, so to wait takes no lock.
+#[derive(Debug)]
+pub(super) struct Listener {
+    pub(super) number: u64,
+    has_news: AtomicBool,
+    waker: AtomicWaker,
 }
 
 /// A client's share of a hub; the interest closes with the last one.
 #[derive(Debug)]
 pub struct Lease {
     fanout: Arc<Fanout>,
-    cell: Option<Arc<HubCell>>,
-    added: watch::Receiver<u64>,
+    cell: Arc<HubCell>,
+    listener: Arc<Listener>,
 }
 
 // === impl HubCell ===
 
 impl HubCell {
     pub(super) fn new(id: InterestId, interest: Arc<Interest>, after: ResourceVersion) -> Self {
-        let hub = Mutex::new(Hub::new(after, HubBounds::default()));
-        Self { id, interest, hub, added: watch::Sender::new(0) }
+        Self { id, interest, hub: Mutex::new(Hub::new(after, HubBounds::default())) }
+    }
+}
+
+// === impl Listener ===
+
+impl Listener {
+    pub(super) fn new(number: u64) -> Self {
+        Self { number, has_news: AtomicBool::new(false), waker: AtomicWaker::new() }
     }
 
-    pub(super) fn bytes(&self) -> usize {
-        self.hub.lock().bytes()
+    pub(super) fn wake(&self) {
+        self.has_news.store(true, Ordering::Release);
+        self.waker.wake();
     }
 
-    pub(super) fn push(&self, events: Vec<InterestEvent>) {
-        self.hub.lock().push(events);
-        self.added.send_modify(|count| *count = count.wrapping_add(1));
+    pub(super) fn has_news(&self) -> bool {
+        self.has_news.load(Ordering::Acquire)
     }
 
-    pub(super) fn end(&self, end: End) {
-        self.hub.lock().end(end);
-        self.added.send_modify(|count| *count = count.wrapping_add(1));
+    fn take_news(&self) -> bool {
+        self.has_news.swap(false, Ordering::AcqRel)
     }
 }
 
 // === impl Lease ===
 
 impl Lease {
-    pub(super) fn new(fanout: &Arc<Fanout>, cell: Arc<HubCell>) -> Self {
-        Self { fanout: fanout.clone(), added: cell.added.subscribe(), cell: Some(cell) }
+    pub(super) fn new(fanout: &Arc<Fanout>, cell: Arc<HubCell>, listener: Arc<Listener>) -> Self {
+        Self { fanout: fanout.clone(), cell, listener }
     }
 
     /// Up to where everything was released. Ask before reading: what is then read to the hub's end covers it.
     pub fn frontier(&self) -> ResourceVersion {
-        let Some(cell) = &self.cell else { return ResourceVersion::ZERO };
-        self.fanout.frontier_of(cell.id)
+        self.fanout.frontier_of(self.cell.id)
     }
 
-    /// At most `max` events after the cursor.
-    pub fn read(&mut self, cursor: ResourceVersion, max: usize) -> Read {
-        self.added.mark_unchanged();
-        self.cell.as_ref().map_or(Read::Ended(End::TooOld), |cell| cell.hub.lock().read(cursor, max))
+    /// Reads the hub, under its lock.
+    pub(super) fn read<T>(&mut self, read: impl FnOnce(&Hub) -> T) -> T {
+        self.listener.take_news();
+        read(&self.cell.hub.lock())
     }
 
-    /// Waits until something was added since the last read.
-    pub async fn changed(&mut self) {
-        // The sender lives in the cell that the lease holds, so the channel cannot close.
-        let _ = self.added.changed().await;
+    /// Leaves what was encoded to the other clients.
+    pub(super) fn share(&self, run: Run) {
+        self.cell.hub.lock().keep(run);
+    }
+
+    /// Ready when something may have been added since the last read.
+    pub(super) fn poll_changed(&mut self, context: &Context<'_>) -> Poll<()> {
+        if self.listener.take_news() {
+            return Poll::Ready(());
+        }
+        self.listener.waker.register(context.waker());
+        if self.listener.take_news() { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// A share of the interest's hub as it is now: where this one has ended, of another one.
-    pub fn again(&self) -> Option<Self> {
-        self.cell.as_ref().map(|cell| self.fanout.follow(&cell.interest))
+    #[must_use]
+    pub fn again(&self) -> Self {
+        self.fanout.follow(&self.cell.interest)
     }
 
     /// What is followed.
-    pub fn interest(&self) -> Option<&Arc<Interest>> {
-        self.cell.as_ref().map(|cell| &cell.interest)
+    pub fn interest(&self) -> &Arc<Interest> {
+        &self.cell.interest
     }
 
     /// The shards behind the hub.
@@ -97,8 +118,6 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        if let Some(cell) = self.cell.take() {
-            self.fanout.release(&cell);
-        }
+        self.fanout.release(self.cell.id, &self.listener);
     }
 }

@@ -1,7 +1,7 @@
 //! The bytes around the objects of a watch: a line in JSON, a length and a message in protobuf.
 
 use bytes::Bytes;
-use weir_core::message::EventKind;
+use weir_core::message::{EventKind, InterestEvent};
 use weir_core::mirror::{BookmarkTemplate, Format, JsonLayout, MirrorSpec};
 use weir_core::protobuf::{Message, UNKNOWN_TAIL, push_open, varint_len};
 use weir_core::{Object, ResourceVersion, Status};
@@ -19,10 +19,9 @@ pub struct Frames(Layout);
 #[derive(Clone, Debug)]
 enum Layout {
     Json {
-        added: Bytes,
-        modified: Bytes,
-        deleted: Bytes,
-        /// How many bytes of an object the head replaces.
+        /// Kind and version, where objects are kept without them.
+        type_meta: Bytes,
+        /// How many bytes of an object that replaces.
         skip: usize,
     },
     Protobuf {
@@ -45,6 +44,13 @@ impl Frames {
         })
     }
 
+    /// Changes.
+    pub(super) fn events(&self, events: &[InterestEvent]) -> Segments {
+        let mut piece = Segments::default();
+        self.push(events.iter().map(|event| (event.kind, &*event.object)), &mut piece);
+        piece
+    }
+
     /// Events.
     pub(super) fn push<'a>(
         &self,
@@ -52,13 +58,14 @@ impl Frames {
         to: &mut Segments,
     ) {
         match &self.0 {
-            Layout::Json { added, modified, deleted, skip } => {
+            Layout::Json { type_meta, skip } => {
                 for (kind, object) in events {
-                    to.push(match kind {
-                        EventKind::Added => added.clone(),
-                        EventKind::Modified => modified.clone(),
-                        EventKind::Deleted => deleted.clone(),
-                    });
+                    to.push(Bytes::from_static(match kind {
+                        EventKind::Added => br#"{"type":"ADDED","object":"#,
+                        EventKind::Modified => br#"{"type":"MODIFIED","object":"#,
+                        EventKind::Deleted => br#"{"type":"DELETED","object":"#,
+                    }));
+                    to.push(type_meta.clone());
                     to.push(object.bytes().slice(*skip..));
                     to.push(Bytes::from_static(b"}\n"));
                 }
@@ -120,23 +127,12 @@ impl Frames {
 
 impl Layout {
     fn json(spec: &MirrorSpec) -> Self {
-        let head = |kind: &str| match spec.layout() {
-            JsonLayout::Struct | JsonLayout::Metadata => format!(
-                r#"{{"type":"{kind}","object":{{"kind":"{}","apiVersion":"{}","#,
-                spec.kind,
-                spec.api_version()
-            ),
-            JsonLayout::Alphabetical => format!(r#"{{"type":"{kind}","object":"#),
-        };
-        let skip = match spec.layout() {
-            JsonLayout::Struct | JsonLayout::Metadata => 1,
-            JsonLayout::Alphabetical => 0,
-        };
-        Self::Json {
-            added: head("ADDED").into(),
-            modified: head("MODIFIED").into(),
-            deleted: head("DELETED").into(),
-            skip,
+        match spec.layout() {
+            JsonLayout::Struct | JsonLayout::Metadata => {
+                let type_meta = format!(r#"{{"kind":"{}","apiVersion":"{}","#, spec.kind, spec.api_version());
+                Self::Json { type_meta: type_meta.into(), skip: 1 }
+            }
+            JsonLayout::Alphabetical => Self::Json { type_meta: Bytes::new(), skip: 0 },
         }
     }
 }

@@ -1,6 +1,9 @@
 //! How a watch ends when its client is to leave, over one node in this process and under paused time.
 
+mod sharing;
+
 use std::sync::Arc;
+use std::time::Duration;
 
 use http_body_util::BodyExt;
 use serde_json::Value;

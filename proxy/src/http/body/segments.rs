@@ -1,0 +1,164 @@
+//! One piece of a body. Reading it moves a position and leaves the ranges alone, so all watchers of an event read the same list.
+
+use std::io::IoSlice;
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes};
+
+/// Byte ranges that are sent one after the other.
+#[derive(Clone, Debug, Default)]
+pub struct Segments {
+    parts: Parts,
+    /// The first range that is not read to its end, and how many of its bytes are.
+    first: usize,
+    offset: usize,
+    remaining: usize,
+}
+
+/// None of them is empty.
+#[derive(Clone, Debug)]
+enum Parts {
+    Own(Vec<Bytes>),
+    Shared(Arc<[Bytes]>),
+}
+
+// === impl Segments ===
+
+impl Segments {
+    /// Adds a range.
+    pub fn push(&mut self, part: Bytes) {
+        if part.is_empty() {
+            return;
+        }
+        self.remaining += part.len();
+        match &mut self.parts {
+            Parts::Own(parts) => parts.push(part),
+            Parts::Shared(parts) => self.parts = Parts::Own(parts.iter().cloned().chain([part]).collect()),
+        }
+    }
+
+    /// How many bytes there are.
+    pub fn len(&self) -> usize {
+        self.remaining
+    }
+
+    /// Whether there is none.
+    pub fn is_empty(&self) -> bool {
+        self.remaining == 0
+    }
+
+    /// The ranges.
+    pub fn parts(&self) -> impl Iterator<Item = Bytes> {
+        self.unread().map(|(part, from)| part.slice(from..))
+    }
+
+    /// The ranges that are not read to their end, each with how much of it is.
+    fn unread(&self) -> impl Iterator<Item = (&Bytes, usize)> {
+        let parts = match &self.parts {
+            Parts::Own(parts) => &parts[self.first..],
+            Parts::Shared(parts) => &parts[self.first..],
+        };
+        parts.iter().enumerate().map(|(index, part)| (part, if index == 0 { self.offset } else { 0 }))
+    }
+}
+
+impl Extend<Segments> for Segments {
+    fn extend<T: IntoIterator<Item = Self>>(&mut self, others: T) {
+        for other in others {
+            other.parts().for_each(|part| self.push(part));
+        }
+    }
+}
+
+impl From<Bytes> for Segments {
+    fn from(part: Bytes) -> Self {
+        let mut segments = Self::default();
+        segments.push(part);
+        segments
+    }
+}
+
+/// Of ranges as [`Segments::parts`] gives them.
+impl From<Arc<[Bytes]>> for Segments {
+    fn from(parts: Arc<[Bytes]>) -> Self {
+        let remaining = parts.iter().map(Bytes::len).sum();
+        Self { parts: Parts::Shared(parts), first: 0, offset: 0, remaining }
+    }
+}
+
+impl Buf for Segments {
+    fn remaining(&self) -> usize {
+        self.remaining
+    }
+
+    fn chunk(&self) -> &[u8] {
+        self.unread().next().map_or(&[], |(part, from)| &part[from..])
+    }
+
+    fn advance(&mut self, mut count: usize) {
+        self.remaining -= count;
+        while count > 0 && count >= self.chunk().len() {
+            count -= self.chunk().len();
+            (self.first, self.offset) = (self.first + 1, 0);
+        }
+        self.offset += count;
+    }
+
+    fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
+        let mut count = 0;
+        for (slice, (part, from)) in slices.iter_mut().zip(self.unread()) {
+            *slice = IoSlice::new(&part[from..]);
+            count += 1;
+        }
+        count
+    }
+
+    fn copy_to_bytes(&mut self, length: usize) -> Bytes {
+        let front = self.parts().next().filter(|front| front.len() >= length);
+        if let Some(front) = front {
+            self.advance(length);
+            return front.slice(..length);
+        }
+        let mut copied = Vec::with_capacity(length);
+        copied.put(self.take(length));
+        copied.into()
+    }
+}
+
+// === impl Parts ===
+
+impl Default for Parts {
+    fn default() -> Self {
+        Self::Own(Vec::new())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_like_one_buffer_however_it_is_taken() {
+        let mut segments = Segments::default();
+        for part in ["ab", "", "cde", "f"] {
+            segments.push(Bytes::from_static(part.as_bytes()));
+        }
+        assert_eq!(segments.remaining(), 6);
+        segments.advance(1);
+        let mut slices = [IoSlice::new(&[]); 8];
+        assert_eq!(segments.chunks_vectored(&mut slices), 3);
+        assert_eq!(segments.copy_to_bytes(3), "bcd");
+        assert_eq!(segments.copy_to_bytes(2), "ef");
+        assert!(segments.is_empty() && !segments.has_remaining());
+    }
+
+    #[test]
+    fn each_reader_of_shared_parts_has_its_own_place_and_its_own_additions() {
+        let shared: Arc<[Bytes]> = ["abc", "de"].map(Bytes::from).into();
+        let (mut one, mut other) = (Segments::from(shared.clone()), Segments::from(shared));
+        one.advance(1);
+        one.push("f".into());
+        assert_eq!(one.parts().collect::<Vec<_>>(), ["bc", "de", "f"]);
+        assert_eq!(other.copy_to_bytes(other.len()), "abcde");
+    }
+}
