@@ -85,6 +85,9 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), Fault> {
         None => directory.join("weir.kubeconfig"),
     };
     let address = match (&front, arguments.processes()) {
+        (_, Some(_)) if arguments.listen.listen_h2c.is_some() => {
+            return Err(Fault::Usage("--listen-h2c: not with --proxies".to_owned()));
+        }
         (_, Some(_)) if arguments.listen.audit.has_sink() => {
             return Err(Fault::Usage("--audit-…: not with --proxies, which would share one".to_owned()));
         }

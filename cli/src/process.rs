@@ -43,6 +43,10 @@ pub(crate) struct ListenArguments {
     /// Where to listen; an address of this machine only, unless there is a certificate for clients. Port 0 takes a free one.
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:6543")]
     pub(crate) listen: SocketAddr,
+    /// Listen here too, for HTTP/2 without TLS: to measure what TLS costs. Loopback only, since tokens go over it in the clear.
+    /// Its connections are limited apart from the others.
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    pub(crate) listen_h2c: Option<SocketAddr>,
     /// Write a kubeconfig for clients: weir's address and CA, and the user of the kubeconfig that weir reads.
     #[arg(long, value_name = "FILE")]
     pub(crate) write_kubeconfig: Option<PathBuf>,
@@ -100,16 +104,8 @@ impl ListenArguments {
         (upstream, backing): (Upstream, Backing),
     ) -> Result<SocketAddr, Fault> {
         let lifecycle = &process.lifecycle;
-        let tls = self.tls.tls(process, &upstream)?;
-        let port = ClientPort::bind(self.listen, tls.clone());
-        let port = port.map_err(|error| Fault::usage("--listen", error))?;
+        let (port, plain) = (self.bind(process, &upstream)?, self.bind_plain()?);
         let address = port.local_address();
-        if let Some(path) = &self.write_kubeconfig {
-            let server = format!("https://{address}");
-            let written = upstream.export_kubeconfig(&server, tls.ca_pem());
-            let text = written.map_err(|error| Fault::usage("--write-kubeconfig", error))?;
-            write_atomically(path, &text).map_err(|error| Fault::usage("--write-kubeconfig", error))?;
-        }
         let policy = self.common.policy();
         self.audit.warn_of_unaudited(&policy);
         let mirrors = Mirrors::new(upstream.clone(), lifecycle.clone(), (policy, backing));
@@ -135,9 +131,33 @@ impl ListenArguments {
         let server = Server::new(proxy, lifecycle.clone()).limited(self.door.entrance(self.tls.limits()));
         let server = server.moving_clients(self.door.goaway_chance);
         process.metrics.with_registry(|registry| server.register(registry));
-        lifecycle.spawn_critical("listener", server.run(port));
+        for port in plain.into_iter().chain([port]) {
+            lifecycle.spawn_critical("listener", server.clone().run(port));
+        }
         process.readiness.started();
         Ok(address)
+    }
+
+    /// Binds the address of clients, and writes their kubeconfig.
+    fn bind(&self, process: &Process, upstream: &Upstream) -> Result<ClientPort, Fault> {
+        let tls = self.tls.tls(process, upstream)?;
+        let port = ClientPort::bind(self.listen, tls.clone());
+        let port = port.map_err(|error| Fault::usage("--listen", error))?;
+        let address = port.local_address();
+        if let Some(path) = &self.write_kubeconfig {
+            let server = format!("https://{address}");
+            let written = upstream.export_kubeconfig(&server, tls.ca_pem());
+            let text = written.map_err(|error| Fault::usage("--write-kubeconfig", error))?;
+            write_atomically(path, &text).map_err(|error| Fault::usage("--write-kubeconfig", error))?;
+        }
+        Ok(port)
+    }
+
+    fn bind_plain(&self) -> Result<Option<ClientPort>, Fault> {
+        let Some(address) = self.listen_h2c else { return Ok(None) };
+        let port = ClientPort::bind_plain(address).map_err(|error| Fault::usage("--listen-h2c", error))?;
+        tracing::warn!(address = %port.local_address(), "listening without TLS");
+        Ok(Some(port))
     }
 }
 

@@ -86,7 +86,7 @@ struct Asking {
 #[derive(Debug)]
 pub struct ClientPort {
     listener: Listener,
-    tls: ClientTls,
+    tls: Option<ClientTls>,
 }
 
 // === impl ClientTls ===
@@ -189,7 +189,12 @@ impl ClientPort {
     /// Binds an address; port 0 takes a free one. Must be called inside the runtime.
     pub fn bind(address: SocketAddr, tls: ClientTls) -> Result<Self, ListenError> {
         let bind = if tls.0.is_for_loopback { Listener::bind } else { Listener::bind_anywhere };
-        Ok(Self { listener: bind(address, SocketOptions::default())?, tls })
+        Ok(Self { listener: bind(address, SocketOptions::default())?, tls: Some(tls) })
+    }
+
+    /// Binds a loopback address for HTTP/2 without TLS.
+    pub fn bind_plain(address: SocketAddr) -> Result<Self, ListenError> {
+        Ok(Self { listener: Listener::bind(address, SocketOptions::default())?, tls: None })
     }
 
     /// The address bound, with the port that was taken.
@@ -203,8 +208,8 @@ impl ClientPort {
     }
 
     /// What is spoken on them.
-    pub fn tls(&self) -> &ClientTls {
-        &self.tls
+    pub fn tls(&self) -> Option<&ClientTls> {
+        self.tls.as_ref()
     }
 }
 

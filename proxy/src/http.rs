@@ -30,6 +30,7 @@ mod reading;
 pub mod request;
 pub mod server;
 mod shared;
+mod socket;
 mod ticking;
 pub mod trail;
 mod unread;

@@ -88,7 +88,7 @@ pub(super) struct Connected {
 /// A connection that may make its handshake.
 #[derive(Debug)]
 pub(super) struct LetIn {
-    connected: Connected,
+    pub(super) connected: Connected,
     handshake: Counted,
 }
 

@@ -3,6 +3,8 @@
 //!
 //! So a flush does nothing here. Bytes leave when there are enough of them, and by [`Gathered::poll_send`], which `multiplex`
 //! calls whenever the connection's task gives up its core. Nothing waits for a clock.
+//!
+//! TLS has to copy what it encrypts, so there its records are what waits, and only small frames are copied here, to share one.
 
 use std::cell::Cell;
 use std::io::{self, IoSlice};
@@ -15,7 +17,13 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Bytes that wait at most, also for a client that does not read. With the heads of 4 records of TLS they fit the 64 KiB that the
 /// kernel sends as one packet.
-const MOST: usize = 63 << 10;
+pub(super) const MOST: usize = 63 << 10;
+/// The bytes of a record of TLS at most.
+const RECORD: usize = 16 << 10;
+/// To copy fewer bytes is cheaper than a record of their own.
+const SMALL: usize = 2 << 10;
+/// Slices of one write: what waits, and as many as HTTP/2 hands over.
+const SLICES: usize = 1 + 64;
 
 thread_local! {
     /// The buffer that was last used on this thread: a connection without traffic holds none.
@@ -26,9 +34,20 @@ thread_local! {
 #[derive(Debug)]
 pub(super) struct Gathered<S>(Arc<Mutex<Buffered<S>>>);
 
+/// Who keeps large frames until they are sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Keeper {
+    /// The stream, as records of TLS, until it is flushed.
+    Stream,
+    /// The buffer here, as it does small ones.
+    Buffer,
+}
+
 #[derive(Debug)]
 struct Buffered<S> {
     stream: S,
+    keeper: Keeper,
+    is_flushed: bool,
     waiting: Vec<u8>,
     /// Bytes of what waits that have been sent.
     sent: usize,
@@ -37,8 +56,14 @@ struct Buffered<S> {
 // === impl Gathered ===
 
 impl<S: AsyncWrite + Unpin> Gathered<S> {
-    pub(super) fn new(stream: S) -> Self {
-        Self(Arc::new(Mutex::new(Buffered { stream, waiting: Vec::new(), sent: 0 })))
+    pub(super) fn new(stream: S, keeper: Keeper) -> Self {
+        Self(Arc::new(Mutex::new(Buffered {
+            stream,
+            keeper,
+            is_flushed: true,
+            waiting: Vec::new(),
+            sent: 0,
+        })))
     }
 
     /// Sends everything that waits.
@@ -77,6 +102,11 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
         if buffered.waiting.len() == MOST {
             ready!(buffered.poll_send(context))?;
         }
+        buffered.is_flushed = false;
+        if buffered.keeper == Keeper::Stream && slices.iter().map(|slice| slice.len()).sum::<usize>() >= SMALL
+        {
+            return buffered.poll_record(context, slices);
+        }
         Poll::Ready(Ok(buffered.gather(slices)))
     }
 
@@ -112,8 +142,32 @@ impl<S: AsyncWrite + Unpin> Buffered<S> {
         self.waiting.len() - before
     }
 
+    /// Writes what waits, and as much behind it as fills its last record. How much of that was taken.
+    fn poll_record(&mut self, context: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        loop {
+            let waiting = &self.waiting[self.sent..];
+            let (mut record, mut count) = ([IoSlice::new(waiting); SLICES], 1);
+            let mut room = RECORD - waiting.len() % RECORD;
+            for slice in slices.iter().take(SLICES - 1) {
+                record[count] = IoSlice::new(&slice[..slice.len().min(room)]);
+                room -= record[count].len();
+                count += usize::from(!record[count].is_empty());
+            }
+            match ready!(Pin::new(&mut self.stream).poll_write_vectored(context, &record[..count]))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written if written <= waiting.len() => self.sent += written,
+                written => {
+                    let taken = written - waiting.len();
+                    self.waiting.clear();
+                    self.sent = 0;
+                    return Poll::Ready(Ok(taken));
+                }
+            }
+        }
+    }
+
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.waiting.is_empty() {
+        if self.is_flushed {
             return Poll::Ready(Ok(()));
         }
         while self.sent < self.waiting.len() {
@@ -125,8 +179,10 @@ impl<S: AsyncWrite + Unpin> Buffered<S> {
         }
         ready!(Pin::new(&mut self.stream).poll_flush(context))?;
         self.waiting.clear();
-        self.sent = 0;
-        SPARE.set(std::mem::take(&mut self.waiting));
+        (self.sent, self.is_flushed) = (0, true);
+        if self.waiting.capacity() > 0 {
+            SPARE.set(std::mem::take(&mut self.waiting));
+        }
         Poll::Ready(Ok(()))
     }
 }
@@ -143,7 +199,7 @@ mod tests {
     #[tokio::test]
     async fn nothing_leaves_before_it_is_sent_and_then_nothing_is_held() {
         let (mut client, server) = duplex(MOST);
-        let (mut stream, mut read) = (Gathered::new(server), [0; 16]);
+        let (mut stream, mut read) = (Gathered::new(server, Keeper::Buffer), [0; 16]);
         for frame in [b"one", b"two"] {
             stream.write_all(frame).await.unwrap();
             stream.flush().await.unwrap();
@@ -155,9 +211,39 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn frames_of_all_sizes_keep_their_order_however_little_the_stream_takes() {
+        let sizes = [9, SMALL, RECORD + 9, SMALL - 1, 3 * RECORD, 7_000].into_iter();
+        let sizes = sizes.chain([1_000; 90]).chain([RECORD, 5]);
+        let mut bytes = (0..=250).cycle();
+        let frames: Vec<Vec<u8>> = sizes.map(|size| bytes.by_ref().take(size).collect()).collect();
+        for room in [9, 1_000, RECORD, 10 * MOST] {
+            let (mut client, server) = duplex(room);
+            let (mut stream, mut read) = (Gathered::new(server, Keeper::Stream), Vec::new());
+            let write = async {
+                for frame in &frames {
+                    stream.write_all_buf(&mut bytes::Buf::chain(&frame[..3], &frame[3..])).await?;
+                }
+                stream.shutdown().await
+            };
+            tokio::try_join!(write, client.read_to_end(&mut read)).unwrap();
+            assert!(read == frames.concat(), "{room}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_large_frame_is_not_copied_where_the_stream_keeps_it_and_is_sent_all_the_same() {
+        let (mut client, server) = duplex(MOST);
+        let mut stream = Gathered::new(tokio::io::BufWriter::new(server), Keeper::Stream);
+        stream.write_all(&[1; SMALL]).await.unwrap();
+        assert_eq!(stream.0.lock().waiting.capacity(), 0);
+        poll_fn(|context| stream.poll_send(context)).await.unwrap();
+        assert_eq!(client.read(&mut [0; SMALL]).now_or_never().unwrap().unwrap(), SMALL);
+    }
+
+    #[tokio::test]
     async fn what_waits_for_a_client_that_does_not_read_is_bounded_and_leaves_before_the_end() {
         let (mut client, server) = duplex(1_000);
-        let (mut stream, mut read) = (Gathered::new(server), Vec::new());
+        let (mut stream, mut read) = (Gathered::new(server, Keeper::Buffer), Vec::new());
         let answer: Vec<u8> = (0..=250).cycle().take(3 * MOST).collect();
         assert!(stream.write_all(&answer).now_or_never().is_none());
         assert_eq!(stream.0.lock().waiting.capacity(), MOST);

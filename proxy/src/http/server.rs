@@ -17,7 +17,6 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus_client::registry::Registry;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -26,15 +25,15 @@ use weir_daemon::clients::{ClientPort, ClientTls, Presented};
 use weir_upstream::BoxError;
 
 use super::answer::Proxy;
-use super::background::Socket;
 use super::body::ProxyBody;
 use super::budget;
 use super::clients::{Owner, PeerAddress};
-use super::entrance::{Entrance, EntranceLimits, EntranceMetrics, LetIn};
-use super::gathered::Gathered;
+use super::entrance::{Connected, Entrance, EntranceLimits, EntranceMetrics, HandshakeError, LetIn};
+use super::gathered::{Gathered, Keeper};
 use super::idle::{Activity, Over, Waits};
 use super::lingering::Lingering;
 use super::multiplex::{STREAMS, StreamExecutor};
+use super::socket::{ByteStream, Socket, Transport};
 use super::unread::Answers;
 use crate::drain::Drain;
 use crate::passthrough::Seat;
@@ -77,11 +76,6 @@ struct Asker {
     seat: Seat,
     owner: Owner,
 }
-
-/// What requests and answers go over.
-trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
-
-impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> ByteStream for S {}
 
 /// A connection as it was accepted.
 struct Accepted {
@@ -158,8 +152,8 @@ impl Server {
                 accepted = next => {
                     // One too many of its address is gone by now.
                     let Some(accepted) = accepted else { continue };
-                    let (server, entrance, tls) = (self.clone(), entrance.clone(), port.tls().clone());
-                    let connection = async move { server.connection(accepted, (&entrance, &tls)).await };
+                    let (server, entrance, tls) = (self.clone(), entrance.clone(), port.tls().cloned());
+                    let connection = async move { server.connection(accepted, (&entrance, tls.as_ref())).await };
                     self.lifecycle.spawn("client connection", connection);
                 }
             }
@@ -170,24 +164,26 @@ impl Server {
         self.proxy.drain()
     }
 
-    async fn connection(self, accepted: Accepted, (entrance, tls): (&Entrance, &ClientTls)) {
-        let _counted = self.drain().client();
-        let Accepted { stream, from, place } = accepted;
-        let (stream, connected) = match entrance.handshake((stream, place), tls).await {
-            Ok(shaken) => shaken,
+    async fn connection(self, accepted: Accepted, (entrance, tls): (&Entrance, Option<&ClientTls>)) {
+        let (_counted, from) = (self.drain().client(), accepted.from);
+        // Boxed: the task would have room for a handshake for as long as the connection lasts.
+        let (transport, presented, connected) = match Box::pin(accepted.open(entrance, tls)).await {
+            Ok(opened) => opened,
             Err(error) => return debug!(error = &error as &dyn std::error::Error, "client refused"),
         };
-        let session = stream.get_ref().1;
-        let is_h2 = session.alpn_protocol() == Some(b"h2");
-        let presented = tls.presented(session.peer_certificates()).map(Arc::new);
         let (seat, owner) = (Seat::new(connected), self.proxy.clients().connected(from));
         let asker = Asker { proxy: self.proxy.clone(), from, presented, seat, owner: owner.clone() };
-        let stream = Lingering::new(budget::count_writes(Socket::new(stream)));
-        let served = match is_h2 {
-            true => owner.serve(Box::pin(self.http2(stream, asker))).await,
-            false => owner.serve(Box::pin(self.http1(stream, asker))).await,
+        let stream = |transport| Lingering::new(budget::count_writes(Socket::new(transport)));
+        let serving = match transport {
+            Transport::Tls(_) => self.http1(stream(transport), asker).boxed(),
+            Transport::CorkedTls(_) => {
+                self.http2(Gathered::new(stream(transport), Keeper::Stream), asker).boxed()
+            }
+            Transport::Plain(_) => {
+                self.http2(Gathered::new(stream(transport), Keeper::Buffer), asker).boxed()
+            }
         };
-        if let Err(error) = served {
+        if let Err(error) = owner.serve(serving).await {
             debug!(%error, "client connection ended");
         }
     }
@@ -227,7 +223,7 @@ impl Server {
         Ok(closed(connection, (activity, answers), waits).await?)
     }
 
-    async fn http2(self, stream: impl ByteStream, asker: Asker) -> Result<(), BoxError> {
+    async fn http2(self, wire: Gathered<impl ByteStream>, asker: Asker) -> Result<(), BoxError> {
         let (drain, waits, streams) = (self.drain().clone(), self.waits, StreamExecutor::default());
         let (activity, last) = (Activity::new(), CancellationToken::new());
         let answers = Answers::new(activity.clone(), self.metrics.unread());
@@ -255,7 +251,6 @@ impl Server {
             .max_send_buf_size(STREAM_BUFFER)
             .keep_alive_interval(PING_EVERY)
             .keep_alive_timeout(PING_LIMIT);
-        let wire = Gathered::new(stream);
         let connection = builder.serve_connection(TokioIo::new(wire.clone()), service);
         let mut multiplexed = streams.drive(connection, wire);
         tokio::select! {
@@ -275,6 +270,25 @@ impl Server {
 
     fn draws_goaway(&self) -> bool {
         self.goaway_chance > 0.0 && rand::random_bool(self.goaway_chance)
+    }
+}
+
+// === impl Accepted ===
+
+impl Accepted {
+    /// The connection behind its handshake, and the certificate that the client has shown.
+    async fn open(
+        self,
+        entrance: &Entrance,
+        tls: Option<&ClientTls>,
+    ) -> Result<(Transport, Option<Arc<Presented>>, Connected), HandshakeError> {
+        let Some(tls) = tls else { return Ok((Transport::Plain(self.stream), None, self.place.connected)) };
+        let (stream, connected) = entrance.handshake((self.stream, self.place), tls).await?;
+        let (_, session) = stream.get_ref();
+        let presented = tls.presented(session.peer_certificates()).map(Arc::new);
+        let transport =
+            if session.alpn_protocol() == Some(b"h2") { Transport::CorkedTls } else { Transport::Tls };
+        Ok((transport(Box::new(stream)), presented, connected))
     }
 }
 

@@ -11,6 +11,9 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::task::coop;
 
+/// Streams that are polled before the connection takes their frames. It keeps the room of as many frames as ever waited.
+const IN_A_ROW: usize = 16;
+
 /// Requests with their answers.
 pub(super) struct Streams {
     all: BTreeMap<u64, Stream>,
@@ -59,11 +62,11 @@ impl Streams {
         self.all.insert(number, Stream { future, waker });
     }
 
-    /// Polls those that have been woken by now, as far as the budget goes.
+    /// Polls some of those that have been woken by now, as far as the budget goes.
     pub(super) fn poll_woken(&mut self) {
         let count = self.woken.numbers.lock().len();
-        for _ in 0..count {
-            if !coop::has_budget_remaining() {
+        for polled in 0..count {
+            if polled == IN_A_ROW || !coop::has_budget_remaining() {
                 return self.woken.connection.wake_by_ref();
             }
             let Some(number) = self.woken.numbers.lock().pop_front() else { return };

@@ -22,6 +22,7 @@ use weir_daemon::Lifecycle;
 use weir_upstream::TaskExecutor;
 
 use super::*;
+use crate::http::gathered::Keeper;
 
 const LIMIT: Duration = Duration::from_secs(60);
 const EVENT: &[u8] = &[b'e'; 500];
@@ -41,9 +42,8 @@ impl Connected {
         let (lifecycle, (client, server)) = (Lifecycle::new(), tokio::io::duplex(50_000));
         let (events, writes) = (watch::Sender::new(()), Arc::new(AtomicUsize::new(0)));
         let (source, counted) = (events.clone(), writes.clone());
-        let wire = Gathered::new(InspectWriter::new(server, move |_: &[u8]| {
-            counted.fetch_add(1, Ordering::Relaxed);
-        }));
+        let count = move |_: &[u8]| _ = counted.fetch_add(1, Ordering::Relaxed);
+        let wire = Gathered::new(InspectWriter::new(server, count), Keeper::Stream);
         let service = service_fn(move |request: Request<Incoming>| {
             let frames = answer(request.uri().path(), &source).map(Frame::data).map(Ok::<_, Infallible>);
             std::future::ready(Ok::<_, Infallible>(Response::new(StreamBody::new(frames))))
