@@ -8,6 +8,7 @@ pub mod certificate;
 pub mod decisions;
 mod identity;
 mod metrics;
+mod pending;
 mod rbac;
 mod recheck;
 mod review;
@@ -25,7 +26,7 @@ use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 use weir_core::request_info::RequestInfo;
-use weir_upstream::{ReviewAnswer, Upstream};
+use weir_upstream::{Client, ReviewAnswer, Upstream};
 
 use crate::audited::Audited;
 
@@ -35,7 +36,8 @@ use self::decisions::{Decisions, Question, Reviewed, Said};
 pub use self::identity::Identity;
 use self::identity::{Identities, Unsaid};
 pub use self::metrics::DecisionMetrics;
-use self::metrics::RecheckMetrics;
+use self::metrics::{How, RecheckMetrics};
+use self::pending::{Asker, Pending, Place};
 pub use self::rbac::RbacReader;
 pub use self::recheck::Rechecks;
 use self::review::ResourceAttributes;
@@ -56,7 +58,7 @@ pub struct Permit {
     reason: Option<Arc<str>>,
 }
 
-/// Why there is no permit. In every case upstream is to answer the request itself.
+/// Why there is no permit. In every case but the last upstream is to answer the request itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoPermit {
     /// No bearer token and no certificate: anonymous, or known by something that weir does not judge.
@@ -71,6 +73,9 @@ pub enum NoPermit {
     /// Upstream did not say.
     #[error("no decision")]
     Undecided,
+    /// Too many wait to be judged. To pass them all on would be the herd that the line keeps away.
+    #[error("too many reviews")]
+    Crowded,
 }
 
 /// Asks upstream, remembers for a few seconds what it said, and for as long as answers go on by it what it was asked. Clones
@@ -81,6 +86,7 @@ pub struct Authorizer {
     decisions: Decisions,
     counted: DecisionMetrics,
     identities: Identities,
+    pending: Arc<Pending>,
     /// Answers about which resources have their reasons kept.
     audited: Option<Audited>,
     standings: Arc<Standings>,
@@ -124,6 +130,7 @@ impl Authorizer {
             decisions: Decisions::new(DecisionLimits::default(), counted.clone()),
             counted,
             identities: Identities::new(),
+            pending: Arc::new(Pending::new()),
             audited: None,
             standings: Arc::new(Standings::new(StandingLimits::default())),
             rechecks: RecheckMetrics::default(),
@@ -160,7 +167,14 @@ impl Authorizer {
         let caller = Caller::of(parts)?;
         let question = self.decisions.question(&(&caller, ResourceAttributes::of(info)));
         let whose = || self.decisions.caller(&caller);
-        let verdict = self.decisions.decide((question, whose), || self.review(&caller, info).boxed()).await;
+        let verdict = match self.decisions.remembered(question, whose).await {
+            Some(verdict) => verdict,
+            None => {
+                // Before the question is locked: a re-check that ends watches is not to wait behind the line.
+                let _place = self.place(question, &caller, parts).boxed().await?;
+                self.decisions.decide((question, whose), || self.review(&caller, info).boxed()).await
+            }
+        };
         match verdict.reviewed {
             Reviewed::Allowed => {
                 Ok(Permit { question, answered: verdict.at, caller, reason: verdict.reason })
@@ -186,6 +200,32 @@ impl Authorizer {
     /// Who holds a permit; `None` where upstream does not say.
     pub async fn holder(&self, permit: &Permit) -> Option<Arc<Identity>> {
         self.who(self.decisions.caller(&permit.caller), &permit.caller).await
+    }
+
+    /// A place for a review. Who was judged before needs none to learn that upstream is away, and to go on by that judgement.
+    async fn place(
+        &self,
+        question: Question,
+        caller: &Caller,
+        parts: &Parts,
+    ) -> Result<Option<Place<'_>>, NoPermit> {
+        let has_grace = || self.upstream.is_suspect() && self.decisions.has(question);
+        if has_grace() {
+            return Ok(None);
+        }
+        let is_accepted = matches!(caller, Caller::User(_)) || self.upstream.has_accepted(&parts.headers);
+        let asker = match parts.extensions.get::<Client>() {
+            None => Asker::Anybody,
+            Some(client) if is_accepted => Asker::Accepted(client.credential),
+            Some(client) => Asker::Newcomer(client.address),
+        };
+        match self.pending.enter(asker).await {
+            None if !has_grace() => {
+                self.counted.count(How::Crowded);
+                Err(NoPermit::Crowded)
+            }
+            place => Ok(place),
+        }
     }
 
     /// Asks now. The rights of kubelets come and go with pods, so a no to one of them is not for later.

@@ -78,7 +78,7 @@ const FLOWS: [(&str, Flow); 2] = [
             ("shards", &["link", "merge", "peers"]),
             ("hub", &["shards", "merge", "link", "peers"]),
             ("audited", &[]),
-            ("auth", &["audited"]),
+            ("auth", &["audited", "known"]),
             ("audit", &["audited", "auth"]),
             ("drain", &[]),
             ("passthrough", &["drain"]),

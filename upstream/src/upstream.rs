@@ -20,7 +20,7 @@ use crate::{
     instance::Instance,
     kubeconfig::{self, ExportError, Origin},
     pool::Pool,
-    strangers::Credentials,
+    strangers::{Credentials, Party},
 };
 
 /// How often the addresses of the server are looked up again.
@@ -89,11 +89,19 @@ impl Upstream {
     pub fn is_away(&self, error: &ForwardError) -> bool {
         match error {
             ForwardError::Unreachable(error) => error.is_outage(),
-            ForwardError::Broken(_) | ForwardError::Timeout => {
-                self.instances().iter().all(|instance| instance.is_suspect())
-            }
+            ForwardError::Broken(_) | ForwardError::Timeout => self.is_suspect(),
             ForwardError::Malformed(_) | ForwardError::Answer(_) => false,
         }
+    }
+
+    /// Whether every instance has failed of late.
+    pub fn is_suspect(&self) -> bool {
+        self.instances().iter().all(|instance| instance.is_suspect())
+    }
+
+    /// Whether upstream has accepted the `Authorization` of these headers before, as far as is remembered. It decides no right.
+    pub fn has_accepted(&self, headers: &http::HeaderMap) -> bool {
+        self.credentials().party(headers) == Party::Known
     }
 
     /// Whether weir itself shows a client certificate to upstream.

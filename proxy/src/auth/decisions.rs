@@ -142,15 +142,30 @@ impl Decisions {
         review: impl FnOnce() -> BoxFuture<'a, Said> + Send,
     ) -> Verdict {
         let forgotten = self.forgotten.since(caller).await;
-        let known = self.cache.get(&question).await.filter(|known| known.is_after(forgotten));
-        match known.and_then(|known| Some((known.counts(&self.limits)?, known))) {
-            Some((verdict, known)) => {
-                self.metrics.count(known.how(verdict.reviewed));
-                verdict
-            }
+        match self.counting(question, forgotten).await {
+            Some(verdict) => verdict,
             // Rare, and large: kept out of the future of every request.
             None => Box::pin(self.ask((question, forgotten), review())).await,
         }
+    }
+
+    /// The same where nothing has to be asked.
+    pub(super) async fn remembered(
+        &self,
+        question: Question,
+        caller: impl FnOnce() -> CallerKey + Send,
+    ) -> Option<Verdict> {
+        self.counting(question, self.forgotten.since(caller).await).await
+    }
+
+    /// Whether it was asked within the time for which a decision outlasts an outage.
+    pub(super) fn has(&self, question: Question) -> bool {
+        self.cache.contains_key(&question)
+    }
+
+    async fn counting(&self, question: Question, forgotten: Option<Instant>) -> Option<Verdict> {
+        let known = self.cache.get(&question).await.filter(|known| known.is_after(forgotten))?;
+        known.counts(&self.limits).inspect(|verdict| self.metrics.count(known.how(verdict.reviewed)))
     }
 
     /// Remembers what upstream has said to a question that nobody waits for. A reason takes the place of one that was wanted,

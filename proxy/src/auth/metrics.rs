@@ -32,6 +32,8 @@ pub(super) enum How {
     Unreachable,
     /// It is there and gave no decision.
     Undecided,
+    /// Too many were waiting to ask it.
+    Crowded,
 }
 
 /// Counts decisions. Clones count together.
@@ -39,7 +41,7 @@ pub(super) enum How {
 pub struct DecisionMetrics {
     family: Family<[(&'static str, &'static str); 1], Counter>,
     /// Those of the family in the order of [`How`]: counted for every request, so not looked up each time.
-    counters: [Counter; 6],
+    counters: [Counter; 7],
 }
 
 /// Counts what comes of asking again. Clones count together.
@@ -63,8 +65,15 @@ struct StandingMetrics {
 // === impl How ===
 
 impl How {
-    const ALL: [Self; 6] =
-        [Self::Asked, Self::Remembered, Self::Shared, Self::Grace, Self::Unreachable, Self::Undecided];
+    const ALL: [Self; 7] = [
+        Self::Asked,
+        Self::Remembered,
+        Self::Shared,
+        Self::Grace,
+        Self::Unreachable,
+        Self::Undecided,
+        Self::Crowded,
+    ];
 
     fn word(self) -> &'static str {
         match self {
@@ -74,6 +83,7 @@ impl How {
             Self::Grace => "grace",
             Self::Unreachable => "unreachable",
             Self::Undecided => "undecided",
+            Self::Crowded => "crowded",
         }
     }
 }

@@ -102,9 +102,6 @@ impl Proxy {
             Ok(()) => self.decide(&parts).await,
             Err(status) => (refused(&parts, &status), None),
         };
-        if let Some(client) = self.clients.shares(&parts) {
-            parts.extensions.insert(client);
-        }
         let claim = self.clients.claim(&parts);
         let served = |body| match guest {
             Some(guest) => guest.served(body),
@@ -195,7 +192,7 @@ impl Proxy {
         let (permit, ahead) = ahead::judge((&self.authorizer, &self.mirrors), (parts, request)).await;
         let permit = match permit {
             Ok(permit) => (permit, ahead),
-            Err(reason) => return Ok(Outcome::Pass(pass_of(reason), None)),
+            Err(reason) => return unpermitted(reason),
         };
         let Some(received) = received else { return self.permitted((parts, request, guest), permit).await };
         let Some(trail) = Box::pin(self.trail((parts, request), &permit.0, received)).await else {
@@ -343,7 +340,10 @@ fn refused(parts: &Parts, status: &Status) -> Outcome {
     Outcome::Answer(Box::new(fail::outcome(parts, status)))
 }
 
-fn pass_of(reason: NoPermit) -> Passed {
+fn unpermitted(reason: NoPermit) -> Result<Outcome, Status> {
     tracing::debug!(%reason, "no permit");
-    Passed::NoPermit
+    match reason {
+        NoPermit::Crowded => Err(fail::busy("too many requests wait for upstream to judge them")),
+        _ => Ok(Outcome::Pass(Passed::NoPermit, None)),
+    }
 }

@@ -142,6 +142,9 @@ impl Clients {
             self.0.several.note(client);
             parts.extensions.insert(ClientKey(client));
         }
+        if let Some(shares) = self.shares(parts) {
+            parts.extensions.insert(shares);
+        }
     }
 
     /// Lets a request in, or refuses that of a client that has had or has too much. Nothing has been asked or read for it yet.
@@ -200,8 +203,13 @@ impl Clients {
         if let Some(user) = parts.extensions.get::<Arc<CertificateUser>>() {
             return self.0.keys.hash_one(user);
         }
-        match parts.headers.get(AUTHORIZATION) {
-            Some(credential) => self.0.keys.hash_one((true, credential.as_bytes())),
+        // Upstream reads the second word, however the first is written and whatever follows.
+        let token = parts
+            .headers
+            .get(AUTHORIZATION)
+            .and_then(|shown| shown.as_bytes().trim_ascii().split(|byte| *byte == b' ').nth(1));
+        match token {
+            Some(token) => self.0.keys.hash_one((true, token)),
             None => self.address(parts),
         }
     }
@@ -216,7 +224,7 @@ impl Clients {
     }
 
     /// As whom a client shares what may be under way at upstream, where limits are.
-    pub(super) fn shares(&self, parts: &Parts) -> Option<Shares> {
+    fn shares(&self, parts: &Parts) -> Option<Shares> {
         let of = |_| Shares { credential: self.client(parts), address: self.address(parts) };
         self.0.limits.as_ref().map(of)
     }

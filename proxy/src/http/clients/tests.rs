@@ -226,3 +226,12 @@ async fn lists_that_break_off_cost_what_was_sent_and_many_at_once_cost_as_much_a
     }
     assert_eq!(more.len(), 6);
 }
+
+#[tokio::test]
+async fn a_token_is_one_client_however_its_header_is_written() {
+    let clients = Clients::default();
+    let [one, same, other] = ["Bearer t", "bEARER t more", "Bearer u"].map(|shown| {
+        clients.client(&Request::get(LIST).header(AUTHORIZATION, shown).body(()).unwrap().into_parts().0)
+    });
+    assert!(one == same && one != other);
+}

@@ -30,7 +30,8 @@ impl Owner {
 
 /// The head of a request that came over this connection.
 fn request(token: &str, connection: &Owner) -> Parts {
-    let request = Request::builder().header(AUTHORIZATION, token).extension(connection.clone());
+    let request =
+        Request::builder().header(AUTHORIZATION, format!("Bearer {token}")).extension(connection.clone());
     request.body(()).unwrap().into_parts().0
 }
 
