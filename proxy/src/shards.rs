@@ -13,7 +13,7 @@ use weir_core::interest::Interest;
 use weir_core::message::{CountRequest, Counted, InterestEvent, LogRequest, SnapshotStart, Unanswered};
 use weir_core::statement::Statement;
 use weir_core::window::Window;
-use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet};
+use weir_core::{History, Object, ObjectKey, ResourceVersion, Slot, SlotSet};
 
 use crate::link::Link;
 use crate::merge::{NodeIndex, ShardIndex};
@@ -162,7 +162,20 @@ impl Shards {
         from: Option<SnapshotStart>,
     ) -> Result<Snapshot, Unanswered> {
         let history = self.history().ok_or(Unanswered::Empty)?;
-        Snapshot::open(self, interest.clone(), (history, at, from)).await
+        Snapshot::open(self, interest.clone(), (history, at, from), interest.slots()).await
+    }
+
+    /// The same from its beginning, of one shard only where all that it holds is known to lie in one slot.
+    pub async fn snapshot_in(
+        &self,
+        interest: &Arc<Interest>,
+        at: ResourceVersion,
+        slot: Option<Slot>,
+    ) -> Result<Snapshot, Unanswered> {
+        let history = self.history().ok_or(Unanswered::Empty)?;
+        let slots = slot.map_or(SlotSet::ALL, |slot| SlotSet::run(slot, slot));
+        Snapshot::open(self, interest.clone(), (history, at, None), interest.slots().intersection(&slots))
+            .await
     }
 
     /// One object as it was at `at`.

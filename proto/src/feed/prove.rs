@@ -29,6 +29,8 @@ pub struct Prove {
     pub doubted: Option<History>,
     /// Whether the revision of a tick is wanted.
     pub wants_tick: bool,
+    /// The part of the content that is to be sent, if not all.
+    pub part: Option<Scope>,
 }
 
 /// Upstream's answer to one question, asked after the call came in.
@@ -72,13 +74,14 @@ impl Prove {
             wants_digests: false,
             doubted: None,
             wants_tick: false,
+            part: None,
         }
     }
 }
 
 impl From<&Prove> for wire::Prove {
     fn from(prove: &Prove) -> Self {
-        let Prove { mirror, scope, wants_entries, wants_catch_up, wants_digests, doubted, wants_tick } =
+        let Prove { mirror, scope, wants_entries, wants_catch_up, wants_digests, doubted, wants_tick, part } =
             prove;
         Self {
             hello: Some(Spoken::OURS.hello()),
@@ -89,6 +92,7 @@ impl From<&Prove> for wire::Prove {
             wants_digests: *wants_digests,
             doubted: doubted.map(History::get),
             wants_tick: *wants_tick,
+            part: part.as_ref().map(Into::into),
         }
     }
 }
@@ -106,6 +110,7 @@ impl TryFrom<wire::Prove> for Prove {
             wants_digests: prove.wants_digests,
             doubted: prove.doubted.map(History::new),
             wants_tick: prove.wants_tick,
+            part: prove.part.map(TryInto::try_into).transpose()?,
         })
     }
 }

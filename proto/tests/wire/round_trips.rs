@@ -70,8 +70,8 @@ fn feed() -> Made<Any> {
     let subscribe = (spoken, range(), option::of(version()), history(), option::of(writer())).prop_map(
         |(spoken, range, after, history, writer)| Subscribe { spoken, range, after, history, writer },
     );
-    let prove = (mirror(), scope(), any::<[bool; 4]>(), option::of(history())).prop_map(
-        |(mirror, scope, [wants_entries, wants_catch_up, wants_digests, wants_tick], doubted)| Prove {
+    let prove = (mirror(), scope(), any::<[bool; 4]>(), option::of(history()), option::of(scope())).prop_map(
+        |(mirror, scope, [wants_entries, wants_catch_up, wants_digests, wants_tick], doubted, part)| Prove {
             mirror,
             scope,
             wants_entries,
@@ -79,6 +79,7 @@ fn feed() -> Made<Any> {
             wants_digests,
             doubted,
             wants_tick,
+            part,
         },
     );
     let entry = (key(), ".{1,9}", version(), option::of(any::<u64>()))

@@ -153,6 +153,7 @@ fn feed() -> Vec<Any> {
     };
     let prove = Prove { scope, wants_entries: true, wants_catch_up: true, ..Prove::revision(pods()) };
     let doubting = Prove { wants_digests: true, doubted: Some(HISTORY), ..prove.clone() };
+    let sharing = Prove { scope: Default::default(), part: Some(prove.scope.clone()), ..prove.clone() };
     let ticking = Prove { wants_tick: true, ..Prove::revision(pods()) };
     let answer =
         |entries| Proof { source: SourceId(7), revision: rv(90), asked_at: rv(80), entries, can_tick: false };
@@ -165,6 +166,7 @@ fn feed() -> Vec<Any> {
         Any::Prove(prove),
         Any::Prove(doubting),
         Any::Prove(ticking),
+        Any::Prove(sharing),
         proof(None),
         proof(entry(None)),
         proof(entry(Some(0x0123_4567_89ab_cdef))),

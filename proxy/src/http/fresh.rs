@@ -15,7 +15,7 @@ use tokio::sync::{Notify, OnceCell};
 use tokio::time::{Instant, sleep, timeout_at};
 use weir_core::interest::Scope;
 use weir_core::options::Freshness;
-use weir_core::{ResourceVersion, Status};
+use weir_core::{ResourceVersion, Slot, Status};
 
 use self::comparison::{asked, by_comparison, comparable};
 use super::ticking::Ticking;
@@ -64,6 +64,8 @@ pub struct Fresh {
     pub label: ResourceVersion,
     /// What proved it, where it had to be fresh.
     pub proof: Option<Proof>,
+    /// Where the one object of the scope is at `content`, if the proof has shown that.
+    pub slot: Option<Slot>,
 }
 
 // === impl Fresh ===
@@ -71,7 +73,7 @@ pub struct Fresh {
 impl Fresh {
     /// The state at a revision.
     pub fn at(revision: ResourceVersion) -> Self {
-        Self { content: revision, label: revision, proof: None }
+        Self { content: revision, label: revision, proof: None, slot: None }
     }
 
     fn proved_by(self, proof: Proof) -> Self {

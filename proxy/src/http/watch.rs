@@ -38,13 +38,10 @@ pub enum Watched {
 
 /// Where a watch begins.
 struct Beginning {
-    /// The revision at which the state is read.
-    content: ResourceVersion,
-    /// The revision that it is the state of; what comes after is sent.
-    after: ResourceVersion,
+    /// The state; what comes after its label is sent.
+    at: Fresh,
     shows_state: bool,
     has_end_bookmark: bool,
-    proof: Option<Proof>,
 }
 
 /// A watch that is being answered.
@@ -70,7 +67,7 @@ impl Watching<'_> {
         let intent = self.options.watch_intent()?;
         let Some(length) = self.length() else { return Ok(Watched::Over) };
         let history = self.mirror.shards().history();
-        let beginning = match self.begin(intent, otherwise).await {
+        let Beginning { at, shows_state, has_end_bookmark } = match self.begin(intent, otherwise).await {
             Ok(beginning) => beginning,
             Err(other) => return Ok(other),
         };
@@ -79,16 +76,16 @@ impl Watching<'_> {
         if history.is_none() || self.mirror.shards().history() != history {
             return Ok(Watched::Pass(Passed::Loading));
         }
-        let initial = match beginning.shows_state {
-            true => match self.mirror.shards().snapshot(self.interest, beginning.content, None).await {
+        let initial = match shows_state {
+            true => match self.mirror.shards().snapshot_in(self.interest, at.content, at.slot).await {
                 Ok(snapshot) => Some(snapshot.into()),
                 Err(_) => return Ok(Watched::Pass(Passed::Loading)),
             },
             false => None,
         };
-        let follower = Follower::new(lease, beginning.after, history);
-        let plan = self.plan((initial, beginning.has_end_bookmark), follower, length);
-        Ok(Watched::Answer(Box::new(plan), beginning.proof))
+        let follower = Follower::new(lease, at.label, history);
+        let plan = self.plan((initial, has_end_bookmark), follower, length);
+        Ok(Watched::Answer(Box::new(plan), at.proof))
     }
 
     async fn begin(&self, intent: WatchIntent, otherwise: Otherwise) -> Result<Beginning, Watched> {
@@ -99,11 +96,11 @@ impl Watching<'_> {
         };
         let what = (self.mirror, &self.interest.scope);
         let fresh = self.ahead.reach(what, freshness, otherwise).await;
-        let Fresh { content, label, proof } = fresh.map_err(|not_fresh| match not_fresh {
+        let at = fresh.map_err(|not_fresh| match not_fresh {
             NotFresh::Pass(why) => Watched::Pass(why),
             NotFresh::Refuse(status) => Watched::Failed(*status),
         })?;
-        Ok(Beginning { content, after: label, shows_state, has_end_bookmark, proof })
+        Ok(Beginning { at, shows_state, has_end_bookmark })
     }
 
     /// The answer of a mirror that did not prove that it is fresh: the state is read at upstream, and what comes after it is the
@@ -185,5 +182,5 @@ async fn resume(mirror: &Mirror, after: ResourceVersion) -> Result<Beginning, Wa
             None => return Err(Watched::Pass(Passed::NotReached)),
         }
     }
-    Ok(Beginning { content: after, after, shows_state: false, has_end_bookmark: false, proof: None })
+    Ok(Beginning { at: Fresh::at(after), shows_state: false, has_end_bookmark: false })
 }

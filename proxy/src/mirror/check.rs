@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{error, warn};
 use weir_core::interest::{Interest, Scope};
-use weir_core::{History, ResourceVersion};
-use weir_shard_node::feed::scope::{MAX_OBJECTS, ScopeContent};
+use weir_core::{History, ResourceVersion, Slot};
+use weir_shard_node::feed::scope::{Detail, MAX_OBJECTS, ScopeContent};
 
 use self::counts::CheckCounts;
 use self::rebuilds::Rebuilds;
@@ -41,6 +41,9 @@ pub struct Suspicion {
     pub scope: Scope,
     /// What upstream answered.
     pub held: Arc<ScopeContent>,
+    /// The larger part that the question was about, if any. It is checked too, since the suspicions of others who shared that
+    /// question have given way to this one.
+    pub within: Option<Scope>,
 }
 
 /// Checks one mirror.
@@ -63,14 +66,14 @@ enum Found {
 }
 
 /// How many objects differ between what upstream holds in a part of a collection and the mirror at `at`; `None` where the mirror
-/// cannot answer there.
+/// cannot answer there. With a slot, nothing else of the mirror is looked at.
 pub async fn differing(
     mirror: &Mirror,
-    part: &Arc<Interest>,
+    (part, slot): (&Arc<Interest>, Option<Slot>),
     at: ResourceVersion,
     held: &ScopeContent,
 ) -> Option<usize> {
-    let mut snapshot = mirror.shards().snapshot(part, at, None).await.ok()?;
+    let mut snapshot = mirror.shards().snapshot_in(part, at, slot).await.ok()?;
     let objects = snapshot.next(MAX_OBJECTS.max(held.entries().len()) + 1).await.ok()?;
     held.differing(objects.iter().map(|object| &**object))
 }
@@ -103,9 +106,18 @@ impl SelfCheck {
             };
             if let Some(suspicion) = suspicion {
                 self.judge(&suspicion).await;
+                if let Some(wider) = self.widened(suspicion).await {
+                    self.judge(&wider).await;
+                }
                 reasons_from = Instant::now() + APART;
             }
         }
+    }
+
+    async fn widened(&self, Suspicion { history, within, .. }: Suspicion) -> Option<Suspicion> {
+        let scope = within.filter(|_| self.mirror.shards().history() == Some(history))?;
+        let held = self.mirror.feed().scope(scope.clone(), Detail::Metadata).await?;
+        Some(Suspicion { history, scope, held, within: None })
     }
 
     /// Not all mirrors, nor all proxies, at once.
@@ -135,11 +147,11 @@ impl SelfCheck {
 
     /// Compares at the mirror's own revision, which is enough where the two are equal, and otherwise at upstream's.
     async fn check(&self, suspicion: &Suspicion) -> Found {
-        let Suspicion { history, scope, held } = suspicion;
+        let Suspicion { history, scope, held, within: _ } = suspicion;
         let (mirror, at) = (&*self.mirror, held.revision());
         let part = everything_in(scope.clone());
         if let Some(newest) = mirror.newest().filter(|newest| *newest < at)
-            && differing(mirror, &part, newest, held).await == Some(0)
+            && differing(mirror, (&part, None), newest, held).await == Some(0)
         {
             return Found::Equal;
         }
@@ -151,7 +163,7 @@ impl SelfCheck {
         if timeout(COME_LIMIT, come).await.is_err() {
             return Found::Nothing;
         }
-        let differing = differing(mirror, &part, at, held).await;
+        let differing = differing(mirror, (&part, None), at, held).await;
         match differing.filter(|_| mirror.shards().history() == Some(*history)) {
             Some(0) => Found::Equal,
             Some(count) => Found::Differs(count),

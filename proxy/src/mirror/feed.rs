@@ -46,11 +46,6 @@ pub struct RemoteFeed {
 // === impl Feed ===
 
 impl Feed {
-    /// Whether what upstream says comes to all callers without being sent to each.
-    pub fn is_here(&self) -> bool {
-        matches!(self, Self::Local(_))
-    }
-
     /// Upstream's newest revision, as the feed's own instance answers it after this call began; `None` where it cannot ask.
     /// With `catch_up` the feed also sees to it that it gets there.
     pub async fn newest(&self, catch_up: bool) -> Option<ResourceVersion> {
@@ -68,15 +63,21 @@ impl Feed {
         match self {
             Self::Local(feed) => feed.scope(scope, detail).await,
             Self::Remote(feed) => {
-                let wants_digests = detail == Detail::Bytes;
-                let prove = Prove { scope, wants_entries: true, wants_digests, ..feed.question() };
-                let proof = feed.prove(prove).await?;
-                let entries = proof.entries?.into_iter();
-                let entries =
-                    entries.map(|Entry { key, uid, rv, digest }| scope::Entry { key, uid, rv, digest });
-                Some(Arc::new(ScopeContent::whole(proof.revision, entries.collect())))
+                feed.content(Prove { scope, wants_digests: detail == Detail::Bytes, ..feed.question() }).await
             }
         }
+    }
+
+    /// The metadata of a part of it, from a question that is shared with all who want any part.
+    pub async fn part(&self, scope: Scope, part: &Scope) -> Option<Arc<ScopeContent>> {
+        let content = match self {
+            _ if scope == *part => return self.scope(scope, Detail::Metadata).await,
+            Self::Local(feed) => feed.scope(scope, Detail::Metadata).await,
+            Self::Remote(feed) => {
+                feed.content(Prove { scope, part: Some(part.clone()), ..feed.question() }).await
+            }
+        };
+        Some(Arc::new(content?.within(part)))
     }
 
     /// The revision of a tick that was sent after this call began; `None` where the feed can make none.
@@ -131,6 +132,13 @@ impl RemoteFeed {
 
     fn question(&self) -> Prove {
         Prove::revision(self.id.clone())
+    }
+
+    async fn content(&self, prove: Prove) -> Option<Arc<ScopeContent>> {
+        let proof = self.prove(Prove { wants_entries: true, ..prove }).await?;
+        let entries = proof.entries?.into_iter();
+        let entries = entries.map(|Entry { key, uid, rv, digest }| scope::Entry { key, uid, rv, digest });
+        Some(Arc::new(ScopeContent::whole(proof.revision, entries.collect())))
     }
 
     /// The nodes with a session.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::OnceCell;
 use tokio::time::Instant;
 use weir_shard_node::feed::scope::MAX_SHARED;
 
@@ -32,6 +33,14 @@ pub struct Points {
     left: Mutex<Known<Option<Arc<str>>, Bucket>>,
     /// Until when each namespace counts; no more are kept than make a difference.
     lately: Mutex<HashMap<Option<Arc<str>>, Instant>>,
+    /// The count of the mirror that is under way or was made last.
+    size: Mutex<Arc<OnceCell<Counted>>>,
+}
+
+#[derive(Debug)]
+struct Counted {
+    objects: Option<usize>,
+    at: Instant,
 }
 
 // === impl Points ===
@@ -61,11 +70,23 @@ impl Points {
         }
         (lately.len() >= CROWD).then(|| lately.len() * OBJECTS_A_REQUEST)
     }
+
+    /// What counting the mirror comes to. That is a question to every shard, so those who share a list share one count.
+    pub async fn size(&self, count: impl Future<Output = Option<usize>>) -> Option<usize> {
+        let shared = {
+            let mut size = self.size.lock();
+            if size.get().is_some_and(|counted| counted.at.elapsed() >= LATELY) {
+                *size = Arc::default();
+            }
+            size.clone()
+        };
+        shared.get_or_init(|| async { Counted { objects: count.await, at: Instant::now() } }).await.objects
+    }
 }
 
 impl Default for Points {
     fn default() -> Self {
-        Self { left: Mutex::new(Known::new(KEPT)), lately: Mutex::default() }
+        Self { left: Mutex::new(Known::new(KEPT)), lately: Mutex::default(), size: Mutex::default() }
     }
 }
 
@@ -83,6 +104,21 @@ mod tests {
             assert_eq!((0..1_000).filter_map(crowd).max(), worth, "{namespaces}");
             advance(LATELY).await;
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn callers_wait_for_one_count_which_is_good_for_a_moment() {
+        let points = Points::default();
+        let size = |objects| {
+            points.size(async move {
+                tokio::time::sleep(LATELY).await;
+                Some(objects)
+            })
+        };
+        tokio::time::timeout(LATELY / 2, size(0)).await.expect_err("the first caller leaves");
+        assert_eq!(tokio::join!(biased; size(1), size(2)), (Some(1), Some(1)));
+        advance(LATELY).await;
+        assert_eq!(size(3).await, Some(3));
     }
 
     #[tokio::test(start_paused = true)]

@@ -73,8 +73,8 @@ impl Snapshot {
         shards: &Shards,
         interest: Arc<Interest>,
         (history, at, from): (History, ResourceVersion, Option<SnapshotStart>),
+        wanted: SlotSet,
     ) -> Result<Self, Unanswered> {
-        let wanted = interest.slots();
         let slots = shards.slots().iter().map(|of| (*of, of.intersection(&wanted)));
         let parts = slots.filter(|(_, slots)| !slots.is_empty()).map(|(of, slots)| Part {
             of,

@@ -100,6 +100,7 @@ async fn prove_at(feed: &FeedHandle, prove: &Prove) -> Option<Proof> {
     }
     let detail = if prove.wants_digests { Detail::Bytes } else { Detail::Metadata };
     let content = feed.scope(prove.scope.clone(), detail).await?;
+    let content = prove.part.as_ref().map(|part| Arc::new(content.within(part))).unwrap_or(content);
     let entries = content.entries().iter().cloned();
     let entries =
         entries.map(|scope::Entry { key, uid, rv, digest }| Entry { key, uid, rv, digest }).collect();

@@ -28,6 +28,7 @@ mod scenarios {
     pub(crate) mod checks;
     #[expect(dead_code, reason = "`quiet` is no scenario here: its time is not that of the nodes' threads")]
     pub(crate) mod client;
+    pub(crate) mod crowds;
     pub(crate) mod door;
     pub(crate) mod ending;
     pub(crate) mod entrance;

@@ -14,6 +14,8 @@ mod checks;
 #[cfg(test)]
 mod client;
 #[cfg(test)]
+mod crowds;
+#[cfg(test)]
 mod door;
 #[cfg(test)]
 mod ending;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use weir_core::ResourceVersion;
 use weir_core::interest::{Interest, Scope};
-use weir_shard_node::feed::scope::{Detail, MAX_OBJECTS};
+use weir_core::{ResourceVersion, Slot};
+use weir_shard_node::feed::scope::{MAX_OBJECTS, MAX_SHARED};
 
 use super::Fresh;
 use crate::mirror::Mirror;
@@ -19,21 +19,24 @@ pub(super) async fn by_comparison(
     (scope, asked): (&Scope, &Scope),
     wanted: ResourceVersion,
 ) -> Option<Fresh> {
-    let scope = if scope.is_one_object(mirror.spec().is_namespaced) { scope } else { asked };
+    let is_one = scope.is_one_object(mirror.spec().is_namespaced);
+    let scope = if is_one { scope } else { asked };
     let history = mirror.shards().history();
-    let held = mirror.feed().scope(asked.clone(), Detail::Metadata).await;
-    let all_held = held.filter(|held| held.revision() >= wanted)?;
-    let held = if asked == scope { all_held.clone() } else { Arc::new(all_held.within(scope)) };
+    let held = mirror.feed().part(asked.clone(), scope).await.filter(|held| held.revision() >= wanted)?;
     let part = check::everything_in(scope.clone());
-    let mut suspicion = history.map(|history| Suspicion { history, scope: asked.clone(), held: all_held });
+    // A key has one uid at a time: if that uid's shard has the object, no other one has.
+    let slot = held.entries().first().filter(|_| is_one).map(|entry| Slot::of_uid(&entry.uid));
+    let within = (asked != scope).then(|| asked.clone());
+    let mut suspicion =
+        history.map(|history| Suspicion { history, scope: scope.clone(), held: held.clone(), within });
     let mut frontier = mirror.fanout().frontier();
     let mut by_revision = Proof::Revision;
     loop {
         let fresh = match mirror.newest() {
             Some(at) if at >= held.revision() => Some(Fresh::at(at).proved_by(by_revision)),
-            Some(at) => match check::differing(mirror, &part, at, &held).await {
+            Some(at) => match check::differing(mirror, (&part, slot), at, &held).await {
                 Some(0) => {
-                    Some(Fresh { label: held.revision(), ..Fresh::at(at).proved_by(Proof::Comparison) })
+                    Some(Fresh { label: held.revision(), slot, ..Fresh::at(at).proved_by(Proof::Comparison) })
                 }
                 Some(_) => {
                     suspicion.take().into_iter().for_each(|suspicion| mirror.suspect(suspicion));
@@ -55,7 +58,7 @@ pub(super) async fn by_comparison(
 }
 
 /// What upstream is asked about a scope: one object by its name, or its namespace where too many of that are. Everything there is,
-/// where that is cheaper than the questions of all such callers; but a feed elsewhere would send all of it to each of them.
+/// where that is cheaper than the questions of all such callers.
 pub(super) async fn asked(mirror: &Mirror, scope: &Scope) -> Scope {
     let namespace = Scope { namespace: scope.namespace.clone(), name: None };
     if !scope.is_one_object(mirror.spec().is_namespaced) {
@@ -63,8 +66,12 @@ pub(super) async fn asked(mirror: &Mirror, scope: &Scope) -> Scope {
     }
     let may_be_named = mirror.points().take(scope.namespace.as_ref());
     let worth = mirror.points().crowd(scope.namespace.as_ref()).max((!may_be_named).then_some(MAX_OBJECTS));
-    if let Some(objects) = worth.filter(|_| mirror.feed().is_here())
-        && holds_at_most(mirror, &Scope::default(), objects).await
+    if let Some(worth) = worth
+        && mirror
+            .points()
+            .size(count(mirror, &Scope::default(), MAX_SHARED))
+            .await
+            .is_some_and(|objects| objects <= worth)
     {
         return Scope::default();
     }
@@ -76,15 +83,15 @@ pub(super) async fn asked(mirror: &Mirror, scope: &Scope) -> Scope {
 pub(super) async fn comparable(mirror: &Mirror, scope: &Scope, asked: &Scope) -> Option<Scope> {
     // More than the namespace is asked about only where it was counted before.
     let is_shared = asked.namespace != scope.namespace;
-    if asked.name.is_some() || is_shared || holds_at_most(mirror, asked, MAX_OBJECTS).await {
+    if asked.name.is_some() || is_shared || count(mirror, asked, MAX_OBJECTS).await.is_some() {
         return Some(asked.clone());
     }
     scope.is_one_object(mirror.spec().is_namespaced).then(|| scope.clone())
 }
 
-async fn holds_at_most(mirror: &Mirror, scope: &Scope, objects: usize) -> bool {
-    let Some(newest) = mirror.newest() else { return false };
+/// How many objects a scope holds, unless they are more than `most`.
+async fn count(mirror: &Mirror, scope: &Scope, most: usize) -> Option<usize> {
     let everything = Arc::new(Interest::all_of(scope.clone()));
-    let counted = mirror.shards().count(&everything, (newest, None), objects + 1).await;
-    counted.is_ok_and(|counted| counted.objects <= objects)
+    let counted = mirror.shards().count(&everything, (mirror.newest()?, None), most + 1).await.ok()?;
+    (counted.objects <= most).then_some(counted.objects)
 }

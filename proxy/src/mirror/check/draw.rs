@@ -36,7 +36,7 @@ impl SelfCheck {
                 let Some(namespace) = self.draw(detail.max_objects()).await else { break };
                 let scope = Scope { namespace, name: None };
                 if let Some(held) = self.mirror.feed().scope(scope.clone(), *detail).await {
-                    return Some(Suspicion { history, scope, held });
+                    return Some(Suspicion { history, scope, held, within: None });
                 }
             }
         }

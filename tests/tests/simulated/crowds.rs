@@ -1,0 +1,54 @@
+//! Many callers at once who each want one object, as kubelets do.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use weir_sim::Fits;
+
+use crate::truth::Choice;
+use crate::world::World;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_crowd_shares_lists_of_the_whole_kind_and_each_is_shown_their_own_write() {
+    const CALLERS: usize = 60;
+    const ROUNDS: usize = 5;
+    let world = World::with(95, |settings| settings.proof_limit = Duration::from_secs(3)).await;
+    let (maps, mark) = (world.collection("configmaps"), world.mark());
+    world.settled(&maps).await;
+    for round in 0..ROUNDS {
+        let keys =
+            (0..CALLERS).map(|caller| (format!("team-{}", caller % 3), format!("mount-{round}-{caller}")));
+        let keys: Vec<_> = keys.collect();
+        keys.iter().for_each(|(namespace, name)| _ = world.create(namespace, name));
+        let head = world.touch_node();
+        let paths = keys
+            .iter()
+            .map(|(namespace, name)| Choice::all(&maps).in_namespace(namespace).named(name).path(""));
+        for list in join_all(paths.map(async |path| world.client.get(&path).await)).await {
+            let (meta, items) = maps.items(&list.mirrored());
+            assert!(meta.at() >= head && items.len() == 1);
+        }
+    }
+    let shared =
+        world.since(mark).iter().filter(|line| line.uri.contains("/v1/configmaps?limit=5000")).count();
+    assert!((1..CALLERS).contains(&shared), "{shared} lists of the whole kind");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_crowd_that_upstream_is_slow_to_judge_waits_here_and_is_not_passed_on() {
+    /// More than upstream is ever asked at once.
+    const CALLERS: usize = 1_200;
+    let world = World::start(96).await;
+    let maps = world.collection("configmaps");
+    world.settled(&maps).await;
+    let instances = [0, 1].map(|instance| world.sim.instance(instance));
+    instances.iter().for_each(|instance| instance.throttle_only(Fits::verb("create"), Some(1_000)));
+    let clients = [world.client.alone(), world.client.alone()];
+    let path = |caller| {
+        Choice::all(&maps).in_namespace("team-0").named(&format!("m{caller}")).path("resourceVersion=0")
+    };
+    let answers =
+        join_all((0..CALLERS).map(async |caller| clients[caller % 2].get(&path(caller)).await)).await;
+    assert!(answers.iter().any(|answer| answer.code == 200));
+    assert!(answers.iter().all(|answer| answer.code == 429 || answer.answered_by() == "mirror"));
+}
