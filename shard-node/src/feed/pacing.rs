@@ -158,6 +158,13 @@ impl<K: Eq + Hash> Pacing<K> {
         }
     }
 
+    /// The same where the answer is a long list, which may be slow because upstream is busy. To take that for a wait would add
+    /// 100 ms just when callers have waited longest; so the time to ask moves a quarter of the way, and gets there if it was one.
+    pub(super) fn answered_at_length(&mut self, scope: K, (since, revision): (Instant, ResourceVersion)) {
+        self.answered(Some(scope), (since, revision));
+        self.storage_asked = self.storage_asked.map(|asked| since + (asked - since) / 4);
+    }
+
     /// A scope was answered that was asked for at `since`; how soon tells nothing of others.
     pub(super) fn left(&mut self, scope: K, since: Instant) {
         let now = Instant::now();

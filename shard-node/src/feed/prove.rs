@@ -40,6 +40,8 @@ pub(super) const CATCH_UP_SECONDS: u32 = 3;
 const FAILING_FOR: Duration = Duration::from_secs(10);
 /// The longest that a question is left alone because a refusal asks for it.
 const LONGEST_REST: Duration = Duration::from_secs(30);
+/// Objects from which on a list is milliseconds of work for upstream.
+const LONG_LIST: usize = 500;
 
 /// The callers' end.
 #[derive(Clone, Debug)]
@@ -240,10 +242,12 @@ impl Asking {
         }
         let Some(revision) = answered.revision else { return };
         let topic = &answered.topic;
+        let is_long = answered.content.as_ref().is_some_and(|content| content.entries().len() >= LONG_LIST);
         trace!(?topic, took = ?since.elapsed(), %revision, "answered");
         match topic {
             Topic::Newest => self.pacing.answered(None, (since, revision)),
             topic if topic.is_named() => self.pacing.left(topic.clone(), since),
+            Topic::Scope(..) if is_long => self.pacing.answered_at_length(topic.clone(), (since, revision)),
             Topic::Scope(..) => self.pacing.answered(Some(topic.clone()), (since, revision)),
             Topic::Confirmation | Topic::Tick => {}
         }

@@ -139,3 +139,13 @@ async fn scopes_that_nobody_asks_for_are_forgotten() {
     pacing.answered(Some(KEPT), now());
     assert_eq!(pacing.scopes.len(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_long_list_that_was_slow_puts_the_next_one_off_by_a_quarter_of_its_time() {
+    let mut upstream = Upstream::shown_to_wait(100).await;
+    advance(APART).await;
+    let since = Instant::now();
+    advance(APART).await;
+    upstream.pacing.answered_at_length("a", (since, ResourceVersion::new(1_000)));
+    assert_eq!(upstream.pacing.of_scope(&"a"), Some(since + APART + APART / 4));
+}
