@@ -46,9 +46,8 @@ impl SharedBodies {
     /// Takes note of a list. Whether it is one of several.
     pub(super) async fn is_asked_again(&self, key: &BodyKey) -> bool {
         let is_known = self.seen.contains_key(key);
-        if !is_known {
-            self.seen.insert(key.clone(), ()).await;
-        }
+        // Each time, or one client in every few seconds would be the first again while the body is still kept.
+        self.seen.insert(key.clone(), ()).await;
         is_known
     }
 
