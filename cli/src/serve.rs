@@ -37,5 +37,5 @@ pub(crate) async fn serve(arguments: ServeArguments) -> Result<(), Fault> {
 
 /// Shards in this process.
 pub(crate) fn here(shards: u16, tick: Option<TickNamespace>) -> Backing {
-    Backing::Local { shards: usize::from(shards), bounds: WindowBounds::default(), tick }
+    Backing::Local { shards: usize::from(shards), bounds: WindowBounds::of_one_in(shards.into()), tick }
 }

@@ -78,7 +78,7 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), Fault> {
         dialer: Dialer::new(tls, lifecycle.clone()),
         own: advertise.unwrap_or_else(|| address.into()),
         slots: SlotSet::of_shard(index, count),
-        bounds: WindowBounds::default(),
+        bounds: WindowBounds::of_one_in(count),
         policy: common.policy(),
         idle: common.idle,
         limits: FollowLimits::default(),

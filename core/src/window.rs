@@ -31,6 +31,14 @@ pub struct Window {
 
 // === impl WindowBounds ===
 
+impl WindowBounds {
+    /// The default for one of so many shards, which share the free bytes of their mirror.
+    pub fn of_one_in(shards: usize) -> Self {
+        let whole = Self::default();
+        Self { free_bytes: whole.free_bytes / shards.max(1), ..whole }
+    }
+}
+
 impl Default for WindowBounds {
     fn default() -> Self {
         Self {
