@@ -6,6 +6,7 @@ mod controllers;
 mod fill;
 mod kubelets;
 mod lists;
+mod progress;
 mod soak;
 mod storm;
 mod watches;
@@ -21,6 +22,7 @@ use weir_daemon::telemetry::{self, LogFormat};
 use weir_daemon::{Lifecycle, Signals, StopCause};
 
 use self::arguments::TargetArguments;
+use self::progress::Progress;
 use crate::fault::Fault;
 use crate::process::{say, write_atomically};
 
@@ -131,8 +133,10 @@ async fn run(
     endpoints: &Endpoints,
     report: &mut Report,
 ) -> Result<(), Fault> {
-    for measure in measures {
-        measure.run(endpoints, plan, report).await.map_err(fault)?;
+    let sides = if matches!(endpoints, Endpoints::One(_)) { 1 } else { 2 };
+    for (done, measure) in measures.iter().enumerate() {
+        let progress = Progress { done, all: measures.len(), each: plan.duration * sides };
+        progress.shown_during(measure.run(endpoints, plan, report)).await.map_err(fault)?;
     }
     Ok(())
 }

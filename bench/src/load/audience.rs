@@ -81,7 +81,7 @@ impl Audience {
             checked: self.opening.count,
             seconds: self.opening.latency.max / 1e3,
             // Nothing was written yet, so nothing is to be taken off the other endpoint's figures.
-            writing_cpu_seconds: 0.0,
+            other_cpu_seconds: 0.0,
             ..self.opening.clone()
         };
         Ok(vec![opening, self.deliveries(what, mix, plan).await?])
@@ -190,7 +190,7 @@ fn early(ended: Option<Result<Ended, RunError>>) -> RunError {
 /// Writes have to be held, and what they make has to come as fast as they do.
 fn held(written: &Written, deliveries: &Tally, wanted: u64) -> Held {
     let Written { schedule, tally } = written;
-    let planned = schedule.due(schedule.len().saturating_sub(1)).duration_since(schedule.began());
+    let planned = schedule.time_for(schedule.len());
     let came = deliveries.count() as f64 / wanted.max(1) as f64;
     Held(tally.held(schedule).0.min(came * deliveries.pace(planned)))
 }

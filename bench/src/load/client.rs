@@ -108,6 +108,9 @@ pub mod forms {
     pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
     /// The metadata of a list only.
     pub const METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
+    /// The same in protobuf.
+    pub const METADATA_PROTOBUF: &str =
+        "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
     /// A patch that says what changes.
     pub const MERGE_PATCH: &str = "application/merge-patch+json";
 }
@@ -151,6 +154,11 @@ impl Ask {
     pub fn create(path: impl Into<String>, object: impl Into<Bytes>) -> Self {
         let body = Some((forms::JSON, object.into()));
         Self { method: Method::POST, path: path.into(), accept: forms::JSON, body }
+    }
+
+    /// To delete an object.
+    pub fn delete(path: impl Into<String>) -> Self {
+        Self { method: Method::DELETE, ..Self::get(path) }
     }
 
     /// To change an object.

@@ -4,6 +4,7 @@
 //! This is no measurement: so many requests are under way, and the next follows when one is answered.
 
 mod objects;
+mod sizing;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -26,7 +27,7 @@ pub struct FillSettings {
     pub kind: Kind,
     /// How many.
     pub count: usize,
-    /// About how many bytes of JSON each has.
+    /// About how many bytes of JSON each has when it is read, with what the server adds.
     pub size: usize,
     /// Over how many namespaces they are spread.
     pub namespaces: usize,
@@ -67,6 +68,7 @@ pub async fn fill(endpoint: &Endpoint, settings: FillSettings) -> Result<Filled,
             create(&client, &ask).await.map_err(|source| fault("create a namespace", source))?;
         }
     }
+    let settings = FillSettings { size: sizing::sent(&client, settings).await?, ..settings };
     let (steps, mut made) = mpsc::channel(settings.under_way.max(1));
     let next = Arc::new(AtomicUsize::new(0));
     for _ in 0..settings.under_way.max(1) {

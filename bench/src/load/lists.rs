@@ -195,6 +195,9 @@ impl ListSettings {
                 let namespaces = truth.distinct(|key, _, _| key.namespace().to_owned());
                 namespaces.into_iter().map(Scope::Namespace).collect()
             }
+            Shape::SameNode => {
+                truth.distinct(|_, node, _| node.to_owned()).into_iter().take(1).map(Scope::Node).collect()
+            }
             Shape::Node => {
                 let nodes = truth.distinct(|_, node, _| node.to_owned());
                 nodes.into_iter().map(Scope::Node).collect()

@@ -7,6 +7,7 @@ use super::lists::ListSettings;
 use super::report::{Report, Row};
 use super::run::{Endpoint, RunError};
 use super::schedule::Plan;
+use super::servers::sample;
 use super::soak::{SoakSettings, note_growth};
 use super::storm::StormSettings;
 use super::watches::WatchSettings;
@@ -104,13 +105,22 @@ impl Measure {
         };
         let mut pairs: Vec<_> = of_a.into_iter().zip(of_b).collect();
         for (a, b) in &mut pairs {
-            a.background_cpu_seconds = b.writing_cpu_seconds;
-            b.background_cpu_seconds = a.writing_cpu_seconds;
+            a.background_cpu_seconds = b.other_cpu_seconds;
+            b.background_cpu_seconds = a.other_cpu_seconds;
         }
         Ok(pairs)
     }
 
     async fn rows(&self, endpoint: &Endpoint, plan: Plan) -> Result<Vec<Row>, RunError> {
+        let mut samples = Vec::new();
+        let rows = tokio::select! {
+            rows = self.unsampled(endpoint, plan) => rows?,
+            Err(gone) = sample(&endpoint.pids, &mut samples), if !endpoint.pids.is_empty() => return Err(gone.into()),
+        };
+        Ok(rows.into_iter().map(|row| Row { samples: samples.clone(), ..row }).collect())
+    }
+
+    async fn unsampled(&self, endpoint: &Endpoint, plan: Plan) -> Result<Vec<Row>, RunError> {
         Ok(match self {
             Self::Lists(settings) => vec![Box::pin(settings.run(endpoint, plan)).await?],
             Self::Watches(settings) => vec![Box::pin(settings.run(endpoint, plan)).await?],

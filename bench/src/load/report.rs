@@ -11,7 +11,7 @@ use super::compare::Comparison;
 use super::latency::Ranks;
 use super::run::{Endpoint, Tally};
 use super::schedule::Held;
-use super::servers::{NoProcess, Reading, Usage};
+use super::servers::{NoProcess, Reading, Sample, Usage};
 
 /// A run.
 #[derive(Clone, Debug, Serialize)]
@@ -61,8 +61,8 @@ pub struct Row {
     pub checked: u64,
     /// What the servers used.
     pub servers: Vec<Usage>,
-    /// Seconds of processor time of who took the writes, where that is not who was asked.
-    pub writing_cpu_seconds: f64,
+    /// Seconds of processor time that the other endpoint of a comparison used meanwhile, for the writes.
+    pub other_cpu_seconds: f64,
     /// Seconds of the servers' processor time that are not for answers: the same writes cost them as much while another
     /// endpoint was asked.
     pub background_cpu_seconds: f64,
@@ -72,6 +72,8 @@ pub struct Row {
     pub failures: Vec<Failure>,
     /// Latencies by the second.
     pub timeline: Vec<Second>,
+    /// What the servers used from second to second, from when the measurement was prepared.
+    pub samples: Vec<Sample>,
     /// Further figures.
     pub figures: Vec<Figure>,
 }
@@ -131,7 +133,7 @@ impl Row {
     pub fn of(endpoint: &Endpoint, tally: &Tally, before: &Reading) -> Result<Self, NoProcess> {
         let after = endpoint.reading()?;
         let mut servers = after.since(before);
-        let writing = servers.split_off(endpoint.pids.len());
+        let others = servers.split_off(endpoint.pids.len());
         Ok(Self {
             count: tally.count(),
             latency: tally.latency.ranks(),
@@ -139,7 +141,7 @@ impl Row {
             bytes: tally.bytes,
             wire_bytes: tally.wire_bytes,
             servers,
-            writing_cpu_seconds: writing.iter().map(|usage| usage.cpu_seconds).sum(),
+            other_cpu_seconds: others.iter().map(|usage| usage.cpu_seconds).sum(),
             own_cpu_seconds: after.own_since(before),
             failures: tally.failures(),
             timeline: tally.seconds(),
@@ -164,11 +166,12 @@ impl Row {
             wire_bytes: 0,
             checked: 0,
             servers: Vec::new(),
-            writing_cpu_seconds: 0.0,
+            other_cpu_seconds: 0.0,
             background_cpu_seconds: 0.0,
             own_cpu_seconds: 0.0,
             failures: Vec::new(),
             timeline: Vec::new(),
+            samples: Vec::new(),
             figures: Vec::new(),
         }
     }

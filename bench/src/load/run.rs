@@ -28,7 +28,7 @@ pub struct Endpoint {
     pub target: Target,
     /// The processes that serve it.
     pub pids: Vec<ServerPid>,
-    /// Where its objects are written, if that is another endpoint.
+    /// Where its objects are written, if that is the same for two that are compared.
     pub writes: Option<Arc<Writes>>,
     /// How clients connect.
     pub manner: Manner,
@@ -36,12 +36,12 @@ pub struct Endpoint {
     pub lifecycle: Lifecycle,
 }
 
-/// An endpoint that takes the writes for another one.
+/// The endpoint that takes the writes of a comparison.
 #[derive(Clone)]
 pub struct Writes {
     /// Where it is.
     pub target: Target,
-    /// The processes that serve it.
+    /// The processes of the other one that is compared, if what the writes cost them is to be taken off its figures.
     pub pids: Vec<ServerPid>,
 }
 
@@ -130,7 +130,7 @@ impl Endpoint {
         Client::new(target.clone(), self.manner, self.lifecycle.clone())
     }
 
-    /// What all processes have used by now: its own, then those that take its writes.
+    /// What all processes have used by now: its own, then those of [`Writes`].
     pub fn reading(&self) -> Result<Reading, NoProcess> {
         let writes = self.writes.iter().flat_map(|writes| &writes.pids);
         let pids: Vec<_> = self.pids.iter().chain(writes).copied().collect();

@@ -120,11 +120,15 @@ impl Schedule {
         self.began + Duration::from_secs_f64(first_of_burst as f64 / self.rate.0)
     }
 
+    /// How long the first so many requests have: until the next one is due.
+    pub fn time_for(&self, count: u64) -> Duration {
+        self.due(count.next_multiple_of(self.burst)).duration_since(self.began)
+    }
+
     /// How much of it was held, by when the answers came, counted from the beginning, and how long the fastest took.
     pub fn held(&self, mut came: Vec<Duration>, fastest: Duration) -> Held {
-        let planned = |count: usize| self.due(count.saturating_sub(1) as u64).duration_since(self.began);
         let answered = came.len() as f64 / self.len.max(1) as f64;
-        Held(answered * pace(&mut came, fastest, planned))
+        Held(answered * pace(&mut came, fastest, |count| self.time_for(count as u64)))
     }
 }
 
@@ -178,6 +182,14 @@ mod tests {
         let mut one_late = came;
         one_late[199] += Duration::from_secs(30);
         assert!(!schedule.held(one_late, took).is_void());
+    }
+
+    #[tokio::test]
+    async fn of_a_few_requests_the_last_has_until_the_next_would_be_due() {
+        let schedule = Plan::steady(Rate::new(0.5).unwrap(), Duration::from_secs(6)).begin(Instant::now());
+        let is_void =
+            |last| schedule.held([0, 2, last].map(Duration::from_secs).into(), Duration::ZERO).is_void();
+        assert!(!is_void(5) && is_void(7));
     }
 
     #[tokio::test]

@@ -1,11 +1,13 @@
 //! What servers use, by the ids of their processes: processor time and resident memory as the system counts them. The
 //! generator's own share is read the same way and kept apart, or it would pass for the server's.
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use rustix::param::clock_ticks_per_second;
 use serde::Serialize;
+use tokio::time::{Instant, sleep};
 
 use crate::cpu;
 
@@ -33,6 +35,17 @@ pub struct Usage {
     /// Seconds of processor time.
     pub cpu_seconds: f64,
     /// Bytes resident at the end.
+    pub rss_bytes: u64,
+}
+
+/// What all processes of a server used in about a second.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+pub struct Sample {
+    /// When that was over, in seconds from the first reading.
+    pub second: f64,
+    /// Processor time, in cores.
+    pub cores: f64,
+    /// Bytes resident then.
     pub rss_bytes: u64,
 }
 
@@ -99,6 +112,19 @@ impl Reading {
     /// Seconds of processor time that this process used since another reading.
     pub fn own_since(&self, before: &Self) -> f64 {
         self.own.saturating_sub(before.own).as_secs_f64()
+    }
+}
+
+/// Adds a sample every second, until it is dropped or a process is gone.
+pub async fn sample(pids: &[ServerPid], samples: &mut Vec<Sample>) -> Result<Infallible, NoProcess> {
+    let (began, mut before) = (Instant::now(), Reading::of(pids)?);
+    loop {
+        sleep(Duration::from_secs(1)).await;
+        let (second, now) = (began.elapsed().as_secs_f64(), Reading::of(pids)?);
+        let (used, length) = (now.since(&before), second - samples.last().map_or(0.0, |last| last.second));
+        let cores = used.iter().map(|usage| usage.cpu_seconds / length).sum();
+        samples.push(Sample { second, cores, rss_bytes: used.iter().map(|usage| usage.rss_bytes).sum() });
+        before = now;
     }
 }
 

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::check::{Truth, WatchBegin, WatchCheck};
-use super::client::{Ask, Client, Manner, RequestError};
+use super::client::{Ask, Body, Client, Manner, RequestError};
 use super::collection::{Kind, Scope};
 use super::reading::{EventKind, Lines, Memo};
 use super::report::{Figure, Row};
@@ -40,14 +40,14 @@ struct Refugee {
     began: Instant,
 }
 
-/// A client that is in sync, with its connection, which stays open as long as the storm.
+/// A client that is in sync, with its watch, which stays open as long as the storm.
 struct Synced {
     check: WatchCheck,
     path: String,
     at: Instant,
     bytes: u64,
     retries: u64,
-    _client: Client,
+    _open: (Client, Body),
 }
 
 /// client-go waits so long after 429 with `Retry-After: 1`, and about so long after a connection that fails.
@@ -155,9 +155,9 @@ impl Refugee {
         let mut retries = 0;
         loop {
             match self.read(&ask).await? {
-                Ok((check, bytes)) => {
-                    let at = Instant::now();
-                    return Ok(Synced { check, path, at, bytes, retries, _client: self.client });
+                Ok((check, body)) => {
+                    let (at, bytes) = (Instant::now(), body.wire_bytes());
+                    return Ok(Synced { check, path, at, bytes, retries, _open: (self.client, body) });
                 }
                 Err(error) if error.is_final() => {
                     return Err(RunError::Request { what: "connect in the storm", source: error });
@@ -171,7 +171,7 @@ impl Refugee {
     }
 
     /// The initial events, or why they broke off.
-    async fn read(&self, ask: &Ask) -> Result<Result<(WatchCheck, u64), RequestError>, RunError> {
+    async fn read(&self, ask: &Ask) -> Result<Result<(WatchCheck, Body), RequestError>, RunError> {
         let mut body = match self.client.send(ask).await {
             Ok(answer) => answer.body,
             Err(error) => return Ok(Err(error)),
@@ -192,7 +192,7 @@ impl Refugee {
                 }
                 check.take(&event).map_err(|wrong| self.endpoint.wrong(&ask.path, wrong))?;
                 if check.is_live() {
-                    return Ok(Ok((check, body.wire_bytes())));
+                    return Ok(Ok((check, body)));
                 }
             }
         }

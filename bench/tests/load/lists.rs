@@ -21,7 +21,7 @@ const FULL: ListSettings = ListSettings {
 #[tokio::test]
 async fn every_shape_and_freshness_is_measured_and_right() {
     let bed = Bed::filled(Kind::Pods, 30).await;
-    let shapes = [Shape::Full, Shape::Paged(7), Shape::Namespace, Shape::Node, Shape::Label];
+    let shapes = [Shape::Full, Shape::Paged(7), Shape::Namespace, Shape::Node, Shape::SameNode, Shape::Label];
     for shape in shapes {
         for version in [Version::Consistent, Version::Any, Version::Exact] {
             let row = ListSettings { shape, version, ..FULL };

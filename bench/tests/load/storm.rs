@@ -104,7 +104,7 @@ async fn one_of_two_takes_the_writes_of_both() {
     // Each of the four turns opens its connections with a write and a list that do not count.
     assert_eq!(writers, vec!["writer"; 4 * (10 + 1)]);
     for pair in report.rows.chunks(2) {
-        assert_eq!((pair[0].background_cpu_seconds, pair[1].writing_cpu_seconds), (0.0, 0.0));
-        assert_eq!(pair[0].writing_cpu_seconds, pair[1].background_cpu_seconds);
+        assert_eq!((pair[0].background_cpu_seconds, pair[1].other_cpu_seconds), (0.0, 0.0));
+        assert_eq!(pair[0].other_cpu_seconds, pair[1].background_cpu_seconds);
     }
 }

@@ -1,7 +1,7 @@
 //! Options of every command of `weir bench`: whom it asks, how it connects, and how much it asks.
 
 use std::num::{NonZeroU32, NonZeroUsize};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,10 +57,13 @@ pub(super) struct TargetArguments {
     /// Measure two endpoints in turn, each a kubeconfig, and print ratios of the first to the second.
     #[arg(long, value_names = ["A", "B"], num_args = 2, global = true, conflicts_with_all = ["kubeconfig", "server", "context"])]
     compare: Vec<PathBuf>,
-    /// Write to this one of the two, whoever is read: a or b. What the same writes cost its processes while the other one is
-    /// read is taken off its figures.
+    /// Write to this one of the two, whoever is read: a or b. What the same writes cost each while the other one is read is
+    /// taken off its figures.
     #[arg(long, value_name = "a|b", global = true, requires = "compare")]
     writes: Option<Side>,
+    /// Write to a third endpoint, of this kubeconfig. Nothing is taken off: both pay for following the writes.
+    #[arg(long, value_name = "FILE", global = true, requires = "compare", conflicts_with = "writes")]
+    writes_to: Option<PathBuf>,
     /// In how many rounds --compare takes turns; --duration is for all of them.
     #[arg(long, value_name = "N", global = true, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
@@ -119,20 +122,7 @@ impl TargetArguments {
             return Err(Fault::Usage("--pid: a:PID and b:PID with --compare, PID without".to_owned()));
         }
         if let [a, b] = &*self.compare {
-            let source = |path: &PathBuf| Source::Kubeconfig { path: Some(path.clone()), context: None };
-            let (a, b) = (source(a), source(b));
-            let mut a = self.endpoint(("--compare", a), Side::A, lifecycle).await?;
-            let mut b = self.endpoint(("--compare", b), Side::B, lifecycle).await?;
-            (a.name, b.name) = (format!("A {}", a.name), format!("B {}", b.name));
-            let writes = |taker: &Endpoint| {
-                Some(Arc::new(Writes { target: taker.target.clone(), pids: taker.pids.clone() }))
-            };
-            match self.writes {
-                Some(Side::A) => b.writes = writes(&a),
-                Some(Side::B) => a.writes = writes(&b),
-                Some(Side::Only) | None => {}
-            }
-            return Ok(Endpoints::Two { a, b, rounds: self.rounds });
+            return self.compared((a, b), lifecycle).await;
         }
         let source = match &self.server {
             Some(url) => {
@@ -145,6 +135,25 @@ impl TargetArguments {
             }
         };
         Ok(Endpoints::One(self.endpoint(source, Side::Only, lifecycle).await?))
+    }
+
+    async fn compared(&self, (a, b): (&Path, &Path), lifecycle: &Lifecycle) -> Result<Endpoints, Fault> {
+        let source = |path: &Path| Source::Kubeconfig { path: Some(path.to_owned()), context: None };
+        let mut a = self.endpoint(("--compare", source(a)), Side::A, lifecycle).await?;
+        let mut b = self.endpoint(("--compare", source(b)), Side::B, lifecycle).await?;
+        (a.name, b.name) = (format!("A {}", a.name), format!("B {}", b.name));
+        let writes = |taker: &Endpoint, pids: &[ServerPid]| {
+            Some(Arc::new(Writes { target: taker.target.clone(), pids: pids.to_vec() }))
+        };
+        if let Some(side) = self.writes {
+            let taker = if side == Side::A { &a } else { &b };
+            (a.writes, b.writes) = (writes(taker, &b.pids), writes(taker, &a.pids));
+        }
+        if let Some(path) = &self.writes_to {
+            let taker = self.endpoint(("--writes-to", source(path)), Side::Only, lifecycle).await?;
+            (a.writes, b.writes) = (writes(&taker, &[]), writes(&taker, &[]));
+        }
+        Ok(Endpoints::Two { a, b, rounds: self.rounds })
     }
 
     async fn endpoint(

@@ -14,10 +14,10 @@ pub(super) struct ListArguments {
     /// What is listed: pods, configmaps, secrets, services or nodes.
     #[arg(long, value_name = "KIND", default_value = "pods")]
     kind: Kind,
-    /// full, paged:N, namespace, node, label, sharded:N; several with commas between them, a row each.
+    /// full, paged:N, namespace, node, same-node, label, sharded:N; several with commas between them, a row each.
     #[arg(long, value_name = "SHAPE,…", value_delimiter = ',', default_value = "full")]
     shape: Vec<Shape>,
-    /// json, protobuf, metadata.
+    /// json, protobuf, metadata, metadata-protobuf.
     #[arg(long, value_name = "FORM,…", value_delimiter = ',', default_value = "json")]
     form: Vec<Form>,
     /// consistent (no resourceVersion), any (resourceVersion=0), exact.

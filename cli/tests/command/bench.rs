@@ -64,6 +64,25 @@ fn rows_are_printed_and_written() {
 }
 
 #[test]
+fn without_tls_the_same_is_served_to_the_same_people() {
+    let mut weir = Running::start("h2c", &["--pods", "10", "--listen-h2c", "127.0.0.1:0"]);
+    weir.ready();
+    let log = std::fs::read_to_string(weir.directory.join("log")).unwrap();
+    let line = log.lines().find(|line| line.contains("listening without TLS")).unwrap();
+    let server = format!("http://{}", &line[line.find("127.0.0.1").unwrap()..]);
+    for (token, command, code) in [
+        ("admin", "fill --count 20", 0),
+        ("admin", "watches --watchers 20 --rate 50 --count 10", 0),
+        ("admin", "lists --form json,metadata-protobuf --rate 50 --count 5", 0),
+        ("nobody", "lists --count 1", 1),
+    ] {
+        bench(&["--server", &server, "--token", token]).args(command.split(' ')).assert().code(code);
+    }
+    let mut anywhere = Running::start("h2c-anywhere", &["--tls-self-signed", "--listen-h2c", "0.0.0.0:0"]);
+    assert_eq!(anywhere.ended().0.code(), Some(2));
+}
+
+#[test]
 fn what_is_wrong_with_the_command_line_is_said() {
     let kubeconfig = "/nonexistent/kubeconfig";
     for (arguments, words) in [

@@ -7,6 +7,7 @@ use weir_core::ObjectKey;
 
 use super::{FillSettings, node};
 use crate::load::collection::{Kind, TIERS};
+use crate::load::writer::{DUE_ANNOTATION, NUMBER_ANNOTATION};
 
 /// An object as it is created, and the patch of its status, if it needs one.
 pub(super) struct Made {
@@ -45,6 +46,9 @@ impl Made {
         }
         metadata["labels"]["app.kubernetes.io/managed-by"] = "weir-bench".into();
         metadata["labels"]["tier"] = format!("tier-{:03}", number % TIERS).into();
+        // As long as a write makes them, so that none changes the size.
+        metadata["annotations"][DUE_ANNOTATION] = "0".repeat(19).into();
+        metadata["annotations"][NUMBER_ANNOTATION] = "0".into();
         let missing = settings.size.saturating_sub(length(&object) + status.as_ref().map_or(0, length));
         pad(&mut object, settings.kind, missing);
         let bytes = |value: Value| Bytes::from(value.to_string());

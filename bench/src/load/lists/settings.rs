@@ -32,6 +32,8 @@ pub enum Shape {
     Namespace,
     /// The pods of one node after the other.
     Node,
+    /// The pods of the same node each time, so that a proxy has to judge the request once only.
+    SameNode,
     /// The objects with one value of a label that 1 % has, after the other.
     Label,
     /// One of so many ranges of uids after the other.
@@ -47,6 +49,8 @@ pub enum Form {
     Protobuf,
     /// Metadata only, in JSON.
     Metadata,
+    /// The same in protobuf.
+    MetadataProtobuf,
 }
 
 /// How fresh answers have to be.
@@ -83,6 +87,7 @@ impl Form {
             Self::Json => forms::JSON,
             Self::Protobuf => forms::PROTOBUF,
             Self::Metadata => forms::METADATA,
+            Self::MetadataProtobuf => forms::METADATA_PROTOBUF,
         }
     }
 }
@@ -95,7 +100,8 @@ impl FromStr for Form {
             "json" => Ok(Self::Json),
             "protobuf" => Ok(Self::Protobuf),
             "metadata" => Ok(Self::Metadata),
-            _ => Err(Unknown("json, protobuf, metadata")),
+            "metadata-protobuf" => Ok(Self::MetadataProtobuf),
+            _ => Err(Unknown("json, protobuf, metadata, metadata-protobuf")),
         }
     }
 }
@@ -121,7 +127,7 @@ impl FromStr for Shape {
     type Err = Unknown;
 
     fn from_str(text: &str) -> Result<Self, Unknown> {
-        const WORDS: Unknown = Unknown("full, paged:N, namespace, node, label, sharded:N");
+        const WORDS: Unknown = Unknown("full, paged:N, namespace, node, same-node, label, sharded:N");
         let (word, number) = text.split_once(':').unwrap_or((text, ""));
         let number = || number.parse::<u32>().ok().filter(|number| *number > 0).ok_or(WORDS);
         match word {
@@ -131,6 +137,7 @@ impl FromStr for Shape {
             "full" => Ok(Self::Full),
             "namespace" => Ok(Self::Namespace),
             "node" => Ok(Self::Node),
+            "same-node" => Ok(Self::SameNode),
             "label" => Ok(Self::Label),
             _ => Err(WORDS),
         }
@@ -144,6 +151,7 @@ impl fmt::Display for Shape {
             Self::Paged(limit) => write!(f, "paged:{limit}"),
             Self::Namespace => f.write_str("namespace"),
             Self::Node => f.write_str("node"),
+            Self::SameNode => f.write_str("same-node"),
             Self::Label => f.write_str("label"),
             Self::Sharded(of) => write!(f, "sharded:{of}"),
         }
@@ -158,6 +166,7 @@ impl fmt::Display for ListSettings {
             Form::Json => "json",
             Form::Protobuf => "protobuf",
             Form::Metadata => "metadata",
+            Form::MetadataProtobuf => "metadata-protobuf",
         };
         let version = match self.version {
             Version::Consistent => "consistent",

@@ -140,7 +140,7 @@ impl Iterator for Lines {
 
     /// The next whole line; `None` until more has come.
     fn next(&mut self) -> Option<Bytes> {
-        let end = self.0.iter().position(|byte| *byte == b'\n')?;
+        let end = memchr::memchr(b'\n', &self.0)?;
         let line = self.0.split_to(end).freeze();
         self.0.advance(1);
         Some(line)

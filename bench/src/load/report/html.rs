@@ -65,6 +65,19 @@ fn section(page: &mut String, row: &Row) {
     let lines = [Line { class: "one", points: &p50 }, Line { class: "two", points: &p99 }];
     plot(page, "latency in ms by second: p50 blue, p99 orange", &lines);
     plot(page, &format!("{} a second", row.unit), &[Line { class: "one", points: &count }]);
+    servers(page, row);
+    page.push_str("</section>");
+}
+
+fn servers(page: &mut String, row: &Row) {
+    let cores: Vec<_> = row.samples.iter().map(|sample| (sample.second, sample.cores)).collect();
+    let rss: Vec<_> =
+        row.samples.iter().map(|sample| (sample.second, sample.rss_bytes as f64 / 1e6)).collect();
+    for (what, points) in [("cores used", &cores), ("MB resident", &rss)] {
+        if !points.is_empty() {
+            plot(page, &format!("{what} by second, preparation included"), &[Line { class: "one", points }]);
+        }
+    }
     page.push_str("<ul>");
     for usage in &row.servers {
         let (cpu, rss) = (usage.cpu_seconds, usage.rss_bytes as f64 / 1e6);
@@ -75,7 +88,7 @@ fn section(page: &mut String, row: &Row) {
             usage.pid.0
         );
     }
-    let _ = write!(page, "<li>the generator itself: {:.2} s</li></ul></section>", row.own_cpu_seconds);
+    let _ = write!(page, "<li>the generator itself: {:.2} s</li></ul>", row.own_cpu_seconds);
 }
 
 fn plot(page: &mut String, caption: &str, lines: &[Line<'_>]) {
