@@ -12,54 +12,68 @@ use hyper::body::Incoming;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use weir_bench::client::{Dialer, Protocol};
-use weir_bench::memory::{Mega, Memory};
+use weir_bench::memory::Memory;
 use weir_bench::report::{Table, Verdict};
 use weir_bench::served::{Collection, Served};
 use weir_daemon::Lifecycle;
 
 use crate::workers::{Worker, say, told_to_end};
 
-const CONNECTIONS: usize = 100;
-const STREAMS: usize = 100;
-const WATCHES: usize = CONNECTIONS * STREAMS;
+/// What an idle watch over HTTP/2 may hold.
+const IDLE_BYTES: usize = 3_000;
 const COLLECTION: Collection = Collection { objects: 100, data_bytes: 1_000 };
 const PATH: &str = "/api/v1/configmaps";
 
+/// Connections, and watches on each.
+fn shape(protocol: Protocol) -> (usize, usize) {
+    match protocol {
+        Protocol::Http1 => (1_000, 1),
+        Protocol::Http2 => (100, 100),
+    }
+}
+
 /// Runs the measurement.
-pub(crate) async fn measure() -> Result<bool> {
-    let mut table =
-        Table::new("10,000 watches of one collection: 100 connections (TLS, HTTP/2) × 100 streams")?;
+pub(crate) async fn measure(protocol: Protocol) -> Result<bool> {
+    let ((connections, streams), word) = (shape(protocol), format!("{protocol:?}"));
+    let watches = connections * streams;
+    let mut table = Table::new(&format!(
+        "watches of one collection: {connections} connections (TLS, {word}) × {streams}"
+    ))?;
     let served = Served::start(COLLECTION).await?;
     let seen_before = upstream_watches(&served);
     let before = Memory::settled().await?;
     let begun = Instant::now();
-    let mut watchers = Worker::start("watchers", &served, &[])?;
+    let mut watchers = Worker::start("watchers", &served, &[word])?;
     watchers.said("open").await?;
     table.figure("all open after", &format!("{} ms", begun.elapsed().as_millis()))?;
     let seen = upstream_watches(&served) + seen_before;
     table.bound("watches at upstream", (&seen.to_string(), "1"), Verdict::of(seen == 1))?;
     let interests = served.mirror.fanout().interests();
     table.bound("interests", (&interests.to_string(), "1"), Verdict::of(interests == 1))?;
-    let idle = Memory::settled().await?.since(before);
-    let measured = format!("RSS {} B, heap {} B", idle.rss / WATCHES, idle.heap / WATCHES);
-    table.figure("an idle watch, its share of the connection included", &measured)?;
     let begun = Instant::now();
     served.write(0, 1)?;
     let got: usize = watchers.said("got").await?.parse()?;
     let took = begun.elapsed();
-    table.bound("watches that got one event", (&got.to_string(), "10,000"), Verdict::of(got == WATCHES))?;
-    let each = took.as_micros() as usize / WATCHES;
+    table.bound("watches that got one event", (&got.to_string(), "all"), Verdict::of(got == watches))?;
+    let each = took.as_micros() as usize / watches;
     table.figure(
         "from the write to the last of them",
         &format!("{} ms ({each} µs each, client included)", took.as_millis()),
     )?;
-    let after = Memory::settled().await?.since(before);
-    table.figure(
-        "memory of all watches after it",
-        &format!("RSS {}, heap {}", Mega(after.rss), Mega(after.heap)),
-    )?;
+    let idle = Memory::settled().await?.since(before);
+    idle_watch(&mut table, protocol, (idle.heap / watches, idle.rss / watches))?;
     watchers.end().await?;
     Ok(table.holds())
+}
+
+/// What is allocated is the program's doing. What is resident is the system's too, and varies.
+fn idle_watch(table: &mut Table, protocol: Protocol, (heap, rss): (usize, usize)) -> Result<()> {
+    let what = "an idle watch after that, its share of the connection included";
+    if protocol == Protocol::Http1 {
+        return table.figure(what, &format!("heap {heap} B, RSS {rss} B"));
+    }
+    table.bound(what, (&format!("heap {heap} B"), "3 KB"), Verdict::of(heap <= IDLE_BYTES))?;
+    table.bound("the same, resident", (&format!("{rss} B"), "3 KB"), Verdict::of_timing(rss <= IDLE_BYTES))
 }
 
 /// The watches of the collection that upstream was asked for since it was last looked at. A feed also asks once, by the
@@ -72,14 +86,16 @@ fn upstream_watches(served: &Served) -> usize {
 
 /// The client: opens the watches, says so, and says how many have got an event once all have.
 pub(crate) async fn watchers(arguments: &[String]) -> Result<bool> {
-    let [address, ca_file] = arguments else { anyhow::bail!("watchers ADDRESS CA") };
+    let [address, ca_file, word] = arguments else { anyhow::bail!("watchers ADDRESS CA PROTOCOL") };
+    let protocol = if word == "Http1" { Protocol::Http1 } else { Protocol::Http2 };
+    let (count, streams) = shape(protocol);
     let lifecycle = Lifecycle::new();
     let dialer = Dialer::new(address.parse::<SocketAddr>()?, Path::new(ca_file), lifecycle.clone())?;
     let (sender, mut events) = watch::channel(0);
     let (sender, served) = (Arc::new(sender), Arc::new(AtomicUsize::new(0)));
-    let connections = (0..CONNECTIONS).map(|_| async {
-        let mut client = dialer.connect(Protocol::Http2).await?;
-        for _ in 0..STREAMS {
+    let connections = (0..count).map(|_| async {
+        let mut client = dialer.connect(protocol).await?;
+        for _ in 0..streams {
             let path = format!("{PATH}?watch=true&allowWatchBookmarks=true&sendInitialEvents=false&resourceVersion=0&resourceVersionMatch=NotOlderThan");
             let body = client.get(&path).await?.into_body();
             lifecycle.spawn("watch", follow(body, sender.clone(), served.clone()));
@@ -88,10 +104,10 @@ pub(crate) async fn watchers(arguments: &[String]) -> Result<bool> {
     });
     let clients = try_join_all(connections).await.context("open the watches")?;
     say("open")?;
-    events.wait_for(|events| *events == WATCHES).await?;
+    events.wait_for(|events| *events == count * streams).await?;
     say(&format!("got {}", served.load(Ordering::Relaxed)))?;
     told_to_end().await?;
-    ensure!(clients.len() == CONNECTIONS, "the connections were open to the end");
+    ensure!(clients.len() == count, "the connections were open to the end");
     Ok(true)
 }
 

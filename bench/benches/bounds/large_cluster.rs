@@ -7,15 +7,24 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use weir_bench::memory::Mega;
 use weir_bench::report::{Table, Verdict};
-use weir_bench::scripted::Resource;
+use weir_bench::scripted::{Resource, Shape};
 
 use crate::rig::{Load, Scale, Way};
 
 const LOAD: Load = Load {
     resources: &[Resource::SERVICES, Resource::SLICES],
     rate: 100,
-    // A quarter of a second: watchers that lag further do not count as served.
+    // A quarter of a second: where the average watcher lags further, updates wait and the rate is not held.
     most_under_way: 25,
+    length: Duration::from_secs(10),
+    ..Load::USUAL
+};
+
+/// More pod updates than a real apiserver takes on a small machine.
+const NODE_PODS: Load = Load {
+    shape: Shape { objects: 10_000, bytes: 7_000, nodes: 5_000 },
+    watchers: 5_000,
+    rate: 1_000,
     length: Duration::from_secs(10),
     ..Load::USUAL
 };
@@ -29,6 +38,13 @@ const ROWS: [(&str, u64, Way); 3] = [
 
 /// Runs the measurement.
 pub(crate) async fn measure(scale: Scale) -> Result<bool> {
+    let mut table = Table::new(&scale.title("5,000 nodes watch their own pods of 7 KB"))?;
+    let measured = NODE_PODS.measure(scale).await?;
+    table.bound(
+        "100 on a connection",
+        (&measured.to_string(), "95 % of 1,000 updates/s"),
+        Verdict::of_timing(measured.is_held()),
+    )?;
     let title =
         "every node watches 10,000 services and 10,000 endpoint slices of 1 KB, one hub for each kind";
     let mut table = Table::new(&scale.title(title))?;

@@ -17,12 +17,14 @@ mod rig;
 mod roles;
 mod shards;
 mod throughput;
+mod wire;
 mod workers;
 
 use std::ffi::OsString;
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context as _, Result, bail};
+use weir_bench::client::Protocol;
 
 use self::rig::Scale;
 
@@ -38,10 +40,12 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 pub static MALLOC_CONF: &[u8] = b"background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0\0";
 
 /// The measurements, in the order in which they run.
-const ALL: [&str; 12] = [
+const ALL: [&str; 14] = [
     "decisions",
     "memory",
     "fan-in",
+    "fan-in-http1",
+    "wire",
     "matching",
     "slow-readers",
     "shards",
@@ -89,7 +93,9 @@ fn one(name: &str, rest: &[String]) -> Result<bool> {
             "decisions" => decisions::measure().await,
             "memory" => memory::measure().await,
             "memory-fresh" => memory::fresh().await,
-            "fan-in" => fan_in::measure().await,
+            "fan-in" => fan_in::measure(Protocol::Http2).await,
+            "fan-in-http1" => fan_in::measure(Protocol::Http1).await,
+            "wire" => wire::measure(),
             "matching" => matching::measure().await,
             "slow-readers" => readers::measure().await,
             "shards" => shards::measure().await,
