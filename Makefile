@@ -32,12 +32,13 @@ test-long: ## more seeds, more faults, more requests
 fuzz: ## each target of fuzz/ for a minute, or for WEIR_FUZZ_SECONDS
 	fuzz/run.sh
 
-bench: ## ten rows beside the real kube-apiserver: processor time for each answer
+bench: ## eleven rows beside the real kube-apiserver: processor time for each answer
 	$(CARGO) build --release --quiet --bin weir
 	WEIR_BIN=$(CURDIR)/target/release/weir tests/real/versus/run.sh
 
-bench-all: bench bench-fresh bench-rights ## the same with weir as processes, fresh answers, micro-benchmarks, and the bounds measured
+bench-all: bench bench-fresh bench-rights ## the same with weir as processes, storms, memory, latency, fresh answers, micro-benchmarks, and the bounds measured
 	WEIR_BIN=$(CURDIR)/target/release/weir VERSUS_TOPOLOGY=processes tests/real/versus/run.sh
+	WEIR_BIN=$(CURDIR)/target/release/weir VERSUS_MORE=1 tests/real/versus/run.sh
 	$(CARGO) bench --quiet -p weir-bench
 
 bench-fresh: ## answers that have to be fresh, before real apiservers and beside their own; about 10 minutes

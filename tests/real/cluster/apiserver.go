@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,7 +42,7 @@ const startLimit = 90 * time.Second
 const auditMegabytes = "100000"
 
 // auditPolicy logs who asked for what, once when an answer starts and once when it is complete.
-const auditPolicy = `{"apiVersion":"audit.k8s.io/v1","kind":"Policy","omitStages":["RequestReceived"],"rules":[{"level":"Metadata"}]}`
+const auditPolicy = `{"apiVersion":"audit.k8s.io/v1","kind":"Policy","omitStages":["RequestReceived"],"rules":[%s]}`
 
 func (c *Cluster) newInstance(name string, flags ...string) (*Instance, error) {
 	relay, err := NewRelay()
@@ -254,5 +255,6 @@ func (c *Cluster) writeConfiguration() error {
 	if err := os.WriteFile(c.file("tokens.csv"), []byte(strings.Join(tokens, "\n")+"\n"), 0o600); err != nil {
 		return err
 	}
-	return os.WriteFile(c.file("audit-policy.json"), []byte(auditPolicy), 0o600)
+	rules := cmp.Or(c.options.AuditRules, `{"level":"Metadata"}`)
+	return os.WriteFile(c.file("audit-policy.json"), fmt.Appendf(nil, auditPolicy, rules), 0o600)
 }

@@ -57,6 +57,8 @@ type Options struct {
 	Arguments []string
 	// Flags are more of those that every apiserver is started with.
 	Flags []string
+	// AuditRules are the rules of the apiservers' audit policy, as JSON, where not everything is to be logged.
+	AuditRules string
 	// Callers are more lines of the apiservers' file of tokens: token,name,uid,"group,…".
 	Callers []string
 	// Authorization is an AuthorizationConfiguration in the place of the authorizers Node and RBAC.

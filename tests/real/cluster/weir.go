@@ -197,7 +197,12 @@ func (i *Instance) behindRelay() client.Endpoint {
 func (w *Weir) Process() *Process { return w.process }
 
 // Metrics reads what a weir counts that was started to be measured.
-func (w *Weir) Metrics(ctx context.Context) (Metrics, error) { return readMetrics(ctx, w.admin) }
+func (w *Weir) Metrics(ctx context.Context) (Metrics, error) {
+	if w.Fleet != nil {
+		return w.Fleet.Proxies[0].Metrics(ctx)
+	}
+	return readMetrics(ctx, w.admin)
+}
 
 // Endpoint is one of the endpoints, taken in turn.
 func (w *Weir) Endpoint(turn int) client.Endpoint { return w.Endpoints[turn%len(w.Endpoints)] }

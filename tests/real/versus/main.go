@@ -1,7 +1,7 @@
 // Command versus measures weir beside the kube-apiserver that it reads from, both real and with the same objects: the rows of
 // `weir bench`, each asked of both in turn, so that whatever else the machine does is done to both. What counts is the
 // processor time that the servers' processes use for an answer; writes go to the apiserver whoever is read, and what they cost
-// it is taken off. It prints Markdown. A wrong answer of either ends it with an error, a goal that is missed does not.
+// each while the other is read is taken off. It prints Markdown. A wrong answer of either ends it with an error, a goal that is missed does not.
 package main
 
 import (
@@ -25,13 +25,20 @@ type settings struct {
 	pods     int            // VERSUS_PODS
 	topology string         // VERSUS_TOPOLOGY: "processes" for 4 shards and a proxy
 	rows     *regexp.Regexp // VERSUS_ROWS: which of them
+	more     bool           // VERSUS_MORE: not the main rows but the rest, on a cluster of 5,000 nodes
 }
 
-// pair is both servers, as kubeconfigs and process ids.
-type pair struct {
+// plane is the control plane, filled.
+type plane struct {
 	*cluster.Cluster
-	weir, upstream         string
-	weirPIDs, upstreamPIDs []int
+	settings
+	upstream server
+}
+
+// server is an endpoint as `weir bench` is told of it.
+type server struct {
+	kubeconfig string
+	pids       []int
 }
 
 func main() {
@@ -44,7 +51,7 @@ func main() {
 }
 
 func readSettings() (settings, error) {
-	s := settings{pods: 10_000, topology: os.Getenv("VERSUS_TOPOLOGY")}
+	s := settings{pods: 10_000, topology: os.Getenv("VERSUS_TOPOLOGY"), more: os.Getenv("VERSUS_MORE") != ""}
 	var err error
 	if text := os.Getenv("VERSUS_PODS"); text != "" {
 		if s.pods, err = strconv.Atoi(text); err != nil {
@@ -66,83 +73,73 @@ func run(ctx context.Context) error {
 		return err
 	}
 	began := time.Now()
-	// The audit log, which other tests read, would be a part of every answer of the apiserver's.
-	flags := []string{"--audit-log-path=", "--feature-gates", "ShardedListAndWatch=true"}
-	c, err := cluster.Start(ctx, cluster.Options{Lone: true, Bare: true, Unseeded: true, Flags: flags})
+	c, err := cluster.Start(ctx, s.options())
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	p := &pair{Cluster: c, upstreamPIDs: []int{c.A.Process().PID()}}
-	if err := p.fill(ctx, s); err != nil {
+	p := &plane{Cluster: c, settings: s}
+	if err := p.fill(ctx); err != nil {
 		return err
 	}
-	ended, err := p.startWeir(ctx, s)
-	if err != nil {
-		return err
+	fmt.Printf("%s, %d processors, %d pods on %d nodes, weir as %s; filled after %s.\n\n", time.Now().UTC().Format("2006-01-02 15:04 UTC"),
+		runtime.NumCPU(), s.pods, s.nodes(), s.title(), time.Since(began).Round(time.Second))
+	fmt.Println("| what | KB | kube-apiserver: ms each | weir (with the writes) | ratio (lowest - highest) | goal | |\n|---|---|---|---|---|---|---|")
+	measure := p.mainRows
+	if s.more {
+		measure = p.rest
 	}
-	defer ended()
-	fmt.Printf("%s, %d processors, %d pods, weir as %s; ready after %s.\n\n", time.Now().UTC().Format("2006-01-02 15:04 UTC"),
-		runtime.NumCPU(), s.pods, s.title(), time.Since(began).Round(time.Second))
-	fmt.Println("| what | kube-apiserver: ms each | weir | ratio (lowest - highest) | goal | |\n|---|---|---|---|---|---|")
-	for _, row := range rows {
-		if !s.rows.MatchString(row.title) {
-			continue
-		}
-		line, err := p.measure(ctx, row)
-		if err != nil {
-			return fmt.Errorf("%s: %w", row.title, err)
-		}
-		fmt.Println(line)
+	if err := measure(ctx); err != nil {
+		return err
 	}
 	fmt.Printf("\nAll of it took %s.\n", time.Since(began).Round(time.Second))
 	return nil
 }
 
+// options leave the generator's own user out of the audit log: a line for each answer would be put down to the apiserver.
+func (s settings) options() cluster.Options {
+	return cluster.Options{
+		Lone: true, Bare: true, Unseeded: true, Gated: s.more,
+		Flags:      []string{"--feature-gates", "ShardedListAndWatch=true"},
+		AuditRules: `{"level":"None","users":["admin"]},{"level":"Metadata","verbs":["list","watch"]}`,
+		Callers:    stormCallers(),
+	}
+}
+
+func (s settings) nodes() int {
+	if s.more {
+		return manyNodes
+	}
+	return max(1, s.pods/podsEachNode)
+}
+
 func (s settings) title() string {
-	if s.topology == "" {
+	if s.topology == "" || s.more {
 		return "one process"
 	}
 	return "4 shard nodes and a proxy"
 }
 
 // fill makes the pods, before weir starts, which so begins with a list and an empty window.
-func (p *pair) fill(ctx context.Context, s settings) error {
-	var err error
-	if p.upstream, err = p.WriteKubeconfig("upstream", p.A.Direct(), cluster.AdminToken); err != nil {
+func (p *plane) fill(ctx context.Context) (err error) {
+	if p.upstream, err = p.server("upstream", p.A.Direct(), p.A.Process().PID()); err != nil {
 		return err
 	}
-	return p.bench(ctx, "--kubeconfig", p.upstream, "fill", "--count", fmt.Sprint(s.pods))
+	return p.at(ctx, p.upstream, fmt.Sprintf("fill --count %d --nodes %d", p.pods, p.nodes()))
 }
 
-func (p *pair) startWeir(ctx context.Context, s settings) (end func(), err error) {
-	mirrors := []string{"pods"}
-	var endpoint client.Endpoint
-	if s.topology == "" {
-		weir, err := p.StartMeasured(ctx, "weir", mirrors)
-		if err != nil {
-			return nil, err
-		}
-		endpoint, end, p.weirPIDs = weir.Endpoint(0), weir.Kill, []int{weir.Process().PID()}
-	} else {
-		fleet, err := p.StartFleet(ctx, "weir", cluster.Topology{Shards: 4, Replicas: 1, Proxies: 1}, mirrors)
-		if err != nil {
-			return nil, err
-		}
-		endpoint, end = fleet.Proxies[0].Endpoint(), fleet.Close
-		for _, member := range fleet.Members() {
-			p.weirPIDs = append(p.weirPIDs, member.Process().PID())
-		}
-	}
-	if p.weir, err = p.WriteKubeconfig("weir-measured", endpoint, cluster.AdminToken); err != nil {
-		end()
-		return nil, err
-	}
-	return end, nil
+func (p *plane) server(name string, endpoint client.Endpoint, pids ...int) (server, error) {
+	kubeconfig, err := p.WriteKubeconfig(name, endpoint, cluster.AdminToken)
+	return server{kubeconfig, pids}, err
+}
+
+// at runs `weir bench` with these words at one server.
+func (p *plane) at(ctx context.Context, s server, words string) error {
+	return p.bench(ctx, append([]string{"--kubeconfig", s.kubeconfig}, strings.Fields(words)...)...)
 }
 
 // bench runs `weir bench`, and returns what it said if it failed.
-func (p *pair) bench(ctx context.Context, args ...string) error {
+func (p *plane) bench(ctx context.Context, args ...string) error {
 	command := p.WeirCommand(ctx, append([]string{"bench"}, args...)...)
 	if out, err := command.CombinedOutput(); err != nil {
 		return fmt.Errorf("weir bench %s: %w\n%s", strings.Join(args, " "), err, out)

@@ -1,0 +1,79 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/wait"
+)
+
+// Longer than the 75 s that a window is never under, so that it is full.
+const memoryRate, memoryWrites = 100, 10_000
+
+// holder is a weir with the pods in one encoding, and what it had resident before them.
+type holder struct {
+	*cluster.Weir
+	encoding string
+	before   int64
+}
+
+// memory measures by how much the resident bytes of a process grow with its mirror.
+func (p *plane) memory(ctx context.Context) error {
+	var holders []holder
+	for n, encoding := range []string{"application/json", client.Protobuf} {
+		weir, err := p.StartMeasured(ctx, fmt.Sprint("holder-", n), nil)
+		if err != nil {
+			return err
+		}
+		defer weir.Kill()
+		h := holder{Weir: weir, encoding: encoding}
+		if err := h.load(ctx); err != nil {
+			return err
+		}
+		holders = append(holders, h)
+	}
+	// The allocator gives back within a second what loading took.
+	wait.Pause(ctx, 4*time.Second)
+	if err := p.printResident(holders, "at rest", 9, false); err != nil {
+		return err
+	}
+	void, err := p.write(ctx, memoryRate, memoryWrites)
+	if err != nil {
+		return err
+	}
+	return p.printResident(holders, "at 100 updates/s", 14, void)
+}
+
+// load begins the mirror. One of a small kind comes first, so that the code that runs for any is resident before.
+func (h *holder) load(ctx context.Context) (err error) {
+	admin := client.New(h.Endpoint(0), cluster.AdminToken, "weir-bench/memory").Accepting(h.encoding)
+	defer admin.Close()
+	for _, kind := range []string{"namespaces", "pods"} {
+		if h.before, err = cluster.Resident(h.Process().PID()); err != nil {
+			return err
+		}
+		// A watch waits for its mirror, and one by node has the index made that kubelets need.
+		field := map[string]string{"namespaces": "status.phase", "pods": "spec.nodeName"}[kind]
+		path := "/api/v1/" + kind + "?watch=1&resourceVersion=0&timeoutSeconds=1&fieldSelector=" + field + "%3Dnone"
+		answer, err := admin.Send(ctx, client.Request{Path: path})
+		if err != nil || !client.FromMirror(answer.Header) {
+			return fmt.Errorf("no mirror of %s: %d, %v", kind, answer.Status, err)
+		}
+	}
+	return nil
+}
+
+func (p *plane) printResident(holders []holder, when string, goal float64, void bool) error {
+	for _, h := range holders {
+		resident, err := cluster.Resident(h.Process().PID())
+		if err != nil {
+			return err
+		}
+		each := float64(resident-h.before) / float64(p.pods) / 1e3
+		fmt.Printf("| memory for a pod %s, %s | %.1f KB | %g KB | %s |\n", when, h.encoding, each, goal, verdict(each <= goal, void))
+	}
+	return nil
+}
