@@ -68,7 +68,7 @@ func TestRequestsAreTakenApart(t *testing.T) {
 	} {
 		a.take(e, agent)
 	}
-	if a.reviews != 1 || a.points != 1 || a.scopes != 2 || a.wholes != 1 || a.catchUp != 1 || a.clients != 1 {
+	if a.points != 1 || a.scopes != 2 || a.wholes != 1 || a.catchUp != 1 || a.clients != 1 {
 		t.Errorf("%+v", a)
 	}
 	if a.total() != 6 {

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"net/http"
 	"path"
+	"runtime"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"time"
@@ -58,16 +60,18 @@ func newKubelets(s settings, atWeir bool) *kubelets {
 // measureKubelets runs the scenario at two rates, each at weir and straight at upstream, while another kind is written. The
 // first result is what breaks a bound in counts.
 func measureKubelets(ctx context.Context, p *plane) ([]error, error) {
-	if !p.settings.parts.MatchString("kubelets") {
-		return nil, nil
-	}
+	// The load shares the processors: its collector, and its idle threads that spin, would be part of every latency.
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	runs := []*kubelets{
 		newKubelets(p.settings, true), newKubelets(p.settings, false),
 		newKubelets(p.settings.slow(), true), newKubelets(p.settings.slow(), false),
 	}
+	var err error
 	w := p.write(ctx, leases)
 	for _, k := range runs {
-		if err := k.run(ctx, p); err != nil {
+		runtime.GC()
+		if k.asked.reviews, err = p.reviewsDuring(ctx, func() error { return k.run(ctx, p) }); err != nil {
 			return nil, err
 		}
 	}

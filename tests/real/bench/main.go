@@ -1,5 +1,5 @@
 // Command bench measures answers that have to be fresh: lists without resourceVersion, and the WatchLists of kubelets. It
-// starts etcd, two apiservers and one weir, all real, and asks weir and the apiservers themselves in turns of two seconds, so
+// starts etcd, an apiserver and weir, all real, and asks weir and the apiserver itself in turns of two seconds, so
 // that whatever else the machine does is done to both. It prints Markdown.
 //
 // A bound in time that is broken is called missed, for it tells of the machine too; one in counts ends the program with an error.
@@ -47,6 +47,21 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	began, ofKubelets := time.Now(), s
+	ofKubelets.objects = s.mountable
+	var failed []error
+	if s.parts.String() != "kubelets" {
+		failed = append(failed, measure(ctx, s, measureLists))
+	}
+	if s.parts.MatchString("kubelets") {
+		failed = append(failed, measure(ctx, ofKubelets, measureKubelets))
+	}
+	fmt.Printf("\nLoad at the end: %s. All of it took %s.\n", loadAverage(), time.Since(began).Round(time.Second))
+	return errors.Join(failed...)
+}
+
+// measure runs one part, on a control plane of its own.
+func measure(ctx context.Context, s settings, part func(context.Context, *plane) ([]error, error)) error {
 	began := time.Now()
 	p, err := start(ctx, s)
 	if err != nil {
@@ -54,21 +69,13 @@ func run(ctx context.Context) error {
 	}
 	defer p.Close()
 	p.introduce(time.Since(began))
-	broken, err := measureLists(ctx, p)
-	if err != nil {
-		return err
-	}
-	more, err := measureKubelets(ctx, p)
-	if err != nil {
-		return err
-	}
-	fmt.Printf("\nLoad at the end: %s. All of it took %s.\n", loadAverage(), time.Since(began).Round(time.Second))
-	return errors.Join(append(broken, more...)...)
+	broken, err := part(ctx, p)
+	return errors.Join(append(broken, err)...)
 }
 
 // introduce says what was measured where.
 func (p *plane) introduce(ready time.Duration) {
-	program, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", p.weir.Process().PID()))
+	program, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", p.weir.PIDs()[0]))
 	if err != nil {
 		program = "unknown"
 	}
@@ -78,7 +85,8 @@ func (p *plane) introduce(ready time.Duration) {
 
 // start brings up the control plane, fills it, and then starts weir, which so begins with a list and an empty window.
 func start(ctx context.Context, s settings) (*plane, error) {
-	c, err := cluster.Start(ctx, cluster.Options{Bare: true, Lone: s.servers == 1})
+	const reads = `{"level":"Metadata","verbs":["get","list","watch"]}`
+	c, err := cluster.Start(ctx, cluster.Options{Bare: true, Lone: s.servers == 1, AuditRules: reads})
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +110,7 @@ func (p *plane) fill(ctx context.Context) error {
 	for _, k := range kinds {
 		mirrors = append(mirrors, k.resource)
 	}
-	p.weir, err = p.StartMeasured(ctx, "weir", mirrors)
+	p.weir, err = p.StartMeasuredAs(ctx, p.settings.topology, mirrors)
 	return err
 }
 

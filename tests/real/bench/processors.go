@@ -20,8 +20,12 @@ func (p *plane) spentSoFar() (spent, error) {
 	if s.load, err = cluster.ProcessorTime(os.Getpid()); err != nil {
 		return s, err
 	}
-	if s.weir, err = cluster.ProcessorTime(p.weir.Process().PID()); err != nil {
-		return s, err
+	for _, pid := range p.weir.PIDs() {
+		used, err := cluster.ProcessorTime(pid)
+		if err != nil {
+			return s, err
+		}
+		s.weir += used
 	}
 	for _, instance := range p.Instances {
 		used, err := cluster.ProcessorTime(instance.Process().PID())

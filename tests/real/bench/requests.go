@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"time"
@@ -56,6 +57,31 @@ func (p *plane) countRequests(runs []*kubelets) error {
 	return nil
 }
 
+// reviewsDuring is how many reviews the apiservers answer while something runs.
+func (p *plane) reviewsDuring(ctx context.Context, run func() error) (int, error) {
+	before, err := p.reviews(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if err := run(); err != nil {
+		return 0, err
+	}
+	after, err := p.reviews(ctx)
+	return after - before, err
+}
+
+func (p *plane) reviews(ctx context.Context) (int, error) {
+	sum := 0
+	for _, instance := range p.Instances {
+		count, err := instance.Reviews(ctx)
+		if err != nil {
+			return 0, err
+		}
+		sum += count
+	}
+	return sum, nil
+}
+
 // isComplete fails where the logs lack requests that were certainly made: then nothing that was counted means anything.
 func (k *kubelets) isComplete() error {
 	if answered := len(k.marks); !k.atWeir && k.asked.clients < answered {
@@ -66,10 +92,6 @@ func (k *kubelets) isComplete() error {
 
 func (a *asked) take(e audit.Entry, agent string) {
 	source := e.Source()
-	if source == audit.Review {
-		a.reviews++
-		return
-	}
 	if e.ObjectRef.Resource != secrets.plural && e.ObjectRef.Resource != configMaps.plural {
 		return
 	}
