@@ -31,7 +31,8 @@ const NOT_ASKED: &str = "clients are not asked for certificates";
 const UNAUDITED: &str = "in no audit log";
 
 /// An apiserver in this process, the kubeconfig of weir's own identity there, and keys that weir may be started with.
-struct Cluster {
+pub(crate) struct Cluster {
+    pub(crate) sim: Sim,
     _handle: Handle,
     url: String,
     directory: PathBuf,
@@ -41,7 +42,7 @@ struct Cluster {
 // === impl Cluster ===
 
 impl Cluster {
-    async fn start(name: &str) -> Self {
+    pub(crate) async fn start(name: &str) -> Self {
         let reader = Right::new(&["get", "list", "watch", "create"], "", &["configmaps", "secrets"]);
         let users = vec![
             (OWN.to_owned(), User::admin("weir")),
@@ -69,10 +70,10 @@ impl Cluster {
             directory.join("ca.crt")
         );
         std::fs::write(directory.join("kubeconfig"), kubeconfig).unwrap();
-        Self { _handle: handle, url, directory, keys }
+        Self { sim, _handle: handle, url, directory, keys }
     }
 
-    fn kubeconfig(&self) -> String {
+    pub(crate) fn kubeconfig(&self) -> String {
         self.directory.join("kubeconfig").display().to_string()
     }
 }

@@ -89,7 +89,7 @@ pub(crate) fn admin(address: &str, path: &str) -> (u16, String) {
 }
 
 /// Waits until something is so.
-async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
+pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let deadline = Instant::now() + LIMIT;
     let mut tick = tokio::time::interval(Duration::from_millis(20));
     while !is_so().await {

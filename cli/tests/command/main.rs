@@ -12,4 +12,6 @@ mod drain;
 #[cfg(test)]
 mod memory;
 #[cfg(test)]
+mod readiness;
+#[cfg(test)]
 mod usage;

@@ -70,12 +70,18 @@ async fn create(connection: &Connection, number: usize) {
 /// The code of a list of all, as somebody else may have asked for it.
 async fn list(connection: &Connection) -> u16 {
     let request = Request::get(MAPS).header("accept-encoding", "gzip").body(Bytes::new()).unwrap();
-    connection.send(request).await.unwrap().status().as_u16()
+    code(connection, request).await
 }
 
 async fn watch(connection: &Connection, form: &str) -> u16 {
     let request = Request::get(format!("{MAPS}&watch=1")).header("accept", form).body(Bytes::new()).unwrap();
-    connection.send(request).await.unwrap().status().as_u16()
+    code(connection, request).await
+}
+
+async fn code(connection: &Connection, request: Request<Bytes>) -> u16 {
+    let answer = connection.send(request).await.unwrap();
+    assert_eq!(answer.status() == 429, answer.headers().contains_key("retry-after"));
+    answer.status().as_u16()
 }
 
 fn counted(metrics: &str, name: &str) -> u64 {

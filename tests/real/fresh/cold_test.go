@@ -108,13 +108,15 @@ func rush(t *testing.T, weir *cluster.Weir, number int, role, mark string, end f
 	failed := make(chan error, number)
 	var group sync.WaitGroup
 	queries := []string{"", "resourceVersion=0"}
-	var connection *client.Client
+	// Connected before: else each newcomer dials, and on a busy machine weir drops handshakes that take long.
+	connections := make([]*client.Client, (number+perConnection-1)/perConnection)
+	for i := range connections {
+		connections[i] = caller(t, weir.Endpoint(i), role)
+		connections[i].Get(t, "/version")
+	}
 	for i := range number {
-		if i%perConnection == 0 {
-			connection = caller(t, weir.Endpoint(i/perConnection), role)
-		}
 		n := &newcomer{
-			client: connection, kind: coldKinds[i%len(coldKinds)], streams: i%4 == 3, query: queries[i%2], await: mark, crush: c,
+			client: connections[i/perConnection], kind: coldKinds[i%len(coldKinds)], streams: i%4 == 3, query: queries[i%2], await: mark, crush: c,
 		}
 		group.Go(func() {
 			if err := n.live(ctx); err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"weir.dev/tests/real/audit"
 	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/modes"
 	"weir.dev/tests/real/wait"
 )
 
@@ -40,16 +41,38 @@ type written struct {
 func TestBW09_QuietKindsStayYoung(t *testing.T) {
 	judgesWeirItself(t)
 	t.Parallel()
+	staysYoung(t, nil)
+}
+
+// TestQuietKindsStayYoungWhateverIsBehindTheAddress does the same in each weather, which takes minutes.
+func TestQuietKindsStayYoungWhateverIsBehindTheAddress(t *testing.T) {
+	judgesWeirItself(t)
+	if !modes.IsLong() {
+		t.Skip("in the long mode only")
+	}
+	for name, w := range map[string]weather{"lagging": lagging, "balanced": slowlyBalanced, "frozen": frozen} {
+		t.Run(name, func(t *testing.T) {
+			lanes(t, newSeed(), limitRanges)
+			staysYoung(t, w)
+		})
+	}
+}
+
+func staysYoung(t *testing.T, w weather) {
 	k, space := limitRanges, namespace(t, "quiet")
 	first := mustWrite(t, http.MethodPost, k.in(space), k.object("alone", 0))
 	mirrorEverywhere(t, k, first)
 	last, since := mustWrite(t, http.MethodPost, k.in(space), k.object("last", 0)), time.Now()
 	mirrorEverywhere(t, k, last)
 	idlers := idle(t, k, space, last)
-	late := writeElsewhere(t, since.Add(quietFor))
-	for _, i := range idlers {
-		i.awaitMark(t, late)
-	}
+	seed := newSeed()
+	t.Logf("seed %d", seed)
+	under(t, w, seed, func() {
+		late := writeElsewhere(t, since.Add(quietFor))
+		for _, i := range idlers {
+			i.awaitMark(t, late)
+		}
+	})
 	forget(t, space)
 	for _, instance := range plane.Instances {
 		instance.Relay.Cut()

@@ -98,9 +98,12 @@ const streamLimit = 30 * time.Second
 // ahead is how many events of a stream are read before they are asked for: more than a lane has.
 const ahead = 64
 
+// initialEvents is the query of a WatchList.
+const initialEvents = "?watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true"
+
 func streamed(path func(*lane) string, selector func(*lane) string) func(context.Context, *client.Client, *lane) (shown, error) {
 	return func(ctx context.Context, c *client.Client, l *lane) (shown, error) {
-		query := "?watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true"
+		query := initialEvents
 		if selector != nil {
 			query += "&" + selector(l)
 		}

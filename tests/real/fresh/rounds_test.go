@@ -157,7 +157,10 @@ func TestCS01_BW03_AnswersHoldWhatWasAcknowledged(t *testing.T) {
 	if !modes.IsLong() { // the longer one would not be over when connections are cut for the quiet kind
 		t.Parallel()
 	}
-	const quietRounds, busyRounds = 100, 200 // the quiet ones on each of two kinds
+	quietRounds, busyRounds := 100, 200 // the quiet ones on each of two kinds
+	if modes.IsLong() {
+		quietRounds = busyRounds
+	}
 	seed := newSeed()
 	all := lanes(t, seed, configMaps, serviceAccounts, gauges)
 	since := time.Now()
@@ -165,7 +168,7 @@ func TestCS01_BW03_AnswersHoldWhatWasAcknowledged(t *testing.T) {
 	under(t, lagging, seed, func() {
 		made := []*rounds{
 			newRounds(t, all[0], length(quietRounds), readings),
-			newRounds(t, all[1], length(quietRounds), readings),
+			newRounds(t, all[1], length(quietRounds), slices.Concat(readings, protobufReadings)),
 			newRounds(t, all[2], length(busyRounds), readings),
 		}
 		runAll(t, made)
@@ -189,7 +192,11 @@ func TestCS01_AnswersAreFreshWhateverIsBehindTheAddress(t *testing.T) {
 			all := lanes(t, seed, configMaps, gauges)
 			gather(t, gauges)
 			under(t, w, seed, func() {
-				runAll(t, []*rounds{newRounds(t, all[0], length(few), readings), newRounds(t, all[1], length(few), readings)})
+				made := []*rounds{newRounds(t, all[0], length(few), readings), newRounds(t, all[1], length(few), readings)}
+				runAll(t, made)
+				for _, r := range made {
+					r.assertProved(t)
+				}
 			})
 		})
 	}

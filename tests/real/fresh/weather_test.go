@@ -58,6 +58,16 @@ func standStill(ctx context.Context, t testing.TB, random *rand.Rand) {
 // balanced is a load balancer: one address, behind which each new connection comes to the other instance, and connections
 // are cut now and then. One of the instances is late.
 func balanced(ctx context.Context, t testing.TB, random *rand.Rand) {
+	balance(ctx, t, func() time.Duration { return between(random, 300*time.Millisecond, time.Second) })
+}
+
+// slowlyBalanced leaves a connection the time that upstream takes for a bookmark, up to 1.3 s behind its lag. Where none lives as
+// long, nothing can move the frontier of a quiet kind.
+func slowlyBalanced(ctx context.Context, t testing.TB, random *rand.Rand) {
+	balance(ctx, t, func() time.Duration { return between(random, 5*time.Second, 10*time.Second) })
+}
+
+func balance(ctx context.Context, t testing.TB, stay func() time.Duration) {
 	plane.A.Store.Delay(mostLag)
 	plane.B.Relay.Refuse(true)
 	plane.B.Relay.Cut()
@@ -75,7 +85,7 @@ func balanced(ctx context.Context, t testing.TB, random *rand.Rand) {
 		}
 		plane.A.Relay.Pin(target.Address())
 		cut += plane.A.Relay.Cut()
-		wait.Pause(ctx, between(random, 300*time.Millisecond, time.Second))
+		wait.Pause(ctx, stay())
 	}
 	if cut == 0 && !modes.IsPlain() {
 		t.Error("not one connection was moved")

@@ -78,7 +78,7 @@ async fn answers_name_what_proved_them_and_are_counted_by_it() {
         let stream = world.client.watch(&all.path(query)).await;
         assert_eq!(stream.answered_by(), word, "{query}");
     }
-    assert_eq!(proofs(&world), 0, "nothing needed one");
+    assert_eq!(proofs(&world, ""), 0, "nothing needed one");
     // A machine without time for it may leave some to upstream.
     for round in 0..10 {
         world.touch_node();
@@ -86,7 +86,7 @@ async fn answers_name_what_proved_them_and_are_counted_by_it() {
         assert!(is_named(list.answered_by()), "{}", list.answered_by());
         let stream = world.client.watch(&all.path(named)).await;
         assert!(is_named(stream.answered_by()), "{}", stream.answered_by());
-        assert_eq!(proofs(&world), 2 * (round + 1));
+        assert_eq!(proofs(&world, ""), 2 * (round + 1));
     }
 }
 
@@ -107,6 +107,8 @@ async fn a_large_quiet_collection_is_upstreams_or_proved_after_a_second_as_confi
         let head = world.touch_node();
         let list = world.client.get(&Choice::all(&maps).path("")).await;
         assert_eq!((list.code, list.answered_by()), (200, by), "{objects} {limit:?}");
+        let proof = by.strip_prefix("mirror; ").unwrap_or("passed");
+        assert_eq!(proofs(&world, &format!(r#"proof="{proof}",pace="quiet""#)), 1);
         assert!(maps.items(&list).0.at() >= head);
     }
 }
@@ -238,12 +240,13 @@ fn is_named(answered_by: &str) -> bool {
 }
 
 /// How many proofs were wanted of the mirror of config maps, as an operator sees it.
-fn proofs(world: &World) -> usize {
+fn proofs(world: &World, labels: &str) -> usize {
     let mut registry = prometheus_client::registry::Registry::default();
     world.mirrors.register(&mut registry);
     let mut text = String::new();
     prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
     let counts = text.lines().filter(|line| line.starts_with(r#"proofs_total{resource="configmaps""#));
+    let counts = counts.filter(|line| line.contains(labels));
     counts.map(|line| line.rsplit(' ').next().unwrap().parse::<usize>().unwrap()).sum()
 }
 

@@ -111,10 +111,27 @@ async fn kinds_that_are_never_mirrored_unasked_are_upstreams() {
         "/apis/nonsense.weir.test/v1/things?resourceVersion=0",
         "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews?resourceVersion=0",
     ] {
+        // A lone list begins no mirror of any kind.
+        world.client.get(path).await;
         let (ours, theirs) = (world.client.get(path).await, world.upstream(0).get(path).await);
         assert!(ours.answered_by().starts_with("passed; "), "{path}: {}", ours.answered_by());
         assert_eq!((ours.code, ours.text()), (theirs.code, theirs.text()), "{path}");
     }
+    for name in ["secrets", "leases.coordination.k8s.io"] {
+        assert!(!world.mirrors.is_begun(&world.collection(name).mirror_id()), "{name}");
+    }
     let is_list = |line: &&weir_sim::RequestLine| line.user_agent.contains("(feed)") && line.verb == "list";
     assert_eq!(world.requests().iter().find(is_list), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_whose_mirror_does_not_load_is_told_when_to_come_again() {
+    let world = World::with(116, |settings| settings.mirrors = Vec::new()).await;
+    for instance in [0, 1] {
+        let pods = weir_sim::Fits::resource(world.sim.resource("pods").unwrap());
+        world.sim.instance(instance).throttle_only(pods, Some(100));
+    }
+    let refused = world.client.get("/api/v1/pods?watch=1&resourceVersion=0").await;
+    refused.refused(429, "TooManyRequests");
+    assert!(refused.headers.contains_key("retry-after"));
 }

@@ -1,0 +1,26 @@
+//! A process is ready when the mirrors are that it was told to have, and not before.
+
+use weir_sim::{Fits, RequestLine};
+
+use crate::canaries::Cluster;
+use crate::dev::Running;
+use crate::drain::{admin, until};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_is_alive_and_not_ready_while_one_of_its_mirrors_loads() {
+    let cluster = Cluster::start("loading").await;
+    let instance = cluster.sim.instance(0);
+    instance.throttle_only(Fits::resource(cluster.sim.resource("secrets").unwrap()), Some(1));
+    let more =
+        ["--kubeconfig", &cluster.kubeconfig(), "--mirror", "configmaps,secrets", "--admin", "127.0.0.1:0"];
+    let mut running = Running::run("serve", "loading", &more);
+    let line = running.line();
+    let operators = line.strip_prefix("admin: http://").unwrap().trim_end();
+    let is_of_secrets = |line: &RequestLine| line.uri.contains("/secrets");
+    until("secrets are read", async || cluster.sim.take_requests().iter().any(is_of_secrets)).await;
+    assert_eq!((admin(operators, "/livez").0, admin(operators, "/readyz").0), (200, 503));
+    instance.throttle(None);
+    instance.cut_streams();
+    running.ready();
+    assert_eq!(admin(operators, "/readyz").0, 200);
+}
