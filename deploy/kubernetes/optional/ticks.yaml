@@ -1,12 +1,12 @@
 # Ticks (--tick=weir): one object of each kind whose quiet mirrors are to be proved fresh by writing to it, and the right to
 # write these objects and no others. weir creates none of them; what is not here has no ticks. A kind is added with an object
-# named weir-tick that does nothing, and its resource in the Role. Every client that watches the kind, in this namespace or in
+# named weir-tick that does nothing, and its resource in the ClusterRole, which is bound in one namespace only.
+# Every client that watches the kind, in this namespace or in
 # all, is sent the writes: at most five a second for each mirror, and only while a request waits for one.
 apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
+kind: ClusterRole
 metadata:
   name: weir-tick
-  namespace: weir
   labels:
     app.kubernetes.io/name: weir
     app.kubernetes.io/component: shard
@@ -30,7 +30,7 @@ metadata:
     app.kubernetes.io/component: shard
 roleRef:
   apiGroup: rbac.authorization.k8s.io
-  kind: Role
+  kind: ClusterRole
   name: weir-tick
 subjects:
   - kind: ServiceAccount
