@@ -44,6 +44,10 @@ async fn a_crowd_that_upstream_is_slow_to_judge_waits_here_and_is_not_passed_on(
     let instances = [0, 1].map(|instance| world.sim.instance(instance));
     instances.iter().for_each(|instance| instance.throttle_only(Fits::verb("create"), Some(1_000)));
     let clients = [world.client.alone(), world.client.alone()];
+    // Else each caller dials, and so many handshakes give way to one another.
+    for client in &clients {
+        client.get("/version").await;
+    }
     let path = |caller| {
         Choice::all(&maps).in_namespace("team-0").named(&format!("m{caller}")).path("resourceVersion=0")
     };
