@@ -51,6 +51,8 @@ pub(super) struct Pacing<K> {
     /// When the scopes whose turn it is began to be asked for, and how many were.
     turn: Option<(Instant, usize)>,
     last_slow: Option<Instant>,
+    /// The revision of that answer, until the feed has come beyond it.
+    slow_at: Option<ResourceVersion>,
     /// When waiting was last in vain, and how often it was since it last was not.
     last_vain: Option<Instant>,
     in_vain: u32,
@@ -77,6 +79,7 @@ impl<K> Default for Pacing<K> {
             last_asked: None,
             turn: None,
             last_slow: None,
+            slow_at: None,
             last_vain,
             in_vain,
             fastest,
@@ -127,6 +130,17 @@ impl<K: Eq + Hash> Pacing<K> {
         (self.writes.expected_in(asked.elapsed() + OLD) >= TOO_MANY).then(|| asked + APART)
     }
 
+    /// The same for the revision alone. A kind that has been written since upstream last waited may be busy by now, and then its
+    /// own events tell upstream how far its storage is. Only a question at once shows that.
+    pub(super) fn of_revision(&self) -> Option<Instant> {
+        self.slow_at.and_then(|_| self.of_any())
+    }
+
+    /// The feed has come so far.
+    pub(super) fn reached(&mut self, frontier: ResourceVersion) {
+        self.slow_at.take_if(|slow_at| frontier > *slow_at);
+    }
+
     /// Whether less than one write is expected since the last answer was asked for. Not since it came: a question behind a slow one
     /// would have upstream ask its storage just before the right time, and the next answer be slow again.
     pub(super) fn may_stand_still(&self) -> bool {
@@ -147,7 +161,7 @@ impl<K: Eq + Hash> Pacing<K> {
         if self.in_vain >= VAIN_AT_LEAST {
             (self.last_vain, self.in_vain) = (Some(now), 0);
         } else if is_slow {
-            self.last_slow = Some(now);
+            (self.last_slow, self.slow_at) = (Some(now), Some(revision));
         }
         // A slow one waited for this, a fast one made upstream do it.
         self.storage_asked = Some(if is_slow { now } else { since });

@@ -119,6 +119,7 @@ impl Asking {
         spec: &Arc<MirrorSpec>,
         frontier: ResourceVersion,
     ) -> Result<Answered, WatchError> {
+        self.pacing.reached(frontier);
         loop {
             while let Some((topic, asks)) = self.due().or_else(|| self.confirmation()) {
                 let (connection, spec) = (connection.clone(), spec.clone());
@@ -222,7 +223,7 @@ impl Asking {
     fn not_before(&self, topic: &Topic) -> Option<Instant> {
         match topic {
             // It is left alone only where it was refused.
-            Topic::Newest => self.pacing.of_any().max(self.pacing.of_same(topic)),
+            Topic::Newest => self.pacing.of_revision().max(self.pacing.of_same(topic)),
             // Nobody shares it with those who ask for other objects, so it need not wait for them.
             topic if topic.is_named() => self.pacing.of_same(topic),
             Topic::Confirmation => self.pacing.of_same(topic).max(self.pacing.of_same(&Topic::Newest)),

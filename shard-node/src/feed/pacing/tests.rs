@@ -149,3 +149,15 @@ async fn a_long_list_that_was_slow_puts_the_next_one_off_by_a_quarter_of_its_tim
     upstream.pacing.answered_at_length("a", (since, ResourceVersion::new(1_000)));
     assert_eq!(upstream.pacing.of_scope(&"a"), Some(since + APART + APART / 4));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_kind_that_becomes_busy_is_asked_for_its_revision_at_once_until_upstream_waits_again() {
+    let mut upstream = Upstream::shown_to_wait(100).await;
+    upstream.pacing.reached(ResourceVersion::new(1));
+    assert_eq!(upstream.pacing.of_revision(), Some(Instant::now() + APART));
+    upstream.pacing.reached(ResourceVersion::new(1_000));
+    upstream.ask(None, FAST).await;
+    assert_eq!(upstream.pacing.of_revision(), None);
+    upstream.ask(None, Duration::from_millis(90)).await;
+    assert_eq!(upstream.pacing.of_revision(), Some(Instant::now() + APART));
+}
