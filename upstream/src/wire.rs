@@ -149,6 +149,9 @@ async fn http2_wire(instance: &Instance, stream: Stream, windows: Windows) -> Re
         .initial_connection_window_size(windows.connection)
         .max_frame_size(FRAME_BYTES)
         .max_header_list_size(HEADER_BYTES)
+        // Each answer that crosses the reset of a client who has left may count as an error, and by default the 1,025th in the
+        // life of a connection ends it, with the requests of everybody else.
+        .max_local_error_reset_streams(None)
         .keep_alive_interval(PING_AFTER)
         .keep_alive_timeout(PING_LIMIT)
         .keep_alive_while_idle(true)

@@ -160,6 +160,8 @@ impl Dialer {
             .max_frame_size(MAX_FRAME_BYTES)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            // Answers to calls that were given up count as such errors, and by default 1,024 of them are all that a connection bears.
+            .http2_max_local_error_reset_streams(None)
             .http2_keep_alive_interval(PING_EVERY)
             .keep_alive_timeout(PING_LIMIT)
             .keep_alive_while_idle(true)

@@ -13,7 +13,7 @@ use weir_daemon::Lifecycle;
 use super::{Connection, Protocol, Role, SourceId};
 use crate::{
     FailureKind,
-    testing::{Peer, Speaks, TestServer, bare, silence, text},
+    testing::{Act, FrameServer, Peer, Speaks, TestServer, bare, silence, text},
 };
 
 async fn server(life: &Lifecycle, speaks: Speaks) -> TestServer {
@@ -166,4 +166,19 @@ async fn a_dropped_connection_ends_its_tasks_and_stopping_ends_the_pools() {
     life.stop(weir_daemon::StopCause::Asked);
     let stopped = life.stopped(Duration::from_secs(30)).await;
     assert!(stopped.left.is_empty(), "{:?}", stopped.left);
+}
+
+/// As when clients leave while their answers are on the way.
+#[tokio::test]
+async fn ov08_frames_for_streams_that_are_over_never_end_the_connection() {
+    let life = Lifecycle::new();
+    let server = FrameServer::start(&life, |asked| {
+        let streams = [Some(asked.stream), asked.stream.checked_sub(4)].into_iter().flatten();
+        streams.map(|stream| Act::Answer { stream, status: "200" }).collect()
+    })
+    .await;
+    let connection = server.upstream(&life).await.instances()[0].connect(Role::Feed).await.unwrap();
+    for _ in 0..1_500 {
+        assert_eq!(get(&connection, "/").await.status(), 200);
+    }
 }

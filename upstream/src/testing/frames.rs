@@ -77,6 +77,7 @@ impl FrameServer {
         life.spawn("frame server", async move {
             loop {
                 let (tcp, _) = listener.accept().await.unwrap();
+                tcp.set_nodelay(true).unwrap();
                 let (acceptor, script, asked) = (acceptor.clone(), script.clone(), Arc::clone(&asked));
                 let number = connections.fetch_add(1, Ordering::SeqCst);
                 spawner.spawn("frame connection", async move {

@@ -55,6 +55,7 @@ pub(super) async fn http2(
     let mut builder = http2::Builder::new(TaskExecutor::until_stop(lifecycle.clone(), "stream"));
     builder
         .timer(TokioTimer::new())
+        .max_local_error_reset_streams(None)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
     let (sender, connection) = builder.handshake(stream).await.map_err(RequestError::Connection)?;

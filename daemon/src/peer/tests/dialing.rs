@@ -1,7 +1,10 @@
 //! What a dialer sees: nodes that are there, that are not, that go away.
 
 use socket2::{Domain, Socket, Type};
-use tokio::{io::AsyncWriteExt, net::TcpListener};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpListener,
+};
 use tokio_util::sync::CancellationToken;
 use weir_proto::wire::{Subscribe, feed_client::FeedClient};
 
@@ -143,4 +146,42 @@ async fn the_task_of_a_connection_ends_with_its_channel() {
     drop(channel);
     until("the tasks are gone", || life.is_empty()).await;
     until("so is the node's", || node.life().len() == 1).await;
+}
+
+/// As when clients leave while the pieces of their lists are on the way.
+#[tokio::test]
+async fn ov08_frames_for_streams_that_are_over_never_end_the_connection() {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let calls = async {
+        let channel = plain().connect(&listener.local_addr().unwrap().to_string()).await.unwrap();
+        for _ in 0..1_500 {
+            let request = http::Request::new(tonic::body::Body::empty());
+            tower::ServiceExt::oneshot(channel.clone(), request).await.unwrap();
+        }
+    };
+    tokio::select! {
+        () = within(calls) => {}
+        ended = answer_twice(&listener) => panic!("{ended:?}"),
+    }
+}
+
+/// Answers each request with 200, and again two requests later.
+async fn answer_twice(listener: &TcpListener) -> std::io::Result<()> {
+    const HEADERS: u8 = 1;
+    let ok = |stream: u32| [&[0, 0, 1, HEADERS, 5][..], &stream.to_be_bytes(), &[0x88]].concat();
+    let (mut socket, _) = listener.accept().await?;
+    socket.write_all(&SETTINGS).await?;
+    let (mut preface, mut head) = ([0; 24], [0; 9]);
+    socket.read_exact(&mut preface).await?;
+    loop {
+        socket.read_exact(&mut head).await?;
+        let [a, b, c, kind, _flags, id @ ..] = head;
+        socket.read_exact(&mut vec![0; u32::from_be_bytes([0, a, b, c]) as usize]).await?;
+        if kind == HEADERS {
+            let stream = u32::from_be_bytes(id);
+            socket
+                .write_all(&[ok(stream), stream.checked_sub(4).map(ok).unwrap_or_default()].concat())
+                .await?;
+        }
+    }
 }
