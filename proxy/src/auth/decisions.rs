@@ -90,6 +90,8 @@ pub struct Decisions {
 struct Known {
     /// What upstream last said, and when.
     decided: Option<(bool, Instant)>,
+    /// If that is a yes, when its review was sent: a 401 may have overtaken the answer.
+    yes_asked: Option<Instant>,
     /// Why it decided so, where that is wanted.
     reason: Option<Arc<str>>,
     /// What came of asking last, and when.
@@ -138,14 +140,13 @@ impl Decisions {
     /// known.
     pub async fn decide<'a>(
         &self,
-        (question, caller): (Question, impl FnOnce() -> CallerKey + Send),
+        (question, caller): (Question, impl Fn() -> CallerKey + Send + Sync),
         review: impl FnOnce() -> BoxFuture<'a, Said> + Send,
     ) -> Verdict {
-        let forgotten = self.forgotten.since(caller).await;
-        match self.counting(question, forgotten).await {
+        match self.remembered(question, &caller).await {
             Some(verdict) => verdict,
             // Rare, and large: kept out of the future of every request.
-            None => Box::pin(self.ask((question, forgotten), review())).await,
+            None => Box::pin(self.ask((question, caller), review())).await,
         }
     }
 
@@ -155,7 +156,9 @@ impl Decisions {
         question: Question,
         caller: impl FnOnce() -> CallerKey + Send,
     ) -> Option<Verdict> {
-        self.counting(question, self.forgotten.since(caller).await).await
+        let forgotten = self.forgotten.since(caller).await;
+        let known = self.cache.get(&question).await.filter(|known| !known.is_revoked(forgotten))?;
+        known.counts(&self.limits).inspect(|verdict| self.metrics.count(known.how(verdict.reviewed)))
     }
 
     /// Whether it was asked within the time for which a decision outlasts an outage.
@@ -163,19 +166,14 @@ impl Decisions {
         self.cache.contains_key(&question)
     }
 
-    async fn counting(&self, question: Question, forgotten: Option<Instant>) -> Option<Verdict> {
-        let known = self.cache.get(&question).await.filter(|known| known.is_after(forgotten))?;
-        known.counts(&self.limits).inspect(|verdict| self.metrics.count(known.how(verdict.reviewed)))
-    }
-
     /// Remembers what upstream has said to a question that nobody waits for. A reason takes the place of one that was wanted,
     /// or that may have been.
-    pub(super) async fn learn(&self, question: Question, said: Said) {
+    pub(super) async fn learn(&self, question: Question, said: Said, sent: Instant) {
         let learnt = self.cache.entry(question).and_compute_with(async |entry| {
             let before = entry.map(moka::Entry::into_value);
             let is_wanted = before.as_ref().is_none_or(|known| known.reason.is_some());
             let reason = said.reason.filter(|_| is_wanted);
-            Op::Put(Known::after(before, Said { reason, ..said }))
+            Op::Put(Known::after(before, Said { reason, ..said }, sent))
         });
         learnt.await;
     }
@@ -183,16 +181,17 @@ impl Decisions {
     /// Asks, unless somebody else has by the time it is this caller's turn.
     async fn ask(
         &self,
-        (question, forgotten): (Question, Option<Instant>),
+        (question, caller): (Question, impl Fn() -> CallerKey + Send + Sync),
         review: BoxFuture<'_, Said>,
     ) -> Verdict {
         let came = Instant::now();
         let asked = self.cache.entry(question).and_compute_with(async |entry| {
-            let before = entry.map(moka::Entry::into_value).filter(|known| known.is_after(forgotten));
+            let (forgotten, sent) = (self.forgotten.since(&caller).await, Instant::now());
+            let before = entry.map(moka::Entry::into_value).filter(|known| !known.is_revoked(forgotten));
             let is_answered = |known: &Known| known.asked.1 > came || known.counts(&self.limits).is_some();
             match before.as_ref().is_some_and(is_answered) {
                 true => Op::Nop,
-                false => Op::Put(Known::after(before, review.await)),
+                false => Op::Put(Known::after(before, review.await, sent)),
             }
         });
         let (known, is_shared) = match asked.await {
@@ -201,9 +200,12 @@ impl Decisions {
             // Nothing is taken out here.
             CompResult::StillNone(_) => return Verdict::without_reason(Reviewed::Undecided, came),
         };
-        let (reviewed, at) = known.asked;
-        let verdict = known.counts(&self.limits).unwrap_or_else(|| known.verdict(reviewed, at));
         self.metrics.count(if is_shared { How::Shared } else { How::Asked });
+        let (reviewed, at) = known.asked;
+        if known.is_revoked(self.forgotten.since(&caller).await) {
+            return Verdict::without_reason(Reviewed::DeniedNow, at);
+        }
+        let verdict = known.counts(&self.limits).unwrap_or_else(|| known.verdict(reviewed, at));
         match known.how(verdict.reviewed) {
             How::Remembered => {}
             // Beside how it was asked, since nobody answered.
@@ -224,8 +226,13 @@ impl Verdict {
 // === impl Known ===
 
 impl Known {
-    fn after(before: Option<Self>, Said { reviewed, reason }: Said) -> Self {
+    fn after(before: Option<Self>, Said { reviewed, reason }: Said, sent: Instant) -> Self {
         let now = Instant::now();
+        let yes_asked = match reviewed {
+            Reviewed::Allowed => Some(sent),
+            Reviewed::Denied | Reviewed::DeniedNow => None,
+            Reviewed::Undecided | Reviewed::Unreachable => before.as_ref().and_then(|known| known.yes_asked),
+        };
         let (decided, reason) = match reviewed {
             // Whoever wants none gives none; the one before is as good then.
             Reviewed::Allowed => (Some((true, now)), reason.or(before.and_then(|known| known.reason))),
@@ -234,12 +241,12 @@ impl Known {
                 before.map_or((None, None), |known| (known.decided, known.reason))
             }
         };
-        Self { decided, reason, asked: (reviewed, now) }
+        Self { decided, yes_asked, reason, asked: (reviewed, now) }
     }
 
-    /// Whether it was said after its caller was forgotten, if that happened.
-    fn is_after(&self, forgotten: Option<Instant>) -> bool {
-        forgotten.is_none_or(|since| self.asked.1 > since)
+    /// Whether it holds a yes from before its caller was forgotten, however often it was asked in vain since.
+    fn is_revoked(&self, forgotten: Option<Instant>) -> bool {
+        self.yes_asked.zip(forgotten).is_some_and(|(sent, since)| sent <= since)
     }
 
     /// With the reason, if it is a yes.

@@ -126,6 +126,7 @@ impl Rechecks {
 
     async fn ask(&self, asking: Asking) {
         let Asking { question, key, caller, review, is_nameless } = asking;
+        let sent = Instant::now();
         let answer = self.authorizer.ask(&caller, review).await;
         let reviewed = match &answer {
             Ok(answer) => super::review::judge(answer),
@@ -134,7 +135,7 @@ impl Rechecks {
         self.metrics().asked(reviewed);
         let audits = self.authorizer.audited.is_some();
         let reason = answer.ok().filter(|_| audits).and_then(|answer| super::review::reason(&answer));
-        self.learn(question, Said { reviewed, reason }).await;
+        self.learn(question, Said { reviewed, reason }, sent).await;
         let (ended, lost) = self.standings().answered(question, reviewed, Instant::now());
         self.authorizer.ended(ended, lost);
         if is_nameless && reviewed == Reviewed::Allowed {
@@ -143,12 +144,12 @@ impl Rechecks {
     }
 
     /// New requests profit by the answers. A no is theirs to hear from upstream.
-    async fn learn(&self, question: Question, said: Said) {
+    async fn learn(&self, question: Question, said: Said, sent: Instant) {
         let reviewed = match said.reviewed {
             Reviewed::Denied => Reviewed::DeniedNow,
             other => other,
         };
-        self.authorizer.decisions.learn(question, Said { reviewed, ..said }).await;
+        self.authorizer.decisions.learn(question, Said { reviewed, ..said }, sent).await;
     }
 
     fn expire(&self) {

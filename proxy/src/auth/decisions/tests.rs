@@ -65,7 +65,7 @@ async fn a_reason_lasts_as_long_as_the_decision_that_it_is_of() {
     // What is asked again in the round keeps the decision alive for hours.
     for _ in 0..1_000 {
         advance(4 * SECOND).await;
-        asking.0.learn(asking.question(), said(Reviewed::Allowed, Some("bound by b"))).await;
+        asking.0.learn(asking.question(), said(Reviewed::Allowed, Some("bound by b")), Instant::now()).await;
     }
     assert_eq!(reason().await.as_deref(), Some("bound by b"));
     for _ in 0..299 {
@@ -75,7 +75,7 @@ async fn a_reason_lasts_as_long_as_the_decision_that_it_is_of() {
     }
     advance(5 * SECOND).await;
     assert_eq!(reason().await, None, "a no has none");
-    asking.0.learn(asking.question(), said(Reviewed::Allowed, None)).await;
+    asking.0.learn(asking.question(), said(Reviewed::Allowed, None), Instant::now()).await;
     assert_eq!(reason().await, None);
 }
 
@@ -83,7 +83,7 @@ async fn a_reason_lasts_as_long_as_the_decision_that_it_is_of() {
 async fn a_reason_that_nobody_wants_is_not_kept() {
     let asking = Asking::new();
     asking.decide(Reviewed::Allowed).await;
-    asking.0.learn(asking.question(), said(Reviewed::Allowed, Some("bound by a"))).await;
+    asking.0.learn(asking.question(), said(Reviewed::Allowed, Some("bound by a")), Instant::now()).await;
     assert_eq!(asking.said(Reviewed::Denied, None).await.reason, None);
 }
 
@@ -125,9 +125,9 @@ async fn what_upstream_says_unasked_counts_like_any_answer() {
     let asking = Asking::new();
     assert_eq!(asking.decide(Reviewed::Allowed).await, Reviewed::Allowed);
     let question = asking.0.question(&("token", "list", "pods"));
-    asking.0.learn(question, said(Reviewed::DeniedNow, None)).await;
+    asking.0.learn(question, said(Reviewed::DeniedNow, None), Instant::now()).await;
     assert_eq!((asking.decide(Reviewed::Denied).await, asking.times()), (Reviewed::Denied, 2));
-    asking.0.learn(question, said(Reviewed::Allowed, None)).await;
+    asking.0.learn(question, said(Reviewed::Allowed, None), Instant::now()).await;
     assert_eq!((asking.decide(Reviewed::Denied).await, asking.times()), (Reviewed::Allowed, 2));
 }
 
@@ -196,4 +196,31 @@ async fn nothing_counts_that_was_said_of_a_caller_who_is_not_known_any_more() {
         (Reviewed::Allowed, 3),
         "and remembered"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recheck_without_an_answer_does_not_bring_back_the_yes_of_a_forgotten_caller() {
+    let asking = Asking::new();
+    asking.decide(Reviewed::Allowed).await;
+    asking.0.forget(asking.caller()).await;
+    advance(SECOND).await;
+    asking.0.learn(asking.question(), said(Reviewed::Unreachable, None), Instant::now()).await;
+    assert_eq!(asking.decide(Reviewed::Unreachable).await, Reviewed::Unreachable);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_review_under_way_when_its_caller_is_forgotten_allows_nothing() {
+    for answer in [Reviewed::Allowed, Reviewed::Unreachable] {
+        let asking = Asking::new();
+        asking.decide(Reviewed::Allowed).await;
+        advance(10 * SECOND).await;
+        let overtaken = async {
+            asking.0.forget(asking.caller()).await;
+            advance(SECOND).await;
+            said(answer, None)
+        };
+        let verdict = asking.0.decide((asking.question(), || asking.caller()), || overtaken.boxed()).await;
+        assert_eq!(verdict.reviewed, Reviewed::DeniedNow, "{answer:?}");
+        assert_eq!(asking.decide(Reviewed::Unreachable).await, Reviewed::Unreachable, "{answer:?}");
+    }
 }
