@@ -70,7 +70,10 @@ pub enum NoPermit {
     /// Upstream says no.
     #[error("not allowed")]
     Denied,
-    /// Upstream did not say.
+    /// Upstream is away, or does not let weir ask about this caller.
+    #[error("nobody to ask")]
+    Unasked,
+    /// Upstream was asked and did not say: it has too much to do, or is unwell.
     #[error("no decision")]
     Undecided,
     /// Too many wait to be judged. To pass them all on would be the herd that the line keeps away.
@@ -101,6 +104,12 @@ struct Unjudged(Mutex<Option<Instant>>);
 // === impl Unjudged ===
 
 impl Unjudged {
+    /// Whether reviews of such callers are refused at present. While they are, it is said again and again.
+    fn covers(&self, caller: &Caller) -> bool {
+        let is_recent = |said: Instant| said.elapsed() < 2 * UNJUDGED_SAID_EVERY;
+        matches!(caller, Caller::User(_)) && self.0.lock().is_some_and(is_recent)
+    }
+
     fn say(&self, status: StatusCode) {
         let mut said = self.0.lock();
         if said.is_none_or(|said| said.elapsed() >= UNJUDGED_SAID_EVERY) {
@@ -180,7 +189,8 @@ impl Authorizer {
                 Ok(Permit { question, answered: verdict.at, caller, reason: verdict.reason })
             }
             Reviewed::Denied | Reviewed::DeniedNow => Err(NoPermit::Denied),
-            Reviewed::Undecided | Reviewed::Unreachable => Err(NoPermit::Undecided),
+            Reviewed::Undecided if !self.unjudged.covers(&caller) => Err(NoPermit::Undecided),
+            Reviewed::Undecided | Reviewed::Unreachable => Err(NoPermit::Unasked),
         }
     }
 

@@ -65,7 +65,7 @@ impl Ahead {
         otherwise: Otherwise,
     ) -> Result<Fresh, NotFresh> {
         let begun = self.0.lock().take();
-        let is_meant = (freshness, otherwise) == (Freshness::Consistent, Otherwise::Upstream);
+        let is_meant = freshness == Freshness::Consistent && otherwise != Otherwise::Nobody;
         if let Some(mut begun) = begun.filter(|begun| is_meant && begun.is_of(mirror, scope)) {
             begun.go_on().await;
             let is_over = mirror.shards().history() != begun.history;
@@ -104,15 +104,15 @@ impl Begun {
                 ListAt::Exact(_) | ListAt::Stored(_) | ListAt::Continue(_) => return None,
             }
         };
-        (freshness == Freshness::Consistent).then(|| Self::begin(mirror, interest.scope.clone()))
+        let otherwise =
+            if options.is_watch(*path) { Otherwise::UpstreamIfSmall } else { Otherwise::Upstream };
+        (freshness == Freshness::Consistent).then(|| Self::begin(mirror, interest.scope.clone(), otherwise))
     }
 
-    fn begin(mirror: Arc<Mirror>, scope: Scope) -> Self {
+    fn begin(mirror: Arc<Mirror>, scope: Scope, otherwise: Otherwise) -> Self {
         let (of, about) = (mirror.clone(), scope.clone());
         let reaching =
-            Box::pin(
-                async move { fresh::reach(&of, &about, Freshness::Consistent, Otherwise::Upstream).await },
-            );
+            Box::pin(async move { fresh::reach(&of, &about, Freshness::Consistent, otherwise).await });
         Self { history: mirror.shards().history(), mirror, scope, reaching, reached: None }
     }
 

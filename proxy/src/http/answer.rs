@@ -1,6 +1,8 @@
 //! The way of a request: who asks, may they, what do they want, how fresh, answer. What a mirror cannot answer exactly is
 //! passed through, with one exception: a shard selector never reaches an upstream that might ignore it.
 
+mod passing;
+
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -15,14 +17,13 @@ use super::ahead::{self, Ahead};
 use super::body::ProxyBody;
 use super::clients::{Clients, Guest, PeerAddress, Voucher};
 use super::fail;
-use super::gate::{Gate, Place, Size};
-use super::passed_watch::{self, Framing};
+use super::gate::{Gate, Size};
 use super::reading::{Others, Outcome, Reading};
-use super::request::{ReadRequest, Target, drop_shards};
+use super::request::{ReadRequest, Target};
 use super::shared::SharedBodies;
 use super::trail::{AUDIT_ID, Asked, Trail, audit_id};
 use crate::audit::Audit;
-use crate::auth::{Authorizer, NoPermit, Permit, certificate};
+use crate::auth::{Authorizer, Permit, certificate};
 use crate::drain::Drain;
 use crate::mirror::Mirror;
 use crate::mirror::registry::{Mirrors, State};
@@ -43,6 +44,8 @@ pub struct Proxy {
     authorizer: Authorizer,
     passthrough: Passthrough,
     gate: Gate,
+    /// Another for callers whom upstream has not judged: they may be anybody, and are not to take the places of those who may read.
+    undecided: Gate,
     drain: Drain,
     admission: Admission,
     clients: Clients,
@@ -61,9 +64,10 @@ impl Proxy {
         drain: Drain,
     ) -> Self {
         let passthrough = passthrough.drained_by(drain.clone());
-        let (gate, admission, clients) = (Gate::new(), Admission::default(), Clients::default());
+        let (gate, undecided) = (Gate::new(), Gate::new());
+        let (admission, clients) = (Admission::default(), Clients::default());
         let (audit, bodies) = (Audit::none(), SharedBodies::of(mirrors.bodies().clone()));
-        Self { mirrors, authorizer, passthrough, gate, drain, admission, clients, audit, bodies }
+        Self { mirrors, authorizer, passthrough, gate, undecided, drain, admission, clients, audit, bodies }
     }
 
     /// The same, refusing what the memory limit leaves no room for.
@@ -122,31 +126,6 @@ impl Proxy {
         }
     }
 
-    async fn pass(
-        &self,
-        (mut parts, body): (Parts, Incoming),
-        (why, place): (Passed, Option<Place>),
-    ) -> Response<ProxyBody> {
-        let read = ReadRequest::read(&parts);
-        if read.as_ref().is_ok_and(|request| !request.names_shards()) && !drop_shards(&mut parts) {
-            return fail::outcome(&parts, &Status::bad_request("the query cannot be read"));
-        }
-        let is_watch = read.is_ok_and(|request| request.is_watch());
-        let request = Request::from_parts(parts, body);
-        // What upstream answers in a mirror's place is not to be worse for it.
-        let answer = match place.is_some() && !is_watch {
-            true => self.passthrough.forward_read(request, why).await,
-            false => self.passthrough.forward(request, why).await,
-        };
-        let (parts, body) = answer.into_parts();
-        let framing = Framing::of(&parts).filter(|_| is_watch);
-        let body = match framing {
-            Some(framing) => passed_watch::watch((body, why), framing, (self.drain.turn(), place)),
-            None => ProxyBody::Passed(Box::new((body, place))),
-        };
-        Response::from_parts(parts, body)
-    }
-
     /// What comes of a request, and who made it, if it can be one of many.
     async fn decide(&self, parts: &Parts) -> (Outcome, Option<Guest>) {
         let request = match ReadRequest::read(parts) {
@@ -192,7 +171,7 @@ impl Proxy {
         let (permit, ahead) = ahead::judge((&self.authorizer, &self.mirrors), (parts, request)).await;
         let permit = match permit {
             Ok(permit) => (permit, ahead),
-            Err(reason) => return unpermitted(reason),
+            Err(reason) => return self.unpermitted((request, guest), reason),
         };
         let Some(received) = received else { return self.permitted((parts, request, guest), permit).await };
         let Some(trail) = Box::pin(self.trail((parts, request), &permit.0, received)).await else {
@@ -319,31 +298,8 @@ impl Proxy {
             }
         }
     }
-
-    /// Upstream's own refusal to a caller without rights. A request that upstream would answer is not answered here.
-    async fn refusal(&self, mut parts: Parts, body: Incoming) -> Response<ProxyBody> {
-        let busy =
-            fail::outcome(&parts, &fail::busy("shardSelector needs a credential that weir can have judged"));
-        if !drop_shards(&mut parts) {
-            return busy;
-        }
-        let answer = self.passthrough.forward(Request::from_parts(parts, body), Passed::NoPermit).await;
-        if answer.status().is_client_error() {
-            answer.map(|body| ProxyBody::Passed(Box::new((body, None))))
-        } else {
-            busy
-        }
-    }
 }
 
 fn refused(parts: &Parts, status: &Status) -> Outcome {
     Outcome::Answer(Box::new(fail::outcome(parts, status)))
-}
-
-fn unpermitted(reason: NoPermit) -> Result<Outcome, Status> {
-    tracing::debug!(%reason, "no permit");
-    match reason {
-        NoPermit::Crowded => Err(fail::busy("too many requests wait for upstream to judge them")),
-        _ => Ok(Outcome::Pass(Passed::NoPermit, None)),
-    }
 }

@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::sync::{Notify, OnceCell};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use weir_core::interest::Scope;
 use weir_core::options::Freshness;
 use weir_core::{ResourceVersion, Slot, Status};
 
-use self::comparison::{asked, by_comparison, comparable};
+use self::comparison::{asked, by_comparison, comparable, is_small};
 use super::ticking::Ticking;
 use crate::hub::pace::Pace;
 use crate::mirror::Mirror;
@@ -42,6 +42,9 @@ const REVISION_LIMIT: Duration = Duration::from_secs(3);
 pub enum Otherwise {
     /// Upstream, which then is asked soon.
     Upstream,
+    /// The same for the state that a watch begins with, unless the scope is too large to be compared. Then a catch-up is on its way
+    /// for all who wait, and informers come in thousands and can wait a second: each would have upstream read the whole scope.
+    UpstreamIfSmall,
     /// Nobody: the mirror has as long as upstream takes itself.
     Nobody,
 }
@@ -128,13 +131,28 @@ async fn become_as_new_as(
 }
 
 async fn become_consistent(mirror: &Mirror, scope: &Scope, otherwise: Otherwise) -> Result<Fresh, NotFresh> {
-    let limit = match otherwise {
-        Otherwise::Upstream => mirror.proofs().limit(),
-        Otherwise::Nobody => REVISION_LIMIT,
+    // Boxed: large, and most requests need none.
+    let proved = tokio::select! {
+        biased;
+        proved = Box::pin(prove(mirror, scope)) => proved,
+        () = Box::pin(time_is_up(mirror, scope, otherwise)) => None,
     };
-    // Large, and most requests need none.
-    let proved = timeout_at(Instant::now() + limit, Box::pin(prove(mirror, scope))).await;
-    proved.ok().flatten().ok_or_else(|| unproved(otherwise))
+    proved.ok_or_else(|| unproved(otherwise))
+}
+
+/// Resolves when a proof that begins now is not waited for any longer.
+async fn time_is_up(mirror: &Mirror, scope: &Scope, otherwise: Otherwise) {
+    let latest = Instant::now() + REVISION_LIMIT;
+    match otherwise {
+        Otherwise::Upstream => sleep(mirror.proofs().limit()).await,
+        Otherwise::UpstreamIfSmall => {
+            sleep(mirror.proofs().limit()).await;
+            if timeout_at(latest, is_small(mirror, scope)).await == Ok(false) {
+                sleep_until(latest).await;
+            }
+        }
+        Otherwise::Nobody => sleep_until(latest).await,
+    }
 }
 
 /// Whether upstream has come to a revision beyond the mirror's; `None` where that cannot be known in time. What an answer of
@@ -297,7 +315,7 @@ async fn come_by(mirror: &Mirror, wanted: ResourceVersion) -> Result<Proof, NotF
 
 fn unproved(otherwise: Otherwise) -> NotFresh {
     match otherwise {
-        Otherwise::Upstream => NotFresh::Pass(Passed::Freshness),
+        Otherwise::Upstream | Otherwise::UpstreamIfSmall => NotFresh::Pass(Passed::Freshness),
         Otherwise::Nobody => {
             let message = "the mirror could not prove in time that it is fresh";
             NotFresh::Refuse(Box::new(Status::timeout(message, 1)))

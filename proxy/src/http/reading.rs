@@ -183,7 +183,7 @@ impl Reading<'_> {
     }
 
     async fn watched(&self, narrowed: &Narrowed, watching: &Watching<'_>) -> Result<Watched, Status> {
-        let refusal = match watching.answer(Otherwise::Upstream).await? {
+        let refusal = match watching.answer(Otherwise::UpstreamIfSmall).await? {
             Watched::Pass(Passed::Freshness) => {
                 let list = ListIntent { at: ListAt::Latest(Freshness::Consistent), limit: None };
                 match self.place(self.size(narrowed, &list).await) {

@@ -1,4 +1,4 @@
-//! Many callers at once who each want one object, as kubelets do.
+//! Many callers at once, as kubelets are: what upstream sees of them.
 
 use std::time::Duration;
 
@@ -7,6 +7,9 @@ use weir_sim::Fits;
 
 use crate::truth::Choice;
 use crate::world::World;
+
+const WATCH_LIST: &str =
+    "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crowd_shares_lists_of_the_whole_kind_and_each_is_shown_their_own_write() {
@@ -55,4 +58,45 @@ async fn a_crowd_that_upstream_is_slow_to_judge_waits_here_and_is_not_passed_on(
         join_all((0..CALLERS).map(async |caller| clients[caller % 2].get(&path(caller)).await)).await;
     assert!(answers.iter().any(|answer| answer.code == 200));
     assert!(answers.iter().all(|answer| answer.code == 429 || answer.answered_by() == "mirror"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ov05_an_upstream_that_has_no_time_for_reviews_is_not_given_the_watches_instead() {
+    let world = World::start(97).await;
+    let maps = world.collection("configmaps");
+    world.settled(&maps).await;
+    for instance in [0, 1] {
+        world.sim.instance(instance).refuse(Fits::verb("create"), u32::MAX, 429);
+    }
+    let (mark, path) = (world.mark(), Choice::all(&maps).path(WATCH_LIST));
+    let client = world.client.with_header("user-agent", "informer").with_header("accept-encoding", "gzip");
+    let mut answers = Vec::new();
+    for _ in 0..120 {
+        answers.push(client.open(&path).await);
+    }
+    let passed = world.since(mark).iter().filter(|line| line.user_agent == "informer").count();
+    assert!((1..=50).contains(&passed), "{passed} watches at upstream");
+    let (open, refused) = answers.split_at(passed);
+    assert!(open.iter().all(|answer| answer.code == 200 && !answer.headers.contains_key("content-encoding")));
+    assert!(refused.iter().all(|answer| answer.code == 429 && answer.headers.contains_key("retry-after")));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ov05_informers_of_a_large_quiet_kind_wait_for_the_proof_and_list_nothing_at_upstream() {
+    let world = World::with(98, |settings| {
+        settings.shape.config_maps = 1_001;
+        settings.proof_limit = Duration::from_millis(1);
+    })
+    .await;
+    let maps = world.collection("configmaps");
+    world.settled(&maps).await;
+    world.touch_node();
+    let path = Choice::all(&maps).tier("front").path(WATCH_LIST);
+    for stream in join_all((0..5).map(|_| world.client.watch(&path))).await {
+        assert!(
+            ["mirror; catch-up", "mirror; revision"].contains(&stream.answered_by()),
+            "{}",
+            stream.answered_by()
+        );
+    }
 }

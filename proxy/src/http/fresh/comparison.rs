@@ -89,6 +89,11 @@ pub(super) async fn comparable(mirror: &Mirror, scope: &Scope, asked: &Scope) ->
     scope.is_one_object(mirror.spec().is_namespaced).then(|| scope.clone())
 }
 
+/// Whether a scope can be compared at all.
+pub(super) async fn is_small(mirror: &Mirror, scope: &Scope) -> bool {
+    comparable(mirror, scope, &Scope { name: None, ..scope.clone() }).await.is_some()
+}
+
 /// How many objects a scope holds, unless they are more than `most`.
 async fn count(mirror: &Mirror, scope: &Scope, most: usize) -> Option<usize> {
     let everything = Arc::new(Interest::all_of(scope.clone()));

@@ -1,0 +1,85 @@
+//! What is left to upstream: for want of a permit, or of a mirror that can answer.
+
+use http::header::ACCEPT_ENCODING;
+use http::request::Parts;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use weir_core::Status;
+
+use super::Proxy;
+use crate::auth::NoPermit;
+use crate::http::body::ProxyBody;
+use crate::http::clients::Guest;
+use crate::http::fail;
+use crate::http::gate::{Place, Size};
+use crate::http::passed_watch::{self, Framing};
+use crate::http::reading::Outcome;
+use crate::http::request::{ReadRequest, drop_shards};
+use crate::passthrough::Passed;
+
+impl Proxy {
+    /// Upstream judges the request itself. One that had no time for its review gets few such requests at once.
+    pub(super) fn unpermitted(
+        &self,
+        (request, guest): (&ReadRequest, &Guest),
+        reason: NoPermit,
+    ) -> Result<Outcome, Status> {
+        tracing::debug!(%reason, "no permit");
+        let size = if request.info.name.is_empty() { Size::Small } else { Size::Object };
+        let place = match reason {
+            NoPermit::Crowded => return Err(fail::busy("too many requests wait for upstream to judge them")),
+            // It would be asked for all shards, only to see whether it refuses.
+            NoPermit::Undecided if request.names_shards() => {
+                return Err(fail::busy("upstream cannot judge callers now"));
+            }
+            NoPermit::Undecided if request.is_watch() => Some(self.undecided.watch(guest.client())?),
+            NoPermit::Undecided => Some(self.undecided.list(size, guest.client())?),
+            NoPermit::NoToken | NoPermit::Impersonation | NoPermit::Denied | NoPermit::Unasked => None,
+        };
+        Ok(Outcome::Pass(Passed::NoPermit, place))
+    }
+
+    pub(super) async fn pass(
+        &self,
+        (mut parts, body): (Parts, Incoming),
+        (why, place): (Passed, Option<Place>),
+    ) -> Response<ProxyBody> {
+        let read = ReadRequest::read(&parts);
+        if read.as_ref().is_ok_and(|request| !request.names_shards()) && !drop_shards(&mut parts) {
+            return fail::outcome(&parts, &Status::bad_request("the query cannot be read"));
+        }
+        let is_watch = read.is_ok_and(|request| request.is_watch());
+        if is_watch && place.is_some() {
+            // It is to end between two events, which cannot be seen in a compressed stream.
+            parts.headers.remove(ACCEPT_ENCODING);
+        }
+        let request = Request::from_parts(parts, body);
+        // What upstream answers in a mirror's place is not to be worse for it.
+        let answer = match place.is_some() && !is_watch {
+            true => self.passthrough.forward_read(request, why).await,
+            false => self.passthrough.forward(request, why).await,
+        };
+        let (parts, body) = answer.into_parts();
+        let framing = Framing::of(&parts).filter(|_| is_watch);
+        let body = match framing {
+            Some(framing) => passed_watch::watch((body, why), framing, (self.drain.turn(), place)),
+            None => ProxyBody::Passed(Box::new((body, place))),
+        };
+        Response::from_parts(parts, body)
+    }
+
+    /// Upstream's own refusal to a caller without rights. A request that upstream would answer is not answered here.
+    pub(super) async fn refusal(&self, mut parts: Parts, body: Incoming) -> Response<ProxyBody> {
+        let busy =
+            fail::outcome(&parts, &fail::busy("shardSelector needs a credential that weir can have judged"));
+        if !drop_shards(&mut parts) {
+            return busy;
+        }
+        let answer = self.passthrough.forward(Request::from_parts(parts, body), Passed::NoPermit).await;
+        if answer.status().is_client_error() {
+            answer.map(|body| ProxyBody::Passed(Box::new((body, None))))
+        } else {
+            busy
+        }
+    }
+}
