@@ -8,7 +8,6 @@ use weir_core::{SlotSet, WindowBounds};
 use weir_daemon::members::NodeAddress;
 use weir_daemon::peer::{Caller, Dialer, PeerPort, PeerServer};
 use weir_shard_node::host::{Host, HostMetrics, HostParts};
-use weir_shard_node::memory::Admission;
 use weir_shard_node::remote::FollowLimits;
 use weir_shard_node::rpc::ShardService;
 use weir_shard_node::rpc::feed::FeedService;
@@ -85,8 +84,7 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), Fault> {
         metrics: metrics.0,
         tick: feeds.tick,
     });
-    // A node refuses nothing: what is new comes from proxies, and is nothing that it would hold.
-    memory::keep(&process, (host.clone(), host.started()), common.memory_limit, &Admission::default());
+    memory::keep(&process, (host.clone(), host.started()), common.memory_limit, host.admission());
     let feed = FeedService::new(host.feeds().clone(), lifecycle.clone());
     let service = ShardService::new(Mirrors::of(host.clone()), lifecycle.clone(), metrics.1);
     let server = PeerServer::new(feed, service, lifecycle.clone());

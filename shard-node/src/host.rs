@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
-use tracing::info;
+use tracing::{info, warn};
 use weir_core::mirror::MirrorEncoding;
 use weir_core::policy::MirrorPolicy;
 use weir_core::{MirrorId, SlotSet, WindowBounds};
@@ -32,6 +32,7 @@ pub use metrics::HostMetrics;
 
 use crate::feed::tick::TickNamespace;
 use crate::feeds::Feeds;
+use crate::memory::{Admission, Refused};
 use crate::node::cell::NodeCell;
 use crate::nodes::Nodes;
 use crate::remote::{FollowLimits, Follower, Told};
@@ -88,6 +89,7 @@ pub struct Host {
     /// The zero of the nodes' clock.
     started: Instant,
     mirrors: Mutex<Mirrors>,
+    admission: Admission,
 }
 
 #[derive(Debug, Default)]
@@ -130,6 +132,7 @@ impl Host {
             nodes,
             started,
             mirrors,
+            admission: Admission::default(),
         })
     }
 
@@ -148,14 +151,24 @@ impl Host {
         &self.feeds
     }
 
+    /// For whoever keeps the memory limit. While it refuses anything, no mirror begins but those that the node is not ready without.
+    pub fn admission(&self) -> &Admission {
+        &self.admission
+    }
+
     /// The other nodes.
     pub fn nodes(&self) -> &Arc<Nodes> {
         &self.nodes
     }
 
-    /// The mirror of a resource; starts it if it is not there. Waits until a feed has told what it is, or that it is none.
+    /// The mirror of a resource; starts it if it is not there, unless memory has run out. Waits until a feed has told what it
+    /// is, or that it is none.
     pub async fn attach(self: &Arc<Self>, id: &MirrorId) -> Result<Arc<Hosted>, Unmirrored> {
         if !self.policy.allows(&id.resource) {
+            return Err(Unmirrored::Forbidden);
+        }
+        if self.admission.refuses(Refused::Lists) && !self.is_begun(id) && !self.is_kept(id) {
+            warn!(resource = %id, "memory limit reached, not mirrored");
             return Err(Unmirrored::Forbidden);
         }
         while !self.lifecycle.is_stopping() {

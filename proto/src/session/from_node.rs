@@ -64,7 +64,7 @@ pub enum Unmirrored {
     Unselectable,
     /// Upstream does not write its objects in this encoding.
     NotEncoded,
-    /// The configuration forbids it, or upstream.
+    /// The configuration forbids it, by policy or by the memory limit; or upstream does.
     Forbidden,
 }
 

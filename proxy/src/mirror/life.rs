@@ -152,19 +152,17 @@ impl Mirrors {
         let told = nodes::Told::new(id, peers, &fanout);
         let (spec, facts) = (told.spec(), told.facts());
         let answering = async {
-            let spec = nodes::first(spec).await;
-            let spec =
-                spec.map_err(|reason| StartError::Unmirrored { resource: id.group_resource(), reason })?;
+            let Some(spec) = nodes::first(spec).await else { return };
             let feed = RemoteFeed::new(peers.clone(), id.clone(), facts);
             let proofs = self.counts.0.of(&id.group_resource()).within(self.proof_limit);
             let parts = (fanout.clone(), proofs, self.past());
             self.answer(Mirror::new(spec, Feed::Remote(feed), parts), state).await;
-            Ok(())
         };
+        let refused = |reason| StartError::Unmirrored { resource: id.group_resource(), reason };
         tokio::select! {
-            () = told.follow() => Ok(()),
+            followed = told.follow(|| matches!(*state.borrow(), State::Ready(_))) => followed.map_err(refused),
             () = fanout.clone().run() => Ok(()),
-            answered = answering => answered,
+            () = answering => Ok(()),
         }
     }
 

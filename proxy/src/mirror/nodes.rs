@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{Notify, watch};
-use weir_core::MirrorId;
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
+use weir_core::{MirrorId, SlotSet};
 use weir_proto::session::Unmirrored;
 
 use crate::hub::fanout::Fanout;
@@ -19,8 +19,8 @@ use crate::peers::Peers;
 use crate::peers::peer::Peer;
 use crate::peers::remote::RemoteMirror;
 
-/// What a mirror is, or why there is none.
-pub(super) type Spec = Option<Result<Arc<MirrorSpec>, Unmirrored>>;
+/// What a mirror is, once a node has told.
+pub(super) type Spec = Option<Arc<MirrorSpec>>;
 
 /// What the nodes tell of one mirror.
 pub(super) struct Told {
@@ -58,8 +58,9 @@ impl Told {
         self.facts.subscribe()
     }
 
-    /// Follows who is there and what they tell, until it is another mirror or none.
-    pub(super) async fn follow(self) {
+    /// Follows who is there and what they tell, until it is another mirror or none. Fails where one that is not ready cannot
+    /// become so.
+    pub(super) async fn follow(self, is_ready: impl Fn() -> bool) -> Result<(), Unmirrored> {
         let mut changed = self.peers.changed();
         let mut telling = FuturesUnordered::new();
         let mut known: BTreeSet<usize> = BTreeSet::new();
@@ -79,12 +80,25 @@ impl Told {
                 Ok(()) = changed.changed() => {}
                 Some(()) = telling.next() => {}
                 () = self.doubt.notified() => {
-                    if self.is_gone() {
-                        return;
+                    let refusal = self.fanout.shards().slots().iter().find_map(|shard| self.refusal(shard));
+                    if let Some(reason) = refusal.filter(|_| !is_ready()) {
+                        return Err(reason);
+                    }
+                    // What is left of a shard may be nodes that have no room for it.
+                    if refusal == Some(Unmirrored::Forbidden) || self.is_gone() {
+                        return Ok(());
                     }
                 }
             }
         }
+    }
+
+    /// Why no replica of a shard takes the mirror, if all of them have said so.
+    fn refusal(&self, shard: &SlotSet) -> Option<Unmirrored> {
+        let peers = self.peers.all();
+        let replicas = peers.iter().filter(|peer| peer.slots().is_some_and(|held| held.covers(shard)));
+        let reasons = replicas.map(|peer| *peer.mirror(&self.id, self.fanout.wake()).refused().borrow());
+        reasons.reduce(Option::and)?
     }
 
     /// Whether what was mirrored is not there any more: a node has found something else, or none of them has it. One alone that
@@ -98,15 +112,15 @@ impl Told {
 
     fn learn(&self, spec: Arc<MirrorSpec>) {
         self.spec.send_if_modified(|known| match known {
-            Some(Ok(known)) => {
+            Some(known) => {
                 if !known.is_same(&spec) {
                     self.is_changed.store(true, Ordering::Relaxed);
                     self.doubt.notify_one();
                 }
                 false
             }
-            Some(Err(_)) | None => {
-                *known = Some(Ok(spec));
+            None => {
+                *known = Some(spec);
                 true
             }
         });
@@ -117,6 +131,8 @@ impl Told {
         let (mut spec, mut facts, mut refused) = (mirror.spec(), mirror.facts(), mirror.refused());
         // The senders live in the mirror itself.
         drop(mirror);
+        // The node may have answered before anybody listened.
+        spec.mark_changed();
         loop {
             let told = tokio::select! {
                 told = spec.changed() => told,
@@ -128,13 +144,8 @@ impl Told {
             }
             let refused = *refused.borrow_and_update();
             match (spec.borrow_and_update().clone(), refused) {
-                (Some(_), Some(_)) => self.doubt.notify_one(),
+                (_, Some(_)) => self.doubt.notify_one(),
                 (Some(spec), None) => self.learn(spec),
-                (None, Some(reason)) => {
-                    self.spec.send_if_modified(|known| {
-                        known.is_none().then(|| *known = Some(Err(reason))).is_some()
-                    });
-                }
                 (None, None) => {}
             }
             if let Some(facts) = facts.borrow_and_update().clone() {
@@ -144,11 +155,7 @@ impl Told {
     }
 }
 
-/// The spec that a node tells first, or why there is none.
-pub(super) async fn first(mut spec: watch::Receiver<Spec>) -> Result<Arc<MirrorSpec>, Unmirrored> {
-    match spec.wait_for(Option::is_some).await {
-        Ok(told) => told.clone().unwrap_or(Err(Unmirrored::NotServed)),
-        // The process stops.
-        Err(_) => Err(Unmirrored::NotServed),
-    }
+/// The spec that a node tells first; `None` where nodes are not followed any more.
+pub(super) async fn first(mut spec: watch::Receiver<Spec>) -> Spec {
+    spec.wait_for(Option::is_some).await.ok()?.clone()
 }

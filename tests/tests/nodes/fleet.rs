@@ -5,7 +5,7 @@
 //! Each fleet has a loopback address of its own. A port that a node gave up can so be taken by nobody but the node itself.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -80,6 +80,7 @@ struct Node {
 struct Running {
     runtime: Runtime,
     lifecycle: Lifecycle,
+    host: Weak<Host>,
     ready: JoinHandle<()>,
 }
 
@@ -167,6 +168,11 @@ impl Fleet {
     /// The address of a node.
     pub(crate) fn address(&self, index: usize) -> NodeAddress {
         self.nodes[index].address.into()
+    }
+
+    /// The mirrors of a node that runs.
+    pub(crate) fn host(&self, index: usize) -> Arc<Host> {
+        self.nodes[index].running.lock().unwrap().as_ref().unwrap().host.upgrade().unwrap()
     }
 
     /// Ends a node with all that it has, at once.
@@ -265,8 +271,9 @@ impl Plan {
     async fn run(self: &Arc<Self>, index: usize, (runtime, port): (Runtime, PeerPort)) -> Running {
         let (plan, lifecycle) = (self.clone(), Lifecycle::new());
         let host = runtime.spawn(plan.begin(index, port, lifecycle.clone())).await.unwrap();
+        let weak = Arc::downgrade(&host);
         let ready = runtime.spawn(async move { host.start().await });
-        Running { runtime, lifecycle, ready }
+        Running { runtime, lifecycle, host: weak, ready }
     }
 
     async fn begin(self: Arc<Self>, index: usize, port: PeerPort, lifecycle: Lifecycle) -> Arc<Host> {

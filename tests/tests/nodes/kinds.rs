@@ -1,5 +1,6 @@
-//! One kind that cannot be read is one kind that is not mirrored: nodes and proxies start without it, and have it later.
+//! One kind that cannot be read, or held, is one kind that is not mirrored: nodes and proxies start without it, and have it later.
 
+use weir_shard_node::memory::{Keeper, MemoryMetrics};
 use weir_sim::Fits;
 
 use crate::truth::Choice;
@@ -30,4 +31,42 @@ async fn rf05_a_kind_that_upstream_cannot_list_keeps_no_other_from_its_start() {
     }
     // As soon as upstream can, weir can.
     world.mirrored(&path).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_nodes_serve_what_they_have_and_another_kind_is_upstreams_until_one_has_room() {
+    let world = World::with(232, |settings| {
+        settings.mirrors = Vec::new();
+        // Some in each shard.
+        settings.shape.config_maps = 200;
+    })
+    .await;
+    let (maps, pods) = (world.collection("configmaps"), world.collection("pods"));
+    world.mirrored(&Choice::all(&maps).path("resourceVersion=0")).await;
+    let replicas = world.fleet.of_shard(0);
+    let carries = |node: &usize| {
+        let hosted = world.fleet.host(*node).hosted(&maps.mirror_id());
+        hosted.is_some_and(|hosted| hosted.cell.window().is_some() && hosted.cell.sessions() > 0)
+    };
+    world.until("both replicas carry config maps", || replicas.iter().all(carries)).await;
+    let check = |node: usize, limit: usize| {
+        let host = world.fleet.host(node);
+        Keeper::new(
+            limit,
+            (host.clone(), host.started()),
+            host.admission().clone(),
+            MemoryMetrics::default(),
+        )
+        .check();
+    };
+    replicas.iter().for_each(|node| check(*node, 1));
+    let watch = world.client.watch(&Choice::all(&pods).path("watch=1&resourceVersion=0")).await;
+    assert_eq!(watch.answered_by(), "passed; not mirrored");
+    world.client.get(&Choice::all(&maps).path("resourceVersion=0")).await.mirrored();
+    check(replicas[0], 1 << 30);
+    world.mirrored(&Choice::all(&pods).path("resourceVersion=0")).await;
+    assert!(!world.fleet.host(replicas[1]).is_begun(&pods.mirror_id()));
+    let mirror = world.mirror(&pods);
+    world.fleet.kill(replicas[0]).await;
+    world.until("the mirror ends that only a full node is left for", || mirror.is_over()).await;
 }
