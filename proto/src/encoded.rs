@@ -23,6 +23,9 @@ pub enum Encoded<M> {
 
 /// What [`WireCodec`] can carry.
 pub trait Frame: Sized + Send + 'static {
+    /// How many bytes the whole has.
+    fn length(&self) -> usize;
+
     /// Writes the whole.
     fn write(&self, to: &mut impl BufMut) -> Result<(), prost::EncodeError>;
 
@@ -66,6 +69,10 @@ impl<M: Message + Default> Encoded<M> {
 // === impl Frame ===
 
 impl<M: Message + Default + 'static> Frame for M {
+    fn length(&self) -> usize {
+        self.encoded_len()
+    }
+
     fn write(&self, to: &mut impl BufMut) -> Result<(), prost::EncodeError> {
         self.encode(to)
     }
@@ -76,6 +83,10 @@ impl<M: Message + Default + 'static> Frame for M {
 }
 
 impl<M: Message + Default + 'static> Frame for Encoded<M> {
+    fn length(&self) -> usize {
+        self.size()
+    }
+
     fn write(&self, to: &mut impl BufMut) -> Result<(), prost::EncodeError> {
         match self {
             Self::Message(message) => message.encode(to),
@@ -121,6 +132,8 @@ impl<T: Frame> Encoder for OneWay<T> {
     type Error = Status;
 
     fn encode(&mut self, item: T, to: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        // Or the buffer doubles its way up from 8 KiB, with a copy each time.
+        to.reserve(item.length());
         item.write(to).map_err(|error| Status::internal(error.to_string()))
     }
 }

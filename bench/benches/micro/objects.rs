@@ -6,6 +6,7 @@ use weir_bench::mirrored::puts;
 use weir_bench::pods::{PodBytes, PodMirror, PodNumber};
 use weir_core::message::FeedMessage;
 use weir_core::mirror::MirrorEncoding;
+use weir_core::object::ObjectSchema;
 use weir_core::object::scan::{FieldPaths, scan};
 use weir_core::object::watch_line::WatchLine;
 use weir_core::{Object, ResourceVersion, SlotSet};
@@ -33,6 +34,14 @@ fn object_parse(bencher: Bencher<'_, '_>, bytes: usize) {
     let (json, mirror) = (json(bytes), PodMirror::new());
     let bencher = bencher.counter(BytesCount::new(json.len()));
     bencher.bench(|| Object::parse(divan::black_box(json.as_bytes()), &mirror.spec.schema));
+}
+
+/// As a proxy reads the items of a shard node's list.
+#[divan::bench(args = SIZES, max_time = 1)]
+fn object_identify(bencher: Bencher<'_, '_>, bytes: usize) {
+    let (json, schema) = (json(bytes), ObjectSchema::identity());
+    let bencher = bencher.counter(BytesCount::new(json.len()));
+    bencher.bench(|| Object::parse(divan::black_box(json.as_bytes()), &schema));
 }
 
 /// The same pod in protobuf, whose bytes are counted.

@@ -127,6 +127,12 @@ pub fn scan<'a>(bytes: &'a [u8], fields: &FieldPaths) -> Result<Scanned<'a>, Sca
     walk::Walk::new(Cursor::new(bytes)?, fields).run()
 }
 
+/// Finds name, namespace, uid and resourceVersion in bytes that have passed [`scan`] elsewhere, and looks no further. They must
+/// not repeat those keys; upstream never does.
+pub fn identify(bytes: &[u8]) -> Result<Scanned<'_>, ScanError> {
+    walk::Walk::new(Cursor::new(bytes)?, &FieldPaths::default()).identify()
+}
+
 // === impl Span ===
 
 impl Span {

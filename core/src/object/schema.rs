@@ -30,6 +30,8 @@ enum Paths {
     Protobuf(NumberPaths),
     /// Nowhere, in either.
     None,
+    /// Nowhere; and JSON is read only until it is known which object it is.
+    Identity,
 }
 
 // === impl ObjectSchema ===
@@ -58,6 +60,12 @@ impl ObjectSchema {
         Self { table: FieldTable::bare(), paths: Paths::None }
     }
 
+    /// Reads key, uid and resourceVersion of what a shard node has checked and selected. Such objects cannot be matched: they
+    /// may seem to have no labels.
+    pub fn identity() -> Self {
+        Self { table: FieldTable::bare(), paths: Paths::Identity }
+    }
+
     /// The selectable fields.
     pub fn table(&self) -> &FieldTable {
         &self.table
@@ -70,7 +78,8 @@ impl ObjectSchema {
             Paths::Protobuf(paths) => message::scan(raw, paths),
             // No message begins with the end of a group, which a brace is there.
             Paths::None if raw.first() == Some(&b'{') => scan::scan(raw, &FieldPaths::default()),
-            Paths::None => message::scan(raw, &NumberPaths::default()),
+            Paths::Identity if raw.first() == Some(&b'{') => scan::identify(raw),
+            Paths::None | Paths::Identity => message::scan(raw, &NumberPaths::default()),
         }
     }
 }

@@ -13,8 +13,9 @@ use rustls::{
     version::TLS13,
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio::net::TcpStream;
+use tokio::{io::BufReader, net::TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
+use weir_proto::limits::MAX_FRAME_BYTES;
 
 use super::caller::{Caller, CallerError, SHARD};
 #[cfg(test)]
@@ -114,7 +115,9 @@ impl PeerTls {
         stream: TcpStream,
     ) -> Result<(server::TlsStream<TcpStream>, Caller), AcceptError> {
         let acceptor = self.loaded().acceptor.clone();
-        let stream = acceptor.accept(stream).await.map_err(AcceptError::Handshake)?;
+        let mut stream = acceptor.accept(stream).await.map_err(AcceptError::Handshake)?;
+        // rustls takes 64 KiB at a time, so a full HTTP/2 frame with its header would be two writes.
+        stream.get_mut().1.set_buffer_limit(Some(2 * MAX_FRAME_BYTES as usize));
         let session = stream.get_ref().1;
         if session.alpn_protocol() != Some(ALPN) {
             return Err(AcceptError::NoHttp2);
@@ -125,7 +128,12 @@ impl PeerTls {
 
     /// The handshake with a node that was dialed. That it succeeds does not mean that the node takes our certificate: in
     /// TLS 1.3 a client is done before the server has seen it.
-    pub(super) async fn connect(&self, stream: TcpStream) -> io::Result<client::TlsStream<TcpStream>> {
+    pub(super) async fn connect(
+        &self,
+        stream: TcpStream,
+    ) -> io::Result<client::TlsStream<BufReader<TcpStream>>> {
+        // rustls would read 4 KiB at a time.
+        let stream = BufReader::with_capacity(MAX_FRAME_BYTES as usize, stream);
         let connector = self.loaded().connector.clone();
         let stream =
             connector.connect(ServerName::try_from(SHARD).map_err(io::Error::other)?, stream).await?;

@@ -315,3 +315,19 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn identifying_finds_what_the_whole_scan_does_in_any_order() {
+    for json in [
+        POD,
+        r#"{"metadata":{"name":"a","uid":"u","resourceVersion":"1","labels":{"b":"c"},"namespace":"n"}}"#,
+        r#"{"metadata":{"name":"a","uid":"u","resourceVersion":"1"},"spec":{"namespace":"no"}}"#,
+        r#"{"data":{"metadata":{"name":"no"}},"metadata":{"name":"a","namespace":"n","ownerReferences":[{"uid":"no"}],"resourceVersion":"1","uid":"u"}}"#,
+    ] {
+        let Scanned { type_meta, name, namespace, uid, resource_version, .. } = scan_bare(json).unwrap();
+        let whole = Scanned { type_meta, name, namespace, uid, resource_version, ..Scanned::default() };
+        assert_eq!(identify(json.as_bytes()), Ok(whole), "{json}");
+    }
+    let (head, _) = POD.split_once(r#","labels""#).unwrap();
+    assert_eq!(identify(head.as_bytes()), identify(POD.as_bytes()), "the rest is not looked at");
+}

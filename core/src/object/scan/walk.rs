@@ -11,6 +11,7 @@ pub(super) struct Walk<'a, 'p> {
     paths: &'p FieldPaths,
     found: Scanned<'a>,
     has_unsorted_labels: bool,
+    stops_at_identity: bool,
 }
 
 /// Where in the object a value stands.
@@ -26,7 +27,7 @@ enum Place {
 impl<'a, 'p> Walk<'a, 'p> {
     pub(super) fn new(cursor: Cursor<'a>, paths: &'p FieldPaths) -> Self {
         let found = Scanned { fields: vec![None; paths.len()], ..Scanned::default() };
-        Self { cursor, paths, found, has_unsorted_labels: false }
+        Self { cursor, paths, found, has_unsorted_labels: false, stops_at_identity: false }
     }
 
     pub(super) fn run(mut self) -> Result<Scanned<'a>, ScanError> {
@@ -39,6 +40,20 @@ impl<'a, 'p> Walk<'a, 'p> {
             sort_labels(&mut self.found.labels);
         }
         Ok(self.found)
+    }
+
+    /// Goes as far as it takes to know which version of which object it is.
+    pub(super) fn identify(mut self) -> Result<Scanned<'a>, ScanError> {
+        self.stops_at_identity = true;
+        self.object(Place::Root, None)?;
+        let Scanned { type_meta, name, namespace, uid, resource_version, .. } = self.found;
+        Ok(Scanned { type_meta, name, namespace, uid, resource_version, ..Scanned::default() })
+    }
+
+    /// That an object has no namespace is known at the end of its metadata.
+    fn is_identified(&self) -> bool {
+        let Scanned { metadata, name, namespace, uid, resource_version, .. } = &self.found;
+        !metadata.is_empty() || [name, namespace, uid, resource_version].iter().all(|text| !text.is_empty())
     }
 
     fn object(&mut self, place: Place, node: Option<&Node>) -> Result<(), ScanError> {
@@ -56,6 +71,9 @@ impl<'a, 'p> Walk<'a, 'p> {
             let key = self.cursor.text(key);
             let child_place = place.child(&key.value);
             self.value(child_place, node.and_then(|node| node.key(&key.value)))?;
+            if self.stops_at_identity && self.is_identified() {
+                break;
+            }
             has_more = self.cursor.more(b'}')?;
             if let Some(seen) = places.get_mut(count) {
                 *seen = child_place;

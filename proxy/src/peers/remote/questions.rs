@@ -34,7 +34,7 @@ impl RemoteMirror {
             let mut whole = SnapshotChunk { objects: Vec::new(), next: None };
             while let Some(piece) = pieces.message().await.map_err(|error| self.lost(&error))? {
                 let piece =
-                    ListAnswer::read(piece, &ObjectSchema::bare()).map_err(|error| self.lost(&error))?;
+                    ListAnswer::read(piece, &ObjectSchema::identity()).map_err(|error| self.lost(&error))?;
                 match piece {
                     ListAnswer::Unanswered(unanswered) => return Err(unanswered),
                     ListAnswer::Chunk(SnapshotChunk { objects, next }) => {
