@@ -64,7 +64,8 @@ pub struct Turn {
     drain: Drain,
     number: u64,
     call: oneshot::Receiver<()>,
-    moment: Option<Moment>,
+    /// Boxed: every watch would have room for it.
+    moment: Option<Box<Moment>>,
 }
 
 /// When one watch is to end.
@@ -135,7 +136,7 @@ impl Drain {
     /// A part in the drain for a watch.
     pub fn turn(&self) -> Turn {
         let (call, number, period) = self.enter();
-        Turn { drain: self.clone(), number, call, moment: period.map(Period::draw) }
+        Turn { drain: self.clone(), number, call, moment: period.map(Period::draw).map(Box::new) }
     }
 
     fn enter(&self) -> (oneshot::Receiver<()>, u64, Option<Period>) {
@@ -185,7 +186,7 @@ impl Turn {
     /// Whether the watch is to end now.
     pub fn has_come(&mut self) -> bool {
         self.look();
-        self.moment.is_some_and(|moment| Instant::now() >= moment.at)
+        self.moment.as_ref().is_some_and(|moment| Instant::now() >= moment.at)
     }
 
     /// Waits until the watch is to end.
@@ -226,7 +227,7 @@ impl Turn {
 
     /// When the watch is to end, for one that has a timer of its own.
     pub fn moment(&self) -> Option<Instant> {
-        self.moment.map(|moment| moment.at)
+        self.moment.as_ref().map(|moment| moment.at)
     }
 
     fn look(&mut self) {
@@ -240,7 +241,7 @@ impl Turn {
         let (call, number, period) = self.drain.enter();
         self.call = call;
         self.number = number;
-        self.moment = period.map(Period::draw);
+        self.moment = period.map(Period::draw).map(Box::new);
     }
 }
 

@@ -56,7 +56,7 @@ struct Sending {
     /// Who watches.
     guest: Option<Guest>,
     /// What it pays for the state, while that is sent.
-    bill: Option<Bill>,
+    bill: Option<Box<Bill>>,
     /// Compresses the pieces.
     members: Option<Members>,
 }
@@ -70,7 +70,7 @@ pub fn watch(plan: WatchPlan) -> ProxyBody {
 pub(super) fn watch_of(plan: WatchPlan, (guest, is_packed): (&Guest, bool)) -> ProxyBody {
     let mut sending = Sending::new(plan);
     sending.members = is_packed.then(Members::default);
-    sending.bill = sending.plan.initial.is_some().then(|| guest.bill());
+    sending.bill = sending.plan.initial.is_some().then(|| Box::new(guest.bill()));
     sending.guest = Some(guest.clone());
     sending.body()
 }

@@ -37,7 +37,8 @@ pub struct Follower {
     cursor: ResourceVersion,
     /// The history that the cursor is of.
     history: Option<History>,
-    replay: Option<Replay>,
+    /// Boxed, as is all that an idle watch does not need.
+    replay: Option<Box<Replay>>,
 }
 
 /// What a client is to be given next.
@@ -202,10 +203,10 @@ impl Follower {
                 .enumerate()
                 .map(|(shard, slots)| (ShardIndex(shard), slots.intersection(&wanted)));
             let ranges = ranges.filter(|(_, slots)| !slots.is_empty());
-            Replay {
+            Box::new(Replay {
                 ranges: ranges.map(|(shard, slots)| (shard, slots, Progress::starting_at(cursor))).collect(),
                 buffer: BTreeMap::new(),
-            }
+            })
         });
         let behind = replay.ranges.iter_mut().filter(|(_, _, progress)| {
             let position = progress.position();
