@@ -2,11 +2,16 @@
 //! as a WatchList, and is in sync when its initial events have ended. What each read is judged. Latency is the time from the
 //! beginning of the storm until a client is in sync, retries included.
 
+mod audit;
+
+use std::path::PathBuf;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use self::audit::AuditLog;
 use super::check::{Truth, WatchBegin, WatchCheck};
 use super::client::{Ask, Body, Client, Manner, RequestError};
 use super::collection::{Kind, Scope};
@@ -14,6 +19,7 @@ use super::reading::{EventKind, Lines, Memo};
 use super::report::{Figure, Row};
 use super::run::{Endpoint, RunError, Tally};
 use super::servers::Reading;
+use super::target::Target;
 use super::writer::Writer;
 
 /// A storm.
@@ -29,6 +35,8 @@ pub struct StormSettings {
     pub tokens: Vec<String>,
     /// How long the slowest may take.
     pub limit: Duration,
+    /// The audit log of the apiserver behind the endpoint, to count what reaches it.
+    pub audit_log: Option<PathBuf>,
 }
 
 /// One client in a storm.
@@ -63,9 +71,26 @@ impl StormSettings {
         let scopes = self.scopes(&truth)?;
         let targets = endpoint.targets(&self.tokens)?;
         let writer = Writer::new(client, truth);
-        let before = endpoint.reading()?;
+        let unreadable = |error| RunError::Unfit(format!("the audit log cannot be read: {error}"));
+        let log = OptionFuture::from(self.audit_log.as_deref().map(AuditLog::from_now)).await;
+        let log = log.transpose().map_err(unreadable)?;
+        let (before, began) = (endpoint.reading()?, Instant::now());
+        let all = self.rush(endpoint, (&targets, &scopes), began).await?;
+        let mut row = self.row(endpoint, (began, &before), (&all, &writer)).await?;
+        if let Some(log) = log {
+            row.figures.extend(log.figures(self.kind).await.map_err(unreadable)?);
+        }
+        Ok(row)
+    }
+
+    /// Starts all clients, and waits until they are in sync.
+    async fn rush(
+        &self,
+        endpoint: &Endpoint,
+        (targets, scopes): (&[Target], &[Scope]),
+        began: Instant,
+    ) -> Result<Vec<Synced>, RunError> {
         let (outcomes, mut come) = mpsc::channel(self.clients.max(1));
-        let began = Instant::now();
         for number in 0..self.clients {
             let target = targets[number % targets.len()].clone();
             let manner = Manner { connections: 1, ..endpoint.manner };
@@ -90,7 +115,7 @@ impl StormSettings {
         if endpoint.lifecycle.is_stopping() {
             return Err(RunError::Stopped);
         }
-        self.row(endpoint, (began, &before), (&all, &writer)).await
+        Ok(all)
     }
 
     async fn row(

@@ -16,7 +16,14 @@ use crate::common::{Bed, plan, settings};
 
 fn storm(by_node: bool, tokens: &[&str]) -> StormSettings {
     let tokens = tokens.iter().map(|token| (*token).to_owned()).collect();
-    StormSettings { kind: Kind::Pods, clients: 20, by_node, tokens, limit: Duration::from_secs(60) }
+    StormSettings {
+        kind: Kind::Pods,
+        clients: 20,
+        by_node,
+        tokens,
+        limit: Duration::from_secs(60),
+        audit_log: None,
+    }
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! `weir bench storm`.
 
 use std::num::NonZeroU32;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -30,6 +31,9 @@ pub(super) struct StormArguments {
     /// How long the slowest may take.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration::parse)]
     limit: Duration,
+    /// The audit log of the apiserver behind the endpoint: counts the lists, watches, proofs and reviews that reach it.
+    #[arg(long, value_name = "FILE")]
+    audit_log: Option<PathBuf>,
 }
 
 // === impl StormArguments ===
@@ -38,8 +42,8 @@ impl StormArguments {
     /// The one measurement; a storm has no schedule.
     pub(super) fn measures(self) -> Result<(Vec<Measure>, Plan), Fault> {
         let tokens = self.tokens.read()?;
-        let Self { kind, clients, by_node, limit, .. } = self;
-        let settings = StormSettings { kind, clients: clients as usize, by_node, tokens, limit };
+        let Self { kind, clients, by_node, limit, audit_log, .. } = self;
+        let settings = StormSettings { kind, clients: clients as usize, by_node, tokens, limit, audit_log };
         let rate = Rate::new(f64::from(clients)).map_err(|error| Fault::usage("--clients", error))?;
         let plan = Plan { rate, duration: limit, most: None, burst: NonZeroU32::MIN };
         Ok((vec![Measure::Storm(settings)], plan))

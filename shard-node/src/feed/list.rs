@@ -21,7 +21,7 @@ use super::handle::FeedHandle;
 use super::request::{self, RequestError};
 
 /// Objects a page, and a part of one that is handed on.
-pub(super) const PAGE: usize = 500;
+pub const PAGE: usize = 500;
 /// How many times as many there are after each list that upstream could not finish, and at most.
 const LONGER: usize = 10;
 const LONGEST: usize = 500_000;

@@ -1,0 +1,148 @@
+//! What the apiserver saw of a storm, by its audit log: lines of JSON, each an `Event` of `audit.k8s.io/v1`.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Seek as _, SeekFrom};
+use std::path::Path;
+use std::time::Duration;
+
+use serde::Deserialize;
+use weir_shard_node::feed::list::PAGE;
+
+use crate::load::collection::Kind;
+use crate::load::report::Figure;
+
+/// A line is written a moment after its answer.
+const SETTLE: Duration = Duration::from_millis(200);
+
+/// The log from some moment on.
+pub(super) struct AuditLog(File);
+
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Seen {
+    lists: u32,
+    watches: u32,
+    proofs: u32,
+    reviews: u32,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Event {
+    stage: String,
+    verb: String,
+    #[serde(rename = "requestURI")]
+    request_uri: String,
+    #[serde(default)]
+    user_agent: String,
+    #[serde(default)]
+    object_ref: ObjectReference,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ObjectReference {
+    resource: String,
+}
+
+// === impl AuditLog ===
+
+impl AuditLog {
+    /// From behind what has been answered so far.
+    pub(super) async fn from_now(path: &Path) -> io::Result<Self> {
+        let mut file = File::open(path)?;
+        tokio::time::sleep(SETTLE).await;
+        file.seek(SeekFrom::End(0))?;
+        Ok(Self(file))
+    }
+
+    /// The requests about a kind that were answered since, and all reviews.
+    pub(super) async fn figures(self, kind: Kind) -> io::Result<[Figure; 4]> {
+        tokio::time::sleep(SETTLE).await;
+        let Seen { lists, watches, proofs, reviews } = Seen::read(BufReader::new(self.0), &kind.to_string())?;
+        let counts = [
+            ("upstream lists", lists),
+            ("upstream watches", watches),
+            ("upstream proofs", proofs),
+            ("upstream reviews", reviews),
+        ];
+        Ok(counts.map(|(what, count)| Figure { what, value: count.into() }))
+    }
+}
+
+// === impl Seen ===
+
+impl Seen {
+    /// The last line may be half written.
+    fn read(mut log: impl BufRead, resource: &str) -> io::Result<Self> {
+        let (mut seen, mut line) = (Self::default(), Vec::new());
+        while log.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
+            seen.count(&serde_json::from_slice(&line)?, resource);
+            line.clear();
+        }
+        Ok(seen)
+    }
+
+    /// A watch counts when it begins, a list with its first page.
+    fn count(&mut self, event: &Event, resource: &str) {
+        let about = event.object_ref.resource.as_str();
+        match (event.verb.as_str(), event.stage.as_str()) {
+            ("create", "ResponseComplete") if about.ends_with("reviews") => self.reviews += 1,
+            _ if about != resource || event.parameter("continue").is_some() => {}
+            ("watch", "ResponseStarted") => self.watches += 1,
+            ("list", "ResponseComplete") if event.is_proof() => self.proofs += 1,
+            ("list", "ResponseComplete") => self.lists += 1,
+            _ => {}
+        }
+    }
+}
+
+// === impl Event ===
+
+impl Event {
+    /// A list of weir's own in other pages than those that fill a mirror. A filling that upstream could not finish is repeated
+    /// in longer ones, and counts as a list only the first time.
+    fn is_proof(&self) -> bool {
+        self.user_agent.starts_with("weir/") && self.parameter("limit") != Some(&PAGE.to_string())
+    }
+
+    fn parameter(&self, name: &str) -> Option<&str> {
+        let (_, query) = self.request_uri.split_once('?')?;
+        query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_request_counts_once_as_what_it_is() {
+        let (feed, done) = ("weir/1.0 (feed)", "ResponseComplete");
+        let lines = [
+            ("list", "RequestReceived", "pods", "limit=500", feed),
+            ("list", done, "pods", "limit=500", feed),
+            ("list", done, "pods", "limit=500&continue=a", feed),
+            ("list", done, "pods", "fieldSelector=spec.nodeName%3Da", "kubelet"),
+            ("list", done, "pods", "limit=1&fieldSelector=metadata.name%3Da", feed),
+            ("list", done, "pods", "limit=5000", feed),
+            ("list", done, "nodes", "", "kubelet"),
+            ("watch", "ResponseStarted", "pods", "watch=true", feed),
+            ("watch", done, "pods", "watch=true", feed),
+            ("create", done, "selfsubjectaccessreviews", "", "weir/1.0 (review)"),
+        ];
+        let lines = lines.map(|(verb, stage, resource, query, agent)| {
+            let (uri, about) = (format!("/api/v1/{resource}?{query}"), json!({"resource": resource}));
+            json!({"verb": verb, "stage": stage, "requestURI": uri, "userAgent": agent, "objectRef": about})
+                .to_string()
+        });
+        let seen = Seen::read((lines.join("\n") + "\n{\"verb").as_bytes(), "pods").unwrap();
+        assert_eq!(seen, Seen { lists: 2, watches: 1, proofs: 2, reviews: 1 });
+    }
+
+    #[test]
+    fn another_log_is_not_taken_for_one_without_requests() {
+        assert!(Seen::read(&b"{\"msg\":\"serving\"}\n"[..], "pods").is_err());
+    }
+}
