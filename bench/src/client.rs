@@ -22,6 +22,8 @@ use weir_upstream::TaskExecutor;
 
 use crate::served::TOKEN;
 
+const ANSWERED_BY: &str = "weir-answered-by";
+
 /// client-go lets so much of one stream be on its way, and does not bound the connection.
 const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 1 << 30;
@@ -83,6 +85,7 @@ impl Dialer {
                 let executor = TaskExecutor::new(self.lifecycle.clone(), "stream");
                 let mut builder = http2::Builder::new(executor);
                 builder
+                    .max_local_error_reset_streams(None)
                     .initial_stream_window_size(STREAM_WINDOW)
                     .initial_connection_window_size(CONNECTION_WINDOW);
                 let (sender, connection) = builder.handshake(stream).await?;
@@ -110,6 +113,15 @@ impl Dialer {
 impl Client {
     /// The answer to a GET that a mirror gave; anything else is an error here.
     pub async fn get(&mut self, path: &str) -> Result<Response<Incoming>> {
+        let response = self.ask(path).await?;
+        if !is_mirrored(&response) {
+            bail!("{path} was answered {} by {:?}", response.status(), response.headers().get(ANSWERED_BY));
+        }
+        Ok(response)
+    }
+
+    /// Whatever answer there is to a GET.
+    pub async fn ask(&mut self, path: &str) -> Result<Response<Incoming>> {
         let address = self.address;
         let (uri, host) = match self.sender {
             Sender::Http1(_) => (path.to_owned(), Some(address.to_string())),
@@ -120,15 +132,21 @@ impl Client {
             request = request.header("host", host);
         }
         let request = request.body(Empty::new())?;
-        let response = match &mut self.sender {
+        Ok(match &mut self.sender {
             Sender::Http1(sender) => sender.send_request(request).await?,
             Sender::Http2(sender) => sender.send_request(request).await?,
-        };
-        let by =
-            response.headers().get("weir-answered-by").and_then(|by| by.to_str().ok()).unwrap_or_default();
-        if !response.status().is_success() || by.split("; ").next() != Some("mirror") {
-            bail!("{path} was answered {} by {by:?}", response.status());
-        }
-        Ok(response)
+        })
     }
+
+    /// The same connection, for a request beside the others. Fails for HTTP/1.1.
+    pub fn share(&self) -> Result<Self> {
+        let Sender::Http2(sender) = &self.sender else { bail!("one request at a time") };
+        Ok(Self { address: self.address, sender: Sender::Http2(sender.clone()) })
+    }
+}
+
+/// Whether it is what was asked for, from a mirror.
+pub fn is_mirrored(response: &Response<Incoming>) -> bool {
+    let by = response.headers().get(ANSWERED_BY);
+    response.status().is_success() && by.is_some_and(|by| by.as_bytes().starts_with(b"mirror"))
 }

@@ -6,6 +6,7 @@ mod script;
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -36,12 +37,14 @@ pub struct Scripted {
     pub origin: Origin,
     /// A place for further files.
     pub files: Files,
+    lists: Arc<AtomicU64>,
     _handle: Handle,
 }
 
 #[derive(Clone)]
 struct Front {
     scripts: Vec<Arc<Script>>,
+    lists: Arc<AtomicU64>,
     sim: SendRequest<Incoming>,
     tls: TlsAcceptor,
     lifecycle: Lifecycle,
@@ -63,9 +66,21 @@ impl Scripted {
         let (tls, files) = (ServerTls::self_made()?, Files::new()?);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let origin = Origin::write(&files, listener.local_addr()?, &tls)?;
-        let front = Front { scripts, sim, tls: tls.config.into(), lifecycle: lifecycle.clone() };
+        let lists = Arc::<AtomicU64>::default();
+        let front = Front {
+            scripts,
+            lists: lists.clone(),
+            sim,
+            tls: tls.config.into(),
+            lifecycle: lifecycle.clone(),
+        };
         lifecycle.spawn("upstream", front.accept(listener));
-        Ok(Self { origin, files, _handle: handle })
+        Ok(Self { origin, files, lists, _handle: handle })
+    }
+
+    /// How many lists of whole collections were begun since this was last asked.
+    pub fn take_lists(&self) -> u64 {
+        self.lists.swap(0, Ordering::Relaxed)
     }
 }
 
@@ -103,7 +118,11 @@ impl Front {
         let number = |name| parameter(uri, name).and_then(|text| text.parse::<u64>().ok());
         let needed = |name| number(name).with_context(|| format!("{uri} lacks {name}"));
         Ok(match (parameter(uri, "watch"), parameter(uri, "fieldSelector")) {
-            (None, None) => Some(whole(script.page(number("continue").unwrap_or(0), needed("limit")?))),
+            (None, None) => {
+                let from = number("continue").unwrap_or(0);
+                self.lists.fetch_add(u64::from(from == 0), Ordering::Relaxed);
+                Some(whole(script.page(from, number("limit").unwrap_or(u64::MAX))))
+            }
             (None, Some(_)) => Some(whole(script.empty_list())),
             (Some(_), None) => {
                 let from = needed("resourceVersion")?.saturating_sub(LISTED_AT.get());

@@ -11,6 +11,7 @@ mod large_cluster;
 mod matching;
 mod memory;
 mod node_memory;
+mod overload;
 mod readers;
 mod replay;
 mod rig;
@@ -40,7 +41,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 pub static MALLOC_CONF: &[u8] = b"background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0\0";
 
 /// The measurements, in the order in which they run.
-const ALL: [&str; 14] = [
+const ALL: [&str; 15] = [
     "decisions",
     "memory",
     "fan-in",
@@ -55,6 +56,7 @@ const ALL: [&str; 14] = [
     "curves",
     "large-cluster",
     "throughput",
+    "overload",
 ];
 
 fn main() -> ExitCode {
@@ -105,6 +107,7 @@ fn one(name: &str, rest: &[String]) -> Result<bool> {
             "curves" => curves::measure(Scale::read(rest)?).await,
             "large-cluster" => large_cluster::measure(Scale::read(rest)?).await,
             "throughput" => throughput::measure(Scale::read(rest)?).await,
+            "overload" => overload::measure(rest).await,
             "weir" => rig::serve(rest).await,
             "watchers" => fan_in::watchers(rest).await,
             "readers" => readers::readers(rest).await,

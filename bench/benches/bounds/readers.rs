@@ -157,7 +157,7 @@ pub(crate) async fn readers(arguments: &[String]) -> Result<bool> {
     Ok(true)
 }
 
-async fn whole(mut body: Incoming) -> Result<u64> {
+pub(crate) async fn whole(mut body: Incoming) -> Result<u64> {
     let mut bytes = 0;
     while let Some(frame) = body.frame().await {
         bytes += frame?.data_ref().map_or(0, |data| data.len() as u64);
@@ -166,7 +166,7 @@ async fn whole(mut body: Incoming) -> Result<u64> {
 }
 
 /// Reads no faster than the speed allows.
-async fn slowly(mut body: Incoming, count: Arc<AtomicU64>) {
+pub(crate) async fn slowly(mut body: Incoming, count: Arc<AtomicU64>) {
     let (begun, mut bytes) = (Instant::now(), 0);
     while let Some(Ok(frame)) = body.frame().await {
         let length = frame.data_ref().map_or(0, |data| data.len() as u64);

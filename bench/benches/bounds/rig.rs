@@ -14,8 +14,7 @@ use weir_bench::cpu::{self, Share};
 use weir_bench::scripted::{Resource, Script, Scripted, Shape};
 use weir_daemon::{Lifecycle, StopCause};
 
-use self::server::Server;
-pub(crate) use self::server::{Kept, serve};
+pub(crate) use self::server::{Held, Kept, Server, serve};
 use self::watchers::Heard;
 
 /// How often it is looked whether watchers have caught up. They wake nobody, which would cost as much as their reading.

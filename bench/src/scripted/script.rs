@@ -45,6 +45,7 @@ pub struct Script {
     type_fields: String,
     settings: String,
     released: watch::Sender<u64>,
+    is_frozen: watch::Sender<bool>,
 }
 
 /// What a watcher has to receive next.
@@ -89,8 +90,14 @@ impl Script {
         const SETTING: &str = r#",{"name":"SETTING","value":"0123456789abcdef0123456789abcdef"}"#;
         let version = resource.mirror().resource.api_version();
         let type_fields = format!(r#""kind":"{}","apiVersion":"{version}","#, resource.kind);
-        let bare =
-            Self { resource, shape, type_fields, settings: String::new(), released: watch::Sender::new(0) };
+        let bare = Self {
+            resource,
+            shape,
+            type_fields,
+            settings: String::new(),
+            released: watch::Sender::new(0),
+            is_frozen: watch::Sender::new(false),
+        };
         let mut object = String::new();
         bare.push_fields(&mut object, 0, LISTED_AT.get());
         let settings = SETTING.repeat(shape.bytes.saturating_sub(object.len()).div_ceil(SETTING.len()));
@@ -105,6 +112,11 @@ impl Script {
     /// Lets updates happen until there were so many.
     pub fn release(&self, updates: u64) {
         self.released.send_if_modified(|released| std::mem::replace(released, updates) != updates);
+    }
+
+    /// Holds back what happens from its watches, or lets it go. Lists tell the revision all the same.
+    pub fn set_frozen(&self, is_frozen: bool) {
+        self.is_frozen.send_replace(is_frozen);
     }
 
     /// The path of a watcher's watch, and what has to come in it. Watchers take the nodes in turn, if there are several.
@@ -124,7 +136,7 @@ impl Script {
 
     /// A page of the list before the first update.
     pub(super) fn page(&self, from: u64, limit: u64) -> String {
-        let (end, mut items) = ((from + limit).min(self.shape.objects), String::new());
+        let (end, mut items) = (from.saturating_add(limit).min(self.shape.objects), String::new());
         for number in from..end {
             items.push_str(if number == from { "{" } else { ",{" });
             self.push_fields(&mut items, number, LISTED_AT.get());
@@ -143,6 +155,7 @@ impl Script {
     pub(super) async fn lines(&self, from: u64) -> (String, u64) {
         let mut released = self.released.subscribe();
         let end = *released.wait_for(|released| *released > from).await.expect("the sender is part of this");
+        self.is_frozen.subscribe().wait_for(|is_frozen| !is_frozen).await.expect("so is this one");
         let (mut lines, mut next) = (String::new(), from);
         while next < end && lines.len() < PIECE_BYTES {
             self.push_line(&mut lines, next);

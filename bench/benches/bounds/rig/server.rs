@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use weir_bench::cpu;
 use weir_bench::load::servers::ServerPid;
+use weir_bench::memory::Memory;
 use weir_bench::scripted::Resource;
 use weir_bench::served::Weir;
 use weir_bench::simulated::Origin;
@@ -26,7 +27,7 @@ pub(crate) enum Kept {
 }
 
 /// Where weir runs.
-pub(super) enum Server {
+pub(crate) enum Server {
     Apart(Worker),
     Here(Weir),
 }
@@ -37,6 +38,17 @@ pub(super) struct State {
     pub(super) rss: usize,
     pub(super) hubs: u64,
     pub(super) window: u64,
+}
+
+/// What weir has to give back.
+#[derive(Clone, Copy)]
+pub(crate) struct Held {
+    /// Allocated bytes.
+    pub(crate) heap: usize,
+    pub(crate) tasks: u64,
+    /// File descriptors.
+    pub(crate) files: u64,
+    pub(crate) hubs: u64,
 }
 
 // === impl Kept ===
@@ -54,7 +66,7 @@ impl Kept {
 
 impl Server {
     /// Starts the process, which writes its CA to a file; with its address.
-    pub(super) async fn apart(load: &Load, origin: &Origin, ca_file: &Path) -> Result<(Self, SocketAddr)> {
+    pub(crate) async fn apart(load: &Load, origin: &Origin, ca_file: &Path) -> Result<(Self, SocketAddr)> {
         let mut arguments = vec![
             origin.kubeconfig.display().to_string(),
             origin.url.clone(),
@@ -77,7 +89,16 @@ impl Server {
         Ok(State { cpu: Duration::from_micros(micros), rss: rss as usize, hubs, window })
     }
 
-    pub(super) async fn end(self) -> Result<()> {
+    /// Takes processor time.
+    pub(crate) async fn held(&mut self) -> Result<Held> {
+        let Self::Apart(worker) = self else { bail!("weir has no process of its own") };
+        let [heap, tasks, files, hubs] = worker.ask("held").await?[..] else {
+            bail!("four numbers were due")
+        };
+        Ok(Held { heap: heap as usize, tasks, files, hubs })
+    }
+
+    pub(crate) async fn end(self) -> Result<()> {
         match self {
             Self::Apart(worker) => worker.end().await,
             Self::Here(_) => Ok(()),
@@ -97,10 +118,18 @@ pub(crate) async fn serve(arguments: &[String]) -> Result<bool> {
     let weir = Weir::start(&origin, &ids, (shards.parse()?, bounds), &Lifecycle::new()).await?;
     std::fs::write(ca_file, &weir.ca_pem)?;
     say(&format!("listens {}", weir.address))?;
-    while next_told().await?.is_some() {
-        say(&format!("state {}", numbers(&weir)?.map(|number| number.to_string()).join(" ")))?;
+    while let Some(word) = next_told().await? {
+        let numbers = if word == "held" { held(&weir)? } else { numbers(&weir)? };
+        say(&format!("{word} {}", numbers.map(|number| number.to_string()).join(" ")))?;
     }
     Ok(true)
+}
+
+fn held(weir: &Weir) -> Result<[u64; 4]> {
+    let tasks = tokio::runtime::Handle::current().metrics().num_alive_tasks();
+    let hubs = weir.mirrors.iter().map(|mirror| mirror.fanout().interests()).sum();
+    Ok([Memory::now()?.heap, tasks, std::fs::read_dir("/proc/self/fd")?.count(), hubs]
+        .map(|count| count as u64))
 }
 
 /// Resident bytes are the kernel's running count: adding up pages would take time that is then counted.

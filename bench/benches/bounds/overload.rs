@@ -1,0 +1,148 @@
+//! What has brought down other watch caches, at the size at which it did. The tests of the same names are smaller, and judge
+//! neither memory nor time. Names of cases may follow that of the measurement.
+
+mod lists;
+mod watches;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use futures_util::future::try_join_all;
+use tokio::time::{Instant, interval, sleep_until};
+use weir_bench::client::{Client, Dialer, Protocol};
+use weir_bench::memory::Mega;
+use weir_bench::report::{Table, Verdict};
+use weir_bench::scripted::{Resource, Script, Scripted, Shape};
+use weir_daemon::{Lifecycle, StopCause};
+
+use crate::rig::{Load, Server};
+
+/// Each with the number of its pods, and their size.
+const CASES: [(&str, u64, usize); 6] = [
+    ("ov01", 10_000, 1_000),
+    ("ov02", 8_000, 400),
+    ("ov04", 20_000, 10_000),
+    ("ov06", 20_000, 10_000),
+    ("ov08", 50_000, 1_000),
+    ("ov12", 100_000, 1_000),
+];
+/// No case takes as long unless something hangs.
+const LIMIT: Duration = Duration::from_secs(420);
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// Upstream, and the way to a weir in front of it.
+struct Stage {
+    script: Arc<Script>,
+    upstream: Scripted,
+    dialer: Dialer,
+    lifecycle: Lifecycle,
+}
+
+/// So many things at a steady rate.
+#[derive(Clone, Copy)]
+struct Schedule {
+    begun: Instant,
+    a_second: u64,
+    count: u64,
+}
+
+/// Runs the cases that are named, or all.
+pub(crate) async fn measure(names: &[String]) -> Result<bool> {
+    if let Some(name) = names.iter().find(|name| CASES.iter().all(|(known, ..)| known != name)) {
+        bail!("there is no case {name:?}");
+    }
+    weir_daemon::limits::raise_open_files()?;
+    let mut table = Table::new("overload")?;
+    for (name, objects, bytes) in CASES {
+        if names.is_empty() || names.iter().any(|wanted| wanted == name) {
+            let run = Box::pin(run(name, Shape { objects, bytes, nodes: 1 }, &mut table));
+            tokio::time::timeout(LIMIT, run).await.context(name)?.context(name)?;
+        }
+    }
+    Ok(table.holds())
+}
+
+async fn run(name: &str, shape: Shape, table: &mut Table) -> Result<()> {
+    let (stage, mut weir) = Stage::start(shape).await?;
+    match name {
+        "ov01" => watches::stuck(&stage, &mut weir, table).await?,
+        "ov02" => watches::burst(&stage, &mut weir, table).await?,
+        "ov04" => lists::frozen(&stage, &mut weir, table).await?,
+        "ov06" => lists::slow(&stage, &mut weir, table).await?,
+        "ov08" => watches::aborted(&stage, &mut weir, table).await?,
+        "ov12" => lists::beside_states(&stage, table).await?,
+        other => bail!("{other} is not written"),
+    }
+    stage.lifecycle.stop(StopCause::Asked);
+    weir.end().await
+}
+
+// === impl Stage ===
+
+impl Stage {
+    async fn start(shape: Shape) -> Result<(Self, Server)> {
+        let (script, lifecycle) = (Arc::new(Script::new(Resource::PODS, shape)), Lifecycle::new());
+        let upstream = Scripted::start(vec![script.clone()], &lifecycle).await?;
+        let ca_file = upstream.files.directory().join("weir-ca.pem");
+        let (weir, address) = Server::apart(&Load::USUAL, &upstream.origin, &ca_file).await?;
+        let dialer = Dialer::new(address, &ca_file, lifecycle.clone())?;
+        upstream.take_lists();
+        Ok((Self { script, upstream, dialer, lifecycle }, weir))
+    }
+
+    async fn connect(&self, count: usize, protocol: Protocol) -> Result<Vec<Client>> {
+        try_join_all((0..count).map(|_| self.dialer.connect(protocol))).await
+    }
+
+    async fn write(&self, updates: Schedule) -> Result<()> {
+        for update in 0..updates.count {
+            sleep_until(updates.due(update)).await;
+            self.script.release(update + 1);
+        }
+        Ok(())
+    }
+
+    fn judge_lists(&self, table: &mut Table, most: u64) -> Result<()> {
+        let lists = self.upstream.take_lists();
+        table.bound(
+            "… lists at upstream",
+            (&lists.to_string(), &most.to_string()),
+            Verdict::of(lists <= most),
+        )
+    }
+}
+
+// === impl Schedule ===
+
+impl Schedule {
+    fn from_now(a_second: u64, seconds: u64) -> Self {
+        Self { begun: Instant::now(), a_second, count: a_second * seconds }
+    }
+
+    fn due(self, number: u64) -> Instant {
+        self.begun + Duration::from_micros(number * 1_000_000 / self.a_second)
+    }
+
+    fn end(self) -> Instant {
+        self.due(self.count)
+    }
+}
+
+/// By how many bytes weir's heap is larger than now, at most, until then.
+async fn growth(weir: &mut Server, until: Instant) -> Result<usize> {
+    let (before, mut looks) = (weir.held().await?.heap, interval(LOOK_EVERY));
+    let mut most = before;
+    while looks.tick().await < until {
+        most = most.max(weir.held().await?.heap);
+    }
+    Ok(most - before)
+}
+
+fn bytes_within(table: &mut Table, what: &str, (bytes, most): (usize, usize)) -> Result<()> {
+    table.bound(what, (&Mega(bytes).to_string(), &Mega(most).to_string()), Verdict::of(bytes <= most))
+}
+
+fn time_within(table: &mut Table, what: &str, (took, most): (Duration, Duration)) -> Result<()> {
+    table.bound(what, (&format!("{took:.1?}"), &format!("{most:?}")), Verdict::of_timing(took <= most))
+}

@@ -1,0 +1,125 @@
+//! Watchers that do not read, cannot keep up, or leave at once.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use hdrhistogram::Histogram;
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use tokio::time::{Instant, sleep};
+use weir_bench::client::{Client, Protocol};
+use weir_bench::report::{Table, Verdict};
+
+use super::{LOOK_EVERY, Schedule, Stage, bytes_within, growth, time_within};
+use crate::rig::{Held, Server};
+
+/// 100 watchers read and 5 do not, at 1,000 updates a second for five minutes.
+pub(super) async fn stuck(stage: &Stage, weir: &mut Server, table: &mut Table) -> Result<()> {
+    let healthy = open(stage, (10, 10), Protocol::Http2).await?;
+    let files = weir.held().await?.files;
+    let _stuck = (open(stage, (3, 1), Protocol::Http1).await?, open(stage, (2, 1), Protocol::Http2).await?);
+    let updates = Schedule::from_now(1_000, 300);
+    let grown = async {
+        // By then the window is full.
+        let filling = growth(weir, updates.due(updates.count / 3)).await?;
+        let grown = growth(weir, updates.end() - Duration::from_secs(2)).await?;
+        Ok((filling, grown, weir.held().await?.files.saturating_sub(files)))
+    };
+    let ((), late, (filling, grown, left)) =
+        tokio::try_join!(stage.write(updates), follow(stage, healthy, updates), grown)?;
+    let what = "ov01: 100 watchers beside 5 that do not read, 1,000 updates/s for 5 min, none lost: p99";
+    time_within(
+        table,
+        what,
+        (Duration::from_micros(late.value_at_quantile(0.99)), Duration::from_millis(100)),
+    )?;
+    table.bound("… of the 5, still connected", (&left.to_string(), "0"), Verdict::of(left == 0))?;
+    // The window takes some 125 MB. A queue for each of the 5 would take 75 MB.
+    bytes_within(table, "… heap added in the first 100 s", (filling, 175_000_000))?;
+    bytes_within(table, "… heap added in the last 200 s", (grown, 10_000_000))
+}
+
+/// 10,000 updates in two seconds, for 1,000 watchers of everything.
+pub(super) async fn burst(stage: &Stage, weir: &mut Server, table: &mut Table) -> Result<()> {
+    let watches = open(stage, (100, 10), Protocol::Http2).await?;
+    let updates = Schedule::from_now(5_000, 2);
+    let grown = growth(weir, updates.end() + Duration::from_secs(10));
+    let ((), late, grown) = tokio::try_join!(stage.write(updates), follow(stage, watches, updates), grown)?;
+    let what = "ov02: 10,000 updates in 2 s to 1,000 watchers, no stream ended: the latest after";
+    table.figure(what, &format!("{:.1?}", Duration::from_micros(late.max())))?;
+    bytes_within(table, "… heap added, for 4.5 GB of events", (grown, 250_000_000))?;
+    stage.judge_lists(table, 0)
+}
+
+/// 5,000 watches are left 20 ms after their state has begun.
+pub(super) async fn aborted(stage: &Stage, weir: &mut Server, table: &mut Table) -> Result<()> {
+    let kept = stage.dialer.connect(Protocol::Http2).await?;
+    // What is made once, for the first reader of each object and for the first review, is no leak.
+    crate::readers::whole(kept.share()?.get("/api/v1/pods?resourceVersion=0").await?.into_body()).await?;
+    let before = weir.held().await?;
+    stream::iter(0..5_000).map(Ok).try_for_each_concurrent(50, |number| abort(stage, &kept, number)).await?;
+    let more = |now: Held| {
+        [(now.tasks, before.tasks), (now.files, before.files), (now.hubs, before.hubs)]
+            .map(|(now, then)| now.saturating_sub(then))
+    };
+    let (deadline, mut after) = (Instant::now() + Duration::from_secs(30), weir.held().await?);
+    while more(after) != [0; 3] && Instant::now() < deadline {
+        sleep(LOOK_EVERY).await;
+        after = weir.held().await?;
+    }
+    let what = "ov08: 5,000 watches of 50,000 objects left after 20 ms: tasks, files, hubs that stay";
+    table.bound(
+        what,
+        (&format!("{:?}", more(after)), "none after 30 s"),
+        Verdict::of(more(after) == [0; 3]),
+    )?;
+    bytes_within(table, "… heap that stays", (after.heap.saturating_sub(before.heap), 5_000_000))
+}
+
+/// In turn: a socket is closed with unread bytes, a connection of HTTP/2 is ended, a stream is reset.
+async fn abort(stage: &Stage, kept: &Client, number: usize) -> Result<()> {
+    let mut client = match number % 3 {
+        0 => stage.dialer.connect(Protocol::Http1).await?,
+        1 => stage.dialer.connect(Protocol::Http2).await?,
+        _ => kept.share()?,
+    };
+    let _watch = client.get("/api/v1/pods?watch=1&resourceVersion=0").await?;
+    sleep(Duration::from_millis(20)).await;
+    Ok(())
+}
+
+/// Watches of all updates: so many connections with so many each.
+pub(super) async fn open(
+    stage: &Stage,
+    (connections, each): (usize, usize),
+    protocol: Protocol,
+) -> Result<Vec<Incoming>> {
+    let (path, mut watches) = (stage.script.watch(0).0, Vec::new());
+    for mut client in stage.connect(connections, protocol).await? {
+        for _ in 0..each {
+            watches.push(client.get(&path).await?.into_body());
+        }
+    }
+    Ok(watches)
+}
+
+/// How late deliveries were, in microseconds. Fails unless each watch brings each update, once and in order.
+pub(super) async fn follow(
+    stage: &Stage,
+    watches: Vec<Incoming>,
+    updates: Schedule,
+) -> Result<Histogram<u64>> {
+    let read = watches.into_iter().map(async |mut watch| {
+        let (mut expected, mut heard, mut late) = (stage.script.watch(0).1, 0, Histogram::<u64>::new(2)?);
+        while heard < updates.count {
+            let piece = watch.frame().await.context("a watch was ended")??.into_data().unwrap_or_default();
+            let events = expected.take(&piece)?;
+            late.record_n(updates.due(heard).elapsed().as_micros() as u64, events)?;
+            heard += events;
+        }
+        anyhow::Ok(late)
+    });
+    Ok(try_join_all(read).await?.into_iter().sum())
+}
