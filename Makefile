@@ -2,6 +2,7 @@
 .PHONY: dev build check test test-fast test-real test-long fuzz bench bench-all bench-fresh bench-rights
 
 CARGO ?= cargo
+export VERSUS_DOCUMENT ?= $(CURDIR)/docs/performance.md
 
 dev: ## weir in front of a simulated cluster
 	$(CARGO) run --quiet --bin weir -- dev
@@ -32,7 +33,7 @@ test-long: ## more seeds, more faults, more requests
 fuzz: ## each target of fuzz/ for a minute, or for WEIR_FUZZ_SECONDS
 	fuzz/run.sh
 
-bench: ## eleven rows beside the real kube-apiserver: processor time for each answer
+bench: ## eleven rows beside the real kube-apiserver: processor time for each answer, written to docs/performance.md
 	$(CARGO) build --release --quiet --bin weir
 	WEIR_BIN=$(CURDIR)/target/release/weir tests/real/versus/run.sh
 

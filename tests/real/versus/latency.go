@@ -40,7 +40,7 @@ func (p *plane) latency(ctx context.Context) error {
 		return err
 	}
 	p50, p99 := added[len(added)/2].Seconds()*1e3, added[len(added)*99/100].Seconds()*1e3
-	fmt.Printf("| latency added to a delivery, %d updates/s: p50; p99 | %.2f; %.2f ms | 1; 5 ms | %s |\n",
+	fmt.Fprintf(p.out, "| latency added to a delivery, %d updates/s: p50; p99 | %.2f; %.2f ms | 1; 5 ms | %s |\n",
 		halfRate, p50, p99, verdict(p50 <= 1 && p99 <= 5, void))
 	return nil
 }

@@ -7,10 +7,10 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"regexp"
-	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -26,6 +26,7 @@ type settings struct {
 	topology string         // VERSUS_TOPOLOGY: "processes" for 4 shards and a proxy
 	rows     *regexp.Regexp // VERSUS_ROWS: which of them
 	more     bool           // VERSUS_MORE: not the main rows but the rest, on a cluster of 5,000 nodes
+	document string         // VERSUS_DOCUMENT: the Markdown file whose tables a run of all rows replaces
 }
 
 // plane is the control plane, filled.
@@ -33,6 +34,7 @@ type plane struct {
 	*cluster.Cluster
 	settings
 	upstream server
+	out      io.Writer // for the tables
 }
 
 // server is an endpoint as `weir bench` is told of it.
@@ -52,6 +54,9 @@ func main() {
 
 func readSettings() (settings, error) {
 	s := settings{pods: 10_000, topology: os.Getenv("VERSUS_TOPOLOGY"), more: os.Getenv("VERSUS_MORE") != ""}
+	if os.Getenv("VERSUS_ROWS") == "" && os.Getenv("VERSUS_PODS") == "" {
+		s.document = os.Getenv("VERSUS_DOCUMENT")
+	}
 	var err error
 	if text := os.Getenv("VERSUS_PODS"); text != "" {
 		if s.pods, err = strconv.Atoi(text); err != nil {
@@ -78,21 +83,29 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer c.Close()
-	p := &plane{Cluster: c, settings: s}
+	var tables strings.Builder
+	p := &plane{Cluster: c, settings: s, out: io.MultiWriter(os.Stdout, &tables)}
+	if err := p.measureAll(ctx, began); err != nil || s.document == "" {
+		return err
+	}
+	return publish(s.document, s.command(), tables.String())
+}
+
+func (p *plane) measureAll(ctx context.Context, began time.Time) error {
 	if err := p.fill(ctx); err != nil {
 		return err
 	}
-	fmt.Printf("%s, %d processors, %d pods on %d nodes, weir as %s; filled after %s.\n\n", time.Now().UTC().Format("2006-01-02 15:04 UTC"),
-		runtime.NumCPU(), s.pods, s.nodes(), s.title(), time.Since(began).Round(time.Second))
-	fmt.Println("| what | KB | kube-apiserver: ms each | weir (with the writes) | ratio (lowest - highest) | goal | |\n|---|---|---|---|---|---|---|")
+	fmt.Fprintf(p.out, "`%s` on %s; %s; %d pods on %d nodes, weir as %s.\n\n",
+		p.command(), began.UTC().Format("2006-01-02 15:04 UTC"), machine(), p.pods, p.nodes(), p.title())
+	fmt.Fprintln(p.out, "| what | KB | kube-apiserver: ms each | weir (with the writes) | ratio (lowest - highest) | goal | |\n|---|---|---|---|---|---|---|")
 	measure := p.mainRows
-	if s.more {
+	if p.more {
 		measure = p.rest
 	}
 	if err := measure(ctx); err != nil {
 		return err
 	}
-	fmt.Printf("\nAll of it took %s.\n", time.Since(began).Round(time.Second))
+	fmt.Fprintf(p.out, "\nAll of it took %s.\n", time.Since(began).Round(time.Second))
 	return nil
 }
 

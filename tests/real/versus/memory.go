@@ -73,7 +73,7 @@ func (p *plane) printResident(holders []holder, when string, goal float64, void 
 			return err
 		}
 		each := float64(resident-h.before) / float64(p.pods) / 1e3
-		fmt.Printf("| memory for a pod %s, %s | %.1f KB | %g KB | %s |\n", when, h.encoding, each, goal, verdict(each <= goal, void))
+		fmt.Fprintf(p.out, "| memory for a pod %s, %s | %.1f KB | %g KB | %s |\n", when, h.encoding, each, goal, verdict(each <= goal, void))
 	}
 	return nil
 }

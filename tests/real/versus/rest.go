@@ -14,7 +14,7 @@ func (p *plane) rest(ctx context.Context) error {
 	if err := p.moreRows(ctx); err != nil {
 		return err
 	}
-	fmt.Println("\n| what | measured | goal | |\n|---|---|---|---|")
+	fmt.Fprintln(p.out, "\n| what | measured | goal | |\n|---|---|---|---|")
 	for _, part := range []struct {
 		title   string
 		measure func(context.Context) error

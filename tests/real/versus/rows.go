@@ -57,7 +57,11 @@ type report struct {
 		Count, Bytes, Seconds float64
 		Void                  bool
 		Endpoint              string
-		Servers               []struct {
+		Figures               []struct {
+			What  string
+			Value float64
+		}
+		Servers []struct {
 			CPU float64 `json:"cpu_seconds"`
 		}
 	}
@@ -97,7 +101,7 @@ func (p *plane) print(ctx context.Context, both pair, rows ...row) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", r.title, err)
 		}
-		fmt.Println(line)
+		fmt.Fprintln(p.out, line)
 	}
 	return nil
 }

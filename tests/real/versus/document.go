@@ -1,0 +1,51 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"runtime"
+	"strings"
+)
+
+// endMark closes what a run replaces in a document; a comment with its command opens it.
+const endMark = "<!-- end -->"
+
+// command is what repeats a run.
+func (s settings) command() string {
+	switch {
+	case s.more:
+		return "make bench VERSUS_MORE=1"
+	case s.topology != "":
+		return "make bench VERSUS_TOPOLOGY=" + s.topology
+	}
+	return "make bench"
+}
+
+// machine is what Linux tells of it.
+func machine() string {
+	find := func(file, pattern string) string {
+		text, _ := os.ReadFile(file)
+		if found := regexp.MustCompile(pattern).FindSubmatch(text); found != nil {
+			return string(found[1])
+		}
+		return "(unknown)"
+	}
+	return fmt.Sprintf("%d cores of %s, Linux %s", runtime.NumCPU(),
+		find("/proc/cpuinfo", `model name\s*: (.+)`), find("/proc/sys/kernel/osrelease", `^(\d+\.\d+)`))
+}
+
+// publish puts tables in place of those that the same command wrote last time.
+func publish(file, command, tables string) error {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	mark := "<!-- " + command + " -->\n"
+	before, rest, _ := strings.Cut(string(text), mark)
+	old, after, found := strings.Cut(rest, endMark)
+	if !found || strings.Contains(old, "<!--") {
+		return fmt.Errorf("%s has no place between %q and %q", file, mark, endMark)
+	}
+	return os.WriteFile(file, []byte(before+mark+tables+endMark+after), 0o644)
+}
