@@ -26,6 +26,8 @@ use crate::simulated::{Origin, Simulated, mirror};
 
 /// weir's default.
 const SHARDS: usize = 4;
+/// Longer than any measurement: a scripted upstream lists only its first state, which a self-check takes for a restore.
+const CHECK_EVERY: Duration = Duration::from_secs(24 * 3_600);
 /// Loading takes a second or two; beyond this something is wrong.
 const LOAD_LIMIT: Duration = Duration::from_secs(60);
 
@@ -67,7 +69,9 @@ impl Weir {
         let upstream = origin.reach(lifecycle).await?;
         let policy = MirrorPolicy { named: ids.iter().map(MirrorId::group_resource).collect() };
         let backing = Backing::Local { shards, bounds, tick: None };
-        let mirrors = Arc::new(Mirrors::new(upstream.clone(), lifecycle.clone(), (policy, backing)));
+        let mirrors = Arc::new(
+            Mirrors::new(upstream.clone(), lifecycle.clone(), (policy, backing)).checked_every(CHECK_EVERY),
+        );
         tokio::time::timeout(LOAD_LIMIT, mirrors.start_named()).await.context("load the mirrors")??;
         let loaded = ids.iter().map(|id| ready(&mirrors, id)).collect::<Result<_>>()?;
         let tls = ClientTls::new(ListenerCertificate::Loopback, None)?;

@@ -53,13 +53,16 @@ pub(super) async fn burst(stage: &Stage, weir: &mut Server, table: &mut Table) -
     stage.judge_lists(table, 0)
 }
 
-/// 5,000 watches are left 20 ms after their state has begun.
+/// 5,000 watches are left 20 ms after their state has begun, twice. The second time is judged.
 pub(super) async fn aborted(stage: &Stage, weir: &mut Server, table: &mut Table) -> Result<()> {
     let kept = stage.dialer.connect(Protocol::Http2).await?;
-    // What is made once, for the first reader of each object and for the first review, is no leak.
-    crate::readers::whole(kept.share()?.get("/api/v1/pods?resourceVersion=0").await?.into_body()).await?;
+    let round =
+        || stream::iter(0..5_000).map(Ok).try_for_each_concurrent(50, |number| abort(stage, &kept, number));
+    // What the first round makes for good is no leak: threads for heavy clients, connections to upstream.
+    round().await?;
+    sleep(Duration::from_secs(5)).await;
     let before = weir.held().await?;
-    stream::iter(0..5_000).map(Ok).try_for_each_concurrent(50, |number| abort(stage, &kept, number)).await?;
+    round().await?;
     let more = |now: Held| {
         [(now.tasks, before.tasks), (now.files, before.files), (now.hubs, before.hubs)]
             .map(|(now, then)| now.saturating_sub(then))
