@@ -20,7 +20,7 @@ use super::caller::CallerKey;
 use super::metrics::{DecisionMetrics, How};
 use forgotten::Forgotten;
 
-/// Decisions that are remembered. 100,000 × 334 bytes, measured, are 33.5 MB. Where reasons are kept, their text comes to it.
+/// Decisions that are remembered. 100,000 × 368 bytes, measured, are 36.8 MB. Where reasons are kept, their text comes to it.
 pub const DECISIONS: u64 = 100_000;
 
 /// How long decisions count.
