@@ -6,7 +6,8 @@
 use std::path::PathBuf;
 use std::{env, error, fs};
 
-const FILES: [&str; 3] = ["weir/v1/common.proto", "weir/v1/feed.proto", "weir/v1/shard.proto"];
+const FILES: [&str; 4] =
+    ["weir/v1/common.proto", "weir/v1/feed.proto", "weir/v1/liveness.proto", "weir/v1/shard.proto"];
 
 /// Messages of which one encoding goes to many peers.
 const SHARED: [&str; 2] = ["FeedAnswer", "FromNode"];

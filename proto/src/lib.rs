@@ -12,6 +12,7 @@ pub mod feed;
 mod hello;
 mod interest;
 pub mod limits;
+pub mod liveness;
 mod mirror;
 mod parts;
 pub mod read;

@@ -9,7 +9,7 @@
 
 include!(concat!(env!("OUT_DIR"), "/messages/weir.v1.rs"));
 
-pub use services::{feed_client, feed_server, shard_client, shard_server};
+pub use services::{feed_client, feed_server, liveness_client, liveness_server, shard_client, shard_server};
 
 #[expect(
     unused_qualifications,

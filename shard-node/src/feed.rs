@@ -8,6 +8,7 @@ mod events;
 mod facts;
 mod failure;
 pub mod handle;
+pub(crate) mod health;
 pub mod list;
 pub mod metrics;
 mod pacing;

@@ -11,7 +11,9 @@ use weir_core::interest::Scope;
 use weir_core::message::{FeedMessage, ListChunk};
 use weir_core::mirror::MirrorFacts;
 use weir_core::{History, ResourceVersion, SourceId};
+use weir_proto::liveness::FeedReport;
 
+use super::health::FeedHealth;
 use super::list::PageSize;
 use super::metrics::FeedCounters;
 use super::prove::Questions;
@@ -48,6 +50,7 @@ pub struct FeedHandle {
     facts: watch::Sender<Option<Arc<MirrorFacts>>>,
     questions: Questions,
     counters: FeedCounters,
+    health: FeedHealth,
     page_size: PageSize,
     next_id: AtomicU64,
 }
@@ -71,6 +74,7 @@ impl FeedHandle {
             source: watch::Sender::new(None),
             facts: watch::Sender::new(None),
             counters: FeedCounters::default(),
+            health: FeedHealth::default(),
             page_size: PageSize::default(),
             next_id: AtomicU64::new(FIRST_GIVEN_ID),
         }
@@ -85,6 +89,18 @@ impl FeedHandle {
     /// What the feed counts.
     pub fn counters(&self) -> &FeedCounters {
         &self.counters
+    }
+
+    /// Whether the feed has a working watch, and how far it has read.
+    pub fn report(&self) -> FeedReport {
+        // The position is read last, so it covers everything that had arrived at the reported time.
+        let report = self.health.report();
+        self.look(|ring| FeedReport { history: ring.history(), position: ring.position(), ..report })
+    }
+
+    /// Where the reader records its watches and failures.
+    pub(super) fn health(&self) -> &FeedHealth {
+        &self.health
     }
 
     /// How long the pages of its lists are.
@@ -225,6 +241,7 @@ impl FeedHandle {
 
     /// Adds a chunk of the list that is being read once its readers have made room.
     pub(super) async fn push_list(&self, chunk: ListChunk) {
+        self.health.on_page();
         let message = FeedMessage::List(chunk);
         let bytes = ring::bytes_of(&message);
         let FeedMessage::List(chunk) = message else { return };

@@ -118,6 +118,7 @@ impl Reader {
             self.feed.change(Ring::disconnect);
             self.feed.set_source(None);
             let Err(error) = read else { continue };
+            self.feed.health().on_failure(&error);
             self.asking.refuse();
             self.resting.insert(instance, Instant::now() + error.retry_after().min(LONGEST_WAIT));
             let longest = self.plan.on_failed(instance);
@@ -293,6 +294,8 @@ impl Reader {
             Err(error) => return self.ended(instance, after, error),
         };
         debug!(resource = %self.spec.id.resource, instance = instance.0, %after, "watching");
+        let feed = self.feed.clone();
+        let _open = feed.health().on_watch_opened();
         self.feed.counters().watches.inc();
         self.plan.on_served();
         self.feed.set_source(Some(main.source()));
@@ -320,6 +323,7 @@ impl Reader {
     }
 
     fn state(&mut self, instance: InstanceIndex, statement: Statement<Change>) {
+        self.feed.health().on_event();
         if let Some(newest) = statement.events().last() {
             self.memory.on_change(newest);
         }

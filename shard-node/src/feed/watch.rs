@@ -13,14 +13,15 @@ use weir_core::object::watch_frame::WatchFrameError;
 use weir_core::object::watch_line::{WatchKind, WatchLineError};
 use weir_core::statement::{Malformed, SourceId, Statement};
 use weir_core::{Object, ResourceVersion};
+use weir_proto::limits::MAX_OBJECT_BYTES;
 use weir_upstream::Connection;
 
 use super::events::{Unread, UnreadableEvent};
 use super::request::{self, RequestError};
 use super::ring::statement_of;
 
-/// The longest event: an object that upstream can store, with what JSON adds to it.
-const MAX_EVENT: usize = 64 << 20;
+/// The longest event: the largest object and its envelope.
+const MAX_EVENT: usize = MAX_OBJECT_BYTES + (64 << 10);
 
 /// Why a watch ended otherwise than by its end.
 #[derive(Debug, thiserror::Error)]
@@ -37,8 +38,8 @@ pub enum WatchError {
     /// The same in protobuf.
     #[error("understand a frame of the watch")]
     Frame(#[from] WatchFrameError),
-    /// An event that does not end.
-    #[error("an event of more than {MAX_EVENT} bytes")]
+    /// An event whose object is too large to be mirrored.
+    #[error("an object of more than {MAX_OBJECT_BYTES} bytes")]
     LongEvent,
     /// An object that cannot be kept. It is never skipped.
     #[error("keep the object of an event")]
@@ -139,7 +140,10 @@ impl Watching {
         Ok(Some(statement))
     }
 
-    fn change(&self, object: &[u8], kind: ChangeKind) -> Result<Change, ObjectError> {
+    fn change(&self, object: &[u8], kind: ChangeKind) -> Result<Change, WatchError> {
+        if object.len() > MAX_OBJECT_BYTES {
+            return Err(WatchError::LongEvent);
+        }
         let object = Object::parse(object, &self.spec.schema)?;
         Ok(Change { rv: object.rv(), kind, object: Arc::new(object) })
     }
@@ -148,9 +152,15 @@ impl Watching {
 // === impl WatchError ===
 
 impl WatchError {
-    /// Whether upstream said something that is not known here: it can neither be kept nor be skipped, and would be said again.
+    /// Whether an event can be neither kept nor skipped. A new watch would repeat it, so only a list gets past it.
     pub fn is_beyond(&self) -> bool {
-        matches!(self, Self::Line(WatchLineError::UnknownType) | Self::Frame(WatchFrameError::UnknownType))
+        matches!(
+            self,
+            Self::Line(WatchLineError::UnknownType)
+                | Self::Frame(WatchFrameError::UnknownType)
+                | Self::LongEvent
+                | Self::Object(_)
+        )
     }
 
     /// How long upstream does not want to be asked again.

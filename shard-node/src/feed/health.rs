@@ -1,0 +1,155 @@
+//! Records whether a feed has a working watch. Only an open watch can mark the feed as working, so a code path that records
+//! nothing leaves it marked as not working.
+
+use std::error::Error;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use weir_proto::liveness::{FeedPhase, FeedReport};
+
+/// A watch that has sent nothing works once it has stayed open for this long.
+const WORKS_AFTER: Duration = Duration::from_secs(5);
+
+/// A feed counts as listing for this long after a page, which covers the time until the watch after the list works.
+const LISTING_FOR: Duration = Duration::from_secs(10);
+
+/// Errors quote upstream, and every report repeats the last one.
+const MAX_ERROR_CHARS: usize = 512;
+
+/// Whether one feed has a working watch.
+#[derive(Debug, Default)]
+pub(super) struct FeedHealth(Mutex<State>);
+
+/// Marks the main watch as open until it is dropped.
+#[derive(Debug)]
+#[must_use = "dropping it marks the watch as closed"]
+pub(super) struct OpenWatch<'a>(&'a FeedHealth);
+
+#[derive(Debug, Default)]
+struct State {
+    /// When the open watch began to work, or will; `None` if no watch is open.
+    works_from: Option<Instant>,
+    /// When the last working watch ended.
+    worked_until: Option<Instant>,
+    last_page: Option<Instant>,
+    /// The last error since a watch worked.
+    error: Option<String>,
+}
+
+/// An error and its sources on one line of bounded length.
+pub(crate) fn error_chain(error: &(dyn Error + 'static)) -> String {
+    let chain = std::iter::successors(Some(error), |&error| error.source());
+    let chain: Vec<_> = chain.map(ToString::to_string).collect();
+    chain.join(": ").chars().take(MAX_ERROR_CHARS).collect()
+}
+
+// === impl FeedHealth ===
+
+impl FeedHealth {
+    /// Upstream accepted the main watch.
+    pub(super) fn on_watch_opened(&self) -> OpenWatch<'_> {
+        self.0.lock().works_from = Some(Instant::now() + WORKS_AFTER);
+        OpenWatch(self)
+    }
+
+    /// An event or a bookmark arrived.
+    pub(super) fn on_event(&self) {
+        if let Some(works_from) = &mut self.0.lock().works_from {
+            *works_from = Instant::now();
+        }
+    }
+
+    /// A page of a list arrived.
+    pub(super) fn on_page(&self) {
+        self.0.lock().last_page = Some(Instant::now());
+    }
+
+    /// An attempt to read failed.
+    pub(super) fn on_failure(&self, error: &(dyn Error + 'static)) {
+        let error = error_chain(error);
+        let mut state = self.0.lock();
+        state.error = Some(error);
+        state.last_page = None;
+    }
+
+    /// The report, without history and position.
+    pub(super) fn report(&self) -> FeedReport {
+        let state = self.0.lock();
+        let phase = state.phase();
+        if phase == FeedPhase::Working {
+            return FeedReport { phase, since_working: Some(Duration::ZERO), ..FeedReport::default() };
+        }
+        let since_working = state.worked_until.map(|until| until.elapsed());
+        FeedReport { phase, since_working, error: state.error.clone(), ..FeedReport::default() }
+    }
+}
+
+// === impl OpenWatch ===
+
+impl Drop for OpenWatch<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.0.lock();
+        if state.phase() == FeedPhase::Working {
+            *state = State { worked_until: Some(Instant::now()), ..State::default() };
+        }
+        state.works_from = None;
+    }
+}
+
+// === impl State ===
+
+impl State {
+    fn phase(&self) -> FeedPhase {
+        match self.works_from {
+            Some(from) if from <= Instant::now() => FeedPhase::Working,
+            _ if self.last_page.is_some_and(|page| page.elapsed() < LISTING_FOR) => FeedPhase::Listing,
+            Some(_) => FeedPhase::Opening,
+            None if self.error.is_some() => FeedPhase::Failing,
+            None => FeedPhase::Connecting,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[tokio::test(start_paused = true)]
+    async fn a_watch_works_after_an_event_or_after_five_seconds() {
+        let health = FeedHealth::default();
+        let watch = health.on_watch_opened();
+        advance(4 * SECOND).await;
+        assert_eq!((health.report().phase, health.report().since_working), (FeedPhase::Opening, None));
+        advance(SECOND).await;
+        assert_eq!(health.report().since_working, Some(Duration::ZERO));
+        drop(watch);
+        let _watch = health.on_watch_opened();
+        advance(SECOND).await;
+        assert_eq!(health.report().since_working, Some(SECOND));
+        health.on_event();
+        assert_eq!(health.report().phase, FeedPhase::Working);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lists_and_watches_that_are_accepted_and_then_fail_reset_nothing() {
+        let health = FeedHealth::default();
+        let watch = health.on_watch_opened();
+        health.on_event();
+        drop(watch);
+        for _ in 0..5 {
+            health.on_page();
+            let watch = health.on_watch_opened();
+            advance(4 * SECOND).await;
+            drop(watch);
+            health.on_failure(&std::io::Error::other("reset"));
+        }
+        let report = health.report();
+        assert_eq!((report.phase, report.since_working), (FeedPhase::Failing, Some(20 * SECOND)));
+        assert_eq!(report.error.as_deref(), Some("reset"));
+    }
+}
