@@ -3,6 +3,7 @@
 //! wrong crate.
 
 pub mod accept;
+pub mod checksum;
 pub mod continue_token;
 mod go_text;
 pub mod hash;
@@ -18,6 +19,7 @@ pub mod query;
 pub mod release;
 pub mod rendezvous;
 pub mod request_info;
+pub mod request_target;
 pub mod resource;
 pub mod resource_version;
 pub mod selector;
@@ -27,10 +29,12 @@ pub mod statement;
 pub mod status;
 pub mod window;
 
+pub use checksum::Checksum;
 pub use hash::{HashRange, fnv1a64};
 pub use history::History;
 pub use mirror::MirrorId;
 pub use object::{Object, ObjectKey};
+pub use request_target::RequestTarget;
 pub use resource::{GroupResource, GroupVersionResource};
 pub use resource_version::ResourceVersion;
 pub use slot::{Slot, SlotSet};

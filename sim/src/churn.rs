@@ -63,6 +63,21 @@ struct Ids {
     gauges: ResourceId,
 }
 
+/// Names that the apiserver accepts for RBAC objects, among others, and that need escaping in a field selector or
+/// a URL. A churn names its gauges after them.
+pub const AWKWARD_NAMES: [&str; 10] = [
+    "hello world",
+    "cn=dev,ou=groups",
+    "dev+ci",
+    "a&watch=1",
+    "why?#not",
+    "back\\slash",
+    "=a!=b;c",
+    "system:\"quoted\"",
+    " größe ",
+    "{a}|[b]^<c>",
+];
+
 const APPS: [&str; 5] = ["shop", "search", "mail", "ledger", "thumbs"];
 
 /// At most so many names wait to come back; a name that finds no room comes back at once.
@@ -236,7 +251,10 @@ impl Churn {
         let namespace = self.namespaces[index % self.namespaces.len()].as_str();
         match resource {
             id if id == self.ids.nodes => StoreKey::new(None, &format!("node-{index}")),
-            id if id == self.ids.gauges => StoreKey::new(Some(namespace), &format!("gauge-{index}")),
+            id if id == self.ids.gauges => {
+                let prefix = AWKWARD_NAMES[index % AWKWARD_NAMES.len()];
+                StoreKey::new(Some(namespace), &format!("{prefix}-{index}"))
+            }
             _ => StoreKey::new(Some(namespace), &format!("settings-{index}")),
         }
     }

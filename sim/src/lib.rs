@@ -29,7 +29,7 @@ mod watching;
 mod write;
 
 pub use catalog::{Caching, Catalog, Origin, ResourceId, ResourceInfo, Scope};
-pub use churn::{Churn, ChurnHandle, ChurnShape, gauges};
+pub use churn::{AWKWARD_NAMES, Churn, ChurnHandle, ChurnShape, gauges};
 pub use cluster::{Cluster, ClusterConfig, Record};
 pub use fault::{Effect, Fault, FaultPlan, Fits, Frozen, InstanceId, PlanShape, Rule, Upheaval};
 pub use http::{Handle, Listen};

@@ -11,9 +11,7 @@ use http_body_util::BodyExt;
 use weir_core::interest::Interest;
 use weir_core::mirror::MirrorSpec;
 use weir_core::object::list_reader::{ListEnvelope, ListReader};
-use weir_core::query::escape;
-use weir_core::{Object, ResourceVersion, Status};
-use weir_shard_node::feed::request::collection;
+use weir_core::{Object, RequestTarget, ResourceVersion, Status};
 use weir_upstream::BoxError;
 
 use super::gate::Place;
@@ -73,12 +71,13 @@ impl PageSource {
         limit: usize,
         token: Option<&str>,
     ) -> Result<(VecDeque<Arc<Object>>, ListEnvelope), BoxError> {
-        let mut query = format!("limit={limit}");
-        let selectors = self.selectors.iter().map(|(name, value)| (*name, value.as_str()));
-        for (name, value) in selectors.chain(token.map(|token| ("continue", token))) {
-            query.push_str(&format!("&{name}={}", escape(value)));
+        let namespace = self.interest.scope.namespace.as_deref();
+        let mut target =
+            RequestTarget::collection(&self.spec.id.resource, namespace).with_param("limit", limit);
+        for (name, value) in &self.selectors {
+            target = target.with_param(name, value);
         }
-        let path = collection(&self.spec.id.resource, self.interest.scope.namespace.as_deref(), &query);
+        let path = target.with_optional_param("continue", token).to_string();
         let accept = self.spec.id.encoding.accept_list();
         let answer = self.passthrough.read_for(&self.client, (&path, &accept)).await;
         let answer = answer.map_err(|status| PageError::Unanswered(Box::new(status)))?;

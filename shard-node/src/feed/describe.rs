@@ -7,7 +7,7 @@ use serde::Deserialize;
 use weir_core::mirror::{Extent, Format, JsonForm, MirrorSpec};
 use weir_core::object::{ObjectSchema, SchemaError};
 use weir_core::selector::{CustomFields, FieldTable};
-use weir_core::{GroupResource, GroupVersionResource, MirrorId};
+use weir_core::{GroupResource, GroupVersionResource, MirrorId, RequestTarget};
 use weir_upstream::Connection;
 
 use super::registration;
@@ -112,7 +112,7 @@ pub async fn preferred(
     if wanted.group.is_empty() {
         return Ok(GroupVersionResource::new("", "v1", &wanted.resource));
     }
-    let path = format!("/apis/{}", wanted.group);
+    let path = RequestTarget::group(&wanted.group).to_string();
     let group: ApiGroup = found(request::get_json(connection, &path).await)?
         .ok_or_else(|| DescribeError::Unknown(wanted.clone()))?;
     Ok(GroupVersionResource::new(&wanted.group, &group.preferred.version, &wanted.resource))
@@ -122,9 +122,8 @@ pub async fn preferred(
 pub async fn describe(connection: &Connection, id: &MirrorId) -> Result<MirrorSpec, DescribeError> {
     let wanted = &id.resource;
     let named = wanted.group_resource();
-    let all = wanted.collection_path();
-    let version_path = all.strip_suffix(&format!("/{}", wanted.resource)).unwrap_or(&all);
-    let served: Option<ResourceList> = found(request::get_json(connection, version_path).await)?;
+    let version_path = RequestTarget::group_version(wanted).to_string();
+    let served: Option<ResourceList> = found(request::get_json(connection, &version_path).await)?;
     let resource = served
         .and_then(|served| served.resources.into_iter().find(|resource| *resource.name == *wanted.resource))
         .ok_or_else(|| DescribeError::Unknown(named.clone()))?;
@@ -154,8 +153,9 @@ pub async fn describe(connection: &Connection, id: &MirrorId) -> Result<MirrorSp
 /// Tries the list and the watch by which the mirror would be read, where they find nothing: upstream may not write such objects
 /// in its encoding, and weir may not be allowed one of them. Whoever only asks what a resource is needs no right to read it.
 pub async fn try_reading(connection: &Connection, spec: &MirrorSpec) -> Result<(), DescribeError> {
-    let (encoding, nobody) = (spec.id.encoding, verify::nobody(spec));
-    let listed = request::get_as(connection, &nobody, &encoding.accept_list()).await;
+    let encoding = spec.id.encoding;
+    let list = verify::empty_list(spec);
+    let listed = request::get_as(connection, &list.to_string(), &encoding.accept_list()).await;
     match listed {
         Err(error) if error.code() == Some(406) => {
             return Err(DescribeError::Schema { id: spec.id.clone(), source: SchemaError::NoProtobuf });
@@ -164,7 +164,11 @@ pub async fn try_reading(connection: &Connection, spec: &MirrorSpec) -> Result<(
         Err(error) if encoding.format == Format::Json && is_passing(&error) => {}
         listed => drop(listed?),
     }
-    let watch = format!("{nobody}&watch=true&resourceVersion=0&timeoutSeconds=1");
+    let watch = list
+        .with_param("watch", true)
+        .with_param("resourceVersion", 0)
+        .with_param("timeoutSeconds", 1)
+        .to_string();
     match request::get_as(connection, &watch, &encoding.accept_watch()).await {
         Err(error) if is_passing(&error) => {}
         watched => drop(watched?),
@@ -190,10 +194,9 @@ async fn definition(
     connection: &Connection,
     wanted: &GroupVersionResource,
 ) -> Result<Option<Definition>, RequestError> {
-    let path = format!(
-        "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{}.{}",
-        wanted.resource, wanted.group
-    );
+    let path = RequestTarget::from_escaped_path("/apis/apiextensions.k8s.io/v1/customresourcedefinitions")
+        .with_segment(&wanted.group_resource().to_string())
+        .to_string();
     match request::get_json(connection, &path).await {
         Ok(definition) => Ok(Some(definition)),
         Err(error) if error.code() == Some(404) => Ok(None),

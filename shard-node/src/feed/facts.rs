@@ -52,7 +52,8 @@ pub(super) async fn learn(
 /// The facts without a list of the collection.
 async fn without_list(connection: &Connection, spec: &MirrorSpec) -> Result<MirrorFacts, ListingError> {
     let encoding = spec.id.encoding;
-    let response = request::get_as(connection, &verify::nobody(spec), &encoding.accept_list()).await?;
+    let path = verify::empty_list(spec).to_string();
+    let response = request::get_as(connection, &path, &encoding.accept_list()).await?;
     let warnings = warnings(response.headers());
     let body = response.into_body().collect().await.map_err(ListingError::Body)?;
     let mut reader = ListReader::new(encoding.format);

@@ -12,7 +12,7 @@ use weir_core::message::{ListChunk, ListId};
 use weir_core::mirror::MirrorSpec;
 use weir_core::object::ObjectError;
 use weir_core::object::list_reader::{ListEnvelope, ListError, ListReader};
-use weir_core::{Object, ResourceVersion};
+use weir_core::{Object, RequestTarget, ResourceVersion};
 use weir_upstream::Connection;
 
 use super::facts;
@@ -182,13 +182,13 @@ impl<'a> Listing<'a> {
 
     /// The next page; its last chunk says whether it is the last one.
     pub async fn next_page(&mut self) -> Result<Page, ListingError> {
-        let mut query = format!("limit={}", self.size);
-        match (&self.next, self.at.filter(|_| self.is_exact)) {
-            (Some(token), _) => query.push_str(&format!("&continue={token}")),
-            (None, Some(at)) => query.push_str(&format!("&resourceVersion={at}&resourceVersionMatch=Exact")),
-            (None, None) => {}
+        let target = RequestTarget::collection(&self.spec.id.resource, None).with_param("limit", self.size);
+        let path = match (&self.next, self.at.filter(|_| self.is_exact)) {
+            (Some(token), _) => target.with_param("continue", token),
+            (None, Some(at)) => target.with_exact_revision(at),
+            (None, None) => target,
         }
-        let path = request::collection(&self.spec.id.resource, None, &query);
+        .to_string();
         let accept = self.spec.id.encoding.accept_list();
         let response = request::get_as(self.connection, &path, &accept).await?;
         let warnings = facts::warnings(response.headers());

@@ -9,9 +9,9 @@ use rand::Rng;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tracing::debug;
-use weir_core::GroupVersionResource;
 use weir_core::mirror::{Format, JsonForm, MirrorSpec};
 use weir_core::object::watch_line::WatchKind;
+use weir_core::{GroupVersionResource, RequestTarget};
 use weir_upstream::Connection;
 
 use super::events::Unread;
@@ -72,7 +72,8 @@ pub(super) async fn is_aggregated(
     if wanted.group.is_empty() {
         return Ok(false);
     }
-    match request::get_json::<ApiService>(connection, &format!("{COLLECTION}/{}", name(wanted))).await {
+    let path = RequestTarget::from_escaped_path(COLLECTION).with_segment(&name(wanted)).to_string();
+    match request::get_json::<ApiService>(connection, &path).await {
         Ok(service) => Ok(service.is_aggregated()),
         Err(error) if error.code() == Some(404) => Ok(false),
         Err(error) => Err(error),
@@ -105,10 +106,12 @@ pub(super) async fn moved(connection: Arc<Connection>, spec: Arc<MirrorSpec>) ->
 
 /// One watch, which begins with the APIService as it is.
 async fn watch(connection: &Connection, wanted: &GroupVersionResource) -> Result<Ended, WatchError> {
-    let name = name(wanted);
-    let path = format!(
-        "{COLLECTION}?watch=true&resourceVersion=0&timeoutSeconds={SECONDS}&fieldSelector=metadata.name%3D{name}"
-    );
+    let path = RequestTarget::from_escaped_path(COLLECTION)
+        .with_param("watch", true)
+        .with_param("resourceVersion", 0)
+        .with_param("timeoutSeconds", SECONDS)
+        .with_name_selector(&name(wanted))
+        .to_string();
     let mut body = request::get(connection, &path).await?.into_body();
     let mut unread = Unread::new(Format::Json);
     while let Some(frame) = body.frame().await {

@@ -7,8 +7,7 @@ use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use serde::Deserialize;
-use weir_core::GroupVersionResource;
-use weir_core::query::escape;
+use weir_core::{GroupVersionResource, RequestTarget};
 use weir_upstream::{Connection, SendError};
 
 /// Small answers (discovery, single objects, errors) are read up to here.
@@ -109,24 +108,15 @@ pub async fn get_json<T: for<'a> Deserialize<'a>>(
     serde_json::from_slice(&body).map_err(|source| RequestError::Json { path: path.to_owned(), source })
 }
 
-/// The path of a collection, or of it in one namespace, with a query. Namespaces come from clients' selectors too, so whatever
-/// stands in one is one segment here.
+/// The path of a collection, in one namespace or in all, followed by a query that is already escaped. Prefer
+/// [`RequestTarget`], which escapes the query too.
 pub fn collection(resource: &GroupVersionResource, namespace: Option<&str>, query: &str) -> String {
-    match namespace {
-        None => format!("{}?{query}", resource.collection_path()),
-        Some(namespace) => format!("{}?{query}", within(resource, namespace)),
-    }
+    format!("{}?{query}", RequestTarget::collection(resource, namespace))
 }
 
 /// The path of one object.
 pub fn object(resource: &GroupVersionResource, namespace: &str, name: &str) -> String {
-    format!("{}/{}", within(resource, namespace), escape(name))
-}
-
-fn within(resource: &GroupVersionResource, namespace: &str) -> String {
-    let all = resource.collection_path();
-    let prefix = all.strip_suffix(&*resource.resource).unwrap_or(&all);
-    format!("{prefix}namespaces/{}/{}", escape(namespace), resource.resource)
+    RequestTarget::collection(resource, Some(namespace)).with_segment(name).to_string()
 }
 
 async fn answered(

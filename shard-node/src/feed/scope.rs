@@ -17,9 +17,7 @@ use weir_core::interest::Scope;
 use weir_core::mirror::{Format, MirrorSpec};
 use weir_core::object::ObjectSchema;
 use weir_core::object::list_reader::ListReader;
-use weir_core::query::escape;
-use weir_core::selector::FieldSelector;
-use weir_core::{Object, ObjectKey, fnv1a64};
+use weir_core::{Object, ObjectKey, RequestTarget, fnv1a64};
 use weir_upstream::Connection;
 
 use super::request::{self, RequestError};
@@ -80,12 +78,12 @@ pub async fn read(
     (scope, detail): (&Scope, Detail),
 ) -> Result<ScopeContent, RequestError> {
     let may_be_shared = detail == Detail::Metadata && *scope == Scope::default();
-    let mut query = format!("limit={}", if may_be_shared { MAX_SHARED } else { detail.max_objects() });
+    let mut target = RequestTarget::collection(&spec.id.resource, scope.namespace.as_deref())
+        .with_param("limit", if may_be_shared { MAX_SHARED } else { detail.max_objects() });
     if let Some(name) = &scope.name {
-        let named = FieldSelector::equals("metadata.name", name).to_string();
-        query.push_str(&format!("&fieldSelector={}", escape(&named)));
+        target = target.with_name_selector(name);
     }
-    let path = request::collection(&spec.id.resource, scope.namespace.as_deref(), &query);
+    let path = target.to_string();
     let fault = |source| RequestError::Body { path: path.clone(), source };
     let response = request::get_as(connection, &path, detail.accept()).await?;
     // Nobody is asked for the scope again before.

@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
-use weir_core::ResourceVersion;
 use weir_core::mirror::MirrorSpec;
+use weir_core::{RequestTarget, ResourceVersion};
 use weir_upstream::Connection;
 
 use super::metrics::FeedCounters;
@@ -113,10 +113,10 @@ impl std::fmt::Display for TickNamespace {
 impl Tick {
     /// The tick of a mirror, if its objects are in namespaces.
     pub fn of(spec: &MirrorSpec, namespace: &TickNamespace, counters: &FeedCounters) -> Option<Self> {
-        let path = request::object(&spec.id.resource, &namespace.0, NAME);
+        let object = RequestTarget::collection(&spec.id.resource, Some(&namespace.0)).with_segment(NAME);
         let pace = Mutex::new(Pace::Works { next: Instant::now() });
         // The writer's name in the object is one and the same, whatever weir calls itself in its requests.
-        let path = format!("{path}?fieldManager=weir");
+        let path = object.with_param("fieldManager", "weir").to_string();
         spec.is_namespaced.then(|| Self { path, counters: counters.clone(), pace })
     }
 

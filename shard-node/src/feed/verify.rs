@@ -10,7 +10,7 @@ use tracing::warn;
 use weir_core::message::{Change, ChangeKind};
 use weir_core::mirror::MirrorSpec;
 use weir_core::statement::Event;
-use weir_core::{Object, ObjectKey, ResourceVersion};
+use weir_core::{Object, ObjectKey, RequestTarget, ResourceVersion};
 use weir_upstream::Connection;
 
 use super::request::{self, RequestError};
@@ -139,12 +139,11 @@ impl Memory {
         frontier: ResourceVersion,
     ) -> Result<bool, RequestError> {
         let Some(newest) = &self.newest else { return Ok(false) };
-        let query = format!(
-            "fieldSelector=metadata.name%3D{}&resourceVersion={frontier}&resourceVersionMatch=Exact",
-            newest.key.name()
-        );
         let namespace = spec.is_namespaced.then(|| newest.key.namespace());
-        let path = request::collection(&spec.id.resource, namespace, &query);
+        let path = RequestTarget::collection(&spec.id.resource, namespace)
+            .with_name_selector(newest.key.name())
+            .with_exact_revision(frontier)
+            .to_string();
         let listed: Listed = match request::get_json(connection, &path).await {
             Ok(listed) => listed,
             Err(error) if matches!(error.code(), Some(410 | 504)) => return Ok(false),
@@ -174,12 +173,13 @@ pub async fn newest_revision(
     connection: &Connection,
     spec: &MirrorSpec,
 ) -> Result<ResourceVersion, RequestError> {
-    let listed: Listed = request::get_json(connection, &nobody(spec)).await?;
+    let listed: Listed = request::get_json(connection, &empty_list(spec).to_string()).await?;
     Ok(listed.metadata.resource_version.parse().unwrap_or_default())
 }
 
-/// The path of a list that finds nothing.
-pub(super) fn nobody(spec: &MirrorSpec) -> String {
-    let query = format!("limit=1&fieldSelector=metadata.name%3D{NOBODY}");
-    request::collection(&spec.id.resource, spec.is_namespaced.then_some(NOBODY), &query)
+/// A list that matches no object.
+pub(super) fn empty_list(spec: &MirrorSpec) -> RequestTarget {
+    RequestTarget::collection(&spec.id.resource, spec.is_namespaced.then_some(NOBODY))
+        .with_param("limit", 1)
+        .with_name_selector(NOBODY)
 }

@@ -149,7 +149,7 @@ pub(super) fn new_settings(seed: &mut Seed) -> Node {
 
 /// A gauge.
 pub(super) fn gauge(seed: &mut Seed, name: &str) -> Node {
-    let labels = object([("app", text(name)), ("tier", text(tier(seed)))]);
+    let labels = object([("app", text("meter")), ("tier", text(tier(seed)))]);
     let unit = *seed.pick(&["ms", "bytes", "requests"]).unwrap_or(&"ms");
     object([
         ("metadata", metadata(name, (labels, "meter", &["spec", "status"]))),

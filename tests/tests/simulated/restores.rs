@@ -3,7 +3,7 @@
 
 use futures_util::future::join_all;
 use weir_core::ResourceVersion;
-use weir_sim::{Fault, Seed};
+use weir_sim::{AWKWARD_NAMES, Fault, Node, Op, Seed, object};
 use weir_tests::checker::{History, Listing};
 
 use crate::plans::seeds;
@@ -186,4 +186,27 @@ async fn rf01_while_the_new_history_is_listed_few_requests_reach_upstream() {
     assert!(matches!(stream.next().await, Event::Change(_)));
     world.client.get(&path).await.mirrored();
     world.answered_by_weir(mark);
+}
+
+/// A new connection reads the newest object by its name, to check for a restore.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_name_that_needs_escaping_is_not_mistaken_for_a_restore() {
+    let world = World::with(46, |settings| settings.mirrors = vec!["configmaps"]).await;
+    let maps = world.collection("configmaps");
+    let all = Choice::all(&maps);
+    let path = all.path(&format!("watch=1&resourceVersion={}", world.head()));
+    let mut stream = world.client.watch(&path).await.mirrored();
+    let mark = world.mark();
+    for name in AWKWARD_NAMES {
+        let body = object([("metadata", object([("name", Node::from(name))]))]);
+        let create = Op::Create { resource: maps.id, namespace: Some("team-0".to_owned()), body };
+        let created = world.sim.apply(create).unwrap().object.rv();
+        assert_eq!(stream.change().await.version.rv, created, "{name}");
+        let list = world.client.get(&all.clone().in_namespace("team-0").named(name).path("")).await.fresh();
+        assert_eq!(maps.items(&list).1.len(), 1, "{name}");
+        world.sim.instance(world.feed_instance(&maps).await).cut_streams();
+    }
+    let created = world.create("team-0", "plain");
+    assert_eq!(stream.change().await.version.rv, created);
+    assert_eq!(world.feed_lists(&maps, mark), []);
 }

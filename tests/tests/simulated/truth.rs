@@ -295,7 +295,8 @@ impl Choice {
     pub(crate) fn named(self, name: &str) -> Self {
         let owned = name.to_owned();
         let means = move |version: &Version| version.key.name() == owned;
-        self.and(&format!("fieldSelector=metadata.name%3D{name}&"), means)
+        let selector = weir_core::selector::FieldSelector::equals("metadata.name", name).to_string();
+        self.and(&format!("fieldSelector={}&", weir_core::query::escape(&selector)), means)
     }
 
     /// Objects whose uid's hash lies in the range.

@@ -16,6 +16,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
+use weir_core::RequestTarget;
 use weir_upstream::{BoxError, ConnectError, Connection, Role, SendError, Upstream};
 
 use super::{Kind, Metadata, Rbac, RbacObject};
@@ -154,9 +155,13 @@ impl RbacReader {
     }
 
     async fn list(&self, kind: Kind, connection: &Connection) -> Result<Reached, ReadError> {
-        let (mut all, mut more) = (HashSet::new(), String::new());
+        let mut all = HashSet::new();
+        let mut token = None;
         loop {
-            let path = format!("{}?limit={PAGE}{more}", path(kind));
+            let path = collection(kind)
+                .with_param("limit", PAGE)
+                .with_optional_param("continue", token.as_ref())
+                .to_string();
             let asked = async { whole(get(connection, &path).await?).await };
             let page = tokio::time::timeout(PAGE_LIMIT, asked).await.map_err(|_| ReadError::Late)??;
             let List { metadata, items } = serde_json::from_slice(&page)?;
@@ -168,7 +173,7 @@ impl RbacReader {
                 return Ok(Reached::Nowhere);
             }
             match metadata.more.filter(|more| !more.is_empty()) {
-                Some(token) => more = format!("&continue={token}"),
+                Some(next) => token = Some(next),
                 None => {
                     let gone = self.rbac.lock().retain(kind, &all);
                     gone.iter().for_each(|named| self.tell(named));
@@ -185,10 +190,12 @@ impl RbacReader {
         connection: &Connection,
     ) -> Result<Reached, ReadError> {
         let seconds = rand::random_range(WATCH_SECONDS..2 * WATCH_SECONDS);
-        let path = format!(
-            "{}?watch=1&allowWatchBookmarks=true&resourceVersion={version}&timeoutSeconds={seconds}",
-            path(kind)
-        );
+        let path = collection(kind)
+            .with_param("watch", 1)
+            .with_param("allowWatchBookmarks", true)
+            .with_param("resourceVersion", &version)
+            .with_param("timeoutSeconds", seconds)
+            .to_string();
         let mut body = match get(connection, &path).await {
             Err(ReadError::Answer(StatusCode::GONE)) => return Ok(Reached::Nowhere),
             body => body?,
@@ -258,8 +265,8 @@ impl Drop for Watched<'_> {
     }
 }
 
-fn path(kind: Kind) -> String {
-    format!("/apis/rbac.authorization.k8s.io/v1/{}", kind.resource())
+fn collection(kind: Kind) -> RequestTarget {
+    RequestTarget::from_escaped_path("/apis/rbac.authorization.k8s.io/v1").with_segment(kind.resource())
 }
 
 /// The length of the first line, if it is whole.

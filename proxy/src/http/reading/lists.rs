@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use tokio::time::timeout;
-use weir_core::Status;
 use weir_core::interest::{Interest, Scope};
 use weir_core::mirror::{Extent, MirrorEncoding, MirrorFacts};
 use weir_core::options::{ListIntent, ListOptions, Reach};
+use weir_core::{RequestTarget, Status};
 
 use super::narrowed::Narrowed;
 use super::{Outcome, Reading};
@@ -58,8 +58,10 @@ impl Reading<'_> {
     async fn forgotten(&self, intent: &ListIntent) -> Option<Place> {
         let at = exactly(&intent.at).filter(|at| self.mirror.past().may_be_forgotten(*at))?;
         let place = self.place(Size::Object).ok()?;
-        let path = self.parts.uri.path();
-        let path = format!("{path}?limit=1&resourceVersion={at}&resourceVersionMatch=Exact");
+        let path = RequestTarget::from_escaped_path(self.parts.uri.path())
+            .with_param("limit", 1)
+            .with_exact_revision(at)
+            .to_string();
         let accept = MirrorEncoding { extent: Extent::Metadata, ..self.mirror.spec().id.encoding };
         let accept = accept.accept_list();
         let asked = Box::pin(self.others.passthrough.read_for(self.parts, (&path, &accept)));
