@@ -73,7 +73,15 @@ impl Gate {
             Size::Small => (&self.lists, None),
             Size::Large => (&self.lists, Some(self.large.enter_as(client).map_err(refusal)?)),
         };
-        Ok(Place { _held: line.enter_as(client).map_err(refusal)?, _large: large })
+        match line.enter_as(client) {
+            Ok(held) => Ok(Place { _held: held, _large: large }),
+            Err(retry_after) => {
+                if let Some(large) = large {
+                    large.cancel(retry_after);
+                }
+                Err(refusal(retry_after))
+            }
+        }
     }
 
     /// The same for a watch.
@@ -99,6 +107,9 @@ fn refusal(seconds: u32) -> Status {
         seconds,
     )
 }
+
+#[cfg(test)]
+mod fairness_tests;
 
 #[cfg(test)]
 mod tests {

@@ -1,5 +1,7 @@
-//! A bounded number of places, and those who found none: whoever is refused is told when to come again, behind all who were
-//! refused before, at the pace at which places become free. Nobody keeps a place for them; who comes too early is refused again.
+//! A concurrency limiter that refuses instead of queueing. Retry-After spreads the refused requests at the pace at which
+//! permits become free. Identified clients have a per-client limit, and none of them starves: see [`refused`].
+
+mod refused;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,10 +10,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use self::refused::{RefusedClient, RefusedClients};
+
 /// The soonest and the latest that somebody is told to come again.
 const SOONEST: Duration = Duration::from_secs(1);
 const LATEST: Duration = Duration::from_secs(30);
-/// Of so many places one client may have all but one: the rest is for others, however slowly it reads.
+/// One permit in this many is out of reach of any single client, and may be reserved for refused clients.
 const ONE_IN: u32 = 8;
 
 /// Places of one kind, and those who wait for them.
@@ -30,6 +34,7 @@ struct State {
     served: Instant,
     /// What clients hold of it, where it is said who they are: as many entries at most as places.
     by: HashMap<u64, u32>,
+    refused: RefusedClients,
 }
 
 /// A place, until it is dropped.
@@ -38,6 +43,8 @@ pub(super) struct Held {
     line: Arc<Line>,
     since: Instant,
     client: Option<u64>,
+    /// The position among the refused clients that the client gave up for this permit.
+    position: Option<Box<RefusedClient>>,
 }
 
 // === impl Line ===
@@ -45,10 +52,9 @@ pub(super) struct Held {
 impl Line {
     /// So many places, and how long one is held before that is known.
     pub(super) fn new(places: u32, hold: Duration) -> Self {
-        Self {
-            places,
-            state: Mutex::new(State { held: 0, hold, served: Instant::now(), by: HashMap::new() }),
-        }
+        let refused = RefusedClients::new((places / ONE_IN).max(1) as usize);
+        let state = State { held: 0, hold, served: Instant::now(), by: HashMap::new(), refused };
+        Self { places, state: Mutex::new(state) }
     }
 
     /// A place, or after how many seconds to come again.
@@ -56,19 +62,37 @@ impl Line {
         self.enter_as(None)
     }
 
-    /// The same for a client that may have seven of eight places and no more: whoever reads no answer keeps its own.
+    /// Takes a permit for a client, or returns the Retry-After in seconds. An identified client holds at most seven eighths
+    /// of the permits, and cannot take those that are reserved for clients refused before it.
     pub(super) fn enter_as(self: &Arc<Self>, client: Option<u64>) -> Result<Held, u32> {
         let mut state = self.state.lock();
-        let share = (self.places - self.places / ONE_IN).max(1);
-        let has_share = |client: u64| state.by.get(&client).is_some_and(|held| *held >= share);
-        if state.held >= self.places || client.is_some_and(has_share) {
-            return Err(self.later(&mut state));
-        }
+        let position = match client {
+            Some(client) => self.admit(&mut state, client)?,
+            None if state.held >= self.places => return Err(self.later(&mut state)),
+            None => None,
+        };
         state.held += 1;
-        if let Some(client) = client {
-            *state.by.entry(client).or_default() += 1;
+        Ok(Held { line: self.clone(), since: Instant::now(), client, position: position.map(Box::new) })
+    }
+
+    /// Counts a permit against a client and returns the position that it had, or records its refusal.
+    fn admit(&self, state: &mut State, client: u64) -> Result<Option<RefusedClient>, u32> {
+        let now = Instant::now();
+        let share = (self.places - self.places / ONE_IN).max(1);
+        if state.by.get(&client).is_some_and(|held| *held >= share) {
+            state.refused.remove(client);
+            return Err(self.later(state));
         }
-        Ok(Held { line: self.clone(), since: Instant::now(), client })
+        if state.held as usize + state.refused.reserved_ahead_of(client, now) < self.places as usize {
+            *state.by.entry(client).or_default() += 1;
+            return Ok(state.refused.remove(client));
+        }
+        if state.refused.reserve(client, SOONEST, now) {
+            return Err(seconds(SOONEST));
+        }
+        let retry_after = self.later(state);
+        state.refused.record(client, Duration::from_secs(retry_after.into()), now);
+        Err(retry_after)
     }
 
     /// After how many seconds somebody is to come again who is refused for another reason.
@@ -92,8 +116,7 @@ impl Line {
         // Nobody is behind more of them than anybody is told to wait for.
         let behind = state.served.max(now) + state.hold / self.places;
         state.served = behind.min(now + LATEST);
-        let wait = state.served.duration_since(now).clamp(SOONEST, LATEST);
-        u32::try_from(wait.as_millis().div_ceil(1_000)).unwrap_or(1)
+        seconds(state.served.duration_since(now).clamp(SOONEST, LATEST))
     }
 
     fn leave(&self, held: &Held) {
@@ -111,8 +134,21 @@ impl Line {
 
 // === impl Held ===
 
+impl Held {
+    /// Returns the permit of a request that another limiter refused for `retry_after` seconds. The client keeps its position.
+    pub(super) fn cancel(mut self, retry_after: u32) {
+        let Some(position) = self.position.take() else { return };
+        let wait = Duration::from_secs(retry_after.into());
+        self.line.state.lock().refused.restore(*position, wait, Instant::now());
+    }
+}
+
 impl Drop for Held {
     fn drop(&mut self) {
         self.line.leave(self);
     }
+}
+
+fn seconds(wait: Duration) -> u32 {
+    u32::try_from(wait.as_millis().div_ceil(1_000)).unwrap_or(1)
 }
