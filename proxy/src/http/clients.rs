@@ -281,17 +281,23 @@ impl State {
     }
 }
 
-/// Whether this was the client's own doing: what is wrong with the request stays wrong when it is sent again. A watch from
-/// below the window counts whether or not upstream can serve it; whoever begins again at a newer revision opens one.
-fn is_refusal(request: &ReadRequest, outcome: &Outcome) -> bool {
+/// Whether a watch gets an error event instead of its events, or starts below the floor and is passed through.
+fn is_expired_watch(request: &ReadRequest, outcome: &Outcome) -> bool {
+    let is_expired = match outcome {
+        Outcome::Answer(response) => {
+            response.status().is_success() && matches!(response.body(), ProxyBody::Full(Some(_)))
+        }
+        Outcome::Pass(why, _) => *why == Passed::TooOld,
+        Outcome::Refusal => false,
+    };
+    is_expired && request.is_watch()
+}
+
+/// Whether the request was refused through the client's own fault, so that a retry would be refused too.
+fn is_refusal(outcome: &Outcome) -> bool {
     match outcome {
-        Outcome::Answer(response) => match response.status().as_u16() {
-            429 => false,
-            // An error in place of events.
-            200 => request.is_watch() && matches!(response.body(), ProxyBody::Full(Some(_))),
-            code => (400..500).contains(&code),
-        },
-        Outcome::Pass(why, _) => request.is_watch() && *why == Passed::TooOld,
+        Outcome::Answer(response) => response.status().is_client_error() && response.status() != 429,
+        Outcome::Pass(..) => false,
         Outcome::Refusal => true,
     }
 }

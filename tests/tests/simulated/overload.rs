@@ -198,7 +198,8 @@ async fn ov09_a_client_that_watches_an_expired_revision_in_a_loop_is_refused_bef
     let world = World::with(153, |settings| {
         settings.keep_little();
         settings.sim.cluster.watch_history = 5;
-        settings.limits.refusals = Allowance { a_second: 1, at_once: 40 };
+        settings.limits.refusals = Allowance { a_second: 1, at_once: 30 };
+        settings.limits.of_one.watches = 10;
         reader(settings, "broken");
         reader(settings, "other");
     })

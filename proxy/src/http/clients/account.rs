@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::ClientLimits;
-use crate::bucket::Bucket;
+use crate::bucket::{Allowance, Bucket};
 
 /// Of what there was too much.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +28,8 @@ pub(super) enum Limit {
 #[derive(Debug)]
 pub(super) struct Account {
     refusals: Bucket,
+    /// Expired watches that do not count as refusals.
+    expired_watches: Bucket,
     list_bytes: Bucket,
     /// The bytes of its last large list.
     last_list: u64,
@@ -56,7 +58,8 @@ impl Account {
     pub(super) fn new(limits: &ClientLimits, now: Instant) -> Self {
         let (refusals, list_bytes) =
             (Bucket::full(limits.refusals, now), Bucket::full(limits.list_bytes, now));
-        Self { refusals, list_bytes, last_list: 0 }
+        let all_watches = Allowance { at_once: limits.of_one.watches.into(), ..limits.refusals };
+        Self { refusals, expired_watches: Bucket::full(all_watches, now), list_bytes, last_list: 0 }
     }
 
     /// Of what it has had too much, and for how long that is so.
@@ -68,6 +71,14 @@ impl Account {
     /// It was refused a request.
     pub(super) fn refused(&mut self, now: Instant) {
         self.refusals.take(1, now);
+    }
+
+    /// Records a watch that could not start from its resourceVersion. After a restart this happens once to every watch of
+    /// the client, and must not lock it out of the lists that it needs next.
+    pub(super) fn watch_expired(&mut self, now: Instant) {
+        if !self.expired_watches.take_up_to(1, now) {
+            self.refused(now);
+        }
     }
 
     /// Takes what a list will cost, as far as one can know.

@@ -14,7 +14,7 @@ use weir_upstream::BoxError;
 
 use super::account::Account;
 use super::open::{Full, Kind, Open};
-use super::{Clients, Of, is_refusal};
+use super::{Clients, Of, is_expired_watch, is_refusal};
 use crate::http::body::{ProxyBody, Segments};
 use crate::http::line::Held;
 use crate::http::reading::Outcome;
@@ -77,7 +77,9 @@ impl Guest {
 
     /// Puts what came of the request down to its client.
     pub(in crate::http) fn noted(&self, request: &ReadRequest, outcome: &Outcome) {
-        if is_refusal(request, outcome) {
+        if is_expired_watch(request, outcome) {
+            self.0.clients.account(self.0.client, Account::watch_expired);
+        } else if is_refusal(outcome) {
             self.0.clients.account(self.0.client, Account::refused);
         }
     }

@@ -150,13 +150,24 @@ async fn what_is_no_fault_of_the_client_is_not_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_without_events_is_a_refusal_however_it_is_told() {
-    let told: [fn(&Asked) -> Outcome; 4] = [
+async fn all_watches_of_a_client_may_expire_once_before_they_count_as_refusals() {
+    let expired: [fn(&Asked) -> Outcome; 2] = [
         |_| Outcome::Answer(Box::new(Response::new(ProxyBody::full("an error")))),
         |_| Outcome::Pass(Passed::TooOld, None),
-        |_| Outcome::Refusal,
-        |asked| asked.error(&Status::bad_request("what?")),
     ];
+    for (index, expired) in expired.into_iter().enumerate() {
+        let clients = Clients::new(LIMITS);
+        let fleet = Asked::by("fleet", WATCH);
+        assert_eq!(fleet.bears(&clients, expired), None, "{index}: its limit of 100 watches");
+        assert_eq!(Asked::by("fleet", LIST).refused(&clients), None, "{index}: it can relist");
+        assert_eq!(fleet.bears(&clients, expired), Some(50), "{index}: a loop is stopped");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_watch_counts_at_once() {
+    let told: [fn(&Asked) -> Outcome; 2] =
+        [|_| Outcome::Refusal, |asked| asked.error(&Status::bad_request("what?"))];
     for (index, told) in told.into_iter().enumerate() {
         let clients = Clients::new(LIMITS);
         assert_eq!(Asked::by("broken", WATCH).bears(&clients, told), Some(50), "{index}");
