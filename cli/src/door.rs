@@ -1,7 +1,7 @@
 //! What operators may choose about the door: whether clients are limited, and how soon they come to proxies that are new.
 
 use clap::{Args, ValueEnum};
-use weir_proxy::http::clients::Clients;
+use weir_proxy::http::clients::{ClientLimits, Clients};
 use weir_proxy::http::entrance::EntranceLimits;
 
 /// The most likely that a request may be the last on its connection, as at kube-apiserver: more would be handshakes and little else.
@@ -29,10 +29,10 @@ enum Switch {
 // === impl DoorArguments ===
 
 impl DoorArguments {
-    /// What clients may cost.
-    pub(crate) fn clients(&self) -> Clients {
+    /// The client limits of a process with this memory limit in bytes.
+    pub(crate) fn clients(&self, memory_limit: Option<u64>) -> Clients {
         match self.client_limits {
-            Switch::On => Clients::default(),
+            Switch::On => Clients::new(memory_limit.map(ClientLimits::for_memory_limit).unwrap_or_default()),
             Switch::Off => Clients::unlimited(),
         }
     }

@@ -34,6 +34,11 @@ pub(crate) fn parse(text: &str) -> Result<u64, String> {
     })
 }
 
+/// The memory limit of this process: `--memory-limit`, or else a part of the cgroup's limit.
+pub(crate) fn effective_limit(given: Option<u64>) -> Option<u64> {
+    limit(given, limits::memory())
+}
+
 /// The limit that holds: what is given, or a part of what the process may take.
 fn limit(given: Option<u64>, group: Option<u64>) -> Option<u64> {
     given.or_else(|| group.map(|bytes| bytes / 100 * PART))
@@ -46,7 +51,7 @@ pub(crate) fn keep<H: Holder + Send + Sync + 'static>(
     given: Option<u64>,
     admission: &Admission,
 ) {
-    let Some(limit) = limit(given, limits::memory()) else { return };
+    let Some(limit) = effective_limit(given) else { return };
     let metrics = MemoryMetrics::default();
     process.metrics.with_registry(|registry| metrics.register(registry));
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);

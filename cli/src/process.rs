@@ -111,7 +111,8 @@ impl ListenArguments {
         let mirrors = Mirrors::new(upstream.clone(), lifecycle.clone(), (policy, backing));
         let mirrors = mirrors.idle_for(self.common.idle).proved_within(self.proof_limit);
         let mirrors = Arc::new(mirrors);
-        let (metrics, clients) = (Box::new(MirrorMetrics(mirrors.clone())), self.door.clients());
+        let metrics = Box::new(MirrorMetrics(mirrors.clone()));
+        let clients = self.door.clients(memory::effective_limit(self.common.memory_limit));
         process.metrics.with_registry(|registry| {
             registry.register_collector(metrics);
             mirrors.register(registry);

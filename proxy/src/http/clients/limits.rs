@@ -4,12 +4,17 @@ use std::num::NonZero;
 
 use super::{Allowance, AtOnce};
 
+/// The memory limit from which on the default concurrency limits apply in full.
+const FULL_SCALE_MEMORY: u64 = 4 << 30;
+/// Below this memory limit the concurrency limits shrink no further: a client keeps 781 watches and 62 lists.
+const MIN_SCALE_MEMORY: u64 = FULL_SCALE_MEMORY / 64;
+
 /// How much a client may cost. The defaults are far beyond what a fleet needs that shares one token: they stop what goes on
 /// for minutes, not what comes at once.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientLimits {
-    /// Refused requests. 5,000 clients of one token whose revisions all went away may be told so once each; one that opens 100
-    /// such watches a second is stopped after a minute.
+    /// Refused requests. A client that sends 100 of them a second is stopped after a minute. Watches that end with an error
+    /// at once count only beyond `of_one.watches` of them, because all watches of a client can expire together.
     pub refusals: Allowance,
     /// Bytes of large lists. 5,000 clients of one token that start together may each list 10,000 objects of 2 KiB, which is 100
     /// GB; one that lists these 50 times a second is stopped when it has had as much, and has 5 lists a second from then on.
@@ -30,6 +35,16 @@ pub struct ClientLimits {
 
 // === impl ClientLimits ===
 
+impl ClientLimits {
+    /// The default limits for a process with this memory limit in bytes. Below 4 GiB, the lists, bytes, watches and
+    /// interests that clients may have open shrink in proportion, down to 1/64 at 64 MiB.
+    pub fn for_memory_limit(bytes: u64) -> Self {
+        let limits = Self::default();
+        let memory = bytes.clamp(MIN_SCALE_MEMORY, FULL_SCALE_MEMORY);
+        Self { of_one: scaled(limits.of_one, memory), of_all: scaled(limits.of_all, memory), ..limits }
+    }
+}
+
 impl Default for ClientLimits {
     fn default() -> Self {
         Self {
@@ -44,6 +59,35 @@ impl Default for ClientLimits {
     }
 }
 
+/// Scales default limits by `memory / FULL_SCALE_MEMORY`. The largest product is 2^30 × 2^32.
+fn scaled(limits: AtOnce, memory: u64) -> AtOnce {
+    let scale = |value: u64| value * memory / FULL_SCALE_MEMORY;
+    let scale_count = |value: u32| u32::try_from(scale(value.into())).unwrap_or(value);
+    AtOnce {
+        lists: scale_count(limits.lists),
+        bytes: scale(limits.bytes),
+        watches: scale_count(limits.watches),
+        late: scale_count(limits.late),
+        interests: usize::try_from(scale(limits.interests as u64)).unwrap_or(limits.interests),
+    }
+}
+
 fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, NonZero::get)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn concurrency_limits_scale_with_the_memory_limit() {
+        let limits = |bytes| {
+            let ClientLimits { of_one, of_all, .. } = ClientLimits::for_memory_limit(bytes);
+            (of_one.watches, of_all.watches, of_all.lists, of_all.bytes, of_all.late, of_all.interests)
+        };
+        assert_eq!(limits(u64::MAX), (50_000, 100_000, 8_000, 1 << 30, 1_024, 50_000));
+        assert_eq!(limits(1 << 30), (12_500, 25_000, 2_000, 256 << 20, 256, 12_500));
+        assert_eq!(limits(1), (781, 1_562, 125, 16 << 20, 16, 781));
+    }
 }
