@@ -32,7 +32,7 @@ pub use metrics::HostMetrics;
 
 use crate::feed::tick::TickNamespace;
 use crate::feeds::Feeds;
-use crate::memory::{Admission, Refused};
+use crate::memory::{AbandonedMirrors, Admission, Refused};
 use crate::node::cell::NodeCell;
 use crate::nodes::Nodes;
 use crate::remote::{FollowLimits, Follower, Told};
@@ -90,6 +90,7 @@ pub struct Host {
     started: Instant,
     mirrors: Mutex<Mirrors>,
     admission: Admission,
+    abandoned: AbandonedMirrors,
 }
 
 #[derive(Debug, Default)]
@@ -133,6 +134,7 @@ impl Host {
             started,
             mirrors,
             admission: Admission::default(),
+            abandoned: AbandonedMirrors::default(),
         })
     }
 
@@ -172,6 +174,9 @@ impl Host {
             return Err(Unmirrored::Forbidden);
         }
         while !self.lifecycle.is_stopping() {
+            if self.is_abandoned(id) {
+                return Err(Unmirrored::Forbidden);
+            }
             let entry = self.enter(id);
             let mut spec = entry.told.spec.subscribe();
             tokio::select! {

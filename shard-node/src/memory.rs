@@ -1,29 +1,45 @@
-//! The memory limit of a process: what mirrors hold is added up once a second, and what is too much is given up in a fixed
-//! order. Answers that are kept for several clients go first; then windows, the oldest changes of all mirrors before younger ones;
-//! then mirrors that nobody uses; then what
-//! windows keep for upstream's own promise; and where nothing is left to give up, new lists are refused, and then new watches.
-//! Objects that exist are never given up.
+//! Enforces the memory limit of a process. Above the limit, memory is freed in this order:
 //!
-//! What is added up is what the stores account for, not what the allocator holds: it falls at once when something is given up.
+//! 1. cached responses;
+//! 2. events older than 75 s, the oldest of all mirrors first;
+//! 3. unused mirrors;
+//! 4. mirrors that are loading a list, the largest first;
+//! 5. younger events;
+//! 6. loaded mirrors, the largest first.
+//!
+//! The mirrors of steps 4 and 6 are abandoned: their reads pass through until a backoff has ended. If that is not enough,
+//! as in a proxy whose hubs exceed the limit, new lists are refused, and then new watches.
+//!
+//! The limit applies to accounted bytes, which fall as soon as something is freed, and not to the allocator's.
 
+mod abandoned;
 pub mod admission;
+mod footprint;
 mod metrics;
 #[cfg(test)]
 mod tests;
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, interval};
-use tracing::{info, warn};
+use tracing::{error, info, warn};
+use weir_core::MirrorId;
 
+pub use self::abandoned::AbandonedMirrors;
 pub use self::admission::{Admission, Refused};
+pub use self::footprint::Footprint;
+pub(crate) use self::footprint::accounted_size;
 pub use self::metrics::MemoryMetrics;
 use crate::node::cell::NodeCell;
 use crate::store::Holdings;
 
 /// How often it is added up.
 pub const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// How often the limit is checked while a list is loading, which can take hundreds of megabytes in a second.
+const CHECK_LOADING_EVERY: Duration = Duration::from_millis(50);
 
 /// What the trees of a store take for an object, besides what the object accounts for itself: measured, see the benchmark of
 /// a node's memory.
@@ -50,6 +66,12 @@ pub trait Holder {
     fn drop_answers(&self) -> usize;
     /// Ends mirrors that nobody uses, the longest unused first, until so many bytes have gone. How many do.
     fn end_idle(&self, wanted: usize) -> usize;
+    /// The mirrors that can be abandoned, including those that are loading.
+    fn footprints(&self) -> Vec<Footprint> {
+        Vec::new()
+    }
+    /// Ends a mirror, in use or not, and keeps it from loading again until its backoff has ended.
+    fn abandon(&self, _id: &MirrorId) {}
 }
 
 /// What can be given up, in this order.
@@ -58,8 +80,19 @@ enum Step {
     Answers,
     Windows,
     IdleMirrors,
+    LoadingMirrors,
     YoungWindows,
+    LoadedMirrors,
 }
+
+const STEPS: [Step; 6] = [
+    Step::Answers,
+    Step::Windows,
+    Step::IdleMirrors,
+    Step::LoadingMirrors,
+    Step::YoungWindows,
+    Step::LoadedMirrors,
+];
 
 /// Keeps what a holder holds below a limit.
 #[derive(Debug)]
@@ -96,13 +129,17 @@ impl<H: Holder> Keeper<H> {
         Self { limit, holder, admission, metrics, started }
     }
 
-    /// Looks again and again; runs until dropped.
+    /// Checks the limit at this interval, and more often while a list is loading. Runs until dropped.
     pub async fn run(self, every: Duration) {
-        let mut checks = interval(every);
-        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = interval(every.min(CHECK_LOADING_EVERY));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut next_check = Instant::now();
         loop {
-            checks.tick().await;
-            self.check();
+            let now = ticks.tick().await;
+            if now >= next_check || self.loading_bytes() > 0 {
+                self.check();
+                next_check = now + every;
+            }
         }
     }
 
@@ -110,10 +147,10 @@ impl<H: Holder> Keeper<H> {
     pub fn check(&self) {
         let cells = self.holder.cells();
         let held = cells.iter().map(|cell| cell.holdings().accounted()).sum::<usize>();
-        let held = held + self.holder.other_bytes();
+        let held = held + self.loading_bytes() + self.holder.other_bytes();
         self.metrics.accounted.set(i64::try_from(held).unwrap_or(i64::MAX));
         let mut over = held.saturating_sub(self.limit);
-        for step in [Step::Answers, Step::Windows, Step::IdleMirrors, Step::YoungWindows] {
+        for step in STEPS {
             if over == 0 {
                 break;
             }
@@ -136,8 +173,34 @@ impl<H: Holder> Keeper<H> {
             Step::Answers => self.holder.drop_answers(),
             Step::Windows => self.cut(cells, &AGES, wanted),
             Step::IdleMirrors => self.holder.end_idle(wanted),
+            Step::LoadingMirrors => self.abandon(|mirror| mirror.loading > 0, wanted),
             Step::YoungWindows => self.cut(cells, &YOUNG_AGES, wanted),
+            Step::LoadedMirrors => self.abandon(|mirror| mirror.total() > 0, wanted),
         }
+    }
+
+    fn loading_bytes(&self) -> usize {
+        self.holder.footprints().iter().map(|mirror| mirror.loading).sum()
+    }
+
+    /// Abandons the largest candidates until `wanted` bytes are freed. Returns the bytes freed.
+    fn abandon(&self, is_candidate: fn(&Footprint) -> bool, wanted: usize) -> usize {
+        let mut mirrors = self.holder.footprints();
+        mirrors.retain(is_candidate);
+        mirrors.sort_by_key(|mirror| Reverse(mirror.total()));
+        let mut freed = 0;
+        for mirror in mirrors {
+            if freed >= wanted {
+                break;
+            }
+            error!(
+                resource = %mirror.id, bytes = mirror.total(), limit = self.limit,
+                "mirror does not fit in the memory limit and is passed through; raise --memory-limit or add shards"
+            );
+            self.holder.abandon(&mirror.id);
+            freed += mirror.total();
+        }
+        freed
     }
 
     /// Cuts all windows to an age, and to a lower one until enough has gone.

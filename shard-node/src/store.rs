@@ -139,6 +139,11 @@ impl Store {
         self.held.as_ref().map(Held::holdings).unwrap_or_default()
     }
 
+    /// The accounted bytes of the lists that are staged but not yet installed.
+    pub(crate) fn staged_bytes(&self) -> usize {
+        self.staging.bytes()
+    }
+
     /// Takes log content. Returns the changes that were new, or the gap that keeps the statement out.
     pub fn apply(&mut self, statement: Statement<Change>, now: Now) -> Result<Vec<Applied>, Gap> {
         let Some(held) = &mut self.held else {

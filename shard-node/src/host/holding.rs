@@ -1,13 +1,21 @@
-//! What the mirrors of a shard node hold, for its memory limit. Those that no session carries can be ended; proxies keep theirs
-//! for as long as they use them.
+//! The mirrors of a shard node as the memory limit sees them. A mirror that no session carries is unused.
 
 use std::sync::Arc;
 
+use weir_core::MirrorId;
+
 use super::{Entry, Host};
-use crate::memory::Holder;
+use crate::memory::{Footprint, Holder};
 use crate::node::cell::NodeCell;
 
 // === impl Host ===
+
+impl Host {
+    /// Whether the mirror was abandoned at the memory limit and may not load again yet.
+    pub(crate) fn is_abandoned(&self, id: &MirrorId) -> bool {
+        self.abandoned.retry_at(id).is_some()
+    }
+}
 
 impl Holder for Host {
     fn cells(&self) -> Vec<Arc<NodeCell>> {
@@ -45,5 +53,20 @@ impl Holder for Host {
             }
         }
         freed
+    }
+
+    fn footprints(&self) -> Vec<Footprint> {
+        let entries = self.mirrors.lock().entries.clone();
+        let footprints = entries.into_iter().map(|(id, entry)| {
+            let mut footprint = Footprint::new(id);
+            footprint.add_shard(&entry.cell);
+            footprint
+        });
+        footprints.collect()
+    }
+
+    fn abandon(&self, id: &MirrorId) {
+        self.abandoned.record(id);
+        self.end(id);
     }
 }

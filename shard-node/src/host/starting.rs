@@ -36,13 +36,13 @@ impl Host {
         });
     }
 
-    /// The mirrors that the configuration names, until they have content.
+    /// The mirrors that the configuration names, until they have content or are abandoned at the memory limit.
     async fn start_named(self: &Arc<Self>) {
         let named = &self.policy.named;
         futures_util::future::join_all(named.iter().map(|named| async move {
             let id = self.preferred(named).await.mirrored_as(MirrorEncoding::JSON);
             let mut has_content = self.enter(&id).watch();
-            while has_content.wait_for(|has_content| *has_content).await.is_err() {
+            while has_content.wait_for(|has_content| *has_content).await.is_err() && !self.is_abandoned(&id) {
                 // It was refused and is gone; upstream may serve it later.
                 has_content = self.enter(&id).watch();
             }

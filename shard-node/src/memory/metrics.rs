@@ -15,6 +15,7 @@ pub struct MemoryMetrics {
     pub(super) windows: Counter,
     pub(super) idle_mirrors: Counter,
     pub(super) young_windows: Counter,
+    pub(super) abandoned: Counter,
     pub(super) lists: Counter,
     pub(super) watches: Counter,
 }
@@ -24,7 +25,17 @@ pub struct MemoryMetrics {
 impl MemoryMetrics {
     /// Shows the numbers.
     pub fn register(&self, registry: &mut Registry) {
-        let Self { limit, accounted, answers, windows, idle_mirrors, young_windows, lists, watches } = self;
+        let Self {
+            limit,
+            accounted,
+            answers,
+            windows,
+            idle_mirrors,
+            young_windows,
+            abandoned,
+            lists,
+            watches,
+        } = self;
         registry.register("memory_limit_bytes", "Bytes that mirrors may hold", limit.clone());
         let help = "Bytes that count against the memory limit";
         registry.register("memory_accounted_bytes", help, accounted.clone());
@@ -37,6 +48,11 @@ impl MemoryMetrics {
         add("memory_mirrors_ended", "How often unused mirrors were ended at the memory limit", idle_mirrors);
         let help = "How often windows were cut below 75 s at the memory limit";
         add("memory_young_windows_cut", help, young_windows);
+        add(
+            "memory_mirrors_abandoned",
+            "How often mirrors that did not fit in the memory limit were abandoned",
+            abandoned,
+        );
         add("memory_lists_refused", "How often new lists began to be refused at the memory limit", lists);
         add(
             "memory_watches_refused",
@@ -51,6 +67,7 @@ impl MemoryMetrics {
             Step::Windows => &self.windows,
             Step::IdleMirrors => &self.idle_mirrors,
             Step::YoungWindows => &self.young_windows,
+            Step::LoadingMirrors | Step::LoadedMirrors => &self.abandoned,
         }
     }
 

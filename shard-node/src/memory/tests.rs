@@ -75,7 +75,7 @@ async fn mirrors() -> (Arc<Mirrors>, Instant) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_held_is_given_up_in_order_and_live_objects_never() {
+async fn memory_is_freed_in_order_and_requests_are_refused_last() {
     let (mirrors, started) = mirrors().await;
     let admission = Admission::default();
     let metrics = MemoryMetrics::default();
@@ -159,4 +159,90 @@ async fn what_is_held_besides_shards_counts() {
         Mirrors { used: cell(&[0]), unused: Mutex::default(), others: 1 << 30, answers: AtomicUsize::new(0) };
     keeper(1 << 29, &Arc::new(mirrors), &admission).check();
     assert!(admission.refuses(Refused::Lists));
+}
+
+/// Mirrors that are all in use, by resource name.
+struct UsedMirrors(Mutex<Vec<(&'static str, Arc<NodeCell>)>>);
+
+impl UsedMirrors {
+    fn names(&self) -> Vec<&'static str> {
+        self.0.lock().iter().map(|(name, _)| *name).collect()
+    }
+}
+
+impl Holder for UsedMirrors {
+    fn cells(&self) -> Vec<Arc<NodeCell>> {
+        self.0.lock().iter().map(|(_, cell)| cell.clone()).collect()
+    }
+
+    fn other_bytes(&self) -> usize {
+        0
+    }
+
+    fn drop_answers(&self) -> usize {
+        0
+    }
+
+    fn end_idle(&self, _: usize) -> usize {
+        0
+    }
+
+    fn footprints(&self) -> Vec<Footprint> {
+        let mut footprints = Vec::new();
+        for (name, cell) in self.0.lock().iter() {
+            let mut footprint = Footprint::new(MirrorId::json("", "v1", name));
+            footprint.add_shard(cell);
+            footprints.push(footprint);
+        }
+        footprints
+    }
+
+    fn abandon(&self, id: &MirrorId) {
+        self.0.lock().retain(|(name, _)| MirrorId::json("", "v1", name) != *id);
+    }
+}
+
+/// Gives a shard the first chunk of a list, with one pod of about `bytes` bytes.
+fn list_into(cell: &NodeCell, bytes: usize, is_last: bool) {
+    let objects = vec![Pod { padding: bytes, ..Pod::new("ns", "pod", "uid") }.object(1)];
+    let chunk = ListChunk { list: ListId(1), at: rv(1), seq: 0, is_last, objects };
+    cell.on_feed(FeedMessage::List(chunk), Duration::ZERO).unwrap();
+}
+
+fn empty_cell() -> Arc<NodeCell> {
+    Arc::new(NodeCell::new(SlotSet::ALL, WindowBounds::default()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loading_mirror_is_abandoned_between_two_checks_and_costs_the_others_nothing() {
+    let (busy, large, loading) = (cell(&[0]), empty_cell(), empty_cell());
+    list_into(&large, 60_000, true);
+    let mirrors = vec![("busy", busy.clone()), ("large", large), ("loading", loading.clone())];
+    let mirrors = Arc::new(UsedMirrors(Mutex::new(mirrors)));
+    let (admission, metrics) = (Admission::default(), MemoryMetrics::default());
+    let keeper = Keeper::new(100_000, (mirrors.clone(), Instant::now()), admission.clone(), metrics.clone());
+    let load = async {
+        tokio::time::sleep(CHECK_EVERY / 10).await;
+        list_into(&loading, 25_000, false);
+        tokio::time::sleep(2 * CHECK_LOADING_EVERY).await;
+    };
+    tokio::select! {
+        () = keeper.run(CHECK_EVERY) => unreachable!("the keeper runs until it is dropped"),
+        () = load => {}
+    }
+    assert_eq!(mirrors.names(), ["busy", "large"]);
+    assert_eq!((events(&busy), metrics.abandoned.get()), (1, 1));
+    assert!(!admission.refuses(Refused::Lists));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_largest_loaded_mirror_is_abandoned_before_any_request_is_refused() {
+    let large = empty_cell();
+    list_into(&large, 60_000, true);
+    let mirrors = Arc::new(UsedMirrors(Mutex::new(vec![("small", cell(&[])), ("large", large)])));
+    let admission = Admission::default();
+    Keeper::new(65_000, (mirrors.clone(), Instant::now()), admission.clone(), MemoryMetrics::default())
+        .check();
+    assert_eq!(mirrors.names(), ["small"]);
+    assert!(!admission.refuses(Refused::Lists));
 }

@@ -211,6 +211,11 @@ impl NodeCell {
         self.node.read().store().holdings()
     }
 
+    /// The accounted bytes of the lists that are staged but not yet installed.
+    pub(crate) fn staged_bytes(&self) -> usize {
+        self.node.read().store().staged_bytes()
+    }
+
     /// Whoever selects by a field or label makes a piece of its index, as long as it is not whole.
     fn extend_index(&self, interest: &Interest) {
         if self.node.read().store().lacks_index(interest) {

@@ -64,6 +64,16 @@ impl Mirrors {
         }
     }
 
+    /// The reason that sessions are given for the end of a mirror.
+    pub(super) fn end_reason(&self, id: &MirrorId) -> Unmirrored {
+        match &self.0 {
+            Origin::Host(host) if host.is_abandoned(id) => Unmirrored::Forbidden,
+            Origin::Host(_) => Unmirrored::NotServed,
+            #[cfg(test)]
+            Origin::Fixed(_) => Unmirrored::NotServed,
+        }
+    }
+
     /// All mirrors.
     pub(super) fn all(&self) -> Vec<Arc<Hosted>> {
         match &self.0 {

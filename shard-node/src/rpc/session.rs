@@ -284,7 +284,8 @@ impl Session {
             let Some(carried) = self.mirrors.remove(&number) else { continue };
             let mirror = carried.id().clone();
             drop(carried);
-            self.say(&FromNode::Unmirrored { mirror, reason: Unmirrored::NotServed }).await?;
+            let reason = self.serving.mirrors.end_reason(&mirror);
+            self.say(&FromNode::Unmirrored { mirror, reason }).await?;
         }
         Ok(())
     }

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use weir_core::message::{ListChunk, ListId};
 use weir_core::{Object, ResourceVersion};
 
+use crate::memory::accounted_size;
+
 /// Lists staged at once: one a feed, of which a mirror has one or two; the one that began first makes room.
 const MAX_LISTS: usize = 4;
 
@@ -20,6 +22,7 @@ struct Staged {
     at: ResourceVersion,
     next_seq: u32,
     objects: Vec<Arc<Object>>,
+    bytes: usize,
 }
 
 /// What a chunk made of its list.
@@ -43,6 +46,7 @@ impl Staging {
             return Added::OutOfTurn;
         }
         staged.next_seq += 1;
+        staged.bytes += chunk.objects.iter().map(|object| accounted_size(object)).sum::<usize>();
         staged.objects.extend(chunk.objects);
         if !chunk.is_last {
             return Added::Part;
@@ -50,6 +54,11 @@ impl Staging {
         let objects = std::mem::take(&mut staged.objects);
         self.0.retain(|staged| staged.list != chunk.list);
         Added::Whole(objects)
+    }
+
+    /// The bytes that the staged objects will count against the memory limit.
+    pub(super) fn bytes(&self) -> usize {
+        self.0.iter().map(|staged| staged.bytes).sum()
     }
 
     /// Drops the lists that a store at `frontier` no longer wants.
@@ -61,7 +70,13 @@ impl Staging {
     fn list(&mut self, chunk: &ListChunk) -> Option<&mut Staged> {
         if !self.0.iter().any(|staged| staged.list == chunk.list) && chunk.seq == 0 {
             self.0.truncate(MAX_LISTS - 1);
-            self.0.push_front(Staged { list: chunk.list, at: chunk.at, next_seq: 0, objects: Vec::new() });
+            self.0.push_front(Staged {
+                list: chunk.list,
+                at: chunk.at,
+                next_seq: 0,
+                objects: Vec::new(),
+                bytes: 0,
+            });
         }
         self.0.iter_mut().find(|staged| staged.list == chunk.list)
     }

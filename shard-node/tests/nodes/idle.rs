@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use weir_core::{MirrorId, SlotSet};
+use weir_proto::session::Unmirrored;
 use weir_shard_node::memory::{Admission, Keeper, MemoryMetrics};
 use weir_shard_node::node::SessionId;
 use weir_shard_node::node::cell::Wake;
@@ -80,7 +81,12 @@ async fn at_the_memory_limit_what_no_session_carries_goes_first() {
     assert!(node.host.hosted(&nodes()).is_some(), "nothing is too much");
     check(held - 1);
     assert!(node.host.hosted(&nodes()).is_none() && node.host.hosted(&pods()).is_some());
-    check(1);
-    assert!(node.host.hosted(&pods()).is_some(), "what a session carries stays");
-    assert!(carried.cell.holdings().live_objects > 0);
+    let used = carried.cell.holdings().accounted();
+    check(used);
+    assert!(node.host.hosted(&pods()).is_some(), "a mirror that a session carries stays while it fits");
+    check(used - 1);
+    assert!(node.host.hosted(&pods()).is_none(), "and is abandoned when it does not");
+    assert_eq!(node.host.attach(&pods()).await.unwrap_err(), Unmirrored::Forbidden);
+    assert!(!node.host.is_begun(&pods()), "it does not load again during its backoff");
+    node.host.attach(&nodes()).await.expect("an unused mirror that was ended has no backoff");
 }

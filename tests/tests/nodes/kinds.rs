@@ -59,7 +59,9 @@ async fn full_nodes_serve_what_they_have_and_another_kind_is_upstreams_until_one
         )
         .check();
     };
-    replicas.iter().for_each(|node| check(*node, 1));
+    for node in &replicas {
+        world.exhaust_memory(Some(world.fleet.host(*node).admission()));
+    }
     let watch = world.client.watch(&Choice::all(&pods).path("watch=1&resourceVersion=0")).await;
     assert_eq!(watch.answered_by(), "passed; not mirrored");
     world.client.get(&Choice::all(&maps).path("resourceVersion=0")).await.mirrored();

@@ -11,12 +11,12 @@ async fn at_last_lists_are_refused_and_then_watches_and_what_is_open_goes_on() {
     let mut open = world.client.watch(&Choice::all(&maps).path("watch=1&resourceVersion=0")).await.mirrored();
     let written = world.create("team-0", "first");
     while open.change().await.version.rv != written {}
-    world.check_memory(1, 0);
+    world.exhaust_memory(None);
     let refused = world.client.get(&list).await;
     refused.refused(429, "TooManyRequests");
     assert_eq!(refused.headers["retry-after"], "5");
     drop(world.client.watch(&watch).await.mirrored());
-    world.check_memory(1, 0);
+    world.exhaust_memory(None);
     world.client.get(&watch).await.refused(429, "TooManyRequests");
     let get = "/api/v1/namespaces/team-0/configmaps/settings-0?resourceVersion=0";
     world.client.get(get).await.mirrored();

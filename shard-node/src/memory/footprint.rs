@@ -1,0 +1,43 @@
+//! The memory that one mirror takes in this process.
+
+use weir_core::{MirrorId, Object};
+
+use super::TREE_BYTES;
+use crate::node::cell::NodeCell;
+
+/// The accounted bytes of one mirror.
+#[derive(Clone, Debug)]
+pub struct Footprint {
+    pub(super) id: MirrorId,
+    /// Bytes in its stores.
+    pub(super) stored: usize,
+    /// Bytes of lists that are being read.
+    pub(super) loading: usize,
+}
+
+impl Footprint {
+    /// An empty footprint.
+    pub fn new(id: MirrorId) -> Self {
+        Self { id, stored: 0, loading: 0 }
+    }
+
+    /// Adds one of the mirror's shards.
+    pub fn add_shard(&mut self, cell: &NodeCell) {
+        self.stored += cell.holdings().accounted();
+        self.loading += cell.staged_bytes();
+    }
+
+    /// Adds bytes of a list that have not reached a shard yet.
+    pub fn add_loading(&mut self, bytes: usize) {
+        self.loading += bytes;
+    }
+
+    pub(super) fn total(&self) -> usize {
+        self.stored + self.loading
+    }
+}
+
+/// The bytes that an object counts for once it is in a store.
+pub(crate) fn accounted_size(object: &Object) -> usize {
+    object.size() + TREE_BYTES
+}
