@@ -1,0 +1,157 @@
+package outages
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+	"testing"
+	"time"
+
+	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/wait"
+)
+
+// A restarted apiserver can continue a watch only from a revision after its start. The feed of a quiet resource must reach
+// such a revision at the second apiserver before that one restarts too.
+func TestOutageApiserversRestartInTurn(t *testing.T) {
+	r := newRig(t, cluster.Options{})
+	quiet := []resource{configMaps, limitRanges} // two, since feeds are spread over the apiservers
+	r.keepBusy(secrets)
+	r.start(quiet...)
+	group := r.startInformers(5, quiet...)
+
+	for _, instance := range r.plane.Instances {
+		wait.Pause(t.Context(), 3*time.Second)
+		r.must(instance.Restart(t.Context()))
+	}
+	r.connect()
+
+	// A write before a feed is back would hide whether it had to list.
+	r.await("the mirrors prove lists fresh again", recovery, func(w *weir) error {
+		return forAll(quiet, func(res resource) error { return r.expectList(w, res.path()+consistent, mirror) })
+	})
+	r.expectNoRelist(group, quiet...)
+}
+
+// Behind a load balancer, a feed's new connection may reach an apiserver that has just restarted and answers 410, while the
+// next one reaches an apiserver that still has the log.
+func TestOutageBalancerPicksRestartedApiserver(t *testing.T) {
+	r := newRig(t, cluster.Options{Lone: true})
+	faults := r.inject()
+	r.start(configMaps)
+	group := r.startInformers(5, configMaps)
+
+	var restarted sync.Map // for each identity, the address of the connection that reached the restarted apiserver
+	faults.set(configMaps, when(func(request *http.Request) bool {
+		if !isFullWatch(request) {
+			return false
+		}
+		address, _ := restarted.LoadOrStore(identityOf(request), request.RemoteAddr)
+		return address == request.RemoteAddr
+	}, accept(errorEvent(http.StatusGone))))
+	r.cut()
+
+	r.await("the feed gets 410", patience, func(w *weir) error { return faults.hit(w, configMaps) })
+	r.expectNoRelist(group, configMaps)
+}
+
+// expectNoRelist checks that the informers get a new object from the mirror, and that neither they nor the feeds listed again.
+func (r *rig) expectNoRelist(group map[*weir]informers, resources ...resource) {
+	r.t.Helper()
+	for _, res := range resources {
+		r.create(res, "after")
+	}
+	r.await("informers get events from the mirror", patience, func(w *weir) error {
+		return errors.Join(group[w].hold("after"), group[w].watch(mirror))
+	})
+	r.check("no informer lists again", func(w *weir) error { return group[w].neverRelisted() })
+	r.expectOneListEach(time.Time{}, resources...)
+}
+
+// While the only apiserver is down, cached reads go on and state their age. Events flow soon after its return.
+func TestOutageApiserverIsDown(t *testing.T) {
+	kill := func(instance *cluster.Instance) error {
+		instance.Process().Kill()
+		return nil
+	}
+	start := func(instance *cluster.Instance) error { return instance.Start(t.Context()) }
+	expectCachedReadsWithoutApiserver(t, kill, start)
+}
+
+// The same holds for an apiserver that accepts connections and says nothing.
+func TestOutageApiserverHangs(t *testing.T) {
+	pause := func(instance *cluster.Instance) error { return instance.Process().Stop() }
+	resume := func(instance *cluster.Instance) error { return instance.Process().Continue() }
+	expectCachedReadsWithoutApiserver(t, pause, resume)
+}
+
+func expectCachedReadsWithoutApiserver(t *testing.T, remove, restore func(*cluster.Instance) error) {
+	const (
+		outage = 45 * time.Second
+		// decisionTTL is how long weir uses an authorization decision without asking the apiserver again.
+		decisionTTL = 5 * time.Second
+		// promptly is less than the 10 s after which an access review times out.
+		promptly = 7 * time.Second
+		// soon is three times the 5 s within which weir promises events.
+		soon = 15 * time.Second
+	)
+	r := newRig(t, cluster.Options{Lone: true})
+	resources := []resource{configMaps, serviceAccounts, limitRanges, budgets, podTemplates} // each feed has its own backoff
+	r.create(configMaps, "before")
+	r.start(resources...)
+	group := r.startInformers(1, resources...)
+	cachedList := func(w *weir) (listing, error) {
+		ctx, cancel := context.WithTimeout(t.Context(), promptly)
+		defer cancel()
+		result, err := list(ctx, w.client, configMaps.path()+cached)
+		if err != nil {
+			return result, err
+		}
+		return result, errors.Join(mirror.answered(result.header), sameNames(result.names, []string{"before"}))
+	}
+	warns := func(want bool) func(*weir) error {
+		return func(w *weir) error {
+			result, err := cachedList(w)
+			if warning := result.header.Get("Warning"); err == nil && (warning != "") != want {
+				err = fmt.Errorf("the Warning header is %q", warning)
+			}
+			return err
+		}
+	}
+	r.check("a current list has no warning", warns(false))
+
+	r.must(remove(r.plane.A))
+	end := time.Now().Add(outage)
+
+	wait.Pause(t.Context(), decisionTTL+time.Second)
+	r.verify("the mirror answers a cached list", func(w *weir) error {
+		_, err := cachedList(w)
+		return err
+	})
+	r.verify("no consistent list succeeds", func(w *weir) error {
+		ctx, cancel := context.WithTimeout(t.Context(), promptly)
+		defer cancel()
+		if result, err := list(ctx, w.client, configMaps.path()+consistent); err == nil {
+			return fmt.Errorf("answered by %q", result.header.Get(client.AnsweredBy))
+		}
+		return nil
+	})
+	wait.Pause(t.Context(), time.Until(end))
+	r.verify("a cached list warns of its age", warns(true))
+	r.verify("watches stay open and weir stays ready", func(w *weir) error {
+		return errors.Join(group[w].watch(mirror), w.proxy().Ready(t.Context()))
+	})
+
+	r.must(restore(r.plane.A))
+	r.connect()
+
+	for _, res := range resources {
+		r.create(res, "after")
+	}
+	r.await("events flow again", soon, func(w *weir) error { return group[w].hold("after") })
+	r.write(http.MethodDelete, configMaps.path()+"/after", nil)
+	r.await("the warning is gone", patience, warns(false))
+}
