@@ -9,7 +9,7 @@ import (
 )
 
 // staleGauge is positive while a mirror is stale.
-const staleGauge = "weir_mirror_stale"
+const staleGauge = "weir_mirrors_stale"
 
 // expectWatchesEnd checks that each weir ends its open watches of the resources without an error.
 func (r *rig) expectWatchesEnd(open map[*weir]watches, resources ...resource) {

@@ -92,6 +92,7 @@ func TestOutageFeedFailsWhileLoading(t *testing.T) {
 		return forAll(failing, func(res resource) error { return faults.hit(w, res) })
 	})
 	r.expectPassthrough("during", failing...)
+	r.awaitGauge(staleGauge, true)
 
 	for _, res := range failing {
 		faults.set(res, nil)

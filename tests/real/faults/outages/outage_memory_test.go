@@ -30,7 +30,7 @@ func TestOutageResourceExceedsMemoryLimit(t *testing.T) {
 		return delivers(stream, "small")
 	})
 	// A mirror that is still loading passes through too, so the steps below must come after its end.
-	r.await("the mirror is abandoned", recovery, func(w *weir) error { return w.logged("configmaps", "memory") })
+	r.await("the mirror is abandoned", recovery, func(w *weir) error { return w.logged("ERROR", "configmaps", "does not fit") })
 
 	r.await("every process is within the limit", patience, func(w *weir) error {
 		for _, member := range w.fleet.Members() {

@@ -9,7 +9,7 @@ import (
 )
 
 // unavailableGauge is positive while a shard has no replica.
-const unavailableGauge = "weir_shards_unavailable"
+const unavailableGauge = "weir_holes"
 
 // With both replicas of a shard killed and a healthy apiserver, clients are served and the proxy stays ready.
 func TestOutageShardIsKilled(t *testing.T) {
