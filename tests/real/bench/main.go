@@ -86,7 +86,7 @@ func (p *plane) introduce(ready time.Duration) {
 // start brings up the control plane, fills it, and then starts weir, which so begins with a list and an empty window.
 func start(ctx context.Context, s settings) (*plane, error) {
 	const reads = `{"level":"Metadata","verbs":["get","list","watch"]}`
-	c, err := cluster.Start(ctx, cluster.Options{Bare: true, Lone: s.servers == 1, AuditRules: reads})
+	c, err := cluster.Start(ctx, cluster.Options{Bare: true, DefaultHistory: true, Lone: s.servers == 1, AuditRules: reads})
 	if err != nil {
 		return nil, err
 	}

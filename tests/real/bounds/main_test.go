@@ -48,7 +48,7 @@ func TestMain(m *testing.M) {
 // start brings up what benchmarks need.
 func start(ctx context.Context) (*cluster.Cluster, error) {
 	var err error
-	if plane, err = cluster.Start(ctx, cluster.Options{Bare: true}); err != nil {
+	if plane, err = cluster.Start(ctx, cluster.Options{Bare: true, DefaultHistory: true}); err != nil {
 		return nil, err
 	}
 	backend = kubelet.New(plane.Dir)

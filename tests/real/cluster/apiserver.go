@@ -167,10 +167,18 @@ func (i *Instance) arguments(port int) []string {
 	if apart := i.cluster.apart; apart != nil {
 		args = append(args, "--etcd-servers-overrides", i.cluster.options.Apart+"#"+apart.url)
 	}
+	if !i.cluster.options.DefaultHistory {
+		args = append(args, keepHistory...)
+	}
 	args = append(args, i.cluster.authorization()...)
 	args = append(args, i.cluster.options.Flags...)
 	return append(args, i.flags...)
 }
+
+// keepHistory makes an apiserver remember every revision since its start, so that no comparison depends on how long a
+// test waited. By default the watch cache overwrites events older than 75 s once it holds 100 of them, and then answers
+// 410 to every revision below its oldest event. That age is the request timeout plus 15 s; no other flag sets it.
+var keepHistory = []string{"--request-timeout", "4h", "--etcd-compaction-interval", "0"}
 
 // authorization names the authorizers.
 func (c *Cluster) authorization() []string {

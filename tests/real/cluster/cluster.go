@@ -53,6 +53,8 @@ type Options struct {
 	Lone bool
 	// Unseeded leaves the suite's own objects out; Apply brings others.
 	Unseeded bool
+	// DefaultHistory leaves the apiservers' watch history and compaction at their defaults, as benchmarks need them.
+	DefaultHistory bool
 	// Arguments are more of those that weir's one process is started with, or each of its proxies.
 	Arguments []string
 	// Flags are more of those that every apiserver is started with.

@@ -61,8 +61,7 @@ func run(m *testing.M) int {
 	defer behind.End()
 	plane, err = cluster.Start(ctx, cluster.Options{
 		Lone: true, Gated: true, Bare: true, Unseeded: true, Plain: modes.IsPlain(),
-		// Nothing is forgotten while the tests run but what they say.
-		Flags: append(behind.Flags, "--etcd-compaction-interval", "0"),
+		Flags: behind.Flags,
 		// A stranger's errors are as many as the tests ask for, and proofs take as long as a busy machine makes them.
 		Arguments: []string{"--client-limits", "off", "--proof-limit", "3s"},
 	})

@@ -112,7 +112,7 @@ func (p *plane) measureAll(ctx context.Context, began time.Time) error {
 // options leave the generator's own user out of the audit log: a line for each answer would be put down to the apiserver.
 func (s settings) options() cluster.Options {
 	return cluster.Options{
-		Lone: true, Bare: true, Unseeded: true, Gated: s.more,
+		Lone: true, Bare: true, Unseeded: true, Gated: s.more, DefaultHistory: true,
 		Flags:      []string{"--feature-gates", "ShardedListAndWatch=true"},
 		AuditRules: `{"level":"None","users":["admin"]},{"level":"Metadata","verbs":["list","watch"]}`,
 		Callers:    stormCallers(),

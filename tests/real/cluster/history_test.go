@@ -1,0 +1,52 @@
+package cluster
+
+import (
+	"fmt"
+	"net/http"
+	"testing"
+	"time"
+
+	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/wait"
+)
+
+// TestTheReferenceKeepsItsHistory resumes a watch after the default history window has passed and the ring has filled.
+func TestTheReferenceKeepsItsHistory(t *testing.T) {
+	if !modes.IsLong() {
+		t.Skip("long mode only")
+	}
+	const (
+		path          = "/api/v1/namespaces/default/configmaps"
+		defaultWindow = 75 * time.Second
+		defaultRing   = 100
+	)
+	c, err := Start(t.Context(), Options{Lone: true, Unseeded: true, Bare: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	admin := c.Upstream(AdminToken, "history")
+	defer admin.Close()
+	create := func(n int) client.Object {
+		answer, err := admin.Write(t.Context(), http.MethodPost, path, fmt.Appendf(nil, `{"metadata":{"name":"m%d"}}`, n))
+		if err != nil {
+			t.Fatal(err)
+		}
+		object, err := client.ParseObject(answer.Body)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return object
+	}
+	from := create(0).Metadata.ResourceVersion
+	create(1)
+	wait.Pause(t.Context(), defaultWindow+time.Second)
+	for n := range 2 * defaultRing {
+		create(2 + n)
+	}
+	event := admin.MustWatch(t, path+"?watch=1&resourceVersion="+from).Take(t, 1, time.Minute)[0]
+	if event.Type != "ADDED" {
+		t.Errorf("got %s, want the first event after %s", event.Line, from)
+	}
+}
