@@ -3,7 +3,6 @@ package clients
 import (
 	"bufio"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -35,13 +34,9 @@ type follower struct {
 
 	program program
 	tale    tale
-	absent  error // why it is not there
 	failure error // the first
 	last    state // what it held in the end
 }
-
-// errAbsent says that a client is not on this machine, which is no failure.
-var errAbsent = errors.New("not here")
 
 // followers are all clients, in no order.
 var followers = []*follower{
@@ -60,9 +55,6 @@ var followers = []*follower{
 func (f *follower) start(s *story) error {
 	var err error
 	f.program, err = f.run(s, f)
-	if errors.Is(err, errAbsent) {
-		f.absent, err = err, nil
-	}
 	return err
 }
 
@@ -74,7 +66,7 @@ func (f *follower) stop() {
 
 // settle waits until the client holds what it should, and has shown it.
 func (f *follower) settle(want state) {
-	if f.absent != nil || f.failure != nil {
+	if f.failure != nil {
 		return
 	}
 	f.failure = wait.Within(patience, func() error {
@@ -97,7 +89,7 @@ func (f *follower) settle(want state) {
 
 // awaitLater waits until the client is shown something later than a revision. One that isn't has failed.
 func (f *follower) awaitLater(k kind, rv uint64) {
-	if f.absent != nil || f.failure != nil {
+	if f.failure != nil {
 		return
 	}
 	f.failure = wait.Within(patience, func() error {

@@ -17,8 +17,6 @@ func judge(t *testing.T, name string) {
 	switch {
 	case err != nil:
 		t.Fatal(err)
-	case f.absent != nil:
-		t.Skip(f.absent)
 	case f.failure != nil:
 		t.Errorf("%v; it showed, last:%s", f.failure, latest(&f.tale))
 	}

@@ -1,14 +1,10 @@
 package clients
 
 import (
-	"bytes"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"sync"
 	"testing"
 
 	"weir.dev/tests/real/cluster"
@@ -34,31 +30,11 @@ func runKube(start string) func(*story, *follower) (program, error) {
 	}
 }
 
-// kubeBinary has the program built, which is nothing new after `cargo test`: with the same choice of packages, cargo finds all of it
-// made.
-var kubeBinary = sync.OnceValues(func() (string, error) {
-	root, err := cluster.Root()
-	if err != nil {
-		return "", err
+// kubeBinary finds tests/examples/follow.rs, which `cargo test` builds beside weir.
+func kubeBinary() (string, error) {
+	binary := filepath.Join(filepath.Dir(cluster.WeirBinary()), "examples/follow")
+	if _, err := os.Stat(binary); err != nil {
+		return "", fmt.Errorf("%w; build it with `cargo build --workspace --example follow`", err)
 	}
-	cargo, err := exec.LookPath("cargo")
-	if err != nil {
-		return "", fmt.Errorf("%w: %w", errAbsent, err)
-	}
-	build := exec.Command(cargo, "build", "--workspace", "--example", "follow", "--message-format", "json")
-	build.Dir = filepath.Join(root, "../..")
-	build.Stderr = os.Stderr
-	out, err := build.Output()
-	if err != nil {
-		return "", fmt.Errorf("cargo build: %w", err)
-	}
-	for message := range bytes.Lines(out) {
-		var made struct {
-			Executable string `json:"executable"`
-		}
-		if err := json.Unmarshal(message, &made); err == nil && made.Executable != "" {
-			return made.Executable, nil
-		}
-	}
-	return "", errors.New("cargo build made no program")
-})
+	return binary, nil
+}

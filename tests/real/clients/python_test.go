@@ -16,9 +16,6 @@ import (
 func TestRF03_Python(t *testing.T) { judge(t, "python") }
 
 func runPython(s *story, f *follower) (program, error) {
-	if _, err := exec.LookPath("python3"); err != nil {
-		return nil, fmt.Errorf("%w: %w", errAbsent, err)
-	}
 	root, err := cluster.Root()
 	if err != nil {
 		return nil, err

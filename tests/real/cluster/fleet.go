@@ -67,7 +67,7 @@ func (f *Fleet) prepare(ctx context.Context) error {
 	if f.upstream, err = f.cluster.WriteKubeconfig(f.name+"-upstream", f.cluster.A.behindRelay(), WeirToken); err != nil {
 		return err
 	}
-	certs := exec.CommandContext(ctx, weirBinary(), "certs", "--out", f.certificate(""), "--shards", fmt.Sprint(f.topology.Shards))
+	certs := exec.CommandContext(ctx, WeirBinary(), "certs", "--out", f.certificate(""), "--shards", fmt.Sprint(f.topology.Shards))
 	if out, err := certs.CombinedOutput(); err != nil {
 		return fmt.Errorf("weir certs: %w\n%s", err, out)
 	}

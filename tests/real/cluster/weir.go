@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -49,6 +50,18 @@ type serving struct {
 
 // smallest is the topology of a weir beside the main one: a process of each role, and more than one shard.
 var smallest = Topology{Shards: 2, Replicas: 1, Proxies: 1}
+
+// ChosenTopology is the topology that WEIR_TOPOLOGY names: one process by default, or "processes".
+func ChosenTopology() Topology {
+	switch name := os.Getenv("WEIR_TOPOLOGY"); name {
+	case "":
+		return Topology{}
+	case "processes":
+		return Topology{Shards: 4, Replicas: 2, Proxies: 2}
+	default:
+		panic(fmt.Sprintf(`WEIR_TOPOLOGY is %q, want "" or "processes"`, name))
+	}
+}
 
 // readyLine starts the one line that weir prints when it listens and its mirrors are ready.
 const readyLine = "ready: "
@@ -155,7 +168,7 @@ func (c *Cluster) startServe(ctx context.Context, s serving) (*Weir, error) {
 	args = append(args, c.options.Arguments...)
 	args = append(args, s.arguments...)
 	reader, writer := io.Pipe()
-	process, err := start(command{name: s.name, binary: weirBinary(), dir: c.Dir, stdout: writer, args: args})
+	process, err := start(command{name: s.name, binary: WeirBinary(), dir: c.Dir, stdout: writer, args: args})
 	if err != nil {
 		return nil, err
 	}
@@ -229,18 +242,13 @@ func (w *Weir) close() {
 
 // WeirCommand is a command of weir that ends by itself.
 func (c *Cluster) WeirCommand(ctx context.Context, args ...string) *exec.Cmd {
-	return exec.CommandContext(ctx, weirBinary(), args...)
+	return exec.CommandContext(ctx, WeirBinary(), args...)
 }
 
-func weirBinary() string {
-	if path := os.Getenv("WEIR_BIN"); path != "" {
-		return path
-	}
-	root, err := Root()
-	if err != nil {
-		return "weir"
-	}
-	return filepath.Join(root, "../../target/debug/weir")
+// WeirBinary is the binary under test: WEIR_BIN, or the last debug build of `make test`.
+func WeirBinary() string {
+	target := cmp.Or(os.Getenv("CARGO_TARGET_DIR"), filepath.Join(os.Getenv("HOME"), ".cache/weir-target"))
+	return cmp.Or(os.Getenv("WEIR_BIN"), filepath.Join(target, "debug/weir"))
 }
 
 // awaitLine waits for the ready line, and goes on reading afterwards so that the process never blocks on its stdout.

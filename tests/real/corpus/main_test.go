@@ -28,7 +28,7 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// plane is the control plane of this run, in front of which weir runs as one process.
+// plane is the control plane of this run. WEIR_TOPOLOGY chooses how weir runs in front of it.
 var plane *cluster.Cluster
 
 // mirrors are the kinds that weir mirrors. Events and leases are asked for too, and passed.
@@ -45,7 +45,7 @@ var since, before uint64
 const expired = 2
 
 func TestMain(m *testing.M) {
-	modes.AtOnce(16)
+	modes.AtOnce(workers)
 	os.Exit(run(m))
 }
 
@@ -107,7 +107,7 @@ func prepare(ctx context.Context) error {
 	if err := restarts.Wait(); err != nil {
 		return err
 	}
-	if plane.Weir, err = plane.StartAs(ctx, "weir", cluster.Topology{}, mirrors); err != nil {
+	if plane.Weir, err = plane.StartAs(ctx, "weir", cluster.ChosenTopology(), mirrors); err != nil {
 		return err
 	}
 	if err := warm(ctx); err != nil {

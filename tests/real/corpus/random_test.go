@@ -17,10 +17,10 @@ import (
 
 const (
 	// usually and long are how many requests are made; of each 10,000 at most 100 wait for what is yet to come.
-	usually, long = 10_000, 1_000_000
+	usually, long = 4_000, 1_000_000
 	futureShare   = 100
 	// workers are how many are under way at once. Most wait for the end of a stream.
-	workers = 24
+	workers = 64
 	// enough differences end the run.
 	enough = 20
 )

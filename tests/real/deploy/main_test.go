@@ -66,17 +66,10 @@ func startPlane() (*plane, error) {
 	}
 	return p, errors.Join(
 		os.Symlink(c.Kubectl(ctx, kubeconfig).Path, filepath.Join(bin, "kubectl")),
-		os.Symlink(weirBinary(root), filepath.Join(bin, "weir")),
+		os.Symlink(cluster.WeirBinary(), filepath.Join(bin, "weir")),
 		os.Symlink(filepath.Join(root, "deploy"), filepath.Join(p.root, "deploy")),
 		os.Symlink(kubeconfig, filepath.Join(p.root, "config")),
 	)
-}
-
-func weirBinary(root string) string {
-	if path := os.Getenv("WEIR_BIN"); path != "" {
-		return path
-	}
-	return filepath.Join(root, "target/debug/weir")
 }
 
 // after follows one step of the README on top of the ones before.

@@ -22,6 +22,8 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+
+	"weir.dev/tests/real/cluster"
 )
 
 // pod is a process with the arguments of a manifest. It has a loopback address of its own, as a pod has one in its cluster;
@@ -148,10 +150,6 @@ var spawner = sync.OnceValue(func() chan func() {
 // start runs the process; it is killed at the end of the test if it still runs.
 func (p *pod) start(t *testing.T, args []string) {
 	t.Helper()
-	root, err := checkout()
-	if err != nil {
-		t.Fatal(err)
-	}
 	p.log = filepath.Join(p.dir, "log")
 	log, err := os.Create(p.log)
 	if err != nil {
@@ -159,7 +157,7 @@ func (p *pod) start(t *testing.T, args []string) {
 	}
 	defer log.Close()
 	reader, writer := io.Pipe()
-	p.command = exec.Command(weirBinary(root), args...)
+	p.command = exec.Command(cluster.WeirBinary(), args...)
 	p.command.Dir, p.command.Stdout, p.command.Stderr = p.dir, writer, log
 	p.command.Env = []string{"POD_IP=" + p.address}
 	p.command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

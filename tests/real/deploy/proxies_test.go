@@ -131,18 +131,14 @@ func TestManifestsOfProxiesAreAcceptedAndTheirPodsAdmitted(t *testing.T) {
 
 func TestTheRoleOfProxiesIsTheOneThatWeirPrints(t *testing.T) {
 	m := readProxies(t)
-	root, err := checkout()
-	if err != nil {
-		t.Fatal(err)
-	}
 	account := m.account.Namespace + ":" + m.account.Name
-	command := exec.Command(weirBinary(root), "rbac", "--proxy-service-account", account)
+	command := exec.Command(cluster.WeirBinary(), "rbac", "--proxy-service-account", account)
 	out, err := command.Output()
 	if err != nil {
 		t.Fatal(err)
 	}
 	documents := bytes.Split(out, []byte("\n---\n"))
-	sameRights(t, m.role, must(roles.Printed(exec.Command(weirBinary(root), "rbac")))(t)[m.role.Name])
+	sameRights(t, m.role, must(roles.Printed(exec.Command(cluster.WeirBinary(), "rbac")))(t)[m.role.Name])
 	var printed rbacv1.ClusterRoleBinding
 	if err := yaml.UnmarshalStrict(documents[len(documents)-1], &printed); err != nil {
 		t.Fatal(err)

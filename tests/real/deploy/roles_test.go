@@ -7,16 +7,13 @@ import (
 
 	rbacv1 "k8s.io/api/rbac/v1"
 
+	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/roles"
 )
 
 // The roles of the manifests are what `weir rbac` prints: the one that serves whatever is mirrored, and the one for what is.
 func TestRolesAreThoseThatWeirPrints(t *testing.T) {
 	m := theManifests(t)
-	root, err := checkout()
-	if err != nil {
-		t.Fatal(err)
-	}
 	written := map[string]rbacv1.ClusterRole{}
 	for _, role := range m.roles {
 		written[role.Name] = role
@@ -25,8 +22,8 @@ func TestRolesAreThoseThatWeirPrints(t *testing.T) {
 	for _, right := range roles.Apart(written["weir-mirrored"].Rules) {
 		mirrored = append(mirrored, strings.TrimSuffix(right.Resource+"."+right.Group, "."))
 	}
-	general := must(roles.Printed(exec.Command(weirBinary(root), "rbac")))(t)
-	special := must(roles.Printed(exec.Command(weirBinary(root), "rbac", "--mirror", strings.Join(mirrored, ","))))(t)
+	general := must(roles.Printed(exec.Command(cluster.WeirBinary(), "rbac")))(t)
+	special := must(roles.Printed(exec.Command(cluster.WeirBinary(), "rbac", "--mirror", strings.Join(mirrored, ","))))(t)
 	sameRights(t, written["weir-shard"], general["weir-shard"])
 	sameRights(t, written["weir-mirrored"], special["weir-mirrored"])
 }

@@ -204,7 +204,7 @@ func TestWR04_InformersSeeEveryChangeOnce(t *testing.T) {
 	trouble := make(chan error, 1)
 	go func() { trouble <- troubleA(t.Context(), churn.length()) }()
 	rate, least := churn.run(t, upstream), float64(slowestRate)
-	if topology().Shards > 0 {
+	if cluster.ChosenTopology().Shards > 0 {
 		least = slowestByParts
 	}
 	if err := <-trouble; err != nil {

@@ -6,7 +6,6 @@ package suite
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"testing"
 
@@ -25,30 +24,19 @@ var mirrors = []string{
 	"gauges.metering.weir.test", "depots.metering.weir.test",
 }
 
-// topologies are the forms of weir that the suite can judge, by the value of WEIR_TOPOLOGY.
-var topologies = map[string]cluster.Topology{
-	"":          {},
-	"processes": {Shards: 4, Replicas: 2, Proxies: 2},
-}
-
 func TestMain(m *testing.M) {
 	modes.Detecting()
-	modes.AtOnce(12)
+	modes.AtOnce(32)
 	klog.SetLogger(klog.Logger{}) // client-go tells of every reconnect; the tests say what matters
 	os.Exit(cluster.Run(m, startPlane))
 }
 
 func startPlane(ctx context.Context) (*cluster.Cluster, error) {
-	if _, known := topologies[os.Getenv("WEIR_TOPOLOGY")]; !known {
-		return nil, fmt.Errorf("WEIR_TOPOLOGY=%q is unknown", os.Getenv("WEIR_TOPOLOGY"))
-	}
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
-		Mirrors: mirrors, Topology: topology(), Gated: true, Plain: modes.IsPlain(), Fault: os.Getenv("WEIR_FAULT"),
+		Mirrors: mirrors, Topology: cluster.ChosenTopology(), Gated: true, Plain: modes.IsPlain(), Fault: os.Getenv("WEIR_FAULT"),
 		// Who answers is not to depend on how busy the machine is.
 		Arguments: []string{"--proof-limit", "3s"},
 	})
 	return plane, err
 }
-
-func topology() cluster.Topology { return topologies[os.Getenv("WEIR_TOPOLOGY")] }

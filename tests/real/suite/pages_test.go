@@ -17,7 +17,7 @@ import (
 )
 
 // pages is how many make a chain. Over processes each page is asked of every shard, and fewer pages show the same.
-var pages = map[bool]int{false: 20, true: 8}[topology().Shards > 0]
+var pages = map[bool]int{false: 20, true: 8}[cluster.ChosenTopology().Shards > 0]
 
 const pageSize = 500
 

@@ -34,7 +34,7 @@ type disaster struct {
 func TestCS05_RestoredBackupEndsTheOldHistory(t *testing.T) {
 	plain := modes.IsPlain()
 	own, err := cluster.Start(t.Context(), cluster.Options{
-		Mirrors: []string{"configmaps", "gauges.metering.weir.test"}, Topology: topology(), Plain: plain, Backup: true,
+		Mirrors: []string{"configmaps", "gauges.metering.weir.test"}, Topology: cluster.ChosenTopology(), Plain: plain, Backup: true,
 	})
 	if err != nil {
 		t.Fatal(err)
