@@ -33,23 +33,16 @@ type pair struct {
 	mirrored []string // the kinds that it has to answer for
 	rulings  []compare.Ruling
 
+	retries retries
+
 	mu      sync.Mutex
 	clients map[string]*client.Client
 	ruled   map[string]int // by ruling
 	by      map[string]int // by who answered at weir
-	late    map[string]int // the same of answers that were not the mirror's, and had to be; the next ones may have been
 	shown   map[string]uint64
 	streams map[string]extent // see streamed
 	newest  uint64            // upstream's revision, at readAt
 	readAt  time.Time
-}
-
-// attempts are how often a difference is looked at again before it counts: what moves by itself is no difference, and
-// each time a stream is listened to for longer.
-var attempts = []compare.Patience{
-	{Quiet: 400 * time.Millisecond, Late: 2 * time.Second},
-	{Quiet: 1500 * time.Millisecond, Late: 3 * time.Second},
-	{Quiet: 4 * time.Second, Late: 5 * time.Second},
 }
 
 func newPair(t *testing.T) *pair {
@@ -58,12 +51,15 @@ func newPair(t *testing.T) *pair {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &pair{weir: plane.Weir, mirrored: mirrors, rulings: rulings, clients: map[string]*client.Client{}, ruled: map[string]int{}, by: map[string]int{}, late: map[string]int{}, shown: map[string]uint64{}, streams: map[string]extent{}}
+	p := &pair{weir: plane.Weir, mirrored: mirrors, rulings: rulings, clients: map[string]*client.Client{}, ruled: map[string]int{}, by: map[string]int{}, shown: map[string]uint64{}, streams: map[string]extent{}}
 	t.Cleanup(func() {
 		for _, c := range p.clients {
 			c.Close()
 		}
-		t.Logf("by rulings: %v; answered by: %v; looked at again: %v", p.ruled, p.by, p.late)
+		t.Logf("by rulings: %v; answered by: %v; %d retried: %v", p.ruled, p.by, len(p.retries.retried), p.retries.retried)
+		if err := p.retries.excess(); err != nil {
+			t.Error(err)
+		}
 	})
 	return p
 }
@@ -98,15 +94,9 @@ func (p *pair) client(endpoint client.Endpoint, auth string) (*client.Client, er
 	return c, nil
 }
 
-// judge compares the answers to a row; an error says in what they differ, after several looks.
+// judge compares the responses to a row. The error says how they differ.
 func (p *pair) judge(ctx context.Context, r row) error {
-	var err error
-	for _, patience := range attempts {
-		if err = p.look(ctx, r, patience); err == nil {
-			return nil
-		}
-	}
-	return err
+	return p.retries.run(func(patience compare.Patience) error { return p.look(ctx, r, patience) })
 }
 
 func (p *pair) look(ctx context.Context, r row, patience compare.Patience) error {
@@ -131,12 +121,11 @@ func (p *pair) look(ctx context.Context, r row, patience compare.Patience) error
 		return nil
 	}
 	both := pairOf{want, got, w, g}
-	faults = append(faults, p.backwards(request, both, floor)...)
+	if stale := p.backwards(request, both, floor); len(stale) > 0 {
+		return fmt.Errorf("%s (%s)\n%w: %s", r, got.Header.Get(client.AnsweredBy), errStale, strings.Join(stale, "\n"))
+	}
 	if fault := p.wrongHand(ctx, r, request, both); fault != "" {
 		faults = append(faults, fault)
-		p.mu.Lock()
-		p.late[got.Header.Get(client.AnsweredBy)]++
-		p.mu.Unlock()
 	}
 	if len(faults) > 0 {
 		return fmt.Errorf("%s (%s)\n%s", r, got.Header.Get(client.AnsweredBy), strings.Join(faults, "\n"))

@@ -1,0 +1,96 @@
+// When a difference is compared again, and how often that may happen.
+
+package corpus
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"weir.dev/tests/real/compare"
+)
+
+// attempts are the comparisons of one request, each listening to streams for longer. The two servers are asked one
+// after the other, so the apiserver's own writes and a late event can make equal servers differ once.
+var attempts = []compare.Patience{
+	{Quiet: 400 * time.Millisecond, Late: 2 * time.Second},
+	{Quiet: 1500 * time.Millisecond, Late: 3 * time.Second},
+	{Quiet: 4 * time.Second, Late: 5 * time.Second},
+}
+
+// errStale marks a list that is older than it may be. Timing cannot explain that, so it is never retried.
+var errStale = errors.New("stale list")
+
+// A test may retry this many requests, and one more for every hundred that it compares.
+const freeRetries = 5
+
+// retries counts the requests that matched only on a later attempt.
+type retries struct {
+	mu      sync.Mutex
+	total   int
+	retried []error // the first difference of each
+}
+
+func (r *retries) run(attempt func(compare.Patience) error) error {
+	var first, err error
+	for _, patience := range attempts {
+		if err = attempt(patience); err == nil || errors.Is(err, errStale) {
+			break
+		}
+		if first == nil {
+			first = err
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.total++
+	if err == nil && first != nil {
+		r.retried = append(r.retried, first)
+	}
+	return err
+}
+
+// excess is an error if more requests were retried than timing explains.
+func (r *retries) excess() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	limit := freeRetries + r.total/100
+	if len(r.retried) <= limit {
+		return nil
+	}
+	return fmt.Errorf("%d of %d requests matched only when repeated, at most %d may:\n%w",
+		len(r.retried), r.total, limit, errors.Join(r.retried[:limit]...))
+}
+
+// failsOnce is a comparison that finds a difference the first time only.
+func failsOnce(difference error) func(compare.Patience) error {
+	return func(compare.Patience) error {
+		err := difference
+		difference = nil
+		return err
+	}
+}
+
+func TestStaleListIsNotRetried(t *testing.T) {
+	if err := new(retries).run(failsOnce(fmt.Errorf("%w: at 5", errStale))); !errors.Is(err, errStale) {
+		t.Errorf("got %v, want the stale list", err)
+	}
+}
+
+func TestRetriesAreBounded(t *testing.T) {
+	var r retries
+	for i := range freeRetries + 1 {
+		if err := r.excess(); err != nil {
+			t.Fatalf("after %d retries: %v", i, err)
+		}
+		if err := r.run(failsOnce(errors.New("late event"))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := r.excess(); err == nil || !strings.Contains(err.Error(), "late event") {
+		t.Errorf("got %v, want the differences that were retried", err)
+	}
+}
