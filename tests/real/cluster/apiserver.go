@@ -29,10 +29,12 @@ type Instance struct {
 	address string
 }
 
-// The programs that an instance can be: kube-apiserver, and that of the release before, which the long mode builds.
+// The programs that an instance can be: kube-apiserver, the release before it, and the oldest supported release. Only the
+// long mode has the last two.
 const (
-	Newer = "kube-apiserver"
-	Older = "kube-apiserver-older"
+	Newer  = "kube-apiserver"
+	Older  = "kube-apiserver-older"
+	Oldest = "kube-apiserver-oldest"
 )
 
 // startLimit bounds one start of one program; on a cold and busy machine an apiserver needs 20 s.

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/modes"
 )
 
 // Tokens of the users that every apiserver knows. Admin and Weir are of system:masters under different names, so that
@@ -175,6 +176,9 @@ func (c *Cluster) addInstances() error {
 			return err
 		}
 		c.Instances = append(c.Instances, c.B)
+	}
+	if modes.IsOldest() {
+		c.A.program, c.B.program = Oldest, Oldest
 	}
 	if c.options.Lagging {
 		if c.A.Store, err = NewRelay(); err != nil {

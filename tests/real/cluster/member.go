@@ -34,7 +34,7 @@ const drainLimit = 20 * time.Second
 
 // Start runs the member with the arguments that it always has. It is not ready when Start returns.
 func (m *Member) Start() error {
-	process, err := start(command{name: m.fleet.name + "-" + m.Name, binary: weirBinary(), args: m.args, dir: m.fleet.cluster.Dir})
+	process, err := start(command{name: m.fleet.name + "-" + m.Name, binary: WeirBinary(), args: m.args, dir: m.fleet.cluster.Dir})
 	if err != nil {
 		return err
 	}

@@ -19,6 +19,9 @@ func IsPlain() bool { return os.Getenv("WEIR_PLAIN") != "" }
 // IsLong asks for the long modes.
 func IsLong() bool { return os.Getenv("WEIR_LONG") != "" }
 
+// IsOldest asks for the oldest supported Kubernetes release behind weir.
+func IsOldest() bool { return os.Getenv("WEIR_RELEASE") == "oldest" }
+
 // Detector makes client-go's reflectors compare their store with an Exact list and panic on a difference. client-go reads
 // it while it is loaded, so it has to be there before the process starts.
 const Detector = "KUBE_WATCHLIST_INCONSISTENCY_DETECTOR"
@@ -44,7 +47,7 @@ func AtOnce(tests int) {
 
 // Seed is that of everything random in the tests of a package. Ordinary runs have the same one, so that what fails in them was changed
 // and not met by chance; the long mode has a new one each time. WEIR_SEED chooses another, and repeats what failed. It is printed, and
-// the command counts says it again at the end of a run, whether or not anything failed.
+// the gate repeats it in the line of the job, whether or not anything failed.
 var Seed = sync.OnceValue(func() uint64 {
 	seed := uint64(1)
 	if IsLong() {
