@@ -1,34 +1,39 @@
 # What people run. CI calls the same words.
-.PHONY: dev build check test test-fast test-real test-long fuzz bench bench-all bench-fresh bench-rights
+.PHONY: dev build check test test-fast test-real test-one test-long fuzz bench bench-all bench-fresh bench-rights
 
 CARGO ?= cargo
 export VERSUS_DOCUMENT ?= $(CURDIR)/docs/performance.md
 
+# Debug builds share one target directory outside the checkout. Most Rust tests wait for timers, so eight run at a time.
+DEBUG_CARGO = CARGO_TARGET_DIR="$$(tests/target-dir.sh)" $(CARGO)
+export RUST_TEST_THREADS ?= 8
+
 dev: ## weir in front of a simulated cluster
-	$(CARGO) run --quiet --bin weir -- dev
+	@echo "Compiling weir. The first build takes a few minutes."
+	@$(DEBUG_CARGO) run --bin weir -- dev
 
 build:
 	$(CARGO) build --release --bin weir
 
-check: ## formatting, lints, licences: the fast ones
+check: ## formatting, lints and licences
 	$(CARGO) fmt --all --check
-	$(CARGO) clippy --workspace --all-targets --quiet -- -D warnings
+	$(DEBUG_CARGO) clippy --workspace --all-targets --quiet -- -D warnings
 	tests/deny.sh
 
 test: ## everything that CI runs
-	tests/run.sh
+	@tests/run.sh
 
-test-fast: ## unit, property and integration tests, without the real apiserver
-	$(CARGO) test --workspace --quiet
+test-fast: ## the Rust tests: no Go, no real apiserver
+	$(DEBUG_CARGO) test --workspace --quiet --no-fail-fast
 
-test-real: ## the suite against the real etcd, kube-apiserver, kubectl and client-go
-	$(CARGO) build --quiet --bin weir
-	tests/real/run.sh
+test-real: ## the tests against the real etcd, kube-apiserver, kubectl and client-go
+	@tests/run.sh -job real -test '$(value TEST)'
 
-test-long: ## more seeds, more faults, more requests
-	WEIR_SEEDS=20000 $(CARGO) test --workspace --quiet
-	$(CARGO) build --quiet --bin weir
-	WEIR_LONG=1 tests/real/run.sh
+test-one: ## one job of `make test`, or some of its tests: make test-one JOB=suite TEST=TestWR02
+	@tests/run.sh -job '$(or $(JOB),suite)' -test '$(value TEST)'
+
+test-long: ## `make test` with the full counts of seeds, faults and requests, long outages, and older Kubernetes releases
+	@WEIR_LONG=1 tests/run.sh
 
 fuzz: ## each target of fuzz/ for a minute, or for WEIR_FUZZ_SECONDS
 	fuzz/run.sh

@@ -5,6 +5,7 @@ version=0.20.2
 tools=${WEIR_TOOLS:-$HOME/.cache/weir-tools}/cargo-deny-$version
 if [ ! -x "$tools/bin/cargo-deny" ]; then
   echo "building cargo-deny $version"
-  cargo install --quiet --locked --version "$version" --root "$tools" cargo-deny
+  # Unoptimized: it compiles much faster, and the check itself takes seconds.
+  CARGO_PROFILE_DEV_DEBUG=false env -u CARGO_TARGET_DIR cargo install --debug --quiet --locked --version "$version" --root "$tools" cargo-deny
 fi
 "$tools/bin/cargo-deny" --log-level warn check licenses bans sources

@@ -1,62 +1,37 @@
 #!/usr/bin/env bash
-# The whole test run, fast checks first. Counts every check and test and ends with one line: N passed, N failed.
-# A stage that ran no test is a failure.
-set -uo pipefail
+# Checks that the tools are installed, then runs the gate (tests/real/cmd/gate) with this script's arguments.
+set -euo pipefail
 cd "$(dirname "$0")/.."
-logs=$(mktemp -d)
-trap 'rm -rf "$logs"' EXIT
-passed=0 failed=0
 
-# stage NAME COMMAND...: one check, passed or failed as a whole.
-stage() {
-  local name=$1 began=$SECONDS; shift
-  echo "== $name"
-  if "$@" > "$logs/stage" 2>&1; then
-    passed=$((passed + 1))
-  else
-    failed=$((failed + 1))
-    tail -n 200 "$logs/stage"
-    echo "FAILED: $name"
-  fi
-  echo "$((SECONDS - began)) s"
-}
+missing=()
+need() { command -v "$1" > /dev/null || missing+=("$1 ($2)"); }
+need cargo "Rust 1.90 or later"
+need go "Go 1.26 or later"
+need gofmt "part of Go"
+need cc "a C compiler"
+need make "jemalloc's build runs it"
+need python3 "the Python client is one of the tested clients"
+if command -v python3 > /dev/null && ! python3 -c 'import ensurepip, venv' 2> /dev/null; then
+  missing+=("Python's venv module (Debian: python3-venv)")
+fi
+if command -v cargo > /dev/null; then
+  cargo fmt --version &> /dev/null || rustup component add rustfmt || missing+=("rustfmt (a Rust component)")
+  cargo clippy --version &> /dev/null || rustup component add clippy || missing+=("clippy (a Rust component)")
+fi
+if [[ -n ${WEIR_LONG:-} || " $* " == *" suite-oldest "* ]]; then
+  need "${WEIR_CONDA:-micromamba}" "installs the oldest supported kube-apiserver; WEIR_CONDA=conda also works"
+fi
+if [ ${#missing[@]} -gt 0 ]; then
+  printf 'missing: %s\n' "${missing[@]}"
+  echo "0 passed, ${#missing[@]} failed"
+  exit 1
+fi
 
-# counted NAME COMMAND...: a test runner whose own lines are counted.
-counted() {
-  local name=$1 began=$SECONDS; shift
-  local ok=0 bad=0 status=0
-  echo "== $name"
-  "$@" > "$logs/stage" 2>&1 || status=$?
-  ok=$(( $(sum 's/^test result: .* \([0-9]*\) passed; .*/\1/p') + $(grep -ac '^ *--- PASS' "$logs/stage") ))
-  bad=$(( $(sum 's/^test result: .* \([0-9]*\) failed; .*/\1/p') + $(grep -ac '^ *--- FAIL' "$logs/stage") ))
-  if [ $((ok + bad)) -eq 0 ] || { [ "$status" -ne 0 ] && [ "$bad" -eq 0 ]; }; then
-    bad=$((bad + 1))
-  fi
-  if [ "$bad" -ne 0 ]; then
-    grep -av '^ok  \|--- PASS' "$logs/stage" | tail -n 400
-    echo "FAILED: $name ($bad)"
-  fi
-  grep -a '^WEIR_SEED=\|^took: ' "$logs/stage"
-  echo "$((SECONDS - began)) s"
-  echo "$name: $ok passed, $bad failed"
-  passed=$((passed + ok))
-  failed=$((failed + bad))
-}
-
-sum() {
-  local total=0 number
-  for number in $(sed -n "$1" "$logs/stage"); do
-    total=$((total + number))
-  done
-  echo "$total"
-}
-
-stage format cargo fmt --all --check
-stage licences tests/deny.sh
-stage lints cargo clippy --workspace --all-targets --quiet -- -D warnings
-counted rust cargo test --workspace --no-fail-fast
-stage build cargo build --bin weir
-counted real tests/real/run.sh
-
-echo "$passed passed, $failed failed"
-[ "$failed" -eq 0 ]
+CARGO_TARGET_DIR=$(tests/target-dir.sh)
+export CARGO_TARGET_DIR
+# The Go compiler, etcd and kube-apiserver collect garbage less often: more memory for less CPU time.
+export GOGC=${GOGC:-300}
+echo "Building into $CARGO_TARGET_DIR. The first run also compiles all dependencies, etcd and Kubernetes."
+mkdir -p "$CARGO_TARGET_DIR"
+go -C tests/real build -buildvcs=false -o "$CARGO_TARGET_DIR/gate" ./cmd/gate
+exec "$CARGO_TARGET_DIR/gate" -root "$PWD" "$@"

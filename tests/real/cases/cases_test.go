@@ -1,22 +1,19 @@
-// Package cases keeps cases.txt true: what it calls covered has a test, what has a test is not called open, and the
-// number of open cases falls only.
+// Package cases keeps cases.txt true: a case is covered if, and only if, a test that names it passed in this run.
 package cases
 
 import (
 	"bufio"
-	"flag"
 	"fmt"
-	"io/fs"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"weir.dev/tests/real/modes"
 )
 
 const (
 	listFile = "../cases.txt"
-	checkout = "../../.."
 	// known is how many cases there are; the list must not get shorter by losing some.
 	known = 118
 )
@@ -56,11 +53,7 @@ func readList(t *testing.T) list {
 	return l
 }
 
-var (
-	goTest   = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
-	rustTest = regexp.MustCompile(`(?m)^\s*(?:async )?fn (\w+)\(`)
-	joinedID = regexp.MustCompile(`^(?i:([a-z]{2})(\d{2}))$`)
-)
+var joinedID = regexp.MustCompile(`^(?i:([a-z]{2})(\d{2}))$`)
 
 // idsIn reads the ids in a test's name: parts like WR02, or pairs of parts like wr and 02.
 func idsIn(name string) []string {
@@ -77,96 +70,100 @@ func idsIn(name string) []string {
 	return ids
 }
 
-// named finds the ids in the names of all tests of the checkout. Rust functions count when their file has tests.
-func named(t *testing.T) map[string]string {
-	t.Helper()
-	found := map[string]string{}
-	err := filepath.WalkDir(checkout, func(path string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return nil // files come and go while others build
+// results are the tests of a run that name a case, by the case's id.
+type results struct {
+	passed  map[string]string
+	skipped map[string]string
+}
+
+// parseResults reads the gate's lines "passed NAME" and "skipped NAME". Subtests and Rust's module paths name no case.
+func parseResults(text string) results {
+	r := results{passed: map[string]string{}, skipped: map[string]string{}}
+	for line := range strings.Lines(text) {
+		outcome, test, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if strings.Contains(test, "/") {
+			continue
 		}
-		if d.IsDir() && (d.Name() == "target" || d.Name() == ".git") {
-			return filepath.SkipDir
-		}
-		pattern := map[string]*regexp.Regexp{".rs": rustTest, ".go": goTest}[filepath.Ext(path)]
-		if pattern == nil || filepath.Ext(path) == ".go" && !strings.HasSuffix(path, "_test.go") {
-			return nil
-		}
-		source, err := os.ReadFile(path)
-		if err != nil || filepath.Ext(path) == ".rs" && !strings.Contains(string(source), "test]") && !strings.Contains(string(source), "test(") {
-			return nil
-		}
-		for _, name := range pattern.FindAllStringSubmatch(string(source), -1) {
-			for _, id := range idsIn(name[1]) {
-				found[id] = name[1]
+		for _, id := range idsIn(test[strings.LastIndex(test, ":")+1:]) {
+			if outcome == "passed" {
+				r.passed[id] = test
+			} else {
+				r.skipped[id] = test
 			}
 		}
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
 	}
-	return found
+	return r
 }
 
-// update calls covered what has a test, and lowers the number: go test ./cases -update
-var update = flag.Bool("update", false, "bring cases.txt up to date where that makes it shorter")
-
-// cover rewrites the file. It never calls a case open again: a test that went away has to be noticed.
-func cover(t *testing.T, l list, tests map[string]string) {
-	t.Helper()
-	raw, err := os.ReadFile(listFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	text, open := string(raw), 0
-	for _, e := range l.entries {
-		if _, has := tests[e.id]; has {
-			text = strings.Replace(text, e.id+" open ", e.id+" covered ", 1)
-		} else if e.state == "open" {
-			open++
-		}
-	}
-	text = strings.Replace(text, fmt.Sprintf("open: %d\n", l.open), fmt.Sprintf("open: %d\n", open), 1)
-	if err := os.WriteFile(listFile, []byte(text), 0o644); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func TestTheListOfCasesIsTrue(t *testing.T) {
-	l, tests := readList(t), named(t)
-	if *update {
-		cover(t, l, tests)
-		l = readList(t)
-	}
+// check returns what is untrue in the list.
+func (l list) check(r results) (faults []string) {
+	fault := func(format string, args ...any) { faults = append(faults, fmt.Sprintf(format, args...)) }
 	open := 0
 	ids := map[string]bool{}
 	for _, e := range l.entries {
-		test, has := tests[e.id]
-		switch {
-		case e.state == "open" && has:
-			t.Errorf("%s is called open, and %s names it: call it covered and lower the number", e.id, test)
-		case e.state == "open":
+		passed, skipped := r.passed[e.id], r.skipped[e.id]
+		switch e.state {
+		case "open":
 			open++
-		case e.state != "covered":
-			t.Errorf("%s has the state %q, want open or covered", e.id, e.state)
-		case !has:
-			t.Errorf("%s is called covered, and no test names it", e.id)
+			if passed != "" {
+				fault("%s is called open, but %s passed: call it covered and lower the number", e.id, passed)
+			}
+		case "covered":
+			if passed == "" {
+				fault("%s is called covered, but no test that names it passed", e.id)
+			}
+		case "long":
+			if passed == "" && (modes.IsLong() || skipped == "") {
+				fault("%s is called covered in the long mode, but no such test names it", e.id)
+			}
+		default:
+			fault("%s has the state %q, want open, covered or long", e.id, e.state)
 		}
 		if ids[e.id] {
-			t.Errorf("%s is there twice", e.id)
+			fault("%s is listed twice", e.id)
 		}
 		ids[e.id] = true
 	}
 	if open != l.open {
-		t.Errorf("%d cases are open, the file says %d", open, l.open)
+		fault("%d cases are open, the file says %d", open, l.open)
 	}
-	if len(ids) != known {
-		t.Errorf("%d cases, want %d", len(ids), known)
-	}
-	for id, test := range tests {
+	for id, test := range r.passed {
 		if !ids[id] && knownKind(l, id) {
-			t.Errorf("%s names %s, which is no case", test, id)
+			fault("%s names %s, which is no case", test, id)
+		}
+	}
+	return faults
+}
+
+func TestTheListOfCasesIsTrue(t *testing.T) {
+	path := os.Getenv("WEIR_RESULTS")
+	if path == "" {
+		t.Skip("needs the results of a whole run of `make test`")
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	l := readList(t)
+	for _, fault := range l.check(parseResults(string(text))) {
+		t.Error(fault)
+	}
+	if len(l.entries) != known {
+		t.Errorf("%d cases, want %d", len(l.entries), known)
+	}
+}
+
+func TestOnlyAPassedTestCoversACase(t *testing.T) {
+	l := list{entries: []entry{{id: "WR-02", state: "covered"}}}
+	for results, isCovered := range map[string]bool{
+		"passed TestWR02_Resume":        true,
+		"passed watches::wr_02_resume":  true,
+		"skipped TestWR02_Resume":       false,
+		"passed TestWR02_Resume/a":      false,
+		"passed wr_02_helpers::resumes": false,
+	} {
+		if faults := l.check(parseResults(results)); (len(faults) == 0) != isCovered {
+			t.Errorf("%s: %v", results, faults)
 		}
 	}
 }

@@ -1,0 +1,78 @@
+// The jobs of a run: which packages run in which configuration, and which tests need the machine to themselves.
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// defaultLanes suits two cores: most tests wait for timers and streams. The long mode has tests that measure time.
+func defaultLanes(long bool) int {
+	if long {
+		return 1
+	}
+	return 3
+}
+
+const (
+	oldestJob = "suite-oldest"
+	processes = "WEIR_TOPOLOGY=processes"
+	// exclusiveFaults measure a gap, or load every core on purpose.
+	exclusiveFaults = "^(TestKilledShardGap|TestLoadAloneCausesNoFailOver)$"
+)
+
+// configured are the Go packages that need more than the defaults. Every other package with tests is a job as well.
+var configured = []goPackage{
+	{name: "suite", dir: "suite", seconds: 200},
+	{name: "suite-processes", dir: "suite", seconds: 220, env: []string{processes}, needsWeir: true},
+	{name: oldestJob, dir: "suite", seconds: 200, env: []string{"WEIR_RELEASE=oldest"}, longOnly: true},
+	{name: "corpus", dir: "corpus", seconds: 150},
+	{name: "corpus-processes", dir: "corpus", seconds: 60, env: []string{processes}, only: "^TestCorpus$", needsWeir: true},
+	{name: "faults", dir: "faults", seconds: 200, skip: exclusiveFaults, needsWeir: true},
+	{name: "faults-exclusive", dir: "faults", only: exclusiveFaults, exclusive: true, needsWeir: true},
+	{name: "fresh", dir: "fresh", seconds: 200},
+	{name: "rights", dir: "rights", seconds: 150},
+	{name: "e2e", dir: "e2e", seconds: 100},
+	{name: "clients", dir: "clients", seconds: 80},
+	{name: "controllers", dir: "controllers", seconds: 60},
+	{name: "groups", dir: "groups", seconds: 60},
+	{name: "kubelet", dir: "kubelet", seconds: 40},
+	{name: "deploy", dir: "deploy", seconds: 40},
+}
+
+// rustSeconds are the rough wall times of the Rust test binaries that take more than a few seconds.
+var rustSeconds = map[string]int{}
+
+// exclusiveRust names, by job, the tests that depend on an idle machine.
+var exclusiveRust = map[string][]string{
+	"rust/tests/simulated": {"overload::ov02_"},
+	"rust/cli/command":     {"drain::"},
+}
+
+// realJobs has a job for every Go package with tests, so that a new package cannot be forgotten.
+func realJobs(ctx context.Context, s settings) ([]job, error) {
+	packages := slices.Clone(configured)
+	list := command{dir: s.root + "/tests/real", args: []string{
+		"go", "list", "-e", "-find", "-f", "{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}", "./...",
+	}}
+	outcome := list.run(ctx, func(line []byte) {
+		dir := strings.TrimPrefix(strings.TrimSpace(string(line)), "weir.dev/tests/real/")
+		// The package cases runs last, on the results of all others.
+		if dir != "cases" && !slices.ContainsFunc(configured, func(p goPackage) bool { return p.dir == dir }) {
+			packages = append(packages, goPackage{name: dir, dir: dir, needsWeir: strings.HasPrefix(dir, "faults/")})
+		}
+	})
+	if outcome.err != nil {
+		return nil, fmt.Errorf("go list: %s", outcome.text())
+	}
+	var jobs []job
+	for _, p := range packages {
+		if p.name == s.job || (s.long || !p.longOnly) && !(s.plain && p.needsWeir) {
+			jobs = append(jobs, goJob(s, p))
+		}
+	}
+	return jobs, nil
+}

@@ -1,0 +1,209 @@
+// Counts results and prints progress.
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+)
+
+// report collects the results of all jobs.
+type report struct {
+	settings settings
+	expected expectedSkips
+	began    time.Time
+
+	mu        sync.Mutex
+	out       io.Writer
+	lastPrint time.Time
+	running   map[string]bool
+	passed    []string
+	skipped   []string
+	failed    int
+	repeats   []string // the commands that repeat the failures
+	// ranTest is false while only builds and static checks have passed.
+	ranTest bool
+}
+
+func newReport(out io.Writer, s settings) *report {
+	return &report{settings: s, began: time.Now(), out: out, lastPrint: time.Now(), running: map[string]bool{}}
+}
+
+// printf prints with the time since the start. The caller holds the lock.
+func (r *report) printf(format string, args ...any) {
+	r.lastPrint = time.Now()
+	elapsed := int(time.Since(r.began).Seconds())
+	fmt.Fprintf(r.out, "[%2d:%02d] %s\n", elapsed/60, elapsed%60, fmt.Sprintf(format, args...))
+}
+
+// heartbeat names the running jobs after each minute of silence.
+func (r *report) heartbeat(ctx context.Context) {
+	for ctx.Err() == nil {
+		time.Sleep(5 * time.Second)
+		r.mu.Lock()
+		if len(r.running) > 0 && time.Since(r.lastPrint) >= time.Minute {
+			r.printf("still running: %s", strings.Join(slices.Sorted(maps.Keys(r.running)), ", "))
+		}
+		r.mu.Unlock()
+	}
+}
+
+// abort records a failure of the run itself.
+func (r *report) abort(err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.failed++
+	r.printf("FAIL  %v", err)
+}
+
+// results has a line for each test: "passed NAME" or "skipped NAME".
+func (r *report) results() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var text strings.Builder
+	for _, test := range r.passed {
+		fmt.Fprintln(&text, "passed", test)
+	}
+	for _, test := range r.skipped {
+		fmt.Fprintln(&text, "skipped", test)
+	}
+	return text.String()
+}
+
+// finish prints the last lines and reports whether the run passed. A run without a test fails.
+func (r *report) finish() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.ranTest && r.failed == 0 {
+		r.failed++
+		r.printf("FAIL  no test ran")
+	}
+	if len(r.repeats) > 0 {
+		fmt.Fprintf(r.out, "To repeat the failures:\n  %s\n", strings.Join(r.repeats, "\n  "))
+	}
+	fmt.Fprintf(r.out, "%d passed, %d failed\n", len(r.passed), r.failed)
+	return r.failed == 0
+}
+
+// progress is the part of the report that belongs to one job. Only that job's goroutine uses it.
+type progress struct {
+	report *report
+	job    string
+	began  time.Time
+	seed   string // the last WEIR_SEED that the job printed
+
+	passed  int
+	failed  int
+	skipped []string
+}
+
+func (r *report) begin(job string) *progress {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.running[job] = true
+	return &progress{report: r, job: job, began: time.Now()}
+}
+
+func (p *progress) pass(test string) {
+	p.passed++
+	r := p.report
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.passed = append(r.passed, test)
+	r.ranTest = r.ranTest || test != p.job
+}
+
+// skip fails the test unless tests/skips.txt expects it.
+func (p *progress) skip(test string) {
+	r := p.report
+	if !r.expected.allow(r.settings, p.job, test) {
+		top, _, _ := strings.Cut(test, "/")
+		p.fail(test, "skipped, and tests/skips.txt does not expect it\n", p.repeat(top))
+		return
+	}
+	p.skipped = append(p.skipped, test)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.skipped = append(r.skipped, test)
+}
+
+// fail prints a failure at once.
+func (p *progress) fail(test, output, repeat string) {
+	p.failed++
+	r := p.report
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.failed++
+	if !slices.Contains(r.repeats, repeat) {
+		r.repeats = append(r.repeats, repeat)
+	}
+	r.printf("FAIL  %s: %s\n%s  repeat: %s", p.job, test, printable(output), repeat)
+}
+
+func (p *progress) print(output string) {
+	p.report.mu.Lock()
+	defer p.report.mu.Unlock()
+	p.report.printf("output of %s:\n%s", p.job, printable(output))
+}
+
+// repeat is the command that runs one test of this job again, or the whole job if test is empty.
+func (p *progress) repeat(test string) string {
+	words := []string{"make", "test-one", "JOB=" + p.job}
+	if test != "" {
+		words = append(words, "TEST="+test)
+	}
+	if p.seed != "" {
+		words = append(words, "WEIR_SEED="+p.seed)
+	}
+	if p.report.settings.long {
+		words = append(words, "WEIR_LONG=1")
+	}
+	if p.report.settings.plain {
+		words = append(words, "WEIR_PLAIN=1")
+	}
+	return shellWords(words)
+}
+
+// cancel removes a job that was interrupted.
+func (p *progress) cancel() {
+	p.report.mu.Lock()
+	defer p.report.mu.Unlock()
+	delete(p.report.running, p.job)
+}
+
+// end prints the job's line, and its skipped tests by name.
+func (p *progress) end(cpu time.Duration) {
+	p.cancel()
+	verdict := "ok"
+	details := fmt.Sprintf("%d passed", p.passed)
+	if p.failed > 0 {
+		verdict = "FAIL"
+		details += fmt.Sprintf(", %d failed", p.failed)
+	}
+	if p.seed != "" {
+		details += ", WEIR_SEED=" + p.seed
+	}
+	for _, test := range p.skipped {
+		details += "\n                skipped " + test
+	}
+	p.report.mu.Lock()
+	defer p.report.mu.Unlock()
+	p.report.printf("%-5s %-36s %4.0f s, %4.0f s CPU, %s", verdict, p.job, time.Since(p.began).Seconds(), cpu.Seconds(), details)
+}
+
+// printable replaces control characters: failures quote binary responses, which would make a log unreadable for grep.
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if r == '\n' || r == '\t' || unicode.IsPrint(r) {
+			return r
+		}
+		return unicode.ReplacementChar
+	}, text)
+}
