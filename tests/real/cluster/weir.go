@@ -17,6 +17,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/modes"
 )
 
 // Weir is the server that the suite judges: weir, or the apiserver that stands in for it.
@@ -57,7 +58,7 @@ func ChosenTopology() Topology {
 	case "":
 		return Topology{}
 	case "processes":
-		return Topology{Shards: 4, Replicas: 2, Proxies: 2}
+		return Topology{Shards: modes.Pick(2, 4), Replicas: 2, Proxies: 2}
 	default:
 		panic(fmt.Sprintf(`WEIR_TOPOLOGY is %q, want "" or "processes"`, name))
 	}

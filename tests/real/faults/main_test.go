@@ -18,8 +18,9 @@ import (
 )
 
 // The processes of the fleet that all tests share.
+var shards = modes.Pick(2, 4)
+
 const (
-	shards   = 4
 	replicas = 2
 	proxies  = 2
 )

@@ -11,6 +11,7 @@ import (
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/modes"
 	"weir.dev/tests/real/wait"
 )
 
@@ -179,7 +180,7 @@ func (l *load) assertFreshAtOnce(t *testing.T) {
 
 // TestLoadAloneCausesNoFailOver keeps every core busy with something else. A machine that is slow is no replica that hangs.
 func TestLoadAloneCausesNoFailOver(t *testing.T) {
-	const length = 20 * time.Second
+	length := modes.Pick(10*time.Second, 20*time.Second)
 	awaitWhole(t, fleet)
 	l := startLoad(t, plane.Weir.Endpoints, 3, gentle)
 	before := read(t.Context(), fleet)

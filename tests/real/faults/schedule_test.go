@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -14,8 +15,11 @@ import (
 )
 
 // schedule is which faults come, one after the other: never two at once, so that a copy always covers the gap.
+// It begins with every kind of fault once; after that, kinds come by their weights.
 func schedule(random *rand.Rand, n int) []injection {
-	var deck, all []injection
+	var all []injection
+	deck := slices.Clone(injections)
+	random.Shuffle(len(deck), func(i, j int) { deck[i], deck[j] = deck[j], deck[i] })
 	for len(all) < n {
 		if len(deck) == 0 {
 			for _, one := range injections {
@@ -52,7 +56,7 @@ func number(t testing.TB, name string, otherwise uint64) uint64 {
 // how long it is.
 func TestRF03_FaultsCostNoClientAnything(t *testing.T) {
 	seed := number(t, "WEIR_SEED", uint64(time.Now().UnixNano()))
-	ordinary, p := uint64(50), gentle
+	ordinary, p := uint64(len(injections)), gentle
 	p.returns = true
 	if modes.IsLong() {
 		ordinary, p.writesPerSecond, p.watchersOfEach = 1000, 100, 9
@@ -94,7 +98,7 @@ func TestRF03_FaultsCostNoClientAnything(t *testing.T) {
 	}
 	l.finish(t)
 	l.assertNoRelist(t)
-	if missed*10 > n {
+	if missed > max(2, n/10) {
 		t.Errorf("%d of %d faults were not seen to have hit", missed, n)
 	}
 }

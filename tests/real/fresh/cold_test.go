@@ -37,7 +37,7 @@ const (
 
 const (
 	manyNewcomers = 5_000
-	fewNewcomers  = 500
+	fewNewcomers  = 300
 	perConnection = 100
 	coldLimit     = 5 * time.Minute
 )

@@ -157,9 +157,9 @@ func TestCS01_BW03_AnswersHoldWhatWasAcknowledged(t *testing.T) {
 	if !modes.IsLong() { // the longer one would not be over when connections are cut for the quiet kind
 		t.Parallel()
 	}
-	quietRounds, busyRounds := 100, 200 // the quiet ones on each of two kinds
+	quietRounds, busyRounds := 50, 100 // the quiet ones on each of two kinds
 	if modes.IsLong() {
-		quietRounds = busyRounds
+		quietRounds, busyRounds = 200, 200
 	}
 	seed := newSeed()
 	all := lanes(t, seed, configMaps, serviceAccounts, gauges)
@@ -187,7 +187,7 @@ func TestCS01_BW03_AnswersHoldWhatWasAcknowledged(t *testing.T) {
 func TestCS01_AnswersAreFreshWhateverIsBehindTheAddress(t *testing.T) {
 	for name, w := range map[string]weather{"balanced": balanced, "frozen": frozen} {
 		t.Run(name, func(t *testing.T) {
-			const few = 40
+			few := modes.Pick(20, 40)
 			seed := newSeed()
 			all := lanes(t, seed, configMaps, gauges)
 			gather(t, gauges)

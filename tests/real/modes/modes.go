@@ -19,6 +19,14 @@ func IsPlain() bool { return os.Getenv("WEIR_PLAIN") != "" }
 // IsLong asks for the long modes.
 func IsLong() bool { return os.Getenv("WEIR_LONG") != "" }
 
+// Pick returns the value for the ordinary run or the one for the long mode.
+func Pick[T any](short, long T) T {
+	if IsLong() {
+		return long
+	}
+	return short
+}
+
 // IsOldest asks for the oldest supported Kubernetes release behind weir.
 func IsOldest() bool { return os.Getenv("WEIR_RELEASE") == "oldest" }
 

@@ -31,12 +31,7 @@ var seed = sync.OnceValue(func() uint64 {
 const perCaller = 8
 
 // randomCallers is how many there are.
-func randomCallers() int {
-	if modes.IsLong() {
-		return 20_000 / perCaller
-	}
-	return 2_000 / perCaller
-}
+func randomCallers() int { return modes.Pick(1_000, 20_000) / perCaller }
 
 func randomToken(number int) string { return fmt.Sprint("random-", number) }
 

@@ -18,8 +18,8 @@ const (
 	writesPerSecond = 200
 	writers         = 12
 	namesPerWriter  = 8 // each writer has names of its own, so it knows which of its objects exist
-	slowestRate     = writesPerSecond / 2
-	slowestByParts  = writesPerSecond / 4 // ten processes of weir share the cores with the writers
+	// leastChurn is the number of writes that a slow machine goes on for.
+	leastChurn = 1_000
 )
 
 // churn writes into the namespaces of a wave: both kinds, creations, changes, deletions, at an even rate.
@@ -35,10 +35,7 @@ func newChurn(t testing.TB, w *wave) *churn {
 
 // length is how long the writing goes on.
 func (c *churn) length() time.Duration {
-	if modes.IsLong() {
-		return 3 * time.Minute
-	}
-	return 20 * time.Second
+	return modes.Pick(10*time.Second, 3*time.Minute)
 }
 
 func (c *churn) labels(round int64) string {
@@ -51,26 +48,24 @@ func (c *churn) prepare(t testing.TB, upstream *client.Client) map[kind]uint64 {
 	return c.everywhere(t, upstream, "first")
 }
 
-// run writes until the time is over and returns the rate that was reached.
+// run writes until the time is over and leastChurn writes are made. It returns the rate that was reached.
 func (c *churn) run(t testing.TB, upstream *client.Client) float64 {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), c.length())
-	defer cancel()
+	began := time.Now()
 	turns := make(chan int64)
 	go func() {
 		defer close(turns)
 		ticker := time.NewTicker(time.Second / writesPerSecond)
 		defer ticker.Stop()
-		for round := int64(1); ; round++ {
+		for round := int64(1); round <= leastChurn || time.Since(began) < c.length(); round++ {
 			select {
 			case <-ticker.C:
-			case <-ctx.Done():
+			case <-t.Context().Done():
 				return
 			}
 			turns <- round
 		}
 	}()
-	began := time.Now()
 	var group sync.WaitGroup
 	for writer := range writers {
 		group.Go(func() {

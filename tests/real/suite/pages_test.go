@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"golang.org/x/sync/errgroup"
@@ -16,10 +17,14 @@ import (
 	"weir.dev/tests/real/modes"
 )
 
-// pages is how many make a chain. Over processes each page is asked of every shard, and fewer pages show the same.
-var pages = map[bool]int{false: 20, true: 8}[cluster.ChosenTopology().Shards > 0]
+// A chain has this many pages. The short mode's 1,200 objects are still more than weir compares for a proof.
+var (
+	pages    = modes.Pick(6, 20)
+	pageSize = modes.Pick(200, 500)
+)
 
-const pageSize = 500
+// leastWrites must happen while chains are read.
+const leastWrites = 100
 
 // chain is what a pager got: all items of all pages, and the revision that every page has to name.
 type chain struct {
@@ -36,12 +41,12 @@ func TestPG07_PG10_PagesUnderWritesAreOneSnapshot(t *testing.T) {
 	space := namespace(t)
 	path := configMaps.in(space)
 	fill(t, upstream, space, pages*pageSize)
-	stop := disturb(t, upstream, space, modes.Seed())
+	writes, stop := disturb(t, upstream, space, modes.Seed())
 	defer stop()
 
 	weir := mirrored(t, cluster.AdminToken)
 	passing := through(t, cluster.AdminToken)
-	for round := range 2 {
+	for round := 0; round < 2 || writes.Load() < leastWrites; round++ {
 		rv := parseList(t, getMirrored(t, weir, configMaps.in("dry")+"?resourceVersion=0").Body).RV()
 		exact := fmt.Sprintf("%s?limit=%d&resourceVersion=%d&resourceVersionMatch=Exact", path, pageSize, rv)
 		legacy := fmt.Sprintf("%s?limit=%d&resourceVersion=%d", path, pageSize, rv)
@@ -153,16 +158,16 @@ func fill(t testing.TB, c *client.Client, space string, objects int) {
 }
 
 // disturb creates, changes and deletes config maps until the returned function is called.
-func disturb(t testing.TB, c *client.Client, space string, seed uint64) (stop func()) {
+func disturb(t testing.TB, c *client.Client, space string, seed uint64) (writes *atomic.Int64, stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan int)
+	done := make(chan struct{})
+	writes = new(atomic.Int64)
 	go func() {
 		random := rand.New(rand.NewPCG(seed, 1))
-		writes := 0
-		defer func() { done <- writes }()
-		for ; ctx.Err() == nil; writes++ {
+		defer close(done)
+		for ; ctx.Err() == nil; writes.Add(1) {
 			name := fmt.Sprintf("m-%05d", random.IntN(pages*pageSize*11/10))
-			object := configMaps.object(name, fmt.Sprintf(`"round":"%d"`, writes+1))
+			object := configMaps.object(name, fmt.Sprintf(`"round":"%d"`, writes.Load()+1))
 			method, path := http.MethodPatch, configMaps.in(space)+"/"+name
 			switch random.IntN(4) {
 			case 0:
@@ -174,11 +179,9 @@ func disturb(t testing.TB, c *client.Client, space string, seed uint64) (stop fu
 			_, _ = c.Write(ctx, method, path, object)
 		}
 	}()
-	return func() {
+	return writes, func() {
 		cancel()
-		if writes := <-done; writes < 100 {
-			t.Errorf("only %d writes went on meanwhile", writes)
-		}
+		<-done
 	}
 }
 
