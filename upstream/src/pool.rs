@@ -30,7 +30,7 @@ use self::{
     room::{Held, Room},
 };
 
-/// Requests under way in one pool of an instance, by their kind, tunnels among the streams. Together 16,384: 256 connections of HTTP/2,
+/// Requests under way in one pool of an instance, by their kind, tunnels and relayed requests among the streams. Together 16,384: 256 connections of HTTP/2,
 /// or as many of HTTP/1.1 as a process may have descriptors. Beyond it the instance counts as one that cannot be reached. One client has a
 /// quarter of each at most.
 const MAX_WRITES: usize = 3_072;
@@ -38,8 +38,10 @@ const MAX_REVIEWS: usize = 1_024;
 const MAX_STREAMED: usize = 8_192;
 const MAX_READS: usize = 4_096;
 
-/// Small enough that 64 clients that do not read, 64 × 256 KB = 16 MB, cannot fill the connection for the others.
-const SHARED: Windows = Windows { stream: 256 << 10, connection: 16 << 20 };
+/// The stream windows bound the unread bytes of a connection: 64 × 256 KiB = 16 MiB. The connection window is the largest
+/// possible, because h2 allows half of it for unread small DATA frames, at 256 bytes less the payload each, and then ends the
+/// connection. With 1 GiB, 64 stalled streams stay within that for any frames of 4 bytes or more; a watch event is larger.
+pub(crate) const SHARED: Windows = Windows { stream: 256 << 10, connection: (1 << 31) - 1 };
 
 /// Strangers under way at one instance, so that they never take the room of others.
 const MAX_STRANGERS: usize = 1_024;
@@ -54,6 +56,9 @@ pub(crate) struct Pool {
     known: Kinds,
     newcomers: Kinds,
     strangers: Side,
+    /// HTTP/1.1 connections carry one request at a time, so the parties differ only in their limits.
+    relayed: Side,
+    relayed_strangers: Side,
 }
 
 /// Sides by the kind of requests.
@@ -121,7 +126,10 @@ impl Pool {
             reads: Side::new(identity, Room::new(MAX_READS)),
         };
         let newcomers = known.beside();
-        Self { known, newcomers, strangers: Side::new(identity, Room::new(MAX_STRANGERS)) }
+        let strangers = Side::new(identity, Room::new(MAX_STRANGERS));
+        let relayed = known.streams.over_http1();
+        let relayed_strangers = strangers.over_http1();
+        Self { known, newcomers, strangers, relayed, relayed_strangers }
     }
 
     /// A connection with room, opened if need be.
@@ -136,10 +144,9 @@ impl Pool {
         Ok(side.admit(side.open(instance).await?, room))
     }
 
-    /// A connection for one request, which no other can end: for one that was refused on connections of others again and again.
+    /// A connection for one request, which no other request can end.
     pub(crate) async fn alone(&self, instance: &Instance, way: Way) -> Result<Ticket, ConnectError> {
-        let side = self.side(way);
-        side.unshared(instance, (way, side.identity)).await
+        self.side(way).unshared(instance, way).await
     }
 
     /// A connection for one request that hopes for an upgrade: HTTP/1.1 whatever the others speak, and never kept.
@@ -148,22 +155,29 @@ impl Pool {
         instance: &Instance,
         (party, client): (Party, Option<Client>),
     ) -> Result<Ticket, ConnectError> {
-        let way = Way { party, traffic: Traffic::Streams, client };
-        let side = self.side(way);
-        side.unshared(instance, (way, side.identity.over_http1())).await
+        self.alone(instance, Way { party, traffic: Traffic::Relayed, client }).await
     }
 
     /// Keeps no connection from now on. Requests under way go on.
     pub(crate) fn close(&self) {
-        let Self { known, newcomers, strangers } = self;
-        known.sides().into_iter().chain(newcomers.sides()).chain([strangers]).for_each(Side::close);
+        let Self { known, newcomers, strangers, relayed, relayed_strangers } = self;
+        let others = [strangers, relayed, relayed_strangers];
+        known.sides().into_iter().chain(newcomers.sides()).chain(others).for_each(Side::close);
     }
 
     fn side(&self, way: Way) -> &Side {
-        match way.party {
-            Party::Strangers => &self.strangers,
-            Party::Newcomers => self.newcomers.of(way.traffic),
-            Party::Known => self.known.of(way.traffic),
+        let kinds = match way.party {
+            Party::Strangers if way.traffic == Traffic::Relayed => return &self.relayed_strangers,
+            Party::Strangers => return &self.strangers,
+            Party::Newcomers => &self.newcomers,
+            Party::Known => &self.known,
+        };
+        match way.traffic {
+            Traffic::Writes => &kinds.writes,
+            Traffic::Reviews => &kinds.reviews,
+            Traffic::Streams => &kinds.streams,
+            Traffic::Relayed => &self.relayed,
+            Traffic::Reads => &kinds.reads,
         }
     }
 }
@@ -175,15 +189,6 @@ impl Kinds {
     fn beside(&self) -> Self {
         let [writes, reviews, streams, reads] = self.sides().map(Side::beside);
         Self { writes, reviews, streams, reads }
-    }
-
-    fn of(&self, traffic: Traffic) -> &Side {
-        match traffic {
-            Traffic::Writes => &self.writes,
-            Traffic::Reviews => &self.reviews,
-            Traffic::Streams => &self.streams,
-            Traffic::Reads => &self.reads,
-        }
     }
 
     fn sides(&self) -> [&Side; 4] {
@@ -203,13 +208,16 @@ impl Side {
         Self::new(self.identity, self.room.clone())
     }
 
-    async fn unshared(
-        &self,
-        instance: &Instance,
-        (way, identity): (Way, Identity),
-    ) -> Result<Ticket, ConnectError> {
+    /// HTTP/1.1 connections under the same concurrency limit.
+    fn over_http1(&self) -> Self {
+        let side = Self::new(self.identity.over_http1(), self.room.clone());
+        lock(&side.kept).is_http1 = true;
+        side
+    }
+
+    async fn unshared(&self, instance: &Instance, way: Way) -> Result<Ticket, ConnectError> {
         let room = self.room(instance, way)?;
-        let wire = self.wire(instance, identity).await?;
+        let wire = self.wire(instance).await?;
         Ok(Ticket { wire, kept: None, place: None, _room: room })
     }
 
@@ -239,7 +247,8 @@ impl Side {
     }
 
     /// A new connection. As the front proxy's it is used once it is proved to be one.
-    async fn wire(&self, instance: &Instance, identity: Identity) -> Result<Wire, ConnectError> {
+    async fn wire(&self, instance: &Instance) -> Result<Wire, ConnectError> {
+        let identity = self.identity;
         let mut wire = wire::open(instance, Purpose { identity, windows: SHARED }).await?;
         if identity.is_front() {
             front::prove(instance, &mut wire).await?;
@@ -248,7 +257,7 @@ impl Side {
     }
 
     async fn open(&self, instance: &Instance) -> Result<Free, ConnectError> {
-        let wire = self.wire(instance, self.identity).await?;
+        let wire = self.wire(instance).await?;
         let mut kept = lock(&self.kept);
         kept.is_http1 = matches!(wire, Wire::Http1(_));
         Ok(match wire {

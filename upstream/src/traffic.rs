@@ -11,47 +11,60 @@ pub(crate) enum Traffic {
     Writes,
     /// weir's questions about the rights of callers, for whose answers other requests wait.
     Reviews,
-    /// Watches, logs, whatever has no end of its own.
+    /// Watches.
     Streams,
+    /// Logs, proxied requests and other subresources whose bytes a workload writes, in pieces as small as it likes. They
+    /// travel over HTTP/1.1: h2 buffers each unread DATA frame, and ends the whole connection if too many are small.
+    Relayed,
     /// All else, large lists among it.
     Reads,
 }
 
-/// Parameters that make a stream of a request.
-const ENDLESS: [&str; 2] = ["watch", "follow"];
+/// Subresources that relay a stream with any method.
+const RELAYING: [&str; 5] = ["log", "exec", "attach", "portforward", "proxy"];
 
-/// Subresources behind which anything may stream.
-const STREAMING: [&str; 5] = ["log", "exec", "attach", "portforward", "proxy"];
+/// Subresources whose GET returns one object. Any other may be a stream of an aggregated API.
+const OBJECTS: [&str; 2] = ["status", "scale"];
 
 // === impl Traffic ===
 
 impl Traffic {
     /// That of a request passed on for others.
     pub(crate) fn of(method: &Method, path: &PathAndQuery) -> Self {
-        if is_endless(path) {
-            return Self::Streams;
-        }
-        match *method {
-            Method::GET | Method::HEAD | Method::OPTIONS => Self::Reads,
-            _ => Self::Writes,
+        let is_read = matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS);
+        let is_relayed = |name| RELAYING.contains(&name) || (is_read && !OBJECTS.contains(&name));
+        let mut segments = [""; 5];
+        segments.iter_mut().zip(after_version(path.path())).for_each(|(slot, segment)| *slot = segment);
+        let subresource = match segments {
+            ["watch", ..] => return Self::Streams,
+            ["namespaces", _, _, _, subresource] | [_, _, subresource, ..] => subresource,
+        };
+        if !subresource.is_empty() && is_relayed(subresource) {
+            Self::Relayed
+        } else if is_watch(path.query().unwrap_or_default()) {
+            Self::Streams
+        } else if is_read {
+            Self::Reads
+        } else {
+            Self::Writes
         }
     }
 }
 
-fn is_endless(path: &PathAndQuery) -> bool {
-    let pairs = path.query().unwrap_or_default().split('&');
-    let mut pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    if pairs.any(|(name, value)| ENDLESS.contains(&name) && !["0", "false"].contains(&value)) {
-        return true;
-    }
-    let mut segments = path.path().split('/').filter(|segment| !segment.is_empty());
-    let behind_version = match segments.next() {
-        Some("api") => segments.nth(1),
-        Some("apis") => segments.nth(2),
-        _ => return false,
+/// The segments after the API version; none for a path outside the resource APIs.
+fn after_version(path: &str) -> impl Iterator<Item = &str> {
+    let mut segments = path.split('/').filter(|segment| !segment.is_empty());
+    let skipped = match segments.next() {
+        Some("api") => 1,
+        Some("apis") => 2,
+        _ => usize::MAX,
     };
-    // …/watch/… in the old way, or …/RESOURCE/NAME/SUBRESOURCE.
-    behind_version == Some("watch") || segments.skip(1).any(|segment| STREAMING.contains(&segment))
+    segments.skip(skipped)
+}
+
+fn is_watch(query: &str) -> bool {
+    let mut pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+    pairs.any(|(name, value)| name == "watch" && !["0", "false"].contains(&value))
 }
 
 #[cfg(test)]
@@ -63,27 +76,46 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_end_of_its_own_is_a_stream() {
+    fn a_watch_is_a_stream() {
         for path in [
             "/api/v1/pods?watch=1",
             "/api/v1/pods?limit=1&watch",
             "/apis/apps/v1/deployments?watch=true&resourceVersion=5",
             "/api/v1/watch/pods",
             "/apis/apps/v1/watch/namespaces/a/deployments",
+            "/api/v1/namespaces/proxy/pods?watch=1",
+        ] {
+            assert_eq!(of(&Method::GET, path), Traffic::Streams, "{path}");
+        }
+    }
+
+    #[test]
+    fn the_output_of_a_workload_is_relayed() {
+        for path in [
             "/api/v1/namespaces/a/pods/b/log?follow=true",
+            "/apis/subresources.example/v1/namespaces/a/machines/b/console",
             "/api/v1/namespaces/a/pods/b/log",
             "/api/v1/nodes/a/proxy/stats",
             "/api/v1/namespaces/a/services/http:b:80/proxy/x/y",
         ] {
-            assert_eq!(of(&Method::GET, path), Traffic::Streams, "{path}");
+            assert_eq!(of(&Method::GET, path), Traffic::Relayed, "{path}");
         }
-        assert_eq!(of(&Method::POST, "/api/v1/namespaces/a/pods/b/exec?command=ls"), Traffic::Streams);
+        assert_eq!(of(&Method::POST, "/api/v1/namespaces/a/pods/b/exec?command=ls"), Traffic::Relayed);
+        assert_eq!(of(&Method::POST, "/api/v1/namespaces/a/pods/b/eviction"), Traffic::Writes);
     }
 
     #[test]
     fn all_else_is_a_read_or_a_write() {
-        for path in ["/api/v1/pods", "/api/v1/pods?watch=0", "/apis", "/", "/version", "/api/v1/log?a=watch"]
-        {
+        for path in [
+            "/api/v1/pods",
+            "/api/v1/pods?watch=0",
+            "/apis",
+            "/",
+            "/version",
+            "/api/v1/log?a=watch",
+            "/api/v1/namespaces/proxy/pods/log",
+            "/api/v1/nodes/a/status",
+        ] {
             assert_eq!(of(&Method::GET, path), Traffic::Reads, "{path}");
             assert_eq!(of(&Method::POST, path), Traffic::Writes, "{path}");
             assert_eq!(of(&Method::DELETE, path), Traffic::Writes, "{path}");

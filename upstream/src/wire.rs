@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use http::{HeaderValue, Request, Response, Uri, Version, header, uri::PathAndQuery};
+use http::{HeaderMap, HeaderValue, Request, Response, Uri, Version, header, uri::PathAndQuery};
 use hyper::{
     body::Incoming,
     client::conn::{TrySendError, http1, http2},
@@ -234,6 +234,7 @@ impl Wire {
                 *request.uri_mut() = Uri::from(path);
                 *request.version_mut() = Version::HTTP_11;
                 request.headers_mut().insert(header::HOST, HeaderValue::from_str(authority)?);
+                join_cookies(request.headers_mut())?;
             }
         }
         Ok(())
@@ -268,6 +269,16 @@ impl Wire {
         }
         .map_err(Lost::from)
     }
+}
+
+/// HTTP/2 clients may send each cookie in a field of its own; HTTP/1.1 allows one `Cookie` line (RFC 9113, 8.2.3).
+fn join_cookies(headers: &mut HeaderMap) -> Result<(), http::Error> {
+    let cookies: Vec<_> = headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
+    if cookies.len() > 1 {
+        let joined = HeaderValue::from_bytes(&cookies.join(&b"; "[..]))?;
+        headers.insert(header::COOKIE, joined);
+    }
+    Ok(())
 }
 
 // === impl Http2 ===

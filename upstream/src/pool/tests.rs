@@ -1,13 +1,15 @@
 //! Which requests share connections and room, and which do not.
 
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 use http::{HeaderValue, Method, Request, Response};
-use http_body_util::{BodyExt, Full};
+use http_body::Frame;
+use http_body_util::{BodyExt, Full, StreamBody};
 use weir_daemon::Lifecycle;
 
 use super::*;
 use crate::{
-    Affinity, ForwardError, Upstream,
+    Affinity, BoxError, ForwardError, Upstream,
     forward::ForwardedBody,
     testing::{Peer, Speaks, TestBody, TestServer, bare, text},
 };
@@ -118,7 +120,7 @@ async fn each_kind_of_request_has_a_connection_of_its_own_and_keeps_it() {
         (Method::GET, "/api/v1/pods"),
         (Method::GET, "/api/v1/pods?watch=1"),
         (Method::DELETE, "/api/v1/pods/a"),
-        (Method::GET, "/api/v1/namespaces/a/pods/b/log?follow=1"),
+        (Method::GET, "/api/v1/watch/pods"),
     ];
     send(&upstream, Method::GET, "/").await;
     let mut taken = Vec::new();
@@ -153,7 +155,7 @@ async fn ug07_a_write_is_answered_beside_answers_that_nobody_reads() {
     send(&upstream, Method::POST, "/").await;
     let mut unread = Vec::new();
     for number in 0..200 {
-        let path = if number % 2 == 0 { "/api/v1/namespaces/a/pods/b/log?follow=1" } else { "/api/v1/pods" };
+        let path = if number % 2 == 0 { "/api/v1/pods?watch=1" } else { "/api/v1/pods" };
         unread.push(send(&upstream, Method::GET, path).await);
     }
     for _ in 0..100 {
@@ -167,4 +169,64 @@ async fn ug07_a_write_is_answered_beside_answers_that_nobody_reads() {
         "two for each kind that nobody reads, and one for writes and who was new"
     );
     drop(unread);
+}
+
+#[tokio::test]
+async fn logs_travel_over_http1_with_their_cookies_in_one_line() {
+    let life = Lifecycle::new();
+    let server = TestServer::start(&life, Speaks::Http2, |request| async move {
+        let cookies: Vec<_> = request.headers().get_all("cookie").iter().collect();
+        Ok(text(format!("{:?} {cookies:?}", request.version())))
+    })
+    .await;
+    let upstream = server.upstream(&life, &serde_json::json!({})).await;
+    for is_authenticated in [true, true, false] {
+        let mut logs = request(Method::GET, "/api/v1/namespaces/a/pods/b/log?follow=1");
+        for cookie in ["a=1", "b=2"] {
+            logs.headers_mut().append("cookie", HeaderValue::from_static(cookie));
+        }
+        if !is_authenticated {
+            logs.headers_mut().remove("authorization");
+        }
+        let body = upstream.forward(logs, Affinity(0)).await.unwrap().into_body();
+        assert_eq!(body.collect().await.unwrap().to_bytes(), r#"HTTP/1.1 ["a=1; b=2"]"#);
+    }
+}
+
+#[tokio::test]
+async fn unread_small_frames_do_not_end_the_connection_that_other_watches_share() {
+    // Two such streams cost h2 2 × 20,000 × 248 bytes = 9.9 MB, more than half of the 16 MiB that all streams may buffer.
+    const FRAMES: usize = 20_000;
+    let life = Lifecycle::new();
+    let finished = Arc::new(Semaphore::new(0));
+    let signal = Arc::clone(&finished);
+    let server = TestServer::start(&life, Speaks::Http2, move |request| {
+        let signal = Arc::clone(&signal);
+        async move {
+            if request.uri().path() != "/api/v1/watch/pods" {
+                return Ok(text(request.extensions().get::<Peer>().unwrap().connection.to_string()));
+            }
+            let frames = stream::iter(1..=FRAMES).map(move |number| {
+                signal.add_permits(usize::from(number == FRAMES));
+                Ok::<_, BoxError>(Frame::data(Bytes::from_static(b"1234567\n")))
+            });
+            Ok(Response::new(StreamBody::new(frames).boxed_unsync()))
+        }
+    })
+    .await;
+    let upstream = server.upstream(&life, &serde_json::json!({})).await;
+    let connection_of_watches = async || {
+        let response = send(&upstream, Method::GET, "/api/v1/watch/nodes").await;
+        response.into_body().collect().await.unwrap().to_bytes()
+    };
+    send(&upstream, Method::GET, "/").await;
+    let before = connection_of_watches().await;
+    let first = send(&upstream, Method::GET, "/api/v1/watch/pods").await;
+    let second = send(&upstream, Method::GET, "/api/v1/watch/pods").await;
+    let sent = tokio::time::timeout(Duration::from_secs(60), finished.acquire_many(2)).await;
+    drop(sent.expect("the server sends all frames"));
+    assert_eq!(connection_of_watches().await, before);
+    for stalled in [first, second] {
+        assert_eq!(stalled.into_body().collect().await.unwrap().to_bytes().len(), 8 * FRAMES);
+    }
 }
