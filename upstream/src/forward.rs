@@ -192,7 +192,8 @@ impl Upstream {
         (request, how): (Request<RequestBody>, (Repeat, Traffic)),
         affinity: Affinity,
     ) -> Result<Response<ForwardedBody>, ForwardError> {
-        Passing::new(request, how, self.credentials()).over(whose).through(&self.order(affinity)).await
+        let passing = Passing::new(request, how, self.credentials(), self.replay_budget());
+        passing.over(whose).through(&self.order(affinity)).await
     }
 }
 

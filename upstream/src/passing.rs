@@ -13,7 +13,7 @@ use crate::{
     front::{FrontProxy, Whose},
     instance::Instance,
     pool::{Ticket, Way},
-    rewind::Rewind,
+    rewind::{ReplayBudget, Rewind},
     strangers::{Client, Credentials},
     traffic::Traffic,
     wire::{Course, Lost, Wire},
@@ -50,6 +50,9 @@ pub(crate) struct Passing<'a> {
     headers: HeaderMap,
     path: PathAndQuery,
     rewind: Rewind,
+    /// False for a body that is too large to copy. Such a request gets a connection of its own, where no GOAWAY that
+    /// another request provokes can refuse it.
+    is_replayable: bool,
     repeat: Repeat,
     traffic: Traffic,
     is_repeated: bool,
@@ -76,15 +79,18 @@ impl<'a> Passing<'a> {
         request: Request<RequestBody>,
         (repeat, traffic): (Repeat, Traffic),
         credentials: &'a Credentials,
+        budget: &ReplayBudget,
     ) -> Self {
         let path = crate::forward::path_of(&request);
         let (parts, body) = request.into_parts();
         let (method, headers, client) = (parts.method, parts.headers, parts.extensions.get().copied());
+        let rewind = Rewind::new(body, budget);
         Self {
             method,
             headers,
             path,
-            rewind: Rewind::new(body),
+            is_replayable: rewind.fits(),
+            rewind,
             repeat,
             traffic,
             is_repeated: false,
@@ -190,7 +196,7 @@ impl<'a> Passing<'a> {
             },
             self.whose.pool(instance),
         );
-        let ticket = if self.refusals >= SHARED_TRIES {
+        let ticket = if self.refusals >= SHARED_TRIES || !self.is_replayable {
             pool.alone(instance, way).await
         } else if stale + 1 < STALE_TRIES {
             pool.ticket(instance, way).await

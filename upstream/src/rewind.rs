@@ -1,6 +1,6 @@
-//! The body of a request that may have to be sent again. It keeps a copy of what it has handed out, so a request that
-//! upstream certainly did not look at can start from its first byte; beyond a bound it keeps nothing and there is no way
-//! back. Only the attempt made last reads: a connection that was given up may go on polling the body it was given.
+//! The body of a request that may have to be sent again. It keeps a copy of the bytes that it has handed out, so a request
+//! that upstream did not process can start over. Only the latest attempt reads: a connection that was given up may go on
+//! polling the body it was given.
 
 use std::{
     pin::Pin,
@@ -8,15 +8,29 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{error::BoxError, forward::RequestBody};
 
-/// Most objects are below 10 KiB. 1,000 writes at once keep 64 MiB at worst, and each only until its answer begins.
-pub(crate) const KEPT_BYTES: usize = 64 << 10;
+/// The largest body that is copied: kube-apiserver's own limit for a request body.
+pub(crate) const MAX_BODY_BYTES: usize = 3 << 20;
+
+/// Copied without drawing on the budget. Most objects are below 10 KiB; 1,000 concurrent writes keep 64 MiB at worst.
+const FREE_BYTES: usize = 64 << 10;
+
+/// Shared by the copies of larger bodies: 42 of the largest size, or 1,310 of 100 KiB. Beyond it a body is not copied.
+const BUDGET_BYTES: usize = 128 << 20;
+
+/// A copy is handed out again in frames of this size, so that a replay does not double its memory.
+const REPLAY_FRAME_BYTES: usize = 64 << 10;
+
+/// The memory for copies of large request bodies, in bytes.
+#[derive(Debug)]
+pub(crate) struct ReplayBudget(Arc<Semaphore>);
 
 /// What all attempts at one request share.
 #[derive(Debug, Clone)]
@@ -25,17 +39,23 @@ pub(crate) struct Rewind(Arc<Mutex<Shared>>);
 #[derive(Debug)]
 struct Shared {
     rest: RequestBody,
-    kept: Kept,
+    /// `None` once the body cannot start over.
+    kept: Option<Kept>,
     attempt: usize,
+    /// Progress of the latest attempt.
+    read_bytes: usize,
+    has_read_trailers: bool,
     is_taken: bool,
     is_settled: bool,
 }
 
-/// What was handed out.
+/// The copy of the frames that were handed out.
 #[derive(Debug)]
-enum Kept {
-    Whole { data: BytesMut, trailers: Option<HeaderMap> },
-    Gone,
+struct Kept {
+    data: Vec<u8>,
+    trailers: Option<HeaderMap>,
+    max_bytes: usize,
+    _reserved: Option<OwnedSemaphorePermit>,
 }
 
 /// The body as one attempt reads it.
@@ -43,43 +63,74 @@ enum Kept {
 struct Attempt {
     shared: Rewind,
     number: usize,
-    /// Of the kept data.
-    read_bytes: usize,
-    has_read_trailers: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
 #[error("this attempt at the request was given up")]
 struct GivenUp;
 
+// === impl ReplayBudget ===
+
+impl Default for ReplayBudget {
+    fn default() -> Self {
+        Self::new(BUDGET_BYTES)
+    }
+}
+
+impl ReplayBudget {
+    pub(crate) fn new(bytes: usize) -> Self {
+        Self(Arc::new(Semaphore::new(bytes)))
+    }
+
+    fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        if bytes <= FREE_BYTES || bytes > MAX_BODY_BYTES {
+            return None;
+        }
+        Arc::clone(&self.0).try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
+    }
+}
+
 // === impl Rewind ===
 
 impl Rewind {
-    pub(crate) fn new(body: RequestBody) -> Self {
-        let kept = Kept::Whole { data: BytesMut::new(), trailers: None };
-        let shared = Shared { rest: body, kept, attempt: 0, is_taken: false, is_settled: false };
-        Self(Arc::new(Mutex::new(shared)))
+    /// Reserves memory for the copy, until the response begins.
+    pub(crate) fn new(body: RequestBody, budget: &ReplayBudget) -> Self {
+        let expected = expected_bytes(&body);
+        let reserved = budget.reserve(expected);
+        let max_bytes = if reserved.is_some() { expected } else { FREE_BYTES };
+        Self(Arc::new(Mutex::new(Shared {
+            rest: body,
+            kept: Some(Kept { data: Vec::new(), trailers: None, max_bytes, _reserved: reserved }),
+            attempt: 0,
+            read_bytes: 0,
+            has_read_trailers: false,
+            is_taken: false,
+            is_settled: false,
+        })))
+    }
+
+    /// Whether the whole body fits into the copy. To be called before the first attempt.
+    pub(crate) fn fits(&self) -> bool {
+        let shared = self.lock();
+        shared.kept.as_ref().is_some_and(|kept| expected_bytes(&shared.rest) <= kept.max_bytes)
     }
 
     /// Ends the last attempt: it reads no more, although its connection may still try to. Whether another can start.
     pub(crate) fn give_up(&self) -> bool {
         let mut shared = self.lock();
         shared.attempt += 1;
-        matches!(shared.kept, Kept::Whole { .. })
+        shared.kept.is_some()
     }
 
     /// The body from its first byte. Only at first, and after an attempt was given up and another can start.
     pub(crate) fn start(&self) -> RequestBody {
         let mut shared = self.lock();
-        debug_assert!(
-            matches!(shared.kept, Kept::Whole { .. }),
-            "a body without its beginning is another body"
-        );
+        debug_assert!(shared.kept.is_some(), "a body without its beginning is another body");
         shared.attempt += 1;
+        shared.read_bytes = 0;
+        shared.has_read_trailers = false;
         shared.is_taken = false;
-        let attempt =
-            Attempt { shared: self.clone(), number: shared.attempt, read_bytes: 0, has_read_trailers: false };
-        attempt.boxed_unsync()
+        Attempt { shared: self.clone(), number: shared.attempt }.boxed_unsync()
     }
 
     /// Whether the last attempt has come as far as a connection that writes it. hyper asks a body for its size before
@@ -88,9 +139,11 @@ impl Rewind {
         self.lock().is_taken
     }
 
-    /// There will be no attempt after this one. What it has still to read again stays there for it.
+    /// There will be no further attempt. The copy is released as soon as the latest one has read it.
     pub(crate) fn settle(&self) {
-        self.lock().is_settled = true;
+        let mut shared = self.lock();
+        shared.is_settled = true;
+        shared.release_if_settled();
     }
 
     /// Held while the rest is polled as well: there is one reader at a time, so nobody waits for long.
@@ -99,19 +152,51 @@ impl Rewind {
     }
 }
 
+/// A body of unknown length counts as the largest that upstream accepts.
+fn expected_bytes(body: &RequestBody) -> usize {
+    if body.is_end_stream() {
+        return 0;
+    }
+    body.size_hint().upper().map_or(MAX_BODY_BYTES, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
+}
+
 // === impl Shared ===
 
 impl Shared {
-    /// The next of what the attempts before did not read.
-    fn poll_rest(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        if self.is_settled {
-            self.kept = Kept::Gone;
+    /// The copied bytes that the latest attempt has yet to read.
+    fn unread_data(&self) -> &[u8] {
+        self.kept.as_ref().and_then(|kept| kept.data.get(self.read_bytes..)).unwrap_or_default()
+    }
+
+    fn unread_trailers(&self) -> Option<&HeaderMap> {
+        self.kept.as_ref()?.trailers.as_ref().filter(|_| !self.has_read_trailers)
+    }
+
+    fn has_read_copy(&self) -> bool {
+        self.unread_data().is_empty() && self.unread_trailers().is_none()
+    }
+
+    fn release_if_settled(&mut self) {
+        if self.is_settled && self.has_read_copy() {
+            self.kept = None;
         }
+    }
+
+    /// The next frame of the copy.
+    fn replay(&self) -> Option<Frame<Bytes>> {
+        match self.unread_data().chunks(REPLAY_FRAME_BYTES).next() {
+            Some(data) => Some(Frame::data(Bytes::copy_from_slice(data))),
+            None => self.unread_trailers().cloned().map(Frame::trailers),
+        }
+    }
+
+    /// The next frame that no attempt has read yet.
+    fn poll_rest(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let frame = ready!(Pin::new(&mut self.rest).poll_frame(context));
         match &frame {
-            Some(Ok(frame)) => self.kept.add(frame),
+            Some(Ok(frame)) => self.kept = self.kept.take().and_then(|kept| kept.with(frame)),
             // What a body says after its error means nothing.
-            Some(Err(_)) => self.kept = Kept::Gone,
+            Some(Err(_)) => self.kept = None,
             None => {}
         }
         Poll::Ready(frame)
@@ -121,70 +206,47 @@ impl Shared {
 // === impl Kept ===
 
 impl Kept {
-    fn add(&mut self, frame: &Frame<Bytes>) {
-        let Self::Whole { data, trailers } = self else { return };
-        if let Some(told) = frame.trailers_ref() {
-            *trailers = Some(told.clone());
+    /// The copy with one more frame, or `None` if the frame does not fit.
+    fn with(mut self, frame: &Frame<Bytes>) -> Option<Self> {
+        let Some(more) = frame.data_ref() else {
+            self.trailers = frame.trailers_ref().cloned();
+            return Some(self);
+        };
+        let length = self.data.len() + more.len();
+        if length > self.max_bytes {
+            return None;
         }
-        let Some(more) = frame.data_ref() else { return };
-        if data.len() + more.len() > KEPT_BYTES {
-            *self = Self::Gone;
-        } else {
-            data.extend_from_slice(more);
-        }
-    }
-
-    fn data_after(&self, read_bytes: usize) -> &[u8] {
-        match self {
-            Self::Whole { data, .. } => data.get(read_bytes..).unwrap_or_default(),
-            Self::Gone => &[],
-        }
-    }
-
-    fn trailers(&self) -> Option<&HeaderMap> {
-        match self {
-            Self::Whole { trailers, .. } => trailers.as_ref(),
-            Self::Gone => None,
-        }
+        // A vector's own doubling could exceed the reservation.
+        self.data.reserve_exact(length.next_power_of_two().min(self.max_bytes) - self.data.len());
+        self.data.extend_from_slice(more);
+        Some(self)
     }
 }
 
 // === impl Attempt ===
-
-impl Attempt {
-    /// What is there already.
-    fn again(&self, shared: &Shared) -> Option<Frame<Bytes>> {
-        let data = shared.kept.data_after(self.read_bytes);
-        if !data.is_empty() {
-            return Some(Frame::data(Bytes::copy_from_slice(data)));
-        }
-        let trailers = shared.kept.trailers().filter(|_| !self.has_read_trailers);
-        trailers.cloned().map(Frame::trailers)
-    }
-}
 
 impl Body for Attempt {
     type Data = Bytes;
     type Error = BoxError;
 
     fn poll_frame(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let of_all = self.shared.clone();
-        let mut shared = of_all.lock();
+        let mut shared = self.shared.lock();
         if shared.attempt != self.number {
             return Poll::Ready(Some(Err(Box::new(GivenUp))));
         }
         shared.is_taken = true;
-        let frame = match self.again(&shared) {
+        let frame = match shared.replay() {
             Some(frame) => Some(Ok(frame)),
             None => ready!(shared.poll_rest(context)),
         };
         if let Some(Ok(frame)) = &frame {
-            self.read_bytes += frame.data_ref().map_or(0, Bytes::len);
-            self.has_read_trailers |= frame.is_trailers();
+            shared.read_bytes += frame.data_ref().map_or(0, Bytes::len);
+            shared.has_read_trailers |= frame.is_trailers();
         }
+        shared.release_if_settled();
         Poll::Ready(frame)
     }
 
@@ -194,7 +256,7 @@ impl Body for Attempt {
             return false;
         }
         shared.is_taken = true;
-        shared.rest.is_end_stream() && self.again(&shared).is_none()
+        shared.rest.is_end_stream() && shared.has_read_copy()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -203,7 +265,7 @@ impl Body for Attempt {
             return SizeHint::default();
         }
         shared.is_taken = true;
-        let again = shared.kept.data_after(self.read_bytes).len() as u64;
+        let again = shared.unread_data().len() as u64;
         let rest = shared.rest.size_hint();
         let mut hint = SizeHint::new();
         if let Some(upper) = rest.upper() {
@@ -220,6 +282,11 @@ mod tests {
     use http_body_util::StreamBody;
 
     use super::*;
+    use crate::forward::full;
+
+    fn rewindable(body: RequestBody) -> Rewind {
+        Rewind::new(body, &ReplayBudget::default())
+    }
 
     fn frames(frames: Vec<Frame<Bytes>>) -> RequestBody {
         StreamBody::new(stream::iter(frames.into_iter().map(Ok::<_, BoxError>))).boxed_unsync()
@@ -233,7 +300,7 @@ mod tests {
     async fn an_attempt_reads_what_others_read_then_the_rest_then_the_trailers() {
         let mut trailers = HeaderMap::new();
         trailers.insert("sum", "1".parse().unwrap());
-        let rewind = Rewind::new(frames(vec![data("ab"), data("cd"), Frame::trailers(trailers.clone())]));
+        let rewind = rewindable(frames(vec![data("ab"), data("cd"), Frame::trailers(trailers.clone())]));
         let mut first = rewind.start();
         assert!(!rewind.is_taken());
         assert_eq!(first.frame().await.unwrap().unwrap().into_data().unwrap(), "ab");
@@ -253,20 +320,20 @@ mod tests {
     #[tokio::test]
     async fn the_size_is_that_of_the_whole_body_for_each_attempt() {
         let rewind =
-            Rewind::new(http_body_util::Full::new(Bytes::from("abc")).map_err(|e| match e {}).boxed_unsync());
+            rewindable(http_body_util::Full::new(Bytes::from("abc")).map_err(|e| match e {}).boxed_unsync());
         for _ in 0..2 {
             let mut body = rewind.start();
             assert_eq!((body.size_hint().exact(), body.is_end_stream()), (Some(3), false));
             body.frame().await.unwrap().unwrap();
             assert_eq!((body.size_hint().exact(), body.is_end_stream()), (Some(0), true));
         }
-        let empty = Rewind::new(RequestBody::default()).start();
+        let empty = rewindable(RequestBody::default()).start();
         assert_eq!((empty.size_hint().exact(), empty.is_end_stream()), (Some(0), true));
     }
 
     #[tokio::test]
     async fn the_last_attempt_reads_all_also_when_its_answer_begins_first() {
-        let rewind = Rewind::new(frames(vec![data("ab"), data("cd")]));
+        let rewind = rewindable(frames(vec![data("ab"), data("cd")]));
         rewind.start().frame().await.unwrap().unwrap();
         assert!(rewind.give_up());
         let last = rewind.start();
@@ -277,18 +344,32 @@ mod tests {
 
     #[tokio::test]
     async fn there_is_no_way_back_beyond_the_bound_or_after_an_error() {
-        let most = vec![0; KEPT_BYTES];
-        let rewind = Rewind::new(frames(vec![data(most), data("x")]));
+        let most = vec![0; MAX_BODY_BYTES];
+        let rewind = rewindable(frames(vec![data(most), data("x")]));
         let mut body = rewind.start();
         body.frame().await.unwrap().unwrap();
         assert!(rewind.give_up());
         let body = rewind.start();
-        assert_eq!(body.collect().await.unwrap().to_bytes().len(), KEPT_BYTES + 1);
+        assert_eq!(body.collect().await.unwrap().to_bytes().len(), MAX_BODY_BYTES + 1);
         assert!(!rewind.give_up());
 
         let broken = stream::iter([Ok(data("x")), Err::<Frame<Bytes>, BoxError>("broken".into())]);
-        let rewind = Rewind::new(StreamBody::new(broken).boxed_unsync());
+        let rewind = rewindable(StreamBody::new(broken).boxed_unsync());
         rewind.start().collect().await.unwrap_err();
         assert!(!rewind.give_up());
+    }
+
+    #[tokio::test]
+    async fn large_copies_share_a_budget_until_their_responses_begin() {
+        let budget = ReplayBudget::new(4 * FREE_BYTES);
+        let of_size = |bytes: usize| Rewind::new(full(vec![0; bytes].into()), &budget);
+        let first = of_size(3 * FREE_BYTES);
+        assert!(first.fits());
+        assert!(!of_size(2 * FREE_BYTES).fits(), "the budget is spent");
+        assert!(of_size(FREE_BYTES).fits(), "small bodies need none of it");
+        assert!(!Rewind::new(frames(vec![data("x")]), &budget).fits(), "an unknown length counts as 3 MiB");
+        first.start().collect().await.unwrap();
+        first.settle();
+        assert!(of_size(4 * FREE_BYTES).fits());
     }
 }

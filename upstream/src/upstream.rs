@@ -20,6 +20,7 @@ use crate::{
     instance::Instance,
     kubeconfig::{self, ExportError, Origin},
     pool::Pool,
+    rewind::ReplayBudget,
     strangers::{Credentials, Party},
 };
 
@@ -43,6 +44,7 @@ struct Shared {
     instances: ArcSwap<Vec<Arc<Instance>>>,
     access: Arc<Access>,
     credentials: Credentials,
+    replay_budget: ReplayBudget,
     lifecycle: Lifecycle,
 }
 
@@ -66,6 +68,7 @@ impl Upstream {
             instances: ArcSwap::default(),
             access,
             credentials: Credentials::default(),
+            replay_budget: ReplayBudget::default(),
             lifecycle: lifecycle.clone(),
         }));
         match server {
@@ -125,6 +128,10 @@ impl Upstream {
     /// The credentials that upstream does not know.
     pub(crate) fn credentials(&self) -> &Credentials {
         &self.0.credentials
+    }
+
+    pub(crate) fn replay_budget(&self) -> &ReplayBudget {
+        &self.0.replay_budget
     }
 
     /// The instances in the order in which a request tries them: those of its affinity first, suspects last.

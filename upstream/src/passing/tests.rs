@@ -14,7 +14,7 @@ use super::*;
 use crate::{
     Affinity, Upstream,
     forward::full,
-    rewind::KEPT_BYTES,
+    rewind::MAX_BODY_BYTES,
     testing::{Act, Asked, FrameServer},
 };
 
@@ -80,21 +80,37 @@ async fn pf01_a_write_that_upstream_took_is_not_sent_again_when_the_connection_b
 }
 
 #[tokio::test]
-async fn a_body_beyond_the_bound_is_not_sent_again_and_one_within_is() {
+async fn an_unprocessed_body_is_sent_again_up_to_the_limit_of_the_apiserver() {
+    for bytes in [100_000, MAX_BODY_BYTES] {
+        let life = Lifecycle::new();
+        let server = FrameServer::start(&life, |asked| match asked.connection {
+            0 => vec![Act::GoAway { last: 0 }],
+            _ => created(asked),
+        })
+        .await;
+        let upstream = server.upstream(&life).await;
+        let mut body = "0123456789a".repeat(bytes / 10);
+        body.truncate(bytes);
+        assert_eq!(send(&upstream, post(Some("good"), body.clone())).await.unwrap(), StatusCode::CREATED);
+        assert!(bodies(&server.asked(), |_| true) == [&body, &body], "{bytes} bytes");
+    }
+}
+
+#[tokio::test]
+async fn a_body_that_is_not_copied_shares_no_connection_and_is_sent_once() {
     let life = Lifecycle::new();
-    let server = FrameServer::start(&life, |asked| match (asked.connection, asked.body.len()) {
-        (0, _) => vec![Act::GoAway { last: 0 }],
-        (_, ..=KEPT_BYTES) => created(asked),
+    let server = FrameServer::start(&life, |asked| match asked.body.len() {
+        ..=MAX_BODY_BYTES => created(asked),
         _ => vec![Act::Refuse { stream: asked.stream }],
     })
     .await;
     let upstream = server.upstream(&life).await;
-    let most = "x".repeat(KEPT_BYTES);
-    assert_eq!(send(&upstream, post(Some("good"), most.clone())).await.unwrap(), StatusCode::CREATED);
-    assert!(server.asked().iter().all(|asked| asked.body == most));
-    let error = send(&upstream, post(Some("good"), most + "x")).await.unwrap_err();
+    send(&upstream, post(None, "before")).await.unwrap();
+    let error = send(&upstream, post(None, "x".repeat(MAX_BODY_BYTES + 1))).await.unwrap_err();
     assert!(matches!(error, ForwardError::Broken(_)), "{error}");
-    assert_eq!(server.asked().len(), 3);
+    send(&upstream, post(None, "after")).await.unwrap();
+    let connections: Vec<_> = server.asked().iter().map(|asked| asked.connection).collect();
+    assert_eq!(connections, [0, 1, 0]);
 }
 
 #[tokio::test]

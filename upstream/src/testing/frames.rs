@@ -124,8 +124,8 @@ impl<T: io::AsyncRead + io::AsyncWrite + Unpin> Served<T> {
         S: Fn(&Asked) -> Vec<Act>,
     {
         self.stream.read_exact(&mut [0; PREFACE_BYTES]).await?;
-        // A window of 1 MiB for each stream, and for the connection all there is: nothing waits for this server.
-        let window = [&4_u16.to_be_bytes()[..], &(1_u32 << 20).to_be_bytes()].concat();
+        // A window of 8 MiB for each stream, and for the connection all there is: nothing waits for this server.
+        let window = [&4_u16.to_be_bytes()[..], &(8_u32 << 20).to_be_bytes()].concat();
         self.write(SETTINGS, 0, (0, &window)).await?;
         self.write(WINDOW_UPDATE, 0, (0, &0x7fff_0000_u32.to_be_bytes())).await?;
         loop {
