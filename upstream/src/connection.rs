@@ -17,7 +17,7 @@ use hyper::{body::Incoming, client::conn::http1};
 use weir_core::SourceId;
 
 use crate::{
-    access::Identity,
+    access::{Identity, ReloadCause},
     error::{ConnectError, SendError},
     forward::RequestBody,
     instance::Instance,
@@ -145,7 +145,7 @@ impl Connection {
         if response.status() != StatusCode::UNAUTHORIZED {
             return Ok(response);
         }
-        if !self.instance.access.renew_refused(generation).await {
+        if !self.instance.access.reload(ReloadCause::Unauthorized, generation).await {
             return Ok(response);
         }
         drop(response);
@@ -156,6 +156,10 @@ impl Connection {
         let shown = self.instance.access.headers().await.map_err(SendError::Credentials)?;
         let request = self.identified(request, shown.headers);
         let answer = tokio::time::timeout(ANSWER_LIMIT, self.dispatch(request)).await;
+        if matches!(answer, Ok(Err(SendError::Broken(_)))) {
+            // In TLS 1.3 a server rejects a client certificate after the handshake, which looks like any broken connection.
+            self.instance.access.request_reload(ReloadCause::ConnectionFailed, shown.generation);
+        }
         Ok((answer.map_err(|_| SendError::Timeout)??, shown.generation))
     }
 

@@ -35,19 +35,28 @@ pub(crate) enum Stream {
     Tls(Box<TlsStream<TcpStream>>),
 }
 
-/// Tries the addresses in their order; the error is that of the last one.
-pub(crate) async fn tcp(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    for address in addresses {
-        match TcpStream::connect(address).await {
-            Ok(stream) => {
-                set_options(&stream)?;
-                return Ok(stream);
-            }
-            Err(error) => last = error,
+/// Tries the addresses in their order, all but the last for `timeout` each. The error is that of the last one.
+pub(crate) async fn tcp(addresses: &[SocketAddr], timeout: Duration) -> io::Result<TcpStream> {
+    let Some((last, others)) = addresses.split_last() else {
+        return Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
+    };
+    for address in others {
+        if let Ok(Ok(stream)) = tokio::time::timeout(timeout, connect(address)).await {
+            return Ok(stream);
         }
     }
-    Err(last)
+    connect(last).await
+}
+
+async fn connect(address: &SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
+    set_options(&stream)?;
+    Ok(stream)
+}
+
+/// Whether a handshake failed in TLS itself, and not because the connection was cut.
+pub(crate) fn is_tls_error(error: &io::Error) -> bool {
+    matches!(error.get_ref(), Some(inner) if inner.is::<rustls::Error>())
 }
 
 /// Speaks TLS over it.
@@ -132,5 +141,31 @@ impl AsyncWrite for Stream {
             Self::Plain(stream) => Pin::new(stream).poll_shutdown(context),
             Self::Tls(stream) => Pin::new(stream).poll_shutdown(context),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::{TcpListener, TcpSocket};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_address_that_drops_packets_does_not_hide_the_next() {
+        const TIMEOUT: Duration = Duration::from_millis(100);
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let full = socket.listen(1).unwrap();
+        let dropping = full.local_addr().unwrap();
+        // The kernel drops SYNs once the accept queue is full.
+        let mut queued = Vec::new();
+        while let Ok(stream) = tokio::time::timeout(TIMEOUT, TcpStream::connect(dropping)).await {
+            queued.push(stream.unwrap());
+        }
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let working = listener.local_addr().unwrap();
+        let addresses = [dropping, working];
+        let stream = tokio::time::timeout(Duration::from_secs(30), tcp(&addresses, TIMEOUT)).await;
+        assert_eq!(stream.unwrap().unwrap().peer_addr().unwrap(), working);
     }
 }

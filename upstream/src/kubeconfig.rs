@@ -49,16 +49,32 @@ pub enum ExportError {
 // === impl Origin ===
 
 impl Origin {
-    pub(crate) async fn read(&self) -> Result<Config, LoadError> {
-        match self {
-            Self::Kubeconfig { path, context } => read_kubeconfig(path.clone(), context.clone()).await,
-            Self::InCluster => Config::incluster().map_err(|source| LoadError::InCluster(Box::new(source))),
-            Self::Nothing => Ok(Config::new(http::Uri::default())),
-        }
+    /// Returns the configuration, and an origin that names the context in use. A later `kubectl config use-context` must not
+    /// make a reload send the credentials of another cluster to this one.
+    pub(crate) async fn read_and_pin(&self) -> Result<(Self, Config), LoadError> {
+        let config = match self {
+            Self::Kubeconfig { path, context } => {
+                return read_kubeconfig(path.clone(), context.clone()).await;
+            }
+            Self::InCluster => {
+                Config::incluster().map_err(|source| LoadError::InCluster(Box::new(source)))?
+            }
+            Self::Nothing => Config::new(http::Uri::default()),
+        };
+        Ok((self.clone(), config))
+    }
+
+    /// Whether it is a pipe or a terminal, as with `--kubeconfig <(...)`, which can be read only once.
+    pub(crate) async fn is_stream(&self) -> bool {
+        let Self::Kubeconfig { path: Some(path), .. } = self else { return false };
+        tokio::fs::metadata(path).await.is_ok_and(|metadata| !metadata.is_file())
     }
 }
 
-async fn read_kubeconfig(path: Option<PathBuf>, context: Option<String>) -> Result<Config, LoadError> {
+async fn read_kubeconfig(
+    path: Option<PathBuf>,
+    context: Option<String>,
+) -> Result<(Origin, Config), LoadError> {
     let file = path.clone();
     let fail =
         |source: KubeconfigError| LoadError::Kubeconfig { path: path.clone(), source: Box::new(source) };
@@ -72,8 +88,10 @@ async fn read_kubeconfig(path: Option<PathBuf>, context: Option<String>) -> Resu
     if chosen_cluster(&kubeconfig, context.as_deref()).is_some_and(has_proxy) {
         return Err(LoadError::ProxyUrl);
     }
-    let options = KubeConfigOptions { context, ..KubeConfigOptions::default() };
-    Config::from_custom_kubeconfig(kubeconfig, &options).await.map_err(fail)
+    let context = context.or_else(|| kubeconfig.current_context.clone());
+    let options = KubeConfigOptions { context: context.clone(), ..KubeConfigOptions::default() };
+    let config = Config::from_custom_kubeconfig(kubeconfig, &options).await.map_err(fail)?;
+    Ok((Origin::Kubeconfig { path, context }, config))
 }
 
 /// The cluster's own setting only: kube's view of it also takes HTTPS_PROXY, which weir leaves alone.

@@ -3,7 +3,7 @@
 //! even a client certificate ([`Upstream::forward`], [`Upstream::upgrade`], [`Upstream::review`]). And a third, for users whom
 //! weir has verified: with the certificate of a front proxy, and never without saying whose they are ([`Upstream::forward_as`]).
 //!
-//! kube reads the configuration and makes credentials; no request goes through it.
+//! kube reads the configuration and builds TLS configurations and headers from it; no request goes through it.
 
 mod access;
 mod addresses;

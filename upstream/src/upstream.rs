@@ -55,7 +55,7 @@ impl Upstream {
     /// inside the runtime; what it opens later is spawned by `lifecycle`.
     pub async fn load(options: UpstreamOptions, lifecycle: &Lifecycle) -> Result<Self, LoadError> {
         let UpstreamOptions { origin, urls } = options;
-        let config = origin.read().await?;
+        let (origin, config) = origin.read_and_pin().await?;
         if config.accept_invalid_certs {
             warn!("the kubeconfig turns off the check of upstream's certificate");
         }
@@ -63,7 +63,7 @@ impl Upstream {
         let target = |url: &Uri| Target::new(url, server_name.as_deref());
         let server = if urls.is_empty() { Some(target(&config.cluster_url)?) } else { None };
         let named = urls.iter().map(target).collect::<Result<Vec<_>, _>>()?;
-        let access = Arc::new(Access::new(origin, config).await?);
+        let access = Arc::new(Box::pin(Access::new(origin, config, lifecycle)).await?);
         let upstream = Self(Arc::new(Shared {
             instances: ArcSwap::default(),
             access,

@@ -23,7 +23,7 @@ use tracing::debug;
 use weir_daemon::TaskExecutor;
 
 use crate::{
-    access::Identity,
+    access::{Identity, ReloadCause},
     dial::{self, Stream},
     error::ConnectError,
     forward::RequestBody,
@@ -32,6 +32,9 @@ use crate::{
 
 /// Bounds a connect as a whole: look-up, TCP, TLS.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+
+/// How long one address of a name may take while further ones are left to try. It allows for one lost SYN.
+const ADDRESS_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// A ping after this much silence; without an answer in the same time again the connection is dead: 40 s at most.
 const PING_AFTER: Duration = Duration::from_secs(20);
@@ -114,7 +117,7 @@ pub(crate) async fn open(instance: &Instance, purpose: Purpose) -> Result<Wire, 
 }
 
 async fn open_unlimited(instance: &Instance, purpose: Purpose) -> Result<Wire, ConnectError> {
-    let stream = stream(instance, purpose.identity).await?;
+    let stream = stream_with_reload(instance, purpose.identity).await?;
     let failed = |source| ConnectError::Http { instance: instance.name().to_owned(), source };
     let wire = if stream.is_http2() {
         http2_wire(instance, stream, purpose.windows).await
@@ -124,6 +127,17 @@ async fn open_unlimited(instance: &Instance, purpose: Purpose) -> Result<Wire, C
     wire.map_err(failed)
 }
 
+/// A certificate that is rejected, by either side, may have been rotated on disk: reloads the files and tries once more.
+async fn stream_with_reload(instance: &Instance, identity: Identity) -> Result<Stream, ConnectError> {
+    let generation = instance.access.generation();
+    let first = stream(instance, identity).await;
+    let is_rejected = matches!(&first, Err(ConnectError::Tls { source, .. }) if dial::is_tls_error(source));
+    if is_rejected && instance.access.reload(ReloadCause::ConnectionFailed, generation).await {
+        return stream(instance, identity).await;
+    }
+    first
+}
+
 async fn stream(instance: &Instance, identity: Identity) -> Result<Stream, ConnectError> {
     let target = &instance.target;
     let name = || target.name.clone();
@@ -131,11 +145,10 @@ async fn stream(instance: &Instance, identity: Identity) -> Result<Stream, Conne
         .resolve()
         .await
         .map_err(|source| ConnectError::Resolve { host: target.host.clone(), source })?;
-    let tcp = dial::tcp(&addresses).await.map_err(|source| ConnectError::Tcp { instance: name(), source })?;
+    let tcp = dial::tcp(&addresses, ADDRESS_TIMEOUT)
+        .await
+        .map_err(|source| ConnectError::Tcp { instance: name(), source })?;
     let Some(server_name) = target.server_name.clone() else { return Ok(Stream::Plain(tcp)) };
-    if identity == Identity::Own {
-        instance.access.keep_fresh().await;
-    }
     dial::tls(tcp, instance.access.tls(identity), server_name)
         .await
         .map_err(|source| ConnectError::Tls { instance: name(), source })

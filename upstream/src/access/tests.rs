@@ -1,13 +1,16 @@
 //! Every kind of user that a kubeconfig can name, judged by what a server saw.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use http::{Request, header};
 use serde_json::json;
 use weir_daemon::Lifecycle;
 
+use super::{ReloadCause, reload::RELOAD_PERIOD};
 use crate::{
     Affinity, FailureKind, LoadError, Origin, RequestBody, Role, Upstream, UpstreamOptions,
-    testing::{Peer, Speaks, TestFile, TestServer, infallible, kubeconfig, text},
+    testing::{Authority, Peer, Speaks, TestFile, TestServer, infallible, kubeconfig, text},
 };
 
 /// Answers with what identifies the caller.
@@ -134,7 +137,7 @@ async fn the_trust_of_the_kubeconfig_is_kept_on_both_ways() {
         Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &life).await.unwrap()
     };
     let ca = TestFile::new(&server.authority.ca_pem);
-    let other_ca = TestFile::new(&crate::testing::Authority::new(&[]).ca_pem);
+    let other_ca = TestFile::new(&Authority::new(&[]).ca_pem);
     let url = server.url().to_string();
 
     let trusted = load(json!({"server": url, "certificate-authority": ca.path})).await;
@@ -203,4 +206,121 @@ async fn an_exported_kubeconfig_leads_the_same_user_to_another_server() {
     let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: Some("weir".to_owned()) };
     let again = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &life).await.unwrap();
     assert_eq!(seen(&again).await, "Bearer abc|||false");
+}
+
+async fn load(file: &TestFile, life: &Lifecycle) -> Upstream {
+    let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
+    Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, life).await.unwrap()
+}
+
+/// Moves the clock forward and waits for the reload that falls due.
+async fn reload_after(upstream: &Upstream, wait: Duration) {
+    let before = upstream.access().generation();
+    // The task starts its timer when it first runs.
+    tokio::task::yield_now().await;
+    tokio::time::pause();
+    tokio::time::advance(wait).await;
+    tokio::time::resume();
+    let reloaded = async {
+        let mut tick = tokio::time::interval(Duration::from_millis(2));
+        while upstream.access().generation() == before {
+            tick.tick().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(20), reloaded).await.expect("a reload is due");
+}
+
+#[tokio::test]
+async fn a_rotated_ca_file_is_read_after_a_tls_failure() {
+    let life = Lifecycle::new();
+    let server = mirror(&life, Speaks::Http2).await;
+    for is_own in [true, false] {
+        let ca = TestFile::new(&Authority::new(&[]).ca_pem);
+        let cluster = json!({"server": server.url().to_string(), "certificate-authority": ca.path});
+        let file = TestFile::new(&kubeconfig(&cluster, &json!({})));
+        let upstream = load(&file, &life).await;
+        std::fs::write(&ca.path, &server.authority.ca_pem).unwrap();
+        let seen = if is_own { seen(&upstream).await } else { seen_forwarded(&upstream).await };
+        assert_eq!(seen, "|||false");
+    }
+}
+
+#[tokio::test]
+async fn a_rotated_client_certificate_is_read_on_the_timer_and_after_its_rejection() {
+    let life = Lifecycle::new();
+    let server = mirror(&life, Speaks::Http2).await;
+    for wait in [RELOAD_PERIOD, Duration::ZERO] {
+        let foreign = Authority::new(&[]);
+        let certificate = TestFile::new(&foreign.client_pem);
+        let key = TestFile::new(&foreign.client_key_pem);
+        let user = json!({"client-certificate": certificate.path, "client-key": key.path});
+        let file = TestFile::new(&server.kubeconfig(&user));
+        let upstream = load(&file, &life).await;
+        std::fs::write(&certificate.path, &server.authority.client_pem).unwrap();
+        std::fs::write(&key.path, &server.authority.client_key_pem).unwrap();
+        if wait.is_zero() {
+            let connection = upstream.instances()[0].connect(Role::Audit).await.unwrap();
+            connection.send(Request::new(Bytes::new())).await.unwrap_err();
+        }
+        reload_after(&upstream, wait).await;
+        assert_eq!(seen(&upstream).await, "|||true");
+    }
+}
+
+#[tokio::test]
+async fn a_reload_keeps_the_context_and_survives_broken_files() {
+    let life = Lifecycle::new();
+    let server = mirror(&life, Speaks::Http2).await;
+    let token = TestFile::new("first");
+    let file = TestFile::new(&server.kubeconfig(&json!({"tokenFile": token.path})));
+    let upstream = load(&file, &life).await;
+    let other_context = server.kubeconfig(&json!({"token": "foreign"})).replace(r#""one""#, r#""two""#);
+    for (content, expected) in [(other_context.as_str(), "second"), ("{broken", "third")] {
+        std::fs::write(&file.path, content).unwrap();
+        std::fs::write(&token.path, expected).unwrap();
+        reload_after(&upstream, RELOAD_PERIOD).await;
+        assert_eq!(seen(&upstream).await, format!("Bearer {expected}|||false"));
+    }
+    std::fs::write(&token.path, "two\nlines").unwrap();
+    assert!(!upstream.access().reload(ReloadCause::Unauthorized, upstream.access().generation()).await);
+    assert_eq!(seen(&upstream).await, "Bearer third|||false");
+    assert!(!life.is_stopping());
+}
+
+#[tokio::test]
+async fn a_plugin_runs_in_the_background_and_its_failure_keeps_the_token() {
+    let life = Lifecycle::new();
+    let server = mirror(&life, Speaks::Http2).await;
+    let credential = |token: &str| {
+        let expiry = k8s_openapi::jiff::Timestamp::now() + Duration::from_secs(50);
+        json!({"status": {"token": token, "expirationTimestamp": expiry}}).to_string()
+    };
+    let output = TestFile::new(&credential("first"));
+    let runs = TestFile::new("");
+    let script = format!("printf x >> {}; cat {}", runs.path.display(), output.path.display());
+    let user = json!({"exec": {"command": "sh", "args": ["-c", script], "interactiveMode": "Never"}});
+    let file = TestFile::new(&server.kubeconfig(&user));
+    let upstream = load(&file, &life).await;
+    for _ in 0..3 {
+        assert_eq!(seen(&upstream).await, "Bearer first|||false");
+    }
+    assert_eq!(std::fs::read_to_string(&runs.path).unwrap(), "x", "requests do not run it");
+    for (printed, expected) in [(String::new(), "first"), (credential("second"), "second")] {
+        std::fs::write(&output.path, printed).unwrap();
+        reload_after(&upstream, Duration::from_secs(25)).await;
+        assert_eq!(seen(&upstream).await, format!("Bearer {expected}|||false"));
+    }
+    assert_eq!(std::fs::read_to_string(&runs.path).unwrap(), "xxx");
+}
+
+#[tokio::test]
+async fn a_plugin_may_give_a_client_certificate() {
+    let life = Lifecycle::new();
+    let server = mirror(&life, Speaks::Http2).await;
+    let Authority { client_pem, client_key_pem, .. } = &server.authority;
+    let status = json!({"clientCertificateData": client_pem, "clientKeyData": client_key_pem});
+    let output = TestFile::new(&json!({"status": status}).to_string());
+    let upstream = server.upstream(&life, &json!({"exec": {"command": "cat", "args": [output.path]}})).await;
+    assert_eq!(seen(&upstream).await, "|||true");
+    assert_eq!(seen_forwarded(&upstream).await, "|||false");
 }

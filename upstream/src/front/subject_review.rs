@@ -6,6 +6,7 @@ use http_body_util::{BodyExt, Limited};
 
 use super::Whose;
 use crate::{
+    access::ReloadCause,
     connection::Role,
     error::{ConnectError, ForwardError},
     forward::{Affinity, REVIEW_BYTES, REVIEW_LIMIT, REVIEW_PATIENCE, RequestBody, ReviewAnswer, full},
@@ -34,7 +35,9 @@ impl Upstream {
     async fn ask_about(&self, body: Bytes, affinity: Affinity) -> Result<ReviewAnswer, ForwardError> {
         let answer = self.ask_once(body.clone(), affinity).await?;
         let (generation, answer) = answer;
-        if answer.status != StatusCode::UNAUTHORIZED || !self.access().renew_refused(generation).await {
+        if answer.status != StatusCode::UNAUTHORIZED
+            || !self.access().reload(ReloadCause::Unauthorized, generation).await
+        {
             return Ok(answer);
         }
         Ok(self.ask_once(body, affinity).await?.1)

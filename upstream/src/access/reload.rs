@@ -1,0 +1,172 @@
+//! The task that reloads weir's credentials: every minute, before a plugin's credential expires, and after a 401 or a TLS
+//! failure. Requests use the current credentials meanwhile, and whatever cannot be reloaded stays as it is.
+
+use std::{collections::HashMap, error::Error, sync::Arc, time::Duration};
+
+use arc_swap::ArcSwap;
+use k8s_openapi::jiff::Timestamp;
+use kube::{Config, config::KubeconfigError};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::Instant,
+};
+use tracing::{debug, warn};
+
+use super::{
+    credentials::Credentials,
+    plugin::{self, PluginCredential},
+};
+use crate::{error::LoadError, kubeconfig::Origin};
+
+/// How often the kubeconfig and the files that it names are read.
+pub(super) const RELOAD_PERIOD: Duration = Duration::from_secs(60);
+
+/// The shortest time between two reloads for one cause, so that failing requests do not run a plugin each.
+const MIN_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The wait before a plugin that has failed runs again.
+const PLUGIN_RETRY: Duration = Duration::from_secs(10);
+
+/// Why the credentials are reloaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum ReloadCause {
+    Timer,
+    /// Upstream responded with 401. The plugin runs even if its credential has not expired.
+    Unauthorized,
+    /// A connection failed in a way that an outdated CA or client certificate would explain.
+    ConnectionFailed,
+}
+
+/// Asks the task for a reload.
+#[derive(Debug)]
+pub(super) struct ReloadRequest {
+    pub(super) cause: ReloadCause,
+    /// The generation of the credentials that failed.
+    pub(super) generation: u64,
+    /// Dropped when the request has been handled.
+    pub(super) _done: oneshot::Sender<()>,
+}
+
+/// The state of the task.
+pub(super) struct Reloader {
+    origin: Origin,
+    /// The last configuration that could be read.
+    config: Config,
+    is_origin_unreadable: bool,
+    plugin: Option<PluginCredential>,
+    plugin_due: Option<Instant>,
+    current: Arc<ArcSwap<Credentials>>,
+}
+
+// === impl Reloader ===
+
+impl Reloader {
+    /// Builds the first credentials. Here every failure is an error.
+    pub(super) async fn load(origin: Origin, config: Config) -> Result<Self, LoadError> {
+        let plugin = match plugin::of(&config.auth_info) {
+            Some(plugin) => Some(plugin::run(plugin).await?),
+            None => None,
+        };
+        let credentials = Credentials::build(config.clone(), plugin.clone(), None).await?;
+        let current = Arc::new(ArcSwap::from_pointee(credentials));
+        let plugin_due = plugin.as_ref().and_then(refresh_time);
+        Ok(Self { origin, config, is_origin_unreadable: false, plugin, plugin_due, current })
+    }
+
+    /// The place where the task stores each new generation.
+    pub(super) fn credentials(&self) -> Arc<ArcSwap<Credentials>> {
+        Arc::clone(&self.current)
+    }
+
+    /// Runs until the sender of `requests` is dropped.
+    pub(super) async fn run(mut self, mut requests: mpsc::Receiver<ReloadRequest>) {
+        let mut last_reloads: HashMap<ReloadCause, Instant> = HashMap::new();
+        let mut files_due = Instant::now() + RELOAD_PERIOD;
+        loop {
+            let due = self.plugin_due.map_or(files_due, |plugin_due| plugin_due.min(files_due));
+            let request = match tokio::time::timeout_at(due, requests.recv()).await {
+                Ok(Some(request)) => Some(request),
+                Ok(None) => return,
+                Err(_) => None,
+            };
+            if let Some(request) = &request {
+                let is_outdated = request.generation < self.current.load().generation;
+                let is_early = last_reloads.get(&request.cause).is_some_and(|at| at.elapsed() < MIN_INTERVAL);
+                if is_outdated || is_early {
+                    continue;
+                }
+            }
+            let cause = request.as_ref().map_or(ReloadCause::Timer, |request| request.cause);
+            self.reload(cause).await;
+            last_reloads.insert(cause, Instant::now());
+            files_due = Instant::now() + RELOAD_PERIOD;
+        }
+    }
+
+    async fn reload(&mut self, cause: ReloadCause) {
+        let plugin_config = |config: &Config| serde_json::to_value(plugin::of(&config.auth_info)).ok();
+        let before = plugin_config(&self.config);
+        self.read_origin().await;
+        let is_due = self.plugin_due.is_some_and(|due| due <= Instant::now());
+        if is_due || cause == ReloadCause::Unauthorized || plugin_config(&self.config) != before {
+            self.run_plugin().await;
+        }
+        let previous = Some(self.current.load_full());
+        match Credentials::build(self.config.clone(), self.plugin.clone(), previous).await {
+            Ok(credentials) => {
+                debug!(?cause, generation = credentials.generation, "reloaded the credentials");
+                self.current.store(Arc::new(credentials));
+            }
+            Err(error) => {
+                warn!(
+                    error = &error as &dyn Error,
+                    "cannot reload the credentials; keeping the current ones"
+                );
+            }
+        }
+    }
+
+    async fn read_origin(&mut self) {
+        if self.origin.is_stream().await {
+            return;
+        }
+        let read = self.origin.read_and_pin().await;
+        let was_unreadable = std::mem::replace(&mut self.is_origin_unreadable, read.is_err());
+        match read {
+            Ok((_, config)) => self.config = config,
+            Err(_) if was_unreadable => {}
+            // The parser's error quotes the file, which may hold a token or a key.
+            Err(LoadError::Kubeconfig { path, source }) if matches!(*source, KubeconfigError::Parse(_)) => {
+                warn!(?path, "cannot parse the kubeconfig; keeping its last content");
+            }
+            Err(error) => {
+                warn!(error = &error as &dyn Error, "cannot reload the kubeconfig; keeping its last content");
+            }
+        }
+    }
+
+    async fn run_plugin(&mut self) {
+        let Some(plugin) = plugin::of(&self.config.auth_info) else {
+            self.plugin = None;
+            self.plugin_due = None;
+            return;
+        };
+        match plugin::run(plugin).await {
+            Ok(credential) => {
+                self.plugin_due = refresh_time(&credential);
+                self.plugin = Some(credential);
+            }
+            Err(error) => {
+                warn!(
+                    error = &error as &dyn Error,
+                    "the credential plugin failed; keeping its last credential"
+                );
+                self.plugin_due = Some(Instant::now() + PLUGIN_RETRY);
+            }
+        }
+    }
+}
+
+fn refresh_time(credential: &PluginCredential) -> Option<Instant> {
+    Instant::now().checked_add(credential.refresh_after(Timestamp::now())?.max(MIN_INTERVAL))
+}
