@@ -13,6 +13,7 @@ mod tunnel;
 
 use std::{
     hash::{BuildHasher, RandomState},
+    net::IpAddr,
     sync::Arc,
     time::Duration,
 };
@@ -51,6 +52,10 @@ const BEGUN_LIMIT: Duration = Duration::from_secs(1);
 
 /// How often a read is sent whose answer breaks off before that.
 const TRIES: usize = 3;
+
+/// The address of the client's connection, which the server puts into each request's extensions.
+#[derive(Clone, Copy, Debug)]
+pub struct PeerAddress(pub IpAddr);
 
 /// Passes requests on to upstream.
 #[derive(Clone, Debug)]
@@ -142,7 +147,10 @@ impl Passthrough {
         if let Some(client) = client.extensions.get::<Client>() {
             parts.extensions.insert(*client);
         }
-        for name in [header::AUTHORIZATION, header::USER_AGENT, header::VIA] {
+        if let Some(peer) = client.extensions.get::<PeerAddress>() {
+            parts.extensions.insert(*peer);
+        }
+        for name in [header::AUTHORIZATION, header::USER_AGENT, header::VIA, headers::FORWARDED_FOR] {
             let values = client.headers.get_all(&name).into_iter().cloned();
             for value in values {
                 parts.headers.append(&name, value);
@@ -227,6 +235,9 @@ impl Passthrough {
         // The client has been told to go on by the time its body is read here.
         request.headers_mut().remove(header::EXPECT);
         self.via.mark(version, request.headers_mut());
+        if let Some(PeerAddress(address)) = request.extensions_mut().remove() {
+            headers::append_forwarded_for(request.headers_mut(), address);
+        }
         let (user, client) = (request.extensions_mut().remove(), request.extensions_mut().remove::<Client>());
         request.extensions_mut().clear();
         if let Some(client) = client {

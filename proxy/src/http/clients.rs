@@ -47,16 +47,13 @@ use crate::auth::certificate::CertificateUser;
 pub use crate::bucket::Allowance;
 use crate::known::Known;
 use crate::passthrough::Passed;
+pub use crate::passthrough::PeerAddress;
 
 /// Clients that are remembered. 10,000 × ~300 bytes ≈ 3 MB. Beyond it those that cost nothing for longest are
 /// forgotten, which is to forgive them.
 const CLIENTS: usize = 10_000;
 /// From so many clients on it is looked which of them have nothing open any more.
 const SWEEP_AT: usize = 1_000;
-
-/// Where a request came from; the server puts it beside the request.
-#[derive(Clone, Copy, Debug)]
-pub struct PeerAddress(pub IpAddr);
 
 /// A client's name here, beside its request.
 #[derive(Clone, Copy)]

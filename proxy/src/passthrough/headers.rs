@@ -1,6 +1,8 @@
 //! What belongs to one connection and not to the request, and what a client must not claim. `TE: trailers` stays, since
 //! upstream sends trailers only to those who say that they take them.
 
+use std::net::IpAddr;
+
 use http::{HeaderMap, HeaderName, HeaderValue, Version, header, request::Parts};
 
 /// Headers of one connection, beside those that `Connection` names. `Proxy-*` goes as a whole.
@@ -9,6 +11,8 @@ const HOP_BY_HOP: [HeaderName; 4] =
 
 /// What kube-apiserver upgrades to. Any other protocol (h2c) would be a way for requests at which nobody has looked.
 const UPGRADES: [&str; 2] = ["websocket", "SPDY/3.1"];
+
+pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
 const TRAILERS: HeaderValue = HeaderValue::from_static("trailers");
 
@@ -56,6 +60,18 @@ pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap) {
     }
     if takes_trailers {
         headers.insert(header::TE, TRAILERS);
+    }
+}
+
+/// Appends the client's address to `X-Forwarded-For`, for the `sourceIPs` of upstream's audit log. The result is one line,
+/// because kube-apiserver reads only the first.
+pub(super) fn append_forwarded_for(headers: &mut HeaderMap, client: IpAddr) {
+    let client = client.to_canonical().to_string();
+    let mut hops: Vec<_> = headers.get_all(FORWARDED_FOR).iter().map(HeaderValue::as_bytes).collect();
+    hops.push(client.as_bytes());
+    // Header values joined by commas are always a header value.
+    if let Ok(line) = HeaderValue::from_bytes(&hops.join(&b", "[..])) {
+        headers.insert(FORWARDED_FOR, line);
     }
 }
 
@@ -161,6 +177,15 @@ mod tests {
             lines(&given),
             ["authorization: Bearer x", "impersonate-extra-scopes: a", "impersonate-user: jane"]
         );
+    }
+
+    #[test]
+    fn the_client_is_the_last_hop_of_one_forwarded_for_line() {
+        let mut given =
+            headers(&[("x-forwarded-for", "192.0.2.1, unknown"), ("x-forwarded-for", "192.0.2.2")]);
+        append_forwarded_for(&mut given, "::ffff:192.0.2.3".parse().unwrap());
+        append_forwarded_for(&mut given, "2001:db8::1".parse().unwrap());
+        assert_eq!(lines(&given), ["x-forwarded-for: 192.0.2.1, unknown, 192.0.2.2, 192.0.2.3, 2001:db8::1"]);
     }
 
     #[test]

@@ -60,7 +60,8 @@ async fn upstream_sees_the_request_byte_for_byte_without_what_is_not_its_busines
             "content-length: 0",
             &host,
             "impersonate-user: jane",
-            "user-agent: kubectl/v1"
+            "user-agent: kubectl/v1",
+            "x-forwarded-for: 127.0.0.1"
         ]
     );
 }

@@ -241,7 +241,7 @@ pub(super) fn serve_seated(
     let spawner = life.clone();
     life.spawn("front", async move {
         loop {
-            let (stream, _) = listener.accept().await.unwrap();
+            let (stream, peer) = listener.accept().await.unwrap();
             let (passthrough, seat) = (passthrough.clone(), Seat::new(seats.clone()));
             let executor = TaskExecutor::new(spawner.clone(), "front stream");
             spawner.spawn("front connection", async move {
@@ -250,6 +250,7 @@ pub(super) fn serve_seated(
                 let service = service_fn(move |mut request: Request<Incoming>| {
                     let passthrough = passthrough.clone();
                     request.extensions_mut().insert(seat.clone());
+                    request.extensions_mut().insert(crate::passthrough::PeerAddress(peer.ip()));
                     async move { Ok::<_, Infallible>(passthrough.forward(request, Passed::NotMirrored).await) }
                 });
                 let stream = TokioIo::new(stream);

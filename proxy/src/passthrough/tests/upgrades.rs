@@ -128,3 +128,15 @@ async fn au15_a_token_among_the_protocols_of_a_websocket_goes_to_upstream_as_it_
         assert!(!answer.contains(token));
     }
 }
+
+#[tokio::test]
+async fn an_upgrade_carries_the_address_of_its_client_whatever_the_client_claims() {
+    for (connection, expected) in
+        [("Upgrade", "192.0.2.1, 127.0.0.1"), ("Upgrade, X-Forwarded-For", "127.0.0.1")]
+    {
+        let lines =
+            format!("Connection: {connection}\r\nUpgrade: SPDY/3.1\r\nX-Forwarded-For: 192.0.2.1\r\n");
+        let (seen, _) = sent(&lines, UPGRADED).await;
+        assert_eq!(values(&seen, "x-forwarded-for"), [expected], "{seen}");
+    }
+}
