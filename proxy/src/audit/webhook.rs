@@ -1,5 +1,5 @@
 //! A webhook that takes lists of events, found and trusted as a kubeconfig says. A list that it did not take is sent again, so
-//! it may get one twice; kube-apiserver does the same.
+//! it may get one twice; kube-apiserver does the same. After a failure the next address of its name is tried.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use weir_upstream::{ConnectError, Connection, Role, SendError, Upstream};
 
 use super::sink::{Source, Writer};
 
-/// How long one list may take; while it does, nothing else that is audited is answered from mirrors for long.
+/// How long one address may take for one list; while it does, nothing else that is audited is answered from mirrors for long.
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// Why a list was not taken.
@@ -36,6 +36,8 @@ pub enum WebhookError {
 pub struct Webhook {
     to: Upstream,
     connection: Option<Connection>,
+    /// Counts failures, and so selects the address for the next connection.
+    failures: usize,
 }
 
 // === impl Webhook ===
@@ -43,7 +45,7 @@ pub struct Webhook {
 impl Webhook {
     /// To the server of this configuration; nothing is sent yet.
     pub fn new(to: Upstream) -> Self {
-        Self { to, connection: None }
+        Self { to, connection: None, failures: 0 }
     }
 
     /// Sends what comes until told to stop, and then what waits, once.
@@ -56,8 +58,8 @@ impl Webhook {
             Some(connection) => connection,
             None => {
                 let instances = self.to.instances();
-                let first = instances.first().ok_or(ConnectError::NoInstance)?;
-                first.connect(Role::Audit).await?
+                let instance = instances.get(self.failures % instances.len().max(1));
+                instance.ok_or(ConnectError::NoInstance)?.connect(Role::Audit).await?
             }
         };
         let mut request = Request::new(list(lines));
@@ -78,11 +80,16 @@ impl Writer for Webhook {
     const BATCH: usize = 400;
 
     async fn write(&mut self, lines: &[Bytes]) -> (usize, Result<(), WebhookError>) {
-        let sent = tokio::time::timeout(LIMIT, self.send(lines)).await;
-        match sent.unwrap_or(Err(WebhookError::Late)) {
-            Ok(()) => (lines.len(), Ok(())),
-            Err(error) => (0, Err(error)),
+        let mut last_error = WebhookError::Connect(ConnectError::NoInstance);
+        for _ in 0..self.to.instances().len() {
+            let sent = tokio::time::timeout(LIMIT, self.send(lines)).await;
+            match sent.unwrap_or(Err(WebhookError::Late)) {
+                Ok(()) => return (lines.len(), Ok(())),
+                Err(error) => last_error = error,
+            }
+            self.failures = self.failures.wrapping_add(1);
         }
+        (0, Err(last_error))
     }
 }
 
@@ -100,7 +107,58 @@ fn list(lines: &[Bytes]) -> Bytes {
 
 #[cfg(test)]
 mod tests {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+
+    use http::{Response, Uri};
+    use http_body_util::Empty;
+    use hyper::server::conn::http1;
+    use hyper::service::service_fn;
+    use hyper_util::rt::TokioIo;
+    use parking_lot::Mutex;
+    use tokio::net::TcpListener;
+    use weir_daemon::Lifecycle;
+    use weir_upstream::{Origin, UpstreamOptions};
+
     use super::*;
+
+    /// Starts a server that responds with `status` and records that it did. Without a status it drops each connection.
+    async fn server(life: &Lifecycle, status: Option<u16>, responses: &Arc<Mutex<Vec<u16>>>) -> Uri {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
+        let responses = Arc::clone(responses);
+        life.spawn("webhook", async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let Some(status) = status else { continue };
+                let service = service_fn(|_| {
+                    responses.lock().push(status);
+                    let response = Response::builder().status(status).body(Empty::<Bytes>::new()).unwrap();
+                    std::future::ready(Ok::<_, Infallible>(response))
+                });
+                let mut builder = http1::Builder::new();
+                let _ = builder.keep_alive(false).serve_connection(TokioIo::new(stream), service).await;
+            }
+        });
+        url
+    }
+
+    #[tokio::test]
+    async fn events_go_to_the_address_that_takes_them_and_stay_there() {
+        let life = Lifecycle::new();
+        let responses = Arc::default();
+        let mut urls = Vec::new();
+        for status in [None, Some(503), Some(200)] {
+            urls.push(server(&life, status, &responses).await);
+        }
+        let to = Upstream::load(UpstreamOptions { origin: Origin::Nothing, urls }, &life).await.unwrap();
+        let mut webhook = Webhook::new(to);
+        for _ in 0..2 {
+            let (written, result) = webhook.write(&[Bytes::from_static(b"{}")]).await;
+            assert_eq!(written, 1, "{result:?}");
+            webhook.connection = None;
+        }
+        assert_eq!(*responses.lock(), [503, 200, 200]);
+    }
 
     #[test]
     fn a_list_is_one_object() {
