@@ -129,24 +129,28 @@ impl RbacObject<'_> {
 
     fn binding(self, kind: Kind) -> Binding {
         let RoleRef { kind: role_kind, name } = self.role_ref.unwrap_or_default();
+        let namespace = self.metadata.namespace;
+        let subjects = self.subjects.unwrap_or_default().into_iter();
+        let subjects = subjects.filter_map(|subject| subject.named(&namespace)).collect();
         let role = match (&*role_kind, kind) {
-            ("Role", Kind::RoleBinding) => Key { kind: Kind::Role, namespace: self.metadata.namespace, name },
+            ("Role", Kind::RoleBinding) => Key { kind: Kind::Role, namespace, name },
             _ => Key { kind: Kind::ClusterRole, namespace: Box::default(), name },
         };
-        let subjects = self.subjects.unwrap_or_default().into_iter().filter_map(RawSubject::named);
-        Binding { role, subjects: subjects.collect() }
+        Binding { role, subjects }
     }
 }
 
 // === impl RawSubject ===
 
 impl RawSubject {
-    fn named(self) -> Option<Subject> {
+    /// A service account without a namespace is in that of its binding.
+    fn named(self, binding_namespace: &str) -> Option<Subject> {
         let Self { kind, name, namespace } = self;
         match &*kind {
             "User" => Some(Subject::User(name)),
             "Group" => Some(Subject::Group(name)),
             "ServiceAccount" => {
+                let namespace = if namespace.is_empty() { binding_namespace } else { &namespace };
                 Some(Subject::User(format!("system:serviceaccount:{namespace}:{name}").into()))
             }
             _ => None,

@@ -78,3 +78,13 @@ fn what_is_not_in_a_list_any_more_was_deleted() {
     assert_eq!(rbac.retain(Kind::RoleBinding, &HashSet::new()).len(), 1);
     assert_eq!((rbac.bindings.len(), rbac.roles.len()), (0, 1), "kinds are told apart");
 }
+
+#[test]
+fn a_service_account_without_a_namespace_is_in_that_of_its_binding() {
+    let mut rbac = Rbac::default();
+    for namespace in ["", r#","namespace":"""#] {
+        set(&mut rbac, Kind::RoleBinding, &READERS.replace(r#","namespace":"yard""#, namespace));
+        let lost = rbac.delete(&key(Kind::RoleBinding, "harbor", "readers")).unwrap();
+        assert!(lost.subjects.contains(&user("system:serviceaccount:harbor:crane")), "{lost:?}");
+    }
+}
