@@ -13,6 +13,8 @@ mod rbac;
 mod recheck;
 mod review;
 mod standings;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -181,7 +183,9 @@ impl Authorizer {
             None => {
                 // Before the question is locked: a re-check that ends watches is not to wait behind the line.
                 let _place = self.place(question, &caller, parts).boxed().await?;
-                self.decisions.decide((question, whose), || self.review(&caller, info).boxed()).await
+                self.decisions
+                    .decide((question, whose), || self.review(question, &caller, info).boxed())
+                    .await
             }
         };
         match verdict.reviewed {
@@ -199,12 +203,19 @@ impl Authorizer {
         Caller::of(parts).is_ok_and(|caller| self.standings.has(self.decisions.caller(&caller)))
     }
 
-    /// Asks again what a permit was given for, for as long as the answer goes on that stands by it.
+    /// Reauthorizes a permit for as long as its response goes on. If the caller got a 401 after the permit was given, the
+    /// grant is lost from the start.
     pub fn standing(&self, permit: &Permit, info: &RequestInfo) -> Standing {
         let Permit { question, answered, caller, .. } = permit;
         let key = self.decisions.caller(caller);
         let review = || caller.review(info);
-        self.standings.add((*question, *answered), (key, caller), (review, &info.namespace))
+        let mut standing =
+            self.standings.add((*question, *answered), (key, caller), (review, &info.namespace));
+        // Checked after the grant is registered: a concurrent 401 either is seen here or finds the grant.
+        if self.decisions.is_forgotten_since(key, *answered) {
+            self.ended(usize::from(standing.revoke()), Lost::Denied);
+        }
+        standing
     }
 
     /// Who holds a permit; `None` where upstream does not say.
@@ -229,7 +240,12 @@ impl Authorizer {
             Some(client) if is_accepted => Asker::Accepted(client.credential),
             Some(client) => Asker::Newcomer(client.address),
         };
-        match self.pending.enter(asker).await {
+        let place = tokio::select! {
+            biased;
+            place = self.pending.enter(asker) => place,
+            () = self.upstream.unresponsive(), if self.decisions.has(question) => None,
+        };
+        match place {
             None if !has_grace() => {
                 self.counted.count(How::Crowded);
                 Err(NoPermit::Crowded)
@@ -239,8 +255,12 @@ impl Authorizer {
     }
 
     /// Asks now. The rights of kubelets come and go with pods, so a no to one of them is not for later.
-    async fn review(&self, caller: &Caller, info: &RequestInfo) -> Said {
-        let answer = match self.ask(caller, caller.review(info)).await {
+    async fn review(&self, question: Question, caller: &Caller, info: &RequestInfo) -> Said {
+        let answer = match self.decisions.has(question) {
+            true => self.ask_unless_hung(caller, caller.review(info)).await,
+            false => self.ask(caller, caller.review(info)).await,
+        };
+        let answer = match answer {
             Ok(answer) => answer,
             Err(reviewed) => return Said { reviewed, reason: None },
         };
@@ -271,16 +291,28 @@ impl Authorizer {
             self.unjudged.say(answer.status);
             return Err(Reviewed::Undecided);
         }
-        self.heed(caller, answer.status).await;
+        if review::is_from_gateway(&answer) {
+            return Err(Reviewed::Unreachable);
+        }
+        self.heed(caller, answer.status);
         Ok(answer)
     }
 
+    /// Sends a review whose caller has an earlier decision to fall back on, and gives up early if upstream hangs.
+    async fn ask_unless_hung(&self, caller: &Caller, review: Bytes) -> Result<ReviewAnswer, Reviewed> {
+        tokio::select! {
+            biased;
+            answer = self.ask(caller, review) => answer,
+            () = self.upstream.unresponsive() => Err(Reviewed::Unreachable),
+        }
+    }
+
     /// Upstream has said this to a credential. One that it does not know any more has nothing to stand by, whatever was asked.
-    async fn heed(&self, caller: &Caller, status: StatusCode) {
+    fn heed(&self, caller: &Caller, status: StatusCode) {
         if status == StatusCode::UNAUTHORIZED {
             let key = self.decisions.caller(caller);
             // Before anything ends by it: a client that comes again at once is not to hear what was said before.
-            self.decisions.forget(key).await;
+            self.decisions.forget(key);
             self.ended(self.standings.unknown(key), Lost::Denied);
         }
     }
@@ -300,7 +332,7 @@ impl Authorizer {
         };
         let ask = async {
             let answer = self.upstream.who(token, caller.affinity()).await.map_err(|_| Unsaid)?;
-            self.heed(caller, answer.status).await;
+            self.heed(caller, answer.status);
             match answer {
                 answer if answer.status.is_success() => Ok(Identity::of_review(&answer.body)),
                 answer if answer.status.is_client_error() && answer.status.as_u16() != 429 => Ok(None),

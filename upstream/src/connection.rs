@@ -185,6 +185,7 @@ impl Connection {
             Lost::Unsent(error) | Lost::Refused(error) | Lost::Sent(error) => SendError::Broken(error),
             Lost::Stuck | Lost::Silent => SendError::Timeout,
         })?;
+        self.instance.note_response(response.status());
         response.extensions_mut().insert(id);
         if let (Lanes::Http1(sockets), Wire::Http1(sender)) = (&self.lanes, wire) {
             keep(sockets, Socket { id, sender });

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use http::StatusCode;
 use tokio::time::Instant;
 use tracing::{info, warn};
 use weir_daemon::Lifecycle;
@@ -17,6 +18,7 @@ use crate::{
     connection::{Connection, Role},
     error::ConnectError,
     pool::Pool,
+    probe::Responsiveness,
 };
 
 /// After a failed connect an instance is tried last for this long, doubled with each further failure.
@@ -35,6 +37,7 @@ pub struct Instance {
     /// Those for questions of weir's own.
     pub(crate) own: Pool,
     health: Mutex<Health>,
+    responsiveness: Mutex<Responsiveness>,
 }
 
 #[derive(Debug, Default)]
@@ -50,7 +53,16 @@ impl Instance {
     pub(crate) fn new(target: Target, access: Arc<Access>, lifecycle: Lifecycle) -> Self {
         let pool = |identity| Pool::new(identity);
         let (front, own) = (pool(Identity::Front), pool(Identity::Own));
-        Self { target, access, lifecycle, pool: pool(Identity::Bare), front, own, health: Mutex::default() }
+        Self {
+            target,
+            access,
+            lifecycle,
+            pool: pool(Identity::Bare),
+            front,
+            own,
+            health: Mutex::default(),
+            responsiveness: Mutex::default(),
+        }
     }
 
     /// How people call it: host and port.
@@ -63,9 +75,25 @@ impl Instance {
         Connection::open(Arc::clone(self), role).await
     }
 
-    /// Whether the last attempt to connect failed a short time ago.
+    /// Whether the last attempt to connect failed a short time ago, or the instance responds to nothing.
     pub fn is_suspect(&self) -> bool {
-        self.health().suspect_until.is_some_and(|until| Instant::now() < until)
+        let has_failed = self.health().suspect_until.is_some_and(|until| Instant::now() < until);
+        has_failed || self.is_silent()
+    }
+
+    pub(crate) fn is_silent(&self) -> bool {
+        self.responsiveness().is_silent(Instant::now())
+    }
+
+    pub(crate) fn start_probe(&self) -> bool {
+        self.responsiveness().start_probe(Instant::now())
+    }
+
+    /// 502, 503 and 504 do not count: a gateway sends them in place of an apiserver that does not respond.
+    pub(crate) fn note_response(&self, status: StatusCode) {
+        if !(502..=504).contains(&status.as_u16()) {
+            self.responsiveness().note_response(Instant::now());
+        }
     }
 
     pub(crate) fn note_connected(&self) {
@@ -92,6 +120,10 @@ impl Instance {
     /// Whether a connect failed at or after `since`, and none has come about after it.
     pub(crate) fn failed_since(&self, since: Instant) -> bool {
         self.health().failed.is_some_and(|at| at >= since)
+    }
+
+    fn responsiveness(&self) -> std::sync::MutexGuard<'_, Responsiveness> {
+        self.responsiveness.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn health(&self) -> std::sync::MutexGuard<'_, Health> {

@@ -16,6 +16,7 @@ mod instance;
 mod kubeconfig;
 mod passing;
 mod pool;
+mod probe;
 mod rewind;
 mod strangers;
 mod traffic;

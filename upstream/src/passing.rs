@@ -149,7 +149,10 @@ impl<'a> Passing<'a> {
             let mut ticket = self.ticket(instance, stale).await.map_err(Failed::Unreachable)?;
             let request = self.attempt(instance, ticket.wire())?;
             let error = match self.answer(ticket.wire(), request).await {
-                Ok(response) => return Ok(self.answered(response, ticket)),
+                Ok(response) => {
+                    instance.note_response(response.status());
+                    return Ok(self.answered(response, ticket));
+                }
                 Err(Lost::Sent(error)) => return Err(Failed::Lost(ForwardError::Broken(error))),
                 Err(Lost::Silent) => {
                     ticket.retire();

@@ -91,13 +91,13 @@ impl Upstream {
     /// that about for their own.
     pub fn is_away(&self, error: &ForwardError) -> bool {
         match error {
-            ForwardError::Unreachable(error) => error.is_outage(),
+            ForwardError::Unreachable(error) => error.is_outage() || self.is_suspect(),
             ForwardError::Broken(_) | ForwardError::Timeout => self.is_suspect(),
             ForwardError::Malformed(_) | ForwardError::Answer(_) => false,
         }
     }
 
-    /// Whether every instance has failed of late.
+    /// Whether every instance has recently failed to connect, or responds to nothing.
     pub fn is_suspect(&self) -> bool {
         self.instances().iter().all(|instance| instance.is_suspect())
     }

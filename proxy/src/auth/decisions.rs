@@ -113,7 +113,7 @@ impl Decisions {
     /// None yet.
     pub fn new(limits: DecisionLimits, metrics: DecisionMetrics) -> Self {
         let cache = Cache::builder().max_capacity(DECISIONS).time_to_live(limits.outage).build();
-        let forgotten = Forgotten::new(limits.outage);
+        let forgotten = Forgotten::new();
         Self { cache, keys: [RandomState::new(), RandomState::new()], limits, metrics, forgotten }
     }
 
@@ -132,8 +132,13 @@ impl Decisions {
     }
 
     /// Upstream does not know this caller: nothing counts that it has said before.
-    pub(super) async fn forget(&self, caller: CallerKey) {
-        self.forgotten.forget(caller).await;
+    pub(super) fn forget(&self, caller: CallerKey) {
+        self.forgotten.forget(caller);
+    }
+
+    /// Whether the caller got a 401 at or after this time.
+    pub(super) fn is_forgotten_since(&self, caller: CallerKey, time: Instant) -> bool {
+        self.forgotten.since(|| caller).is_some_and(|forgotten| forgotten >= time)
     }
 
     /// What is known of a caller's question, or else what comes of asking it. [`Reviewed::Unreachable`] only where nothing is
@@ -156,7 +161,7 @@ impl Decisions {
         question: Question,
         caller: impl FnOnce() -> CallerKey + Send,
     ) -> Option<Verdict> {
-        let forgotten = self.forgotten.since(caller).await;
+        let forgotten = self.forgotten.since(caller);
         let known = self.cache.get(&question).await.filter(|known| !known.is_revoked(forgotten))?;
         known.counts(&self.limits).inspect(|verdict| self.metrics.count(known.how(verdict.reviewed)))
     }
@@ -186,7 +191,7 @@ impl Decisions {
     ) -> Verdict {
         let came = Instant::now();
         let asked = self.cache.entry(question).and_compute_with(async |entry| {
-            let (forgotten, sent) = (self.forgotten.since(&caller).await, Instant::now());
+            let (forgotten, sent) = (self.forgotten.since(&caller), Instant::now());
             let before = entry.map(moka::Entry::into_value).filter(|known| !known.is_revoked(forgotten));
             let is_answered = |known: &Known| known.asked.1 > came || known.counts(&self.limits).is_some();
             match before.as_ref().is_some_and(is_answered) {
@@ -202,7 +207,7 @@ impl Decisions {
         };
         self.metrics.count(if is_shared { How::Shared } else { How::Asked });
         let (reviewed, at) = known.asked;
-        if known.is_revoked(self.forgotten.since(&caller).await) {
+        if known.is_revoked(self.forgotten.since(&caller)) {
             return Verdict::without_reason(Reviewed::DeniedNow, at);
         }
         let verdict = known.counts(&self.limits).unwrap_or_else(|| known.verdict(reviewed, at));

@@ -1,8 +1,8 @@
 //! The task that asks upstream again, for as long as answers stand. It spends a budget and no more, however many watches there
 //! are: with many, each question waits longer for its turn.
 //!
-//! What comes of a question is a matter of [`Standings`]; nothing here decides who may have what. A review that gets no answer
-//! is asked again in its turn and ends nothing before its time.
+//! What comes of a question is a matter of [`Standings`]; nothing here decides who may have what. A review that fails, or that
+//! upstream cannot decide, is repeated in its turn and ends no watch before the re-check limit.
 
 mod budget;
 
@@ -127,9 +127,9 @@ impl Rechecks {
     async fn ask(&self, asking: Asking) {
         let Asking { question, key, caller, review, is_nameless } = asking;
         let sent = Instant::now();
-        let answer = self.authorizer.ask(&caller, review).await;
+        let answer = self.authorizer.ask_unless_hung(&caller, review).await;
         let reviewed = match &answer {
-            Ok(answer) => super::review::judge(answer),
+            Ok(answer) => super::review::judge_recheck(answer, self.standings().is_named_by_change(question)),
             Err(reviewed) => *reviewed,
         };
         self.metrics().asked(reviewed);

@@ -129,6 +129,36 @@ pub(super) fn judge(answer: &ReviewAnswer) -> Reviewed {
     if is_plain_yes { Reviewed::Allowed } else { Reviewed::Denied }
 }
 
+/// What the response to a re-check means for an open watch. A failure to decide is no refusal, since the apiserver keeps its
+/// own watches through an outage of an authorizer. After an RBAC change has named the watch, that change explains a missing
+/// "allowed" better than the failure does.
+pub(super) fn judge_recheck(answer: &ReviewAnswer, is_named_by_change: bool) -> Reviewed {
+    if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&answer.status) {
+        return Reviewed::Denied;
+    }
+    if !answer.status.is_success() {
+        return Reviewed::Undecided;
+    }
+    let Ok(Answer { status }) = serde_json::from_slice(&answer.body) else { return Reviewed::Undecided };
+    let has_failed = !status.evaluation_error.is_empty();
+    match status {
+        Decision { denied: true, .. } => Reviewed::Denied,
+        // Enough to keep a watch, but not to be cached for new requests.
+        Decision { allowed: true, .. } if has_failed => Reviewed::Undecided,
+        Decision { allowed: true, .. } => Reviewed::Allowed,
+        _ if has_failed && !is_named_by_change => Reviewed::Undecided,
+        _ => Reviewed::Denied,
+    }
+}
+
+/// Whether a load balancer responded in place of an apiserver that it cannot reach. The apiserver's own errors are a Status.
+pub(super) fn is_from_gateway(answer: &ReviewAnswer) -> bool {
+    let is_status = || {
+        serde_json::from_slice::<serde_json::Value>(&answer.body).is_ok_and(|body| body["kind"] == "Status")
+    };
+    (502..=504).contains(&answer.status.as_u16()) && !is_status()
+}
+
 /// What upstream says to its decision; empty where it says nothing. None where that is longer than anybody writes down.
 pub(super) fn reason(answer: &ReviewAnswer) -> Option<Arc<str>> {
     let said: Result<Answer, _> = serde_json::from_slice(&answer.body);
@@ -204,5 +234,28 @@ mod tests {
             assert_eq!(judged(code, "{}"), reviewed, "{code}");
         }
         assert_eq!(judged(200, "<html>"), Reviewed::Undecided);
+    }
+
+    #[test]
+    fn a_failure_to_decide_ends_a_watch_only_after_an_rbac_change_has_named_it() {
+        use Reviewed::{Allowed, Denied, Undecided};
+        for (code, status, usually, when_named) in [
+            (201, json!({"allowed": true}), Allowed, Allowed),
+            (201, json!({"allowed": false}), Denied, Denied),
+            (201, json!({"allowed": false, "evaluationError": "webhook"}), Undecided, Denied),
+            (201, json!({"denied": true, "evaluationError": "webhook"}), Denied, Denied),
+            (201, json!({"allowed": true, "evaluationError": "webhook"}), Undecided, Undecided),
+            (401, json!("Failure"), Denied, Denied),
+            (403, json!("Failure"), Denied, Denied),
+            (404, json!("Failure"), Undecided, Undecided),
+            (408, json!("Failure"), Undecided, Undecided),
+            (429, json!("Failure"), Undecided, Undecided),
+            (500, json!("Failure"), Undecided, Undecided),
+        ] {
+            let body = json!({"status": status}).to_string().into();
+            let answer = ReviewAnswer { status: StatusCode::from_u16(code).unwrap(), body };
+            assert_eq!(judge_recheck(&answer, false), usually, "{code} {status}");
+            assert_eq!(judge_recheck(&answer, true), when_named, "{code} {status}");
+        }
     }
 }

@@ -143,7 +143,8 @@ impl Standings {
                 Some(changed) if answered < changed + SETTLED => Due::Urgent(answered, 0),
                 _ => Due::Round(due),
             };
-            let asked = Asked { key, review, namespace, answered, due, streams };
+            let is_named_by_change = due.has_urgent_repeat();
+            let asked = Asked { key, review, namespace, answered, due, is_named_by_change, streams };
             state.asked.insert(question, asked);
             state.queue(question);
             let State { callers, nameless, .. } = &mut *state;
@@ -163,6 +164,11 @@ impl Standings {
         self.state.lock().callers.contains_key(&caller)
     }
 
+    /// Whether an RBAC change may have revoked this access, and upstream has not confirmed it since.
+    pub(super) fn is_named_by_change(&self, question: Question) -> bool {
+        self.state.lock().asked.get(&question).is_some_and(|asked| asked.is_named_by_change)
+    }
+
     /// Waits until something may have to be asked sooner than the last step said.
     pub(super) async fn sooner(&self) {
         self.sooner.notified().await;
@@ -180,6 +186,7 @@ impl Standings {
         let lost = match reviewed {
             Reviewed::Allowed => {
                 asked.answered = now;
+                asked.is_named_by_change &= asked.due.has_urgent_repeat();
                 None
             }
             Reviewed::Denied | Reviewed::DeniedNow => Some(Lost::Denied),
@@ -249,23 +256,30 @@ impl Standings {
         self.limits
     }
 
-    fn leave(&self, question: Question, number: u64) {
+    /// Returns whether the grant was still registered.
+    fn leave(&self, question: Question, number: u64) -> bool {
         let mut state = self.state.lock();
-        let Some(asked) = state.asked.get_mut(&question) else { return };
+        let Some(asked) = state.asked.get_mut(&question) else { return false };
         if asked.streams.remove(&number).is_none() {
-            return;
+            return false;
         }
         let is_last = asked.streams.is_empty();
         state.streams -= 1;
         if is_last {
             state.remove(question);
         }
+        true
     }
 }
 
 // === impl Standing ===
 
 impl Standing {
+    /// Ends this grant alone. Returns false if it had ended already.
+    pub(super) fn revoke(&mut self) -> bool {
+        self.standings.leave(self.question, self.number)
+    }
+
     /// Ready when its caller may not have any more of it, and from then on.
     pub fn poll_lost(&mut self, context: &mut Context<'_>) -> Poll<()> {
         // The sender is never used: that it is gone is the word.

@@ -1,46 +1,44 @@
-//! Callers whom upstream did not know any more when it was last asked about them. What it had said about them before counts
-//! for nothing, whichever question it was said to.
+//! The callers that upstream has responded to with 401, and when. No earlier decision about them counts.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
-use moka::future::Cache;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::auth::caller::CallerKey;
+use crate::known::Known;
 
-/// How many are remembered: strangers are among them, of whom nothing was ever said.
-const MAX_FORGOTTEN: u64 = 10_000;
+/// 20,000 × 32 bytes = 640 KB. The least recently used are evicted; the last 10,000 always stay.
+const MAX_FORGOTTEN: usize = 20_000;
 
-/// Who was forgotten, and when.
+/// The time of each caller's last 401. Clones share it.
 #[derive(Clone, Debug)]
 pub(super) struct Forgotten {
-    since: Cache<CallerKey, Instant>,
-    /// Whether there ever was one; most processes never see one.
+    since: Arc<Mutex<Known<CallerKey, Instant>>>,
+    /// Saves each request the hash and the lock until the first 401.
     is_any: Arc<AtomicBool>,
 }
 
 // === impl Forgotten ===
 
 impl Forgotten {
-    /// Nobody, remembered for as long as a decision may count.
-    pub(super) fn new(counts: Duration) -> Self {
-        let since = Cache::builder().max_capacity(MAX_FORGOTTEN).time_to_live(counts).build();
-        Self { since, is_any: Arc::default() }
+    pub(super) fn new() -> Self {
+        Self { since: Arc::new(Mutex::new(Known::new(MAX_FORGOTTEN))), is_any: Arc::default() }
     }
 
-    /// Upstream does not know this caller now.
-    pub(super) async fn forget(&self, caller: CallerKey) {
-        self.since.insert(caller, Instant::now()).await;
-        self.is_any.store(true, Ordering::Release);
+    /// Records a 401.
+    pub(super) fn forget(&self, caller: CallerKey) {
+        self.is_any.store(true, Ordering::SeqCst);
+        let mut since = self.since.lock();
+        // Read under the lock, so that it is later than every decision that was checked without it.
+        let now = Instant::now();
+        *since.get_or_insert(caller, || now) = now;
     }
 
-    /// Until when nothing counts that was said of a caller.
-    pub(super) async fn since(&self, caller: impl FnOnce() -> CallerKey) -> Option<Instant> {
-        if !self.is_any.load(Ordering::Acquire) {
-            return None;
-        }
-        self.since.get(&caller()).await
+    /// The time of a caller's last 401.
+    pub(super) fn since(&self, caller: impl FnOnce() -> CallerKey) -> Option<Instant> {
+        let caller = self.is_any.load(Ordering::SeqCst).then(caller)?;
+        self.since.lock().find(&caller).copied()
     }
 }

@@ -183,10 +183,10 @@ fn questions_that_differ_in_one_part_are_others() {
 async fn nothing_counts_that_was_said_of_a_caller_who_is_not_known_any_more() {
     let asking = Asking::new();
     asking.decide(Reviewed::Allowed).await;
-    asking.0.forget(asking.0.caller(&"another")).await;
+    asking.0.forget(asking.0.caller(&"another"));
     advance(SECOND).await;
     assert_eq!((asking.decide(Reviewed::Denied).await, asking.times()), (Reviewed::Allowed, 1), "of another");
-    asking.0.forget(asking.caller()).await;
+    asking.0.forget(asking.caller());
     assert_eq!(asking.decide(Reviewed::Unreachable).await, Reviewed::Unreachable, "no grace either");
     advance(2 * SECOND).await;
     assert_eq!(asking.decide(Reviewed::Allowed).await, Reviewed::Allowed, "known again");
@@ -202,7 +202,7 @@ async fn nothing_counts_that_was_said_of_a_caller_who_is_not_known_any_more() {
 async fn a_recheck_without_an_answer_does_not_bring_back_the_yes_of_a_forgotten_caller() {
     let asking = Asking::new();
     asking.decide(Reviewed::Allowed).await;
-    asking.0.forget(asking.caller()).await;
+    asking.0.forget(asking.caller());
     advance(SECOND).await;
     asking.0.learn(asking.question(), said(Reviewed::Unreachable, None), Instant::now()).await;
     assert_eq!(asking.decide(Reviewed::Unreachable).await, Reviewed::Unreachable);
@@ -215,7 +215,7 @@ async fn a_review_under_way_when_its_caller_is_forgotten_allows_nothing() {
         asking.decide(Reviewed::Allowed).await;
         advance(10 * SECOND).await;
         let overtaken = async {
-            asking.0.forget(asking.caller()).await;
+            asking.0.forget(asking.caller());
             advance(SECOND).await;
             said(answer, None)
         };

@@ -46,6 +46,8 @@ pub(super) struct Asked {
     /// When upstream last said yes.
     pub(super) answered: Instant,
     pub(super) due: Due,
+    /// An RBAC change may have revoked it, and upstream has not allowed it since the change settled.
+    pub(super) is_named_by_change: bool,
     /// What to tell that it is over, by being dropped.
     pub(super) streams: HashMap<u64, oneshot::Sender<()>>,
 }
@@ -67,6 +69,19 @@ pub(super) struct Known {
     pub(super) caller: Caller,
     pub(super) identity: Option<Arc<Identity>>,
     pub(super) questions: HashSet<Question>,
+}
+
+// === impl Due ===
+
+impl Due {
+    /// Whether another re-check ahead of the round follows the one in flight.
+    pub(super) fn has_urgent_repeat(self) -> bool {
+        match self {
+            Self::Asking(Some(times)) => times < AGAIN.len(),
+            Self::Urgent(..) => true,
+            Self::Asking(None) | Self::Round(_) => false,
+        }
+    }
 }
 
 // === impl State ===
@@ -171,6 +186,7 @@ impl State {
         for question in &questions {
             self.unschedule(*question);
             let Some(asked) = self.asked.get_mut(question) else { continue };
+            asked.is_named_by_change = true;
             // What is being asked may have been judged before the change.
             asked.due = match asked.due {
                 Due::Asking(_) => Due::Asking(Some(0)),

@@ -291,3 +291,24 @@ fn without_an_answer_they_go_on_for_an_hour() {
     play.pass(3_600 * SECOND);
     assert_eq!((play.standings.expire(play.now), is_lost(&mut bob)), (1, true));
 }
+
+#[test]
+fn a_change_names_a_watch_until_upstream_allows_it_after_the_change_has_settled() {
+    for urgent_response in [Reviewed::Allowed, Reviewed::Undecided] {
+        let mut play = Play::new();
+        let bob = play.watch("bob", "harbor");
+        play.is("bob", "bob", "");
+        play.standings.changed(&named("eve", None), play.now);
+        assert!(!play.standings.is_named_by_change(bob.question));
+        play.standings.changed(&named("bob", None), play.now);
+        for wait in [Duration::ZERO, SECOND / 2, 3 * SECOND] {
+            assert!(play.standings.is_named_by_change(bob.question));
+            play.pass(wait);
+            assert_eq!(play.answers(urgent_response).len(), 1);
+        }
+        assert_eq!(play.standings.is_named_by_change(bob.question), urgent_response == Reviewed::Undecided);
+        play.pass(5 * SECOND);
+        assert_eq!(play.answers(Reviewed::Allowed).len(), 1);
+        assert!(!play.standings.is_named_by_change(bob.question));
+    }
+}

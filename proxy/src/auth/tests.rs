@@ -1,0 +1,178 @@
+//! The authorizer against a scripted apiserver that refuses, fails or hangs.
+
+use std::collections::HashSet;
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::num::NonZeroU32;
+
+use http::{Request, Response};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use weir_core::query::Query;
+use weir_daemon::Lifecycle;
+use weir_upstream::{Origin, UpstreamOptions};
+
+use super::standings::{Named, Subject};
+use super::*;
+
+const ALLOWED: Script = Script::Respond(201, r#"{"status":{"allowed":true}}"#);
+
+/// Only ends a test that would hang.
+const DEADLINE: Duration = Duration::from_secs(30);
+
+/// How the apiserver treats requests.
+#[derive(Clone, Copy, Debug)]
+enum Script {
+    Respond(u16, &'static str),
+    /// Probes get a response, reviews wait for another script.
+    DelayReviews,
+    /// Every request waits for another script.
+    Hang,
+}
+
+#[derive(Clone)]
+struct Apiserver {
+    script: watch::Sender<Script>,
+    reviews: watch::Sender<usize>,
+    probes: watch::Sender<usize>,
+}
+
+impl Apiserver {
+    /// Returns it with an authorizer that reviews every request and re-checks watches without delay.
+    async fn start(life: &Lifecycle) -> (Self, Authorizer) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let urls = vec![format!("http://{}", listener.local_addr().unwrap()).parse().unwrap()];
+        let server = Self {
+            script: watch::Sender::new(ALLOWED),
+            reviews: watch::Sender::new(0),
+            probes: watch::Sender::new(0),
+        };
+        life.spawn("apiserver", server.clone().accept(listener, life.clone()));
+        let upstream = Upstream::load(UpstreamOptions { origin: Origin::Nothing, urls }, life).await.unwrap();
+        let authorizer = Authorizer::new(upstream)
+            .remembering(DecisionLimits { allowed: Duration::ZERO, ..DecisionLimits::default() })
+            .rechecked(StandingLimits { soonest: Duration::ZERO, ..StandingLimits::default() });
+        (server, authorizer)
+    }
+
+    async fn accept(self, listener: TcpListener, life: Lifecycle) {
+        while let Ok((stream, _)) = listener.accept().await {
+            let server = self.clone();
+            life.spawn("apiserver connection", async move {
+                let service = service_fn(|request| server.clone().respond(request));
+                let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
+            });
+        }
+    }
+
+    async fn respond(self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+        let is_probe = request.uri().path() == "/livez";
+        let counter = if is_probe { &self.probes } else { &self.reviews };
+        counter.send_modify(|count| *count += 1);
+        let mut scripts = self.script.subscribe();
+        loop {
+            let script = *scripts.borrow_and_update();
+            let (status, body) = match script {
+                Script::Respond(status, body) => (status, body),
+                Script::DelayReviews if is_probe => (200, "ok"),
+                Script::DelayReviews | Script::Hang => {
+                    scripts.changed().await.unwrap();
+                    continue;
+                }
+            };
+            return Ok(Response::builder().status(status).body(body.into()).unwrap());
+        }
+    }
+}
+
+async fn count_more(counter: &watch::Sender<usize>, more: usize) {
+    let target = *counter.borrow() + more;
+    let mut counts = counter.subscribe();
+    let reached = tokio::time::timeout(DEADLINE, counts.wait_for(|count| *count >= target)).await;
+    assert!(reached.is_ok(), "the requests do not come");
+}
+
+fn watch_pods() -> RequestInfo {
+    RequestInfo::parse("GET", "/api/v1/pods", &Query::parse("watch=1")).unwrap()
+}
+
+async fn authorize(authorizer: &Authorizer) -> Result<Permit, NoPermit> {
+    let request = Request::builder().header("authorization", "Bearer bob").body(()).unwrap();
+    authorizer.authorize(&request.into_parts().0, &watch_pods()).await
+}
+
+async fn lost(standing: &mut Standing) {
+    poll_fn(|context| standing.poll_lost(context)).await;
+}
+
+#[tokio::test]
+async fn a_permit_from_before_a_401_opens_no_watch() {
+    let life = Lifecycle::new();
+    let (server, authorizer) = Apiserver::start(&life).await;
+    let before = authorize(&authorizer).await.unwrap();
+    server.script.send_replace(Script::Respond(401, "{}"));
+    assert_eq!(authorize(&authorizer).await.unwrap_err(), NoPermit::Denied);
+    let mut revoked = authorizer.standing(&before, &watch_pods());
+    assert!(lost(&mut revoked).now_or_never().is_some());
+    assert_eq!(authorizer.standings.counts().streams, 0);
+
+    let after = Permit { answered: Instant::now() + Duration::from_millis(1), ..before };
+    assert!(lost(&mut authorizer.standing(&after, &watch_pods())).now_or_never().is_none());
+}
+
+#[tokio::test]
+async fn a_watch_outlives_a_failing_webhook_until_an_rbac_change_names_it() {
+    let life = Lifecycle::new();
+    let (server, authorizer) = Apiserver::start(&life).await;
+    let mut standing = authorizer.standing(&authorize(&authorizer).await.unwrap(), &watch_pods());
+    server.script.send_replace(Script::Respond(201, r#"{"status":{"evaluationError":"webhook: 503"}}"#));
+    life.spawn("rechecks", Rechecks::new(authorizer.clone(), NonZeroU32::new(1_000).unwrap()).run());
+    count_more(&server.reviews, 5).await;
+    assert!(lost(&mut standing).now_or_never().is_none());
+    let named = Named { subjects: HashSet::from([Subject::User("bob".into())]), namespace: None };
+    authorizer.standings.changed(&named, Instant::now());
+    tokio::time::timeout(DEADLINE, lost(&mut standing)).await.expect("the watch ends");
+}
+
+#[tokio::test]
+async fn a_cached_decision_is_used_when_the_apiserver_hangs() {
+    let life = Lifecycle::new();
+    let (server, authorizer) = Apiserver::start(&life).await;
+    authorize(&authorizer).await.unwrap();
+    server.script.send_replace(Script::Hang);
+    authorize(&authorizer).await.unwrap();
+    assert_eq!(authorizer.counted.get(How::Grace), 1);
+    assert_eq!(*server.reviews.borrow(), 2, "the review was given up before its first timeout");
+}
+
+#[tokio::test]
+async fn a_cached_decision_is_not_used_when_only_the_review_is_slow() {
+    let life = Lifecycle::new();
+    let (server, authorizer) = Apiserver::start(&life).await;
+    authorize(&authorizer).await.unwrap();
+    server.script.send_replace(Script::DelayReviews);
+    let deny = async {
+        count_more(&server.probes, 3).await;
+        server.script.send_replace(Script::Respond(201, r#"{"status":{"allowed":false}}"#));
+    };
+    let (decided, ()) = tokio::join!(authorize(&authorizer), deny);
+    assert_eq!(decided.unwrap_err(), NoPermit::Denied);
+}
+
+#[tokio::test]
+async fn a_cached_decision_is_used_after_an_error_of_a_gateway_but_not_of_the_apiserver() {
+    for (body, expected) in
+        [("no healthy upstream", None), (r#"{"kind":"Status"}"#, Some(NoPermit::Undecided))]
+    {
+        let life = Lifecycle::new();
+        let (server, authorizer) = Apiserver::start(&life).await;
+        authorize(&authorizer).await.unwrap();
+        server.script.send_replace(Script::Respond(503, body));
+        assert_eq!(authorize(&authorizer).await.err(), expected, "{body}");
+    }
+}
