@@ -20,6 +20,7 @@ use weir_shard_node::host::{Host, HostMetrics, HostParts, IDLE_LIMIT};
 use weir_shard_node::remote::FollowLimits;
 use weir_shard_node::rpc::ShardService;
 use weir_shard_node::rpc::feed::FeedService;
+use weir_shard_node::rpc::liveness::LivenessService;
 use weir_shard_node::rpc::metrics::Metrics;
 
 use crate::simulated::{Files, Origin, mirror};
@@ -160,7 +161,8 @@ impl ShardNode {
             lifecycle.clone(),
             metrics,
         );
-        let server = PeerServer::new(feed, service, lifecycle.clone());
+        let server = PeerServer::new(feed, service, lifecycle.clone())
+            .with_liveness(LivenessService(host.feeds().clone()));
         lifecycle.spawn_critical(format!("peers of {address}"), server.run(port));
         host.start().await;
         Ok(Self { address, host })

@@ -11,6 +11,7 @@ use weir_shard_node::host::{Host, HostMetrics, HostParts};
 use weir_shard_node::remote::FollowLimits;
 use weir_shard_node::rpc::ShardService;
 use weir_shard_node::rpc::feed::FeedService;
+use weir_shard_node::rpc::liveness::LivenessService;
 use weir_shard_node::rpc::metrics::Metrics;
 use weir_shard_node::rpc::mirrors::Mirrors;
 
@@ -87,7 +88,8 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), Fault> {
     memory::keep(&process, (host.clone(), host.started()), common.memory_limit, host.admission());
     let feed = FeedService::new(host.feeds().clone(), lifecycle.clone());
     let service = ShardService::new(Mirrors::of(host.clone()), lifecycle.clone(), metrics.1);
-    let server = PeerServer::new(feed, service, lifecycle.clone());
+    let server = PeerServer::new(feed, service, lifecycle.clone())
+        .with_liveness(LivenessService(host.feeds().clone()));
     lifecycle.spawn_critical("peers", server.run(port));
     let start = async {
         host.start().await;

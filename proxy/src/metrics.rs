@@ -37,6 +37,11 @@ impl Collector for MirrorMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let ready = self.0.ready();
         gauge(&mut encoder, ("mirrors_ready", "Mirrors that answer"), ready.len())?;
+        let stale = (
+            "mirrors_stale",
+            "Mirrors whose reads pass through because they have no working watch or lack a shard",
+        );
+        gauge(&mut encoder, stale, self.0.stale())?;
         let interests = ready.iter().map(|mirror| mirror.fanout().interests()).sum();
         gauge(&mut encoder, ("interests", "Distinct interests that clients watch"), interests)?;
         let moves = ready.iter().map(|mirror| mirror.fanout().moves()).sum();

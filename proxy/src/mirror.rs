@@ -15,6 +15,7 @@ pub mod proofs;
 pub mod registry;
 pub mod remaining;
 pub mod usage;
+mod watchdog;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -14,11 +14,13 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tracing::{error, info, warn};
-use weir_core::SlotSet;
+use weir_core::{MirrorId, SlotSet};
 use weir_daemon::Lifecycle;
 use weir_daemon::members::{Members, NodeAddress};
 use weir_daemon::peer::Dialer;
 use weir_daemon::readiness::{Condition, Readiness};
+use weir_proto::liveness::FeedReport;
+use weir_shard_node::liveness::reports::NodeReports;
 
 use self::pace::Pace;
 use self::peer::Peer;
@@ -96,7 +98,18 @@ impl Peers {
         (0..self.shards).filter(is_hole).collect()
     }
 
-    /// Makes the process ready only while every shard has a node.
+    /// What the nodes last reported about their feeds of a mirror.
+    pub(crate) fn feed_reports(&self, mirror: &MirrorId) -> Vec<FeedReport> {
+        self.all().iter().filter_map(|peer| peer.reports.lock().of(mirror)).collect()
+    }
+
+    /// Whether a connected node is of an earlier release, which does not report on its feeds.
+    pub(crate) fn has_unreported_feeds(&self) -> bool {
+        self.all().iter().any(|peer| matches!(*peer.reports.lock(), NodeReports::Unsupported))
+    }
+
+    /// Keeps the process from becoming ready until every shard has had a node. A shard that is lost later leaves it ready: all
+    /// proxies would lose the shard together, and writes and passed reads do not need it.
     pub fn report(self: &Arc<Self>, readiness: &Readiness) {
         *self.condition.lock() = Some(readiness.condition("a node for every shard"));
     }
@@ -152,11 +165,11 @@ impl Peers {
         self.changed.send_modify(|count| *count = count.wrapping_add(1));
     }
 
-    /// A shard that nobody holds is for somebody to act on: nothing is answered from a mirror meanwhile.
+    /// Logs unavailable shards. No mirror serves while there is one.
     fn look_for_holes(&self) {
         let holes = self.holes();
-        if let Some(condition) = &*self.condition.lock() {
-            condition.set(holes.is_empty());
+        if let Some(condition) = self.condition.lock().as_ref().filter(|_| holes.is_empty()) {
+            condition.set(true);
         }
         let had_holes = std::mem::replace(&mut self.state.lock().has_holes, !holes.is_empty());
         if !had_holes && !holes.is_empty() {

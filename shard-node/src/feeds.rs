@@ -20,6 +20,7 @@ use tracing::{info, warn};
 use weir_core::MirrorId;
 use weir_core::mirror::MirrorSpec;
 use weir_daemon::Lifecycle;
+use weir_proto::liveness::{FeedPhase, FeedReport, FeedReports};
 use weir_proto::session::Unmirrored;
 use weir_upstream::Upstream;
 
@@ -27,11 +28,13 @@ pub use metrics::FeedsMetrics;
 pub use subscription::{FeedLost, LocalSubscription, Said};
 
 use crate::feed::handle::FeedHandle;
+use crate::feed::health::error_chain;
 use crate::feed::metrics::FeedMetrics;
 use crate::feed::prove::{self, Asking};
 use crate::feed::reader::Reader;
 use crate::feed::ring::Standing;
 use crate::feed::tick::{Tick, TickNamespace};
+use crate::liveness::probe::UpstreamProbe;
 use starting::NotDescribed;
 
 /// How long a feed goes on without a subscriber: long enough for all of them to restart one after the other.
@@ -68,7 +71,7 @@ pub enum NoFeed {
 enum State {
     Starting,
     Running(Arc<RunningFeed>),
-    Refused(NoFeed),
+    Refused { why: NoFeed, error: String },
 }
 
 /// What a subscriber finds.
@@ -82,6 +85,7 @@ enum Found {
 #[derive(Debug)]
 pub struct Feeds {
     upstream: Upstream,
+    probe: Arc<UpstreamProbe>,
     lifecycle: Lifecycle,
     metrics: (FeedMetrics, FeedsMetrics),
     idle_limit: Duration,
@@ -94,7 +98,16 @@ pub struct Feeds {
 impl Feeds {
     /// None yet.
     pub fn new(upstream: Upstream, lifecycle: Lifecycle, metrics: (FeedMetrics, FeedsMetrics)) -> Self {
-        Self { upstream, lifecycle, metrics, idle_limit: IDLE_LIMIT, tick: None, feeds: Mutex::default() }
+        let probe = UpstreamProbe::new(upstream.clone(), lifecycle.clone());
+        Self {
+            upstream,
+            probe,
+            lifecycle,
+            metrics,
+            idle_limit: IDLE_LIMIT,
+            tick: None,
+            feeds: Mutex::default(),
+        }
     }
 
     /// The same with feeds that go on without a subscriber for so long.
@@ -138,8 +151,24 @@ impl Feeds {
     pub fn running(&self, id: &MirrorId) -> Option<Arc<RunningFeed>> {
         match &*self.feeds.lock().get(id)?.borrow() {
             State::Running(running) => Some(running.clone()),
-            State::Starting | State::Refused(_) => None,
+            State::Starting | State::Refused { .. } => None,
         }
+    }
+
+    /// Whether the apiserver answers other requests; see [`UpstreamProbe::answers`].
+    pub(crate) fn upstream_answers(&self) -> Option<bool> {
+        self.probe.answers()
+    }
+
+    /// The reports on all feeds, including those that could not start.
+    pub(crate) fn reports(&self) -> FeedReports {
+        let feeds = self.feeds.lock();
+        FeedReports(feeds.iter().map(|(id, state)| (id.clone(), state.borrow().report())).collect())
+    }
+
+    /// The report on the feed of one mirror.
+    pub(crate) fn report(&self, id: &MirrorId) -> Option<FeedReport> {
+        Some(self.feeds.lock().get(id)?.borrow().report())
     }
 
     /// How many run.
@@ -164,7 +193,7 @@ impl Feeds {
                     self.metrics.1.subscriptions.inc();
                     Found::Subscribed(LocalSubscription::new(running, standing))
                 }
-                State::Refused(why) => Found::Refused(why),
+                State::Refused { why, .. } => Found::Refused(why),
             };
         }
         let sender = watch::Sender::new(State::Starting);
@@ -230,7 +259,7 @@ impl Feeds {
     /// Remembers for a while that there is no feed.
     async fn refuse(&self, id: &MirrorId, refused: NotDescribed) {
         warn!(resource = %id, error = &refused as &dyn std::error::Error, "no feed");
-        self.set(id, State::Refused(refused.why()));
+        self.set(id, State::Refused { why: refused.why(), error: error_chain(&refused) });
         tokio::time::sleep(refused.lasts()).await;
         self.feeds.lock().remove(id);
     }
@@ -246,6 +275,20 @@ impl Feeds {
         let hash = weir_core::fnv1a64(id.resource.collection_path().as_bytes());
         // A remainder by a length is below it.
         usize::try_from(hash % self.upstream.instances().len().max(1) as u64).unwrap_or(0)
+    }
+}
+
+// === impl State ===
+
+impl State {
+    fn report(&self) -> FeedReport {
+        match self {
+            Self::Starting => FeedReport::default(),
+            Self::Running(running) => running.handle.report(),
+            Self::Refused { error, .. } => {
+                FeedReport { phase: FeedPhase::Failing, error: Some(error.clone()), ..FeedReport::default() }
+            }
+        }
     }
 }
 

@@ -5,10 +5,12 @@
 //! In a process of its own (`weir shard`) there is more around that: `host` has the mirrors, `feeds` the feeds that run here,
 //! `nodes` knows the other nodes, `remote` follows a feed wherever it is, `warm` copies a replica, and `rpc` serves proxies and
 //! nodes; `memory` keeps what all of them hold below a limit. `node` is one mirror's shard here; `nodes` are the other processes.
+//! `liveness` decides when a mirror is stale.
 
 pub mod feed;
 pub mod feeds;
 pub mod host;
+pub mod liveness;
 pub mod memory;
 pub mod node;
 pub mod nodes;

@@ -11,23 +11,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tonic::Status;
 use tonic::transport::Channel;
 use tracing::warn;
 use weir_core::{History, MirrorId, ResourceVersion, rendezvous};
 use weir_daemon::members::{Members, NodeAddress};
 use weir_daemon::peer::{DialError, Dialer};
-use weir_proto::limits::MAX_MESSAGE_BYTES;
+use weir_proto::limits::MAX_RESPONSE_BYTES;
+use weir_proto::liveness::FeedReport;
 use weir_proto::read::{WindowRequest, Windows};
 use weir_proto::wire::feed_client::FeedClient;
 use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::{ProtocolError, wire};
 
 use self::pulse::Pulse;
+use crate::liveness::reports::{NodeReports, REPORT_INTERVAL};
 
 /// How often every node is asked what it can answer.
 const ROUND: Duration = Duration::from_millis(350);
@@ -60,6 +63,7 @@ pub struct Nodes {
     dialer: Dialer,
     asked: Mutex<HashMap<NodeAddress, Channel>>,
     pulse: Mutex<Pulse>,
+    reports: Mutex<HashMap<NodeAddress, NodeReports>>,
 }
 
 // === impl Nodes ===
@@ -67,7 +71,14 @@ pub struct Nodes {
 impl Nodes {
     /// The members without this node, whose address is `own`.
     pub fn new(own: NodeAddress, members: Members, dialer: Dialer) -> Self {
-        Self { own, members, dialer, asked: Mutex::default(), pulse: Mutex::default() }
+        Self {
+            own,
+            members,
+            dialer,
+            asked: Mutex::default(),
+            pulse: Mutex::default(),
+            reports: Mutex::default(),
+        }
     }
 
     /// The address of this node.
@@ -151,11 +162,38 @@ impl Nodes {
                 channel
             }
         };
-        Ok(ShardClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES))
+        Ok(ShardClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES))
     }
 
-    /// Asks everybody again and again, so that it is known who hangs and how far they are. Runs until dropped.
+    /// What another node last reported about its feed of a mirror.
+    pub(crate) fn feed_report(&self, address: &NodeAddress, mirror: &MirrorId) -> Option<FeedReport> {
+        self.reports.lock().get(address)?.of(mirror)
+    }
+
+    /// Polls the other nodes to learn which of them hang, how far they are, and whether their feeds work. Runs until dropped.
     pub async fn run(&self) {
+        tokio::join!(self.poll_windows(), self.poll_reports());
+    }
+
+    /// Uses the connections that [`Self::poll_windows`] maintains.
+    async fn poll_reports(&self) {
+        loop {
+            sleep(REPORT_INTERVAL).await;
+            let others = self.others();
+            self.reports.lock().retain(|address, _| others.contains(address));
+            let fetches =
+                others.into_iter().filter(|address| !self.is_hanging(address)).filter_map(|address| {
+                    let channel = self.asked.lock().get(&address)?.clone();
+                    Some(async move {
+                        let reports = NodeReports::fetch(channel).await;
+                        self.reports.lock().insert(address, reports);
+                    })
+                });
+            join_all(fetches).await;
+        }
+    }
+
+    async fn poll_windows(&self) {
         let mut rounds = interval(ROUND);
         // A process that was itself stopped must not take the others for hanging.
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -205,5 +243,5 @@ impl Nodes {
 
 /// The client for subscriptions over a connection.
 pub fn feed(channel: Channel) -> FeedClient<Channel> {
-    FeedClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
+    FeedClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES)
 }

@@ -9,6 +9,7 @@ mod access;
 mod bulk;
 pub mod feed;
 mod list;
+pub mod liveness;
 mod log;
 pub mod metrics;
 pub mod mirrors;

@@ -58,11 +58,12 @@ const FLOWS: [(&str, Flow); 2] = [
             ("memory", &["store", "node"]),
             ("feed", &[]),
             ("refusal", &[]),
-            ("nodes", &[]),
-            ("feeds", &["feed"]),
+            ("liveness", &[]),
+            ("nodes", &["liveness"]),
+            ("feeds", &["feed", "liveness"]),
             ("subscriber", &["feed", "node"]),
             ("warm", &["store", "node", "nodes"]),
-            ("remote", &["feed", "feeds", "refusal", "node", "nodes", "subscriber", "warm"]),
+            ("remote", &["feed", "feeds", "liveness", "refusal", "node", "nodes", "subscriber", "warm"]),
             ("host", &["feed", "feeds", "memory", "node", "nodes", "remote"]),
             ("rpc", &["feed", "feeds", "refusal", "node", "host"]),
         ],
@@ -93,7 +94,7 @@ const FLOWS: [(&str, Flow); 2] = [
 ];
 
 /// The synchronous types: messages and a time in, messages out.
-const SYNCHRONOUS: [&str; 15] = [
+const SYNCHRONOUS: [&str; 16] = [
     "core/src",
     "shard-node/src/store.rs",
     "shard-node/src/store",
@@ -102,6 +103,7 @@ const SYNCHRONOUS: [&str; 15] = [
     "shard-node/src/feed/ring.rs",
     "shard-node/src/feed/ring",
     "shard-node/src/feed/plan.rs",
+    "shard-node/src/liveness/rule.rs",
     "shard-node/src/nodes/pulse.rs",
     "proxy/src/merge.rs",
     "proxy/src/merge",

@@ -13,12 +13,18 @@ use tokio::{
     net::TcpStream,
     sync::{OwnedSemaphorePermit, Semaphore},
 };
-use tonic::{Status, body::Body, codegen::Service, server::NamedService};
+use tonic::{
+    Status,
+    body::Body,
+    codegen::{BoxFuture, Service},
+    server::NamedService,
+};
 use tracing::{Instrument, debug, debug_span};
 use weir_proto::{
     limits::{BATCH_BYTES, CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, MAX_MESSAGE_BYTES, STREAM_WINDOW_BYTES},
     wire::{
         feed_server::{Feed, FeedServer},
+        liveness_server::{self, Liveness, LivenessServer},
         shard_server::{Shard, ShardServer},
     },
 };
@@ -53,8 +59,12 @@ pub struct PeerPort {
 pub struct PeerServer<F, S> {
     feed: FeedServer<F>,
     shard: ShardServer<S>,
+    liveness: Option<Box<Route>>,
     lifecycle: Lifecycle,
 }
+
+/// A service whose type is no parameter of the server.
+type Route = dyn Fn(Request<Incoming>) -> BoxFuture<Response<Body>, Infallible> + Send + Sync;
 
 // === impl PeerPort ===
 
@@ -82,8 +92,16 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
         Self {
             feed: FeedServer::new(feed).max_decoding_message_size(MAX_MESSAGE_BYTES),
             shard: ShardServer::new(shard).max_decoding_message_size(MAX_MESSAGE_BYTES),
+            liveness: None,
             lifecycle,
         }
+    }
+
+    /// Also reports whether feeds work. Without this service, peers assume that they do.
+    #[must_use]
+    pub fn with_liveness(self, service: impl Liveness) -> Self {
+        let server = LivenessServer::new(service);
+        Self { liveness: Some(Box::new(move |request| server.clone().call(request))), ..self }
     }
 
     /// Accepts until the process stops. Connections are tasks of their own and end after it.
@@ -165,6 +183,10 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
             self.shard.clone().call(request).await
         } else if service == <FeedServer<F> as NamedService>::NAME {
             self.feed.clone().call(request).await
+        } else if let Some(liveness) =
+            self.liveness.as_ref().filter(|_| service == liveness_server::SERVICE_NAME)
+        {
+            liveness(request).await
         } else {
             Ok(Status::unimplemented("no such service").into_http())
         }

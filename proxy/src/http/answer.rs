@@ -11,6 +11,7 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use weir_core::options::request_timeout;
 use weir_core::{MirrorId, Status};
+use weir_shard_node::liveness::Health;
 use weir_shard_node::memory::{Admission, Refused};
 
 use super::ahead::{self, Ahead};
@@ -213,9 +214,6 @@ impl Proxy {
         (parts, request, guest): (&Parts, &ReadRequest, &Guest),
         (permit, ahead): (Permit, Ahead),
     ) -> Result<Outcome, Status> {
-        if self.mirrors.has_hole() {
-            return Err(Status::service_unavailable("a part of this resource is on no shard node now", 1));
-        }
         self.admit(request)?;
         let family = request.resource.likely_family();
         let Some(mut form) = request.form(parts, family) else {
@@ -235,8 +233,8 @@ impl Proxy {
                 Some(_) | None => return Ok(Outcome::Pass(Passed::Encoding, None)),
             };
         }
-        let Self { gate, authorizer, drain, passthrough, bodies, .. } = self;
-        let others = Others { gate, authorizer, drain, passthrough, bodies };
+        let Self { gate, authorizer, drain, passthrough, bodies, mirrors, .. } = self;
+        let others = Others { gate, authorizer, drain, passthrough, bodies, mirrors };
         let reading =
             Reading { permit, ahead, mirror: &mirror, request, parts, form, others, in_use: &in_use, guest };
         if request.is_watch() {
@@ -279,24 +277,41 @@ impl Proxy {
         (request, guest): (&ReadRequest, &Guest),
         id: &MirrorId,
     ) -> Result<(Arc<Mirror>, InUse), Result<Outcome, Status>> {
+        if self.mirrors.has_hole() {
+            return Err(self.fall_back(request, guest, Passed::Loading));
+        }
         let (mut state, in_use) = self.mirrors.begin(id).await;
         if request.is_watch() || request.names_shards() {
-            let loaded = tokio::time::timeout(LOADING_LIMIT, State::loaded(&mut state)).await;
-            loaded.map_err(|_| Err(self.gate.later()))?;
+            tokio::select! {
+                biased;
+                () = State::loaded(&mut state) => {}
+                () = self.mirrors.until_stale(id) => {}
+                () = tokio::time::sleep(LOADING_LIMIT) => return Err(Err(self.gate.later())),
+            }
         }
         let state = state.borrow().clone();
         match state {
-            State::Ready(mirror) => Ok((mirror, in_use)),
-            State::Refused => Err(Ok(Outcome::Pass(Passed::NotMirrored, None))),
-            State::Loading | State::Over => {
-                let client = guest.client();
-                let place = match request.is_watch() {
-                    true => self.gate.watch(client),
-                    false => self.gate.list(Size::Small, client),
-                };
-                Err(place.map(|place| Outcome::Pass(Passed::Loading, Some(place))))
+            State::Ready(_) if self.mirrors.health(id) == Health::Stale => {
+                Err(self.fall_back(request, guest, Passed::Freshness))
             }
+            State::Ready(mirror) => Ok((mirror, in_use)),
+            State::Refused if request.names_shards() && self.mirrors.may_start_later(id) => {
+                Err(Ok(Outcome::Pass(Passed::Loading, None)))
+            }
+            State::Refused => Err(Ok(Outcome::Pass(Passed::NotMirrored, None))),
+            State::Loading | State::Over => Err(self.fall_back(request, guest, Passed::Loading)),
         }
+    }
+
+    /// Passes a read that its mirror cannot serve through, under the fallback limiter. [`Self::decide`] turns that into 429 for
+    /// a read with a shard selector.
+    fn fall_back(&self, request: &ReadRequest, guest: &Guest, why: Passed) -> Result<Outcome, Status> {
+        let size = if request.info.name.is_empty() { Size::Small } else { Size::Object };
+        let place = match request.is_watch() {
+            true => self.gate.watch(guest.client())?,
+            false => self.gate.list(size, guest.client())?,
+        };
+        Ok(Outcome::Pass(why, Some(place)))
     }
 }
 

@@ -13,6 +13,7 @@ use weir_core::mirror::Extent;
 use weir_core::options::{Freshness, GetIntent, ListAt, ListIntent, ListOptions, PathForm, WatchListGate};
 use weir_core::selector::FieldSelector;
 use weir_core::{ObjectKey, Status};
+use weir_shard_node::liveness::Health;
 
 use super::ahead::Ahead;
 use super::answer::LOADING_LIMIT;
@@ -29,6 +30,7 @@ use crate::auth::{Authorizer, Permit};
 use crate::drain::Drain;
 use crate::mirror::Mirror;
 use crate::mirror::proofs::Proof;
+use crate::mirror::registry::Mirrors;
 use crate::mirror::usage::InUse;
 use crate::passthrough::{Passed, Passthrough};
 use narrowed::{Narrowed, narrow};
@@ -73,6 +75,8 @@ pub(super) struct Others<'a> {
     pub(super) passthrough: &'a Passthrough,
     /// Lists that others ask for too.
     pub(super) bodies: &'a SharedBodies,
+    /// Says whether the mirror is outdated.
+    pub(super) mirrors: &'a Mirrors,
 }
 
 // === impl Reading ===
@@ -251,10 +255,22 @@ impl Reading<'_> {
         if let Some(value) = shard.and_then(|selector| HeaderValue::from_str(selector).ok()) {
             response.headers_mut().insert("weir-shard-selector", value);
         }
+        if let Some(warning) = self.age_warning() {
+            response.headers_mut().append("warning", warning);
+        }
         if is_packed {
             gzip::mark(response.headers_mut());
         }
         Outcome::Answer(Box::new(response))
+    }
+
+    /// The warning that gives the age of a mirror which is not being updated.
+    fn age_warning(&self) -> Option<HeaderValue> {
+        let Health::Outdated { age } = self.others.mirrors.health(&self.mirror.spec().id) else {
+            return None;
+        };
+        let text = format!("weir cannot watch the apiserver; this response is {} seconds old", age.as_secs());
+        HeaderValue::try_from(format!("299 - \"{text}\"")).ok()
     }
 
     fn content_type(&self) -> &'static str {

@@ -125,7 +125,7 @@ impl Sending {
             if self.plan.initial.is_some() {
                 return Box::pin(self.state()).await;
             }
-            if self.plan.turn.has_come() {
+            if self.plan.turn.has_come() || self.plan.follower.is_stale() {
                 return Ok(self.leave());
             }
             let owes_bookmark = self.next_bookmark.is_some_and(|due| due <= now);
@@ -192,7 +192,10 @@ impl Sending {
     /// Ready when there may be something to do.
     fn poll_idle(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let WatchPlan { follower, turn, deadline, .. } = &mut self.plan;
-        if follower.poll_changed(context).is_ready() || turn.poll_called(context).is_ready() {
+        if follower.poll_changed(context).is_ready()
+            || follower.is_stale()
+            || turn.poll_called(context).is_ready()
+        {
             return Poll::Ready(());
         }
         let wake = [self.next_bookmark, turn.moment()].into_iter().flatten().fold(*deadline, Instant::min);

@@ -2,6 +2,7 @@
 //! they release into hubs, and wakes the clients of a hub. All of it for one mirror, under one short lock.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -41,6 +42,7 @@ pub struct Fanout {
     frontier: watch::Sender<ResourceVersion>,
     moves: Moves,
     restored: watch::Sender<Restore>,
+    is_stale: AtomicBool,
 }
 
 /// Upstream went back, as far as this proxy has seen.
@@ -75,6 +77,7 @@ impl Fanout {
             frontier: watch::Sender::new(ResourceVersion::ZERO),
             moves: Moves::default(),
             restored: watch::Sender::new(Restore::default()),
+            is_stale: AtomicBool::new(false),
         }
     }
 
@@ -215,6 +218,16 @@ impl Fanout {
     /// Whether it was ended.
     pub fn is_over(&self) -> bool {
         self.state.lock().is_over
+    }
+
+    /// Marks the mirror as stale, or as live again, and wakes its watches. They end cleanly while it is stale.
+    pub(crate) fn set_stale(&self, is_stale: bool) {
+        self.is_stale.store(is_stale, Ordering::Release);
+        self.state.lock().hubs.wake_all();
+    }
+
+    pub(super) fn is_stale(&self) -> bool {
+        self.is_stale.load(Ordering::Acquire)
     }
 
     fn end_all(&self, state: &mut State) {

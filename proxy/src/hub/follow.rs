@@ -93,6 +93,11 @@ impl Follower {
         self.replay.is_some()
     }
 
+    /// Whether the mirror is stale, so that the client has to resume elsewhere. [`Follower::changed`] resolves when it becomes so.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.lease.is_stale()
+    }
+
     /// What comes next, encoded here unless another client has. The cursor moves by events only, which spares the lock that all
     /// clients of the mirror share; who wants to know how far the mirror has come calls [`Follower::advance`].
     pub fn read_hub(
@@ -144,6 +149,7 @@ impl Follower {
                         return Next::Ended(end);
                     }
                 }
+                Read::Behind(_) if self.is_stale() => return Next::Nothing(self.cursor),
                 Read::Behind(floor) => match self.replay_to(floor).await {
                     Ok(events) if !events.is_empty() => return Next::Events(events),
                     Ok(_) if self.cursor > before => {}

@@ -118,6 +118,11 @@ impl Hubs {
         }
     }
 
+    /// Wakes every client of every hub.
+    pub(super) fn wake_all(&self) {
+        self.open.values().flat_map(|leased| leased.listeners.values()).for_each(|listener| listener.wake());
+    }
+
     pub(super) fn end(&mut self, id: InterestId, why: End) {
         if let Some(mut leased) = self.remove(id) {
             leased.cell.hub.lock().end(why);

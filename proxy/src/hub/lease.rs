@@ -105,6 +105,11 @@ impl Lease {
         self.fanout.follow(&self.cell.interest)
     }
 
+    /// Whether the mirror is stale.
+    pub(super) fn is_stale(&self) -> bool {
+        self.fanout.is_stale()
+    }
+
     /// What is followed.
     pub fn interest(&self) -> &Arc<Interest> {
         &self.cell.interest

@@ -6,6 +6,7 @@
 //! same resource begins.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -19,12 +20,14 @@ use weir_shard_node::feed::reader::Reader;
 use weir_shard_node::feed::ring::SubscriberId;
 use weir_shard_node::feed::tick::{Tick, TickNamespace};
 use weir_shard_node::feeds::starting;
+use weir_shard_node::liveness::Health;
 use weir_shard_node::node::cell::NodeCell;
 use weir_shard_node::subscriber;
 
 use super::check::SelfCheck;
 use super::feed::{Feed, RemoteFeed};
 use super::registry::{Backing, Entry, Mirrors, StartError, State};
+use super::watchdog::{Feeds, Watchdog};
 use super::{Mirror, nodes};
 use crate::hub::fanout::Fanout;
 use crate::peers::Peers;
@@ -52,6 +55,7 @@ impl Mirrors {
             if std::mem::take(&mut is_news) {
                 warn!(resource = %id, error = &error as &dyn std::error::Error, "not mirrored");
             }
+            entry.may_start_later.store(error.is_temporary(), Ordering::Release);
             entry.state.send_replace(State::Refused);
             let refused = Instant::now();
             tokio::time::sleep(DESCRIBE_AGAIN).await;
@@ -77,6 +81,7 @@ impl Mirrors {
             ended = self.serve(id, entry, &stop) => ended,
         };
         stop.cancel();
+        entry.health.send_replace(Health::Live);
         if let Backing::Nodes(peers) = &self.backing {
             peers.all().iter().for_each(|peer| peer.forget(id));
         }
@@ -98,13 +103,15 @@ impl Mirrors {
     ) -> Result<Ended, StartError> {
         match &self.backing {
             Backing::Local { shards, bounds, tick } => {
-                let mirror = self.assemble(id, (*shards, *bounds, tick.as_ref()), stop).await?;
+                let (mirror, feed) = self.assemble(id, (*shards, *bounds, tick.as_ref()), stop).await?;
+                let watchdog = self.watchdog(id, Feeds::Local(feed), mirror.fanout());
                 tokio::select! {
                     () = stop.cancelled() => {}
+                    () = watchdog.run(&entry.health) => {}
                     () = self.answer(mirror, &entry.state) => {}
                 }
             }
-            Backing::Nodes(peers) => self.serve_nodes(id, peers, &entry.state).await?,
+            Backing::Nodes(peers) => self.serve_nodes(id, peers, entry).await?,
         }
         Ok(Ended::Gone)
     }
@@ -115,7 +122,7 @@ impl Mirrors {
         id: &MirrorId,
         (shards, bounds, tick): (usize, WindowBounds, Option<&TickNamespace>),
         stop: &CancellationToken,
-    ) -> Result<Mirror, StartError> {
+    ) -> Result<(Mirror, Arc<FeedHandle>), StartError> {
         let instances = self.upstream.instances();
         let first = self.len() % instances.len();
         let described = starting::readable(&self.upstream, id, first).await;
@@ -137,16 +144,12 @@ impl Mirrors {
         let reader = Reader::new(self.upstream.clone(), spec.clone(), (feed.clone(), asking), first);
         self.carry(format!("feed of {id}"), reader.run(), stop);
         let proofs = self.counts.0.of(&id.group_resource()).within(self.proof_limit);
-        Ok(Mirror::new(spec, Feed::Local(feed), (fanout, proofs, self.past())))
+        Ok((Mirror::new(spec, Feed::Local(feed.clone()), (fanout, proofs, self.past())), feed))
     }
 
     /// Follows the nodes of a mirror until none of them carries it any more.
-    async fn serve_nodes(
-        &self,
-        id: &MirrorId,
-        peers: &Arc<Peers>,
-        state: &watch::Sender<State>,
-    ) -> Result<(), StartError> {
+    async fn serve_nodes(&self, id: &MirrorId, peers: &Arc<Peers>, entry: &Entry) -> Result<(), StartError> {
+        let state = &entry.state;
         let slots = (0..peers.shards()).map(|index| SlotSet::of_shard(index, peers.shards()));
         let fanout = Arc::new(Fanout::new(Shards::new(slots.collect())));
         let told = nodes::Told::new(id, peers, &fanout);
@@ -162,8 +165,13 @@ impl Mirrors {
         tokio::select! {
             followed = told.follow(|| matches!(*state.borrow(), State::Ready(_))) => followed.map_err(refused),
             () = fanout.clone().run() => Ok(()),
+            () = self.watchdog(id, Feeds::Nodes(peers.clone()), &fanout).run(&entry.health) => Ok(()),
             () = answering => Ok(()),
         }
+    }
+
+    fn watchdog(&self, id: &MirrorId, feeds: Feeds, fanout: &Arc<Fanout>) -> Watchdog {
+        Watchdog { id: id.clone(), feeds, fanout: fanout.clone(), probe: self.probe.clone() }
     }
 
     /// Spawns a task that a mirror cannot do without: the mirror ends with it.

@@ -1,6 +1,7 @@
 //! All mirrors of this process: which resources may be mirrored, which are, and how far they are.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dashmap::DashMap;
@@ -16,6 +17,8 @@ use weir_proto::session::Unmirrored;
 use weir_shard_node::feed::metrics::FeedMetrics;
 use weir_shard_node::feed::tick::TickNamespace;
 use weir_shard_node::feeds::starting::{self, NotDescribed};
+use weir_shard_node::liveness::Health;
+use weir_shard_node::liveness::probe::UpstreamProbe;
 use weir_upstream::Upstream;
 
 use super::Mirror;
@@ -89,6 +92,7 @@ pub enum StartError {
 #[derive(Debug)]
 pub struct Mirrors {
     pub(super) upstream: Upstream,
+    pub(super) probe: Arc<UpstreamProbe>,
     pub(super) lifecycle: Lifecycle,
     policy: MirrorPolicy,
     pub(super) backing: Backing,
@@ -110,6 +114,9 @@ pub struct Mirrors {
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) state: watch::Sender<State>,
+    pub(super) health: watch::Sender<Health>,
+    /// Whether the last attempt to start it ended with an error that a later attempt may not meet.
+    pub(super) may_start_later: Arc<AtomicBool>,
     pub(super) usage: Arc<Usage>,
 }
 
@@ -127,12 +134,25 @@ impl State {
     }
 }
 
+// === impl StartError ===
+
+impl StartError {
+    /// Whether the cause lies in weir's credentials, permissions or memory, or in the connection, and not in the resource.
+    pub(super) fn is_temporary(&self) -> bool {
+        match self {
+            Self::Unmirrored { reason, .. } => *reason == Unmirrored::Forbidden,
+            Self::Describe { source, .. } => !source.is_answer(),
+        }
+    }
+}
+
 // === impl Mirrors ===
 
 impl Mirrors {
     /// None yet.
     pub fn new(upstream: Upstream, lifecycle: Lifecycle, (policy, backing): (MirrorPolicy, Backing)) -> Self {
         Self {
+            probe: UpstreamProbe::new(upstream.clone(), lifecycle.clone()),
             upstream,
             lifecycle,
             policy,
@@ -253,6 +273,11 @@ impl Mirrors {
         refused.is_some_and(|entry| entry.usage.begin().is_some())
     }
 
+    /// Whether a refused mirror has failed to start, as opposed to being of a resource that cannot be mirrored.
+    pub(crate) fn may_start_later(&self, id: &MirrorId) -> bool {
+        self.mirrors.get(id).is_some_and(|entry| entry.may_start_later.load(Ordering::Acquire))
+    }
+
     /// Takes note of a list of a resource that has no mirror. Whether a mirror would save something.
     pub fn is_listed_again(&self, id: &MirrorId) -> bool {
         self.demand.list(id)
@@ -263,10 +288,27 @@ impl Mirrors {
         self.mirrors.get(id).map(|entry| entry.state.subscribe())
     }
 
+    /// What the liveness rule says about a mirror. One that has not begun counts as live.
+    pub(crate) fn health(&self, id: &MirrorId) -> Health {
+        self.mirrors.get(id).map(|entry| *entry.health.borrow()).unwrap_or_default()
+    }
+
+    /// Resolves when a mirror is stale, or has ended.
+    pub(crate) async fn until_stale(&self, id: &MirrorId) {
+        let Some(mut health) = self.mirrors.get(id).map(|entry| entry.health.subscribe()) else { return };
+        // The channel closes when the mirror has ended.
+        let _ = health.wait_for(|health| *health == Health::Stale).await;
+    }
+
+    /// How many mirrors are stale.
+    pub fn stale(&self) -> usize {
+        self.mirrors.iter().filter(|entry| *entry.health.borrow() == Health::Stale).count()
+    }
+
     /// The mirror of a resource, started if need be. It does not end for want of users while the second value lives.
     pub async fn begin(self: &Arc<Self>, id: &MirrorId) -> (watch::Receiver<State>, InUse) {
         loop {
-            let Entry { state, usage } = self.enter(id);
+            let Entry { state, usage, .. } = self.enter(id);
             let mut receiver = state.subscribe();
             drop(state);
             if let Some(in_use) = usage.begin() {
@@ -284,7 +326,12 @@ impl Mirrors {
         let mut is_new = false;
         let entry = self.mirrors.entry(id.clone()).or_insert_with(|| {
             is_new = true;
-            Entry { state: watch::Sender::new(State::Loading), usage: Arc::default() }
+            Entry {
+                state: watch::Sender::new(State::Loading),
+                health: watch::Sender::default(),
+                may_start_later: Arc::default(),
+                usage: Arc::default(),
+            }
         });
         let entry = entry.clone();
         if is_new {

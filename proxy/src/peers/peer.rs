@@ -18,11 +18,12 @@ use weir_core::object::ObjectSchema;
 use weir_core::{MirrorId, SlotSet};
 use weir_daemon::members::NodeAddress;
 use weir_daemon::peer::{DialError, Dialer};
-use weir_proto::limits::MAX_MESSAGE_BYTES;
+use weir_proto::limits::MAX_RESPONSE_BYTES;
 use weir_proto::session::{FromNode, MirrorNumber, ToNode};
 use weir_proto::wire::feed_client::FeedClient;
 use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::{Encoded, ProtocolError, wire};
+use weir_shard_node::liveness::reports::NodeReports;
 
 use self::outgoing::Outgoing;
 pub use self::session::SessionError;
@@ -47,6 +48,8 @@ pub struct Peer {
     bulk: Mutex<Option<(Channel, CancellationToken)>>,
     /// Whose turn it is to make that connection.
     dialing: Semaphore,
+    /// What it last reported about its feeds, while a session stands.
+    pub(super) reports: Mutex<NodeReports>,
 }
 
 #[derive(Debug, Default)]
@@ -72,6 +75,7 @@ impl Peer {
             state: Mutex::default(),
             bulk: Mutex::default(),
             dialing: Semaphore::new(1),
+            reports: Mutex::default(),
         }
     }
 
@@ -164,13 +168,13 @@ impl Peer {
     /// The client for snapshots and logs, over a connection of its own.
     pub(super) async fn bulk(&self) -> Result<ShardClient<Channel>, DialError> {
         let client = ShardClient::new(self.bulk_channel().await?);
-        Ok(client.max_decoding_message_size(MAX_MESSAGE_BYTES))
+        Ok(client.max_decoding_message_size(MAX_RESPONSE_BYTES))
     }
 
     /// The client for proofs, over the same connection.
     pub async fn feed(&self) -> Result<FeedClient<Channel>, DialError> {
         let client = FeedClient::new(self.bulk_channel().await?);
-        Ok(client.max_decoding_message_size(MAX_MESSAGE_BYTES))
+        Ok(client.max_decoding_message_size(MAX_RESPONSE_BYTES))
     }
 
     async fn bulk_channel(&self) -> Result<Channel, DialError> {
@@ -244,6 +248,7 @@ impl Peer {
     fn down(&self) {
         self.up.send_replace(None);
         *self.bulk.lock() = None;
+        *self.reports.lock() = NodeReports::Unknown;
         let mut state = self.state.lock();
         state.outgoing = None;
         state.numbers.clear();

@@ -1,5 +1,6 @@
 //! The feed that is read, and the better one that is being taken instead. Of both everything is taken; the old one is left
-//! when the new one has come as far as the node.
+//! when the new one has come as far as the node. A feed without a working watch is left for any other that accepts a
+//! subscription.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use weir_daemon::members::NodeAddress;
 
 use super::stream::{FollowError, Heard, Stream, Wanted};
 use super::{FollowLimits, Follower};
+use crate::liveness::{FeedPhase, Liveness};
 use crate::subscriber::standing;
 
 /// How often the feed is judged, and a better one looked for.
@@ -70,13 +72,28 @@ pub(super) struct Chosen {
     approach: Option<(NodeAddress, Approach)>,
     /// The better feed, once it is subscribed to.
     next: Option<Stream>,
+    /// The liveness rule for the current feed, and when it was last applied.
+    liveness: Liveness,
+    observed: Instant,
+    /// Whether the rule says to try another feed.
+    is_failing: bool,
 }
 
 // === impl Chosen ===
 
 impl Chosen {
     pub(super) fn new(current: Stream, limits: FollowLimits) -> Self {
-        Self { current, limits, heard: Instant::now(), missed: None, approach: None, next: None }
+        Self {
+            current,
+            limits,
+            heard: Instant::now(),
+            missed: None,
+            approach: None,
+            next: None,
+            liveness: Liveness::default(),
+            observed: Instant::now(),
+            is_failing: false,
+        }
     }
 
     pub(super) fn address(&self) -> &NodeAddress {
@@ -102,6 +119,7 @@ impl Chosen {
                     if let Some(left) = self.judge(follower) {
                         return left;
                     }
+                    self.check_liveness(follower);
                     self.look_for_better(follower);
                 }
                 heard = self.current.next() => {
@@ -148,11 +166,29 @@ impl Chosen {
         }
     }
 
-    /// Begins to approach the best feed that is better than this one.
+    /// Applies the liveness rule, and leaves a failing feed as soon as another one has accepted a subscription.
+    fn check_liveness(&mut self, follower: &mut Follower) {
+        let elapsed = std::mem::replace(&mut self.observed, Instant::now()).elapsed();
+        let was_failing = self.is_failing;
+        self.is_failing = follower.feed_report(&self.current.address).is_some_and(|report| {
+            let answers = self.liveness.needs_probe().then(|| follower.feeds.upstream_answers()).flatten();
+            self.liveness.should_leave(elapsed, &report, answers)
+        });
+        if self.is_failing && !was_failing {
+            // It may be waiting out `back_for`.
+            self.approach = None;
+        }
+        if self.is_failing && self.next.is_some() {
+            follower.trials.suspend(&self.current.address, self.limits.suspended);
+            self.take_over("feed has no working watch");
+        }
+    }
+
+    /// Begins to approach the best feed that is better than this one. Any feed is better than a failing one.
     fn look_for_better(&mut self, follower: &Follower) {
         let order = follower.nodes.order(&follower.mirror);
         let rank = |address: &NodeAddress| order.iter().position(|one| one == address).unwrap_or(order.len());
-        let own_rank = rank(&self.current.address);
+        let own_rank = if self.is_failing { order.len() } else { rank(&self.current.address) };
         if let Some((address, _)) = &self.approach
             && rank(address) >= own_rank
         {
@@ -161,13 +197,18 @@ impl Chosen {
         if self.approach.is_some() || self.next.is_some() {
             return;
         }
+        let is_working = |address: &NodeAddress| {
+            follower.feed_report(address).is_some_and(|report| report.phase == FeedPhase::Working)
+        };
         let is_well = |address: &&NodeAddress| {
-            follower.trials.is_due(address)
-                && !follower.is_doubtful(address)
+            **address != self.current.address
+                && follower.trials.is_due(address)
+                && (!follower.is_doubtful(address) || self.is_failing && is_working(address))
                 && !follower.nodes.is_hanging(address)
         };
         if let Some(better) = order[..own_rank].iter().find(is_well) {
-            let approach = approach(follower, better.clone(), self.limits.back_for);
+            let delay = if self.is_failing { Duration::ZERO } else { self.limits.back_for };
+            let approach = approach(follower, better.clone(), delay);
             self.approach = Some((better.clone(), approach));
         }
     }
@@ -179,7 +220,10 @@ impl Chosen {
             Ok(stream) if follower.is_another(&stream.spec) => {
                 follower.trials.failed(&address);
             }
-            Ok(stream) => self.next = Some(stream),
+            Ok(stream) => {
+                self.next = Some(stream);
+                self.check_liveness(follower);
+            }
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
                 debug!(resource = %follower.mirror, feed = %address, error, "better feed not there yet");
@@ -194,7 +238,9 @@ impl Chosen {
         let is_led = match heard {
             // As long as there is a feed of the release that wrote what the node has, it stays there.
             // To compare both costs the other feed a list each time.
-            Ok(Heard::Message(FeedMessage::Written(Written { imprint: Some(_), .. }))) => {
+            Ok(Heard::Message(FeedMessage::Written(Written { imprint: Some(_), .. })))
+                if !self.is_failing =>
+            {
                 follower.trials.put_off(&next.address, OTHER_RELEASE);
                 self.next = None;
                 return;
@@ -220,7 +266,7 @@ impl Chosen {
         let is_level = |next: &Stream| {
             next.history == standing.history && standing.after.is_none_or(|after| next.reached >= after)
         };
-        if self.next.as_ref().is_some_and(is_level) && self.take_over("better feed") {
+        if !self.is_failing && self.next.as_ref().is_some_and(is_level) && self.take_over("better feed") {
             follower.metrics.hand_overs.inc();
         }
     }
@@ -229,8 +275,7 @@ impl Chosen {
     fn take_over(&mut self, why: &'static str) -> bool {
         let Some(next) = self.next.take() else { return false };
         info!(resource = %next.spec.id.resource, from = %self.current.address, to = %next.address, why, "feed handed over");
-        self.current = next;
-        (self.heard, self.missed) = (Instant::now(), None);
+        *self = Self::new(next, self.limits);
         true
     }
 }

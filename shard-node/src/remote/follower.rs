@@ -9,6 +9,7 @@ use tracing::{debug, info, warn};
 use weir_core::MirrorId;
 use weir_core::mirror::MirrorSpec;
 use weir_daemon::members::NodeAddress;
+use weir_proto::liveness::{FeedPhase, FeedReport};
 use weir_proto::session::Unmirrored;
 
 use super::chosen::{Chosen, Left};
@@ -236,9 +237,19 @@ impl Follower {
         order
     }
 
-    /// Whether the feed of a node stood still lately, or the node cannot be reached.
+    /// Whether the feed of a node fails or stood still lately, or the node cannot be reached.
     pub(super) fn is_doubtful(&self, address: &NodeAddress) -> bool {
-        self.trials.is_suspended(address) || self.nodes.is_down(address)
+        self.trials.is_suspended(address)
+            || self.nodes.is_down(address)
+            || self.feed_report(address).is_some_and(|report| report.phase == FeedPhase::Failing)
+    }
+
+    /// What a node last reported about its feed of this mirror.
+    pub(super) fn feed_report(&self, address: &NodeAddress) -> Option<FeedReport> {
+        if address == self.nodes.own() {
+            return self.feeds.report(&self.mirror);
+        }
+        self.nodes.feed_report(address, &self.mirror)
     }
 
     /// Whether the node has never had content.

@@ -126,9 +126,9 @@ func TestShardsRunWithTheArgumentsOfTheManifests(t *testing.T) {
 	}
 	group.Wait()
 
-	// Without any replica there is no short answer, and no flood for upstream either; what isn't mirrored goes on.
+	// Without any replica reads pass through, and what isn't mirrored goes on.
 	for _, path := range mirrored {
-		if answer := proxy.Must(t, client.Request{Path: path}); answer.Status != http.StatusServiceUnavailable {
+		if answer := proxy.Must(t, client.Request{Path: path}); answer.Status != http.StatusOK || client.FromMirror(answer.Header) {
 			t.Errorf("%s without shards: %d\n%s", path, answer.Status, client.Excerpt(answer.Body))
 		}
 	}

@@ -19,8 +19,8 @@ const (
 	partials = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io"
 )
 
-// TestDS05_NoAnswerIsShortOfAShard takes every copy of one shard away from one proxy. It may refuse; it may not answer with
-// the rest.
+// TestDS05_NoAnswerIsShortOfAShard takes every copy of one shard away from one proxy. The proxy stays ready and passes
+// reads through; it never answers with the other shards alone.
 func TestDS05_NoAnswerIsShortOfAShard(t *testing.T) {
 	awaitWhole(t, fleet)
 	proxy := fleet.Proxies[0]
@@ -42,27 +42,43 @@ func TestDS05_NoAnswerIsShortOfAShard(t *testing.T) {
 		}
 		return err
 	})
-	refused := 0
 	const rounds = 12
 	for range rounds {
 		for _, k := range kinds {
-			refused += l.assertWholeOrRefused(t, c, k)
+			if n := l.assertWholeOrRefused(t, c, k); n > 0 {
+				t.Errorf("%d reads of %s were refused, want them passed through", n, k.plural)
+			}
+			if servedByMirror(t, c, k) {
+				t.Errorf("%s is served by a mirror that lacks a shard", k.plural)
+			}
 		}
 	}
-	if refused == 0 {
-		t.Error("nothing was refused: was anything taken away?")
+	if err := proxy.Ready(t.Context()); err != nil {
+		t.Errorf("without a shard: %v", err)
 	}
 	for _, node := range fleet.Replicas(2) {
 		node.From(proxy).Heal()
 	}
 	awaitWhole(t, fleet)
 	for _, k := range kinds {
+		wait.Eventually(t, "the mirror serves again", patience, func() error {
+			if !servedByMirror(t, c, k) {
+				return fmt.Errorf("%s is passed through", k.plural)
+			}
+			return nil
+		})
 		if l.assertWholeOrRefused(t, c, k) > 0 {
 			t.Errorf("%s is still refused after the shard is back", k.plural)
 		}
 	}
 	l.finish(t)
 	l.assertNoRelist(t)
+}
+
+// servedByMirror reports whether a list at resourceVersion 0 comes from a mirror.
+func servedByMirror(t *testing.T, c *client.Client, k kind) bool {
+	t.Helper()
+	return client.FromMirror(c.Must(t, client.Request{Path: k.in("") + "?resourceVersion=0"}).Header)
 }
 
 // assertWholeOrRefused asks for a collection in every form and counts the refusals.
@@ -88,7 +104,7 @@ func (l *load) assertWholeOrRefused(t *testing.T, c *client.Client, k kind) int 
 // isRefusal accepts a Status that says that it can't be answered now.
 func isRefusal(answer client.Answer) bool {
 	var status client.Status
-	return (answer.Status == http.StatusServiceUnavailable || answer.Status == http.StatusGatewayTimeout) &&
+	return (answer.Status == http.StatusTooManyRequests || answer.Status == http.StatusGatewayTimeout) &&
 		json.Unmarshal(answer.Body, &status) == nil && status.Kind == "Status" && status.Code == answer.Status
 }
 

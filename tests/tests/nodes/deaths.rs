@@ -46,10 +46,6 @@ fn whole_or_refused(world: &World, (collection, at_least): (&Collection, Resourc
             let listing = Listing { at: meta.at(), items, not_older_than: at_least, ..Listing::default() };
             collection.truth(&world.sim).check_list(&Choice::all(collection), &listing);
         }
-        503 => {
-            assert_eq!(answer.json()["kind"], "Status");
-            assert!(answer.headers.contains_key("retry-after"), "{:?}", answer.headers);
-        }
         429 => assert!(answer.headers.contains_key("retry-after"), "{:?}", answer.headers),
         other => panic!("{other}: {}", answer.text()),
     }
@@ -134,7 +130,7 @@ async fn ds05_without_a_node_for_a_shard_nobody_is_given_a_part_for_the_whole() 
     let watchers = watchers(&world, &pods).await;
     let gone = world.fleet.of_shard(0);
     join_all(gone.iter().map(|index| world.fleet.kill(*index))).await;
-    let mut refused = 0;
+    let mut passed = 0;
     for round in 0..12 {
         world.churn(3);
         let head = world.head();
@@ -142,21 +138,21 @@ async fn ds05_without_a_node_for_a_shard_nobody_is_given_a_part_for_the_whole() 
             let not_older_than = if way.contains("=0") { ResourceVersion::ZERO } else { head };
             let list = world.client.get(&Choice::all(&pods).path(way)).await;
             whole_or_refused(&world, (&pods, not_older_than.min(head)), &list);
-            refused += usize::from(list.code == 503 && round > 0);
+            passed += usize::from(list.answered_by() == "passed; mirror is loading" && round > 0);
         }
     }
     assert_eq!(world.fleet.peers.holes(), [0]);
-    assert!(refused > 0, "the hole was seen by nobody");
+    assert!(passed > 0, "the hole was seen by nobody");
     let query = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&resourceVersion=0\
                  &allowWatchBookmarks=true";
-    let stream = world.client.get(&Choice::all(&pods).path(query)).await;
-    assert_eq!((stream.code, stream.headers.contains_key("retry-after")), (503, true), "{}", stream.text());
+    let stream = world.client.watch(&Choice::all(&pods).path(query)).await;
+    assert_eq!(stream.answered_by(), "passed; mirror is loading");
+    drop(stream);
     let mark = world.mark();
     for index in gone {
         world.fleet.revive(index).await;
     }
     world.fleet.ready().await;
-    // Until the proxy has tried again there is a hole for it, and 503 is right.
     world.until("the hole is gone", || world.fleet.peers.holes().is_empty()).await;
     world.mirrored(&Choice::all(&pods).path("resourceVersion=0")).await;
     world.churn(10);

@@ -24,13 +24,14 @@ use weir_shard_node::host::{Host, HostMetrics, HostParts};
 use weir_shard_node::remote::FollowLimits;
 use weir_shard_node::rpc::ShardService;
 use weir_shard_node::rpc::feed::FeedService;
+use weir_shard_node::rpc::liveness::LivenessService;
 use weir_shard_node::rpc::metrics::Metrics;
 use weir_shard_node::rpc::mirrors::Mirrors;
-use weir_upstream::{Upstream, UpstreamOptions};
+use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
 use crate::client::LIMIT;
 use crate::relay::Relays;
-use crate::world::Settings;
+use crate::world::{Settings, WEIR};
 
 /// Shards of a fleet at most; a world that asks for more gets so many. Each costs a runtime for each of its replicas.
 const MAX_SHARDS: usize = 2;
@@ -45,6 +46,8 @@ pub(crate) struct Wanted {
     /// A node that does not see itself, and reaches others through relays only, which can be cut.
     pub(crate) relayed: Option<usize>,
     pub(crate) limits: FollowLimits,
+    /// Whether each node authenticates with its own token; see [`token_of`].
+    pub(crate) has_own_tokens: bool,
 }
 
 /// All nodes of a world, and the proxy's view of them.
@@ -63,6 +66,7 @@ struct Plan {
     policy: MirrorPolicy,
     idle: Duration,
     upstream: UpstreamOptions,
+    has_own_tokens: bool,
     limits: FollowLimits,
     tick: Option<TickNamespace>,
     /// Whom each node sees, by the addresses by which it does.
@@ -129,6 +133,7 @@ impl Fleet {
             policy: settings.policy(),
             idle: settings.idle,
             upstream: upstream.clone(),
+            has_own_tokens: settings.fleet.has_own_tokens,
             limits: settings.fleet.limits,
             tick: settings.tick(),
             views: settings.fleet.views(&addresses, &relays),
@@ -262,6 +267,18 @@ impl Plan {
         index % self.shards
     }
 
+    fn upstream_of(&self, index: usize) -> UpstreamOptions {
+        let mut options = self.upstream.clone();
+        if self.has_own_tokens
+            && let Origin::Kubeconfig { path: Some(path), .. } = &mut options.origin
+        {
+            let kubeconfig = std::fs::read_to_string(&path).unwrap().replace(WEIR, &token_of(index));
+            path.set_extension(index.to_string());
+            std::fs::write(path, kubeconfig).unwrap();
+        }
+        options
+    }
+
     fn members(&self, seen: &[SocketAddr], lifecycle: &Lifecycle) -> Members {
         let name = "nodes.weir.test:1".parse().unwrap();
         Members::dns(name, self.shards, Named(seen.to_vec()), lifecycle)
@@ -278,7 +295,7 @@ impl Plan {
 
     async fn begin(self: Arc<Self>, index: usize, port: PeerPort, lifecycle: Lifecycle) -> Arc<Host> {
         let host = Host::new(HostParts {
-            upstream: Upstream::load(self.upstream.clone(), &lifecycle).await.unwrap(),
+            upstream: Upstream::load(self.upstream_of(index), &lifecycle).await.unwrap(),
             lifecycle: lifecycle.clone(),
             members: self.members(&self.views[index], &lifecycle),
             dialer: Dialer::new(None, lifecycle.clone()),
@@ -293,7 +310,8 @@ impl Plan {
         });
         let feed = FeedService::new(host.feeds().clone(), lifecycle.clone());
         let service = ShardService::new(Mirrors::of(host.clone()), lifecycle.clone(), Metrics::default());
-        let server = PeerServer::new(feed, service, lifecycle.clone());
+        let server = PeerServer::new(feed, service, lifecycle.clone())
+            .with_liveness(LivenessService(host.feeds().clone()));
         lifecycle.spawn_critical("peers", server.run(port));
         host
     }
@@ -314,6 +332,11 @@ impl Running {
         let is_stopping = self.lifecycle.is_stopping();
         assert!(!is_stopping || std::thread::panicking(), "a task of a node panicked or ended");
     }
+}
+
+/// The token of a node, if nodes have their own.
+pub(crate) fn token_of(index: usize) -> String {
+    format!("node-token-{index}")
 }
 
 /// A runtime of one thread, and a port bound in it.

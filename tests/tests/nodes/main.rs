@@ -14,6 +14,8 @@ mod fleet;
 #[cfg(test)]
 mod kinds;
 #[cfg(test)]
+mod liveness;
+#[cfg(test)]
 mod silence;
 #[cfg(test)]
 mod views;

@@ -62,13 +62,8 @@ async fn both_replicas_that_hang_are_a_hole_and_what_was_open_goes_on_when_they_
     }
     world.churn(20);
     world.until("the hole is seen", || world.fleet.peers.holes() == [1]).await;
-    let refused = world.client.get(&Choice::all(&pods).path("resourceVersion=0")).await;
-    assert_eq!(
-        (refused.code, refused.headers.contains_key("retry-after")),
-        (503, true),
-        "{}",
-        refused.text()
-    );
+    let list = world.client.get(&Choice::all(&pods).path("resourceVersion=0")).await;
+    assert_eq!((list.code, list.answered_by()), (200, "passed; mirror is loading"));
     drop(hanging);
     world.churn(20);
     world.settled(&pods).await;

@@ -38,6 +38,8 @@ mod lagging;
 #[cfg(test)]
 mod lists;
 #[cfg(test)]
+mod liveness;
+#[cfg(test)]
 mod loading;
 #[cfg(test)]
 mod memory;

@@ -1,5 +1,7 @@
 //! A session with a node from its beginning to its end, and the next one after it.
 
+use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -7,14 +9,16 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use tokio::sync::oneshot;
 use tonic::Streaming;
+use tonic::transport::Channel;
 use tracing::{debug, info, warn};
 use weir_core::SlotSet;
 use weir_core::object::ObjectSchema;
 use weir_daemon::peer::DialError;
-use weir_proto::limits::MAX_MESSAGE_BYTES;
+use weir_proto::limits::MAX_RESPONSE_BYTES;
 use weir_proto::session::{FromNode, ToNode};
 use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::{Encoded, ProtocolError, Spoken, wire};
+use weir_shard_node::liveness::reports::{NodeReports, REPORT_INTERVAL};
 
 use super::Peer;
 use super::outgoing::Outgoing;
@@ -79,18 +83,24 @@ impl Peer {
     }
 
     async fn session(self: &Arc<Self>, was_up: &AtomicBool) -> SessionError {
-        let welcomed = tokio::time::timeout(WELCOME_LIMIT, self.begin()).await;
-        let (mut incoming, slots, _speaking) = match welcomed {
-            Ok(Ok(begun)) => begun,
-            Ok(Err(error)) => return error,
-            Err(_) => return SessionError::NoWelcome,
+        let begin = async {
+            let channel = self.dialer.connect(self.address.as_str()).await?;
+            Ok((self.begin(channel.clone()).await?, channel))
         };
+        let ((mut incoming, slots, _speaking), channel) =
+            match tokio::time::timeout(WELCOME_LIMIT, begin).await {
+                Ok(Ok(begun)) => begun,
+                Ok(Err(error)) => return error,
+                Err(_) => return SessionError::NoWelcome,
+            };
         was_up.store(true, Ordering::Relaxed);
         info!(node = %self.address, slots = slots.len(), "session");
+        let mut polling = pin!(self.poll_reports(channel));
         loop {
             tokio::select! {
                 biased;
                 () = self.leave.notified() => return SessionError::Left,
+                never = &mut polling => match never {},
                 message = incoming.message() => match message {
                     Ok(Some(message)) => {
                         self.beats.fetch_add(1, Ordering::Relaxed);
@@ -105,10 +115,21 @@ impl Peer {
         }
     }
 
-    /// Connects, greets, and names the mirrors.
-    async fn begin(&self) -> Result<(Streaming<Encoded<wire::FromNode>>, SlotSet, Speaking), SessionError> {
-        let channel = self.dialer.connect(self.address.as_str()).await?;
-        let mut client = ShardClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+    /// Fetches the node's feed reports over the session's connection, where no list can delay them.
+    async fn poll_reports(&self, channel: Channel) -> Infallible {
+        loop {
+            let reports = NodeReports::fetch(channel.clone()).await;
+            *self.reports.lock() = reports;
+            tokio::time::sleep(REPORT_INTERVAL).await;
+        }
+    }
+
+    /// Greets, and names the mirrors.
+    async fn begin(
+        &self,
+        channel: Channel,
+    ) -> Result<(Streaming<Encoded<wire::FromNode>>, SlotSet, Speaking), SessionError> {
+        let mut client = ShardClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
         let outgoing = Arc::new(Outgoing::default());
         outgoing.push(&ToNode::Hello(Spoken::OURS));
         let (speaking, silent) = oneshot::channel();

@@ -1,0 +1,75 @@
+//! Finds out whether the apiserver answers other requests than those of a feed.
+//!
+//! The probe is `GET /livez` without credentials, over the connections of passed requests, so nothing that is wrong with weir's
+//! own identity affects it. Any status below 500 is an answer, also 401 where anonymous requests are disabled. A 5xx comes from a
+//! load balancer without a backend, or from an apiserver that is starting or has lost etcd.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use http::header::USER_AGENT;
+use http::{Request, Uri};
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+use weir_daemon::Lifecycle;
+use weir_upstream::{Affinity, RequestBody, Role, Upstream};
+
+/// The time from the end of one probe to the next.
+const INTERVAL: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// Longer than [`INTERVAL`] and [`TIMEOUT`] together, so there is always a result while probes are wanted.
+const RESULT_TTL: Duration = Duration::from_secs(5);
+
+/// Probes the apiserver on demand, for all mirrors of a process together.
+#[derive(Debug)]
+pub struct UpstreamProbe {
+    upstream: Upstream,
+    lifecycle: Lifecycle,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    last: Option<(Instant, bool)>,
+    is_in_flight: bool,
+}
+
+// === impl UpstreamProbe ===
+
+impl UpstreamProbe {
+    /// Sends nothing until [`UpstreamProbe::answers`] is called.
+    pub fn new(upstream: Upstream, lifecycle: Lifecycle) -> Arc<Self> {
+        Arc::new(Self { upstream, lifecycle, state: Mutex::default() })
+    }
+
+    /// Whether any instance answered the last probe; `None` without a recent one. Starts the next probe if it is due.
+    pub fn answers(self: &Arc<Self>) -> Option<bool> {
+        let mut state = self.state.lock();
+        let last = state.last;
+        let is_due = !state.is_in_flight && last.is_none_or(|(at, _)| at.elapsed() >= INTERVAL);
+        state.is_in_flight |= is_due;
+        drop(state);
+        if is_due {
+            self.lifecycle.spawn("upstream probe", self.clone().probe());
+        }
+        last.filter(|(at, _)| at.elapsed() < RESULT_TTL).map(|(_, answers)| answers)
+    }
+
+    async fn probe(self: Arc<Self>) {
+        let instances = 0..self.upstream.instances().len() as u64;
+        let probes: FuturesUnordered<_> = instances.map(|index| self.probe_at(Affinity(index))).collect();
+        let any = timeout(TIMEOUT, probes.any(std::future::ready));
+        let answers = self.lifecycle.token().run_until_cancelled(any).await == Some(Ok(true));
+        *self.state.lock() = State { last: Some((Instant::now(), answers)), is_in_flight: false };
+    }
+
+    async fn probe_at(&self, instance: Affinity) -> bool {
+        let mut request = Request::new(RequestBody::default());
+        *request.uri_mut() = Uri::from_static("/livez");
+        request.headers_mut().insert(USER_AGENT, Role::Proof.user_agent());
+        let response = self.upstream.forward(request, instance).await;
+        response.is_ok_and(|response| !response.status().is_server_error())
+    }
+}

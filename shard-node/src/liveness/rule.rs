@@ -1,0 +1,234 @@
+//! Decides from feed reports whether a mirror is stale.
+
+use std::time::Duration;
+
+use weir_core::{History, ResourceVersion};
+use weir_proto::liveness::{FeedPhase, FeedReport};
+
+/// A mirror is stale after this long without a working watch, counted while the apiserver answers.
+const STALE_AFTER: Duration = Duration::from_secs(10);
+/// The same while the mirror loads or a feed is about to have a working watch. With the delay of reports, clients' watches end within 15 s.
+const STALE_AT_THE_LATEST: Duration = Duration::from_secs(13);
+/// A stale mirror serves again below this age. The gap to [`STALE_AFTER`] keeps a lagging mirror from flapping.
+const RECOVERED_BELOW: Duration = Duration::from_secs(5);
+/// How long a shard may have no node: enough to reconnect, and short enough for watches to end within 10 s.
+const MISSING_SHARD_LIMIT: Duration = Duration::from_secs(5);
+/// How long a subscriber stays with a failing feed. The next feed's watch then works before [`STALE_AT_THE_LATEST`].
+const LEAVE_AFTER: Duration = Duration::from_secs(4);
+/// The age that a healthy mirror can have, because reports and frontiers are sent periodically.
+const NORMAL_AGE: Duration = Duration::from_secs(2);
+/// The same while the feed renews its watch, which takes 5 s to work on a quiet resource.
+const RENEWAL_AGE: Duration = Duration::from_secs(7);
+/// The most that one observation counts toward staleness. A process that was paused has to observe before it decides.
+const LONGEST_STEP: Duration = Duration::from_secs(1);
+
+/// Whether a mirror may serve.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Health {
+    /// It serves.
+    #[default]
+    Live,
+    /// It is not being updated, but the apiserver has nothing better to offer yet. It serves with a warning.
+    Outdated {
+        /// The time since it was last known to be current.
+        age: Duration,
+    },
+    /// It does not serve: its watches end and its reads pass through.
+    Stale,
+}
+
+/// What a mirror holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Content {
+    /// Some shard has no node.
+    MissingShard,
+    /// Some shard waits for a list.
+    Empty,
+    /// Every shard has reached this position.
+    At(History, ResourceVersion),
+}
+
+/// The state of a mirror and its feeds at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Observation<'a> {
+    /// What the mirror holds.
+    pub content: Content,
+    /// The reports of its feeds, with `since_working` as of this moment.
+    pub feeds: &'a [FeedReport],
+    /// Whether a node of an earlier release, which does not report, may run a feed. Such a feed is assumed to work.
+    pub has_unreported_feed: bool,
+    /// Whether the apiserver answers other requests; `None` if that is not known.
+    pub upstream_answers: Option<bool>,
+}
+
+/// The liveness rule for one mirror.
+#[derive(Debug, Default)]
+pub struct Liveness {
+    /// The time since the mirror was last known to be current, or since observation began.
+    age: Duration,
+    /// The part of `age` in which the apiserver answered. It runs backward while the apiserver does not, so feeds get their
+    /// full time after an outage, while a single lost probe costs little.
+    overdue: Duration,
+    missing_for: Duration,
+    /// Reported positions that the mirror has not reached: one per feed and observation, for [`STALE_AFTER`] at most.
+    pending: Vec<Checkpoint>,
+    was_confirmed: bool,
+    was_loaded: bool,
+    is_stale: bool,
+    /// The last error of a feed while the mirror was aging.
+    error: Option<String>,
+}
+
+/// A position at which a feed had a working watch `age` ago.
+#[derive(Clone, Copy, Debug)]
+struct Checkpoint {
+    age: Duration,
+    history: History,
+    position: ResourceVersion,
+}
+
+// === impl Liveness ===
+
+impl Liveness {
+    /// Applies the rule. `elapsed` is the time since the previous call; call it several times a second.
+    pub fn observe(&mut self, elapsed: Duration, seen: &Observation<'_>) -> Health {
+        self.pass_time(elapsed, seen);
+        self.confirm(seen);
+        self.overdue = self.overdue.min(self.age).min(STALE_AT_THE_LATEST);
+        let error = seen.feeds.iter().find_map(|feed| feed.error.clone());
+        self.error = error.or(self.error.take().filter(|_| self.age >= NORMAL_AGE));
+        self.is_stale = self.missing_for >= MISSING_SHARD_LIMIT
+            || if self.is_stale { !self.may_serve_again(seen) } else { self.has_expired(seen) };
+        let is_cut_off = seen.upstream_answers == Some(false) && self.age >= NORMAL_AGE;
+        if self.is_stale {
+            Health::Stale
+        } else if is_cut_off || self.age >= STALE_AFTER {
+            Health::Outdated { age: self.age }
+        } else {
+            Health::Live
+        }
+    }
+
+    /// Applies the rule to the one feed that a subscriber follows. Returns whether the subscriber should try another.
+    pub fn should_leave(
+        &mut self,
+        elapsed: Duration,
+        feed: &FeedReport,
+        upstream_answers: Option<bool>,
+    ) -> bool {
+        let seen = Observation {
+            content: Content::At(feed.history, feed.position.unwrap_or_default()),
+            feeds: std::slice::from_ref(feed),
+            has_unreported_feed: false,
+            upstream_answers,
+        };
+        self.observe(elapsed, &seen);
+        let limit = match feed.phase {
+            // Another feed would have to start the same list again.
+            FeedPhase::Working | FeedPhase::Listing => return false,
+            FeedPhase::Failing => LEAVE_AFTER,
+            FeedPhase::Connecting | FeedPhase::Opening => STALE_AFTER,
+        };
+        upstream_answers == Some(true) && self.overdue >= limit
+    }
+
+    /// Whether the next observation has to say if the apiserver answers. A healthy mirror causes no probes.
+    pub fn needs_probe(&self) -> bool {
+        self.age >= if self.error.is_some() { NORMAL_AGE } else { RENEWAL_AGE }
+    }
+
+    /// Why the mirror is not confirmed, for the log.
+    pub fn cause(&self, seen: &Observation<'_>) -> &str {
+        if seen.content == Content::MissingShard {
+            "no node holds one of its shards"
+        } else if seen.has_feed(FeedPhase::Working) {
+            "a feed works, but its events do not reach this process"
+        } else if let Some(error) = &self.error {
+            error
+        } else if seen.has_feed(FeedPhase::Listing) {
+            "the feed is listing"
+        } else if seen.feeds.is_empty() {
+            "no shard node reports a feed"
+        } else {
+            "the apiserver does not respond to the feed, or ends its watches at once"
+        }
+    }
+
+    fn pass_time(&mut self, elapsed: Duration, seen: &Observation<'_>) {
+        self.age = self.age.saturating_add(elapsed);
+        self.pending.iter_mut().for_each(|checkpoint| checkpoint.age += elapsed);
+        let step = elapsed.min(LONGEST_STEP);
+        self.overdue = match seen.upstream_answers {
+            Some(false) => self.overdue.saturating_sub(step),
+            Some(true) | None => self.overdue + step,
+        };
+        self.missing_for = match seen.content {
+            Content::MissingShard => self.missing_for + step,
+            Content::Empty | Content::At(..) => Duration::ZERO,
+        };
+    }
+
+    /// Lowers the age to that of the newest checkpoint that the mirror has reached.
+    fn confirm(&mut self, seen: &Observation<'_>) {
+        let has_content = matches!(seen.content, Content::At(..));
+        self.was_loaded |= has_content;
+        self.pending.extend(seen.feeds.iter().filter_map(Checkpoint::of));
+        let reached = self.pending.iter().filter(|checkpoint| checkpoint.is_reached_by(seen.content));
+        if let Some(age) = reached.map(|checkpoint| checkpoint.age).min() {
+            // A proxy that starts may find a mirror that has been aging on the nodes for long.
+            if !std::mem::replace(&mut self.was_confirmed, true) {
+                self.age = age;
+                self.overdue = age;
+            }
+            self.age = self.age.min(age);
+        }
+        // The first list may take any time, as long as pages arrive and it has not failed.
+        let is_listing = |feed: &FeedReport| feed.phase == FeedPhase::Listing && feed.error.is_none();
+        let is_loading = !self.was_loaded && seen.feeds.iter().any(is_listing);
+        if is_loading || (seen.has_unreported_feed && (has_content || !self.was_loaded)) {
+            self.age = Duration::ZERO;
+        }
+        let useful_below = self.age.min(STALE_AFTER);
+        self.pending.retain(|checkpoint| checkpoint.age < useful_below);
+    }
+
+    fn has_expired(&self, seen: &Observation<'_>) -> bool {
+        let limit = if !self.was_loaded && self.error.is_some() {
+            // The first list has failed, and watches are waiting for it.
+            NORMAL_AGE
+        } else if !self.was_loaded || seen.has_feed(FeedPhase::Opening) || seen.has_feed(FeedPhase::Listing) {
+            STALE_AT_THE_LATEST
+        } else {
+            STALE_AFTER
+        };
+        seen.upstream_answers == Some(true) && self.overdue >= limit
+    }
+
+    fn may_serve_again(&self, seen: &Observation<'_>) -> bool {
+        let is_cut_off = seen.upstream_answers == Some(false) && self.overdue < STALE_AFTER;
+        matches!(seen.content, Content::At(..)) && (self.age < RECOVERED_BELOW || is_cut_off)
+    }
+}
+
+// === impl Observation ===
+
+impl Observation<'_> {
+    fn has_feed(&self, phase: FeedPhase) -> bool {
+        self.feeds.iter().any(|feed| feed.phase == phase)
+    }
+}
+
+// === impl Checkpoint ===
+
+impl Checkpoint {
+    fn of(feed: &FeedReport) -> Option<Self> {
+        Some(Self { age: feed.since_working?, history: feed.history, position: feed.position? })
+    }
+
+    fn is_reached_by(&self, content: Content) -> bool {
+        matches!(content, Content::At(history, frontier) if history == self.history && frontier >= self.position)
+    }
+}
+
+#[cfg(test)]
+mod tests;

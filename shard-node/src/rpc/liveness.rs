@@ -1,0 +1,26 @@
+//! The gRPC service that reports whether the feeds of this process work.
+
+use std::sync::Arc;
+
+use tonic::{Request, Response, Status};
+use weir_proto::liveness::ReportRequest;
+use weir_proto::wire;
+
+use super::access::{self, Method};
+use crate::feeds::Feeds;
+
+/// Reports on the feeds of this process.
+#[derive(Debug)]
+pub struct LivenessService(pub Arc<Feeds>);
+
+#[tonic::async_trait]
+impl wire::liveness_server::Liveness for LivenessService {
+    async fn report(
+        &self,
+        request: Request<wire::ReportRequest>,
+    ) -> Result<Response<wire::FeedReports>, Status> {
+        access::check(request.extensions(), Method::Read)?;
+        ReportRequest::try_from(request.into_inner())?;
+        Ok(Response::new(self.0.reports().into()))
+    }
+}

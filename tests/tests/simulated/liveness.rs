@@ -1,0 +1,110 @@
+//! The liveness rule as clients see it, in paused time: feeds that fail for ever, and an apiserver that nobody reaches.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use weir_sim::{Fits, InstanceHandle, Sim, User};
+
+use crate::client::header;
+use crate::stream::Event;
+use crate::world::{WEIR, World};
+
+const MAPS: &str = "/api/v1/configmaps?resourceVersion=0";
+const HALF: &str = "shardSelector=shardRange(object.metadata.uid,%270x0%27,%270x8000000000000000%27)";
+
+fn instances(sim: &Sim) -> [InstanceHandle; 2] {
+    [0, 1].map(|index| sim.instance(index))
+}
+
+async fn start(seed: u64) -> World {
+    let world = World::with(seed, |settings| settings.mirrors = vec!["configmaps"]).await;
+    world.create("team-0", "before");
+    world.settled(&world.collection("configmaps")).await;
+    world
+}
+
+/// Breaks the feed with `fault`, and checks that an open watch ends cleanly in time and that reads pass through.
+async fn assert_becomes_stale(world: &World, fault: impl Fn(&InstanceHandle)) {
+    let path = format!("/api/v1/configmaps?watch=1&resourceVersion={}", world.head());
+    let watch = world.client.watch(&path).await.mirrored();
+    for instance in instances(&world.sim) {
+        fault(&instance);
+        instance.cut_streams();
+    }
+    let broken = Instant::now();
+    world.create("team-0", "missed");
+    assert_eq!(watch.rest().await, [Event::End]);
+    assert!((10..15).contains(&broken.elapsed().as_secs()), "ended after {:?}", broken.elapsed());
+    assert_eq!(world.mirrors.stale(), 1);
+    let list = world.client.get(MAPS).await;
+    assert_eq!(list.answered_by(), "passed; freshness");
+    assert!(list.text().contains("\"missed\""));
+    for query in ["", "&watch=1"] {
+        world.client.get(&format!("{MAPS}{query}&{HALF}")).await.refused(429, "TooManyRequests");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mirror_whose_credentials_are_rejected_passes_through_and_returns_by_itself() {
+    let world = start(451).await;
+    let resume = format!("/api/v1/configmaps?watch=1&resourceVersion={}", world.head());
+    assert_becomes_stale(&world, |_| world.sim.with_users(|users| users.revoke(WEIR))).await;
+    let mut resumed = world.client.watch(&resume).await;
+    assert_eq!(resumed.answered_by(), "passed; freshness");
+    assert_eq!(resumed.change().await.version.rv, world.head());
+    world.sim.with_users(|users| users.set(WEIR, User::admin("weir")));
+    sleep(Duration::from_secs(40)).await;
+    let list = world.client.get(MAPS).await.mirrored();
+    assert!(list.text().contains("\"missed\"") && !list.headers.contains_key("warning"));
+    assert_eq!(world.mirrors.stale(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn watches_that_are_accepted_and_then_fail_do_not_keep_a_mirror_live() {
+    let world = start(452).await;
+    let maps = world.sim.resource("configmaps").unwrap();
+    assert_becomes_stale(&world, |instance| instance.fail_with(maps, u32::MAX, (500, 0))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_retry_after_does_not_keep_a_mirror_live() {
+    let world = start(453).await;
+    let maps = world.sim.resource("configmaps").unwrap();
+    assert_becomes_stale(&world, |instance| instance.fail_with(maps, u32::MAX, (429, 30))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn while_nobody_reaches_the_apiserver_reads_go_on_with_their_age() {
+    let world = start(454).await;
+    assert!(!world.client.get(MAPS).await.mirrored().headers.contains_key("warning"));
+    world.kill(0);
+    world.kill(1);
+    sleep(Duration::from_secs(40)).await;
+    let list = world.client.get(MAPS).await.mirrored();
+    let warning = header(&list.headers, "warning");
+    let age =
+        warning.strip_prefix("299 - ").and_then(|text| text.split(' ').find_map(|word| word.parse().ok()));
+    assert!(age.is_some_and(|age: u32| (39..45).contains(&age)), "{warning}");
+    assert_eq!(world.mirrors.stale(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn watches_that_wait_for_a_first_list_that_fails_pass_through() {
+    let world = World::with(455, |settings| settings.mirrors = Vec::new()).await;
+    let maps = world.sim.resource("configmaps").unwrap();
+    for instance in instances(&world.sim) {
+        instance.refuse(Fits::both("list", maps), u32::MAX, 500);
+    }
+    let mut watch = world.client.watch(&format!("{MAPS}&watch=1")).await;
+    assert_eq!(watch.answered_by(), "passed; mirror is loading");
+    watch.change().await;
+    world.client.get(&format!("{MAPS}&watch=1&{HALF}")).await.refused(429, "TooManyRequests");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shard_selector_gets_429_while_the_feed_cannot_start() {
+    let world = World::with(456, |settings| settings.mirrors = Vec::new()).await;
+    world.sim.with_users(|users| users.revoke(WEIR));
+    world.client.get(&format!("{MAPS}&{HALF}")).await.refused(429, "TooManyRequests");
+    assert_eq!(world.client.watch(&format!("{MAPS}&watch=1")).await.answered_by(), "passed; not mirrored");
+}
