@@ -17,6 +17,8 @@ use crate::reached::Reached;
 #[derive(Debug)]
 pub(crate) struct Feed {
     pub(crate) ring: Ring,
+    /// Whether it reads nothing until it is repaired.
+    pub(crate) has_failed: bool,
     source: SourceId,
     /// Which of upstream's histories it has verified.
     epoch: usize,
@@ -55,6 +57,7 @@ impl Feed {
     pub(crate) fn new(index: usize, bounds: RingBounds) -> Self {
         Self {
             ring: Ring::new(bounds),
+            has_failed: false,
             source: SourceId(1 + index as u64),
             epoch: 0,
             slowness: if index == 0 { 0.7 } else { 0.99 },
@@ -67,6 +70,9 @@ impl Feed {
 
     /// One step of reading. False when there was nothing to read.
     pub(crate) fn read(&mut self, reading: &mut Reading<'_>) -> bool {
+        if self.has_failed {
+            return false;
+        }
         let missed = self.ring.wanted().history;
         if self.epoch != reading.epoch && missed.is_none() && reading.rng.random_bool(self.slowness) {
             // Its connection is lost, and it takes a while to find another.
@@ -93,6 +99,12 @@ impl Feed {
         self.listing = None;
         self.backfill = None;
         self.ring.disconnect();
+    }
+
+    /// The connection is lost, and no other one works.
+    pub(crate) fn fail(&mut self) {
+        self.reconnect();
+        self.has_failed = true;
     }
 
     /// The log behind the main watch is gone at every instance.

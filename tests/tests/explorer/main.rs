@@ -8,6 +8,7 @@ mod feed;
 mod harm;
 mod judge;
 mod line;
+mod liveness;
 mod proxy;
 mod reached;
 mod rest;
@@ -18,6 +19,7 @@ mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use liveness::Failing;
 use reached::Reached;
 use world::World;
 
@@ -51,6 +53,26 @@ fn many_seeds() {
 #[test]
 fn one_seed() {
     run(from_environment("WEIR_SEED").unwrap_or(0));
+}
+
+fn run_failing(seed: u64, step: usize) {
+    let failing = if step.is_multiple_of(2) { Failing::First } else { Failing::All };
+    let run = catch_unwind(AssertUnwindSafe(|| World::new(seed).run_failing(failing, step)));
+    assert!(run.is_ok(), "seed {seed}, {failing:?} failing from step {step}");
+}
+
+#[test]
+fn feeds_that_fail_for_ever_at_any_step_leave_no_mirror_silently_stale() {
+    let count = from_environment("WEIR_SEEDS").unwrap_or(SEEDS);
+    for seed in 0..count / 10 {
+        run_failing(seed, seed as usize * 37);
+    }
+    // Every step of a few short runs with two feeds.
+    let steps_of = |seed| Some(World::new(seed).settings).filter(|run| run.feeds > 1 && run.steps < 150);
+    let short = (0..).filter_map(|seed| Some((seed, steps_of(seed)?.steps)));
+    for (seed, steps) in short.take(count.div_ceil(SEEDS) as usize) {
+        (0..steps).for_each(|step| run_failing(seed, step));
+    }
 }
 
 /// The explorer would find nothing if its runs were empty.

@@ -31,7 +31,7 @@ impl World {
     }
 
     /// Everybody once. False when nobody had anything to do.
-    fn round(&mut self) -> bool {
+    pub(crate) fn round(&mut self) -> bool {
         let mut is_news = false;
         for feed in 0..self.feeds.len() {
             is_news |= self.read_from(feed);

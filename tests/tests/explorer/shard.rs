@@ -23,7 +23,7 @@ pub(crate) struct Shard {
     pub(crate) number: NodeIndex,
     id: SubscriberId,
     /// Which feed it subscribes to; `None` if to all.
-    feed: Option<usize>,
+    pub(crate) feed: Option<usize>,
     /// Whether it is subscribed, by feed.
     subscribed: Vec<bool>,
 }

@@ -82,13 +82,18 @@ impl World {
         for _ in 0..self.settings.steps {
             self.step();
         }
+        self.finish()
+    }
+
+    /// Comes to rest and judges.
+    pub(crate) fn finish(mut self) -> Reached {
         self.come_to_rest();
         self.judge_the_open();
         self.everybody_leaves();
         self.reached
     }
 
-    fn step(&mut self) {
+    pub(crate) fn step(&mut self) {
         if self.rng.random_range(0..100) < self.settings.harm {
             return self.disturb();
         }
@@ -130,7 +135,7 @@ impl World {
 
     // --- upstream and feeds
 
-    fn write(&mut self) {
+    pub(crate) fn write(&mut self) {
         for _ in 0..self.rng.random_range(1..4) {
             let pod = self.draw_pod();
             let Some(upstream) = self.histories.last_mut() else { return };

@@ -1,0 +1,118 @@
+//! Runs in which feeds fail for ever at a chosen step. Within 15 s every proxy is either current or stale, and when the feeds
+//! are repaired the run has to end as complete as any other.
+
+use std::time::Duration;
+
+use weir_core::History;
+use weir_shard_node::liveness::{Content, FeedPhase, FeedReport, Health, Liveness, Observation};
+
+use crate::feed::Feed;
+use crate::world::World;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// The time in which clients' watches have to end.
+const LIMIT_SECONDS: u32 = 15;
+
+/// Rounds in a second at most. Requests that only a failed feed could satisfy never come to rest.
+const ROUNDS: usize = 300;
+
+/// Which feeds fail.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Failing {
+    First,
+    All,
+}
+
+/// The liveness rule of every subscriber and proxy.
+struct Rules {
+    subscribers: Vec<Liveness>,
+    proxies: Vec<Liveness>,
+    /// The time since the feeds failed.
+    failed_for: Duration,
+}
+
+// === impl World ===
+
+impl World {
+    /// Runs with feeds that fail before step `at`.
+    pub(crate) fn run_failing(mut self, failing: Failing, at: usize) {
+        let count = match failing {
+            Failing::First => 1,
+            Failing::All => self.feeds.len(),
+        };
+        let at = at % self.settings.steps;
+        for step in 0..self.settings.steps {
+            if step == at {
+                self.feeds[..count].iter_mut().for_each(Feed::fail);
+            }
+            self.step();
+        }
+        self.mend_everything();
+        let mut rules = Rules {
+            subscribers: self.shards.iter().map(|_| Liveness::default()).collect(),
+            proxies: self.proxies.iter().map(|_| Liveness::default()).collect(),
+            failed_for: Duration::ZERO,
+        };
+        let expected = if count < self.feeds.len() { Health::Live } else { Health::Stale };
+        self.assert_becomes(expected, &mut rules);
+        self.feeds.iter_mut().for_each(|feed| feed.has_failed = false);
+        self.assert_becomes(Health::Live, &mut rules);
+        self.finish();
+    }
+
+    fn assert_becomes(&mut self, expected: Health, rules: &mut Rules) {
+        let health = (0..LIMIT_SECONDS).map(|_| self.pass_second(rules)).last().unwrap_or_default();
+        assert_eq!(health, vec![expected; self.proxies.len()]);
+        let revision = self.histories[self.histories.len() - 1].revision();
+        for proxy in &self.proxies {
+            assert_eq!(proxy.merges.frontier() == revision, expected == Health::Live, "{:?}", self.settings);
+        }
+    }
+
+    /// Writes, delivers what can be delivered, and applies the rule. Returns the health of each proxy's mirror.
+    fn pass_second(&mut self, rules: &mut Rules) -> Vec<Health> {
+        self.write();
+        self.now += SECOND;
+        self.feeds.iter_mut().for_each(|feed| feed.ring.pass_time(self.now));
+        for _ in 0..ROUNDS {
+            if !self.round() {
+                break;
+            }
+        }
+        rules.failed_for += SECOND;
+        let feeds: Vec<_> = self.feeds.iter().map(|feed| report(feed, rules.failed_for)).collect();
+        for (shard, rule) in self.shards.iter_mut().zip(&mut rules.subscribers) {
+            let Some(own) = shard.feed else { continue };
+            if rule.should_leave(SECOND, &feeds[own], Some(true)) {
+                shard.go_to((own + 1) % feeds.len(), &mut self.feeds, &mut self.reached);
+                *rule = Liveness::default();
+            }
+        }
+        let observe = |(proxy, rule): (&crate::proxy::Proxy, &mut Liveness)| {
+            let content = content(proxy.merges.history(), proxy.merges.frontier());
+            let seen = Observation {
+                content,
+                feeds: &feeds,
+                has_unreported_feed: false,
+                upstream_answers: Some(true),
+            };
+            rule.observe(SECOND, &seen)
+        };
+        self.proxies.iter().zip(&mut rules.proxies).map(observe).collect()
+    }
+}
+
+fn content(history: History, frontier: weir_core::ResourceVersion) -> Content {
+    if frontier.is_zero() { Content::Empty } else { Content::At(history, frontier) }
+}
+
+fn report(feed: &Feed, failed_for: Duration) -> FeedReport {
+    let position = feed.ring.position();
+    let (phase, since_working) = match position {
+        _ if feed.has_failed => (FeedPhase::Failing, Some(failed_for)),
+        Some(_) => (FeedPhase::Working, Some(Duration::ZERO)),
+        None => (FeedPhase::Connecting, None),
+    };
+    FeedReport { phase, history: feed.ring.history(), position, since_working, error: None }
+}
