@@ -232,8 +232,12 @@ impl Follower {
     /// All nodes as feeds of this mirror, the most wanted first, the doubtful ones last.
     fn order(&self, preferred: Option<&NodeAddress>) -> Vec<NodeAddress> {
         let mut order = self.nodes.order(&self.mirror);
+        // A feed that has just begun a list works, whatever it last reported. Another feed would list again.
+        let is_listing = |address: &NodeAddress| self.takes_lists && preferred == Some(address);
         // The sort is stable.
-        order.sort_by_key(|address| (self.is_doubtful(address), preferred != Some(address)));
+        order.sort_by_key(|address| {
+            (!is_listing(address) && self.is_doubtful(address), preferred != Some(address))
+        });
         order
     }
 
