@@ -7,6 +7,7 @@
 
 mod access;
 mod addresses;
+mod availability;
 mod connection;
 mod dial;
 mod error;
@@ -23,6 +24,7 @@ mod traffic;
 mod upstream;
 mod wire;
 
+pub use availability::InstanceEvent;
 pub use connection::{Connection, Protocol, Role};
 pub use error::{BoxError, ConnectError, FailureKind, ForwardError, LoadError, SendError};
 pub use forward::{Affinity, ForwardedBody, RequestBody, ReviewAnswer};

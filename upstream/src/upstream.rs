@@ -3,18 +3,20 @@
 
 use std::{
     fmt,
-    sync::{Arc, Weak},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
 use arc_swap::ArcSwap;
 use http::Uri;
+use tokio::sync::broadcast;
 use tracing::{info, warn};
 use weir_daemon::Lifecycle;
 
 use crate::{
     access::Access,
     addresses::Target,
+    availability::{self, InstanceEvent},
     error::{ForwardError, LoadError},
     forward::Affinity,
     instance::Instance,
@@ -26,6 +28,9 @@ use crate::{
 
 /// How often the addresses of the server are looked up again.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(30);
+
+/// Instance events that a subscriber may fall behind by; it is then told that it has lagged.
+const INSTANCE_EVENTS: usize = 8;
 
 /// Where upstream is and how weir is let in.
 #[derive(Clone, Debug)]
@@ -44,6 +49,7 @@ struct Shared {
     instances: ArcSwap<Vec<Arc<Instance>>>,
     access: Arc<Access>,
     credentials: Credentials,
+    instance_events: OnceLock<broadcast::Sender<InstanceEvent>>,
     replay_budget: ReplayBudget,
     lifecycle: Lifecycle,
 }
@@ -68,6 +74,7 @@ impl Upstream {
             instances: ArcSwap::default(),
             access,
             credentials: Credentials::default(),
+            instance_events: OnceLock::new(),
             replay_budget: ReplayBudget::default(),
             lifecycle: lifecycle.clone(),
         }));
@@ -95,6 +102,21 @@ impl Upstream {
             ForwardError::Broken(_) | ForwardError::Timeout => self.is_suspect(),
             ForwardError::Malformed(_) | ForwardError::Answer(_) => false,
         }
+    }
+
+    /// Subscribes to restarts of instances. The first call starts a monitor that runs until the process stops. A
+    /// single instance is not monitored.
+    pub fn instance_events(&self) -> broadcast::Receiver<InstanceEvent> {
+        let start = || {
+            let events = broadcast::Sender::new(INSTANCE_EVENTS);
+            let monitor = Box::pin(availability::monitor(self.clone(), events.clone()));
+            let stop = self.0.lifecycle.token().clone();
+            self.0.lifecycle.spawn("upstream availability", async move {
+                stop.run_until_cancelled(monitor).await;
+            });
+            events
+        };
+        self.0.instance_events.get_or_init(start).subscribe()
     }
 
     /// Whether every instance has recently failed to connect, or responds to nothing.
