@@ -16,6 +16,7 @@ use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
@@ -41,6 +42,7 @@ pub struct Handle {
     addr: SocketAddr,
     tasks: TaskTracker,
     guard: DropGuard,
+    go_away: watch::Sender<()>,
 }
 
 /// The limits of upstream's HTTP/2 server.
@@ -53,6 +55,11 @@ impl Handle {
     /// Where it listens.
     pub fn addr(&self) -> SocketAddr {
         self.addr
+    }
+
+    /// Sends GOAWAY on every open connection, as `--goaway-chance` does. Requests in flight go on, watches too.
+    pub fn go_away(&self) {
+        self.go_away.send_replace(());
     }
 
     /// Stops listening, cuts all connections and waits until every task is out.
@@ -79,15 +86,17 @@ impl Sim {
         let addr = listener.local_addr()?;
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
+        let go_away = watch::Sender::new(());
         let server = Server {
             sim: self.clone(),
             id: InstanceId(instance),
             tls: listen.tls.map(TlsAcceptor::from),
             tasks: tasks.clone(),
+            go_away: go_away.clone(),
             stop: stop.clone(),
         };
         tasks.spawn(server.run(listener));
-        Ok(Handle { addr, tasks, guard: stop.drop_guard() })
+        Ok(Handle { addr, tasks, guard: stop.drop_guard(), go_away })
     }
 }
 
@@ -96,6 +105,7 @@ struct Server {
     sim: Sim,
     id: InstanceId,
     tls: Option<TlsAcceptor>,
+    go_away: watch::Sender<()>,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -163,7 +173,16 @@ impl Server {
             }
             exchange::answer(sim.clone(), id, request)
         });
-        if let Err(error) = builder.serve_connection(TokioIo::new(stream), service).await {
+        let mut go_away = self.go_away.subscribe();
+        let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
+        let served = tokio::select! {
+            served = connection.as_mut() => served,
+            _ = go_away.changed() => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
+        };
+        if let Err(error) = served {
             debug!(error, "connection ended");
         }
     }
