@@ -8,6 +8,7 @@
 
 pub mod encoded;
 mod error;
+pub mod extensions;
 pub mod feed;
 mod hello;
 mod interest;

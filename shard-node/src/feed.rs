@@ -3,6 +3,7 @@
 //! [`list`] and [`watch`], with what late subscribers need beside the main watch; and [`verify`] asks on every new connection whether upstream's history is still the same.
 
 mod beside;
+pub mod consistency;
 pub mod describe;
 mod events;
 mod facts;
@@ -12,6 +13,7 @@ pub(crate) mod health;
 pub mod list;
 pub mod metrics;
 mod pacing;
+mod page_retry;
 pub mod plan;
 pub mod prove;
 mod question;
@@ -19,6 +21,7 @@ pub mod reader;
 mod recent;
 mod registration;
 pub mod request;
+mod restarts;
 pub mod ring;
 pub mod scope;
 pub mod subscription;

@@ -1,7 +1,7 @@
 //! The feeds that run in this process: one for each mirror that somebody subscribes to here, whoever it is. A feed starts
 //! with its first subscriber and ends when it has had none for a while, or when there is nothing to read any more.
 //!
-//! A feed reads upstream and nothing else. It never asks another feed, so nodes that see each other as the feed of a mirror
+//! A feed reads its content from upstream only. It never asks another feed, so nodes that see each other as the feed of a mirror
 //! do not wait for each other.
 
 mod metrics;
@@ -27,6 +27,7 @@ use weir_upstream::Upstream;
 pub use metrics::FeedsMetrics;
 pub use subscription::{FeedLost, LocalSubscription, Said};
 
+use crate::feed::consistency::Replicas;
 use crate::feed::handle::FeedHandle;
 use crate::feed::health::error_chain;
 use crate::feed::metrics::FeedMetrics;
@@ -90,6 +91,7 @@ pub struct Feeds {
     metrics: (FeedMetrics, FeedsMetrics),
     idle_limit: Duration,
     tick: Option<TickNamespace>,
+    replicas: Option<Arc<dyn Replicas>>,
     feeds: Mutex<HashMap<MirrorId, watch::Sender<State>>>,
 }
 
@@ -106,6 +108,7 @@ impl Feeds {
             metrics,
             idle_limit: IDLE_LIMIT,
             tick: None,
+            replicas: None,
             feeds: Mutex::default(),
         }
     }
@@ -120,6 +123,12 @@ impl Feeds {
     #[must_use]
     pub fn ticking_in(self, tick: Option<TickNamespace>) -> Self {
         Self { tick, ..self }
+    }
+
+    /// Feeds compare these replicas with upstream.
+    #[must_use]
+    pub(crate) fn with_replicas(self, replicas: Arc<dyn Replicas>) -> Self {
+        Self { replicas: Some(replicas), ..self }
     }
 
     /// Where feeds read.
@@ -220,6 +229,9 @@ impl Feeds {
         let tick = self.tick.as_ref().and_then(|namespace| Tick::of(&spec, namespace, &counters));
         let (questions, asking) = prove::questions(tick);
         let handle = Arc::new(FeedHandle::new(questions).counted_by(counters));
+        if let Some(replicas) = &self.replicas {
+            handle.consistency().add_replicas(replicas.clone());
+        }
         let running = Arc::new(RunningFeed { spec, handle });
         self.set(id, State::Running(running.clone()));
         info!(resource = %id, "feed started");

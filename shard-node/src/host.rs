@@ -7,6 +7,7 @@
 mod holding;
 pub mod hosted;
 pub mod metrics;
+mod replicas;
 mod starting;
 
 use std::collections::HashMap;
@@ -30,6 +31,7 @@ use weir_upstream::Upstream;
 pub use hosted::Hosted;
 pub use metrics::HostMetrics;
 
+use self::replicas::NodeReplicas;
 use crate::feed::tick::TickNamespace;
 use crate::feeds::Feeds;
 use crate::memory::{AbandonedMirrors, Admission, Refused};
@@ -118,10 +120,10 @@ impl Host {
         let HostParts { upstream, lifecycle, members, dialer, own, slots, .. } = parts;
         let HostParts { bounds, policy, idle, limits, metrics, tick, .. } = parts;
         let counters = (metrics.feed.clone(), metrics.feeds.clone());
-        let feeds = Arc::new(Feeds::new(upstream, lifecycle.clone(), counters).ticking_in(tick));
+        let feeds = Feeds::new(upstream, lifecycle.clone(), counters).ticking_in(tick);
         let nodes = Arc::new(Nodes::new(own, members, dialer));
         let (started, mirrors) = (Instant::now(), Mutex::default());
-        Arc::new(Self {
+        Arc::new_cyclic(|host| Self {
             lifecycle,
             slots,
             bounds,
@@ -129,7 +131,7 @@ impl Host {
             idle,
             limits,
             metrics,
-            feeds,
+            feeds: Arc::new(feeds.with_replicas(Arc::new(NodeReplicas(host.clone())))),
             nodes,
             started,
             mirrors,

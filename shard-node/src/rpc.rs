@@ -24,15 +24,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tonic::{Request, Response, Status, Streaming};
-use weir_core::message::Unanswered;
+use weir_core::message::{Counted, Unanswered};
 use weir_core::statement::SourceId;
 use weir_core::{MirrorId, SlotSet};
 use weir_daemon::Lifecycle;
+use weir_daemon::peer::Caller;
 use weir_proto::read::{
     Count, CountAnswer, List, ListAnswer, Log, LogAnswer, MirrorWindow, WindowRequest, Windows,
 };
 use weir_proto::wire::shard_server::Shard;
-use weir_proto::{Encoded, wire};
+use weir_proto::{Encoded, extensions, wire};
 
 use self::access::Method;
 use self::bulk::Bulk;
@@ -118,7 +119,11 @@ impl Shard for ShardService {
 
     async fn count(&self, request: Request<wire::Count>) -> Result<Response<wire::CountAnswer>, Status> {
         let caller = access::check(request.extensions(), Method::Read)?;
+        let wants_checksum = extensions::wants_checksum(&request);
         let count = Count::try_from(request.into_inner())?;
+        if wants_checksum {
+            return Ok(self.0.checksum(caller, &count).await);
+        }
         let found = self.0.find(&count.range.mirror, &count.range.slots);
         let counted = match found {
             Ok(hosted) => {
@@ -155,6 +160,26 @@ impl Serving {
             return Err(Unanswered::NotMine);
         }
         self.mirrors.hosted(mirror).ok_or(Unanswered::Empty)
+    }
+
+    /// Responds to a `Count` that requests a checksum. No objects are counted.
+    async fn checksum(&self, caller: Caller, count: &Count) -> Response<wire::CountAnswer> {
+        let checksum = async {
+            let hosted = self.find(&count.range.mirror, &count.range.slots)?;
+            if count.range.slots != hosted.cell.slots() {
+                return Err(Unanswered::NotMine);
+            }
+            let _permit = self.bulk.enter(caller).await;
+            hosted.cell.checksum(count.history, count.at).await
+        };
+        match checksum.await {
+            Ok(checksum) => {
+                let mut response = Response::new((&CountAnswer::Counted(Counted::default())).into());
+                extensions::set_checksum(&mut response, checksum);
+                response
+            }
+            Err(unanswered) => Response::new((&CountAnswer::Unanswered(unanswered)).into()),
+        }
     }
 
     /// What can be answered of the wanted mirrors; of all, where none is named.

@@ -5,11 +5,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::warn;
-use weir_core::message::FeedMessage;
+use weir_core::message::{FeedMessage, Unanswered};
 use weir_core::statement::Gap;
 
+use crate::feed::consistency::{ChecksumQuery, REPLICA_POLL_INTERVAL, ReplicaChecksum, Replicas};
 use crate::feed::handle::FeedHandle;
 use crate::feed::ring::{Next, Standing, SubscriberId};
 use crate::feed::subscription::Subscription;
@@ -18,8 +20,13 @@ use crate::node::cell::{NodeCell, Outline};
 /// How often a quiet window moves with time; its shortest bound is 75 s.
 const TRIM_EVERY: Duration = Duration::from_secs(5);
 
+/// A shard in this process, as a feed compares it with upstream.
+#[derive(Debug)]
+pub(crate) struct LocalReplica(pub(crate) Arc<NodeCell>);
+
 /// Carries messages until the task is dropped. `started` is the zero of the node's clock.
 pub async fn run(feed: Arc<FeedHandle>, node: Arc<NodeCell>, id: SubscriberId, started: Instant) {
+    feed.consistency().add_replicas(Arc::new(LocalReplica(node.clone())));
     let subscription = Subscription::new(feed, id, standing(&node));
     let mut trim = tokio::time::interval(TRIM_EVERY);
     trim.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -67,5 +74,25 @@ async fn take(node: &NodeCell, message: &FeedMessage, started: Instant) -> bool 
         | FeedMessage::Statement(_)
         | FeedMessage::Restored(_)
         | FeedMessage::Written(_) => true,
+    }
+}
+
+// === impl LocalReplica ===
+
+impl Replicas for LocalReplica {
+    fn checksums(&self, query: &ChecksumQuery) -> Vec<BoxFuture<'static, Option<ReplicaChecksum>>> {
+        let cell = self.0.clone();
+        let ChecksumQuery { history, revision, .. } = *query;
+        vec![Box::pin(async move {
+            loop {
+                match cell.checksum(history, revision).await {
+                    Ok(checksum) => {
+                        return Some(ReplicaChecksum { slots: cell.slots(), checksum: Some(checksum) });
+                    }
+                    Err(Unanswered::NotReached { .. }) => tokio::time::sleep(REPLICA_POLL_INTERVAL).await,
+                    Err(_) => return None,
+                }
+            }
+        })]
     }
 }

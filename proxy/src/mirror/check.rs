@@ -100,7 +100,11 @@ impl SelfCheck {
                 () = sleep_until(next_round) => {
                     next_round = self.next_round();
                     self.lead_on().await;
-                    self.ask().await
+                    let sample = self.ask().await;
+                    if !sample.as_ref().is_some_and(|sample| sample.scope == Scope::default()) {
+                        self.compare_whole_mirror().await;
+                    }
+                    sample
                 }
                 suspicion = next_of(&mut self.suspected, reasons_from) => suspicion,
             };
@@ -131,18 +135,32 @@ impl SelfCheck {
             Found::Equal => 0,
             Found::Differs(count) => count,
         };
+        self.record(suspicion.history, suspicion.held.revision(), differing).await;
+    }
+
+    /// Checks a mirror that is too large for one response. The feed compares checksums, so the count that is
+    /// logged is of replicas.
+    async fn compare_whole_mirror(&mut self) {
+        let Some(comparison) = self.mirror.feed().compare().await else { return };
+        if self.mirror.shards().history() == Some(comparison.history) {
+            self.record(comparison.history, comparison.revision, comparison.differing_replicas).await;
+        }
+    }
+
+    /// Counts a result, and rebuilds a mirror that differs.
+    async fn record(&mut self, history: History, at: ResourceVersion, differing: usize) {
+        let resource = &self.mirror.spec().id.resource;
         self.counts.checks.inc();
         if differing == 0 {
             return;
         }
         self.counts.failures.inc();
-        let (resource, at) = (&self.mirror.spec().id.resource, suspicion.held.revision());
         if !self.rebuilds.take() {
             error!(%resource, %at, differing, "mirror differs from upstream again, leaving it for a while");
             return;
         }
         warn!(%resource, %at, differing, "mirror differs from upstream, building it anew");
-        self.rebuild(suspicion.history).await;
+        self.rebuild(history).await;
     }
 
     /// Compares at the mirror's own revision, which is enough where the two are equal, and otherwise at upstream's.

@@ -14,7 +14,8 @@ use weir_core::interest::Scope;
 use weir_core::mirror::MirrorFacts;
 use weir_core::{History, MirrorId, ResourceVersion, rendezvous};
 use weir_proto::feed::{Entry, Proof, Prove};
-use weir_proto::wire;
+use weir_proto::{extensions, wire};
+use weir_shard_node::feed::consistency::Comparison;
 use weir_shard_node::feed::handle::FeedHandle;
 use weir_shard_node::feed::scope::{self, Detail, ScopeContent};
 
@@ -23,6 +24,9 @@ use crate::peers::peer::Peer;
 
 /// How long one node may take to prove something. Callers give up sooner or pass through.
 const PROOF_LIMIT: Duration = Duration::from_secs(3);
+
+/// How long a feed may take to compare a whole mirror. Upstream compacts the revision after about this time.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The feed of a mirror.
 #[derive(Debug)]
@@ -110,6 +114,17 @@ impl Feed {
         }
     }
 
+    /// Compares all keys, uids and revisions of the shards with upstream; `None` if no feed can.
+    pub(crate) async fn compare(&self) -> Option<Comparison> {
+        let comparison = async {
+            match self {
+                Self::Local(feed) => feed.compare().await,
+                Self::Remote(feed) => feed.compare().await,
+            }
+        };
+        tokio::time::timeout(COMPARISON_TIMEOUT, Box::pin(comparison)).await.ok()?
+    }
+
     /// What answers repeat of upstream's, once known.
     pub fn facts(&self) -> watch::Receiver<Option<Arc<MirrorFacts>>> {
         match self {
@@ -146,20 +161,39 @@ impl RemoteFeed {
         self.peers.all().into_iter().filter(|peer| peer.slots().is_some()).collect()
     }
 
-    /// Asks the nodes one after the other until one has a feed and proves it.
-    async fn prove(&self, prove: Prove) -> Option<Proof> {
+    /// The reachable nodes, in the order in which subscribers choose a feed.
+    fn by_preference(&self) -> Vec<Arc<Peer>> {
         let peers = self.reachable();
         let order = rendezvous::order(peers.iter().map(|peer| peer.address().as_str()), &self.id);
-        for address in order {
-            let Some(peer) = peers.iter().find(|peer| peer.address().as_str() == address) else { continue };
-            let Some(answer) = Box::pin(ask(peer, &prove)).await else { continue };
+        let find = |address: &str| peers.iter().find(|peer| peer.address().as_str() == address).cloned();
+        order.into_iter().filter_map(find).collect()
+    }
+
+    /// The comparison of the first node that runs a feed and supports comparisons.
+    async fn compare(&self) -> Option<Comparison> {
+        for peer in self.by_preference() {
+            let Ok(mut client) = peer.feed().await else { continue };
+            let request = extensions::comparison_request(wire::Prove::from(&self.question()));
+            let Ok(response) = client.prove(request).await else { continue };
+            if let Some(report) = extensions::comparison_of(&response) {
+                let revision = ResourceVersion::new(response.get_ref().revision);
+                return Some(Comparison::new(report.history, revision, report.differing_replicas));
+            }
+        }
+        None
+    }
+
+    /// Asks the nodes one after the other until one has a feed and proves it.
+    async fn prove(&self, prove: Prove) -> Option<Proof> {
+        for peer in self.by_preference() {
+            let Some(answer) = Box::pin(ask(&peer, &prove)).await else { continue };
             match Proof::try_from(answer) {
                 Ok(proof) if proof.entries.is_some() == prove.wants_entries => {
                     self.can_tick.store(proof.can_tick, Ordering::Relaxed);
                     return Some(proof);
                 }
                 Ok(_) => return None,
-                Err(error) => debug!(%address, %error, "proof of a node cannot be read"),
+                Err(error) => debug!(address = %peer.address(), %error, "proof of a node cannot be read"),
             }
         }
         None

@@ -1,6 +1,7 @@
 //! What goes beside the main watch on the same connection: the watch that catches up, a backfill for subscribers that are
 //! behind the ring, a list for those that have nothing, and the question whether upstream has come to where a subscriber
-//! already is. One of each at a time; none holds up the main watch, and none that fails ends it.
+//! already is. One of each at a time; none holds up the main watch, and a failure ends it only if
+//! the connection takes no more requests.
 
 mod wanted;
 
@@ -22,13 +23,16 @@ use super::handle::FeedHandle;
 use super::list::{Listed, WholeList};
 use super::prove::{Answered, CATCH_UP_SECONDS};
 use super::ring::{self, Ring, Wanted};
-use super::verify::newest_revision;
+use super::verify::{REVISION_RECHECK, newest_revision};
 use super::watch::Watching;
 
 /// The wait after something beside the main watch came to nothing.
 const PAUSE: Duration = Duration::from_secs(1);
 
 type Answer<T> = Pin<Box<dyn Future<Output = Result<T, ReadError>> + Send>>;
+
+/// A list for late subscribers that is in flight.
+pub(super) type LateList = Answer<Listed>;
 
 /// What goes beside the main watch.
 pub(super) struct Beside {
@@ -39,7 +43,7 @@ pub(super) struct Beside {
     answer: Duration,
     catch_up: Option<CatchUp>,
     backfill: Option<Backfill>,
-    list: Option<Answer<Listed>>,
+    list: Option<LateList>,
     ahead: Option<Answer<Ahead>>,
     /// Nothing is started before.
     not_before: Instant,
@@ -65,10 +69,10 @@ struct CatchUp {
     wanted: ResourceVersion,
 }
 
-/// Upstream's newest revision, asked since a subscriber was ahead of the feed.
+/// Upstream's newest revision, read because a subscriber or the feed seemed to be ahead of it.
 #[derive(Clone, Copy, Debug)]
 struct Ahead {
-    subscriber: ResourceVersion,
+    expected: ResourceVersion,
     revision: ResourceVersion,
 }
 
@@ -114,6 +118,16 @@ impl Beside {
         self.feed.change(Ring::disconnect);
     }
 
+    /// Takes the list for late subscribers, to continue it beside the next connection's watch.
+    pub(super) fn take_late_list(&mut self) -> Option<LateList> {
+        self.list.take()
+    }
+
+    /// Continues a list that began on the previous connection.
+    pub(super) fn continue_late_list(&mut self, list: LateList) {
+        self.list = Some(list);
+    }
+
     /// A second watch catches up from now on. One whose bookmark is still to come may be told of what was written since too, so
     /// it goes on: begun again for everyone who asks, it would never come to its bookmark.
     fn catch_up(&mut self, after: ResourceVersion, wanted: ResourceVersion) {
@@ -130,20 +144,17 @@ impl Beside {
     }
 
     /// What came of a question: upstream's history may have gone back, or somebody wants the feed to come to what it said.
-    pub(super) fn on_answered(&mut self, answered: &Answered) -> Result<(), ReadError> {
+    pub(super) fn on_answered(&mut self, answered: &Answered) {
         if answered.is_refusal() {
             self.feed.counters().refused_questions.inc();
         }
-        let Answered { revision: Some(revision), frontier, catches_up, .. } = *answered else {
-            return Ok(());
-        };
+        let Answered { revision: Some(revision), frontier, catches_up, .. } = *answered else { return };
         if revision < frontier {
-            return Err(ReadError::WentBack { revision, frontier });
+            self.check_revision(frontier, REVISION_RECHECK);
         }
         if catches_up {
             self.catch_up(frontier, revision);
         }
-        Ok(())
     }
 
     /// The second watch has said something. Where its bookmark is not enough, there is another one.
@@ -180,11 +191,12 @@ impl Beside {
                         self.on_caught_up(&statement);
                         return Ok(Turn::Said(statement));
                     }
+                    Err(error) if error.is_connection_closed() => return Err(error),
                     // What the second watch could not bring, the main one brings later.
                     Ok(None) | Err(_) => self.catch_up = None,
                 },
-                said = next_of_backfill(&mut self.backfill, &self.feed) => self.on_backfill(said),
-                listed = answer_of(&mut self.list) => self.on_list(&listed),
+                said = next_of_backfill(&mut self.backfill, &self.feed) => self.on_backfill(said)?,
+                listed = answer_of(&mut self.list) => self.on_list(listed)?,
                 answered = answer_of(&mut self.ahead) => self.on_ahead(answered)?,
             }
         }
@@ -198,19 +210,29 @@ impl Beside {
         if list && self.list.is_none() {
             self.start_list();
         }
-        if let (Some(subscriber), None) = (ahead, &self.ahead) {
-            let (connection, spec, answer) = (self.connection.clone(), self.spec.clone(), self.answer);
-            self.ahead = Some(Box::pin(async move {
-                let revision = within(answer, newest_revision(&connection, &spec)).await??;
-                Ok(Ahead { subscriber, revision })
-            }));
+        if let Some(subscriber) = ahead {
+            self.check_revision(subscriber, Duration::ZERO);
         }
+    }
+
+    /// Checks after `delay` that upstream has reached `expected`, unless such a check is in flight.
+    fn check_revision(&mut self, expected: ResourceVersion, delay: Duration) {
+        if self.ahead.is_some() {
+            return;
+        }
+        let (connection, spec, answer) = (self.connection.clone(), self.spec.clone(), self.answer);
+        self.ahead = Some(Box::pin(async move {
+            tokio::time::sleep(delay).await;
+            let revision = within(answer, newest_revision(&connection, &spec)).await??;
+            Ok(Ahead { expected, revision })
+        }));
     }
 
     fn start_backfill(&mut self, after: ResourceVersion) {
         debug!(resource = %self.spec.id.resource, %after, "backfilling for late subscribers");
         self.feed.change(|ring| ring.begin_backfill(after));
         self.feed.counters().backfills.inc();
+        self.feed.consistency().on_backfill(after, self.feed.position().unwrap_or(after));
         let (connection, spec, answer) = (self.connection.clone(), self.spec.clone(), self.answer);
         let opening = Box::pin(async move {
             let opening = Watching::open(&connection, &spec, after, CATCH_UP_SECONDS);
@@ -219,29 +241,32 @@ impl Beside {
         self.backfill = Some(Backfill { opening: Some(opening), open: None, waiting: None, has_said: false });
     }
 
-    fn on_backfill(&mut self, said: Result<Option<Statement<Change>>, ReadError>) {
-        let Some(backfill) = &mut self.backfill else { return };
+    fn on_backfill(&mut self, said: Result<Option<Statement<Change>>, ReadError>) -> Result<(), ReadError> {
+        let Some(backfill) = &mut self.backfill else { return Ok(()) };
         match said {
             Ok(Some(statement)) => {
                 backfill.has_said |= statement.to() > statement.after();
                 if self.feed.change(|ring| ring.push_backfill(statement)) {
                     self.backfill = None;
                 }
-                return;
+                return Ok(());
             }
             Ok(None) if backfill.has_said => self.feed.change(Ring::end_backfill),
-            Ok(None) => self.rest(Ring::end_backfill),
+            Ok(None) => {
+                self.feed.change(Ring::end_backfill);
+                self.not_before = Instant::now() + PAUSE;
+            }
             Err(error) if error.is_expired() => {
                 info!(resource = %self.spec.id.resource, "log of a late subscriber expired at this instance");
                 self.feed.change(Ring::expire_backfill);
             }
             Err(error) => {
-                let error: &dyn std::error::Error = &error;
-                warn!(resource = %self.spec.id.resource, error, "backfill broke off");
-                self.rest(Ring::end_backfill);
+                self.feed.change(Ring::end_backfill);
+                self.back_off("backfill", error)?;
             }
         }
         self.backfill = None;
+        Ok(())
     }
 
     fn start_list(&mut self) {
@@ -257,42 +282,43 @@ impl Beside {
         self.list = Some(Box::pin(list.read(id, |_| {})));
     }
 
-    fn on_list(&mut self, listed: &Result<Listed, ReadError>) {
+    fn on_list(&mut self, listed: Result<Listed, ReadError>) -> Result<(), ReadError> {
         self.list = None;
         match listed {
             Ok(Listed { at, objects }) => {
                 info!(resource = %self.spec.id.resource, %at, objects, "listed for late subscribers");
+                Ok(())
             }
             Err(error) => {
-                let error: &dyn std::error::Error = error;
-                warn!(resource = %self.spec.id.resource, error, "list for late subscribers broke off");
-                self.rest(Ring::give_up_list);
+                self.feed.change(Ring::give_up_list);
+                self.back_off("list for late subscribers", error)
             }
         }
     }
 
     fn on_ahead(&mut self, answered: Result<Ahead, ReadError>) -> Result<(), ReadError> {
         self.ahead = None;
-        let Ahead { subscriber, revision } = match answered {
+        let Ahead { expected, revision } = match answered {
             Ok(answered) => answered,
-            Err(error) => {
-                let error: &dyn std::error::Error = &error;
-                warn!(resource = %self.spec.id.resource, error, "question about a subscriber's position failed");
-                self.rest(|_| {});
-                return Ok(());
-            }
+            Err(error) => return self.back_off("revision check", error),
         };
-        if revision < subscriber {
-            return Err(ReadError::WentBack { revision, frontier: subscriber });
+        if revision < expected {
+            // The next connection's checks decide whether this is a restore.
+            return Err(ReadError::WentBack { revision, frontier: expected });
         }
         self.feed.change(|ring| ring.vouch(revision));
         Ok(())
     }
 
-    /// Gives up, and waits before anything is begun.
-    fn rest(&mut self, give_up: impl FnOnce(&mut Ring)) {
-        self.feed.change(give_up);
-        self.not_before = Instant::now() + PAUSE;
+    /// Delays the next side request after a failed one. Returns the error if the feed needs a new connection.
+    fn back_off(&mut self, request: &'static str, error: ReadError) -> Result<(), ReadError> {
+        if error.is_connection_closed() {
+            return Err(error);
+        }
+        self.not_before = Instant::now() + error.retry_after().max(PAUSE);
+        let error: &dyn std::error::Error = &error;
+        warn!(resource = %self.spec.id.resource, request, error, "side request of a feed failed");
+        Ok(())
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::Deserialize;
 use weir_core::mirror::{Extent, Format, JsonForm, MirrorSpec};
 use weir_core::object::{ObjectSchema, SchemaError};
+use weir_core::release::Release;
 use weir_core::selector::{CustomFields, FieldTable};
 use weir_core::{GroupResource, GroupVersionResource, MirrorId, RequestTarget};
 use weir_upstream::Connection;
@@ -104,6 +105,12 @@ struct SelectableField {
     json_path: String,
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct VersionInfo {
+    git_version: String,
+}
+
 /// The version of a resource that upstream prefers.
 pub async fn preferred(
     connection: &Connection,
@@ -181,8 +188,26 @@ fn is_passing(error: &RequestError) -> bool {
     error.code().is_some_and(|code| code != 403)
 }
 
-/// Which definition of a custom resource holds now; another text after each change. `None` for a built-in one.
-pub(super) async fn edition(
+/// The release that a connection serves, if upstream reports it. A custom resource's definition counts as part of
+/// the release: a new default in its schema changes every object at the same resourceVersion.
+pub(super) async fn release(
+    connection: &Connection,
+    spec: &MirrorSpec,
+) -> Result<Option<Release>, RequestError> {
+    let VersionInfo { git_version } = match request::get_json(connection, "/version").await {
+        Ok(version) => version,
+        Err(error) if matches!(error.code(), Some(401 | 403 | 404)) => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    let definition = match spec.form {
+        JsonForm::BuiltIn => None,
+        JsonForm::Custom => edition(connection, &spec.id.resource).await?,
+    };
+    Ok(Some(Release::named(&format!("{git_version}{}", definition.unwrap_or_default()))))
+}
+
+/// Identifies the current definition of a custom resource. `None` for a built-in one.
+async fn edition(
     connection: &Connection,
     wanted: &GroupVersionResource,
 ) -> Result<Option<String>, RequestError> {

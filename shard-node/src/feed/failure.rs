@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use weir_core::ResourceVersion;
-use weir_upstream::ConnectError;
+use weir_upstream::{ConnectError, SendError};
 
 use super::list::ListingError;
 use super::request::RequestError;
 use super::watch::WatchError;
+
+/// The longest `Retry-After` that is obeyed in full. API Priority and Fairness asks for at most 32 s.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// Why reading failed.
 #[derive(Debug, thiserror::Error)]
@@ -60,13 +63,31 @@ impl ReadError {
         }
     }
 
-    /// How long the instance does not want to be asked again.
+    /// How long the instance has asked not to be sent another request.
     pub(super) fn retry_after(&self) -> Duration {
-        match self {
-            Self::Request(error) | Self::List(ListingError::Request(error)) => error.retry_after(),
+        let retry_after = match self {
             Self::Watch(error) => error.retry_after(),
-            Self::Connect(_) | Self::List(_) | Self::Silent(_) => Duration::ZERO,
-            Self::WentBack { .. } | Self::Changed | Self::Unserved => Duration::ZERO,
+            _ => self.request_error().map(RequestError::retry_after).unwrap_or_default(),
+        };
+        retry_after.min(MAX_RETRY_AFTER)
+    }
+
+    /// The HTTP status of a refused request.
+    pub(super) fn code(&self) -> Option<u16> {
+        self.request_error()?.code()
+    }
+
+    /// Whether a request failed because its connection is closed. After a GOAWAY, open streams still work.
+    pub(super) fn is_connection_closed(&self) -> bool {
+        matches!(self.request_error(), Some(RequestError::Send { source: SendError::Broken(_), .. }))
+    }
+
+    fn request_error(&self) -> Option<&RequestError> {
+        match self {
+            Self::Request(error)
+            | Self::List(ListingError::Request(error))
+            | Self::Watch(WatchError::Request(error)) => Some(error),
+            _ => None,
         }
     }
 

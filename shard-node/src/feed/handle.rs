@@ -13,6 +13,7 @@ use weir_core::mirror::MirrorFacts;
 use weir_core::{History, ResourceVersion, SourceId};
 use weir_proto::liveness::FeedReport;
 
+use super::consistency::{Comparison, Consistency};
 use super::health::FeedHealth;
 use super::list::PageSize;
 use super::metrics::FeedCounters;
@@ -33,6 +34,9 @@ const BOUNDS: RingBounds = RingBounds {
 /// How often what was kept long enough is looked for.
 const TICK: Duration = Duration::from_secs(1);
 
+/// How long the feed waits for the response that starts a catch-up of its own.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Names of subscribers that the feed gives begin here; below are those that its own process chooses.
 const FIRST_GIVEN_ID: u64 = 1 << 32;
 
@@ -51,6 +55,9 @@ pub struct FeedHandle {
     questions: Questions,
     counters: FeedCounters,
     health: FeedHealth,
+    consistency: Consistency,
+    /// How many statements with events were read.
+    event_batches: AtomicU64,
     page_size: PageSize,
     next_id: AtomicU64,
 }
@@ -75,6 +82,8 @@ impl FeedHandle {
             facts: watch::Sender::new(None),
             counters: FeedCounters::default(),
             health: FeedHealth::default(),
+            consistency: Consistency::default(),
+            event_batches: AtomicU64::new(0),
             page_size: PageSize::default(),
             next_id: AtomicU64::new(FIRST_GIVEN_ID),
         }
@@ -173,26 +182,37 @@ impl FeedHandle {
         }
     }
 
-    // --- questions
+    // --- proofs of freshness; after a break in contact they wait until the shards have been compared with upstream
 
     /// Upstream's newest revision, as the feed's own instance answers it after this call began; see [`Questions::newest`].
     pub async fn newest(&self, catch_up: bool) -> Option<ResourceVersion> {
-        self.questions.newest(catch_up).await
+        self.consistency.when_verified(|| self.questions.newest(catch_up)).await
     }
 
     /// What a scope holds at upstream now; see [`Questions::scope`].
     pub async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
-        self.questions.scope(scope, detail).await
+        self.consistency.when_verified(|| self.questions.scope(scope.clone(), detail)).await
     }
 
     /// The revision of a tick that was sent after this call began; see [`Questions::tick`].
     pub async fn tick(&self) -> Option<ResourceVersion> {
-        self.questions.tick().await
+        self.consistency.when_verified(|| self.questions.tick()).await
     }
 
     /// Whether a tick is worth asking for; see [`Questions::can_tick`].
     pub fn can_tick(&self) -> bool {
         self.questions.can_tick()
+    }
+
+    /// Compares all keys, uids and revisions of the shards with upstream, or returns a recent result. `None` if a
+    /// shard or upstream is unavailable.
+    pub async fn compare(&self) -> Option<Comparison> {
+        Box::pin(self.consistency.compare_now(self)).await
+    }
+
+    /// The comparisons of the shards with upstream.
+    pub(crate) fn consistency(&self) -> &Consistency {
+        &self.consistency
     }
 
     /// What was told of this history is false: the reader drops it and begins the next one, unless it has.
@@ -263,6 +283,21 @@ impl FeedHandle {
         self.facts.send_replace(Some(Arc::new(facts)));
     }
 
+    /// Starts a catch-up, also while proofs are withheld. It may fail silently; callers repeat it.
+    pub(super) async fn catch_up(&self) {
+        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, self.questions.newest(true)).await;
+    }
+
+    /// Counts a statement with events.
+    pub(super) fn count_event_batch(&self) {
+        self.event_batches.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// A count that stands still while the resource is quiet.
+    pub(super) fn event_batches(&self) -> u64 {
+        self.event_batches.load(Ordering::Relaxed)
+    }
+
     /// Has a frontier that stands still moved on; runs until dropped. Upstream tells an open watch how far it is once a minute,
     /// and what clients can go on from is as old as what they were told last.
     pub(super) async fn keep_young(&self, look_every: Duration) {
@@ -272,7 +307,7 @@ impl FeedHandle {
             let position = self.position();
             if position.is_some() && position == before {
                 // Whatever comes of it: it is looked at again.
-                let _ = self.newest(true).await;
+                let _ = self.questions.newest(true).await;
             }
             before = position;
         }

@@ -18,7 +18,9 @@ use weir_upstream::Connection;
 use super::facts;
 use super::failure::{ReadError, within};
 use super::handle::FeedHandle;
+use super::page_retry::PageRetry;
 use super::request::{self, RequestError};
+use super::ring::Ring;
 
 /// Objects a page, and a part of one that is handed on.
 pub const PAGE: usize = 500;
@@ -109,20 +111,25 @@ impl WholeList {
         let mut listing = Listing::new(&connection, &spec, (list, size));
         // A longer page may take as much longer.
         let patience = answer * u32::try_from(size / PAGE).unwrap_or(1);
+        let mut retry = PageRetry::new(&connection, &spec, feed.look(Ring::release));
         let mut objects = 0;
         loop {
-            let page = within(patience, listing.next_page()).await?;
-            let Page { chunks, envelope, warnings } = page.inspect_err(|error| {
-                if listing.seq > 0 && error.is_expired() {
-                    feed.page_size().grow();
-                }
-            })?;
+            let page = within(patience, listing.next_page_on(retry.connection())).await?;
+            if listing.seq > 0 && page.as_ref().is_err_and(ListingError::is_expired) {
+                feed.page_size().grow();
+            }
+            let Some(Page { chunks, envelope, warnings }) = retry.check(page).await? else { continue };
             if chunks.first().is_some_and(|chunk| chunk.seq == 0) {
                 feed.counters().lists.inc();
             }
-            if listing.next.is_none() {
-                let facts = facts::with_list(&connection, &spec, (&envelope, warnings));
-                feed.set_facts(within(answer, facts).await??);
+            // The last chunk makes the mirror ready, so the facts come first.
+            while listing.next.is_none() {
+                let facts = facts::with_list(retry.connection(), &spec, (&envelope, warnings.clone()));
+                let facts = within(answer, facts).await?.map_err(ListingError::from);
+                if let Some(facts) = retry.check(facts).await? {
+                    feed.set_facts(facts);
+                    break;
+                }
             }
             for chunk in chunks {
                 objects += chunk.objects.len();
@@ -182,6 +189,11 @@ impl<'a> Listing<'a> {
 
     /// The next page; its last chunk says whether it is the last one.
     pub async fn next_page(&mut self) -> Result<Page, ListingError> {
+        self.next_page_on(self.connection).await
+    }
+
+    /// Reads the next page over this connection. After an error, the next call requests the same page.
+    pub(super) async fn next_page_on(&mut self, connection: &Connection) -> Result<Page, ListingError> {
         let target = RequestTarget::collection(&self.spec.id.resource, None).with_param("limit", self.size);
         let path = match (&self.next, self.at.filter(|_| self.is_exact)) {
             (Some(token), _) => target.with_param("continue", token),
@@ -190,7 +202,7 @@ impl<'a> Listing<'a> {
         }
         .to_string();
         let accept = self.spec.id.encoding.accept_list();
-        let response = request::get_as(self.connection, &path, &accept).await?;
+        let response = request::get_as(connection, &path, &accept).await?;
         let warnings = facts::warnings(response.headers());
         let (objects, envelope) = self.read(response.into_body()).await?;
         let got = envelope.resource_version;

@@ -12,7 +12,15 @@ use weir_core::ResourceVersion;
 /// The first wait after a failure.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 /// The longest wait between two tries.
-pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(30);
+const LONGEST_WAIT: Duration = Duration::from_secs(30);
+/// While failures cost upstream little, every instance is tried within this time, so that events resume soon after
+/// an outage.
+const RECONNECT_ROUND: Duration = Duration::from_secs(2);
+/// After a failed list the backoff may grow to this multiple of the list's duration.
+const LIST_BACKOFF_FACTOR: u32 = 10;
+/// How many more connections to a single address are tried after a 410. With two apiservers behind a load balancer
+/// that picks at random, all six reach the same one once in 64 times.
+const BALANCER_RETRIES: u32 = 5;
 /// How long weir must have been refused before that counts: an apiserver that starts knows nobody's rights yet.
 const FORBIDDEN_FOR: Duration = Duration::from_secs(5);
 
@@ -45,6 +53,8 @@ pub struct Plan {
     aim: Aim,
     expired: BTreeSet<(InstanceIndex, ResourceVersion)>,
     failures: u32,
+    /// Connections that were tried again after a 410, since the last progress.
+    balancer_retries: u32,
     /// Who has said that there is no such resource, since anybody last served it.
     unserved: BTreeSet<InstanceIndex>,
     /// Who serves another release than the one that wrote what was read, and who has failed since that was found.
@@ -86,6 +96,7 @@ impl Plan {
             aim: Aim::Undecided,
             expired: BTreeSet::new(),
             failures: 0,
+            balancer_retries: 0,
             unserved: BTreeSet::new(),
             strangers: BTreeSet::new(),
             tried: BTreeSet::new(),
@@ -125,6 +136,7 @@ impl Plan {
         }
         self.aim = Aim::Log(at);
         self.failures = 0;
+        self.balancer_retries = 0;
         self.on_served();
     }
 
@@ -197,6 +209,24 @@ impl Plan {
         // The first round over the instances costs no more than the first wait each.
         let rounds = self.failures / u32::try_from(self.instances).unwrap_or(1);
         FIRST_WAIT.saturating_mul(1 << rounds.min(12)).min(LONGEST_WAIT)
+    }
+
+    /// The cap on the wait that [`Plan::on_failed`] returned, for an attempt that spent this long on a list.
+    pub(super) fn max_backoff(&self, listing: Duration) -> Duration {
+        let reconnect = RECONNECT_ROUND / u32::try_from(self.instances).unwrap_or(u32::MAX);
+        reconnect.max(listing.saturating_mul(LIST_BACKOFF_FACTOR))
+    }
+
+    /// Replaces a list that a 410 forced by a watch on a new connection, a few times. A single address may be a
+    /// load balancer, behind which another apiserver still has the log. Returns whether it did.
+    pub(super) fn retry_behind_balancer(&mut self) -> bool {
+        let may_retry =
+            self.instances == 1 && self.position().is_some() && self.balancer_retries < BALANCER_RETRIES;
+        if may_retry {
+            self.balancer_retries += 1;
+            self.expired.clear();
+        }
+        may_retry
     }
 
     /// Upstream's history went back: nothing that was read counts.

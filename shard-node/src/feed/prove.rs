@@ -201,7 +201,8 @@ impl Asking {
     /// Keeps what is recent, and gives what is confirmed to those who came before that was asked.
     fn remember(&mut self, answered: &Answered) {
         if answered.topic == Topic::Confirmation {
-            for (topic, content) in self.recent.confirm(answered.revision) {
+            let revision = answered.revision.filter(|revision| *revision >= answered.frontier);
+            for (topic, content) in self.recent.confirm(revision) {
                 self.waiting.take_marked(topic).into_iter().for_each(|ask| ask.tell(content));
             }
         }

@@ -82,7 +82,7 @@ impl Question {
         let Topic::Scope(scope, detail) = &self.topic else { return Ok(self.answered(None)) };
         let content = scope::read(&self.connection, &self.spec, (scope, *detail)).await?;
         let answered = self.answered(Some(content.revision()));
-        if !content.is_whole() {
+        if !content.is_whole() || content.revision() < self.frontier {
             return Ok(answered);
         }
         let content = Arc::new(content);
@@ -104,6 +104,10 @@ impl Question {
 
     async fn newest(self, asks: Vec<Ask>) -> Result<Answered, RequestError> {
         let revision = newest_revision(&self.connection, &self.spec).await?;
+        if revision < self.frontier {
+            // A stale response or a restored etcd; neither proves freshness.
+            return Ok(self.answered(Some(revision)));
+        }
         let mut catches_up = false;
         for ask in asks {
             if let Ask::Newest { answer, catch_up } = ask {

@@ -2,8 +2,9 @@
 //! when the resource is not there any more: no instance serves it, or lets weir read it, or it is something else.
 //!
 //! A watch that ends by its own time goes on over the same connection under the same source; everything else takes a new
-//! connection, and a new connection is verified before it states anything.
+//! connection. Events flow on it after the checks in `verify`, and proofs after the comparison in `consistency`.
 
+mod continuity;
 mod limits;
 mod releases;
 
@@ -21,6 +22,7 @@ use weir_core::statement::Statement;
 use weir_core::{History, ResourceVersion};
 use weir_upstream::{Connection, Role, Upstream};
 
+use self::continuity::{Contact, Continuity};
 pub use self::limits::ReaderLimits;
 use super::beside::{Beside, Turn};
 use super::describe::{self, DescribeError};
@@ -28,12 +30,15 @@ use super::facts;
 use super::failure::{ReadError, Served, within};
 use super::handle::FeedHandle;
 use super::list::{Listed, WholeList};
-use super::plan::{InstanceIndex, LONGEST_WAIT, Plan, Step};
+use super::plan::{InstanceIndex, Plan, Step};
 use super::prove::Asking;
-use super::registration;
 use super::ring::{Ring, Wanted};
 use super::verify::{Known, Memory, Verdict};
 use super::watch::{WatchError, Watching};
+use super::{registration, restarts};
+
+/// While retries fail at the shortest interval, one failure in this time is logged as a warning.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Reads one mirror.
 #[derive(Debug)]
@@ -44,6 +49,10 @@ pub struct Reader {
     limits: ReaderLimits,
     plan: Plan,
     memory: Memory,
+    continuity: Continuity,
+    /// How long the current connection spent on a list that failed.
+    failed_list: Duration,
+    next_warning: Instant,
     asking: Asking,
     /// Whether the spec was made for the connection that comes next; a later one may serve something else.
     is_described: bool,
@@ -81,6 +90,9 @@ impl Reader {
             limits: ReaderLimits::default(),
             plan,
             memory: Memory::default(),
+            continuity: Continuity::default(),
+            failed_list: Duration::ZERO,
+            next_warning: Instant::now(),
             asking,
             is_described: true,
             resting: BTreeMap::new(),
@@ -98,12 +110,16 @@ impl Reader {
     /// Reads until dropped, or until the resource is not there any more. It begins when the first subscriber says what it has.
     pub async fn run(mut self) {
         let (feed, look_every) = (self.feed.clone(), self.limits.look_every);
+        let upstream = self.upstream.clone();
+        let spec = self.spec.clone();
         // Boxed, since it is large and moves with whatever it is a part of.
         let read = Box::pin(self.read());
         tokio::select! {
             biased;
             () = feed.keep_house() => {}
             () = feed.keep_young(look_every) => {}
+            () = feed.consistency().run(&feed) => {}
+            () = Box::pin(restarts::keep_up(&feed, &spec, &upstream)) => {}
             () = read => {}
         }
     }
@@ -115,18 +131,29 @@ impl Reader {
                 tokio::time::sleep_until(until).await;
             }
             let read = self.read_instance(instance).await;
-            self.feed.change(Ring::disconnect);
+            if let Err(error) = &read {
+                self.continuity.on_failure(error);
+            }
+            self.feed.change(if self.continuity.has_late_list() {
+                Ring::end_backfill
+            } else {
+                Ring::disconnect
+            });
             self.feed.set_source(None);
             let Err(error) = read else { continue };
             self.feed.health().on_failure(&error);
             self.asking.refuse();
-            self.resting.insert(instance, Instant::now() + error.retry_after().min(LONGEST_WAIT));
+            self.resting.insert(instance, Instant::now() + error.retry_after());
             let longest = self.plan.on_failed(instance);
             if self.is_over(instance, &error) {
                 return;
             }
-            let wait = longest.mul_f64(rand::rng().random_range(0.5..1.0));
-            self.report(instance, &error, wait);
+            let cap = self.plan.max_backoff(std::mem::take(&mut self.failed_list));
+            let wait = longest.min(cap).mul_f64(rand::rng().random_range(0.5..1.0));
+            if longest <= cap || self.next_warning <= Instant::now() {
+                self.next_warning = Instant::now() + WARNING_INTERVAL;
+                self.report(instance, &error, wait);
+            }
             tokio::time::sleep(wait).await;
         }
     }
@@ -222,8 +249,13 @@ impl Reader {
         loop {
             match self.begin().await {
                 Step::List { .. } => {
+                    if self.plan.retry_behind_balancer() {
+                        return Ok(());
+                    }
                     beside.clear();
-                    self.list(connection, instance).await?;
+                    let started = Instant::now();
+                    let listed = self.list(connection, instance).await;
+                    listed.inspect_err(|_| self.failed_list = started.elapsed())?;
                 }
                 Step::Watch { instance: other, .. } if other != instance => return Ok(()),
                 Step::Watch { after, .. } => {
@@ -248,10 +280,14 @@ impl Reader {
         self.feed.change(|ring| ring.restored(history));
         self.plan.on_restored();
         self.memory.clear();
+        self.continuity = Continuity::default();
     }
 
     /// A list for everybody: the feed has nothing, or no instance has the log from where it is.
     async fn list(&mut self, connection: &Arc<Connection>, instance: InstanceIndex) -> Result<(), ReadError> {
+        // No proof is given before the watch after this list.
+        self.feed.consistency().release_proofs();
+        self.continuity = Continuity::listing_on(connection);
         let id = ListId(rand::random());
         let (lost, serves) = (self.plan.position(), self.serves);
         self.feed.change(|ring| {
@@ -273,6 +309,7 @@ impl Reader {
         let mut seen = Memory::default();
         let Listed { at, objects } = list.read(id, |object| seen.on_listed(object)).await?;
         self.memory.take_over(seen);
+        self.feed.consistency().on_listed(at);
         info!(resource = %self.spec.id.resource, instance = instance.0, %at, objects, "listed");
         self.feed.change(|ring| ring.begin(at));
         self.plan.on_progress(instance, at);
@@ -300,7 +337,8 @@ impl Reader {
         self.plan.on_served();
         self.feed.set_source(Some(main.source()));
         self.feed.change(|ring| ring.begin(after));
-        loop {
+        self.check_contact(beside, connection, after).await;
+        let error = loop {
             let frontier = self.plan.position().unwrap_or(after);
             // Not biased: a busy main watch must not keep late subscribers from their turn, nor they it.
             tokio::select! {
@@ -309,15 +347,38 @@ impl Reader {
                     Ok(None) => return Ok(Ended::Again),
                     Err(error) => return self.ended(instance, frontier, error),
                 },
-                turn = beside.next() => match turn? {
-                    Turn::Said(statement) => self.state(instance, statement),
-                    Turn::History(history) => {
+                turn = beside.next() => match turn {
+                    Ok(Turn::Said(statement)) => self.state(instance, statement),
+                    Ok(Turn::History(history)) => {
                         self.restored(history);
                         return Ok(Ended::Reconnect);
                     }
-                    Turn::Rewritten => return Ok(Ended::Again),
+                    Ok(Turn::Rewritten) => return Ok(Ended::Again),
+                    Err(error) => break error,
                 },
-                answered = self.asking.next(connection, &spec, frontier) => beside.on_answered(&answered?)?,
+                answered = self.asking.next(connection, &spec, frontier) => match answered {
+                    Ok(answered) => beside.on_answered(&answered),
+                    Err(error) => break ReadError::from(error),
+                },
+            }
+        };
+        if error.is_connection_closed() {
+            self.continuity.hand_over(main, beside.take_late_list());
+        }
+        Err(error)
+    }
+
+    /// Withholds proofs if contact with upstream broke before the watch that was just opened.
+    async fn check_contact(&mut self, beside: &mut Beside, connection: &Connection, after: ResourceVersion) {
+        self.feed.consistency().set_source(connection.instance().clone(), self.spec.clone());
+        match self.continuity.on_watch_opened(connection).await {
+            Contact::SameConnection | Contact::HandedOver(None) => {}
+            Contact::HandedOver(Some(list)) => beside.continue_late_list(list),
+            Contact::Broken => {
+                self.feed.change(Ring::give_up_list);
+                // A subscriber may have come further with another feed.
+                let revision = self.feed.look(Ring::highest_standing).unwrap_or_default().max(after);
+                self.feed.consistency().require_comparison(revision);
             }
         }
     }
@@ -326,6 +387,7 @@ impl Reader {
         self.feed.health().on_event();
         if let Some(newest) = statement.events().last() {
             self.memory.on_change(newest);
+            self.feed.count_event_batch();
         }
         let to = statement.to();
         if self.plan.position().is_some_and(|position| to <= position) {

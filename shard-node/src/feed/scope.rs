@@ -8,8 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Response;
 use http::header::CONTENT_TYPE;
+use http::{HeaderMap, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use weir_core::ResourceVersion;
@@ -32,7 +32,7 @@ pub const MAX_SHARED: usize = 5_000;
 pub const MAX_DIGESTED: usize = 200;
 
 /// Metadata only. Upstream writes it in protobuf for a third of what it costs in JSON; who writes no protobuf answers in JSON.
-const METADATA: &str = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1, \
+pub(super) const METADATA: &str = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1, \
                         application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
 
 /// How long a body may take. What is asked about is small, so one that takes longer has stalled, and with it perhaps the connection.
@@ -91,12 +91,17 @@ pub async fn read(
     read.unwrap_or_else(|_| Err("it took too long".into())).map_err(fault)
 }
 
-async fn content(response: Response<Incoming>, detail: Detail) -> Result<ScopeContent, Fault> {
-    let media = response.headers().get(CONTENT_TYPE).map_or(&[][..], |value| value.as_bytes());
-    let format = match media.starts_with(Format::Protobuf.media_type().as_bytes()) {
+/// The format of a list, by its `Content-Type`.
+pub(super) fn format_of(headers: &HeaderMap) -> Format {
+    let media = headers.get(CONTENT_TYPE).map_or(&[][..], |value| value.as_bytes());
+    match media.starts_with(Format::Protobuf.media_type().as_bytes()) {
         true => Format::Protobuf,
         false => Format::Json,
-    };
+    }
+}
+
+async fn content(response: Response<Incoming>, detail: Detail) -> Result<ScopeContent, Fault> {
+    let format = format_of(response.headers());
     let (mut body, schema) = (response.into_body(), ObjectSchema::bare());
     let (mut reader, mut entries) = (ListReader::new(format), Vec::new());
     while let Some(frame) = body.frame().await {
@@ -185,7 +190,7 @@ impl ScopeContent {
 // === impl Entry ===
 
 impl Entry {
-    fn read(item: &[u8], schema: &ObjectSchema, detail: Detail) -> Result<Self, Fault> {
+    pub(super) fn read(item: &[u8], schema: &ObjectSchema, detail: Detail) -> Result<Self, Fault> {
         let scanned = schema.scan(item)?;
         Ok(Self {
             key: ObjectKey::new(&scanned.namespace.value, &scanned.name.value),

@@ -1,9 +1,10 @@
-//! Whether upstream's history is still the one that was read: asked on every new connection, before anything is stated
-//! under it. A restored backup shows by a revision below the frontier, by another identity of the cluster, or by other
-//! content at exactly the frontier.
+//! The cheap checks for a restored etcd, made on every new connection before its events are delivered: a revision
+//! below the frontier, another cluster identity, or another newest object at exactly the frontier. The full
+//! comparison follows in the background, in `consistency`.
 //!
-//! A lagging instance looks much the same and proves nothing. Only an answer that upstream gives consistently, compared
-//! with the frontier known when it was asked, counts.
+//! Only consistent reads count, compared with the frontier known when they were sent: a lagging cache proves nothing.
+
+use std::time::Duration;
 
 use serde::Deserialize;
 use tracing::warn;
@@ -16,7 +17,11 @@ use weir_upstream::Connection;
 use super::request::{self, RequestError};
 
 /// A name and a namespace that no object should have; an object that did would only make the question dearer.
-const NOBODY: &str = "weir-asks-for-nobody";
+pub(super) const NOBODY: &str = "weir-asks-for-nobody";
+
+/// How long to wait before reading a revision again that was too low. kine (k3s with several servers) can report
+/// a revision that lags behind one that a watch has delivered.
+pub(super) const REVISION_RECHECK: Duration = Duration::from_secs(2);
 
 /// What a feed remembers of the history that it has read.
 #[derive(Clone, Debug, Default)]
@@ -118,7 +123,11 @@ impl Memory {
             warn!(resource = %spec.id.resource, "upstream is another cluster than before");
             return Ok(Verdict::Restored);
         }
-        let now = newest_revision(connection, spec).await?;
+        let mut now = newest_revision(connection, spec).await?;
+        if now < highest {
+            tokio::time::sleep(REVISION_RECHECK).await;
+            now = newest_revision(connection, spec).await?;
+        }
         if now < highest {
             warn!(resource = %spec.id.resource, %now, known = %highest, "upstream's revision went back");
             return Ok(Verdict::Restored);

@@ -12,13 +12,14 @@ use weir_core::object::ObjectError;
 use weir_core::object::watch_frame::WatchFrameError;
 use weir_core::object::watch_line::{WatchKind, WatchLineError};
 use weir_core::statement::{Malformed, SourceId, Statement};
-use weir_core::{Object, ResourceVersion};
+use weir_core::{Object, RequestTarget, ResourceVersion};
 use weir_proto::limits::MAX_OBJECT_BYTES;
 use weir_upstream::Connection;
 
 use super::events::{Unread, UnreadableEvent};
 use super::request::{self, RequestError};
 use super::ring::statement_of;
+use super::verify::NOBODY;
 
 /// The longest event: the largest object and its envelope.
 const MAX_EVENT: usize = MAX_OBJECT_BYTES + (64 << 10);
@@ -85,9 +86,10 @@ impl Watching {
         after: ResourceVersion,
         seconds: u32,
     ) -> Result<Self, WatchError> {
-        let query =
-            format!("watch=true&allowWatchBookmarks=true&resourceVersion={after}&timeoutSeconds={seconds}");
-        let path = request::collection(&spec.id.resource, None, &query);
+        let path = watch_target(spec)
+            .with_param("resourceVersion", after)
+            .with_param("timeoutSeconds", seconds)
+            .to_string();
         let response = request::get_as(connection, &path, &spec.id.encoding.accept_watch()).await?;
         // Over HTTP/1.1 every request may take another connection, and the connection is what vouches.
         let source = response.extensions().get::<SourceId>().copied().unwrap_or_else(|| connection.id());
@@ -196,15 +198,25 @@ impl WatchError {
     }
 }
 
+/// A watch of the whole resource, with bookmarks.
+fn watch_target(spec: &MirrorSpec) -> RequestTarget {
+    RequestTarget::collection(&spec.id.resource, None)
+        .with_param("watch", true)
+        .with_param("allowWatchBookmarks", true)
+}
+
 /// The bookmark that upstream sends behind the initial events of a collection without any; `None` where upstream does
 /// not send one.
 pub async fn end_bookmark(
     connection: &Connection,
     spec: &MirrorSpec,
 ) -> Result<Option<BookmarkTemplate>, RequestError> {
-    let query = "watch=true&allowWatchBookmarks=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan\
-                 &fieldSelector=metadata.name%3Dweir-asks-for-nobody&timeoutSeconds=3";
-    let path = request::collection(&spec.id.resource, None, query);
+    let path = watch_target(spec)
+        .with_param("sendInitialEvents", true)
+        .with_param("resourceVersionMatch", "NotOlderThan")
+        .with_name_selector(NOBODY)
+        .with_param("timeoutSeconds", 3)
+        .to_string();
     let encoding = spec.id.encoding;
     let mut body = match request::get_as(connection, &path, &encoding.accept_watch()).await {
         Ok(response) => response.into_body(),

@@ -14,12 +14,14 @@ use weir_core::SlotSet;
 use weir_core::statement::SourceId;
 use weir_daemon::Lifecycle;
 use weir_daemon::peer::Caller;
+use weir_proto::extensions::ComparisonReport;
 use weir_proto::feed::{Entry, Proof, Prove, Subscribe};
-use weir_proto::{Encoded, MirrorRange, Spoken, wire};
+use weir_proto::{Encoded, MirrorRange, Spoken, extensions, wire};
 
 use self::encode::Encodings;
 use self::subscribe::Heard;
 use super::out::{self, Answers};
+use crate::feed::consistency::Comparison;
 use crate::feed::handle::FeedHandle;
 use crate::feed::ring::Standing;
 use crate::feed::scope::{self, Detail};
@@ -74,14 +76,30 @@ impl wire::feed_server::Feed for FeedService {
         // Everybody who is known may ask how new a mirror is: it tells no content. They may doubt, too: a history is dropped
         // once, however many say so.
         caller(request.extensions())?;
+        let wants_comparison = extensions::wants_comparison(&request);
         let prove = Prove::try_from(request.into_inner())?;
         let running = self.0.feeds.running(&prove.mirror);
         let running =
             running.ok_or_else(|| Status::failed_precondition("no feed of the mirror runs here"))?;
+        if wants_comparison {
+            return compare(&running.handle).await;
+        }
         let proof = prove_at(&running.handle, &prove).await;
         let proof = proof.ok_or_else(|| Status::unavailable("the feed cannot prove it now"))?;
         Ok(Response::new((&proof).into()))
     }
+}
+
+/// Compares the whole mirror with upstream. The response's revision is no proof of freshness.
+async fn compare(feed: &FeedHandle) -> Result<Response<wire::Proof>, Status> {
+    let comparison = feed.compare().await;
+    let Comparison { history, revision, differing_replicas } =
+        comparison.ok_or_else(|| Status::unavailable("the feed cannot compare the mirror now"))?;
+    let source = feed.source().unwrap_or(SourceId(0));
+    let proof = Proof { source, revision, asked_at: revision, entries: None, can_tick: feed.can_tick() };
+    let mut response = Response::new(wire::Proof::from(&proof));
+    extensions::set_comparison(&mut response, ComparisonReport { history, differing_replicas });
+    Ok(response)
 }
 
 /// The position is taken before the question is sent, so it is no higher than the feed's was then.

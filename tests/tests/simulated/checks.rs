@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use weir_core::ResourceVersion;
 use weir_sim::{Node, Op};
 
+use super::restores::create_nodes;
 use crate::client::{LIMIT, Whole};
 use crate::stream::{Event, Watching};
 use crate::truth::{Choice, Collection};
@@ -137,4 +138,23 @@ async fn mirrors_that_are_right_pass_their_checks_whatever_goes_on() {
     }
     churning.stop(&world).await;
     assert_eq!(kinds.map(|kind| failures(&world, kind)), [0; 3]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_cluster_scoped_mirror_is_checked_as_a_whole() {
+    let world = World::with(99, |settings| {
+        settings.check_every = Duration::from_millis(100);
+        settings.mirrors = vec!["nodes"];
+        settings.before = |sim| sim.with(|cluster| create_nodes(cluster, "filler", 1_010));
+    })
+    .await;
+    let nodes = world.collection("nodes");
+    let path = Choice::all(&nodes).path(&format!("watch=1&resourceVersion={}", world.head()));
+    let watched = world.client.watch(&path).await.mirrored();
+    world.until("a check", || count(&world, "self_checks", "nodes") > 0).await;
+    assert_eq!(failures(&world, "nodes"), 0);
+    world.sim.instance(world.feed_instance(&nodes).await).lose_next(nodes.id);
+    world.sim.with(|cluster| create_nodes(cluster, "lost", 2));
+    world.until("the loss is found", || failures(&world, "nodes") > 0).await;
+    assert!(repaired(&world, &nodes, watched).await.text().contains(r#""name":"lost-0""#));
 }

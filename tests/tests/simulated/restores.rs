@@ -1,9 +1,10 @@
 //! A backup that was restored: revisions go back, and numbers of two histories look alike. Everyone is told so, and nothing
 //! of the history that no longer is was shown to anyone who was told.
 
+use futures_util::StreamExt;
 use futures_util::future::join_all;
 use weir_core::ResourceVersion;
-use weir_sim::{AWKWARD_NAMES, Fault, Node, Op, Seed, object};
+use weir_sim::{AWKWARD_NAMES, Cluster, Fault, Node, Op, Preconditions, Seed, StoreKey, object};
 use weir_tests::checker::{History, Listing};
 
 use crate::plans::seeds;
@@ -151,9 +152,9 @@ async fn restore_again_and_again(number: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cs05_one_restore_after_the_other_each_ends_what_was_open() {
-    for seed in 0..seeds() {
-        restore_again_and_again(seed).await;
-    }
+    // A lower revision counts as a restore only after two seconds, so several seeds run at once.
+    let runs = futures_util::stream::iter(0..seeds());
+    runs.for_each_concurrent(6, |seed| Box::pin(restore_again_and_again(seed))).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -209,4 +210,51 @@ async fn a_name_that_needs_escaping_is_not_mistaken_for_a_restore() {
     let created = world.create("team-0", "plain");
     assert_eq!(stream.change().await.version.rv, created);
     assert_eq!(world.feed_lists(&maps, mark), []);
+}
+
+/// The old history ends with a deletion, so the newest object looks the same in both. The mirror is
+/// cluster-scoped and too large for a proof by comparison.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_consistent_list_is_wrong_after_a_restore_that_passes_the_cheap_checks() {
+    let world = World::with(47, |settings| {
+        settings.mirrors = vec!["nodes"];
+        settings.before = |sim| sim.with(|cluster| create_nodes(cluster, "filler", 1_010));
+    })
+    .await;
+    let nodes = world.collection("nodes");
+    let all = Choice::all(&nodes);
+    world.sim.back_up();
+    world.sim.with(|cluster| create_nodes(cluster, "lost", 2));
+    let key = StoreKey::new(None, "lost-1");
+    world.sim.apply(Op::Delete { resource: nodes.id, key, only_if: Preconditions::default() }).unwrap();
+    world.settled(&nodes).await;
+    let path = all.path(&format!("watch=1&resourceVersion={}", world.head()));
+    let stream = world.client.watch(&path).await.mirrored();
+    world.sim.with(|cluster| {
+        cluster.inject(Fault::Restore);
+        create_nodes(cluster, "new", 5);
+    });
+    let is_right = |text: &str| text.contains(r#""name":"new-0""#) && !text.contains(r#""name":"lost-0""#);
+    let consistent_lists = async {
+        let deadline = tokio::time::Instant::now() + crate::client::LIMIT;
+        loop {
+            let list = world.client.get(&all.path("")).await;
+            assert!(list.code != 200 || is_right(list.text()), "a wrong list by {}", list.answered_by());
+            if list.is_mirrored() {
+                break;
+            }
+            assert!(tokio::time::Instant::now() < deadline, "the mirror does not return");
+        }
+    };
+    let (events, ()) = tokio::join!(stream.rest(), consistent_lists);
+    assert!(events[events.len() - 2].is_expired(), "{events:?}");
+}
+
+/// Creates small Nodes named `PREFIX-0`, `PREFIX-1` and so on.
+pub(crate) fn create_nodes(cluster: &mut Cluster, prefix: &str, count: usize) {
+    let resource = cluster.resource("nodes").unwrap();
+    for index in 0..count {
+        let body = object([("metadata", object([("name", Node::from(format!("{prefix}-{index}")))]))]);
+        cluster.apply(Op::Create { resource, namespace: None, body }).unwrap();
+    }
 }

@@ -1,7 +1,5 @@
-//! What is compared when nothing gives a reason: the whole collection where it is small, and otherwise a namespace, drawn by
-//! drawing an object. So large namespaces are drawn more often, like the events that could be lost of them.
-//!
-//! A large collection without namespaces has no part that upstream would list by itself, and is not compared.
+//! Draws the sample that the periodic check compares object by object: the whole collection if it is small, otherwise
+//! the namespace of a random object. Any larger mirror is also compared as a whole, by checksums.
 
 use std::sync::Arc;
 

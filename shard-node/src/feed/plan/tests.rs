@@ -146,3 +146,33 @@ fn what_weir_may_not_read_is_gone_when_no_instance_has_let_it_for_a_while() {
     plan.on_progress(InstanceIndex(1), rv(4));
     assert!(!plan.is_gone());
 }
+
+#[test]
+fn a_single_address_is_tried_on_several_connections_before_a_list() {
+    for (instances, expected) in [(1, 1 + BALANCER_RETRIES), (2, 2)] {
+        let mut plan = Plan::new(instances, 0);
+        plan.begin_with_list();
+        assert!(!plan.retry_behind_balancer(), "there is no position to resume from");
+        for position in [7, 9] {
+            plan.on_progress(InstanceIndex(0), rv(position));
+            let mut watches = 0;
+            while let Some(Step::Watch { instance, after }) = plan.next() {
+                watches += 1;
+                plan.on_expired(instance, after);
+                if plan.next() == list(0) {
+                    plan.retry_behind_balancer();
+                }
+            }
+            assert_eq!(watches, expected, "{instances} instances");
+        }
+    }
+}
+
+#[test]
+fn only_a_failed_list_lets_the_backoff_grow_beyond_two_seconds_a_round() {
+    for instances in [1, 2, 5] {
+        let plan = Plan::new(instances as usize, 0);
+        assert_eq!(plan.max_backoff(Duration::ZERO) * instances, Duration::from_secs(2));
+        assert_eq!(plan.max_backoff(Duration::from_secs(3)), LONGEST_WAIT);
+    }
+}

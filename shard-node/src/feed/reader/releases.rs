@@ -8,7 +8,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Deserialize;
 use tokio::time::timeout;
 use tracing::info;
 use weir_core::ResourceVersion;
@@ -21,9 +20,9 @@ use super::Reader;
 use crate::feed::describe;
 use crate::feed::failure::{ReadError, within};
 use crate::feed::list::{Listing, ListingError, PAGE};
+use crate::feed::page_retry::PageRetry;
 use crate::feed::plan::InstanceIndex;
 use crate::feed::prove::CATCH_UP_SECONDS;
-use crate::feed::request::{self, RequestError};
 use crate::feed::ring::{Lacking, Ring};
 use crate::feed::verify::newest_revision;
 use crate::feed::watch::Watching;
@@ -34,12 +33,6 @@ const SAID_AT_ONCE: Duration = Duration::from_millis(500);
 
 /// How often upstream is asked whether anything was written since.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Version {
-    git_version: String,
-}
 
 // === impl Reader ===
 
@@ -77,7 +70,7 @@ impl Reader {
         let held = self.feed.look(Ring::highest_standing).unwrap_or_default().max(after);
         let imprint = match lacking {
             Lacking::Nothing => None,
-            Lacking::Imprint => imprint(connection, &self.spec, (held, self.limits.answer)).await?,
+            Lacking::Imprint => imprint(connection, &self.spec, release, (held, self.limits.answer)).await?,
             Lacking::List => None,
         };
         if lacking != Lacking::Nothing && imprint.is_none() {
@@ -89,7 +82,7 @@ impl Reader {
     }
 
     async fn learn_release(&mut self, connection: &Connection) -> Result<(), ReadError> {
-        let served = within(self.limits.answer, served(connection, &self.spec)).await??;
+        let served = within(self.limits.answer, describe::release(connection, &self.spec)).await??;
         self.serves = served.or(self.serves);
         Ok(())
     }
@@ -139,34 +132,22 @@ async fn has_log(
 async fn imprint(
     connection: &Connection,
     spec: &MirrorSpec,
+    release: Release,
     (at, answer): (ResourceVersion, Duration),
 ) -> Result<Option<Imprint>, ReadError> {
     let mut listing = Listing::new(connection, spec, (ListId(0), PAGE)).exactly(at);
+    let mut retry = PageRetry::new(connection, spec, Some(release));
     let mut imprint = Imprint::new(at);
     let mut is_whole = false;
     while !is_whole {
-        let page = match within(answer, listing.next_page()).await? {
+        let page = match within(answer, listing.next_page_on(retry.connection())).await? {
             Err(ListingError::Request(error)) if matches!(error.code(), Some(410 | 504)) => return Ok(None),
-            page => page?,
+            page => retry.check(page).await?,
         };
+        let Some(page) = page else { continue };
         is_whole = page.chunks.iter().any(|chunk| chunk.is_last);
         page.chunks.iter().flat_map(|chunk| &chunk.objects).for_each(|object| imprint.add(object));
     }
     info!(resource = %spec.id, %at, "another release of upstream writes from here on");
     Ok(Some(imprint))
-}
-
-/// By which release upstream is served, where it says so. What a custom kind is defined as counts among that: a new default in its
-/// schema shows in all objects, at the same resourceVersions.
-async fn served(connection: &Connection, spec: &MirrorSpec) -> Result<Option<Release>, RequestError> {
-    let Version { git_version } = match request::get_json(connection, "/version").await {
-        Ok(version) => version,
-        Err(error) if matches!(error.code(), Some(401 | 403 | 404)) => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    let definition = match spec.form {
-        JsonForm::BuiltIn => None,
-        JsonForm::Custom => describe::edition(connection, &spec.id.resource).await?,
-    };
-    Ok(Some(Release::named(&format!("{git_version}{}", definition.unwrap_or_default()))))
 }

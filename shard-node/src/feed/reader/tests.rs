@@ -2,7 +2,9 @@
 
 mod fed;
 mod questions;
+mod reconnects;
 mod releases;
+mod servers;
 mod ticks;
 
 use std::time::Duration;

@@ -56,6 +56,11 @@ impl Ring {
         self.place_where(|_, subscriber| matches!(subscriber.stage, Stage::List(_)), Self::place);
     }
 
+    /// The release that serialized the ring's content, if known.
+    pub(crate) fn release(&self) -> Option<Release> {
+        self.writing.release
+    }
+
     /// What is lacking before something may be said that this release has written.
     pub fn lacks_before(&self, release: Release) -> Lacking {
         let stay = self.present().filter(|subscriber| subscriber.reached > self.lost);

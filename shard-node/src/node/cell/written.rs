@@ -1,11 +1,12 @@
-//! Whether what a node holds is as a release of upstream writes it. All of it is read for that, in pieces that hold the lock by
-//! themselves, so this is no step under the lock as everything else that a feed says.
+//! Scans everything that a node holds at one revision, to compare it with upstream: its bytes with those of a new
+//! release, or its keys, uids and resourceVersions with a list. The lock is held for one piece at a time.
 
 use std::sync::Arc;
 
 use weir_core::interest::Interest;
-use weir_core::message::{SnapshotRequest, SnapshotStart};
+use weir_core::message::{SnapshotRequest, SnapshotStart, Unanswered};
 use weir_core::release::{Imprint, Writer, Written};
+use weir_core::{Checksum, History, Object, ResourceVersion};
 
 use super::NodeCell;
 
@@ -32,21 +33,42 @@ impl NodeCell {
         self.node.write().written_by(writer);
     }
 
-    /// Whether all that is held comes to the same. What cannot be read any more at that revision does not.
+    /// The checksum of all objects at a revision.
+    pub(crate) async fn checksum(
+        &self,
+        history: History,
+        at: ResourceVersion,
+    ) -> Result<Checksum, Unanswered> {
+        let mut checksum = Checksum::default();
+        self.scan(history, at, |object| checksum.insert(object.key(), object.uid(), object.rv())).await?;
+        Ok(checksum)
+    }
+
+    /// Whether the objects have this imprint. False if the revision has left the window.
     async fn bears(&self, imprint: &Imprint) -> bool {
         let mut own = Imprint::new(imprint.at());
+        let scanned = self.scan(self.history(), imprint.at(), |object| own.add(object)).await;
+        scanned.is_ok() && own.is_same_in(&self.slots, imprint)
+    }
+
+    async fn scan(
+        &self,
+        history: History,
+        at: ResourceVersion,
+        mut visit: impl FnMut(&Object),
+    ) -> Result<(), Unanswered> {
         let mut request = SnapshotRequest {
-            history: self.history(),
+            history,
             interest: Arc::new(Interest::everything()),
             slots: self.slots,
-            at: imprint.at(),
+            at,
             from: None,
             max_objects: PIECE,
         };
         loop {
-            let Ok(piece) = self.snapshot(&request) else { return false };
-            piece.objects.iter().for_each(|object| own.add(object));
-            let Some(last) = piece.next else { return own.is_same_in(&self.slots, imprint) };
+            let piece = self.snapshot(&request)?;
+            piece.objects.iter().for_each(|object| visit(object));
+            let Some(last) = piece.next else { return Ok(()) };
             request.from = Some(SnapshotStart::Behind(last));
             tokio::task::yield_now().await;
         }

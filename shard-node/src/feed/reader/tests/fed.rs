@@ -1,8 +1,6 @@
 //! A simulated apiserver, a feed that reads its pods, and subscribers that check that what they get leads them on.
 
-use std::path::PathBuf;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::super::super::describe;
 use super::super::super::handle::FeedHandle;
@@ -11,12 +9,12 @@ use super::super::super::prove;
 use super::super::super::ring::RingBounds;
 use super::super::super::tick::Tick;
 use super::super::*;
+use super::servers::{Servers, Topology};
 use super::{Next, Subscription, next};
 use weir_core::MirrorId;
 use weir_core::message::{FeedMessage, ListId};
 use weir_daemon::{Lifecycle, StopCause};
-use weir_sim::{Churn, ChurnShape, ClusterConfig, Handle, Listen, Record, Sim, SimConfig};
-use weir_upstream::{Origin, UpstreamOptions};
+use weir_sim::{Churn, ChurnShape, ClusterConfig, Record, Sim, SimConfig};
 
 /// How long anything may take.
 pub(super) const LIMIT: Duration = Duration::from_secs(20);
@@ -28,7 +26,7 @@ pub(super) struct Fed {
     churn: Mutex<Churn>,
     lifecycle: Lifecycle,
     first: ResourceVersion,
-    _instance: Handle,
+    pub(super) servers: Servers,
 }
 
 /// What a subscriber found.
@@ -112,17 +110,26 @@ impl Fed {
 
     /// With these limits of the reader.
     pub(super) async fn limited(seed: u64, log_bytes: usize, limits: ReaderLimits) -> Self {
+        Self::new(seed, log_bytes, limits, Topology::Http1).await
+    }
+
+    /// With this way to upstream.
+    pub(super) async fn on(seed: u64, topology: Topology) -> Self {
+        Self::new(seed, 1 << 20, ReaderLimits::default(), topology).await
+    }
+
+    async fn new(seed: u64, log_bytes: usize, limits: ReaderLimits, topology: Topology) -> Self {
         println!("seed {seed}");
-        let cluster = ClusterConfig { seed, instances: 1, ..ClusterConfig::default() };
-        let sim = Sim::new(SimConfig { cluster, ..SimConfig::default() });
+        let cluster = ClusterConfig { seed, instances: topology.instances(), ..ClusterConfig::default() };
+        let mut config = SimConfig { cluster, ..SimConfig::default() };
+        if topology == Topology::TwoInstances {
+            // A catch-up gets its bookmark after 100 ms.
+            config.timing.last_bookmark = Duration::from_millis(2_900);
+        }
+        let sim = Sim::new(config);
         let churn = sim.with(|cluster| Churn::fill(cluster, seed, ChurnShape::default()));
-        let instance = sim.serve(0, Listen::default()).await.unwrap();
         let lifecycle = Lifecycle::new();
-        let path = kubeconfig(&instance);
-        let origin = Origin::Kubeconfig { path: Some(path.clone()), context: None };
-        let upstream =
-            Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await.unwrap();
-        std::fs::remove_file(path).unwrap();
+        let (servers, upstream) = Servers::start(&sim, topology, &lifecycle).await;
         let connection = upstream.instances()[0].connect(Role::Feed).await.unwrap();
         let spec = Arc::new(describe::describe(&connection, &pods()).await.unwrap());
         let counters = FeedCounters::default();
@@ -135,14 +142,8 @@ impl Fed {
         lifecycle.spawn("feed", async move {
             let _ = stop.run_until_cancelled(reader.run()).await;
         });
-        let mut fed = Self {
-            sim,
-            feed,
-            churn: Mutex::new(churn),
-            lifecycle,
-            first: ResourceVersion::ZERO,
-            _instance: instance,
-        };
+        let mut fed =
+            Self { sim, feed, churn: Mutex::new(churn), lifecycle, first: ResourceVersion::ZERO, servers };
         fed.first = fed.written();
         fed
     }
@@ -281,20 +282,4 @@ impl Drop for Fed {
         self.lifecycle.stop(StopCause::Asked);
         assert!(is_well || std::thread::panicking(), "a task of the feed panicked");
     }
-}
-
-/// A file that names the instance.
-fn kubeconfig(instance: &Handle) -> PathBuf {
-    static COUNT: AtomicUsize = AtomicUsize::new(0);
-    let number = COUNT.fetch_add(1, Ordering::Relaxed);
-    let path = std::env::temp_dir().join(format!("weir-feed-{}-{number}", std::process::id()));
-    let text = format!(
-        "apiVersion: v1\nkind: Config\ncurrent-context: sim\n\
-         clusters: [{{name: sim, cluster: {{server: \"http://{}\"}}}}]\n\
-         users: [{{name: sim, user: {{token: admin}}}}]\n\
-         contexts: [{{name: sim, context: {{cluster: sim, user: sim}}}}]\n",
-        instance.addr()
-    );
-    std::fs::write(&path, text).unwrap();
-    path
 }

@@ -1,0 +1,99 @@
+//! Options of `Count` and `Prove` that travel as gRPC metadata.
+//!
+//! A node of an older release ignores the request's entry and sends none back, so a caller can tell that the
+//! option is unsupported.
+
+use tonic::metadata::{MetadataMap, MetadataValue};
+use tonic::{Request, Response};
+use weir_core::{Checksum, History};
+
+use crate::wire;
+
+/// On `Count`: requests, and returns, the checksum of all objects in the requested slots.
+const CHECKSUM: &str = "weir-checksum";
+/// On `Prove`: requests a comparison of the whole mirror, and returns the number of differing replicas.
+const COMPARE: &str = "weir-compare";
+/// On the response to such a `Prove`: the history that was compared.
+const HISTORY: &str = "weir-history";
+
+/// The part of a comparison's result that `Proof` has no fields for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ComparisonReport {
+    /// The history that was compared.
+    pub history: History,
+    /// How many shard replicas differ from upstream.
+    pub differing_replicas: usize,
+}
+
+/// A `Count` that also requests a checksum.
+pub fn checksum_request(count: wire::Count) -> Request<wire::Count> {
+    flagged(count, CHECKSUM)
+}
+
+/// Whether a `Count` requests a checksum.
+pub fn wants_checksum(request: &Request<wire::Count>) -> bool {
+    request.metadata().contains_key(CHECKSUM)
+}
+
+/// Adds a checksum to a response.
+pub fn set_checksum(response: &mut Response<wire::CountAnswer>, checksum: Checksum) {
+    response.metadata_mut().insert(CHECKSUM, checksum.get().into());
+}
+
+/// The checksum of a response, if it has one.
+pub fn checksum_of(response: &Response<wire::CountAnswer>) -> Option<Checksum> {
+    number(response.metadata(), CHECKSUM).map(Checksum::new)
+}
+
+/// A `Prove` that requests a comparison of the whole mirror with upstream.
+pub fn comparison_request(prove: wire::Prove) -> Request<wire::Prove> {
+    flagged(prove, COMPARE)
+}
+
+/// Whether a `Prove` requests a comparison.
+pub fn wants_comparison(request: &Request<wire::Prove>) -> bool {
+    request.metadata().contains_key(COMPARE)
+}
+
+/// Adds the result of a comparison to a response.
+pub fn set_comparison(response: &mut Response<wire::Proof>, report: ComparisonReport) {
+    response.metadata_mut().insert(COMPARE, report.differing_replicas.into());
+    response.metadata_mut().insert(HISTORY, report.history.get().into());
+}
+
+/// The result of a comparison, if the response has one.
+pub fn comparison_of(response: &Response<wire::Proof>) -> Option<ComparisonReport> {
+    Some(ComparisonReport {
+        history: History::new(number(response.metadata(), HISTORY)?),
+        differing_replicas: number(response.metadata(), COMPARE)?,
+    })
+}
+
+fn flagged<T>(message: T, key: &'static str) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert(key, MetadataValue::from_static("1"));
+    request
+}
+
+fn number<T: std::str::FromStr>(metadata: &MetadataMap, key: &'static str) -> Option<T> {
+    metadata.get(key)?.to_str().ok()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_response_of_an_older_node_has_no_result() {
+        let mut count = Response::new(wire::CountAnswer::default());
+        assert_eq!(checksum_of(&count), None);
+        set_checksum(&mut count, Checksum::new(u64::MAX));
+        assert_eq!(checksum_of(&count), Some(Checksum::new(u64::MAX)));
+
+        let mut proof = Response::new(wire::Proof::default());
+        assert_eq!(comparison_of(&proof), None);
+        let report = ComparisonReport { history: History::new(3), differing_replicas: 2 };
+        set_comparison(&mut proof, report);
+        assert_eq!(comparison_of(&proof), Some(report));
+    }
+}

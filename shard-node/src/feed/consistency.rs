@@ -1,0 +1,282 @@
+//! Compares all keys, uids and resourceVersions that the shards hold with upstream's, and withholds proofs of
+//! freshness from a break in contact until that comparison has succeeded.
+//!
+//! A restored etcd can overtake the old revision before the feed reconnects, and then passes the cheap checks in
+//! [`verify`](super::verify). The comparison is made at the revision where contact broke, because a later write
+//! could hide a difference. Events flow meanwhile: the comparison has its own connection.
+
+mod replicas;
+mod upstream;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{info, warn};
+use weir_core::mirror::MirrorSpec;
+use weir_core::{History, ResourceVersion};
+use weir_upstream::Instance;
+
+pub(crate) use self::replicas::{ChecksumQuery, REPLICA_POLL_INTERVAL, ReplicaChecksum, Replicas};
+use super::failure::ReadError;
+use super::handle::FeedHandle;
+
+/// How long a proof waits for a pending comparison; no caller waits longer for a proof.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(3);
+/// The backoff after a failed comparison doubles between these bounds.
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// A periodic comparison is reused for this multiple of its duration, so that any number of proxies keep
+/// upstream busy with it for at most 1 % of the time.
+const REUSE_FACTOR: u32 = 100;
+
+/// The result of comparing a whole mirror with upstream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Comparison {
+    /// The history that was compared.
+    pub history: History,
+    /// The revision at which it was compared.
+    pub revision: ResourceVersion,
+    /// How many shard replicas differ from upstream.
+    pub differing_replicas: usize,
+}
+
+/// The comparisons of one feed.
+#[derive(Debug)]
+pub(crate) struct Consistency {
+    /// The revision at which contact broke, until the shards have been compared.
+    pending: watch::Sender<Option<ResourceVersion>>,
+    /// Content from before this revision does not descend from the feed's list, and has not been compared.
+    unverified_below: Mutex<ResourceVersion>,
+    source: Mutex<Option<ListSource>>,
+    replicas: Mutex<Vec<Arc<dyn Replicas>>>,
+    /// Admits one periodic comparison at a time.
+    periodic: Semaphore,
+    cached: Mutex<Option<CachedComparison>>,
+}
+
+/// The instance and resource that a comparison lists.
+#[derive(Clone, Debug)]
+struct ListSource {
+    instance: Arc<Instance>,
+    spec: Arc<MirrorSpec>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct CachedComparison {
+    comparison: Comparison,
+    expires: Instant,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum CompareError {
+    #[error("a shard has no replica that holds revision {0}")]
+    ShardUnavailable(ResourceVersion),
+    #[error("list the metadata")]
+    List(#[from] ReadError),
+}
+
+// === impl Comparison ===
+
+impl Comparison {
+    /// A result that another process reported.
+    pub fn new(history: History, revision: ResourceVersion, differing_replicas: usize) -> Self {
+        Self { history, revision, differing_replicas }
+    }
+}
+
+// === impl Consistency ===
+
+impl Default for Consistency {
+    fn default() -> Self {
+        Self {
+            pending: watch::Sender::new(None),
+            unverified_below: Mutex::default(),
+            source: Mutex::default(),
+            replicas: Mutex::default(),
+            periodic: Semaphore::new(1),
+            cached: Mutex::default(),
+        }
+    }
+}
+
+impl Consistency {
+    /// Includes these replicas in every comparison. A feed without any has nothing to compare.
+    pub(crate) fn add_replicas(&self, replicas: Arc<dyn Replicas>) {
+        self.replicas.lock().push(replicas);
+    }
+
+    /// Sets the instance at which later comparisons list.
+    pub(super) fn set_source(&self, instance: Arc<Instance>, spec: Arc<MirrorSpec>) {
+        *self.source.lock() = Some(ListSource { instance, spec });
+    }
+
+    /// Withholds proofs until the shards have been compared at `revision`. Replaces a pending comparison.
+    pub(super) fn require_comparison(&self, revision: ResourceVersion) {
+        if !self.replicas.lock().is_empty() {
+            self.pending.send_replace(Some(revision));
+        }
+    }
+
+    /// The feed has listed at `revision`.
+    pub(super) fn on_listed(&self, revision: ResourceVersion) {
+        *self.unverified_below.lock() = revision;
+    }
+
+    /// A subscriber resumes from `after`. If that is before the feed's list, it got its content from another feed,
+    /// possibly before a restore, and is compared at the feed's `position`.
+    pub(super) fn on_backfill(&self, after: ResourceVersion, position: ResourceVersion) {
+        let mut unverified_below = self.unverified_below.lock();
+        if after < *unverified_below {
+            *unverified_below = after;
+            let pending = *self.pending.borrow();
+            self.require_comparison(pending.unwrap_or(position));
+        }
+    }
+
+    /// Releases proofs: the shards are equal to upstream, or a list replaces their content.
+    pub(super) fn release_proofs(&self) {
+        self.pending.send_if_modified(|pending| pending.take().is_some());
+    }
+
+    /// Runs `probe` while no comparison is pending, and repeats it if contact broke before its response.
+    pub(super) async fn when_verified<T, F>(&self, probe: impl Fn() -> F) -> Option<T>
+    where
+        F: Future<Output = Option<T>>,
+    {
+        let mut pending = self.pending.subscribe();
+        loop {
+            if pending.borrow_and_update().is_some() {
+                timeout(PROOF_TIMEOUT, pending.wait_for(Option::is_none)).await.ok()?.ok()?;
+            }
+            let response = probe().await?;
+            if !pending.has_changed().ok()? {
+                return Some(response);
+            }
+        }
+    }
+
+    /// Makes the pending comparisons. Runs until dropped.
+    pub(super) async fn run(&self, feed: &FeedHandle) {
+        let mut pending = self.pending.subscribe();
+        loop {
+            let revision = *pending.borrow_and_update();
+            let verify = async {
+                if let Some(revision) = revision {
+                    Box::pin(self.verify(feed, revision)).await;
+                }
+                std::future::pending::<()>().await;
+            };
+            tokio::select! {
+                biased;
+                // The sender lives in `self`, so the channel cannot close.
+                _ = pending.changed() => {}
+                () = verify => {}
+            }
+        }
+    }
+
+    /// Compares at the feed's position, or returns a recent result. `None` if no comparison is possible now.
+    pub(super) async fn compare_now(&self, feed: &FeedHandle) -> Option<Comparison> {
+        let _permit = self.periodic.acquire().await.ok()?;
+        let history = feed.history();
+        let cached = *self.cached.lock();
+        if let Some(CachedComparison { comparison, expires }) = cached
+            && comparison.history == history
+            && Instant::now() < expires
+        {
+            return Some(comparison);
+        }
+        let source = self.source.lock().clone()?;
+        let started = Instant::now();
+        let comparison = match self.compare(&source, history, feed.position()?).await {
+            Ok(comparison) => comparison,
+            Err(error) => {
+                let error: &dyn std::error::Error = &error;
+                warn!(resource = %source.spec.id, error, "periodic comparison with upstream failed");
+                return None;
+            }
+        };
+        let expires = Instant::now() + started.elapsed() * REUSE_FACTOR;
+        *self.cached.lock() = Some(CachedComparison { comparison, expires });
+        Some(comparison)
+    }
+
+    /// Compares until there is a result. After a difference, proofs stay withheld until the feed relists.
+    async fn verify(&self, feed: &FeedHandle, mut revision: ResourceVersion) {
+        let history = feed.history();
+        let mut backoff = MIN_BACKOFF;
+        loop {
+            let Some(source) = self.source.lock().clone() else { return };
+            let resource = &source.spec.id;
+            if feed.position() < Some(revision) {
+                feed.catch_up().await;
+            }
+            let error = match self.compare(&source, history, revision).await {
+                Ok(Comparison { differing_replicas: 0, .. }) => {
+                    info!(%resource, %revision, "mirror is equal to upstream after a break in contact");
+                    return self.release_proofs();
+                }
+                Ok(_) => {
+                    warn!(%resource, %revision, "mirror differs from upstream after a break in contact");
+                    return feed.doubt(history);
+                }
+                Err(error) => error,
+            };
+            warn!(
+                %resource,
+                error = &error as &dyn std::error::Error,
+                "cannot compare the mirror with upstream; proofs are withheld"
+            );
+            let needs_newer_revision = error.needs_newer_revision();
+            if needs_newer_revision {
+                feed.catch_up().await;
+            }
+            sleep(backoff.max(error.retry_after())).await;
+            backoff = MAX_BACKOFF.min(backoff * 2);
+            if needs_newer_revision {
+                revision = feed.position().unwrap_or(revision).max(revision);
+            }
+        }
+    }
+
+    /// Asks the shards first, so that upstream is not listed while one of them is unavailable.
+    async fn compare(
+        &self,
+        source: &ListSource,
+        history: History,
+        revision: ResourceVersion,
+    ) -> Result<Comparison, CompareError> {
+        let replicas = self.replicas.lock().clone();
+        let query = ChecksumQuery { mirror: source.spec.id.clone(), history, revision };
+        let held = replicas::checksums(&replicas, &query).await;
+        let held = held.ok_or(CompareError::ShardUnavailable(revision))?;
+        let listed = Box::pin(upstream::checksums(&source.instance, &source.spec, revision)).await?;
+        let differs = |replica: &&ReplicaChecksum| {
+            replica.checksum.is_some_and(|checksum| checksum != listed.of(&replica.slots))
+        };
+        Ok(Comparison { history, revision, differing_replicas: held.iter().filter(differs).count() })
+    }
+}
+
+// === impl CompareError ===
+
+impl CompareError {
+    /// Whether a shard or upstream may have dropped the revision for good.
+    fn needs_newer_revision(&self) -> bool {
+        match self {
+            Self::ShardUnavailable(_) => true,
+            Self::List(error) => error.code() == Some(410),
+        }
+    }
+
+    fn retry_after(&self) -> Duration {
+        match self {
+            Self::ShardUnavailable(_) => Duration::ZERO,
+            Self::List(error) => error.retry_after(),
+        }
+    }
+}

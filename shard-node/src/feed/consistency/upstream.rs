@@ -1,0 +1,86 @@
+//! Upstream's side of a comparison: reads a metadata-only list in pages and keeps one checksum per slot.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http_body_util::BodyExt;
+use weir_core::mirror::MirrorSpec;
+use weir_core::object::ObjectSchema;
+use weir_core::object::list_reader::ListReader;
+use weir_core::{Checksum, RequestTarget, ResourceVersion, Slot, SlotSet};
+use weir_upstream::{Connection, Instance, Role};
+
+use crate::feed::failure::{ReadError, within};
+use crate::feed::list::ListingError;
+use crate::feed::page_retry::PageRetry;
+use crate::feed::request::{self, RequestError};
+use crate::feed::scope::{self, Detail, Entry};
+
+/// The apiserver's own timeout for a list.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The checksum of each slot.
+#[derive(Debug)]
+pub(super) struct SlotChecksums(Vec<Checksum>);
+
+struct MetadataPage {
+    entries: Vec<Entry>,
+    continue_token: Option<String>,
+}
+
+/// Lists the whole resource at exactly `revision`.
+pub(super) async fn checksums(
+    instance: &Arc<Instance>,
+    spec: &MirrorSpec,
+    revision: ResourceVersion,
+) -> Result<SlotChecksums, ReadError> {
+    let connection = instance.connect(Role::Feed).await?;
+    let mut retry = PageRetry::new(&connection, spec, None);
+    let list = RequestTarget::collection(&spec.id.resource, None).with_param("limit", scope::MAX_OBJECTS);
+    let mut path = list.clone().with_exact_revision(revision).to_string();
+    let mut checksums = vec![Checksum::default(); Slot::COUNT];
+    loop {
+        let page = within(PAGE_TIMEOUT, read_page(retry.connection(), &path, revision)).await?;
+        let Some(page) = retry.check(page).await? else { continue };
+        for entry in &page.entries {
+            checksums[Slot::of_uid(&entry.uid).index()].insert(&entry.key, &entry.uid, entry.rv);
+        }
+        let Some(token) = page.continue_token else { return Ok(SlotChecksums(checksums)) };
+        path = list.clone().with_param("continue", token).to_string();
+    }
+}
+
+async fn read_page(
+    connection: &Connection,
+    path: &str,
+    expected: ResourceVersion,
+) -> Result<MetadataPage, ListingError> {
+    let response = request::get_as(connection, path, scope::METADATA).await?;
+    let mut reader = ListReader::new(scope::format_of(response.headers()));
+    let mut body = response.into_body();
+    let schema = ObjectSchema::bare();
+    let mut entries = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let Ok(data) = frame.map_err(ListingError::Body)?.into_data() else { continue };
+        reader.push(&data);
+        while let Some(item) = reader.next_item()? {
+            let entry = Entry::read(item, &schema, Detail::Metadata);
+            entries.push(entry.map_err(|source| RequestError::Body { path: path.to_owned(), source })?);
+        }
+    }
+    let envelope = reader.finish()?;
+    if envelope.resource_version != expected {
+        return Err(ListingError::Mixed { expected, got: envelope.resource_version });
+    }
+    Ok(MetadataPage { entries, continue_token: envelope.continue_token })
+}
+
+// === impl SlotChecksums ===
+
+impl SlotChecksums {
+    /// The checksum of the objects in these slots.
+    pub(super) fn of(&self, slots: &SlotSet) -> Checksum {
+        let slots = (0..=u8::MAX).map(Slot::new).filter(|slot| slots.contains(*slot));
+        slots.map(|slot| self.0[slot.index()]).sum()
+    }
+}
