@@ -4,27 +4,27 @@
 CARGO ?= cargo
 export VERSUS_DOCUMENT ?= $(CURDIR)/docs/performance.md
 
-# Debug builds share one target directory outside the checkout. Most Rust tests wait for timers, so eight run at a time.
-DEBUG_CARGO = CARGO_TARGET_DIR="$$(tests/target-dir.sh)" $(CARGO)
+TEST_CARGO = tests/with-build-cache.sh $(CARGO)
+# Most Rust tests wait for timers, so more of them run at a time than there are cores.
 export RUST_TEST_THREADS ?= 8
 
 dev: ## weir in front of a simulated cluster
 	@echo "Compiling weir. The first build takes a few minutes."
-	@$(DEBUG_CARGO) run --bin weir -- dev
+	$(CARGO) run --bin weir -- dev
 
 build:
 	$(CARGO) build --release --bin weir
 
 check: ## formatting, lints and licences
 	$(CARGO) fmt --all --check
-	$(DEBUG_CARGO) clippy --workspace --all-targets --quiet -- -D warnings
+	$(TEST_CARGO) clippy --workspace --all-targets --quiet -- -D warnings
 	tests/deny.sh
 
 test: ## everything that CI runs
 	@tests/run.sh
 
 test-fast: ## the Rust tests: no Go, no real apiserver
-	$(DEBUG_CARGO) test --workspace --quiet --no-fail-fast
+	$(TEST_CARGO) test --workspace --quiet --no-fail-fast
 
 test-real: ## the tests against the real etcd, kube-apiserver, kubectl and client-go
 	@tests/run.sh -job real -test '$(value TEST)'

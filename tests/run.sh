@@ -27,11 +27,9 @@ if [ ${#missing[@]} -gt 0 ]; then
   exit 1
 fi
 
-CARGO_TARGET_DIR=$(tests/target-dir.sh)
-export CARGO_TARGET_DIR
 # The Go compiler, etcd and kube-apiserver collect garbage less often: more memory for less CPU time.
 export GOGC=${GOGC:-300}
-echo "Building into $CARGO_TARGET_DIR. The first run also compiles all dependencies, etcd and Kubernetes."
-mkdir -p "$CARGO_TARGET_DIR"
-go -C tests/real build -buildvcs=false -o "$CARGO_TARGET_DIR/gate" ./cmd/gate
-exec "$CARGO_TARGET_DIR/gate" -root "$PWD" "$@"
+echo "Building. The first run also compiles all dependencies, etcd and Kubernetes, into ~/.cache."
+gate=${CARGO_TARGET_DIR:-$HOME/.cache/weir-target}/gate
+go build -C tests/real -buildvcs=false -o "$(realpath -m "$gate")" ./cmd/gate
+exec tests/with-build-cache.sh "$gate" -root "$PWD" "$@"
