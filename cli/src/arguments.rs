@@ -115,7 +115,9 @@ impl UpstreamArguments {
         let origin =
             if in_cluster { Origin::InCluster } else { Origin::Kubeconfig { path: kubeconfig, context } };
         let loaded = Upstream::load(UpstreamOptions { origin, urls: upstream }, lifecycle).await;
-        loaded.map_err(|error| Fault::usage("--kubeconfig, --upstream", error))
+        let upstream = loaded.map_err(|error| Fault::usage("--kubeconfig, --upstream", error))?;
+        crate::version_check::spawn(&upstream, lifecycle);
+        Ok(upstream)
     }
 }
 

@@ -18,6 +18,7 @@ mod rbac;
 mod rights;
 mod serve;
 mod shard;
+mod version_check;
 
 use std::process::ExitCode;
 

@@ -17,3 +17,5 @@ mod memory;
 mod readiness;
 #[cfg(test)]
 mod usage;
+#[cfg(test)]
+mod version_check;
