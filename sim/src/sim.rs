@@ -3,7 +3,7 @@
 //! The lock is held for one question or one write, never over an await. Whoever changes the cluster goes through
 //! [`Sim::with`], which wakes the streams; a change made any other way would be seen late.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,6 +79,8 @@ struct Shared {
     cluster: Mutex<Cluster>,
     users: Mutex<Users>,
     requests: Mutex<VecDeque<RequestLine>>,
+    /// User agents that have sent `Accept-Encoding`; at most [`REQUEST_LINES`], later ones are not recorded.
+    encoding_agents: Mutex<HashSet<String>>,
     changed: watch::Sender<u64>,
     timing: Timing,
 }
@@ -125,6 +127,7 @@ impl Sim {
             cluster: Mutex::new(Cluster::new(config.cluster)),
             users: Mutex::new(users),
             requests: Mutex::new(VecDeque::new()),
+            encoding_agents: Mutex::default(),
             changed: watch::Sender::new(0),
             timing: config.timing,
         }))
@@ -194,6 +197,18 @@ impl Sim {
     /// The requests received since the last call, oldest first; at most the last 65,536.
     pub fn take_requests(&self) -> Vec<RequestLine> {
         self.0.requests.lock().drain(..).collect()
+    }
+
+    /// Whether any request with this user agent had an `Accept-Encoding` header. The simulation never compresses.
+    pub fn saw_accept_encoding(&self, user_agent: &str) -> bool {
+        self.0.encoding_agents.lock().contains(user_agent)
+    }
+
+    pub(crate) fn note_accept_encoding(&self, user_agent: &str) {
+        let mut agents = self.0.encoding_agents.lock();
+        if agents.len() < REQUEST_LINES {
+            agents.insert(user_agent.to_owned());
+        }
     }
 
     /// Asks the cluster something that changes nothing that others wait for.

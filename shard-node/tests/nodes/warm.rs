@@ -79,7 +79,6 @@ async fn a_copy_answers_as_its_donor_does() {
     assert_eq!(hosted.len(), 1, "what a replica has is mirrored unasked");
     assert_eq!(copy.metrics.follow.warm_starts.get(), 1);
     let (ours, theirs) = (copy.pods().await, donor.pods().await);
-    assert!(ours.facts.borrow().is_some() || ours.cell.window().is_some());
     let theirs_now = theirs.cell.window().unwrap();
     let length = theirs_now.frontier.get() - theirs_now.floor.get();
     let lost = ours.cell.window().unwrap().floor.get() - theirs_now.floor.get();

@@ -74,6 +74,9 @@ pub(super) async fn answer(
         user: user.as_ref().map(|user| user.name.clone()).unwrap_or_default(),
         code: 0,
     };
+    if parts.headers.contains_key(http::header::ACCEPT_ENCODING) {
+        sim.note_accept_encoding(&line.user_agent);
+    }
     let (fault, flow, common) = sim.ask(|cluster| {
         let resource = resource_of(cluster, &route);
         let asked = (wanted.verb(), resource);

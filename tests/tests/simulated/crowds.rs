@@ -77,8 +77,12 @@ async fn ov05_an_upstream_that_has_no_time_for_reviews_is_not_given_the_watches_
     let passed = world.since(mark).iter().filter(|line| line.user_agent == "informer").count();
     assert!((1..=50).contains(&passed), "{passed} watches at upstream");
     let (open, refused) = answers.split_at(passed);
-    assert!(open.iter().all(|answer| answer.code == 200 && !answer.headers.contains_key("content-encoding")));
+    assert!(open.iter().all(|answer| answer.code == 200));
     assert!(refused.iter().all(|answer| answer.code == 429 && answer.headers.contains_key("retry-after")));
+    // weir ends these watches between two events, which it could not find in a compressed stream.
+    assert!(!world.sim.saw_accept_encoding("informer"));
+    client.get("/version").await;
+    assert!(world.sim.saw_accept_encoding("informer"), "other requests keep the header");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
