@@ -50,7 +50,8 @@ func (c command) run(ctx context.Context, onLine func([]byte)) outcome {
 	lines := bufio.NewReader(stdout)
 	for {
 		line, err := lines.ReadBytes('\n')
-		if len(line) > 0 {
+		// An interrupted package fails all its remaining tests, which is not worth reporting.
+		if len(line) > 0 && ctx.Err() == nil {
 			onLine(line)
 		}
 		if err != nil {
