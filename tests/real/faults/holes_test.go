@@ -27,7 +27,7 @@ func TestDS05_NoAnswerIsShortOfAShard(t *testing.T) {
 	l := startLoad(t, []client.Endpoint{fleet.Proxies[1].Endpoint()}, 7, gentle)
 	c := client.New(proxy.Endpoint(), cluster.AdminToken, "faults-holes/"+t.Name())
 	defer c.Close()
-	for _, node := range fleet.Replicas(2) {
+	for _, node := range fleet.Replicas(shards - 1) {
 		link := node.From(proxy)
 		link.Refuse(true)
 		defer link.Heal()
@@ -56,7 +56,7 @@ func TestDS05_NoAnswerIsShortOfAShard(t *testing.T) {
 	if err := proxy.Ready(t.Context()); err != nil {
 		t.Errorf("without a shard: %v", err)
 	}
-	for _, node := range fleet.Replicas(2) {
+	for _, node := range fleet.Replicas(shards - 1) {
 		node.From(proxy).Heal()
 	}
 	awaitWhole(t, fleet)
