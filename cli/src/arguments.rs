@@ -23,17 +23,18 @@ use crate::process::Process;
 /// How upstream is reached.
 #[derive(Debug, Args)]
 pub(crate) struct UpstreamArguments {
-    /// The kubeconfig of weir's own identity, which must be allowed to list and watch what is mirrored. Without it,
-    /// $KUBECONFIG or ~/.kube/config.
+    /// Kubeconfig of weir's own identity, which must be allowed to list and watch the mirrored resources.
+    /// Defaults to $KUBECONFIG or ~/.kube/config.
     #[arg(long, value_name = "FILE", conflicts_with = "in_cluster")]
     pub(crate) kubeconfig: Option<PathBuf>,
-    /// Another context of the kubeconfig than the current one.
+    /// Kubeconfig context to use instead of the current one.
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
-    /// Use the service account of the pod.
+    /// Use the pod's service account instead of a kubeconfig.
     #[arg(long)]
     in_cluster: bool,
-    /// One instance of kube-apiserver; repeat it for each. Without it, the addresses of the kubeconfig's server.
+    /// URL of a kube-apiserver instance; repeat for each. Defaults to the addresses of the kubeconfig's
+    /// server.
     #[arg(long, value_name = "URL")]
     pub(crate) upstream: Vec<Uri>,
 }
@@ -42,14 +43,14 @@ pub(crate) struct UpstreamArguments {
 #[derive(Debug, Args)]
 #[group(required = true)]
 pub(crate) struct NodesArguments {
-    /// A shard node: the shard that it holds, and where it is; repeat it for each. 0/4=10.0.0.7:7443 is a replica of the
-    /// first of four shards.
+    /// Shard and address of a shard node; repeat for each. 0/4=10.0.0.7:7443 is a replica of the first of
+    /// four shards.
     #[arg(long, value_name = "I/N=HOST:PORT", conflicts_with = "nodes_dns")]
     node: Vec<StaticNode>,
-    /// A name whose addresses are the shard nodes, as of a headless Service; looked up again every 5 s.
+    /// DNS name of the shard nodes, such as a headless Service. It is resolved every 5 s.
     #[arg(long, value_name = "NAME:PORT", requires = "shards")]
     nodes_dns: Option<NodeAddress>,
-    /// In how many shards the space is cut, where the nodes are found by a name.
+    /// Number of shards, required with --nodes-dns.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     shards: Option<u16>,
 }
@@ -57,8 +58,8 @@ pub(crate) struct NodesArguments {
 /// How mirrors are read.
 #[derive(Debug, Args)]
 pub(crate) struct FeedArguments {
-    /// Prove quiet mirrors fresh by ticks: while a request waits, the object weir-tick of the kind in this namespace is patched, at
-    /// most five times a second. For each kind that is to have ticks, create one and allow weir's identity to patch it.
+    /// Prove quiet mirrors fresh by patching the object weir-tick in this namespace, at most five times a
+    /// second. Create one object per resource and allow weir to patch it.
     #[arg(long, value_name = "NAMESPACE")]
     pub(crate) tick: Option<TickNamespace>,
 }
@@ -66,13 +67,13 @@ pub(crate) struct FeedArguments {
 /// How weir's own processes know each other.
 #[derive(Debug, Args)]
 pub(crate) struct PeerArguments {
-    /// The CA of weir's own processes, in PEM. Without certificates only addresses of this machine are listened on.
+    /// PEM file with the CA of shard nodes and proxies. Without it, a shard node listens on loopback only.
     #[arg(long, value_name = "FILE", requires_all = ["peer_cert", "peer_key"])]
     peer_ca: Option<PathBuf>,
-    /// The certificate of this process, in PEM; `weir certs` makes some for a trial.
+    /// PEM file with this process's peer certificate, for example from `weir certs`.
     #[arg(long, value_name = "FILE", requires_all = ["peer_ca", "peer_key"])]
     peer_cert: Option<PathBuf>,
-    /// Its private key in PEM.
+    /// PEM file with the private key of --peer-cert.
     #[arg(long, value_name = "FILE", requires_all = ["peer_ca", "peer_cert"])]
     peer_key: Option<PathBuf>,
 }
@@ -80,25 +81,24 @@ pub(crate) struct PeerArguments {
 /// What every process takes.
 #[derive(Debug, Args)]
 pub(crate) struct CommonArguments {
-    /// Resources to mirror, ready before weir says so: pods,deployments.apps. Without it, resources are mirrored as they are
-    /// watched, except events, leases and secrets.
+    /// Mirror only these resources, and load them before reporting ready: pods,deployments.apps. By default
+    /// all resources but events, leases and secrets are mirrored on demand.
     #[arg(long, value_name = "RESOURCE,…", value_delimiter = ',')]
     pub(crate) mirror: Vec<String>,
-    /// How long a mirror goes on that nobody uses. Those that --mirror names never end.
+    /// Stop a mirror that has been unused for this long, unless --mirror started it.
     #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = duration::parse)]
     pub(crate) idle: Duration,
-    /// How much mirrors may hold: 2Gi, 512Mi. Beyond, shared answers go, windows are cut, unused mirrors end, and at last new lists
-    /// and watches are refused. Without it, 80 % of what the container may take, if it has a limit.
+    /// Memory limit for mirrors, such as 2Gi. Above it weir trims history, stops mirrors and finally rejects
+    /// new lists and watches. Defaults to 80 % of the cgroup limit, if there is one.
     #[arg(long, value_name = "BYTES", value_parser = memory::parse)]
     pub(crate) memory_limit: Option<u64>,
-    /// Where /livez, /readyz and /metrics are answered, over plain HTTP; they tell no secrets.
+    /// Serve /livez, /readyz and /metrics on this address, over plain HTTP.
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub(crate) admin: Option<SocketAddr>,
-    /// Leave core dumps and debuggers as the system has them. Without it a crash leaves no image of the process, whose memory
-    /// holds tokens and objects, and nobody but root may attach to it.
+    /// Allow core dumps and debuggers. They are disabled by default because memory holds tokens and objects.
     #[arg(long)]
     pub(crate) core_dumps: bool,
-    /// Log as JSON.
+    /// Write logs as JSON.
     #[arg(long)]
     pub(crate) log_json: bool,
     /// End when the standard input does: so a process ends with the one that started it.

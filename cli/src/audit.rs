@@ -17,19 +17,19 @@ use crate::process::Process;
 /// Where audit events go, and of which answers.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AuditArguments {
-    /// Of which mirrored resources the answers are audited, where there is a file or a webhook; * is all.
+    /// Resources whose reads from a mirror are audited, if a file or webhook is set; * selects all.
     #[arg(long, value_name = "RESOURCE,…", value_delimiter = ',', default_value = "secrets")]
     audit: Vec<String>,
-    /// A file for audit events (audit.k8s.io/v1, Metadata), one a line.
+    /// File for audit events (audit.k8s.io/v1, level Metadata), one per line.
     #[arg(long, value_name = "FILE")]
     audit_log_path: Option<PathBuf>,
-    /// How large this file gets before it is put aside, in megabytes.
+    /// Size in megabytes at which the audit log is rotated.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     audit_log_maxsize: u32,
-    /// How many of those put aside are kept; 0 for all.
+    /// Number of rotated audit logs to keep; 0 keeps all.
     #[arg(long, value_name = "N", default_value_t = 10)]
     audit_log_maxbackup: usize,
-    /// A kubeconfig whose server takes audit events in lists.
+    /// Kubeconfig of a webhook that receives audit events in batches.
     #[arg(long, value_name = "FILE")]
     audit_webhook_config_file: Option<PathBuf>,
 }

@@ -11,10 +11,10 @@ use crate::fault::Fault;
 /// Arguments of `weir certs`.
 #[derive(Debug, Args)]
 pub(crate) struct CertsArguments {
-    /// Where to write ca.crt, proxy.crt, shard-0.crt, … and their keys.
+    /// Directory for ca.crt, proxy.crt, shard-0.crt, … and their keys.
     #[arg(long, value_name = "DIRECTORY")]
     out: PathBuf,
-    /// In how many shards the space is cut: each has a certificate, which its replicas share.
+    /// Number of shards. The replicas of a shard share one certificate.
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=256))]
     shards: u16,
 }

@@ -30,31 +30,31 @@ const SIMULATED: [&str; 4] = ["pods", "nodes", "configmaps", "gauges.metering.we
 /// Arguments of `weir dev`.
 #[derive(Debug, Args)]
 pub(crate) struct DevArguments {
-    /// What the simulated cluster holds and how it changes repeats under a seed.
+    /// Random seed of the simulated cluster's contents and changes.
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
-    /// How many apiservers there are, each with a watch cache at its own progress.
+    /// Number of simulated apiservers, each with its own watch cache.
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=9))]
     instances: u8,
-    /// How many changes a second the cluster sees.
+    /// Changes per second in the simulated cluster.
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     changes: u32,
-    /// How many pods there are; nodes and other objects in proportion.
+    /// Number of simulated pods. Other objects are created in proportion.
     #[arg(long, value_name = "N", default_value_t = 200)]
     pods: usize,
-    /// In front of the cluster of this kubeconfig instead of a simulated one.
+    /// Use the cluster of this kubeconfig instead of a simulated one. Requires --proxies.
     #[arg(long, value_name = "FILE", requires = "proxies")]
     kubeconfig: Option<PathBuf>,
-    /// One instance of that cluster's kube-apiserver; repeat it for each.
+    /// URL of a kube-apiserver instance of that cluster; repeat for each.
     #[arg(long, value_name = "URL", requires = "kubeconfig")]
     upstream: Vec<Uri>,
-    /// Into how many shards each mirror is cut.
+    /// Number of shards per mirror.
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=256))]
     shards: u16,
-    /// Processes of their own for shards: so many nodes for each.
+    /// Run each shard as this many shard node processes. Requires --proxies.
     #[arg(long, value_name = "N", requires = "proxies", value_parser = clap::value_parser!(u16).range(1..=9))]
     replicas: Option<u16>,
-    /// And so many proxies. The first listens where --listen says; each writes a kubeconfig, FILE, FILE.1, …
+    /// Number of proxy processes. The first uses --listen; each writes a kubeconfig: FILE, FILE.1, …
     #[arg(long, value_name = "N", requires = "replicas", value_parser = clap::value_parser!(u16).range(1..=9))]
     proxies: Option<u16>,
     #[command(flatten)]

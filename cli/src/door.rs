@@ -10,12 +10,12 @@ const MOST_LIKELY: f64 = 0.02;
 /// Options of the door.
 #[derive(Debug, Args)]
 pub(crate) struct DoorArguments {
-    /// Whether there are limits on what one client, and all together, may cost and have open. Off where something in front of
-    /// weir has them.
+    /// Enforce rate and concurrency limits on clients. Turn this off if a proxy in front of weir enforces its
+    /// own.
     #[arg(long, value_name = "on|off", default_value = "on", hide_possible_values = true)]
     client_limits: Switch,
-    /// How likely a request is the last that its connection takes: so clients spread over proxies that were started later. 0 for
-    /// never, 0.02 at most.
+    /// Probability of sending GOAWAY (HTTP/1.1: `Connection: close`) after a request, to rebalance clients
+    /// across proxies; from 0 to 0.02.
     #[arg(long, value_name = "CHANCE", default_value = "0.001", value_parser = chance)]
     pub(crate) goaway_chance: f64,
 }

@@ -18,7 +18,7 @@ impl Collector for HeapMetric {
         let allocated = epoch::advance().and_then(|_| stats::allocated::read());
         let Some(bytes) = allocated.ok().and_then(|bytes| i64::try_from(bytes).ok()) else { return Ok(()) };
         let heap = ConstGauge::new(bytes);
-        let help = "Memory that is allocated";
+        let help = "Bytes allocated on the heap";
         heap.encode(encoder.encode_descriptor("heap", help, Some(&Unit::Bytes), heap.metric_type())?)
     }
 }

@@ -18,42 +18,43 @@ const CONNECTIONS_OF_100_FILES: u64 = 75;
 /// How clients connect, beside where.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TlsArguments {
-    /// The certificate that clients are shown, with its chain, in PEM. It is read again when it changes. With it, any address can
-    /// be listened on; without it weir makes one, for this machine only.
+    /// PEM file with the serving certificate and its chain, reloaded when it changes. Without it or
+    /// --tls-self-signed, weir listens on loopback only.
     #[arg(long, value_name = "FILE", requires = "tls_private_key_file")]
     tls_cert_file: Option<PathBuf>,
-    /// Its private key in PEM.
+    /// PEM file with the private key of --tls-cert-file.
     #[arg(long, value_name = "FILE", requires = "tls_cert_file")]
     tls_private_key_file: Option<PathBuf>,
-    /// Listen on any address with a certificate that weir makes at each start, for these names beside localhost. Clients
-    /// need its CA, which --write-kubeconfig writes.
+    /// Generate a serving certificate for localhost and these names at each start, and allow any --listen
+    /// address. --write-kubeconfig writes its CA.
     #[arg(long, value_name = "NAME,…", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
     #[arg(default_missing_value = "", conflicts_with = "tls_cert_file")]
     tls_self_signed: Option<Vec<String>>,
-    /// The CAs, in PEM, of clients who show a certificate: upstream's own --client-ca-file. weir verifies them itself and passes
-    /// their requests on as a front proxy, so it needs the pair below. Read again when it changes, as these are.
+    /// PEM file with the CAs of client certificates, equal to the apiserver's --client-ca-file and reloaded
+    /// when it changes. Requires --proxy-client-cert-file.
     #[arg(long, value_name = "FILE", requires_all = ["proxy_client_cert_file", "proxy_client_key_file"])]
     client_ca_file: Option<PathBuf>,
-    /// The certificate, in PEM, that upstream takes for a front proxy's: of its --requestheader-client-ca-file, with a name of
-    /// its --requestheader-allowed-names.
+    /// PEM file with weir's front-proxy certificate. It must match the apiserver's
+    /// --requestheader-client-ca-file and --requestheader-allowed-names.
     #[arg(long, value_name = "FILE", requires_all = ["proxy_client_key_file", "client_ca_file"])]
     proxy_client_cert_file: Option<PathBuf>,
-    /// Its private key in PEM. Whoever has it is anybody to upstream.
+    /// PEM file with the private key of --proxy-client-cert-file. Its holder can act as any user.
     #[arg(long, value_name = "FILE", requires_all = ["proxy_client_cert_file", "client_ca_file"])]
     proxy_client_key_file: Option<PathBuf>,
-    /// Where upstream reads the user of a front proxy's request, as its option of this name has it.
+    /// Headers from which the apiserver reads the user name of a front-proxy request.
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', default_value = "X-Remote-User")]
     requestheader_username_headers: Vec<HeaderName>,
-    /// Where it reads the user's groups.
+    /// Headers from which the apiserver reads the user's groups.
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', default_value = "X-Remote-Group")]
     requestheader_group_headers: Vec<HeaderName>,
-    /// Where it reads the user's uid.
+    /// Headers from which the apiserver reads the user's uid.
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', default_value = "X-Remote-Uid")]
     requestheader_uid_headers: Vec<HeaderName>,
-    /// Where it reads what else is known of the user.
+    /// Prefixes of the headers from which the apiserver reads the user's extra attributes.
     #[arg(long, value_name = "PREFIX,…", value_delimiter = ',', default_value = "X-Remote-Extra-")]
     requestheader_extra_headers_prefix: Vec<HeaderName>,
-    /// How many connections clients may have, at most three quarters of the files that weir may open. Beyond it they wait.
+    /// Maximum number of client connections; further ones wait. Defaults to 65,536, and is capped at three
+    /// quarters of the open-file limit.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     max_connections: Option<u32>,
 }

@@ -45,19 +45,19 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Serve lists and watches of a cluster from memory, and pass everything else through.
+    /// Serve lists and watches from memory, and pass all other requests through to the apiserver.
     Serve(Box<serve::ServeArguments>),
-    /// Hold one shard of every mirror, for proxies in other processes.
+    /// Run a shard node, which holds one shard of every mirror for `weir proxy`.
     Shard(Box<shard::ShardArguments>),
-    /// Serve clients from shard nodes in other processes.
+    /// Run a proxy, which serves clients from shard nodes.
     Proxy(Box<proxy::ProxyArguments>),
-    /// Make certificates with which weir's own processes know each other, for a trial.
+    /// Create a CA and the certificates for mutual TLS between shard nodes and proxies.
     Certs(certs::CertsArguments),
-    /// Print the roles that weir's own identity needs, as manifests.
+    /// Print the ClusterRoles that weir's own identity needs.
     Rbac(rbac::RbacArguments),
-    /// The same in front of a simulated apiserver with a small cluster that keeps changing, to try things on.
+    /// Run weir in front of a small simulated cluster that keeps changing.
     Dev(Box<dev::DevArguments>),
-    /// Load any endpoint of the Kubernetes API, measure its answers, and check them.
+    /// Load any Kubernetes API endpoint, and measure and check its responses.
     Bench(Box<bench::BenchArguments>),
 }
 

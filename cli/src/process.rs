@@ -40,24 +40,24 @@ const GRACE_AFTER_DRAIN: Duration = Duration::from_secs(1);
 /// Options of every command that serves clients.
 #[derive(Debug, Args)]
 pub(crate) struct ListenArguments {
-    /// Where to listen; an address of this machine only, unless there is a certificate for clients. Port 0 takes a free one.
+    /// Address for clients. Addresses other than loopback need --tls-cert-file or --tls-self-signed. Port 0
+    /// picks a free port.
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:6543")]
     pub(crate) listen: SocketAddr,
-    /// Listen here too, for HTTP/2 without TLS: to measure what TLS costs. Loopback only, since tokens go over it in the clear.
-    /// Its connections are limited apart from the others.
+    /// Additional loopback address for HTTP/2 without TLS, for benchmarks. It has its own connection limit.
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub(crate) listen_h2c: Option<SocketAddr>,
-    /// Write a kubeconfig for clients: weir's address and CA, and the user of the kubeconfig that weir reads.
+    /// Write a kubeconfig with weir's address and CA and with weir's own credential, for trials.
     #[arg(long, value_name = "FILE")]
     pub(crate) write_kubeconfig: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) tls: TlsArguments,
-    /// How long clients may take to leave when weir is told to stop: it says that it is not ready, ends watches spread over this
-    /// time, and lets other requests finish. Told a second time it stops at once.
+    /// Time over which watches are ended on shutdown, while weir reports not ready. A second signal stops it
+    /// at once.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration::parse)]
     pub(crate) drain: Duration,
-    /// How long a mirror may take to prove that an answer which must be fresh is, before upstream gives it instead; 3s at most.
-    /// Large kinds that are seldom written take 0.3 to 1.3 s.
+    /// Time to wait for a freshness proof before a consistent read is passed through; at most 3s. Large quiet
+    /// resources need 0.3 to 1.3 s.
     #[arg(long, value_name = "DURATION", default_value = "500ms", value_parser = proof_limit)]
     pub(crate) proof_limit: Duration,
     #[command(flatten)]

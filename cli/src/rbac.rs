@@ -13,14 +13,14 @@ use crate::process::say;
 /// Arguments of `weir rbac`.
 #[derive(Debug, Args)]
 pub(crate) struct RbacArguments {
-    /// What is mirrored: pods,deployments.apps. Without it, only the role is printed that serves whatever is mirrored; which
-    /// resources weir may read has to be chosen.
+    /// Resources to allow: pods,deployments.apps. Without it, the role weir-mirrored is left out and you must
+    /// grant list and watch yourself.
     #[arg(long, value_name = "RESOURCE,…", value_delimiter = ',')]
     mirror: Vec<String>,
-    /// Bind the roles of whoever reads upstream, `weir shard` or `weir serve`, to this service account.
+    /// Bind the roles for reading the apiserver (`weir shard` or `weir serve`) to this service account.
     #[arg(long, value_name = "NAMESPACE:NAME")]
     service_account: Option<ServiceAccount>,
-    /// Bind the role of whoever answers clients, `weir proxy` or `weir serve`, to this one.
+    /// Bind the role for serving clients (`weir proxy` or `weir serve`) to this service account.
     #[arg(long, value_name = "NAMESPACE:NAME")]
     proxy_service_account: Option<ServiceAccount>,
 }

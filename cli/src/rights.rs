@@ -14,11 +14,11 @@ use crate::process::Process;
 /// How the rights of clients are looked after.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RightsArguments {
-    /// How many reviews a second are asked again for open watches, in each process. Distinct questions divided by this is how
-    /// long it takes to notice a lost right; those that a change of RBAC names are asked first.
+    /// Access reviews per second for reauthorizing open watches. A full round takes the number of distinct
+    /// reviews divided by this; subjects of RBAC changes go first.
     #[arg(long, value_name = "N", default_value = "12")]
     pub(crate) recheck_rate: NonZeroU32,
-    /// How long an open watch goes on while upstream does not say whether its client still may.
+    /// End an open watch after its reauthorization has failed to get a decision for this long.
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration::parse)]
     pub(crate) recheck_limit: Duration,
 }

@@ -14,7 +14,7 @@ use crate::process::{ListenArguments, Process, say_ready};
 pub(crate) struct ServeArguments {
     #[command(flatten)]
     upstream: UpstreamArguments,
-    /// Into how many shards each mirror is cut.
+    /// Number of shards per mirror.
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=256))]
     shards: u16,
     #[command(flatten)]

@@ -23,13 +23,14 @@ use crate::process::{Process, say};
 /// Arguments of `weir shard`.
 #[derive(Debug, Args)]
 pub(crate) struct ShardArguments {
-    /// Which shard of how many this node holds: 0/4 is the first of four.
+    /// Shard that this node holds: 0/4 is the first of four.
     #[arg(long, value_name = "I/N", value_parser = parse_shard)]
     shard: (usize, usize),
-    /// Where proxies and other nodes connect. Without certificates only addresses of this machine.
+    /// Address for proxies and other nodes. Addresses other than loopback need --peer-cert.
     #[arg(long, value_name = "ADDRESS:PORT")]
     listen: SocketAddr,
-    /// How the others know this node, in the words in which they find it; without it, the address listened on.
+    /// This node's address exactly as the others find it in --node or --nodes-dns. Defaults to the --listen
+    /// address.
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<NodeAddress>,
     #[command(flatten)]

@@ -24,9 +24,9 @@ pub struct MirrorMetrics(pub Arc<Mirrors>);
 impl Collector for PeerMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let Self(peers) = self;
-        gauge(&mut encoder, ("sessions_up", "Sessions with shard nodes that stand"), peers.sessions_up())?;
+        gauge(&mut encoder, ("sessions_up", "Open sessions with shard nodes"), peers.sessions_up())?;
         gauge(&mut encoder, ("holes", "Shards that no connected node holds"), peers.holes().len())?;
-        let lost = ("sessions_lost", "Sessions with shard nodes that broke or were left");
+        let lost = ("sessions_lost", "Sessions with shard nodes that broke or were abandoned");
         counter(&mut encoder, lost, peers.sessions_lost())
     }
 }
@@ -36,7 +36,7 @@ impl Collector for PeerMetrics {
 impl Collector for MirrorMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let ready = self.0.ready();
-        gauge(&mut encoder, ("mirrors_ready", "Mirrors that answer"), ready.len())?;
+        gauge(&mut encoder, ("mirrors_ready", "Mirrors that are ready to serve"), ready.len())?;
         let stale = (
             "mirrors_stale",
             "Mirrors whose reads pass through because they have no working watch or lack a shard",
@@ -45,7 +45,7 @@ impl Collector for MirrorMetrics {
         let interests = ready.iter().map(|mirror| mirror.fanout().interests()).sum();
         gauge(&mut encoder, ("interests", "Distinct interests that clients watch"), interests)?;
         let moves = ready.iter().map(|mirror| mirror.fanout().moves()).sum();
-        counter(&mut encoder, ("failovers", "How often a shard of a mirror went on at another node"), moves)
+        counter(&mut encoder, ("failovers", "Failovers of a mirror's shard to another replica"), moves)
     }
 }
 

@@ -68,10 +68,14 @@ impl Sink {
     /// Shows the numbers.
     pub(super) fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_label(("sink".into(), self.shared.name.into()));
-        registry.register("audit_events", "Audit events that were taken", self.shared.events.clone());
-        let lost = "Audit events that there was no room for; answers that had begun before were not ended";
+        registry.register(
+            "audit_events",
+            "Audit events accepted by the sink's queue",
+            self.shared.events.clone(),
+        );
+        let lost = "Audit events dropped because the sink's queue was full";
         registry.register("audit_lost", lost, self.shared.lost.clone());
-        let up = "Whether audit events are written; while not, what they are about is passed through";
+        let up = "1 while the sink accepts events; at 0, audited reads are passed through";
         registry.register("audit_up", up, self.shared.up.clone());
     }
 

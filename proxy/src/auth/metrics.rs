@@ -95,7 +95,7 @@ impl DecisionMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
         registry.register(
             "decisions",
-            "Requests by how it came to a decision about their callers; grace, unreachable and undecided come beside asked or shared where somebody asked",
+            "Authorization decisions by source; grace, unreachable and undecided are counted in addition to asked or shared",
             self.family.clone(),
         );
     }
@@ -127,7 +127,7 @@ impl RecheckMetrics {
         registry.register("rechecks", asked, self.asked.clone());
         let ended = "Watches that were ended because their clients may not have more of them, by why";
         registry.register("rights_lost", ended, self.ended.clone());
-        let kinds = "Of the four kinds of objects that give rights, how many are watched";
+        let kinds = "RBAC resources being watched, out of 4";
         registry.register("recheck_kinds_watched", kinds, self.kinds.clone());
         let (standings, rate) = (standings.clone(), self.rate.clone());
         registry.register_collector(Box::new(StandingMetrics { standings, rate }));
@@ -175,18 +175,18 @@ impl Collector for StandingMetrics {
             let metric = ConstGauge::new(value);
             metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
         };
-        let streams = ("standing_watches", "Open watches whose clients' rights are asked for again");
+        let streams = ("standing_watches", "Open watches that are reauthorized periodically");
         gauge(streams, number(counts.streams))?;
-        gauge(("recheck_questions", "Distinct questions that these come to"), number(counts.questions))?;
         gauge(
-            ("recheck_callers", "Distinct credentials in whose names they are asked"),
-            number(counts.callers),
+            ("recheck_questions", "Distinct access reviews needed by open watches"),
+            number(counts.questions),
         )?;
-        let urgent = "Of these questions, those whose answers may just have changed";
+        gauge(("recheck_callers", "Distinct credentials with open watches"), number(counts.callers))?;
+        let urgent = "Access reviews prioritized after an RBAC change";
         gauge(("recheck_urgent", urgent), number(counts.urgent))?;
-        let period = "How long it takes to ask all of them again";
+        let period = "Time to reauthorize all open watches";
         gauge(("recheck_period_seconds", period), self.period(counts.questions))?;
-        let oldest = "How long ago upstream last confirmed the right that it has been longest for";
+        let oldest = "Age of the oldest authorization of an open watch";
         gauge(("recheck_oldest_seconds", oldest), self.standings.oldest(Instant::now()).as_secs_f64())
     }
 }

@@ -304,18 +304,17 @@ impl Drop for Counted {
 impl EntranceMetrics {
     /// Shows them.
     pub fn register(&self, registry: &mut Registry) {
-        let connections = "Connections of clients, and one that is waited for";
+        let connections = "Open client connections, plus one for the pending accept";
         registry.register("client_connections", connections, self.connections.clone());
-        let handshakes = "Connections of clients that are in their handshake, and one that is waited for";
+        let handshakes = "TLS handshakes in flight, plus one for the pending accept";
         registry.register("client_handshakes", handshakes, self.handshakes.clone());
-        let full = "How often a connection had to wait because there were as many as there may be";
+        let full = "Times that the accept loop waited at the connection limit";
         registry.register("client_connections_full", full, self.full.clone());
-        let refused = "Connections that were refused because their address had as many as it may have";
+        let refused = "Connections closed at the per-address limit";
         registry.register("client_connections_refused", refused, self.refused.clone());
-        let failed = "Handshakes of clients that did not come about";
+        let failed = "Failed TLS handshakes of clients";
         registry.register("client_handshakes_failed", failed, self.failed.clone());
-        let unread =
-            "Answers that were given up because there was more of them that their clients did not read";
+        let unread = "Responses aborted because the client stopped reading";
         registry.register("client_answers_unread", unread, self.unread.clone());
     }
 

@@ -52,22 +52,18 @@ impl FeedMetrics {
         let mut add = |name: &str, help: &str, family: &Family<Label, Counter>| {
             registry.register(name, help, family.clone());
         };
-        add("upstream_lists", "Lists of a mirror that upstream served, in full or in part", lists);
-        add("feed_late_lists", "Lists begun for shards that came late", late_lists);
-        add("feed_watches", "Watches opened at upstream", watches);
-        add("feed_backfills", "Watches opened for shards that were behind the ring", backfills);
+        add("upstream_lists", "Lists that feeds started at the apiserver", lists);
+        add("feed_late_lists", "Extra upstream lists for shards that subscribed late", late_lists);
+        add("feed_watches", "Watches that feeds opened at the apiserver", watches);
         add(
-            "feed_restores",
-            "Histories begun after the first: upstream's went back, or what was told of one was found false",
-            restores,
+            "feed_backfills",
+            "Extra upstream watches for shards that were behind the feed's buffer",
+            backfills,
         );
-        add("feed_ticks", "Writes of a tick object, sent since somebody waited for a quiet mirror", ticks);
-        add(
-            "feed_failed_ticks",
-            "Ticks that upstream refused, did not answer in time, or did not write",
-            failed_ticks,
-        );
-        let help = "Questions for a proof of freshness that upstream refused";
+        add("feed_restores", "New histories, after a restore or a failed consistency check", restores);
+        add("feed_ticks", "Ticks sent to prove a quiet mirror fresh", ticks);
+        add("feed_failed_ticks", "Ticks that were rejected, timed out or changed nothing", failed_ticks);
+        let help = "Freshness probes that the apiserver rejected";
         add("feed_refused_questions", help, refused_questions);
     }
 

@@ -18,10 +18,10 @@ impl FeedsMetrics {
     /// Shows the numbers.
     pub fn register(&self, registry: &mut Registry) {
         let Self { running, subscriptions } = self;
-        registry.register("feeds", "Feeds that read upstream in this process", running.clone());
+        registry.register("feeds", "Feeds running in this process", running.clone());
         registry.register(
             "feed_subscriptions",
-            "Subscriptions that feeds of this process took",
+            "Subscriptions accepted by this process's feeds",
             subscriptions.clone(),
         );
     }

@@ -36,29 +36,29 @@ impl MemoryMetrics {
             lists,
             watches,
         } = self;
-        registry.register("memory_limit_bytes", "Bytes that mirrors may hold", limit.clone());
+        registry.register("memory_limit_bytes", "Memory limit for mirrors, in bytes", limit.clone());
         let help = "Bytes that count against the memory limit";
         registry.register("memory_accounted_bytes", help, accounted.clone());
         let mut add = |name: &str, help: &str, counter: &Counter| {
             registry.register(name, help, counter.clone());
         };
-        let help = "How often lists that were kept for several clients were dropped at the memory limit";
+        let help = "Times that shared gzip lists were dropped at the memory limit";
         add("memory_answers_dropped", help, answers);
-        add("memory_windows_cut", "How often windows were cut at the memory limit", windows);
-        add("memory_mirrors_ended", "How often unused mirrors were ended at the memory limit", idle_mirrors);
-        let help = "How often windows were cut below 75 s at the memory limit";
+        add("memory_windows_cut", "Times that windows were trimmed at the memory limit", windows);
+        add(
+            "memory_mirrors_ended",
+            "Times that unused mirrors were stopped at the memory limit",
+            idle_mirrors,
+        );
+        let help = "Times that windows were trimmed below 75 s at the memory limit";
         add("memory_young_windows_cut", help, young_windows);
         add(
             "memory_mirrors_abandoned",
             "How often mirrors that did not fit in the memory limit were abandoned",
             abandoned,
         );
-        add("memory_lists_refused", "How often new lists began to be refused at the memory limit", lists);
-        add(
-            "memory_watches_refused",
-            "How often new watches began to be refused at the memory limit",
-            watches,
-        );
+        add("memory_lists_refused", "Times that the memory limit began to reject new lists", lists);
+        add("memory_watches_refused", "Times that the memory limit began to reject new watches", watches);
     }
 
     pub(super) fn of(&self, step: Step) -> &Counter {

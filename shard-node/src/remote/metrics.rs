@@ -23,8 +23,8 @@ impl FollowMetrics {
     pub fn register(&self, registry: &mut Registry) {
         let Self { subscriptions, feeds_lost, hand_overs, warm_starts } = self;
         registry.register("subscriptions", "Subscriptions of this process to feeds", subscriptions.clone());
-        registry.register("feed_lost", "Subscriptions to feeds that broke or were left", feeds_lost.clone());
-        registry.register("feed_hand_overs", "Subscriptions handed to a better feed", hand_overs.clone());
+        registry.register("feed_lost", "Feed subscriptions that broke or were abandoned", feeds_lost.clone());
+        registry.register("feed_hand_overs", "Subscriptions moved to a preferred feed", hand_overs.clone());
         registry.register("warm_starts", "Mirrors that began as a copy of a replica", warm_starts.clone());
     }
 }

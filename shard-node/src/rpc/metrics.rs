@@ -28,13 +28,13 @@ impl Metrics {
     /// Shows them; the counters' text has `_total` behind the name.
     pub fn register(&self, registry: &mut Registry) {
         let Self { sessions, flushes, flush_bytes, heartbeats, lists, logs } = self;
-        registry.register("node_sessions", "Sessions of proxies that stand", sessions.clone());
+        registry.register("node_sessions", "Open sessions from proxies", sessions.clone());
         for (name, help, counter) in [
-            ("node_flushes", "Flushes sent on sessions, without beats", flushes),
-            ("node_flush_bytes", "Bytes of flushes and beats", flush_bytes),
-            ("node_heartbeats", "Beats sent on sessions that had nothing to say", heartbeats),
-            ("node_lists", "Snapshots that peers asked for", lists),
-            ("node_logs", "Logs that peers asked for", logs),
+            ("node_flushes", "Flushes sent to proxies, excluding heartbeats", flushes),
+            ("node_flush_bytes", "Bytes of flushes and heartbeats", flush_bytes),
+            ("node_heartbeats", "Heartbeats sent on idle sessions", heartbeats),
+            ("node_lists", "Snapshot requests from peers", lists),
+            ("node_logs", "Log requests from peers", logs),
         ] {
             registry.register(name, help, counter.clone());
         }

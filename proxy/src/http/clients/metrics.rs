@@ -59,7 +59,7 @@ impl ClientMetrics {
         );
         registry.register(
             "client_connections_heavy",
-            "Connections that give way to others, since their client took much processor time when they last had work",
+            "Connections moved to background threads for their client's CPU use",
             self.heavy.clone(),
         );
     }
@@ -119,11 +119,11 @@ impl Collector for Clients {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let open = &self.0.of_all;
         let numbers = [
-            ("lists_open", "Lists that are being made or sent", u64::from(open.lists())),
-            ("list_bytes_under_way", "Bytes of lists that connections have taken last", open.bytes()),
+            ("lists_open", "Lists in flight", u64::from(open.lists())),
+            ("list_bytes_under_way", "Bytes of list responses in flight", open.bytes()),
             ("watches_open", "Open watches", u64::from(open.watches())),
-            ("watches_late", "Watches that read on in the logs of shards", open.are_late() as u64),
-            ("client_interests", "Distinct interests that are counted for clients", open.interests() as u64),
+            ("watches_late", "Lagging watches that read the shards' logs", open.are_late() as u64),
+            ("client_interests", "Interests counted against the client limits", open.interests() as u64),
         ];
         for (name, help, value) in numbers {
             let metric = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));

@@ -31,12 +31,12 @@ impl CheckMetrics {
         let Self { checks, failures } = self;
         registry.register(
             "self_checks",
-            "Comparisons of a mirror with upstream at one revision that came to a result",
+            "Completed consistency checks of a mirror against the apiserver",
             checks.clone(),
         );
         registry.register(
             "self_check_failures",
-            "Self-checks that found another content than upstream's: an event was lost, or bytes changed without one",
+            "Consistency checks that found a difference from the apiserver",
             failures.clone(),
         );
     }
