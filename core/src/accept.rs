@@ -1,6 +1,9 @@
-//! Which form of an answer a client takes. Upstream asks twice: its router looks at the bare media types, its handlers
-//! at the clauses with their parameters, and custom resources have no router. Errors are asked for a third time, without
-//! what the resource can or cannot do, so an error may leave in another form than the answer would have.
+//! Content negotiation, matching kube-apiserver.
+//!
+//! kube-apiserver checks `Accept` twice: its router looks at the bare media types, then its handlers look at
+//! the clauses with their parameters. Custom resources skip the router. Errors are negotiated separately,
+//! regardless of what the resource supports, so an error's encoding can differ from that of a successful
+//! response.
 
 mod clause;
 #[cfg(test)]
@@ -10,72 +13,72 @@ use crate::query::Query;
 use crate::status::Status;
 use clause::{Clause, clauses};
 
-/// A body of more bytes than this is compressed for a client that takes gzip; one of exactly as many is not.
+/// Size in bytes above which a response body is compressed, if the client accepts gzip.
 pub const GZIP_ABOVE_BYTES: usize = 131_072;
 
 const MEDIA: &str = "application/json, application/yaml, application/vnd.kubernetes.protobuf";
 const STREAM_MEDIA: &str = "application/json;stream=watch, application/vnd.kubernetes.protobuf;stream=watch";
 
-/// What of a request says which form it takes.
+/// The parts of a request that content negotiation reads.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked<'a> {
-    /// The first header `Accept`; none is as good as an empty one.
+    /// The first `Accept` header. A missing header is treated as empty.
     pub accept: Option<&'a str>,
-    /// The header `User-Agent`.
+    /// The `User-Agent` header.
     pub user_agent: Option<&'a str>,
-    /// The query as it came.
+    /// The query string, undecoded.
     pub raw_query: &'a str,
-    /// The same, decoded.
+    /// The decoded query.
     pub query: &'a Query,
 }
 
-/// What is read.
+/// The verb of a read request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Want {
-    /// A collection.
+    /// List a collection.
     List,
-    /// One object.
+    /// Get one object.
     Get,
-    /// A stream of events.
+    /// Watch for events.
     Watch,
 }
 
-/// Who serves the resource upstream.
+/// Whether a resource is built in or custom.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Family {
     /// Compiled into kube-apiserver.
     BuiltIn,
-    /// Made by a CustomResourceDefinition: no protobuf for whole objects.
+    /// Defined by a CustomResourceDefinition. Full objects are not available in protobuf.
     Custom,
 }
 
-/// How bytes are written.
+/// The serialization of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Encoding {
-    /// On one line, with a line feed.
+    /// Compact JSON with a trailing newline.
     Json,
-    /// Over several lines, without one at the end.
+    /// Indented JSON without a trailing newline.
     PrettyJson,
-    /// Keys in alphabetical order.
+    /// YAML with keys in alphabetical order.
     Yaml,
-    /// In the envelope that starts with `k8s`.
+    /// Protobuf in the envelope that starts with `k8s`.
     Protobuf,
 }
 
-/// What is made of an object before it is written.
+/// The conversion that the `as` parameter of `Accept` requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Transform {
-    /// Nothing.
+    /// No conversion.
     None,
-    /// Its metadata only. For single objects and watches.
+    /// Metadata only, for gets and watches.
     PartialObjectMetadata(MetaVersion),
-    /// The metadata of a list's items. For lists only.
+    /// Metadata only, for lists.
     PartialObjectMetadataList(MetaVersion),
-    /// Rows for people.
+    /// A server-side table, as `kubectl get` prints.
     Table(MetaVersion),
 }
 
-/// The version of `meta.k8s.io` that a transformed object has.
+/// The `meta.k8s.io` version of a converted object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum MetaVersion {
     /// `meta.k8s.io/v1`.
@@ -84,16 +87,17 @@ pub enum MetaVersion {
     V1Beta1,
 }
 
-/// The form of an answer.
+/// The result of content negotiation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Negotiated {
-    /// How it is written.
+    /// The serialization.
     pub encoding: Encoding,
-    /// What is made of it before.
+    /// The conversion applied before serialization.
     pub transform: Transform,
 }
 
-/// Negotiates an answer; 406 in upstream's words where nothing fits. Comes before the options are looked at.
+/// Negotiates the format of a response. Returns kube-apiserver's 406 if no media type is acceptable. Call it
+/// before decoding the list options, to keep kube-apiserver's order of errors.
 pub fn negotiate(asked: &Asked<'_>, want: Want, family: Family) -> Result<Negotiated, Status> {
     let accept = asked.accept.unwrap_or_default();
     if family == Family::BuiltIn && !is_routed(accept) {
@@ -114,7 +118,7 @@ pub fn negotiate(asked: &Asked<'_>, want: Want, family: Family) -> Result<Negoti
     Err(Status::not_acceptable(format!("only the following media types are accepted: {MEDIA}")))
 }
 
-/// Negotiates an error. Where nothing fits, it is pretty JSON.
+/// Negotiates the encoding of an error response. Falls back to indented JSON.
 pub fn negotiate_error(asked: &Asked<'_>) -> Encoding {
     let accept = asked.accept.unwrap_or_default();
     if accept.is_empty() {
@@ -132,12 +136,12 @@ pub fn negotiate_error(asked: &Asked<'_>) -> Encoding {
         .unwrap_or(Encoding::PrettyJson)
 }
 
-/// Whether the client takes gzip: only the bare word counts, a quality after it spoils it.
+/// Whether the client accepts gzip. As in kube-apiserver, only the bare token counts: `gzip;q=1.0` does not.
 pub fn takes_gzip(accept_encoding: Option<&str>) -> bool {
     accept_encoding.unwrap_or_default().split(',').any(|token| token.trim() == "gzip")
 }
 
-/// A media type, however it is written.
+/// A supported media type, without parameters.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Media {
     Json,
@@ -145,10 +149,10 @@ enum Media {
     Protobuf,
 }
 
-/// In the order in which a wildcard tries them.
+/// The media types in the order that a wildcard tries them.
 const ALL_MEDIA: [Media; 3] = [Media::Json, Media::Yaml, Media::Protobuf];
 
-/// Whether upstream's router lets the request through.
+/// Whether kube-apiserver's router accepts this `Accept` header.
 fn is_routed(accept: &str) -> bool {
     accept.is_empty()
         || accept.split(',').any(|range| {
@@ -169,7 +173,8 @@ impl Asked<'_> {
         }
     }
 
-    /// Upstream looks for the six letters anywhere in the query before it reads the parameter.
+    /// Whether to indent JSON. kube-apiserver reads the `pretty` parameter only if the raw query contains
+    /// that word somewhere, and otherwise decides by `User-Agent`.
     fn is_pretty(&self) -> bool {
         let given =
             self.query.get("pretty").filter(|value| !value.is_empty() && self.raw_query.contains("pretty"));
@@ -186,7 +191,8 @@ impl Asked<'_> {
 // === impl Negotiated ===
 
 impl Negotiated {
-    /// The form of a watch's events; 406 for YAML. Comes after the options were checked and the watch was set up.
+    /// Returns the format of watch events, or 406 for YAML. Call it after validating the options and setting
+    /// up the watch, to keep kube-apiserver's order of errors.
     pub fn for_watch(self) -> Result<Self, Status> {
         let encoding = match self.encoding {
             Encoding::Json | Encoding::PrettyJson => Encoding::Json,
@@ -203,7 +209,7 @@ impl Negotiated {
 // === impl Encoding ===
 
 impl Encoding {
-    /// The header `Content-Type` of a body. Parameters of the request are never echoed.
+    /// The `Content-Type` of a response. Media type parameters of the request are never echoed.
     pub fn content_type(self) -> &'static str {
         match self {
             Self::Json | Self::PrettyJson => Media::Json.content_type(),
@@ -212,7 +218,7 @@ impl Encoding {
         }
     }
 
-    /// The header `Content-Type` of a watch.
+    /// The `Content-Type` of a watch response.
     pub fn watch_content_type(self) -> &'static str {
         match self {
             Self::Json | Self::PrettyJson | Self::Yaml => self.content_type(),
@@ -224,7 +230,7 @@ impl Encoding {
 // === impl MetaVersion ===
 
 impl MetaVersion {
-    /// The `apiVersion` of a transformed object.
+    /// The `apiVersion` of a converted object.
     pub fn api_version(self) -> &'static str {
         match self {
             Self::V1 => "meta.k8s.io/v1",

@@ -1,6 +1,7 @@
-//! The API's error body, `v1` Status. Every error that leaves weir is one of these; no other place knows a code. The same
-//! failure has other words, another code or no reason at all depending on where upstream meets it: look for the
-//! constructor that names the place before making one.
+//! `metav1.Status`, the body of weir's error responses.
+//!
+//! kube-apiserver reports the same failure with a different message, code or reason depending on where it
+//! detects it. Look for the constructor that matches the situation before building a `Status` by hand.
 
 mod errors;
 mod json;
@@ -16,69 +17,69 @@ use crate::accept::Encoding;
 pub use errors::DEADLINE_BODY;
 pub(crate) use json::push_json_string;
 
-/// A `v1` Status with `status: Failure`. Empty fields are left out of the encodings.
+/// A `v1` Status with `status: Failure`. Empty fields are omitted from JSON and YAML.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// The HTTP code.
+    /// The HTTP status code.
     pub code: u16,
-    /// The machine-readable reason, for example `BadRequest`; empty where upstream sends none.
+    /// The machine-readable reason, for example `BadRequest`. Empty where kube-apiserver sends none.
     pub reason: Cow<'static, str>,
-    /// The text for people.
+    /// The human-readable message.
     pub message: Cow<'static, str>,
-    /// `details`; `Some` of an empty value is written as `{}`.
+    /// `details`. `Some` of an empty value is written as `{}`.
     pub details: Option<Details>,
-    /// `metadata.continue`: the fresh token of an expired one.
+    /// `metadata.continue`: the replacement for an expired continue token.
     pub continue_token: Option<String>,
 }
 
-/// `details` of a Status.
+/// The `details` of a Status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Details {
-    /// The name of the object.
+    /// The object's name.
     pub name: Cow<'static, str>,
     /// The API group.
     pub group: Cow<'static, str>,
-    /// The kind, or the plural of the resource, as upstream has it.
+    /// The kind or, in most of kube-apiserver's errors, the plural resource name.
     pub kind: Cow<'static, str>,
-    /// The uid of the object.
+    /// The object's UID.
     pub uid: Cow<'static, str>,
-    /// Single causes.
+    /// The individual causes.
     pub causes: Vec<Cause>,
-    /// Seconds to wait; also sent as the header `Retry-After` when above 0.
+    /// Seconds to wait before retrying. Also sent as `Retry-After` if greater than 0.
     pub retry_after_seconds: u32,
 }
 
-/// One cause in `details.causes`.
+/// One entry of `details.causes`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cause {
     /// The machine-readable reason.
     pub reason: Cow<'static, str>,
-    /// The text for people.
+    /// The human-readable message.
     pub message: Cow<'static, str>,
-    /// The field it is about.
+    /// The field that caused the error.
     pub field: Cow<'static, str>,
 }
 
 // === impl Status ===
 
 impl Status {
-    /// A status without details.
+    /// Creates a status without details.
     pub fn new(code: u16, reason: &'static str, message: impl Into<Cow<'static, str>>) -> Self {
         Self { code, reason: reason.into(), message: message.into(), details: None, continue_token: None }
     }
 
-    /// The same with details.
+    /// Sets the details.
     #[must_use]
     pub fn with_details(self, details: Details) -> Self {
         Self { details: Some(details), ..self }
     }
 
-    /// What the header `Retry-After` says, if it is sent.
+    /// The value of the `Retry-After` header, or `None` if it should not be sent.
     pub fn retry_after_seconds(&self) -> Option<u32> {
         self.details.as_ref().map(|details| details.retry_after_seconds).filter(|&seconds| seconds > 0)
     }
 
-    /// The body in this encoding.
+    /// Encodes the status as a response body.
     pub fn encode(&self, encoding: Encoding) -> Vec<u8> {
         match encoding {
             Encoding::Json => self.to_json().into_bytes(),
@@ -88,7 +89,7 @@ impl Status {
         }
     }
 
-    /// JSON on one line, with its line feed.
+    /// Encodes as compact JSON with a trailing newline.
     pub fn to_json(&self) -> String {
         let mut text = String::new();
         json::push_compact(&mut text, &tree::of_status(self));
@@ -96,24 +97,24 @@ impl Status {
         text
     }
 
-    /// JSON over several lines, without a line feed at the end.
+    /// Encodes as indented JSON without a trailing newline.
     pub fn to_pretty_json(&self) -> String {
         let mut text = String::new();
         json::push_pretty(&mut text, &tree::of_status(self), 0);
         text
     }
 
-    /// YAML.
+    /// Encodes as YAML.
     pub fn to_yaml(&self) -> String {
         yaml::of_document(&tree::of_status(self))
     }
 
-    /// Protobuf in its envelope.
+    /// Encodes as protobuf, including the envelope.
     pub fn to_protobuf(&self) -> Vec<u8> {
         protobuf::of_status(self)
     }
 
-    /// The line of a JSON watch with this as its ERROR, with the line feed.
+    /// Encodes as an `ERROR` event of a JSON watch, with a trailing newline.
     pub fn to_watch_line(&self) -> String {
         let mut text = String::from("{\"type\":\"ERROR\",\"object\":");
         json::push_compact(&mut text, &tree::of_status(self));
@@ -121,7 +122,7 @@ impl Status {
         text
     }
 
-    /// The frame of a protobuf watch with this as its ERROR, length included.
+    /// Encodes as an `ERROR` event of a protobuf watch, including the length prefix.
     pub fn to_watch_frame(&self) -> Vec<u8> {
         protobuf::watch_frame("ERROR", &self.to_protobuf())
     }

@@ -1,5 +1,7 @@
-//! The clauses of an `Accept` header as upstream's parser reads and orders them. It is not RFC 9110's order: a quality of
-//! 0 excludes nothing, a broken one counts as 0, and wildcards come last even with a higher quality.
+//! Parses and orders the clauses of an `Accept` header as kube-apiserver does.
+//!
+//! This differs from RFC 9110: `q=0` excludes nothing, a malformed `q` counts as 0, and wildcards sort last
+//! even with a higher `q`.
 
 use super::{ALL_MEDIA, Family, Media, MetaVersion, Transform};
 
@@ -9,15 +11,15 @@ pub(super) struct Clause<'a> {
     kind: &'a str,
     subtype: &'a str,
     quality: f64,
-    /// The last one of a name counts.
+    /// If a name repeats, the last value wins.
     parameters: Vec<(&'a str, &'a str)>,
 }
 
-/// All clauses that can be read, in the order in which they are tried.
+/// Returns the clauses in order of preference, skipping malformed ones.
 pub(super) fn clauses(header: &str) -> Vec<Clause<'_>> {
     let mut clauses: Vec<_> = header.split(',').filter_map(Clause::parse).collect();
-    // The order is none that a library would sort by: `precedes` is not transitive. Up to 12 clauses, upstream inserts
-    // one after the other; for more its result depends on the inside of Go's sort.
+    // Insertion sort, because `precedes` is not transitive and the result depends on the algorithm. Go uses
+    // insertion sort for up to 12 elements; beyond that, kube-apiserver's order depends on Go's internals.
     for end in 1..clauses.len() {
         let mut at = end;
         while at > 0 && clauses[at].precedes(&clauses[at - 1]) {
@@ -49,7 +51,7 @@ impl<'a> Clause<'a> {
 
     fn read_parameter(&mut self, text: &'a str) {
         let Some((name, value)) = text.split_once('=') else { return };
-        // One more `=` may end the value; anything behind it spoils the parameter.
+        // One trailing `=` is ignored. Text after it invalidates the parameter.
         let value = match value.split_once('=') {
             Some((value, "")) => value,
             Some(_) => return,
@@ -68,7 +70,7 @@ impl<'a> Clause<'a> {
             || (self.subtype != "*" && other.subtype == "*")
     }
 
-    /// The media types that the range covers.
+    /// The supported media types that this range covers.
     pub(super) fn matching_media(&self) -> impl Iterator<Item = Media> {
         ALL_MEDIA.into_iter().filter(|media| {
             let subtype = media.content_type().trim_start_matches("application/");
@@ -80,7 +82,8 @@ impl<'a> Clause<'a> {
         })
     }
 
-    /// The transform that the clause asks of this resource in this media type; `None` if it cannot be had.
+    /// The conversion that this clause requests, or `None` if it is unavailable for this media type and
+    /// family.
     pub(super) fn transform_of(&self, media: Media, family: Family) -> Option<Transform> {
         let is_version_known = matches!(self.parameter("sv"), None | Some("" | "v1"));
         if !is_version_known || !self.may_stream(media) {
@@ -103,12 +106,12 @@ impl<'a> Clause<'a> {
         }
     }
 
-    /// Whether it asks for nothing that an error cannot be.
+    /// Whether the clause can apply to an error, that is, requests neither a conversion nor a server version.
     pub(super) fn is_plain(&self) -> bool {
         !self.asks_transform() && matches!(self.parameter("sv"), None | Some(""))
     }
 
-    /// Whether the media type has the stream that the clause asks for, if it does.
+    /// Whether `media` supports the clause's `stream` parameter. True if there is none.
     pub(super) fn may_stream(&self, media: Media) -> bool {
         match self.parameter("stream") {
             None | Some("") => true,

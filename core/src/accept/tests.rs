@@ -1,4 +1,4 @@
-//! Negotiation against what kube-apiserver answered to the same headers; the answers are files in core/tests/data.
+//! Tests content negotiation against kube-apiserver's results, recorded in `core/tests/data`.
 
 use proptest::prelude::*;
 use serde_json::Value;
@@ -17,7 +17,7 @@ fn error_form(accept: &str) -> Encoding {
     negotiate_error(&asked(accept, "", &Query::default()))
 }
 
-/// As the recording writes it: media type, transform, pretty.
+/// Formats a result as the recording does: media type, conversion, `pretty`.
 fn shown(found: Option<Negotiated>) -> String {
     let Some(Negotiated { encoding, transform }) = found else { return "none".to_owned() };
     let version = |version: MetaVersion| version.api_version().trim_start_matches("meta.k8s.io/");
@@ -31,7 +31,7 @@ fn shown(found: Option<Negotiated>) -> String {
     format!("{} {transform} {pretty}", encoding.content_type())
 }
 
-/// Only JSON has a pretty form.
+/// Drops `pretty` from a recorded result unless it is JSON, the only encoding with an indented form.
 fn without_idle_pretty(recorded: &str) -> String {
     if recorded.starts_with("application/json ") {
         recorded.to_owned()
@@ -40,9 +40,9 @@ fn without_idle_pretty(recorded: &str) -> String {
     }
 }
 
-/// Recorded from kube-apiserver's own negotiation of its handlers: one header a line.
+/// The data was recorded from the negotiation code of kube-apiserver's handlers, one header per line.
 #[test]
-fn negotiates_as_upstream_does() {
+fn negotiation_matches_apiserver() {
     let mut count = 0;
     for line in include_str!("../../tests/data/accepts.jsonl").lines() {
         let recorded: Value = serde_json::from_str(line).unwrap();
@@ -68,7 +68,7 @@ fn negotiates_as_upstream_does() {
 }
 
 #[test]
-fn the_router_refuses_first() {
+fn router_rejects_before_handler() {
     let refusal = |accept, want| negotiated(accept, want, Family::BuiltIn).unwrap_err();
     let status = refusal("application/*", Want::List);
     assert_eq!(
@@ -90,7 +90,7 @@ fn the_router_refuses_first() {
 }
 
 #[test]
-fn watches_have_no_yaml_and_are_never_pretty() {
+fn watches_reject_yaml_and_ignore_pretty() {
     let yaml = negotiated("application/yaml,application/json", Want::Watch, Family::BuiltIn).unwrap();
     let status = yaml.for_watch().unwrap_err();
     assert_eq!(
@@ -106,7 +106,7 @@ fn watches_have_no_yaml_and_are_never_pretty() {
 }
 
 #[test]
-fn errors_go_their_own_way() {
+fn errors_are_negotiated_separately() {
     for (accept, encoding) in [
         ("application/vnd.kubernetes.protobuf,application/json", Encoding::Protobuf),
         ("application/json;as=Table;g=meta.k8s.io;v=v1", Encoding::PrettyJson),
@@ -122,7 +122,7 @@ fn errors_go_their_own_way() {
 }
 
 #[test]
-fn pretty_is_asked_for_in_three_ways() {
+fn pretty_follows_query_and_user_agent() {
     let encoding = |raw: &str, user_agent: &str| {
         let query = Query::parse(raw);
         let asked = Asked { accept: None, user_agent: Some(user_agent), raw_query: raw, query: &query };
@@ -153,7 +153,7 @@ fn pretty_is_asked_for_in_three_ways() {
 }
 
 #[test]
-fn gzip_is_an_exact_word() {
+fn gzip_requires_exact_token() {
     for (header, takes) in [
         (None, false),
         (Some("gzip"), true),

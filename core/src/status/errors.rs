@@ -1,4 +1,4 @@
-//! The errors that weir makes itself, by the place where upstream would meet them.
+//! Constructors for the errors that weir returns itself, each matching one of kube-apiserver's.
 
 use std::borrow::Cow;
 
@@ -8,7 +8,7 @@ use crate::request_info::RequestInfo;
 use crate::resource::GroupResource;
 use crate::resource_version::ResourceVersion;
 
-/// The body that upstream writes when a request runs into its deadline: never negotiated, and not a whole Status.
+/// kube-apiserver's response body for a request timeout. It is always JSON and has no `kind` or `apiVersion`.
 pub const DEADLINE_BODY: &str = "{\"metadata\":{},\"status\":\"Failure\",\"message\":\"Timeout: request did not complete \
     within the allotted timeout\",\"reason\":\"Timeout\",\"details\":{},\"code\":504}\n";
 
@@ -19,19 +19,19 @@ const EXPIRED_TOKEN: &str = "The provided continue parameter is too old to displ
 
 // === impl Status ===
 
-/// Errors of the request.
+/// Errors in the request.
 impl Status {
     /// 400 `BadRequest`.
     pub fn bad_request(message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(400, "BadRequest", message)
     }
 
-    /// 401: a credential that nobody knows.
+    /// 401: the credential is not recognized.
     pub fn unauthorized() -> Self {
         Self::new(401, "Unauthorized", "Unauthorized")
     }
 
-    /// 403 for this user.
+    /// 403: `user` is not authorized for the request.
     pub fn forbidden(info: &RequestInfo, user: &str) -> Self {
         let user = crate::go_text::quote(user);
         let verb = &info.verb;
@@ -56,7 +56,7 @@ impl Status {
         Self::new(403, "Forbidden", message).with_details(Details::of(&resource, &info.name))
     }
 
-    /// 404: no such object.
+    /// 404: the object does not exist.
     pub fn not_found(resource: &GroupResource, name: &str) -> Self {
         let message = format!("{resource} \"{name}\" not found");
         Self::new(404, "NotFound", message).with_details(Details::of(resource, name))
@@ -68,52 +68,53 @@ impl Status {
             .with_details(Details::default())
     }
 
-    /// 405 of a built-in resource.
+    /// 405: a built-in resource does not support the method.
     pub fn method_not_allowed() -> Self {
         let message = "the server does not allow this method on the requested resource";
         Self::new(405, "MethodNotAllowed", message).with_details(Details::default())
     }
 
-    /// 406: the client takes no form in which this can be written.
+    /// 406: no acceptable media type is available.
     pub fn not_acceptable(message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(406, "NotAcceptable", message)
     }
 }
 
-/// Errors of the state that was asked for.
+/// Errors about the requested resourceVersion or the cache's state.
 impl Status {
-    /// 410 of a list at a revision that is gone.
+    /// 410: a list's resourceVersion has been compacted.
     pub fn list_too_old() -> Self {
         Self::new(410, "Expired", "The resourceVersion for the provided list is too old.")
     }
 
-    /// 410 of a watch that begins before everything that is left of the log.
+    /// 410: a watch's resourceVersion has been compacted.
     pub fn watch_compacted() -> Self {
         Self::new(410, "Expired", "The resourceVersion for the provided watch is too old.")
     }
 
-    /// 410 of a page whose revision is gone, with a token that goes on at the same key in the latest state. `start` is
-    /// that of the old token.
+    /// 410: a continue token has expired. The status carries a new token that continues in the latest state
+    /// at `start`, the old token's start key.
     pub fn expired_token(start: &str) -> Self {
         let token = ContinueToken { rv: TokenVersion::Latest, start: start.to_owned() };
         let continue_token = Some(token.encode(KeySpelling::Bare));
         Self { continue_token, ..Self::new(410, "Expired", EXPIRED_TOKEN) }
     }
 
-    /// 410 of a watch from a revision before the floor. Send it as an ERROR on a stream with code 200: clients relist on
-    /// nothing else.
+    /// 410: a watch's resourceVersion is below the floor. Send it as an `ERROR` event in a 200 response,
+    /// because clients relist only on that.
     pub fn watch_too_old(from: ResourceVersion, floor: ResourceVersion) -> Self {
         Self::new(410, "Expired", format!("too old resource version: {from} ({floor})"))
     }
 
-    /// 504 after waiting for a revision that did not come.
+    /// 504 with `Retry-After`: timed out waiting for a future resourceVersion.
     pub fn too_large_resource_version(wanted: ResourceVersion, current: ResourceVersion) -> Self {
         let mut status = Self::beyond_resource_version(wanted, current);
         status.details.get_or_insert_default().retry_after_seconds = 1;
         status
     }
 
-    /// 504 without a wait: upstream's answer where no cache serves the resource.
+    /// 504 without `Retry-After`: kube-apiserver's immediate response to a future resourceVersion of a
+    /// resource that has no watch cache.
     pub fn beyond_resource_version(wanted: ResourceVersion, current: ResourceVersion) -> Self {
         let message = format!("Timeout: Too large resource version: {wanted}, current: {current}");
         let cause = Cause {
@@ -124,25 +125,25 @@ impl Status {
         Self::new(504, "Timeout", message).with_details(Details { causes: vec![cause], ..Details::default() })
     }
 
-    /// 429 while a mirror loads, in upstream's words for a cache that does.
+    /// 429: the mirror is still loading. The message is that of an initializing watch cache.
     pub fn not_ready(retry_after_seconds: u32) -> Self {
         Self::too_many_requests("storage is (re)initializing", retry_after_seconds)
     }
 }
 
-/// Errors of the server.
+/// Server-side errors.
 impl Status {
-    /// 429: come back later.
+    /// 429: the client should retry later.
     pub fn too_many_requests(message: impl Into<Cow<'static, str>>, retry_after_seconds: u32) -> Self {
         Self::new(429, "TooManyRequests", message).with_details(Details::retry_after(retry_after_seconds))
     }
 
-    /// 500 without a reason: upstream's form for errors that are not of the API.
+    /// 500 without a reason, which is how kube-apiserver reports errors that are not API errors.
     pub fn unclassified(message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(500, "", message)
     }
 
-    /// 503: nobody can answer now.
+    /// 503: no backend can serve the request now.
     pub fn service_unavailable(message: impl Into<Cow<'static, str>>, retry_after_seconds: u32) -> Self {
         Self::new(503, "ServiceUnavailable", message).with_details(Details::retry_after(retry_after_seconds))
     }
@@ -157,7 +158,8 @@ impl Status {
 // === impl Details ===
 
 impl Details {
-    /// About an object, or a resource where the name is empty. The kind is the plural, as upstream has it.
+    /// Details that identify an object, or a resource if `name` is empty. As in kube-apiserver, `kind` is the
+    /// plural resource name.
     pub fn of(resource: &GroupResource, name: &str) -> Self {
         Self {
             name: name.to_owned().into(),
@@ -167,7 +169,7 @@ impl Details {
         }
     }
 
-    /// Nothing but when to come back; 0: not said.
+    /// Details with only `retryAfterSeconds`, which is omitted if 0.
     pub fn retry_after(seconds: u32) -> Self {
         Self { retry_after_seconds: seconds, ..Self::default() }
     }

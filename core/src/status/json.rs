@@ -1,5 +1,4 @@
-//! JSON as Go writes it: `<`, `>`, `&` and two line separators are escaped although JSON does not ask for it, since the
-//! bytes are compared with upstream's.
+//! Encodes a Status as JSON, byte for byte like Go, which also escapes `<`, `>`, `&`, U+2028 and U+2029.
 
 use std::fmt::Write;
 
@@ -7,7 +6,7 @@ use super::tree::Node;
 
 const WRITING: &str = "writing to a String cannot fail";
 
-/// Without white space.
+/// Appends `node` without whitespace.
 pub(super) fn push_compact(out: &mut String, node: &Node<'_>) {
     match node {
         Node::Text(text) => push_json_string(out, text),
@@ -33,7 +32,7 @@ pub(super) fn push_compact(out: &mut String, node: &Node<'_>) {
     }
 }
 
-/// Two blanks deeper for each level; an empty map stays on its line.
+/// Appends `node`, indented by two spaces per level. Empty containers stay on one line.
 pub(super) fn push_pretty(out: &mut String, node: &Node<'_>, level: usize) {
     match node {
         Node::Text(_) | Node::Number(_) => push_compact(out, node),
@@ -58,7 +57,7 @@ pub(super) fn push_pretty(out: &mut String, node: &Node<'_>, level: usize) {
     }
 }
 
-/// A string with its quotes.
+/// Appends a quoted and escaped string.
 pub(crate) fn push_json_string(out: &mut String, text: &str) {
     out.push('"');
     for character in text.chars() {

@@ -1,9 +1,9 @@
-//! A Status in protobuf.
+//! Encodes a Status as protobuf.
 
 use super::{Cause, Details, Status};
 use crate::protobuf::Message;
 
-/// The Status in its envelope.
+/// Encodes a Status, including its envelope.
 pub(super) fn of_status(status: &Status) -> Vec<u8> {
     let Status { code, reason, message, details, continue_token } = status;
     let metadata =
@@ -16,7 +16,7 @@ pub(super) fn of_status(status: &Status) -> Vec<u8> {
     body.number(6, (*code).into()).enveloped(&Message::type_meta("v1", "Status"))
 }
 
-/// A frame of a watch stream: the length, then the event around an object in its envelope.
+/// Encodes a length-prefixed watch event. `object` must already have its envelope.
 pub(super) fn watch_frame(kind: &str, object: &[u8]) -> Vec<u8> {
     let raw = Message::default().bytes(1, object);
     let event = Message::default().text(1, kind).nested(2, &raw).into_bytes();

@@ -1,4 +1,4 @@
-//! Error bodies in every encoding against upstream's bytes.
+//! Tests that every Status encoding matches kube-apiserver's bytes.
 
 use serde_json::Value;
 
@@ -16,7 +16,7 @@ fn text(value: &Value) -> Cow<'static, str> {
     value.as_str().unwrap_or_default().to_owned().into()
 }
 
-/// A status from its JSON.
+/// Parses a Status from JSON.
 fn parse(json: &str) -> Status {
     let value: Value = serde_json::from_str(json).unwrap();
     let cause = |value: &Value| Cause {
@@ -45,9 +45,9 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Recorded from kube-apiserver's own serializers: one status a line, in all encodings.
+/// The data was recorded from kube-apiserver's serializers: one Status per line, in all encodings.
 #[test]
-fn encodes_as_upstream_does() {
+fn encodings_match_apiserver() {
     let mut count = 0;
     for line in include_str!("../../tests/data/statuses.jsonl").lines() {
         let recorded: Value = serde_json::from_str(line).unwrap();
@@ -56,7 +56,7 @@ fn encodes_as_upstream_does() {
         assert_eq!(status.to_json(), recorded["json"].as_str().unwrap());
         assert_eq!(status.to_pretty_json(), recorded["pretty"].as_str().unwrap());
         assert_eq!(hex(&status.to_protobuf()), recorded["pb"].as_str().unwrap(), "{input}");
-        // Upstream has no YAML for control characters.
+        // kube-apiserver cannot encode control characters as YAML.
         if let Some(yaml) = recorded["yaml"].as_str() {
             assert_eq!(status.to_yaml(), yaml, "{input}");
         }
@@ -66,7 +66,7 @@ fn encodes_as_upstream_does() {
 }
 
 #[test]
-fn bodies_are_upstreams() {
+fn error_bodies_match_apiserver() {
     let pods = GroupResource::parse("pods");
     let gauges = GroupResource::parse("gauges.metering.weir.test");
     let expired = "\"reason\":\"Expired\",\"code\":410}\n";
@@ -113,7 +113,7 @@ fn bodies_are_upstreams() {
 }
 
 #[test]
-fn an_expired_page_carries_a_token() {
+fn expired_token_error_carries_a_new_token() {
     let status = Status::expired_token("default/nginx-0\0");
     let token = "eyJ2IjoibWV0YS5rOHMuaW8vdjEiLCJydiI6LTEsInN0YXJ0IjoiZGVmYXVsdC9uZ2lueC0wXHUwMDAwIn0";
     let json = status.to_json();
@@ -130,7 +130,7 @@ fn an_expired_page_carries_a_token() {
 }
 
 #[test]
-fn refusals_name_what_was_asked() {
+fn forbidden_message_describes_the_request() {
     let forbidden = |target: &str| {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let info = RequestInfo::parse("GET", path, &Query::parse(query)).unwrap();
@@ -163,7 +163,7 @@ fn refusals_name_what_was_asked() {
 }
 
 #[test]
-fn watches_end_with_an_error() {
+fn encodes_watch_error_events() {
     let status = Status::watch_too_old(rv(5), rv(99));
     assert_eq!(
         status.to_watch_line(),
@@ -180,7 +180,7 @@ fn watches_end_with_an_error() {
 }
 
 #[test]
-fn retry_after_is_sent_when_it_is_above_zero() {
+fn retry_after_is_sent_only_if_positive() {
     assert_eq!(Status::not_ready(7).retry_after_seconds(), Some(7));
     assert_eq!(Status::service_unavailable("x", 0).retry_after_seconds(), None);
     assert_eq!(Status::bad_request("x").retry_after_seconds(), None);

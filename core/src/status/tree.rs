@@ -1,8 +1,9 @@
-//! A Status as the tree that its text encodings write: keys in the order of JSON, nothing in it that is left out.
+//! Converts a Status to the tree that the JSON and YAML encoders share, with keys in JSON order and empty
+//! fields omitted.
 
 use super::{Cause, Details, Status};
 
-/// A value of the tree.
+/// A value in the tree.
 pub(super) enum Node<'a> {
     Text(&'a str),
     Number(u32),

@@ -1,17 +1,18 @@
-//! YAML as upstream's encoder writes it: keys in the order of their bytes, lists not indented, long texts folded.
+//! Encodes a Status as YAML like kube-apiserver: keys sorted bytewise, sequences not indented, long strings
+//! folded.
 
 mod scalar;
 
 use super::tree::Node;
 
-/// A whole document.
+/// Encodes a whole document.
 pub(super) fn of_document(node: &Node<'_>) -> String {
     let mut out = String::new();
     push_block(&mut out, node, 0);
     out
 }
 
-/// The lines of a value that starts its own line.
+/// Appends a value that starts on its own line.
 fn push_block(out: &mut String, node: &Node<'_>, indent: usize) {
     match node {
         Node::Map(pairs) if !pairs.is_empty() => {
@@ -26,7 +27,7 @@ fn push_block(out: &mut String, node: &Node<'_>, indent: usize) {
         }
         Node::List(nodes) if !nodes.is_empty() => {
             for node in nodes {
-                // The item's first line stands behind the dash.
+                // The item's first line follows the dash.
                 let mut item = String::new();
                 push_block(&mut item, node, indent + 2);
                 push_indent(out, indent);
@@ -42,7 +43,7 @@ fn push_block(out: &mut String, node: &Node<'_>, indent: usize) {
     }
 }
 
-/// What follows a key, to the end of the line or of the block.
+/// Appends the value after a key, through the end of its line or block.
 fn push_value(out: &mut String, node: &Node<'_>, indent: usize) {
     match node {
         Node::Text(text) => {

@@ -1,17 +1,20 @@
-//! How a text stands in YAML: bare where nothing could take it for anything else, in single quotes where an indicator is
-//! in the way, in double quotes where it would be read as a number, word or date or holds what cannot be written, as a
-//! block where it has lines.
+//! Encodes a string as a YAML scalar, choosing the style as kube-apiserver's encoder does.
+//!
+//! - Plain if that is unambiguous.
+//! - Single-quoted if it contains an indicator character.
+//! - Double-quoted if it would parse as a number, keyword or date, or needs escapes.
+//! - A literal block if it has several lines.
 
 use std::fmt::Write;
 
-/// Words that are values of their own. The encoder also fears the old spellings of booleans.
+/// Plain scalars that do not parse as strings, including the YAML 1.1 booleans.
 const WORDS: [&str; 33] = [
     "", "~", "null", "Null", "NULL", "y", "Y", "yes", "Yes", "YES", "true", "True", "TRUE", "on", "On", "ON",
     "n", "N", "no", "No", "NO", "false", "False", "FALSE", "off", "Off", "OFF", ".nan", ".NaN", ".NAN",
     ".inf", ".Inf", ".INF",
 ];
 
-/// Lines are broken at the first blank past this column.
+/// Lines are folded at the first space past this column.
 const WIDTH: usize = 80;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,7 +25,7 @@ enum Style {
     Literal,
 }
 
-/// Writes a text behind a key; `indent` is that of the lines that may follow.
+/// Appends a string after its key. `indent` applies to continuation lines.
 pub(super) fn push(out: &mut String, text: &str, indent: usize) {
     match style(text) {
         Style::Plain => push_folded(out, text, indent, Style::Plain),
@@ -49,7 +52,7 @@ fn style(text: &str) -> Style {
     if traits.has_break || traits.has_indicator || has_blank_end { Style::Single } else { Style::Plain }
 }
 
-/// What stands in the way of a style.
+/// The properties of a string that rule out scalar styles.
 struct Traits {
     has_special: bool,
     has_break: bool,
@@ -100,12 +103,13 @@ fn is_break(character: char) -> bool {
     matches!(character, '\n' | '\r' | '\u{85}' | '\u{2028}' | '\u{2029}')
 }
 
-/// What the encoder writes as it is; it escapes everything beyond the first plane.
+/// Whether the encoder writes the character unescaped. It escapes everything outside the Basic Multilingual
+/// Plane.
 fn is_printable(character: char) -> bool {
     matches!(character, '\n' | ' '..='~' | '\u{a0}'..='\u{d7ff}' | '\u{e000}'..='\u{fefe}' | '\u{ff00}'..='\u{fffd}')
 }
 
-/// Whether a reader would take the bare text for something else than text.
+/// Whether `text` as a plain scalar would parse as something other than a string.
 fn is_value(text: &str) -> bool {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let is_number_like = text.starts_with(|first: char| first.is_ascii_digit() || "+-.".contains(first));
@@ -128,7 +132,7 @@ fn is_integer(unsigned: &str) -> bool {
 }
 
 fn is_float(text: &str) -> bool {
-    // Behind a leading point, `_` counts only between two digits.
+    // After a leading decimal point, `_` is valid only between two digits.
     let is_separator = |window: &[u8]| window[0].is_ascii_digit() && window[2].is_ascii_digit();
     let are_separators = text.as_bytes().windows(3).filter(|window| window[1] == b'_').all(is_separator);
     if text.starts_with('.') && (!are_separators || text.ends_with('_')) {
@@ -142,7 +146,7 @@ fn is_float(text: &str) -> bool {
     is_plain && text.parse::<f64>().is_ok_and(f64::is_finite)
 }
 
-/// Numbers to the base 60, which old readers know: `1:30`.
+/// Whether the text is a YAML 1.1 base-60 number, such as `1:30`.
 fn is_sexagesimal(unsigned: &str) -> bool {
     let mut parts = unsigned.split(':');
     let first = parts.next().unwrap_or_default();
@@ -162,7 +166,7 @@ fn is_sexagesimal(unsigned: &str) -> bool {
         && is_digits(fraction)
 }
 
-/// A date, with or without a time of day.
+/// Whether `text` is a date, with or without a time.
 fn is_date(text: &str) -> bool {
     let (date, time) = match text.find(['T', 't', ' ']) {
         Some(at) => (&text[..at], Some((&text[at..=at], &text[at + 1..]))),
@@ -188,7 +192,7 @@ fn is_date(text: &str) -> bool {
     is_year && (1..=most).contains(&day) && time.is_none_or(|(mark, time)| is_time(time, mark != " "))
 }
 
-/// `15:4:5.9`, and a zone where the date is joined by a letter.
+/// Whether `text` is a time such as `15:4:5.9`. It needs a zone if `T` or `t` joins it to the date.
 fn is_time(text: &str, has_zone: bool) -> bool {
     let (clock, is_zone) = if !has_zone {
         (text, true)
@@ -211,12 +215,12 @@ fn is_time(text: &str, has_zone: bool) -> bool {
     is_zone && is_clock && !fraction.is_empty() && fraction.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// The column that the next character of the text will stand in.
+/// The current output column.
 fn column(out: &str) -> usize {
     out.rsplit('\n').next().unwrap_or_default().chars().count()
 }
 
-/// Bare or in single quotes, broken at single blanks once the line is long.
+/// Appends a plain or single-quoted scalar, folding long lines at single spaces.
 fn push_folded(out: &mut String, text: &str, indent: usize, style: Style) {
     let mut column = column(out);
     let mut previous = None;
@@ -300,7 +304,7 @@ fn push_escaped(out: &mut String, character: char) {
     out.extend(['\\', letter]);
 }
 
-/// Line by line; the mark says what to do with line breaks at the end.
+/// Appends a literal block scalar, with a chomping indicator that preserves its trailing line breaks.
 fn push_literal(out: &mut String, text: &str, indent: usize) {
     out.push('|');
     if text.starts_with(|first| first == ' ' || is_break(first)) {
