@@ -1,7 +1,8 @@
-//! One version of one object: upstream's bytes in an allocation of their own, and what matching needs of them. The kept
-//! bytes are those of an item in upstream's list: built-in kinds without `kind` and `apiVersion`, custom ones with them.
+//! A cached object: upstream's bytes in their own allocation, plus the values that selectors need.
 //!
-//! An object never changes; a new version is a new value. What differs for one client is made on the way out.
+//! The bytes are stored as in an item of upstream's list: without `kind` and `apiVersion` for built-in kinds,
+//! with them for custom resources. Objects are immutable. Changes for a particular client are applied when
+//! the response is written.
 
 pub mod list_reader;
 pub(crate) mod message;
@@ -23,7 +24,8 @@ use message::Rewritten;
 use scan::{ScanError, Span, Text};
 pub use schema::{ObjectSchema, SchemaError};
 
-/// `namespace/name`, or `name` for cluster-scoped kinds; ordered by bytes, as upstream orders its storage keys.
+/// `namespace/name`, or `name` for cluster-scoped objects. Ordered bytewise, like kube-apiserver's storage
+/// keys.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectKey(Arc<str>);
 
@@ -41,29 +43,30 @@ pub struct Object {
     fields: Box<[Field]>,
 }
 
-/// Why bytes cannot be kept as an object.
+/// An error from [`Object::parse`].
 #[derive(Debug, thiserror::Error)]
 pub enum ObjectError {
-    /// They are not an object.
+    /// The bytes are not a well-formed object.
     #[error("scan object")]
     Scan(#[from] ScanError),
-    /// An object without a name has no key.
+    /// `metadata.name` is missing or empty.
     #[error("object without a name")]
     NoName,
-    /// Its resourceVersion is not a number.
+    /// `metadata.resourceVersion` is not a number.
     #[error("object {key} has the resourceVersion {text:?}")]
     Version {
-        /// Which object.
+        /// The object's key.
         key: ObjectKey,
-        /// What stands there.
+        /// The invalid value.
         text: String,
-        /// Why it is none.
+        /// The parse error.
         #[source]
         source: NotAResourceVersion,
     },
 }
 
-/// The value of a selectable field: in the bytes as it stands, or decoded where it held an escape.
+/// The value of a selectable field: a span of the object's bytes, or a decoded copy if the bytes differ from
+/// the value.
 #[derive(Clone, Debug)]
 enum Field {
     Absent,
@@ -74,23 +77,23 @@ enum Field {
 // === impl ObjectKey ===
 
 impl ObjectKey {
-    /// The key of a name in a namespace; an empty namespace means cluster-scoped.
+    /// Builds a key. An empty namespace means cluster-scoped.
     pub fn new(namespace: &str, name: &str) -> Self {
         if namespace.is_empty() { Self(name.into()) } else { Self(format!("{namespace}/{name}").into()) }
     }
 
-    /// Reads the whole text again; `None` where it is no key.
+    /// Parses the output of [`Self::as_str`]. Returns `None` for an empty segment or more than two segments.
     pub fn parse(text: &str) -> Option<Self> {
         let is_key = text.splitn(3, '/').count() < 3 && !text.split('/').any(str::is_empty);
         is_key.then(|| Self(text.into()))
     }
 
-    /// The whole text.
+    /// The key as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The namespace; empty for cluster-scoped kinds.
+    /// The namespace, or empty for a cluster-scoped object.
     pub fn namespace(&self) -> &str {
         self.0.split_once('/').map_or("", |(namespace, _)| namespace)
     }
@@ -122,7 +125,7 @@ impl fmt::Display for ObjectKey {
 // === impl Object ===
 
 impl Object {
-    /// Keeps one object as upstream sent it, in a list or in a watch event.
+    /// Parses and copies an object from an upstream list or watch event.
     pub fn parse(raw: &[u8], schema: &ObjectSchema) -> Result<Self, ObjectError> {
         let scanned = schema.scan(raw)?;
         if scanned.name.is_empty() {
@@ -135,7 +138,7 @@ impl Object {
             text: digits.value.to_string(),
             source,
         })?;
-        // The scan knows where kind and apiVersion stand, so what is kept is one cut and one allocation.
+        // The scan located `kind` and `apiVersion`, so stripping them takes a single allocation.
         let cut = scanned.type_meta;
         let mut bytes = Vec::with_capacity(raw.len() - cut.len());
         bytes.extend_from_slice(&raw[..cut.start as usize]);
@@ -158,7 +161,7 @@ impl Object {
         })
     }
 
-    /// The kept bytes.
+    /// The stored bytes.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
@@ -178,29 +181,29 @@ impl Object {
         self.text(self.uid)
     }
 
-    /// The hash of the uid, by which objects are spread over shards.
+    /// The hash of the UID, which determines the object's shard.
     pub fn uid_hash(&self) -> u64 {
         self.uid_hash
     }
 
-    /// The hash of the namespace; of the empty text for cluster-scoped kinds.
+    /// The hash of the namespace, or of the empty string for a cluster-scoped object.
     pub fn namespace_hash(&self) -> u64 {
         self.namespace_hash
     }
 
-    /// The slot that the object lives in.
+    /// The slot that the object belongs to.
     pub fn slot(&self) -> Slot {
         Slot::of(self.uid_hash)
     }
 
     /// The value of a label.
     pub fn label(&self, key: &str) -> Option<&str> {
-        // Compared as bytes: nearly every look at a label is at one that has another key.
+        // Compare bytes to skip UTF-8 validation: most keys do not match.
         let is_it = |(k, _): &&(Span, Span)| k.of(&self.bytes) == key.as_bytes();
         self.labels.iter().find(is_it).map(|(_, value)| self.text(*value))
     }
 
-    /// The value of the selectable field with this index; empty where the object lacks it.
+    /// The value of the selectable field at `index`, or empty if the object does not have it.
     pub fn field(&self, index: usize) -> &str {
         match self.fields.get(index) {
             None | Some(Field::Absent) => "",
@@ -209,14 +212,14 @@ impl Object {
         }
     }
 
-    /// The same content carrying another resourceVersion: what a client is shown as DELETED when an object leaves its
-    /// selector.
+    /// A copy with a different resourceVersion. A watch sends it as `DELETED` when the object stops matching
+    /// its selector.
     #[must_use]
     pub fn with_rv(&self, rv: ResourceVersion) -> Self {
         let digits = rv.to_string();
         let Rewritten { bytes, digits, shifts } = match self.is_json() {
             true => self.with_json_digits(&digits),
-            // What was kept has metadata.
+            // Cannot fail: a stored object has metadata.
             false => message::with_resource_version(&self.bytes, &digits).unwrap_or_default(),
         };
         let moved = |span: &Span| {
@@ -235,7 +238,8 @@ impl Object {
         }
     }
 
-    /// Whether it is JSON, and protobuf if not: no message begins with the end of a group, which a brace is there.
+    /// Whether the bytes are JSON, as opposed to protobuf. No protobuf object starts with `{`, which would be
+    /// a group tag.
     fn is_json(&self) -> bool {
         self.bytes.first() == Some(&b'{')
     }
@@ -250,7 +254,8 @@ impl Object {
         }
     }
 
-    /// Accounted bytes: the object's own allocations.
+    /// The bytes that the object counts for in memory accounting: the struct, its content, key and span
+    /// tables.
     pub fn size(&self) -> usize {
         size_of::<Self>()
             + self.bytes.len()
@@ -267,7 +272,8 @@ impl Object {
 // === impl Field ===
 
 impl Field {
-    /// A value that upstream leaves out, `false` or 0, is absent; the table's terms are resolved to match that.
+    /// Maps a missing or empty value to `Absent`. Upstream omits `false` and 0, and `FieldTable` resolves
+    /// selector terms to match that.
     fn of(text: Option<&Text<'_>>) -> Self {
         match text.filter(|text| !text.is_empty()) {
             None => Self::Absent,
@@ -285,7 +291,7 @@ impl Field {
     }
 }
 
-/// Moves the spans behind a replaced piece of text.
+/// Adjusts the spans that follow a replaced byte range.
 struct Shift {
     from: u32,
     by: i64,
@@ -306,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_read_from_its_text_again() {
+    fn key_round_trips_and_rejects_malformed_text() {
         for key in [ObjectKey::new("default", "web-0"), ObjectKey::new("", "system:node")] {
             assert_eq!(ObjectKey::parse(key.as_str()), Some(key));
         }

@@ -1,5 +1,5 @@
-//! Protobuf without a schema: the fields of a message as they stand, and messages as upstream writes them, who writes
-//! strings and numbers that are no pointers in Go even where they are empty.
+//! Schemaless protobuf decoding and encoding. Like kube-apiserver, the encoder writes strings and numbers
+//! even if they are empty or zero, as Go does for non-pointer fields.
 
 mod fields;
 mod message;
@@ -7,8 +7,8 @@ mod message;
 pub use fields::{Field, Fields, Value, varint};
 pub use message::{Message, push_open, push_varint, varint_len};
 
-/// Before every message that stands alone; a `runtime.Unknown` follows.
+/// The prefix of every top-level Kubernetes protobuf message. A `runtime.Unknown` follows it.
 pub const MAGIC: &[u8] = b"k8s\0";
 
-/// The fields `contentEncoding` and `contentType` of a `runtime.Unknown`, which upstream leaves empty.
+/// The `contentEncoding` and `contentType` fields of a `runtime.Unknown`, which kube-apiserver leaves empty.
 pub const UNKNOWN_TAIL: &[u8] = b"\x1a\0\"\0";

@@ -1,5 +1,5 @@
-//! Takes a list's body apart while it arrives: each item as soon as its last byte is there, and at the end what stands
-//! around the items. Never more than one item and one chunk is held.
+//! Streaming parser for list responses. It yields each item as soon as it is complete, and the list's
+//! metadata at the end. It buffers at most one item and one chunk.
 
 mod json;
 mod protobuf;
@@ -9,72 +9,71 @@ use crate::resource_version::ResourceVersion;
 use json::JsonReader;
 use protobuf::ProtobufReader;
 
-/// The longest value that is held. A request to upstream, and so an object, is at most 3 MiB; in JSON some kinds take
-/// several times what they take in protobuf, and escapes may take six bytes for one.
+/// The maximum size of one buffered value. kube-apiserver limits a request body, and so an object, to 3 MiB.
+/// Some kinds are several times larger in JSON than in protobuf, and an escape can turn one byte into six.
 const MAX_VALUE_BYTES: usize = 32 << 20;
 
-/// A list's body, as far as it has arrived.
+/// An incremental parser for the body of a list response.
 pub struct ListReader(Reader);
 
-/// The same in its encoding.
 enum Reader {
     Json(JsonReader),
     Protobuf(ProtobufReader),
 }
 
-/// What stands around the items.
+/// The fields of a list other than its items.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListEnvelope {
     /// The kind of the list, for example `PodList`.
     pub kind: String,
-    /// Its group and version, as written.
+    /// The list's `apiVersion`.
     pub api_version: String,
     /// `metadata.resourceVersion`.
     pub resource_version: ResourceVersion,
-    /// `metadata.continue`; `None` also where it is empty, as at the end of every custom list.
+    /// `metadata.continue`, or `None` if it is missing or empty, as on the last page of a custom resource.
     pub continue_token: Option<String>,
     /// `metadata.remainingItemCount`.
     pub remaining_item_count: Option<i64>,
-    /// `metadata.shardInfo.selector`: the selector that upstream says it applied.
+    /// `metadata.shardInfo.selector`: the shard selector that upstream reports having applied.
     pub shard_selector: Option<String>,
-    /// Whether the list says anything else of itself: upstream is newer than what is known here.
+    /// Whether the list has fields unknown to weir, which indicates a newer kube-apiserver.
     pub says_more: bool,
 }
 
-/// Why a body is no list.
+/// A malformed list response.
 #[derive(Debug, thiserror::Error)]
 pub enum ListError {
-    /// A byte that the grammar does not allow here.
+    /// A syntax error.
     #[error("unexpected byte at {at} of a list")]
     Unexpected {
         /// The offset in the body.
         at: u64,
     },
-    /// The body stopped before the list did.
+    /// The body is truncated.
     #[error("the body of a list ended at byte {at}, inside the list")]
     Cut {
-        /// How many bytes there were.
+        /// The length of the body.
         at: u64,
     },
-    /// No object is as long as that.
+    /// A value exceeds the size limit, which is larger than any valid object.
     #[error("a value of more than {MAX_VALUE_BYTES} bytes at {at} of a list")]
     TooLong {
         /// The offset of the value in the body.
         at: u64,
     },
-    /// A value beside the items cannot be read.
+    /// A field other than the items cannot be decoded.
     #[error("read {field} of a list")]
     Envelope {
-        /// Which one.
+        /// The field's name.
         field: &'static str,
-        /// What is wrong with it.
+        /// The decoding error.
         #[source]
         source: serde_json::Error,
     },
-    /// No `items`, or twice.
+    /// `items` is missing or duplicated.
     #[error("not exactly one value for items in a list")]
     Items,
-    /// No `metadata.resourceVersion`, or one that is no number.
+    /// `metadata.resourceVersion` is missing or invalid.
     #[error("a list without a resourceVersion")]
     NoResourceVersion,
 }
@@ -82,7 +81,7 @@ pub enum ListError {
 // === impl ListReader ===
 
 impl ListReader {
-    /// Reads a body in this encoding.
+    /// Creates a parser for a body in `format`.
     pub fn new(format: Format) -> Self {
         Self(match format {
             Format::Json => Reader::Json(JsonReader::default()),
@@ -90,7 +89,7 @@ impl ListReader {
         })
     }
 
-    /// Takes the next bytes of the body. Take the items that they complete before pushing more.
+    /// Appends a chunk of the body. Drain [`Self::next_item`] before pushing the next one.
     pub fn push(&mut self, chunk: &[u8]) {
         match &mut self.0 {
             Reader::Json(reader) => reader.push(chunk),
@@ -98,7 +97,7 @@ impl ListReader {
         }
     }
 
-    /// The next item that has arrived whole; `None` until more is pushed, and after the last one.
+    /// Returns the next complete item, or `None` if more input is needed or no items remain.
     pub fn next_item(&mut self) -> Result<Option<&[u8]>, ListError> {
         match &mut self.0 {
             Reader::Json(reader) => reader.next_item(),
@@ -106,7 +105,7 @@ impl ListReader {
         }
     }
 
-    /// Call when the body has ended and the last item was taken.
+    /// Returns the list's metadata. Call it after the body has ended and all items have been read.
     pub fn finish(self) -> Result<ListEnvelope, ListError> {
         match self.0 {
             Reader::Json(reader) => reader.finish(),

@@ -1,6 +1,7 @@
-//! Finds in the protobuf of an object what [`scan`](super::scan) finds in its JSON. There is no schema: every object has its
-//! metadata in field 1, and the table of selectable fields says by which numbers theirs are reached. Parts that nobody asked
-//! for are passed over by their lengths.
+//! Scans a protobuf object for the values that [`scan`](super::scan) extracts from JSON.
+//!
+//! No schema is needed: every object has its metadata in field 1, and the table of selectable fields gives
+//! the field numbers of the rest. Other fields are skipped by length.
 
 mod number_paths;
 mod rewrite;
@@ -17,10 +18,10 @@ use crate::protobuf::{Fields, Value};
 use crate::selector::FieldValue;
 use number_paths::Node;
 
-/// The field of every object that holds its metadata.
+/// The field number of `metadata` in every object.
 const METADATA: u32 = 1;
 
-/// Scans one object: the bare message, without an envelope.
+/// Scans one object. `bytes` is the bare message, without an envelope.
 pub(crate) fn scan<'a>(bytes: &'a [u8], paths: &NumberPaths) -> Result<Scanned<'a>, ScanError> {
     let found = Scanned { fields: vec![None; paths.len()], ..Scanned::default() };
     let mut walk = Walk { bytes, found };
@@ -36,7 +37,7 @@ pub(crate) fn scan<'a>(bytes: &'a [u8], paths: &NumberPaths) -> Result<Scanned<'
     Ok(walk.found)
 }
 
-/// The pass and what it has found so far.
+/// The state of one scan.
 struct Walk<'a> {
     bytes: &'a [u8],
     found: Scanned<'a>,
@@ -56,7 +57,7 @@ impl<'a> Walk<'a> {
             }
             let Value::Bytes(span) = field.value else { return Err(ScanError::WrongType(Part::Metadata)) };
             if std::mem::replace(&mut has_metadata, true) {
-                // Two would have to be merged, and have no one place for what is written anew.
+                // Protobuf would merge the two, which leaves no single place to rewrite the resourceVersion.
                 return Err(ScanError::WrongType(Part::Metadata));
             }
             self.found.metadata = span;
@@ -88,7 +89,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// An entry of a map: the key and its value.
+    /// Reads one entry of the labels map.
     fn label(&mut self, entry: Span) -> Result<(), ScanError> {
         let mut label = (Text::default(), Text::default());
         for field in Fields::new(self.bytes)?.inside(entry) {
@@ -104,7 +105,8 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// Goes down where paths go on in a field. Of a repeated field the last one counts.
+    /// Descends into a field if a selectable field's path goes through it. The last occurrence of a field
+    /// wins.
     fn selected(
         &mut self,
         all: &Fields<'a>,
@@ -121,7 +123,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// Keeps the value of the paths that end here.
+    /// Records the value for the paths that end at `node`.
     fn ends(&mut self, node: &Node, value: Value) -> Result<(), ScanError> {
         for (path, written) in node.ends() {
             let text = match value {
@@ -142,12 +144,12 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// A number as upstream's JSON has it, where it is not left out.
+/// Formats a varint as it appears in upstream's JSON, or returns `None` if the JSON omits it.
 fn number_text<'a>(number: u64, written: FieldValue) -> Option<Text<'a>> {
     let value = match (written, number) {
         (FieldValue::Boolean | FieldValue::NonZero, 0) => return None,
         (FieldValue::Boolean, _) => Cow::Borrowed("true"),
-        // An int32 below zero is written as the 64 bits of its value.
+        // A negative int32 is sign-extended to 64 bits on the wire.
         (FieldValue::Written | FieldValue::NonZero, number) => Cow::Owned((number as i64).to_string()),
     };
     Some(Text { span: Span::default(), value })

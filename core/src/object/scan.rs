@@ -1,7 +1,9 @@
-//! Finds in the JSON of an object what matching and keeping it need, in one pass and without a tree: its names, its
-//! resourceVersion and where that stands, its labels and the values of chosen fields. The grammar of the whole text is
-//! checked on the way, so bytes that pass can be served as they are. serde was rejected: it gives no byte positions,
-//! takes invalid UTF-8 in what it skips, and refuses a repeated key, of which the last one counts here as in Go.
+//! Single-pass scanner for JSON objects. It extracts the name, namespace, UID, resourceVersion, labels and
+//! selectable fields, with their byte offsets, without building a tree.
+//!
+//! The whole text is validated, so bytes that pass can be served unchanged. serde does not fit: it reports no
+//! byte offsets, accepts invalid UTF-8 in skipped values, and rejects duplicate keys, where Go lets the last
+//! one win.
 
 mod cursor;
 mod escape;
@@ -19,33 +21,34 @@ pub(crate) use cursor::Cursor;
 pub use field_paths::{FieldPathError, FieldPaths};
 pub(crate) use special::find_special;
 
-/// A range of bytes of the scanned text.
+/// A byte range in the scanned input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Span {
-    /// The first byte.
+    /// The inclusive start offset.
     pub start: u32,
-    /// The byte after the last one.
+    /// The exclusive end offset.
     pub end: u32,
 }
 
-/// A value as text, with the bytes that it was read from.
+/// A scalar value and its location in the input.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Text<'a> {
-    /// Its bytes: of a string without the quotes and before unescaping, of a number or boolean as written.
+    /// The raw bytes: a string without its quotes and still escaped, or a number or boolean as written.
     pub span: Span,
-    /// What it says; owned only where the bytes hold escapes.
+    /// The decoded value. Owned only if it differs from the raw bytes.
     pub value: Cow<'a, str>,
 }
 
-/// What was found. A missing text, or `null`, is empty and so is its span.
+/// The result of a scan. A missing or `null` string has an empty value and an empty span.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scanned<'a> {
-    /// The kind.
+    /// `kind`.
     pub kind: Text<'a>,
-    /// The group and version, as written.
+    /// `apiVersion`.
     pub api_version: Text<'a>,
-    /// The bytes `"kind":"…","apiVersion":"…",` at the head of the object, from the first quote to the comma. Empty
-    /// where kind and apiVersion do not stand there, in this order: in items of built-in lists and in custom resources.
+    /// The span of a leading `"kind":"…","apiVersion":"…",`, from the first quote through the comma. Empty
+    /// unless the object starts with these keys in this order, which built-in list items and custom resources
+    /// do not.
     pub type_meta: Span,
     /// The value of `metadata`, braces included.
     pub metadata: Span,
@@ -55,53 +58,54 @@ pub struct Scanned<'a> {
     pub namespace: Text<'a>,
     /// `metadata.uid`.
     pub uid: Text<'a>,
-    /// `metadata.resourceVersion`; the span is that of the digits inside the quotes.
+    /// `metadata.resourceVersion`. The span excludes the quotes.
     pub resource_version: Text<'a>,
-    /// `metadata.labels`, each key once, in the order of the bytes of the keys.
+    /// `metadata.labels`, deduplicated and sorted bytewise by key.
     pub labels: Vec<(Text<'a>, Text<'a>)>,
-    /// The values of the chosen fields, in the order of the paths; `None` for what is missing, `null` or no scalar.
+    /// The requested fields, in the order of their paths. `None` if a field is missing, `null` or not a
+    /// scalar.
     pub fields: Vec<Option<Text<'a>>>,
 }
 
-/// Why bytes are not the JSON of an object. It is small: every step of a scan returns it.
+/// A malformed object. The type is kept small because every scan step returns it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScanError {
-    /// Offsets are 32 bits wide.
+    /// The input is too long for 32-bit offsets.
     #[error("longer than 4 GiB")]
     TooLong,
-    /// Also in a part that nobody asked for.
+    /// The input has invalid UTF-8. In JSON, skipped values are checked too.
     #[error("not UTF-8 at byte {at}")]
     NotUtf8 {
-        /// The offset of the first bad byte.
+        /// The offset of the first invalid byte.
         at: u32,
     },
-    /// The text stops inside a value.
+    /// The input ends inside a value.
     #[error("unexpected end of the text")]
     UnexpectedEnd,
-    /// A byte that the grammar does not allow here, a control character in a string included.
+    /// A syntax error, including a control character in a string.
     #[error("unexpected byte at {at}")]
     Unexpected {
         /// The offset of the byte.
         at: u32,
     },
-    /// A backslash that starts no escape.
+    /// An invalid escape sequence.
     #[error("not an escape at byte {at}")]
     BadEscape {
         /// The offset of the backslash.
         at: u32,
     },
-    /// More open braces and brackets than Go's reader takes.
+    /// The nesting exceeds Go's depth limit.
     #[error("nested too deep at byte {at}")]
     TooDeep {
         /// The offset of the brace or bracket.
         at: u32,
     },
-    /// A value of another type than every object has there.
+    /// A standard field has the wrong type.
     #[error("{0} has the wrong type")]
     WrongType(Part),
 }
 
-/// A value that every object of the API has, or may have.
+/// A standard field of API objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// `kind`.
@@ -118,17 +122,17 @@ pub enum Part {
     Uid,
     /// `metadata.resourceVersion`.
     ResourceVersion,
-    /// `metadata.labels`, or one of them.
+    /// `metadata.labels`, or one label's value.
     Labels,
 }
 
-/// Scans one object. Leading and trailing white space is allowed, anything else around it is not.
+/// Scans and validates one JSON object. Only whitespace may surround it.
 pub fn scan<'a>(bytes: &'a [u8], fields: &FieldPaths) -> Result<Scanned<'a>, ScanError> {
     walk::Walk::new(Cursor::new(bytes)?, fields).run()
 }
 
-/// Finds name, namespace, uid and resourceVersion in bytes that have passed [`scan`] elsewhere, and looks no further. They must
-/// not repeat those keys; upstream never does.
+/// Extracts only the name, namespace, UID and resourceVersion, then stops. The bytes must already have passed
+/// [`scan`] and must not repeat those keys, which kube-apiserver never does.
 pub fn identify(bytes: &[u8]) -> Result<Scanned<'_>, ScanError> {
     walk::Walk::new(Cursor::new(bytes)?, &FieldPaths::default()).identify()
 }
@@ -136,27 +140,27 @@ pub fn identify(bytes: &[u8]) -> Result<Scanned<'_>, ScanError> {
 // === impl Span ===
 
 impl Span {
-    /// From `start` to before `end`, both below 4 GiB.
+    /// The span `start..end`. Both offsets must be below 4 GiB.
     pub(crate) fn new(start: usize, end: usize) -> Self {
         Self { start: start as u32, end: end as u32 }
     }
 
-    /// As a range for slicing.
+    /// The span as a range, for slicing.
     pub fn range(self) -> Range<usize> {
         self.start as usize..self.end as usize
     }
 
-    /// How many bytes.
+    /// The length in bytes.
     pub fn len(self) -> usize {
         self.range().len()
     }
 
-    /// Whether it holds nothing; also the span of what is missing.
+    /// Whether the span is empty, as it is for a missing value.
     pub fn is_empty(self) -> bool {
         self.start == self.end
     }
 
-    /// The bytes of the text that was scanned; empty when it does not reach that far.
+    /// Slices `bytes`. Returns an empty slice if the span is out of bounds.
     pub fn of(self, bytes: &[u8]) -> &[u8] {
         bytes.get(self.range()).unwrap_or_default()
     }
@@ -165,12 +169,12 @@ impl Span {
 // === impl Text ===
 
 impl Text<'_> {
-    /// Whether it is empty or missing.
+    /// Whether the value is empty or missing.
     pub fn is_empty(&self) -> bool {
         self.value.is_empty()
     }
 
-    /// Whether the span's bytes are the value themselves.
+    /// Whether the value equals the span's bytes, with no decoding.
     pub fn is_verbatim(&self) -> bool {
         matches!(self.value, Cow::Borrowed(_))
     }

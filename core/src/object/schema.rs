@@ -1,49 +1,50 @@
-//! What is read out of every object of one mirror.
+//! Chooses the scanner and the fields to extract for a mirror's objects.
 
 use super::message::{self, NumberPaths};
 use super::scan::{self, FieldPathError, FieldPaths, ScanError, Scanned};
 use crate::mirror::{Extent, Format, MirrorEncoding};
 use crate::selector::FieldTable;
 
-/// What is read out of every object of one mirror, and in which encoding it stands there.
+/// The fields to extract from each object of a mirror, and their paths in the mirror's encoding.
 #[derive(Clone, Debug)]
 pub struct ObjectSchema {
     table: FieldTable,
     paths: Paths,
 }
 
-/// Why there is no schema.
+/// An error from [`ObjectSchema::of`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SchemaError {
-    /// Too many or too deep fields.
+    /// The selectable fields are too many or too deeply nested.
     #[error(transparent)]
     Paths(#[from] FieldPathError),
-    /// Upstream has no such objects.
+    /// The fields have no protobuf numbers: kube-apiserver does not serve custom resources in protobuf.
     #[error("no protobuf of custom resources")]
     NoProtobuf,
 }
 
-/// Where the selectable fields stand.
+/// The paths of the selectable fields.
 #[derive(Clone, Debug)]
 enum Paths {
     Json(FieldPaths),
     Protobuf(NumberPaths),
-    /// Nowhere, in either.
+    /// No selectable fields. Objects may be in either format.
     None,
-    /// Nowhere; and JSON is read only until it is known which object it is.
+    /// Like `None`, but a JSON scan stops once the object is identified.
     Identity,
 }
 
 // === impl ObjectSchema ===
 
 impl ObjectSchema {
-    /// The schema of the JSON of a resource with these selectable fields.
+    /// A schema for JSON objects with these selectable fields.
     pub fn new(table: FieldTable) -> Result<Self, FieldPathError> {
         let paths: Vec<&[String]> = table.fields().iter().map(|field| field.path.as_slice()).collect();
         Ok(Self { paths: Paths::Json(FieldPaths::new(&paths)?), table })
     }
 
-    /// The schema of a mirror in this encoding. One of metadata has labels for all fields and values for none.
+    /// A schema for a mirror in `encoding`. A metadata-only schema knows all field labels but extracts no
+    /// field values.
     pub fn of(table: FieldTable, encoding: MirrorEncoding) -> Result<Self, SchemaError> {
         match encoding {
             MirrorEncoding { extent: Extent::Metadata, .. } => Ok(Self { paths: Paths::None, table }),
@@ -55,13 +56,14 @@ impl ObjectSchema {
         }
     }
 
-    /// Reads nothing but metadata, in whichever encoding: enough for whoever only hands objects on.
+    /// A schema that extracts only metadata, from either format. It suffices for forwarding objects.
     pub fn bare() -> Self {
         Self { table: FieldTable::bare(), paths: Paths::None }
     }
 
-    /// Reads key, uid and resourceVersion of what a shard node has checked and selected. Such objects cannot be matched: they
-    /// may seem to have no labels.
+    /// A schema that extracts only the key, UID and resourceVersion, for objects that a shard node has
+    /// already validated and filtered. Do not match selectors against these objects: their labels may be
+    /// missing.
     pub fn identity() -> Self {
         Self { table: FieldTable::bare(), paths: Paths::Identity }
     }
@@ -71,12 +73,12 @@ impl ObjectSchema {
         &self.table
     }
 
-    /// Finds in one object, as upstream sent it, what matching needs.
+    /// Scans one object as upstream sent it.
     pub fn scan<'a>(&self, raw: &'a [u8]) -> Result<Scanned<'a>, ScanError> {
         match &self.paths {
             Paths::Json(paths) => scan::scan(raw, paths),
             Paths::Protobuf(paths) => message::scan(raw, paths),
-            // No message begins with the end of a group, which a brace is there.
+            // No protobuf object starts with `{`, which would be a group tag.
             Paths::None if raw.first() == Some(&b'{') => scan::scan(raw, &FieldPaths::default()),
             Paths::Identity if raw.first() == Some(&b'{') => scan::identify(raw),
             Paths::None | Paths::Identity => message::scan(raw, &NumberPaths::default()),

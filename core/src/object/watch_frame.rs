@@ -1,32 +1,32 @@
-//! One event of a watch in protobuf: four bytes of length, then a bare `WatchEvent`, whose object is a message in an envelope
-//! of its own.
+//! Parses a protobuf watch event: a four-byte length, then a bare `WatchEvent` whose object has its own
+//! `runtime.Unknown` envelope.
 
 use super::scan::{ScanError, Span};
 use super::watch_line::WatchKind;
 use crate::protobuf::{Field, Fields, MAGIC, Value};
 
-/// How many bytes of length stand before an event.
+/// The size of the big-endian length prefix.
 const LENGTH_BYTES: usize = 4;
 
-/// An event, taken apart.
+/// A parsed protobuf watch event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatchFrame {
-    /// What happened.
+    /// The event type.
     pub kind: WatchKind,
-    /// The object's message in the frame.
+    /// The span of the object's message within the frame.
     pub object: Span,
 }
 
-/// Why bytes are no watch event.
+/// A malformed protobuf watch event.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WatchFrameError {
-    /// Not the protobuf of an event.
+    /// The frame is not valid protobuf.
     #[error("read the frame of a watch")]
     Syntax(#[from] ScanError),
-    /// No `type`, or none that is known.
+    /// `type` is missing or unknown.
     #[error("the frame of a watch has no known type")]
     UnknownType,
-    /// No `object`, or one that is in no envelope.
+    /// `object` is missing or has no envelope.
     #[error("the frame of a watch has no object")]
     NoObject,
 }
@@ -34,13 +34,14 @@ pub enum WatchFrameError {
 // === impl WatchFrame ===
 
 impl WatchFrame {
-    /// How long the first frame of these bytes is, its length included; `None` where that is not there yet.
+    /// The length of the first frame in `bytes`, including its prefix. Returns `None` if the prefix is
+    /// incomplete.
     pub fn length(bytes: &[u8]) -> Option<usize> {
         let length = bytes.first_chunk::<LENGTH_BYTES>()?;
         usize::try_from(u32::from_be_bytes(*length)).ok()?.checked_add(LENGTH_BYTES)
     }
 
-    /// Takes a whole frame apart, its length included.
+    /// Parses a complete frame, including its length prefix.
     pub fn parse(frame: &[u8]) -> Result<Self, WatchFrameError> {
         let all = Fields::new(frame)?;
         let (mut kind, mut raw) = (None, None);
@@ -60,13 +61,13 @@ impl WatchFrame {
         Ok(Self { kind, object: object.ok_or(WatchFrameError::NoObject)? })
     }
 
-    /// The bytes of the object, given the frame that was parsed.
+    /// Slices the object out of the frame that was parsed.
     pub fn object_of(self, frame: &[u8]) -> &[u8] {
         self.object.of(frame)
     }
 }
 
-/// The last value of a field with a length in a message.
+/// The value of the last length-delimited field with this number in `message`.
 fn bytes_in(all: &Fields<'_>, message: Span, number: u32) -> Result<Option<Span>, ScanError> {
     let mut found = None;
     for field in all.inside(message) {
@@ -82,13 +83,13 @@ fn bytes_in(all: &Fields<'_>, message: Span, number: u32) -> Result<Option<Span>
 mod tests {
     use super::*;
 
-    /// The bookmark of a config map as kube-apiserver sends it.
+    /// A ConfigMap bookmark as kube-apiserver sends it.
     const BOOKMARK: &[u8] =
         b"\0\0\0\x40\x0a\x08BOOKMARK\x12\x34\x0a\x32k8s\0\x0a\x0f\x0a\x02v1\x12\x09ConfigMap\
         \x12\x17\x0a\x15\x0a\0\x12\0\x1a\0\"\0*\0\x32\x0512345\x38\0\x42\0\x1a\0\"\0";
 
     #[test]
-    fn an_event_is_taken_apart() {
+    fn parses_a_bookmark_frame() {
         assert_eq!(WatchFrame::length(BOOKMARK), Some(BOOKMARK.len()));
         let frame = WatchFrame::parse(BOOKMARK).unwrap();
         let object = b"\x0a\x15\x0a\0\x12\0\x1a\0\"\0*\0\x32\x0512345\x38\0\x42\0";
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_event_is_refused() {
+    fn rejects_malformed_frames() {
         let refusal = |bytes: &[u8]| WatchFrame::parse(bytes).unwrap_err();
         assert_eq!(refusal(b"\0\0\0\x02\x0a\0"), WatchFrameError::NoObject);
         assert_eq!(refusal(b""), WatchFrameError::NoObject);

@@ -1,14 +1,16 @@
-//! One line of a watch: `{"type":"ADDED","object":{…}}`. The usual spelling is recognised by its first and last bytes,
-//! without looking at the object: whoever scans the object next finds what is wrong with it.
+//! Parses a JSON watch event: `{"type":"ADDED","object":{…}}`.
+//!
+//! The fast path recognizes kube-apiserver's exact layout by its prefix and suffix and does not look inside
+//! the object, which is validated when it is scanned.
 
 use super::scan::{Cursor, ScanError, Span};
 
-/// A line, taken apart.
+/// A parsed JSON watch event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatchLine {
-    /// What happened.
+    /// The event type.
     pub kind: WatchKind,
-    /// The object's bytes in the line.
+    /// The span of the object within the line.
     pub object: Span,
 }
 
@@ -19,24 +21,24 @@ pub enum WatchKind {
     Added,
     /// The object changed.
     Modified,
-    /// The object is gone, or left what this watch selects.
+    /// The object was deleted or stopped matching the watch's selectors.
     Deleted,
-    /// Nothing but a position; the object has no name.
+    /// A progress marker. The object has a resourceVersion but no name.
     Bookmark,
-    /// The object is a Status, and the stream ends.
+    /// The object is a `Status`, and the stream ends.
     Error,
 }
 
-/// Why a line is no watch event.
+/// A malformed JSON watch event.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WatchLineError {
-    /// Not the JSON of an object.
+    /// The line is not a JSON object.
     #[error("read the line of a watch")]
     Syntax(#[from] ScanError),
-    /// No `type`, or none that is known.
+    /// `type` is missing or unknown.
     #[error("the line of a watch has no known type")]
     UnknownType,
-    /// No `object`, or one that is not an object.
+    /// `object` is missing or is not an object.
     #[error("the line of a watch has no object")]
     NoObject,
 }
@@ -47,7 +49,7 @@ const KINDS: [WatchKind; 5] =
 // === impl WatchLine ===
 
 impl WatchLine {
-    /// Takes a line apart; white space around it, a final line feed included, is allowed.
+    /// Parses one line. Surrounding whitespace, including a trailing newline, is allowed.
     pub fn parse(line: &[u8]) -> Result<Self, WatchLineError> {
         if u32::try_from(line.len()).is_err() {
             return Err(ScanError::TooLong.into());
@@ -58,12 +60,12 @@ impl WatchLine {
         }
     }
 
-    /// The bytes of the object, given the line that was parsed.
+    /// Slices the object out of the line that was parsed.
     pub fn object_of(self, line: &[u8]) -> &[u8] {
         self.object.of(line)
     }
 
-    /// The spelling of Go's struct, key for key and without white space.
+    /// The fast path: Go's struct order without whitespace.
     fn parse_usual(line: &[u8]) -> Option<Self> {
         let line = line.trim_ascii_end();
         let rest = line.strip_prefix(b"{\"type\":\"")?;
@@ -74,7 +76,7 @@ impl WatchLine {
         is_object.then(|| Self { kind, object: Span::new(end - object.len(), end) })
     }
 
-    /// Any order of keys, any white space, keys that are not known.
+    /// The slow path: any key order, whitespace and unknown keys.
     fn parse_any(line: &[u8]) -> Result<Self, WatchLineError> {
         let mut cursor = Cursor::new(line)?;
         let (mut kind, mut object) = (None, None);
@@ -104,7 +106,7 @@ impl WatchLine {
 // === impl WatchKind ===
 
 impl WatchKind {
-    /// The word on the wire.
+    /// The event type as written on the wire.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Added => "ADDED",
@@ -115,7 +117,7 @@ impl WatchKind {
         }
     }
 
-    /// The kind of this word; case matters.
+    /// Parses an event type, case-sensitively.
     pub fn parse(word: &str) -> Option<Self> {
         KINDS.into_iter().find(|kind| kind.as_str() == word)
     }
@@ -133,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn takes_the_usual_spelling_apart() {
+    fn parses_compact_events() {
         for kind in KINDS {
             let line = format!("{{\"type\":\"{}\",\"object\":{{\"a\":{{}}}}}}\n", kind.as_str());
             assert_eq!(parts(&line), Ok((kind, "{\"a\":{}}")));
@@ -141,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn takes_other_spellings_apart() {
+    fn parses_events_with_other_layouts() {
         let line = " {\"object\" : {\"a\":\"}\"} , \"x\":[1], \"typ\\u0065\":\"DELETED\" } \r\n";
         assert_eq!(parts(line), Ok((WatchKind::Deleted, "{\"a\":\"}\"}")));
         let twice = "{\"type\":\"ADDED\",\"type\":\"MODIFIED\",\"object\":{},\"object\":{\"b\":1}}";
@@ -149,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_event() {
+    fn rejects_malformed_events() {
         assert_eq!(parts("{\"type\":\"PATCHED\",\"object\":{}}"), Err(WatchLineError::UnknownType));
         assert_eq!(parts("{\"type\":\"added\",\"object\":{}}"), Err(WatchLineError::UnknownType));
         assert_eq!(parts("{\"object\":{}}"), Err(WatchLineError::UnknownType));
@@ -169,7 +171,7 @@ mod tests {
         }
 
         #[test]
-        fn both_ways_agree(kind in proptest::sample::select(&KINDS[..]), value in "[a-z{}\\\\\"]{0,12}") {
+        fn fast_and_slow_paths_agree(kind in proptest::sample::select(&KINDS[..]), value in "[a-z{}\\\\\"]{0,12}") {
             let object = serde_json::json!({ "k": value }).to_string();
             let line = format!("{{\"type\":\"{}\",\"object\":{object}}}", kind.as_str());
             prop_assert_eq!(WatchLine::parse_usual(line.as_bytes()), WatchLine::parse_any(line.as_bytes()).ok());

@@ -1,43 +1,44 @@
-//! The fields of one message, in the order of the wire.
+//! Iterates over the fields of a protobuf message in wire order.
 
 use crate::object::scan::{ScanError, Span};
 
-/// One field.
+/// One field of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Field {
-    /// Its number.
+    /// The field number.
     pub number: u32,
-    /// Its value.
+    /// The field's value.
     pub value: Value,
-    /// All of it, from its tag on.
+    /// The span of the whole field, including its tag.
     pub span: Span,
 }
 
 /// The value of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Value {
-    /// A number or boolean.
+    /// An integer or boolean.
     Varint(u64),
-    /// A string, bytes or a message.
+    /// A string, bytes or a nested message.
     Bytes(Span),
-    /// A number of fixed width, which nothing of upstream's metadata is.
+    /// A fixed-width number. Its value is not read, since Kubernetes metadata has none.
     Fixed,
 }
 
-/// Reads the fields of a message that is a part of these bytes.
+/// An iterator over a message's fields. It stops after the first error.
 pub struct Fields<'a> {
     bytes: &'a [u8],
     at: usize,
     end: usize,
 }
 
-/// A varint at the head of `bytes`, and how long it is; `None` where it is cut off or too long.
+/// Decodes the varint at the start of `bytes`. Returns its value and length, or `None` if it is truncated or
+/// overflows.
 pub fn varint(bytes: &[u8]) -> Option<(u64, usize)> {
     let mut value = 0;
     for (index, byte) in bytes.iter().take(10).enumerate() {
         value |= u64::from(byte & 0x7f) << (7 * index);
         if byte & 0x80 == 0 {
-            // The tenth byte has room for one bit.
+            // The tenth byte can hold only bit 63.
             return (index < 9 || *byte <= 1).then_some((value, index + 1));
         }
     }
@@ -47,7 +48,7 @@ pub fn varint(bytes: &[u8]) -> Option<(u64, usize)> {
 // === impl Fields ===
 
 impl<'a> Fields<'a> {
-    /// The fields of all of the bytes.
+    /// Iterates over the message `bytes`. Fails if it is too long for 32-bit offsets.
     pub fn new(bytes: &'a [u8]) -> Result<Self, ScanError> {
         match u32::try_from(bytes.len()) {
             Ok(_) => Ok(Self { bytes, at: 0, end: bytes.len() }),
@@ -55,7 +56,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// The fields of a message inside the same bytes.
+    /// Iterates over the nested message at `span`. Spans stay relative to the outermost message.
     pub fn inside(&self, span: Span) -> Self {
         let Span { start, end } = span;
         Self { bytes: self.bytes, at: start as usize, end: end as usize }
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_value_is_passed_over_as_long_as_it_is() {
+    fn parses_every_wire_type() {
         let bytes = b"\x08\x96\x01\x12\x03abc\x19\0\0\0\0\0\0\0\0\x25\0\0\0\0";
         let fields = all(bytes).unwrap();
         let values: Vec<_> = fields.iter().map(|field| (field.number, field.value)).collect();
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_or_no_field_is_refused() {
+    fn rejects_truncated_and_invalid_fields() {
         for cut in [&b"\x08"[..], b"\x12\x03ab", b"\x19\0", b"\x25\0\0\0", b"\x08\x80"] {
             assert_eq!(all(cut), Err(ScanError::UnexpectedEnd), "{cut:?}");
         }
@@ -153,7 +154,7 @@ mod tests {
         }
 
         #[test]
-        fn numbers_come_back(number: u64) {
+        fn varints_round_trip(number: u64) {
             let mut bytes = Vec::new();
             push_varint(&mut bytes, number);
             prop_assert_eq!(varint(&bytes), Some((number, bytes.len())));

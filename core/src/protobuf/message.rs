@@ -1,8 +1,8 @@
-//! Messages that are written.
+//! Encodes protobuf messages.
 
 use super::{MAGIC, UNKNOWN_TAIL};
 
-/// A message, as far as it has been written.
+/// A protobuf message builder.
 #[derive(Clone, Debug, Default)]
 pub struct Message(Vec<u8>);
 
@@ -15,13 +15,13 @@ pub fn push_varint(to: &mut Vec<u8>, mut value: u64) {
     to.push(value as u8);
 }
 
-/// Appends the head of a value of so many bytes: a string, bytes or a message.
+/// Appends the tag and length of a length-delimited field.
 pub fn push_open(to: &mut Vec<u8>, field: u32, length: usize) {
     push_varint(to, u64::from(field) << 3 | 2);
     push_varint(to, length as u64);
 }
 
-/// How many bytes a varint takes.
+/// The encoded size of a varint in bytes.
 pub fn varint_len(value: u64) -> usize {
     (64 - (value | 1).leading_zeros() as usize).div_ceil(7)
 }
@@ -29,57 +29,59 @@ pub fn varint_len(value: u64) -> usize {
 // === impl Message ===
 
 impl Message {
-    /// A string.
+    /// Appends a string field.
     pub fn text(self, field: u32, text: &str) -> Self {
         self.bytes(field, text.as_bytes())
     }
 
-    /// A message.
+    /// Appends a nested message.
     pub fn nested(self, field: u32, message: &Self) -> Self {
         self.bytes(field, &message.0)
     }
 
-    /// A string, bytes or a message.
+    /// Appends a length-delimited field.
     pub fn bytes(self, field: u32, bytes: &[u8]) -> Self {
         let mut message = self.open(field, bytes.len());
         message.0.extend_from_slice(bytes);
         message
     }
 
-    /// A number.
+    /// Appends a varint field.
     pub fn number(mut self, field: u32, number: u64) -> Self {
         push_varint(&mut self.0, u64::from(field) << 3);
         push_varint(&mut self.0, number);
         self
     }
 
-    /// The head of a value of so many bytes, which the caller writes behind it.
+    /// Appends the tag and length of a length-delimited field. The caller writes the `length` bytes of its
+    /// value.
     pub fn open(mut self, field: u32, length: usize) -> Self {
         push_open(&mut self.0, field, length);
         self
     }
 
-    /// What has been written.
+    /// The encoded message.
     pub fn into_bytes(self) -> Vec<u8> {
         self.0
     }
 
-    /// A `runtime.TypeMeta`.
+    /// Builds a `runtime.TypeMeta`.
     pub fn type_meta(api_version: &str, kind: &str) -> Self {
         Self::default().text(1, api_version).text(2, kind)
     }
 
-    /// A `runtime.Unknown` in its envelope up to its message.
+    /// Starts an envelope: the magic prefix and the `typeMeta` field of a `runtime.Unknown`.
     pub fn typed_envelope(type_meta: &Self) -> Self {
         Self(MAGIC.to_vec()).nested(1, type_meta)
     }
 
-    /// The same with the head of the message, of which so many bytes follow, and then [`UNKNOWN_TAIL`].
+    /// The bytes of an envelope that precede its payload. The caller appends `length` bytes and
+    /// [`UNKNOWN_TAIL`].
     pub fn envelope(type_meta: &Self, length: usize) -> Vec<u8> {
         Self::typed_envelope(type_meta).open(2, length).into_bytes()
     }
 
-    /// The message alone in its envelope.
+    /// Wraps the message in a complete envelope.
     pub fn enveloped(&self, type_meta: &Self) -> Vec<u8> {
         let mut bytes = Self::envelope(type_meta, self.0.len());
         bytes.extend_from_slice(&self.0);

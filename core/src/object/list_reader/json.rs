@@ -1,7 +1,8 @@
-//! A list in JSON. Custom resources put `metadata`, and so the list's resourceVersion, behind the items: nothing about the
-//! list is known for sure before [`JsonReader::finish`].
+//! Streaming parser for JSON lists.
 //!
-//! Items are cut out by counting braces; whether an item is well-formed, its scan finds out.
+//! Custom resources put `metadata`, and so the list's resourceVersion, after the items, so the metadata is
+//! only available from [`JsonReader::finish`]. Items are delimited by counting braces; the object scanner
+//! validates them later.
 
 mod capture;
 #[cfg(test)]
@@ -16,20 +17,20 @@ use serde::de::IgnoredAny;
 use super::{ListEnvelope, ListError, MAX_VALUE_BYTES};
 use capture::Capture;
 
-/// A list's body, as far as it has arrived.
+/// An incremental parser for a JSON list.
 pub(super) struct JsonReader {
-    /// Arrived and not yet handed out.
+    /// Buffered input.
     buffer: Vec<u8>,
-    /// Where in the buffer reading goes on.
+    /// The read position in `buffer`.
     at: usize,
-    /// How many bytes of the body lie before the buffer.
+    /// The number of body bytes before `buffer`.
     dropped: u64,
     expecting: Expecting,
     has_items: bool,
     envelope: ListEnvelope,
 }
 
-/// What the next byte that is not white space belongs to.
+/// The parser state: the token expected at the next non-whitespace byte.
 enum Expecting {
     List,
     KeyOrEnd,
@@ -46,7 +47,7 @@ enum Expecting {
     Nothing,
 }
 
-/// The keys of a list.
+/// A top-level key of a list.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Field {
     Kind,
@@ -67,7 +68,7 @@ struct ListMeta {
     remaining_item_count: Option<i64>,
     #[serde(rename = "shardInfo")]
     shard_info: Option<ShardInfo>,
-    /// The list's own address, which upstream no longer writes.
+    /// Deprecated and no longer set by kube-apiserver. Declared so that it does not count as unknown.
     #[serde(rename = "selfLink")]
     _self_link: IgnoredAny,
     #[serde(flatten)]
@@ -95,7 +96,7 @@ impl Default for JsonReader {
 }
 
 impl JsonReader {
-    /// Takes the next bytes of the body. Take the items that they complete before pushing more.
+    /// Appends a chunk of the body. Drain `next_item` before pushing the next one.
     pub(super) fn push(&mut self, chunk: &[u8]) {
         let kept_from = match &self.expecting {
             Expecting::InKey(capture) | Expecting::InValue(_, capture) | Expecting::InItem(capture) => {
@@ -109,7 +110,7 @@ impl JsonReader {
         self.buffer.extend_from_slice(chunk);
     }
 
-    /// The next item that has arrived whole; `None` until more is pushed, and after the last one.
+    /// Returns the next complete item, or `None` if more input is needed or no items remain.
     pub(super) fn next_item(&mut self) -> Result<Option<&[u8]>, ListError> {
         while self.peek().is_some() {
             if let Some(item) = self.step()? {
@@ -119,7 +120,7 @@ impl JsonReader {
         Ok(None)
     }
 
-    /// Call when the body has ended and the last item was taken.
+    /// Returns the list's metadata. Call it after the body has ended and all items have been read.
     pub(super) fn finish(mut self) -> Result<ListEnvelope, ListError> {
         if self.next_item()?.is_some() || !matches!(self.expecting, Expecting::Nothing) {
             return Err(ListError::Cut { at: self.dropped + self.buffer.len() as u64 });
@@ -133,7 +134,7 @@ impl JsonReader {
         Ok(self.envelope)
     }
 
-    /// The next byte, white space skipped unless a value is being captured.
+    /// Returns the next byte, skipping whitespace unless a value is being captured.
     fn peek(&mut self) -> Option<u8> {
         let captures =
             matches!(self.expecting, Expecting::InKey(_) | Expecting::InValue(..) | Expecting::InItem(_));
@@ -146,7 +147,8 @@ impl JsonReader {
         }
     }
 
-    /// One step on; the next byte has arrived. Says where an item stands that is complete.
+    /// Advances the state machine, given at least one buffered byte. Returns the range of an item if this
+    /// step completes one.
     fn step(&mut self) -> Result<Option<Range<usize>>, ListError> {
         let byte = self.buffer[self.at];
         match std::mem::replace(&mut self.expecting, Expecting::Nothing) {
@@ -188,7 +190,7 @@ impl JsonReader {
         Ok(None)
     }
 
-    /// Takes a byte that stands for itself.
+    /// Consumes one punctuation byte, or fails unless `fits`.
     fn punctuation(&mut self, fits: bool, next: Expecting) -> Result<(), ListError> {
         if !fits {
             return Err(self.unexpected());
@@ -198,7 +200,7 @@ impl JsonReader {
         Ok(())
     }
 
-    /// Starts to capture the value that begins with the next byte.
+    /// Starts capturing the value at the next byte, or fails unless `fits`.
     fn begin(&mut self, fits: bool, next: impl FnOnce(Capture) -> Expecting) -> Result<(), ListError> {
         if !fits {
             return Err(self.unexpected());
@@ -207,7 +209,8 @@ impl JsonReader {
         Ok(())
     }
 
-    /// Captures on; the range of the value when it is complete, else goes on expecting the rest.
+    /// Continues a capture. Returns the value's range if it is complete; otherwise saves the state to resume
+    /// from.
     fn capture(
         &mut self,
         mut capture: Capture,
@@ -241,7 +244,7 @@ impl JsonReader {
         })
     }
 
-    /// Keeps a value of the list itself.
+    /// Records a top-level field of the list.
     fn keep(&mut self, field: Field, value: Range<usize>) -> Result<(), ListError> {
         match field {
             Field::Kind => self.envelope.kind = self.read::<Option<_>>("kind", value)?.unwrap_or_default(),

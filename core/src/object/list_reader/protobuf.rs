@@ -1,44 +1,44 @@
-//! A list in protobuf: the envelope, in it the list's message, in that its metadata and then the items, each with its length
-//! before it.
+//! Streaming parser for protobuf lists. The `runtime.Unknown` envelope wraps the list message, which holds
+//! the metadata and then the length-prefixed items.
 
 use super::{ListEnvelope, ListError, MAX_VALUE_BYTES};
 use crate::object::scan::{ScanError, Span};
 use crate::protobuf::{Field, Fields, MAGIC, Value, varint};
 use crate::resource_version::NotAResourceVersion;
 
-/// The longest head of a field: a tag and a length.
+/// The maximum size of a field header: two varints, the tag and the length.
 const MAX_HEAD: usize = 20;
 
-/// A list's body, as far as it has arrived.
+/// An incremental parser for a protobuf list.
 #[derive(Default)]
 pub(super) struct ProtobufReader {
-    /// Arrived and not yet handed out.
+    /// Buffered input.
     buffer: Vec<u8>,
-    /// Where in the buffer reading goes on.
+    /// The read position in `buffer`.
     at: usize,
-    /// How many bytes of the body lie before the buffer.
+    /// The number of body bytes before `buffer`.
     dropped: u64,
     part: Part,
     has_list: bool,
     envelope: ListEnvelope,
 }
 
-/// What the next byte belongs to.
+/// The part of the body that the parser is in.
 #[derive(Clone, Copy, Default)]
 enum Part {
-    /// The bytes before everything.
+    /// The magic prefix.
     #[default]
     Magic,
-    /// The envelope, between two fields of it.
+    /// Between two fields of the envelope.
     Envelope,
-    /// The list's message, which ends at this byte of the body.
+    /// The list message, which ends at this offset in the body.
     List(u64),
 }
 
-/// The head of a field.
+/// The header of a length-delimited field.
 struct Head {
     number: u64,
-    /// The first byte of the value in the buffer.
+    /// The offset of the value in the buffer.
     start: usize,
     length: u64,
 }
@@ -97,7 +97,8 @@ impl ProtobufReader {
         Ok(self.envelope)
     }
 
-    /// One field of the envelope; `false` where more of it has to arrive. The list's message is only begun.
+    /// Reads one envelope field, or only the header if it is the list message. Returns false if more input is
+    /// needed.
     fn envelope_field(&mut self) -> Result<bool, ListError> {
         let Some(head) = self.head()? else { return Ok(false) };
         if head.number == 2 {
@@ -115,7 +116,8 @@ impl ProtobufReader {
         Ok(true)
     }
 
-    /// The next field, once its value is there; all fields here have lengths. `end` is where the message ends that it is in.
+    /// Reads the next length-delimited field once it is fully buffered. `end` is the body offset at which the
+    /// enclosing message ends.
     fn field(&mut self, end: Option<u64>) -> Result<Option<(u64, Span)>, ListError> {
         let Some(Head { number, start, length }) = self.head()? else { return Ok(None) };
         let at = self.dropped + start as u64;
@@ -176,7 +178,7 @@ impl ProtobufReader {
                     let selector = texts(span.of(bytes))?.into_iter().find(|(number, _)| *number == 1);
                     self.envelope.shard_selector = selector.map(|(_, text)| text);
                 }
-                // The first was once the list's own address, and is empty.
+                // Field 1 is the deprecated `selfLink`, which is empty.
                 (number, _) => self.envelope.says_more |= number > 5,
             }
         }
@@ -188,7 +190,7 @@ impl ProtobufReader {
     }
 }
 
-/// Why a list's metadata cannot be read.
+/// Malformed list metadata.
 #[derive(Debug, thiserror::Error)]
 enum BadMetadata {
     #[error(transparent)]
@@ -197,7 +199,7 @@ enum BadMetadata {
     Version(#[from] NotAResourceVersion),
 }
 
-/// The strings of a message that holds nothing else.
+/// Decodes the length-delimited fields of a message as strings, with their field numbers.
 fn texts(message: &[u8]) -> Result<Vec<(u32, String)>, ScanError> {
     let fields = Fields::new(message)?.map(|field| match field? {
         Field { number, value: Value::Bytes(span), .. } => Ok(Some((number, text(message, span)?))),
@@ -217,7 +219,7 @@ mod tests {
     use crate::protobuf::Message;
     use crate::resource_version::ResourceVersion;
 
-    /// Config maps as upstream writes them: two items, and everything that metadata can say.
+    /// A ConfigMapList with two items, as kube-apiserver encodes it.
     fn body(metadata: &Message) -> Vec<u8> {
         let item = |name: &str| Message::default().nested(1, &Message::default().text(1, name));
         let list = Message::default().nested(1, metadata).nested(2, &item("a")).nested(2, &item("b"));
@@ -241,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn items_and_envelope_are_the_same_however_the_body_is_cut() {
+    fn result_is_independent_of_chunking() {
         let body = body(&metadata("10"));
         let (items, envelope) = read(std::iter::once(&body[..])).unwrap();
         assert_eq!(items, [b"\x0a\x03\x0a\x01a", b"\x0a\x03\x0a\x01b"]);
@@ -261,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn en03_a_list_that_says_more_than_is_known_is_noticed() {
+    fn en03_unknown_list_fields_are_detected() {
         let more = body(&metadata("10").text(999, "new"));
         let (items, envelope) = read(std::iter::once(&more[..])).unwrap();
         assert_eq!((items.len(), envelope.says_more), (2, true));
@@ -270,9 +272,9 @@ mod tests {
         assert!(read(std::iter::once(&beside[..])).unwrap().1.says_more);
     }
 
-    /// The bytes that kube-apiserver sends for no pods.
+    /// The body is kube-apiserver's response for an empty PodList.
     #[test]
-    fn an_empty_list_is_its_metadata() {
+    fn empty_list_has_only_metadata() {
         let body = b"k8s\0\x0a\x0d\x0a\x02v1\x12\x07PodList\x12\x0b\x0a\x09\x0a\0\x12\x03395\x1a\0\x1a\0\"\0";
         let (items, envelope) = read(std::iter::once(&body[..])).unwrap();
         assert_eq!((items.len(), envelope.resource_version.get()), (0, 395));
@@ -280,10 +282,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_or_no_list_is_refused() {
+    fn rejects_truncated_and_malformed_lists() {
         let whole = body(&metadata("10"));
         for length in 0..whole.len() {
-            // The last two fields are empty, and nobody misses them.
+            // The last two envelope fields are empty, so the body is complete without them.
             let is_whole = length == whole.len() - 2 || length == whole.len() - 4;
             assert_eq!(read(std::iter::once(&whole[..length])).is_ok(), is_whole, "{length}");
         }

@@ -1,18 +1,18 @@
-//! Which fields of an object a scan of its protobuf looks up, as a tree of field numbers.
+//! The selectable fields to extract from a protobuf object, as a trie of field numbers.
 
 use crate::selector::{FieldTable, FieldValue};
 
-/// The paths of the fields to look up.
+/// The paths of the fields to extract.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NumberPaths {
     root: Node,
     count: usize,
 }
 
-/// A place in the object from which paths go on or at which they end.
+/// A trie node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Node {
-    /// The numbers of the paths that end here, and how their values are written.
+    /// The index and value format of each path that ends here.
     ends: Vec<(usize, FieldValue)>,
     children: Vec<(u32, Node)>,
 }
@@ -20,7 +20,8 @@ pub(super) struct Node {
 // === impl NumberPaths ===
 
 impl NumberPaths {
-    /// The paths of a table's fields, in its order; `None` where it does not know one of them.
+    /// Builds the trie from a field table, keeping its order. Returns `None` if a field has no protobuf
+    /// numbers.
     pub(crate) fn of(table: &FieldTable) -> Option<Self> {
         let mut root = Node::default();
         for (index, field) in table.fields().iter().enumerate() {
@@ -33,7 +34,7 @@ impl NumberPaths {
         Some(Self { root, count: table.fields().len() })
     }
 
-    /// How many paths there are.
+    /// The number of paths.
     pub(crate) fn len(&self) -> usize {
         self.count
     }
@@ -46,7 +47,7 @@ impl NumberPaths {
 // === impl Node ===
 
 impl Node {
-    /// Where paths go on in the field.
+    /// The child for this field number.
     pub(super) fn child(&self, number: u32) -> Option<&Self> {
         self.children.iter().find(|(found, _)| *found == number).map(|(_, node)| node)
     }
@@ -56,7 +57,7 @@ impl Node {
         &self.ends
     }
 
-    /// Whether a path goes on from here.
+    /// Whether the node has children.
     pub(super) fn goes_on(&self) -> bool {
         !self.children.is_empty()
     }

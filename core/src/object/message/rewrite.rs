@@ -1,37 +1,39 @@
-//! Objects with another resourceVersion. Its length is a part of the metadata's length, which stands before it, so both are
-//! written anew.
+//! Edits the metadata of a protobuf object: replaces the resourceVersion or removes an annotation. Both also
+//! rewrite the length prefix of the metadata.
 
 use super::METADATA;
 use crate::object::scan::{ScanError, Span};
 use crate::protobuf::{Field, Fields, Message, Value};
 
-/// The field of metadata that holds the resourceVersion.
+/// The field number of `resourceVersion` in `ObjectMeta`.
 const RESOURCE_VERSION: u32 = 6;
-/// The field of metadata that holds annotations, as entries of a key and a value.
+/// The field number of the `annotations` map in `ObjectMeta`.
 const ANNOTATIONS: u32 = 12;
 
-/// An object after its resourceVersion was replaced.
+/// An object whose resourceVersion was replaced.
 #[derive(Default)]
 pub(crate) struct Rewritten {
-    /// The bytes.
+    /// The new bytes.
     pub(crate) bytes: Vec<u8>,
-    /// Where the digits stand now.
+    /// The span of the new resourceVersion.
     pub(crate) digits: Span,
-    /// From which byte of the old object on everything has moved, and how far; one step after the other, in this order.
+    /// Pairs of an offset in the old object and the distance that bytes from there on have moved. Apply them
+    /// in order.
     pub(crate) shifts: [(u32, i64); 2],
 }
 
-/// Where an object's metadata stands, and the resourceVersion in it; empty at its end where there is none.
+/// The locations of an object's metadata and resourceVersion.
 struct Places {
-    /// The field of the object.
+    /// The whole metadata field, including its tag and length.
     field: Span,
-    /// Its value.
+    /// The metadata field's value.
     metadata: Span,
-    /// The field of the metadata.
+    /// The whole resourceVersion field, or an empty span at the end of the metadata if there is none.
     version: Span,
 }
 
-/// The same object with other digits as its resourceVersion; `None` for what has no metadata.
+/// Copies an object with its resourceVersion set to `digits`. Returns `None` if it is malformed or has no
+/// metadata.
 pub(crate) fn with_resource_version(bytes: &[u8], digits: &str) -> Option<Rewritten> {
     let Places { field, metadata, version } = Places::of(bytes).ok().flatten()?;
     let written = Message::default().text(RESOURCE_VERSION, digits).into_bytes();
@@ -47,7 +49,7 @@ pub(crate) fn with_resource_version(bytes: &[u8], digits: &str) -> Option<Rewrit
     Some(Rewritten { bytes: new, digits, shifts: [(version.end, grown), (metadata.start, moved)] })
 }
 
-/// The same object without an annotation; `None` where it has none of this key.
+/// Copies an object without the annotation `key`. Returns `None` if it has no such annotation.
 pub(crate) fn without_annotation(bytes: &[u8], key: &str) -> Result<Option<Vec<u8>>, ScanError> {
     let Some(Places { field, metadata, .. }) = Places::of(bytes)? else { return Ok(None) };
     let entry = Message::default().text(1, key).into_bytes();

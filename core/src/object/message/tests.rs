@@ -1,4 +1,4 @@
-//! Objects in protobuf are read as their JSON is.
+//! Tests that scanning and rewriting protobuf objects agrees with JSON.
 
 use super::*;
 use crate::mirror::MirrorEncoding;
@@ -16,7 +16,7 @@ fn map_entry(key: &str, value: &str) -> Message {
     Message::default().text(1, key).text(2, value)
 }
 
-/// Metadata with everything that upstream always writes.
+/// Metadata with every field that kube-apiserver always writes.
 fn metadata(name: &str, namespace: &str, version: &str, labels: &[(&str, &str)]) -> Message {
     let message =
         Message::default().text(1, name).text(2, "").text(3, namespace).text(4, "").text(5, "uid-1");
@@ -41,7 +41,7 @@ const POD_JSON: &str = r#"{"metadata":{"name":"web-0","namespace":"team","uid":"
     "spec":{"restartPolicy":"Always","serviceAccountName":"robot","nodeName":"n1","hostNetwork":true,"schedulerName":"default-scheduler"},
     "status":{"phase":"Running","podIP":"10.0.0.1"}}"#;
 
-/// Everything that matching looks at.
+/// The values that selectors match on.
 fn seen(object: &Object, fields: usize) -> (String, String, u64, u64, Vec<String>, [Option<String>; 3]) {
     let fields = (0..fields).map(|index| object.field(index).to_owned()).collect();
     let labels = ["app", "tier", "none"].map(|key| object.label(key).map(str::to_owned));
@@ -50,19 +50,19 @@ fn seen(object: &Object, fields: usize) -> (String, String, u64, u64, Vec<String
 }
 
 #[test]
-fn both_encodings_of_an_object_say_the_same() {
+fn protobuf_and_json_yield_the_same_values() {
     let json = schema("", "pods", MirrorEncoding::JSON);
     let fields = json.table().fields().len();
     let expected = Object::parse(POD_JSON.as_bytes(), &json).unwrap();
     let object = Object::parse(&pod("41"), &schema("", "pods", MirrorEncoding::PROTOBUF)).unwrap();
     assert_eq!(seen(&object, fields), seen(&expected, fields));
-    assert_eq!(object.bytes(), &pod("41"), "kept as they are");
+    assert_eq!(object.bytes(), &pod("41"), "the bytes are stored unchanged");
     let bare = Object::parse(&pod("41"), &ObjectSchema::bare()).unwrap();
     assert_eq!(seen(&bare, 0), seen(&expected, 0));
 }
 
 #[test]
-fn numbers_and_booleans_that_json_leaves_out_are_absent() {
+fn zero_values_omitted_from_json_are_absent() {
     let object = |group: &str, resource: &str, part: u32, inside: &Message| {
         let bytes =
             Message::default().nested(1, &metadata("a", "", "5", &[])).nested(part, inside).into_bytes();
@@ -75,7 +75,7 @@ fn numbers_and_booleans_that_json_leaves_out_are_absent() {
         assert_eq!(object("batch", "jobs", 3, &Message::default().number(5, value)).field(0), text);
     }
     let replicas = object("", "replicationcontrollers", 3, &Message::default().number(1, 0));
-    assert_eq!(replicas.field(0), "0", "written always");
+    assert_eq!(replicas.field(0), "0", "this field is serialized even if 0");
     let pool = Message::default().nested(2, &Message::default().text(1, "pool-a")).text(3, "n1");
     let slice = object("resource.k8s.io", "resourceslices", 2, &pool);
     let table = schema("resource.k8s.io", "resourceslices", MirrorEncoding::PROTOBUF);
@@ -88,7 +88,7 @@ fn numbers_and_booleans_that_json_leaves_out_are_absent() {
 }
 
 #[test]
-fn another_resource_version_moves_what_is_behind_it() {
+fn replacing_resource_version_shifts_later_spans() {
     let schema = schema("", "pods", MirrorEncoding::PROTOBUF);
     let fields = schema.table().fields().len();
     for (before, after) in [("9", u64::MAX), ("18446744073709551615", 1), ("41", 42)] {
@@ -96,20 +96,20 @@ fn another_resource_version_moves_what_is_behind_it() {
         assert_eq!(object.bytes(), &pod(&after.to_string()));
         let again = Object::parse(object.bytes(), &schema).unwrap();
         assert_eq!(seen(&object, fields), seen(&again, fields));
-        assert_eq!(object.with_rv(ResourceVersion::new(5)).bytes(), &pod("5"), "and again");
+        assert_eq!(object.with_rv(ResourceVersion::new(5)).bytes(), &pod("5"), "a second rewrite works too");
     }
 }
 
 #[test]
-fn an_annotation_is_taken_out_and_nothing_else() {
+fn removing_an_annotation_keeps_other_fields() {
     let without = |bytes: &[u8], key| without_annotation(bytes, key).unwrap();
     let bytes = pod("41");
     let shorter = without(&bytes, "note").unwrap();
     let entry = Message::default().nested(12, &map_entry("note", &"x".repeat(300))).into_bytes();
-    // Its length takes a byte less too.
+    // The metadata's length prefix also shrinks by one byte.
     assert_eq!(shorter.len() + entry.len() + 1, bytes.len());
     assert_eq!(without(&shorter, "note"), None);
-    assert_eq!(without(&bytes, "not"), None, "a whole key");
+    assert_eq!(without(&bytes, "not"), None, "a key prefix does not match");
     let schema = schema("", "pods", MirrorEncoding::PROTOBUF);
     assert_eq!(
         seen(&Object::parse(&shorter, &schema).unwrap(), 7),
@@ -118,7 +118,7 @@ fn an_annotation_is_taken_out_and_nothing_else() {
 }
 
 #[test]
-fn what_is_no_object_is_refused() {
+fn rejects_malformed_objects() {
     let scan = |bytes: &[u8]| scan(bytes, &NumberPaths::default()).map(|found| found.metadata);
     assert_eq!(scan(b"\x0a\x02\x0a\x05"), Err(ScanError::UnexpectedEnd));
     assert_eq!(scan(b"\x08\x01"), Err(ScanError::WrongType(Part::Metadata)));
@@ -130,7 +130,7 @@ fn what_is_no_object_is_refused() {
 }
 
 #[test]
-fn labels_are_sorted_and_the_last_of_a_key_counts() {
+fn labels_are_sorted_and_last_duplicate_wins() {
     let labels = [("b", "1"), ("a", "2"), ("b", "3")];
     let bytes = Message::default().nested(1, &metadata("a", "", "5", &labels)).into_bytes();
     let found = scan(&bytes, &NumberPaths::default()).unwrap();

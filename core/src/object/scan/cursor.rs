@@ -1,6 +1,7 @@
-//! Reading JSON in place: one position that moves over the text, checks its grammar and allocates nothing. What a
-//! reader skips is checked as strictly as what it takes, so a body that was cut or mixed up is noticed wherever the
-//! fault is. The one thing looser than in other readers: a lone surrogate escape is U+FFFD, as in Go.
+//! A validating JSON cursor that reads in place.
+//!
+//! Skipped values are validated as strictly as extracted ones, so truncation or corruption is detected
+//! anywhere in the text. The one leniency is that a lone surrogate escape decodes to U+FFFD, as in Go.
 
 use std::borrow::Cow;
 
@@ -8,7 +9,7 @@ use super::escape::unescape;
 use super::special::find_special;
 use super::{ScanError, Span, Text};
 
-/// Go's reader stops at the same depth; what upstream sent has passed it.
+/// Go's maximum nesting depth, so nothing that kube-apiserver sends exceeds it.
 const MAX_DEPTH: usize = 10_000;
 
 /// A position in JSON text.
@@ -18,14 +19,14 @@ pub(crate) struct Cursor<'a> {
     at: usize,
 }
 
-/// A string as it stands between its quotes.
+/// A JSON string, without its quotes and still escaped.
 #[derive(Clone, Copy)]
 pub(crate) struct Quoted {
     pub(crate) span: Span,
     has_escapes: bool,
 }
 
-/// Which kinds of containers are open, one bit each; no allocation up to a depth of 64.
+/// The stack of open containers, one bit each. It does not allocate up to a depth of 64.
 #[derive(Default)]
 struct Open {
     depth: usize,
@@ -36,7 +37,7 @@ struct Open {
 // === impl Cursor ===
 
 impl<'a> Cursor<'a> {
-    /// At the start of the text.
+    /// Creates a cursor at offset 0. Fails if `bytes` is not UTF-8 or is too long for 32-bit offsets.
     pub(crate) fn new(bytes: &'a [u8]) -> Result<Self, ScanError> {
         if u32::try_from(bytes.len()).is_err() {
             return Err(ScanError::TooLong);
@@ -51,7 +52,7 @@ impl<'a> Cursor<'a> {
         self.at
     }
 
-    /// Skips white space and looks at the next byte.
+    /// Skips whitespace and returns the next byte without consuming it.
     #[inline(always)]
     pub(crate) fn peek(&mut self) -> Result<u8, ScanError> {
         let bytes = self.text.as_bytes();
@@ -63,7 +64,7 @@ impl<'a> Cursor<'a> {
         bytes.get(self.at).copied().ok_or(ScanError::UnexpectedEnd)
     }
 
-    /// Takes the byte if it is next.
+    /// Consumes `byte` if it is next, and returns whether it was.
     #[inline(always)]
     pub(crate) fn take(&mut self, byte: u8) -> Result<bool, ScanError> {
         let is_next = self.peek()? == byte;
@@ -71,20 +72,20 @@ impl<'a> Cursor<'a> {
         Ok(is_next)
     }
 
-    /// Takes the byte or fails.
+    /// Consumes `byte` or fails.
     #[inline(always)]
     pub(crate) fn expect(&mut self, byte: u8) -> Result<(), ScanError> {
         if self.take(byte)? { Ok(()) } else { Err(self.unexpected()) }
     }
 
-    /// Takes the opening brace and says whether a key follows.
+    /// Consumes `{` and returns whether a key follows. An empty object is consumed entirely.
     #[inline(always)]
     pub(crate) fn open_object(&mut self) -> Result<bool, ScanError> {
         self.expect(b'{')?;
         Ok(!self.take(b'}')?)
     }
 
-    /// After a value in a container: takes a comma, or the closing byte; says whether more follows.
+    /// Consumes the comma or `close` after a value in a container. Returns whether another value follows.
     #[inline(always)]
     pub(crate) fn more(&mut self, close: u8) -> Result<bool, ScanError> {
         if self.take(b',')? {
@@ -94,7 +95,7 @@ impl<'a> Cursor<'a> {
         Ok(false)
     }
 
-    /// Takes a key and its colon.
+    /// Consumes a key and its colon.
     #[inline(always)]
     pub(crate) fn key(&mut self) -> Result<Quoted, ScanError> {
         let key = self.string()?;
@@ -102,14 +103,14 @@ impl<'a> Cursor<'a> {
         Ok(key)
     }
 
-    /// Takes a string.
+    /// Consumes a string.
     #[inline(always)]
     pub(crate) fn string(&mut self) -> Result<Quoted, ScanError> {
         self.expect(b'"')?;
         self.rest_of_string()
     }
 
-    /// Takes a string whose opening quote was taken.
+    /// Consumes a string after its opening quote.
     #[inline(always)]
     fn rest_of_string(&mut self) -> Result<Quoted, ScanError> {
         let bytes = self.text.as_bytes();
@@ -124,19 +125,20 @@ impl<'a> Cursor<'a> {
         Ok(Quoted { span, has_escapes })
     }
 
-    /// The text of a string, unescaped.
+    /// Unescapes a string.
     pub(crate) fn text(&self, quoted: Quoted) -> Text<'a> {
         let raw = &self.text[quoted.span.range()];
         let value = if quoted.has_escapes { Cow::Owned(unescape(raw)) } else { Cow::Borrowed(raw) };
         Text { span: quoted.span, value }
     }
 
-    /// The text that was passed over since `start`.
+    /// The raw text consumed since offset `start`.
     pub(crate) fn raw_since(&self, start: usize) -> Text<'a> {
         Text { span: Span::new(start, self.at), value: Cow::Borrowed(&self.text[start..self.at]) }
     }
 
-    /// Takes any value. The position is kept in a copy, which the compiler keeps in a register.
+    /// Consumes any value. It works on a copy of the cursor so that the compiler can keep the offset in a
+    /// register.
     pub(crate) fn skip_value(&mut self) -> Result<(), ScanError> {
         let mut cursor = *self;
         let mut open = Open::default();
@@ -172,13 +174,13 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Takes a number, `true`, `false` or `null`.
+    /// Consumes a number, `true`, `false` or `null`.
     pub(crate) fn skip_scalar(&mut self) -> Result<(), ScanError> {
         self.at = self.scalar_end()?;
         Ok(())
     }
 
-    /// Makes sure that only white space is left.
+    /// Fails unless only whitespace remains.
     pub(crate) fn end(&mut self) -> Result<(), ScanError> {
         match self.peek() {
             Ok(_) => Err(self.unexpected()),
@@ -186,7 +188,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// The error for the next byte.
+    /// A syntax error at the current offset.
     pub(crate) fn unexpected(&self) -> ScanError {
         ScanError::Unexpected { at: self.at as u32 }
     }
@@ -208,7 +210,8 @@ impl<'a> Cursor<'a> {
         self.at + self.text.as_bytes()[self.at..].iter().take_while(is_space).count()
     }
 
-    /// After a value: leaves what closes here, steps to the next value otherwise. Says whether all is closed.
+    /// After a value, consumes closing bytes and advances to the next value. Returns true once all containers
+    /// are closed.
     #[inline(always)]
     fn close(&mut self, open: &mut Open) -> Result<bool, ScanError> {
         while let Some(is_object) = open.innermost() {
@@ -231,7 +234,7 @@ impl<'a> Cursor<'a> {
         Ok(true)
     }
 
-    /// From a backslash to the quote that ends the string.
+    /// Returns the offset of a string's closing quote, starting at a backslash.
     fn after_escapes(mut self) -> Result<usize, ScanError> {
         let bytes = self.text.as_bytes();
         loop {
@@ -244,7 +247,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Takes a backslash and what belongs to it.
+    /// Consumes one escape sequence.
     fn skip_escape(&mut self) -> Result<(), ScanError> {
         let bytes = self.text.as_bytes();
         match bytes.get(self.at + 1) {
@@ -293,7 +296,7 @@ impl<'a> Cursor<'a> {
         is_next
     }
 
-    /// Takes one digit or more.
+    /// Consumes one or more digits.
     fn digits(&mut self) -> Result<(), ScanError> {
         let rest = &self.text.as_bytes()[self.at..];
         let count = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -330,7 +333,7 @@ impl Open {
         }
     }
 
-    /// Whether the innermost container is an object; `None` when none is open.
+    /// Whether the innermost container is an object, or `None` if none is open.
     #[inline(always)]
     fn innermost(&self) -> Option<bool> {
         (self.depth > 0).then_some(self.top & 1 == 1)

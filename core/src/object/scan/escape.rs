@@ -1,7 +1,7 @@
-//! The characters that escapes stand for. Half of a surrogate pair is U+FFFD, and what follows it stays, as in Go; other
-//! readers refuse it.
+//! Decodes JSON string escapes. As in Go, a lone surrogate becomes U+FFFD and the text after it is kept;
+//! other parsers reject it.
 
-/// Replaces the escapes of a string whose grammar was checked.
+/// Unescapes a string that has already been validated.
 pub(super) fn unescape(raw: &str) -> String {
     let mut text = String::with_capacity(raw.len());
     let mut rest = raw;
@@ -15,7 +15,7 @@ pub(super) fn unescape(raw: &str) -> String {
     text
 }
 
-/// The character of the escape at the start of the text, and how many bytes it takes.
+/// Decodes the escape at the start of `text`. Returns the character and the escape's length in bytes.
 fn unescape_one(text: &str) -> (char, usize) {
     match text.as_bytes()[1] {
         b'b' => ('\u{8}', 2),
@@ -38,7 +38,7 @@ fn unescape_unicode(text: &str) -> (char, usize) {
     }
 }
 
-/// The four digits after `\u`.
+/// Parses the four hex digits after `\u`.
 fn hex_unit(text: &str) -> Option<u16> {
     u16::from_str_radix(text.get(2..6)?, 16).ok()
 }

@@ -1,36 +1,38 @@
-//! Which fields of an object a scan looks up, as a tree of steps. A step is a key, or `[N]` for the N-th element of a
-//! list; a key may hold dots, so a path is a list of steps and never one dotted text.
+//! The selectable fields to extract from a JSON object, as a trie of path steps.
+//!
+//! A step is a key, or `[N]` for an array index. Keys may contain dots, so a path is a list of steps and
+//! never a dotted string.
 
-/// The longest list of a built-in kind has 9 fields, a custom resource may have 8 of its own.
+/// A built-in kind has at most 9 selectable fields, and a CRD may declare 8.
 const MAX_PATHS: usize = 32;
-/// A scan goes down one call per step.
+/// Bounds the scanner's recursion, which is one level per step.
 const MAX_STEPS: usize = 32;
 
-/// The paths of the fields to look up.
+/// The paths of the fields to extract.
 #[derive(Clone, Debug, Default)]
 pub struct FieldPaths {
     root: Node,
     count: usize,
 }
 
-/// Why paths were refused.
+/// An error from [`FieldPaths::new`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FieldPathError {
-    /// Every path costs a comparison for each key beside it.
+    /// There are too many paths. Each one costs a comparison per sibling key.
     #[error("more than {MAX_PATHS} field paths")]
     TooManyPaths,
-    /// Deeper than any schema.
+    /// A path is deeper than any real schema.
     #[error("a field path of more than {MAX_STEPS} steps")]
     TooManySteps,
-    /// A path without steps names the object itself.
+    /// A path has no steps, so it would name the whole object.
     #[error("an empty field path")]
     Empty,
 }
 
-/// A place in the object from which paths go on or at which they end.
+/// A trie node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Node {
-    /// The numbers of the paths that end here.
+    /// The indexes of the paths that end here.
     pub(super) ends: Vec<usize>,
     keys: Vec<(Box<str>, Node)>,
     indexes: Vec<(usize, Node)>,
@@ -39,7 +41,7 @@ pub(super) struct Node {
 // === impl FieldPaths ===
 
 impl FieldPaths {
-    /// Paths such as `[["spec", "nodeName"], ["status", "podIPs", "[0]", "ip"]]`.
+    /// Builds the trie from paths such as `[["spec", "nodeName"], ["status", "podIPs", "[0]", "ip"]]`.
     pub fn new<P: AsRef<[S]>, S: AsRef<str>>(paths: &[P]) -> Result<Self, FieldPathError> {
         if paths.len() > MAX_PATHS {
             return Err(FieldPathError::TooManyPaths);
@@ -58,12 +60,12 @@ impl FieldPaths {
         Ok(Self { root, count: paths.len() })
     }
 
-    /// How many paths there are.
+    /// The number of paths.
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there are none.
+    /// Whether there are no paths.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -76,27 +78,27 @@ impl FieldPaths {
 // === impl Node ===
 
 impl Node {
-    /// Where paths go on under the key.
+    /// The child for an object key.
     pub(super) fn key(&self, key: &str) -> Option<&Self> {
         self.keys.iter().find(|(name, _)| **name == *key).map(|(_, node)| node)
     }
 
-    /// Where paths go on under the element.
+    /// The child for an array index.
     pub(super) fn index(&self, index: usize) -> Option<&Self> {
         self.indexes.iter().find(|(found, _)| *found == index).map(|(_, node)| node)
     }
 
-    /// Whether a path goes on under some key.
+    /// Whether a path continues with an object key.
     pub(super) fn has_keys(&self) -> bool {
         !self.keys.is_empty()
     }
 
-    /// Whether a path goes on under some element.
+    /// Whether a path continues with an array index.
     pub(super) fn has_indexes(&self) -> bool {
         !self.indexes.is_empty()
     }
 
-    /// Calls for every path that ends here or below.
+    /// Calls `seen` with the index of every path that ends at or below this node.
     pub(super) fn each_end(&self, seen: &mut impl FnMut(usize)) {
         self.ends.iter().for_each(|&number| seen(number));
         self.keys.iter().for_each(|(_, node)| node.each_end(seen));

@@ -1,7 +1,7 @@
-//! Finds where a string could end. memchr was rejected: it cannot look for control characters as well, and most strings of
-//! an object are shorter than what a call of it costs.
+//! Finds the next byte that can end a JSON string, eight bytes at a time. `memchr` does not fit: it cannot
+//! also match control characters, and most strings are too short to repay the cost of calling it.
 
-/// The next quote, backslash or control character.
+/// Returns the offset of the first quote, backslash or control character at or after `from`.
 #[inline(always)]
 pub(crate) fn find_special(bytes: &[u8], from: usize) -> Option<usize> {
     let mut at = from;
@@ -16,7 +16,8 @@ pub(crate) fn find_special(bytes: &[u8], from: usize) -> Option<usize> {
     rest.iter().position(|&byte| byte == b'"' || byte == b'\\' || byte < b' ').map(|found| at + found)
 }
 
-/// Sets the high bit of the special bytes of a word. Only the lowest set bit is exact: a borrow runs upwards.
+/// Sets the high bit of each special byte in `word`. Only the lowest set bit is reliable, because borrows
+/// propagate upwards.
 #[inline(always)]
 fn special_bytes(word: u64) -> u64 {
     const ONES: u64 = 0x0101_0101_0101_0101;

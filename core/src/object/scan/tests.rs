@@ -1,4 +1,4 @@
-//! The scan against a parser that builds a tree, on objects in any order of keys and with any escapes.
+//! Tests the JSON scanner, also against `serde_json` with arbitrary key order and escapes.
 
 use proptest::prelude::*;
 use serde_json::Value;
@@ -20,7 +20,7 @@ fn at<'a>(json: &'a str, text: &Text<'_>) -> &'a str {
 }
 
 #[test]
-fn finds_everything_in_a_pod() {
+fn extracts_all_values_from_a_pod() {
     let fields = paths(&[
         &["spec", "nodeName"],
         &["status", "podIPs", "[0]", "ip"],
@@ -58,7 +58,7 @@ fn finds_everything_in_a_pod() {
 }
 
 #[test]
-fn finds_everything_in_alphabetical_order() {
+fn extracts_values_with_sorted_keys() {
     let gauge = "{\"apiVersion\":\"m/v1\",\"kind\":\"Gauge\",\"metadata\":{\"labels\":{\"b\":\"2\",\"a\":\"1\"},\"name\":\"g\",\
                  \"resourceVersion\":\"7\",\"uid\":\"u\"},\"spec\":{\"color\":\"red\"}}\n";
     let found = scan(gauge.as_bytes(), &paths(&[&["spec", "color"]])).unwrap();
@@ -68,7 +68,7 @@ fn finds_everything_in_alphabetical_order() {
 }
 
 #[test]
-fn reads_escapes_in_keys_and_values() {
+fn decodes_escapes_in_keys_and_values() {
     let json = r#"{"met\u0061data":{"n\u0061me":"\u0061\n\"\\\/\ud83d\ude00\ud800x\udc00","labels":{"\u006b":"v"}}}"#;
     let found = scan_bare(json).unwrap();
     assert_eq!(found.name.value, "a\n\"\\/\u{1f600}\u{fffd}x\u{fffd}");
@@ -79,13 +79,13 @@ fn reads_escapes_in_keys_and_values() {
 }
 
 #[test]
-fn lone_surrogates_do_not_swallow_what_follows() {
+fn lone_surrogate_keeps_following_text() {
     let found = scan_bare(r#"{"metadata":{"name":"\ud800\u0041\ud800\ud83d\ude00\ud800"}}"#).unwrap();
     assert_eq!(found.name.value, "\u{fffd}A\u{fffd}\u{1f600}\u{fffd}");
 }
 
 #[test]
-fn the_last_of_equal_keys_counts_whole() {
+fn last_duplicate_key_replaces_earlier_value() {
     let json = r#"{"kind":"A","metadata":{"name":"a","uid":"u","labels":{"k":"1"}},"spec":{"x":"1"},
         "metadata":{"name":"b","name":"c","labels":{"k":"2","j":"0","k":"3"}},"spec":{"y":"2"},"kind":null}"#;
     let found = scan(json.as_bytes(), &paths(&[&["spec", "x"], &["spec", "y"]])).unwrap();
@@ -106,7 +106,7 @@ fn missing_and_null_are_empty() {
 }
 
 #[test]
-fn refuses_values_of_the_wrong_type() {
+fn rejects_values_of_the_wrong_type() {
     for (json, part) in [
         (r#"{"kind":1}"#, Part::Kind),
         (r#"{"metadata":[]}"#, Part::Metadata),
@@ -120,7 +120,7 @@ fn refuses_values_of_the_wrong_type() {
 }
 
 #[test]
-fn refuses_what_is_not_one_object() {
+fn rejects_malformed_json() {
     for (json, error) in [
         ("", ScanError::UnexpectedEnd),
         ("[]", ScanError::Unexpected { at: 0 }),
@@ -138,12 +138,12 @@ fn refuses_what_is_not_one_object() {
     }
     assert_eq!(scan(b"{\"a\":\"\xff\"}", &FieldPaths::default()), Err(ScanError::NotUtf8 { at: 6 }));
     for end in 0..POD.len() {
-        assert_eq!(scan_bare(&POD[..end]), Err(ScanError::UnexpectedEnd), "cut at {end}");
+        assert_eq!(scan_bare(&POD[..end]), Err(ScanError::UnexpectedEnd), "truncated at {end}");
     }
 }
 
 #[test]
-fn depth_has_a_limit() {
+fn nesting_depth_is_limited() {
     let nested = |depth: usize| {
         format!("{{\"a\":{}{}}}", "[{\"b\":".repeat(depth), "1".to_owned() + &"}]".repeat(depth))
     };
@@ -153,7 +153,7 @@ fn depth_has_a_limit() {
 }
 
 #[test]
-fn paths_have_limits() {
+fn path_count_and_length_are_limited() {
     let many: Vec<[&str; 1]> = vec![["a"]; 33];
     assert_eq!(FieldPaths::new(&many).unwrap_err(), FieldPathError::TooManyPaths);
     assert_eq!(FieldPaths::new(&[vec!["a"; 33]]).unwrap_err(), FieldPathError::TooManySteps);
@@ -161,7 +161,8 @@ fn paths_have_limits() {
     assert_eq!(FieldPaths::new(&[vec!["a".to_owned()]]).unwrap().len(), 1);
 }
 
-/// Any JSON value, written with random white space, order, escapes and repeated keys; keys that matter are frequent.
+/// Generates a JSON value with random whitespace, key order, escapes and duplicate keys, biased towards keys
+/// that the scanner extracts.
 fn json_text(depth: u32) -> BoxedStrategy<String> {
     let space = prop_oneof![6 => Just(""), 1 => Just(" "), 1 => Just("\n\t")];
     let scalar = prop_oneof![
@@ -191,7 +192,7 @@ fn json_text(depth: u32) -> BoxedStrategy<String> {
     .boxed()
 }
 
-/// A JSON string, some characters of it escaped although they need not be.
+/// Generates a JSON string with some unnecessary escapes.
 fn text() -> BoxedStrategy<String> {
     proptest::collection::vec((any::<char>(), 0..4u8), 0..12)
         .prop_map(|characters| {
@@ -224,7 +225,7 @@ fn as_text(value: &Value) -> Option<String> {
     }
 }
 
-/// Whether the value has only types that an object of the API has there.
+/// Whether the standard fields of `value` have their required types.
 fn is_well_typed(value: &Value) -> bool {
     let metadata = &value["metadata"];
     let is_text = |value: &Value| value.is_string() || value.is_null();
@@ -289,9 +290,10 @@ proptest! {
         agrees(&json)?;
     }
 
-    /// One byte changed, removed or doubled: mostly broken, and then serde must say so too.
+    /// Replaces, removes or inserts one byte. That usually breaks the JSON, and both parsers must agree on
+    /// whether it does.
     #[test]
-    fn agrees_with_serde_on_broken_objects(
+    fn agrees_with_serde_on_mutated_objects(
         json in json_text(3),
         place in any::<proptest::sample::Index>(),
         with in proptest::sample::select(&b"{}[]\",:\\ux0 1e.-\n\0tn"[..]),
@@ -305,7 +307,7 @@ proptest! {
             _ => bytes.insert(at, with),
         }
         match String::from_utf8(bytes) {
-            // serde_json refuses lone surrogates and numbers out of range, which Go and this scan take.
+            // serde_json rejects lone surrogates and out-of-range numbers, which Go and the scanner accept.
             Ok(json) if serde_json::from_str::<Value>(&json).is_err_and(|error| {
                 let text = error.to_string();
                 text.contains("surrogate") || text.contains("out of range") || text.contains("hex escape")
@@ -317,7 +319,7 @@ proptest! {
 }
 
 #[test]
-fn identifying_finds_what_the_whole_scan_does_in_any_order() {
+fn identify_agrees_with_scan_in_any_key_order() {
     for json in [
         POD,
         r#"{"metadata":{"name":"a","uid":"u","resourceVersion":"1","labels":{"b":"c"},"namespace":"n"}}"#,
@@ -329,5 +331,5 @@ fn identifying_finds_what_the_whole_scan_does_in_any_order() {
         assert_eq!(identify(json.as_bytes()), Ok(whole), "{json}");
     }
     let (head, _) = POD.split_once(r#","labels""#).unwrap();
-    assert_eq!(identify(head.as_bytes()), identify(POD.as_bytes()), "the rest is not looked at");
+    assert_eq!(identify(head.as_bytes()), identify(POD.as_bytes()), "the rest is not scanned");
 }

@@ -1,11 +1,11 @@
-//! One pass over an object. Every key is visited once; the values that nobody asked for are skipped. A repeated key
-//! wipes what was found under its first occurrence, so that the last one counts, whole.
+//! The traversal of a JSON object. It visits each key once and skips values that are not needed. A duplicate
+//! key clears everything found under its earlier occurrence, so the last one wins entirely.
 
 use super::cursor::Quoted;
 use super::field_paths::Node;
 use super::{Cursor, FieldPaths, Part, ScanError, Scanned, Span, Text};
 
-/// The pass and what it has found so far.
+/// The state of one scan.
 pub(super) struct Walk<'a, 'p> {
     cursor: Cursor<'a>,
     paths: &'p FieldPaths,
@@ -14,7 +14,7 @@ pub(super) struct Walk<'a, 'p> {
     stops_at_identity: bool,
 }
 
-/// Where in the object a value stands.
+/// The position of a value within the object.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
     Root,
@@ -42,7 +42,7 @@ impl<'a, 'p> Walk<'a, 'p> {
         Ok(self.found)
     }
 
-    /// Goes as far as it takes to know which version of which object it is.
+    /// Scans only until the name, namespace, UID and resourceVersion are known.
     pub(super) fn identify(mut self) -> Result<Scanned<'a>, ScanError> {
         self.stops_at_identity = true;
         self.object(Place::Root, None)?;
@@ -50,7 +50,8 @@ impl<'a, 'p> Walk<'a, 'p> {
         Ok(Scanned { type_meta, name, namespace, uid, resource_version, ..Scanned::default() })
     }
 
-    /// That an object has no namespace is known at the end of its metadata.
+    /// True once all four values are found or `metadata` has ended, since a cluster-scoped object has no
+    /// namespace.
     fn is_identified(&self) -> bool {
         let Scanned { metadata, name, namespace, uid, resource_version, .. } = &self.found;
         !metadata.is_empty() || [name, namespace, uid, resource_version].iter().all(|text| !text.is_empty())
@@ -145,7 +146,7 @@ impl<'a, 'p> Walk<'a, 'p> {
         place.check(first)
     }
 
-    /// The value of a label.
+    /// Consumes a label's value. Returns `None` for `null`.
     fn label(&mut self) -> Result<Option<Quoted>, ScanError> {
         match self.cursor.peek()? {
             b'"' => self.cursor.string().map(Some),
@@ -182,7 +183,7 @@ impl<'a, 'p> Walk<'a, 'p> {
         }
     }
 
-    /// Forgets what an earlier value of the same key left.
+    /// Clears the results from an earlier occurrence of the same key.
     fn wipe(&mut self, place: Place, node: Option<&Node>) {
         if let Some(node) = node {
             node.each_end(&mut |number| self.found.fields[number] = None);
@@ -233,7 +234,7 @@ impl Place {
         matches!(self, Self::Root | Self::At(Part::Metadata | Part::Labels))
     }
 
-    /// Whether a value that starts with this byte may stand here; `null` may everywhere.
+    /// Checks a value's type by its first byte. `null` is allowed everywhere.
     fn check(self, first: u8) -> Result<(), ScanError> {
         let Self::At(part) = self else { return Ok(()) };
         let wanted = if self.holds_objects() { b'{' } else { b'"' };
@@ -241,7 +242,7 @@ impl Place {
     }
 }
 
-/// Sorts by key; of equal keys the last one stays.
+/// Sorts labels by key and keeps the last of any duplicates.
 fn sort_labels(labels: &mut Vec<(Text<'_>, Text<'_>)>) {
     labels.reverse();
     labels.sort_by(|(a, _), (b, _)| a.value.cmp(&b.value));

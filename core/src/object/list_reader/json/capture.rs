@@ -1,9 +1,11 @@
-//! Finds the end of one JSON value, over as many chunks as it takes and looking at each byte once. It counts braces and
-//! brackets without telling them apart; a value that mixes them up ends somewhere else, and its reader refuses it.
+//! Finds the end of a JSON value that may span several chunks, reading each byte once.
+//!
+//! Braces and brackets share one depth counter. A value that mismatches them ends at the wrong offset and is
+//! rejected when it is parsed.
 
 use crate::object::scan::find_special;
 
-/// What is known of the value that is being read.
+/// The scan state of a partially read value.
 #[derive(Default)]
 pub(super) struct Capture {
     length: usize,
@@ -13,26 +15,26 @@ pub(super) struct Capture {
 
 #[derive(Default)]
 enum Inside {
-    /// Between strings of a container, or before the first byte.
+    /// Outside any string, or before the first byte.
     #[default]
     Plain,
     String,
-    /// Right after a backslash.
+    /// Directly after a backslash.
     Escape,
-    /// A number or a word.
+    /// In a top-level number or literal.
     Scalar,
 }
 
 // === impl Capture ===
 
 impl Capture {
-    /// How many bytes were read.
+    /// The number of bytes read so far.
     pub(super) fn len(&self) -> usize {
         self.length
     }
 
-    /// Reads on. `value` starts at the value's first byte. Says whether the end was found; `None` for a byte that can
-    /// stand nowhere in a value.
+    /// Resumes the scan. `value` starts at the value's first byte. Returns whether the value is complete, or
+    /// `None` on an invalid byte.
     pub(super) fn read(&mut self, value: &[u8]) -> Option<bool> {
         while let Some(&byte) = value.get(self.length) {
             match self.inside {

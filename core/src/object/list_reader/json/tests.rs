@@ -1,4 +1,4 @@
-//! A list gives the same items and envelope however its body is cut.
+//! Tests that the JSON list parser gives the same result however the body is chunked.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ const CUSTOM: &str = r#"{"apiVersion":"e.com/v1","items":[{"apiVersion":"e.com/v
 "#;
 
 #[test]
-fn reads_both_orders() {
+fn parses_built_in_and_custom_key_order() {
     let (items, envelope) = read(&[BUILT_IN.as_bytes()]).unwrap();
     assert_eq!(items, [r#"{"metadata":{"name":"a]}\"","k":[{}]}}"#, "{}"]);
     assert_eq!(
@@ -48,7 +48,7 @@ fn reads_both_orders() {
 }
 
 #[test]
-fn en03_a_list_that_says_more_than_is_known_is_noticed() {
+fn en03_unknown_list_fields_are_detected() {
     for (list, says_more) in [
         (r#"{"items":[],"metadata":{"resourceVersion":"1","selfLink":"/x"}}"#, false),
         (r#"{"items":[],"metadata":{"resourceVersion":"1","summary":{"a":[1]}}}"#, true),
@@ -59,7 +59,7 @@ fn en03_a_list_that_says_more_than_is_known_is_noticed() {
 }
 
 #[test]
-fn the_head_is_known_before_the_items() {
+fn leading_metadata_is_parsed_before_items() {
     let mut reader = JsonReader::default();
     reader.push(&BUILT_IN.as_bytes()[..140]);
     assert!(reader.next_item().unwrap().is_none());
@@ -67,13 +67,13 @@ fn the_head_is_known_before_the_items() {
 }
 
 #[test]
-fn null_items_are_none() {
+fn null_items_is_an_empty_list() {
     let (items, _) = read(&[br#" { "items" : null , "metadata" : { "resourceVersion" : "1" } } "#]).unwrap();
     assert!(items.is_empty());
 }
 
 #[test]
-fn every_cut_is_noticed() {
+fn truncation_is_detected_at_every_offset() {
     for body in [BUILT_IN, CUSTOM] {
         for end in 0..body.len() - 1 {
             let error = read(&[&body.as_bytes()[..end]]).unwrap_err();
@@ -83,7 +83,7 @@ fn every_cut_is_noticed() {
 }
 
 #[test]
-fn refuses_what_is_no_list() {
+fn rejects_malformed_lists() {
     let unexpected = |body: &str| match read(&[body.as_bytes()]) {
         Err(ListError::Unexpected { at }) => Some(at),
         _ => None,
@@ -112,7 +112,7 @@ fn refuses_what_is_no_list() {
 }
 
 #[test]
-fn a_value_has_a_bound() {
+fn rejects_oversized_value() {
     let mut reader = JsonReader::default();
     reader.push(br#"{"items":[{"a":""#);
     let chunk = vec![b'x'; 8 << 20];
@@ -135,7 +135,7 @@ fn body(is_custom: bool, items: &[Value]) -> String {
 
 proptest! {
     #[test]
-    fn chunks_do_not_matter(
+    fn result_is_independent_of_chunking(
         is_custom in any::<bool>(),
         texts in proptest::collection::vec("[a-z{}\\[\\]\\\\\",:é]{0,20}", 0..6),
         cuts in proptest::collection::vec(any::<proptest::sample::Index>(), 0..12),
@@ -157,9 +157,9 @@ proptest! {
         let _ = read(&chunks);
     }
 
-    /// Pieces of grammar in any order reach further than bytes in any order.
+    /// Random tokens reach deeper parser states than random bytes do.
     #[test]
-    fn never_panics_on_pieces(pieces in proptest::collection::vec(proptest::sample::select(&[
+    fn never_panics_on_random_tokens(pieces in proptest::collection::vec(proptest::sample::select(&[
         "{", "}", "[", "]", ",", ":", "\"items\":[", "\"a\":", "\"\\", "\"", "null", "1.5", " ",
         "\"metadata\":{\"resourceVersion\":\"1\"}",
     ][..]), 0..20)) {
