@@ -1,6 +1,7 @@
-//! Label and field selectors: reading them as upstream does, its errors included, and matching objects with them. A
-//! field selector means nothing by itself: which fields there are depends on the resource and the version asked for
-//! ([`FieldTable`]), and its terms then go by positions in that table, not by names.
+//! Label and field selectors: parsing with kube-apiserver's grammar and error messages, and matching.
+//!
+//! The selectable fields depend on the resource and version, so a field selector must be resolved against a
+//! [`FieldTable`]. The resolved terms refer to fields by their index in that table.
 
 mod builtin_fields;
 mod field;

@@ -1,6 +1,8 @@
-//! `shardSelector`: which part of the hash space of a field a client wants. It is written as an expression of CEL that is
-//! never evaluated, so everything around the calls of `shardRange`, parentheses and even receivers, is read and forgotten.
-//! Unlike upstream, a bound may have fewer than 16 digits, as the API's own reference writes it.
+//! The `shardSelector` parameter, which selects objects by ranges of a field's hash.
+//!
+//! The selector is a CEL expression that is parsed but never evaluated, so parentheses and even receivers
+//! around the `shardRange` calls are accepted and ignored. Unlike kube-apiserver, weir accepts bounds with
+//! fewer than 16 digits, which is how the API reference writes them.
 
 mod cel;
 mod lexer;
@@ -15,7 +17,7 @@ use crate::status::Status;
 
 pub use cel::CelError;
 
-/// Ranges of the hash of one field; an object is wanted when its hash lies in any of them.
+/// Hash ranges over one field. An object matches if the field's hash is in any of them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ShardSelector {
     field: ShardField,
@@ -27,11 +29,11 @@ pub struct ShardSelector {
 pub enum ShardField {
     /// `object.metadata.uid`.
     Uid,
-    /// `object.metadata.namespace`; empty for cluster-scoped kinds.
+    /// `object.metadata.namespace`, which is empty for cluster-scoped objects.
     Namespace,
 }
 
-/// Which bound of a range is meant.
+/// One of the two bounds of a range, for error messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bound {
     /// The inclusive start.
@@ -40,71 +42,71 @@ pub enum Bound {
     End,
 }
 
-/// Why a `shardSelector` is refused; the text is upstream's, except for that of CEL's own grammar.
+/// An invalid `shardSelector`. The messages match kube-apiserver's, except for `Undecodable` and `Cel`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ShardSelectorError {
-    /// The pair of the query cannot be decoded.
+    /// The query parameter's URL encoding is invalid.
     #[error("the query pair cannot be decoded")]
     Undecodable,
-    /// Nothing but white space.
+    /// The selector is only whitespace.
     #[error("empty shard selector is not allowed; omit the parameter for unfiltered lists")]
     Empty,
-    /// Not an expression of CEL.
+    /// The selector is not valid CEL.
     #[error("CEL parse error: {0}")]
     Cel(#[from] CelError),
-    /// Another call or operator.
+    /// A function or operator other than `shardRange` and `||`.
     #[error("unsupported function {}; only shardRange() and || are allowed", quote(.0))]
     Function(String),
-    /// No call.
+    /// An expression that is not a call.
     #[error("unexpected expression kind {0}; expected shardRange() call or || operator")]
     Kind(u8),
-    /// Not three arguments.
+    /// `shardRange` does not have exactly three arguments.
     #[error("shardRange() requires exactly 3 arguments, got {0}")]
     Arguments(usize),
-    /// A first argument that is no path of names.
+    /// The first argument is not a field path.
     #[error(
         "shardRange() first argument: expected field path (e.g. object.metadata.uid), got expression kind {0}"
     )]
     NoPath(u8),
-    /// A field that is not hashed.
+    /// The field path is unsupported.
     #[error("unsupported field path {}; supported: object.metadata.uid, object.metadata.namespace", quote(.0))]
     Path(String),
-    /// A bound that is no literal.
+    /// A bound is not a literal.
     #[error("{0} must be a string literal (e.g. '0xff'), got expression kind {1}")]
     NoLiteral(Bound, u8),
-    /// A bound that is a literal of another type.
+    /// A bound is a non-string literal.
     #[error("{0} must be a string literal, got {1}")]
     NoText(Bound, &'static str),
-    /// A bound without `0x`.
+    /// A bound lacks the `0x` prefix.
     #[error("{} must have '0x' prefix, got {}", .0, quote(.1))]
     NoPrefix(Bound, String),
-    /// A bound of `0x` alone.
+    /// A bound has no digits after `0x`.
     #[error("{0}: hex value is required after '0x'")]
     NoDigits(Bound),
-    /// A bound beyond every number that is allowed.
+    /// A bound has more than 17 digits.
     #[error("{}: hex value too long ({} chars, max 17): {}", .0, .1.len(), quote(.1))]
     TooLong(Bound, String),
-    /// A bound with something else than lower-case hex digits.
+    /// A bound has a character that is not a lowercase hex digit.
     #[error("{}: invalid hex character {} in {}", .0, quote(&.1.to_string()), quote(.2))]
     Digit(Bound, char, String),
-    /// A bound of 17 digits that is not 2^64.
+    /// A bound has 17 digits but is not 2^64.
     #[error("{}: 17-digit hex value must be '0x10000000000000000' (2^64), got {}", .0, quote(.1))]
     Beyond(Bound, String),
-    /// A start that is not below its end.
+    /// A range's start is not less than its end.
     #[error("shard range start {} must be less than end {}", Hex(*.0), Hex(*.1))]
     EmptyRange(u128, u128),
-    /// Ranges of different fields.
+    /// The ranges use different fields.
     #[error("all shard ranges must use the same field, got {} and {}", quote(.0.path()), quote(.1.path()))]
     MixedFields(ShardField, ShardField),
 }
 
-/// A bound in canonical digits.
+/// Formats a bound in canonical form: `0x` and at least 16 digits.
 struct Hex(u128);
 
 // === impl ShardSelector ===
 
 impl ShardSelector {
-    /// Reads the value of the parameter `shardSelector`.
+    /// Parses the `shardSelector` parameter.
     pub fn parse(text: &str) -> Result<Self, ShardSelectorError> {
         let text = text.trim();
         if text.is_empty() {
@@ -118,19 +120,19 @@ impl ShardSelector {
         self.field
     }
 
-    /// The ranges in the order of the text; at least one. They may overlap.
+    /// The ranges, in input order. There is at least one, and they may overlap.
     pub fn ranges(&self) -> &[HashRange] {
         &self.ranges
     }
 
-    /// Whether a field with this hash is wanted.
+    /// Whether any range contains `hash`.
     pub fn matches(&self, hash: u64) -> bool {
         self.ranges.iter().any(|range| range.contains(hash))
     }
 }
 
 impl fmt::Display for ShardSelector {
-    /// The canonical form, as in `metadata.shardInfo.selector`.
+    /// Formats the canonical form, as in `metadata.shardInfo.selector`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, range) in self.ranges.iter().enumerate() {
             if index > 0 {
@@ -146,7 +148,7 @@ impl fmt::Display for ShardSelector {
 // === impl ShardField ===
 
 impl ShardField {
-    /// The path as the grammar writes it.
+    /// The field path as written in a selector.
     pub fn path(self) -> &'static str {
         match self {
             Self::Uid => "object.metadata.uid",
@@ -177,7 +179,7 @@ impl fmt::Display for Hex {
 // === impl ShardSelectorError ===
 
 impl From<ShardSelectorError> for Status {
-    /// Upstream answers 500 without a reason; the request is at fault, so here it is 400.
+    /// Maps to 400, because the request is invalid. kube-apiserver returns 500 without a reason.
     fn from(error: ShardSelectorError) -> Self {
         Self::bad_request(format!("invalid shard selector: {error}"))
     }

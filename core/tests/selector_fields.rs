@@ -1,4 +1,5 @@
-//! Field selectors: their grammar, the fields of every resource, and what terms hold for the text in an object.
+//! Tests field selectors: their grammar, each resource's selectable fields, and matching on serialized
+//! values.
 
 use proptest::prelude::*;
 use weir_core::GroupVersionResource;
@@ -14,7 +15,7 @@ fn table(group: &str, version: &str, resource: &str) -> FieldTable {
 }
 
 fn resolve(table: &FieldTable, text: &str) -> Result<Vec<FieldTerm>, String> {
-    let selector = FieldSelector::parse(text).expect("the selector is well written");
+    let selector = FieldSelector::parse(text).expect("the selector parses");
     table.resolve(&selector).map_err(|error| Status::from(error).message.into_owned())
 }
 
@@ -22,7 +23,8 @@ fn term(target: FieldTarget, is_negated: bool, value: &str) -> FieldTerm {
     FieldTerm { target, is_negated, value: value.into() }
 }
 
-/// Whether the selector holds for an object in which the one field has this text, empty where it is missing.
+/// Whether the selector `text` matches an object whose field is serialized as `written`, or is missing if
+/// that is empty.
 fn holds(table: &FieldTable, text: &str, written: &str) -> bool {
     let terms = resolve(table, text).expect("the labels are known");
     terms.iter().all(|term| {
@@ -52,7 +54,7 @@ fn terms_are_split_and_unescaped() {
 }
 
 #[test]
-fn each_kind_refuses_in_its_own_words() {
+fn unsupported_label_messages_depend_on_resource() {
     let default = |label: &str| {
         format!("\"{label}\" is not a known field selector: only \"metadata.name\", \"metadata.namespace\"")
     };
@@ -86,7 +88,7 @@ fn each_kind_refuses_in_its_own_words() {
         let table = table(group, version, resource);
         assert_eq!(resolve(&table, &format!("{label}=x")), Err(words), "{resource} {label}");
     }
-    // Of several unknown labels the first by text is told.
+    // The first unsupported label in sort order is reported.
     assert_eq!(
         resolve(&table("", "v1", "pods"), "zed=1,abc=2"),
         Err("field label not supported: abc".to_owned())
@@ -94,7 +96,7 @@ fn each_kind_refuses_in_its_own_words() {
 }
 
 #[test]
-fn fields_stand_where_upstream_writes_them() {
+fn field_paths_match_serialized_objects() {
     for (group, resource, fields) in [
         (
             "",
@@ -136,7 +138,7 @@ fn fields_stand_where_upstream_writes_them() {
 }
 
 #[test]
-fn labels_become_targets() {
+fn labels_resolve_to_targets() {
     let pods = table("", "v1", "pods");
     assert_eq!(
         resolve(
@@ -153,7 +155,7 @@ fn labels_become_targets() {
 }
 
 #[test]
-fn values_that_are_left_out_are_known() {
+fn omitted_fields_match_false_and_zero() {
     let pods = table("", "v1", "pods");
     for (text, missing, yes, no) in [
         ("spec.hostNetwork=false", true, false, true),
@@ -180,7 +182,7 @@ fn values_that_are_left_out_are_known() {
 }
 
 #[test]
-fn custom_resources_bring_their_own() {
+fn custom_resources_use_their_selectable_fields() {
     let resource = GroupVersionResource::new("metering.weir.test", "v1", "gauges");
     let custom = |is_namespaced| CustomFields {
         is_namespaced,
@@ -201,7 +203,7 @@ fn custom_resources_bring_their_own() {
 }
 
 #[test]
-fn the_name_in_the_url_narrows() {
+fn name_in_url_restricts_the_selector() {
     let pods = table("", "v1", "pods");
     let terms = |query: &str, name: Option<&str>| {
         ListOptions::decode(&Query::parse(query))
@@ -228,7 +230,7 @@ fn the_name_in_the_url_narrows() {
 proptest! {
 
     #[test]
-    fn values_survive_their_escapes(value in any::<String>()) {
+    fn escaped_values_round_trip(value in any::<String>()) {
         let selector = FieldSelector::equals("a", &value);
         prop_assert_eq!(FieldSelector::parse(&selector.to_string()), Ok(selector));
     }

@@ -1,5 +1,5 @@
-//! Label selectors: their canonical form, what they hold for, and that no text makes the parser fail badly. The refusals
-//! are among the recorded answers for options.
+//! Tests the canonical form and matching of label selectors. `options_vectors.rs` covers the recorded error
+//! messages.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use weir_core::selector::{LabelOperator, LabelSelector};
 
 type Labels = BTreeMap<String, String>;
 
-/// A requirement as a client might write it.
+/// A model of a requirement, as a client might write it.
 #[derive(Clone, Debug)]
 enum Wish {
     Present,
@@ -76,7 +76,7 @@ fn canonical(text: &str) -> String {
 }
 
 #[test]
-fn spellings_of_one_wish_are_one_selector() {
+fn equivalent_spellings_have_one_canonical_form() {
     for (text, wanted) in [
         (" \t\r\n", ""),
         ("b , a", "a,b"),
@@ -99,7 +99,7 @@ fn spellings_of_one_wish_are_one_selector() {
 }
 
 #[test]
-fn faults_of_several_values_are_told_together() {
+fn reports_all_invalid_values_together() {
     let text = LabelSelector::parse("a in (-b,-a)").unwrap_err().to_string();
     assert!(
         text.starts_with("unable to parse requirement: [values[0][a]: Invalid value: \"-a\": a valid label")
@@ -110,7 +110,7 @@ fn faults_of_several_values_are_told_together() {
 }
 
 #[test]
-fn requirements_are_data() {
+fn exposes_sorted_requirements() {
     let selector = LabelSelector::parse("b in (y,x),a=1,c>5").unwrap();
     let found: Vec<_> =
         selector.requirements().iter().map(|one| (one.key(), one.operator().clone())).collect();
@@ -127,7 +127,7 @@ fn requirements_are_data() {
 
 proptest! {
     #[test]
-    fn holds_for_what_was_wished(
+    fn matching_agrees_with_model(
         wished in prop::collection::vec((keys(), wishes()), 0..5),
         labels in prop::collection::btree_map(keys(), values(), 0..5),
     ) {

@@ -1,4 +1,4 @@
-//! Shard selectors of any ranges.
+//! Property test for shard selectors with arbitrary ranges.
 
 use proptest::prelude::*;
 use weir_core::HashRange;
@@ -6,7 +6,7 @@ use weir_core::shard_selector::ShardSelector;
 
 proptest! {
     #[test]
-    fn ranges_come_back_in_canonical_form(ranges in prop::collection::vec((any::<u64>(), any::<u64>()), 1..6)) {
+    fn ranges_round_trip_through_canonical_form(ranges in prop::collection::vec((any::<u64>(), any::<u64>()), 1..6)) {
         let text = ranges
             .iter()
             .filter(|(a, b)| a != b)

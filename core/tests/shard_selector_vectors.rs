@@ -1,6 +1,8 @@
-//! `shardSelector` against the answers of a real apiserver, kept in `data/shard_selector.jsonl`: a canonical form or a
-//! refusal. Two things differ from the server on purpose: bounds of fewer than 16 digits are accepted, and of refusals by
-//! CEL's own grammar only the first words are the same.
+//! Tests `shardSelector` parsing against a real kube-apiserver's results in `data/shard_selector.jsonl`: a
+//! canonical form or an error.
+//!
+//! Two differences are intentional: weir accepts bounds with fewer than 16 digits, and its CEL syntax errors
+//! share only their prefix with kube-apiserver's.
 
 use serde_json::Value;
 use weir_core::Status;
@@ -18,7 +20,7 @@ fn refusal(text: &str) -> String {
 }
 
 #[test]
-fn every_vector_is_accepted_or_refused_alike() {
+fn parsing_matches_apiserver() {
     let vectors: Vec<Value> = VECTORS.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(vectors.len(), 139);
     for vector in &vectors {
@@ -29,13 +31,13 @@ fn every_vector_is_accepted_or_refused_alike() {
             }
             (None, Some(CEL)) => assert!(parsed.unwrap_err().to_string().starts_with(CEL), "{vector}"),
             (None, Some(error)) => assert_eq!(parsed.unwrap_err().to_string(), error),
-            _ => panic!("neither accepted nor refused: {vector}"),
+            _ => panic!("expected a canonical form or an error: {vector}"),
         }
     }
 }
 
 #[test]
-fn short_bounds_are_padded_and_stay_numbers() {
+fn short_bounds_are_padded_and_compared_numerically() {
     let parsed = ShardSelector::parse(&call("uid", "0x0", "0x00ff")).unwrap();
     assert_eq!(parsed.to_string(), call("uid", "0x0000000000000000", "0x00000000000000ff"));
     assert!(parsed.matches(0xfe) && !parsed.matches(0xff));
@@ -61,7 +63,7 @@ fn matches_any_of_its_ranges() {
 }
 
 #[test]
-fn depth_and_length_are_bounded_as_upstream() {
+fn depth_and_length_limits_match_apiserver() {
     let good = call("uid", "0x0", "0x1");
     let nested = |depth: usize| format!("{}{good}{}", "(".repeat(depth), ")".repeat(depth));
     assert!(ShardSelector::parse(&nested(248)).is_ok());
@@ -80,7 +82,7 @@ fn depth_and_length_are_bounded_as_upstream() {
 }
 
 #[test]
-fn signs_and_receivers_are_read_and_forgotten() {
+fn double_negations_and_receivers_are_ignored() {
     let good = call("uid", "0x0", "0x1");
     for text in [
         format!("!!{good}"),
@@ -110,9 +112,9 @@ fn signs_and_receivers_are_read_and_forgotten() {
     assert!(ShardSelector::parse(&format!("-9223372036854775808.{good}")).is_ok());
 }
 
-/// SH-03: refused with 400 and the fault's name, not with 500.
+/// SH-03: the response is a 400 that names the problem, not a 500.
 #[test]
-fn a_broken_one_is_the_clients_fault() {
+fn invalid_selector_is_bad_request() {
     let status = Status::from(ShardSelectorError::Empty);
     assert_eq!((status.code, status.reason.as_ref()), (400, "BadRequest"));
     assert!(status.message.starts_with("invalid shard selector: empty shard selector"));

@@ -1,10 +1,11 @@
-//! The fields by which upstream selects objects of its own kinds, other than name and namespace. Every kind that is not
-//! listed has none. The paths are those of the JSON that upstream writes, not of its internal types, so a field of one
-//! name may stand elsewhere: `status.successful` is read from `status.succeeded`.
+//! The selectable fields of built-in resources, other than name and namespace. Unlisted resources have none.
+//!
+//! The paths refer to the serialized object, not to kube-apiserver's internal types, so a path can differ
+//! from its label: `status.successful` is read from `status.succeeded`.
 
 use super::field_table::{FieldValue, Refusal};
 
-/// What one built-in resource selects by. Every served version of it selects by the same.
+/// The selectable fields of one built-in resource. They are the same in all served versions.
 pub(super) struct BuiltIn {
     pub(super) group: &'static str,
     pub(super) resource: &'static str,
@@ -13,26 +14,26 @@ pub(super) struct BuiltIn {
     pub(super) refusal: Refusal,
 }
 
-/// A label that a selector may name, and where its value stands; no path where upstream never sets the field.
+/// A field label and the JSON path of its value. The path is `None` if kube-apiserver never sets the field.
 pub(super) struct BuiltInField {
     pub(super) label: &'static str,
     pub(super) path: Option<&'static [&'static str]>,
-    /// The same place in protobuf.
+    /// The path as protobuf field numbers.
     pub(super) numbers: &'static [u32],
     pub(super) value: FieldValue,
 }
 
-/// What the resource selects by, unless it is one of the many with name and namespace only.
+/// Looks up a resource. Returns `None` if it supports only name and namespace.
 pub(super) fn find(group: &str, resource: &str) -> Option<&'static BuiltIn> {
     BUILT_IN.iter().find(|entry| entry.group == group && entry.resource == resource)
 }
 
-/// Whether the resource's fields cannot be told from one place in the object: the `source` of an event is one of two.
+/// Whether a field of the resource has no single path. An Event's `source` comes from one of two fields.
 pub(super) fn is_beyond_paths(group: &str, resource: &str) -> bool {
     resource == "events" && matches!(group, "" | "events.k8s.io")
 }
 
-/// A place as keys and as numbers.
+/// A field's path as JSON keys and as protobuf field numbers.
 type Place = (&'static [&'static str], &'static [u32]);
 
 const fn text(label: &'static str, (path, numbers): Place) -> BuiltInField {

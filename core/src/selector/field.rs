@@ -1,26 +1,28 @@
-//! The grammar of `fieldSelector`, with upstream's errors. Nothing is trimmed: a space belongs to the label or value it
-//! touches. The terms are read in the order of their text, so that decides which of several faults is told.
+//! Parses `fieldSelector` with kube-apiserver's grammar and error messages.
+//!
+//! Nothing is trimmed: a space is part of the adjacent label or value. Terms are sorted as strings before
+//! they are parsed, which determines the error reported if several are invalid.
 
 use std::fmt;
 
-/// Terms that must all hold, as the client wrote them; none means everything.
+/// An unresolved field selector. All terms must match; an empty selector matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct FieldSelector {
     requirements: Vec<FieldRequirement>,
 }
 
-/// One comparison of one field.
+/// One term of a field selector.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FieldRequirement {
-    /// The label of the field, as the client wrote it.
+    /// The field label as the client wrote it.
     pub label: String,
-    /// How it is compared.
+    /// The comparison.
     pub operator: FieldOperator,
-    /// The value, without its escapes.
+    /// The unescaped value.
     pub value: String,
 }
 
-/// How a field is compared.
+/// The operator of a field selector term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FieldOperator {
     /// `=` or `==`.
@@ -29,21 +31,21 @@ pub enum FieldOperator {
     NotEquals,
 }
 
-/// Why a `fieldSelector` cannot be read; the text is upstream's.
+/// An invalid `fieldSelector`. The messages match kube-apiserver's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FieldSelectorError {
-    /// A term without an operator.
+    /// A term has no operator.
     #[error("invalid selector: '{selector}'; can't understand '{term}'")]
     Term {
         /// The whole selector.
         selector: String,
-        /// The term.
+        /// The invalid term.
         term: String,
     },
-    /// A backslash before something that needs none, or before nothing.
+    /// A backslash ends the value or precedes a character that cannot be escaped.
     #[error("invalid field selector: invalid escape sequence: {0}")]
     Escape(String),
-    /// A character in a value that needs a backslash.
+    /// A value has an unescaped `,` or `=`, given as its code point.
     #[error("invalid field selector: unescaped character in value: {0}")]
     Unescaped(u32),
 }
@@ -51,12 +53,12 @@ pub enum FieldSelectorError {
 // === impl FieldSelector ===
 
 impl FieldSelector {
-    /// The selector that every object satisfies.
+    /// The empty selector, which matches every object.
     pub const fn everything() -> Self {
         Self { requirements: Vec::new() }
     }
 
-    /// Reads the value of the parameter `fieldSelector`.
+    /// Parses the `fieldSelector` parameter.
     pub fn parse(text: &str) -> Result<Self, FieldSelectorError> {
         let mut texts = split_terms(text);
         texts.sort_unstable();
@@ -66,7 +68,7 @@ impl FieldSelector {
                 return Err(FieldSelectorError::Term { selector: text.to_owned(), term: term.to_owned() });
             };
             let value = unescape(value)?;
-            // Upstream loses a term of nothing at all.
+            // kube-apiserver drops a term whose label and value are both empty.
             if !(label.is_empty() && value.is_empty()) {
                 terms.push(FieldRequirement { label: label.to_owned(), operator, value });
             }
@@ -74,7 +76,7 @@ impl FieldSelector {
         Ok(Self { requirements: terms })
     }
 
-    /// The objects whose field has this value.
+    /// The selector `label=value`.
     pub fn equals(label: &str, value: &str) -> Self {
         let term = FieldRequirement {
             label: label.to_owned(),
@@ -84,17 +86,17 @@ impl FieldSelector {
         Self { requirements: vec![term] }
     }
 
-    /// Whether every object satisfies it for want of terms.
+    /// Whether the selector has no terms.
     pub fn is_everything(&self) -> bool {
         self.requirements.is_empty()
     }
 
-    /// The terms in the order of their text.
+    /// The terms, sorted by their original text.
     pub fn requirements(&self) -> &[FieldRequirement] {
         &self.requirements
     }
 
-    /// The first value that the field must have, if there is one.
+    /// The value of the first equality term on `label`, if any.
     pub fn exact(&self, label: &str) -> Option<&str> {
         let is_exact =
             |term: &&FieldRequirement| term.label == label && term.operator == FieldOperator::Equals;
@@ -103,7 +105,7 @@ impl FieldSelector {
 }
 
 impl fmt::Display for FieldSelector {
-    /// Upstream's canonical form.
+    /// Formats the selector in kube-apiserver's canonical form.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, term) in self.requirements.iter().enumerate() {
             if index > 0 {
@@ -134,7 +136,7 @@ impl fmt::Display for FieldRequirement {
 // === impl FieldOperator ===
 
 impl FieldOperator {
-    /// Compares a field's value with a term's.
+    /// Whether a field's `value` satisfies the operator with the term's value, `wanted`.
     pub fn holds(self, value: &str, wanted: &str) -> bool {
         match self {
             Self::Equals => value == wanted,
@@ -152,7 +154,7 @@ impl fmt::Display for FieldOperator {
     }
 }
 
-/// Splits at each comma that no backslash stands before.
+/// Splits at each unescaped comma.
 fn split_terms(text: &str) -> Vec<&str> {
     let mut is_escaped = false;
     text.split(|character| {

@@ -1,5 +1,5 @@
-//! Which fields a resource can be selected by at one version, and where they stand in its objects. A label that upstream
-//! accepts is not always one that it sets; such a field has the empty value in every object.
+//! Maps the field labels of a resource version to locations in its objects. kube-apiserver accepts some
+//! labels that it never sets; their value is empty in every object.
 
 use super::builtin_fields::{self, BuiltIn};
 use super::field::{FieldOperator, FieldRequirement, FieldSelector};
@@ -11,7 +11,7 @@ use crate::status::Status;
 const NAME: &str = "metadata.name";
 const NAMESPACE: &str = "metadata.namespace";
 
-/// The fields of one resource at one version.
+/// The selectable fields of one resource version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldTable {
     labels: Vec<Label>,
@@ -20,62 +20,62 @@ pub struct FieldTable {
     group_version: String,
 }
 
-/// A place in an object that selectors look at.
+/// A field that selectors can match on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SelectableField {
-    /// The label in selectors; the first one where two mean the same.
+    /// The field's label. If it has aliases, this is the first one.
     pub label: String,
-    /// The keys from the top of the object down.
+    /// The JSON keys from the root of the object.
     pub path: Vec<String>,
-    /// The same in protobuf, as numbers of fields; empty where there is none, as in custom resources.
+    /// The path as protobuf field numbers. Empty for custom resources, which have no protobuf encoding.
     pub numbers: Vec<u32>,
-    /// How upstream writes its value.
+    /// How the value is serialized.
     pub value: FieldValue,
 }
 
-/// How the value of a field comes to be written.
+/// How a field's serialized form maps to the value that selectors compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldValue {
-    /// As it is; missing is empty.
+    /// The value is compared as written. A missing field is the empty string.
     Written,
-    /// `true`, or else `false`, which is usually left out.
+    /// A boolean. A missing field is `false`.
     Boolean,
-    /// A number that is left out when it is 0.
+    /// A number. A missing field is 0.
     NonZero,
 }
 
-/// What the definition of a custom resource says about selecting.
+/// The parts of a CustomResourceDefinition that determine its selectable fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CustomFields {
-    /// Whether its objects live in namespaces.
+    /// Whether the resource is namespaced.
     pub is_namespaced: bool,
-    /// `selectableFields[].jsonPath` of the version, for example `.spec.color`.
+    /// The version's `selectableFields[].jsonPath`, for example `.spec.color`.
     pub json_paths: Vec<String>,
 }
 
-/// A label that the resource cannot be selected by; the text is upstream's.
+/// An unsupported field label. The messages match kube-apiserver's, which vary by resource.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FieldLabelError {
-    /// The kinds that select by name and namespace only.
+    /// For built-in resources that support only name and namespace.
     #[error("{} is not a known field selector: only \"{NAME}\", \"{NAMESPACE}\"", quote(.0))]
     Unknown(String),
-    /// The other kinds, and custom resources.
+    /// For custom resources and most other built-in resources.
     #[error("field label not supported: {0}")]
     Plain(String),
-    /// Jobs.
+    /// For Jobs.
     #[error("field label {} not supported for Job", quote(.0))]
     Job(String),
-    /// Resource slices.
+    /// For ResourceSlices.
     #[error("field label not supported for {group_version}, Kind=ResourceSlice: {label}")]
     ResourceSlice {
-        /// The group and version asked for.
+        /// The requested group and version.
         group_version: String,
-        /// The label.
+        /// The unsupported label.
         label: String,
     },
 }
 
-/// Which of upstream's sentences refuses a label.
+/// Selects the [`FieldLabelError`] variant that a resource uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
     Unknown,
@@ -94,8 +94,8 @@ struct Label {
 // === impl FieldTable ===
 
 impl FieldTable {
-    /// The table of a resource; `custom` for one that a definition made. `None` for events, whose fields cannot be told
-    /// from single places in the object: they must be passed through.
+    /// The table for a resource. Pass `custom` for a custom resource. Returns `None` for Events, whose fields
+    /// have no single path, so their requests must be delegated upstream.
     pub fn of(resource: &GroupVersionResource, custom: Option<&CustomFields>) -> Option<Self> {
         if let Some(custom) = custom {
             return Some(Self::of_custom(resource, custom));
@@ -110,17 +110,18 @@ impl FieldTable {
         ))
     }
 
-    /// The table of no resource in particular: name and namespace only.
+    /// A generic table with only name and namespace.
     pub fn bare() -> Self {
         Self::new(&GroupVersionResource::new("", "", ""), Refusal::Plain, true)
     }
 
-    /// The places that selectors look at. Their order is that of [`FieldTarget::Field`].
+    /// The selectable fields, as indexed by [`FieldTarget::Field`].
     pub fn fields(&self) -> &[SelectableField] {
         &self.fields
     }
 
-    /// Puts targets for the labels of a selector. The terms come out sorted, none twice, so equal ones ask for the same.
+    /// Resolves a selector's labels. The terms are sorted and deduplicated, so that their order in the
+    /// request does not affect equality.
     pub fn resolve(&self, selector: &FieldSelector) -> Result<Vec<FieldTerm>, FieldLabelError> {
         let mut terms =
             selector.requirements().iter().map(|term| self.term(term)).collect::<Result<Vec<_>, _>>()?;
@@ -168,7 +169,7 @@ impl FieldTable {
         table
     }
 
-    /// Two labels of one path share the field.
+    /// Adds a field. Labels with the same path share one field.
     fn push_field(&mut self, label: &str, (path, numbers): (&[&str], &[u32]), value: FieldValue) {
         let index = self.fields.iter().position(|field| field.path == path).unwrap_or_else(|| {
             let path = path.iter().map(|&key| key.to_owned()).collect();
@@ -179,7 +180,7 @@ impl FieldTable {
         self.push_label(label, FieldTarget::Field(index), value);
     }
 
-    /// The first meaning of a label stands.
+    /// Adds a label, unless it is already defined.
     fn push_label(&mut self, label: &str, target: FieldTarget, value: FieldValue) {
         if self.label(label).is_none() {
             self.labels.push(Label { text: label.to_owned(), target, value });
@@ -214,7 +215,7 @@ impl FieldTable {
 // === impl FieldValue ===
 
 impl FieldValue {
-    /// The term that asks the same of the text in the object, where a value may be left out.
+    /// Translates a term into an equivalent one on the serialized value, which omits `false` and 0.
     fn term(self, target: FieldTarget, is_negated: bool, value: &str) -> FieldTerm {
         let term = |target, is_negated, value: &str| FieldTerm { target, is_negated, value: value.into() };
         match (self, value) {
@@ -222,7 +223,7 @@ impl FieldValue {
             (Self::Boolean, "false") => term(target, !is_negated, "true"),
             (Self::NonZero, "0") => term(target, is_negated, ""),
             (Self::NonZero, value) if !value.is_empty() => term(target, is_negated, value),
-            // No object has such a value.
+            // No object can have this value.
             (Self::Boolean | Self::NonZero, _) => term(FieldTarget::NeverSet, is_negated, "never"),
         }
     }

@@ -1,50 +1,52 @@
-//! Label selectors as data. `=`, `==` and `in` are one operator here, and so are `!=` and `notin`: two selectors that
-//! ask for the same are equal, so their watchers share one interest. A missing label satisfies `notin`.
+//! Label selectors in normalized form.
+//!
+//! `=`, `==` and `in` become one operator, as do `!=` and `notin`, so that equivalent spellings compare equal
+//! and their watchers share an interest. A missing label satisfies `notin`.
 
 use std::fmt;
 
 use super::label_parser::{self, LabelSelectorError};
 
-/// Requirements that must all hold; none means everything.
+/// A label selector. All requirements must match; an empty selector matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LabelSelector {
-    /// Sorted, none twice.
+    /// Sorted and deduplicated.
     requirements: Vec<LabelRequirement>,
 }
 
-/// One requirement on one label.
+/// A requirement on one label.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LabelRequirement {
     key: String,
     operator: LabelOperator,
 }
 
-/// What a requirement asks of the value of its label.
+/// The operator and operands of a requirement.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LabelOperator {
-    /// Present, with one of these values; sorted, none twice, at least one.
+    /// The label has one of these values, which are sorted, deduplicated and at least one.
     In(Vec<String>),
-    /// Absent, or with another value than these; sorted, none twice, at least one.
+    /// The label is absent or has none of these values, which are sorted, deduplicated and at least one.
     NotIn(Vec<String>),
-    /// Present.
+    /// The label is present.
     Exists,
-    /// Absent.
+    /// The label is absent.
     DoesNotExist,
-    /// Present, and a number above this one.
+    /// The label is an integer greater than this.
     GreaterThan(i64),
-    /// Present, and a number below this one.
+    /// The label is an integer less than this.
     LessThan(i64),
 }
 
 // === impl LabelSelector ===
 
 impl LabelSelector {
-    /// The selector that every object satisfies.
+    /// The empty selector, which matches every object.
     pub const fn everything() -> Self {
         Self { requirements: Vec::new() }
     }
 
-    /// Reads the value of the parameter `labelSelector`.
+    /// Parses the `labelSelector` parameter.
     pub fn parse(text: &str) -> Result<Self, LabelSelectorError> {
         let mut requirements = label_parser::parse(text)?;
         requirements.sort();
@@ -52,22 +54,23 @@ impl LabelSelector {
         Ok(Self { requirements })
     }
 
-    /// Whether every object satisfies it for want of requirements.
+    /// Whether the selector has no requirements.
     pub fn is_everything(&self) -> bool {
         self.requirements.is_empty()
     }
 
-    /// The requirements, by key.
+    /// The requirements, sorted by key.
     pub fn requirements(&self) -> &[LabelRequirement] {
         &self.requirements
     }
 
-    /// Whether an object with these labels satisfies all requirements. Runs for every event and interest: no allocation.
+    /// Whether an object matches, given a lookup function for its labels. This runs per event and interest,
+    /// so it must not allocate.
     pub fn matches<'a>(&self, label: impl Fn(&str) -> Option<&'a str>) -> bool {
         self.requirements.iter().all(|requirement| requirement.accepts(label(&requirement.key)))
     }
 
-    /// The only value that the label may have, if there is one.
+    /// The single value that the selector requires for `key`, if any.
     pub fn exact(&self, key: &str) -> Option<&str> {
         self.requirements
             .iter()
@@ -77,7 +80,7 @@ impl LabelSelector {
 }
 
 impl fmt::Display for LabelSelector {
-    /// The canonical form, which parses to an equal selector.
+    /// Formats the canonical form, which parses to an equal selector.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, requirement) in self.requirements.iter().enumerate() {
             if index > 0 {
@@ -96,17 +99,17 @@ impl LabelRequirement {
         Self { key, operator }
     }
 
-    /// The key of the label.
+    /// The label's key.
     pub fn key(&self) -> &str {
         &self.key
     }
 
-    /// What is asked of its value.
+    /// The operator and its operands.
     pub fn operator(&self) -> &LabelOperator {
         &self.operator
     }
 
-    /// The only value that satisfies it, if there is one.
+    /// The single value that satisfies the requirement, if there is exactly one.
     pub fn exact(&self) -> Option<&str> {
         match &self.operator {
             LabelOperator::In(values) if values.len() == 1 => values.first().map(String::as_str),
@@ -119,7 +122,7 @@ impl LabelRequirement {
         }
     }
 
-    /// Whether the label's value, `None` when the label is absent, satisfies it.
+    /// Whether a label value satisfies the requirement. `None` means that the label is absent.
     pub fn accepts(&self, value: Option<&str>) -> bool {
         match (&self.operator, value) {
             (LabelOperator::In(values), Some(value)) => holds(values, value),

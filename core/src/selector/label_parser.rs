@@ -1,112 +1,114 @@
-//! The grammar of `labelSelector`, with upstream's errors. White space only separates words, `in` and `notin` are
-//! operators only where one may stand, and a NUL ends a word, or the whole selector where a word would begin.
+//! Parses `labelSelector` with kube-apiserver's grammar and error messages.
+//!
+//! Whitespace only separates tokens. `in` and `notin` are operators only in operator position. A NUL byte
+//! ends the current token, or ends the selector if it is at the start of a token.
 
 use super::label::{LabelOperator, LabelRequirement};
 use super::label_syntax;
 use crate::go_text::{self, quote};
 
-/// Why a `labelSelector` cannot be read; the text is upstream's.
+/// An invalid `labelSelector`. The messages match kube-apiserver's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LabelSelectorError {
-    /// Neither a requirement nor the end.
+    /// Expected a requirement or the end of input.
     #[error("found '{found}', expected: !, identifier, or 'end of string'")]
     Start {
-        /// The word that stands there.
+        /// The token found.
         found: String,
     },
-    /// A comma that no requirement follows.
+    /// Expected a requirement after a comma.
     #[error("found '{found}', expected: identifier after ','")]
     AfterComma {
-        /// The word that stands there.
+        /// The token found.
         found: String,
     },
-    /// A requirement that goes on where it should be over.
+    /// Expected a comma or the end of input after a requirement.
     #[error("found '{found}', expected: ',' or 'end of string'")]
     AfterRequirement {
-        /// The word that stands there.
+        /// The token found.
         found: String,
     },
-    /// A fault inside a requirement.
+    /// A requirement is invalid.
     #[error("unable to parse requirement: {0}")]
     Requirement(#[from] RequirementError),
 }
 
-/// Why one requirement cannot be read.
+/// An invalid requirement in a label selector.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequirementError {
-    /// No key or value where one should be.
+    /// Expected a key or a value.
     #[error("found '{found}', expected: identifier")]
     Word {
-        /// The word that stands there.
+        /// The token found.
         found: String,
     },
-    /// No operator after the key.
+    /// Expected an operator after the key.
     #[error("found '{found}', expected: in, notin, =, ==, !=, gt, lt")]
     Operator {
-        /// The word that stands there.
+        /// The token found.
         found: String,
     },
-    /// No list after `in` or `notin`.
+    /// Expected `(` after `in` or `notin`.
     #[error("found '{found}' expected: '('")]
     List {
-        /// The word that stands there.
+        /// The token found.
         found: String,
     },
-    /// A list that begins with neither a value nor its end.
+    /// Expected a value, a comma or `)` after `(`.
     #[error("found '{found}', expected: ',', ')' or identifier")]
     ListStart {
-        /// The word that stands there.
+        /// The token found.
         found: String,
     },
-    /// A list that neither goes on nor ends after a value.
+    /// Expected a comma or `)` after a value.
     #[error("found '{found}', expected: ',' or ')'")]
     AfterListed {
-        /// The word that stands there.
+        /// The token found.
         found: String,
     },
-    /// A list that breaks off after a comma.
+    /// Expected a value or a comma after a comma.
     #[error("found '{found}', expected: ',', or identifier")]
     Listed {
-        /// The word that stands there.
+        /// The token found.
         found: String,
     },
-    /// A key that no label can have.
+    /// The key is not a valid label key.
     #[error("<nil>: Invalid value: {}: {faults}", quote(key))]
     Key {
         /// The key.
         key: String,
-        /// What is wrong with it.
+        /// The validation messages.
         faults: String,
     },
-    /// Values that no label can have, or that are no numbers where one is needed.
+    /// One or more values are invalid.
     #[error("{}", join(.0))]
     Values(Vec<RequirementFault>),
 }
 
-/// One fault of one value of a requirement.
+/// An invalid value in a requirement.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequirementFault {
-    /// The value is compared as a number and is none.
+    /// The operand of `>` or `<` is not an integer.
     #[error(
         "values[{index}]: Invalid value: {}: for 'Gt', 'Lt' operators, the value must be an integer",
         quote(value)
     )]
     Number {
-        /// Its place among the sorted values.
+        /// The value's index among the sorted values.
         index: usize,
         /// The value.
         value: String,
     },
-    /// No label can have this value.
+    /// The value is not a valid label value.
     #[error("values[{index}][{key}]: Invalid value: {}: {faults}", quote(value))]
     Value {
-        /// Its place among the sorted values.
+        /// The value's index among the sorted values.
         index: usize,
-        /// The key of the requirement.
+        /// The requirement's key.
         key: String,
         /// The value.
         value: String,
-        /// What is wrong with it.
+        /// The validation messages.
         faults: String,
     },
 }
@@ -137,7 +139,7 @@ struct Parser<'a> {
     next: (Token, &'a str),
 }
 
-/// Reads all requirements, in the order of the text.
+/// Parses all requirements, in input order.
 pub(super) fn parse(text: &str) -> Result<Vec<LabelRequirement>, LabelSelectorError> {
     let mut parser = Parser { rest: text, next: (Token::End, "") };
     parser.advance();
@@ -200,12 +202,13 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// The one value after an operator; nothing is the empty value.
+    /// Parses the single value after an operator. A missing value is the empty string.
     fn value(&mut self) -> Result<&'a str, RequirementError> {
         if matches!(self.next.0, Token::End | Token::Comma) { Ok("") } else { self.word() }
     }
 
-    /// The values in parentheses. Two commas in a row, or one at an end, hold the empty value between them.
+    /// Parses a parenthesized list. An empty list, or a leading, trailing or doubled comma, yields the empty
+    /// string.
     fn list(&mut self) -> Result<Vec<&'a str>, RequirementError> {
         match self.take_word() {
             (Token::Open, _) => {}
@@ -255,7 +258,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// The next token where a key or value may stand: `in` and `notin` are words there.
+    /// Peeks at a token in key or value position, where `in` and `notin` are identifiers.
     fn peek_word(&self) -> (Token, &'a str) {
         match self.next {
             (Token::Operator(Operator::In | Operator::NotIn), word) => (Token::Word, word),
@@ -275,7 +278,7 @@ impl<'a> Parser<'a> {
         next
     }
 
-    /// Reads one token. The end stays the end, whatever follows a NUL.
+    /// Lexes the next token. Input after a terminating NUL is discarded.
     fn advance(&mut self) {
         self.rest = self.rest.trim_start_matches([' ', '\t', '\r', '\n']);
         let (token, length) = lex(self.rest);
@@ -285,7 +288,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// The token at the start of `rest`, which doesn't begin with white space, and its length.
+/// Returns the first token of `rest` and its length. `rest` must not start with whitespace.
 fn lex(rest: &str) -> (Token, usize) {
     let token = match rest.as_bytes() {
         [] | [0, ..] => return (Token::End, 0),
@@ -314,7 +317,7 @@ fn lex_word(rest: &str) -> (Token, usize) {
     (token, length)
 }
 
-/// Checks the values against the operator and joins them.
+/// Validates the values and combines them with the operator.
 fn complete(key: &str, operator: Operator, values: Vec<String>) -> Result<LabelOperator, RequirementError> {
     let is_order = matches!(operator, Operator::GreaterThan | Operator::LessThan);
     let mut bound = 0;
@@ -342,7 +345,7 @@ fn complete(key: &str, operator: Operator, values: Vec<String>) -> Result<LabelO
     })
 }
 
-/// One fault stands alone, several stand in brackets.
+/// Formats a single error as it is, and several as a list in brackets.
 fn join(faults: &[RequirementFault]) -> String {
     let texts: Vec<String> = faults.iter().map(ToString::to_string).collect();
     if let [text] = texts.as_slice() { text.clone() } else { format!("[{}]", texts.join(", ")) }

@@ -1,5 +1,4 @@
-//! What a label's key and value may look like, and the API's sentences about those that don't. A key may be wrong in
-//! several ways at once; the sentences are then joined.
+//! Validates label keys and values, with kube-apiserver's messages.
 
 const MAX_NAME_BYTES: usize = 63;
 const MAX_PREFIX_BYTES: usize = 253;
@@ -16,7 +15,7 @@ const VALUE: &str = "a valid label must be an empty string or consist of alphanu
      must start and end with an alphanumeric character (e.g. 'MyValue',  or 'my_value',  or '12345', regex used for \
      validation is '(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?')";
 
-/// All faults of a label's key, `; ` between them.
+/// Validates a label key. The error is all messages, joined by `; `.
 pub(super) fn check_key(key: &str) -> Result<(), String> {
     let mut parts = key.split('/');
     let faults = match (parts.next(), parts.next(), parts.next()) {
@@ -35,7 +34,7 @@ pub(super) fn check_key(key: &str) -> Result<(), String> {
     if faults.is_empty() { Ok(()) } else { Err(faults.join("; ")) }
 }
 
-/// All faults of a label's value, `; ` between them.
+/// Validates a label value. The error is all messages, joined by `; `.
 pub(super) fn check_value(value: &str) -> Result<(), String> {
     let mut faults = Vec::new();
     if value.len() > MAX_VALUE_BYTES {
@@ -78,7 +77,7 @@ fn too_long(most: usize) -> String {
     format!("must be no more than {most} bytes")
 }
 
-/// Letters, digits, `-`, `_`, `.`; at both ends a letter or digit.
+/// Whether `text` has only alphanumerics, `-`, `_` and `.`, and starts and ends with an alphanumeric.
 fn is_word(text: &str) -> bool {
     let is_edge = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
     let bytes = text.as_bytes();
@@ -87,7 +86,7 @@ fn is_word(text: &str) -> bool {
         && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'))
 }
 
-/// Lower-case letters, digits and `-`; at both ends a letter or digit.
+/// Whether `text` has only lowercase alphanumerics and `-`, and starts and ends with an alphanumeric.
 fn is_dns_label(text: &str) -> bool {
     let is_alphanumeric = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let bytes = text.as_bytes();
@@ -101,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_faults_are_told() {
+    fn reports_all_validation_errors() {
         assert_eq!(
             check_key("/").unwrap_err(),
             format!("prefix part {EMPTY}; name part {EMPTY}; name part {NAME}")
@@ -120,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn good_ones_pass() {
+    fn accepts_valid_keys_and_values() {
         for key in ["a", "A_b.c-9", "example.com/Name", "0.1-a/x"] {
             assert_eq!(check_key(key), Ok(()));
         }

@@ -1,39 +1,39 @@
-//! An expression of CEL as a tree, as far as a shard selector needs one: what an operator other than `||` works on is
-//! forgotten, because such an operator is refused by its name, and so is the receiver of a call.
+//! The subset of the CEL syntax tree that shard selectors need. It omits call receivers, which are ignored,
+//! and the operands of operators other than `||`, which are rejected by name.
 
-/// Why a text is not an expression.
+/// A CEL syntax error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CelError {
-    /// A character that begins no word.
+    /// A character cannot start any token.
     #[error("Syntax error: token recognition error at: '{0}'")]
     Unknown(char),
-    /// A word that cannot stand where it stands.
+    /// An unexpected token.
     #[error("Syntax error: unexpected {0}")]
     Unexpected(String),
-    /// A text that ends too early.
+    /// The input ends prematurely.
     #[error("Syntax error: unexpected end")]
     End,
-    /// A name that is not free to be used.
+    /// A reserved word is used as an identifier.
     #[error("reserved identifier: {0}")]
     Reserved(String),
-    /// Optional members and elements, which are not switched on.
+    /// Optional syntax (`.?`, `[?`), which is not enabled.
     #[error("unsupported syntax '{0}?'")]
     Optional(&'static str),
-    /// A number beyond its type.
+    /// A numeric literal overflows its type.
     #[error("invalid {0} literal")]
     Number(&'static str),
-    /// An escape that stands for no character.
+    /// An escape sequence is not a valid code point.
     #[error("invalid escape in a string literal")]
     Escape,
-    /// Too many expressions inside each other, or operators and members in a row.
+    /// Expressions are nested too deeply, or a chain of operators or member accesses is too long.
     #[error("expression recursion limit exceeded: {0}")]
     Depth(usize),
-    /// Too long.
+    /// The input has too many code points: the actual number, then the limit.
     #[error("expression code point size exceeds limit: size: {0}, limit {1}")]
     Size(usize, usize),
 }
 
-/// An expression.
+/// A CEL expression.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Expr {
     Name(String),
@@ -41,7 +41,7 @@ pub(super) enum Expr {
         of: Box<Expr>,
         name: String,
     },
-    /// A call, or an operator under the name that CEL gives it.
+    /// A function call, or an operator under its CEL function name.
     Call {
         function: String,
         arguments: Vec<Expr>,
@@ -53,18 +53,18 @@ pub(super) enum Expr {
     Message,
 }
 
-/// A literal.
+/// A CEL literal.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Literal {
     Text(String),
-    /// Of another type, under Go's name of it.
+    /// A non-string literal, given as its Go type name.
     Other(&'static str),
 }
 
 // === impl Expr ===
 
 impl Expr {
-    /// CEL's number for the kind of expression.
+    /// cel-go's number for the expression kind, which appears in error messages.
     pub(super) fn kind(&self) -> u8 {
         match self {
             Self::Call { .. } | Self::Or(_) => 1,
@@ -77,7 +77,8 @@ impl Expr {
         }
     }
 
-    /// The names of a path with dots between them, or the expression at its start that is no name.
+    /// Formats a chain of member accesses as a dotted path. Fails with the root expression if that is not an
+    /// identifier.
     pub(super) fn path(&self) -> Result<String, &Self> {
         match self {
             Self::Name(name) => Ok(name.clone()),

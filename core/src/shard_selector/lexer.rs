@@ -1,26 +1,29 @@
-//! The words of CEL. Of several words that could begin at one place the longest is meant: `r'0x0'` is a string and not
-//! the name `r` before one. A backslash that begins no escape ends a string's chances of being one.
+//! The CEL lexer.
+//!
+//! The longest match wins: `r'0x0'` is a raw string, not the identifier `r` followed by a string. Text with
+//! an invalid escape does not match as a string.
 
 use std::fmt;
 
 use super::cel::CelError;
 use crate::go_text::quote;
 
-/// A word of an expression.
+/// A CEL token.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Token {
     Name(String),
-    /// A name in back-ticks, which may be that of a member only.
+    /// An identifier in backticks, which is valid only as a member name.
     EscapedName(String),
     Text(String),
-    /// A literal that is no text, with Go's name of its type.
+    /// A bool, null or bytes literal, given as its Go type name.
     Other(&'static str),
-    /// A number with Go's name of its type; whether it can be represented may depend on a minus before it.
+    /// A numeric literal with its Go type name. The parser checks its range, which depends on a preceding
+    /// minus.
     Number(&'static str, Number),
     Symbol(&'static str),
 }
 
-/// A number as it is written, without its sign.
+/// The magnitude of a numeric literal. `None` if it overflows 64 bits.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Number {
     Int(Option<u64>),
@@ -28,13 +31,13 @@ pub(super) enum Number {
     Double(f64),
 }
 
-/// Longer ones first.
+/// Operators and punctuation, longest first.
 const SYMBOLS: [&str; 24] = [
     "==", "!=", "<=", ">=", "&&", "||", "<", ">", "[", "]", "{", "}", "(", ")", ".", ",", "-", "!", "?", ":",
     "+", "*", "/", "%",
 ];
 
-/// Names that an expression may not use, though members may have them.
+/// Reserved words. They are valid only as member names.
 const RESERVED: [&str; 17] = [
     "as",
     "break",
@@ -55,12 +58,11 @@ const RESERVED: [&str; 17] = [
     "while",
 ];
 
-/// Whether no expression may use the name.
 pub(super) fn is_reserved(name: &str) -> bool {
     RESERVED.contains(&name)
 }
 
-/// All words of the text.
+/// Splits `text` into tokens.
 pub(super) fn lex(text: &str) -> Result<Vec<Token>, CelError> {
     let mut tokens = Vec::new();
     let mut rest = skip_blank(text);
@@ -89,7 +91,7 @@ impl fmt::Display for Token {
 // === impl Number ===
 
 impl Number {
-    /// Whether a minus before it belongs to it.
+    /// Whether a preceding minus is part of the literal.
     pub(super) fn takes_minus(&self) -> bool {
         match self {
             Self::Int(_) | Self::Double(_) => true,
@@ -97,7 +99,7 @@ impl Number {
         }
     }
 
-    /// Whether its type can hold it.
+    /// Fails if the literal overflows its type.
     pub(super) fn check(&self, is_negative: bool) -> Result<(), CelError> {
         let most = if is_negative { 1 << 63 } else { i64::MAX.unsigned_abs() };
         match self {
@@ -122,7 +124,7 @@ fn lex_one(rest: &str) -> Option<Result<(Token, usize), CelError>> {
     Some(Ok(found))
 }
 
-/// Skips white space as CEL knows it, and comments.
+/// Skips CEL whitespace and comments.
 fn skip_blank(text: &str) -> &str {
     let mut rest = text;
     loop {
@@ -197,7 +199,7 @@ fn exponent_length(text: &str) -> usize {
     if count == 0 { 0 } else { text.len() - unsigned.len() + count }
 }
 
-/// A string or bytes literal, if one begins here and ends.
+/// Lexes a string or bytes literal. Returns `None` unless a complete one starts here.
 fn lex_text(rest: &str) -> Option<Result<(Token, usize), CelError>> {
     let unprefixed = rest.strip_prefix(['b', 'B']).unwrap_or(rest);
     let is_bytes = unprefixed.len() < rest.len();
@@ -211,7 +213,7 @@ fn lex_text(rest: &str) -> Option<Result<(Token, usize), CelError>> {
     let body = &quoted[quote.len()..quote.len() + end];
     let length = rest.len() - quoted.len() + quote.len() * 2 + end;
     if is_bytes {
-        // Its value is never looked at, but some escapes of text are none of bytes.
+        // The value is never used, but `\u` and `\U` escapes are invalid in bytes literals.
         let found = if !is_raw && has_text_escape(body) {
             Err(CelError::Escape)
         } else {
@@ -224,7 +226,7 @@ fn lex_text(rest: &str) -> Option<Result<(Token, usize), CelError>> {
     Some(value.map(|value| (Token::Text(value), length)).ok_or(CelError::Escape))
 }
 
-/// Where the closing quote stands, if every character up to it is allowed.
+/// The offset of the closing quote, or `None` if there is none or an invalid character precedes it.
 fn find_end(body: &str, quote: &str, is_raw: bool) -> Option<usize> {
     let is_short = quote.len() == 1;
     let mut at = 0;
@@ -241,7 +243,7 @@ fn find_end(body: &str, quote: &str, is_raw: bool) -> Option<usize> {
     }
 }
 
-/// The length of the escape at the start of `rest`, backslash included.
+/// The length of the escape at the start of `rest`, including the backslash. `None` if it is invalid.
 fn escape_length(rest: &str) -> Option<usize> {
     let length = match rest.as_bytes().get(1)? {
         b'a' | b'b' | b'f' | b'n' | b'r' | b't' | b'v' | b'"' | b'\'' | b'\\' | b'?' | b'`' => {
@@ -259,7 +261,7 @@ fn escape_length(rest: &str) -> Option<usize> {
     rest.as_bytes().get(2..length)?.iter().all(u8::is_ascii_hexdigit).then_some(length)
 }
 
-/// `None` for a code that is no character.
+/// Unescapes a string. Returns `None` for an invalid code point.
 fn unescape(body: &str) -> Option<String> {
     let mut value = String::with_capacity(body.len());
     let mut rest = body;
@@ -274,7 +276,7 @@ fn unescape(body: &str) -> Option<String> {
     Some(value)
 }
 
-/// The character of an escape without its backslash.
+/// Decodes one escape, given without its backslash.
 fn escaped(code: &str) -> Option<char> {
     let simple = match code.as_bytes() {
         [b'a'] => '\u{7}',
@@ -291,7 +293,7 @@ fn escaped(code: &str) -> Option<char> {
     Some(simple)
 }
 
-/// Whether `\u` or `\U` is among the escapes.
+/// Whether `body` contains a `\u` or `\U` escape.
 fn has_text_escape(body: &str) -> bool {
     let mut rest = body;
     while let Some(at) = rest.find('\\') {

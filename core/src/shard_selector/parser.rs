@@ -1,15 +1,17 @@
-//! Reads an expression of CEL from its words. Two depths are bounded as upstream bounds them: that of expressions inside
-//! each other, which also keeps the stack of this reader small, and that of operators and members on each other.
+//! A recursive descent parser for CEL.
+//!
+//! Like kube-apiserver, it limits both the nesting depth of expressions, which also bounds its stack, and the
+//! height of operator and member chains.
 
 use super::cel::{CelError, Expr, Literal};
 use super::lexer::{self, Token};
 
-/// Upstream's bound for both depths.
+/// kube-apiserver's limit on both nesting depth and height.
 const MAX_DEPTH: usize = 250;
-/// Upstream's bound for the text.
+/// kube-apiserver's limit on the input, in code points.
 const MAX_CHARACTERS: usize = 100_000;
 
-/// Operators from the loosest to the tightest; those of one row bind alike, to the left.
+/// Binary operators with their CEL function names, lowest precedence first. All are left-associative.
 const OPERATORS: [&[(&str, &str)]; 5] = [
     &[("||", "_||_")],
     &[("&&", "_&&_")],
@@ -26,7 +28,7 @@ const OPERATORS: [&[(&str, &str)]; 5] = [
     &[("*", "_*_"), ("/", "_/_"), ("%", "_%_")],
 ];
 
-/// Rows of operators that upstream keeps flat, so they add nothing to the height.
+/// The number of leading rows (`||`, `&&`) that kube-apiserver flattens, so that they add no height.
 const FLAT_ROWS: usize = 2;
 
 struct Parser {
@@ -35,13 +37,13 @@ struct Parser {
     depth: usize,
 }
 
-/// An expression and how many operators and members stand on each other in it.
+/// An expression with its height: its longest chain of operators and member accesses.
 struct Node {
     expr: Expr,
     height: usize,
 }
 
-/// What stands in brackets or braces.
+/// The kind of a composite literal.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     List,
@@ -49,7 +51,7 @@ enum Form {
     Message,
 }
 
-/// Reads one expression.
+/// Parses `text` as one expression.
 pub(super) fn parse(text: &str) -> Result<Expr, CelError> {
     let characters = text.chars().count();
     if characters > MAX_CHARACTERS {
@@ -101,7 +103,8 @@ impl Parser {
         })
     }
 
-    /// A member behind signs of one kind. Two signs cancel out, and one minus belongs to the number behind it.
+    /// Parses a member expression after repeated `!` or `-`. Pairs cancel out, and a single minus is part of
+    /// a following number.
     fn signed(&mut self) -> Result<Node, CelError> {
         for (sign, name) in [("!", "!_"), ("-", "-_")] {
             let mut count = 0;
@@ -135,7 +138,7 @@ impl Parser {
         }
     }
 
-    /// What follows a dot.
+    /// Parses the field name or method call after a dot.
     fn member(&mut self, of: Node) -> Result<Node, CelError> {
         if self.take("?") {
             return Err(CelError::Optional("."));
@@ -192,7 +195,7 @@ impl Parser {
         }
     }
 
-    /// A name or call, after the dot that may stand before it.
+    /// Parses an identifier or function call. `dot` is its leading dot, if any.
     fn name(&mut self, dot: &str, name: String) -> Result<Node, CelError> {
         if lexer::is_reserved(&name) {
             return Err(CelError::Reserved(name));
@@ -205,7 +208,7 @@ impl Parser {
         Ok(Node::leaf(Expr::Name(name)))
     }
 
-    /// The arguments of a call and its end.
+    /// Parses call arguments through the closing parenthesis. Returns them with their maximum height.
     fn arguments(&mut self) -> Result<(Vec<Expr>, usize), CelError> {
         let (mut arguments, mut height) = (Vec::new(), 0);
         if self.take(")") {
@@ -222,7 +225,7 @@ impl Parser {
         }
     }
 
-    /// The inside of a list, map or message and its end; one comma may stand before the end.
+    /// Parses a list, map or message literal after its opening token. A trailing comma is allowed.
     fn elements(&mut self, form: Form) -> Result<Node, CelError> {
         let (close, expr) = match form {
             Form::List => ("]", Expr::List),
@@ -262,7 +265,7 @@ impl Parser {
         Ok(0)
     }
 
-    /// Whether names with dots between them, and then a brace, stand here.
+    /// Whether a message literal starts here: a dotted name followed by `{`.
     fn is_message(&self) -> bool {
         let mut at = self.at + usize::from(self.is_symbol(self.at, "."));
         while matches!(self.tokens.get(at), Some(Token::Name(_))) {
@@ -309,13 +312,13 @@ impl Node {
         Self { expr, height: 0 }
     }
 
-    /// An expression on others of this height.
+    /// A node whose children have at most this height. Fails if it exceeds the limit.
     fn on(expr: Expr, height: usize) -> Result<Self, CelError> {
         let height = height + 1;
         if height > MAX_DEPTH { Err(CelError::Depth(MAX_DEPTH)) } else { Ok(Self { expr, height }) }
     }
 
-    /// An operator; its operands don't matter.
+    /// An operator node. Its operands are discarded.
     fn operator(name: &str, height: usize) -> Result<Self, CelError> {
         Self::on(call(name, Vec::new()), height)
     }

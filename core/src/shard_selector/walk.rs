@@ -1,5 +1,7 @@
-//! From the tree of an expression to ranges. Calls are checked from left to right, each as a whole before the next, and
-//! only then whether all hash the same field; that decides which of several faults is told.
+//! Converts a CEL syntax tree into hash ranges.
+//!
+//! Calls are validated completely, from left to right, and only then checked for using the same field. That
+//! order determines which error is reported.
 
 use super::cel::{Expr, Literal};
 use super::{Bound, ShardField, ShardSelector, ShardSelectorError};
