@@ -1,6 +1,8 @@
-//! Continue tokens in kube-apiserver's own format, so that a token survives a restart, works on any proxy and can be
-//! handed to upstream. A token names a position and a key and nothing else: it is not bound to selectors, a limit or a
-//! namespace, and must not be trusted to come from the list that it is used with.
+//! Continue tokens in kube-apiserver's format, so that a token survives a restart and works on any proxy and
+//! upstream.
+//!
+//! A token holds only a resourceVersion and a start key. It is not bound to a selector, limit or namespace,
+//! so do not assume that it came from the list it is used with.
 
 mod base64_url;
 mod go_json;
@@ -12,56 +14,57 @@ use crate::status::{Status, push_json_string};
 
 const FORMAT: &str = "meta.k8s.io/v1";
 
-/// Where a list goes on.
+/// The position at which a paginated list continues.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ContinueToken {
-    /// The state that is listed.
+    /// The resourceVersion to list at.
     pub rv: TokenVersion,
-    /// The inclusive lower bound of the keys to come, without a slash before it: after an object that is its key and
-    /// one NUL. It is relative to the list: `namespace/name` over all namespaces, `name` in one. Empty: from the start.
+    /// The inclusive lower bound of the remaining keys, without a leading slash: the previous object's key
+    /// plus a NUL byte, or empty to start at the beginning. It is relative to the list: `namespace/name`
+    /// across all namespaces, `name` within one.
     pub start: String,
 }
 
-/// Which state a token's list shows.
+/// The resourceVersion in a continue token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TokenVersion {
-    /// That of the chain's first page.
+    /// The resourceVersion of the first page.
     At(ResourceVersion),
-    /// Whatever is latest; the pages before it showed something else.
+    /// The latest state, which may be inconsistent with earlier pages.
     Latest,
 }
 
-/// How the key is written. Upstream reads both, and may change from page to page.
+/// How the start key is written. kube-apiserver accepts both forms and may switch between pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeySpelling {
-    /// With a slash before it, as upstream's cache writes it.
+    /// With a leading slash, as the watch cache writes it.
     Slash,
-    /// Without, as upstream writes what comes from etcd, and every token that replaces an expired one.
+    /// Without a leading slash, as in lists served from etcd and in tokens that replace an expired one.
     Bare,
 }
 
-/// Why a token was refused; the texts are upstream's.
+/// An invalid continue token. The messages match kube-apiserver's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// Not URL-safe base64 without padding.
+    /// The token is not unpadded URL-safe base64.
     #[error("illegal base64 data at input byte {at}")]
     Base64 {
-        /// The offset of the byte.
+        /// The offset of the invalid byte.
         at: usize,
     },
-    /// Not JSON, or not that of a token.
+    /// The JSON is malformed or has the wrong types.
     #[error(transparent)]
     Json(#[from] GoJsonError),
-    /// Another format.
+    /// The token's format version is unknown.
     #[error("server does not recognize this encoded version {0}")]
     Format(String),
-    /// No version, or version 0.
+    /// The resourceVersion is missing or 0.
     #[error("incorrect encoded start resourceVersion (version {FORMAT})")]
     NoVersion,
-    /// No start key.
+    /// The start key is missing or empty.
     #[error("encoded start key empty (version {FORMAT})")]
     NoStart,
-    /// The key could lead out of the list's own keys.
+    /// The start key is not a clean path, so it could escape the list's key prefix.
     #[error("{0}")]
     Unclean(String),
 }
@@ -71,22 +74,22 @@ pub use go_json::GoJsonError;
 // === impl ContinueToken ===
 
 impl ContinueToken {
-    /// Goes on after the object with this key, relative to the list.
+    /// A token that continues after `key`, which is relative to the list.
     pub fn after(key: &str, rv: ResourceVersion) -> Self {
         Self { rv: TokenVersion::At(rv), start: format!("{key}\0") }
     }
 
-    /// The same place in the latest state.
+    /// A token with the same start key that lists the latest state.
     pub fn at_latest(&self) -> Self {
         Self { rv: TokenVersion::Latest, start: self.start.clone() }
     }
 
-    /// Reads the parameter `continue`; 400 in upstream's words for what is no token.
+    /// Decodes the `continue` parameter. Returns kube-apiserver's 400 if it is invalid.
     pub fn decode(token: &str) -> Result<Self, Status> {
         Self::read(token).map_err(Status::from)
     }
 
-    /// Reads a token.
+    /// Decodes a token, returning a typed error.
     pub fn read(token: &str) -> Result<Self, TokenError> {
         let json = base64_url::decode(token.as_bytes()).map_err(|at| TokenError::Base64 { at })?;
         let fields = go_json::Fields::read(&json)?;
@@ -108,7 +111,7 @@ impl ContinueToken {
         Ok(Self { rv, start: start.to_owned() })
     }
 
-    /// Writes the token.
+    /// Encodes the token as a value for `metadata.continue`.
     pub fn encode(&self, spelling: KeySpelling) -> String {
         let Self { rv, start } = self;
         let slash = match spelling {
@@ -126,7 +129,7 @@ impl ContinueToken {
     }
 }
 
-/// Whether Go's `path.Clean` leaves the key as it is, a slash put before it.
+/// Whether Go's `path.Clean` leaves `/` + `start` unchanged.
 fn is_clean(start: &str) -> bool {
     start.is_empty() || start.split('/').all(|segment| !matches!(segment, "" | "." | ".."))
 }

@@ -1,9 +1,9 @@
-//! What Go's standard library makes of text and says about it, as far as clients of the API see it. The messages are
-//! part of the API: clients match on them.
+//! Go's integer parsing and string quoting, as far as API clients can observe them. The error messages are
+//! part of the API because clients match on them.
 
 use std::fmt::Write;
 
-/// Why Go cannot read a number; the message names the function, as Go's does.
+/// Go's `strconv.NumError`, with the same message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("strconv.{function}: parsing {}: {fault}", quote(text))]
 pub(crate) struct NumberError {
@@ -20,7 +20,7 @@ enum NumberFault {
     Range,
 }
 
-/// `strconv.ParseInt(text, 10, 64)`: one sign, then digits only.
+/// `strconv.ParseInt(text, 10, 64)`: an optional sign, then digits only.
 pub(crate) fn parse_i64(text: &str) -> Result<i64, NumberError> {
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
     text.parse().map_err(|_| NumberError::new("ParseInt", text, digits))
@@ -43,7 +43,7 @@ pub(crate) fn quote(text: &str) -> String {
     quoted
 }
 
-/// The quotes of Go's package `time`, which writes out the bytes of everything beyond ASCII.
+/// Quotes like Go's `time` package, which hex-escapes every control and non-ASCII byte except DEL.
 pub(crate) fn quote_in_time(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('"');
@@ -99,7 +99,8 @@ fn push_code(quoted: &mut String, character: char) {
     written.expect("writing to a String cannot fail");
 }
 
-/// A mark is printable after a letter, and Go has no other opinion of it alone; so it is asked for after one.
+/// Go's `strconv.IsPrint`. Rust escapes a combining mark at the start of a string and Go does not, so the
+/// character is tested after a letter.
 fn is_printable(character: char) -> bool {
     if character.is_control() {
         return false;
@@ -116,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quotes_as_go_does() {
+    fn quoting_matches_go() {
         for (text, quoted) in [
             ("a'b", r#""a'b""#),
             ("\"\\\n\u{7}\u{b}\0\u{7f}", r#""\"\\\n\a\v\x00\x7f""#),
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_have_one_spelling() {
+    fn integer_parsing_matches_go() {
         assert_eq!(parse_i64("-9223372036854775808"), Ok(i64::MIN));
         assert_eq!(parse_i64("+5"), Ok(5));
         assert_eq!(parse_u64("007"), Ok(7));

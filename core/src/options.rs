@@ -1,6 +1,7 @@
-//! The options of a list or watch: decoding them from the query, upstream's defaults and checks in upstream's order, and
-//! what the request then asks for. `resourceVersion` stays text, because `00` is the number 0 but not the text `0` that
-//! upstream's special cases look for.
+//! `ListOptions`: decoding from the query, then kube-apiserver's defaulting and validation, in its order.
+//!
+//! `resourceVersion` stays a string because kube-apiserver's special cases compare with the string `0`, and
+//! `00` does not match them although it is the number 0.
 
 mod defaults;
 mod intent;
@@ -21,38 +22,38 @@ pub use time::{DurationError, WatchTimeout, request_timeout};
 
 const SHARD_SELECTOR: &str = "shardSelector";
 
-/// The options as the client gave them, and after [`ListOptions::validate`] with upstream's defaults.
+/// The options of a list or watch request. [`ListOptions::validate`] applies the defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListOptions {
     /// `labelSelector`.
     pub label_selector: LabelSelector,
-    /// `fieldSelector`, its labels not yet known to be the resource's.
+    /// `fieldSelector`, not yet checked against the resource's selectable fields.
     pub field_selector: FieldSelector,
-    /// Whether the query asks for a watch; a `/watch/` path asks for one without it.
+    /// `watch`. A `/watch/` path is a watch even if this is false.
     pub watch: bool,
     /// `allowWatchBookmarks`.
     pub allow_watch_bookmarks: bool,
-    /// `resourceVersion` as written.
+    /// `resourceVersion`, unparsed.
     pub resource_version: String,
-    /// `resourceVersionMatch` as written.
+    /// `resourceVersionMatch`, unparsed.
     pub resource_version_match: String,
     /// `timeoutSeconds`.
     pub timeout_seconds: Option<i64>,
-    /// `limit`; nothing up to 0 limits.
+    /// `limit`. Zero or less means no limit.
     pub limit: i64,
-    /// `continue` as written.
+    /// `continue`, undecoded.
     pub continue_token: String,
     /// `sendInitialEvents`.
     pub send_initial_events: Option<bool>,
     shard_selector: ShardText,
 }
 
-/// Whether upstream's gate WatchList is on, as it is by default from 1.34.
+/// The state of kube-apiserver's `WatchList` feature gate, which is on by default since 1.34.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchListGate {
-    /// A watch may send the initial state and mark its end.
+    /// Watches may use `sendInitialEvents`.
     On,
-    /// It may not.
+    /// `sendInitialEvents` is rejected.
     Off,
 }
 
@@ -64,7 +65,7 @@ enum ShardText {
     Undecodable,
 }
 
-/// Why a query holds no list options; the text is upstream's.
+/// A query that cannot be decoded as list options. The messages match kube-apiserver's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 enum DecodeError {
     #[error(transparent)]
@@ -78,15 +79,16 @@ enum DecodeError {
 // === impl ListOptions ===
 
 impl ListOptions {
-    /// Reads the options; 400 for a bad number or selector. Numbers come first, whatever the order in the query.
+    /// Decodes the options. Returns 400 for an invalid number or selector, reporting numbers first regardless
+    /// of their order in the query.
     ///
-    /// A query with [foreign bytes](Query::is_utf8) holds other options than these.
+    /// If the query is [not UTF-8](Query::is_utf8), kube-apiserver decodes different options from it.
     pub fn decode(query: &Query) -> Result<Self, Status> {
         Self::decode_in_order(query).map_err(|error| Status::bad_request(error.to_string()))
     }
 
-    /// The field selector in the terms of the resource, narrowed to the object that the URL names. 400 for a label that
-    /// the resource does not know, and then for a selector that asks for another object than the URL.
+    /// Resolves the field selector against `table` and restricts it to `name`, the object named in the URL.
+    /// Returns 400 for an unsupported field label, or else for a selector that does not require that name.
     pub fn field_terms(&self, table: &FieldTable, name: Option<&str>) -> Result<Vec<FieldTerm>, Status> {
         const NAME: &str = "metadata.name";
         let terms = table.resolve(&self.field_selector)?;
@@ -101,8 +103,8 @@ impl ListOptions {
         }
     }
 
-    /// The shard selector, if there is one. 400 for a broken one, and for one that cannot be decoded and that upstream
-    /// would drop: without it the client would get everything.
+    /// Parses the shard selector, if any. Returns 400 if it is invalid. That includes broken URL encoding,
+    /// where kube-apiserver would drop the parameter and the client would receive every object.
     pub fn shard_selector(&self) -> Result<Option<ShardSelector>, Status> {
         match &self.shard_selector {
             ShardText::Absent => Ok(None),
@@ -111,7 +113,7 @@ impl ListOptions {
         }
     }
 
-    /// Whether the client asks for a part of the hash space, well or badly.
+    /// Whether the request has a shard selector, valid or not.
     pub fn has_shard_selector(&self) -> bool {
         self.shard_selector != ShardText::Absent
     }
@@ -149,7 +151,7 @@ impl ShardText {
     }
 }
 
-/// Everything is true but `0` and `false` in any case; the empty text is true.
+/// Parses a boolean parameter. Only `0` and case-insensitive `false` are false; the empty string is true.
 fn is_true(value: &str) -> bool {
     value != "0" && !value.eq_ignore_ascii_case("false")
 }

@@ -1,16 +1,17 @@
-//! The query of a request, read as Go's `net/url` reads it: that decides which parameters upstream sees at all. A pair
-//! that cannot be decoded is not an error there; it vanishes, and so may take a filter with it. Its raw text is kept
-//! here so that a vanished filter can be refused.
+//! Parses a query string as Go's `net/url` does, which determines the parameters that kube-apiserver sees.
+//!
+//! kube-apiserver silently drops a pair that it cannot decode, even if it is a filter. The raw text of such
+//! pairs is kept so that the request can be rejected instead.
 
 use std::borrow::Cow;
 
-/// Go refuses a query of more pairs as a whole, and its callers go on with an empty one.
+/// Go rejects a query with more pairs than this, and its callers then continue with an empty query.
 const MAX_PAIRS: usize = 10_000;
 
-/// The decoded pairs of a query, in the order of the request.
+/// The decoded parameters of a query, in request order.
 ///
-/// Go's strings are bytes; these are text. Bytes that are not UTF-8 become U+FFFD and [`Query::is_utf8`] turns false:
-/// upstream sees another request than this one, so it must be passed through.
+/// Go strings can hold invalid UTF-8. Here such bytes become U+FFFD and [`Query::is_utf8`] returns false.
+/// kube-apiserver would see different values, so such a request must be delegated upstream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query {
     pairs: Vec<Pair>,
@@ -27,7 +28,7 @@ struct Pair {
 // === impl Query ===
 
 impl Query {
-    /// Reads the text after the `?` of a URL, without it. Never fails: see [`Query::dropped`].
+    /// Parses a query string without its leading `?`. Never fails: see [`Query::dropped`].
     pub fn parse(raw: &str) -> Self {
         if memchr::memchr_iter(b'&', raw.as_bytes()).count() >= MAX_PAIRS {
             return Self { dropped: vec![raw.to_owned()], ..Self::default() };
@@ -39,32 +40,32 @@ impl Query {
         query
     }
 
-    /// The first value of the parameter; the ones after it count for nothing.
+    /// The first value of a parameter. Later values are ignored.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.pairs.iter().find(|pair| pair.name == name).map(|pair| pair.value.as_str())
     }
 
-    /// Whether the parameter is there, with or without a value.
+    /// Whether the parameter is present, with or without a value.
     pub fn has(&self, name: &str) -> bool {
         self.get(name).is_some()
     }
 
-    /// Name and value of every decoded pair, repeated ones included.
+    /// All decoded names and values, including duplicates.
     pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
         self.pairs.iter().map(|pair| (pair.name.as_str(), pair.value.as_str()))
     }
 
-    /// The raw text of the pairs that upstream drops without a word.
+    /// The raw text of the pairs that kube-apiserver silently drops.
     pub fn dropped(&self) -> impl Iterator<Item = &str> {
         self.dropped.iter().map(String::as_str)
     }
 
-    /// Whether a dropped pair mentions the parameter, under any escaping that can be read.
+    /// Whether a dropped pair contains `name`, either literally or percent-encoded.
     pub fn drops(&self, name: &str) -> bool {
         self.dropped().any(|raw| raw.contains(name) || decode_readable(raw).contains(name))
     }
 
-    /// Whether every name and value is exactly what upstream sees.
+    /// Whether all names and values are valid UTF-8, and so equal what kube-apiserver sees.
     pub fn is_utf8(&self) -> bool {
         !self.has_foreign_bytes
     }
@@ -89,11 +90,11 @@ impl Query {
     }
 }
 
-/// Letters, digits, and what has no meaning of its own in a URI.
+/// The bytes to escape: all except the unreserved characters of RFC 3986.
 const UNRESERVED: &percent_encoding::AsciiSet =
     &percent_encoding::NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// A text as the name or value of a pair, or as one segment of a path.
+/// Percent-encodes `text` for use as a query name, a query value or a path segment.
 pub fn escape(text: &str) -> String {
     percent_encoding::utf8_percent_encode(text, UNRESERVED).to_string()
 }
@@ -109,7 +110,7 @@ fn with_spaces(text: &str) -> Cow<'_, str> {
     if text.contains('+') { text.replace('+', " ").into() } else { text.into() }
 }
 
-/// Decodes the escapes that are good and leaves the others as they stand.
+/// Decodes valid percent escapes and leaves invalid ones unchanged.
 fn decode_readable(text: &str) -> String {
     percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn first_value_wins_and_names_keep_their_case() {
+    fn first_value_wins_and_names_are_case_sensitive() {
         let query = Query::parse("watch=true&watch=false&WATCH=0&a");
         assert_eq!(query.get("watch"), Some("true"));
         assert_eq!(query.get("WATCH"), Some("0"));
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn decodes_as_go_does() {
+    fn decoding_matches_go() {
         assert_eq!(
             pairs("a=b+c%2Bd&&=x&e==f%3d&%61=%C3%A9"),
             [
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn drops_broken_pairs_and_remembers_them() {
+    fn malformed_pairs_are_dropped_and_recorded() {
         let query = Query::parse("labelSelector=%zz&limit=1;limit=2&x=%&y=%4&shard%53elector=a%zz&ok=1");
         assert_eq!(query.pairs().collect::<Vec<_>>(), [("ok", "1")]);
         assert_eq!(query.dropped().count(), 5);
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_pairs_are_none() {
+    fn too_many_pairs_drop_the_whole_query() {
         let most = vec!["a=1"; MAX_PAIRS].join("&");
         assert_eq!(Query::parse(&most).pairs().count(), MAX_PAIRS);
         let more = Query::parse(&format!("{most}&shardSelector=x"));
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_bytes_are_noticed() {
+    fn invalid_utf8_is_detected() {
         let query = Query::parse("a=%ff");
         assert_eq!(query.get("a"), Some("\u{fffd}"));
         assert!(!query.is_utf8() && Query::parse("a=%C3%A9").is_utf8());
@@ -172,14 +173,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_piece_is_kept_or_dropped(raw in "[a-c=&;%+0-9é]{0,40}") {
+        fn every_pair_is_kept_or_dropped(raw in "[a-c=&;%+0-9é]{0,40}") {
             let query = Query::parse(&raw);
             let pieces = raw.split('&').filter(|piece| !piece.is_empty()).count();
             prop_assert_eq!(query.pairs().count() + query.dropped().count(), pieces);
         }
 
         #[test]
-        fn escaped_text_comes_back(name in "\\PC{1,10}", value in any::<String>()) {
+        fn escaped_text_round_trips(name in "\\PC{1,10}", value in any::<String>()) {
             let query = Query::parse(&format!("{}={}", escape(&name), escape(&value)));
             prop_assert_eq!(query.pairs().collect::<Vec<_>>(), [(name.as_str(), value.as_str())]);
         }

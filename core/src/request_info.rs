@@ -1,7 +1,8 @@
-//! What a request asks for, read from its method, path and query as upstream reads them for authorization. This is the
-//! one parser: the access check, the mirror and what is sent upstream all come from the same value. Upstream itself
-//! reads a path twice, here and when routing, and not the same way; [`Shape`] names only those requests on which both
-//! readings agree, everything else is passed through.
+//! Parses a request's method, path and query like kube-apiserver's `RequestInfoFactory`.
+//!
+//! This is the only request parser: authorization, the mirror lookup and the upstream request all use its
+//! result. kube-apiserver parses a path differently for authorization and for routing. [`Shape`] admits only
+//! requests on which both agree; all others are delegated upstream.
 
 mod shape;
 #[cfg(test)]
@@ -14,45 +15,46 @@ use crate::query::Query;
 use crate::resource::GroupVersionResource;
 pub use shape::{Shape, Unserved};
 
-/// A request as upstream's authorizers see it. What a request does not have is empty.
+/// The request attributes that kube-apiserver's authorizers see. Absent attributes are empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestInfo {
-    /// The path with its escapes decoded; it may hold slashes that were escaped.
+    /// The percent-decoded path. It may contain slashes that were escaped.
     pub path: String,
-    /// Whether it is about a resource. If not, only `path` and `verb` are set.
+    /// Whether the request is for an API resource. If not, only `path`, `verb` and possibly `api_prefix` are
+    /// set.
     pub is_resource_request: bool,
-    /// The verb of the API.
+    /// The API verb.
     pub verb: Verb,
     /// `api` or `apis`.
     pub api_prefix: String,
-    /// The API group; empty for the core group.
+    /// The API group, or empty for the core group.
     pub group: String,
-    /// The version.
+    /// The API version.
     pub version: String,
-    /// The namespace. A namespace itself is judged inside itself: its name stands here too.
+    /// The namespace. For a request on a Namespace object, this is that object's name.
     pub namespace: String,
-    /// The plural of the resource.
+    /// The plural resource name.
     pub resource: String,
     /// The subresource, for example `log`.
     pub subresource: String,
-    /// The name of the object, from the path or from `fieldSelector=metadata.name=…`.
+    /// The object's name, from the path or from `fieldSelector=metadata.name=…`.
     pub name: String,
-    /// The raw `fieldSelector` of a list, watch or deletecollection; never that of a `/watch/` path.
+    /// The unparsed `fieldSelector` of a list, watch or deletecollection. Always `None` for a `/watch/` path.
     pub field_selector: Option<String>,
-    /// The raw `labelSelector` of a list, watch or deletecollection; never that of a `/watch/` path.
+    /// The unparsed `labelSelector` of a list, watch or deletecollection. Always `None` for a `/watch/` path.
     pub label_selector: Option<String>,
-    /// What a mirror can make of it.
+    /// Whether and how a mirror can serve the request.
     pub shape: Shape,
 }
 
-/// A verb as access rules name it.
+/// An API verb, as used in RBAC rules.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Verb {
     /// Read one object.
     Get,
     /// Read a collection.
     List,
-    /// Follow a collection.
+    /// Watch a collection.
     Watch,
     /// POST.
     Create,
@@ -64,21 +66,21 @@ pub enum Verb {
     Delete,
     /// Delete a collection.
     DeleteCollection,
-    /// The old path prefix `proxy`.
+    /// The legacy `/proxy/` path prefix.
     Proxy,
-    /// Another method on a resource; the verb is empty.
+    /// Any other method on a resource. The verb is empty.
     None,
-    /// Not about a resource: the method in lower case.
+    /// The lowercase method of a non-resource request.
     Method(String),
 }
 
-/// Why a request cannot be read. Upstream refuses the first and the last; the other one is beyond our text.
+/// A request path that cannot be parsed. kube-apiserver rejects it too, except for `NotUtf8`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestInfoError {
-    /// No two hex digits after a `%` in the path.
+    /// A `%` is not followed by two hex digits.
     #[error("the path holds a broken escape")]
     BadEscape,
-    /// The decoded path is not UTF-8, which upstream takes.
+    /// The decoded path is not UTF-8. kube-apiserver accepts such a path.
     #[error("the path is not UTF-8")]
     NotUtf8,
     /// The path ends after `watch` or `proxy`.
@@ -89,7 +91,7 @@ pub enum RequestInfoError {
 // === impl RequestInfo ===
 
 impl RequestInfo {
-    /// Reads a request. `raw_path` is the path as it came, without the query.
+    /// Parses a request. `raw_path` is the undecoded path, without the query.
     pub fn parse(method: &str, raw_path: &str, query: &Query) -> Result<Self, RequestInfoError> {
         let path = decode(raw_path)?;
         let mut info = Self::of_path(method, &path)?;
@@ -104,7 +106,7 @@ impl RequestInfo {
         Ok(info)
     }
 
-    /// The resource at its version.
+    /// The requested group, version and resource.
     pub fn group_version_resource(&self) -> GroupVersionResource {
         GroupVersionResource::new(&self.group, &self.version, &self.resource)
     }
@@ -133,7 +135,7 @@ impl RequestInfo {
         Ok(info)
     }
 
-    /// A request that is not about a resource.
+    /// The attributes of a non-resource request.
     fn unknown(method: &str, path: &str) -> Self {
         Self {
             path: path.to_owned(),
@@ -152,7 +154,7 @@ impl RequestInfo {
         }
     }
 
-    /// Reads `[namespaces/NAMESPACE/]RESOURCE[/NAME[/SUBRESOURCE…]]`.
+    /// Parses `[namespaces/NAMESPACE/]RESOURCE[/NAME[/SUBRESOURCE…]]`.
     fn read_resource(&mut self, parts: &[&str]) {
         let mut parts = parts;
         if let ["namespaces", namespace, rest @ ..] = parts {
@@ -169,10 +171,10 @@ impl RequestInfo {
         }
     }
 
-    /// A request without a name is about a collection; only its query says more.
+    /// Refines the verb, name and selectors of a collection request, which is one without a name in its path.
     fn read_query(&mut self, query: &Query) {
         if self.verb == Verb::Watch {
-            // By path prefix: not every such watch heeds selectors, so they widen nobody's access.
+            // A `/watch/` path. Not all such watches honor selectors, so selectors must not grant access.
             return;
         }
         if self.name.is_empty() && self.verb == Verb::Get {
@@ -190,17 +192,17 @@ impl RequestInfo {
     }
 }
 
-/// What upstream takes from the options of a collection before it checks access.
+/// The list options that kube-apiserver reads before authorization.
 struct CollectionOptions {
     is_watch: bool,
-    /// The one object that the field selector allows.
+    /// The name that the field selector requires, or empty.
     name: String,
 }
 
 // === impl CollectionOptions ===
 
 impl CollectionOptions {
-    /// Never fails: of options that cannot be decoded, upstream keeps only whether it is a watch.
+    /// Never fails: if the options are invalid, kube-apiserver keeps only `watch`.
     fn decode(query: &Query) -> Self {
         let Ok(options) = ListOptions::decode(query) else {
             let is_false = |value: &str| value == "0" || value.eq_ignore_ascii_case("false");
@@ -212,12 +214,12 @@ impl CollectionOptions {
     }
 }
 
-/// Whether upstream takes the name as one segment of a path.
+/// Whether kube-apiserver accepts `name` as a path segment.
 fn is_path_segment(name: &str) -> bool {
     name != "." && name != ".." && !name.contains(['/', '%'])
 }
 
-/// `watch` or `proxy` before the resource takes the place of the method.
+/// Strips a leading `watch` or `proxy` segment, which overrides the method's verb.
 fn special_verb<'p, 'a>(parts: &'p [&'a str]) -> Result<(Option<Verb>, &'p [&'a str]), RequestInfoError> {
     let verb = match parts.first() {
         Some(&"watch") => Verb::Watch,
@@ -227,7 +229,7 @@ fn special_verb<'p, 'a>(parts: &'p [&'a str]) -> Result<(Option<Verb>, &'p [&'a 
     if parts.len() < 2 { Err(RequestInfoError::NoResource) } else { Ok((Some(verb), &parts[1..])) }
 }
 
-/// The segments between slashes; slashes at the ends do not count.
+/// Splits a path into segments, ignoring leading and trailing slashes.
 fn split(path: &str) -> Vec<&str> {
     let path = path.trim_matches('/');
     if path.is_empty() { Vec::new() } else { path.split('/').collect() }
@@ -247,7 +249,7 @@ fn decode(raw: &str) -> Result<String, RequestInfoError> {
 // === impl Verb ===
 
 impl Verb {
-    /// The word in access rules.
+    /// The verb as written in RBAC rules.
     pub fn as_str(&self) -> &str {
         match self {
             Self::Get => "get",
@@ -264,7 +266,7 @@ impl Verb {
         }
     }
 
-    /// The verb of a method on an object; case matters.
+    /// Maps a case-sensitive HTTP method to its verb for a single object.
     fn of_method(method: &str) -> Self {
         match method {
             "GET" | "HEAD" => Self::Get,

@@ -1,4 +1,5 @@
-//! What lists, watches and gets ask for: the matrix of resourceVersion, its match, limit, token and initial events.
+//! Tests the intent of lists, watches and gets for combinations of `resourceVersion`, `resourceVersionMatch`,
+//! `limit`, `continue` and `sendInitialEvents`.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ fn options(query: &str) -> ListOptions {
 }
 
 fn list(query: &str) -> ListIntent {
-    options(query).list_intent(Reach::Collection).expect("the version is good")
+    options(query).list_intent(Reach::Collection).expect("the resourceVersion is valid")
 }
 
 fn since(number: u64) -> Freshness {
@@ -27,7 +28,7 @@ fn since(number: u64) -> Freshness {
 }
 
 #[test]
-fn lists_resolve_as_the_matrix_says() {
+fn list_options_map_to_intents() {
     let exactly = |number| ListAt::Exact(ResourceVersion::new(number));
     for (query, at, limit) in [
         ("", CONSISTENT, 0),
@@ -51,7 +52,7 @@ fn lists_resolve_as_the_matrix_says() {
 }
 
 #[test]
-fn the_limit_of_one_object_does_not_make_it_exact() {
+fn limit_does_not_make_a_single_object_list_exact() {
     for (query, at) in [
         ("resourceVersion=7&limit=5", ListAt::Stored(ResourceVersion::new(7))),
         ("resourceVersion=7", ListAt::Latest(since(7))),
@@ -65,7 +66,7 @@ fn the_limit_of_one_object_does_not_make_it_exact() {
 }
 
 #[test]
-fn a_token_is_judged_before_the_version_beside_it() {
+fn continue_token_is_validated_before_resource_version() {
     let continued = |query: &str| match list(query) {
         ListIntent { at: ListAt::Continue(continuation), limit } => (continuation, limit),
         other => panic!("{query}: {other:?}"),
@@ -84,7 +85,7 @@ fn a_token_is_judged_before_the_version_beside_it() {
 }
 
 #[test]
-fn watches_resolve_as_the_matrix_says() {
+fn watch_options_map_to_intents() {
     let state = |freshness, has_end_bookmark| WatchIntent::State { freshness, has_end_bookmark };
     let changes = |freshness| WatchIntent::Changes { freshness };
     let after = |number| WatchIntent::After(ResourceVersion::new(number));
@@ -101,7 +102,7 @@ fn watches_resolve_as_the_matrix_says() {
         (format!("{initial}=0"), changes(Freshness::Consistent)),
         (format!("{initial}=0&resourceVersion=0"), changes(Freshness::Any)),
         (format!("{initial}=0&resourceVersion=7"), after(7)),
-        // A path with /watch/ and no `watch` in the query.
+        // A `/watch/` path without a `watch` parameter.
         (String::new(), state(Freshness::Any, false)),
         ("resourceVersion=0&allowWatchBookmarks=1".to_owned(), state(Freshness::Any, false)),
         ("resourceVersion=7".to_owned(), after(7)),
@@ -113,7 +114,7 @@ fn watches_resolve_as_the_matrix_says() {
 }
 
 #[test]
-fn bad_versions_are_told_in_upstreams_words() {
+fn invalid_resource_version_messages_match_apiserver() {
     let text = "resourceVersion: Invalid value: \"-1\": strconv.ParseUint: parsing \"-1\": invalid syntax";
     let list = options("resourceVersion=-1").list_intent(Reach::Collection).unwrap_err();
     assert_eq!(
@@ -125,7 +126,7 @@ fn bad_versions_are_told_in_upstreams_words() {
 }
 
 #[test]
-fn gets_look_at_the_version_alone() {
+fn gets_ignore_list_options() {
     for (query, intent) in [
         ("limit=abc", GetIntent::Point(Freshness::Consistent)),
         ("resourceVersion=0", GetIntent::Point(Freshness::Any)),
@@ -139,7 +140,7 @@ fn gets_look_at_the_version_alone() {
 }
 
 #[test]
-fn shard_selectors_are_never_lost() {
+fn shard_selector_is_never_silently_dropped() {
     let shard = |query: &str| options(query).shard_selector();
     assert_eq!(shard("shardSelector="), Ok(None));
     assert!(!options("shardSelector=").has_shard_selector());
@@ -154,9 +155,9 @@ fn shard_selectors_are_never_lost() {
     assert_eq!(shard(text).unwrap().unwrap().to_string(), canonical);
 }
 
-/// SH-10: client libraries escape quotes, spaces and bars in many ways.
+/// SH-10: client libraries escape quotes, spaces and `|` in different ways.
 #[test]
-fn a_shard_selector_is_the_same_in_every_escaping() {
+fn shard_selector_is_independent_of_url_encoding() {
     let plain =
         "shardRange(object.metadata.uid, '0x0', '0x8') || shardRange(object.metadata.uid, '0x8', '0x9')";
     let canonical = options(&format!("shardSelector={plain}")).shard_selector().unwrap().unwrap().to_string();
@@ -174,7 +175,7 @@ fn a_shard_selector_is_the_same_in_every_escaping() {
 }
 
 #[test]
-fn timeouts_of_requests() {
+fn parses_request_timeouts() {
     let most = Duration::from_secs(60);
     let timeout = |text: &str| request_timeout(&Query::parse(&format!("timeout={text}")), most);
     for (text, seconds) in [
@@ -204,7 +205,7 @@ fn timeouts_of_requests() {
 }
 
 #[test]
-fn timeouts_of_watches() {
+fn converts_watch_timeouts() {
     for (seconds, timeout) in [
         (None, WatchTimeout::Unset),
         (Some(0), WatchTimeout::Unset),

@@ -1,5 +1,7 @@
-//! Options against the answers of a real apiserver, kept in `data/list_options.jsonl`. A line holds what the server says
-//! to a query with its gate WatchList on or off; the body around the message has one shape for each code.
+//! Tests list option errors against the responses of a real kube-apiserver in `data/list_options.jsonl`.
+//!
+//! Each line has a query, the state of the `WatchList` feature gate, and the response's code and message. The
+//! rest of the body depends only on the code.
 
 use serde_json::{Value, json};
 use weir_core::Status;
@@ -23,7 +25,7 @@ fn gate_of(vector: &Value) -> WatchListGate {
 }
 
 #[test]
-fn every_refusal_has_upstreams_words() {
+fn error_messages_match_apiserver() {
     let vectors: Vec<Value> = VECTORS.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let count = |gate: &str| vectors.iter().filter(|vector| vector["gate"] == gate).count();
     assert_eq!((count("on"), count("off")), (68, 7));
@@ -39,7 +41,7 @@ fn every_refusal_has_upstreams_words() {
 }
 
 #[test]
-fn causes_repeat_the_message_field_by_field() {
+fn validation_errors_have_one_cause_each() {
     let status = answer("resourceVersionMatch=Foo&sendInitialEvents=1", WatchListGate::On).unwrap_err();
     let details = status.details.unwrap();
     assert_eq!((details.kind.as_ref(), details.group.as_ref()), ("ListOptions", "meta.k8s.io"));
@@ -57,7 +59,7 @@ fn causes_repeat_the_message_field_by_field() {
 }
 
 #[test]
-fn what_upstream_accepts_is_accepted() {
+fn accepts_options_that_apiserver_accepts() {
     for query in [
         "",
         "watch",
@@ -76,7 +78,7 @@ fn what_upstream_accepts_is_accepted() {
 }
 
 #[test]
-fn truth_is_all_but_zero_and_false() {
+fn booleans_are_true_unless_zero_or_false() {
     for (query, is_watch) in [
         ("watch", true),
         ("watch=", true),

@@ -1,15 +1,14 @@
-//! URL-safe base64 without padding, read as Go reads it: line breaks are skipped and the spare bits of the last
-//! character count for nothing. The base64 crate refuses both and counts the position of an error differently.
+//! Unpadded URL-safe base64, decoded as in Go: line breaks are skipped and trailing bits are ignored. The
+//! `base64` crate rejects both and reports different error offsets.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-/// Writes.
 pub(super) fn encode(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// Reads; the error is the position that Go names.
+/// Decodes `text`. The error is the byte offset that Go reports.
 pub(super) fn decode(text: &[u8]) -> Result<Vec<u8>, usize> {
     let mut bytes = Vec::with_capacity(text.len() / 4 * 3 + 2);
     let (mut group, mut count) = (0_u32, 0);

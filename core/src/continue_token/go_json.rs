@@ -1,45 +1,47 @@
-//! Reads the JSON inside a token as Go's `encoding/json` does: keys without regard to case, unknown ones ignored, `null`
-//! for nothing said, the last of repeated keys. Its errors are Go's, since clients see them. The grammar is checked
-//! first and over the whole text: a syntax error wins over a wrong type that stands before it.
+//! Decodes a continue token's JSON as Go's `encoding/json` does.
+//!
+//! Keys are case-insensitive, unknown keys are ignored, `null` leaves a field unchanged, and the last
+//! duplicate key wins. Clients see the error messages, so they match Go's. The whole text is validated first,
+//! so a syntax error takes precedence over an earlier type error.
 
 mod syntax;
 
 use crate::object::scan::{Cursor, ScanError};
 pub(super) use syntax::check;
 
-/// Why Go would not read the text.
+/// An error that Go's `encoding/json` would return.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GoJsonError {
-    /// The text stops too early.
+    /// The input ends prematurely.
     #[error("unexpected end of JSON input")]
     End,
-    /// A byte that does not fit.
+    /// An unexpected byte.
     #[error("invalid character {} {context}", syntax::quote_byte(*byte))]
     Byte {
-        /// The byte; blank where the text ends within a word, number or escape.
+        /// The byte, or a space if the input ends inside a literal, number or escape.
         byte: u8,
-        /// Where it stands.
+        /// Go's description of the position, such as `after array element`.
         context: &'static str,
     },
-    /// The value is no object.
+    /// The top-level value is not an object.
     #[error("json: cannot unmarshal {found} into Go value of type storage.continueToken")]
     NoObject {
-        /// What it is.
+        /// The JSON type found.
         found: &'static str,
     },
-    /// A field has another type.
+    /// A field has the wrong type.
     #[error("json: cannot unmarshal {found} into Go struct field continueToken.{field} of type {wanted}")]
     FieldType {
-        /// What it is, with the number where it is one that does not fit.
+        /// The JSON type found, followed by the value if it is a number that does not fit.
         found: String,
-        /// Which field.
+        /// The field's name.
         field: &'static str,
-        /// Go's name of the type that it should have.
+        /// The expected Go type.
         wanted: &'static str,
     },
 }
 
-/// The fields of a token; what is missing is empty or 0.
+/// The fields of a token. A missing field is empty or 0.
 #[derive(Default)]
 pub(super) struct Fields {
     pub(super) format: String,
@@ -52,7 +54,7 @@ pub(super) struct Fields {
 impl Fields {
     pub(super) fn read(json: &[u8]) -> Result<Self, GoJsonError> {
         check(json)?;
-        // Only strings can hold foreign bytes now, and Go replaces them too.
+        // After validation, invalid UTF-8 can only be inside strings, where Go replaces it too.
         let text = String::from_utf8_lossy(json);
         let mut cursor = Cursor::new(text.as_bytes()).map_err(|_| GoJsonError::End)?;
         let mut fields = Self::default();
@@ -65,7 +67,7 @@ impl Fields {
         first_fault.map_or(Ok(fields), Err)
     }
 
-    /// Goes on after a field of the wrong type, as Go does; the first one is the error in the end.
+    /// Like Go, continues past a field of the wrong type and records the first such error in `fault`.
     fn read_object(
         &mut self,
         cursor: &mut Cursor<'_>,
@@ -92,7 +94,7 @@ impl Fields {
     }
 }
 
-/// `None` for null: the field keeps what it has.
+/// Reads a string field. Yields `None` for `null`, which leaves the field unchanged.
 fn read_text(
     cursor: &mut Cursor<'_>,
     found: &'static str,
@@ -131,7 +133,7 @@ fn assign<T>(field: &mut T, value: Option<T>) {
     }
 }
 
-/// Go's name for the kind of value that starts with this byte.
+/// Go's name for the JSON type that starts with this byte.
 fn kind(first: u8) -> &'static str {
     match first {
         b'{' => "object",
@@ -143,7 +145,7 @@ fn kind(first: u8) -> &'static str {
     }
 }
 
-/// The key in lower case; two letters outside ASCII are the same as ones inside, up to case.
+/// Case-folds a key. U+017F (long s) and U+212A (Kelvin sign) fold to ASCII letters.
 fn folded(key: &str) -> String {
     let fold = |character: char| match character {
         '\u{17f}' => 's',

@@ -1,4 +1,4 @@
-//! Tokens against upstream's own: bytes, lenient decoding, and the text of every refusal.
+//! Tests that token encoding, lenient decoding and error messages match kube-apiserver.
 
 use proptest::prelude::*;
 use serde_json::Value;
@@ -9,9 +9,10 @@ fn rv(number: u64) -> ResourceVersion {
     ResourceVersion::new(number)
 }
 
-/// Recorded from kube-apiserver's own decoder: one token a line, with its key and version or its error.
+/// The data was recorded from kube-apiserver's decoder: one token per line, with its key and resourceVersion
+/// or its error.
 #[test]
-fn decodes_as_upstream_does() {
+fn decoding_matches_apiserver() {
     let lines = include_str!("../../tests/data/continue_tokens.jsonl").lines();
     let mut count = 0;
     for line in lines {
@@ -35,7 +36,7 @@ fn decodes_as_upstream_does() {
 }
 
 #[test]
-fn writes_both_spellings() {
+fn encodes_key_with_and_without_slash() {
     let token = ContinueToken::after("default/nginx-0", rv(1234));
     assert_eq!(
         token.encode(KeySpelling::Bare),
@@ -52,7 +53,7 @@ fn writes_both_spellings() {
 }
 
 #[test]
-fn refusals_are_bad_requests() {
+fn invalid_token_is_bad_request() {
     let status = ContinueToken::decode("bad").unwrap_err();
     assert_eq!(
         (status.code, status.message.as_ref()),
@@ -65,7 +66,7 @@ fn refusals_are_bad_requests() {
 }
 
 #[test]
-fn nesting_costs_no_stack() {
+fn deep_nesting_does_not_overflow_stack() {
     let deep = base64_url::encode("[".repeat(100_000).as_bytes());
     let error = ContinueToken::read(&deep).unwrap_err();
     assert_eq!(error.to_string(), "invalid character '[' exceeded max depth");

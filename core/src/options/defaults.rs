@@ -1,5 +1,7 @@
-//! Upstream's defaults. They make the oldest form of a watch, without a position or from 0, one that sends the initial
-//! state as a WatchList does. A `/watch/` path does not set `watch` and so gets none of them.
+//! kube-apiserver's defaults for `ListOptions`.
+//!
+//! They turn a legacy watch, whose `resourceVersion` is unset or `0`, into one with `sendInitialEvents=true`.
+//! A `/watch/` path does not set `watch`, so it gets no defaults.
 
 use super::{ListOptions, WatchListGate};
 use crate::status::Status;
@@ -8,7 +10,7 @@ pub(super) const NOT_OLDER_THAN: &str = "NotOlderThan";
 pub(super) const EXACT: &str = "Exact";
 
 impl ListOptions {
-    /// Puts upstream's defaults in, then checks the options together; 422 for those that exclude each other.
+    /// Applies the defaults and validates the options. Returns 422 for an invalid combination.
     pub fn validate(&mut self, gate: WatchListGate) -> Result<(), Status> {
         if gate == WatchListGate::On && self.is_legacy_watch() {
             self.send_initial_events = Some(true);

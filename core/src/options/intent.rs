@@ -1,5 +1,7 @@
-//! What a request asks for, after all checks: the state to show, or the position to go on from. Of the options only this
-//! decides how it is served. A `limit` is part of it, because upstream ignores the limit of some lists.
+//! Reduces validated options to an intent: the state to return, or the resourceVersion to watch from.
+//!
+//! The intent alone decides how the request is served. It includes `limit` because kube-apiserver ignores the
+//! limit of some lists.
 
 use std::num::NonZeroU64;
 
@@ -10,97 +12,100 @@ use crate::query::Query;
 use crate::resource_version::ResourceVersion;
 use crate::status::Status;
 
-/// How new the state shown must be.
+/// How recent the returned state must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// Any state.
+    /// Any state, as for `resourceVersion=0`.
     Any,
-    /// No older than the moment of the request.
+    /// At least as recent as the request: a consistent read.
     Consistent,
-    /// No older than this version.
+    /// At least as recent as this resourceVersion.
     NotOlderThan(ResourceVersion),
 }
 
-/// What a list asks for.
+/// The semantics of a list request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListIntent {
-    /// The state to show.
+    /// The state to list.
     pub at: ListAt,
-    /// How many objects at most, where upstream honours it.
+    /// The page size. `None` if there is no limit or kube-apiserver would ignore it.
     pub limit: Option<PageLimit>,
 }
 
-/// The state that a list shows.
+/// The state that a list returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListAt {
-    /// A recent one.
+    /// A sufficiently recent state.
     Latest(Freshness),
-    /// That of exactly this version.
+    /// The state at exactly this resourceVersion.
     Exact(ResourceVersion),
-    /// A recent one, no older than this version. Upstream reads it where it is stored, and does not wait for what has yet to come.
+    /// A state at least as recent as this resourceVersion. kube-apiserver reads it from etcd and does not
+    /// wait for a future resourceVersion.
     Stored(ResourceVersion),
-    /// That of a token, from its key on.
+    /// The state of a continue token, starting at the token's key.
     Continue(Continuation),
 }
 
-/// The token of a list that goes on. It can be had only by decoding it, which puts two errors into upstream's order.
+/// An undecoded continue token. It is only accessible through [`Continuation::decode`], which reports errors
+/// in kube-apiserver's order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Continuation {
     token: String,
     has_version: bool,
 }
 
-/// The most objects of one page.
+/// The maximum number of objects in a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PageLimit(NonZeroU64);
 
-/// Whether a list can find more than one object.
+/// Whether a list can return more than one object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
-    /// A collection or a namespace of it.
+    /// A whole collection, or one namespace of it.
     Collection,
-    /// One object: the selector names it, and its namespace is known or it has none.
+    /// A single object: the selector gives its name, and the namespace is known or the resource is
+    /// cluster-scoped.
     Object,
 }
 
-/// How the path asks.
+/// The form of the request path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PathForm {
-    /// The path of a collection or object; the query decides whether it is a watch.
+    /// A regular path. The query decides whether the request is a watch.
     Plain,
-    /// The deprecated path with `/watch/`: always a watch.
+    /// The deprecated `/watch/` path, which is always a watch.
     Watch,
 }
 
-/// What a watch asks for.
+/// The semantics of a watch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchIntent {
-    /// The state as ADDED events, then the changes after it.
+    /// Send the initial state as `ADDED` events, then later changes.
     State {
-        /// How new the state must be.
+        /// How recent the initial state must be.
         freshness: Freshness,
-        /// Whether a bookmark marks its end.
+        /// Whether a bookmark marks the end of the initial events.
         has_end_bookmark: bool,
     },
-    /// The changes after a state that is not shown.
+    /// Send only the changes after a recent state.
     Changes {
-        /// How new that state must be.
+        /// How recent that state must be.
         freshness: Freshness,
     },
-    /// The changes after this version.
+    /// Send the changes after this resourceVersion.
     After(ResourceVersion),
 }
 
-/// What a get of one object asks for.
+/// The semantics of a get request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GetIntent {
-    /// A state of the collection that is new enough.
+    /// Read the object from a sufficiently recent state.
     Point(Freshness),
-    /// Something that upstream refuses, each resource in its own words.
+    /// kube-apiserver rejects the request, with a message that depends on the resource.
     Refused,
 }
 
-/// A `resourceVersion` that is no version; the text is upstream's.
+/// An invalid `resourceVersion`. The message matches kube-apiserver's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("resourceVersion: Invalid value: {}: {source}", quote(text))]
 struct VersionError {
@@ -111,7 +116,7 @@ struct VersionError {
 // === impl ListIntent ===
 
 impl ListIntent {
-    /// Whether it is for the whole of one state.
+    /// Whether the list is unpaginated: it has no limit and no continue token.
     pub fn is_whole(&self) -> bool {
         self.limit.is_none() && !matches!(self.at, ListAt::Continue(_))
     }
@@ -125,7 +130,8 @@ impl ListOptions {
         self.watch || path == PathForm::Watch
     }
 
-    /// What the list asks for; 400 for a bad `resourceVersion`. Call it after [`ListOptions::validate`].
+    /// Returns the intent of a list, or 400 for an invalid `resourceVersion`. Call it after
+    /// [`ListOptions::validate`].
     pub fn list_intent(&self, reach: Reach) -> Result<ListIntent, Status> {
         let limit = PageLimit::new(self.limit);
         if !self.continue_token.is_empty() {
@@ -148,7 +154,7 @@ impl ListOptions {
         };
         let at = match (is_exact, version.is_zero()) {
             (true, false) => ListAt::Exact(version),
-            // Not the text "0": upstream looks at its storage and finds no version to be exact about.
+            // Zero, but not the string "0": kube-apiserver reads etcd, where revision 0 means the latest.
             (true, true) => ListAt::Latest(Freshness::Consistent),
             (false, true) => ListAt::Latest(Freshness::Any),
             (false, false) => ListAt::Latest(Freshness::NotOlderThan(version)),
@@ -156,16 +162,17 @@ impl ListOptions {
         Ok(ListIntent { at, limit: limit.filter(|_| self.resource_version != "0") })
     }
 
-    /// Whether upstream takes the watch for a list that is streamed: it shows the state because it is asked to, or because the
-    /// version is left out or is the text `0`.
+    /// Whether kube-apiserver treats the watch as a streaming list: `sendInitialEvents` is true, or it is
+    /// unset and `resourceVersion` is unset or the string `0`.
     pub fn streams_list(&self) -> bool {
         self.send_initial_events.unwrap_or(matches!(&*self.resource_version, "" | "0"))
     }
 
-    /// What the watch asks for; 400 for a bad `resourceVersion`. Call it after [`ListOptions::validate`].
+    /// Returns the intent of a watch, or 400 for an invalid `resourceVersion`. Call it after
+    /// [`ListOptions::validate`].
     pub fn watch_intent(&self) -> Result<WatchIntent, Status> {
         if self.resource_version.is_empty() {
-            // Without defaults the oldest form is not even made consistent.
+            // A legacy watch that got no defaults is not a consistent read.
             let freshness =
                 if self.send_initial_events.is_some() { Freshness::Consistent } else { Freshness::Any };
             return Ok(self.watch_of(freshness));
@@ -202,7 +209,8 @@ impl ListOptions {
 // === impl Continuation ===
 
 impl Continuation {
-    /// Decodes the token. A `resourceVersion` beside a good one is refused with 400.
+    /// Decodes the token with `decode`. If it is valid, returns 400 if the request also has a
+    /// `resourceVersion` other than `0`.
     pub fn decode<T>(&self, decode: impl FnOnce(&str) -> Result<T, Status>) -> Result<T, Status> {
         let token = decode(&self.token)?;
         if self.has_version {
@@ -217,7 +225,7 @@ impl Continuation {
 // === impl PageLimit ===
 
 impl PageLimit {
-    /// The limit; nothing up to 0 limits.
+    /// Returns `None`, meaning no limit, if `limit` is zero or negative.
     pub fn new(limit: i64) -> Option<Self> {
         u64::try_from(limit).ok().and_then(NonZeroU64::new).map(Self)
     }
@@ -231,7 +239,7 @@ impl PageLimit {
 // === impl GetIntent ===
 
 impl GetIntent {
-    /// What a get with this query asks for. A get has no other options, and does not look at those of lists.
+    /// Returns the intent of a get. Only `resourceVersion` and `export` are read; list options are ignored.
     pub fn of(query: &Query) -> Self {
         let is_export = query.get("export").is_some_and(super::is_true);
         match query.get("resourceVersion").unwrap_or_default() {

@@ -1,6 +1,6 @@
-//! How long a request may last: `timeout` ends lists and gets, `timeoutSeconds` ends watches, and neither looks at the
-//! other's requests. Negative values do not mean the same: a negative `timeout` is none, a negative `timeoutSeconds` is
-//! over at once.
+//! Request timeouts: `timeout` applies only to lists and gets, `timeoutSeconds` only to watches.
+//!
+//! A negative `timeout` is ignored, whereas a negative `timeoutSeconds` expires immediately.
 
 use std::time::Duration;
 
@@ -8,38 +8,38 @@ use crate::go_text::quote_in_time;
 use crate::query::Query;
 use crate::status::Status;
 
-/// Why a text is not a duration in Go's notation; the text is Go's.
+/// An invalid Go duration. The messages match Go's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
-    /// Not numbers with units, or more than 64 bits of nanoseconds.
+    /// The syntax is invalid, or the duration overflows 64 bits of nanoseconds.
     #[error("time: invalid duration {}", quote_in_time(.0))]
     Invalid(String),
-    /// A number without a unit.
+    /// A number has no unit.
     #[error("time: missing unit in duration {}", quote_in_time(.0))]
     MissingUnit(String),
-    /// A number with another unit than Go knows.
+    /// A unit is unknown.
     #[error("time: unknown unit {} in duration {}", quote_in_time(unit), quote_in_time(text))]
     UnknownUnit {
         /// The unit.
         unit: String,
-        /// The whole text.
+        /// The whole input.
         text: String,
     },
 }
 
-/// When a watch is over.
+/// The timeout of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchTimeout {
-    /// When the server likes: a random time from the shortest it is configured for to twice that.
+    /// The server picks a random timeout between its configured minimum and twice that.
     Unset,
-    /// At once, before any event.
+    /// The watch ends immediately, before any event.
     Over,
-    /// After this time, without a cap.
+    /// The watch ends after this duration, which is not capped.
     After(Duration),
 }
 
-/// How long a request that is no watch may take: its `timeout`, or `most` where that is shorter or nothing is asked.
-/// 400 for a `timeout` that cannot be read.
+/// The timeout of a non-watch request: its `timeout` parameter capped at `most`, or `most` if the parameter
+/// is unset or not positive. Returns 400 if it cannot be parsed.
 pub fn request_timeout(query: &Query, most: Duration) -> Result<Duration, Status> {
     let text = query.get("timeout").unwrap_or_default();
     if text.is_empty() {
@@ -55,7 +55,7 @@ pub fn request_timeout(query: &Query, most: Duration) -> Result<Duration, Status
 // === impl WatchTimeout ===
 
 impl WatchTimeout {
-    /// Reads `timeoutSeconds`. Upstream turns it into 64 bits of nanoseconds and lets it overflow.
+    /// Converts `timeoutSeconds`. Like kube-apiserver, wraps around if it overflows 64 bits of nanoseconds.
     pub fn of(timeout_seconds: Option<i64>) -> Self {
         let nanoseconds = timeout_seconds.unwrap_or_default().wrapping_mul(1_000_000_000);
         match u64::try_from(nanoseconds) {
@@ -90,7 +90,7 @@ fn parse_nanoseconds(text: &str) -> Result<i64, DurationError> {
     }
 }
 
-/// The nanoseconds of one number with its unit, and what follows it.
+/// Parses one number and its unit. Returns the nanoseconds and the remaining text.
 fn parse_part<'a>(part: &'a str, text: &str) -> Result<(u64, &'a str), DurationError> {
     let invalid = || DurationError::Invalid(text.to_owned());
     let (whole, rest) = split_digits(part);
@@ -117,7 +117,7 @@ fn split_digits(text: &str) -> (&str, &str) {
     text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()))
 }
 
-/// The nanoseconds of the digits behind a point. The 19th digit and those after it are too small to count.
+/// Converts the digits after the decimal point to nanoseconds. Digits beyond the 18th are insignificant.
 fn fraction_of(digits: &str, scale: u64) -> u64 {
     let (mut sum, mut divisor) = (0, 1);
     for digit in digits.bytes().take(18) {

@@ -1,5 +1,5 @@
-//! The checks of options against each other, in upstream's order, and the 422 that tells all faults at once. A `/watch/`
-//! path without `watch` in its query is checked as a list.
+//! Validates combinations of list options in kube-apiserver's order and reports all errors in one 422. A
+//! `/watch/` path without a `watch` parameter is validated as a list.
 
 use super::defaults::{EXACT, NOT_OLDER_THAN};
 use super::{ListOptions, WatchListGate};
@@ -9,7 +9,7 @@ use crate::status::{Cause, Details, Status};
 const MATCH: &str = "resourceVersionMatch";
 const INITIAL: &str = "sendInitialEvents";
 
-/// The faults found so far.
+/// The validation errors found so far.
 #[derive(Default)]
 struct Faults(Vec<Cause>);
 
@@ -102,7 +102,7 @@ impl Faults {
         Err(Status::new(422, "Invalid", message).with_details(details))
     }
 
-    /// One fault stands alone; several stand in brackets, each text once.
+    /// Formats a single error as it is, and several as a deduplicated list in brackets.
     fn joined(&self) -> String {
         let mut texts: Vec<String> = Vec::new();
         for cause in &self.0 {

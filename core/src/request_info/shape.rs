@@ -1,58 +1,61 @@
-//! Which requests a mirror may answer. Wherever upstream's routing could read a path in another way than its
-//! authorization does, the request is none of ours: passing it through is always right. That goes for `namespaces//pods`
-//! too: upstream answers it for all namespaces, but only if the resource lives in namespaces, which no path tells.
+//! Classifies requests by whether a mirror may serve them.
+//!
+//! If kube-apiserver's router could interpret a path differently from its authorizer, the request is
+//! delegated upstream, which is always correct. That includes `namespaces//pods`: kube-apiserver serves it
+//! across all namespaces, but only for a namespaced resource, and the path does not show whether it is one.
 
 use std::fmt;
 
 use super::{RequestInfo, Verb, split};
 use crate::query::Query;
 
-/// A read that a mirror may know how to answer. Whether the resource is mirrored, and whether it lives in namespaces,
-/// only the mirror knows: a namespaced resource without a namespace has no objects to get, a cluster-wide one no
-/// namespaces.
+/// The form of a read request, as far as its path shows.
+///
+/// The caller must still check that the resource is mirrored and that its scope fits: a get of a namespaced
+/// resource needs a namespace, and a cluster-scoped resource has none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shape {
-    /// A list or watch of a collection; the verb says which.
+    /// A list or watch, depending on the verb.
     Collection {
-        /// `None`: all namespaces, or a resource without them.
+        /// `None` for all namespaces or a cluster-scoped resource.
         namespace: Option<String>,
     },
     /// A get of one object.
     Object {
-        /// `None` for a resource without namespaces.
+        /// `None` for a cluster-scoped resource.
         namespace: Option<String>,
         /// The object's name.
         name: String,
     },
-    /// A watch by the old path prefix; its options are checked as a list's.
+    /// A watch on the legacy `/watch/` path. Its options are validated as a list's.
     LegacyWatch {
-        /// `None`: all namespaces, or a resource without them.
+        /// `None` for all namespaces or a cluster-scoped resource.
         namespace: Option<String>,
-        /// Stands for a field selector with this name.
+        /// The object's name, equivalent to a `metadata.name` field selector.
         name: Option<String>,
     },
-    /// Upstream answers it.
+    /// A request that must be delegated upstream.
     Other(Unserved),
 }
 
-/// Why a mirror does not answer a request of this form.
+/// The reason a mirror cannot serve a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Unserved {
-    /// Not about a resource: discovery, health, versions.
+    /// A non-resource request, such as discovery, health or version.
     NoResource,
-    /// Not a GET.
+    /// The method is not GET.
     Method,
-    /// A subresource, or the old path prefix `proxy`.
+    /// A subresource, or the legacy `/proxy/` path.
     Subresource,
-    /// Empty or dot segments, or bytes that no name may hold.
+    /// The path has an empty or dot segment, or a byte that is invalid in names.
     UncleanPath,
-    /// A slash in the path came as an escape.
+    /// The path has a percent-encoded slash.
     EscapedSlash,
-    /// The query's bytes are no text.
+    /// The query is not UTF-8.
     UnreadableQuery,
 }
 
-/// Judges a request that has been read.
+/// Classifies a parsed request.
 pub(super) fn judge(info: &RequestInfo, method: &str, query: &Query) -> Shape {
     if !info.is_resource_request {
         return Shape::Other(Unserved::NoResource);
@@ -91,7 +94,8 @@ fn of_place(is_core: bool, segments: &[&str]) -> Option<Shape> {
     }
     let owned = |text: &str| text.to_owned();
     match segments {
-        // A group of its own may have a resource of this name; upstream's two readings of it differ.
+        // Other groups may define a `namespaces` resource, which kube-apiserver's router and authorizer parse
+        // differently.
         ["namespaces"] | ["namespaces", _] if !is_core => None,
         ["namespaces", name] => Some(Shape::Object { namespace: None, name: owned(name) }),
         ["namespaces", namespace, _] => Some(Shape::Collection { namespace: Some(owned(namespace)) }),
@@ -112,7 +116,7 @@ fn legacy(shape: Shape) -> Option<Shape> {
     }
 }
 
-/// Visible ASCII that no part of upstream takes for anything but itself.
+/// Whether a segment is visible ASCII with no special meaning anywhere in kube-apiserver.
 fn is_clean(segment: &str) -> bool {
     !matches!(segment, "" | "." | "..") && segment.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'%')
 }
@@ -120,7 +124,7 @@ fn is_clean(segment: &str) -> bool {
 // === impl Unserved ===
 
 impl Unserved {
-    /// A few words for a header, a log or a metric.
+    /// A short description for headers, logs and metric labels.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::NoResource => "no resource",

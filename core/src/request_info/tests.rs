@@ -1,4 +1,4 @@
-//! Paths and queries as upstream reads them, and which of them a mirror may serve.
+//! Tests that request parsing matches kube-apiserver, and which requests a mirror may serve.
 
 use super::*;
 
@@ -11,7 +11,7 @@ fn get(target: &str) -> RequestInfo {
     parse("GET", target).unwrap()
 }
 
-/// Verb, group/version, namespace, resource[/subresource], name.
+/// Formats the attributes as `verb group/version namespace:resource[/subresource] name`.
 fn judged(info: &RequestInfo) -> String {
     let Some(subresource) = (!info.subresource.is_empty()).then(|| format!("/{}", info.subresource)) else {
         return format!(
@@ -37,9 +37,9 @@ fn legacy(namespace: Option<&str>, name: Option<&str>) -> Shape {
     Shape::LegacyWatch { namespace: namespace.map(str::to_owned), name: name.map(str::to_owned) }
 }
 
-/// Recorded from kube-apiserver's own reader: one request a line.
+/// The data was recorded from kube-apiserver's `RequestInfoFactory`, one request per line.
 #[test]
-fn reads_as_upstream_does() {
+fn parsing_matches_apiserver() {
     let mut count = 0;
     for line in include_str!("../../tests/data/request_infos.jsonl").lines() {
         let recorded: serde_json::Value = serde_json::from_str(line).unwrap();
@@ -75,7 +75,7 @@ fn reads_as_upstream_does() {
 }
 
 #[test]
-fn reads_served_paths() {
+fn parses_paths_that_a_mirror_can_serve() {
     for (path, expected, shape) in [
         ("/api/v1/pods", "list /v1 :pods ", collection(None)),
         ("/api/v1/pods?watch", "watch /v1 :pods ", collection(None)),
@@ -107,7 +107,7 @@ fn reads_served_paths() {
 }
 
 #[test]
-fn reads_paths_that_are_passed_through() {
+fn parses_paths_that_are_delegated() {
     for (path, expected, reason) in [
         ("/api/v1/namespaces/a/pods/b/log", "get /v1 a:pods/log b", Unserved::Subresource),
         ("/api/v1/namespaces/a/status", "get /v1 a:namespaces/status a", Unserved::Subresource),
@@ -140,7 +140,7 @@ fn reads_paths_that_are_passed_through() {
 }
 
 #[test]
-fn paths_without_a_resource_keep_the_method() {
+fn non_resource_paths_use_the_method_as_verb() {
     for path in [
         "/",
         "",
@@ -163,7 +163,7 @@ fn paths_without_a_resource_keep_the_method() {
 }
 
 #[test]
-fn methods_become_verbs() {
+fn methods_map_to_verbs() {
     for (method, object, collection) in [
         ("GET", "get", "list"),
         ("HEAD", "get", "list"),
@@ -185,7 +185,7 @@ fn methods_become_verbs() {
 }
 
 #[test]
-fn unreadable_paths_are_errors() {
+fn malformed_paths_are_errors() {
     assert_eq!(parse("GET", "/api/v1/pods/%zz"), Err(RequestInfoError::BadEscape));
     assert_eq!(parse("GET", "/api/v1/pods/%4"), Err(RequestInfoError::BadEscape));
     assert_eq!(parse("GET", "/api/v1/pods/%ff"), Err(RequestInfoError::NotUtf8));
@@ -194,7 +194,7 @@ fn unreadable_paths_are_errors() {
 }
 
 #[test]
-fn watch_is_anything_but_false() {
+fn watch_is_true_unless_zero_or_false() {
     for (query, verb) in [
         ("watch", "watch"),
         ("watch=", "watch"),
@@ -213,7 +213,7 @@ fn watch_is_anything_but_false() {
 }
 
 #[test]
-fn a_selector_may_name_one_object() {
+fn field_selector_can_set_the_name() {
     for (query, name) in [
         ("fieldSelector=metadata.name%3Dx", "x"),
         ("fieldSelector=metadata.name%3D%3Dx", "x"),
@@ -241,7 +241,7 @@ fn a_selector_may_name_one_object() {
 }
 
 #[test]
-fn selectors_are_kept_as_written_for_collections_only() {
+fn selectors_are_kept_verbatim_for_collections_only() {
     let query = "fieldSelector=a&labelSelector=-x&labelSelector=y";
     let info = get(&format!("/api/v1/pods?{query}"));
     assert_eq!((info.field_selector.as_deref(), info.label_selector.as_deref()), (Some("a"), Some("-x")));
@@ -252,7 +252,7 @@ fn selectors_are_kept_as_written_for_collections_only() {
 }
 
 #[test]
-fn names_the_resource() {
+fn returns_group_version_resource() {
     let resource = get("/apis/apps/v1/namespaces/a/deployments").group_version_resource();
     assert_eq!(resource, GroupVersionResource::new("apps", "v1", "deployments"));
 }

@@ -1,5 +1,5 @@
-// Command record asks the code of kube-apiserver itself again for every input in core/tests/data and writes its answers
-// beside them. Run it in this folder: go run . ../data
+// Command record runs the inputs in core/tests/data through kube-apiserver's own code and rewrites the
+// expected results. Run it in this directory: go run . ../data
 package main
 
 import (
@@ -25,7 +25,7 @@ import (
 	"k8s.io/apiserver/pkg/storage"
 )
 
-// answer is one line of a file, the input under "in".
+// answer is one line of a data file: the input under "in", and the results.
 type answer map[string]any
 
 func main() {
@@ -86,7 +86,7 @@ func token(text string) (answer, error) {
 	return answer{"key": key, "rv": rv}, nil
 }
 
-// status leaves out encodings that do not exist: YAML has none for control characters.
+// status omits the encodings that fail: YAML cannot encode control characters.
 func status(text string) (answer, error) {
 	var object metav1.Status
 	if err := json.Unmarshal([]byte(text), &object); err != nil {
@@ -116,7 +116,7 @@ func status(text string) (answer, error) {
 	return found, nil
 }
 
-// endpoint allows what the handlers of a resource allow.
+// endpoint has the media type restrictions of a resource's handlers.
 type endpoint struct{ isCustom bool }
 
 func (e endpoint) AllowsMediaTypeTransform(_, subtype string, kind *schema.GroupVersionKind) bool {

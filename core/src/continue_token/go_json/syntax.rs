@@ -1,16 +1,16 @@
-//! The grammar of JSON with the words that Go's scanner has for each way to break it. It keeps its own stack: a client
-//! may nest as deep as it likes.
+//! JSON syntax validation with the error messages of Go's scanner. It uses an explicit stack because the
+//! client controls the nesting depth.
 
 use super::GoJsonError;
 use crate::go_text;
 
-/// Go's limit of open braces and brackets.
+/// Go's maximum nesting depth.
 const MAX_DEPTH: usize = 10_000;
 
 const VALUE: &str = "looking for beginning of value";
 const KEY: &str = "looking for beginning of object key string";
 
-/// The letters after the first one, each with what is said where it is missing.
+/// The letters after the first, each with the error context to report if it is missing.
 const TRUE: [(u8, &str); 3] = [
     (b'r', "in literal true (expecting 'r')"),
     (b'u', "in literal true (expecting 'u')"),
@@ -31,11 +31,11 @@ const NULL: [(u8, &str); 3] = [
 struct Checker<'a> {
     bytes: &'a [u8],
     at: usize,
-    /// For each open container, whether it is an object.
+    /// One entry per open container: true for an object, false for an array.
     open: Vec<bool>,
 }
 
-/// Checks one value with nothing but white space around it.
+/// Validates that `bytes` is one JSON value, optionally surrounded by whitespace.
 pub(in super::super) fn check(bytes: &[u8]) -> Result<(), GoJsonError> {
     let mut checker = Checker { bytes, at: 0, open: Vec::new() };
     loop {
@@ -46,7 +46,7 @@ pub(in super::super) fn check(bytes: &[u8]) -> Result<(), GoJsonError> {
     }
 }
 
-/// A byte as Go quotes it: read as Latin-1.
+/// Quotes a byte as Go does, interpreting it as Latin-1.
 pub(super) fn quote_byte(byte: u8) -> String {
     match byte {
         b'\'' => "'\\''".to_owned(),
@@ -61,7 +61,7 @@ pub(super) fn quote_byte(byte: u8) -> String {
 // === impl Checker ===
 
 impl Checker<'_> {
-    /// Up to the end of the next scalar or empty container.
+    /// Advances past the next scalar, or to the closing byte of the next empty container.
     fn value(&mut self) -> Result<(), GoJsonError> {
         loop {
             match self.next()? {
@@ -92,7 +92,8 @@ impl Checker<'_> {
         }
     }
 
-    /// Closes what closes; says whether the whole value is complete. Otherwise another value follows.
+    /// Consumes closing braces and brackets. Returns true if the top-level value is complete, false if
+    /// another value follows.
     fn after_value(&mut self) -> Result<bool, GoJsonError> {
         while let Some(&is_object) = self.open.last() {
             let (close, context) =
@@ -116,7 +117,7 @@ impl Checker<'_> {
         self.expect(b':', "after object key")
     }
 
-    /// The rest of a string.
+    /// Consumes a string after its opening quote.
     fn string(&mut self) -> Result<(), GoJsonError> {
         loop {
             let byte = *self.bytes.get(self.at).ok_or(GoJsonError::End)?;
@@ -143,7 +144,7 @@ impl Checker<'_> {
         }
     }
 
-    /// What follows the sign.
+    /// Consumes a number after its sign.
     fn number(&mut self) -> Result<(), GoJsonError> {
         match self.raw() {
             b'0' => {}
@@ -175,7 +176,7 @@ impl Checker<'_> {
         self.at += self.bytes[self.at..].iter().take_while(|byte| byte.is_ascii_digit()).count();
     }
 
-    /// The rest of a word whose first letter was read.
+    /// Consumes `true`, `false` or `null` after its first letter.
     fn word(&mut self, letters: &[(u8, &'static str)]) -> Result<(), GoJsonError> {
         letters.iter().try_for_each(|&(wanted, context)| {
             let byte = self.raw();
@@ -197,7 +198,7 @@ impl Checker<'_> {
         if byte == wanted { Ok(()) } else { Err(GoJsonError::Byte { byte, context }) }
     }
 
-    /// Takes the next byte that is not white space.
+    /// Consumes the next non-whitespace byte.
     fn next(&mut self) -> Result<u8, GoJsonError> {
         let byte = self.peek()?;
         self.at += 1;
@@ -214,7 +215,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Takes the next byte, white space or not. Go tries a blank where the text has ended.
+    /// Consumes the next byte, including whitespace. Like Go's scanner, yields a space at the end of input.
     fn raw(&mut self) -> u8 {
         let byte = self.bytes.get(self.at).copied().unwrap_or(b' ');
         self.at += 1;
