@@ -1,5 +1,6 @@
-//! FNV-1a over the bytes of a uid or namespace, and what a client's shardSelector asks for: half-open ranges of that
-//! hash. A range is a filter chosen by a client and may lie anywhere; how weir itself cuts the space is [`SlotSet`].
+//! FNV-1a hashes of UIDs and namespaces, and the half-open hash ranges of a `shardSelector`.
+//!
+//! A range is a client's filter and may have any bounds. weir partitions its own data by [`SlotSet`] instead.
 //!
 //! [`SlotSet`]: crate::slot::SlotSet
 
@@ -8,21 +9,21 @@ use std::hash::Hasher;
 
 use crate::slot::{Slot, SlotSet};
 
-/// FNV-1a, 64 bits, of the bytes as they are stored: no folding, no terminator.
+/// The 64-bit FNV-1a hash of `bytes`, without case folding or a terminator.
 pub fn fnv1a64(bytes: &[u8]) -> u64 {
     let mut hasher = fnv::FnvHasher::default();
     hasher.write(bytes);
     hasher.finish()
 }
 
-/// A half-open range of hashes; its end may be 2^64, beyond every hash.
+/// A half-open range of hashes. The end may be 2^64, so that the range can include `u64::MAX`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct HashRange {
     first: u64,
     last: u64,
 }
 
-/// The start of a range is not below its end.
+/// A range's start is not less than its end, or its end exceeds 2^64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the start of a hash range must be less than its end")]
 pub struct EmptyRange;
@@ -30,12 +31,12 @@ pub struct EmptyRange;
 // === impl HashRange ===
 
 impl HashRange {
-    /// Every hash.
+    /// The whole hash space.
     pub const ALL: Self = Self { first: 0, last: u64::MAX };
-    /// 2^64, the only end that is no hash.
+    /// 2^64, the exclusive end of the hash space.
     pub const END: u128 = 1 << 64;
 
-    /// `start` inclusive, `end` exclusive and at most 2^64.
+    /// The range `[start, end)`. Fails if it is empty or `end` exceeds 2^64.
     pub fn new(start: u128, end: u128) -> Result<Self, EmptyRange> {
         if start >= end || end > Self::END {
             return Err(EmptyRange);
@@ -60,14 +61,14 @@ impl HashRange {
         self.first <= hash && hash <= self.last
     }
 
-    /// The slots that the range touches, wholly or in part.
+    /// The slots that overlap the range.
     pub fn slots(self) -> SlotSet {
         SlotSet::run(Slot::of(self.first), Slot::of(self.last))
     }
 }
 
 impl fmt::Display for HashRange {
-    /// `[0x…, 0x…)` in the digits of the shardSelector grammar.
+    /// Formats as `[0x…, 0x…)`, with the hex notation of `shardSelector`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "[{:#018x}, {:#018x})", self.first, self.end())
     }

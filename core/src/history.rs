@@ -1,20 +1,20 @@
-//! Which life of upstream's revision sequence is meant. A restored backup begins another one, and numbers of two histories
-//! say nothing about each other.
+//! Identifies a generation of upstream's revision sequence. Restoring etcd from a backup starts a new
+//! history, and resourceVersions of different histories are not comparable.
 //!
-//! Processes learn of a restore at different times, so the number counts the restores that are known of: who hears of a
-//! higher one drops what it has. What was told of a history and found false ends it too, as if upstream had been restored.
-//! Equal numbers mean the same history as far as anybody knows, not that it was compared.
+//! Processes detect a restore at different times, so the number counts known restores: a process that sees a
+//! higher number drops its data. A mirror that is found to be inconsistent with upstream also starts a new
+//! history. Equal numbers mean that no restore is known, not that the data was compared.
 
 use std::fmt;
 
-/// How often upstream's history went back, as far as known.
+/// The number of known restores of upstream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct History(u64);
 
 // === impl History ===
 
 impl History {
-    /// The one before any restore that is known of.
+    /// The history before any known restore.
     pub const FIRST: Self = Self(0);
 
     /// The history with this number.
@@ -22,12 +22,12 @@ impl History {
         Self(number)
     }
 
-    /// Its number.
+    /// The number of this history.
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The one that begins when upstream's history goes back.
+    /// The history that the next restore starts.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))

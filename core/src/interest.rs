@@ -1,5 +1,7 @@
-//! What a client watches or lists: scope, selectors and shard ranges over one mirror. All clients with equal interests
-//! share one registration at each node and one hub, so equality is by canonical text, not by how the client spelled it.
+//! An interest: the scope, selectors and shard ranges of a list or watch on one mirror.
+//!
+//! Clients with equal interests share one hub and one registration per node, so interests are compared in
+//! canonical form, not as the client wrote them.
 
 use std::fmt::Write as _;
 use std::hash::{Hash, Hasher};
@@ -11,27 +13,27 @@ use crate::selector::LabelSelector;
 use crate::shard_selector::{ShardField, ShardSelector};
 use crate::slot::SlotSet;
 
-/// Which part of a collection is meant, on whole path segments.
+/// Restricts a collection to a namespace, a name or both. Both are matched exactly, not as prefixes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Scope {
-    /// One namespace, or all of them.
+    /// The namespace, or `None` for all namespaces.
     pub namespace: Option<Arc<str>>,
-    /// One name, or all of them.
+    /// The object name, or `None` for all names.
     pub name: Option<Arc<str>>,
 }
 
-/// A term of a field selector, with its label resolved against the resource's table.
+/// A field selector term, resolved against the resource's selectable fields.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct FieldTerm {
-    /// Whose value is compared.
+    /// The field to compare.
     pub target: FieldTarget,
-    /// Whether it must be equal or must differ.
+    /// True for `!=`, false for `=`.
     pub is_negated: bool,
-    /// With what.
+    /// The value to compare with.
     pub value: Arc<str>,
 }
 
-/// What a field label stands for.
+/// The field that a field selector label refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FieldTarget {
     /// `metadata.name`.
@@ -40,18 +42,18 @@ pub enum FieldTarget {
     Namespace,
     /// The selectable field with this index in the resource's table.
     Field(usize),
-    /// A label that upstream accepts and never sets: always the empty text.
+    /// A label that kube-apiserver accepts but never sets. Its value is always empty.
     NeverSet,
 }
 
-/// One distinct interest.
+/// The set of objects that a list or watch selects.
 #[derive(Clone, Debug)]
 pub struct Interest {
-    /// The part of the collection.
+    /// The namespace and name restriction.
     pub scope: Scope,
     /// The label selector.
     pub labels: LabelSelector,
-    /// The field selector's terms, all of which must hold.
+    /// The field selector's terms, all of which must match.
     pub fields: Vec<FieldTerm>,
     /// The shard selector.
     pub shard: Option<ShardSelector>,
@@ -61,12 +63,12 @@ pub struct Interest {
 // === impl Interest ===
 
 impl Interest {
-    /// Everything in a scope.
+    /// An interest in every object in `scope`.
     pub fn all_of(scope: Scope) -> Self {
         Self::new(scope, LabelSelector::everything(), Vec::new(), None)
     }
 
-    /// An interest; equal ones have equal canonical texts.
+    /// Creates an interest and computes the canonical form used for equality and hashing.
     pub fn new(
         scope: Scope,
         labels: LabelSelector,
@@ -84,12 +86,12 @@ impl Interest {
         Self { scope, labels, fields, shard, canonical: canonical.into() }
     }
 
-    /// Everything in the collection.
+    /// An interest in the whole collection.
     pub fn everything() -> Self {
         Self::all_of(Scope::default())
     }
 
-    /// Whether the object is in the interest.
+    /// Whether the object matches the scope and all selectors.
     pub fn matches(&self, object: &Object) -> bool {
         self.scope.contains(object)
             && self.shard.as_ref().is_none_or(|shard| shard_contains(shard, object))
@@ -97,7 +99,7 @@ impl Interest {
             && self.labels.matches(|key| object.label(key))
     }
 
-    /// How a change from `previous` to `current` looks, `None` where it is not seen.
+    /// The watch event type for a change from `previous` to `current`, or `None` if neither matches.
     pub fn event_kind(&self, previous: Option<&Object>, current: Option<&Object>) -> Option<EventKind> {
         let matched = previous.is_some_and(|object| self.matches(object));
         let matches = current.is_some_and(|object| self.matches(object));
@@ -109,7 +111,7 @@ impl Interest {
         }
     }
 
-    /// The slots in which matching objects can live.
+    /// The slots that can contain matching objects.
     pub fn slots(&self) -> SlotSet {
         match &self.shard {
             Some(shard) if shard.field() == ShardField::Uid => {
@@ -119,27 +121,27 @@ impl Interest {
         }
     }
 
-    /// Whether nothing but the scope narrows the collection; the condition of `remainingItemCount`.
+    /// Whether there is no label, field or shard selector. Only such lists report `remainingItemCount`.
     pub fn has_no_selector(&self) -> bool {
         self.labels.is_everything() && self.fields.is_empty() && self.shard.is_none()
     }
 
-    /// Whether nothing narrows the collection.
+    /// Whether the interest selects the whole collection.
     pub fn is_everything(&self) -> bool {
         self.has_no_selector() && self.scope == Scope::default()
     }
 
-    /// Whether it looks at fields other than names.
+    /// Whether a term uses a selectable field other than the name and namespace.
     pub fn looks_at_fields(&self) -> bool {
         self.fields.iter().any(|term| matches!(term.target, FieldTarget::Field(_)))
     }
 
-    /// The value that an exact term requires of a selectable field, for the index by field.
+    /// The first of [`Self::exact_fields`], for a lookup in a field index.
     pub fn exact_field(&self) -> Option<(usize, &Arc<str>)> {
         self.exact_fields().next()
     }
 
-    /// The same of all such terms.
+    /// The field index and required value of each equality term on a selectable field.
     pub fn exact_fields(&self) -> impl Iterator<Item = (usize, &Arc<str>)> {
         self.fields.iter().filter_map(|term| match term.target {
             FieldTarget::Field(index) if !term.is_negated => Some((index, &term.value)),
@@ -167,23 +169,23 @@ impl Hash for Interest {
 // === impl Scope ===
 
 impl Scope {
-    /// Whether the object lies in the scope.
+    /// Whether the object is in the scope.
     pub fn contains(&self, object: &Object) -> bool {
         self.contains_key(object.key())
     }
 
-    /// Whether the object of this key does.
+    /// Whether the object with this key is in the scope.
     pub fn contains_key(&self, key: &ObjectKey) -> bool {
         self.namespace.as_deref().is_none_or(|namespace| key.namespace() == namespace)
             && self.name.as_deref().is_none_or(|name| key.name() == name)
     }
 
-    /// Whether one object at most can lie in the scope.
+    /// Whether the scope can contain at most one object.
     pub fn is_one_object(&self, is_namespaced: bool) -> bool {
         self.name.is_some() && (self.namespace.is_some() || !is_namespaced)
     }
 
-    /// What every key in the scope begins with: `namespace/`, and the name if there is one, or nothing.
+    /// The prefix of all keys in the scope: `namespace/` plus the name, if any. Empty without a namespace.
     pub fn prefix(&self) -> String {
         let name = self.name.as_deref().unwrap_or_default();
         self.namespace.as_deref().map_or_else(String::new, |namespace| format!("{namespace}/{name}"))
@@ -193,7 +195,7 @@ impl Scope {
 // === impl FieldTerm ===
 
 impl FieldTerm {
-    /// Whether the object meets the term.
+    /// Whether the object matches the term.
     pub fn matches(&self, object: &Object) -> bool {
         let value = match self.target {
             FieldTarget::Name => object.key().name(),

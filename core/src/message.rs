@@ -1,5 +1,5 @@
-//! What feed, shard nodes and proxies say to each other. In one process these values are handed over as they are; between
-//! processes the wire carries the same. Everything with log content is a [`Statement`].
+//! Messages between feeds, shard nodes and proxies. They are passed by value within a process and over gRPC
+//! between processes. Events always travel in a [`Statement`].
 
 mod question;
 
@@ -19,18 +19,18 @@ pub use question::{
     list_item_bytes,
 };
 
-/// One change of upstream's log.
+/// One event from an upstream watch.
 #[derive(Clone, Debug)]
 pub struct Change {
-    /// Its position; the object carries the same.
+    /// The event's resourceVersion, which equals the object's.
     pub rv: ResourceVersion,
-    /// Whether the object is there afterwards.
+    /// Whether the object was written or deleted.
     pub kind: ChangeKind,
-    /// The new object, or the last content of a deleted one as upstream shows it.
+    /// The new object, or the final state of a deleted one as upstream sent it.
     pub object: Arc<Object>,
 }
 
-/// Whether a change leaves an object or removes it.
+/// Whether a change writes or deletes an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeKind {
     /// Created or updated.
@@ -39,166 +39,170 @@ pub enum ChangeKind {
     Delete,
 }
 
-/// Names one list of a feed, so that chunks of two lists are never mixed.
+/// Identifies one list of a feed, so that chunks of different lists are never mixed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ListId(pub u64);
 
-/// A part of a list from upstream, staged by the receiver until the last one is there.
+/// A chunk of an upstream list. The receiver stages chunks until the last one arrives.
 #[derive(Clone, Debug)]
 pub struct ListChunk {
-    /// Which list.
+    /// The list that this chunk belongs to.
     pub list: ListId,
-    /// The revision of the whole list.
+    /// The list's resourceVersion.
     pub at: ResourceVersion,
-    /// 0, 1, 2, … without a hole.
+    /// The chunk's sequence number, consecutive from 0.
     pub seq: u32,
-    /// Whether this is the end of the list.
+    /// Whether this is the last chunk.
     pub is_last: bool,
     /// The objects, in key order.
     pub objects: Vec<Arc<Object>>,
 }
 
-/// From a feed to a shard node.
+/// A message from a feed to a shard node.
 #[derive(Clone, Debug)]
 pub enum FeedMessage {
-    /// Log content.
+    /// Watch events.
     Statement(Statement<Change>),
-    /// List content.
+    /// Part of a list.
     List(ListChunk),
-    /// Upstream's history went back and another one began: drop everything; a list follows.
+    /// Upstream was restored and a new history began. The receiver drops its data; a list follows.
     Restored(History),
-    /// A release of upstream writes what comes next. Whoever holds something compares it.
+    /// Announces the kube-apiserver release that serializes the following objects. A receiver that holds data
+    /// compares it with the digest.
     Written(Written),
 }
 
-/// How an event looks to one interest.
+/// The type of a watch event, relative to one interest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum EventKind {
-    /// The object entered the interest.
+    /// The object started to match the interest.
     Added,
-    /// It changed inside the interest.
+    /// The object changed and still matches.
     Modified,
-    /// It left the interest, or was deleted.
+    /// The object stopped matching or was deleted.
     Deleted,
 }
 
-/// One event of one interest, as its clients are shown it.
+/// A watch event as the clients of one interest receive it.
 #[derive(Clone, Debug)]
 pub struct InterestEvent {
-    /// The position.
+    /// The event's resourceVersion.
     pub rv: ResourceVersion,
-    /// How it looks.
+    /// The event type.
     pub kind: EventKind,
-    /// The object, carrying `rv`.
+    /// The object, with its resourceVersion set to `rv`.
     pub object: Arc<Object>,
 }
 
-/// One event for all interests of a session that it concerns.
+/// One event, sent once for all registrations on a session that it matches.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    /// The position.
+    /// The event's resourceVersion.
     pub rv: ResourceVersion,
-    /// The object as those see it for whom it was added or modified.
+    /// The object for registrations that see `ADDED` or `MODIFIED`.
     pub present: Option<Arc<Object>>,
-    /// The object as those see it for whom it was deleted.
+    /// The object for registrations that see `DELETED`.
     pub gone: Option<Arc<Object>>,
-    /// Whom it concerns, and how it looks to them.
+    /// The matching registrations, each with the event type that it sees.
     pub tags: Vec<(OpenId, EventKind)>,
 }
 
-/// Names one registration of an interest on one session; never used twice there, not even for the same interest.
+/// Identifies a registration on a session. An ID is never reused on that session, even for the same interest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct OpenId(pub u64);
 
-/// How many events a node may send for a registration before it must stop.
+/// The flow-control window of a registration: the number of events that the node may still send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Credit(pub u32);
 
-/// The registration of an interest.
+/// A request to register an interest on a shard node.
 #[derive(Clone, Debug)]
 pub struct Open {
-    /// The new name.
+    /// A new registration ID.
     pub id: OpenId,
-    /// What to match.
+    /// The objects to select.
     pub interest: Arc<Interest>,
-    /// The slots meant; the node must hold all of them.
+    /// The slots to watch. The node must hold all of them.
     pub slots: SlotSet,
-    /// How many events may be sent.
+    /// The initial flow-control window.
     pub credit: Credit,
 }
 
-/// Numbers the changes of one name set, each one more than the last, from 1 on.
+/// The sequence number of an update to a name set, consecutive from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NamesEdit(NonZeroU64);
 
-/// A change of a name set.
+/// An update to a name set, which is a registration that selects objects by key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamesChange {
     /// The registration.
     pub id: OpenId,
-    /// Which change.
+    /// The update's sequence number.
     pub edit: NamesEdit,
-    /// Wanted from now on.
+    /// Keys to start watching.
     pub added: Vec<ObjectKey>,
-    /// No longer wanted; none is in both.
+    /// Keys to stop watching. Disjoint from `added`.
     pub removed: Vec<ObjectKey>,
 }
 
-/// From a proxy to a shard node, in order.
+/// A message from a proxy to a shard node. Messages are delivered in order.
 #[derive(Clone, Debug)]
 pub enum ToNode {
-    /// Register.
+    /// Registers an interest.
     Open(Open),
-    /// Register a name set: of the interest only these objects are wanted.
+    /// Registers a name set: the interest, restricted to these keys.
     OpenNames(Open, Vec<ObjectKey>),
-    /// A name set is for other objects from now on; answered by [`FromNode::Named`], ignored for an id that is gone.
+    /// Updates a name set. Acknowledged by [`FromNode::Named`]; ignored if the registration has ended.
     Names(NamesChange),
-    /// The proxy no longer wants it.
+    /// Cancels a registration.
     Close(OpenId),
-    /// More events may be sent; ignored for an id that is gone.
+    /// Grants more credit. Ignored if the registration has ended.
     Credit(OpenId, Credit),
 }
 
-/// From a shard node to a proxy, in order.
+/// A message from a shard node to a proxy. Messages are delivered in order.
 #[derive(Clone, Debug)]
 pub enum FromNode {
-    /// All events of the registered interests since the last one said; its end is the node's frontier of the mirror.
+    /// All events for the registered interests since the previous statement. It ends at the node's frontier
+    /// for the mirror.
     Said(Statement<Delivery>),
-    /// Registered; events after `at` come from now on.
+    /// Acknowledges a registration. Events after `at` follow.
     Live {
         /// The registration.
         id: OpenId,
-        /// The node's frontier in the step of registration.
+        /// The node's frontier at the moment of registration.
         at: ResourceVersion,
     },
-    /// A name set was changed; events after `at` come from now on for what was added.
+    /// Acknowledges a name set update. Events after `at` follow for the added keys.
     Named {
         /// The registration.
         id: OpenId,
-        /// Which change.
+        /// The update's sequence number.
         edit: NamesEdit,
-        /// The node's frontier in that step.
+        /// The node's frontier at the moment of the update.
         at: ResourceVersion,
     },
-    /// The node doesn't hold all the slots.
+    /// Rejects a registration because the node does not hold all of its slots.
     NotMine(OpenId),
-    /// The credit ran out: registration ended; everything up to `at` was said.
+    /// Ends a registration that ran out of credit. All events up to `at` were sent.
     Left {
         /// The registration.
         id: OpenId,
-        /// The last event or frontier said to it.
+        /// The resourceVersion of the last event or frontier sent to the registration.
         at: ResourceVersion,
     },
-    /// A new store was installed past what the registration had: registration ended.
+    /// Ends a registration because a relist replaced the store with one that starts past its position.
     TooOld(OpenId),
-    /// Upstream's history went back: all registrations of the mirror ended, nothing up to `highest` may be resumed.
+    /// Ends all registrations of the mirror because upstream was restored. Watches must not resume from a
+    /// resourceVersion up to `highest`.
     Restored {
-        /// The highest frontier that was ever stated.
+        /// The highest frontier ever reported.
         highest: ResourceVersion,
-        /// The history that began.
+        /// The new history.
         history: History,
     },
-    /// What follows is of this history: said first, and when a node that holds nothing learns of another one.
+    /// Announces the history of the following messages. Sent first, and again when an empty node learns of a
+    /// new history.
     History(History),
 }
 
@@ -225,7 +229,7 @@ impl Event for Delivery {
 // === impl Delivery ===
 
 impl Delivery {
-    /// The event as the registration sees it, if it concerns it.
+    /// The event for a registration tagged with `kind`, or `None` if the delivery lacks that object.
     pub fn for_tag(&self, kind: EventKind) -> Option<InterestEvent> {
         let object = match kind {
             EventKind::Added | EventKind::Modified => self.present.clone(),
@@ -238,20 +242,20 @@ impl Delivery {
 // === impl NamesEdit ===
 
 impl NamesEdit {
-    /// The first change of a set.
+    /// The first update of a name set.
     pub const FIRST: Self = Self(NonZeroU64::MIN);
 
-    /// The change with this number; `None` for 0.
+    /// Wraps a sequence number. Returns `None` for 0.
     pub fn new(number: u64) -> Option<Self> {
         NonZeroU64::new(number).map(Self)
     }
 
-    /// The number.
+    /// The sequence number.
     pub fn get(self) -> u64 {
         self.0.get()
     }
 
-    /// The change after this one.
+    /// The next sequence number.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))
@@ -261,7 +265,7 @@ impl NamesEdit {
 // === impl FeedMessage ===
 
 impl FeedMessage {
-    /// The same for a receiver of `slots`: intervals stay, foreign events and objects go.
+    /// A copy without the events and objects outside `slots`. A statement keeps its interval.
     #[must_use]
     pub fn narrowed(&self, slots: &SlotSet) -> Self {
         let mine = |object: &Object| slots.contains(object.slot());
@@ -278,7 +282,7 @@ impl FeedMessage {
         }
     }
 
-    /// The source, where the message has one.
+    /// The upstream connection that a statement came from. `None` for other messages.
     pub fn source(&self) -> Option<SourceId> {
         match self {
             Self::Statement(statement) => Some(statement.source()),

@@ -1,5 +1,5 @@
-//! A mirror: one upstream collection in one encoding. What a feed learns about it before it reads, and what answers made
-//! from it need besides the objects.
+//! Describes a mirror, which is the cache of one upstream collection in one encoding: its discovery
+//! information, and the data other than objects that responses need.
 
 mod bookmark;
 mod id;
@@ -12,61 +12,62 @@ pub use id::{Extent, Format, MirrorEncoding, MirrorId};
 use crate::accept::Family;
 use crate::object::ObjectSchema;
 
-/// The `apiVersion` of metadata that stands alone.
+/// The `apiVersion` of `PartialObjectMetadata`.
 const META_API_VERSION: &str = "meta.k8s.io/v1";
 
-/// What is known of a collection before it is read.
+/// The description of a collection, known before it is first listed.
 #[derive(Clone, Debug)]
 pub struct MirrorSpec {
-    /// Which one.
+    /// The resource and encoding.
     pub id: MirrorId,
     /// The kind of its objects.
     pub kind: Arc<str>,
-    /// Whether objects live in namespaces.
+    /// Whether the resource is namespaced.
     pub is_namespaced: bool,
-    /// Who writes its JSON.
+    /// The JSON style that upstream uses for the resource.
     pub form: JsonForm,
-    /// What is read out of every object.
+    /// The fields to extract from each object.
     pub schema: Arc<ObjectSchema>,
 }
 
-/// The two ways in which upstream writes JSON.
+/// The two styles in which kube-apiserver serializes JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JsonForm {
-    /// Keys in the order of the type's fields; items of lists carry no kind.
+    /// Built-in resources: keys are in Go struct order, and list items have no `kind`.
     BuiltIn,
-    /// Keys in alphabetical order; every object carries its kind; lists always have `continue`.
+    /// Custom resources: keys are sorted, every object has a `kind`, and lists always have `continue`.
     Custom,
 }
 
-/// What a feed learns while it reads, and answers repeat.
+/// Details that a feed learns from upstream's responses and that weir's responses repeat.
 #[derive(Clone, Debug)]
 pub struct MirrorFacts {
-    /// The kind of lists, from upstream's own list.
+    /// The `kind` of upstream's list.
     pub list_kind: Arc<str>,
-    /// `Warning` headers of upstream's list.
+    /// The `Warning` headers of upstream's list response.
     pub warnings: Vec<Arc<str>>,
-    /// Whether that list said more of itself than is known here, which no list from a mirror could repeat.
+    /// Whether upstream's list had top-level or metadata fields unknown to weir, which a list served from the
+    /// mirror would omit.
     pub lists_say_more: bool,
-    /// The bookmark.
+    /// The template for bookmark events.
     pub bookmark: BookmarkTemplate,
 }
 
-/// How JSON is laid out in lists and events of one mirror.
+/// The JSON layout of a mirror's lists and events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JsonLayout {
-    /// Keys in the order of the type's fields; items of lists carry no kind.
+    /// Keys are in Go struct order, and list items have no `kind`.
     Struct,
-    /// The same with a kind in every item, and no items as `null`.
+    /// Keys are in Go struct order, every item has a `kind`, and an empty list has `"items":null`.
     Metadata,
-    /// Keys in alphabetical order; every object carries its kind; lists always have `continue`.
+    /// Keys are sorted, every object has a `kind`, and lists always have `continue`.
     Alphabetical,
 }
 
 // === impl JsonForm ===
 
 impl JsonForm {
-    /// Who serves the resource.
+    /// Whether the resource is built in or custom.
     pub fn family(self) -> Family {
         match self {
             Self::BuiltIn => Family::BuiltIn,
@@ -78,7 +79,7 @@ impl JsonForm {
 // === impl MirrorSpec ===
 
 impl MirrorSpec {
-    /// The `apiVersion` of its objects and lists.
+    /// The `apiVersion` of the mirror's objects and lists.
     pub fn api_version(&self) -> String {
         match self.id.encoding.extent {
             Extent::Whole => self.id.resource.api_version(),
@@ -86,7 +87,7 @@ impl MirrorSpec {
         }
     }
 
-    /// How its JSON is laid out.
+    /// The JSON layout of the mirror's lists and events.
     pub fn layout(&self) -> JsonLayout {
         match (self.id.encoding.extent, self.form) {
             (Extent::Metadata, _) => JsonLayout::Metadata,
@@ -95,7 +96,8 @@ impl MirrorSpec {
         }
     }
 
-    /// Whether both describe the same collection: what was read as the one may be read on as the other.
+    /// Whether both specs describe the same collection, so that data read under one stays valid under the
+    /// other.
     pub fn is_same(&self, other: &Self) -> bool {
         let Self { id, kind, is_namespaced, form, schema } = self;
         let is_alike = *id == other.id && *kind == other.kind && *form == other.form;

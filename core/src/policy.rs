@@ -1,18 +1,17 @@
-//! Which resources may be mirrored. It says what weir is allowed to read, not what upstream serves: a resource that is allowed
-//! may turn out not to exist.
+//! The policy for which resources may be mirrored. An allowed resource does not necessarily exist upstream.
 
 use std::collections::BTreeSet;
 
 use crate::resource::{GroupResource, GroupVersionResource};
 
-/// Resources that are never mirrored unless they are named: their objects change all the time and nobody watches them,
-/// upstream keeps no cache of them, or nobody should hold them unasked.
+/// Resources that are mirrored only if configured explicitly, because they have high churn and few watchers,
+/// bypass kube-apiserver's watch cache, or are sensitive.
 const NEVER_UNASKED: [&str; 4] = ["events", "events.events.k8s.io", "leases.coordination.k8s.io", "secrets"];
 
-/// What is mirrored.
+/// Decides which resources may be mirrored.
 #[derive(Clone, Debug, Default)]
 pub struct MirrorPolicy {
-    /// Resources named in the configuration. If there are any, no others are mirrored.
+    /// The configured allowlist. If it is not empty, no other resources are mirrored.
     pub named: BTreeSet<GroupResource>,
 }
 
@@ -42,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn unasked_everything_but_the_exceptions_is_mirrored() {
+    fn default_policy_allows_all_but_excluded_resources() {
         let policy = MirrorPolicy::default();
         assert!(policy.allows(&pods()));
         for (group, resource) in
@@ -53,9 +52,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_named_is_mirrored_and_nothing_else() {
+    fn allowlist_allows_only_listed_resources() {
         let policy = MirrorPolicy { named: [GroupResource::parse("secrets")].into() };
-        assert!(policy.allows(&secrets()), "also an exception");
+        assert!(policy.allows(&secrets()), "the allowlist overrides the default exclusions");
         assert!(!policy.allows(&pods()));
     }
 }

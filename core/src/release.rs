@@ -1,8 +1,8 @@
-//! Which release of upstream wrote the bytes that are kept. Two releases write an object of a built-in kind differently at the
-//! same resourceVersion, since the newer one shows a default that the older one does not know.
+//! Tracks which kube-apiserver release serialized the cached objects.
 //!
-//! That versions differ says nothing about a kind: most are written alike. So what a release makes of a whole mirror is
-//! compared, as an [`Imprint`].
+//! Two releases can serialize a built-in object differently at the same resourceVersion, because the newer
+//! one adds a default. Most kinds are unaffected, so the version alone proves nothing. Instead, weir compares
+//! a digest of the whole mirror, an [`Imprint`].
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -12,53 +12,54 @@ use crate::object::Object;
 use crate::resource_version::ResourceVersion;
 use crate::slot::{Slot, SlotSet};
 
-/// A release of upstream: a number made of the text by which it names itself.
+/// Identifies a kube-apiserver release by a hash of its version string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Release(NonZeroU64);
 
-/// Who wrote the bytes that somebody holds.
+/// The release that serialized a node's cached objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Writer {
-    /// Whoever writes what is said next, as far as is known.
+    /// Not known. Assumed to be the release that serializes the next messages.
     #[default]
     Unknown,
-    /// This release.
+    /// A known release.
     Release(Release),
-    /// Not the one that was compared: a list has to take their place.
+    /// A release whose digest differed from the current one's. A relist must replace the objects.
     Others,
 }
 
-/// What the objects of a mirror come to at one revision, as one release writes them: a sum of digests for each slot, so that
-/// every shard can compare its own part.
+/// A digest of a mirror's objects at one resourceVersion, as one release serializes them. It has one sum per
+/// slot, so that each shard can compare its own part.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Imprint {
     at: ResourceVersion,
     sums: Box<[u64; Slot::COUNT]>,
 }
 
-/// From a feed to a shard node: the bytes that come next are those of this release.
+/// Tells a shard node which release serializes the objects that follow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// Which.
+    /// The release.
     pub release: Release,
-    /// What everything comes to that was said before. `None` for somebody who holds nothing that another release wrote.
+    /// The new release's digest of everything sent so far. `None` if the receiver holds no objects from
+    /// another release.
     pub imprint: Option<Imprint>,
 }
 
 // === impl Release ===
 
 impl Release {
-    /// The release that calls itself so.
+    /// The release with this version string.
     pub fn named(version: &str) -> Self {
         Self(NonZeroU64::new(fnv1a64(version.as_bytes())).unwrap_or(NonZeroU64::MIN))
     }
 
-    /// The release with this number; `None` for 0.
+    /// Wraps a number from [`Self::get`]. Returns `None` for 0.
     pub fn new(number: u64) -> Option<Self> {
         NonZeroU64::new(number).map(Self)
     }
 
-    /// Its number.
+    /// The hash of the version string.
     pub const fn get(self) -> u64 {
         self.0.get()
     }
@@ -67,7 +68,7 @@ impl Release {
 // === impl Writer ===
 
 impl Writer {
-    /// Whether both wrote alike, as far as is known.
+    /// Whether both are equal or either is unknown.
     pub fn is_like(self, other: Self) -> bool {
         self == other || [self, other].contains(&Self::Unknown)
     }
@@ -76,17 +77,17 @@ impl Writer {
 // === impl Imprint ===
 
 impl Imprint {
-    /// That of no objects.
+    /// The digest of an empty mirror at `at`.
     pub fn new(at: ResourceVersion) -> Self {
         Self::of_sums(at, Box::new([0; Slot::COUNT]))
     }
 
-    /// The one with these sums.
+    /// Builds a digest from its per-slot sums.
     pub const fn of_sums(at: ResourceVersion, sums: Box<[u64; Slot::COUNT]>) -> Self {
         Self { at, sums }
     }
 
-    /// The revision.
+    /// The resourceVersion that the digest describes.
     pub const fn at(&self) -> ResourceVersion {
         self.at
     }
@@ -96,13 +97,13 @@ impl Imprint {
         &self.sums
     }
 
-    /// Adds an object; their order does not matter.
+    /// Adds an object. The result does not depend on the order of calls.
     pub fn add(&mut self, object: &Object) {
         let sum = &mut self.sums[object.slot().index()];
         *sum = sum.wrapping_add(digest(object.bytes()));
     }
 
-    /// Whether both come to the same in these slots.
+    /// Whether both digests are equal in all of `slots`.
     pub fn is_same_in(&self, slots: &SlotSet, other: &Self) -> bool {
         let is_same = |slot: u8| self.sums[usize::from(slot)] == other.sums[usize::from(slot)];
         (0..=u8::MAX).all(|slot| !slots.contains(Slot::new(slot)) || is_same(slot))
@@ -116,8 +117,8 @@ impl fmt::Debug for Imprint {
     }
 }
 
-/// Eight bytes at a time, unlike FNV-1a: a whole mirror is read for an imprint. Each step can be undone, so objects that
-/// differ in one place have other digests.
+/// Hashes eight bytes per step, which is faster than FNV-1a on a whole mirror. Each step is invertible, so
+/// inputs that differ in a single word never collide.
 fn digest(bytes: &[u8]) -> u64 {
     const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
     let mix = |digest: u64, word: u64| {
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn an_imprint_is_the_same_in_any_order_and_differs_where_one_object_does() {
+    fn digest_ignores_order_and_differs_only_in_changed_slots() {
         let (a, b, other) = (object("a", ""), object("other", ""), object("other", r#""new":true"#));
         assert_ne!(a.slot(), b.slot());
         let (before, after) = (imprint(&[&a, &b]), imprint(&[&a, &other]));
@@ -158,11 +159,11 @@ mod tests {
             let slots = SlotSet::run(object.slot(), object.slot());
             assert_eq!(before.is_same_in(&slots, &after), object.key() == a.key());
         }
-        assert!(!before.is_same_in(&SlotSet::ALL, &imprint(&[&a])), "one is missing");
+        assert!(!before.is_same_in(&SlotSet::ALL, &imprint(&[&a])), "a missing object changes the digest");
     }
 
     #[test]
-    fn every_byte_counts() {
+    fn digest_depends_on_every_byte() {
         let bytes: Vec<u8> = (0..21).collect();
         for place in 0..bytes.len() {
             let mut other = bytes.clone();
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_is_known_by_its_name() {
+    fn release_is_identified_by_version_string() {
         let [older, newer] = ["v1.36.3", "v1.37.2"].map(Release::named);
         assert_ne!(older, newer);
         assert_eq!(Release::new(older.get()), Some(older));

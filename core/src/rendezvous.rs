@@ -1,19 +1,20 @@
-//! Who comes first for a mirror, by rendezvous hashing: every process puts the nodes it sees in the same order without
-//! asking anybody, and a node that leaves takes only its own place with it.
+//! Rendezvous hashing of nodes per mirror. Every process computes the same order without coordination, and
+//! removing a node does not reorder the others.
 //!
-//! The name of a node is hashed as text, so all processes must write an address alike. FNV alone will not do: the last
-//! bytes of its input hardly move the high bits, and mirrors of one group would all choose the same node.
+//! Node names are hashed as strings, so all processes must spell an address the same way. FNV alone is not
+//! enough: its last input bytes barely affect the high bits, so all mirrors of an API group would pick the
+//! same node.
 
 use std::hash::Hasher;
 
 use crate::mirror::MirrorId;
 use crate::resource::GroupVersionResource;
 
-/// Stands between the parts that are hashed; no name has it, being no UTF-8.
+/// Separates the hashed parts. This byte never occurs in UTF-8.
 const BOUNDARY: u8 = 0xff;
 
-/// The nodes in the order in which they come for `mirror`, the first one first. It depends on their names alone, never on
-/// the order in which they are given.
+/// Sorts nodes by preference for `mirror`, most preferred first. The result does not depend on the input
+/// order.
 pub fn order<'a>(nodes: impl IntoIterator<Item = &'a str>, mirror: &MirrorId) -> Vec<&'a str> {
     let mut scored: Vec<_> = nodes.into_iter().map(|node| (score(node, mirror), node)).collect();
     scored.sort_unstable_by(|(a_score, a), (b_score, b)| b_score.cmp(a_score).then_with(|| a.cmp(b)));
@@ -30,8 +31,7 @@ fn score(node: &str, mirror: &MirrorId) -> u64 {
     mix(hasher.finish())
 }
 
-/// Lets every bit of the hash move every bit of the result, one to one: xor with the own high half between two
-/// multiplications by odd constants, the last step of MurmurHash3.
+/// The 64-bit finalizer of MurmurHash3: a bijection in which every input bit affects every output bit.
 fn mix(mut hash: u64) -> u64 {
     hash ^= hash >> 33;
     hash = hash.wrapping_mul(0xff51_afd7_ed55_8ccd);

@@ -1,11 +1,12 @@
-//! Names of resources: the API's group, version and plural. The core group is the empty string.
+//! Resource identifiers: API group, version and plural name. The core group is the empty string.
 
 use std::fmt;
 use std::sync::Arc;
 
 use crate::accept::Family;
 
-/// The groups with a dot that kube-apiserver serves itself. Definitions make all others, or servers behind it.
+/// The dotted API groups built into kube-apiserver. Other dotted groups come from CRDs or aggregated API
+/// servers.
 const BUILT_IN_GROUPS: [&str; 18] = [
     "admissionregistration.k8s.io",
     "apiextensions.k8s.io",
@@ -30,20 +31,20 @@ const BUILT_IN_GROUPS: [&str; 18] = [
 /// A resource without its version, as users write it: `pods`, `deployments.apps`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct GroupResource {
-    /// The API group; empty for the core group.
+    /// The API group, or empty for the core group.
     pub group: Arc<str>,
-    /// The plural in lower case.
+    /// The lowercase plural name.
     pub resource: Arc<str>,
 }
 
-/// A resource at one version.
+/// A resource at one API version.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct GroupVersionResource {
-    /// The API group; empty for the core group.
+    /// The API group, or empty for the core group.
     pub group: Arc<str>,
     /// The version, for example `v1`.
     pub version: Arc<str>,
-    /// The plural in lower case.
+    /// The lowercase plural name.
     pub resource: Arc<str>,
 }
 
@@ -66,7 +67,7 @@ impl fmt::Display for GroupResource {
 // === impl GroupVersionResource ===
 
 impl GroupVersionResource {
-    /// The resource at this version.
+    /// Creates an identifier from its parts.
     pub fn new(group: &str, version: &str, resource: &str) -> Self {
         Self { group: group.into(), version: version.into(), resource: resource.into() }
     }
@@ -80,13 +81,13 @@ impl GroupVersionResource {
         }
     }
 
-    /// The same without its version.
+    /// The group and resource, without the version.
     pub fn group_resource(&self) -> GroupResource {
         GroupResource { group: self.group.clone(), resource: self.resource.clone() }
     }
 
-    /// Who serves it, as far as its group tells. A definition may add a resource to one of upstream's own groups; that it is
-    /// custom shows when it is described.
+    /// Guesses from the group whether the resource is built in. A CRD can add a resource to a built-in group,
+    /// which only discovery reveals.
     pub fn likely_family(&self) -> Family {
         if !self.group.contains('.') || BUILT_IN_GROUPS.contains(&&*self.group) {
             Family::BuiltIn
@@ -95,7 +96,7 @@ impl GroupVersionResource {
         }
     }
 
-    /// The path of the collection over all namespaces, for example `/apis/apps/v1/deployments`.
+    /// The collection's path across all namespaces, for example `/apis/apps/v1/deployments`.
     pub fn collection_path(&self) -> String {
         if self.group.is_empty() {
             format!("/api/{}/{}", self.version, self.resource)

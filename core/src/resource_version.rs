@@ -1,14 +1,14 @@
-//! A position in upstream's one log of changes. Two of them may be compared only within one history: after a restored
-//! backup the same number means something else.
+//! A position in upstream's change log. ResourceVersions are comparable only within one history: after etcd
+//! is restored from a backup, the same number can refer to a different change.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A resourceVersion: base-10, 64 bits, shared by all resources of one upstream.
+/// A resourceVersion: a 64-bit decimal number from a sequence that all resources of one upstream share.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ResourceVersion(u64);
 
-/// The text is not a base-10 unsigned 64-bit number.
+/// The text is not an unsigned 64-bit decimal number.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a resource version")]
 pub struct NotAResourceVersion;
@@ -16,27 +16,27 @@ pub struct NotAResourceVersion;
 // === impl ResourceVersion ===
 
 impl ResourceVersion {
-    /// Before everything; the API's "any state". No object carries it.
+    /// The lowest value, which means "any state" in the API. No object has it.
     pub const ZERO: Self = Self(0);
-    /// After everything that can be.
+    /// The highest possible value.
     pub const MAX: Self = Self(u64::MAX);
 
-    /// The version with this number.
+    /// Wraps a number.
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
 
-    /// The number, for encodings.
+    /// The numeric value.
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The next number; what a log whose last event is at `self` can carry next.
+    /// The lowest resourceVersion that an event after `self` can have. Saturates at the maximum.
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
 
-    /// Whether this is the API's "any state".
+    /// Whether this is 0, which means "any state" in the API.
     pub const fn is_zero(self) -> bool {
         self.0 == 0
     }
@@ -51,7 +51,7 @@ impl fmt::Display for ResourceVersion {
 impl FromStr for ResourceVersion {
     type Err = NotAResourceVersion;
 
-    /// Digits only: no sign, no space, no underscore.
+    /// Accepts only ASCII digits: no sign, space or underscore.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         if text.is_empty() || !text.bytes().all(|b| b.is_ascii_digit()) {
             return Err(NotAResourceVersion);

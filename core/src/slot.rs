@@ -1,22 +1,22 @@
-//! How weir cuts the hash space: 256 equal slots, of which a shard is a set. Slots are never split or joined, so a
-//! change of the number of shards only moves slots.
+//! Partitions the hash space into 256 equal slots. A shard is a set of slots. Slots are never split or
+//! merged, so changing the number of shards only reassigns them.
 
 use std::fmt;
 
 use crate::hash::fnv1a64;
 
-/// One of the 256 equal parts of the hash space: the top eight bits of a hash.
+/// One 256th of the hash space, identified by the top eight bits of a hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Slot(u8);
 
-/// A set of slots, as a bit for each.
+/// A set of slots, stored as a bitmap.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct SlotSet([u64; 4]);
 
 // === impl Slot ===
 
 impl Slot {
-    /// How many there are.
+    /// The number of slots.
     pub const COUNT: usize = 256;
 
     /// The slot with this number.
@@ -24,17 +24,17 @@ impl Slot {
         Self(number)
     }
 
-    /// The slot of a hash.
+    /// The slot that contains `hash`.
     pub const fn of(hash: u64) -> Self {
         Self((hash >> 56) as u8)
     }
 
-    /// Its place among all of them.
+    /// The slot's number, for use as an index.
     pub const fn index(self) -> usize {
         self.0 as usize
     }
 
-    /// The slot of a uid.
+    /// The slot of the object with this UID.
     pub fn of_uid(uid: &str) -> Self {
         Self::of(fnv1a64(uid.as_bytes()))
     }
@@ -43,14 +43,14 @@ impl Slot {
 // === impl SlotSet ===
 
 impl SlotSet {
-    /// No slot.
+    /// The empty set.
     pub const EMPTY: Self = Self([0; 4]);
-    /// The whole space.
+    /// The set of all slots.
     pub const ALL: Self = Self([u64::MAX; 4]);
-    /// How many bytes it takes as bits.
+    /// The size of the bitmap in bytes.
     pub const BYTES: usize = Slot::COUNT / 8;
 
-    /// From `first` to `last`, both inclusive; empty if `last` is below `first`.
+    /// The slots `first..=last`. Empty if `last` is less than `first`.
     pub fn run(first: Slot, last: Slot) -> Self {
         let mut set = Self::EMPTY;
         for number in first.0..=last.0 {
@@ -59,7 +59,7 @@ impl SlotSet {
         set
     }
 
-    /// The contiguous run of shard `index` of `count` equal shards; `count` is at most 256.
+    /// The contiguous slots of shard `index` out of `count` near-equal shards. `count` must be from 1 to 256.
     pub fn of_shard(index: usize, count: usize) -> Self {
         let bound = |i: usize| i * Slot::COUNT / count;
         let (first, end) = (bound(index), bound(index + 1));
@@ -69,7 +69,7 @@ impl SlotSet {
         }
     }
 
-    /// The set as bits: slot n is bit n % 8, 1 the lowest, of byte n / 8.
+    /// Encodes the set as a bitmap: slot `n` is bit `n % 8` of byte `n / 8`, least significant bit first.
     pub fn to_bits(&self) -> [u8; Self::BYTES] {
         let mut bits = [0; Self::BYTES];
         for (bytes, word) in bits.as_chunks_mut().0.iter_mut().zip(self.0) {
@@ -78,7 +78,7 @@ impl SlotSet {
         bits
     }
 
-    /// The set that [`Self::to_bits`] wrote.
+    /// Decodes the output of [`Self::to_bits`].
     pub fn from_bits(bits: &[u8; Self::BYTES]) -> Self {
         let words = bits.as_chunks().0;
         Self(std::array::from_fn(|i| u64::from_le_bytes(words[i])))
@@ -94,29 +94,29 @@ impl SlotSet {
         self.0[(slot.0 >> 6) as usize] & (1 << (slot.0 & 63)) != 0
     }
 
-    /// Whether every slot of `other` is in the set.
+    /// Whether this set is a superset of `other`.
     pub fn covers(&self, other: &Self) -> bool {
         self.0.iter().zip(other.0).all(|(mine, theirs)| theirs & !mine == 0)
     }
 
-    /// The slots in both.
+    /// The slots in both sets.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
         Self(std::array::from_fn(|i| self.0[i] & other.0[i]))
     }
 
-    /// The slots in either.
+    /// The slots in either set.
     #[must_use]
     pub fn union(&self, other: &Self) -> Self {
         Self(std::array::from_fn(|i| self.0[i] | other.0[i]))
     }
 
-    /// Whether no slot is in the set.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0 == [0; 4]
     }
 
-    /// How many slots are in the set.
+    /// The number of slots in the set.
     pub fn len(&self) -> usize {
         self.0.iter().map(|word| word.count_ones() as usize).sum()
     }
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shards_partition_the_space_whatever_their_number() {
+    fn shards_partition_the_slots_for_every_count() {
         for count in 1..=Slot::COUNT {
             let mut seen = SlotSet::EMPTY;
             for index in 0..count {
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn bits_stand_in_the_order_of_slots() {
+    fn bitmap_is_in_slot_order() {
         let mut set = SlotSet::EMPTY;
         for (slot, byte, bit) in [(0, 0, 1), (9, 1, 2), (70, 8, 64), (255, 31, 128)] {
             set.insert(Slot::new(slot));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn covers_means_every_slot() {
+    fn covers_means_superset() {
         let half = SlotSet::of_shard(0, 2);
         assert!(SlotSet::ALL.covers(&half) && !half.covers(&SlotSet::ALL) && half.covers(&SlotSet::EMPTY));
         assert_eq!(half.len(), 128);

@@ -1,21 +1,22 @@
-//! The one form in which log content travels: "these are all events of the range in (after, to]". Repeats, reordering,
-//! two senders and stale streams need no rule beyond [`Progress::take`].
+//! Statements, the only form in which events travel: "these are all events for these slots in `(after, to]`".
 //!
-//! A receiver that skipped this check and believed `to` would lose what lies before `after` without noticing.
+//! [`Progress::take`] alone handles duplicates, reordering, concurrent senders and stale streams. A receiver
+//! that skipped it and simply advanced to `to` would silently lose the events before `after`.
 
 use crate::resource_version::ResourceVersion;
 
-/// The upstream watch that vouches for a statement: a random number for each connection to an instance.
+/// Identifies the upstream watch that a statement came from. It is a random number per connection to a
+/// kube-apiserver instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SourceId(pub u64);
 
-/// Something that happened at one position of the log.
+/// An entry of the change log.
 pub trait Event {
-    /// Its position.
+    /// The entry's resourceVersion.
     fn rv(&self) -> ResourceVersion;
 }
 
-/// All events of one range in (after, to], in rising order.
+/// All events for a set of slots in `(after, to]`, in increasing order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Statement<E> {
     source: SourceId,
@@ -24,7 +25,7 @@ pub struct Statement<E> {
     events: Vec<E>,
 }
 
-/// A statement whose events do not rise strictly inside (after, to], or whose interval is reversed.
+/// An invalid statement: its interval is reversed, or its events are not strictly increasing within it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("statement ({after}, {to}] has an event at {at} out of order or out of its interval")]
 pub struct Malformed {
@@ -33,24 +34,25 @@ pub struct Malformed {
     at: ResourceVersion,
 }
 
-/// A statement begins after the receiver's position: nothing was changed; subscribe again from `position`.
+/// A statement starts after the receiver's position, so it was not applied. Resubscribe from `position`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("statement begins after {after}, receiver stands at {position}")]
 pub struct Gap {
-    /// Where the receiver stands.
+    /// The receiver's position.
     pub position: ResourceVersion,
-    /// Where the statement begins, exclusive.
+    /// The statement's exclusive start.
     pub after: ResourceVersion,
 }
 
-/// How far a receiver of statements has come. Nothing but [`Progress::take`] moves it.
+/// The resourceVersion up to which a receiver has all events. Only [`Progress::take`] advances it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Progress(ResourceVersion);
 
 // === impl Statement ===
 
 impl<E: Event> Statement<E> {
-    /// Checks order and interval; what came over a network passes through here.
+    /// Creates a statement, validating its interval and event order. Statements from the network go through
+    /// this.
     pub fn new(
         source: SourceId,
         after: ResourceVersion,
@@ -71,12 +73,12 @@ impl<E: Event> Statement<E> {
         Ok(Self { source, after, to, events })
     }
 
-    /// "Nothing of the range happened in (after, to]."
+    /// A statement that there were no events in `(after, to]`.
     pub fn nothing(source: SourceId, after: ResourceVersion, to: ResourceVersion) -> Self {
         Self { source, after, to: to.max(after), events: Vec::new() }
     }
 
-    /// Who vouches.
+    /// The upstream watch that the statement came from.
     pub fn source(&self) -> SourceId {
         self.source
     }
@@ -91,12 +93,12 @@ impl<E: Event> Statement<E> {
         self.to
     }
 
-    /// The events.
+    /// The events, in increasing order.
     pub fn events(&self) -> &[E] {
         &self.events
     }
 
-    /// The same interval with each event mapped, or left out where it is not of the receiver's range.
+    /// Maps and filters the events, keeping the interval. Use it to drop events outside a receiver's slots.
     pub fn filter_map<F: Event>(&self, map: impl FnMut(&E) -> Option<F>) -> Statement<F> {
         Statement {
             source: self.source,
@@ -110,18 +112,18 @@ impl<E: Event> Statement<E> {
 // === impl Progress ===
 
 impl Progress {
-    /// A receiver that has everything up to `at`: the list that it began with, or a copy.
+    /// A receiver that has everything up to `at`, from a list or from a copy of a replica.
     pub fn starting_at(at: ResourceVersion) -> Self {
         Self(at)
     }
 
-    /// How far it has come.
+    /// The current position.
     pub fn position(self) -> ResourceVersion {
         self.0
     }
 
-    /// Takes a statement: the events beyond the position, in order, after which the position is at least `to`; or a
-    /// gap, with nothing changed.
+    /// Applies a statement: returns its events after the current position and advances to at least `to`.
+    /// Returns [`Gap`] and changes nothing if the statement starts after the position.
     pub fn take<E: Event>(
         &mut self,
         statement: Statement<E>,
@@ -151,16 +153,16 @@ mod tests {
         ResourceVersion::new(n)
     }
 
-    /// What a truthful sender says of `log` about (after, to].
+    /// The correct statement about `log` for `(after, to]`.
     fn truth(log: &[u64], source: u64, after: u64, to: u64) -> Statement<u64> {
         let events = log.iter().copied().filter(|e| after < *e && *e <= to).collect();
         Statement::new(SourceId(source), rv(after), rv(to), events).unwrap()
     }
 
     proptest! {
-        /// Any mix of true statements, in any order, from any number of sources, leaves a prefix of the log.
+        /// Correct statements yield a prefix of the log, in any order and from any number of sources.
         #[test]
-        fn any_mix_leaves_a_prefix(
+        fn any_interleaving_yields_a_prefix_of_the_log(
             log in proptest::collection::btree_set(1u64..60, 0..30),
             start in 0u64..10,
             said in proptest::collection::vec((0u64..4, 0u64..60, 0u64..20), 0..60),
@@ -183,14 +185,14 @@ mod tests {
     }
 
     #[test]
-    fn f1_a_frontier_without_its_interval_is_refused() {
+    fn f1_statement_after_a_gap_is_rejected() {
         let mut shard = Progress::starting_at(rv(0));
-        assert!(shard.take(truth(&[1, 2], 1, 1, 2)).is_err(), "said from 1 on to a receiver at 0");
+        assert!(shard.take(truth(&[1, 2], 1, 1, 2)).is_err(), "(1, 2] leaves a gap for a receiver at 0");
         assert_eq!(shard.position(), rv(0));
     }
 
     #[test]
-    fn malformed_statements_are_refused() {
+    fn malformed_statements_are_rejected() {
         for (after, to, events) in
             [(0, 5, vec![3, 3]), (0, 5, vec![4, 3]), (3, 5, vec![3]), (0, 5, vec![6]), (5, 4, vec![])]
         {

@@ -1,38 +1,39 @@
-//! How much of the log a store keeps. One injected value bounds age, events and bytes together; whichever is reached
-//! first moves the floor.
+//! The window of history that a store retains. One configuration value bounds its age, events and bytes;
+//! whichever limit is reached first raises the floor.
 
 use std::time::Duration;
 
 use crate::resource_version::ResourceVersion;
 
-/// The bounds of a store's log.
+/// The retention limits of a store's event log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WindowBounds {
     /// Events older than this are dropped.
     pub max_age: Duration,
-    /// At most this many events are kept.
+    /// The maximum number of events.
     pub max_events: usize,
-    /// At most this part of the live bytes is kept as replaced versions, in percent.
+    /// The maximum size of superseded object versions, as a percentage of the size of the live objects.
     pub max_percent_of_live: usize,
-    /// Below this many bytes the percentage does not count: a small mirror keeps its history.
+    /// The percentage does not apply below this many bytes, so that a small mirror keeps its history.
     pub free_bytes: usize,
-    /// Events younger than this are kept whatever the other bounds say; it covers upstream's own promise.
+    /// Events younger than this are kept regardless of the other limits, to match kube-apiserver's retention.
     pub min_age: Duration,
 }
 
-/// What a store can answer: snapshots at `floor..=frontier`, logs from `floor..`.
+/// The resourceVersions that a store can serve: snapshots at `floor..=frontier`, and events after any of
+/// them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
-    /// The lowest position from which the log is complete.
+    /// The lowest resourceVersion from which the log is complete.
     pub floor: ResourceVersion,
-    /// The highest position up to which everything is here.
+    /// The highest resourceVersion up to which the store has all events.
     pub frontier: ResourceVersion,
 }
 
 // === impl WindowBounds ===
 
 impl WindowBounds {
-    /// The default for one of so many shards, which share the free bytes of their mirror.
+    /// The default limits for one of `shards` shards, which split `free_bytes` between them.
     pub fn of_one_in(shards: usize) -> Self {
         let whole = Self::default();
         Self { free_bytes: whole.free_bytes / shards.max(1), ..whole }
@@ -59,7 +60,7 @@ impl Window {
         self.floor <= at && at <= self.frontier
     }
 
-    /// The highest position that lies in all windows; `None` where there is none.
+    /// The highest resourceVersion that all windows contain, if any.
     pub fn highest_common(windows: impl IntoIterator<Item = Self>) -> Option<ResourceVersion> {
         let both = windows
             .into_iter()

@@ -1,5 +1,5 @@
-//! Questions about what a node holds, and why it may not answer. Each names the history that its revision is of: a number alone
-//! says nothing about a node that has gone over to another one.
+//! Read requests to a shard node, with their responses and errors. Each request names a history, because a
+//! resourceVersion is meaningless on a node that has moved to a different one.
 
 use std::sync::Arc;
 
@@ -10,86 +10,86 @@ use crate::protobuf::varint_len;
 use crate::resource_version::ResourceVersion;
 use crate::slot::SlotSet;
 
-/// Asks a node for the events of an interest in (after, to].
+/// Requests the events of an interest in `(after, to]`.
 #[derive(Clone, Debug)]
 pub struct LogRequest {
-    /// The history that the positions are of.
+    /// The history that `after` and `to` belong to.
     pub history: History,
-    /// What to match.
+    /// The objects to select.
     pub interest: Arc<Interest>,
-    /// The slots meant.
+    /// The slots to read.
     pub slots: SlotSet,
-    /// Exclusive start.
+    /// The exclusive start.
     pub after: ResourceVersion,
-    /// Inclusive end; the answer may stop earlier.
+    /// The inclusive end. The response may stop earlier.
     pub to: ResourceVersion,
 }
 
-/// Asks a node for a piece of the snapshot at one revision.
+/// Requests one chunk of the snapshot at a resourceVersion.
 #[derive(Clone, Debug)]
 pub struct SnapshotRequest {
-    /// The history that the revision is of.
+    /// The history that `at` belongs to.
     pub history: History,
-    /// What to match.
+    /// The objects to select.
     pub interest: Arc<Interest>,
-    /// The slots meant.
+    /// The slots to read.
     pub slots: SlotSet,
-    /// The revision.
+    /// The snapshot's resourceVersion.
     pub at: ResourceVersion,
-    /// The lowest key wanted; `None` from the beginning.
+    /// The start of the chunk, or `None` for the beginning.
     pub from: Option<SnapshotStart>,
-    /// At most so many objects in one answer.
+    /// The maximum number of objects in the response.
     pub max_objects: usize,
 }
 
-/// Where a piece of a snapshot begins.
+/// The lower key bound of a snapshot chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SnapshotStart {
-    /// At this text or behind it: a decoded continue token.
+    /// An inclusive bound, from a continue token.
     At(Arc<str>),
-    /// Behind this key: the next piece.
+    /// An exclusive bound, from the previous chunk.
     Behind(ObjectKey),
 }
 
-/// Asks a node how many objects of an interest existed at one revision.
+/// Requests the number of objects that matched an interest at a resourceVersion.
 #[derive(Clone, Debug)]
 pub struct CountRequest {
-    /// The history that the revision is of.
+    /// The history that `at` belongs to.
     pub history: History,
-    /// What is counted.
+    /// The objects to count.
     pub interest: Arc<Interest>,
-    /// The slots meant.
+    /// The slots to read.
     pub slots: SlotSet,
-    /// The revision.
+    /// The resourceVersion to count at.
     pub at: ResourceVersion,
-    /// The lowest key that counts; `None` from the beginning.
+    /// The lower key bound, or `None` to count from the beginning.
     pub from: Option<SnapshotStart>,
-    /// Counting may end once there are so many.
+    /// The node may stop counting at this number.
     pub at_most: usize,
 }
 
-/// How many objects there were.
+/// The response to a [`CountRequest`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counted {
-    /// So many.
+    /// The number of objects.
     pub objects: usize,
-    /// What they take as items of a list in protobuf, with their tags and lengths.
+    /// Their size in bytes as items of a protobuf list, including tags and lengths.
     pub list_bytes: u64,
 }
 
-/// A piece of a snapshot, in key order.
+/// A chunk of a snapshot.
 #[derive(Clone, Debug)]
 pub struct SnapshotChunk {
-    /// The objects.
+    /// The objects, in key order.
     pub objects: Vec<Arc<Object>>,
-    /// Behind which key to go on; `None` at the end.
+    /// The key after which the next chunk starts, or `None` if this is the last chunk.
     pub next: Option<ObjectKey>,
 }
 
 // === impl Counted ===
 
 impl Counted {
-    /// One more object.
+    /// Counts one object.
     pub fn add(&mut self, object: &Object) {
         self.objects += 1;
         self.list_bytes += list_item_bytes(object);
@@ -105,31 +105,31 @@ impl std::iter::Sum for Counted {
     }
 }
 
-/// What an object takes as an item of a list in protobuf: a tag, its length and its bytes.
+/// The size in bytes of an object as an item of a protobuf list: tag, length and content.
 pub fn list_item_bytes(object: &Object) -> u64 {
     let length = object.bytes().len() as u64;
     1 + varint_len(length) as u64 + length
 }
 
-/// Why a node doesn't answer a question about its log or its content.
+/// The reason a node cannot serve a log, snapshot or count request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unanswered {
-    /// The window has moved past what was asked.
+    /// The requested resourceVersion is below the node's window.
     #[error("too old: the log begins after {floor}")]
     TooOld {
         /// The node's floor.
         floor: ResourceVersion,
     },
-    /// The node hasn't come so far.
+    /// The node has not reached the requested resourceVersion.
     #[error("not reached: the log ends at {frontier}")]
     NotReached {
         /// The node's frontier.
         frontier: ResourceVersion,
     },
-    /// The node doesn't hold all the slots.
+    /// The node does not hold all requested slots.
     #[error("not mine")]
     NotMine,
-    /// The node holds nothing of this mirror yet, or what it holds is of another history.
+    /// The node has no data for this mirror yet, or its data belongs to another history.
     #[error("empty")]
     Empty,
 }

@@ -1,4 +1,4 @@
-//! Bookmarks of one kind.
+//! Builds the objects of bookmark events from a per-kind template.
 
 use std::sync::Arc;
 
@@ -9,17 +9,17 @@ use crate::object::message;
 use crate::protobuf::Message;
 use crate::resource_version::ResourceVersion;
 
-/// A bookmark's object as upstream writes it for this kind, cut where its resourceVersion stands. Kinds of upstream have their
-/// zero values in it, so it is kept and not composed.
+/// A kind's bookmark object as upstream serializes it, split at the resourceVersion. It is captured instead
+/// of generated because bookmarks of built-in kinds include the zero values of the kind's fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BookmarkTemplate {
-    /// Shared: every watch has a clone.
+    /// In an `Arc` because every watch clones the template.
     plain: Arc<Cut>,
     end: Arc<Cut>,
 }
 
-/// The bytes before and behind a resourceVersion. In protobuf the last byte of the head is its length, and lengths of what is
-/// around it stand in the head too.
+/// The bytes before and after a resourceVersion. In protobuf, `head` also contains the lengths of the
+/// enclosing messages and ends with the length of the resourceVersion.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Cut {
     head: Bytes,
@@ -28,7 +28,7 @@ struct Cut {
 
 /// The annotation on the bookmark that ends the initial events.
 const END_ANNOTATION: &str = "k8s.io/initial-events-end";
-/// The same in JSON.
+/// The annotation as a JSON map entry.
 const END_ENTRY: &str = r#""k8s.io/initial-events-end":"true""#;
 
 // === impl BookmarkTemplate ===
@@ -38,7 +38,8 @@ impl BookmarkTemplate {
         Self { plain: Arc::new(plain), end: Arc::new(end) }
     }
 
-    /// From the object of a bookmark that ended initial events. `None` when it isn't one.
+    /// Builds a template from the object of an initial-events-end bookmark. Returns `None` for any other
+    /// object.
     pub fn of_end_bookmark(object: &[u8], format: Format) -> Option<Self> {
         match format {
             Format::Json => {
@@ -53,13 +54,13 @@ impl BookmarkTemplate {
         }
     }
 
-    /// From the pieces of [`Self::plain_pieces`] and [`Self::end_pieces`].
+    /// Rebuilds a template from [`Self::plain_pieces`] and [`Self::end_pieces`].
     pub fn from_pieces(plain: (Bytes, Bytes), end: (Bytes, Bytes)) -> Self {
         let cut = |(head, tail)| Cut { head, tail };
         Self::new(cut(plain), cut(end))
     }
 
-    /// A bookmark of nothing but metadata, for an upstream that never sent one; every client takes it.
+    /// Generates a metadata-only template, for when upstream has sent no bookmark. All clients accept it.
     pub fn composed(spec: &MirrorSpec) -> Self {
         match spec.id.encoding.format {
             Format::Json => Self::composed_json(spec),
@@ -70,7 +71,7 @@ impl BookmarkTemplate {
                 let end = plain.clone().nested(12, &mark);
                 let [plain, end] =
                     [plain, end].map(|metadata| Message::default().nested(1, &metadata).into_bytes());
-                // Both have metadata.
+                // Cannot fail: both objects have metadata.
                 let cut = |object: &[u8]| Cut::at_digits(object).unwrap_or_default();
                 Self::new(cut(&plain), cut(&end))
             }
@@ -98,22 +99,22 @@ impl BookmarkTemplate {
         Self::new(plain, end)
     }
 
-    /// The object of an ordinary bookmark at this revision.
+    /// The object of a regular bookmark at `at`.
     pub fn plain(&self, at: ResourceVersion) -> Vec<u8> {
         self.plain.around(at)
     }
 
-    /// The object of the bookmark that ends the initial events.
+    /// The object of the initial-events-end bookmark at `at`.
     pub fn end(&self, at: ResourceVersion) -> Vec<u8> {
         self.end.around(at)
     }
 
-    /// What stands before and behind the resourceVersion of an ordinary bookmark.
+    /// The bytes before and after the resourceVersion of a regular bookmark.
     pub fn plain_pieces(&self) -> (Bytes, Bytes) {
         (self.plain.head.clone(), self.plain.tail.clone())
     }
 
-    /// The same for the bookmark that ends the initial events.
+    /// The bytes before and after the resourceVersion of the initial-events-end bookmark.
     pub fn end_pieces(&self) -> (Bytes, Bytes) {
         (self.end.head.clone(), self.end.tail.clone())
     }
@@ -133,7 +134,7 @@ impl Cut {
         Some(Self::new(object[..start].to_owned(), object[start + digits..].to_owned()))
     }
 
-    /// The same in protobuf.
+    /// Splits a protobuf object at its resourceVersion.
     fn at_digits(object: &[u8]) -> Option<Self> {
         let one = message::with_resource_version(object, "0")?;
         let (start, end) = (one.digits.start as usize, one.digits.end as usize);
@@ -148,13 +149,13 @@ impl Cut {
             return [head, digits.as_bytes(), tail].concat();
         }
         let one = [head, &b"0"[..], tail].concat();
-        // It was cut out of an object with metadata.
+        // Cannot fail: the template came from an object with metadata.
         message::with_resource_version(&one, &digits).unwrap_or_default().bytes
     }
 }
 
-/// The same bookmark without its end mark. Upstream writes compact JSON, and a bookmark holds no text of a user, so its
-/// pieces can be told by their text.
+/// Removes the initial-events-end annotation from a JSON bookmark. A text search is safe because upstream
+/// writes compact JSON and a bookmark contains no user data.
 fn without_end_mark(object: &str) -> Option<String> {
     let at = object.find(END_ENTRY)?;
     let (head, tail) = (&object[..at], &object[at + END_ENTRY.len()..]);
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_is_taken_out_and_nothing_else() {
+    fn regular_bookmark_drops_only_the_end_annotation() {
         let pod = r#"{"kind":"Pod","apiVersion":"v1","metadata":{"resourceVersion":"5","annotations":{"k8s.io/initial-events-end":"true"}},"spec":{"containers":null},"status":{}}"#;
         assert_eq!(
             plain(pod),
@@ -210,9 +211,9 @@ mod tests {
         assert_eq!(none, None);
     }
 
-    /// A config map's, with every field of metadata that upstream writes.
+    /// Uses a ConfigMap bookmark with every metadata field that kube-apiserver writes.
     #[test]
-    fn in_protobuf_lengths_follow_the_revision() {
+    fn protobuf_lengths_follow_the_resource_version() {
         let object = |version: &str, has_mark: bool| {
             let empty = |metadata: Message, field| metadata.text(field, "");
             let metadata = (1..=5).fold(Message::default(), empty).text(6, version).number(7, 0).text(8, "");
@@ -232,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_composed_one_is_like_upstreams() {
+    fn generated_template_round_trips() {
         let spec = |encoding| MirrorSpec {
             id: GroupVersionResource::new("", "v1", "configmaps").mirrored_as(encoding),
             kind: "ConfigMap".into(),

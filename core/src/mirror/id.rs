@@ -1,32 +1,32 @@
-//! What tells mirrors apart.
+//! The identity of a mirror: its resource and encoding.
 
 use std::fmt;
 
 use crate::resource::{GroupResource, GroupVersionResource};
 
-/// The parameters of a media type that ask for metadata only.
+/// The group and version parameters of a media type that requests metadata only.
 const OF_META: &str = "g=meta.k8s.io;v=v1";
 
-/// Which mirror: one upstream collection in one encoding. Mirrors of one resource share its resourceVersions and nothing
-/// else.
+/// Identifies a mirror: one upstream collection in one encoding. Mirrors of the same resource share only its
+/// resourceVersions.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MirrorId {
     /// The collection.
     pub resource: GroupVersionResource,
-    /// The encoding of its bytes.
+    /// The encoding of the stored objects.
     pub encoding: MirrorEncoding,
 }
 
-/// In which of upstream's encodings a mirror keeps objects. Nothing is transcoded: clients get the bytes that upstream made.
+/// The encoding in which a mirror stores objects. weir never transcodes: clients receive upstream's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MirrorEncoding {
-    /// How they are written.
+    /// JSON or protobuf.
     pub format: Format,
-    /// How much of them.
+    /// Full objects or metadata only.
     pub extent: Extent,
 }
 
-/// How a mirror's objects are written.
+/// The serialization format of a mirror's objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Format {
     /// `application/json`.
@@ -35,19 +35,19 @@ pub enum Format {
     Protobuf,
 }
 
-/// How much of its objects a mirror has.
+/// Whether a mirror stores full objects or only their metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Extent {
-    /// All of it. Custom resources have no such protobuf.
+    /// Full objects. Not available in protobuf for custom resources.
     Whole,
-    /// As `PartialObjectMetadata`.
+    /// `PartialObjectMetadata`.
     Metadata,
 }
 
 // === impl MirrorId ===
 
 impl MirrorId {
-    /// The mirror of this collection in JSON.
+    /// The mirror of full objects in JSON for this resource.
     pub fn json(group: &str, version: &str, resource: &str) -> Self {
         GroupVersionResource::new(group, version, resource).mirrored_as(MirrorEncoding::JSON)
     }
@@ -71,16 +71,16 @@ impl fmt::Display for MirrorId {
 // === impl MirrorEncoding ===
 
 impl MirrorEncoding {
-    /// Whole objects in JSON.
+    /// Full objects in JSON.
     pub const JSON: Self = Self { format: Format::Json, extent: Extent::Whole };
-    /// Whole objects in protobuf.
+    /// Full objects in protobuf.
     pub const PROTOBUF: Self = Self { format: Format::Protobuf, extent: Extent::Whole };
     /// Metadata in JSON.
     pub const JSON_METADATA: Self = Self { format: Format::Json, extent: Extent::Metadata };
     /// Metadata in protobuf.
     pub const PROTOBUF_METADATA: Self = Self { format: Format::Protobuf, extent: Extent::Metadata };
 
-    /// A name for logs and hashes; the usual encoding has none.
+    /// The encoding's name in logs and hashes. `None` for the default, full objects in JSON.
     pub fn name(self) -> Option<&'static str> {
         match self {
             Self { format: Format::Json, extent: Extent::Whole } => None,
@@ -90,7 +90,7 @@ impl MirrorEncoding {
         }
     }
 
-    /// What a request for a list accepts.
+    /// The `Accept` header of an upstream list request.
     pub fn accept_list(self) -> String {
         match self.extent {
             Extent::Whole => self.format.media_type().to_owned(),
@@ -100,7 +100,7 @@ impl MirrorEncoding {
         }
     }
 
-    /// What a request for a watch accepts.
+    /// The `Accept` header of an upstream watch request.
     pub fn accept_watch(self) -> String {
         match self.extent {
             Extent::Whole => self.format.stream_media_type().to_owned(),
@@ -112,7 +112,7 @@ impl MirrorEncoding {
 // === impl Format ===
 
 impl Format {
-    /// The type of lists and objects.
+    /// The media type of lists and single objects.
     pub fn media_type(self) -> &'static str {
         match self {
             Self::Json => "application/json",
@@ -120,7 +120,7 @@ impl Format {
         }
     }
 
-    /// The type of watches.
+    /// The media type of watch streams.
     pub fn stream_media_type(self) -> &'static str {
         match self {
             Self::Json => "application/json",
@@ -132,7 +132,7 @@ impl Format {
 // === impl GroupVersionResource ===
 
 impl GroupVersionResource {
-    /// Its mirror in an encoding.
+    /// The ID of this resource's mirror in `encoding`.
     pub fn mirrored_as(self, encoding: MirrorEncoding) -> MirrorId {
         MirrorId { resource: self, encoding }
     }

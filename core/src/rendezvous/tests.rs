@@ -1,5 +1,5 @@
-//! The order of nodes: that it is even, that it is stable, and that it never changes. The fixed orders were computed by
-//! another program.
+//! Tests that the rendezvous order is balanced, stable under node removal, and fixed across versions. The
+//! expected orders were computed by a separate implementation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,12 +7,12 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Addresses as a cluster gives them: alike but for a digit or two.
+/// Generates typical pod addresses, which differ in only a digit or two.
 fn nodes(count: usize) -> Vec<String> {
     (0..count).map(|i| format!("10.244.{}.{}:7443", i % 3, i + 2)).collect()
 }
 
-/// As many mirrors, whose names differ in a few bytes, at the end and in the middle.
+/// Generates mirrors whose names differ in a few bytes, in the middle and at the end.
 fn mirrors(count: usize) -> impl Iterator<Item = MirrorId> {
     (0..count).map(|i| MirrorId::json(["", "apps"][i % 2], "v1", &format!("things{i}")))
 }
@@ -26,22 +26,23 @@ fn firsts(nodes: &[String], mirrors: usize) -> BTreeMap<String, usize> {
     firsts
 }
 
-/// With 4,000 mirrors and even odds a node's share has a standard deviation of at most 40; five of it are allowed.
+/// The standard deviation of a node's count is below the square root of its mean. The test allows five times
+/// that root.
 #[test]
-fn nodes_come_first_equally_often() {
+fn first_choices_are_evenly_distributed() {
     for count in [2, 3, 4, 8, 16] {
         let firsts = firsts(&nodes(count), 4_000);
         assert_eq!(firsts.len(), count);
         let even = 4_000 / count;
         let allowed = 5 * even.isqrt() + 1;
         for (node, first) in firsts {
-            assert!(first.abs_diff(even) <= allowed, "{node} of {count} is first of {first}");
+            assert!(first.abs_diff(even) <= allowed, "{node} of {count} is first for {first} mirrors");
         }
     }
 }
 
 #[test]
-fn who_follows_one_that_leaves_is_spread_too() {
+fn second_choices_are_evenly_distributed() {
     let all = nodes(8);
     let mut seconds: BTreeMap<_, usize> = BTreeMap::new();
     let mut orphans = 0;
@@ -58,9 +59,9 @@ fn who_follows_one_that_leaves_is_spread_too() {
     }
 }
 
-/// What the mix is for: the scores of a node for the mirrors that it has fill the range evenly.
+/// Checks the effect of `mix`: one node's scores across mirrors cover the range evenly.
 #[test]
-fn scores_fill_the_range() {
+fn scores_are_uniform() {
     let mut slots = [0_usize; 256];
     for mirror in mirrors(64 * 256) {
         slots[usize::try_from(score("10.244.0.2:7443", &mirror) >> 56).unwrap()] += 1;
@@ -69,7 +70,7 @@ fn scores_fill_the_range() {
 }
 
 #[test]
-fn every_part_of_a_mirror_counts() {
+fn score_depends_on_group_version_and_resource() {
     let mirrors = [
         ("", "v1", "pods"),
         ("v1", "", "pods"),
@@ -82,9 +83,9 @@ fn every_part_of_a_mirror_counts() {
     assert_eq!(BTreeSet::from(scores).len(), mirrors.len());
 }
 
-/// Processes of different versions must agree, so the order may never change.
+/// Processes of different versions must agree, so the order must never change.
 #[test]
-fn the_order_is_fixed_for_good() {
+fn order_matches_fixed_vectors() {
     let nodes = nodes(5);
     let of = |mirror: &MirrorId| {
         let order = order(nodes.iter().map(String::as_str), mirror);
@@ -97,7 +98,7 @@ fn the_order_is_fixed_for_good() {
 
 proptest! {
     #[test]
-    fn the_order_of_the_input_does_not_count(
+    fn order_is_independent_of_input_order(
         mut nodes in prop::collection::vec("[a-z0-9.:]{0,12}", 0..12),
         mirror in "[a-z]{1,8}",
         turns in any::<u64>(),
@@ -105,13 +106,13 @@ proptest! {
         let mirror = MirrorId::json("", "v1", &mirror);
         let before: Vec<String> =
             order(nodes.iter().map(String::as_str), &mirror).into_iter().map(str::to_owned).collect();
-        // A permutation of its own: sorted by a hash of name and seed.
+        // Shuffle by sorting on a seeded hash of the name.
         nodes.sort_by_key(|node| mix(crate::fnv1a64(node.as_bytes()) ^ turns));
         prop_assert_eq!(before, order(nodes.iter().map(String::as_str), &mirror));
     }
 
     #[test]
-    fn who_leaves_takes_only_its_own_place(
+    fn removing_a_node_keeps_the_order_of_the_rest(
         nodes in prop::collection::btree_set("[a-z0-9.:]{0,12}", 1..12),
         mirror in "[a-z]{1,8}",
         leaving in any::<prop::sample::Index>(),
