@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Runs all targets, or those that are named, each for WEIR_FUZZ_SECONDS. What libFuzzer goes by is a pass of LLVM that every rustc has, so this
-# needs no nightly; where there is one, `cargo +nightly fuzz run TARGET` takes the same targets, with its sanitizers.
-# What a target fails on stands in fuzz/artifacts: mended, it belongs into fuzz/seeds, which the tests read.
+# Runs the named fuzz targets, or all of them, for WEIR_FUZZ_SECONDS each (default 60).
+# libFuzzer's coverage instrumentation is an LLVM pass in every rustc, so this works on stable. With nightly,
+# `cargo +nightly fuzz run TARGET` runs the same targets with sanitizers.
+# Failing inputs go to fuzz/artifacts. After the fix, move the input to fuzz/seeds, which the tests run.
 set -euo pipefail
 cd "$(dirname "$0")"
 seconds=${WEIR_FUZZ_SECONDS:-60}
 host=$(rustc -vV | sed -n 's/^host: //p')
 export RUSTFLAGS="-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters \
 -Cllvm-args=-sanitizer-coverage-pc-table -Cllvm-args=-sanitizer-coverage-trace-compares"
-# With a target named, the flags are not for what the build itself runs.
+# With an explicit --target, RUSTFLAGS does not apply to build scripts and procedural macros.
 cargo build --quiet --release --target "$host"
 targets=("$@")
 [ $# -gt 0 ] || mapfile -t targets < <(cd targets && ls | sed 's/\.rs$//')

@@ -1,10 +1,10 @@
-//! The inputs that are kept for the checks of whatever reads what strangers send, a folder for each. Tests of the crates read them in
-//! every run, so what was found once stays found.
+//! Runs a fuzz check on its saved seeds in `fuzz/seeds`. The crates' regular tests call this, so every saved
+//! input is a regression test.
 
 use std::fs;
 use std::path::Path;
 
-/// Checks those of a folder.
+/// Runs `check` on every file in `fuzz/seeds/<folder>`.
 pub(crate) fn check(folder: &str, check: impl Fn(&[u8])) {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/seeds").join(folder);
     let mut count = 0;

@@ -1,4 +1,4 @@
-//! Continue tokens, and what is inside of them.
+//! Fuzzes continue tokens and the JSON inside them.
 
 #![no_main]
 

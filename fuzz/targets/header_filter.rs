@@ -1,4 +1,4 @@
-//! The headers of a request on its way to upstream.
+//! Fuzzes the filtering of request headers that are forwarded upstream.
 
 #![no_main]
 

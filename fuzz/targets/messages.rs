@@ -1,4 +1,4 @@
-//! Messages of a peer that is none of weir's processes.
+//! Fuzzes the decoding of gRPC messages from an untrusted peer.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! What upstream sends in protobuf.
+//! Fuzzes the parsing of protobuf objects, lists and watch events.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! The first line of a request: who is asked for what.
+//! Fuzzes the parsing of a request's method, path and query.
 
 #![no_main]
 

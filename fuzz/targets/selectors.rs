@@ -1,4 +1,4 @@
-//! Selectors by labels and by fields.
+//! Fuzzes the label and field selector parsers.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Shard selectors.
+//! Fuzzes the shard selector parser.
 
 #![no_main]
 

@@ -1,6 +1,7 @@
-//! Input that nobody meant, for whatever reads what strangers send: it is refused or taken, nothing panics, and what is taken can be
-//! said again. The checks are functions of bytes, as a fuzzer calls them; here they get the inputs that are kept in `fuzz/seeds`, and
-//! some at random that reach deeper than any bytes.
+//! Tests the parsers of untrusted input: they must not panic, and accepted input must round-trip.
+//!
+//! Each check takes a byte slice, so that the fuzz targets can share it. Here the checks run on the seeds in
+//! `fuzz/seeds` and on structured random input, which reaches deeper than random bytes.
 
 #[cfg(test)]
 mod continue_token;

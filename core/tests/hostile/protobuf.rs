@@ -1,4 +1,4 @@
-//! What upstream sends in protobuf: objects, lists of them, and events of a watch.
+//! Fuzz check for protobuf from upstream: objects, lists and watch events.
 
 use std::sync::LazyLock;
 
@@ -14,7 +14,7 @@ static PODS: LazyLock<ObjectSchema> = LazyLock::new(|| {
     ObjectSchema::of(pods, MirrorEncoding::PROTOBUF).expect("pods have protobuf")
 });
 
-/// The input is taken for each of them.
+/// Parses `input` as an object, a bookmark, a watch event and a list.
 pub(crate) fn check(input: &[u8]) {
     object(input);
     let _ = BookmarkTemplate::of_end_bookmark(input, Format::Protobuf);
@@ -24,21 +24,21 @@ pub(crate) fn check(input: &[u8]) {
     list(input);
 }
 
-/// An object that is read can be written at another revision.
+/// An accepted object must still parse after its resourceVersion is replaced.
 fn object(bytes: &[u8]) {
     let Ok(object) = Object::parse(bytes, &PODS) else { return };
     for version in [7, u64::MAX].map(ResourceVersion::new) {
         let written = object.with_rv(version);
-        let again = Object::parse(written.bytes(), &PODS).expect("what was written can be read");
+        let again = Object::parse(written.bytes(), &PODS).expect("the rewritten object parses");
         assert_eq!((again.rv(), again.key(), again.uid()), (version, object.key(), object.uid()));
     }
 }
 
-/// A list is the same however it arrives.
+/// A list must parse the same however it is chunked.
 fn list(body: &[u8]) {
     let whole = read(body, body.len().max(1));
     for size in [1, 7] {
-        assert_eq!(read(body, size), whole, "{size} bytes at once");
+        assert_eq!(read(body, size), whole, "chunks of {size} bytes");
     }
 }
 

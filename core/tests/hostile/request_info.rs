@@ -1,9 +1,10 @@
-//! Who is asked for what, in the first line of a request.
+//! Fuzz check for request parsing.
 
 use weir_core::query::Query;
 use weir_core::request_info::{RequestInfo, Shape};
 
-/// `METHOD TARGET`. A shape that is served says all that its path says: written out again, the request is judged the same.
+/// Parses `input` as `METHOD TARGET`. If a mirror may serve it, the path rebuilt from its `Shape` must parse
+/// to the same attributes.
 pub(crate) fn check(input: &[u8]) {
     let Ok(line) = std::str::from_utf8(input) else { return };
     let (method, target) = line.split_once(' ').unwrap_or(("GET", line));
@@ -12,12 +13,12 @@ pub(crate) fn check(input: &[u8]) {
     let Ok(info) = RequestInfo::parse(method, path, &query) else { return };
     let Some(canonical) = canonical(&info) else { return };
     let is_clean = canonical[1..].split('/').all(|segment| !["", ".", ".."].contains(&segment));
-    assert!(is_clean, "{line:?} is served, and others may read it otherwise");
+    assert!(is_clean, "{line:?} is served although its path is ambiguous");
     let again = RequestInfo::parse(method, &canonical, &query);
     assert_eq!(again, Ok(RequestInfo { path: canonical, ..info }), "{line:?}");
 }
 
-/// The path that a client would write for a served shape.
+/// Rebuilds the path from the request's `Shape`. Returns `None` if the request is delegated upstream.
 fn canonical(info: &RequestInfo) -> Option<String> {
     let base = if info.group.is_empty() { "/api".to_owned() } else { format!("/apis/{}", info.group) };
     let base = format!("{base}/{}", info.version);

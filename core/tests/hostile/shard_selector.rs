@@ -1,8 +1,8 @@
-//! Shard selectors, expressions of a language of which next to nothing is allowed.
+//! Fuzz check for shard selectors and their CEL parser.
 
 use weir_core::shard_selector::ShardSelector;
 
-/// A selector that is taken can be written, and means the same then.
+/// An accepted selector must round-trip through its canonical form.
 pub(crate) fn check(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else { return };
     if let Ok(selector) = ShardSelector::parse(text) {

@@ -1,4 +1,5 @@
-//! Seeds, and input at random: pieces of what is right in any order, and what is right with a few bytes changed.
+//! Runs the fuzz checks on the seeds, on random sequences of valid tokens, and on valid input with a few
+//! bytes mutated.
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -11,7 +12,7 @@ use weir_core::protobuf::Message;
 
 use crate::{continue_token, protobuf, request_info, seeds, selectors, shard_selector};
 
-/// Pieces of paths.
+/// Fragments of request targets.
 const PARTS: [&str; 20] = [
     "api",
     "apis",
@@ -35,7 +36,7 @@ const PARTS: [&str; 20] = [
     "é",
 ];
 
-/// Pieces of shard selectors, and of what else the language has.
+/// Tokens of shard selectors and of the rest of CEL.
 const WORDS: [&str; 40] = [
     "shardRange(",
     "object.metadata.uid",
@@ -80,7 +81,7 @@ const WORDS: [&str; 40] = [
 ];
 
 #[test]
-fn seeds_are_refused_or_can_be_said_again() {
+fn seeds_are_rejected_or_round_trip() {
     seeds::check("request_info", request_info::check);
     seeds::check("selectors", selectors::check);
     seeds::check("shard_selector", shard_selector::check);
@@ -88,7 +89,7 @@ fn seeds_are_refused_or_can_be_said_again() {
     seeds::check("protobuf", protobuf::check);
 }
 
-/// Other bytes at some places.
+/// Generates up to three byte replacements.
 fn changes() -> impl Strategy<Value = Vec<(Index, u8)>> {
     vec((any::<Index>(), any::<u8>()), 0..4)
 }
@@ -101,7 +102,7 @@ fn changed(mut bytes: Vec<u8>, changes: &[(Index, u8)]) -> Vec<u8> {
     bytes
 }
 
-/// A pod's metadata with all that is read of it, and a little of its specification.
+/// A Pod with every metadata field that the scanner reads, and a few selectable fields.
 fn pod(name: &str) -> Message {
     let label = Message::default().text(1, "app").text(2, "web");
     let metadata =
@@ -111,7 +112,7 @@ fn pod(name: &str) -> Message {
     Message::default().nested(1, &metadata).nested(2, &spec).nested(3, &Message::default().text(1, "Running"))
 }
 
-/// A list of pods, with everything that its metadata can say.
+/// A PodList with every list metadata field.
 fn pods(count: usize) -> Vec<u8> {
     let shard = Message::default().text(1, "s");
     let metadata = Message::default().text(1, "").text(2, "41").text(3, "abc").number(4, 7).nested(5, &shard);
@@ -121,7 +122,7 @@ fn pods(count: usize) -> Vec<u8> {
     list.enveloped(&Message::type_meta("v1", "PodList"))
 }
 
-/// An event of a watch.
+/// An `ADDED` watch frame.
 fn added() -> Vec<u8> {
     let object = pod("web-0").enveloped(&Message::type_meta("v1", "Pod"));
     let raw = Message::default().bytes(1, &object);
@@ -131,54 +132,54 @@ fn added() -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn any_text(text in "\\PC{0,60}") {
+    fn random_text(text in "\\PC{0,60}") {
         for check in [request_info::check, selectors::check, shard_selector::check, continue_token::check] {
             check(text.as_bytes());
         }
     }
 
     #[test]
-    fn any_bytes(bytes in vec(any::<u8>(), 0..96)) {
+    fn random_protobuf_bytes(bytes in vec(any::<u8>(), 0..96)) {
         protobuf::check(&bytes);
     }
 
     #[test]
-    fn paths(method in select(&["GET", "POST", "DELETE", "get"][..]), parts in vec(select(&PARTS[..]), 0..8), is_apis: bool) {
+    fn random_request_paths(method in select(&["GET", "POST", "DELETE", "get"][..]), parts in vec(select(&PARTS[..]), 0..8), is_apis: bool) {
         let prefix = if is_apis { "/apis/g/v1/" } else { "/api/v1/" };
         request_info::check(format!("{method} {prefix}{}", parts.join("/")).as_bytes());
     }
 
     #[test]
-    fn selector_signs(labels in "[ab/(),=!<>inot \\t\0é'-]{0,20}", fields in r"[ab=!\\, ]{0,20}") {
+    fn random_label_and_field_selectors(labels in "[ab/(),=!<>inot \\t\0é'-]{0,20}", fields in r"[ab=!\\, ]{0,20}") {
         selectors::check(labels.as_bytes());
         selectors::check(fields.as_bytes());
     }
 
     #[test]
-    fn rows_of_words(words in vec(select(&WORDS[..]), 0..20)) {
+    fn random_cel_tokens(words in vec(select(&WORDS[..]), 0..20)) {
         shard_selector::check(words.concat().as_bytes());
     }
 
     #[test]
-    fn changed_ranges(changes in changes()) {
+    fn mutated_shard_selectors(changes in changes()) {
         let text = "shardRange(object.metadata.uid, '0x0', \"0x10\") || shardRange(object.metadata.uid,'0x20','0x8000000000000000')";
         shard_selector::check(&changed(text.into(), &changes));
     }
 
     #[test]
-    fn json_of_tokens(json in "[\\[\\]{}\",:\\\\a-z0-9 .eu-]{0,30}") {
+    fn random_continue_token_json(json in "[\\[\\]{}\",:\\\\a-z0-9 .eu-]{0,30}") {
         continue_token::check(json.as_bytes());
     }
 
     #[test]
-    fn changed_tokens(key in "[a-z0-9.]{1,8}x(/[a-z0-9]{1,8})?", number in 1..=i64::MAX as u64, changes in changes(), is_inside: bool) {
+    fn mutated_continue_tokens(key in "[a-z0-9.]{1,8}x(/[a-z0-9]{1,8})?", number in 1..=i64::MAX as u64, changes in changes(), is_inside: bool) {
         let token = ContinueToken::after(&key, ResourceVersion::new(number)).encode(KeySpelling::Slash);
         let bytes = if is_inside { BASE64_URL_SAFE_NO_PAD.decode(token).unwrap() } else { token.into_bytes() };
         continue_token::check(&changed(bytes, &changes));
     }
 
     #[test]
-    fn changed_messages(kind in 0..3, changes in changes()) {
+    fn mutated_protobuf_messages(kind in 0..3, changes in changes()) {
         let message = match kind {
             0 => pod("web-0").into_bytes(),
             1 => pods(3),
