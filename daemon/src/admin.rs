@@ -1,10 +1,12 @@
-//! What operators ask a process over plain HTTP/1.1: `/livez`, `/readyz` and `/metrics`. None of it is secret, so nobody is
-//! authenticated; the probes of a kubelet come from another address than loopback, and [`AdminPort::bind_anywhere`] lets
-//! them.
+//! The admin server: `/livez`, `/readyz` and `/metrics` over plain HTTP/1.1.
 //!
-//! It answers longer than everything else: while the process drains it says so, and a drain that hangs can be looked at. So
-//! its tasks have a life of their own, and [`Admin::end`] is what comes after [`Lifecycle::run`]. In the life of the
-//! process one task stands for it, so that its fault is the fault of the process.
+//! These endpoints expose no secrets, so requests are not authenticated. Kubelet probes do not come from
+//! loopback; use [`AdminPort::bind_anywhere`] to allow them.
+//!
+//! The server outlives the rest of the process, so that it can report a drain and help to diagnose one that
+//! hangs. Its tasks therefore have their own [`Lifecycle`], and [`Admin::end`] is called after
+//! [`Lifecycle::run`]. One critical task in the process's lifecycle stands in for them, so a failure of the
+//! admin server stops the process.
 
 pub mod metrics;
 mod pages;
@@ -19,25 +21,25 @@ use crate::{
 
 use self::metrics::Metrics;
 
-/// How long [`Admin::end`] waits for answers that are on their way.
+/// How long [`Admin::end`] waits for in-flight responses.
 const END_LIMIT: Duration = Duration::from_secs(1);
 
-/// A bound address for operators.
+/// The admin server's bound socket.
 #[derive(Debug)]
 pub struct AdminPort(Listener);
 
-/// Why there is no port for operators.
+/// An error binding the admin port.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
-    /// The address can be reached from other machines, and nobody said that this is wanted.
+    /// The address is not loopback, and remote access was not enabled.
     #[error("the admin address {0} is not one of loopback (127.0.0.1, ::1)")]
     NotLoopback(SocketAddr),
-    /// The address cannot be bound.
+    /// Binding failed.
     #[error("no admin endpoint")]
     Listen(#[from] ListenError),
 }
 
-/// The endpoint while it answers.
+/// A handle to the running admin server.
 #[derive(Debug)]
 #[must_use = "dropping it ends the endpoint, which stops the process"]
 pub struct Admin {
@@ -45,7 +47,7 @@ pub struct Admin {
     address: SocketAddr,
 }
 
-/// What is answered from.
+/// The state shared by the admin handlers.
 #[derive(Clone, Debug)]
 struct State {
     readiness: Readiness,
@@ -55,7 +57,7 @@ struct State {
 // === impl AdminPort ===
 
 impl AdminPort {
-    /// Binds an address of loopback; port 0 takes a free one. Must be called inside the runtime.
+    /// Binds a loopback address. Port 0 picks a free port. Must be called within a tokio runtime.
     pub fn bind(address: SocketAddr) -> Result<Self, AdminError> {
         if is_loopback(address) {
             Self::bind_anywhere(address)
@@ -64,12 +66,13 @@ impl AdminPort {
         }
     }
 
-    /// Like [`AdminPort::bind`] for any address: whoever reaches it may read the names and figures of this process.
+    /// Like [`AdminPort::bind`], but for any address. Anyone who can reach it can read the process's
+    /// readiness checks and metrics.
     pub fn bind_anywhere(address: SocketAddr) -> Result<Self, AdminError> {
         Ok(Self(Listener::bind_anywhere(address, SocketOptions::default())?))
     }
 
-    /// The address bound, with the port that was taken.
+    /// The bound address, including the assigned port.
     pub fn local_address(&self) -> SocketAddr {
         self.0.local_address()
     }
@@ -78,8 +81,8 @@ impl AdminPort {
 // === impl Admin ===
 
 impl Admin {
-    /// Answers on `port` until [`Admin::end`]. When the process is told to stop, `readiness` is drained, if nobody has done
-    /// so before.
+    /// Serves on `port` until [`Admin::end`]. Marks `readiness` as draining when the process starts to shut
+    /// down.
     pub fn start(port: AdminPort, readiness: Readiness, metrics: Metrics, lifecycle: &Lifecycle) -> Self {
         let own = Lifecycle::new();
         let address = port.local_address();
@@ -96,12 +99,13 @@ impl Admin {
         Self { own, address }
     }
 
-    /// Where it answers.
+    /// The address that the server listens on.
     pub fn local_address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Ends it, after the answers that are on their way. Call it when everything else is out.
+    /// Stops the server after waiting briefly for in-flight responses. Call it once all other tasks have
+    /// exited.
     pub async fn end(self) {
         self.own.stop(StopCause::Asked);
         self.own.stopped(END_LIMIT).await;

@@ -1,6 +1,7 @@
-//! The metrics of a process. Each part makes its own as a struct and registers it once through
-//! [`Metrics::with_registry`], which puts `weir_` before its names; nothing is static, so two processes in one test do not
-//! share any.
+//! The process's metrics registry.
+//!
+//! Each component keeps its metrics in a struct and registers them once with [`Metrics::with_registry`],
+//! which adds the `weir_` prefix. There is no global state, so several instances can run in one test.
 
 mod process;
 
@@ -12,23 +13,23 @@ use crate::Lifecycle;
 
 use self::process::{ProcessMetrics, TaskMetrics};
 
-/// All metrics of a process. Clones are the same.
+/// The metrics registry of a process. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Metrics(Arc<Mutex<Registries>>);
 
 #[derive(Debug)]
 struct Registries {
-    /// What every process has, under the names that everybody uses for it.
+    /// The standard `process_*` metrics.
     process: Registry,
-    /// What weir says of itself; all names begin with `weir_`.
+    /// weir's own metrics, prefixed with `weir_`.
     weir: Registry,
 }
 
 // === impl Metrics ===
 
 impl Metrics {
-    /// Those of every process: its build, memory, descriptors, time of CPU, and tasks. `role` is what it does, for example
-    /// `proxy`.
+    /// Creates a registry with the build info, memory, file descriptor, CPU and task metrics. `role` labels
+    /// the build info, for example `proxy`.
     pub fn new(role: &'static str, lifecycle: &Lifecycle) -> Self {
         let mut process = Registry::default();
         process.register_collector(Box::new(ProcessMetrics));
@@ -39,12 +40,12 @@ impl Metrics {
         Self(Arc::new(Mutex::new(Registries { process, weir })))
     }
 
-    /// Registers metrics of a part, whose names have no `weir_` yet.
+    /// Registers a component's metrics. The registry adds the `weir_` prefix to their names.
     pub fn with_registry<T>(&self, register: impl FnOnce(&mut Registry) -> T) -> T {
         register(&mut self.registries().weir)
     }
 
-    /// The page as OpenMetrics writes it.
+    /// Encodes all metrics in the OpenMetrics text format.
     pub fn encode(&self) -> String {
         let registries = self.registries();
         let mut page = String::new();
@@ -56,7 +57,7 @@ impl Metrics {
     }
 
     fn registries(&self) -> std::sync::MutexGuard<'_, Registries> {
-        // A registration that panicked leaves what it had registered, and that is whole.
+        // Ignore poisoning: a panic during registration leaves the earlier metrics intact.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -67,14 +68,14 @@ mod tests {
 
     use super::*;
 
-    /// The value of a line, by its name with labels.
+    /// The value of the series `name`, which includes its labels.
     fn value(page: &str, name: &str) -> f64 {
         let line = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         line.unwrap_or_else(|| panic!("no {name} in\n{page}")).parse().unwrap()
     }
 
     #[test]
-    fn the_registry_of_the_parts_has_the_prefix() {
+    fn component_metrics_get_the_weir_prefix() {
         let metrics = Metrics::new("test", &Lifecycle::new());
         let requests = Counter::<u64>::default();
         metrics.clone().with_registry(|registry| registry.register("requests", "Requests", requests.clone()));
@@ -100,11 +101,11 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn what_the_process_takes_is_measured() {
+    fn process_metrics_are_plausible() {
         let files: Vec<_> = (0..100).map(|_| std::fs::File::open("/proc/self/stat").unwrap()).collect();
         let memory = std::hint::black_box(vec![1_u8; 64 << 20]);
         let page = Metrics::new("test", &Lifecycle::new()).encode();
-        // Other tests run in this process too, so nothing is known exactly; a wrong unit would be far off.
+        // Other tests share this process, so the bounds are loose. They still catch a wrong unit.
         for (name, least, most) in [
             ("process_open_fds", 100.0, 10_000.0),
             ("process_resident_memory_bytes", f64::from(64 << 20), 64.0 * f64::from(1 << 30)),

@@ -1,5 +1,7 @@
-//! The pages themselves. `/livez` says only that tasks get their turn: what would make it fail, the end of a critical task,
-//! ends the process anyway, and a process that waits for its upstream must not be killed for it.
+//! The handlers of the admin endpoints.
+//!
+//! `/livez` shows only that the runtime is responsive. A failed critical task stops the process anyway, and a
+//! process must not be restarted because upstream is unavailable.
 
 use std::fmt::Write;
 
@@ -12,10 +14,10 @@ use crate::{Readiness, readiness::Check};
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// What the page of metrics is, in the version that prometheus-client writes.
+/// The content type of `/metrics`, with the OpenMetrics version that prometheus-client writes.
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// What is asked for.
+/// An admin endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Page {
     Live,
@@ -23,12 +25,12 @@ enum Page {
     Metrics,
 }
 
-/// How much `/readyz` says.
+/// The verbosity of `/readyz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Detail {
-    /// `ok`, or what is missing.
+    /// `ok`, or the names of the failing checks.
     Short,
-    /// Every condition, as kube-apiserver writes them.
+    /// Every check, in kube-apiserver's format.
     Verbose,
 }
 
@@ -77,11 +79,11 @@ fn verbose(checks: &[Check], is_ready: bool) -> String {
 
 async fn metrics(state: &State) -> Response<Full<Bytes>> {
     let metrics = state.metrics.clone();
-    // Thousands of lines, and a walk over the descriptors: nothing that should hold up a worker.
+    // Encoding thousands of lines and listing file descriptors must not block an async worker.
     let page = match tokio::task::spawn_blocking(move || metrics.encode()).await {
         Ok(page) => page,
         Err(error) => match error.try_into_panic() {
-            // What panics in there panics here, and stops the process like any other panic of a task.
+            // Propagate the panic, so that it stops the process like a panic in any other task.
             Ok(panic) => std::panic::resume_unwind(panic),
             Err(_) => return text(StatusCode::SERVICE_UNAVAILABLE, "the process ends\n".to_owned()),
         },
@@ -117,7 +119,7 @@ impl Page {
 // === impl Detail ===
 
 impl Detail {
-    /// The parameter counts, whatever its value.
+    /// Verbose if the query has a `verbose` parameter, whatever its value.
     fn of(query: &str) -> Self {
         let is_verbose = query.split('&').any(|pair| pair.split('=').next() == Some("verbose"));
         if is_verbose { Self::Verbose } else { Self::Short }

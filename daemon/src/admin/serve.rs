@@ -1,5 +1,7 @@
-//! The connections of operators. Each carries one request: they are rare, and so one limit of time bounds a whole
-//! connection, from the first byte of the head to the last of the answer, whatever its peer does.
+//! The admin server's accept loop and connections.
+//!
+//! Admin requests are rare, so keep-alive is off and a single timeout bounds the whole connection, however
+//! slowly the client reads or writes.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -15,24 +17,24 @@ use tracing::debug;
 use super::{State, pages};
 use crate::{Lifecycle, Listener};
 
-/// Connections at once; more wait to be accepted, for [`LIMITS`]' time at most. Each takes some 16 KiB and, for metrics,
-/// the text of them.
+/// The maximum number of concurrent connections. More wait in the listen backlog; one frees up within the
+/// timeout in [`LIMITS`]. Each uses about 16 KiB, plus the body of a metrics response.
 pub(super) const CONNECTIONS: usize = 32;
 
-/// The limits of one connection.
+/// Per-connection limits.
 pub(super) struct Limits {
-    /// From accepting to the end.
+    /// The timeout from accept to close.
     pub(super) time: Duration,
-    /// Bytes of a request's head; a longer one is refused with 431. The least that hyper takes.
+    /// The maximum size of the request headers in bytes; larger ones get 431. 8 KiB is hyper's minimum.
     pub(super) head_bytes: usize,
-    /// Header fields of a request; more are refused with 431.
+    /// The maximum number of request headers; more get 431.
     pub(super) headers: usize,
 }
 
-/// A probe waits a second, a scrape ten.
+/// The timeout covers the defaults of a kubelet probe (1 s) and a Prometheus scrape (10 s).
 pub(super) const LIMITS: Limits = Limits { time: Duration::from_secs(10), head_bytes: 8 << 10, headers: 64 };
 
-/// Accepts until told to stop.
+/// Accepts connections until shutdown.
 pub(super) async fn run(listener: Listener, state: State, lifecycle: Lifecycle) {
     let places = Arc::new(Semaphore::new(CONNECTIONS));
     let next = async || {
@@ -53,7 +55,7 @@ pub(super) async fn run(listener: Listener, state: State, lifecycle: Lifecycle) 
     }
 }
 
-/// Ends after one answer, or when its time is over.
+/// Serves one request, or times out.
 pub(super) async fn connection<I>(io: I, state: State)
 where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -65,7 +67,7 @@ where
     let mut builder = http1::Builder::new();
     builder
         .keep_alive(false)
-        // The limit of the whole connection stands for it, and needs no timer of hyper's.
+        // The connection timeout covers this, and needs no hyper timer.
         .header_read_timeout(None)
         .max_buf_size(LIMITS.head_bytes)
         .max_headers(LIMITS.headers);

@@ -1,4 +1,4 @@
-//! The endpoint over real sockets, and the limits of a connection over pipes and paused time.
+//! Tests the admin server over real sockets, and its connection limits over in-memory pipes with paused time.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -14,7 +14,7 @@ use tokio::{
 use super::{Admin, AdminError, AdminPort, State, metrics::Metrics, serve};
 use crate::{Lifecycle, Readiness, StopCause};
 
-/// For what takes no time when all is well.
+/// A generous timeout for operations that should complete immediately.
 const DEADLINE: Duration = Duration::from_secs(20);
 
 struct Running {
@@ -36,7 +36,7 @@ fn state() -> State {
     State { readiness: Readiness::new(), metrics: Metrics::new("test", &Lifecycle::new()) }
 }
 
-/// The whole answer to a request without a body.
+/// Sends a request without a body and returns the raw response.
 async fn ask(address: SocketAddr, request: &str) -> String {
     let asking = async {
         let mut stream = TcpStream::connect(address).await.unwrap();
@@ -45,10 +45,10 @@ async fn ask(address: SocketAddr, request: &str) -> String {
         stream.read_to_string(&mut answer).await.unwrap();
         answer
     };
-    timeout(DEADLINE, asking).await.expect("an answer, and the end of the connection")
+    timeout(DEADLINE, asking).await.expect("the server responds and closes the connection")
 }
 
-/// Status and body of the answer.
+/// Sends a GET and returns the status code and body.
 async fn get(address: SocketAddr, path: &str) -> (u16, String) {
     let answer = ask(address, &format!("GET {path}")).await;
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
@@ -56,7 +56,7 @@ async fn get(address: SocketAddr, path: &str) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn only_loopback_is_bound_unless_said_otherwise() {
+async fn binds_only_loopback_by_default() {
     let everywhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let refused = AdminPort::bind(everywhere).unwrap_err();
     assert!(matches!(refused, AdminError::NotLoopback(_)), "{refused}");
@@ -64,7 +64,7 @@ async fn only_loopback_is_bound_unless_said_otherwise() {
 }
 
 #[tokio::test]
-async fn a_process_that_starts_lives_and_is_not_ready() {
+async fn starting_process_is_live_but_not_ready() {
     let Running { admin, readiness, lifecycle: _lifecycle } = start();
     let address = admin.local_address();
     let pods = readiness.condition("mirror pods");
@@ -83,7 +83,7 @@ async fn a_process_that_starts_lives_and_is_not_ready() {
 }
 
 #[tokio::test]
-async fn metrics_are_openmetrics() {
+async fn metrics_use_openmetrics_format() {
     let Running { admin, readiness: _readiness, lifecycle: _lifecycle } = start();
     let answer = ask(admin.local_address(), "GET /metrics").await;
     let (head, page) = answer.split_once("\r\n\r\n").unwrap();
@@ -92,12 +92,12 @@ async fn metrics_are_openmetrics() {
         head.contains("content-type: application/openmetrics-text; version=1.0.0; charset=utf-8"),
         "{head}"
     );
-    // The one task is the endpoint's own, in the life of the process.
+    // The one task is the admin server's stand-in in the process's lifecycle.
     assert!(page.contains("weir_tasks 1\n") && page.ends_with("# EOF\n"), "{page}");
 }
 
 #[tokio::test]
-async fn other_paths_and_methods_are_refused() {
+async fn rejects_unknown_paths_and_methods() {
     let Running { admin, readiness: _readiness, lifecycle: _lifecycle } = start();
     let address = admin.local_address();
     for path in ["/", "/livez/", "/LIVEZ", "/readyz/mirror", "/healthz"] {
@@ -111,7 +111,7 @@ async fn other_paths_and_methods_are_refused() {
 }
 
 #[tokio::test]
-async fn it_answers_while_the_process_drains_and_ends_last() {
+async fn serves_during_drain_and_stops_last() {
     let Running { admin, readiness, lifecycle } = start();
     let address = admin.local_address();
     readiness.started();
@@ -125,13 +125,13 @@ async fn it_answers_while_the_process_drains_and_ends_last() {
     finish.send(()).unwrap();
     let stopped = lifecycle.stopped(DEADLINE).await;
     assert!(stopped.left.is_empty() && stopped.cause == StopCause::Asked, "{stopped:?}");
-    assert_eq!(get(address, "/livez").await, (200, "ok".into()), "everything else is out");
+    assert_eq!(get(address, "/livez").await, (200, "ok".into()), "live after all other tasks exit");
     admin.end().await;
-    assert!(TcpStream::connect(address).await.is_err(), "nobody listens any more");
+    assert!(TcpStream::connect(address).await.is_err(), "the listener is closed");
 }
 
 #[tokio::test]
-async fn its_fault_is_the_fault_of_the_process() {
+async fn admin_panic_stops_the_process() {
     let Running { admin, readiness: _readiness, lifecycle } = start();
     admin.own.spawn("admin connection", async { panic!("on purpose") });
     let stopped = lifecycle.stopped(DEADLINE).await;
@@ -139,7 +139,7 @@ async fn its_fault_is_the_fault_of_the_process() {
 }
 
 #[tokio::test]
-async fn connections_over_the_limit_wait_for_a_place() {
+async fn connections_over_the_limit_wait() {
     let Running { admin, readiness: _readiness, lifecycle: _lifecycle } = start();
     let address = admin.local_address();
     let mut silent = Vec::new();
@@ -147,7 +147,7 @@ async fn connections_over_the_limit_wait_for_a_place() {
         silent.push(TcpStream::connect(address).await.unwrap());
     }
     let mut waiting = Box::pin(get(address, "/livez"));
-    // As many tasks as connections: all places are taken. Then nothing can be read on the next one.
+    // One task per connection plus the listener means that the limit is reached, so the next one must wait.
     let full = async {
         while admin.own.len() < serve::CONNECTIONS + 1 {
             tokio::task::yield_now().await;
@@ -155,7 +155,7 @@ async fn connections_over_the_limit_wait_for_a_place() {
     };
     tokio::select! {
         biased;
-        answer = &mut waiting => panic!("answered over the limit: {answer:?}"),
+        answer = &mut waiting => panic!("served beyond the connection limit: {answer:?}"),
         full = timeout(DEADLINE, full) => full.unwrap(),
     }
     assert_eq!(admin.own.len(), serve::CONNECTIONS + 1);
@@ -163,12 +163,12 @@ async fn connections_over_the_limit_wait_for_a_place() {
     assert_eq!(waiting.await, (200, "ok".into()));
 }
 
-/// What one connection answers to these bytes, when it ends, and after how long.
+/// Writes `bytes` to a connection. Returns the response and the time until the connection closed.
 async fn converse(bytes: &[u8]) -> (String, Duration) {
     let (mut peer, io) = tokio::io::duplex(64 << 10);
     let start = Instant::now();
     let client = async {
-        // The connection may end before it has read all.
+        // The server may close before it has read everything.
         let _ = peer.write_all(bytes).await;
         let mut answer = String::new();
         let _ = peer.read_to_string(&mut answer).await;
@@ -179,7 +179,7 @@ async fn converse(bytes: &[u8]) -> (String, Duration) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_head_that_does_not_end_is_not_waited_for() {
+async fn incomplete_request_headers_time_out() {
     for head in ["", "GET /livez HTTP/1.1\r\nhost:"] {
         let (answer, took) = converse(head.as_bytes()).await;
         assert_eq!((answer.as_str(), took), ("", serve::LIMITS.time), "{head:?}");
@@ -187,7 +187,7 @@ async fn a_head_that_does_not_end_is_not_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_head_that_is_too_large_is_refused() {
+async fn oversized_request_headers_get_431() {
     let long = format!("GET /livez HTTP/1.1\r\nlong: {}\r\n\r\n", "x".repeat(serve::LIMITS.head_bytes));
     let many = format!("GET /livez HTTP/1.1\r\n{}\r\n", "many: x\r\n".repeat(serve::LIMITS.headers + 1));
     for head in [long, many] {
@@ -197,8 +197,8 @@ async fn a_head_that_is_too_large_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_does_not_read_is_not_waited_for() {
-    // The page of metrics is larger than the pipe.
+async fn client_that_does_not_read_times_out() {
+    // The metrics response is larger than the pipe's buffer.
     let (mut peer, io) = tokio::io::duplex(64);
     let start = Instant::now();
     let connection = tokio::join!(serve::connection(io, state()), never_reads(&mut peer));

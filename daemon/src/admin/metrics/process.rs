@@ -1,5 +1,5 @@
-//! What the process takes of its machine, read when somebody asks and not before. A figure that the system does not give
-//! (there is no /proc outside Linux) is left out, for a zero would look like a measurement.
+//! Process resource metrics, collected at scrape time. An unavailable value, such as one from `/proc` outside
+//! Linux, is omitted because a zero would look like a measurement.
 
 use std::fmt;
 
@@ -16,11 +16,11 @@ use rustix::{
 
 use crate::Lifecycle;
 
-/// Memory, descriptors and time of CPU, under the names that Prometheus' own libraries give them.
+/// Collects memory, file descriptor and CPU usage under the standard Prometheus names.
 #[derive(Debug)]
 pub(super) struct ProcessMetrics;
 
-/// The tasks of a life.
+/// Collects the number of tasks in a [`Lifecycle`].
 #[derive(Debug)]
 pub(super) struct TaskMetrics(pub(super) Lifecycle);
 
@@ -56,21 +56,21 @@ impl Collector for TaskMetrics {
     }
 }
 
-/// Of all threads, those that have ended too.
+/// The CPU time of all threads, including those that have exited.
 fn cpu_seconds() -> f64 {
     let time = clock_gettime(ClockId::ProcessCPUTime);
-    // A process that took 2^53 seconds of CPU is none of ours.
+    // The cast is exact below 2^53 seconds.
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
-/// The second number of statm, in pages.
+/// The resident set size. The second field of `statm` gives it in pages.
 fn resident_bytes() -> Option<i64> {
     let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
     let pages: i64 = statm.split(' ').nth(1)?.parse().ok()?;
     pages.checked_mul(i64::try_from(page_size()).ok()?)
 }
 
-/// Without the one that counting takes.
+/// The number of open file descriptors, excluding the one used to count them.
 fn open_files() -> Option<i64> {
     let open = std::fs::read_dir("/proc/self/fd").ok()?.count();
     i64::try_from(open.saturating_sub(1)).ok()
