@@ -1,9 +1,9 @@
-//! Where clients connect: the address, the certificate that they are shown, and what is made of theirs. Files are read again
-//! when they change; connections that are open keep what they began with.
+//! The client-facing listener: its address, serving certificate and client certificate authentication.
+//! Certificate files are reloaded when they change; open connections keep their TLS session.
 //!
-//! A client certificate never fails a handshake here, as it never does at kube-apiserver: one that is not trusted is answered
-//! 401 on the request, and only if no token comes with it. [`Presented::holder`] is asked for each request, since certificates
-//! expire and CAs are replaced while connections stay open.
+//! As in kube-apiserver, an untrusted client certificate does not fail the handshake. The request gets 401
+//! instead, unless it has a token. Call [`Presented::holder`] for every request, because certificates expire
+//! and CAs rotate while connections stay open.
 
 mod presented;
 mod subject;
@@ -32,26 +32,26 @@ use crate::{
     tls::{ALPN, SelfMade, TlsError, certified_key, provider},
 };
 
-/// Which certificate clients are shown.
+/// The source of the serving certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListenerCertificate {
-    /// One of the operator's, in PEM files.
+    /// PEM files that the operator provides.
     Files {
-        /// The chain.
+        /// The certificate chain.
         certificate: PathBuf,
-        /// Its key.
+        /// The private key.
         key: PathBuf,
     },
-    /// One that is made at the start, because the operator wants it, for these names and those of loopback.
+    /// Generated at startup on the operator's request, for the loopback names and `names`.
     SelfSigned {
-        /// DNS names and addresses.
+        /// Additional DNS names and IP addresses.
         names: Vec<String>,
     },
-    /// One that is made at the start since there is none. It is good on this machine, and so is the listener.
+    /// Generated at startup because none was configured. It restricts the listener to loopback.
     Loopback,
 }
 
-/// TLS of the listener. Clones are the same.
+/// The TLS configuration of the client-facing listener. Clones share it.
 #[derive(Clone, Debug)]
 pub struct ClientTls(Arc<Inner>);
 
@@ -62,27 +62,26 @@ struct Inner {
     is_for_loopback: bool,
 }
 
-/// The certificate that clients are shown.
+/// The serving certificate: generated, or reloaded from files.
 #[derive(Debug)]
 enum Shown {
     Made(Arc<CertifiedKey>),
     Followed(Followed<CertifiedKey, TlsError>),
 }
 
-/// Whether clients are asked for certificates.
+/// Whether the listener requests client certificates.
 enum Asked {
     No(Arc<ServerConfig>),
     Yes(Followed<Asking, TlsError>),
 }
 
-/// What one content of the CA's file makes.
+/// The TLS configuration and verifier built from one version of the client CA file.
 struct Asking {
     config: Arc<ServerConfig>,
     trust: Trust,
 }
 
-/// A bound address where clients connect, with the rule of who can: without a certificate that somebody chose it is one of
-/// this machine.
+/// The bound client-facing socket. It is restricted to loopback unless a serving certificate was configured.
 #[derive(Debug)]
 pub struct ClientPort {
     listener: Listener,
@@ -92,7 +91,8 @@ pub struct ClientPort {
 // === impl ClientTls ===
 
 impl ClientTls {
-    /// With this certificate. With a CA, clients are asked for certificates of it, which they need not have.
+    /// Loads or generates the serving certificate. With `client_ca`, the listener also requests optional
+    /// client certificates.
     pub fn new(certificate: ListenerCertificate, client_ca: Option<PathBuf>) -> Result<Self, TlsError> {
         let is_for_loopback = certificate == ListenerCertificate::Loopback;
         let (shown, ca_pem) = Shown::new(certificate)?;
@@ -104,7 +104,7 @@ impl ClientTls {
         Ok(Self(Arc::new(Inner { shown, asked, ca_pem, is_for_loopback })))
     }
 
-    /// Spawns the tasks that read the files again when they have changed, until the process stops.
+    /// Spawns the tasks that reload the certificate files until shutdown.
     pub fn follow(&self, lifecycle: &Lifecycle, reloads: &Reloads) {
         if let Shown::Followed(pair) = &*self.0.shown {
             pair.follow(lifecycle, reloads);
@@ -114,17 +114,17 @@ impl ClientTls {
         }
     }
 
-    /// The CA that clients must trust, when the certificate was made here.
+    /// The CA that clients must trust, if the serving certificate was generated.
     pub fn ca_pem(&self) -> Option<&str> {
         self.0.ca_pem.as_deref()
     }
 
-    /// Whether clients are asked for certificates.
+    /// Whether the listener requests client certificates.
     pub fn asks(&self) -> bool {
         matches!(self.0.asked, Asked::Yes(_))
     }
 
-    /// What the next handshake is made with.
+    /// The current configuration, for the next handshake.
     pub fn config(&self) -> Arc<ServerConfig> {
         match &self.0.asked {
             Asked::No(config) => config.clone(),
@@ -132,7 +132,8 @@ impl ClientTls {
         }
     }
 
-    /// What a client has shown in its handshake; `None` without a certificate.
+    /// Wraps the chain that a client presented in its handshake. Returns `None` if there is none or no client
+    /// CA is configured.
     pub fn presented(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<Presented> {
         let chain = chain.filter(|chain| !chain.is_empty())?;
         let chain = chain.iter().map(|certificate| certificate.clone().into_owned());
@@ -186,7 +187,7 @@ impl ResolvesServerCert for Shown {
 // === impl ClientPort ===
 
 impl ClientPort {
-    /// Binds an address; port 0 takes a free one. Must be called inside the runtime.
+    /// Binds `address`. Port 0 picks a free port. Must be called within a tokio runtime.
     pub fn bind(address: SocketAddr, tls: ClientTls) -> Result<Self, ListenError> {
         let bind = if tls.0.is_for_loopback { Listener::bind } else { Listener::bind_anywhere };
         Ok(Self { listener: bind(address, SocketOptions::default())?, tls: Some(tls) })
@@ -197,17 +198,17 @@ impl ClientPort {
         Ok(Self { listener: Listener::bind(address, SocketOptions::default())?, tls: None })
     }
 
-    /// The address bound, with the port that was taken.
+    /// The bound address, including the assigned port.
     pub fn local_address(&self) -> SocketAddr {
         self.listener.local_address()
     }
 
-    /// Where connections come from.
+    /// The listening socket.
     pub fn listener(&self) -> &Listener {
         &self.listener
     }
 
-    /// What is spoken on them.
+    /// The TLS configuration, or `None` for plaintext.
     pub fn tls(&self) -> Option<&ClientTls> {
         self.tls.as_ref()
     }
@@ -223,7 +224,8 @@ fn asking(shown: &Arc<Shown>, ca: PathBuf) -> Result<Followed<Asking, TlsError>,
     })
 }
 
-/// No session is resumed: the identity of a client is that of its own handshake.
+/// Builds a configuration without session resumption, so that a client's identity always comes from its own
+/// handshake.
 fn server_config(shown: Arc<Shown>, trust: Option<Trust>) -> Result<ServerConfig, TlsError> {
     let builder = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()

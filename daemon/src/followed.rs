@@ -1,8 +1,9 @@
-//! What is made of files, and made again when they change: certificates are replaced long before they expire, and nobody
-//! restarts a process for that. What uses it asks for [`Followed::current`] each time it needs it and keeps nothing.
+//! Reloads certificate files when they change, so that rotation needs no restart. Callers use
+//! [`Followed::current`] each time and do not keep the result.
 //!
-//! The content is compared, not the time of a change: a mounted Secret is replaced by renaming a directory above it. Files
-//! that are replaced one after the other make no pair for a moment; then the old ones go on until the next look.
+//! Changes are detected by content, not by modification time, because the kubelet updates a mounted Secret by
+//! renaming a parent directory. If files are replaced one at a time and briefly mismatch, the previous value
+//! stays in use until the next poll.
 
 use std::{
     error::Error,
@@ -26,19 +27,19 @@ use crate::{
     tls::{TlsError, unread},
 };
 
-/// How often the files are looked at.
+/// The polling interval.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// Files that belong together.
+/// A set of files that are loaded together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Files {
-    /// What they are for, as logs and metrics call it.
+    /// The name of the set in logs and metrics.
     pub name: &'static str,
-    /// Where they are.
+    /// The paths of the files.
     pub paths: Vec<PathBuf>,
 }
 
-/// What is made of files. Clones are the same.
+/// A value built from files, and rebuilt when they change. Clones share it.
 pub struct Followed<T, E>(Arc<Shared<T, E>>);
 
 type Make<T, E> = Box<dyn Fn(&Contents) -> Result<T, E> + Send + Sync>;
@@ -54,11 +55,11 @@ struct Made<T> {
     value: Arc<T>,
 }
 
-/// What stood in the files at one look.
+/// The contents of the files at one poll.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Contents(Vec<(PathBuf, Vec<u8>)>);
 
-/// How often files were taken and refused, by what they are for.
+/// Metrics of successful and rejected reloads, labeled by file set.
 #[derive(Clone, Debug, Default)]
 pub struct Reloads {
     taken: Family<Of, Counter>,
@@ -71,20 +72,20 @@ struct Of {
     files: &'static str,
 }
 
-/// Looks at the files, and remembers what it has complained about.
+/// Polls the files. It remembers the last failure so that it warns only once.
 pub(crate) struct Follower<T, E> {
     followed: Followed<T, E>,
     reloads: Reloads,
     last: Last,
 }
 
-/// What the last look found.
+/// The result of the last poll.
 enum Last {
-    /// What is in use.
+    /// The files match the value in use.
     Fine,
-    /// Something that could not be read.
+    /// A file could not be read.
     Unreadable,
-    /// Something that could not be used.
+    /// The files had these contents, which are invalid.
     Broken(Contents),
 }
 
@@ -95,7 +96,7 @@ where
     T: Send + Sync + 'static,
     E: Error + From<TlsError> + 'static,
 {
-    /// What these files make now. [`Followed::follow`] keeps it up to date.
+    /// Reads the files and builds the value with `make`. [`Followed::follow`] keeps it up to date.
     pub fn read(
         files: Files,
         make: impl Fn(&Contents) -> Result<T, E> + Send + Sync + 'static,
@@ -110,20 +111,20 @@ where
         Ok(Self(Arc::new(Shared { files, make: Box::new(make), current })))
     }
 
-    /// What the files made when they were last good.
+    /// The value built from the last valid contents.
     pub fn current(&self) -> Arc<T> {
         Arc::clone(&self.0.current.load().value)
     }
 
-    /// Spawns the task that reads the files again when they have changed. It ends when the process stops. What cannot be
-    /// used is warned of once, and the old goes on.
+    /// Spawns the task that reloads the files until shutdown. Unreadable or invalid files cause one warning,
+    /// and the previous value stays in use.
     pub fn follow(&self, lifecycle: &Lifecycle, reloads: &Reloads) {
         let follower = self.follower(reloads);
         lifecycle.spawn("certificate files", follower.run(lifecycle.token().clone()));
     }
 
     pub(crate) fn follower(&self, reloads: &Reloads) -> Follower<T, E> {
-        // A series that is there from the beginning can be asked for its rise.
+        // Export the gauge from the start, so that queries can see it change.
         reloads.stale(self.0.files.name, false);
         Follower { followed: self.clone(), reloads: reloads.clone(), last: Last::Fine }
     }
@@ -136,7 +137,7 @@ impl<T, E> Clone for Followed<T, E> {
 }
 
 impl<T, E> fmt::Debug for Followed<T, E> {
-    /// Contents stay out of it.
+    /// Omits the contents, which include private keys.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Followed").field("files", &self.0.files).finish_non_exhaustive()
     }
@@ -145,7 +146,7 @@ impl<T, E> fmt::Debug for Followed<T, E> {
 // === impl Reloads ===
 
 impl Reloads {
-    /// Shows them.
+    /// Registers the reload metrics.
     pub fn register(&self, registry: &mut Registry) {
         let taken = "How often changed certificate files were taken";
         registry.register("certificate_reloads", taken, self.taken.clone());
@@ -189,7 +190,7 @@ where
         }
     }
 
-    /// Reads the files, and takes what is new in them if it can be used.
+    /// Polls once, and rebuilds the value if the contents have changed and are valid.
     pub(crate) async fn look(&mut self) {
         let Shared { files, make, current } = &*self.followed.0;
         let contents = match Contents::read(files).await {
@@ -241,7 +242,7 @@ impl Contents {
         Ok(Self(contents))
     }
 
-    /// What stood in one of them; nothing for a file that is none of them.
+    /// The content of one file. Empty if `path` is not in the set.
     pub fn of(&self, path: &Path) -> &[u8] {
         self.0.iter().find(|(other, _)| other == path).map_or(&[], |(_, content)| content)
     }

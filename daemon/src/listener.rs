@@ -1,9 +1,10 @@
-//! The listening socket and the options of what it accepts. By itself it takes loopback addresses only. Certificates let it
-//! take any address: those of weir's own processes by [`PeerPort`](crate::peer::PeerPort), and one that clients are shown by
-//! [`ClientPort`](crate::clients::ClientPort).
+//! The TCP listener and the socket options of accepted connections.
 //!
-//! The send buffer is small on purpose. The kernel's default lets a client that does not read hold two megabytes of
-//! kernel memory; ten thousand of those are the end of the machine.
+//! [`Listener::bind`] accepts only loopback addresses. [`PeerPort`](crate::peer::PeerPort) and
+//! [`ClientPort`](crate::clients::ClientPort) allow other addresses if they have certificates.
+//!
+//! The send buffer is deliberately small. With the kernel's default, a client that stops reading pins 2 MB of
+//! kernel memory, and 10,000 such clients exhaust the machine.
 
 use std::{io, net::SocketAddr, time::Duration};
 
@@ -11,27 +12,27 @@ use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::{debug, warn};
 
-/// Connections that wait to be accepted; more are refused by the kernel, and clients try again.
+/// The listen backlog. The kernel turns away further connections, and clients retry.
 const BACKLOG: i32 = 1024;
 
-/// How long accepting pauses when the process has no descriptors left.
+/// The backoff after an accept error, such as running out of file descriptors.
 const FULL_PAUSE: Duration = Duration::from_millis(50);
 
 /// The options of an accepted socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SocketOptions {
-    /// `SO_SNDBUF`: bytes of kernel memory for what a client has not read. It bounds one connection to this many bytes
-    /// a round trip.
+    /// `SO_SNDBUF`: the kernel memory for data that the client has not read, in bytes. It also caps a
+    /// connection's throughput at this many bytes per round trip.
     pub send_buffer: usize,
-    /// `TCP_KEEPALIVE` time: a quiet connection is probed after this.
+    /// `TCP_KEEPIDLE`: the idle time before the first keepalive probe.
     pub keepalive_after: Duration,
-    /// `TCP_KEEPINTVL`: time between probes.
+    /// `TCP_KEEPINTVL`: the interval between probes.
     pub keepalive_interval: Duration,
-    /// `TCP_USER_TIMEOUT`: how long sent bytes, probes included, may stay unacknowledged before the peer counts as dead.
+    /// `TCP_USER_TIMEOUT`: how long data or probes may stay unacknowledged before the connection is dropped.
     pub unacknowledged: Duration,
 }
 
-/// A bound listener.
+/// A bound TCP listener.
 #[derive(Debug)]
 pub struct Listener {
     socket: TcpListener,
@@ -39,26 +40,26 @@ pub struct Listener {
     options: SocketOptions,
 }
 
-/// Why there is no listener.
+/// An error binding a listener.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// The address can be reached from other machines.
+    /// The address is not loopback, and no serving certificate is configured.
     #[error(
         "cannot listen on {0}: without a certificate for clients, weir takes loopback addresses (127.0.0.1, ::1) only"
     )]
     NotLoopback(SocketAddr),
-    /// The address can be reached from other machines, and peers show no certificates.
+    /// The address is not loopback, and no peer certificates are configured.
     #[error(
         "cannot listen for peers on {0}: without certificates of a peer CA, weir takes loopback addresses \
          (127.0.0.1, ::1) only"
     )]
     PeersNotLoopback(SocketAddr),
-    /// The system refused.
+    /// A system call failed.
     #[error("cannot listen on {address}")]
     Bind {
-        /// The address asked for.
+        /// The requested address.
         address: SocketAddr,
-        /// What the system said.
+        /// The system's error.
         #[source]
         source: io::Error,
     },
@@ -67,7 +68,7 @@ pub enum ListenError {
 // === impl SocketOptions ===
 
 impl Default for SocketOptions {
-    /// A dead peer is found within 45 s: 30 s of quiet, then probes every 5 s until 15 s have gone unanswered.
+    /// Detects a dead peer within 45 s: 30 s idle, then 15 s of unacknowledged probes, 5 s apart.
     fn default() -> Self {
         Self {
             send_buffer: 64 * 1024,
@@ -79,8 +80,9 @@ impl Default for SocketOptions {
 }
 
 impl SocketOptions {
-    /// Between weir's processes: like the default, with room for what is under way on a fast network. 1 MiB a round trip
-    /// of 2 ms is 500 MiB/s; the kernel may cut it (`net.core.wmem_max`). Peers are few, so it costs little.
+    /// The options between weir's processes: the defaults with a larger send buffer. 1 MiB per 2 ms round
+    /// trip is 500 MiB/s, unless `net.core.wmem_max` caps it. There are few peers, so the memory cost is
+    /// small.
     pub(crate) fn for_peers() -> Self {
         Self { send_buffer: 1024 * 1024, ..Self::default() }
     }
@@ -99,7 +101,7 @@ impl SocketOptions {
 // === impl Listener ===
 
 impl Listener {
-    /// Binds a loopback address; port 0 takes a free one. Must be called inside the runtime.
+    /// Binds a loopback address. Port 0 picks a free port. Must be called within a tokio runtime.
     pub fn bind(address: SocketAddr, options: SocketOptions) -> Result<Self, ListenError> {
         if !is_loopback(address) {
             return Err(ListenError::NotLoopback(address));
@@ -107,7 +109,7 @@ impl Listener {
         Self::bind_anywhere(address, options)
     }
 
-    /// Binds any address. Whoever calls this authenticates everybody who connects.
+    /// Binds any address. The caller must authenticate connections or expose nothing secret.
     pub(crate) fn bind_anywhere(address: SocketAddr, options: SocketOptions) -> Result<Self, ListenError> {
         let bind = || {
             let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
@@ -121,13 +123,13 @@ impl Listener {
         bind().map_err(|source| ListenError::Bind { address, source })
     }
 
-    /// The address bound, with the port that was taken.
+    /// The bound address, including the assigned port.
     pub fn local_address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The next connection. It does not fail: a connection that is gone already is skipped, and without descriptors it
-    /// waits for some to come back. Safe to drop halfway.
+    /// Accepts the next connection. Never fails: it skips connections that are already closed and retries
+    /// other errors after a backoff. Cancel safe.
     pub async fn accept(&self) -> (TcpStream, SocketAddr) {
         loop {
             match self.socket.accept().await {
@@ -147,7 +149,7 @@ impl Listener {
     }
 }
 
-/// Whether only processes of this machine reach the address; one of IPv4 may be written as one of IPv6.
+/// Whether the address is loopback, including IPv4-mapped IPv6 addresses.
 pub(crate) fn is_loopback(address: SocketAddr) -> bool {
     address.ip().to_canonical().is_loopback()
 }
@@ -164,7 +166,7 @@ fn set_user_timeout(socket: &SockRef<'_>, timeout: Duration) -> io::Result<()> {
     socket.set_tcp_user_timeout(Some(timeout))
 }
 
-/// Other systems have no such option; the keep-alive probes alone find the dead peer there.
+/// `TCP_USER_TIMEOUT` is Linux-only. Elsewhere, only keepalive probes detect a dead peer.
 #[cfg(not(target_os = "linux"))]
 fn set_user_timeout(_: &SockRef<'_>, _: Duration) -> io::Result<()> {
     Ok(())
@@ -177,7 +179,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_loopback_is_taken_and_the_refusal_says_why() {
+    async fn non_loopback_address_is_rejected_with_a_reason() {
         for address in ["0.0.0.0:0", "[::]:0", "192.0.2.1:0", "[::ffff:192.0.2.1]:0"] {
             let error = Listener::bind(address.parse().unwrap(), SocketOptions::default()).unwrap_err();
             assert!(matches!(error, ListenError::NotLoopback(_)), "{address}");
@@ -188,14 +190,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_taken_port_is_refused_with_the_address() {
+    async fn bind_error_names_the_address() {
         let first = Listener::bind((Ipv4Addr::LOCALHOST, 0).into(), SocketOptions::default()).unwrap();
         let error = Listener::bind(first.local_address(), SocketOptions::default()).unwrap_err();
         assert_eq!(error.to_string(), format!("cannot listen on {}", first.local_address()));
     }
 
     #[tokio::test]
-    async fn an_accepted_socket_has_the_options() {
+    async fn accepted_socket_has_the_configured_options() {
         let options = SocketOptions::default();
         let listener = Listener::bind((Ipv6Addr::LOCALHOST, 0).into(), options)
             .or_else(|_| Listener::bind((Ipv4Addr::LOCALHOST, 0).into(), options))
@@ -207,7 +209,7 @@ mod tests {
         assert!(socket.tcp_nodelay().unwrap());
         assert!(socket.keepalive().unwrap());
         assert_eq!(socket.tcp_keepalive_time().unwrap(), options.keepalive_after);
-        // Linux doubles what it is given, for its own bookkeeping.
+        // Linux doubles the requested size to allow for its own overhead.
         assert_eq!(socket.send_buffer_size().unwrap(), 2 * options.send_buffer);
         assert_eq!(socket.tcp_user_timeout().unwrap(), Some(options.unacknowledged));
     }

@@ -1,8 +1,10 @@
-//! The base of all TLS here: certificates and keys as files hold them, and a server's configuration that never changes. There is one crypto provider in the process, [`provider`], and every configuration is built
-//! with it by name: rustls would otherwise panic the day a dependency brings a second one.
+//! Shared TLS helpers: PEM parsing, self-signed certificates and a static server configuration.
 //!
-//! Sessions are never resumed: a resumed session keeps the identity of its first handshake, also when the certificate
-//! or the client CA has been replaced since. Watches live long, so a full handshake costs little.
+//! Every configuration is built explicitly with the process's one crypto provider, [`provider`]. Otherwise
+//! rustls would panic if a dependency enabled a second provider.
+//!
+//! Session resumption is disabled, because a resumed session keeps its original identity even after the
+//! certificate or client CA is replaced. Watches are long-lived, so full handshakes cost little.
 
 use std::{
     io,
@@ -25,76 +27,77 @@ use rustls_pki_types::{
     pem::{self, PemObject},
 };
 
-/// The names that every self-made certificate is good for.
+/// The names in every generated serving certificate.
 const SELF_MADE_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// HTTP/2 first; HTTP/1.1 for upgrades and old clients.
+/// The ALPN protocols in order of preference. HTTP/1.1 is for upgrades and old clients.
 pub(crate) const ALPN: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// What a listener needs to speak TLS.
+/// A server TLS configuration that is never reloaded.
 #[derive(Clone, Debug)]
 pub struct ServerTls {
-    /// For the acceptor.
+    /// The configuration for a TLS acceptor.
     pub config: Arc<ServerConfig>,
-    /// The CA that clients must trust, when the certificate was made here.
+    /// The CA that clients must trust, if the certificate was generated.
     pub ca_pem: Option<String>,
 }
 
-/// A certificate that was made here.
+/// A generated serving certificate and its key.
 pub(crate) struct SelfMade {
     pub(crate) chain: Vec<CertificateDer<'static>>,
     pub(crate) key: PrivateKeyDer<'static>,
-    /// The CA that whoever connects must trust.
+    /// The CA that clients must trust.
     pub(crate) ca_pem: String,
 }
 
-/// Why there is no TLS configuration.
+/// An error building a TLS configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A file cannot be read, or is no PEM.
+    /// A file is unreadable or is not valid PEM.
     #[error("cannot read {path:?}")]
     Read {
-        /// The file.
+        /// The file's path.
         path: PathBuf,
-        /// What went wrong.
+        /// The I/O or PEM error.
         #[source]
         source: pem::Error,
     },
-    /// The certificate file holds no certificate.
+    /// A certificate file contains no certificate.
     #[error("there is no certificate in {path:?}")]
     NoCertificate {
-        /// The file.
+        /// The file's path.
         path: PathBuf,
     },
-    /// Certificate and key are no pair, or of a kind that is not supported.
+    /// The certificate and key do not match, or their type is unsupported.
     #[error("certificate and key cannot be used")]
     Pair(#[source] rustls::Error),
-    /// One of a CA's certificates is none.
+    /// A CA file contains an invalid certificate.
     #[error("cannot trust what is in {path:?}")]
     Authority {
-        /// The file.
+        /// The file's path.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The parse error.
         #[source]
         source: rustls::Error,
     },
-    /// The CA is of no use for verifying.
+    /// No client verifier can be built from the CA.
     #[error("cannot verify clients with this CA")]
     Verifier(#[from] VerifierBuilderError),
-    /// No certificate could be made.
+    /// Generating a key or certificate failed.
     #[error("cannot make a certificate")]
     Make(#[from] rcgen::Error),
 }
 
-/// The crypto provider of the process, ring. It also becomes the default of dependencies that ask for one by no name.
+/// The process's crypto provider, ring. It is also installed as the default, for dependencies that do not
+/// specify one.
 pub fn provider() -> Arc<CryptoProvider> {
     if let Some(installed) = CryptoProvider::get_default() {
         return Arc::clone(installed);
     }
-    // AES-128 first, as Go has it, and so every client and server of Kubernetes: ten rounds in place of fourteen.
+    // Prefer AES-128, like Go and so like Kubernetes' clients and servers. It takes 10 rounds instead of 14.
     let mut provider = ring::default_provider();
     provider.cipher_suites.sort_by_key(|suite| *suite != ring::cipher_suite::TLS13_AES_128_GCM_SHA256);
-    // Two threads may come here at once; the second install fails, and both take what is installed.
+    // If two threads race, the second install fails and both use the installed provider.
     let _ = provider.install_default();
     CryptoProvider::get_default().map_or_else(|| Arc::new(ring::default_provider()), Arc::clone)
 }
@@ -102,7 +105,7 @@ pub fn provider() -> Arc<CryptoProvider> {
 // === impl ServerTls ===
 
 impl ServerTls {
-    /// With the certificate chain and the key in these PEM files.
+    /// Loads a certificate chain and key from PEM files.
     pub fn from_files(certificate: &Path, key: &Path) -> Result<Self, TlsError> {
         let read = |path: &Path| std::fs::read(path).map_err(|source| unread(path, source));
         let chain = certificates(certificate, &read(certificate)?)?;
@@ -110,7 +113,7 @@ impl ServerTls {
         Ok(Self { config: server_config(chain, key)?, ca_pem: None })
     }
 
-    /// With a certificate for localhost, of a CA that exists for this one certificate: its key is forgotten here.
+    /// Generates a certificate for localhost, signed by a single-use CA whose key is discarded.
     pub fn self_made() -> Result<Self, TlsError> {
         let SelfMade { chain, key, ca_pem } = SelfMade::new(&[])?;
         Ok(Self { config: server_config(chain, key)?, ca_pem: Some(ca_pem) })
@@ -120,7 +123,7 @@ impl ServerTls {
 // === impl SelfMade ===
 
 impl SelfMade {
-    /// For localhost and for more names.
+    /// Generates a certificate for the loopback names and `names`.
     pub(crate) fn new(names: &[String]) -> Result<Self, TlsError> {
         let ca_key = KeyPair::generate()?;
         let ca_params = ca_params("weir local CA");
@@ -134,7 +137,7 @@ impl SelfMade {
     }
 }
 
-/// A certificate with its key, of a chain and a key as files hold them. They are a pair.
+/// Parses a PEM certificate chain and key, and checks that they match. The paths are for error messages.
 pub fn certified_key(
     (certificate, chain): (&Path, &[u8]),
     (key_file, key): (&Path, &[u8]),
@@ -143,7 +146,7 @@ pub fn certified_key(
     CertifiedKey::from_der(chain, key, &provider()).map_err(TlsError::Pair)
 }
 
-/// The CAs in what was read from a file.
+/// Parses the content of a CA file into a root store.
 pub(crate) fn authorities(path: &Path, pem: &[u8]) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for ca in certificates(path, pem)? {
@@ -152,7 +155,7 @@ pub(crate) fn authorities(path: &Path, pem: &[u8]) -> Result<RootCertStore, TlsE
     Ok(roots)
 }
 
-/// The certificates in what was read from a file; at least one.
+/// Parses the certificates in the content of a PEM file. Fails if there are none.
 pub(crate) fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let found = found.map_err(|source| unreadable(path, source))?;
@@ -162,12 +165,12 @@ pub(crate) fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer
     Ok(found)
 }
 
-/// The first private key in what was read from a file.
+/// Parses the first private key in the content of a PEM file.
 pub(crate) fn private_key(path: &Path, pem: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
     PrivateKeyDer::from_pem_slice(pem).map_err(|source| unreadable(path, source))
 }
 
-/// A file could not be read.
+/// Wraps an I/O error from reading `path`.
 pub(crate) fn unread(path: &Path, source: io::Error) -> TlsError {
     unreadable(path, pem::Error::Io(source))
 }
@@ -176,7 +179,7 @@ fn unreadable(path: &Path, source: pem::Error) -> TlsError {
     TlsError::Read { path: path.to_owned(), source }
 }
 
-/// A CA that signs leaves and no other CA.
+/// The parameters of a CA that can sign only leaf certificates.
 pub(crate) fn ca_params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -185,7 +188,7 @@ pub(crate) fn ca_params(name: &str) -> CertificateParams {
     params
 }
 
-/// A certificate for these names.
+/// The parameters of a leaf certificate for `names`.
 pub(crate) fn leaf_params(
     names: &[&str],
     usages: Vec<ExtendedKeyUsagePurpose>,

@@ -1,4 +1,4 @@
-//! What a client has shown in its handshake, and whom that makes it now.
+//! Verifies a connection's client certificate against the current client CA and caches the result.
 
 use std::{
     fmt::{self, Write},
@@ -13,29 +13,30 @@ use webpki::EndEntityCert;
 
 use super::{Asking, ClientTls, Subject};
 
-/// How long a verdict about a certificate counts on one connection. To verify a chain takes some 0.1 ms; a certificate that
-/// expires is good for so much longer.
+/// How long a connection caches its verification result, which takes about 0.1 ms to compute. An expired
+/// certificate is accepted for up to this long.
 const VERDICT_LASTS: Duration = Duration::from_secs(5);
 
-/// A certificate that was verified.
+/// A verified client certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ClientCertificate {
-    /// The SHA-256 of the whole of it, in hexadecimal digits.
+    /// The SHA-256 fingerprint of the certificate, in hex.
     pub sha256: String,
-    /// Whose it is.
+    /// The certificate's subject.
     pub subject: Subject,
 }
 
-/// Whom a certificate makes its holder.
+/// The result of verifying a client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Holder {
-    /// Its subject.
+    /// The certificate is valid and identifies its subject.
     Verified(Arc<ClientCertificate>),
-    /// Nobody: it is of no CA that is trusted, or expired, or not meant for clients, or its subject cannot be read.
+    /// The certificate is untrusted, expired or not valid for client authentication, or its subject cannot be
+    /// parsed.
     Unknown,
 }
 
-/// The certificates of one connection, of which the first is the client's.
+/// The certificate chain that a client presented on one connection, leaf first.
 pub struct Presented {
     tls: ClientTls,
     chain: Vec<CertificateDer<'static>>,
@@ -55,7 +56,8 @@ impl Presented {
         Self { tls, chain, verdict: Mutex::new(None) }
     }
 
-    /// Who the client is by what is trusted now.
+    /// Verifies the chain against the current client CA. The result is cached for 5 s, or until the CA
+    /// changes.
     pub fn holder(&self) -> Holder {
         let Some(asking) = self.tls.asking() else { return Holder::Unknown };
         let mut verdict = self.verdict.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,8 +1,9 @@
-//! The subject of a certificate as DER holds it: a sequence of sets of pairs of an object identifier and a text. A crate for
-//! the whole of X.509 was the other way; the rest of the certificate is read by webpki.
+//! Parses the subject of an X.509 certificate: a DER sequence of sets of (object identifier, string) pairs.
+//! webpki parses the rest of the certificate, so a full X.509 crate is not needed.
 //!
-//! What Go's reader refuses, kube-apiserver refuses with it, so what is not read here is no text that a server of Go would
-//! have read otherwise: forms of text that nobody writes since 1999 (T61String, BMPString) make a subject unreadable.
+//! The parser accepts only strings that Go accepts and decodes identically, so weir never derives an identity
+//! that kube-apiserver would not. It rejects the string types that have been obsolete since 1999 (T61String,
+//! BMPString).
 
 const SEQUENCE: u8 = 0x30;
 const SET: u8 = 0x31;
@@ -12,14 +13,15 @@ const NUMERIC: u8 = 0x12;
 const PRINTABLE: u8 = 0x13;
 const IA5: u8 = 0x16;
 
-/// Whose certificate it is: attributes in their order.
+/// The attributes of a certificate's subject, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Subject(Vec<(Vec<u8>, String)>);
 
 // === impl Subject ===
 
 impl Subject {
-    /// What stands in the subject's outer sequence; `None` if it is malformed or of an unusual form.
+    /// Parses the content of the subject's outer sequence. Returns `None` if it is malformed or uses an
+    /// unsupported string type.
     pub(super) fn read(mut sets: &[u8]) -> Option<Self> {
         let mut attributes = Vec::new();
         while !sets.is_empty() {
@@ -35,20 +37,20 @@ impl Subject {
         Some(Self(attributes))
     }
 
-    /// The values of an attribute, whose object identifier is written as in DER.
+    /// The values of the attribute whose DER-encoded object identifier is `name`.
     pub fn values(&self, name: &[u8]) -> impl DoubleEndedIterator<Item = &str> {
         self.0.iter().filter(move |(other, _)| other == name).map(|(_, value)| value.as_str())
     }
 }
 
 impl FromIterator<(Vec<u8>, String)> for Subject {
-    /// Attributes by their object identifiers.
+    /// Builds a subject from pairs of a DER-encoded object identifier and a value.
     fn from_iter<I: IntoIterator<Item = (Vec<u8>, String)>>(attributes: I) -> Self {
         Self(attributes.into_iter().collect())
     }
 }
 
-/// The content of the element at the beginning, and what follows it.
+/// Splits off the first element, which must have `tag`. Returns its content and the remaining bytes.
 fn element(bytes: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     let (found, content, rest) = any_element(bytes)?;
     (found == tag).then_some((content, rest))
@@ -59,7 +61,7 @@ fn any_element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&first, bytes) = bytes.split_first()?;
     let (length, bytes) = match first {
         0..=0x7f => (usize::from(first), bytes),
-        // The shortest form is the only one.
+        // DER requires the shortest length encoding.
         0x81 => {
             let (&length, bytes) = bytes.split_first()?;
             (usize::from(length).checked_sub(0x80)? + 0x80, bytes)
@@ -68,14 +70,14 @@ fn any_element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
             let (length, bytes) = bytes.split_first_chunk::<2>()?;
             (usize::from(u16::from_be_bytes(*length)).checked_sub(0x100)? + 0x100, bytes)
         }
-        // No end, or one beyond 64 KiB.
+        // An indefinite length, or one of 64 KiB or more.
         _ => return None,
     };
     let (content, rest) = bytes.split_at_checked(length)?;
     Some((tag, content, rest))
 }
 
-/// The one element that these bytes are, as a text.
+/// Decodes `bytes` as exactly one string element.
 fn text(bytes: &[u8]) -> Option<String> {
     let (tag, content, rest) = any_element(bytes)?;
     let is_of_form = match tag {
@@ -91,7 +93,7 @@ fn text(bytes: &[u8]) -> Option<String> {
     String::from_utf8(content.to_vec()).ok()
 }
 
-/// The letters of a PrintableString, and two that are written into one all the same, which Go takes.
+/// Whether a byte is valid in a PrintableString. Like Go, this also allows `*` and `&`.
 fn is_printable(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b" '()+,-./:=?*&".contains(&byte)
 }
@@ -121,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn attributes_are_read_in_their_order_in_every_common_form() {
+    fn parses_attributes_in_order_for_all_supported_string_types() {
         let long = "x".repeat(300);
         let both = [pair(O, (IA5, b"a@b")), pair(CN, (PRINTABLE, b"system:node:*"))].concat();
         let sets = [
@@ -138,10 +140,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_malformed_or_unusual_is_no_subject() {
+    fn rejects_malformed_subjects_and_unsupported_string_types() {
         let good = wrap(SET, &pair(CN, (UTF8, b"bob")));
         for end in 1..good.len() {
-            assert_eq!(Subject::read(&good[..end]), None, "cut at {end}");
+            assert_eq!(Subject::read(&good[..end]), None, "truncated at {end}");
         }
         for text in [
             (UTF8, &b"\xff"[..]),
@@ -155,7 +157,7 @@ mod tests {
         }
         let trailing = [pair(CN, (UTF8, b"bob")), vec![0]].concat();
         assert_eq!(Subject::read(&wrap(SET, &trailing)), None);
-        // A length that could be written shorter, one without an end, and one beyond all bounds.
+        // Non-minimal, indefinite and oversized lengths.
         for length in [&[0x81, 3][..], &[0x82, 0, 3], &[0x80], &[0x84, 0xff, 0xff, 0xff, 0xff]] {
             assert_eq!(Subject::read(&[&[SET], length, &good].concat()), None, "{length:?}");
         }

@@ -1,4 +1,5 @@
-//! Real handshakes over an in-memory pipe: what clients are shown as files change, and who a client is by its certificate.
+//! Tests serving certificate reloads and client certificate authentication, with real handshakes over an
+//! in-memory pipe.
 
 use std::{
     fs,
@@ -30,13 +31,13 @@ fn params(name: &str, usage: ExtendedKeyUsagePurpose) -> CertificateParams {
     let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     params.distinguished_name.push(DnType::OrganizationName, "devs");
-    // rcgen takes an attribute once; by its number it is another one.
+    // rcgen keeps one value per attribute type, but treats a custom OID as a different type.
     params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 10]), "ops");
     params.extended_key_usages = vec![usage];
     params
 }
 
-/// A certificate and its key, both in PEM.
+/// Issues a certificate. Returns it and its key as PEM.
 fn signed(ca: &Ca, params: &CertificateParams) -> (String, String) {
     let key = KeyPair::generate().unwrap();
     (params.signed_by(&key, ca).unwrap().pem(), key.serialize_pem())
@@ -50,7 +51,7 @@ fn server_of(ca: &Ca, name: &str) -> (String, String) {
     signed(ca, &params(name, ExtendedKeyUsagePurpose::ServerAuth))
 }
 
-/// Writes a pair over the one that is there.
+/// Writes a certificate and key, replacing any existing files.
 fn put(directory: &Path, (certificate, key): &(String, String)) -> ListenerCertificate {
     let paths = (directory.join("tls.crt"), directory.join("tls.key"));
     fs::write(&paths.0, certificate).unwrap();
@@ -64,7 +65,7 @@ fn put_ca(directory: &Path, pem: &str) -> PathBuf {
     path
 }
 
-/// A client that trusts a CA, with a certificate of its own or without.
+/// A client that trusts the CA `trusted` and optionally presents the certificate `own`.
 fn connector(
     trusted: &str,
     own: Option<&(String, String)>,
@@ -81,7 +82,7 @@ fn connector(
         Some((certificate, key)) => {
             let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
             let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
-            // Whatever the server hints at: clients may show what it does not trust.
+            // Ignore the server's CA hints, so that the client can present an untrusted certificate.
             let key = CertifiedKey::from_der(chain, key, &provider()).unwrap();
             builder.with_client_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(key)))
         }
@@ -102,14 +103,14 @@ async fn handshake(
     Ok((accepted?, connected))
 }
 
-/// Who the server takes the client for.
+/// Performs a handshake and returns the client's chain as the server sees it.
 async fn presented(tls: &ClientTls, connector: &TlsConnector) -> Option<Presented> {
-    let (accepted, _) = handshake(tls, connector).await.expect("no certificate fails a handshake");
+    let (accepted, _) = handshake(tls, connector).await.expect("the handshake accepts any certificate");
     tls.presented(accepted.get_ref().1.peer_certificates())
 }
 
 #[tokio::test]
-async fn what_is_spoken_is_tls_1_2_or_1_3_and_no_session_is_resumed() {
+async fn negotiates_tls12_and_tls13_without_resumption() {
     let (directory, ca) = (Directory::new(), ca("clients"));
     let asking = put_ca(directory.path(), &ca.pem());
     for client_ca in [None, Some(asking)] {
@@ -119,7 +120,7 @@ async fn what_is_spoken_is_tls_1_2_or_1_3_and_no_session_is_resumed() {
             let connector = connector(tls.ca_pem().unwrap(), Some(&own), &[version]);
             for _ in 0..3 {
                 let (mut accepted, mut connected) = handshake(&tls, &connector).await.unwrap();
-                // What a server sends of tickets comes before its first byte.
+                // Session tickets, if any, arrive before the first byte of data.
                 tokio::io::AsyncWriteExt::write_all(&mut accepted, b"x").await.unwrap();
                 connected.read_u8().await.unwrap();
                 let session = connected.get_ref().1;
@@ -132,11 +133,11 @@ async fn what_is_spoken_is_tls_1_2_or_1_3_and_no_session_is_resumed() {
 }
 
 #[tokio::test]
-async fn a_new_pair_is_for_new_handshakes_and_a_bad_one_for_none() {
+async fn reload_applies_to_new_handshakes_and_skips_invalid_pairs() {
     let (directory, old, new) = (Directory::new(), ca("old"), ca("new"));
     let tls = ClientTls::new(put(directory.path(), &server_of(&old, "one")), None).unwrap();
     let reloads = Reloads::default();
-    let Shown::Followed(pair) = &*tls.0.shown else { panic!("it is of files") };
+    let Shown::Followed(pair) = &*tls.0.shown else { panic!("expected a certificate from files") };
     let mut follower = pair.follower(&reloads);
     let both = [&TLS12, &TLS13];
     let trusts = |ca: &Ca| connector(&ca.pem(), None, &both);
@@ -145,8 +146,8 @@ async fn a_new_pair_is_for_new_handshakes_and_a_bad_one_for_none() {
     put(directory.path(), &(server_of(&new, "two").0, server_of(&new, "other").1));
     follower.look().await;
     follower.look().await;
-    handshake(&tls, &trusts(&old)).await.expect("the old pair goes on");
-    assert_eq!(counts(&reloads), (0, 1, 1), "taken, refused, stale");
+    handshake(&tls, &trusts(&old)).await.expect("the previous pair stays in use");
+    assert_eq!(counts(&reloads), (0, 1, 1), "reloads, rejections, stale");
 
     put(directory.path(), &server_of(&new, "three"));
     follower.look().await;
@@ -155,10 +156,10 @@ async fn a_new_pair_is_for_new_handshakes_and_a_bad_one_for_none() {
     assert_eq!(counts(&reloads), (1, 1, 0));
     let mut accepted = _accepted;
     tokio::io::AsyncWriteExt::write_all(&mut accepted, b"x").await.unwrap();
-    assert_eq!(open.read_u8().await.unwrap(), b'x', "an open connection stays");
+    assert_eq!(open.read_u8().await.unwrap(), b'x', "an open connection survives the reload");
 }
 
-/// Taken, refused, and whether the files are stale, of the listener's pair.
+/// The listener's reload count, rejection count and stale gauge.
 fn counts(reloads: &Reloads) -> (u64, u64, u64) {
     let mut registry = prometheus_client::registry::Registry::default();
     reloads.register(&mut registry);
@@ -176,7 +177,7 @@ fn counts(reloads: &Reloads) -> (u64, u64, u64) {
 }
 
 #[tokio::test]
-async fn a_certificate_of_the_ca_makes_its_holder_known_and_any_other_nobody() {
+async fn only_valid_client_certificates_from_the_ca_are_verified() {
     let (directory, trusted, other) = (Directory::new(), ca("clients"), ca("strangers"));
     let tls = ClientTls::new(ListenerCertificate::Loopback, Some(put_ca(directory.path(), &trusted.pem())));
     let tls = tls.unwrap();
@@ -206,18 +207,18 @@ async fn a_certificate_of_the_ca_makes_its_holder_known_and_any_other_nobody() {
 }
 
 #[tokio::test]
-async fn a_ca_that_is_withdrawn_makes_open_connections_nobodys() {
+async fn replacing_the_ca_invalidates_open_connections() {
     let (directory, old, new) = (Directory::new(), ca("old"), ca("new"));
     let file = put_ca(directory.path(), &old.pem());
     let tls = ClientTls::new(ListenerCertificate::Loopback, Some(file)).unwrap();
-    let Asked::Yes(asking) = &tls.0.asked else { panic!("it asks") };
+    let Asked::Yes(asking) = &tls.0.asked else { panic!("expected a client CA") };
     let mut follower = asking.follower(&Reloads::default());
     let with = |ca: &Ca| connector(tls.ca_pem().unwrap(), Some(&client_of(ca, "bob")), &[&TLS13]);
     let open = presented(&tls, &with(&old)).await.unwrap();
     assert!(matches!(open.holder(), Holder::Verified(_)));
     put_ca(directory.path(), "nonsense");
     follower.look().await;
-    assert!(matches!(open.holder(), Holder::Verified(_)), "the old CA goes on");
+    assert!(matches!(open.holder(), Holder::Verified(_)), "the previous CA stays in use");
     put_ca(directory.path(), &new.pem());
     follower.look().await;
     assert_eq!(open.holder(), Holder::Unknown);
@@ -225,7 +226,7 @@ async fn a_ca_that_is_withdrawn_makes_open_connections_nobodys() {
 }
 
 #[tokio::test]
-async fn without_a_certificate_that_somebody_chose_only_this_machine_is_let_in() {
+async fn default_certificate_restricts_the_listener_to_loopback() {
     let directory = Directory::new();
     let chosen = put(directory.path(), &server_of(&ca("servers"), "one"));
     let named =
@@ -239,7 +240,7 @@ async fn without_a_certificate_that_somebody_chose_only_this_machine_is_let_in()
 }
 
 #[tokio::test]
-async fn a_certificate_made_for_names_is_good_for_them() {
+async fn self_signed_certificate_covers_the_requested_names() {
     let names = vec!["weir.example".to_owned(), "192.0.2.1".to_owned()];
     let tls = ClientTls::new(ListenerCertificate::SelfSigned { names }, None).unwrap();
     let connector = connector(tls.ca_pem().unwrap(), None, &[&TLS13]);

@@ -1,5 +1,5 @@
-//! How a client's certificate is verified: not by its handshake, which only proves that the client has the key, but when
-//! somebody wants to know who the client is.
+//! Defers the verification of client certificates. The handshake only proves that the client has the private
+//! key; the chain is verified when a request is authenticated.
 
 use std::{path::Path, sync::Arc};
 
@@ -15,14 +15,14 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 
 use crate::tls::{TlsError, authorities, provider};
 
-/// The CAs that a client's certificate may be of.
+/// A verifier for the trusted client CAs.
 pub(super) type Trust = Arc<dyn ClientCertVerifier>;
 
-/// Takes any certificate or none, from whoever has its key.
+/// A handshake verifier that accepts any certificate, or none. It checks only possession of the key.
 #[derive(Debug)]
 pub(super) struct AnyCertificate(pub(super) Trust);
 
-/// The CAs in a file.
+/// Builds a verifier from the content of a CA file.
 pub(super) fn trust(path: &Path, pem: &[u8]) -> Result<Trust, TlsError> {
     let roots = Arc::new(authorities(path, pem)?);
     Ok(WebPkiClientVerifier::builder_with_provider(roots, provider()).build()?)
@@ -35,7 +35,7 @@ impl ClientCertVerifier for AnyCertificate {
         false
     }
 
-    /// Clients with several certificates choose by them.
+    /// A client with several certificates uses these hints to pick one.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.0.root_hint_subjects()
     }

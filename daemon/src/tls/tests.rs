@@ -1,4 +1,4 @@
-//! Real handshakes over an in-memory pipe: who trusts the self-made certificate, what is negotiated, what is resumed.
+//! Tests certificate trust, ALPN and session resumption, with real handshakes over an in-memory pipe.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ async fn handshake(
 }
 
 #[tokio::test]
-async fn a_self_made_certificate_is_good_for_every_name_of_loopback_and_for_no_other() {
+async fn generated_certificate_covers_only_loopback_names() {
     let server = ServerTls::self_made().unwrap();
     let client = client(server.ca_pem.as_deref().unwrap(), &[]);
     for name in ["localhost", "127.0.0.1", "::1"] {
@@ -54,7 +54,7 @@ async fn another_ca_is_not_trusted() {
 }
 
 #[tokio::test]
-async fn http2_is_preferred_and_http1_spoken() {
+async fn alpn_prefers_http2_and_allows_http1() {
     let server = ServerTls::self_made().unwrap();
     let ca = server.ca_pem.as_deref().unwrap();
     let both = handshake(&server, &client(ca, &[b"http/1.1", b"h2"]), "localhost").await.unwrap();
@@ -64,7 +64,7 @@ async fn http2_is_preferred_and_http1_spoken() {
 }
 
 #[tokio::test]
-async fn a_session_is_never_resumed() {
+async fn sessions_are_never_resumed() {
     let server = ServerTls::self_made().unwrap();
     let client = client(server.ca_pem.as_deref().unwrap(), &[]);
     for _ in 0..3 {
@@ -74,7 +74,7 @@ async fn a_session_is_never_resumed() {
 }
 
 #[tokio::test]
-async fn files_are_read_and_faults_name_the_file() {
+async fn loads_files_and_names_the_file_in_errors() {
     let directory = std::env::temp_dir().join(format!("weir-tls-{}", std::process::id()));
     std::fs::create_dir_all(&directory).unwrap();
     let (certificate, key) = (directory.join("tls.crt"), directory.join("tls.key"));
@@ -88,7 +88,7 @@ async fn files_are_read_and_faults_name_the_file() {
 
     let other = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     std::fs::write(&key, other.signing_key.serialize_pem()).unwrap();
-    assert!(matches!(ServerTls::from_files(&certificate, &key), Err(TlsError::Pair(_))), "no pair");
+    assert!(matches!(ServerTls::from_files(&certificate, &key), Err(TlsError::Pair(_))), "mismatched key");
     std::fs::write(&certificate, "").unwrap();
     assert!(matches!(ServerTls::from_files(&certificate, &key), Err(TlsError::NoCertificate { .. })));
     let missing = ServerTls::from_files(&directory.join("none"), &key).unwrap_err();
