@@ -1,7 +1,7 @@
-//! Which shard nodes there are: named one by one in the configuration, or by a name of DNS that is looked up again and
-//! again. An address says where a node is and not that it answers, and not which shard it holds: that, a node says itself.
+//! Shard node discovery, from a static list or by polling DNS.
 //!
-//! Addresses are compared as text, and processes order nodes by that text. So all processes must write an address alike.
+//! An address does not imply that the node is up or which shard it holds; the node reports that itself.
+//! Addresses are compared and ordered as strings, so all processes must spell an address the same way.
 
 mod address;
 mod dns;
@@ -17,17 +17,18 @@ pub use address::{AddressError, NodeAddress};
 pub use dns::{Resolve, SystemResolver};
 pub use fixed::{Fault, MembersError, StaticNode, StaticNodeError};
 
-/// The addresses of the shard nodes, followed as they come and go. Clones follow the same.
+/// The current set of shard node addresses. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Members {
     shards: usize,
     addresses: watch::Receiver<Arc<[NodeAddress]>>,
-    /// Of addresses that never change: as long as it lives, waiting for a change is no error.
+    /// Keeps the channel of a static list open, so that waiting for a change does not fail.
     _fixed: Option<Arc<watch::Sender<Arc<[NodeAddress]>>>>,
 }
 
-/// Whether nearly all of the `others` were heard in a step: then the silence of one node says something of that node. On a
-/// machine that is slow for all, most are silent now and then, and nobody is to be left for it.
+/// Whether at least three quarters of the `others`, and at least one, were heard from in a liveness check
+/// interval. Only then does one node's silence indicate a problem with that node: if the local machine is
+/// slow, most nodes appear silent, and that must not cause a failover.
 pub fn others_went_on(heard: usize, others: usize) -> bool {
     heard > 0 && heard * 4 >= others * 3
 }
@@ -35,7 +36,7 @@ pub fn others_went_on(heard: usize, others: usize) -> bool {
 // === impl Members ===
 
 impl Members {
-    /// The nodes of the configuration, for good. All that is wrong with them is reported together.
+    /// Creates a static member list. Reports all validation errors together.
     pub fn fixed(nodes: Vec<StaticNode>) -> Result<Self, MembersError> {
         let shards = fixed::shards(&nodes)?;
         let mut addresses: Vec<_> = nodes.into_iter().map(|node| node.address).collect();
@@ -44,25 +45,23 @@ impl Members {
         Ok(Self { shards, addresses, _fixed: Some(Arc::new(sender)) })
     }
 
-    /// The addresses that `name` stands for, looked up at once and then every 5 s. There are none until the first answer,
-    /// and those of the last answer when there is no new one. The task that asks ends with the process, or when nobody
-    /// follows any more.
+    /// Resolves `name` immediately and then every 5 s. The list is empty until the first successful lookup,
+    /// and a failed lookup leaves it unchanged. The task exits at shutdown or when all receivers are dropped.
     pub fn dns<R: Resolve>(name: NodeAddress, shards: usize, resolver: R, lifecycle: &Lifecycle) -> Self {
         let (sender, addresses) = watch::channel(Arc::default());
         let stop = lifecycle.token().clone();
         lifecycle.spawn(format!("addresses of {name}"), async move {
-            // Whether it was told or ended by itself makes no difference.
             let _ = stop.run_until_cancelled(dns::follow(name, resolver, sender)).await;
         });
         Self { shards, addresses, _fixed: None }
     }
 
-    /// In how many shards the space is cut.
+    /// The number of shards.
     pub fn shards(&self) -> usize {
         self.shards
     }
 
-    /// The addresses, sorted and each one once. Only changes are published.
+    /// Watches the addresses, which are sorted and deduplicated. Receivers are notified only of changes.
     pub fn addresses(&self) -> watch::Receiver<Arc<[NodeAddress]>> {
         self.addresses.clone()
     }

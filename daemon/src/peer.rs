@@ -1,9 +1,9 @@
-//! The transport between weir's own processes: who they are to each other, TLS by certificates of a CA of weir's own, the
-//! HTTP/2 server of a shard node and the dialing of one. What a [`Caller`] may ask is no matter of the transport: each
-//! service finds the caller in the extensions of a request and decides.
+//! The transport between weir's processes: mutual TLS with a dedicated CA, peer identity, and the HTTP/2
+//! server and dialer for shard nodes.
 //!
-//! A name inside a request never tells who calls. Only the certificate of the connection does; without certificates there
-//! are loopback addresses, and everybody on the machine is trusted.
+//! The transport only authenticates. Each service reads the [`Caller`] from the request's extensions and
+//! authorizes it. Identity comes only from the connection's certificate, never from the request. Without
+//! certificates, the server listens only on loopback and trusts every local process.
 
 mod caller;
 pub mod certs;
@@ -19,8 +19,8 @@ pub use dialer::{DialError, Dialer};
 pub use server::{PeerPort, PeerServer};
 pub use tls::{PeerFiles, PeerTls, PeerTlsError};
 
-/// How often a quiet connection is asked whether its other end is there, by both ends, and how long that may take to say
-/// so. A process that hangs while its kernel lives is gone after 20 s; sessions have beats of their own and judge sooner.
+/// The interval and timeout of the HTTP/2 keepalive pings that both ends send. They detect a hung process on
+/// a live host within 20 s. Sessions have their own heartbeats, which detect it sooner.
 const PING_EVERY: Duration = Duration::from_secs(10);
 const PING_LIMIT: Duration = Duration::from_secs(10);
 

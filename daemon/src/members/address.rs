@@ -1,22 +1,22 @@
-//! An address of a node as text: a host and a port. It is brought into one form when it is read, because processes
-//! compare and order addresses as text; a name and the IP address that it stands for remain two addresses.
+//! A node's `HOST:PORT` address, normalized when parsed because processes compare and order addresses as
+//! strings. A DNS name and the IP address that it resolves to remain different addresses.
 
 use std::{fmt, net::SocketAddr, str::FromStr, sync::Arc};
 
-/// Where a node can be reached: `HOST:PORT`, the host an IP address (of IPv6 in brackets) or a name.
+/// A normalized `HOST:PORT`. The host is a DNS name, an IPv4 address or a bracketed IPv6 address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeAddress(Arc<str>);
 
-/// Why a text is no address.
+/// An invalid node address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// It ends in no port.
+    /// The port is missing.
     #[error("an address is HOST:PORT")]
     NoPort,
-    /// Its port is no number from 1 to 65535.
+    /// The port is not a number from 1 to 65535.
     #[error("a port is a number from 1 to 65535")]
     Port,
-    /// Its host is neither an IP address nor a name.
+    /// The host is neither an IP address nor a DNS name.
     #[error("a host is a name, an IPv4 address, or an IPv6 address in brackets")]
     Host,
 }
@@ -24,7 +24,7 @@ pub enum AddressError {
 // === impl NodeAddress ===
 
 impl NodeAddress {
-    /// `HOST:PORT`.
+    /// The address as `HOST:PORT`.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -61,7 +61,8 @@ impl fmt::Display for NodeAddress {
     }
 }
 
-/// A name as resolvers take it: labels of letters, digits, `-` and `_`. Four numbers are an IPv4 address that is wrong.
+/// Whether `host` is a DNS name, with labels of alphanumerics, `-` and `_`. A numeric last label is rejected,
+/// because it indicates a malformed IPv4 address.
 fn is_name(host: &str) -> bool {
     let is_label = |label: &str| {
         let is_in = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
@@ -77,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_has_one_form() {
+    fn addresses_are_normalized() {
         for (text, form) in [
             ("127.0.0.1:7443", "127.0.0.1:7443"),
             ("127.0.0.1:07443", "127.0.0.1:7443"),
@@ -93,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_told() {
+    fn invalid_addresses_are_rejected() {
         for (text, error) in [
             ("", AddressError::NoPort),
             ("localhost", AddressError::NoPort),

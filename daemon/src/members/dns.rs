@@ -1,5 +1,7 @@
-//! Looking a name up again and again. A name that is not found keeps its last addresses: DNS of a cluster answers so when
-//! it is restarted, and also when no node is ready, and neither is a reason to leave nodes that answer.
+//! Polls DNS for the addresses of shard nodes.
+//!
+//! A failed lookup keeps the previous addresses. Cluster DNS reports a name as missing while it restarts and
+//! when no pod is ready, and neither is a reason to disconnect from nodes that still respond.
 
 use std::{future::Future, io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -11,22 +13,24 @@ use tracing::{info, warn};
 
 use super::NodeAddress;
 
-/// How long an answer is taken for true.
+/// The polling interval.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// How long one look-up may take.
+/// The timeout of one lookup.
 const LOOK_LIMIT: Duration = Duration::from_secs(5);
 
-/// Addresses of one answer: 256 shards of four replicas. An answer with more counts as none, for it is not ours.
+/// The maximum number of addresses: 256 shards with four replicas each. A larger response cannot be weir's
+/// and counts as a failure.
 const MAX_NODES: usize = 1_024;
 
-/// Answers what addresses a name stands for.
+/// A DNS resolver.
 pub trait Resolve: Send + Sync + 'static {
-    /// The addresses behind `name`, each with its port, in any order.
+    /// Resolves `name` to socket addresses, in any order.
     fn resolve(&self, name: &NodeAddress) -> impl Future<Output = io::Result<Vec<SocketAddr>>> + Send;
 }
 
-/// The resolver of the system. A look-up that is given up goes on in a thread of its own until the system's limit.
+/// The system resolver. A lookup that times out continues on its blocking thread until the system's own
+/// timeout.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemResolver;
 
@@ -42,7 +46,7 @@ enum LookError {
     TooMany(usize),
 }
 
-/// How the last look-up went, so that a streak of failures is told once.
+/// The outcome of the last lookup, kept so that consecutive failures are logged once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outlook {
     Answered,
@@ -60,13 +64,13 @@ impl Resolve for SystemResolver {
 // === impl Outlook ===
 
 impl Outlook {
-    /// Takes in how a look-up went. Whether that is news.
+    /// Records an outcome and returns whether it differs from the previous one.
     fn turns(&mut self, now: Self) -> bool {
         std::mem::replace(self, now) != now
     }
 }
 
-/// Looks the name up until nobody follows the addresses.
+/// Polls DNS until all receivers are dropped.
 pub(super) async fn follow<R: Resolve>(
     name: NodeAddress,
     resolver: R,
@@ -76,7 +80,7 @@ pub(super) async fn follow<R: Resolve>(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut outlook = Outlook::Answered;
     loop {
-        // Both branches lose nothing when they are dropped.
+        // Both branches are cancel safe.
         tokio::select! {
             biased;
             () = addresses.closed() => return,
@@ -108,7 +112,7 @@ pub(super) async fn follow<R: Resolve>(
 async fn look(name: &NodeAddress, resolver: &impl Resolve) -> Result<Vec<NodeAddress>, LookError> {
     let answer = timeout(LOOK_LIMIT, resolver.resolve(name)).await.map_err(|_| LookError::Late)?;
     let mut answer = answer.map_err(LookError::Resolve)?;
-    // A node with an address of each family would count as two.
+    // Prefer IPv4, because a dual-stack node would otherwise count twice.
     if answer.iter().any(is_ipv4) {
         answer.retain(is_ipv4);
     }
@@ -142,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_streak_is_news_once() {
+    fn only_changes_of_outcome_are_reported() {
         use Outlook::{Answered, Failing};
         let mut outlook = Answered;
         let looks = [Answered, Failing, Failing, Failing, Answered, Answered, Failing];

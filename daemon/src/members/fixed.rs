@@ -1,5 +1,5 @@
-//! Nodes as the configuration names them, and what can be wrong with them all together. Several nodes of one shard are no
-//! fault, they are its replicas; a shard without any is one, because no list could ever be whole.
+//! Parses and validates a static list of shard nodes. Several nodes for one shard are replicas. A shard
+//! without a node is an error, because no list could be complete.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,68 +11,69 @@ use weir_core::Slot;
 
 use super::{AddressError, NodeAddress};
 
-/// A node of the configuration, written `I/N=HOST:PORT`: shard I of N is at this address.
+/// A configured node, written `I/N=HOST:PORT` for shard `I` of `N`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StaticNode {
-    /// Which shard, counted from 0. That it is below `count` is for [`Members::fixed`](super::Members::fixed) to say.
+    /// The zero-based shard index. [`Members::fixed`](super::Members::fixed) checks that it is less than
+    /// `count`.
     pub index: usize,
-    /// How many shards there are.
+    /// The number of shards.
     pub count: usize,
-    /// Where the node is.
+    /// The node's address.
     pub address: NodeAddress,
 }
 
-/// Why a text names no node.
+/// An error parsing a [`StaticNode`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StaticNodeError {
-    /// It has not the form of one.
+    /// The text is not of the form `I/N=HOST:PORT`.
     #[error("a node is I/N=HOST:PORT, for example 0/4=10.0.0.1:7443")]
     Form,
-    /// The number of shards is none that weir can have.
+    /// The number of shards is out of range.
     #[error("the number of shards is from 1 to {}, not {_0}", Slot::COUNT)]
     Count(usize),
-    /// What follows the `=` is no address.
+    /// The address after `=` is invalid.
     #[error(transparent)]
     Address(#[from] AddressError),
 }
 
-/// All that is wrong with the nodes of a configuration.
+/// All validation errors of a static node list.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct MembersError {
-    /// What is wrong; never empty.
+    /// The errors. Never empty.
     pub faults: Vec<Fault>,
 }
 
-/// One thing that is wrong with the nodes of a configuration.
+/// One validation error of a static node list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// There is no node at all.
+    /// The list is empty.
     NoNodes,
-    /// Nodes are of different numbers of shards.
+    /// Nodes disagree on the number of shards.
     Counts {
-        /// A node for each number, the first one named.
+        /// The first node with each number.
         examples: Vec<StaticNode>,
     },
-    /// A node is of a shard that does not exist.
+    /// A node's shard index is out of range.
     Index {
         /// The node.
         node: StaticNode,
     },
-    /// An address is named more than once.
+    /// An address is listed more than once.
     Repeated {
         /// The address.
         address: NodeAddress,
     },
     /// A shard has no node.
     Hole {
-        /// The shard.
+        /// The shard's index.
         index: usize,
-        /// How many there are.
+        /// The number of shards.
         count: usize,
     },
 }
 
-/// How many shards the nodes are of, or all that is wrong with them.
+/// Validates the nodes and returns the number of shards.
 pub(super) fn shards(nodes: &[StaticNode]) -> Result<usize, MembersError> {
     let mut faults = Vec::new();
     let mut counts: BTreeMap<usize, &StaticNode> = BTreeMap::new();
@@ -85,7 +86,7 @@ pub(super) fn shards(nodes: &[StaticNode]) -> Result<usize, MembersError> {
     faults.extend(repeated(nodes));
     match counts.keys().copied().collect::<Vec<_>>().as_slice() {
         [] => faults.push(Fault::NoNodes),
-        // With several numbers nobody can tell what a hole is.
+        // Missing shards cannot be determined without agreement on the number.
         [_, _, ..] => faults.push(Fault::Counts { examples: counts.into_values().cloned().collect() }),
         &[count] => {
             faults.extend(holes(nodes, count));
@@ -169,7 +170,7 @@ impl fmt::Display for Fault {
     }
 }
 
-/// A number of digits alone.
+/// Parses a number that consists only of digits.
 fn number(text: &str) -> Option<usize> {
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     if is_number { text.parse().ok() } else { None }

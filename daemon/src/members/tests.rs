@@ -1,5 +1,4 @@
-//! Nodes as they are written and as DNS answers, under paused time: a scripted resolver is asked when its time comes, and
-//! what it answers is handed to it by the test.
+//! Tests static node lists and DNS discovery, with paused time and a scripted resolver.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -11,12 +10,12 @@ use tokio::{
 use super::{Fault, Members, NodeAddress, Resolve, StaticNode, StaticNodeError, SystemResolver};
 use crate::{Lifecycle, StopCause};
 
-/// Longer than anything here takes; time is paused, so it costs nothing.
+/// Longer than any test runs. Time is paused, so waiting for it is free.
 const NEVER: Duration = Duration::from_secs(600);
 
 type Answer = io::Result<Vec<SocketAddr>>;
 
-/// Passes every question to the test.
+/// A resolver that forwards each lookup to the test.
 struct Script(mpsc::Sender<oneshot::Sender<Answer>>);
 
 impl Resolve for Script {
@@ -28,7 +27,7 @@ impl Resolve for Script {
     }
 }
 
-/// Members over a script, and the questions.
+/// Returns DNS-based members and the receiver of their lookups.
 fn scripted(lifecycle: &Lifecycle) -> (Members, mpsc::Receiver<oneshot::Sender<Answer>>) {
     let (ask, asked) = mpsc::channel(1);
     let name = "nodes.test:7443".parse().unwrap();
@@ -48,7 +47,7 @@ fn nodes(texts: &[&str]) -> Vec<StaticNode> {
 }
 
 #[test]
-fn a_node_is_read_as_it_is_written() {
+fn static_node_round_trips_and_rejects_malformed_text() {
     for text in ["0/1=localhost:1", "3/4=[::1]:7443", "255/256=10.0.0.1:7443", "4/4=a:1"] {
         assert_eq!(text.parse::<StaticNode>().unwrap().to_string(), text);
     }
@@ -63,17 +62,17 @@ fn a_node_is_read_as_it_is_written() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fixed_nodes_are_sorted_and_never_change() {
+async fn static_nodes_are_sorted_and_never_change() {
     let members =
         Members::fixed(nodes(&["1/2=c:1", "0/2=b:1", "1/2=a:1"])).expect("two shards, one with two replicas");
     assert_eq!(members.shards(), 2);
     let mut addresses = members.addresses();
     assert_eq!(texts(&addresses.borrow_and_update().clone()), ["a:1", "b:1", "c:1"]);
-    assert!(timeout(NEVER, addresses.changed()).await.is_err(), "waiting is neither a change nor an error");
+    assert!(timeout(NEVER, addresses.changed()).await.is_err(), "the channel stays open and unchanged");
 }
 
 #[test]
-fn faults_are_reported_together() {
+fn validation_errors_are_reported_together() {
     let error = Members::fixed(nodes(&["0/4=a:1", "3/4=b:1", "5/4=c:1", "0/4=A:1", "3/4=a:1"])).unwrap_err();
     assert_eq!(
         error.to_string(),
@@ -90,15 +89,11 @@ fn faults_are_reported_together() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_name_is_looked_up_at_once_and_then_every_five_seconds() {
+async fn name_is_resolved_immediately_and_then_every_five_seconds() {
     let lifecycle = Lifecycle::new();
     let (members, mut asked) = scripted(&lifecycle);
     let mut addresses = members.addresses();
-    assert_eq!(
-        (members.shards(), addresses.borrow().len()),
-        (4, 0),
-        "nobody is known before the first answer"
-    );
+    assert_eq!((members.shards(), addresses.borrow().len()), (4, 0), "empty before the first lookup");
     let start = Instant::now();
     asked.recv().await.unwrap().send(answer(&["10.0.0.2:7443", "10.0.0.1:7443", "10.0.0.2:7443"])).unwrap();
     addresses.changed().await.unwrap();
@@ -110,18 +105,18 @@ async fn a_name_is_looked_up_at_once_and_then_every_five_seconds() {
         asked.send(answer(&["10.0.0.2:7443", "10.0.0.1:7443"])).unwrap();
     }
     let asked = asked.recv().await.unwrap();
-    assert!(!addresses.has_changed().unwrap(), "the same addresses in another order are no change");
+    assert!(!addresses.has_changed().unwrap(), "reordered addresses are not a change");
     asked.send(answer(&["10.0.0.3:7443", "10.0.0.1:7443"])).unwrap();
     addresses.changed().await.unwrap();
     assert_eq!(
         texts(&addresses.borrow_and_update().clone()),
         ["10.0.0.1:7443", "10.0.0.3:7443"],
-        "2 is gone"
+        "10.0.0.2 is removed"
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_an_answer_the_last_addresses_stay() {
+async fn failed_lookup_keeps_the_previous_addresses() {
     let lifecycle = Lifecycle::new();
     let (members, mut asked) = scripted(&lifecycle);
     let mut addresses = members.addresses();
@@ -132,7 +127,7 @@ async fn without_an_answer_the_last_addresses_stay() {
     asked.recv().await.unwrap().send(answer(&[])).unwrap();
     let many: Vec<_> = (1..=1_025).map(|port| SocketAddr::from(([10, 0, 0, 9], port))).collect();
     asked.recv().await.unwrap().send(Ok(many.clone())).unwrap();
-    // This one is never answered; the next question comes when its limit is over.
+    // This lookup gets no response. The next one starts when it times out.
     let start = Instant::now();
     let unanswered = asked.recv().await.unwrap();
     assert_eq!(start.elapsed(), Duration::from_secs(5));
@@ -143,11 +138,11 @@ async fn without_an_answer_the_last_addresses_stay() {
     assert!(Arc::ptr_eq(&known, &addresses.borrow()));
     next.send(Ok(many[..1_024].to_vec())).unwrap();
     addresses.changed().await.unwrap();
-    assert_eq!(addresses.borrow().len(), 1_024, "the most that is taken");
+    assert_eq!(addresses.borrow().len(), 1_024, "the maximum is accepted");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_of_both_families_counts_once() {
+async fn dual_stack_node_counts_once() {
     let lifecycle = Lifecycle::new();
     let (members, mut asked) = scripted(&lifecycle);
     let mut addresses = members.addresses();
@@ -161,21 +156,21 @@ async fn a_node_of_both_families_counts_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn looking_ends_when_nobody_follows() {
+async fn polling_stops_when_all_receivers_are_dropped() {
     let lifecycle = Lifecycle::new();
     let (members, mut asked) = scripted(&lifecycle);
     let addresses = members.addresses();
     drop(members);
     asked.recv().await.unwrap().send(answer(&["10.0.0.1:7443"])).unwrap();
-    let question = asked.recv().await.expect("somebody still follows");
+    let question = asked.recv().await.expect("one receiver remains");
     drop(addresses);
     assert!(asked.recv().await.is_none());
-    assert!(question.is_closed(), "also in the middle of a question");
+    assert!(question.is_closed(), "the in-flight lookup is cancelled");
     assert!(!lifecycle.is_stopping());
 }
 
 #[tokio::test(start_paused = true)]
-async fn looking_ends_with_the_process() {
+async fn polling_stops_at_shutdown() {
     let lifecycle = Lifecycle::new();
     let (_members, mut asked) = scripted(&lifecycle);
     let _question = asked.recv().await.unwrap();
@@ -186,7 +181,7 @@ async fn looking_ends_with_the_process() {
 }
 
 #[tokio::test]
-async fn the_system_knows_localhost() {
+async fn system_resolver_resolves_localhost() {
     let found = SystemResolver.resolve(&"localhost:7443".parse().unwrap()).await.unwrap();
     assert!(
         !found.is_empty() && found.iter().all(|address| address.ip().is_loopback() && address.port() == 7443)

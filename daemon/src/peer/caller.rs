@@ -1,5 +1,5 @@
-//! Who is at the other end of a connection, read from the certificate that it has shown. Only DNS names count, and exactly
-//! one of them must name a role: a certificate that is good for two would let its holder choose.
+//! Derives a peer's role from the DNS names in its certificate. They must identify exactly one role, because
+//! a certificate with two would let its holder choose.
 
 use std::fmt;
 
@@ -7,40 +7,41 @@ use rustls_pki_types::CertificateDer;
 use webpki::EndEntityCert;
 use weir_core::Slot;
 
-/// The name that every shard node answers to, and that everybody dials.
+/// The TLS server name that all shard nodes share and all dialers verify.
 pub(super) const SHARD: &str = "shard.weir.internal";
-/// The name of a proxy.
+/// The DNS name in a proxy's certificate.
 pub(super) const PROXY: &str = "proxy.weir.internal";
 
-/// Who calls. It stands in the extensions of every request that a [`PeerServer`](super::PeerServer) passes on.
+/// The authenticated role of a peer. [`PeerServer`](super::PeerServer) adds it to the extensions of every
+/// request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Caller {
     /// A proxy.
     Proxy,
-    /// A node of one shard.
+    /// A shard node.
     Shard {
-        /// Which shard; below `count`.
+        /// The shard index, less than `count`.
         index: usize,
-        /// How many shards there are: from 1 to the number of slots.
+        /// The number of shards, from 1 to the number of slots.
         count: usize,
     },
-    /// Some process of this machine; peers have no certificates here.
+    /// Any local process, when peer certificates are not configured.
     Trusted,
 }
 
-/// Why a certificate tells no caller.
+/// The reason a certificate does not identify a peer.
 #[derive(Debug, thiserror::Error)]
 pub enum CallerError {
-    /// There is none.
+    /// The chain is empty.
     #[error("no certificate was shown")]
     NoCertificate,
-    /// It is no certificate of the kind that webpki reads.
+    /// webpki cannot parse the certificate.
     #[error("the certificate cannot be read")]
     Unreadable(#[source] webpki::Error),
-    /// None of its names is one of a role.
+    /// No DNS name identifies a role.
     #[error("the certificate names no role of weir")]
     NoRole,
-    /// Its names are good for several roles.
+    /// The DNS names identify more than one role.
     #[error("the certificate names several roles of weir")]
     SeveralRoles,
 }
@@ -48,12 +49,12 @@ pub enum CallerError {
 // === impl Caller ===
 
 impl Caller {
-    /// The caller of a request; none if the request did not come through a [`PeerServer`](super::PeerServer).
+    /// The caller of a request, or `None` if it did not come through a [`PeerServer`](super::PeerServer).
     pub fn of(extensions: &http::Extensions) -> Option<Self> {
         extensions.get().copied()
     }
 
-    /// The role that the first certificate of a verified chain names. It verifies nothing.
+    /// The role in a chain's leaf certificate. This does not verify the chain.
     pub(super) fn of_chain(chain: &[CertificateDer<'_>]) -> Result<Self, CallerError> {
         let leaf = chain.first().ok_or(CallerError::NoCertificate)?;
         let leaf = EndEntityCert::try_from(leaf).map_err(CallerError::Unreadable)?;
@@ -84,12 +85,12 @@ impl fmt::Display for Caller {
     }
 }
 
-/// The name of the nodes of one shard.
+/// The DNS name that identifies the nodes of one shard.
 pub(super) fn shard_name(index: usize, count: usize) -> String {
     format!("{index}-of-{count}.{SHARD}")
 }
 
-/// A number in the one way that it is written.
+/// Parses a number in canonical form: no sign or leading zeros.
 fn number(text: &str) -> Option<usize> {
     text.parse::<usize>().ok().filter(|number| number.to_string() == text)
 }
@@ -99,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_one_of_a_role_or_of_none() {
+    fn maps_dns_names_to_roles() {
         let shard = |index, count| Some(Caller::Shard { index, count });
         for (name, role) in [
             ("proxy.weir.internal", Some(Caller::Proxy)),
@@ -128,14 +129,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_certificate_tells_nobody() {
+    fn missing_or_malformed_certificate_has_no_role() {
         assert!(matches!(Caller::of_chain(&[]), Err(CallerError::NoCertificate)));
         let garbage = CertificateDer::from(b"0\x82\xff".as_slice());
         assert!(matches!(Caller::of_chain(&[garbage]), Err(CallerError::Unreadable(_))));
     }
 
     #[test]
-    fn the_name_written_is_the_name_read() {
+    fn shard_name_round_trips() {
         for (index, count) in [(0, 1), (7, 8), (255, 256)] {
             assert_eq!(Caller::of_name(&shard_name(index, count)), Some(Caller::Shard { index, count }));
         }

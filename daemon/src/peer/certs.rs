@@ -1,5 +1,7 @@
-//! A CA of weir's own and the certificates of its processes, for trying weir and for tests. Everybody who has a certificate
-//! of this CA with the name of a role is that role, so a CA that signs anything else must not be used for peers.
+//! Generates a peer CA and certificates for trials and tests.
+//!
+//! Any certificate from the peer CA with a role's DNS name grants that role, so the CA must not be used to
+//! sign anything else.
 
 use std::{
     fs::{self, OpenOptions},
@@ -14,59 +16,59 @@ use weir_core::Slot;
 use super::caller::{PROXY, SHARD, shard_name};
 use crate::tls::{ca_params, leaf_params};
 
-/// How long a CA and its certificates are good.
+/// The validity period of the CA and its certificates.
 const VALID_FOR: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
-/// They are good from so long ago, for machines whose clocks differ.
+/// How far certificates are backdated, to tolerate clock skew.
 const VALID_BEFORE: Duration = Duration::from_secs(60 * 60);
 
-/// Who may read a file.
+/// The read permission of a file.
 #[derive(Clone, Copy)]
 enum Secrecy {
     Public,
     Owner,
 }
 
-/// A CA for peers. It can sign as long as this value lives.
+/// A peer CA with its signing key in memory.
 pub struct PeerCa {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// A certificate with its key, both as PEM.
+/// A peer's certificate and key, as PEM.
 pub struct PeerIdentity {
-    /// The certificate; there is nothing between it and the CA.
+    /// The certificate, signed directly by the CA.
     pub certificate_pem: String,
-    /// Its private key.
+    /// The private key.
     pub key_pem: String,
 }
 
-/// Why there are no certificates.
+/// An error generating or writing certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum CertsError {
-    /// No certificate could be made.
+    /// Generating a key or certificate failed.
     #[error("cannot make a certificate")]
     Make(#[from] rcgen::Error),
-    /// So many shards there cannot be, or not the one that was asked for.
+    /// The shard index or count is out of range.
     #[error("there is no shard {index} of {count}: weir has from 1 to {} shards", Slot::COUNT)]
     NoSuchShard {
-        /// The one asked for.
+        /// The requested shard index.
         index: usize,
-        /// Of so many.
+        /// The requested number of shards.
         count: usize,
     },
-    /// The file is there already; nothing is overwritten.
+    /// A file already exists. Files are never overwritten.
     #[error("{path:?} exists already, and is not overwritten")]
     Exists {
-        /// The file.
+        /// The file's path.
         path: PathBuf,
     },
-    /// A file or the directory cannot be written.
+    /// Creating the directory or writing a file failed.
     #[error("cannot write {path:?}")]
     Write {
-        /// Which.
+        /// The path of the file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The system's error.
         #[source]
         source: io::Error,
     },
@@ -75,7 +77,7 @@ pub enum CertsError {
 // === impl PeerCa ===
 
 impl PeerCa {
-    /// A new one.
+    /// Generates a new CA.
     pub fn generate() -> Result<Self, CertsError> {
         let key = KeyPair::generate()?;
         let mut params = ca_params("weir peer CA");
@@ -84,17 +86,17 @@ impl PeerCa {
         Ok(Self { pem, issuer: Issuer::new(params, key) })
     }
 
-    /// Its certificate, which all peers trust.
+    /// The CA certificate, which all peers must trust.
     pub fn pem(&self) -> &str {
         &self.pem
     }
 
-    /// For a proxy.
+    /// Issues a certificate for a proxy.
     pub fn proxy(&self) -> Result<PeerIdentity, CertsError> {
         self.sign(&[PROXY])
     }
 
-    /// For the nodes of one shard; `index` counts from 0.
+    /// Issues a certificate for the nodes of shard `index`, which is zero-based.
     pub fn shard(&self, index: usize, count: usize) -> Result<PeerIdentity, CertsError> {
         if index >= count || count > Slot::COUNT {
             return Err(CertsError::NoSuchShard { index, count });
@@ -102,7 +104,7 @@ impl PeerCa {
         self.sign(&[SHARD, &shard_name(index, count)])
     }
 
-    /// For any names: what is no role is refused by peers.
+    /// Issues a certificate for arbitrary names. Peers reject it unless the names identify a role.
     pub(super) fn sign(&self, names: &[&str]) -> Result<PeerIdentity, CertsError> {
         let key = KeyPair::generate()?;
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -116,7 +118,7 @@ impl PeerCa {
 // === impl PeerIdentity ===
 
 impl PeerIdentity {
-    /// Writes `NAME.crt` and `NAME.key` into a directory.
+    /// Writes `NAME.crt` and `NAME.key` into `directory`. Fails if either exists.
     pub fn write(&self, directory: &Path, name: &str) -> Result<(), CertsError> {
         let path = |extension| directory.join(format!("{name}.{extension}"));
         write_new(path("key"), &self.key_pem, Secrecy::Owner)?;
@@ -124,8 +126,10 @@ impl PeerIdentity {
     }
 }
 
-/// Makes a CA with certificates for a proxy and for each of so many shards, in a directory that it makes if need be. Keys are
-/// for their owner alone. No file is overwritten: the CA whose key is there may have signed what is in use.
+/// Writes a new CA and certificates for a proxy and each shard into `directory`, creating it if necessary.
+///
+/// Keys are readable only by their owner. No file is overwritten, because an existing CA may have signed
+/// certificates that are in use.
 pub fn write_trial(directory: &Path, shards: usize) -> Result<(), CertsError> {
     if shards == 0 || shards > Slot::COUNT {
         return Err(CertsError::NoSuchShard { index: 0, count: shards });
@@ -160,7 +164,7 @@ fn write_new(path: PathBuf, text: &str, secrecy: Secrecy) -> Result<(), CertsErr
     }
 }
 
-/// A clock before 1970 counts as 1970.
+/// Sets the validity period from the current time. A clock before 1970 is treated as 1970.
 fn limit_validity(params: &mut CertificateParams) {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let epoch = date_time_ymd(1970, 1, 1);
@@ -178,7 +182,7 @@ mod tests {
     use crate::peer::{Caller, tests::Directory};
 
     #[test]
-    fn a_certificate_is_good_for_the_role_that_it_was_made_for() {
+    fn issued_certificates_have_the_requested_role() {
         let ca = PeerCa::generate().unwrap();
         let role = |identity: PeerIdentity| {
             let leaf = CertificateDer::from_pem_slice(identity.certificate_pem.as_bytes()).unwrap();
@@ -192,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trial_is_written_once_with_keys_for_the_owner() {
+    fn trial_files_have_private_keys_and_are_never_overwritten() {
         let directory = Directory::new();
         let inner = directory.path().join("made");
         write_trial(&inner, 2).unwrap();
@@ -219,7 +223,7 @@ mod tests {
             use std::os::unix::fs::PermissionsExt;
             let mode = fs::metadata(path).unwrap().permissions().mode() & 0o777;
             let is_key = path.extension().is_some_and(|extension| extension == "key");
-            assert!(!is_key || mode == 0o600, "{path:?} has {mode:o}");
+            assert!(!is_key || mode == 0o600, "{path:?} has mode {mode:o}");
         }
 
         let refused = write_trial(&inner, 2).unwrap_err();
@@ -227,7 +231,7 @@ mod tests {
             refused.to_string().contains("ca.key") && refused.to_string().contains("not overwritten"),
             "{refused}"
         );
-        assert_eq!(files(), written, "nothing was touched");
+        assert_eq!(files(), written, "the files are unchanged");
         assert!(matches!(
             write_trial(&directory.path().join("none"), 0),
             Err(CertsError::NoSuchShard { .. })

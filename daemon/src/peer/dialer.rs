@@ -1,9 +1,10 @@
-//! Dials a node: each call makes one connection, and the channel is that connection. tonic's channels otherwise dial again
-//! when a call finds the connection gone, which would hide from a session's owner that its node was away; here every call on
-//! a channel whose connection was lost fails, and whoever wants another dials.
+//! Dials shard nodes. Each channel is exactly one connection.
 //!
-//! A connection counts as made when the node has spoken on it. In TLS 1.3 a client is done with its handshake before the
-//! server has judged its certificate, and a kernel accepts for a process that hangs.
+//! tonic normally reconnects transparently, which would hide a node's outage from the session. Here, every
+//! call on a lost connection fails, and the caller must dial again.
+//!
+//! A dial succeeds only once the node has sent data. In TLS 1.3 the client finishes its handshake before the
+//! server has verified its certificate, and the kernel accepts connections even for a hung process.
 
 use std::{
     future::ready,
@@ -29,13 +30,13 @@ use weir_proto::limits::{CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, STREAM_WINDOW
 use super::{PING_EVERY, PING_LIMIT, PeerTls};
 use crate::{Lifecycle, SocketOptions, TaskExecutor};
 
-/// How long a connection may take, from the look-up of its name to the node's first word.
+/// The timeout of a dial, from DNS lookup to the node's first byte.
 const CONNECT_LIMIT: Duration = Duration::from_secs(3);
 
-/// The authority of every request. The connection is made before tonic sees it, so this names nobody.
+/// The authority of every request. It is never resolved, because tonic is given an established connection.
 const ORIGIN: &str = "http://shard.weir.internal";
 
-/// Dials nodes with the certificates of this process.
+/// Dials shard nodes with this process's peer certificate.
 #[derive(Clone)]
 pub struct Dialer {
     tls: Option<PeerTls>,
@@ -48,54 +49,55 @@ impl std::fmt::Debug for Dialer {
     }
 }
 
-/// Why there is no connection.
+/// An error connecting to a shard node.
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
-    /// The name is not known, or nobody listens.
+    /// The DNS lookup or TCP connection failed.
     #[error("cannot connect to {address}")]
     Connect {
-        /// Who was dialed.
+        /// The dialed address.
         address: String,
-        /// What the system said.
+        /// The system's error.
         #[source]
         source: io::Error,
     },
-    /// It is no peer: it shows no certificate of the CA for a shard node, or speaks something else.
+    /// The TLS handshake failed: the server has no shard node certificate from the peer CA, or uses another
+    /// protocol.
     #[error("no handshake with {address}")]
     Handshake {
-        /// Who was dialed.
+        /// The dialed address.
         address: String,
-        /// What went wrong.
+        /// The handshake error.
         #[source]
         source: io::Error,
     },
-    /// It ended the connection without a word: it does not take our certificate, or is stopping.
+    /// The node closed the connection without sending data. It rejected the certificate or is shutting down.
     #[error("{address} refused the connection")]
     Refused {
-        /// Who was dialed.
+        /// The dialed address.
         address: String,
-        /// What it said in TLS, or that it said nothing.
+        /// The TLS alert, or an unexpected EOF.
         #[source]
         source: io::Error,
     },
-    /// It has not spoken in time.
+    /// The dial timed out.
     #[error("no connection to {address} within {} s", CONNECT_LIMIT.as_secs())]
     Late {
-        /// Who was dialed.
+        /// The dialed address.
         address: String,
     },
-    /// HTTP/2 did not begin.
+    /// The HTTP/2 handshake failed.
     #[error("no HTTP/2 with {address}")]
     Begin {
-        /// Who was dialed.
+        /// The dialed address.
         address: String,
-        /// What went wrong.
+        /// The transport error.
         #[source]
         source: tonic::transport::Error,
     },
 }
 
-/// A connection that tells when it is dropped, which its task does when it is lost.
+/// A stream that cancels a token when dropped, which the connection's task does when the connection is lost.
 struct Held<I> {
     io: I,
     _lost: DropGuard,
@@ -104,25 +106,26 @@ struct Held<I> {
 // === impl Dialer ===
 
 impl Dialer {
-    /// With these certificates; without any it speaks plain HTTP/2.
+    /// Creates a dialer. Without `tls` it uses plaintext HTTP/2.
     pub fn new(tls: Option<PeerTls>, lifecycle: Lifecycle) -> Self {
         Self { tls, lifecycle }
     }
 
-    /// Makes one connection to `HOST:PORT`. Its task ends when the channel and its clones are dropped and the calls on it
-    /// are over, or when it is lost; a call on a lost one fails, and so does every later one.
+    /// Opens one connection to `HOST:PORT`. It closes once all clones of the channel are dropped and their
+    /// calls have finished. If the connection is lost, in-flight and later calls fail.
     pub async fn connect(&self, address: &str) -> Result<Channel, DialError> {
         self.connect_noticing(address, CancellationToken::new()).await
     }
 
-    /// The same, and cancels `lost` when the connection is: a channel does not tell before a call fails.
+    /// Like [`Self::connect`], but cancels `lost` when the connection ends. A channel alone reveals that only
+    /// when a call fails.
     pub async fn connect_noticing(
         &self,
         address: &str,
         lost: CancellationToken,
     ) -> Result<Channel, DialError> {
         let late = |_| Err(DialError::Late { address: address.to_owned() });
-        // A handshake takes 20 KB of room, which callers need not keep.
+        // Box the 20 KB handshake future so that it does not inflate the caller's future.
         let dial = Box::pin(self.dial(address, lost.drop_guard()));
         tokio::time::timeout(CONNECT_LIMIT, dial).await.unwrap_or_else(late)
     }
@@ -151,7 +154,7 @@ impl Dialer {
         I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let mut only = Some(TokioIo::new(Held { io, _lost: lost }));
-        // tonic asks again once the connection is lost; the status is what the call then fails with.
+        // tonic calls the connector again after the connection is lost. The call then fails with this status.
         let connector = tower::service_fn(move |_: Uri| {
             ready(only.take().ok_or_else(|| Status::unavailable("the connection to the node was lost")))
         });
@@ -160,7 +163,8 @@ impl Dialer {
             .max_frame_size(MAX_FRAME_BYTES)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            // Answers to calls that were given up count as such errors, and by default 1,024 of them are all that a connection bears.
+            // Responses to cancelled calls count as local errors, and by default h2 closes the connection
+            // after 1,024.
             .http2_max_local_error_reset_streams(None)
             .http2_keep_alive_interval(PING_EVERY)
             .keep_alive_timeout(PING_LIMIT)

@@ -1,6 +1,7 @@
-//! Tells when a peer has begun to speak HTTP/2. hyper waits for a client's preface without a limit and does not say that it
-//! still waits; without this, whoever connects and stays silent would keep a descriptor for ever and the process from
-//! stopping.
+//! Detects when a peer has sent the HTTP/2 connection preface.
+//!
+//! hyper waits for the preface without a timeout and does not expose that state. A silent client could
+//! otherwise hold a file descriptor forever and block shutdown.
 
 use std::{
     io,
@@ -13,10 +14,10 @@ use tokio::{
     sync::oneshot,
 };
 
-/// How long a client's preface is.
+/// The length of the client connection preface.
 const PREFACE_BYTES: usize = 24;
 
-/// A stream that counts what comes in until it must be the preface.
+/// A stream that counts incoming bytes until a whole preface has been read.
 pub(super) struct Opening<I> {
     io: I,
     missing: usize,
@@ -26,7 +27,8 @@ pub(super) struct Opening<I> {
 // === impl Opening ===
 
 impl<I> Opening<I> {
-    /// With what resolves once so many bytes were read as a preface has; whether they are one, hyper judges.
+    /// Wraps `io`. The receiver resolves once enough bytes for a preface have been read; hyper validates
+    /// them.
     pub(super) fn new(io: I) -> (Self, oneshot::Receiver<()>) {
         let (tell, opened) = oneshot::channel();
         (Self { io, missing: PREFACE_BYTES, tell: Some(tell) }, opened)
@@ -37,7 +39,7 @@ impl<I> Opening<I> {
         if self.missing == 0
             && let Some(tell) = self.tell.take()
         {
-            // Nobody waits for it when the connection is ending already.
+            // The receiver is gone if the connection is already closing.
             let _ = tell.send(());
         }
     }

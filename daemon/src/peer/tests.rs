@@ -1,5 +1,5 @@
-//! Peers over real sockets of loopback: who is let in, what happens when certificates change, and what a dialer sees. The
-//! services are a double that notes who called; that "nothing was served" means that it noted nobody.
+//! Fixtures for the peer transport tests, which use real loopback sockets. The services are a test double
+//! that records its callers, so an empty record means that nothing was served.
 
 mod admission;
 mod dialing;
@@ -37,22 +37,23 @@ use super::{
 };
 use crate::Lifecycle;
 
-/// Nothing here takes long; what does hangs.
+/// A generous timeout. An operation that exceeds it is hanging.
 const DEADLINE: Duration = Duration::from_secs(30);
 
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// A directory of its own, gone in the end.
+/// A temporary directory that is removed on drop.
 pub(crate) struct Directory(PathBuf);
 
-/// Notes who asks for windows. A subscription is silent until the process stops, a list does not even end then.
+/// Records the callers of `Window`. A `Subscribe` stream stays silent until shutdown; a `List` stream never
+/// ends.
 #[derive(Clone)]
 struct Double {
     seen: Arc<Mutex<Vec<Option<Caller>>>>,
     life: Lifecycle,
 }
 
-/// A server of the double.
+/// A peer server running the test double.
 struct Node {
     address: SocketAddr,
     double: Double,
@@ -73,7 +74,7 @@ impl Directory {
         &self.0
     }
 
-    /// Writes a process's three files, over those that are there.
+    /// Writes the CA, certificate and key, replacing any existing files.
     fn put(&self, ca_pem: &str, identity: &PeerIdentity) -> PeerFiles {
         let path = |name| self.0.join(name);
         let files = PeerFiles { ca: path("ca.crt"), certificate: path("tls.crt"), key: path("tls.key") };
@@ -165,7 +166,7 @@ impl Node {
     }
 }
 
-/// A process with these certificates. The files are gone already.
+/// Loads a peer TLS configuration from temporary files, which are then removed.
 fn tls(ca: &PeerCa, identity: &PeerIdentity) -> PeerTls {
     PeerTls::from_files(Directory::new().put(ca.pem(), identity)).unwrap()
 }
@@ -180,14 +181,14 @@ async fn ask(channel: &Channel) -> Result<(), Status> {
 }
 
 async fn within<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(DEADLINE, future).await.expect("it hangs")
+    tokio::time::timeout(DEADLINE, future).await.expect("timed out")
 }
 
-/// Asks again and again, letting others go on between.
+/// Polls `is_so`, yielding in between. Panics after `DEADLINE`.
 async fn until(what: &str, is_so: impl Fn() -> bool) {
     let start = tokio::time::Instant::now();
     while !is_so() {
-        assert!(start.elapsed() < DEADLINE, "never: {what}");
+        assert!(start.elapsed() < DEADLINE, "timed out waiting until {what}");
         tokio::task::yield_now().await;
     }
 }

@@ -1,8 +1,9 @@
-//! TLS between weir's processes: both ends show a certificate of one CA, and both verify the other's in the ordinary way.
-//! Everybody dials the one name of shard nodes; which shard it is, the node says in its protocol.
+//! Mutual TLS between weir's processes. Both ends present a certificate from the peer CA and verify the
+//! other's. Dialers verify the server name that all shard nodes share; a node reports its shard in the
+//! protocol.
 //!
-//! The files are read again when they change. A connection keeps what it began with, so a certificate that is replaced cuts
-//! nobody off, and one that is withdrawn neither: to end what it has opened, processes must be restarted.
+//! The files are reloaded when they change. Open connections are not reverified, so neither rotating nor
+//! revoking a certificate closes them. To close them, restart the processes.
 
 use std::{io, path::PathBuf, sync::Arc};
 
@@ -28,52 +29,52 @@ use crate::{
 
 const ALPN: &[u8] = b"h2";
 
-/// Where the certificates of a process are, all as PEM.
+/// The paths of a process's peer TLS files, all in PEM format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerFiles {
-    /// The CAs that peers' certificates are of; two while one replaces the other.
+    /// The trusted CAs. During a rotation, the file holds both the old and the new CA.
     pub ca: PathBuf,
-    /// The certificate of this process, and what lies between it and the CA.
+    /// This process's certificate, followed by any intermediates.
     pub certificate: PathBuf,
-    /// Its key.
+    /// The private key.
     pub key: PathBuf,
 }
 
-/// What a process needs to prove itself to its peers and to know them. Clones are the same.
+/// A process's peer TLS configuration, for both accepting and dialing. Clones share it.
 #[derive(Clone)]
 pub struct PeerTls(Followed<Loaded, PeerTlsError>);
 
-/// What the files make when they are good.
+/// The configuration built from one valid version of the files.
 pub(super) struct Loaded {
     role: Caller,
     acceptor: TlsAcceptor,
     connector: TlsConnector,
 }
 
-/// Why there is no TLS for peers.
+/// An error loading the peer TLS configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerTlsError {
-    /// A file cannot be read, or does not hold what it should.
+    /// A file is unreadable or has invalid content.
     #[error("cannot load certificates of peers")]
     Files(#[from] TlsError),
-    /// The CA is of no use for verifying.
+    /// No verifier can be built from the CA.
     #[error("cannot verify peers with this CA")]
     Verifier(#[from] VerifierBuilderError),
-    /// Certificate and key are no pair, or of a kind that is not supported.
+    /// The certificate and key do not match, or their type is unsupported.
     #[error("certificate and key cannot be used")]
     Pair(#[source] rustls::Error),
-    /// Peers would refuse the certificate.
+    /// The certificate does not identify a role, so peers would reject it.
     #[error("{path:?} is no certificate of a peer")]
     Role {
-        /// The file.
+        /// The certificate's path.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason it has no role.
         #[source]
         source: CallerError,
     },
 }
 
-/// Why a peer that connected was refused.
+/// The reason an incoming connection was rejected.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AcceptError {
     #[error("handshake failed")]
@@ -87,19 +88,19 @@ pub(super) enum AcceptError {
 // === impl PeerTls ===
 
 impl PeerTls {
-    /// With what is in these files now. [`PeerTls::follow`] keeps it up to date.
+    /// Loads the files. [`PeerTls::follow`] keeps the configuration up to date.
     pub fn from_files(files: PeerFiles) -> Result<Self, PeerTlsError> {
         let PeerFiles { ca, certificate, key } = files.clone();
         let followed = Files { name: "peers", paths: vec![ca, certificate, key] };
         Ok(Self(Followed::read(followed, move |contents| Loaded::build(&files, contents))?))
     }
 
-    /// What this process is to its peers.
+    /// The role in this process's own certificate.
     pub fn role(&self) -> Caller {
         self.loaded().role
     }
 
-    /// Spawns the task that reads the files again when they have changed, until the process stops.
+    /// Spawns the task that reloads the files until shutdown.
     pub fn follow(&self, lifecycle: &Lifecycle, reloads: &Reloads) {
         self.0.follow(lifecycle, reloads);
     }
@@ -109,14 +110,15 @@ impl PeerTls {
         self.0.follower(&Reloads::default())
     }
 
-    /// The handshake with somebody who has connected.
+    /// Performs the server side of the handshake and identifies the caller.
     pub(super) async fn accept(
         &self,
         stream: TcpStream,
     ) -> Result<(server::TlsStream<TcpStream>, Caller), AcceptError> {
         let acceptor = self.loaded().acceptor.clone();
         let mut stream = acceptor.accept(stream).await.map_err(AcceptError::Handshake)?;
-        // rustls takes 64 KiB at a time, so a full HTTP/2 frame with its header would be two writes.
+        // rustls buffers 64 KiB by default, which would split a full HTTP/2 frame and its header into two
+        // writes.
         stream.get_mut().1.set_buffer_limit(Some(2 * MAX_FRAME_BYTES as usize));
         let session = stream.get_ref().1;
         if session.alpn_protocol() != Some(ALPN) {
@@ -126,13 +128,13 @@ impl PeerTls {
         Ok((stream, caller))
     }
 
-    /// The handshake with a node that was dialed. That it succeeds does not mean that the node takes our certificate: in
-    /// TLS 1.3 a client is done before the server has seen it.
+    /// Performs the client side of the handshake. Success does not mean that the node accepts this process's
+    /// certificate: in TLS 1.3 the client finishes before the server verifies it.
     pub(super) async fn connect(
         &self,
         stream: TcpStream,
     ) -> io::Result<client::TlsStream<BufReader<TcpStream>>> {
-        // rustls would read 4 KiB at a time.
+        // Unbuffered, rustls reads only 4 KiB at a time.
         let stream = BufReader::with_capacity(MAX_FRAME_BYTES as usize, stream);
         let connector = self.loaded().connector.clone();
         let stream =

@@ -1,4 +1,4 @@
-//! Who is let in, and as whom.
+//! Tests peer authentication: which clients are accepted, and with which role.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -14,7 +14,7 @@ use weir_proto::wire::{Prove, feed_client::FeedClient};
 use super::*;
 use crate::{listener::ListenError, tls::provider};
 
-/// What a front proxy would say of a user, and what a user would say to be another.
+/// Front proxy and impersonation headers that claim another identity.
 const FORWARDED: [(&str, &str); 5] = [
     ("x-remote-user", "admin"),
     ("x-remote-group", "system:masters"),
@@ -23,7 +23,7 @@ const FORWARDED: [(&str, &str); 5] = [
     ("x-forwarded-client-cert", "DNS=proxy.weir.internal"),
 ];
 
-/// A client that is no peer: it trusts the node, and shows what it likes.
+/// Connects with a raw TLS client that trusts the node and presents any certificate, or none.
 async fn connect(
     address: SocketAddr,
     ca: &PeerCa,
@@ -50,7 +50,7 @@ async fn connect(
     TlsConnector::from(Arc::new(config)).connect(name, stream).await
 }
 
-/// Asks over a connection that is there, with the words of a forwarded identity.
+/// Sends a request with the `FORWARDED` headers over an established connection.
 async fn ask_forwarded(stream: TlsStream<TcpStream>) -> Result<(), Status> {
     let mut only = Some(TokioIo::new(stream));
     let connector = tower::service_fn(move |_: Uri| {
@@ -68,7 +68,7 @@ async fn ask_forwarded(stream: TlsStream<TcpStream>) -> Result<(), Status> {
 }
 
 #[tokio::test]
-async fn ds_11_nothing_is_served_without_a_certificate_of_the_peer_ca_with_the_name_of_a_role() {
+async fn ds_11_peers_need_a_role_certificate_from_the_peer_ca() {
     let (ca, other) = (PeerCa::generate().unwrap(), PeerCa::generate().unwrap());
     let node = Node::start(Some(tls(&ca, &ca.shard(0, 4).unwrap())));
     let strangers = [
@@ -90,11 +90,11 @@ async fn ds_11_nothing_is_served_without_a_certificate_of_the_peer_ca_with_the_n
                 Err(error) => Err(Status::unauthenticated(error.to_string())),
             }
         }));
-        assert!(asked.await.is_err(), "{who} was answered");
+        assert!(asked.await.is_err(), "{who} got a response");
         assert_eq!(node.double.seen(), [], "{who} was served");
     }
 
-    // The same client with a certificate as it should be: the words that it forwards make it nobody else.
+    // With a valid certificate the request is served, and the forwarded headers do not change the caller.
     let shard = ca.shard(1, 4).unwrap();
     let stream = within(connect(node.address, &ca, Some(&shard), &[b"h2"])).await.unwrap();
     within(Box::pin(ask_forwarded(stream))).await.unwrap();
@@ -103,7 +103,7 @@ async fn ds_11_nothing_is_served_without_a_certificate_of_the_peer_ca_with_the_n
 }
 
 #[tokio::test]
-async fn a_service_sees_the_role_that_the_certificate_names() {
+async fn service_sees_the_role_from_the_certificate() {
     let ca = PeerCa::generate().unwrap();
     let node = Node::start(Some(tls(&ca, &ca.shard(0, 3).unwrap())));
     for (identity, role) in [
@@ -120,7 +120,7 @@ async fn a_service_sees_the_role_that_the_certificate_names() {
 }
 
 #[tokio::test]
-async fn without_certificates_a_process_of_the_machine_is_trusted() {
+async fn local_process_is_trusted_without_certificates() {
     let node = Node::start(None);
     let channel = within(Dialer::new(None, Lifecycle::new()).connect(&node.address())).await.unwrap();
     within(ask(&channel)).await.unwrap();
@@ -128,7 +128,7 @@ async fn without_certificates_a_process_of_the_machine_is_trusted() {
 }
 
 #[tokio::test]
-async fn both_services_are_reached_and_no_other() {
+async fn routes_only_the_feed_and_shard_services() {
     let node = Node::start(None);
     let channel = within(Dialer::new(None, Lifecycle::new()).connect(&node.address())).await.unwrap();
     within(ask(&channel)).await.unwrap();
@@ -145,7 +145,7 @@ async fn both_services_are_reached_and_no_other() {
 }
 
 #[tokio::test]
-async fn a_peer_that_does_not_ask_for_http2_is_refused() {
+async fn peer_without_h2_alpn_is_rejected() {
     let ca = PeerCa::generate().unwrap();
     let node = Node::start(Some(tls(&ca, &ca.shard(0, 1).unwrap())));
     let shown = ca.proxy().unwrap();
@@ -157,12 +157,12 @@ async fn a_peer_that_does_not_ask_for_http2_is_refused() {
             }
             read
         });
-        assert!(read.await.is_empty(), "{alpn:?} is spoken to");
+        assert!(read.await.is_empty(), "the server sent data with ALPN {alpn:?}");
     }
 }
 
 #[tokio::test]
-async fn only_with_certificates_an_address_that_others_reach_is_taken() {
+async fn non_loopback_address_requires_certificates() {
     let ca = PeerCa::generate().unwrap();
     let tls = tls(&ca, &ca.shard(0, 1).unwrap());
     for address in ["0.0.0.0:0", "[::ffff:0.0.0.0]:0"] {

@@ -1,4 +1,4 @@
-//! What a dialer sees: nodes that are there, that are not, that go away.
+//! Tests the dialer against healthy, unreachable and disconnecting nodes.
 
 use socket2::{Domain, Socket, Type};
 use tokio::{
@@ -11,7 +11,7 @@ use weir_proto::wire::{Subscribe, feed_client::FeedClient};
 use super::*;
 use crate::{StopCause, peer::DialError};
 
-/// What a server says first: that it has no settings to make.
+/// An empty SETTINGS frame, which is a server's connection preface.
 const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
 
 fn plain() -> Dialer {
@@ -19,8 +19,8 @@ fn plain() -> Dialer {
 }
 
 #[tokio::test]
-async fn where_nobody_listens_it_fails_at_once() {
-    // Bound, so that nobody else takes the port, but not listening.
+async fn closed_port_fails_with_connect_error() {
+    // Bind without listening, so that nothing else can take the port.
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).unwrap();
     let address = socket.local_addr().unwrap().as_socket().unwrap().to_string();
@@ -32,7 +32,7 @@ async fn where_nobody_listens_it_fails_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_accepts_and_hangs_is_no_node() {
+async fn dial_times_out_if_the_node_accepts_and_hangs() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let ca = PeerCa::generate().unwrap();
@@ -43,7 +43,7 @@ async fn a_node_that_accepts_and_hangs_is_no_node() {
 }
 
 #[tokio::test]
-async fn each_call_makes_a_connection() {
+async fn each_dial_opens_a_new_connection() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let accept = async || {
@@ -61,7 +61,7 @@ async fn each_call_makes_a_connection() {
 }
 
 #[tokio::test]
-async fn a_node_must_be_a_shard_node_of_the_ca() {
+async fn server_needs_a_shard_certificate_from_the_peer_ca() {
     let (ca, other) = (PeerCa::generate().unwrap(), PeerCa::generate().unwrap());
     let dialer = dialer(tls(&ca, &ca.proxy().unwrap()));
     let impostors = [
@@ -77,7 +77,7 @@ async fn a_node_must_be_a_shard_node_of_the_ca() {
 }
 
 #[tokio::test]
-async fn a_node_that_does_not_take_the_certificate_is_told_from_one_that_is_away() {
+async fn rejected_certificate_is_distinguished_from_an_unreachable_node() {
     let (ca, other) = (PeerCa::generate().unwrap(), PeerCa::generate().unwrap());
     let node = Node::start(Some(tls(&ca, &ca.shard(0, 1).unwrap())));
     let failed =
@@ -86,7 +86,7 @@ async fn a_node_that_does_not_take_the_certificate_is_told_from_one_that_is_away
 }
 
 #[tokio::test]
-async fn a_lost_connection_fails_its_calls_for_good() {
+async fn lost_connection_fails_all_calls_without_reconnecting() {
     let dialer = plain();
     let node = Node::start(None);
     let lost = CancellationToken::new();
@@ -95,14 +95,14 @@ async fn a_lost_connection_fails_its_calls_for_good() {
         within(ShardClient::new(channel.clone()).list(List::default())).await.unwrap().into_inner();
     assert!(!lost.is_cancelled());
 
-    // Nobody is asked to end; connections are cut.
+    // With no grace period, the connections are aborted.
     node.life().stop(StopCause::Asked);
     let stopped = node.life().stopped(Duration::ZERO).await;
     assert!(stopped.left.contains(&"peer connection".into()), "{stopped:?}");
-    assert!(within(list.message()).await.is_err(), "the open call fails");
+    assert!(within(list.message()).await.is_err(), "the in-flight call fails");
     within(lost.cancelled()).await;
     let again = within(async {
-        // The kernel gives the address back once the aborted tasks are gone.
+        // The address becomes free once the aborted tasks are dropped.
         loop {
             match PeerPort::bind(node.address, None) {
                 Ok(port) => return drop(port),
@@ -113,16 +113,16 @@ async fn a_lost_connection_fails_its_calls_for_good() {
     again.await;
     let node = Node::start_at(node.address, None);
     for _ in 0..3 {
-        assert!(within(ask(&channel)).await.is_err(), "so does every later one");
+        assert!(within(ask(&channel)).await.is_err(), "later calls fail too");
     }
     assert_eq!(within(ask(&channel)).await.unwrap_err().code(), tonic::Code::Unavailable);
-    assert_eq!(node.double.seen(), [], "nothing dialed by itself");
+    assert_eq!(node.double.seen(), [], "the channel does not reconnect");
     let redialed = within(dialer.connect(&node.address())).await.unwrap();
     within(ask(&redialed)).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_node_that_stops_lets_open_streams_end() {
+async fn shutdown_lets_open_streams_finish() {
     let ca = PeerCa::generate().unwrap();
     let node = Node::start(Some(tls(&ca, &ca.shard(0, 1).unwrap())));
     let dialer = dialer(tls(&ca, &ca.proxy().unwrap()));
@@ -132,25 +132,25 @@ async fn a_node_that_stops_lets_open_streams_end() {
     node.life().stop(StopCause::Asked);
     let (stopped, ended) =
         within(async { tokio::join!(node.life().stopped(DEADLINE), stream.message()) }).await;
-    assert!(ended.unwrap().is_none(), "ended, not broken");
+    assert!(ended.unwrap().is_none(), "the stream ends cleanly");
     assert_eq!(stopped.left, [] as [&str; 0]);
 }
 
 #[tokio::test]
-async fn the_task_of_a_connection_ends_with_its_channel() {
+async fn connection_task_exits_when_the_channel_is_dropped() {
     let node = Node::start(None);
     let life = Lifecycle::new();
     let channel = within(Dialer::new(None, life.clone()).connect(&node.address())).await.unwrap();
     within(ask(&channel)).await.unwrap();
     assert!(!life.is_empty());
     drop(channel);
-    until("the tasks are gone", || life.is_empty()).await;
-    until("so is the node's", || node.life().len() == 1).await;
+    until("the dialer's tasks exit", || life.is_empty()).await;
+    until("the node's connection task exits", || node.life().len() == 1).await;
 }
 
-/// As when clients leave while the pieces of their lists are on the way.
+/// This happens when clients disconnect while chunks of their lists are in flight.
 #[tokio::test]
-async fn ov08_frames_for_streams_that_are_over_never_end_the_connection() {
+async fn ov08_frames_for_closed_streams_do_not_close_the_connection() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let calls = async {
         let channel = plain().connect(&listener.local_addr().unwrap().to_string()).await.unwrap();
@@ -165,7 +165,7 @@ async fn ov08_frames_for_streams_that_are_over_never_end_the_connection() {
     }
 }
 
-/// Answers each request with 200, and again two requests later.
+/// Responds to each request with 200, and again two requests later.
 async fn answer_twice(listener: &TcpListener) -> std::io::Result<()> {
     const HEADERS: u8 = 1;
     let ok = |stream: u32| [&[0, 0, 1, HEADERS, 5][..], &stream.to_be_bytes(), &[0x88]].concat();

@@ -1,4 +1,4 @@
-//! Whoever connects and is no peer: noise, silence, too much, too many.
+//! Tests the peer server against garbage, silent clients, oversized messages and too many connections.
 
 use std::net::Shutdown;
 
@@ -21,17 +21,17 @@ fn node_with_tls(ca: &PeerCa) -> Node {
     Node::start(Some(tls(ca, &ca.shard(0, 1).unwrap())))
 }
 
-/// Says it, and reads until the node has ended the connection.
+/// Sends `noise` and reads until the node closes the connection.
 async fn say(node: &Node, noise: &[u8]) {
     let mut stream = TcpStream::connect(node.address).await.unwrap();
-    // The node may be gone before it has heard everything.
+    // The node may close before it has read everything.
     let _ = stream.write_all(noise).await;
     let _ = SockRef::from(&stream).shutdown(Shutdown::Write);
     let _ = stream.read_to_end(&mut Vec::new()).await;
 }
 
 #[tokio::test]
-async fn noise_ends_its_connection_and_nothing_else() {
+async fn garbage_closes_only_its_own_connection() {
     let seed: u64 = rand::random();
     let mut random = StdRng::seed_from_u64(seed);
     let ca = PeerCa::generate().unwrap();
@@ -41,10 +41,10 @@ async fn noise_ends_its_connection_and_nothing_else() {
         b"GET / HTTP/1.1\r\nHost: node\r\n\r\n".to_vec(),
         preface.to_vec(),
         after_preface(&[0xff; 64]),
-        // A SETTINGS frame of a length that it must not have, and one that claims 16 MB.
+        // A SETTINGS frame with an invalid length, and one that claims 16 MB.
         after_preface(&[0, 0, 5, 4, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5]),
         after_preface(&[0xff, 0xff, 0xff, 4, 0, 0, 0, 0, 0]),
-        // A handshake record of TLS that is longer than what follows, and one that is no handshake.
+        // A truncated TLS handshake record, and a record that is not a handshake.
         vec![0x16, 3, 1, 0x40, 0, 1],
         vec![0x17, 3, 3, 0, 4, 1, 2, 3, 4],
         vec![0; 70_000],
@@ -58,52 +58,52 @@ async fn noise_ends_its_connection_and_nothing_else() {
     for node in [Node::start(None), node_with_tls(&ca)] {
         for (number, noise) in noises.iter().enumerate() {
             let said = tokio::time::timeout(DEADLINE, say(&node, noise)).await;
-            assert!(said.is_ok(), "noise {number} of seed {seed} holds its connection");
+            assert!(said.is_ok(), "input {number} of seed {seed} kept its connection open");
         }
-        until("connections are gone", || node.life().len() == 1).await;
+        until("the connections are closed", || node.life().len() == 1).await;
         assert!(!node.life().is_stopping(), "seed {seed}");
         assert_eq!(node.double.seen(), []);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn silence_is_ended_in_time() {
+async fn silent_connection_times_out() {
     let ca = PeerCa::generate().unwrap();
-    // Both words are the beginning of what the node waits for.
+    // Send only the start of the HTTP/2 preface or of the TLS handshake.
     for (node, word) in [(Node::start(None), b"PRI * ".as_slice()), (node_with_tls(&ca), &[0x16, 3, 1])] {
         let start = Instant::now();
         let mut stream = TcpStream::connect(node.address).await.unwrap();
         stream.write_all(word).await.unwrap();
         stream.read_to_end(&mut Vec::new()).await.unwrap();
-        assert!(start.elapsed() >= OPENING_LIMIT, "ended after {:?}", start.elapsed());
-        until("the connection is gone", || node.life().len() == 1).await;
+        assert!(start.elapsed() >= OPENING_LIMIT, "closed after {:?}", start.elapsed());
+        until("the connection is closed", || node.life().len() == 1).await;
     }
 }
 
 #[tokio::test]
-async fn silence_does_not_keep_the_process_from_stopping() {
+async fn silent_connection_does_not_block_shutdown() {
     let ca = PeerCa::generate().unwrap();
     for node in [Node::start(None), node_with_tls(&ca)] {
         let _silent = TcpStream::connect(node.address).await.unwrap();
-        until("it was accepted", || node.life().len() == 2).await;
+        until("the connection is accepted", || node.life().len() == 2).await;
         node.life().stop(crate::StopCause::Asked);
         assert_eq!(node.life().stopped(OPENING_LIMIT / 2).await.left, [] as [&str; 0]);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn those_who_have_not_begun_are_so_many_and_the_next_waits() {
+async fn pending_handshakes_are_limited() {
     let ca = PeerCa::generate().unwrap();
     let node = node_with_tls(&ca);
     let mut silent = Vec::new();
     for _ in 0..OPENING_CONNECTIONS {
         silent.push(TcpStream::connect(node.address).await.unwrap());
     }
-    until("all were accepted", || node.life().len() > OPENING_CONNECTIONS).await;
+    until("all connections are accepted", || node.life().len() > OPENING_CONNECTIONS).await;
     let dialer = dialer(tls(&ca, &ca.proxy().unwrap()));
     let waits = dialer.connect(&node.address()).await;
     assert!(matches!(waits, Err(DialError::Late { .. })), "{:?}", waits.err());
-    // Some run into their limit while this goes on.
+    // Retry until the silent connections time out.
     let start = Instant::now();
     while let Err(error) = dialer.connect(&node.address()).await {
         assert!(start.elapsed() < 3 * OPENING_LIMIT, "{error}");
@@ -111,7 +111,7 @@ async fn those_who_have_not_begun_are_so_many_and_the_next_waits() {
 }
 
 #[tokio::test]
-async fn messages_are_read_up_to_the_limit_of_the_wire() {
+async fn message_size_is_limited() {
     let node = Node::start(None);
     let channel = within(Dialer::new(None, Lifecycle::new()).connect(&node.address())).await.unwrap();
     let asked = async |bytes: usize| {

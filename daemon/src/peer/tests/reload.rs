@@ -1,4 +1,4 @@
-//! Certificates that change under a running process.
+//! Tests reloading peer certificates in a running process.
 
 use std::io;
 
@@ -11,7 +11,7 @@ use crate::{
     tls::TlsError,
 };
 
-/// Log lines of this thread.
+/// Captures this thread's log output.
 #[derive(Clone, Default)]
 struct Lines(Arc<Mutex<Vec<u8>>>);
 
@@ -40,7 +40,7 @@ impl Lines {
 }
 
 #[tokio::test]
-async fn new_certificates_are_for_new_connections_and_open_ones_stay() {
+async fn reload_applies_to_new_connections_and_keeps_open_ones() {
     let (old, new) = (PeerCa::generate().unwrap(), PeerCa::generate().unwrap());
     let (at_node, at_proxy) = (Directory::new(), Directory::new());
     let node_tls = PeerTls::from_files(at_node.put(old.pem(), &old.shard(0, 1).unwrap())).unwrap();
@@ -66,7 +66,7 @@ async fn new_certificates_are_for_new_connections_and_open_ones_stay() {
 }
 
 #[tokio::test]
-async fn two_cas_are_trusted_while_one_replaces_the_other() {
+async fn both_cas_are_trusted_during_rotation() {
     let (old, new) = (PeerCa::generate().unwrap(), PeerCa::generate().unwrap());
     let both = format!("{}{}", old.pem(), new.pem());
     let with_both = |identity| PeerTls::from_files(Directory::new().put(&both, &identity)).unwrap();
@@ -78,7 +78,7 @@ async fn two_cas_are_trusted_while_one_replaces_the_other() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_used_is_warned_of_once_and_the_old_goes_on() {
+async fn invalid_files_warn_once_and_keep_the_previous_certificates() {
     let lines = Lines::default();
     let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(lines.clone()).finish();
     let _guard = tracing::subscriber::set_default(subscriber);
@@ -97,7 +97,7 @@ async fn what_cannot_be_used_is_warned_of_once_and_the_old_goes_on() {
 
     look_twice(0, "nothing changed").await;
     fs::write(&files.certificate, ca.shard(0, 1).unwrap().certificate_pem).unwrap();
-    look_twice(1, "certificate and key are no pair").await;
+    look_twice(1, "certificate and key do not match").await;
     fs::write(&files.certificate, "").unwrap();
     look_twice(2, "no certificate").await;
     directory.put(ca.pem(), &ca.sign(&["localhost"]).unwrap());
@@ -105,7 +105,7 @@ async fn what_cannot_be_used_is_warned_of_once_and_the_old_goes_on() {
     fs::remove_file(&files.key).unwrap();
     look_twice(4, "no key").await;
     directory.put(ca.pem(), &good);
-    look_twice(4, "the old ones are back").await;
+    look_twice(4, "the original files are restored").await;
     fs::write(&files.ca, "no PEM").unwrap();
     look_twice(5, "no CA").await;
 
@@ -115,7 +115,7 @@ async fn what_cannot_be_used_is_warned_of_once_and_the_old_goes_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_files_are_followed_until_the_process_stops() {
+async fn files_are_polled_until_shutdown() {
     let ca = PeerCa::generate().unwrap();
     let directory = Directory::new();
     let tls = PeerTls::from_files(directory.put(ca.pem(), &ca.proxy().unwrap())).unwrap();
@@ -133,7 +133,7 @@ async fn the_files_are_followed_until_the_process_stops() {
 }
 
 #[test]
-fn a_process_does_not_begin_with_what_its_peers_would_refuse() {
+fn invalid_files_are_rejected_at_startup() {
     let ca = PeerCa::generate().unwrap();
     let directory = Directory::new();
     let put = |identity: &PeerIdentity| directory.put(ca.pem(), identity);
