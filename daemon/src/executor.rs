@@ -1,5 +1,5 @@
-//! Lets HTTP/2 spawn its tasks through the [`Lifecycle`]: otherwise a panic in one of them would be missed, and stopping
-//! would not wait for them.
+//! A hyper executor that spawns HTTP/2 tasks through the [`Lifecycle`], so that their panics are noticed and
+//! shutdown waits for them.
 
 use std::future::Future;
 
@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 
 use crate::Lifecycle;
 
-/// An executor for builders of connections; its tasks have one name.
+/// An executor for hyper's connection builders. All its tasks have the same name.
 #[derive(Clone, Debug)]
 pub struct TaskExecutor {
     lifecycle: Lifecycle,
@@ -15,24 +15,24 @@ pub struct TaskExecutor {
     end: End,
 }
 
-/// When tasks end.
+/// The behavior of tasks at shutdown.
 #[derive(Clone, Copy, Debug)]
 enum End {
-    /// By themselves.
+    /// They run to completion.
     ByThemselves,
-    /// As soon as the process is told to stop.
+    /// They are cancelled when shutdown starts.
     AtStop,
 }
 
 // === impl TaskExecutor ===
 
 impl TaskExecutor {
-    /// Tasks are spawned by this life under this name.
+    /// An executor whose tasks run to completion, even during shutdown.
     pub fn new(lifecycle: Lifecycle, name: &'static str) -> Self {
         Self { lifecycle, name, end: End::ByThemselves }
     }
 
-    /// The same for tasks that owe nobody anything once the process is told to stop.
+    /// An executor whose tasks are cancelled when shutdown starts.
     pub fn until_stop(lifecycle: Lifecycle, name: &'static str) -> Self {
         Self { lifecycle, name, end: End::AtStop }
     }
@@ -48,7 +48,6 @@ where
             End::ByThemselves => self.lifecycle.spawn(self.name, future.map(drop)),
             End::AtStop => {
                 let stop = self.lifecycle.token().clone();
-                // Whether it was told or ended by itself makes no difference.
                 self.lifecycle.spawn(self.name, stop.run_until_cancelled_owned(future).map(drop))
             }
         };

@@ -1,6 +1,7 @@
-//! The process skeleton that every role of weir stands on: tasks and their end, signals, logs, TLS, the listening
-//! socket, and the connections between weir's own processes. Nothing here knows Kubernetes; whoever looks for what clients
-//! are answered finds it in the proxy.
+//! Process infrastructure for all of weir's roles: task lifecycle, signals, logging, TLS, listeners and the
+//! transport between weir's processes.
+//!
+//! This crate has no Kubernetes API logic. Client requests are handled in the proxy crate.
 
 pub mod admin;
 pub mod clients;

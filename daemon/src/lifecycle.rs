@@ -1,7 +1,8 @@
-//! The life of the process: every task has a name and is counted; stopping is two steps, tell and then wait. A token
-//! alone would tell but never know when all are out, and a detached task that dies would be missed by nobody.
+//! Task supervision and graceful shutdown.
 //!
-//! Telling ends no task: each one watches [`Lifecycle::token`] and finishes what it owes first.
+//! Every task is named and tracked, so a failure is noticed and shutdown knows when all tasks have exited.
+//! Shutdown has two steps: cancel [`Lifecycle::token`], then wait. Cancelling does not abort anything: each
+//! task watches the token and finishes its in-flight work.
 
 use std::{
     borrow::Cow,
@@ -19,7 +20,7 @@ use tracing::{Instrument, debug_span, error, info, warn};
 
 use crate::signals::{Signal, Signals};
 
-/// Spawns the tasks of the process and stops them. Clones are the same life.
+/// Spawns and supervises the tasks of a process. Clones share the same tasks.
 #[derive(Clone, Debug, Default)]
 pub struct Lifecycle(Arc<Life>);
 
@@ -31,7 +32,7 @@ struct Life {
     roll: Mutex<Roll>,
 }
 
-/// Who is in. The order of the numbers is the order of spawning.
+/// The running tasks, keyed by sequence number in spawn order.
 #[derive(Debug, Default)]
 struct Roll {
     next: u64,
@@ -41,35 +42,35 @@ struct Roll {
 #[derive(Debug)]
 struct Entry {
     name: Cow<'static, str>,
-    /// None for the moment between being entered and being spawned.
+    /// `None` briefly, between registering the task and spawning it.
     abort: Option<AbortHandle>,
 }
 
-/// Why the process stops; the first cause wins.
+/// The reason for a shutdown. The first cause wins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StopCause {
-    /// Somebody called [`Lifecycle::stop`].
+    /// [`Lifecycle::stop`] was called.
     Asked,
-    /// A signal came.
+    /// The process received a signal.
     Signal(Signal),
-    /// A critical task ended though nobody had told it to.
+    /// A critical task exited before shutdown.
     Ended {
-        /// The name of the task.
+        /// The task's name.
         task: Cow<'static, str>,
     },
     /// A task, critical or not, panicked.
     Panicked {
-        /// The name of the task.
+        /// The task's name.
         task: Cow<'static, str>,
     },
 }
 
-/// How the process stopped.
+/// The outcome of a shutdown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stopped {
-    /// Why.
+    /// The reason for the shutdown.
     pub cause: StopCause,
-    /// The names of the tasks that were still in when waiting ended, oldest first; they were aborted.
+    /// The names of the tasks that were still running and were aborted, oldest first.
     pub left: Vec<Cow<'static, str>>,
 }
 
@@ -79,7 +80,7 @@ enum Weight {
     Critical,
 }
 
-/// Lives inside a task and notices every way it can end: normally, by a panic, by an abort.
+/// A drop guard inside each task that detects its exit, whether by return, panic or abort.
 struct Presence {
     life: Arc<Life>,
     number: u64,
@@ -96,12 +97,12 @@ enum PresenceState {
 // === impl Lifecycle ===
 
 impl Lifecycle {
-    /// A life without tasks.
+    /// Creates a lifecycle with no tasks.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Spawns a task whose end is no news. A panic in it stops the process all the same.
+    /// Spawns a task that may exit at any time. A panic in it still stops the process.
     pub fn spawn<F>(&self, name: impl Into<Cow<'static, str>>, future: F) -> AbortHandle
     where
         F: Future<Output = ()> + Send + 'static,
@@ -109,8 +110,7 @@ impl Lifecycle {
         self.enter(name.into(), Weight::Plain, future)
     }
 
-    /// Spawns a task without which the process is of no use: when it ends before the process was told to stop, the
-    /// process stops.
+    /// Spawns a task that the process cannot run without. If it exits before shutdown, the process stops.
     pub fn spawn_critical<F>(&self, name: impl Into<Cow<'static, str>>, future: F) -> AbortHandle
     where
         F: Future<Output = ()> + Send + 'static,
@@ -118,34 +118,34 @@ impl Lifecycle {
         self.enter(name.into(), Weight::Critical, future)
     }
 
-    /// The token that is cancelled when the process is told to stop. Cancelling it directly gives no cause: call
-    /// [`Lifecycle::stop`].
+    /// The token that is cancelled when shutdown starts. Call [`Lifecycle::stop`] instead of cancelling it
+    /// directly, so that the cause is recorded.
     pub fn token(&self) -> &CancellationToken {
         &self.0.stop
     }
 
-    /// Whether the process was told to stop.
+    /// Whether shutdown has started.
     pub fn is_stopping(&self) -> bool {
         self.0.stop.is_cancelled()
     }
 
-    /// How many tasks are in.
+    /// The number of running tasks.
     pub fn len(&self) -> usize {
         self.0.tasks.len()
     }
 
-    /// Whether no task is in.
+    /// Whether no task is running.
     pub fn is_empty(&self) -> bool {
         self.0.tasks.is_empty()
     }
 
-    /// Tells everybody to stop. Only the first cause is kept.
+    /// Starts shutdown. Only the first cause is recorded.
     pub fn stop(&self, cause: StopCause) {
         self.0.stop(cause);
     }
 
-    /// Resolves once the process was told to stop and everybody is out, or `grace` after the telling, whichever is
-    /// first. Who is left then is aborted and named.
+    /// Waits for shutdown to start, and then up to `grace` for all tasks to exit. Aborts and reports the
+    /// tasks that remain.
     pub async fn stopped(&self, grace: Duration) -> Stopped {
         self.0.stop.cancelled().await;
         self.0.tasks.close();
@@ -153,9 +153,10 @@ impl Lifecycle {
         if in_time.is_err() { self.leave_behind() } else { self.0.stopped(Vec::new()) }
     }
 
-    /// Runs until a signal, [`Lifecycle::stop`] or the end of a critical task, then waits as [`Lifecycle::stopped`]
-    /// does. After a signal everybody works on until `drain` is over, which has to have a limit of its own; whatever stops
-    /// the process otherwise leaves nothing to drain. A second signal ends all waiting at once.
+    /// Runs until a signal, [`Lifecycle::stop`] or a task failure, then waits like [`Lifecycle::stopped`].
+    ///
+    /// After a signal, tasks keep running until `drain` completes, so `drain` needs its own timeout. Other
+    /// causes skip the drain. A second signal aborts all tasks immediately.
     pub async fn run(
         &self,
         mut signals: Signals,
@@ -180,7 +181,7 @@ impl Lifecycle {
         }
     }
 
-    /// Waits for the drain, unless something stops the process meanwhile.
+    /// Waits for the drain or for shutdown to start. Returns `Some` if a second signal aborted all tasks.
     async fn drained(&self, signals: &mut Signals, drain: impl Future<Output = ()>) -> Option<Stopped> {
         tokio::select! {
             biased;
@@ -202,11 +203,12 @@ impl Lifecycle {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        // A root: the feed that a request started is no part of that request, and must not keep its span.
+        // Use a root span: a feed started by a request outlives it and must not keep the request's span
+        // alive.
         let span = debug_span!(parent: None, "task", name = &*name);
         let number = self.0.roll().enter(name);
         let presence = Presence { life: Arc::clone(&self.0), number, weight, state: PresenceState::Running };
-        // Not an async block: one that awaits what it was given has room for it twice, for as long as the task lives.
+        // Not an async block, which would store `future` twice for the lifetime of the task.
         let task = future.map(move |()| presence.finish());
         let abort = self.0.tasks.spawn(task.instrument(span)).abort_handle();
         if let Some(entry) = self.0.roll().entries.get_mut(&number) {
@@ -234,7 +236,7 @@ impl Lifecycle {
 
 impl Life {
     fn stop(&self, cause: StopCause) {
-        // The cause stands before the token moves, so whoever sees the token sees a cause.
+        // Set the cause before cancelling, so that a task that sees the cancellation also sees the cause.
         let _ = self.cause.set(cause);
         self.stop.cancel();
     }
@@ -244,7 +246,7 @@ impl Life {
     }
 
     fn roll(&self) -> MutexGuard<'_, Roll> {
-        // Nothing under this lock can leave the roll half changed, so a poisoned lock is as good as a clean one.
+        // Ignore poisoning: no code under this lock can leave the map inconsistent.
         self.roll.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -285,7 +287,7 @@ impl Drop for Presence {
 // === impl StopCause ===
 
 impl StopCause {
-    /// Whether the process stops because of a fault of its own: its exit code should say so.
+    /// Whether the cause is an internal failure, which warrants a nonzero exit code.
     pub fn is_fault(&self) -> bool {
         match self {
             Self::Asked | Self::Signal(_) => false,

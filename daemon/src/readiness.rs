@@ -1,6 +1,7 @@
-//! Whether the process can do its work, as the sum of named conditions that its parts set. A condition that is made counts
-//! as false until its part says otherwise, also in a process that was ready: make it where the work is taken on, not where
-//! it is done.
+//! Process readiness, as the conjunction of named conditions that components set.
+//!
+//! A new condition is false until it is set, even if the process was ready. Create it when the work is
+//! accepted, not when it completes.
 
 use std::{
     borrow::Cow,
@@ -10,11 +11,11 @@ use std::{
 
 use tokio::sync::watch;
 
-/// The conditions of the process. Clones are the same set.
+/// The readiness conditions of a process. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Readiness(Arc<Shared>);
 
-/// One condition; it leaves the set when this is dropped.
+/// A handle to one condition. Dropping it removes the condition.
 #[derive(Debug)]
 #[must_use = "dropping it removes the condition"]
 pub struct Condition {
@@ -22,12 +23,12 @@ pub struct Condition {
     number: u64,
 }
 
-/// A condition as it stands, or the phase of the process as one.
+/// The current state of a condition, or of the process's phase.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
-    /// What must hold.
+    /// The check's name.
     pub name: Cow<'static, str>,
-    /// Whether it does.
+    /// Whether the check passes.
     pub holds: bool,
 }
 
@@ -40,30 +41,30 @@ struct Shared {
 #[derive(Debug)]
 struct State {
     phase: Phase,
-    /// The order of the numbers is the order of making.
+    /// Keyed by sequence number, in creation order.
     conditions: BTreeMap<u64, Check>,
     next: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Parts may still be missing from the set.
+    /// Components may not have added their conditions yet.
     Starting,
     Started,
-    /// For good.
+    /// The final phase.
     Draining,
 }
 
 // === impl Readiness ===
 
 impl Readiness {
-    /// No conditions, and not started.
+    /// Creates an empty set in the starting phase, which is not ready.
     pub fn new() -> Self {
         let state = State { phase: Phase::Starting, conditions: BTreeMap::new(), next: 0 };
         Self(Arc::new(Shared { state: Mutex::new(state), ready: watch::Sender::new(false) }))
     }
 
-    /// Adds a condition, which does not hold yet. Names are for people and need not differ.
+    /// Adds a condition, initially false. The name is only for display and need not be unique.
     pub fn condition(&self, name: impl Into<Cow<'static, str>>) -> Condition {
         let number = self.0.change(|state| {
             let number = state.next;
@@ -74,7 +75,7 @@ impl Readiness {
         Condition { shared: Arc::clone(&self.0), number }
     }
 
-    /// Says that all conditions that the process begins with are in the set. Before it, the process is never ready.
+    /// Declares that all initial conditions have been added. The process is never ready before this call.
     pub fn started(&self) {
         self.0.change(|state| match state.phase {
             Phase::Starting => state.phase = Phase::Started,
@@ -82,7 +83,7 @@ impl Readiness {
         });
     }
 
-    /// Makes the process not ready for good: it is about to stop, and nobody should come any more.
+    /// Makes the process permanently not ready, so that it gets no new traffic before it stops.
     pub fn drain(&self) {
         self.0.change(|state| state.phase = Phase::Draining);
     }
@@ -92,18 +93,18 @@ impl Readiness {
         self.0.state().is_ready()
     }
 
-    /// Follows whether the process is ready; only changes are published.
+    /// Watches readiness. Receivers are notified only of changes.
     pub fn changed(&self) -> watch::Receiver<bool> {
         self.0.ready.subscribe()
     }
 
-    /// What keeps the process from being ready; empty if it is.
+    /// The names of the failing checks. Empty if the process is ready.
     pub fn why_not(&self) -> Vec<String> {
         let failing = self.checks().into_iter().filter(|check| !check.holds);
         failing.map(|check| check.name.into_owned()).collect()
     }
 
-    /// Everything that must hold, the phase of the process first.
+    /// All checks, starting with the one for the process's phase.
     pub fn checks(&self) -> Vec<Check> {
         let state = self.0.state();
         let phase = Check { name: state.phase.claim().into(), holds: state.phase == Phase::Started };
@@ -120,7 +121,7 @@ impl Default for Readiness {
 // === impl Condition ===
 
 impl Condition {
-    /// Says whether the condition holds.
+    /// Sets the condition's value.
     pub fn set(&self, holds: bool) {
         self.shared.change(|state| {
             if let Some(check) = state.conditions.get_mut(&self.number) {
@@ -141,7 +142,8 @@ impl Drop for Condition {
 impl Shared {
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let result = change(&mut self.state());
-        // Two changes at once may come here in either order, so what is published is read anew under the watch's own lock.
+        // Concurrent changes can arrive here in either order, so reread the state under the watch channel's
+        // lock.
         self.ready.send_if_modified(|ready| {
             let now = self.state().is_ready();
             std::mem::replace(ready, now) != now
@@ -150,7 +152,7 @@ impl Shared {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Nothing under this lock can leave the state half changed, so a poisoned lock is as good as a clean one.
+        // Ignore poisoning: no code under this lock can leave the state inconsistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -166,7 +168,7 @@ impl State {
 // === impl Phase ===
 
 impl Phase {
-    /// What is asked of the phase, in words that stand for its failing too.
+    /// The name of the phase's check. It states the requirement, so it also explains a failure.
     fn claim(self) -> &'static str {
         match self {
             Self::Starting | Self::Started => "started",
@@ -180,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ready_is_started_with_all_conditions() {
+    fn ready_when_started_and_all_conditions_hold() {
         let readiness = Readiness::new();
         assert_eq!(readiness.why_not(), ["started"]);
         let pods = readiness.condition("mirror pods");
@@ -196,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_alone_make_nothing_ready() {
+    fn not_ready_before_started() {
         let readiness = Readiness::new();
         readiness.condition("a").set(true);
         assert!(!readiness.is_ready(), "not started");
@@ -205,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_condition_counts_no_more() {
+    fn dropped_condition_is_removed() {
         let readiness = Readiness::new();
         let (kept, dropped) = (readiness.condition("same name"), readiness.condition("same name"));
         readiness.started();
@@ -213,11 +215,11 @@ mod tests {
         assert_eq!(readiness.why_not(), ["same name"]);
         drop(dropped);
         assert!(readiness.is_ready());
-        assert_eq!(readiness.checks().len(), 2, "the phase and the one that was kept");
+        assert_eq!(readiness.checks().len(), 2, "the phase and the remaining condition");
     }
 
     #[test]
-    fn a_new_condition_is_waited_for() {
+    fn new_condition_makes_the_process_unready() {
         let readiness = Readiness::new();
         readiness.started();
         let late = readiness.condition("late");
@@ -227,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn draining_is_for_good() {
+    fn draining_is_permanent() {
         let readiness = Readiness::new();
         let condition = readiness.condition("a");
         readiness.drain();
@@ -252,9 +254,9 @@ mod tests {
         assert!(!*ready.wait_for(|ready| !ready).await.unwrap());
     }
 
-    /// Whoever changes last, what is published in the end is what holds in the end.
+    /// The published value must match the final state, whichever thread writes last.
     #[test]
-    fn changes_at_once_publish_the_last_state() {
+    fn concurrent_changes_publish_the_final_state() {
         let readiness = Readiness::new();
         readiness.started();
         let conditions = [(); 4].map(|()| readiness.condition("racing"));

@@ -1,20 +1,22 @@
-//! The signals that ask the process to stop. They are a value that is handed to [`crate::Lifecycle::run`], so that a test
-//! can play them; once installed, the default action (death at once) is off for good, also after the value is dropped.
+//! Shutdown signals, as a value passed to [`crate::Lifecycle::run`] so that tests can inject them.
+//!
+//! Installing the handlers permanently disables the default action of terminating the process, even after the
+//! value is dropped.
 
 use std::{fmt, io};
 
 use tokio::signal::unix::{self, SignalKind};
 
-/// A signal that asks the process to stop.
+/// A signal that requests shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
-    /// SIGTERM, what a supervisor sends.
+    /// SIGTERM, sent by a supervisor such as the kubelet.
     Terminate,
-    /// SIGINT, what a terminal sends on Ctrl-C.
+    /// SIGINT, sent by a terminal on Ctrl-C.
     Interrupt,
 }
 
-/// Where signals come from.
+/// A stream of shutdown signals.
 #[derive(Debug)]
 pub struct Signals(Source);
 
@@ -42,7 +44,7 @@ impl fmt::Display for Signal {
 // === impl Signals ===
 
 impl Signals {
-    /// Takes SIGTERM and SIGINT over from the system's default action.
+    /// Installs handlers for SIGTERM and SIGINT.
     pub fn install() -> io::Result<Self> {
         let terminate = unix::signal(SignalKind::terminate())?;
         let interrupt = unix::signal(SignalKind::interrupt())?;
@@ -54,7 +56,7 @@ impl Signals {
         Self(Source::Scripted(receiver))
     }
 
-    /// The next signal. Safe to drop halfway.
+    /// Waits for the next signal. Cancel safe.
     pub async fn next(&mut self) -> Signal {
         match &mut self.0 {
             Source::Process { terminate, interrupt } => tokio::select! {

@@ -1,51 +1,52 @@
-//! Logs go to stderr, as text or as one JSON object a line; stdout belongs to what the user asked for. The level `error`
-//! is for what a person must act on, so a log at `error` alone is a list of tasks for the operator.
+//! Sets up logging to stderr, as text or JSON lines. Stdout is reserved for command output.
+//!
+//! The `error` level is only for conditions that an operator must act on.
 
 use std::{env, io::IsTerminal};
 
 use tracing::dispatcher::SetGlobalDefaultError;
 use tracing_subscriber::{EnvFilter, filter::ParseError};
 
-/// The environment variable with the filter, for example `info,weir_proxy=debug`.
+/// The environment variable that holds the log filter, for example `info,weir_proxy=debug`.
 pub const FILTER_VARIABLE: &str = "WEIR_LOG";
 
 const DEFAULT_FILTER: &str = "info";
 
-/// How a line of the log looks.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Why logging could not be set up.
+/// An error setting up logging.
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
-    /// The filter cannot be read.
+    /// The filter is invalid.
     #[error("the log filter {filter:?} cannot be read")]
     Filter {
         /// The filter as given.
         filter: String,
-        /// What is wrong with it.
+        /// The parse error.
         #[source]
         source: ParseError,
     },
-    /// The process already logs.
+    /// A global subscriber is already installed.
     #[error("logging is set up already")]
     Again(#[source] SetGlobalDefaultError),
 }
 
-/// Starts logging. The filter is the one given, else that of [`FILTER_VARIABLE`], else `info`.
+/// Installs the global subscriber. The filter is `filter`, or else [`FILTER_VARIABLE`], or else `info`.
 pub fn start(format: LogFormat, filter: Option<&str>) -> Result<(), TelemetryError> {
     let filter = parse(&chosen(filter, from_environment()))?;
     let logs = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal());
-    // A subscriber only: `log` records of dependencies are not carried over, since no crate here needs them.
+    // Install only the subscriber, without the `log` bridge: the dependencies' `log` records are not needed.
     let started = match format {
         LogFormat::Text => tracing::subscriber::set_global_default(logs.finish()),
         LogFormat::Json => tracing::subscriber::set_global_default(logs.json().flatten_event(true).finish()),
@@ -73,21 +74,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_given_wins_over_the_environment_and_that_over_the_default() {
+    fn filter_precedence_is_argument_then_environment_then_default() {
         assert_eq!(chosen(Some("debug"), Some("warn".into())), "debug");
         assert_eq!(chosen(None, Some("warn".into())), "warn");
         assert_eq!(chosen(None, None), DEFAULT_FILTER);
     }
 
     #[test]
-    fn a_filter_with_targets_is_read_and_a_broken_one_is_named() {
+    fn parses_filters_and_names_an_invalid_one() {
         assert_eq!(parse("info,weir_proxy=debug").unwrap().to_string(), "weir_proxy=debug,info");
         let error = parse("weir=loud").unwrap_err();
         assert_eq!(error.to_string(), "the log filter \"weir=loud\" cannot be read");
     }
 
     #[test]
-    fn logging_starts_once() {
+    fn logging_can_start_only_once() {
         start(LogFormat::Json, Some("off")).unwrap();
         let again = start(LogFormat::Text, Some("off")).unwrap_err();
         assert_eq!(again.to_string(), "logging is set up already");

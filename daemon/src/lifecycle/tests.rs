@@ -1,4 +1,4 @@
-//! The lifecycle under paused time: who stops the process, who is waited for, and for how long.
+//! Tests shutdown causes, draining and the grace period, with paused time.
 
 use std::{
     sync::{
@@ -19,7 +19,7 @@ use crate::signals::{Signal, Signals};
 const GRACE: Duration = Duration::from_secs(30);
 
 #[tokio::test(start_paused = true)]
-async fn the_end_of_a_plain_task_stops_nothing() {
+async fn plain_task_exit_does_not_stop_the_process() {
     let life = Lifecycle::new();
     let (out, ended) = oneshot::channel();
     life.spawn("plain", async move { out.send(()).unwrap() });
@@ -31,7 +31,7 @@ async fn the_end_of_a_plain_task_stops_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_end_of_a_critical_task_stops_the_process() {
+async fn critical_task_exit_stops_the_process() {
     let life = Lifecycle::new();
     life.spawn_critical("accept", async {});
     let stopped = life.stopped(GRACE).await;
@@ -41,14 +41,14 @@ async fn the_end_of_a_critical_task_stops_the_process() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_aborted_critical_task_stops_the_process() {
+async fn aborted_critical_task_stops_the_process() {
     let life = Lifecycle::new();
     life.spawn_critical("feed", std::future::pending()).abort();
     assert_eq!(life.stopped(GRACE).await.cause, StopCause::Ended { task: "feed".into() });
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_in_any_task_stops_the_process() {
+async fn panic_in_any_task_stops_the_process() {
     let life = Lifecycle::new();
     life.spawn("plain", async { panic!("on purpose") });
     let stopped = life.stopped(GRACE).await;
@@ -57,7 +57,7 @@ async fn a_panic_in_any_task_stops_the_process() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_critical_task_that_ends_when_told_is_no_fault() {
+async fn critical_task_exit_during_shutdown_is_not_a_failure() {
     let life = Lifecycle::new();
     let token = life.token().clone();
     life.spawn_critical("accept", async move { token.cancelled().await });
@@ -67,7 +67,7 @@ async fn a_critical_task_that_ends_when_told_is_no_fault() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stopping_waits_until_all_are_out_and_no_longer() {
+async fn shutdown_returns_as_soon_as_all_tasks_exit() {
     let life = Lifecycle::new();
     let token = life.token().clone();
     life.spawn("drain", async move {
@@ -81,7 +81,7 @@ async fn stopping_waits_until_all_are_out_and_no_longer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_spawned_while_stopping_is_waited_for_too() {
+async fn shutdown_waits_for_tasks_spawned_during_it() {
     let life = Lifecycle::new();
     let late = Arc::new(AtomicBool::new(false));
     let (inner, seen) = (life.clone(), Arc::clone(&late));
@@ -98,7 +98,7 @@ async fn a_task_spawned_while_stopping_is_waited_for_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_outlives_the_grace_is_named_and_aborted() {
+async fn tasks_exceeding_the_grace_period_are_reported_and_aborted() {
     let life = Lifecycle::new();
     let (held, dropped) = oneshot::channel::<()>();
     life.spawn("deaf", async move {
@@ -111,16 +111,17 @@ async fn who_outlives_the_grace_is_named_and_aborted() {
     let stopped = life.stopped(GRACE).await;
     assert_eq!(start.elapsed().as_secs(), GRACE.as_secs());
     assert_eq!(stopped.left, ["deaf", "feed pods"]);
-    assert!(dropped.await.is_err(), "aborted, so its sender is gone");
+    assert!(dropped.await.is_err(), "aborting the task drops its sender");
 }
 
-/// What a script of signals makes of a process with a deaf task and a drain of this length; how long it took, in seconds.
+/// Runs `life` with a drain of `drain` seconds, sending each signal at its time in seconds. Returns the
+/// outcome and the elapsed seconds.
 async fn played(script: &[(u64, Signal)], drain: u64, life: &Lifecycle) -> (Stopped, u64) {
     let (send, receive) = mpsc::channel(2);
     let start = Instant::now();
     let token = life.token().clone();
     let drain = async move {
-        assert!(!token.is_cancelled(), "everybody works on while the process drains");
+        assert!(!token.is_cancelled(), "tasks keep running during the drain");
         tokio::time::sleep(Duration::from_secs(drain)).await;
     };
     let running = life.run(Signals::scripted(receive), drain, GRACE);
@@ -135,7 +136,7 @@ async fn played(script: &[(u64, Signal)], drain: u64, life: &Lifecycle) -> (Stop
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_signal_drains_then_stops_and_waits() {
+async fn signal_drains_then_stops_and_waits() {
     let life = Lifecycle::new();
     let token = life.token().clone();
     life.spawn("slow", async move {
@@ -148,7 +149,7 @@ async fn a_signal_drains_then_stops_and_waits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_second_signal_ends_the_drain_and_the_waiting_at_once() {
+async fn second_signal_aborts_immediately() {
     for (drain, name) in [(60, "while draining"), (2, "while waiting for tasks")] {
         let life = Lifecycle::new();
         life.spawn("deaf", std::future::pending());
@@ -159,7 +160,7 @@ async fn a_second_signal_ends_the_drain_and_the_waiting_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fault_ends_the_drain() {
+async fn task_failure_interrupts_the_drain() {
     let life = Lifecycle::new();
     life.spawn_critical("feed", tokio::time::sleep(Duration::from_secs(5)));
     let (stopped, took) = played(&[(1, Signal::Terminate)], 60, &life).await;
@@ -167,7 +168,7 @@ async fn a_fault_ends_the_drain() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_stops_without_a_signal_does_not_drain() {
+async fn shutdown_without_a_signal_skips_the_drain() {
     let life = Lifecycle::new();
     life.spawn_critical("feed", tokio::time::sleep(Duration::from_secs(5)));
     let (stopped, took) = played(&[], 60, &life).await;
