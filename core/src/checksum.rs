@@ -1,5 +1,5 @@
-//! A checksum over the keys, uids and resourceVersions of a set of objects, by which a shard is compared with a
-//! metadata-only list. Shard nodes exchange it, so the function must stay the same across releases.
+//! A checksum over the keys, uids and resourceVersions of a set of objects, by which a shard is compared with
+//! a metadata-only list. Shard nodes exchange it, so the function must stay the same across releases.
 
 use crate::hash::fnv1a64;
 use crate::object::ObjectKey;

@@ -1,6 +1,7 @@
-//! The language of weir and the rules of the Kubernetes API that it follows: positions, statements, objects, selectors,
-//! options and the bodies of errors. Pure: no tokio, no I/O, no clock. Whoever looks for a socket or a timer is in the
-//! wrong crate.
+//! Shared types of weir and the Kubernetes API rules that it follows: resourceVersions, statements, objects,
+//! selectors, list options and `Status` errors.
+//!
+//! This crate is synchronous and pure: it uses no tokio, I/O or clock.
 
 pub mod accept;
 pub mod checksum;

@@ -1,7 +1,7 @@
 //! The builder for the path and query of the requests that weir composes.
 //!
-//! Object names are not limited to DNS labels: RBAC objects and PodDisruptionBudgets may be called `dev+ci` or
-//! `cn=dev,ou=groups`. Every segment and value is escaped here, so no caller formats one into a URL.
+//! Object names are not limited to DNS labels: RBAC objects and PodDisruptionBudgets may be called `dev+ci`
+//! or `cn=dev,ou=groups`. Every segment and value is escaped here, so no caller formats one into a URL.
 
 use std::fmt::{self, Display};
 

@@ -1,5 +1,7 @@
-//! Limits that the system sets the process: open files, and memory. Every client connection is a descriptor, and the usual
-//! soft limit of 1,024 is there for programs that use `select`; weir takes what the hard limit allows.
+//! Operating system limits on the process: open files, core dumps and memory.
+//!
+//! Every client connection uses a file descriptor. The usual soft limit of 1,024 exists for programs that use
+//! `select`, so weir raises it to the hard limit.
 
 mod cgroup;
 
@@ -7,7 +9,7 @@ use std::io;
 
 use rustix::process::{DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit};
 
-/// Raises the soft limit of open files to the hard one. The limit that holds now; None where there is none.
+/// Raises the soft limit on open files to the hard limit. Returns the new limit, or `None` if unlimited.
 pub fn raise_open_files() -> io::Result<Option<u64>> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current != maximum {
@@ -16,11 +18,11 @@ pub fn raise_open_files() -> io::Result<Option<u64>> {
     Ok(getrlimit(Resource::Nofile).current)
 }
 
-/// Leaves no image of this process behind when it crashes, and lets no debugger at it but root's: its memory holds the tokens
-/// of all its clients.
+/// Disables core dumps, and debugger attachment except by root, because the process's memory holds its
+/// clients' tokens.
 pub fn forbid_core_dumps() -> io::Result<()> {
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
-    // The limit does not count where a program takes the image.
+    // The limit is not enforced if `core_pattern` pipes dumps to a program.
     set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     Ok(())
 }
@@ -35,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_that_forbids_it_leaves_no_image() {
+    fn core_dumps_can_be_disabled() {
         forbid_core_dumps().unwrap();
         assert_eq!(getrlimit(Resource::Core), Rlimit { current: Some(0), maximum: Some(0) });
         assert_eq!(rustix::process::dumpable_behavior().unwrap(), DumpableBehavior::NotDumpable);
@@ -43,12 +45,12 @@ mod tests {
     }
 
     #[test]
-    fn the_soft_limit_becomes_the_hard_one() {
+    fn soft_limit_is_raised_to_hard_limit() {
         let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
         let low = Rlimit { current: Some(512), maximum };
         setrlimit(Resource::Nofile, low).unwrap();
         assert_eq!(raise_open_files().unwrap(), maximum);
         assert_eq!(getrlimit(Resource::Nofile).current, maximum);
-        assert_eq!(raise_open_files().unwrap(), maximum, "again changes nothing");
+        assert_eq!(raise_open_files().unwrap(), maximum, "raising the limit is idempotent");
     }
 }

@@ -1,7 +1,7 @@
 //! Finds the memory limit of the process in the cgroup hierarchy, version 1 or 2.
 //!
-//! The kernel enforces the limits of all ancestors of a cgroup. Outside a container, as in a systemd slice, the process's
-//! own cgroup is not the root of the mount and often has no limit of its own.
+//! The kernel enforces the limits of all ancestors of a cgroup. Outside a container, as in a systemd slice,
+//! the process's own cgroup is not the root of the mount and often has no limit of its own.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -91,8 +91,8 @@ impl<'a> Mount<'a> {
         Some(Self { version, root: fields.next()?, mount_point: fields.next()? })
     }
 
-    /// The directories of the process's cgroup and of its ancestors in this mount. If the cgroup's path does not lie under
-    /// the mount's root, as in some containers, the mount point stands for it.
+    /// The directories of the process's cgroup and of its ancestors in this mount. If the cgroup's path does
+    /// not lie under the mount's root, as in some containers, the mount point stands for it.
     fn directories(&self, memberships: &str) -> Vec<PathBuf> {
         let cgroup = self.version.cgroup(memberships).map(Path::new);
         let relative = cgroup
