@@ -1,7 +1,7 @@
-//! The server of a shard node: TLS if there are certificates, HTTP/2, and the services of the wire. Every request carries
-//! the [`Caller`] in its extensions; that a caller is known does not mean that it may ask what it asks.
+//! A shard node's gRPC server, with mutual TLS if certificates are configured.
 //!
-//! Stopping refuses new requests and lets open ones end; the services end their streams themselves when the process stops.
+//! Every request has its [`Caller`] in its extensions, and the services must still authorize it. Shutdown
+//! rejects new requests and waits for those in flight; the services end their own streams.
 
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -35,27 +35,27 @@ use crate::{
     listener::{ListenError, is_loopback},
 };
 
-/// How long a peer may take for its TLS handshake, and again for the first bytes of HTTP/2.
+/// The timeout of the TLS handshake, and separately of the HTTP/2 preface.
 pub(super) const OPENING_LIMIT: Duration = Duration::from_secs(10);
 
-/// Connections that have not begun to speak HTTP/2; the next is not accepted before one of them has, or is gone. At some
-/// 20 KiB each they hold 5 MiB.
+/// The maximum number of connections that have not yet sent the HTTP/2 preface. At the limit, accepting
+/// pauses. At about 20 KiB each, they use 5 MiB.
 pub(super) const OPENING_CONNECTIONS: usize = 256;
 
-/// Requests at once on one connection: a session or a subscription takes one, and so does each list that is under way.
-/// Peers wait with what is more.
+/// The maximum number of concurrent streams per connection. Each session, subscription and in-flight list
+/// uses one. Peers queue further requests.
 const STREAMS: u32 = 1_024;
 
-/// The header of a request; ours have a few hundred bytes.
+/// The maximum size of a request's headers. weir's own are a few hundred bytes.
 const HEADER_BYTES: u32 = 16 << 10;
 
-/// A bound address where peers connect, with the rule of who can: without certificates it is one of this machine.
+/// The bound socket for peers. It is restricted to loopback unless peer certificates are configured.
 pub struct PeerPort {
     listener: Listener,
     tls: Option<PeerTls>,
 }
 
-/// Serves peers.
+/// Serves the `Feed` and `Shard` gRPC services, and optionally `Liveness`.
 pub struct PeerServer<F, S> {
     feed: FeedServer<F>,
     shard: ShardServer<S>,
@@ -69,8 +69,8 @@ type Route = dyn Fn(Request<Incoming>) -> BoxFuture<Response<Body>, Infallible> 
 // === impl PeerPort ===
 
 impl PeerPort {
-    /// Binds an address; port 0 takes a free one. Without certificates only addresses of loopback are taken. Must be
-    /// called inside the runtime.
+    /// Binds `address`, which must be loopback if `tls` is `None`. Port 0 picks a free port. Must be called
+    /// within a tokio runtime.
     pub fn bind(address: SocketAddr, tls: Option<PeerTls>) -> Result<Self, ListenError> {
         if tls.is_none() && !is_loopback(address) {
             return Err(ListenError::PeersNotLoopback(address));
@@ -78,7 +78,7 @@ impl PeerPort {
         Ok(Self { listener: Listener::bind_anywhere(address, SocketOptions::for_peers())?, tls })
     }
 
-    /// The address bound, with the port that was taken.
+    /// The bound address, including the assigned port.
     pub fn local_address(&self) -> SocketAddr {
         self.listener.local_address()
     }
@@ -87,7 +87,7 @@ impl PeerPort {
 // === impl PeerServer ===
 
 impl<F: Feed, S: Shard> PeerServer<F, S> {
-    /// With these services. Messages of up to [`MAX_MESSAGE_BYTES`] are read.
+    /// Creates a server that accepts messages of up to [`MAX_MESSAGE_BYTES`].
     pub fn new(feed: F, shard: S, lifecycle: Lifecycle) -> Self {
         Self {
             feed: FeedServer::new(feed).max_decoding_message_size(MAX_MESSAGE_BYTES),
@@ -104,7 +104,7 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
         Self { liveness: Some(Box::new(move |request| server.clone().call(request))), ..self }
     }
 
-    /// Accepts until the process stops. Connections are tasks of their own and end after it.
+    /// Accepts connections until shutdown. Each connection runs in its own task, which may outlive this call.
     pub async fn run(self, port: PeerPort) {
         let server = Arc::new(self);
         let openings = Arc::new(Semaphore::new(OPENING_CONNECTIONS));
@@ -146,7 +146,8 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
         }
     }
 
-    /// Ends when the peer is gone, or after the process stops, once the open requests have ended.
+    /// Serves one connection until the peer disconnects, or until in-flight requests finish after shutdown
+    /// starts.
     async fn serve<I>(self: Arc<Self>, io: I, caller: Caller, permit: OwnedSemaphorePermit)
     where
         I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -201,11 +202,11 @@ fn builder(lifecycle: &Lifecycle) -> http2::Builder<TaskExecutor> {
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_concurrent_streams(STREAMS)
-        // A proxy gives up proofs that are late, many at once where a node was held up. That is no attack, and to end the
-        // connection for it would be to fail everything else that was asked on it.
+        // After a node stalls, a proxy cancels many timed-out proofs at once. That is not a rapid reset
+        // attack, and closing the connection would fail all its other requests.
         .max_pending_accept_reset_streams(STREAMS as usize)
         .max_header_list_size(HEADER_BYTES)
-        // Beyond what is on its way, a stream buffers one batch more.
+        // Each stream buffers one batch beyond the data in flight.
         .max_send_buf_size(BATCH_BYTES)
         .keep_alive_interval(PING_EVERY)
         .keep_alive_timeout(PING_LIMIT);
