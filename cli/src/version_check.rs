@@ -22,7 +22,8 @@ struct Version {
 
 /// Checks every instance in the background.
 pub(crate) fn spawn(upstream: &Upstream, lifecycle: &Lifecycle) {
-    for instance in upstream.instances().iter().cloned() {
+    for instance in upstream.instances().iter() {
+        let instance = Arc::clone(instance);
         let stop = lifecycle.token().clone();
         lifecycle.spawn("version check", async move {
             stop.run_until_cancelled(check(&instance)).await;
