@@ -89,6 +89,11 @@ impl Gate {
         Ok(Place { _held: self.watches.enter_as(client).map_err(refusal)?, _large: None })
     }
 
+    /// A permit for a watch that can do without one. Half of the permits are left to watches that cannot.
+    pub(super) fn spare_watch(&self, client: Option<u64>) -> Option<Place> {
+        (self.watches.held() < WATCHES / 2).then(|| self.watch(client).ok())?
+    }
+
     /// The refusal of a watch that has waited for its mirror in vain: it comes again behind those who were refused before.
     pub(super) fn later(&self) -> Status {
         refusal(self.watches.refuse())

@@ -1,5 +1,6 @@
 //! A read that its caller may do, of a mirror that answers: what comes of it.
 
+mod below_floor;
 mod lists;
 pub(super) mod narrowed;
 
@@ -157,11 +158,7 @@ impl Reading<'_> {
             }
             Watched::Over => (ProxyBody::Full(None), None),
             Watched::Failed(status) => (watch_body::error(self.mirror.spec(), &status), None),
-            Watched::Pass(Passed::TooOld) if interest.shard.is_some() => {
-                let floor = self.mirror.window().map(|window| window.floor).unwrap_or_default();
-                let from = options.resource_version.parse().unwrap_or_default();
-                (watch_body::error(self.mirror.spec(), &Status::watch_too_old(from, floor)), None)
-            }
+            Watched::Pass(Passed::TooOld) => return Ok(self.below_floor(interest, options)),
             Watched::Pass(why) if interest.shard.is_some() => return Ok(Outcome::Pass(why, None)),
             Watched::Pass(why) => {
                 return Ok(Outcome::Pass(why, Some(self.others.gate.watch(self.guest.client())?)));

@@ -15,6 +15,13 @@ async fn both(world: &World, accept: &str, path: &str) -> (Whole, Whole) {
     tokio::join!(ours.get(path), theirs.get(path))
 }
 
+/// The body without the floor that a 410 names, which differs between servers.
+fn without_floor(response: &Whole) -> String {
+    let body = response.body.escape_ascii().to_string();
+    let Some((head, rest)) = body.split_once("too old resource version: 1 (") else { return body };
+    format!("{head}{}", rest.trim_start_matches(|digit: char| digit.is_ascii_digit()))
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ng01_other_forms_are_upstreams_own() {
     let world = World::start(121).await;
@@ -51,7 +58,11 @@ async fn ng01_other_forms_are_upstreams_own() {
         let asked: Vec<_> = paths.iter().filter(is_asked).collect();
         let answers = join_all(asked.iter().map(|path| both(&world, accept, path))).await;
         for (path, (ours, theirs)) in asked.iter().zip(answers) {
-            assert_eq!((ours.code, &ours.body), (theirs.code, &theirs.body), "{accept} {path}");
+            assert_eq!(
+                (ours.code, without_floor(&ours)),
+                (theirs.code, without_floor(&theirs)),
+                "{accept} {path}"
+            );
             assert_eq!(
                 ours.headers.get("content-type"),
                 theirs.headers.get("content-type"),

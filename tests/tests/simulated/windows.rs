@@ -1,7 +1,8 @@
-//! The ends of what weir keeps: behind them upstream answers as long as it can, and then everyone is told to begin again.
+//! Reads from below the floor: lists pass through while the apiserver can serve them, and watches get 410.
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use weir_core::ResourceVersion;
 use weir_core::continue_token::{ContinueToken, KeySpelling, TokenVersion};
 use weir_proxy::link::Link;
@@ -29,33 +30,56 @@ async fn move_on(world: &World, pods: &Collection, before: ResourceVersion) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wr07_a_resume_from_behind_the_window_is_upstreams_as_long_as_it_can() {
+async fn wr07_every_resume_below_the_floor_gets_410_and_relists_from_the_mirror() {
     let (world, pods) = short(101).await;
     let before = world.head();
     move_on(&world, &pods, before).await;
-    let choice = Choice::all(&pods).tier("front");
-    let path = choice.path(&format!("watch=1&resourceVersion={before}"));
-    let mut stream = world.client.watch(&path).await;
-    assert_eq!(stream.answered_by(), "passed; too old");
+    let all = Choice::all(&pods).tier("front");
+    let part = all.clone().uids(Sixteenths { from: 0, to: 8 });
+    let mark = world.mark();
+    let resume = async |choice: &Choice| {
+        let stream = world.client.watch(&choice.path(&format!("watch=1&resourceVersion={before}"))).await;
+        let events = stream.mirrored().rest().await;
+        assert!(events[0].is_expired() && events[1] == Event::End, "{events:?}");
+        let list = world.client.get(&choice.path(&format!("resourceVersion={before}"))).await.mirrored();
+        let at = pods.items(&list).0.at();
+        world.client.watch(&choice.path(&format!("watch=1&resourceVersion={at}"))).await.mirrored()
+    };
+    // More than the fallback limiter has permits.
+    join_all([&all; 60].into_iter().chain([&part]).map(resume)).await;
+    world.answered_by_weir(mark);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_few_resumes_from_before_an_on_demand_mirror_pass_through_and_the_others_get_410() {
+    let world = World::with(106, |settings| settings.mirrors = Vec::new()).await;
+    let pods = world.collection("pods");
+    let choice = Choice::all(&pods);
+    let list = world.client.get(&choice.path("")).await;
+    assert_eq!(list.answered_by(), "passed; lone request");
+    let before = pods.items(&list).0.at();
+    world.churn(60);
+    let query = format!("watch=1&resourceVersion={before}");
+    let mut first = world.client.watch(&choice.path(&query)).await;
+    assert_eq!(first.answered_by(), "passed; too old");
     let truth = pods.truth(&world.sim);
     let mut watch = Watch::starting_at(before);
     watch.complete_to = truth.last_event(&choice, before).unwrap();
     while watch.position() < watch.complete_to {
-        watch.items.extend(stream.next().await.item());
+        watch.items.extend(first.next().await.item());
     }
     truth.check_watch(&choice, &watch);
-    // A part of the hash space is nothing for an upstream that might ignore it.
     let part = choice.clone().uids(Sixteenths { from: 0, to: 8 });
-    let mark = world.mark();
-    let stream =
-        world.client.watch(&part.path(&format!("watch=1&resourceVersion={before}"))).await.mirrored();
-    assert!(stream.rest().await[0].is_expired());
-    world.answered_by_weir(mark);
-    for instance in [0, 1] {
-        world.sim.instance(instance).forget_history(pods.id);
+    assert!(world.client.watch(&part.path(&query)).await.mirrored().rest().await[0].is_expired());
+    let mut passed = vec![first];
+    for _ in 1..60 {
+        let stream = world.client.watch(&choice.path(&query)).await;
+        match stream.answered_by() {
+            "passed; too old" => passed.push(stream),
+            _ => assert!(stream.mirrored().rest().await[0].is_expired()),
+        }
     }
-    let events = world.client.watch(&path).await.rest().await;
-    assert!(events[0].is_expired() && events[1] == Event::End, "{events:?}");
+    assert_eq!(passed.len(), 25);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
