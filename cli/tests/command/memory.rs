@@ -1,4 +1,4 @@
-//! A process with a small memory limit under clients that write more and more: what it gives up, and what it refuses at last.
+//! A process with a small memory limit: what it frees, and how it serves a resource that does not fit.
 
 use std::time::{Duration, Instant};
 
@@ -11,20 +11,31 @@ use crate::drain::{Clients, admin};
 
 /// What an operator sees of the steps, in the order in which they are taken. Windows of more than 75 s come before unused mirrors;
 /// nothing is as old here.
-const STEPS: [&str; 5] = [
+const STEPS: [&str; 4] = [
     "weir_memory_answers_dropped_total",
     "weir_memory_mirrors_ended_total",
     "weir_memory_young_windows_cut_total",
-    "weir_memory_lists_refused_total",
-    "weir_memory_watches_refused_total",
+    "weir_memory_mirrors_abandoned_total",
 ];
 const MAPS: &str = "/api/v1/configmaps?resourceVersion=0";
+const PODS: &str = "/api/v1/pods?resourceVersion=0";
 /// So many objects are written between two looks.
 const AT_ONCE: usize = 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_process_at_its_memory_limit_takes_one_step_after_the_other() {
-    let more = ["--pods", "40", "--mirror", "configmaps", "--changes", "1", "--admin", "127.0.0.1:0"];
+    let more = [
+        "--pods",
+        "40",
+        "--mirror",
+        "configmaps",
+        "--mirror",
+        "pods",
+        "--changes",
+        "1",
+        "--admin",
+        "127.0.0.1:0",
+    ];
     let mut running = Running::start("memory", &[&more[..], &["--memory-limit", "4Mi"]].concat());
     let line = running.line();
     let operators = line.strip_prefix("admin: http://").unwrap().trim_end();
@@ -51,10 +62,34 @@ async fn a_process_at_its_memory_limit_takes_one_step_after_the_other() {
         seen.extend(new);
     }
     assert_eq!(seen, STEPS, "the order in which they were first taken");
-    assert_eq!((list(&connection).await, watch(&connection, "application/json").await), (429, 429));
+    assert_eq!((list(&connection).await, watch(&connection, "application/json").await), (200, 200));
+    assert!(answered_by(&connection, MAPS).await.starts_with("passed; "));
+    assert_eq!(answered_by(&connection, PODS).await, "mirror");
     let metrics = admin(operators, "/metrics").1;
     assert_eq!(counted(&metrics, "weir_memory_limit_bytes"), 4 << 20);
-    assert!(counted(&metrics, "weir_memory_accounted_bytes") > 4 << 20, "objects are never given up");
+    assert_eq!(counted(&metrics, "weir_memory_lists_refused_total"), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_becomes_ready_although_a_named_mirror_does_not_fit() {
+    let mut running =
+        Running::start("oversized", &["--pods", "1000", "--mirror", "pods", "--memory-limit", "64Ki"]);
+    running.ready();
+    let connection = Clients::of(&running).await.connect().await.unwrap();
+    let deadline = Instant::now() + LIMIT;
+    // A list that loads between two checks is served until the second one.
+    while answered_by(&connection, "/api/v1/namespaces/none/pods?resourceVersion=0").await
+        != "passed; not mirrored"
+    {
+        assert!(Instant::now() < deadline, "the mirror was not abandoned");
+    }
+}
+
+/// The `Weir-Answered-By` header of a successful read.
+async fn answered_by(connection: &Connection, path: &str) -> String {
+    let response = connection.send(Request::get(path).body(Bytes::new()).unwrap()).await.unwrap();
+    assert_eq!(response.status(), 200);
+    response.headers()["weir-answered-by"].to_str().unwrap().to_owned()
 }
 
 /// A config map of 30 kB.

@@ -1,21 +1,50 @@
-//! What the mirrors of a process hold, for its memory limit. In a process that has shards too it is what they hold; hubs share
-//! its objects. On nodes it is the hubs, which hold what came over sessions. Bodies of lists that several clients ask for come to it.
+//! The mirrors of a proxy as the memory limit sees them.
+//!
+//! With local shards the stores count, and hubs share their objects. Over shard nodes the hubs count. List bodies that are
+//! cached for several clients count in both cases.
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
+use tokio::time::Instant;
 use weir_core::MirrorId;
-use weir_shard_node::memory::Holder;
+use weir_shard_node::memory::{AbandonedMirrors, Footprint, Holder};
 use weir_shard_node::node::cell::NodeCell;
 
 use super::Mirror;
 use super::registry::{Backing, Entry, Mirrors, State};
 use crate::link::Link;
 
+/// The state that the memory limit keeps about a proxy's mirrors.
+#[derive(Debug, Default)]
+pub(super) struct MirrorMemory {
+    /// The latest mirror of each resource. The registry does not have a mirror until it has loaded.
+    started: Mutex<HashMap<MirrorId, Weak<Mirror>>>,
+    abandoned: AbandonedMirrors,
+}
+
+// === impl MirrorMemory ===
+
+impl MirrorMemory {
+    /// Counts a mirror against the limit from before its first list.
+    pub(super) fn track(&self, mirror: &Arc<Mirror>) {
+        let mut started = self.started.lock();
+        started.retain(|_, mirror| mirror.strong_count() > 0);
+        started.insert(mirror.spec().id.clone(), Arc::downgrade(mirror));
+    }
+
+    /// When an abandoned mirror may load again; `None` if it may load now.
+    pub(super) fn retry_at(&self, id: &MirrorId) -> Option<Instant> {
+        self.abandoned.retry_at(id)
+    }
+}
+
 // === impl Mirrors ===
 
 impl Holder for Mirrors {
     fn cells(&self) -> Vec<Arc<NodeCell>> {
-        self.ready().iter().flat_map(|mirror| cells(mirror)).collect()
+        self.running().iter().flat_map(|mirror| cells(mirror)).collect()
     }
 
     fn other_bytes(&self) -> usize {
@@ -46,9 +75,31 @@ impl Holder for Mirrors {
         }
         freed
     }
+
+    fn footprints(&self) -> Vec<Footprint> {
+        match &self.backing {
+            Backing::Local { .. } => self.running().iter().map(|mirror| footprint(mirror)).collect(),
+            Backing::Nodes(_) => Vec::new(),
+        }
+    }
+
+    fn abandon(&self, id: &MirrorId) {
+        self.memory.abandoned.record(id);
+        if let Some((_, entry)) = self.entries().into_iter().find(|(other, _)| other == id) {
+            entry.usage.end();
+        }
+    }
 }
 
 impl Mirrors {
+    /// The mirrors that are loading or loaded. One that was told to end is left out at once, so that no other mirror is
+    /// abandoned for the memory that it is about to free.
+    fn running(&self) -> Vec<Arc<Mirror>> {
+        let entries = self.entries().into_iter().filter(|(_, entry)| !entry.usage.is_over());
+        let started = self.memory.started.lock();
+        entries.filter_map(|(id, _)| started.get(&id)?.upgrade()).filter(|mirror| !mirror.is_over()).collect()
+    }
+
     /// What would go with a mirror that may end and that nobody uses.
     fn unused_bytes(&self, (id, entry): (MirrorId, Entry)) -> Option<(Entry, usize)> {
         if self.is_kept(&id) {
@@ -59,6 +110,14 @@ impl Mirrors {
         let bytes: usize = cells(&mirror).iter().map(|cell| cell.holdings().accounted()).sum();
         (bytes > 0).then_some((entry, bytes))
     }
+}
+
+fn footprint(mirror: &Mirror) -> Footprint {
+    let mut footprint = Footprint::new(mirror.spec().id.clone());
+    for cell in cells(mirror) {
+        footprint.add_shard(&cell);
+    }
+    footprint
 }
 
 /// The shards of a mirror that are in this process.

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use weir_core::{MirrorId, SlotSet, WindowBounds};
+use weir_proto::session::Unmirrored;
 use weir_shard_node::feed::handle::FeedHandle;
 use weir_shard_node::feed::prove;
 use weir_shard_node::feed::reader::Reader;
@@ -56,6 +57,8 @@ impl Mirrors {
                 warn!(resource = %id, error = &error as &dyn std::error::Error, "not mirrored");
             }
             entry.may_start_later.store(error.is_temporary(), Ordering::Release);
+            let is_forbidden = matches!(error, StartError::Unmirrored { reason: Unmirrored::Forbidden, .. });
+            entry.is_over_limit.store(is_forbidden, Ordering::Release);
             entry.state.send_replace(State::Refused);
             let refused = Instant::now();
             tokio::time::sleep(DESCRIBE_AGAIN).await;
@@ -72,6 +75,14 @@ impl Mirrors {
 
     /// The same without a second try.
     async fn try_to_live(&self, id: &MirrorId, entry: &Entry) -> Result<(), StartError> {
+        if let Some(retry_at) = self.memory.retry_at(id) {
+            entry.may_start_later.store(true, Ordering::Release);
+            entry.is_over_limit.store(true, Ordering::Release);
+            entry.state.send_replace(State::Refused);
+            // The mirror ends with its backoff, and loads again only if a request still wants it.
+            tokio::time::sleep_until(retry_at).await;
+            return Ok(());
+        }
         // Not a child of the process' own: its tasks end with this future, and that the process stops is no end of the mirror.
         let stop = CancellationToken::new();
         let _ending = stop.clone().drop_guard();
@@ -189,6 +200,7 @@ impl Mirrors {
         // Not refused any more, if it was.
         state.send_replace(State::Loading);
         let mirror = Arc::new(mirror);
+        self.memory.track(&mirror);
         let counts = self.counts.1.of(&mirror.spec().id.resource.group_resource());
         let check = SelfCheck::new(mirror.clone(), self.check_every, counts);
         let ready = async {

@@ -26,6 +26,7 @@ use super::bodies::Bodies;
 use super::check::CHECK_EVERY;
 use super::check::counts::CheckMetrics;
 use super::demand::Demand;
+use super::holding::MirrorMemory;
 use super::past::{Past, UPSTREAM_REMEMBERS};
 use super::proofs::{PROOF_LIMIT, ProofMetrics};
 use super::usage::{InUse, Usage};
@@ -106,6 +107,7 @@ pub struct Mirrors {
     pub(super) check_every: Duration,
     remembered: Duration,
     pub(super) bodies: Bodies,
+    pub(super) memory: MirrorMemory,
     mirrors: DashMap<MirrorId, Entry>,
     demand: Demand,
 }
@@ -117,6 +119,8 @@ pub(super) struct Entry {
     pub(super) health: watch::Sender<Health>,
     /// Whether the last attempt to start it ended with an error that a later attempt may not meet.
     pub(super) may_start_later: Arc<AtomicBool>,
+    /// Whether that error may be a memory limit. Shard nodes report one as `Forbidden`, like a missing permission.
+    pub(super) is_over_limit: Arc<AtomicBool>,
     pub(super) usage: Arc<Usage>,
 }
 
@@ -165,6 +169,7 @@ impl Mirrors {
             check_every: CHECK_EVERY,
             remembered: UPSTREAM_REMEMBERS,
             bodies: Bodies::default(),
+            memory: MirrorMemory::default(),
             mirrors: DashMap::new(),
             demand: Demand::default(),
         }
@@ -230,7 +235,7 @@ impl Mirrors {
 
     /// Whether the configuration names the resource, and so this is a mirror that does not end for want of users: the one in
     /// JSON, which the process begins with.
-    pub(super) fn is_kept(&self, id: &MirrorId) -> bool {
+    pub(crate) fn is_kept(&self, id: &MirrorId) -> bool {
         id.encoding == MirrorEncoding::JSON && self.is_named(id)
     }
 
@@ -330,6 +335,7 @@ impl Mirrors {
                 state: watch::Sender::new(State::Loading),
                 health: watch::Sender::default(),
                 may_start_later: Arc::default(),
+                is_over_limit: Arc::default(),
                 usage: Arc::default(),
             }
         });
@@ -351,7 +357,8 @@ impl Mirrors {
         entry.state.send_replace(State::Over);
     }
 
-    /// Starts the mirrors that the configuration names, at the versions that upstream prefers, and waits until they answer.
+    /// Starts the mirrors that the configuration names, at the versions that upstream prefers. Waits until each is ready
+    /// or does not fit in the memory limit.
     pub async fn start_named(self: &Arc<Self>) -> Result<(), StartError> {
         let mut starting = Vec::new();
         for named in &self.policy.named {
@@ -360,11 +367,16 @@ impl Mirrors {
             starting.push(id);
         }
         for id in starting {
-            let is_told = |state: &State| !matches!(state, State::Loading | State::Refused);
             loop {
-                let mut state = self.enter(&id).state.subscribe();
-                // One that has gone was refused; upstream may serve it later.
-                if let Ok(State::Ready(_)) = state.wait_for(is_told).await.as_deref() {
+                let entry = self.enter(&id);
+                let is_settled = |state: &State| match state {
+                    State::Loading => false,
+                    State::Refused => entry.is_over_limit.load(Ordering::Acquire),
+                    State::Ready(_) | State::Over => true,
+                };
+                let mut state = entry.state.subscribe();
+                // A mirror that ended is started again: upstream may serve it later.
+                if let Ok(State::Ready(_) | State::Refused) = state.wait_for(is_settled).await.as_deref() {
                     break;
                 }
             }

@@ -67,6 +67,11 @@ impl Usage {
         }
     }
 
+    /// Whether the mirror has been told to end.
+    pub(super) fn is_over(&self) -> bool {
+        self.over.is_cancelled()
+    }
+
     /// Ends it, whoever uses it.
     pub fn end(&self) {
         self.state.lock().is_over = true;

@@ -3,6 +3,7 @@
 
 use weir_shard_node::memory::Holder;
 
+use crate::stream::Event;
 use crate::truth::{Choice, Collection};
 use crate::world::World;
 
@@ -29,7 +30,8 @@ async fn windows_are_cut_and_what_is_answered_stays_right() {
     world.check_memory(before - 1, 400);
     let after = held(&world);
     assert!(after < before && after > before / 2, "some of it goes: {before} to {after}");
-    world.check_memory(1, 400);
+    let log_bytes: usize = world.mirrors.cells().iter().map(|cell| cell.holdings().log_bytes).sum();
+    world.check_memory(after - log_bytes, 400);
     let floor = world.mirror(&maps).window().unwrap().floor;
     assert!(floor > below, "windows are short now");
     assert_eq!(watch.change().await.version.rv, below, "an open watch has what it was to get");
@@ -78,4 +80,20 @@ async fn mirrors_that_nobody_uses_end_at_the_limit() {
     assert!(is_there(&world, &maps), "it is in use");
     let written = world.create("team-0", "later");
     while watch.change().await.version.rv != written {}
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_that_outgrows_the_limit_is_passed_through_and_the_others_go_on() {
+    let world = World::start(145).await;
+    let maps = world.collection("configmaps");
+    let limit = held(&world) + 100_000;
+    let from_now = format!("watch=1&resourceVersion={}", world.head());
+    let watch = world.client.watch(&Choice::all(&maps).path(&from_now)).await.mirrored();
+    world.enlarge_config_maps();
+    world.settled(&maps).await;
+    let mark = world.mark();
+    world.check_memory(limit, 0);
+    assert!(watch.rest().await.iter().any(Event::is_expired));
+    world.assert_only_config_maps_pass_through().await;
+    assert_eq!(world.feed_lists(&maps, mark), []);
 }

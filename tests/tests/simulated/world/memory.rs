@@ -9,6 +9,7 @@ use weir_shard_node::memory::{Admission, Holder, Keeper, MemoryMetrics};
 use weir_shard_node::node::cell::NodeCell;
 
 use super::World;
+use crate::truth::{Choice, Sixteenths};
 
 /// A process with one byte that cannot be freed.
 struct Unfreeable;
@@ -41,6 +42,31 @@ impl World {
         let metrics = MemoryMetrics::default();
         let keeper: Keeper<Mirrors> = Keeper::new(limit, held, self.admission.clone(), metrics);
         keeper.check();
+    }
+
+    /// Adds 2 MB of config maps, in fewer objects than one page holds.
+    pub(crate) fn enlarge_config_maps(&self) {
+        let patch = format!(r#"{{"data":{{"text":"{}"}}}}"#, "x".repeat(50_000));
+        for number in 0..40 {
+            let name = format!("large-{number}");
+            self.create("team-0", &name);
+            self.patch("team-0", &name, &patch);
+        }
+    }
+
+    /// Asserts how reads are served after the mirror of config maps was abandoned.
+    pub(crate) async fn assert_only_config_maps_pass_through(&self) {
+        let maps = Choice::all(&self.collection("configmaps")).in_namespace("team-1");
+        let part = maps.clone().uids(Sixteenths { from: 0, to: 8 });
+        for query in ["resourceVersion=0", "watch=1&resourceVersion=0"] {
+            self.client.get(&part.path(query)).await.refused(429, "TooManyRequests");
+        }
+        let watch = self.client.watch(&maps.path("watch=1&resourceVersion=0")).await;
+        assert_eq!(watch.answered_by(), "passed; not mirrored");
+        let list = self.client.get(&maps.path("resourceVersion=0")).await;
+        assert_eq!((list.code, list.answered_by()), (200, "passed; not mirrored"));
+        self.client.get("/api/v1/pods?resourceVersion=0").await.mirrored();
+        self.client.watch("/api/v1/pods?watch=1&resourceVersion=0").await.mirrored();
     }
 
     /// One check that finds a process over its limit with nothing to free. Without `admission`, the process is the proxy.
