@@ -11,6 +11,7 @@ mod failure;
 pub mod handle;
 pub(crate) mod health;
 pub mod list;
+mod list_memory;
 pub mod metrics;
 mod pacing;
 mod page_retry;

@@ -4,6 +4,7 @@
 //! A feed reads its content from upstream only. It never asks another feed, so nodes that see each other as the feed of a mirror
 //! do not wait for each other.
 
+mod memory;
 mod metrics;
 pub mod starting;
 mod subscription;
@@ -36,6 +37,7 @@ use crate::feed::reader::Reader;
 use crate::feed::ring::Standing;
 use crate::feed::tick::{Tick, TickNamespace};
 use crate::liveness::probe::UpstreamProbe;
+use memory::AbandonedFeeds;
 use starting::NotDescribed;
 
 /// How long a feed goes on without a subscriber: long enough for all of them to restart one after the other.
@@ -93,6 +95,7 @@ pub struct Feeds {
     tick: Option<TickNamespace>,
     replicas: Option<Arc<dyn Replicas>>,
     feeds: Mutex<HashMap<MirrorId, watch::Sender<State>>>,
+    abandoned: AbandonedFeeds,
 }
 
 // === impl Feeds ===
@@ -109,6 +112,7 @@ impl Feeds {
             idle_limit: IDLE_LIMIT,
             tick: None,
             replicas: None,
+            abandoned: AbandonedFeeds::default(),
             feeds: Mutex::default(),
         }
     }
@@ -193,6 +197,9 @@ impl Feeds {
 
     /// Subscribes under the lock, so that a feed about to end sees the subscriber or is not found.
     fn find(self: &Arc<Self>, id: &MirrorId, standing: Standing) -> Found {
+        if self.abandoned.contains(id) {
+            return Found::Refused(NoFeed::Unmirrored(Unmirrored::Forbidden));
+        }
         let mut feeds = self.feeds.lock();
         if let Some(sender) = feeds.get(id) {
             let state = sender.borrow().clone();
@@ -246,6 +253,7 @@ impl Feeds {
         tokio::select! {
             biased;
             () = self.idle(id, handle) => {}
+            () = self.abandoned.until_contains(id) => drop(self.feeds.lock().remove(id)),
             // What it read is not there any more: whoever subscribes next learns what is.
             () = reader.run() => drop(self.feeds.lock().remove(id)),
         }

@@ -13,6 +13,7 @@ use weir_shard_node::memory::{AbandonedMirrors, Footprint, Holder};
 use weir_shard_node::node::cell::NodeCell;
 
 use super::Mirror;
+use super::feed::Feed;
 use super::registry::{Backing, Entry, Mirrors, State};
 use crate::link::Link;
 
@@ -116,6 +117,10 @@ fn footprint(mirror: &Mirror) -> Footprint {
     let mut footprint = Footprint::new(mirror.spec().id.clone());
     for cell in cells(mirror) {
         footprint.add_shard(&cell);
+    }
+    // The feed's ring shares the objects of finished pages with the shards.
+    if let Feed::Local(feed) = mirror.feed() {
+        footprint.add_loading(feed.unfinished_page_bytes());
     }
     footprint
 }

@@ -16,6 +16,7 @@ use weir_proto::liveness::FeedReport;
 use super::consistency::{Comparison, Consistency};
 use super::health::FeedHealth;
 use super::list::PageSize;
+use super::list_memory::PageBytes;
 use super::metrics::FeedCounters;
 use super::prove::Questions;
 use super::ring::{self, Next, Ring, RingBounds, Standing, SubscriberId, Wanted};
@@ -59,6 +60,7 @@ pub struct FeedHandle {
     /// How many statements with events were read.
     event_batches: AtomicU64,
     page_size: PageSize,
+    page_bytes: PageBytes,
     next_id: AtomicU64,
 }
 
@@ -85,6 +87,7 @@ impl FeedHandle {
             consistency: Consistency::default(),
             event_batches: AtomicU64::new(0),
             page_size: PageSize::default(),
+            page_bytes: PageBytes::default(),
             next_id: AtomicU64::new(FIRST_GIVEN_ID),
         }
     }
@@ -115,6 +118,10 @@ impl FeedHandle {
     /// How long the pages of its lists are.
     pub(super) fn page_size(&self) -> &PageSize {
         &self.page_size
+    }
+
+    pub(super) fn page_bytes(&self) -> &PageBytes {
+        &self.page_bytes
     }
 
     // --- what a subscriber is told before the first message

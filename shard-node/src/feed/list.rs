@@ -18,6 +18,7 @@ use weir_upstream::Connection;
 use super::facts;
 use super::failure::{ReadError, within};
 use super::handle::FeedHandle;
+use super::list_memory::PageBytes;
 use super::page_retry::PageRetry;
 use super::request::{self, RequestError};
 use super::ring::Ring;
@@ -80,6 +81,8 @@ pub struct Listing<'a> {
     is_exact: bool,
     at: Option<ResourceVersion>,
     next: Option<String>,
+    /// Counts the page that is being read against the memory limit.
+    page_bytes: Option<&'a PageBytes>,
 }
 
 /// A whole list on its way into the ring: the pages are read as its readers make room.
@@ -109,6 +112,7 @@ impl WholeList {
         let Self { connection, spec, feed, answer } = self;
         let size = feed.page_size().get();
         let mut listing = Listing::new(&connection, &spec, (list, size));
+        listing.page_bytes = Some(feed.page_bytes());
         // A longer page may take as much longer.
         let patience = answer * u32::try_from(size / PAGE).unwrap_or(1);
         let mut retry = PageRetry::new(&connection, &spec, feed.look(Ring::release));
@@ -178,7 +182,7 @@ impl ListingError {
 impl<'a> Listing<'a> {
     /// A list from the beginning. Its resourceVersion is left unset, so upstream answers with its newest state.
     pub fn new(connection: &'a Connection, spec: &'a MirrorSpec, (list, size): (ListId, usize)) -> Self {
-        Self { connection, spec, list, size, seq: 0, is_exact: false, at: None, next: None }
+        Self { connection, spec, list, size, seq: 0, is_exact: false, at: None, next: None, page_bytes: None }
     }
 
     /// The same at exactly a revision.
@@ -232,8 +236,12 @@ impl<'a> Listing<'a> {
     ) -> Result<(Vec<Arc<Object>>, ListEnvelope), ListingError> {
         let mut reader = ListReader::new(self.spec.id.encoding.format);
         let mut objects = Vec::new();
+        let mut charge = self.page_bytes.map(PageBytes::charge);
         while let Some(frame) = body.frame().await {
             if let Ok(data) = frame.map_err(ListingError::Body)?.into_data() {
+                if let Some(charge) = &mut charge {
+                    charge.add(data.len());
+                }
                 reader.push(&data);
                 while let Some(item) = reader.next_item()? {
                     objects.push(Arc::new(Object::parse(item, &self.spec.schema)?));

@@ -231,6 +231,11 @@ impl Ring {
         self.lists.make_room(bytes, &readers)
     }
 
+    /// The bytes of the list chunks in the ring.
+    pub(super) fn list_bytes(&self) -> usize {
+        self.lists.bytes()
+    }
+
     /// Adds a chunk of the list that is being read.
     pub fn push_list(&mut self, chunk: ListChunk) {
         self.vouch(chunk.at);

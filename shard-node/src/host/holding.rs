@@ -1,8 +1,10 @@
 //! The mirrors of a shard node as the memory limit sees them. A mirror that no session carries is unused.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use weir_core::MirrorId;
+use weir_proto::session::Unmirrored;
 
 use super::{Entry, Host};
 use crate::memory::{Footprint, Holder};
@@ -12,8 +14,17 @@ use crate::node::cell::NodeCell;
 
 impl Host {
     /// Whether the mirror was abandoned at the memory limit and may not load again yet.
-    pub(crate) fn is_abandoned(&self, id: &MirrorId) -> bool {
+    pub(super) fn is_abandoned(&self, id: &MirrorId) -> bool {
         self.abandoned.retry_at(id).is_some()
+    }
+
+    /// Why a mirror that sessions carried is no longer hosted.
+    pub(crate) fn end_reason(&self, id: &MirrorId) -> Unmirrored {
+        if self.is_abandoned(id) {
+            return Unmirrored::Forbidden;
+        }
+        let entry = self.mirrors.lock().entries.get(id).cloned();
+        entry.and_then(|entry| entry.hosted()?.err()).unwrap_or(Unmirrored::NotServed)
     }
 }
 
@@ -27,7 +38,7 @@ impl Holder for Host {
     }
 
     fn drop_answers(&self) -> usize {
-        0
+        self.feeds.listing().iter().map(|feed| feed.handle.drop_read_chunks()).sum()
     }
 
     fn end_idle(&self, wanted: usize) -> usize {
@@ -57,16 +68,21 @@ impl Holder for Host {
 
     fn footprints(&self) -> Vec<Footprint> {
         let entries = self.mirrors.lock().entries.clone();
-        let footprints = entries.into_iter().map(|(id, entry)| {
-            let mut footprint = Footprint::new(id);
-            footprint.add_shard(&entry.cell);
-            footprint
-        });
-        footprints.collect()
+        let mut footprints = HashMap::new();
+        for (id, entry) in entries {
+            footprints.entry(id.clone()).or_insert_with(|| Footprint::new(id)).add_shard(&entry.cell);
+        }
+        for feed in self.feeds.listing() {
+            let id = &feed.spec.id;
+            let footprint = footprints.entry(id.clone()).or_insert_with(|| Footprint::new(id.clone()));
+            footprint.add_loading(feed.handle.list_bytes());
+        }
+        footprints.into_values().collect()
     }
 
     fn abandon(&self, id: &MirrorId) {
         self.abandoned.record(id);
+        self.feeds.abandon_if_listing(id);
         self.end(id);
     }
 }

@@ -67,8 +67,7 @@ impl Mirrors {
     /// The reason that sessions are given for the end of a mirror.
     pub(super) fn end_reason(&self, id: &MirrorId) -> Unmirrored {
         match &self.0 {
-            Origin::Host(host) if host.is_abandoned(id) => Unmirrored::Forbidden,
-            Origin::Host(_) => Unmirrored::NotServed,
+            Origin::Host(host) => host.end_reason(id),
             #[cfg(test)]
             Origin::Fixed(_) => Unmirrored::NotServed,
         }

@@ -1,6 +1,6 @@
 //! One kind that cannot be read, or held, is one kind that is not mirrored: nodes and proxies start without it, and have it later.
 
-use weir_shard_node::memory::{Keeper, MemoryMetrics};
+use weir_shard_node::memory::{Holder, Keeper, MemoryMetrics};
 use weir_sim::Fits;
 
 use crate::truth::Choice;
@@ -71,4 +71,22 @@ async fn full_nodes_serve_what_they_have_and_another_kind_is_upstreams_until_one
     let mirror = world.mirror(&pods);
     world.fleet.kill(replicas[0]).await;
     world.until("the mirror ends that only a full node is left for", || mirror.is_over()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_that_does_not_fit_on_the_nodes_is_abandoned_while_it_loads() {
+    let world = World::with(233, |settings| settings.mirrors = vec!["pods"]).await;
+    world.fleet.ready().await;
+    let keepers: Vec<_> = (0..world.fleet.len())
+        .map(|node| {
+            let host = world.fleet.host(node);
+            let held: usize = host.cells().iter().map(|cell| cell.holdings().accounted()).sum();
+            let admission = host.admission().clone();
+            Keeper::new(held + 100_000, (host.clone(), host.started()), admission, MemoryMetrics::default())
+        })
+        .collect();
+    world.abandon_config_maps_while_they_load(|| keepers.iter().for_each(Keeper::check)).await;
+    let mark = world.mark();
+    world.assert_only_config_maps_pass_through().await;
+    assert_eq!(world.feed_lists(&world.collection("configmaps"), mark), []);
 }

@@ -97,3 +97,13 @@ async fn a_mirror_that_outgrows_the_limit_is_passed_through_and_the_others_go_on
     world.assert_only_config_maps_pass_through().await;
     assert_eq!(world.feed_lists(&maps, mark), []);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_that_does_not_fit_is_abandoned_while_it_loads() {
+    let world = World::with(146, |settings| settings.mirrors = vec!["pods"]).await;
+    let limit = held(&world) + 100_000;
+    world.abandon_config_maps_while_they_load(|| world.check_memory(limit, 0)).await;
+    let mark = world.mark();
+    world.assert_only_config_maps_pass_through().await;
+    assert_eq!(world.feed_lists(&world.collection("configmaps"), mark), []);
+}

@@ -137,7 +137,6 @@ impl Lists {
         self.bytes = 0;
     }
 
-    #[cfg(test)]
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use weir_proxy::mirror::registry::Mirrors;
 use weir_shard_node::memory::{Admission, Holder, Keeper, MemoryMetrics};
 use weir_shard_node::node::cell::NodeCell;
+use weir_sim::Fits;
 
 use super::World;
 use crate::truth::{Choice, Sixteenths};
@@ -52,6 +53,30 @@ impl World {
             self.create("team-0", &name);
             self.patch("team-0", &name, &patch);
         }
+    }
+
+    /// Starts the mirror of config maps with a watch, and runs `check_limits` until that watch is passed through. The list is
+    /// one slow page, so the mirror must be abandoned before a store has any of it.
+    pub(crate) async fn abandon_config_maps_while_they_load(&self, check_limits: impl Fn()) {
+        self.enlarge_config_maps();
+        let lists = Fits::both("list", self.sim.resource("configmaps").unwrap());
+        let throttle = |rate| {
+            for instance in [0, 1] {
+                self.sim.instance(instance).throttle_only(lists.clone(), rate);
+            }
+        };
+        throttle(Some(500_000));
+        let checks = self.until("the watch is passed through", || {
+            check_limits();
+            false
+        });
+        let path = "/api/v1/namespaces/team-1/configmaps?watch=1&resourceVersion=0";
+        let watch = tokio::select! {
+            watch = self.client.watch(path) => watch,
+            () = checks => unreachable!("the condition never holds"),
+        };
+        assert!(watch.answered_by().starts_with("passed; "), "{}", watch.answered_by());
+        throttle(None);
     }
 
     /// Asserts how reads are served after the mirror of config maps was abandoned.
