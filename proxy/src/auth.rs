@@ -218,9 +218,18 @@ impl Authorizer {
         standing
     }
 
-    /// Who holds a permit; `None` where upstream does not say.
+    /// The identity of a permit's holder; `None` where upstream does not say. During an outage it is the last known one, so
+    /// that a cached decision serves an audited resource too.
     pub async fn holder(&self, permit: &Permit) -> Option<Arc<Identity>> {
-        self.who(self.decisions.caller(&permit.caller), &permit.caller).await
+        let key = self.decisions.caller(&permit.caller);
+        let last_known = self.identities.last_known(key).await;
+        tokio::select! {
+            biased;
+            identity = self.who(key, &permit.caller) => {
+                identity.or_else(|| last_known.filter(|_| self.upstream.is_suspect()))
+            }
+            () = self.upstream.unresponsive(), if last_known.is_some() => last_known,
+        }
     }
 
     /// A place for a review. Who was judged before needs none to learn that upstream is away, and to go on by that judgement.

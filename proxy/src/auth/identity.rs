@@ -5,17 +5,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use moka::future::Cache;
 use serde::{Deserialize, Serialize};
 
 use super::caller::CallerKey;
 
-/// Callers whose names are remembered. 10,000 × ~600 bytes ≈ 6 MB.
+/// Callers in each of the two caches, which share their identities. 10,000 × ~600 bytes ≈ 6 MB, twice that at worst.
 const IDENTITIES: u64 = 10_000;
 /// How long a name is remembered: what a token stands for seldom changes, and is never what decides.
 const REMEMBERED: Duration = Duration::from_secs(60);
+/// How long an identity is kept for an outage of upstream: as long as a decision that was made in its last fresh moment.
+const KEPT_FOR_OUTAGE: Duration = Duration::from_secs(360);
 /// The group of kubelets, whose rights come and go with the pods that are bound to them.
 const NODES: &str = "system:nodes";
 
@@ -42,7 +43,10 @@ pub(super) struct Unsaid;
 
 /// The callers whose names are known. Clones share them.
 #[derive(Clone, Debug)]
-pub(super) struct Identities(Cache<CallerKey, Option<Arc<Identity>>>);
+pub(super) struct Identities {
+    fresh: Cache<CallerKey, Option<Arc<Identity>>>,
+    last_known: Cache<CallerKey, Option<Arc<Identity>>>,
+}
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -76,7 +80,18 @@ impl Identity {
 impl Identities {
     /// Nobody is known.
     pub(super) fn new() -> Self {
-        Self(Cache::builder().max_capacity(IDENTITIES).time_to_live(REMEMBERED).build())
+        let cache = |lifetime| Cache::builder().max_capacity(IDENTITIES).time_to_live(lifetime).build();
+        Self { fresh: cache(REMEMBERED), last_known: cache(KEPT_FOR_OUTAGE) }
+    }
+
+    /// Upstream's last response about a caller, for use while upstream is unreachable.
+    pub(super) async fn last_known(&self, caller: CallerKey) -> Option<Arc<Identity>> {
+        self.last_known.get(&caller).await.flatten()
+    }
+
+    #[cfg(test)]
+    pub(super) async fn expire(&self, caller: CallerKey) {
+        self.fresh.invalidate(&caller).await;
     }
 
     /// Who a caller is; `None` for a credential that upstream does not know or lets say nothing. Many who ask for the same
@@ -86,12 +101,16 @@ impl Identities {
         caller: CallerKey,
         ask: impl FnOnce() -> BoxFuture<'a, Result<Option<Identity>, Unsaid>> + Send,
     ) -> Option<Arc<Identity>> {
-        if let Some(known) = self.0.get(&caller).await {
+        if let Some(known) = self.fresh.get(&caller).await {
             return known;
         }
-        let asked = ask().map_ok(|identity| identity.map(Arc::new));
+        let asked = async {
+            let identity = ask().await?.map(Arc::new);
+            self.last_known.insert(caller, identity.clone()).await;
+            Ok::<_, Unsaid>(identity)
+        };
         // Rare, and large: kept out of the future of every request.
-        Box::pin(self.0.try_get_with(caller, asked)).await.ok().flatten()
+        Box::pin(self.fresh.try_get_with(caller, asked)).await.ok().flatten()
     }
 }
 

@@ -20,7 +20,7 @@ use weir_upstream::{Origin, UpstreamOptions};
 use super::standings::{Named, Subject};
 use super::*;
 
-const ALLOWED: Script = Script::Respond(201, r#"{"status":{"allowed":true}}"#);
+const ALLOWED: Script = Script::Respond(201, r#"{"status":{"allowed":true,"userInfo":{"username":"bob"}}}"#);
 
 /// Only ends a test that would hang.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -140,14 +140,18 @@ async fn a_watch_outlives_a_failing_webhook_until_an_rbac_change_names_it() {
 }
 
 #[tokio::test]
-async fn a_cached_decision_is_used_when_the_apiserver_hangs() {
+async fn a_cached_decision_and_identity_are_used_when_the_apiserver_hangs() {
     let life = Lifecycle::new();
     let (server, authorizer) = Apiserver::start(&life).await;
-    authorize(&authorizer).await.unwrap();
+    let permit = authorize(&authorizer).await.unwrap();
+    authorizer.holder(&permit).await.unwrap();
+    authorizer.identities.expire(authorizer.decisions.caller(&permit.caller)).await;
     server.script.send_replace(Script::Hang);
-    authorize(&authorizer).await.unwrap();
+    let (cached, holder) = tokio::join!(authorize(&authorizer), authorizer.holder(&permit));
+    cached.unwrap();
+    assert_eq!(holder.unwrap().username, "bob");
     assert_eq!(authorizer.counted.get(How::Grace), 1);
-    assert_eq!(*server.reviews.borrow(), 2, "the review was given up before its first timeout");
+    assert_eq!(*server.reviews.borrow(), 4, "both reviews were given up before their first timeout");
 }
 
 #[tokio::test]
