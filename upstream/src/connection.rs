@@ -21,7 +21,7 @@ use crate::{
     error::{ConnectError, SendError},
     forward::RequestBody,
     instance::Instance,
-    wire::{self, Http2, Lost, Purpose, Windows, Wire},
+    wire::{self, Http2, Lost, Pings, Purpose, Windows, Wire},
 };
 
 /// Lists are large and few here: 2 MB of one stream may be on its way, 5 MB of a connection.
@@ -80,6 +80,11 @@ struct Socket {
 // === impl Role ===
 
 impl Role {
+    fn purpose(self) -> Purpose {
+        let pings = if self == Self::Feed { Pings::FEED } else { Pings::DEFAULT };
+        Purpose { identity: Identity::Own, windows: BULK, pings }
+    }
+
     /// The value of the header `User-Agent`.
     pub fn user_agent(self) -> HeaderValue {
         HeaderValue::from_static(match self {
@@ -96,7 +101,7 @@ impl Role {
 impl Connection {
     pub(crate) async fn open(instance: Arc<Instance>, role: Role) -> Result<Self, ConnectError> {
         let id = random_id();
-        let lanes = match wire::open(&instance, OWN).await? {
+        let lanes = match wire::open(&instance, role.purpose()).await? {
             Wire::Http2(http2) => Lanes::Http2(http2),
             Wire::Http1(sender) => Lanes::Http1(Mutex::new(vec![Socket { id, sender }])),
         };
@@ -131,6 +136,14 @@ impl Connection {
         match &self.lanes {
             Lanes::Http2(http2) => http2.is_closed(),
             Lanes::Http1(_) => false,
+        }
+    }
+
+    /// How long the instance has left a ping unanswered. Always zero on HTTP/1.1, which has no pings.
+    pub fn unresponsive_for(&self) -> Duration {
+        match &self.lanes {
+            Lanes::Http2(http2) => http2.unresponsive_for(),
+            Lanes::Http1(_) => Duration::ZERO,
         }
     }
 
@@ -202,12 +215,10 @@ impl Connection {
         };
         match idle {
             Some(Socket { id, sender }) => Ok((id, Wire::Http1(sender))),
-            None => Ok((random_id(), wire::open(&self.instance, OWN).await?)),
+            None => Ok((random_id(), wire::open(&self.instance, self.role.purpose()).await?)),
         }
     }
 }
-
-const OWN: Purpose = Purpose { identity: Identity::Own, windows: BULK };
 
 fn keep(sockets: &Mutex<Vec<Socket>>, socket: Socket) {
     let mut sockets = lock(sockets);

@@ -249,7 +249,8 @@ impl Side {
     /// A new connection. As the front proxy's it is used once it is proved to be one.
     async fn wire(&self, instance: &Instance) -> Result<Wire, ConnectError> {
         let identity = self.identity;
-        let mut wire = wire::open(instance, Purpose { identity, windows: SHARED }).await?;
+        let mut wire =
+            wire::open(instance, Purpose { identity, windows: SHARED, pings: wire::Pings::DEFAULT }).await?;
         if identity.is_front() {
             front::prove(instance, &mut wire).await?;
         }

@@ -101,7 +101,8 @@ fn spawn_probe(instance: &Arc<Instance>) {
 /// Carries no credentials, since a 401 is a response too. The apiserver ends the connection of an anonymous request, so the
 /// probe has its own.
 async fn probe(instance: &Instance) -> Option<()> {
-    let mut wire = wire::open(instance, Purpose { identity: Identity::Bare, windows: SHARED }).await.ok()?;
+    let purpose = Purpose { identity: Identity::Bare, windows: SHARED, pings: wire::Pings::DEFAULT };
+    let mut wire = wire::open(instance, purpose).await.ok()?;
     let mut request = Request::new(RequestBody::default());
     request.headers_mut().insert(header::USER_AGENT, Role::Review.user_agent());
     wire.address(instance, &PROBE_PATH, &mut request).ok()?;

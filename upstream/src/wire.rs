@@ -1,6 +1,8 @@
 //! From a byte stream to HTTP: one connection that takes requests, HTTP/2 where the other end chose it. Everything that
 //! both kinds of connection share, weir's own and the pooled ones, is here.
 
+mod keepalive;
+
 use std::{
     error::Error,
     future::Future,
@@ -22,6 +24,8 @@ use tokio::sync::watch;
 use tracing::debug;
 use weir_daemon::TaskExecutor;
 
+pub(crate) use self::keepalive::Pings;
+use self::keepalive::{ReadDue, TimedStream};
 use crate::{
     access::{Identity, ReloadCause},
     dial::{self, Stream},
@@ -35,10 +39,6 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
 /// How long one address of a name may take while further ones are left to try. It allows for one lost SYN.
 const ADDRESS_TIMEOUT: Duration = Duration::from_millis(1_500);
-
-/// A ping after this much silence; without an answer in the same time again the connection is dead: 40 s at most.
-const PING_AFTER: Duration = Duration::from_secs(20);
-const PING_LIMIT: Duration = Duration::from_secs(20);
 
 /// What Go's servers allow; hyper's own 16 KB would cut off answers with many warnings.
 const HEADER_BYTES: u32 = 1 << 20;
@@ -61,6 +61,7 @@ pub(crate) struct Windows {
 pub(crate) struct Purpose {
     pub(crate) identity: Identity,
     pub(crate) windows: Windows,
+    pub(crate) pings: Pings,
 }
 
 /// One connection, ready for requests.
@@ -77,6 +78,7 @@ pub(crate) struct Http2 {
     /// How many streams the other end takes, as far as it has said so.
     max_streams: Arc<AtomicUsize>,
     course: watch::Sender<Course>,
+    read_due: ReadDue,
 }
 
 /// Where a connection is between its first request and its last.
@@ -120,7 +122,7 @@ async fn open_unlimited(instance: &Instance, purpose: Purpose) -> Result<Wire, C
     let stream = stream_with_reload(instance, purpose.identity).await?;
     let failed = |source| ConnectError::Http { instance: instance.name().to_owned(), source };
     let wire = if stream.is_http2() {
-        http2_wire(instance, stream, purpose.windows).await
+        http2_wire(instance, stream, purpose).await
     } else {
         http1_wire(instance, stream).await
     };
@@ -154,7 +156,9 @@ async fn stream(instance: &Instance, identity: Identity) -> Result<Stream, Conne
         .map_err(|source| ConnectError::Tls { instance: name(), source })
 }
 
-async fn http2_wire(instance: &Instance, stream: Stream, windows: Windows) -> Result<Wire, hyper::Error> {
+async fn http2_wire(instance: &Instance, stream: Stream, purpose: Purpose) -> Result<Wire, hyper::Error> {
+    let Purpose { windows, pings, .. } = purpose;
+    let (stream, read_due) = TimedStream::new(stream, pings);
     let executor = TaskExecutor::new(instance.lifecycle.clone(), "upstream stream");
     let (sender, mut connection) = http2::Builder::new(executor)
         .timer(TokioTimer::new())
@@ -165,8 +169,8 @@ async fn http2_wire(instance: &Instance, stream: Stream, windows: Windows) -> Re
         // Each answer that crosses the reset of a client who has left may count as an error, and by default the 1,025th in the
         // life of a connection ends it, with the requests of everybody else.
         .max_local_error_reset_streams(None)
-        .keep_alive_interval(PING_AFTER)
-        .keep_alive_timeout(PING_LIMIT)
+        .keep_alive_interval(pings.interval)
+        .keep_alive_timeout(pings.timeout)
         .keep_alive_while_idle(true)
         .handshake(TokioIo::new(stream))
         .await?;
@@ -186,7 +190,7 @@ async fn http2_wire(instance: &Instance, stream: Stream, windows: Windows) -> Re
         result
     };
     spawn_driver(instance, driver);
-    Ok(Wire::Http2(Http2 { sender, max_streams, course }))
+    Ok(Wire::Http2(Http2 { sender, max_streams, course, read_due }))
 }
 
 async fn http1_wire(instance: &Instance, stream: Stream) -> Result<Wire, hyper::Error> {
@@ -297,6 +301,11 @@ fn join_cookies(headers: &mut HeaderMap) -> Result<(), http::Error> {
 // === impl Http2 ===
 
 impl Http2 {
+    /// How long the acknowledgement of a ping has been outstanding.
+    pub(crate) fn unresponsive_for(&self) -> Duration {
+        self.read_due.overdue_by()
+    }
+
     pub(crate) fn is_closed(&self) -> bool {
         self.sender.is_closed()
     }

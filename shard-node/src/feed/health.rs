@@ -2,14 +2,19 @@
 //! nothing leaves it marked as not working.
 
 use std::error::Error;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use weir_proto::liveness::{FeedPhase, FeedReport};
+use weir_upstream::Connection;
 
 /// A watch that has sent nothing works once it has stayed open for this long.
 const WORKS_AFTER: Duration = Duration::from_secs(5);
+
+/// How long a ping may be outstanding on the connection of a watch that counts as working.
+const ROUND_TRIP: Duration = Duration::from_secs(1);
 
 /// A feed counts as listing for this long after a page, which covers the time until the watch after the list works.
 const LISTING_FOR: Duration = Duration::from_secs(10);
@@ -30,6 +35,8 @@ pub(super) struct OpenWatch<'a>(&'a FeedHealth);
 struct State {
     /// When the open watch began to work, or will; `None` if no watch is open.
     works_from: Option<Instant>,
+    /// The connection of the open watch.
+    connection: Option<Arc<Connection>>,
     /// When the last working watch ended.
     worked_until: Option<Instant>,
     last_page: Option<Instant>,
@@ -76,10 +83,11 @@ impl FeedHealth {
     /// The report, without history and position.
     pub(super) fn report(&self) -> FeedReport {
         let state = self.0.lock();
-        let phase = state.phase();
-        if phase == FeedPhase::Working {
-            return FeedReport { phase, since_working: Some(Duration::ZERO), ..FeedReport::default() };
+        if let Some(silence) = state.open_watch_worked() {
+            let phase = if silence < ROUND_TRIP { FeedPhase::Working } else { FeedPhase::Connecting };
+            return FeedReport { phase, since_working: Some(silence), ..FeedReport::default() };
         }
+        let phase = state.phase_without_working_watch();
         let since_working = state.worked_until.map(|until| until.elapsed());
         FeedReport { phase, since_working, error: state.error.clone(), ..FeedReport::default() }
     }
@@ -87,22 +95,37 @@ impl FeedHealth {
 
 // === impl OpenWatch ===
 
+impl OpenWatch<'_> {
+    /// Counts the watch as working only while its connection answers pings. A hung apiserver and a network that drops packets
+    /// both leave a watch open.
+    pub(super) fn with_connection(self, connection: Arc<Connection>) -> Self {
+        self.0.0.lock().connection = Some(connection);
+        self
+    }
+}
+
 impl Drop for OpenWatch<'_> {
     fn drop(&mut self) {
         let mut state = self.0.0.lock();
-        if state.phase() == FeedPhase::Working {
-            *state = State { worked_until: Some(Instant::now()), ..State::default() };
+        if let Some(silence) = state.open_watch_worked() {
+            *state = State { worked_until: Some(Instant::now() - silence), ..State::default() };
         }
         state.works_from = None;
+        state.connection = None;
     }
 }
 
 // === impl State ===
 
 impl State {
-    fn phase(&self) -> FeedPhase {
+    /// How long ago the open watch last worked; `None` if there is none, or it has not worked yet.
+    fn open_watch_worked(&self) -> Option<Duration> {
+        let silence = self.connection.as_deref().map(Connection::unresponsive_for).unwrap_or_default();
+        (self.works_from? + silence <= Instant::now()).then_some(silence)
+    }
+
+    fn phase_without_working_watch(&self) -> FeedPhase {
         match self.works_from {
-            Some(from) if from <= Instant::now() => FeedPhase::Working,
             _ if self.last_page.is_some_and(|page| page.elapsed() < LISTING_FOR) => FeedPhase::Listing,
             Some(_) => FeedPhase::Opening,
             None if self.error.is_some() => FeedPhase::Failing,

@@ -332,7 +332,7 @@ impl Reader {
         };
         debug!(resource = %self.spec.id.resource, instance = instance.0, %after, "watching");
         let feed = self.feed.clone();
-        let _open = feed.health().on_watch_opened();
+        let _open = feed.health().on_watch_opened().with_connection(connection.clone());
         self.feed.counters().watches.inc();
         self.plan.on_served();
         self.feed.set_source(Some(main.source()));

@@ -17,7 +17,11 @@ fn instances(sim: &Sim) -> [InstanceHandle; 2] {
 }
 
 async fn start(seed: u64) -> World {
-    let world = World::with(seed, |settings| settings.mirrors = vec!["configmaps"]).await;
+    let world = World::with(seed, |settings| {
+        settings.mirrors = vec!["configmaps"];
+        settings.has_wires = true;
+    })
+    .await;
     world.create("team-0", "before");
     world.settled(&world.collection("configmaps")).await;
     world
@@ -74,17 +78,37 @@ async fn a_long_retry_after_does_not_keep_a_mirror_live() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_nobody_reaches_the_apiserver_reads_go_on_with_their_age() {
+async fn while_the_apiserver_is_down_reads_go_on_with_their_age() {
+    assert_warns_with_the_age(World::kill).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_age_counts_from_the_last_sign_of_life_if_packets_are_dropped() {
+    assert_warns_with_the_age(World::cut).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_feed_leaves_a_silent_instance_before_its_mirror_is_stale() {
+    let world = start(457).await;
+    let path = format!("/api/v1/configmaps?watch=1&resourceVersion={}", world.head());
+    let mut watch = world.client.watch(&path).await.mirrored();
+    world.cut(world.feed_instance(&world.collection("configmaps")).await);
+    sleep(Duration::from_secs(30)).await;
+    let written = world.create("team-0", "after");
+    assert_eq!(watch.change().await.version.rv, written);
+}
+
+async fn assert_warns_with_the_age(remove_instance: fn(&World, usize)) {
     let world = start(454).await;
     assert!(!world.client.get(MAPS).await.mirrored().headers.contains_key("warning"));
-    world.kill(0);
-    world.kill(1);
+    remove_instance(&world, 0);
+    remove_instance(&world, 1);
     sleep(Duration::from_secs(40)).await;
     let list = world.client.get(MAPS).await.mirrored();
     let warning = header(&list.headers, "warning");
     let age =
         warning.strip_prefix("299 - ").and_then(|text| text.split(' ').find_map(|word| word.parse().ok()));
-    assert!(age.is_some_and(|age: u32| (39..45).contains(&age)), "{warning}");
+    assert!(age.is_some_and(|age: u32| (37..42).contains(&age)), "{warning}");
     assert_eq!(world.mirrors.stale(), 0);
 }
 
