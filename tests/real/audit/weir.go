@@ -52,6 +52,14 @@ func From(entries []Entry, source Source) []Entry {
 	return kept
 }
 
+// IsComparison reports whether the entry is a page of the metadata-only list that a feed compares with its shards after a
+// break in contact. Such a list loads no mirror.
+func (e Entry) IsComparison() bool {
+	_, rest, found := strings.Cut(e.URI, "?limit=1000&")
+	isExact := strings.HasSuffix(rest, "&resourceVersionMatch=Exact") || strings.HasPrefix(rest, "continue=")
+	return e.Source() == Feed && e.Verb == "list" && found && isExact
+}
+
 // IsOfItsOwnAccord tells whether weir asks for something that it can do without: who has which rights, so as to notice at once
 // that one was taken away. It asks without knowing whether it may, and goes on without.
 func (e Entry) IsOfItsOwnAccord() bool {

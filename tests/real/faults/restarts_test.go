@@ -44,7 +44,7 @@ func upstreamLists(t *testing.T, since time.Time) map[string][]audit.Entry {
 		for _, e := range audit.From(entries, audit.Feed) {
 			// What is about one name or one namespace asks how new something is; further pages belong to their list.
 			isPart := strings.Contains(e.URI, "fieldSelector=metadata.name") || e.ObjectRef.Namespace != "" || strings.Contains(e.URI, "continue=")
-			if !isPart && (e.Verb == "list" || strings.Contains(e.URI, "sendInitialEvents=true")) {
+			if !isPart && !e.IsComparison() && (e.Verb == "list" || strings.Contains(e.URI, "sendInitialEvents=true")) {
 				lists[k.plural] = append(lists[k.plural], e)
 			}
 		}

@@ -157,8 +157,8 @@ func onlyWatched(t *testing.T, name string, since time.Time) {
 		clear(counts)
 		found, err := log.Requests(audit.Filter{User: name, Resource: "configmaps", Since: since})
 		for _, e := range audit.From(found, audit.Feed) {
-			// What it asks about one object is for proofs.
-			if !strings.Contains(e.URI, "fieldSelector") {
+			// Requests for one object and comparisons serve proofs.
+			if !e.IsComparison() && !strings.Contains(e.URI, "fieldSelector") {
 				counts[e.Verb]++
 			}
 		}

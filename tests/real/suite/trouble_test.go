@@ -102,7 +102,7 @@ func TestRF03_RestartOfOneApiserverCausesNoList(t *testing.T) {
 	judgeAll(t, all, touch(t, all, 20), time.Minute)
 	for _, f := range all {
 		for _, e := range audit.From(requests(t, audit.Filter{Since: since, Resource: f.kind.plural, Verb: "list"}), audit.Feed) {
-			if !strings.Contains(e.URI, "fieldSelector=metadata.name") { // those are questions about one name
+			if !e.IsComparison() && !strings.Contains(e.URI, "fieldSelector=metadata.name") { // those are questions about one name
 				t.Errorf("weir listed again: %s", e)
 			}
 		}
