@@ -252,7 +252,7 @@ impl Reading<'_> {
         if let Some(value) = shard.and_then(|selector| HeaderValue::from_str(selector).ok()) {
             response.headers_mut().insert("weir-shard-selector", value);
         }
-        if let Some(warning) = self.age_warning() {
+        if let Some(warning) = self.age_warning().filter(|_| proof.is_none()) {
             response.headers_mut().append("warning", warning);
         }
         if is_packed {
@@ -263,9 +263,12 @@ impl Reading<'_> {
 
     /// The warning that gives the age of a mirror which is not being updated.
     fn age_warning(&self) -> Option<HeaderValue> {
-        let Health::Outdated { age } = self.others.mirrors.health(&self.mirror.spec().id) else {
+        let Health::Outdated { age, position } = self.others.mirrors.health(&self.mirror.spec().id) else {
             return None;
         };
+        if (self.mirror.shards().history()?, self.mirror.window()?.frontier) > position {
+            return None;
+        }
         let text = format!("weir cannot watch the apiserver; this response is {} seconds old", age.as_secs());
         HeaderValue::try_from(format!("299 - \"{text}\"")).ok()
     }

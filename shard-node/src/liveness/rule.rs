@@ -30,8 +30,10 @@ pub enum Health {
     Live,
     /// It is not being updated, but the apiserver has nothing better to offer yet. It serves with a warning.
     Outdated {
-        /// The time since it was last known to be current.
+        /// The time since it was last known to be current, or last advanced.
         age: Duration,
+        /// The position that has this age. A response from a later one needs no warning.
+        position: (History, ResourceVersion),
     },
     /// It does not serve: its watches end and its reads pass through.
     Stale,
@@ -72,6 +74,10 @@ pub struct Liveness {
     missing_for: Duration,
     /// Reported positions that the mirror has not reached: one per feed and observation, for [`STALE_AFTER`] at most.
     pending: Vec<Checkpoint>,
+    /// The furthest position that the mirror has had.
+    position: Option<(History, ResourceVersion)>,
+    /// The time since it moved there; `None` if it was there when it was first observed.
+    since_advance: Option<Duration>,
     was_confirmed: bool,
     was_loaded: bool,
     is_stale: bool,
@@ -99,14 +105,8 @@ impl Liveness {
         self.error = error.or(self.error.take().filter(|_| self.age >= NORMAL_AGE));
         self.is_stale = self.missing_for >= MISSING_SHARD_LIMIT
             || if self.is_stale { !self.may_serve_again(seen) } else { self.has_expired(seen) };
-        let is_cut_off = seen.upstream_answers == Some(false) && self.age >= NORMAL_AGE;
-        if self.is_stale {
-            Health::Stale
-        } else if is_cut_off || self.age >= STALE_AFTER {
-            Health::Outdated { age: self.age }
-        } else {
-            Health::Live
-        }
+        self.note_position(elapsed, seen.content);
+        self.health(seen)
     }
 
     /// Applies the rule to the one feed that a subscriber follows. Returns whether the subscriber should try another.
@@ -152,6 +152,29 @@ impl Liveness {
         } else {
             "the apiserver does not respond to the feed, or ends its watches at once"
         }
+    }
+
+    fn health(&self, seen: &Observation<'_>) -> Health {
+        if self.is_stale {
+            return Health::Stale;
+        }
+        // A mirror that has just been listed is not old, although its watch does not count as working yet.
+        let age = self.age.min(self.since_advance.unwrap_or(Duration::MAX));
+        let limit = if seen.upstream_answers == Some(false) { NORMAL_AGE } else { STALE_AFTER };
+        match self.position {
+            Some(position) if age >= limit => Health::Outdated { age, position },
+            Some(_) | None => Health::Live,
+        }
+    }
+
+    fn note_position(&mut self, elapsed: Duration, content: Content) {
+        self.since_advance = self.since_advance.map(|since| since + elapsed);
+        let Content::At(history, frontier) = content else { return };
+        let position = (history, frontier);
+        if self.position.is_some_and(|before| position > before) {
+            self.since_advance = Some(Duration::ZERO);
+        }
+        self.position = self.position.max(Some(position));
     }
 
     fn pass_time(&mut self, elapsed: Duration, seen: &Observation<'_>) {

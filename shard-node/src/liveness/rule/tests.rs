@@ -17,6 +17,10 @@ fn at(revision: u64) -> Content {
     Content::At(History::FIRST, ResourceVersion::new(revision))
 }
 
+fn outdated(seconds: u32) -> Health {
+    Health::Outdated { age: seconds * SECOND, position: (History::FIRST, ResourceVersion::new(7)) }
+}
+
 impl Scene {
     fn loading() -> Self {
         Self {
@@ -110,11 +114,24 @@ fn during_an_outage_a_mirror_serves_with_its_age_and_afterwards_its_feed_has_ten
     scene.fail();
     scene.upstream_answers = false;
     assert_eq!(scene.seconds_until_stale(), None);
-    assert_eq!(scene.pass(SECOND), Health::Outdated { age: 61 * SECOND });
+    assert_eq!(scene.pass(SECOND), outdated(61));
     scene.upstream_answers = true;
     assert_eq!(scene.seconds_until_stale(), Some(10));
     scene.upstream_answers = false;
-    assert_eq!(scene.pass(SECOND), Health::Outdated { age: 72 * SECOND }, "nobody else can serve");
+    assert_eq!(scene.pass(SECOND), outdated(72), "nobody else can serve");
+}
+
+#[test]
+fn a_list_after_an_outage_ends_the_warning_but_confirms_nothing() {
+    let mut scene = Scene::healthy();
+    scene.fail();
+    scene.upstream_answers = false;
+    assert_eq!(scene.seconds_until_stale(), None);
+    scene.upstream_answers = true;
+    assert_eq!(scene.pass(SECOND), outdated(61));
+    scene.content = at(9);
+    assert_eq!(scene.pass(SECOND), Health::Live);
+    assert_eq!(scene.seconds_until_stale(), Some(8));
 }
 
 #[test]
@@ -132,7 +149,7 @@ fn lost_probes_delay_the_rule_and_do_not_defeat_it() {
 fn a_paused_process_observes_before_it_decides() {
     let mut scene = Scene::healthy();
     scene.feed.phase = FeedPhase::Connecting;
-    assert_eq!(scene.pass(60 * SECOND), Health::Outdated { age: 60 * SECOND });
+    assert_eq!(scene.pass(60 * SECOND), outdated(60));
     assert_eq!(scene.seconds_until_stale(), Some(9));
 }
 
