@@ -1,10 +1,12 @@
 package rights
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -71,14 +73,26 @@ func askAll(t *testing.T, c caller, asked []question) *tally {
 // both sends a request to weir and to upstream, and returns their answers in this order.
 func both(t *testing.T, request client.Request, weir, upstream *client.Client, weirFirst bool) (got, want client.Answer, err error) {
 	ask := func(c *client.Client, answer *client.Answer) error {
-		var err error
-		*answer, err = c.Send(t.Context(), request)
-		return err
+		// A watch of one second can time out amid its initial events on a busy machine, at either server.
+		const attempts = 3
+		for attempt := 1; ; attempt++ {
+			var err error
+			*answer, err = c.Send(t.Context(), request)
+			if err != nil || attempt == attempts || !lacksEndOfState(request, *answer) {
+				return err
+			}
+		}
 	}
 	if weirFirst {
 		return got, want, errors.Join(ask(weir, &got), ask(upstream, &want))
 	}
 	return got, want, errors.Join(ask(upstream, &want), ask(weir, &got))
+}
+
+// lacksEndOfState reports whether a streaming list ended before the bookmark that follows its initial events.
+func lacksEndOfState(request client.Request, answer client.Answer) bool {
+	isStreamingList := strings.Contains(request.Path, "sendInitialEvents=true") && strings.Contains(request.Path, "allowWatchBookmarks=true")
+	return isStreamingList && answer.Status == http.StatusOK && !bytes.Contains(answer.Body, []byte("k8s.io/initial-events-end"))
 }
 
 // judge says what is wrong with an answer of weir's.
