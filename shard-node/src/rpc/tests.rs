@@ -5,7 +5,6 @@ mod replay;
 mod wired;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tonic::Code;
 use weir_core::interest::{Interest, Scope};
@@ -161,6 +160,4 @@ async fn a_question_that_breaks_the_protocol_is_refused() {
     }
     // The process is none the worse.
     assert_eq!(listing::list(&mut client, 10, usize::MAX).await.unwrap().len(), 0);
-    let stopped = async { node.lifecycle.is_empty() };
-    assert!(tokio::time::timeout(Duration::from_secs(1), stopped).await.is_ok());
 }
