@@ -75,8 +75,10 @@ async fn full_nodes_serve_what_they_have_and_another_kind_is_upstreams_until_one
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mirror_that_does_not_fit_on_the_nodes_is_abandoned_while_it_loads() {
-    let world = World::with(233, |settings| settings.mirrors = vec!["pods"]).await;
-    world.fleet.ready().await;
+    let world = World::with(233, |settings| settings.mirrors = Vec::new()).await;
+    let _in_use = world.client.watch("/api/v1/pods?watch=1&resourceVersion=0").await.mirrored();
+    let is_loaded = |node| world.fleet.host(node).cells().iter().any(|cell| cell.window().is_some());
+    world.until("every node holds the pods", || (0..world.fleet.len()).all(is_loaded)).await;
     let keepers: Vec<_> = (0..world.fleet.len())
         .map(|node| {
             let host = world.fleet.host(node);

@@ -100,7 +100,8 @@ async fn a_mirror_that_outgrows_the_limit_is_passed_through_and_the_others_go_on
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mirror_that_does_not_fit_is_abandoned_while_it_loads() {
-    let world = World::with(146, |settings| settings.mirrors = vec!["pods"]).await;
+    let world = World::with(146, |settings| settings.mirrors = Vec::new()).await;
+    let _in_use = world.client.watch("/api/v1/pods?watch=1&resourceVersion=0").await.mirrored();
     let limit = held(&world) + 100_000;
     world.abandon_config_maps_while_they_load(|| world.check_memory(limit, 0)).await;
     let mark = world.mark();
