@@ -144,8 +144,17 @@ async fn se06_the_old_paths_of_watches_are_upstreams_own() {
         }
     }
     for (path, (ours, theirs)) in paths.iter().zip(both(&world, &paths).await) {
-        assert_eq!((ours.code, ours.text()), (theirs.code, theirs.text()), "{path}");
+        assert_eq!(ours.code, theirs.code, "{path}");
+        assert_eq!(without_floor(&ours.text()), without_floor(&theirs.text()), "{path}");
     }
+}
+
+/// Removes the oldest available revision from a 410 for revision 1: each server names its own.
+fn without_floor(body: &str) -> String {
+    let Some((before, after)) = body.split_once("too old resource version: 1 (") else {
+        return body.to_owned();
+    };
+    format!("{before}too old resource version: 1 ({}", after.trim_start_matches(|c: char| c.is_ascii_digit()))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
