@@ -60,7 +60,7 @@ const FLOWS: [(&str, Flow); 2] = [
             ("refusal", &[]),
             ("liveness", &[]),
             ("nodes", &["liveness"]),
-            ("feeds", &["feed", "liveness"]),
+            ("feeds", &["feed", "liveness", "memory"]),
             ("subscriber", &["feed", "node"]),
             ("warm", &["store", "node", "nodes"]),
             ("remote", &["feed", "feeds", "liveness", "refusal", "node", "nodes", "subscriber", "warm"]),
