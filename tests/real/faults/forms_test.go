@@ -96,4 +96,4 @@ func hashOf(o client.Object) uint64 {
 }
 
 // shardOf is the shard of the fleet that holds an object.
-func shardOf(o client.Object) int { return int(hashOf(o) / (1 << 62)) }
+func shardOf(o client.Object) int { return int(hashOf(o)>>56) * shards / 256 }
