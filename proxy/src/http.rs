@@ -1,5 +1,7 @@
-//! Client HTTP: connections, the way of a request, and the bodies of lists and watches. A request is answered from a mirror
-//! or passed through; which of the two is decided in [`answer`], before anything is sent.
+//! The client-facing HTTP server: connections, request handling, and list and watch response bodies.
+//!
+//! A request is served from a mirror or passed through to upstream. [`answer`] decides which, before anything
+//! is sent.
 
 pub mod ahead;
 pub mod answer;

@@ -1,6 +1,7 @@
-//! The proof that a read needs, asked for while upstream judges its caller: the two take as long as the longer one, not as both. A
-//! proof tells nobody anything, since what it proves is read only against a permit. It costs upstream a question, though, so it is
-//! asked for only in the name of those who have a watch open.
+//! Prefetches a read's freshness proof while its access review is in flight, so that the two overlap.
+//!
+//! This leaks nothing, because data is read only with a permit. A proof does cost an upstream request, so it
+//! is prefetched only for callers that already have an open watch.
 
 use std::fmt;
 use std::pin::{Pin, pin};
@@ -20,14 +21,14 @@ use crate::auth::{Authorizer, NoPermit, Permit};
 use crate::mirror::Mirror;
 use crate::mirror::registry::{Mirrors, State};
 
-/// The proof that is on its way, if there is one.
+/// A prefetched proof, if one was started.
 #[derive(Debug, Default)]
 pub struct Ahead(Mutex<Option<Begun>>);
 
 struct Begun {
     mirror: Arc<Mirror>,
     scope: Scope,
-    /// The mirror's when it began.
+    /// The mirror's history when the proof started.
     history: Option<History>,
     reaching: Pin<Box<dyn Future<Output = Reached> + Send>>,
     reached: Option<Reached>,
@@ -35,7 +36,8 @@ struct Begun {
 
 type Reached = Result<Fresh, NotFresh>;
 
-/// Whether a caller may, and what was begun meanwhile. What is known at once begins nothing.
+/// Authorizes a request and prefetches its proof meanwhile. A decision that is ready immediately starts no
+/// prefetch.
 pub(super) async fn judge(
     (authorizer, mirrors): (&Authorizer, &Mirrors),
     (parts, request): (&Parts, &ReadRequest),
@@ -57,7 +59,7 @@ pub(super) async fn judge(
 // === impl Ahead ===
 
 impl Ahead {
-    /// As [`fresh::reach`], with what was begun if it is the same.
+    /// Like [`fresh::reach`], but reuses the prefetched proof if its mirror, scope and history match.
     pub(super) async fn reach(
         &self,
         (mirror, scope): (&Mirror, &Scope),
@@ -80,7 +82,7 @@ impl Ahead {
 // === impl Begun ===
 
 impl Begun {
-    /// The proof of a read of a mirror that answers, where it needs one.
+    /// Starts a proof if the request is a consistent read of a ready mirror.
     fn of(mirrors: &Mirrors, parts: &Parts, request: &ReadRequest) -> Option<Self> {
         let Target::Collection { namespace, name, path } = &request.target else { return None };
         if request.names_shards() {
@@ -116,7 +118,7 @@ impl Begun {
         Self { history: mirror.shards().history(), mirror, scope, reaching, reached: None }
     }
 
-    /// Goes on to its end. Dropping the future loses nothing.
+    /// Drives the proof to completion. Cancel safe.
     async fn go_on(&mut self) {
         if self.reached.is_none() {
             self.reached = Some((&mut self.reaching).await);

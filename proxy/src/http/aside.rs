@@ -1,5 +1,6 @@
-//! Work that is done in a task of its own for somebody who waits for it. It ends with them, and a panic in it is theirs: so the
-//! [`Lifecycle`](weir_daemon::Lifecycle) need only know who waits.
+//! Runs a future in a spawned task on behalf of a waiting caller. The task is aborted when the caller is
+//! dropped and its panic propagates to the caller, so the [`Lifecycle`](weir_daemon::Lifecycle) need not
+//! track it.
 
 use std::future::pending;
 use std::panic::resume_unwind;
@@ -8,7 +9,7 @@ use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
-/// Does it on this runtime.
+/// Spawns `work` on `runtime` and waits for its result.
 pub(super) async fn on<T: Send + 'static>(
     runtime: &Handle,
     work: impl Future<Output = T> + Send + 'static,
@@ -16,7 +17,7 @@ pub(super) async fn on<T: Send + 'static>(
     match AbortOnDropHandle::new(runtime.spawn(work.in_current_span())).await {
         Ok(done) => done,
         Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
-        // The runtime is gone, and the process with it.
+        // The runtime has shut down, so the process is exiting.
         Err(_) => pending().await,
     }
 }

@@ -1,9 +1,11 @@
-//! Threads for the connections of heavy clients. On the threads of everybody else such a client is felt however short its turns are:
-//! a busy thread looks at its sockets seldom, and the kernel lets it wait for a core while one that slept gets one at once.
+//! A separate thread pool for the connections of CPU-heavy clients.
 //!
-//! Only its connections and requests are worked on here. Tasks and timers that they begin belong to the runtime that they came from, since others
-//! may come to wait for them. The threads have no lower priority, with which they would lose the core while they hold a lock; they
-//! give it up between two turns.
+//! On the main runtime a heavy client adds latency however short its time slices are: a busy thread rarely
+//! polls its sockets, and the kernel schedules it later than a thread that slept.
+//!
+//! Only the client's connections and requests run here. Tasks and timers that they create belong to the main
+//! runtime, because other clients may wait on them. The threads keep normal priority, so that they are not
+//! starved while holding a lock; they yield between time slices instead.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -16,24 +18,24 @@ use tracing::warn;
 
 use super::aside;
 
-/// How long a thread works before it offers its core. Where somebody takes it, that is for a millisecond or more.
+/// How long a thread works before it yields its core. A yield that is taken up costs a millisecond or more.
 const SLICE: Duration = Duration::from_micros(250);
 
 thread_local! {
-    /// What it has worked since it last did.
+    /// This thread's CPU time since it last yielded.
     static WORKED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
-    /// On a thread of the background, its runtime.
+    /// The background runtime, if this is one of its threads.
     static HERE: RefCell<Option<Handle>> = const { RefCell::new(None) };
 }
 
-/// As many threads as there are cores, from when the first client is heavy.
+/// The background runtime: one thread per core, started when the first client becomes heavy.
 #[derive(Debug, Default)]
 pub(super) struct Background(OnceLock<Option<Runtime>>);
 
 // === impl Background ===
 
 impl Background {
-    /// Does it there, or here where the system has no threads to give.
+    /// Runs `work` on the background runtime, or inline if its threads cannot be started.
     pub(super) async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
         let Some(runtime) = self.0.get_or_init(start) else { return work.await };
         let foreground = Handle::current();
@@ -58,13 +60,13 @@ impl Drop for Background {
     }
 }
 
-/// This thread has worked for so long while others ask, and holds no lock now.
+/// Adds `worked` to this thread's CPU time and yields once it reaches `SLICE`. The caller must hold no lock.
 pub(super) fn give_way(worked: Duration) {
     let worked = WORKED.take() + worked;
     if worked < SLICE { WORKED.set(worked) } else { std::thread::yield_now() }
 }
 
-/// Calls it with the runtime of the background, if this is one of its threads.
+/// Calls `call` with the background runtime if this is one of its threads, and with `None` otherwise.
 pub(super) fn with_runtime(call: impl FnOnce(Option<&Handle>)) {
     HERE.with_borrow(|runtime| call(runtime.as_ref()));
 }

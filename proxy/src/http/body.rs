@@ -1,5 +1,5 @@
-//! Bodies of answers. Data is a list of shared byte ranges, so that an object goes from the store to the socket without a
-//! copy of weir's own, and a burst of events is one write.
+//! Response bodies. Data is a list of shared byte ranges, so weir does not copy an object between store and
+//! socket, and a burst of events is one write.
 
 mod segments;
 
@@ -22,48 +22,48 @@ use crate::passthrough::PassedBody;
 /// A stream of data.
 pub type DataStream = Pin<Box<dyn Stream<Item = Result<Segments, BoxError>> + Send>>;
 
-/// The body of an answer.
+/// A response body.
 pub enum ProxyBody {
-    /// All of it.
+    /// A complete body in memory.
     Full(Option<Bytes>),
-    /// Made while it is sent; an error aborts the answer visibly.
+    /// A streamed body. An error aborts the response in a way that the client can detect.
     Stream(DataStream, Held),
-    /// Upstream's, and a place in the gate until it has ended. Boxed, or each idle watch would have room for it.
+    /// Upstream's body, with a fallback limiter permit held until it ends. Boxed to keep idle watches small.
     Passed(Box<(PassedBody, Option<Place>)>),
-    /// Any of these, of a request that holds a place among those of its client.
+    /// Another body, wrapped with its request's flow-control guard.
     Served(Box<Served>),
 }
 
-/// What a body that is made while it is sent holds until it has ended.
+/// The guards that a streamed body holds until it ends.
 #[derive(Debug, Default)]
 pub struct Held {
-    /// The mirror that it is of, which is in use.
+    /// Marks the mirror as in use.
     pub mirror: Option<InUse>,
-    /// Ends it, between two pieces, when its client may not have any more of it.
+    /// The watch grant. Losing it ends the body between two chunks.
     pub standing: Option<Standing>,
-    /// Tells of its end, where that is audited.
+    /// The audit context, which logs the end of the response when dropped.
     pub audit: Option<Box<Trail>>,
 }
 
 // === impl ProxyBody ===
 
 impl ProxyBody {
-    /// A whole body.
+    /// Creates a complete body.
     pub fn full(bytes: impl Into<Bytes>) -> Self {
         Self::Full(Some(bytes.into()))
     }
 
-    /// No body.
+    /// Creates an empty body.
     pub fn none() -> Self {
         Self::Full(None)
     }
 
-    /// A body made while it is sent.
+    /// Creates a streamed body.
     pub fn stream(stream: impl Stream<Item = Result<Segments, BoxError>> + Send + 'static) -> Self {
         Self::Stream(Box::pin(stream), Held::default())
     }
 
-    /// The same with what it holds, if it is made while it is sent.
+    /// Attaches guards to a streamed body. Other bodies are returned unchanged.
     pub fn holding(self, held: impl FnOnce() -> Held) -> Self {
         match self {
             Self::Stream(stream, _) => Self::Stream(stream, held()),
@@ -71,7 +71,7 @@ impl ProxyBody {
         }
     }
 
-    /// The same with its end told; one that is here as a whole has come to it.
+    /// Attaches an audit context to a streamed body. For other bodies, logs completion immediately.
     pub fn audited(self, trail: Trail) -> Self {
         match self {
             Self::Stream(stream, held) => Self::Stream(stream, Held { audit: Some(Box::new(trail)), ..held }),
@@ -102,7 +102,7 @@ impl Body for ProxyBody {
     type Data = Segments;
     type Error = BoxError;
 
-    /// A frame without data is left out: it tells nobody anything, and clients end a connection on which many came.
+    /// Skips empty data frames: clients close a connection that carries too many of them.
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -138,7 +138,7 @@ impl Body for ProxyBody {
 // === impl Held ===
 
 impl Held {
-    /// Whether the client may not have any more. If not, it is told when that changes.
+    /// Whether the watch grant was revoked. If not, registers the waker for revocation.
     fn is_lost(&mut self, context: &mut Context<'_>) -> bool {
         self.standing.as_mut().is_some_and(|standing| standing.poll_lost(context).is_ready())
     }

@@ -1,8 +1,8 @@
-//! How much a task does in one poll. tokio counts operations and ends a poll behind 128 of them, whatever they are; here those that
-//! keep a core busy count by their bytes. Else a client that reads as fast as it is written to has a core for many
-//! milliseconds at a time, and whoever waits for that core waits as long.
+//! Charges CPU-bound work to tokio's cooperative scheduling budget.
 //!
-//! To yield between two pieces is the plainer way, and no use: hyper asks a body again within the same poll.
+//! tokio ends a poll after 128 operations of any size. Here writes and compression count by bytes instead;
+//! otherwise a fast reader would occupy a core for many milliseconds and delay other tasks. Yielding between
+//! chunks does not help, because hyper polls the body again within the same task poll.
 
 use std::task::{Context, Poll, Waker};
 
@@ -10,21 +10,21 @@ use tokio::io::AsyncWrite;
 use tokio::task::coop;
 use tokio_util::io::InspectWriter;
 
-/// So many bytes that are encrypted and written are one operation: 256 KiB end a poll.
+/// Bytes encrypted and written per budget unit: 256 KiB exhaust the budget.
 const WRITTEN: usize = 2 << 10;
-/// The same of what is compressed, which takes longer: 64 KiB.
+/// Bytes compressed per budget unit: 64 KiB exhaust the budget.
 const COMPRESSED: usize = 512;
-/// Operations that a request counts for, which may be answered without any: 16 end a poll.
+/// Budget units per request, which might otherwise use none: 16 requests exhaust the budget.
 const REQUEST: usize = 8;
 
-/// A byte stream on which what is written counts by its bytes. When there has been too much, tokio lets its socket take no more until
-/// the next poll.
+/// Wraps a stream to charge writes by size. Once the budget is exhausted, tokio's socket returns `Pending`
+/// until the next poll.
 pub(super) fn count_writes<S: AsyncWrite>(stream: S) -> InspectWriter<S, impl FnMut(&[u8]) + use<S>> {
     let mut bytes = 0;
     InspectWriter::new(stream, move |written: &[u8]| {
         bytes += written.len();
         for _ in 0..bytes / WRITTEN {
-            // Who has nothing left is told so by the socket, and called from there.
+            // A no-op waker suffices: the socket reports an exhausted budget and wakes the task.
             if let Poll::Ready(counted) = coop::poll_proceed(&mut Context::from_waker(Waker::noop())) {
                 counted.made_progress();
             }
@@ -33,12 +33,12 @@ pub(super) fn count_writes<S: AsyncWrite>(stream: S) -> InspectWriter<S, impl Fn
     })
 }
 
-/// Counts bytes that were compressed. Waits for the next poll when there has been too much.
+/// Charges for compressing `bytes`, and yields if the budget is exhausted.
 pub(super) async fn spend_on_compressing(bytes: usize) {
     spend(bytes / COMPRESSED).await;
 }
 
-/// The same for a request that is about to be read.
+/// Charges for one request, and yields if the budget is exhausted.
 pub(super) async fn spend_on_request() {
     spend(REQUEST).await;
 }
@@ -57,7 +57,7 @@ mod tests {
 
     use super::*;
 
-    /// What somebody can write to a reader who is always ready, before others have the core.
+    /// The bytes that one poll can write to an always-ready reader.
     async fn at_once(mut stream: impl AsyncWrite + Unpin) -> usize {
         let mut bytes = 0;
         while let Some(written) = stream.write(&[0; 4 << 10]).now_or_never() {
@@ -73,11 +73,11 @@ mod tests {
         assert!((100 << 10..=256 << 10).contains(&bytes), "{bytes}");
         let (stream, _peer) = duplex(1 << 30);
         tokio::task::yield_now().await;
-        assert_eq!(at_once(stream).await, 128 * (4 << 10), "without it");
+        assert_eq!(at_once(stream).await, 128 * (4 << 10), "without byte accounting");
     }
 
     #[tokio::test]
-    async fn a_write_that_was_put_off_goes_on() {
+    async fn a_deferred_write_resumes() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (client, accepted) =
             tokio::join!(TcpStream::connect(listener.local_addr().unwrap()), listener.accept());
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_compressed_ends_a_poll() {
+    async fn compression_exhausts_the_budget() {
         let mut turns = 0;
         while spend_on_compressing(32 << 10).now_or_never().is_some() {
             turns += 1;

@@ -1,9 +1,10 @@
-//! What one client may cost the others, and have open beside them: refused requests and large lists over time, lists, bytes,
-//! watches and interests at once. Whoever has had too much of one is answered 429 before anything is asked or read.
+//! Per-client flow control: rate limits on rejected requests and large lists, and concurrency limits on
+//! lists, bytes, watches and interests. A client over a limit gets 429 before any access review or read.
 //!
-//! A client is known by a keyed hash of its credential, so nothing here can tell a token; operators read the first word of its
-//! User-Agent, since its user's name is upstream's to say. A refusal for weir's own reasons (429, 503, 504) is no fault of
-//! the client's and counts for nothing: a fleet that waits for a mirror is told when to come again, and comes.
+//! A client is identified by a keyed hash of its credential, so no token is stored. Metrics and logs use the
+//! first word of its User-Agent, because only upstream knows the user name. weir's own rejections (429,
+//! 503, 504) do not count against a client, so a fleet that obeys Retry-After while a mirror loads is not
+//! penalized.
 
 mod account;
 mod guest;
@@ -49,23 +50,23 @@ use crate::known::Known;
 use crate::passthrough::Passed;
 pub use crate::passthrough::PeerAddress;
 
-/// Clients that are remembered. 10,000 × ~300 bytes ≈ 3 MB. Beyond it those that cost nothing for longest are
-/// forgotten, which is to forgive them.
+/// The maximum number of tracked clients: 10,000 × ~300 bytes ≈ 3 MB. Beyond it the least recently used are
+/// evicted, which resets their rate limits.
 const CLIENTS: usize = 10_000;
-/// From so many clients on it is looked which of them have nothing open any more.
+/// The minimum size of `State::open` at which its dead entries are swept.
 const SWEEP_AT: usize = 1_000;
 
-/// A client's name here, beside its request.
+/// The client's key, stored as a request extension.
 #[derive(Clone, Copy)]
 struct ClientKey(u64);
 
-/// All clients that cost something lately or have something open. Clones share them.
+/// The flow-control state of all recently active clients. Clones share the state.
 #[derive(Clone, Debug)]
 pub struct Clients(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    /// None where nobody is limited.
+    /// `None` if limits are disabled.
     limits: Option<ClientLimits>,
     keys: RandomState,
     state: Mutex<State>,
@@ -78,14 +79,14 @@ struct Shared {
 #[derive(Debug)]
 struct State {
     known: Known<u64, Account>,
-    /// Beyond their connections: who connects anew for each list is heavy all the same.
+    /// Per-client schedulers. They outlive connections, so reconnecting does not reset a client's CPU usage.
     turns: Known<u64, Arc<Turns>>,
-    /// As many as there are clients with something open, and at most as many again.
+    /// In-flight state per client. Sweeps keep it to about twice the number of live entries.
     open: HashMap<u64, Weak<Open>>,
     sweep_at: usize,
 }
 
-/// Whose limit it is.
+/// Whether a limit is per client or global.
 #[derive(Clone, Copy, Debug)]
 enum Of {
     One,
@@ -95,12 +96,12 @@ enum Of {
 // === impl Clients ===
 
 impl Clients {
-    /// No client has cost anything yet.
+    /// Creates flow control with the given limits.
     pub fn new(limits: ClientLimits) -> Self {
         Self::with(Some(limits))
     }
 
-    /// Clients of which none is limited.
+    /// Creates flow control that limits no client.
     pub fn unlimited() -> Self {
         Self::with(None)
     }
@@ -126,13 +127,14 @@ impl Clients {
         }))
     }
 
-    /// Shows whom the limits hit, and what is open.
+    /// Registers the metrics for rejections and in-flight requests.
     pub fn register(&self, registry: &mut Registry) {
         self.0.metrics.register(registry);
         registry.register_collector(Box::new(self.clone()));
     }
 
-    /// Takes note of who asks, whoever that may be.
+    /// Records the client as active and stores its keys in the request's extensions. Runs before
+    /// authentication.
     pub(super) fn asks(&self, parts: &mut Parts) {
         if self.0.limits.is_some() {
             let client = self.client(parts);
@@ -144,7 +146,8 @@ impl Clients {
         }
     }
 
-    /// Lets a request in, or refuses that of a client that has had or has too much. Nothing has been asked or read for it yet.
+    /// Admits a request, or returns 429 if a rate or concurrency limit is exceeded. Runs before any access
+    /// review or read.
     pub(super) fn admit(&self, parts: &Parts, request: &ReadRequest) -> Result<Guest, Status> {
         let client = self.client(parts);
         let (guest, is_large) = ((self.clone(), client), may_be_large(request));
@@ -178,7 +181,7 @@ impl Clients {
         Ok(Places { kind, of_one, of_all, _held: [one, all] })
     }
 
-    /// The refusal of what there is no place for.
+    /// Counts a concurrency limit rejection and builds its 429.
     fn full(&self, parts: &Parts, Full { limit, seconds }: Full, of: Of) -> Status {
         match of {
             Of::One => {
@@ -192,7 +195,7 @@ impl Clients {
         }
     }
 
-    /// A client's name here: who has a credential is known by it, from wherever it comes; who has none, by where it comes from.
+    /// The client's key: a hash of its certificate user or token, or else of its address.
     fn client(&self, parts: &Parts) -> u64 {
         if let Some(ClientKey(client)) = parts.extensions.get() {
             return *client;
@@ -200,7 +203,7 @@ impl Clients {
         if let Some(user) = parts.extensions.get::<Arc<CertificateUser>>() {
             return self.0.keys.hash_one(user);
         }
-        // Upstream reads the second word, however the first is written and whatever follows.
+        // Like upstream, take the second word and ignore the scheme's spelling and any trailing text.
         let token = parts
             .headers
             .get(AUTHORIZATION)
@@ -220,24 +223,24 @@ impl Clients {
         self.0.keys.hash_one((false, address))
     }
 
-    /// As whom a client shares what may be under way at upstream, where limits are.
+    /// The client's keys for the upstream concurrency limiter. `None` if limits are disabled.
     fn shares(&self, parts: &Parts) -> Option<Shares> {
         let of = |_| Shares { credential: self.client(parts), address: self.address(parts) };
         self.0.limits.as_ref().map(of)
     }
 
-    /// What a client has open.
+    /// The client's in-flight state.
     fn open(&self, client: u64, limits: &ClientLimits) -> Arc<Open> {
         self.0.state.lock().open(client, || Open::new(limits.of_one))
     }
 
-    /// Takes from a client what its last large list cost.
+    /// Charges the client the size of its last large list in advance, and returns that amount.
     fn reserve(&self, client: u64) -> u64 {
         let now = Instant::now();
         self.0.state.lock().known.find(&client).map_or(0, |account| account.reserve(now))
     }
 
-    /// Takes what has been sent in place of what was reserved.
+    /// Refunds the reservation and charges the bytes sent, if they amount to a large list.
     fn paid(&self, client: u64, (reserved, sent): (u64, u64)) {
         let Some(limits) = &self.0.limits else { return };
         let cost = if sent >= limits.large { sent } else { 0 };
@@ -263,7 +266,7 @@ impl Default for Clients {
 // === impl State ===
 
 impl State {
-    /// What a client has open.
+    /// Returns the client's in-flight state, creating it if necessary.
     fn open(&mut self, client: u64, new: impl FnOnce() -> Open) -> Arc<Open> {
         if let Some(open) = self.open.get(&client).and_then(Weak::upgrade) {
             return open;
@@ -278,7 +281,8 @@ impl State {
     }
 }
 
-/// Whether a watch gets an error event instead of its events, or starts below the floor and is passed through.
+/// Whether a watch gets an error event instead of its events, or starts below the floor and is passed
+/// through.
 fn is_expired_watch(request: &ReadRequest, outcome: &Outcome) -> bool {
     let is_expired = match outcome {
         Outcome::Answer(response) => {
@@ -299,7 +303,7 @@ fn is_refusal(outcome: &Outcome) -> bool {
     }
 }
 
-/// Whether the answer may be a whole collection. A limit counts for nothing at resourceVersion 0.
+/// Whether the response may be a whole collection. `limit` is ignored at resourceVersion 0.
 fn may_be_large(request: &ReadRequest) -> bool {
     let Target::Collection { .. } = request.target else { return false };
     let asked = |name| request.query.get(name).unwrap_or_default();
@@ -307,7 +311,7 @@ fn may_be_large(request: &ReadRequest) -> bool {
     !request.is_watch() && !is_page
 }
 
-/// Whether a watch begins with the state of more than one object.
+/// Whether a watch sends initial events for more than one object.
 fn shows_state(request: &ReadRequest) -> bool {
     let Target::Collection { name: None, .. } = request.target else { return false };
     let asked = |name| request.query.get(name).unwrap_or_default();

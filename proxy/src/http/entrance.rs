@@ -1,9 +1,9 @@
-//! How many connections there are, and how they become ones. Those that find no place wait in the kernel.
+//! Limits on client connections and TLS handshakes. Connections over the limit wait in the listen backlog.
 //!
-//! A handshake has two costs, and each has a bound of its own. Its computing is some half a millisecond of one core at once;
-//! so many may compute as there are cores, and the rest wait for their turn outside of the runtime's queue, where they would
-//! stand before the events of open streams. And it waits for the client, who may never go on: such handshakes cost a place
-//! each, and when places run out, whoever has been waited for longest gives way.
+//! A handshake has two costs, limited separately. It needs about 0.5 ms of CPU, so only a few (by default
+//! half the cores) are computed concurrently; the rest wait outside the runtime's queue, where they would
+//! delay watch events. It also waits for the client, which may stall, so it holds a permit. When permits run
+//! out, stalled handshakes are aborted.
 
 mod addresses;
 
@@ -29,33 +29,33 @@ use weir_daemon::clients::ClientTls;
 
 use self::addresses::{Addresses, Held};
 
-/// Handshakes under way for each core, and in all. What a client sends of one is at most 64 KiB, mostly 1: 1,024 × 64 KiB =
-/// 64 MiB at the worst.
+/// Concurrent handshakes per core, and in total. A client sends at most 64 KiB, typically 1 KiB, so the worst
+/// case is 1,024 × 64 KiB = 64 MiB.
 const HANDSHAKES_A_CORE: usize = 256;
 const MAX_HANDSHAKES: usize = 1_024;
-/// How often it is said that there are as many connections as there may be.
+/// The minimum interval between warnings about the connection limit.
 const SAY_EVERY: Duration = Duration::from_secs(60);
 
-/// Bounds of connections.
+/// Connection and handshake limits.
 #[derive(Clone, Copy, Debug)]
 pub struct EntranceLimits {
-    /// How many there may be. One that is idle holds some 40 KiB: 65,536 × 40 KiB = 2.5 GiB.
+    /// The maximum number of connections. An idle one uses about 40 KiB: 65,536 × 40 KiB = 2.5 GiB.
     pub connections: usize,
-    /// How many of them may come from one address, where there is a bound. Whoever stands behind a balancer that shows its own
-    /// address shares this.
+    /// The maximum number of connections per source address, if any. Clients behind a load balancer that
+    /// hides their addresses share this limit.
     pub of_one_address: Option<usize>,
-    /// How many of them may be in their handshake.
+    /// The maximum number of handshakes in progress.
     pub handshakes: usize,
-    /// How many handshakes are computed at once.
+    /// The maximum number of handshakes computed concurrently.
     pub turns: usize,
-    /// How long a handshake may take.
+    /// The handshake timeout.
     pub handshake: Duration,
-    /// How long a client is waited for while others have no place. Those who wait in the kernel are at most 1,024, so they
-    /// are all let in after 1,024 / `handshakes` times as much.
+    /// The timeout of each handshake step while other connections wait for a permit. The listen backlog holds
+    /// at most 1,024 connections, so it drains within 1,024 / `handshakes` times this duration.
     pub hurried: Duration,
 }
 
-/// The way in. Clones are the same.
+/// The connection and handshake limiter. Clones share the state.
 #[derive(Clone, Debug)]
 pub(super) struct Entrance(Arc<Shared>);
 
@@ -66,40 +66,40 @@ struct Shared {
     addresses: Arc<Addresses>,
     handshakes: Arc<Semaphore>,
     turns: Semaphore,
-    /// Whether somebody waits for a place for a handshake.
+    /// Whether the accept loop is waiting for a handshake permit.
     crowded: watch::Sender<bool>,
     metrics: EntranceMetrics,
 }
 
-/// A place for a connection that has yet to make its handshake.
+/// The connection and handshake permits for the next connection.
 #[derive(Debug)]
 pub(super) struct Place {
     connection: Counted,
     handshake: Counted,
 }
 
-/// A place of a connection that has come, and of its address. A tunnel that it becomes goes on holding it.
+/// The global and per-address permits of an accepted connection. An upgraded connection keeps them.
 #[derive(Debug)]
 pub(super) struct Connected {
     _connection: Counted,
     _address: Held,
 }
 
-/// A connection that may make its handshake.
+/// The permits of an accepted connection before its handshake.
 #[derive(Debug)]
 pub(super) struct LetIn {
     pub(super) connected: Connected,
     handshake: Counted,
 }
 
-/// Counts as a connection, or as a handshake, while it lives.
+/// A permit that is counted in a gauge until dropped.
 #[derive(Debug)]
 pub(super) struct Counted {
     gauge: Gauge,
     _permit: OwnedSemaphorePermit,
 }
 
-/// What operators see of connections. Clones are the same.
+/// Connection metrics. Clones share the values.
 #[derive(Clone, Debug, Default)]
 pub struct EntranceMetrics {
     connections: Gauge,
@@ -115,16 +115,16 @@ struct Of {
     reason: &'static str,
 }
 
-/// Why a handshake did not come about.
+/// The reason why a TLS handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HandshakeError {
-    /// The client broke it off, or speaks something else.
+    /// The client aborted the handshake or used another protocol.
     #[error("handshake failed")]
     Failed(#[source] io::Error),
-    /// The client took too long.
+    /// The handshake timed out.
     #[error("handshake took too long")]
     Slow,
-    /// The client took long while others waited.
+    /// The client stalled while other connections waited.
     #[error("handshake gave way to others")]
     Hurried,
 }
@@ -160,8 +160,8 @@ impl Entrance {
         }))
     }
 
-    /// A place for one more connection; until there is one, none is accepted. Safe to drop halfway. `said` is when it was last
-    /// said that there was none.
+    /// Waits for the permits to accept one more connection. Cancel safe. `said` is the time of the last
+    /// warning about the limit.
     pub(super) async fn place(&self, said: &mut Option<Instant>) -> Place {
         let Shared { connections, handshakes, crowded, metrics, .. } = &*self.0;
         let connection = match connections.clone().try_acquire_owned() {
@@ -184,7 +184,7 @@ impl Entrance {
         }
     }
 
-    /// Lets a connection in that has come into a place; `None` where its address has as many as it may have.
+    /// Adds the per-address permit for an accepted connection. `None` if the address is at its limit.
     pub(super) fn let_in(&self, place: Place, from: IpAddr) -> Option<LetIn> {
         let Place { connection, handshake } = place;
         match self.0.addresses.enter(from) {
@@ -202,7 +202,7 @@ impl Entrance {
         }
     }
 
-    /// The handshake of a client. What it returns beside is held as long as the connection is.
+    /// Performs the TLS handshake. Hold the returned permits for the lifetime of the connection.
     pub(super) async fn handshake(
         &self,
         (stream, place): (TcpStream, LetIn),
@@ -235,7 +235,7 @@ impl Entrance {
         self.waited_for(rest, until).await
     }
 
-    /// What the client sends next, if it comes in time.
+    /// Waits for a handshake step, subject to both timeouts.
     async fn waited_for<T>(
         &self,
         step: impl Future<Output = io::Result<T>>,
@@ -245,7 +245,7 @@ impl Entrance {
         let mut crowded = self.0.crowded.subscribe();
         let gives_way = async {
             sleep_until(hurried).await;
-            // Its sender is here.
+            // Cannot fail: `self` owns the sender.
             let _ = crowded.wait_for(|is_crowded| *is_crowded).await;
         };
         tokio::select! {
@@ -266,7 +266,7 @@ impl Entrance {
     }
 }
 
-/// Says that somebody waits, as long as it lives.
+/// Signals that the accept loop is waiting, until dropped.
 struct Crowd<'a>(&'a watch::Sender<bool>);
 
 // === impl Crowd ===
@@ -302,7 +302,7 @@ impl Drop for Counted {
 // === impl EntranceMetrics ===
 
 impl EntranceMetrics {
-    /// Shows them.
+    /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
         let connections = "Open client connections, plus one for the pending accept";
         registry.register("client_connections", connections, self.connections.clone());
@@ -318,7 +318,7 @@ impl EntranceMetrics {
         registry.register("client_answers_unread", unread, self.unread.clone());
     }
 
-    /// Counts answers that nobody reads.
+    /// The counter of responses aborted by the write timeout.
     pub(super) fn unread(&self) -> Counter {
         self.unread.clone()
     }

@@ -1,4 +1,4 @@
-//! Errors as HTTP, and the headers that every answer of weir's own carries. No other file writes a Status to a client.
+//! Error responses, and the headers common to all responses that weir generates.
 
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
@@ -15,15 +15,15 @@ use crate::auth::Permit;
 use crate::mirror::proofs::Proof;
 use crate::passthrough::Passed;
 
-/// The header that says who answered.
+/// The header that names the source of a response.
 pub const ANSWERED_BY: &str = "weir-answered-by";
 
-/// 429: come back in a second.
+/// Builds a 429 Status with a Retry-After of one second.
 pub fn busy(message: &'static str) -> Status {
     Status::too_many_requests(message, 1)
 }
 
-/// An answer from a mirror to a caller who may have it: of which type it is, and what proved it where it had to be fresh.
+/// Builds a response from a mirror for an authorized caller. The proof, if any, is named in [`ANSWERED_BY`].
 pub fn answer(
     _permit: &Permit,
     body: ProxyBody,
@@ -37,7 +37,7 @@ pub fn answer(
     response
 }
 
-/// A Status in the encoding that errors to this request have.
+/// Builds the error response for a Status, in the encoding that the request negotiates.
 pub fn outcome(parts: &Parts, status: &Status) -> Response<ProxyBody> {
     let query = Query::parse(parts.uri.query().unwrap_or_default());
     let encoding =
@@ -50,7 +50,7 @@ pub fn outcome(parts: &Parts, status: &Status) -> Response<ProxyBody> {
     };
     let mut response = Response::new(ProxyBody::full(body));
     *response.status_mut() = StatusCode::from_u16(status.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    // For whoever audits it.
+    // For the audit log.
     response.extensions_mut().insert(status.clone());
     mark(&mut response, HeaderValue::from_static(encoding.content_type()));
     if let Some(seconds) = status.retry_after_seconds() {
@@ -59,7 +59,7 @@ pub fn outcome(parts: &Parts, status: &Status) -> Response<ProxyBody> {
     response
 }
 
-/// 504 of a request that took longer than its `timeout`, as upstream writes it: text, and never negotiated.
+/// Builds the 504 for a request that exceeded its `timeout`. Like upstream's, it is always `text/plain`.
 pub fn over_deadline() -> Response<ProxyBody> {
     let mut response = Response::new(ProxyBody::full(DEADLINE_BODY));
     *response.status_mut() = StatusCode::GATEWAY_TIMEOUT;
@@ -67,7 +67,7 @@ pub fn over_deadline() -> Response<ProxyBody> {
     response
 }
 
-/// The answer to a request with a shard selector that would otherwise have been passed through.
+/// The error for a request with a shard selector that would otherwise be passed through.
 pub(super) fn shards_unpassed(why: Passed) -> Status {
     match why {
         Passed::Loading | Passed::Freshness | Passed::NotReached => busy(

@@ -1,9 +1,11 @@
-//! How fresh an answer must be, and the proof of it. Two proofs, whichever comes first: by revision, when all shards have
-//! come to one that upstream gave after the request came in, to a question or to a tick; by comparison, when the mirror holds
-//! exactly the objects that upstream has in the scope now. Both are asked over the connection that feeds the mirror.
+//! Freshness proofs for consistent and `NotOlderThan` reads.
 //!
-//! That a stream is alive proves nothing, and neither does another instance's revision. Answers that name different revisions
-//! are never combined.
+//! Two proofs race. By revision: all shards have reached a revision that upstream returned, for a probe or a
+//! tick, after the request arrived. By comparison: the mirror holds exactly the objects that upstream now has
+//! in the scope. Both use the connection that feeds the mirror.
+//!
+//! A live watch stream proves nothing, and neither does another apiserver instance's revision. Responses at
+//! different revisions are never combined.
 
 mod comparison;
 
@@ -24,37 +26,40 @@ use crate::mirror::Mirror;
 use crate::mirror::proofs::{Outcome, Proof};
 use crate::passthrough::Passed;
 
-/// How long a mirror may take to come to the revision by itself, before upstream is asked for more: a busy one until its next
-/// events, a quiet one until upstream has said its revision, where it need not wait for its own storage, and what is on its way
-/// is here. One that upstream was ahead of before still needs to be compared, and a question behind another one would have to wait.
+/// How long a mirror may take to reach the revision unaided before weir sends further upstream requests. A
+/// busy mirror waits for its next events; a quiet one for a probe that upstream answers without waiting for
+/// storage, and for events in flight. A quiet mirror that is known to be behind gets no head start: it needs
+/// a comparison, and a second probe would have to wait.
 const BUSY_BY_ITSELF: Duration = Duration::from_millis(20);
 const QUIET_BY_ITSELF: Duration = Duration::from_millis(4);
-/// How long a second watch is not asked for where what upstream holds is: it may be written just now, and upstream itself waits
-/// up to 100 ms for its storage to say how far it is.
+/// How long a catch-up watch is deferred while a comparison is in flight. After a recent write, upstream
+/// itself waits up to 100 ms for a progress notification from storage.
 const BESIDE_COMPARISON: Duration = Duration::from_millis(150);
-/// The same where nothing else was asked yet: until the scope's next question, and a wait of upstream's behind that.
+/// How long the revision probe is deferred when the comparison goes first: until the scope's next probe, plus
+/// upstream's wait for storage.
 const COMPARISON_ALONE: Duration = Duration::from_millis(250);
-/// How long upstream itself waits for a revision.
+/// The timeout for reaching a revision, equal to kube-apiserver's.
 const REVISION_LIMIT: Duration = Duration::from_secs(3);
 
-/// Who could answer if the mirror cannot prove that it is fresh.
+/// The fallback if the mirror cannot prove freshness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Otherwise {
-    /// Upstream, which then is asked soon.
+    /// Fall back to upstream after a short timeout.
     Upstream,
-    /// The same for the state that a watch begins with, unless the scope is too large to be compared. Then a catch-up is on its way
-    /// for all who wait, and informers come in thousands and can wait a second: each would have upstream read the whole scope.
+    /// Like `Upstream`, for a watch's initial events, but wait the full timeout if the scope is too large to
+    /// compare. One catch-up then serves all waiters, whereas thousands of informers would each make upstream
+    /// read the whole scope.
     UpstreamIfSmall,
-    /// Nobody: the mirror has as long as upstream takes itself.
+    /// No fallback: wait as long as upstream would.
     Nobody,
 }
 
-/// The mirror is not fresh enough.
+/// The outcome when the mirror is not fresh enough.
 #[derive(Debug)]
 pub enum NotFresh {
-    /// Upstream has to answer.
+    /// Pass the request through.
     Pass(Passed),
-    /// This is the answer.
+    /// Respond with this error.
     Refuse(Box<Status>),
 }
 
@@ -63,18 +68,18 @@ pub enum NotFresh {
 pub struct Fresh {
     /// The revision at which the mirror is read.
     pub content: ResourceVersion,
-    /// The revision that the scope's content is the state of. It is beyond `content` where a comparison proved it.
+    /// The resourceVersion to report. Exceeds `content` if a comparison proved the scope unchanged since.
     pub label: ResourceVersion,
-    /// What proved it, where it had to be fresh.
+    /// The proof, if one was required.
     pub proof: Option<Proof>,
-    /// Where the one object of the scope is at `content`, if the proof has shown that.
+    /// The slot of the scope's single object at `content`, if the proof revealed it.
     pub slot: Option<Slot>,
 }
 
 // === impl Fresh ===
 
 impl Fresh {
-    /// The state at a revision.
+    /// The state at `revision`, without a proof.
     pub fn at(revision: ResourceVersion) -> Self {
         Self { content: revision, label: revision, proof: None, slot: None }
     }
@@ -84,7 +89,7 @@ impl Fresh {
     }
 }
 
-/// Waits until the mirror is fresh enough for what lies in the scope, and counts what proved it.
+/// Waits until the mirror satisfies `freshness` for `scope`, and records the outcome in the proof metrics.
 pub async fn reach(
     mirror: &Mirror,
     scope: &Scope,
@@ -131,7 +136,7 @@ async fn become_as_new_as(
 }
 
 async fn become_consistent(mirror: &Mirror, scope: &Scope, otherwise: Otherwise) -> Result<Fresh, NotFresh> {
-    // Boxed: large, and most requests need none.
+    // Boxed because these futures are large and most requests need no proof.
     let proved = tokio::select! {
         biased;
         proved = Box::pin(prove(mirror, scope)) => proved,
@@ -140,7 +145,7 @@ async fn become_consistent(mirror: &Mirror, scope: &Scope, otherwise: Otherwise)
     proved.ok_or_else(|| unproved(otherwise))
 }
 
-/// Resolves when a proof that begins now is not waited for any longer.
+/// Resolves when a proof that starts now times out.
 async fn time_is_up(mirror: &Mirror, scope: &Scope, otherwise: Otherwise) {
     let latest = Instant::now() + REVISION_LIMIT;
     match otherwise {
@@ -155,8 +160,8 @@ async fn time_is_up(mirror: &Mirror, scope: &Scope, otherwise: Otherwise) {
     }
 }
 
-/// Whether upstream has come to a revision beyond the mirror's; `None` where that cannot be known in time. What an answer of
-/// this proxy was labelled with needs no question.
+/// Whether upstream has reached `wanted`, a revision beyond the mirror's. `None` if the probe fails or times
+/// out. Revisions up to the highest proved one need no probe.
 pub async fn is_reached_upstream(mirror: &Mirror, wanted: ResourceVersion) -> Option<bool> {
     if mirror.highest_proved() >= wanted {
         return Some(true);
@@ -166,7 +171,7 @@ pub async fn is_reached_upstream(mirror: &Mirror, wanted: ResourceVersion) -> Op
     Some(newest >= wanted)
 }
 
-/// A state that holds everything that upstream had when this was called; `None` where the feed cannot ask.
+/// Proves a state that includes every write completed before this call. `None` if the feed cannot probe.
 async fn prove(mirror: &Mirror, scope: &Scope) -> Option<Fresh> {
     let ticking = Ticking::of(mirror);
     let mut came = pin!(ticking.came());
@@ -181,13 +186,13 @@ async fn prove(mirror: &Mirror, scope: &Scope) -> Option<Fresh> {
     }
 }
 
-/// The same without a tick's own answer: by revision, and by comparison beside it where the scope is small. A mirror that will
-/// need the comparison asks for that alone at first: of two questions the first makes upstream ask its storage, and the second,
-/// if anything was written in between, waits 100 ms for the next time.
+/// Proves freshness by revision and, for a small scope, concurrently by comparison. A mirror that is expected
+/// to need the comparison sends only that at first: the first probe makes upstream request progress from
+/// storage, and after any write in between, a second probe waits 100 ms for the next request.
 async fn by_question(mirror: &Mirror, scope: &Scope, ticking: &Ticking<'_>) -> Option<Fresh> {
     let asked = asked(mirror, scope).await;
     let head_start = match mirror.fanout().pace() {
-        // What upstream says of the object says its revision too.
+        // The response for a single object includes upstream's revision.
         _ if asked.name.is_some() => Duration::ZERO,
         Pace::Busy => BUSY_BY_ITSELF,
         Pace::Quiet if mirror.newest().is_some_and(|newest| newest < mirror.highest_proved()) => {
@@ -204,7 +209,7 @@ async fn by_question(mirror: &Mirror, scope: &Scope, ticking: &Ticking<'_>) -> O
         }
         let compared = comparable().await?;
         if compared.name.is_none() {
-            // Where a tick is under way, what would be read of many objects is not asked for until it takes long.
+            // While a tick is in flight, defer a multi-object comparison until the tick proves slow.
             ticking.is_over().await;
         }
         by_comparison(mirror, (scope, compared), ResourceVersion::ZERO).await
@@ -230,7 +235,7 @@ async fn by_question(mirror: &Mirror, scope: &Scope, ticking: &Ticking<'_>) -> O
     either(come, compared.inspect(|_| uncompared.notify_one())).await
 }
 
-/// The first that comes to something; `None` once neither will. Upstream may refuse one question and answer the other.
+/// Returns the first `Some`, or `None` if both fail. Upstream may reject one probe and serve the other.
 async fn either(
     one: impl Future<Output = Option<Fresh>>,
     other: impl Future<Output = Option<Fresh>>,
@@ -254,13 +259,14 @@ async fn come_by_itself(mirror: &Mirror, revision: ResourceVersion, limit: Durat
     Some(newest(mirror).await.ok()?.proved_by(Proof::Revision))
 }
 
-/// Waits for the revision, and brings the feed to the present unless a tick does; `None` where the feed cannot ask.
+/// Waits for `revision`, and triggers a catch-up unless a tick gets there first. `None` if the feed cannot
+/// probe.
 async fn bring_to(mirror: &Mirror, revision: ResourceVersion, ticking: &Ticking<'_>) -> Option<()> {
     tokio::select! {
         biased;
         () = mirror.reached(revision) => {}
         () = ticking.is_over() => {
-            // The answer to the second question is not needed: what it sets going brings the mirror to the first one's.
+            // Wait for the original revision, not this probe's: the catch-up that it triggers covers both.
             let newest = mirror.feed().newest(true).await?;
             mirror.proved(newest);
             mirror.reached(revision).await;
@@ -274,13 +280,13 @@ async fn newest(mirror: &Mirror) -> Result<Fresh, NotFresh> {
     Ok(Fresh::at(at))
 }
 
-/// Waits until the mirror itself has come to a revision, as long as upstream would wait. Then upstream answers, if it is known to
-/// be further than the mirror; else it is 504 in upstream's words.
+/// Waits up to 3 s, like upstream, for the mirror to reach `wanted`. On timeout, passes the request through
+/// if upstream is known to have reached it, and otherwise returns upstream's 504.
 pub async fn come_to(mirror: &Mirror, wanted: ResourceVersion) -> Result<(), NotFresh> {
     come_by(mirror, wanted).await.map(drop)
 }
 
-/// The same, and what brought it there.
+/// Like [`come_to`], but also returns the proof.
 async fn come_by(mirror: &Mirror, wanted: ResourceVersion) -> Result<Proof, NotFresh> {
     let deadline = Instant::now() + REVISION_LIMIT;
     if mirror.newest().is_some_and(|newest| newest >= wanted) {
@@ -289,7 +295,7 @@ async fn come_by(mirror: &Mirror, wanted: ResourceVersion) -> Result<Proof, NotF
     let ticking = Ticking::of(mirror);
     let mut came = pin!(ticking.came());
     let mut reached = pin!(async {
-        // Whatever the answer: what counts is whether the mirror comes to the version.
+        // Ignore a failed probe: the mirror may still reach the revision.
         let _ = bring_to(mirror, wanted, &ticking).await;
         mirror.reached(wanted).await;
     });
@@ -299,14 +305,14 @@ async fn come_by(mirror: &Mirror, wanted: ResourceVersion) -> Result<Proof, NotF
             () = &mut reached => return,
             () = &mut came => {}
         }
-        // Upstream may have yet to come to the version itself.
+        // Upstream itself may not have reached the revision yet.
         reached.await;
     });
     if is_reached.await.is_ok() {
         return Ok(ticking.credit(Proof::CatchUp, came).await);
     }
     if mirror.highest_proved() >= wanted {
-        // Upstream has come there, so it can answer.
+        // Upstream has reached the revision, so it can serve the request.
         return Err(NotFresh::Pass(Passed::Freshness));
     }
     let current = mirror.newest().unwrap_or_default();

@@ -1,10 +1,11 @@
-//! What a connection of HTTP/2 sends, in few large writes. Its library writes each frame by itself, 16 KB of a body at most, and
-//! flushes behind each one: a system call and two records of TLS every time.
+//! Coalesces the writes of an HTTP/2 connection.
 //!
-//! So a flush does nothing here. Bytes leave when there are enough of them, and by [`Gathered::poll_send`], which `multiplex`
-//! calls whenever the connection's task gives up its core. Nothing waits for a clock.
+//! h2 writes and flushes each frame of at most 16 KiB separately, which costs a system call and two TLS
+//! records. So flush is a no-op here. Bytes are sent when the buffer fills and by [`Gathered::poll_send`],
+//! which `multiplex` calls whenever the connection's task yields. No timer is involved.
 //!
-//! TLS has to copy what it encrypts, so there its records are what waits, and only small frames are copied here, to share one.
+//! TLS copies data to encrypt it anyway, so with TLS the records are buffered, and only small frames are
+//! copied here to share a record.
 
 use std::cell::Cell;
 use std::io::{self, IoSlice};
@@ -15,31 +16,31 @@ use std::task::{Context, Poll, ready};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Bytes that wait at most, also for a client that does not read. With the heads of 4 records of TLS they fit the 64 KiB that the
-/// kernel sends as one packet.
+/// The maximum buffered bytes, even if the client does not read. With four TLS record headers this fits the
+/// 64 KiB that the kernel sends as one packet.
 pub(super) const MOST: usize = 63 << 10;
-/// The bytes of a record of TLS at most.
+/// The maximum payload of a TLS record.
 const RECORD: usize = 16 << 10;
-/// To copy fewer bytes is cheaper than a record of their own.
+/// Below this size, copying a frame is cheaper than giving it its own record.
 const SMALL: usize = 2 << 10;
-/// Slices of one write: what waits, and as many as HTTP/2 hands over.
+/// Slices per write: one for the buffer, plus as many as h2 passes.
 const SLICES: usize = 1 + 64;
 
 thread_local! {
-    /// The buffer that was last used on this thread: a connection without traffic holds none.
+    /// This thread's spare buffer, so that an idle connection holds none.
     static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// A byte stream whose writes are gathered. Clones are the same stream, and belong to one task.
+/// A byte stream that coalesces writes. Clones share the stream and must stay in one task.
 #[derive(Debug)]
 pub(super) struct Gathered<S>(Arc<Mutex<Buffered<S>>>);
 
-/// Who keeps large frames until they are sent.
+/// The place where large frames are buffered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Keeper {
-    /// The stream, as records of TLS, until it is flushed.
+    /// In the inner stream, as TLS records, until it is flushed.
     Stream,
-    /// The buffer here, as it does small ones.
+    /// In this buffer, like small frames.
     Buffer,
 }
 
@@ -49,7 +50,7 @@ struct Buffered<S> {
     keeper: Keeper,
     is_flushed: bool,
     waiting: Vec<u8>,
-    /// Bytes of what waits that have been sent.
+    /// The number of bytes of `waiting` already sent.
     sent: usize,
 }
 
@@ -66,7 +67,7 @@ impl<S: AsyncWrite + Unpin> Gathered<S> {
         })))
     }
 
-    /// Sends everything that waits.
+    /// Writes and flushes all buffered bytes.
     pub(super) fn poll_send(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.0.lock().poll_send(context)
     }
@@ -128,7 +129,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
 // === impl Buffered ===
 
 impl<S: AsyncWrite + Unpin> Buffered<S> {
-    /// Takes as much as may wait.
+    /// Copies as much as fits into the buffer and returns the byte count.
     fn gather(&mut self, slices: &[IoSlice<'_>]) -> usize {
         if self.waiting.capacity() == 0 {
             self.waiting = SPARE.take();
@@ -142,7 +143,8 @@ impl<S: AsyncWrite + Unpin> Buffered<S> {
         self.waiting.len() - before
     }
 
-    /// Writes what waits, and as much behind it as fills its last record. How much of that was taken.
+    /// Writes the buffer plus enough of `slices` to fill its last TLS record. Returns the bytes taken from
+    /// `slices`.
     fn poll_record(&mut self, context: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         loop {
             let waiting = &self.waiting[self.sent..];
@@ -197,7 +199,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn nothing_leaves_before_it_is_sent_and_then_nothing_is_held() {
+    async fn writes_are_buffered_until_poll_send_which_frees_the_buffer() {
         let (mut client, server) = duplex(MOST);
         let (mut stream, mut read) = (Gathered::new(server, Keeper::Buffer), [0; 16]);
         for frame in [b"one", b"two"] {
@@ -211,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frames_of_all_sizes_keep_their_order_however_little_the_stream_takes() {
+    async fn frames_keep_their_order_across_partial_writes() {
         let sizes = [9, SMALL, RECORD + 9, SMALL - 1, 3 * RECORD, 7_000].into_iter();
         let sizes = sizes.chain([1_000; 90]).chain([RECORD, 5]);
         let mut bytes = (0..=250).cycle();
@@ -231,7 +233,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_large_frame_is_not_copied_where_the_stream_keeps_it_and_is_sent_all_the_same() {
+    async fn a_large_frame_bypasses_the_buffer_if_the_stream_buffers_it() {
         let (mut client, server) = duplex(MOST);
         let mut stream = Gathered::new(tokio::io::BufWriter::new(server), Keeper::Stream);
         stream.write_all(&[1; SMALL]).await.unwrap();
@@ -241,7 +243,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_waits_for_a_client_that_does_not_read_is_bounded_and_leaves_before_the_end() {
+    async fn the_buffer_is_bounded_and_flushed_on_shutdown() {
         let (mut client, server) = duplex(1_000);
         let (mut stream, mut read) = (Gathered::new(server, Keeper::Buffer), Vec::new());
         let answer: Vec<u8> = (0..=250).cycle().take(3 * MOST).collect();

@@ -1,5 +1,5 @@
-//! Answers to gets of one object. A miss is never answered here: an object that the mirror lacks may have been created a
-//! moment ago, and a 404 that is not true makes controllers delete what lives.
+//! Serves gets from a mirror. A miss is always passed through: the object may have just been created, and a
+//! false 404 makes controllers delete live objects.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use weir_core::{Object, ObjectKey};
 use crate::mirror::Mirror;
 use crate::passthrough::Passed;
 
-/// The object, or why upstream has to answer.
+/// Returns the object, or the reason to pass the request through.
 pub async fn get(mirror: &Mirror, key: &ObjectKey, intent: GetIntent) -> Result<Arc<Object>, Passed> {
     let newest = mirror.newest_or_behind().await.ok_or(Passed::Loading)?;
     match intent {

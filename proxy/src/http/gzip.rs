@@ -1,6 +1,8 @@
-//! gzip by upstream's rules. Lists and objects of more than 128 KiB are one member. A watch that begins with the state is a
-//! chain of members, one for each piece that is sent, so that a client can read each at once; its state is compressed, its
-//! events are only wrapped, since each of them would be compressed for each client.
+//! gzip encoding that follows kube-apiserver's rules.
+//!
+//! Lists and objects above 128 KiB are one gzip member. A watch with initial events is a sequence of members,
+//! one per chunk, so that the client can decode each immediately. Initial events are compressed; later events
+//! are only wrapped in stored blocks, because they would have to be compressed once per client.
 
 use std::collections::VecDeque;
 
@@ -14,18 +16,18 @@ use weir_upstream::BoxError;
 use super::body::{DataStream, ProxyBody, Segments};
 use super::budget;
 
-/// The head of a member as Go writes it: no name, no time, the fastest level, an unknown system.
+/// The member header as Go writes it: no name, no time, fastest level, unknown OS.
 const HEAD: &[u8] = b"\x1f\x8b\x08\0\0\0\0\0\x04\xff";
-/// How much is compressed before it is looked whether others are to have the core.
+/// Bytes compressed between checks of the cooperative scheduling budget.
 const CHUNK: usize = 32 << 10;
-/// The most that one stored block holds.
+/// The maximum size of a stored block.
 const MAX_STORED: usize = u16::MAX as usize;
-/// A smaller piece of the state is not worth a compressor.
+/// The minimum size at which a chunk of initial events is compressed.
 const WORTH: usize = 4 << 10;
-/// Where the compressor's output grows, so much room is made.
+/// The minimum spare capacity of the compressor's output buffer.
 const ROOM: usize = 32 << 10;
 
-/// Writes members.
+/// A gzip member encoder.
 struct Packer {
     deflate: Compress,
     crc: Crc,
@@ -36,36 +38,36 @@ struct Packer {
 struct Packing {
     ready: VecDeque<Segments>,
     rest: DataStream,
-    /// `None` behind the end.
+    /// `None` after the end of the body.
     packer: Option<Packer>,
 }
 
-/// What came of a body, read up to where it is known whether it is long.
+/// The start of a body, read far enough to decide whether to compress it.
 struct Begun {
     pieces: VecDeque<Result<Segments, BoxError>>,
     is_long: bool,
 }
 
-/// The pieces of a watch as members.
+/// Encodes the chunks of a watch as gzip members.
 #[derive(Default)]
 pub(super) struct Members {
-    /// There while the state is sent, and only if there is much of it, for it is large.
+    /// The compressor is large, so it exists only while sizeable initial events are being sent.
     packer: Option<Box<Packer>>,
 }
 
-/// Whether a client takes gzip.
+/// Whether the client accepts gzip.
 pub(super) fn is_taken(headers: &HeaderMap) -> bool {
     takes_gzip(headers.get(ACCEPT_ENCODING).and_then(|value| value.to_str().ok()))
 }
 
-/// Says of an answer that it is compressed.
+/// Sets the headers of a gzip-encoded response.
 pub(super) fn mark(headers: &mut HeaderMap) {
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
 }
 
-/// The body compressed, and whether it is, for a client who takes it. A body that is made while it is sent is read up to
-/// 128 KiB first.
+/// Compresses a body that exceeds 128 KiB, and returns whether it did. A streamed body is first read up to
+/// that size.
 pub async fn body(body: ProxyBody) -> (ProxyBody, bool) {
     match body {
         ProxyBody::Full(Some(bytes)) if bytes.len() > GZIP_ABOVE_BYTES => {
@@ -109,7 +111,7 @@ async fn begin(stream: &mut DataStream) -> Begun {
 // === impl Packing ===
 
 impl Packing {
-    /// The next piece; `None` behind the last.
+    /// The next compressed chunk, or `None` at the end.
     async fn next(&mut self) -> Result<Option<Segments>, BoxError> {
         while let Some(packer) = &mut self.packer {
             let mut out = Vec::new();
@@ -134,7 +136,7 @@ impl Packing {
     }
 }
 
-/// A piece in parts that are compressed one at a time.
+/// Splits `piece` into chunks of at most `CHUNK` bytes.
 fn chunks(piece: &Segments) -> VecDeque<Segments> {
     let (mut chunks, mut chunk) = (VecDeque::new(), Segments::default());
     for mut part in piece.parts() {
@@ -154,7 +156,7 @@ fn chunks(piece: &Segments) -> VecDeque<Segments> {
 // === impl Members ===
 
 impl Members {
-    /// A piece of the state as a member; `is_last` where no more of it comes.
+    /// Encodes a chunk of initial events as a member. `is_last` frees the compressor.
     pub(super) fn state(&mut self, piece: &Segments, is_last: bool) -> Segments {
         if piece.len() < WORTH {
             self.packer.take_if(|_| is_last);
@@ -169,7 +171,7 @@ impl Members {
         Bytes::from(out).into()
     }
 
-    /// A piece as a member that holds it as it is.
+    /// Wraps a chunk in a member without compressing it.
     pub(super) fn stored(piece: &Segments) -> Segments {
         let (mut crc, mut member) = (Crc::new(), Segments::from(Bytes::from_static(HEAD)));
         for mut part in piece.parts() {
@@ -180,7 +182,8 @@ impl Members {
                 member.push(block);
             }
         }
-        // Go's reader hands out what it has at an empty block; at the last one it waits for the next member first.
+        // Go's reader returns its data at an empty block, but at the final block it first waits for the next
+        // member.
         member.push(block_head(0, false));
         member.push(block_head(0, true));
         let mut tail = Vec::new();
@@ -190,7 +193,7 @@ impl Members {
     }
 }
 
-/// Whether it is the last, its length and the complement of that.
+/// A stored block's header: the final-block flag, the length and its complement.
 fn block_head(length: u16, is_last: bool) -> Bytes {
     let mut head = BytesMut::with_capacity(5);
     head.put_u8(is_last.into());
@@ -219,12 +222,12 @@ impl Packer {
         self.deflated(part, FlushCompress::None, out);
     }
 
-    /// Lets the reader have what was pushed, whatever comes next.
+    /// Emits a sync flush, so that the reader can decode everything pushed so far.
     fn flush(&mut self, out: &mut Vec<u8>) {
         self.deflated(&[], FlushCompress::Sync, out);
     }
 
-    /// Ends the member; what is pushed then begins another.
+    /// Ends the member. The next push starts a new one.
     fn finish(&mut self, out: &mut Vec<u8>) {
         self.push(&[], out);
         self.deflated(&[], FlushCompress::Finish, out);
@@ -243,9 +246,9 @@ impl Packer {
             }
             let room = out.capacity() - out.len();
             let before = out.len();
-            // It fails only where it is called again behind its end.
+            // Fails only if called after the stream has finished.
             let _ = self.deflate.compress_vec(&part[read..], out, flush);
-            // Room that was left is the sign that nothing more came.
+            // Unused capacity means that the compressor has no more output.
             if out.len() - before < room && (self.deflate.total_in() - begin) as usize == part.len() {
                 return;
             }

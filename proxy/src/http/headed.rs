@@ -1,35 +1,35 @@
-//! Shared bytes behind short heads of their own. All heads of a batch are one allocation, however many there are.
+//! Prefixes shared byte ranges with short headers, using one allocation for all headers of a batch.
 
 use bytes::Bytes;
 
 use super::body::Segments;
 
-/// A batch that is being put together.
+/// A batch under construction.
 pub(super) struct Headed {
     heads: Vec<u8>,
-    /// Where the head of each ends.
+    /// Each part, with the end offset of its header in `heads`.
     parts: Vec<(usize, Bytes)>,
 }
 
 // === impl Headed ===
 
 impl Headed {
-    /// So many parts, with heads of about so many bytes.
+    /// Allocates for `parts` parts with headers of about `head` bytes each.
     pub(super) fn with_capacity(parts: usize, head: usize) -> Self {
         Self { heads: Vec::with_capacity(parts * head), parts: Vec::with_capacity(parts) }
     }
 
-    /// The head of the next part is written to the end of this.
+    /// The buffer to append the next part's header to.
     pub(super) fn head(&mut self) -> &mut Vec<u8> {
         &mut self.heads
     }
 
-    /// What stands behind the head that was written.
+    /// Adds the part that follows the header just written.
     pub(super) fn part(&mut self, part: Bytes) {
         self.parts.push((self.heads.len(), part));
     }
 
-    /// All of them, each with the same tail.
+    /// Appends each header and part to `to`, followed by `tail`.
     pub(super) fn push(self, tail: &'static [u8], to: &mut Segments) {
         let (heads, mut start) = (Bytes::from(self.heads), 0);
         for (end, part) in self.parts {

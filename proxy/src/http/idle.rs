@@ -1,9 +1,10 @@
-//! What a connection waits for: a request under way, the head of one, or nothing. A request is under way until its answer has been
-//! sent, so a watch is one for as long as it is open, however silent. A head that does not come to its end is given up; a
-//! connection on which nothing is under way for long is told to end.
+//! Request header and idle timeouts of a connection.
 //!
-//! hyper's own limit for heads was the plainer way: it also counts the time between two requests, in which clients keep their
-//! connections for longer than a head may take.
+//! A request is in flight until its response has been sent, so even a silent watch keeps its connection
+//! active. Incomplete headers close the connection, and an idle connection is shut down gracefully.
+//!
+//! hyper's header timeout is not used because it includes the time between requests, and clients keep idle
+//! connections for longer than headers may take.
 
 use std::time::Duration;
 
@@ -12,47 +13,49 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::io::InspectReader;
 
-/// How long a connection may wait.
+/// The timeouts of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Waits {
-    /// From the first byte of a head to its last; for the first head from the beginning of the connection.
+    /// From the first to the last byte of the request headers. For the first request, from the connection's
+    /// start.
     pub(super) head: Duration,
     /// From the end of one request to the next.
     pub(super) idle: Duration,
-    /// Until a client reads on what there is of its answer.
+    /// The write timeout: how long a client may leave available response data unread.
     pub(super) unread: Duration,
 }
 
-/// What was waited for too long.
+/// The timeout that expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Over {
-    /// A head that was begun, or the first one.
+    /// The request header timeout.
     Head,
-    /// A request.
+    /// The idle timeout.
     Idle,
 }
 
-/// What a connection waits for. Clones are of the same one.
+/// Tracks a connection's in-flight requests and pending headers. Clones share the state.
 #[derive(Clone, Debug)]
 pub(super) struct Activity(watch::Sender<Doing>);
 
 #[derive(Clone, Copy, Debug)]
 struct Doing {
     requests: usize,
-    /// Since when there is none, if there is none.
+    /// When the last request ended.
     since: Instant,
-    /// Since when a head is waited for, if one is.
+    /// When the header timeout started, if it is running.
     head: Option<Instant>,
 }
 
-/// A request under way.
+/// Counts a request as in flight until dropped.
 #[derive(Debug)]
 pub(super) struct UnderWay(Activity);
 
 // === impl Waits ===
 
 impl Waits {
-    /// Those of a connection that takes no more requests: what was sent last may take as long as an answer that nobody reads.
+    /// The timeouts of a closing connection. The idle timeout becomes the write timeout, so that the last
+    /// response can drain.
     pub(super) fn closing(self) -> Self {
         Self { idle: self.unread, ..self }
     }
@@ -61,13 +64,13 @@ impl Waits {
 // === impl Activity ===
 
 impl Activity {
-    /// That of a new connection.
+    /// Creates the state of a new connection, which starts the header timeout.
     pub(super) fn new() -> Self {
         let now = Instant::now();
         Self(watch::Sender::new(Doing { requests: 0, since: now, head: Some(now) }))
     }
 
-    /// A request has come.
+    /// Records the start of a request.
     pub(super) fn begin(&self) -> UnderWay {
         self.0.send_if_modified(|doing| {
             (doing.requests, doing.head) = (doing.requests + 1, None);
@@ -76,7 +79,7 @@ impl Activity {
         UnderWay(self.clone())
     }
 
-    /// Waits until something was waited for too long.
+    /// Waits until the header or idle timeout expires.
     pub(super) async fn over(&self, waits: Waits) -> Over {
         let mut told = self.0.subscribe();
         loop {
@@ -94,19 +97,19 @@ impl Activity {
             };
             tokio::select! {
                 biased;
-                // The sender is this value's own.
+                // Cannot fail: `self` owns the sender.
                 _ = told.changed() => {}
                 over = over => return over,
             }
         }
     }
 
-    /// How many requests are under way.
+    /// The number of requests in flight.
     pub(super) fn requests(&self) -> usize {
         self.0.borrow().requests
     }
 
-    /// A byte stream on which heads are waited for from their first byte on.
+    /// Wraps a stream so that the first byte of a request starts the header timeout.
     pub(super) fn hears<S: AsyncRead>(&self, stream: S) -> InspectReader<S, impl FnMut(&[u8]) + use<S>> {
         let activity = self.clone();
         InspectReader::new(stream, move |read: &[u8]| {
@@ -160,18 +163,18 @@ mod tests {
         assert_eq!(over(&activity).await, None, "a watch may be silent");
         drop(one);
         advance(100 * WAITS.idle).await;
-        assert_eq!(over(&activity).await, None, "there is another");
+        assert_eq!(over(&activity).await, None, "another request is in flight");
         drop(two);
         let began = Instant::now();
         assert_eq!(activity.over(WAITS).await, Over::Idle);
-        assert_eq!(began.elapsed(), WAITS.idle, "from the end of the last one on");
+        assert_eq!(began.elapsed(), WAITS.idle, "measured from the end of the last request");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_head_has_its_time_from_its_first_byte_on() {
+    async fn the_header_timeout_starts_at_the_first_byte() {
         let activity = Activity::new();
         let began = Instant::now();
-        assert_eq!(activity.over(WAITS).await, Over::Head, "the first one");
+        assert_eq!(activity.over(WAITS).await, Over::Head, "the first request");
         assert_eq!(began.elapsed(), WAITS.head);
         drop(activity.begin());
         let mut stream = activity.hears(&b"GET / HT"[..]);
@@ -182,10 +185,10 @@ mod tests {
         advance(WAITS.head / 2).await;
         stream.read_u8().await.unwrap();
         assert_eq!(activity.over(WAITS).await, Over::Head);
-        assert_eq!(began.elapsed(), WAITS.head, "however slowly it comes");
+        assert_eq!(began.elapsed(), WAITS.head, "further bytes do not extend the timeout");
         let _request = activity.begin();
         stream.read_u8().await.unwrap();
         advance(100 * WAITS.idle).await;
-        assert_eq!(over(&activity).await, None, "the bytes of a body are no head");
+        assert_eq!(over(&activity).await, None, "body bytes do not start the header timeout");
     }
 }

@@ -1,4 +1,4 @@
-//! Where the events come from that show a watch the state at its start.
+//! The source of a watch's initial events.
 
 use std::sync::Arc;
 
@@ -8,18 +8,18 @@ use weir_upstream::BoxError;
 use super::pages::Pages;
 use crate::shards::snapshot::Snapshot;
 
-/// A state that is being read, in key order.
+/// The objects for a watch's initial events, in key order.
 pub enum Initial {
-    /// The mirror's.
+    /// A snapshot of the mirror.
     Mirror(Box<Snapshot>),
-    /// Upstream's, where the mirror could not prove in time that it is fresh.
+    /// An upstream list, used when the mirror could not prove freshness in time.
     Upstream(Box<Pages>),
 }
 
 // === impl Initial ===
 
 impl Initial {
-    /// The next objects, as many as are sent at once; empty at the end.
+    /// The next batch of objects. Empty at the end.
     pub async fn next(&mut self) -> Result<Vec<Arc<Object>>, BoxError> {
         match self {
             Self::Mirror(snapshot) => Ok(snapshot.next_batch().await?),

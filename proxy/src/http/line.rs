@@ -1,5 +1,6 @@
-//! A concurrency limiter that refuses instead of queueing. Retry-After spreads the refused requests at the pace at which
-//! permits become free. Identified clients have a per-client limit, and none of them starves: see [`refused`].
+//! A concurrency limiter that refuses instead of queueing. Retry-After spreads the refused requests at the
+//! pace at which permits become free. Identified clients have a per-client limit, and none of them starves:
+//! see [`refused`].
 
 mod refused;
 
@@ -12,13 +13,13 @@ use tokio::time::Instant;
 
 use self::refused::{RefusedClient, RefusedClients};
 
-/// The soonest and the latest that somebody is told to come again.
+/// The minimum and maximum Retry-After.
 const SOONEST: Duration = Duration::from_secs(1);
 const LATEST: Duration = Duration::from_secs(30);
 /// One permit in this many is out of reach of any single client, and may be reserved for refused clients.
 const ONE_IN: u32 = 8;
 
-/// Places of one kind, and those who wait for them.
+/// A concurrency limiter.
 #[derive(Debug)]
 pub(super) struct Line {
     places: u32,
@@ -28,16 +29,16 @@ pub(super) struct Line {
 #[derive(Debug)]
 struct State {
     held: u32,
-    /// How long a place is held: a mean in which the last one counts for an eighth.
+    /// The moving average of the permit hold time. The latest sample has weight 1/8.
     hold: Duration,
-    /// When the last of those who were refused will have had a place.
+    /// The estimated time by which all refused requests will have had a permit.
     served: Instant,
-    /// What clients hold of it, where it is said who they are: as many entries at most as places.
+    /// Permits held per identified client. At most one entry per permit.
     by: HashMap<u64, u32>,
     refused: RefusedClients,
 }
 
-/// A place, until it is dropped.
+/// A permit, released on drop.
 #[derive(Debug)]
 pub(super) struct Held {
     line: Arc<Line>,
@@ -50,20 +51,20 @@ pub(super) struct Held {
 // === impl Line ===
 
 impl Line {
-    /// So many places, and how long one is held before that is known.
+    /// Creates a limiter with `places` permits and `hold` as the initial estimate of the hold time.
     pub(super) fn new(places: u32, hold: Duration) -> Self {
         let refused = RefusedClients::new((places / ONE_IN).max(1) as usize);
         let state = State { held: 0, hold, served: Instant::now(), by: HashMap::new(), refused };
         Self { places, state: Mutex::new(state) }
     }
 
-    /// A place, or after how many seconds to come again.
+    /// Takes a permit, or returns the Retry-After in seconds.
     pub(super) fn enter(self: &Arc<Self>) -> Result<Held, u32> {
         self.enter_as(None)
     }
 
-    /// Takes a permit for a client, or returns the Retry-After in seconds. An identified client holds at most seven eighths
-    /// of the permits, and cannot take those that are reserved for clients refused before it.
+    /// Takes a permit for a client, or returns the Retry-After in seconds. An identified client holds at most
+    /// seven eighths of the permits, and cannot take those that are reserved for clients refused before it.
     pub(super) fn enter_as(self: &Arc<Self>, client: Option<u64>) -> Result<Held, u32> {
         let mut state = self.state.lock();
         let position = match client {
@@ -95,12 +96,12 @@ impl Line {
         Err(retry_after)
     }
 
-    /// After how many seconds somebody is to come again who is refused for another reason.
+    /// The Retry-After in seconds for a request that is refused for another reason.
     pub(super) fn refuse(&self) -> u32 {
         self.later(&mut self.state.lock())
     }
 
-    /// How many places are held.
+    /// The number of permits in use.
     pub(super) fn held(&self) -> u32 {
         self.state.lock().held
     }
@@ -113,7 +114,7 @@ impl Line {
 
     fn later(&self, state: &mut State) -> u32 {
         let now = Instant::now();
-        // Nobody is behind more of them than anybody is told to wait for.
+        // Cap the backlog estimate at the maximum Retry-After.
         let behind = state.served.max(now) + state.hold / self.places;
         state.served = behind.min(now + LATEST);
         seconds(state.served.duration_since(now).clamp(SOONEST, LATEST))
@@ -135,7 +136,8 @@ impl Line {
 // === impl Held ===
 
 impl Held {
-    /// Returns the permit of a request that another limiter refused for `retry_after` seconds. The client keeps its position.
+    /// Returns the permit of a request that another limiter refused for `retry_after` seconds. The client
+    /// keeps its position.
     pub(super) fn cancel(mut self, retry_after: u32) {
         let Some(position) = self.position.take() else { return };
         let wait = Duration::from_secs(retry_after.into());

@@ -1,6 +1,8 @@
-//! The end of a connection, so that its client gets what was sent last. A socket that is closed while bytes of its client are
-//! unread, or before they come, answers them with a reset, and whoever is reset throws away what they have not read yet: the
-//! last answers before a GOAWAY. So the end is said first, and the client listened to until it has said the same.
+//! Lingering close, which ensures that the client receives the last bytes sent.
+//!
+//! A closed socket responds to unread or later input with a TCP reset, and the client then discards unread
+//! data, such as the last responses before a GOAWAY. So shut down the write side first, and read until the
+//! client closes too.
 
 use std::io;
 use std::pin::Pin;
@@ -10,14 +12,14 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// How long a client is listened to that goes on after the end was said.
+/// How long to keep reading after shutting down the write side.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// A byte stream whose end waits for that of the other side.
+/// A byte stream whose shutdown waits for the peer to close.
 #[derive(Debug)]
 pub(super) struct Lingering<S> {
     stream: S,
-    /// Until when the client is listened to, once the end was said.
+    /// The linger timer, set once the write side is shut down.
     limit: Option<Pin<Box<Sleep>>>,
 }
 
@@ -74,7 +76,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<S> {
         while limit.as_mut().poll(context).is_pending() {
             let mut buffer = ReadBuf::new(&mut unheard);
             let read = ready!(Pin::new(&mut *stream).poll_read(context, &mut buffer));
-            // What went wrong afterwards is no failure of the connection.
+            // A read error after shutdown is not a connection failure.
             if read.is_err() || buffer.filled().is_empty() {
                 break;
             }
@@ -92,7 +94,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_client_that_speaks_on_gets_what_was_sent_last() {
+    async fn a_client_that_keeps_writing_receives_the_last_bytes() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (client, accepted) =
             tokio::join!(TcpStream::connect(listener.local_addr().unwrap()), listener.accept());
@@ -116,7 +118,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_never_ends_is_left_after_a_while() {
+    async fn lingering_times_out_if_the_client_never_closes() {
         let (mut client, server) = duplex(64);
         let mut server = Lingering::new(server);
         let began = Instant::now();

@@ -1,4 +1,5 @@
-//! Answers to lists: at which revision, whose objects, up to where. An answer that cannot be exact is not given here.
+//! Serves lists from a mirror: chooses the revision, reads the objects and paginates. A list that cannot be
+//! served exactly is passed through.
 
 use std::sync::Arc;
 
@@ -17,38 +18,38 @@ use crate::mirror::proofs::Proof;
 use crate::mirror::remaining::Place;
 use crate::passthrough::Passed;
 
-/// A list of fewer objects is read before it is sent, where its length has to be known.
+/// A protobuf list with fewer objects is read up front instead of being counted first.
 const AT_ONCE: usize = 64;
 
-/// What comes of a list.
+/// The outcome of a list.
 #[derive(Debug)]
 pub enum Listed {
-    /// The mirror answers, and what proved it where it had to be fresh.
+    /// The list from the mirror, with its freshness proof if one was required.
     Answer(ListMeta, Items, Option<Proof>),
-    /// Upstream has to answer.
+    /// Pass the request through.
     Pass(Passed),
-    /// Neither may: this is the answer.
+    /// Respond with this error.
     Refuse(Status),
 }
 
-/// A list that is being answered.
+/// A list request against a mirror.
 #[derive(Debug)]
 pub struct Listing<'a> {
-    /// The mirror.
+    /// The mirror to read.
     pub mirror: &'a Mirror,
-    /// What is listed.
+    /// The scope and selectors.
     pub interest: Arc<Interest>,
-    /// The namespace that tokens are relative to.
+    /// The namespace that continue tokens are relative to.
     pub namespace: Option<&'a str>,
-    /// Whether it can find more than one object.
+    /// Whether the list can match more than one object.
     pub reach: Reach,
-    /// The proof that it may need, if that was begun before.
+    /// The prefetched freshness proof, if any.
     pub ahead: &'a Ahead,
-    /// Who answers if the mirror does not prove in time that it is fresh.
+    /// The fallback if the mirror cannot prove freshness in time.
     pub otherwise: Otherwise,
 }
 
-/// The revision whose state a list shows, and no other one's.
+/// The exact revision that a list requests, by `resourceVersionMatch=Exact` or a continue token.
 pub fn exactly(at: &ListAt) -> Option<ResourceVersion> {
     match at {
         ListAt::Exact(at) => Some(*at),
@@ -63,7 +64,7 @@ pub fn exactly(at: &ListAt) -> Option<ResourceVersion> {
 // === impl Listing ===
 
 impl Listing<'_> {
-    /// The answer to a list with this intent.
+    /// Serves the list.
     pub async fn answer(&self, intent: &ListIntent) -> Listed {
         let (at, start) = match self.place(&intent.at).await {
             Ok(place) => place,
@@ -79,7 +80,7 @@ impl Listing<'_> {
         )
     }
 
-    /// At which revision, and from which key on.
+    /// Resolves the revision and start key.
     async fn place(&self, at: &ListAt) -> Result<(Fresh, Option<SnapshotStart>), Listed> {
         match at {
             ListAt::Latest(freshness) => Ok((self.newest(*freshness).await?, None)),
@@ -106,8 +107,8 @@ impl Listing<'_> {
         })
     }
 
-    /// A given revision, which may be one that the mirror has yet to come to. Upstream looks a single object up in its
-    /// storage, and has other words for a revision that is yet to come.
+    /// Waits for the mirror to reach `at`. A single-object list at a future revision is passed through,
+    /// because upstream reads it from storage and returns a different error.
     async fn exactly(&self, at: ResourceVersion) -> Result<Fresh, Listed> {
         if self.reach == Reach::Object && self.is_yet_to_come(at) {
             return Err(Listed::Pass(Passed::NotReached));
@@ -130,7 +131,7 @@ impl Listing<'_> {
         })
     }
 
-    /// Everything from the start on, read while it is sent.
+    /// An unpaginated list from `start`, streamed from a snapshot.
     async fn whole(&self, at: Fresh, start: Option<SnapshotStart>) -> Result<(ListMeta, Items), Unanswered> {
         let (meta, shards) = (self.meta(at.label), self.mirror.shards());
         let mut snapshot = shards.snapshot(&self.interest, at.content, start.clone()).await?;
@@ -141,13 +142,13 @@ impl Listing<'_> {
         if first.len() < AT_ONCE {
             return Ok((meta, Items::Page(first)));
         }
-        // Its length stands before a message in protobuf.
+        // A protobuf message is prefixed with its length.
         let counted = shards.count(&self.interest, (at.content, start.as_ref()), usize::MAX).await?;
         Ok((meta, Items::Counted { first, rest: snapshot, bytes: counted.list_bytes }))
     }
 
-    /// At most `limit` objects, and the token of what follows. There is a token as soon as there is another object in the
-    /// scope, whether or not the selectors would let it through.
+    /// A page of at most `limit` objects. It has a continue token if the scope contains further objects, even
+    /// if none matches the selectors.
     async fn page(
         &self,
         at: Fresh,
@@ -162,7 +163,7 @@ impl Listing<'_> {
             return Ok((meta, Items::Page(objects)));
         };
         if self.reach == Reach::Object {
-            // Upstream looks up one key here, and knows of no other.
+            // Upstream looks up a single key here, so it returns no continue token.
             return Ok((meta, Items::Page(objects)));
         }
         let left = match self.interest.has_no_selector() {
@@ -176,7 +177,8 @@ impl Listing<'_> {
         Ok((meta, Items::Page(objects)))
     }
 
-    /// How many objects are behind a page where nothing is selected: what was there from its start on, without the page.
+    /// Computes `remainingItemCount` for a list without selectors: the count from the page's start, minus the
+    /// page.
     async fn remaining(
         &self,
         at: Fresh,
@@ -189,7 +191,7 @@ impl Listing<'_> {
         };
         let left = match known.map(|known| known.saturating_sub(limit)) {
             Some(left) if left > 0 => left,
-            // That a list is at its end is never taken from a subtraction.
+            // Never infer the end of a list from a subtraction.
             Some(_) | None => self.behind(at.content, last, usize::MAX).await?,
         };
         let next = SnapshotStart::At(format!("{last}\0").into());
@@ -199,14 +201,13 @@ impl Listing<'_> {
         Ok(left)
     }
 
-    /// The place of a page that a token begins.
+    /// The remaining-count cache key of a page that starts at a continue token.
     fn place_of(&self, at: Fresh, start: &SnapshotStart) -> Option<Place> {
         let SnapshotStart::At(from) = start else { return None };
         Some(Place { at: at.label, namespace: self.interest.scope.namespace.clone(), from: from.clone() })
     }
 
-    /// How many objects of the scope are behind a key, whether or not the selectors would let them through; counting may end
-    /// once there are `at_most`.
+    /// Counts the scope's objects after `last`, ignoring selectors. Counting may stop at `at_most`.
     async fn behind(
         &self,
         at: ResourceVersion,
@@ -240,7 +241,7 @@ impl Listing<'_> {
         ListMeta { at, continue_token: String::new(), remaining: None, shard }
     }
 
-    /// What the mirror no longer or not yet has, upstream may have.
+    /// Passes through a list that is outside the mirror's window, since upstream may be able to serve it.
     fn unanswered(&self, unanswered: Unanswered, at: ResourceVersion) -> Listed {
         tracing::debug!(%unanswered, %at, resource = %self.mirror.spec().id.resource, "list not in the window");
         match unanswered {

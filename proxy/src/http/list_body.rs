@@ -1,5 +1,7 @@
-//! The bytes of lists and single objects: upstream's envelope around the stored bytes. Built-in lists in JSON name their
-//! revision before the items, custom ones behind them; in protobuf the length of everything comes first. All of them stream.
+//! Response bodies for lists and single objects: upstream's envelope around the stored bytes.
+//!
+//! In JSON, built-in lists have their metadata before the items and custom resource lists after them. In
+//! protobuf, the total length comes first. All lists are streamed.
 
 mod json;
 mod protobuf;
@@ -18,65 +20,65 @@ use super::pretty::Indenter;
 use super::request::Form;
 use crate::shards::snapshot::{Snapshot, batch_of};
 
-/// An object up to so many bytes is sent as a whole, which costs less than to tell its end by itself.
+/// Objects up to this size are copied into one buffer, which is cheaper than a streamed body.
 const COPIED: usize = 32 << 10;
 
-/// What a list says of itself.
+/// A list's metadata.
 #[derive(Clone, Debug)]
 pub struct ListMeta {
-    /// The revision.
+    /// The list's resourceVersion.
     pub at: ResourceVersion,
-    /// The token of the next page; empty at the end.
+    /// The continue token. Empty on the last page.
     pub continue_token: String,
-    /// How many objects are left, where upstream says it.
+    /// `remainingItemCount`, in the cases where upstream sets it.
     pub remaining: Option<usize>,
     /// The shard selector that was applied, in its canonical form.
     pub shard: Option<String>,
 }
 
-/// Where the items of a list come from.
+/// The source of a list's items.
 #[derive(Debug)]
 pub enum Items {
-    /// A page, read already, because what follows it stands before it.
+    /// A page, read in advance because the continue token precedes the items.
     Page(Vec<Arc<Object>>),
     /// The rest of a snapshot, read while it is sent.
     Rest(Snapshot),
-    /// The same of which the length is known.
+    /// Like `Rest`, with a known encoded length.
     Counted {
-        /// Read already.
+        /// The objects already read.
         first: Vec<Arc<Object>>,
-        /// Behind them.
+        /// The remaining objects.
         rest: Snapshot,
-        /// What all of them take in protobuf.
+        /// The protobuf size of all items in bytes.
         bytes: u64,
     },
 }
 
-/// What stands around the items of a list.
+/// The envelope around a list's items.
 struct Around {
     head: Bytes,
     tail: Bytes,
-    /// What all items take, where the head says it.
+    /// The items' total size in bytes, if `head` declares it.
     promised: Option<u64>,
 }
 
-/// A body that is being made.
+/// The state of a streamed list body.
 struct Making {
     items: Items,
     head: Option<Bytes>,
     tail: Option<Bytes>,
-    /// What items are still to take, where that was promised.
+    /// The declared item bytes that are still to be sent.
     promised: Option<u64>,
     writer: Writer,
 }
 
-/// How the items of a list are written.
+/// The item encoder.
 enum Writer {
     Json(json::Items),
     Protobuf,
 }
 
-/// Why a body that was begun cannot be ended.
+/// An error that aborts a list body midway.
 #[derive(Debug, thiserror::Error)]
 enum Broken {
     #[error(transparent)]
@@ -85,7 +87,7 @@ enum Broken {
     Promise,
 }
 
-/// The body of a list.
+/// Builds the response body for a list.
 pub fn list(
     (spec, facts): (&MirrorSpec, &MirrorFacts),
     meta: &ListMeta,
@@ -103,7 +105,7 @@ pub fn list(
     }))
 }
 
-/// The body of one object.
+/// Builds the response body for one object.
 pub fn object(spec: &MirrorSpec, object: &Object, form: Form) -> ProxyBody {
     let mut segments = match form.encoding.format {
         Format::Json => json::object(spec, object),
@@ -122,7 +124,7 @@ pub fn object(spec: &MirrorSpec, object: &Object, form: Form) -> ProxyBody {
 // === impl Items ===
 
 impl Items {
-    /// What they take in protobuf, where that is known.
+    /// The items' protobuf size in bytes, if known.
     fn bytes(&self) -> Option<u64> {
         match self {
             Self::Page(objects) => Some(objects.iter().map(|object| protobuf::item_bytes(object)).sum()),
@@ -131,7 +133,7 @@ impl Items {
         }
     }
 
-    /// The next objects; none at the end.
+    /// The next batch of objects. Empty at the end.
     async fn next(&mut self) -> Result<Vec<Arc<Object>>, Unanswered> {
         match self {
             Self::Page(objects) => Ok(taken(objects)),
@@ -149,7 +151,7 @@ fn taken(objects: &mut Vec<Arc<Object>>) -> Vec<Arc<Object>> {
 // === impl Making ===
 
 impl Making {
-    /// The next piece; `None` behind the last.
+    /// The next chunk, or `None` at the end.
     async fn next(&mut self) -> Result<Option<Segments>, Broken> {
         let objects = self.items.next().await?;
         let mut piece = self.head.take().map(Segments::from).unwrap_or_default();
@@ -181,7 +183,7 @@ impl Writer {
         }
     }
 
-    /// Behind the last item.
+    /// Writes the bytes that follow the last item.
     fn end(&self, piece: &mut Segments) {
         match self {
             Self::Json(items) => items.end(piece),
@@ -189,7 +191,7 @@ impl Writer {
         }
     }
 
-    /// A piece as it is sent.
+    /// Indents a chunk if the client asked for pretty JSON.
     fn finish(&mut self, piece: Segments) -> Segments {
         match self {
             Self::Json(items) => items.finish(piece),

@@ -1,8 +1,8 @@
-//! A connection of HTTP/2 and all its streams as one task. With a task for each stream, as hyper suggests, every piece of an
-//! answer goes from one thread to another under a lock that both want, and nobody knows when a burst is over. Here an event for a
-//! hundred watches is one wake-up, and what they have to say leaves together.
+//! Drives an HTTP/2 connection and all its streams in one task.
 //!
-//! So a connection has one core at most.
+//! With a task per stream, as hyper suggests, every chunk crosses threads under a contended lock and the end
+//! of a burst is unknown. Here an event for a hundred watches is one wake-up, and their frames are written
+//! together. In exchange, a connection uses at most one core.
 
 mod streams;
 
@@ -23,29 +23,30 @@ use weir_upstream::BoxError;
 use self::streams::Streams;
 use super::gathered::Gathered;
 
-/// Requests at once on one connection; client-go puts all its watches on one.
+/// The maximum concurrent streams per connection. client-go puts all its watches on one connection.
 pub(super) const STREAMS: u32 = 1_000;
-/// The same with those that were reset and have yet to notice. A client that resets faster loses its connection, as at upstream.
+/// The maximum streams including reset ones that have not finished yet. A client that resets faster loses its
+/// connection, as with upstream.
 const MAX_HELD: usize = 4 * STREAMS as usize;
-/// How many there are of [`Part`].
+/// The number of [`Part`] variants.
 const PARTS: usize = 2;
 
-/// What hyper hands the streams of one connection to. Clones are of the same one.
+/// The hyper executor that collects a connection's streams. Clones share the state.
 #[derive(Clone, Default)]
 pub(super) struct StreamExecutor(Arc<Shared>);
 
-/// A connection with its streams, which end with it.
+/// A connection and its streams, which are dropped with it.
 pub(super) struct Multiplexed<C, S> {
     connection: C,
     wire: Gathered<S>,
     streams: Streams,
     shared: Arc<Shared>,
-    /// Kept from one poll to the next: either part can use up a whole one.
+    /// The part to poll next. Kept across polls because either part can exhaust the budget.
     next: Part,
 }
 
-/// The waker of both parts. They wake each other all the time, and tokio calls another thread for a task that wakes itself: so
-/// the task is woken only while it does not run.
+/// The waker of both parts. They wake each other constantly, and tokio notifies another worker when a task
+/// wakes itself, so the task is woken only while it is not running.
 #[derive(Default)]
 struct Shared {
     is_woken: AtomicBool,
@@ -68,7 +69,7 @@ struct RapidReset;
 // === impl StreamExecutor ===
 
 impl StreamExecutor {
-    /// The connection that was built with this executor over this wire.
+    /// Combines a connection built with this executor and its wire into one future.
     pub(super) fn drive<C, S>(self, connection: C, wire: Gathered<S>) -> Multiplexed<C, S> {
         Multiplexed {
             connection,
@@ -93,7 +94,7 @@ impl<C: Future<Output = hyper::Result<()>> + Unpin, S> Multiplexed<C, S> {
         Pin::new(&mut self.connection)
     }
 
-    /// Polls both parts in turn, until neither has anything to do or the task has had the core for long enough.
+    /// Polls both parts alternately until both are idle or the task's budget is exhausted.
     fn poll_parts(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         let mut idle_parts = 0;
         loop {
@@ -141,7 +142,7 @@ impl<C: Future<Output = hyper::Result<()>> + Unpin, S: AsyncWrite + Unpin> Futur
         if let Poll::Ready(ended) = self.poll_parts(context) {
             return Poll::Ready(ended);
         }
-        // Whatever the poll has used: an event is not to wait for a list beside it that uses up each one.
+        // Flush even without budget, so that a list that exhausts every poll does not delay watch events.
         let sending = coop::unconstrained(poll_fn(|context| self.wire.poll_send(context)));
         if let Poll::Ready(Err(error)) = pin!(sending).poll(context) {
             return Poll::Ready(Err(error.into()));

@@ -1,6 +1,7 @@
-//! A list that is read at upstream for a watch whose mirror cannot prove that it is fresh: page by page, all of them one
-//! snapshot, with the client's own credentials. The watch goes on in the mirror behind the list's revision, so that nothing of
-//! it stays at upstream.
+//! Reads a watch's initial events from upstream when the mirror cannot prove freshness.
+//!
+//! The list is paginated, comes from one snapshot and uses the client's credentials. The watch then continues
+//! in the mirror from the list's revision, so no watch stays open at upstream.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,25 +19,25 @@ use super::gate::Place;
 use crate::passthrough::{PassedBody, Passthrough};
 use crate::shards::snapshot::batch_of;
 
-/// Objects of one page.
+/// Objects per page.
 const PAGE: usize = 500;
 
-/// What is read, and for whom.
+/// The parameters of an upstream list.
 #[derive(Clone, Debug)]
 pub struct PageSource {
-    /// The way to upstream.
+    /// The upstream client.
     pub passthrough: Passthrough,
-    /// The request of the client.
+    /// The client's request, which supplies the credentials.
     pub client: Parts,
-    /// The kind of objects.
+    /// The resource to list.
     pub spec: Arc<MirrorSpec>,
-    /// Which of them.
+    /// The scope and filter.
     pub interest: Arc<Interest>,
-    /// The selectors as the client wrote them, beside what the interest takes from the path.
+    /// The selector query parameters to send upstream.
     pub selectors: Vec<(&'static str, String)>,
 }
 
-/// A list that is being read, and its place in the gate.
+/// An upstream list in progress, with its fallback limiter permit.
 pub struct Pages {
     source: PageSource,
     at: ResourceVersion,
@@ -45,7 +46,7 @@ pub struct Pages {
     _place: Place,
 }
 
-/// Why there is no list.
+/// A failure to read a page.
 #[derive(Debug, thiserror::Error)]
 enum PageError {
     #[error("upstream refused a page with {0}")]
@@ -59,7 +60,7 @@ enum PageError {
 // === impl PageSource ===
 
 impl PageSource {
-    /// Reads the first page, of at most so many objects.
+    /// Reads the first page. With a `limit`, reads at most that many objects and no further pages.
     pub async fn open(self, limit: Option<usize>, place: Place) -> Result<Pages, BoxError> {
         let (objects, envelope) = self.page(limit.unwrap_or(PAGE), None).await?;
         let next = envelope.continue_token.filter(|_| limit.is_none());
@@ -94,7 +95,7 @@ impl PageSource {
             reader.push(&data);
             while let Some(item) = reader.next_item()? {
                 let object = Object::parse(item, &self.spec.schema)?;
-                // Upstream knows nothing of hash ranges.
+                // Upstream does not apply the shard selector.
                 if self.interest.matches(&object) {
                     objects.push_back(Arc::new(object));
                 }
@@ -107,12 +108,12 @@ impl PageSource {
 // === impl Pages ===
 
 impl Pages {
-    /// The revision that the list is the state of.
+    /// The list's revision.
     pub fn at(&self) -> ResourceVersion {
         self.at
     }
 
-    /// The next objects in key order, as many as are sent at once; empty at the end.
+    /// The next batch of objects in key order. Empty at the end.
     pub async fn next(&mut self) -> Result<Vec<Arc<Object>>, BoxError> {
         while self.ready.is_empty() {
             let Some(token) = self.next.take() else { return Ok(Vec::new()) };

@@ -1,11 +1,11 @@
-//! Upstream's answer to a watch on its way through: its bytes are not looked into, only where an event ends, so that the watch
-//! of a client that is to leave ends behind one. A client that finds half an event, or a broken stream, lists again.
+//! Relays an upstream watch, tracking only event boundaries.
 //!
-//! A watch that was passed through for want of the mirror ends after a while too, not all of them at once: by then upstream has
-//! told it how far it is, and it goes on from there in the mirror.
+//! A drain ends the watch between two events, because a partial event or a broken stream makes the client
+//! relist. A fallback watch also ends after a jittered lifetime. By then upstream has sent a bookmark, from
+//! which the client resumes in the mirror.
 //!
-//! Upstream ends some watches of a compacted revision at once and without a word, and clients begin them again for ever. Where the
-//! mirror knows that the revision is old, such an end is told as what it is.
+//! Upstream closes some watches at a compacted revision immediately and without an error, and clients retry
+//! them forever. If the mirror knows that the revision is old, weir adds the 410 event.
 
 use std::time::Duration;
 
@@ -23,25 +23,25 @@ use super::gate::Place;
 use crate::drain::Turn;
 use crate::passthrough::{Passed, PassedBody};
 
-/// How long a watch is upstream's that the mirror could not answer, at least and at most. Upstream sends a bookmark every minute.
+/// The minimum and maximum lifetime of a fallback watch. Upstream sends a bookmark every minute.
 const STAY: (Duration, Duration) = (Duration::from_secs(75), Duration::from_secs(135));
 
-/// A watch that has ended this early and without an event was refused: no shorter one can be asked for.
+/// A watch that ends this soon without an event was rejected: the shortest `timeoutSeconds` is 1.
 const AT_ONCE: Duration = Duration::from_millis(900);
 
-/// Where events end in a stream.
+/// Tracks event boundaries in a watch stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Framing {
-    /// Behind a new line.
+    /// Newline-delimited events.
     Lines {
-        /// Whether the last byte was one.
+        /// Whether the last byte was a newline.
         is_between: bool,
     },
-    /// Behind as many bytes as four of them in front say.
+    /// Events with a four-byte length prefix.
     Lengths {
-        /// How many of the four were there.
+        /// The number of prefix bytes seen.
         head: u8,
-        /// What they say so far; from the fourth on, what is still to come.
+        /// The partial length, or the event's remaining bytes once the prefix is complete.
         left: u32,
     },
 }
@@ -51,18 +51,18 @@ struct Passing<B> {
     body: B,
     framing: Framing,
     turn: Turn,
-    /// With the end of its stay, where it has a place in the gate.
+    /// The fallback limiter permit, if any, and the deadline for ending the watch.
     place: Option<(Place, Instant)>,
     expired: Option<Expired>,
 }
 
-/// What is said of an old revision where upstream ends the watch at once and says nothing.
+/// The 410 event to send if upstream closes the watch before `until` without sending data.
 struct Expired {
     event: Bytes,
     until: Instant,
 }
 
-/// The body of a passed watch whose framing is known.
+/// Builds the response body for an upstream watch with known framing.
 pub(super) fn watch(
     (body, why): (PassedBody, Passed),
     framing: Framing,
@@ -78,7 +78,7 @@ pub(super) fn watch(
 // === impl Framing ===
 
 impl Framing {
-    /// How the events of a watch are framed that has been answered like this; `None` where nobody can tell.
+    /// The framing of a watch response. `None` for errors, compressed bodies and unknown media types.
     pub(super) fn of(answer: &Parts) -> Option<Self> {
         if answer.status != StatusCode::OK || answer.headers.contains_key(header::CONTENT_ENCODING) {
             return None;
@@ -109,7 +109,7 @@ impl Framing {
                         (*head, *left, data) = (*head + 1, *left << 8 | u32::from(*first), rest);
                     } else {
                         let taken = data.len().min(usize::try_from(*left).unwrap_or(usize::MAX));
-                        // As many as there are of 32 bits at most.
+                        // `taken` is at most `left`, so it fits in a `u32`.
                         *left -= u32::try_from(taken).unwrap_or(*left);
                         data = &data[taken..];
                     }
@@ -150,7 +150,7 @@ where
         Self { expired, ..self }
     }
 
-    /// The next bytes; `None` at the end, which is upstream's or that of the client's stay. A watch has no trailers.
+    /// The next bytes, or `None` once upstream, the lifetime or a drain ends the watch. Trailers are ignored.
     async fn next(&mut self) -> Result<Option<Bytes>, BoxError> {
         let end = self.place.as_ref().map(|(_, end)| *end);
         loop {
@@ -199,7 +199,7 @@ mod tests {
         Response::builder().header(header::CONTENT_TYPE, kind).body(()).unwrap().into_parts().0
     }
 
-    /// Where the framing sees an event's end, however the bytes are cut.
+    /// The offsets of detected event boundaries when `stream` arrives in chunks of `piece` bytes.
     fn ends(framing: Framing, stream: &[u8], piece: usize) -> Vec<usize> {
         let (mut framing, mut seen, mut ends) = (framing, 0, Vec::new());
         for data in stream.chunks(piece) {
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn events_end_behind_lines_or_by_their_length() {
+    fn event_boundaries_follow_newlines_or_length_prefixes() {
         let lines = Framing::of(&answer("application/json; charset=utf-8")).unwrap();
         assert!(lines.is_between());
         assert_eq!(ends(lines, b"{1}\n{22}\n{3", 1), [4, 9]);
@@ -223,7 +223,7 @@ mod tests {
         assert_eq!(ends(lengths, &stream, 11), [11]);
     }
 
-    /// How long a watch stays whose body is these pieces and then silence.
+    /// The lifetime of a watch whose upstream sends `pieces` and then stays silent.
     async fn stay(pieces: &[&'static [u8]], place: Option<Place>) -> Duration {
         let began = Instant::now();
         let pieces: Vec<_> = pieces.iter().map(|piece| Ok(Frame::data(Bytes::from_static(piece)))).collect();
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_watch_that_the_mirror_lacked_goes_back_to_it_after_a_while_and_behind_an_event() {
+    async fn a_fallback_watch_ends_between_events_after_a_jittered_lifetime() {
         let gate = Gate::new();
         let place = || Some(gate.watch(None).unwrap());
         let mut stays = Vec::new();
@@ -246,13 +246,16 @@ mod tests {
         }
         let may_be = STAY.0..=STAY.1 + Duration::from_millis(1);
         assert!(stays.iter().all(|stay| may_be.contains(stay)), "{stays:?}");
-        assert!(stays.windows(2).any(|two| two[0].abs_diff(two[1]) > Duration::from_secs(1)), "together");
+        assert!(
+            stays.windows(2).any(|two| two[0].abs_diff(two[1]) > Duration::from_secs(1)),
+            "lifetimes are not jittered"
+        );
         let hour = Duration::from_secs(3_600);
-        assert!(stay(&[b"{1}\n"], None).await >= hour, "any other is upstream's for as long as it lasts");
+        assert!(stay(&[b"{1}\n"], None).await >= hour, "other watches have no lifetime limit");
         assert!(stay(&[b"{1}\n{"], place()).await >= hour, "half an event");
     }
 
-    /// What a watch of an old revision says that upstream ends after so long, having sent this.
+    /// The output of a watch at an old revision whose upstream sends `sent` and closes after `after`.
     async fn told(sent: Option<&'static [u8]>, after: Duration, framing: Framing) -> Vec<Bytes> {
         let pieces = futures_util::stream::iter(
             sent.map(|data| Ok::<_, BoxError>(Frame::data(Bytes::from_static(data)))),
@@ -269,20 +272,21 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn wr09_an_old_watch_that_upstream_ends_without_a_word_is_told_that_it_is_old() {
+    async fn wr09_an_old_watch_that_upstream_closes_silently_gets_410() {
         let expired = Status::watch_compacted();
         let (lines, lengths) = (Framing::Lines { is_between: true }, Framing::Lengths { head: 0, left: 0 });
         assert_eq!(told(None, Duration::ZERO, lines).await, [expired.to_watch_line()]);
         assert_eq!(told(None, AT_ONCE / 2, lengths).await, [expired.to_watch_frame()]);
-        assert!(
-            told(None, Duration::from_secs(1), lines).await.is_empty(),
-            "as long as a client may ask for"
+        assert!(told(None, Duration::from_secs(1), lines).await.is_empty(), "a valid timeoutSeconds");
+        assert_eq!(
+            told(Some(b"{1}\n"), Duration::ZERO, lines).await,
+            ["{1}\n"],
+            "upstream still has the revision"
         );
-        assert_eq!(told(Some(b"{1}\n"), Duration::ZERO, lines).await, ["{1}\n"], "upstream has it still");
     }
 
     #[test]
-    fn what_cannot_be_told_is_left_alone() {
+    fn unknown_framing_is_not_tracked() {
         assert_eq!(Framing::of(&answer("application/cbor-seq")), None);
         assert_eq!(Framing::of(&answer("text/plain")), None);
         let mut refused = answer("application/json");

@@ -1,24 +1,24 @@
-//! Indented JSON as upstream writes it for people: two spaces a level, empty objects and lists on one line, no line feed at
-//! the end. Works on bytes as they come, so an indented list streams like any other.
+//! Pretty-prints JSON like kube-apiserver: two-space indent, empty objects and arrays on one line, no
+//! trailing newline. Works incrementally, so pretty lists stream too.
 
 use bytes::Bytes;
 
 use super::body::Segments;
 
-/// Indents compact JSON, in pieces cut anywhere.
+/// Indents compact JSON that is split at arbitrary points.
 #[derive(Clone, Debug, Default)]
 pub struct Indenter {
     depth: usize,
     in_string: bool,
     is_escaped: bool,
-    /// An opening bracket whose content has not begun.
+    /// Whether the last byte was an opening bracket.
     is_opening: bool,
 }
 
 // === impl Indenter ===
 
 impl Indenter {
-    /// The next piece, indented.
+    /// Indents the next chunk.
     pub fn indent(&mut self, segments: &Segments) -> Bytes {
         let mut out = Vec::with_capacity(segments.len() * 3 / 2);
         for part in segments.parts() {
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn indents_as_upstream_does_whatever_the_pieces() {
+    fn indents_like_upstream_for_any_chunk_size() {
         let compact = r#"{"a":{},"b":[],"c":[1,{"d":"x\"{,:\\"}],"e":null}"#.to_owned() + "\n";
         let indented = "{\n  \"a\": {},\n  \"b\": [],\n  \"c\": [\n    1,\n    {\n      \"d\": \"x\\\"{,:\\\\\"\n    }\n  ],\n  \"e\": null\n}";
         for size in 1..compact.len() {

@@ -1,4 +1,4 @@
-//! A client's request, read once: what it asks for, how it wants it, who may answer. Everything later works on this value.
+//! Parses a client request into a read: its resource, target, options and response encoding.
 
 use http::request::Parts;
 use http::{Uri, header};
@@ -12,32 +12,32 @@ use weir_core::{GroupVersionResource, MirrorId, Status};
 
 use crate::passthrough::{self, Passed};
 
-/// A request that a mirror may answer.
+/// A request that a mirror may be able to serve.
 #[derive(Debug)]
 pub struct ReadRequest {
-    /// What it asks, as access rules see it.
+    /// The authorization attributes.
     pub info: RequestInfo,
-    /// Its options.
+    /// The query parameters.
     pub query: Query,
-    /// Which collection.
+    /// The resource to read.
     pub resource: GroupVersionResource,
-    /// What of it.
+    /// The collection or object to read.
     pub target: Target,
 }
 
-/// What of a collection is read.
+/// The target of a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
     /// A list or watch.
     Collection {
         /// One namespace, or all.
         namespace: Option<String>,
-        /// One object, from the path of an old watch.
+        /// The object name in a legacy `/watch/` path.
         name: Option<String>,
-        /// How the path asks.
+        /// Whether the path is a legacy `/watch/` path.
         path: PathForm,
     },
-    /// One object.
+    /// A get.
     Object {
         /// Its namespace, if it has one.
         namespace: Option<String>,
@@ -46,10 +46,10 @@ pub enum Target {
     },
 }
 
-/// The form of an answer of a mirror.
+/// The encoding of a response from a mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Form {
-    /// The encoding of the mirror that has it.
+    /// The encoding of the mirror to read.
     pub encoding: MirrorEncoding,
     /// Whether JSON is indented.
     pub is_pretty: bool,
@@ -58,7 +58,7 @@ pub struct Form {
 // === impl ReadRequest ===
 
 impl ReadRequest {
-    /// Reads a request; why it is passed through, if no mirror could answer one of this form.
+    /// Parses a request. `Err` is the reason to pass it through if no mirror could serve it.
     pub fn read(parts: &Parts) -> Result<Self, Passed> {
         if passthrough::asks_for_upgrade(parts) {
             return Err(Passed::Upgrade);
@@ -82,15 +82,16 @@ impl ReadRequest {
         Ok(Self { resource: info.group_version_resource(), info, query, target })
     }
 
-    /// Whether the query asks for a part of the hash space, well or badly. A selector without a value is none, and a get has
-    /// none: upstream reads no options of lists there.
+    /// Whether a list or watch has a non-empty `shardSelector`, valid or not. Gets never do, because upstream
+    /// ignores list options there.
     pub fn names_shards(&self) -> bool {
         let is_list = !matches!(self.target, Target::Object { .. });
         let has_value = self.query.get("shardSelector").is_some_and(|value| !value.is_empty());
         is_list && (has_value || self.query.drops("shardSelector"))
     }
 
-    /// 410 where its state is nowhere any more; for a page with a token that goes on in the latest one.
+    /// The 410 for a compacted revision. For a paginated list, it includes a token that continues at the
+    /// latest revision.
     pub fn too_old(&self) -> Status {
         let token = self.query.get("continue").and_then(|token| ContinueToken::decode(token).ok());
         token.map_or_else(Status::list_too_old, |token| Status::expired_token(&token.start))
@@ -101,12 +102,12 @@ impl ReadRequest {
         self.info.verb == Verb::Watch
     }
 
-    /// Whether a get has to be fresh. Upstream answers one as cheaply as it would answer the question for a proof.
+    /// Whether a get must be consistent. Upstream serves such a get as cheaply as a freshness probe.
     pub fn needs_proof(&self) -> bool {
         GetIntent::of(&self.query) == GetIntent::Point(Freshness::Consistent)
     }
 
-    /// How the client wants the answer, where a mirror can give it so.
+    /// Negotiates the response encoding. `None` if no mirror can provide it.
     pub fn form(&self, parts: &Parts, family: Family) -> Option<Form> {
         let want = match &self.target {
             Target::Object { .. } => Want::Get,
@@ -132,13 +133,14 @@ impl ReadRequest {
         Some(Form { encoding: MirrorEncoding { format, extent }, is_pretty })
     }
 
-    /// The mirror that can answer in a form.
+    /// The ID of the mirror that serves `form`.
     pub fn mirror(&self, form: Form) -> MirrorId {
         self.resource.clone().mirrored_as(form.encoding)
     }
 }
 
-/// What of a request says which form its answer takes; `None` where a header is no text, which upstream may yet read.
+/// The inputs to content negotiation. `None` if a header is not visible ASCII, which upstream may still
+/// accept.
 pub fn asked<'a>(parts: &'a Parts, query: &'a Query) -> Option<Asked<'a>> {
     let text = |name| parts.headers.get(name).map(|value| value.to_str()).transpose().ok();
     Some(Asked {
@@ -149,7 +151,7 @@ pub fn asked<'a>(parts: &'a Parts, query: &'a Query) -> Option<Asked<'a>> {
     })
 }
 
-/// Takes shard selectors out of the query; false where what is left is no target of a request.
+/// Removes shard selectors from the query. Returns false if the remainder is not a valid URI.
 pub fn drop_shards(parts: &mut Parts) -> bool {
     let Some(query) = parts.uri.query() else { return true };
     let is_kept = |pair: &&str| !names_shards(&Query::parse(pair)) && !pair.contains("shardSelector");
@@ -163,7 +165,7 @@ fn names_shards(query: &Query) -> bool {
     query.has("shardSelector") || query.drops("shardSelector")
 }
 
-/// The refusal of a shard selector on a form that weir cannot serve.
+/// The 406 for a shard selector on a request that weir cannot serve from a mirror.
 pub fn shards_unserved(reason: &str) -> Status {
     Status::new(406, "NotAcceptable", format!("shardSelector cannot be honoured here: {reason}"))
 }

@@ -1,8 +1,8 @@
-//! Accepting clients: TLS, HTTP/1.1 or HTTP/2 by what the client asks for, and the end of connections when the process
-//! drains. Every request goes to [`Proxy::answer`]. How many there may be, `entrance` knows.
+//! The HTTP server: accepts connections, negotiates TLS and HTTP/1.1 or HTTP/2, and closes connections on
+//! drain. Every request goes to [`Proxy::answer`]. Connection limits are in `entrance`.
 //!
-//! A process that drains accepts for a while longer, since whoever sends it connections has yet to notice. Such a connection
-//! is of use for that while: ended at once it would only come back.
+//! A draining process keeps accepting for a while, until load balancers notice. Such connections are served
+//! for that period, because a client that is disconnected immediately would just reconnect.
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -38,25 +38,25 @@ use super::unread::Answers;
 use crate::drain::Drain;
 use crate::passthrough::Seat;
 
-/// How long a client may take for the head of a request, and for its first one; upstream's limit.
+/// The timeout for request headers, including the wait for the first request. Equal to kube-apiserver's.
 pub const HEAD_LIMIT: Duration = Duration::from_secs(32);
-/// How long a connection waits for a request. Clients commonly close what they don't use after 90 s: whoever closes first sends
-/// no request into a connection that is about to go.
+/// The idle timeout. Clients commonly close idle connections after 90 s; letting them close first avoids
+/// racing a new request.
 const IDLE_LIMIT: Duration = Duration::from_secs(120);
-/// How long there may be more of an answer that its client does not read. Upstream gives a list as much time in all, and a watch
-/// next to none.
+/// The write timeout: how long a client may leave available response data unread. Upstream allows this long
+/// for a whole list, and almost no time for a watch.
 pub const UNREAD_LIMIT: Duration = Duration::from_secs(60);
-/// Headers of a request over HTTP/1.1: who impersonates a user of many groups sends one for each.
+/// The maximum number of HTTP/1.1 request headers. Impersonation sends one per group.
 const HEADERS: usize = 1_024;
-/// Bytes of the headers of a request over HTTP/2, as kube-apiserver counts them: 1 MiB, and 32 for each of ten.
+/// The maximum HTTP/2 header list size, as in kube-apiserver: 1 MiB plus 32 bytes for each of ten headers.
 const HEADER_BYTES: u32 = (1 << 20) + 320;
-/// Bytes that HTTP/2 buffers for one stream that its client does not read.
+/// The HTTP/2 send buffer per stream, in bytes.
 const STREAM_BUFFER: usize = 64 << 10;
-/// How often a silent HTTP/2 client is asked whether it is there, and how long it may take to say so.
+/// The HTTP/2 keepalive ping interval and timeout.
 const PING_EVERY: Duration = Duration::from_secs(30);
 const PING_LIMIT: Duration = Duration::from_secs(15);
 
-/// Serves clients.
+/// The client-facing HTTP server.
 #[derive(Clone)]
 pub struct Server {
     proxy: Arc<Proxy>,
@@ -67,7 +67,7 @@ pub struct Server {
     goaway_chance: f64,
 }
 
-/// Whoever is at the other end of a connection.
+/// The per-connection context that is attached to each request.
 #[derive(Clone)]
 struct Asker {
     proxy: Arc<Proxy>,
@@ -77,7 +77,7 @@ struct Asker {
     owner: Owner,
 }
 
-/// A connection as it was accepted.
+/// An accepted connection before its handshake.
 struct Accepted {
     stream: TcpStream,
     from: IpAddr,
@@ -87,45 +87,45 @@ struct Accepted {
 // === impl Server ===
 
 impl Server {
-    /// A server of this proxy.
+    /// Creates a server with default limits and timeouts.
     pub fn new(proxy: Arc<Proxy>, lifecycle: Lifecycle) -> Self {
         let (limits, metrics) = (EntranceLimits::default(), EntranceMetrics::default());
         let waits = Waits { head: HEAD_LIMIT, idle: IDLE_LIMIT, unread: UNREAD_LIMIT };
         Self { proxy, lifecycle, limits, metrics, waits, goaway_chance: 0.0 }
     }
 
-    /// The same with other bounds of connections.
+    /// Sets the connection limits.
     #[must_use]
     pub fn limited(self, limits: EntranceLimits) -> Self {
         Self { limits, ..self }
     }
 
-    /// The same, waiting so long for the head of a request.
+    /// Sets the request header timeout.
     #[must_use]
     pub fn heads_within(self, head: Duration) -> Self {
         Self { waits: Waits { head, ..self.waits }, ..self }
     }
 
-    /// The same, giving up an answer of which there has been more for so long that its client did not read.
+    /// Sets the write timeout, after which a response that the client does not read is aborted.
     #[must_use]
     pub fn read_within(self, unread: Duration) -> Self {
         Self { waits: Waits { unread, ..self.waits }, ..self }
     }
 
-    /// The same, where each request has this chance to be the last that its connection takes. The next one goes over a new
-    /// connection, which a balancer may bring to a proxy that was started meanwhile. What is under way goes on.
+    /// Sets the probability of sending GOAWAY (HTTP/1.1: `Connection: close`) after a request, to rebalance
+    /// clients across proxies. In-flight requests continue.
     #[must_use]
     pub fn moving_clients(self, goaway_chance: f64) -> Self {
         Self { goaway_chance, ..self }
     }
 
-    /// Shows operators how many connections there are.
+    /// Registers the connection metrics.
     pub fn register(&self, registry: &mut Registry) {
         self.metrics.register(registry);
     }
 
-    /// Accepts until the process drains, and ends when it stops. One that stops without having drained has no time left for
-    /// its clients.
+    /// Accepts connections until the drain closes the listener, and returns at shutdown. A shutdown without a
+    /// prior drain gives clients no grace period.
     pub async fn run(self, port: ClientPort) {
         let stop = self.lifecycle.token().clone();
         let drain = self.drain().clone();
@@ -150,7 +150,7 @@ impl Server {
                 biased;
                 () = closed.as_mut() => return,
                 accepted = next => {
-                    // One too many of its address is gone by now.
+                    // The connection exceeded the per-address limit and was closed.
                     let Some(accepted) = accepted else { continue };
                     let (server, entrance, tls) = (self.clone(), entrance.clone(), port.tls().cloned());
                     let connection = async move { server.connection(accepted, (&entrance, tls.as_ref())).await };
@@ -166,7 +166,7 @@ impl Server {
 
     async fn connection(self, accepted: Accepted, (entrance, tls): (&Entrance, Option<&ClientTls>)) {
         let (_counted, from) = (self.drain().client(), accepted.from);
-        // Boxed: the task would have room for a handshake for as long as the connection lasts.
+        // Boxed, or the task would hold the handshake's state for the connection's lifetime.
         let (transport, presented, connected) = match Box::pin(accepted.open(entrance, tls)).await {
             Ok(opened) => opened,
             Err(error) => return debug!(error = &error as &dyn std::error::Error, "client refused"),
@@ -210,7 +210,8 @@ impl Server {
         let connection = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();
         let mut connection = std::pin::pin!(connection);
         tokio::select! {
-            // A request that has come counts before the time that it came at; and a busy connection leaves no budget to a timer behind it.
+            // A request that has arrived wins over the idle and header timeouts. The write timeout goes first
+            // because a busy connection leaves no budget for timers polled after it.
             biased;
             () = answers.given_up(waits.unread) => return Ok(()),
             served = connection.as_mut() => return Ok(served?),
@@ -233,7 +234,7 @@ impl Server {
             if self.draws_goaway() {
                 drawn.cancel();
             }
-            // hyper leaves the body of such an answer out in HTTP/1.1 only.
+            // hyper omits the body of a HEAD response only in HTTP/1.1.
             let is_head = request.method() == Method::HEAD;
             boxed(async move {
                 let mut response = asker.answer(request).await;
@@ -254,7 +255,8 @@ impl Server {
         let connection = builder.serve_connection(TokioIo::new(wire.clone()), service);
         let mut multiplexed = streams.drive(connection, wire);
         tokio::select! {
-            // A request that has come counts before the time that it came at; and a busy connection leaves no budget to a timer behind it.
+            // A request that has arrived wins over the idle and header timeouts. The write timeout goes first
+            // because a busy connection leaves no budget for timers polled after it.
             biased;
             () = answers.given_up(waits.unread) => return Ok(()),
             served = &mut multiplexed => return served,
@@ -276,7 +278,8 @@ impl Server {
 // === impl Accepted ===
 
 impl Accepted {
-    /// The connection behind its handshake, and the certificate that the client has shown.
+    /// Performs the TLS handshake, if any. Returns the transport, the client certificate and the connection's
+    /// permits.
     async fn open(
         self,
         entrance: &Entrance,
@@ -307,15 +310,16 @@ impl Asker {
     }
 }
 
-/// hyper keeps the room of what makes an answer for as long as the answer is sent, and a watch lasts for hours: so it is boxed,
-/// and gone once there is an answer. Its type ends here too, which is deeper than the compiler looks from the connection's task.
+/// Boxes a handler future so that its memory is freed once it returns. hyper keeps the future's storage while
+/// the response is sent, which is hours for a watch. Boxing also erases a type that would exceed the
+/// compiler's recursion limit.
 fn boxed<B>(
     answering: impl Future<Output = Response<B>> + Send + 'static,
 ) -> impl Future<Output = Result<Response<B>, Infallible>> {
     answering.boxed().map(Ok)
 }
 
-/// The end of a connection that takes no more requests. What is under way goes on, for as long as it is read.
+/// Drives a closing connection. In-flight responses continue as long as the client reads them.
 async fn closed<E>(
     connection: impl Future<Output = Result<(), E>>,
     (activity, answers): (Activity, Answers),
@@ -329,7 +333,7 @@ async fn closed<E>(
     }
 }
 
-/// Waits until a connection that is made now is to end.
+/// Resolves when a connection that is accepted now must close for a drain.
 async fn told(drain: &Drain) {
     if drain.has_begun() {
         drain.closed().await;

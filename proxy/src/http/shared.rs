@@ -1,6 +1,7 @@
-//! Lists that several clients ask for at one revision, as after a proxy has started again: they are compressed once. The
-//! first one gets a body of its own, since nobody else may ever come; from the second one on they wait for one that is made
-//! for all, as fast as it can be made and not as slow as a client reads.
+//! Compresses a list once for all clients that request it at the same revision, as after a proxy restart.
+//!
+//! The first client gets its own body, since there may be no second. Later clients wait for a shared body,
+//! which is built at full speed rather than at a client's reading pace.
 
 use std::sync::Arc;
 
@@ -13,12 +14,12 @@ use super::body::{ProxyBody, Segments};
 use super::gzip;
 use crate::mirror::bodies::{Bodies, BodyKey, IDLE};
 
-/// What one may; a longer list is compressed for each client while it is sent.
+/// The maximum compressed size of a shared body. A larger list is compressed per client while it is sent.
 const MAX_BODY: usize = 16 << 20;
-/// How many lists are remembered to have been asked for.
+/// The number of recently requested lists that are tracked.
 const MAX_SEEN: u64 = 1_024;
 
-/// Compressed bodies of lists.
+/// The cache of compressed list bodies.
 #[derive(Debug)]
 pub(super) struct SharedBodies {
     bodies: Bodies,
@@ -28,31 +29,31 @@ pub(super) struct SharedBodies {
 
 /// Why a body is not shared.
 pub(super) enum Unshared<F> {
-    /// It was known that it cannot be: this makes it.
+    /// The body was already known to be unshareable. Returns the unused builder.
     Unmade(F),
-    /// That was found out with what would have made it.
+    /// Building the body showed that it is unshareable, which consumed the builder.
     Made,
 }
 
 // === impl SharedBodies ===
 
 impl SharedBodies {
-    /// Those that are kept there.
+    /// Creates a cache that stores its bodies in `bodies`.
     pub(super) fn of(bodies: Bodies) -> Self {
         let seen = Cache::builder().max_capacity(MAX_SEEN).time_to_live(IDLE).build();
         Self { bodies, seen, max_body: MAX_BODY }
     }
 
-    /// Takes note of a list. Whether it is one of several.
+    /// Records a request for a list, and returns whether it was requested recently.
     pub(super) async fn is_asked_again(&self, key: &BodyKey) -> bool {
         let is_known = self.seen.contains_key(key);
-        // Each time, or one client in every few seconds would be the first again while the body is still kept.
+        // Always refresh the entry, so that it does not expire while the body is still cached.
         self.seen.insert(key.clone(), ()).await;
         is_known
     }
 
-    /// The compressed body for one of several clients; `make` makes the plain one, if nobody has. None is shared that is too
-    /// short to be compressed, too long to be kept, or could not be made.
+    /// Returns the shared compressed body, calling `make` for the uncompressed one on a cache miss. Fails if
+    /// the body is too small to compress, too large to cache, or returns an error.
     pub(super) async fn body<F: FnOnce() -> ProxyBody>(
         &self,
         key: BodyKey,
@@ -62,7 +63,7 @@ impl SharedBodies {
         let making = async {
             match make.take() {
                 Some(make) => packed(make(), self.max_body).await,
-                // It is polled once to its beginning.
+                // Unreachable: this block runs at most once.
                 None => None,
             }
         };
@@ -78,7 +79,7 @@ impl SharedBodies {
     }
 }
 
-/// The whole of a body, compressed.
+/// Compresses and collects a body. `None` if it is too small, too large or fails.
 async fn packed(body: ProxyBody, max_body: usize) -> Option<Arc<[Bytes]>> {
     let (mut body, is_packed) = gzip::body(body).await;
     if !is_packed {
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_body_is_made_once_for_all_who_wait_and_all_who_come_soon() {
+    async fn concurrent_and_later_requests_share_one_body() {
         let (shared, made, key) = (SharedBodies::of(Bodies::default()), AtomicUsize::new(0), key(7));
         let bodies = join_all((0..20).map(|_| shared.body(key.clone(), || list(&made, 300_000)))).await;
         let bodies = join_all(bodies.into_iter().map(read)).await;
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_dropped_is_made_again_and_who_reads_it_has_it_to_the_end() {
+    async fn an_evicted_body_is_rebuilt_and_stays_readable() {
         let (bodies, made, key) = (Bodies::default(), AtomicUsize::new(0), key(7));
         let shared = SharedBodies::of(bodies.clone());
         let reader = shared.body(key.clone(), || list(&made, 300_000)).await;
@@ -168,7 +169,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_differs_in_anything_is_another_body() {
+    async fn different_keys_get_different_bodies() {
         let (shared, made, first) = (SharedBodies::of(Bodies::default()), AtomicUsize::new(0), key(7));
         let later = BodyKey { at: ResourceVersion::new(8), ..first.clone() };
         let pretty = BodyKey { is_pretty: true, ..first.clone() };
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_be_shared_is_not_tried_twice() {
+    async fn an_unshareable_body_is_not_built_twice() {
         let (shared, made) =
             (SharedBodies { max_body: 1 << 18, ..SharedBodies::of(Bodies::default()) }, AtomicUsize::new(0));
         let noise = || {

@@ -1,4 +1,5 @@
-//! A client's socket. It is waited for by the threads that use it: else each packet of a heavy client would wake the others.
+//! A client socket that is registered with the runtime that polls it, so that a heavy client's packets do not
+//! wake the main runtime.
 
 use std::io::{self, IoSlice, Write};
 use std::os::fd::AsFd;
@@ -14,7 +15,7 @@ use tracing::debug;
 use super::background;
 use super::gathered::MOST;
 
-/// What requests and answers go over.
+/// A bidirectional byte stream.
 pub(super) trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> ByteStream for S {}
@@ -26,14 +27,14 @@ pub(super) struct Socket {
     is_in_background: bool,
 }
 
-/// How bytes get to the client.
+/// The transport of a connection.
 #[derive(Debug)]
 pub(super) enum Transport {
-    /// Each write is encrypted and sent.
+    /// TLS that sends each write immediately.
     Tls(Box<TlsStream<TcpStream>>),
-    /// Each write is encrypted; its records wait for a flush, or until there are [`MOST`] bytes of them.
+    /// TLS that buffers records until a flush or until [`MOST`] bytes are pending.
     CorkedTls(Box<TlsStream<TcpStream>>),
-    /// As they are.
+    /// Unencrypted TCP.
     Plain(TcpStream),
 }
 
@@ -47,7 +48,7 @@ impl Socket {
         Self { transport, is_in_background: false }
     }
 
-    /// The stream, for use on this thread.
+    /// Returns the stream, after moving it to this thread's runtime if necessary.
     fn here(&mut self, context: &Context<'_>) -> Pin<&mut dyn ByteStream> {
         background::with_runtime(|background| {
             if self.is_in_background == background.is_some() {
@@ -58,7 +59,7 @@ impl Socket {
             if let Err(error) = self.register_anew() {
                 debug!(%error, "a socket stays with the threads that it had");
             }
-            // What waited for the other direction was registered with the old one.
+            // A waker for the other direction was registered with the old runtime.
             context.waker().wake_by_ref();
         });
         match &mut self.transport {
@@ -67,7 +68,7 @@ impl Socket {
         }
     }
 
-    /// Gives the socket to the current runtime.
+    /// Registers the socket with the current runtime.
     fn register_anew(&mut self) -> io::Result<()> {
         let tcp = match &mut self.transport {
             Transport::Tls(tls) | Transport::CorkedTls(tls) => tls.get_mut().0,

@@ -1,7 +1,7 @@
-//! The tick that a request may be proved fresh by: when it is asked for, and how long a second watch waits for it.
+//! Requests a tick as a freshness proof for one read, and defers the catch-up watch meanwhile.
 //!
-//! It is asked for while the question for upstream's newest revision is still under way. Upstream answers that of a quiet kind only
-//! when its own watch has come as far, which is what a tick makes it do at once.
+//! The tick is requested while the revision probe is still in flight. For a quiet resource, upstream responds
+//! to the probe only once its own watch has caught up, which a tick causes immediately.
 
 use std::time::Duration;
 
@@ -11,11 +11,12 @@ use tokio::time::{sleep, timeout};
 use crate::mirror::Mirror;
 use crate::mirror::proofs::Proof;
 
-/// How long a request goes without a tick: what proves itself in this time needs no write.
+/// The delay before requesting a tick. A proof that completes sooner needs no write.
 const AFTER: Duration = Duration::from_millis(10);
-/// How long the answer to a tick may be behind its event: what came meanwhile came by the tick if it was written.
+/// How long a tick's response may trail its event. Progress in that time is credited to the tick if the write
+/// succeeded.
 const TO_TELL: Duration = Duration::from_millis(5);
-/// How long upstream is not asked for a second watch meanwhile: as far as two ticks are apart, and the time that a write takes.
+/// How long a tick defers the catch-up watch: the interval between ticks plus the duration of a write.
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// The tick of one request.
@@ -29,20 +30,20 @@ enum Stage {
     Unasked,
     Asked,
     Written,
-    /// The feed makes none, or takes long.
+    /// Ticks are disabled, or this one failed or is slow.
     Over,
 }
 
 // === impl Ticking ===
 
 impl<'a> Ticking<'a> {
-    /// Nothing is asked yet; where the feed makes no ticks, nothing will be.
+    /// Creates the state without requesting a tick yet.
     pub(super) fn of(mirror: &'a Mirror) -> Self {
         let stage = if mirror.feed().can_tick() { Stage::Unasked } else { Stage::Over };
         Self { mirror, stage: watch::Sender::new(stage) }
     }
 
-    /// Asks for a tick, and resolves when the mirror has come to it; never where there is none.
+    /// Requests a tick and resolves when the mirror reaches it. Never resolves if there is no tick.
     pub(super) async fn came(&self) {
         if *self.stage.borrow() != Stage::Over {
             sleep(AFTER).await;
@@ -58,12 +59,12 @@ impl<'a> Ticking<'a> {
         std::future::pending::<()>().await;
     }
 
-    /// Resolves when a second watch is not to wait any longer: at once where there is no tick.
+    /// Resolves when the catch-up watch should start: immediately if there is no tick.
     pub(super) async fn is_over(&self) {
         let mut stage = self.stage.subscribe();
         let over = stage.wait_for(|stage| *stage == Stage::Over);
         if timeout(HEAD_START, over).await.is_err() {
-            // One that was written is on its way all the same, and may come before what is asked for now.
+            // A written tick is still in flight and may arrive before the catch-up.
             self.stage.send_if_modified(|stage| {
                 let is_late = *stage != Stage::Written;
                 if is_late {
@@ -74,14 +75,14 @@ impl<'a> Ticking<'a> {
         }
     }
 
-    /// What a state is proved by that the mirror came to: the tick, if it was written by then. `came` is [`Ticking::came`], which
-    /// may be about to tell.
+    /// Credits a proof by revision or catch-up to the tick if it was written. `came` is the future from
+    /// [`Ticking::came`], which may be about to complete.
     pub(super) async fn credit(&self, proof: Proof, came: impl Future<Output = ()>) -> Proof {
         if !matches!(proof, Proof::Revision | Proof::CatchUp) {
             return proof;
         }
         if *self.stage.borrow() == Stage::Asked {
-            // Whether it tells is in the stage.
+            // `stage` records the result.
             let _ = timeout(TO_TELL, came).await;
         }
         if *self.stage.borrow() == Stage::Written { Proof::Tick } else { proof }

@@ -1,5 +1,5 @@
-//! The events of one answer, from what is known when it begins to its end, which may be hours later and is told when the body
-//! is gone.
+//! The audit context of one response. It logs the start of a watch and, when the body is dropped, the
+//! completion of any response.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,24 +14,24 @@ use super::request::ReadRequest;
 use crate::audit::{Audit, Event, Stage};
 use crate::auth::Identity;
 
-/// Names an answer in the audit logs of weir and upstream; the client's own is echoed.
+/// The header that identifies a request in weir's and upstream's audit logs. A client's value is echoed.
 pub(super) const AUDIT_ID: &str = "audit-id";
 
-/// What is asked, and by whom.
+/// The request and user to audit.
 pub(crate) struct Asked<'a> {
     pub(crate) parts: &'a Parts,
     pub(crate) request: &'a ReadRequest,
     pub(crate) user: Arc<Identity>,
-    /// Why upstream allowed it.
+    /// The reason from upstream's access review.
     pub(crate) reason: Option<Arc<str>>,
-    /// From where.
+    /// The client's address.
     pub(crate) peer: Option<IpAddr>,
     pub(crate) received: SystemTime,
-    /// The name of its answer.
+    /// The audit ID.
     pub(crate) id: HeaderValue,
 }
 
-/// An answer that is audited. Its last event is written when this is gone, if there was an answer.
+/// The audit context of a response. Logs `ResponseComplete` on drop if a response was started.
 #[derive(Debug)]
 pub struct Trail {
     audit: Audit,
@@ -43,7 +43,7 @@ pub struct Trail {
 // === impl Trail ===
 
 impl Trail {
-    /// Nothing is answered yet.
+    /// Creates the context without logging anything.
     pub(crate) fn new(audit: &Audit, asked: Asked<'_>) -> Self {
         let Asked { parts, request, user, reason, peer, received, id } = asked;
         let id = String::from_utf8_lossy(id.as_bytes()).into_owned();
@@ -52,7 +52,7 @@ impl Trail {
         Self { audit: audit.clone(), event: Box::new(event), is_watch: request.is_watch(), has_begun: false }
     }
 
-    /// The same answer, whose end will be told.
+    /// Records the response's status and attaches this context to its body.
     pub(crate) fn of(mut self, response: Response<ProxyBody>) -> Response<ProxyBody> {
         let (mut parts, body) = response.into_parts();
         self.event.answered(parts.status.as_u16(), parts.extensions.get::<Status>());
@@ -77,7 +77,7 @@ impl Drop for Trail {
     }
 }
 
-/// The name of an answer: the client's own, or one in the form in which upstream makes them.
+/// The client's audit ID, or a random UUID as upstream generates.
 pub(super) fn audit_id(parts: &Parts) -> HeaderValue {
     parts.headers.get(AUDIT_ID).cloned().unwrap_or_else(random_id)
 }

@@ -1,10 +1,11 @@
-//! Answers that their clients do not read on. Such an answer holds what belongs to all: a place among the requests that are
-//! under way at upstream, one in the gate, one among the open lists and watches. So it is given up when there has been more
-//! of it for a while and nobody came for it.
+//! The write timeout: aborts responses that their clients have stopped reading.
 //!
-//! A server asks a body for more when its client has made room, so a client that reads nothing is one that does not ask, and
-//! no timer inside of the body would ever be looked at: the connection looks at its answers from outside. One that has
-//! nothing to say is not given up however long nobody asks: that its client leaves no room may be another answer's fault.
+//! Such a response holds shared permits: for upstream requests, the fallback limiter and open lists or
+//! watches. It is aborted once it has had data available for the timeout without being polled.
+//!
+//! hyper polls a body only when the client has made room, so a timer inside the body would never fire. The
+//! connection checks its responses from outside instead. A response with no data available is never aborted,
+//! because another response may be what blocks the connection.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -23,10 +24,10 @@ use weir_upstream::BoxError;
 use super::body::{ProxyBody, Segments};
 use super::idle::{Activity, UnderWay};
 
-/// How often answers are looked at in the time after which they are given up.
+/// The number of checks per timeout period.
 const LOOKS: u32 = 4;
 
-/// The answers of one connection that are being sent. Clones are of the same one.
+/// The in-flight responses of one connection. Clones share the state.
 #[derive(Clone)]
 pub(super) struct Answers(Arc<Shared>);
 
@@ -36,21 +37,21 @@ struct Shared {
     given_up: Counter,
 }
 
-/// As many as there are requests at once on a connection.
+/// Holds at most one entry per in-flight request.
 #[derive(Default)]
 struct Sending {
     next: u64,
     answers: HashMap<u64, Arc<Mutex<Answer>>>,
 }
 
-/// The body of an answer as the server has it. The request ends with it.
+/// The body that hyper polls. The request counts as in flight until it is dropped.
 pub(super) struct Answering {
     kind: Kind,
     _request: UnderWay,
 }
 
 enum Kind {
-    /// All of it is here, until it is sent; it holds nothing.
+    /// A complete body, which holds no permits and needs no timeout.
     Whole(Option<Bytes>),
     Sent {
         answer: Arc<Mutex<Answer>>,
@@ -58,7 +59,7 @@ enum Kind {
     },
 }
 
-/// Takes an answer out of those of its connection when it is dropped.
+/// Unregisters a response on drop.
 struct Registered {
     answers: Answers,
     number: u64,
@@ -67,29 +68,29 @@ struct Registered {
 /// The next frame of a body, or its end.
 type Polled = Option<Result<Frame<Segments>, BoxError>>;
 
-/// An answer that is being sent.
+/// A streamed response.
 struct Answer {
-    /// None once it was given up.
+    /// `None` once aborted.
     body: Option<ProxyBody>,
-    /// What there is of it that nobody has asked for; rare.
+    /// A frame fetched by a check that hyper has not polled for yet. Boxed because it is rare.
     ready: Option<Box<Polled>>,
     client: Reader,
 }
 
-/// What the client of an answer does.
+/// The client's read progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reader {
-    /// It has asked for more, and there is none yet.
+    /// The body was polled and had no data.
     Waits,
-    /// It has something and did not ask since.
+    /// The body returned a frame at this time and has not been polled since.
     Takes(Instant),
-    /// It did not ask although there has been more since then.
+    /// Data has been available since this time without a poll.
     Leaves(Instant),
-    /// It is not waited for any more.
+    /// The response was aborted.
     Lost,
 }
 
-/// Why an answer breaks off.
+/// The error that aborts a response at the write timeout.
 #[derive(Debug, thiserror::Error)]
 #[error("the client did not read its answer")]
 struct Unread;
@@ -97,12 +98,12 @@ struct Unread;
 // === impl Answers ===
 
 impl Answers {
-    /// None yet, of a connection on which this is under way; what is given up is counted.
+    /// Creates an empty set for a connection. `given_up` counts aborted responses.
     pub(super) fn new(activity: Activity, given_up: Counter) -> Self {
         Self(Arc::new(Shared { activity, under_way: Mutex::default(), given_up }))
     }
 
-    /// A body that is sent for a request.
+    /// Wraps a response body, subjecting a streamed one to the write timeout.
     pub(super) fn send(&self, body: ProxyBody, request: UnderWay) -> Answering {
         if let ProxyBody::Full(bytes) = body {
             let bytes = bytes.filter(|bytes| !bytes.is_empty());
@@ -118,7 +119,8 @@ impl Answers {
         Answering { kind: Kind::Sent { answer, _registered }, _request: request }
     }
 
-    /// Gives up what nobody reads for so long. Ready when nothing else is under way on the connection.
+    /// Aborts responses that stay unread for `unread`. Resolves when all of the connection's requests have
+    /// been aborted.
     pub(super) async fn given_up(&self, unread: Duration) {
         loop {
             sleep(unread / LOOKS).await;
@@ -129,12 +131,12 @@ impl Answers {
         }
     }
 
-    /// Looks at all. How many are given up, since now or before.
+    /// Checks all responses. Returns the number aborted, now or earlier.
     fn look(&self, unread: Duration) -> usize {
         let answers: Vec<_> = self.0.under_way.lock().answers.values().cloned().collect();
         let mut lost = 0;
         for answer in answers {
-            // Whoever holds it is asking.
+            // A locked response is being polled.
             let Some(mut looked_at) = answer.try_lock() else { continue };
             let body = looked_at.look(unread);
             lost += usize::from(looked_at.client == Reader::Lost);
@@ -160,7 +162,7 @@ impl Drop for Registered {
 
 impl Answer {
     fn new(body: ProxyBody) -> Self {
-        // A server without room for a byte does not ask for the first one.
+        // hyper does not poll for the first frame while the client's window is closed.
         Self { body: Some(body), ready: None, client: Reader::Takes(Instant::now()) }
     }
 
@@ -177,8 +179,8 @@ impl Answer {
         frame
     }
 
-    /// Whether there is more that nobody asks for; what is over by that. Only a body that nobody waits for is asked here, so no
-    /// waker of a server's is lost.
+    /// Checks for unread data, and returns the body if it has timed out. Polls only a body that hyper is not
+    /// waiting on, so that hyper's waker is never replaced.
     fn look(&mut self, unread: Duration) -> Option<ProxyBody> {
         let now = Instant::now();
         match (self.client, &mut self.body) {

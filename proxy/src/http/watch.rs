@@ -1,4 +1,4 @@
-//! Answers to watches: where they begin, and what is sent before the changes.
+//! Plans a watch: its start revision and initial events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,48 +21,48 @@ use crate::mirror::Mirror;
 use crate::mirror::proofs::Proof;
 use crate::passthrough::Passed;
 
-/// The shortest time that a watch without a wish of its own lasts; the longest is twice that.
+/// The minimum duration of a watch without `timeoutSeconds`. The maximum is twice that.
 const SHORTEST: Duration = Duration::from_secs(1_800);
 
-/// What comes of a watch.
+/// The outcome of starting a watch.
 pub enum Watched {
-    /// The mirror answers, and what proved it where it had to be fresh.
+    /// Serve from the mirror. Includes the freshness proof if one was required.
     Answer(Box<WatchPlan>, Option<Proof>),
-    /// Its time is over before it began.
+    /// The timeout has already expired.
     Over,
-    /// Upstream has to answer.
+    /// Pass the request through.
     Pass(Passed),
-    /// The stream is opened and ends with this error, since clients look for it there.
+    /// Send this error as a watch event, where clients expect it, and end the stream.
     Failed(Status),
 }
 
-/// Where a watch begins.
+/// The start of a watch.
 struct Beginning {
-    /// The state; what comes after its label is sent.
+    /// The start state. Events after its `label` are sent.
     at: Fresh,
     shows_state: bool,
     has_end_bookmark: bool,
 }
 
-/// A watch that is being answered.
+/// A watch request against a mirror.
 #[derive(Debug)]
 pub struct Watching<'a> {
-    /// The mirror.
+    /// The mirror to watch.
     pub mirror: &'a Mirror,
-    /// What is watched.
+    /// The scope and selectors.
     pub interest: &'a Arc<Interest>,
-    /// How.
+    /// The request's options.
     pub options: &'a ListOptions,
-    /// The proof that it may need, if that was begun before.
+    /// The prefetched freshness proof, if any.
     pub ahead: &'a Ahead,
-    /// Ends it when clients are to leave.
+    /// Ends the watch at shutdown.
     pub drain: &'a Drain,
 }
 
 // === impl Watching ===
 
 impl Watching<'_> {
-    /// The answer, and who gives it if the mirror does not prove in time that it is fresh.
+    /// Starts the watch. `otherwise` is the fallback if the mirror cannot prove freshness in time.
     pub async fn answer(&self, otherwise: Otherwise) -> Result<Watched, Status> {
         let intent = self.options.watch_intent()?;
         let Some(length) = self.length() else { return Ok(Watched::Over) };
@@ -71,7 +71,7 @@ impl Watching<'_> {
             Ok(beginning) => beginning,
             Err(other) => return Ok(other),
         };
-        // The hub is opened before the snapshot is read, so that what comes after the snapshot is on its way already.
+        // Open the hub before reading the snapshot, so that later events are already being delivered.
         let lease = self.mirror.fanout().follow(self.interest);
         if history.is_none() || self.mirror.shards().history() != history {
             return Ok(Watched::Pass(Passed::Loading));
@@ -103,8 +103,8 @@ impl Watching<'_> {
         Ok(Beginning { at, shows_state, has_end_bookmark })
     }
 
-    /// The answer of a mirror that did not prove that it is fresh: the state is read at upstream, and what comes after it is the
-    /// mirror's. `None` where there is no such state.
+    /// Starts the watch from an upstream list and continues it in the mirror, for when freshness was not
+    /// proved. `None` if the watch resumes from a revision, the list fails or the mirror's history changes.
     pub async fn answer_after(&self, source: PageSource, place: Place) -> Result<Option<Watched>, Status> {
         let intent = self.options.watch_intent()?;
         let Some(length) = self.length() else { return Ok(Some(Watched::Over)) };
@@ -132,7 +132,7 @@ impl Watching<'_> {
         Ok(Some(Watched::Answer(Box::new(plan), Some(Proof::List))))
     }
 
-    /// How long it lasts; `None` where its time is over before it begins.
+    /// The watch's duration. `None` if the timeout has already expired.
     fn length(&self) -> Option<Duration> {
         match WatchTimeout::of(self.options.timeout_seconds) {
             WatchTimeout::Over => None,
@@ -157,19 +157,19 @@ impl Watching<'_> {
             bookmarks: facts
                 .filter(|_| self.options.allow_watch_bookmarks)
                 .map(|facts| facts.bookmark.clone()),
-            // A time beyond what the clock can count is as good as none.
+            // Treat a timeout that overflows the clock as unset.
             deadline: now.checked_add(length).unwrap_or(now + 2 * SHORTEST),
             turn: self.drain.turn(),
         }
     }
 }
 
-/// A watch from a position. One beyond the mirror's own waits there for what comes after it, as long as upstream has come so
-/// far: a list of another kind may have named it. Upstream below it means that its history went back.
+/// Resumes a watch from a revision. A revision beyond the mirror's is valid if upstream has reached it, since
+/// it may come from a list of another resource. If upstream has not, its history was rolled back.
 async fn resume(mirror: &Mirror, after: ResourceVersion) -> Result<Beginning, Watched> {
     let window = mirror.window().ok_or(Watched::Pass(Passed::Loading))?;
     if !mirror.may_resume(after) {
-        // Upstream would go on from there, behind what the client never got.
+        // Upstream would accept this revision and skip events that the client never received.
         return Err(Watched::Failed(Status::watch_too_old(after, window.floor)));
     }
     if after < window.floor {

@@ -1,5 +1,5 @@
-//! The bytes of a watch: initial events, the mark of their end, then changes and bookmarks until the deadline. Pulled by
-//! the connection, so a client that does not read costs nothing but its place.
+//! The response body of a watch: initial events, their end bookmark, then changes and bookmarks until the
+//! deadline. The connection pulls it, so nothing is buffered for a client that does not read.
 
 mod frames;
 mod times;
@@ -26,47 +26,47 @@ use crate::hub::Coding;
 use crate::hub::follow::{Follower, FromHub, Next};
 pub use frames::Frames;
 
-/// What a watch is to send.
+/// The contents and deadline of a watch.
 pub struct WatchPlan {
-    /// The bytes around objects.
+    /// The event encoder.
     pub frames: Frames,
-    /// Events that show the state at the start.
+    /// The source of initial events, if any.
     pub initial: Option<Initial>,
-    /// Whether a bookmark marks their end.
+    /// Whether a bookmark marks the end of the initial events.
     pub has_end_bookmark: bool,
-    /// Changes from then on.
+    /// The source of subsequent events.
     pub follower: Follower,
-    /// Bookmarks, if the client takes them.
+    /// The bookmark template, if the client allows bookmarks.
     pub bookmarks: Option<BookmarkTemplate>,
-    /// When the watch is over.
+    /// The time at which the watch ends.
     pub deadline: Instant,
-    /// Ends the watch when clients are to leave.
+    /// The drain deadline, which ends the watch at shutdown.
     pub turn: Turn,
 }
 
 /// A watch that is being sent.
 struct Sending {
     plan: WatchPlan,
-    /// Bookmarks above this one only.
+    /// The start revision. Bookmarks are sent only above it.
     baseline: ResourceVersion,
     next_bookmark: Option<Instant>,
-    /// Wakes the watch for a bookmark or its end; set anew only where the time is another one, and not for each event.
+    /// The timer for the next bookmark or the deadline. Reset only when that time changes, not per event.
     alarm: Pin<Box<Sleep>>,
     is_over: bool,
-    /// Who watches.
+    /// The request's flow-control guard.
     guest: Option<Guest>,
-    /// What it pays for the state, while that is sent.
+    /// The byte charge for initial events, while they are being sent.
     bill: Option<Box<Bill>>,
-    /// Compresses the pieces.
+    /// The gzip encoder, if the response is compressed.
     members: Option<Members>,
 }
 
-/// The body of a watch.
+/// Builds the response body for a watch.
 pub fn watch(plan: WatchPlan) -> ProxyBody {
     Sending::new(plan).body()
 }
 
-/// The same of a guest, who pays for the state, and takes it compressed or not.
+/// Like [`watch`], but charges initial events to the client and optionally compresses the body.
 pub(super) fn watch_of(plan: WatchPlan, (guest, is_packed): (&Guest, bool)) -> ProxyBody {
     let mut sending = Sending::new(plan);
     sending.members = is_packed.then(Members::default);
@@ -78,7 +78,7 @@ pub(super) fn watch_of(plan: WatchPlan, (guest, is_packed): (&Guest, bool)) -> P
 // === impl WatchPlan ===
 
 impl WatchPlan {
-    /// Whether it is what upstream compresses: the state as events, to a client that takes bookmarks.
+    /// Whether upstream would compress this watch: it has initial events and allows bookmarks.
     pub(super) fn is_streamed_list(&self) -> bool {
         self.initial.is_some() && self.bookmarks.is_some()
     }
@@ -101,7 +101,8 @@ impl Sending {
             bill: None,
             members: None,
         };
-        // Who owes an end mark is looked at at once, and so may get an ordinary bookmark right behind it.
+        // A watch with an end bookmark is due in the next bucket, so an ordinary bookmark may follow it
+        // directly.
         sending.next_bookmark = match sending.plan.has_end_bookmark {
             true => Some(times::next_bucket()),
             false => sending.schedule(),
@@ -115,7 +116,8 @@ impl Sending {
         }))
     }
 
-    /// The next piece, as the client takes it; `None` at the end. What is rare is boxed: an idle watch holds this future for hours.
+    /// The next encoded chunk, or `None` at the end. Rare paths are boxed, because an idle watch holds this
+    /// future for hours.
     async fn next(&mut self) -> Result<Option<Segments>, BoxError> {
         loop {
             let now = Instant::now();
@@ -141,7 +143,7 @@ impl Sending {
         }
     }
 
-    /// The next events as all clients of the hub have them, without an allocation for any but the first.
+    /// Reads the next events in the hub's shared encoding. Only the first reader allocates.
     fn read_hub(&mut self) -> FromHub {
         let coding = self.coding();
         let WatchPlan { follower, frames, .. } = &mut self.plan;
@@ -152,7 +154,7 @@ impl Sending {
         if self.members.is_some() { Coding::Gzip } else { Coding::Identity }
     }
 
-    /// What there is for this client alone: it is late, has come to an end, or is due for a bookmark.
+    /// Builds a chunk for this watch alone, when it is lagging, has expired or is due for a bookmark.
     async fn own_piece(&mut self, owes_bookmark: bool) -> Option<Segments> {
         let next = self.advance().await?;
         if owes_bookmark {
@@ -161,7 +163,7 @@ impl Sending {
         self.piece(next, owes_bookmark)
     }
 
-    /// The bytes of what came next, if there are any.
+    /// Encodes events or the expiry error, with an optional bookmark. `None` if there is nothing to send.
     fn piece(&mut self, next: Next, has_bookmark: bool) -> Option<Segments> {
         let mut piece = match next {
             Next::Events(events) => self.plan.frames.events(&events),
@@ -172,8 +174,8 @@ impl Sending {
         (!piece.is_empty()).then(|| coded(piece, self.coding()))
     }
 
-    /// What comes next, wherever that is; `None` where the watch is to end before. One that reads the logs of shards waits until
-    /// it is its client's turn.
+    /// Reads the next events from the hub or shard logs. `None` if the deadline or a drain comes first. A
+    /// lagging watch first waits for a replay permit.
     async fn advance(&mut self) -> Option<Next> {
         let WatchPlan { follower, turn, deadline, .. } = &mut self.plan;
         let guest = self.guest.as_ref().filter(|_| follower.is_late());
@@ -189,7 +191,7 @@ impl Sending {
         }
     }
 
-    /// Ready when there may be something to do.
+    /// Ready when events, a bookmark or the end of the watch may be due.
     fn poll_idle(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let WatchPlan { follower, turn, deadline, .. } = &mut self.plan;
         if follower.poll_changed(context).is_ready()
@@ -205,7 +207,7 @@ impl Sending {
         self.alarm.as_mut().poll(context)
     }
 
-    /// Initial events, compressed for who takes that.
+    /// The next chunk of initial events, compressed if negotiated.
     async fn state(&mut self) -> Result<Option<Segments>, BoxError> {
         let Some(piece) = self.initial_events().await? else { return Ok(None) };
         let Some(members) = &mut self.members else { return Ok(Some(piece)) };
@@ -214,8 +216,8 @@ impl Sending {
         Ok(Some(if piece.is_empty() { piece } else { member }))
     }
 
-    /// A piece of the state. A client that has seen a part of it only has to begin again, so it is let finish for as long as
-    /// the process is there.
+    /// Encodes the next batch of initial events. A client that receives only part of them must start over, so
+    /// a drain interrupts them only at its final deadline.
     async fn initial_events(&mut self) -> Result<Option<Segments>, BoxError> {
         let mut piece = Segments::default();
         let Some(initial) = &mut self.plan.initial else { return Ok(Some(piece)) };
@@ -240,15 +242,15 @@ impl Sending {
         Ok(Some(piece))
     }
 
-    /// The last piece of a watch whose client is to leave: what there is already, and how far that is.
+    /// The final chunk of a drained watch: any available events and a bookmark.
     fn leave(&mut self) -> Option<Segments> {
         self.is_over = true;
-        // Logs that are still to be read are for the next watch.
+        // Leave unread shard logs to the client's next watch.
         let next = self.plan.follower.advance().now_or_never();
         self.piece(next.unwrap_or(Next::Nothing(self.plan.follower.cursor())), true)
     }
 
-    /// A bookmark that says more than the client knew at the start.
+    /// A bookmark, if bookmarks are allowed and the cursor has passed the start revision.
     fn news(&self) -> Option<Segments> {
         let reached = self.plan.follower.cursor();
         let template = self.plan.bookmarks.as_ref()?;
@@ -268,7 +270,7 @@ impl Sending {
     }
 }
 
-/// A piece behind the state.
+/// Applies the content coding to a chunk that follows the initial events.
 fn coded(piece: Segments, coding: Coding) -> Segments {
     match coding {
         Coding::Identity => piece,

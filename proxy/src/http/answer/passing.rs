@@ -1,4 +1,4 @@
-//! What is left to upstream: for want of a permit, or of a mirror that can answer.
+//! Delegates requests to upstream when there is no permit or no mirror that can serve them.
 
 use http::header::ACCEPT_ENCODING;
 use http::request::Parts;
@@ -18,7 +18,8 @@ use crate::http::request::{ReadRequest, drop_shards};
 use crate::passthrough::Passed;
 
 impl Proxy {
-    /// Upstream judges the request itself. One that had no time for its review gets few such requests at once.
+    /// Passes a request without a permit through, for upstream to authorize. If the access review was
+    /// inconclusive, a fallback limiter applies.
     pub(super) fn unpermitted(
         &self,
         (request, guest): (&ReadRequest, &Guest),
@@ -28,7 +29,7 @@ impl Proxy {
         let size = if request.info.name.is_empty() { Size::Small } else { Size::Object };
         let place = match reason {
             NoPermit::Crowded => return Err(fail::busy("too many requests wait for upstream to judge them")),
-            // It would be asked for all shards, only to see whether it refuses.
+            // Passing it through would request all shards just to see whether upstream denies it.
             NoPermit::Undecided if request.names_shards() => {
                 return Err(fail::busy("upstream cannot judge callers now"));
             }
@@ -50,11 +51,11 @@ impl Proxy {
         }
         let is_watch = read.is_ok_and(|request| request.is_watch());
         if is_watch && place.is_some() {
-            // It is to end between two events, which cannot be seen in a compressed stream.
+            // The watch must end between two events, and compression hides their boundaries.
             parts.headers.remove(ACCEPT_ENCODING);
         }
         let request = Request::from_parts(parts, body);
-        // What upstream answers in a mirror's place is not to be worse for it.
+        // A fallback read should be as reliable as one served from the mirror.
         let answer = match place.is_some() && !is_watch {
             true => self.passthrough.forward_read(request, why).await,
             false => self.passthrough.forward(request, why).await,
@@ -68,7 +69,8 @@ impl Proxy {
         Response::from_parts(parts, body)
     }
 
-    /// Upstream's own refusal to a caller without rights. A request that upstream would answer is not answered here.
+    /// Forwards an unauthorized request without its shard selector to get upstream's own 4xx response. Any
+    /// other response is replaced by 429.
     pub(super) async fn refusal(&self, mut parts: Parts, body: Incoming) -> Response<ProxyBody> {
         let busy =
             fail::outcome(&parts, &fail::busy("shardSelector needs a credential that weir can have judged"));

@@ -1,21 +1,22 @@
-//! One piece of a body. Reading it moves a position and leaves the ranges alone, so all watchers of an event read the same list.
+//! A body chunk made of shared byte ranges. Reading only advances a cursor, so all watchers of an event can
+//! share one list of ranges.
 
 use std::io::IoSlice;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
-/// Byte ranges that are sent one after the other.
+/// A sequence of byte ranges, read as one buffer.
 #[derive(Clone, Debug, Default)]
 pub struct Segments {
     parts: Parts,
-    /// The first range that is not read to its end, and how many of its bytes are.
+    /// The index of the first range with unread bytes. `offset` is the position within it.
     first: usize,
     offset: usize,
     remaining: usize,
 }
 
-/// None of them is empty.
+/// The ranges, all non-empty.
 #[derive(Clone, Debug)]
 enum Parts {
     Own(Vec<Bytes>),
@@ -25,7 +26,7 @@ enum Parts {
 // === impl Segments ===
 
 impl Segments {
-    /// Adds a range.
+    /// Appends a range.
     pub fn push(&mut self, part: Bytes) {
         if part.is_empty() {
             return;
@@ -37,22 +38,22 @@ impl Segments {
         }
     }
 
-    /// How many bytes there are.
+    /// The number of unread bytes.
     pub fn len(&self) -> usize {
         self.remaining
     }
 
-    /// Whether there is none.
+    /// Whether no unread bytes remain.
     pub fn is_empty(&self) -> bool {
         self.remaining == 0
     }
 
-    /// The ranges.
+    /// The unread ranges.
     pub fn parts(&self) -> impl Iterator<Item = Bytes> {
         self.unread().map(|(part, from)| part.slice(from..))
     }
 
-    /// The ranges that are not read to their end, each with how much of it is.
+    /// The ranges with unread bytes, each with its read offset.
     fn unread(&self) -> impl Iterator<Item = (&Bytes, usize)> {
         let parts = match &self.parts {
             Parts::Own(parts) => &parts[self.first..],
@@ -78,7 +79,7 @@ impl From<Bytes> for Segments {
     }
 }
 
-/// Of ranges as [`Segments::parts`] gives them.
+/// Wraps non-empty ranges, as returned by [`Segments::parts`].
 impl From<Arc<[Bytes]>> for Segments {
     fn from(parts: Arc<[Bytes]>) -> Self {
         let remaining = parts.iter().map(Bytes::len).sum();
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn each_reader_of_shared_parts_has_its_own_place_and_its_own_additions() {
+    fn readers_of_shared_parts_advance_and_append_independently() {
         let shared: Arc<[Bytes]> = ["abc", "de"].map(Bytes::from).into();
         let (mut one, mut other) = (Segments::from(shared.clone()), Segments::from(shared));
         one.advance(1);

@@ -1,4 +1,5 @@
-//! A request that was let in: what it has open until its answer has been sent, and what it costs its client.
+//! The request guard: holds an admitted request's limiter permits until its response ends, and charges its
+//! cost to the client.
 
 use std::hash::BuildHasher;
 use std::pin::Pin;
@@ -20,7 +21,7 @@ use crate::http::line::Held;
 use crate::http::reading::Outcome;
 use crate::http::request::ReadRequest;
 
-/// A request that was let in. Clones are of the same one; it is over when the last is gone.
+/// The guard of an admitted request. Its permits are released when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub(in crate::http) struct Guest(Arc<Inside>);
 
@@ -33,7 +34,7 @@ struct Inside {
     interest: OnceLock<u64>,
 }
 
-/// What a list or watch holds, of its client and of all.
+/// The per-client and global limiter permits of a list or watch.
 #[derive(Debug)]
 pub(super) struct Places {
     pub(super) kind: Kind,
@@ -42,24 +43,24 @@ pub(super) struct Places {
     pub(super) _held: [Held; 2],
 }
 
-/// The turn of a watch that is behind to read the logs of shards.
+/// The replay permits that let a lagging watch read shard logs.
 pub(in crate::http) struct Late {
     _permits: [Option<OwnedSemaphorePermit>; 2],
 }
 
-/// What is sent of a state. It is paid for when it has ended, however it ends.
+/// The byte charge for a list or for initial events. Settled on drop, however the response ends.
 pub(in crate::http) struct Bill {
     guest: Guest,
     reserved: u64,
     sent: u64,
 }
 
-/// The body of an answer to a guest.
+/// A response body that holds its request guard.
 pub struct Served {
     body: ProxyBody,
     guest: Guest,
     bill: Option<Bill>,
-    /// What the connection of a list took last, until it asks for more.
+    /// The size of the last list chunk, counted as in flight until the connection polls again.
     under_way: u64,
 }
 
@@ -70,12 +71,12 @@ impl Guest {
         Self(Arc::new(Inside { clients, client, is_large, places, interest: OnceLock::new() }))
     }
 
-    /// Whose request it is, where limits are.
+    /// The client's key. `None` if limits are disabled.
     pub(in crate::http) fn client(&self) -> Option<u64> {
         self.0.clients.0.limits.map(|_| self.0.client)
     }
 
-    /// Puts what came of the request down to its client.
+    /// Charges a rejection or an expired watch to the client's rate limit.
     pub(in crate::http) fn noted(&self, request: &ReadRequest, outcome: &Outcome) {
         if is_expired_watch(request, outcome) {
             self.0.clients.account(self.0.client, Account::watch_expired);
@@ -84,7 +85,7 @@ impl Guest {
         }
     }
 
-    /// The body of its answer, which ends it. A large one is paid for.
+    /// Ties the guard to a streamed response body, and charges for the bytes of a large list.
     pub(in crate::http) fn served(self, body: ProxyBody) -> ProxyBody {
         if self.0.places.is_none() || matches!(body, ProxyBody::Full(_)) {
             return body;
@@ -93,13 +94,14 @@ impl Guest {
         ProxyBody::Served(Box::new(Served { body, guest: self, bill, under_way: 0 }))
     }
 
-    /// Its bill, for which what the last one of its client cost is reserved: so many at once cost as much as one after the other.
+    /// Starts a byte charge. It reserves the size of the client's last large list, so that concurrent lists
+    /// cost as much as sequential ones.
     pub(in crate::http) fn bill(&self) -> Bill {
         let reserved = self.0.clients.reserve(self.0.client);
         Bill { guest: self.clone(), reserved, sent: 0 }
     }
 
-    /// Refuses a watch of one interest too many, of its client or of all.
+    /// Registers a watch's interest. Returns 429 if it exceeds the per-client or global limit on interests.
     pub(in crate::http) fn watches(
         &self,
         parts: &Parts,
@@ -116,12 +118,12 @@ impl Guest {
             of_one.unwatch(name);
             return Err(refused(full, Of::All));
         }
-        // A request watches once.
+        // A request has at most one interest.
         let _ = self.0.interest.set(name);
         Ok(())
     }
 
-    /// Waits for a turn to read the logs of shards.
+    /// Waits for the permits to read shard logs.
     pub(in crate::http) async fn late(&self) -> Late {
         match &self.0.places {
             Some(Places { of_one, of_all, .. }) => {
@@ -143,7 +145,7 @@ impl Drop for Inside {
 // === impl Bill ===
 
 impl Bill {
-    /// So much has been sent.
+    /// Records bytes sent.
     pub(in crate::http) fn add(&mut self, bytes: usize) {
         self.sent += bytes as u64;
     }
@@ -159,12 +161,12 @@ impl Drop for Bill {
 // === impl Served ===
 
 impl Served {
-    /// What is inside.
+    /// The wrapped body.
     pub(in crate::http) fn body(&self) -> &ProxyBody {
         &self.body
     }
 
-    /// The next of it. That it is asked for means that what came before has gone on.
+    /// Polls the next frame. A new poll means that the previous frame is no longer in flight.
     pub(in crate::http) fn poll(
         &mut self,
         context: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! The limits of clients, and why they are what they are.
+//! Flow-control limits and the reasons for their defaults.
 
 use std::num::NonZero;
 
@@ -9,35 +9,37 @@ const FULL_SCALE_MEMORY: u64 = 4 << 30;
 /// Below this memory limit the concurrency limits shrink no further: a client keeps 781 watches and 62 lists.
 const MIN_SCALE_MEMORY: u64 = FULL_SCALE_MEMORY / 64;
 
-/// How much a client may cost. The defaults are far beyond what a fleet needs that shares one token: they stop what goes on
-/// for minutes, not what comes at once.
+/// Flow-control limits. The defaults are far above the needs of a fleet that shares one token: they stop
+/// sustained overuse, not bursts.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientLimits {
-    /// Refused requests. A client that sends 100 of them a second is stopped after a minute. Watches that end with an error
-    /// at once count only beyond `of_one.watches` of them, because all watches of a client can expire together.
+    /// The rate and burst of rejected requests. A client that causes 100 per second is throttled after about
+    /// a minute. Watches that fail immediately count only beyond `of_one.watches`, because all watches of a
+    /// client can expire together.
     pub refusals: Allowance,
-    /// Bytes of large lists. 5,000 clients of one token that start together may each list 10,000 objects of 2 KiB, which is 100
-    /// GB; one that lists these 50 times a second is stopped when it has had as much, and has 5 lists a second from then on.
+    /// The byte rate and burst of large lists. The 100 GiB burst lets 5,000 clients with one token each list
+    /// 10,000 objects of 2 KiB at startup. A client that exhausts it is throttled to 5 such lists per second.
     pub list_bytes: Allowance,
-    /// From how many bytes on a list is large: 500 objects of 8 KiB, listed however often, are not.
+    /// The size in bytes at which a list counts as large. 500 objects of 8 KB stay below the default.
     pub large: u64,
-    /// Connections of one client that are worked on at once, while others ask as well.
+    /// The number of a client's connections that are polled concurrently while other clients are active.
     pub turns: usize,
-    /// Microseconds of processor time for its connections: a tenth of a core, and a list of some 50 MB at once. Beyond it a client
-    /// is refused nothing, but is heavy: it gives way to others.
+    /// The rate and burst of CPU time, in microseconds: a tenth of a core, with a burst for a list of about
+    /// 50 MB. A client that exceeds it is not rejected but marked heavy, and yields to other clients.
     pub processor: Allowance,
-    /// What one client may have open: half of what all may.
+    /// Per-client concurrency limits. The defaults are half of the global ones.
     pub of_one: AtOnce,
-    /// What all may have open together. 8,000 lists and 1 GiB of them; 100,000 watches of some 15 KiB are 1.5 GiB; 1,024 that
-    /// are behind read a few hundred events each; 50,000 interests of some KiB.
+    /// Global concurrency limits. The defaults are 8,000 lists with 1 GiB in flight, 100,000 watches (about
+    /// 15 KiB each, 1.5 GiB), 1,024 lagging watches (a few hundred events each) and 50,000 interests (a few
+    /// KiB each).
     pub of_all: AtOnce,
 }
 
 // === impl ClientLimits ===
 
 impl ClientLimits {
-    /// The default limits for a process with this memory limit in bytes. Below 4 GiB, the lists, bytes, watches and
-    /// interests that clients may have open shrink in proportion, down to 1/64 at 64 MiB.
+    /// The default limits for a process with this memory limit in bytes. Below 4 GiB, the lists, bytes,
+    /// watches and interests that clients may have open shrink in proportion, down to 1/64 at 64 MiB.
     pub fn for_memory_limit(bytes: u64) -> Self {
         let limits = Self::default();
         let memory = bytes.clamp(MIN_SCALE_MEMORY, FULL_SCALE_MEMORY);

@@ -1,5 +1,5 @@
-//! Whom the limits of clients hit, in words that operators can use: the first word of the User-Agent. Anybody may send any, so
-//! both their length and their number are bounded.
+//! Flow-control metrics. Clients are labelled by the first word of their User-Agent, which is untrusted, so
+//! label length and cardinality are bounded.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -21,16 +21,16 @@ use tracing::warn;
 use super::Clients;
 use super::account::Limit;
 
-/// Names that are told apart, and the bytes of each: 6 limits × 100 series.
+/// The maximum number and length of client labels: 6 limits × 100 series.
 const MAX_NAMES: usize = 100;
 const MAX_NAME_BYTES: usize = 64;
-/// The name of all others.
+/// The label for all further clients.
 const OTHER: &str = "other";
 
-/// The name, and the limit.
+/// The `client` and `limit` labels.
 type Label = [(&'static str, String); 2];
 
-/// Requests that were refused for what their client had cost before or has open, or for what all have open.
+/// Counts rejections by per-client and global limits, and heavy connections.
 #[derive(Debug, Default)]
 pub(super) struct ClientMetrics {
     limited: Family<Label, Counter>,
@@ -39,13 +39,13 @@ pub(super) struct ClientMetrics {
     names: Mutex<HashSet<Arc<str>>>,
 }
 
-/// Counts a connection in the background until it is dropped.
+/// Counts a connection as heavy until dropped.
 pub(super) struct HeavyConnection(Gauge);
 
 // === impl ClientMetrics ===
 
 impl ClientMetrics {
-    /// Shows the numbers.
+    /// Registers the metrics.
     pub(super) fn register(&self, registry: &mut Registry) {
         registry.register(
             "client_limited",
@@ -69,7 +69,7 @@ impl ClientMetrics {
         HeavyConnection(self.heavy.clone())
     }
 
-    /// Counts one that was refused for what all have open, and says so like the others.
+    /// Counts a rejection by a global limit. Logs when the count reaches a power of two.
     pub(super) fn full(&self, limit: Limit) {
         let before = self.full.get_or_create(&[("limit", limit.word())]).inc();
         if (before + 1).is_power_of_two() {
@@ -77,7 +77,7 @@ impl ClientMetrics {
         }
     }
 
-    /// Counts one, and says so in the log for the first, second, fourth and so on of a name.
+    /// Counts a rejection by a per-client limit. Logs when the label's count reaches a power of two.
     pub(super) fn limited(&self, parts: &Parts, limit: Limit) {
         let client = self.name(parts);
         let label = [("client", client.to_string()), ("limit", limit.word().to_owned())];
@@ -90,7 +90,7 @@ impl ClientMetrics {
     fn name(&self, parts: &Parts) -> Arc<str> {
         let agent = parts.headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
         let first = agent.split_ascii_whitespace().next().unwrap_or(OTHER);
-        // Ascii: every byte is a character.
+        // The value is ASCII, so any index is a character boundary.
         let name = &first[..first.len().min(MAX_NAME_BYTES)];
         let mut names = self.names.lock();
         if let Some(known) = names.get(name) {
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_short_and_few() {
+    fn client_labels_are_bounded_in_length_and_number() {
         let metrics = ClientMetrics::default();
         let name = |agent: &str| metrics.name(&parts(agent)).to_string();
         assert_eq!(name("kubectl/v1.37.2 (linux/amd64) kubernetes/1a2b"), "kubectl/v1.37.2");

@@ -1,4 +1,4 @@
-//! What one client has open, and what all of them have: lists that are being sent, watches, and what is watched.
+//! Concurrency limits on lists, watches and interests, for one client or for all.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,26 +11,27 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::account::Limit;
 use crate::http::line::{Held, Line};
 
-/// How long a list is sent and a watch lasts, before it is known.
+/// Initial estimates of the duration of a list and of a watch, for Retry-After.
 const FIRST_LIST: Duration = Duration::from_secs(1);
 const FIRST_WATCH: Duration = Duration::from_secs(60);
 
-/// How much there may be at once.
+/// A set of concurrency limits.
 #[derive(Clone, Copy, Debug)]
 pub struct AtOnce {
-    /// Lists that are being made or sent.
+    /// Lists in flight.
     pub lists: u32,
-    /// Bytes of them that connections have taken and not asked for more since; no list is begun beyond it.
+    /// List bytes handed to connections that have not polled for more yet. New lists are rejected at this
+    /// limit.
     pub bytes: u64,
     /// Open watches.
     pub watches: u32,
-    /// Watches that read on in the logs of shards, since they are behind what is kept for all: others wait for their turn.
+    /// Lagging watches that read shard logs because they are behind their hub's buffer. Further ones wait.
     pub late: u32,
-    /// Distinct interests that are watched. Watches of single objects share one and are not counted.
+    /// Distinct watched interests. Single-object watches share one and are not counted.
     pub interests: usize,
 }
 
-/// What is open.
+/// In-flight lists, watches and interests, with their limits.
 #[derive(Debug)]
 pub(super) struct Open {
     at_once: AtOnce,
@@ -38,7 +39,7 @@ pub(super) struct Open {
     watches: Arc<Line>,
     bytes: AtomicU64,
     late: Arc<Semaphore>,
-    /// How many watch each.
+    /// The number of watches per interest.
     interests: Mutex<HashMap<u64, u32>>,
 }
 
@@ -49,7 +50,7 @@ pub(super) enum Kind {
     Watch,
 }
 
-/// Why there is no place, and after how many seconds to come again.
+/// A rejection: the exceeded limit and the Retry-After in seconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Full {
     pub(super) limit: Limit,
@@ -59,7 +60,6 @@ pub(super) struct Full {
 // === impl Open ===
 
 impl Open {
-    /// So much at once.
     pub(super) fn new(at_once: AtOnce) -> Self {
         let line = |places, hold| Arc::new(Line::new(places, hold));
         Self {
@@ -72,7 +72,7 @@ impl Open {
         }
     }
 
-    /// A place for a list or watch.
+    /// Acquires a permit for a list or watch.
     pub(super) fn enter(&self, kind: Kind) -> Result<Held, Full> {
         match kind {
             Kind::List if self.bytes() >= self.at_once.bytes => {
@@ -83,7 +83,7 @@ impl Open {
         }
     }
 
-    /// One more watches this; refused if it is one too many.
+    /// Adds a watch of `interest`. Fails if the interest is new and the limit is reached.
     pub(super) fn watch(&self, interest: u64) -> Result<(), Full> {
         let mut interests = self.interests.lock();
         if interests.len() >= self.at_once.interests && !interests.contains_key(&interest) {
@@ -93,7 +93,7 @@ impl Open {
         Ok(())
     }
 
-    /// One less watches it.
+    /// Removes a watch of `interest`.
     pub(super) fn unwatch(&self, interest: u64) {
         let mut interests = self.interests.lock();
         let Some(count) = interests.get_mut(&interest) else { return };
@@ -103,13 +103,13 @@ impl Open {
         }
     }
 
-    /// What a list has under way now in place of what it had.
+    /// Updates a list's in-flight bytes from `before` to `now`.
     pub(super) fn moved(&self, before: u64, now: u64) {
         self.bytes.fetch_add(now, Ordering::Relaxed);
         self.bytes.fetch_sub(before, Ordering::Relaxed);
     }
 
-    /// A turn of a watch that is behind. Dropping the future gives its place among those who wait up.
+    /// Waits for a replay permit for a lagging watch. Dropping the future leaves the queue.
     pub(super) async fn late(&self) -> Option<OwnedSemaphorePermit> {
         // The semaphore is never closed.
         Arc::clone(&self.late).acquire_owned().await.ok()

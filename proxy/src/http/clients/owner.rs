@@ -1,7 +1,8 @@
-//! Whose a connection is, and so when and where it is worked on: in that client's turns, and in the background while it is heavy.
+//! Attributes a connection to a client, and so schedules it in that client's time slices and on the
+//! background runtime while the client is heavy.
 //!
-//! It is its address's until somebody is given something there. To ask is not enough: anybody can make up tokens, and would have
-//! new turns with each.
+//! A connection belongs to its source address until a request on it succeeds. Presenting a credential is not
+//! enough, because each made-up token would get its own time slices.
 
 use std::future::poll_fn;
 use std::net::IpAddr;
@@ -21,7 +22,7 @@ use super::Clients;
 use super::turns::{Place, Turns};
 use crate::http::{aside, background};
 
-/// The client of a connection. Clones are of the same connection.
+/// The client of a connection. Clones share the state.
 #[derive(Clone, Debug)]
 pub(in crate::http) struct Owner {
     clients: Clients,
@@ -30,28 +31,29 @@ pub(in crate::http) struct Owner {
 
 #[derive(Debug)]
 struct Client {
-    /// `None` while it is the address.
+    /// `None` while the connection belongs to its source address.
     key: Option<u64>,
-    /// `None` where nobody is limited.
+    /// `None` if limits are disabled.
     turns: Option<Arc<Turns>>,
 }
 
-/// That of who has sent a request, to its connection.
+/// Attributes the connection's CPU time to this request's client if the request succeeds.
 pub(in crate::http) struct Claim {
     owner: Option<Owner>,
     key: u64,
 }
 
-/// Who has answered a request.
+/// The source of a response.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::http) enum Voucher {
-    /// Against a permit.
+    /// A mirror, which serves only authorized callers.
     Mirror,
-    /// It answers some paths to anybody, so that takes no connection from another client.
+    /// Upstream. It serves some paths to any caller, so its response does not take a connection from another
+    /// client.
     Upstream,
 }
 
-/// Something that is done for an owner.
+/// A future whose CPU time is charged to a connection's client.
 struct Work<'a, T> {
     future: BoxFuture<'a, T>,
     owner: Owner,
@@ -67,7 +69,7 @@ enum Weight {
 // === impl Clients ===
 
 impl Clients {
-    /// The owner of a new connection.
+    /// Attributes a new connection to its source address.
     pub(in crate::http) fn connected(&self, from: IpAddr) -> Owner {
         let client = Client { key: None, turns: self.turns(self.at(Some(from))) };
         Owner { clients: self.clone(), client: Arc::new(Mutex::new(client)) }
@@ -87,7 +89,7 @@ impl Clients {
 // === impl Claim ===
 
 impl Claim {
-    /// The request was answered so.
+    /// Applies the claim if `status` is a success.
     pub(in crate::http) fn settle(self, by: Voucher, status: StatusCode) {
         let Some(owner) = self.owner.filter(|_| status.is_success()) else { return };
         let mut client = owner.client.lock();
@@ -100,13 +102,14 @@ impl Claim {
 // === impl Owner ===
 
 impl Owner {
-    /// Does the work of the connection.
+    /// Runs the connection's future in its client's time slices.
     pub(in crate::http) async fn serve<T: Send + 'static>(self, future: BoxFuture<'static, T>) -> T {
         Work { future, owner: self, takes_turns: true }.run().await
     }
 
-    /// Decides about one of its requests. That of a heavy client, whose turns are far apart, goes on in a task of its own once it
-    /// has to wait: others may come to wait for what it has begun, a connection to upstream or a list that is compressed for all.
+    /// Runs a request handler. A heavy client's time slices are far apart, so its handler moves to a spawned
+    /// task once it is pending: other clients may wait on work that it started, such as an upstream
+    /// connection or a shared compressed list.
     pub(in crate::http) async fn decide<T: Send + 'static>(self, mut future: BoxFuture<'static, T>) -> T {
         let here = poll_fn(|context| match future.poll_unpin(context) {
             Poll::Pending if self.turns().is_some_and(|turns| turns.is_heavy()) => Poll::Ready(None),
@@ -126,7 +129,7 @@ impl Owner {
 // === impl Work ===
 
 impl<T: Send + 'static> Work<'static, T> {
-    /// To its end, wherever its owner's is done.
+    /// Runs the future to completion, moving it between runtimes as the client becomes heavy or light.
     async fn run(mut self) -> T {
         let Clients(shared) = self.owner.clients.clone();
         loop {
@@ -144,7 +147,7 @@ impl<T: Send + 'static> Work<'static, T> {
 }
 
 impl<T> Work<'_, T> {
-    /// To its end, here; `None` where its owner's weight has changed before.
+    /// Runs the future on the current runtime. Returns `None` if the client's weight changes first.
     async fn run_while(&mut self, weight: Weight) -> Option<T> {
         let mut place = None;
         poll_fn(|context| self.poll_while(weight, &mut place, context)).await
@@ -166,14 +169,14 @@ impl<T> Work<'_, T> {
         let worked = processor_time().saturating_sub(before);
         turns.spend(worked);
         if weight == Weight::Heavy {
-            // Within the turn, or the core would go to the next connection of the same client.
+            // Yield while holding the time slice, or the core would go to the same client's next connection.
             background::give_way(worked);
         }
         polled.map(Some)
     }
 }
 
-/// What this thread has used. By the clock every client of a busy machine would be heavy.
+/// This thread's CPU time. By wall-clock time, every client of a busy machine would be heavy.
 fn processor_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }

@@ -1,8 +1,8 @@
-//! Turns in which connections are worked on. While several clients ask, the connections of each have as many turns as half of the
-//! cores: so one that lists on a thousand of them leaves the other half.
+//! The per-client CPU scheduler. While several clients are active, each gets concurrent time slices for half
+//! of the cores by default, so a client that lists on a thousand connections leaves the other half free.
 //!
-//! A turn is one poll of a connection's task, in which requests are read and answers made, encrypted and written. The processor
-//! time of each is put down to the client: one that takes much of it is heavy.
+//! A time slice is one poll of a connection's task, which reads requests and builds, encrypts and writes
+//! responses. Its CPU time is charged to the client, and a client that exceeds its rate is heavy.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,24 +15,25 @@ use tokio::time::Instant;
 
 use crate::bucket::{Allowance, Bucket};
 
-/// How long it counts that another client has asked.
+/// How long a client counts as active after a request.
 pub(super) const SEVERAL: Duration = Duration::from_secs(1);
-/// How long a client stays heavy behind its last turn too many, so that connections do not move to and fro.
+/// How long a client stays heavy after exceeding its CPU rate, so that connections do not flap between
+/// runtimes.
 pub(super) const HEAVY: Duration = Duration::from_secs(1);
 
-/// Whether more than one client asks.
+/// Tracks whether more than one client is active.
 #[derive(Debug)]
 pub(super) struct Several {
     began: Instant,
-    /// Who asked last; 0 where nobody has.
+    /// The client of the latest request, or 0.
     last: AtomicU64,
-    /// Until when that counts, in milliseconds from `began` on.
+    /// When that client stops counting as active, in milliseconds since `began`.
     last_until: AtomicU64,
-    /// The same of the last who was somebody else.
+    /// When the previous, different client stops counting as active, in the same unit.
     other_until: AtomicU64,
 }
 
-/// The turns of one client.
+/// The scheduler of one client.
 #[derive(Debug)]
 pub(super) struct Turns {
     client: u64,
@@ -43,19 +44,19 @@ pub(super) struct Turns {
 #[derive(Debug)]
 struct State {
     free: usize,
-    /// Microseconds of processor time.
+    /// The CPU time bucket, in microseconds.
     processor: Bucket,
     heavy_until: Option<Instant>,
-    /// Who waits, by ascending numbers, and what wakes him. As many as the client has connections.
+    /// Waiters in ticket order, at most one per connection.
     waiting: VecDeque<(u64, Waker)>,
     next: u64,
 }
 
-/// A turn, until it is dropped.
+/// A time slice, released on drop.
 #[derive(Debug)]
 pub(super) struct Turn(Arc<Turns>);
 
-/// A place among those who wait.
+/// A position in the wait queue.
 #[derive(Debug)]
 pub(super) struct Place {
     turns: Arc<Turns>,
@@ -65,12 +66,11 @@ pub(super) struct Place {
 // === impl Several ===
 
 impl Several {
-    /// Nobody has asked yet.
     pub(super) fn new() -> Self {
         Self { began: Instant::now(), last: 0.into(), last_until: 0.into(), other_until: 0.into() }
     }
 
-    /// A client asks.
+    /// Records a request from `client`.
     pub(super) fn note(&self, client: u64) {
         let before = self.last_until.swap(self.elapsed(Instant::now() + SEVERAL), Ordering::Relaxed);
         if self.last.swap(client, Ordering::Relaxed) != client {
@@ -78,7 +78,8 @@ impl Several {
         }
     }
 
-    /// Whether somebody else than this client asks. It need not ask itself: its answers may take long.
+    /// Whether a client other than `client` is active. `client` itself need not be: its responses may be
+    /// long-running.
     fn ask_beside(&self, client: u64) -> bool {
         let is_last = self.last.load(Ordering::Relaxed) == client;
         let until = if is_last { &self.other_until } else { &self.last_until };
@@ -93,14 +94,14 @@ impl Several {
 // === impl Turns ===
 
 impl Turns {
-    /// So many, while several clients ask, of a client that is light while they take no more than these microseconds.
+    /// Creates a scheduler with `count` concurrent time slices and a CPU rate and burst in microseconds.
     pub(super) fn new(client: u64, count: usize, processor: Allowance, several: Arc<Several>) -> Self {
         let processor = Bucket::full(processor, Instant::now());
         let state = State { free: count, processor, heavy_until: None, waiting: VecDeque::new(), next: 0 };
         Self { client, several, state: Mutex::new(state) }
     }
 
-    /// A turn has taken so much processor time. Nothing is owed: who stops is soon light again.
+    /// Charges CPU time. The bucket never goes into debt, so a client that stops soon becomes light again.
     pub(super) fn spend(&self, time: Duration) {
         let (now, micros) = (Instant::now(), u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
         let mut state = self.state.lock();
@@ -109,13 +110,13 @@ impl Turns {
         }
     }
 
-    /// Whether the client has taken too much processor time of late, while others ask.
+    /// Whether the client recently exceeded its CPU rate and another client is active.
     pub(super) fn is_heavy(&self) -> bool {
         self.several.ask_beside(self.client)
             && self.state.lock().heavy_until.is_some_and(|until| Instant::now() < until)
     }
 
-    /// A turn, where one is needed.
+    /// Polls for a time slice. Returns `None` if no other client is active, so none is needed.
     pub(super) fn poll_turn(
         self: &Arc<Self>,
         place: &mut Option<Place>,
@@ -125,12 +126,12 @@ impl Turns {
             *place = None;
             return Poll::Ready(None);
         }
-        // Another client may have been served on the connection since.
+        // The connection may have changed clients since it was queued.
         place.take_if(|place| !Arc::ptr_eq(&place.turns, self));
         self.clone().poll_take(place, context).map(Some)
     }
 
-    /// A turn, or a place among those who wait for one.
+    /// Takes a time slice or joins the wait queue.
     fn poll_take(self: Arc<Self>, place: &mut Option<Place>, context: &Context<'_>) -> Poll<Turn> {
         let number = place.as_ref().map(|place| place.number);
         let waits = self.state.lock().enter(number, context.waker());
@@ -150,7 +151,8 @@ impl Turns {
 // === impl State ===
 
 impl State {
-    /// Takes a turn if one is free and nobody came before; else the number of who waits, which is new for who has none.
+    /// Takes a time slice and returns `None` if one is free and no waiter is ahead. Otherwise returns the
+    /// caller's ticket, assigning one if necessary.
     fn enter(&mut self, number: Option<u64>, waker: &Waker) -> Option<u64> {
         let is_next = self.waiting.front().is_none_or(|(first, _)| Some(*first) == number);
         if self.free > 0 && is_next {
@@ -172,7 +174,7 @@ impl State {
         self.waiting.binary_search_by_key(&number, |(number, _)| *number).ok()
     }
 
-    /// What wakes the first who waits, if there is a turn for him.
+    /// The first waiter's waker, if a time slice is free.
     fn call(&self) -> Option<Waker> {
         let (_, waker) = self.waiting.front().filter(|_| self.free > 0)?;
         Some(waker.clone())

@@ -1,4 +1,4 @@
-//! How many connections come from where: a bound on those of one address, so that nobody without a credential has all.
+//! The per-address connection limit, which keeps an unauthenticated client from taking all connections.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -8,48 +8,48 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The part of an IPv6 address that says whose it is; whoever has one has all that begin with it.
+/// The /64 mask for IPv6 addresses: a client usually controls the whole prefix.
 const NETWORK: u128 = !0 << 64;
-/// How often it is said that an address has too many.
+/// The minimum interval between warnings about this limit.
 const SAY_EVERY: Duration = Duration::from_secs(60);
 
-/// Connections by where they come from.
+/// Connection counts by source address.
 #[derive(Debug)]
 pub(super) struct Addresses {
     most: Option<usize>,
     state: Mutex<State>,
 }
 
-/// As many addresses at most as there are connections.
+/// Holds at most one entry per connection.
 #[derive(Debug, Default)]
 struct State {
     held: HashMap<IpAddr, usize>,
     said: Option<Instant>,
 }
 
-/// Counts as a connection of an address while it lives.
+/// A per-address permit, released on drop.
 #[derive(Debug)]
 pub(super) struct Held {
     addresses: Arc<Addresses>,
     address: IpAddr,
 }
 
-/// One too many.
+/// The address is at its limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TooMany {
-    /// Whether it is time to say so.
+    /// Whether the caller should log a warning.
     pub(super) is_said: bool,
 }
 
 // === impl Addresses ===
 
 impl Addresses {
-    /// So many of each, or any number.
+    /// Creates a limiter for `most` connections per address. `None` is unlimited.
     pub(super) fn new(most: Option<usize>) -> Arc<Self> {
         Arc::new(Self { most, state: Mutex::default() })
     }
 
-    /// One more from there.
+    /// Acquires a permit for a connection from `from`.
     pub(super) fn enter(self: &Arc<Self>, from: IpAddr) -> Result<Held, TooMany> {
         let address = owner(from);
         let mut state = self.state.lock();
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_address_has_its_share_and_gets_back_what_it_leaves() {
+    async fn connections_are_limited_per_address_and_released_on_drop() {
         let addresses = Addresses::new(Some(2));
         let mut held = vec![addresses.enter(address("10.0.0.1")).unwrap()];
         held.push(addresses.enter(address("::ffff:10.0.0.1")).unwrap());
@@ -107,11 +107,11 @@ mod tests {
         held.pop();
         held.push(addresses.enter(address("10.0.0.1")).unwrap());
         drop(held);
-        assert_eq!(addresses.state.lock().held.len(), 1, "nothing is kept of who has none");
+        assert_eq!(addresses.state.lock().held.len(), 1, "addresses without connections are removed");
     }
 
     #[test]
-    fn a_network_of_ipv6_is_one_address() {
+    fn an_ipv6_prefix_counts_as_one_address() {
         let addresses = Addresses::new(Some(1));
         let _held = addresses.enter(address("2001:db8:0:1::1")).unwrap();
         assert!(addresses.enter(address("2001:db8:0:1:ffff::2")).is_err());
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_bound_there_is_none() {
+    fn no_limit_admits_all_connections() {
         let addresses = Addresses::new(None);
         let held: Vec<_> = (0..1_000).map(|_| addresses.enter(address("::1")).unwrap()).collect();
         assert_eq!(held.len(), 1_000);

@@ -1,4 +1,5 @@
-//! Proofs by comparison: what is asked about a scope, and whether the mirror holds what upstream answered.
+//! Freshness proofs by comparison: chooses the scope to probe and checks the mirror against upstream's
+//! response.
 
 use std::sync::Arc;
 
@@ -11,9 +12,11 @@ use crate::mirror::Mirror;
 use crate::mirror::check::{self, Suspicion};
 use crate::mirror::proofs::Proof;
 
-/// Compares a scope until the mirror holds what upstream held, or has come past it. Of what upstream is asked about, one object is all
-/// that is compared for who wants one; a list of more may say whether there is anything behind it. A difference proves nothing: what is lacking is on its way. If it is not, the self-check finds
-/// out. An answer below `wanted` proves nothing of it either; `None` for that, and where upstream gave none.
+/// Probes `asked` and waits until the mirror matches upstream's response or reaches its revision.
+///
+/// A single-object read compares only that object; other reads compare the whole probed scope. A difference
+/// proves nothing, because the missing events are normally in flight; if not, the consistency check detects
+/// it. Returns `None` if the probe fails or its revision is below `wanted`.
 pub(super) async fn by_comparison(
     mirror: &Mirror,
     (scope, asked): (&Scope, &Scope),
@@ -24,7 +27,7 @@ pub(super) async fn by_comparison(
     let history = mirror.shards().history();
     let held = mirror.feed().part(asked.clone(), scope).await.filter(|held| held.revision() >= wanted)?;
     let part = check::everything_in(scope.clone());
-    // A key has one uid at a time: if that uid's shard has the object, no other one has.
+    // A key has one UID at a time: if that UID's shard has the object, no other shard does.
     let slot = held.entries().first().filter(|_| is_one).map(|entry| Slot::of_uid(&entry.uid));
     let within = (asked != scope).then(|| asked.clone());
     let mut suspicion =
@@ -50,15 +53,15 @@ pub(super) async fn by_comparison(
             mirror.proved(fresh.label);
             return Some(fresh);
         }
-        // From now on somebody may have asked for the rest.
+        // From here on, a catch-up may be what advances the mirror.
         by_revision = Proof::CatchUp;
         // The sender lives in the fan-out that the mirror holds, so the channel cannot close.
         let _ = frontier.changed().await;
     }
 }
 
-/// What upstream is asked about a scope: one object by its name, or its namespace where too many of that are. Everything there is,
-/// where that is cheaper than the questions of all such callers.
+/// Chooses the scope to probe: a single object by name, or its namespace if there are too many such probes.
+/// Widens to the whole resource if that is cheaper than all callers' probes together.
 pub(super) async fn asked(mirror: &Mirror, scope: &Scope) -> Scope {
     let namespace = Scope { namespace: scope.namespace.clone(), name: None };
     if !scope.is_one_object(mirror.spec().is_namespaced) {
@@ -78,10 +81,10 @@ pub(super) async fn asked(mirror: &Mirror, scope: &Scope) -> Scope {
     if may_be_named { scope.clone() } else { namespace }
 }
 
-/// What is compared of what was to be asked about; `None` where it is too large. Of a large namespace the one object is, if it is
-/// one that is wanted: that costs upstream no more than the answer would.
+/// The scope to compare, or `None` if `asked` is too large. A single-object read in a large namespace
+/// compares just that object, which costs upstream no more than serving the read.
 pub(super) async fn comparable(mirror: &Mirror, scope: &Scope, asked: &Scope) -> Option<Scope> {
-    // More than the namespace is asked about only where it was counted before.
+    // A scope wider than the namespace was already counted when it was chosen.
     let is_shared = asked.namespace != scope.namespace;
     if asked.name.is_some() || is_shared || count(mirror, asked, MAX_OBJECTS).await.is_some() {
         return Some(asked.clone());
@@ -89,12 +92,12 @@ pub(super) async fn comparable(mirror: &Mirror, scope: &Scope, asked: &Scope) ->
     scope.is_one_object(mirror.spec().is_namespaced).then(|| scope.clone())
 }
 
-/// Whether a scope can be compared at all.
+/// Whether a scope is small enough to compare.
 pub(super) async fn is_small(mirror: &Mirror, scope: &Scope) -> bool {
     comparable(mirror, scope, &Scope { name: None, ..scope.clone() }).await.is_some()
 }
 
-/// How many objects a scope holds, unless they are more than `most`.
+/// Counts the objects in a scope. `None` if there are more than `most` or the count fails.
 async fn count(mirror: &Mirror, scope: &Scope, most: usize) -> Option<usize> {
     let everything = Arc::new(Interest::all_of(scope.clone()));
     let counted = mirror.shards().count(&everything, (mirror.newest()?, None), most + 1).await.ok()?;

@@ -1,4 +1,4 @@
-//! The JSON of lists and objects.
+//! JSON envelopes for lists and objects.
 
 use std::sync::Arc;
 
@@ -11,12 +11,12 @@ use crate::http::body::Segments;
 use crate::http::pretty::Indenter;
 use crate::http::request::Form;
 
-/// How the items of a list are written.
+/// The JSON item encoder.
 pub(super) struct Items {
     has_any: bool,
-    /// What stands in every item before its bytes but the first, where items carry their kind.
+    /// Replaces each item's opening brace, if items carry `kind` and `apiVersion`.
     type_meta: Option<Bytes>,
-    /// What stands for no items.
+    /// The encoding of an empty item list.
     none: &'static str,
     indenter: Option<Indenter>,
 }
@@ -50,12 +50,12 @@ pub(super) fn object(spec: &MirrorSpec, object: &Object) -> Segments {
     segments
 }
 
-/// The head of an object that carries its kind, in place of its first brace.
+/// An object's opening brace, followed by its `kind` and `apiVersion`.
 fn type_meta(spec: &MirrorSpec) -> Bytes {
     format!(r#"{{"kind":"{}","apiVersion":"{}","#, spec.kind, spec.api_version()).into()
 }
 
-/// `metadata` in upstream's order of keys.
+/// Encodes `metadata` in upstream's key order.
 fn metadata(meta: &ListMeta, layout: JsonLayout) -> String {
     let ListMeta { at, continue_token, remaining, shard } = meta;
     let version = format!(r#""resourceVersion":"{at}""#);
@@ -100,7 +100,7 @@ impl Items {
         }
     }
 
-    /// Behind the last one.
+    /// Closes the item array.
     pub(super) fn end(&self, piece: &mut Segments) {
         let end = if self.has_any { "]" } else { self.none };
         piece.push(Bytes::from_static(end.as_bytes()));

@@ -1,4 +1,4 @@
-//! What stands around items and objects in protobuf.
+//! Protobuf envelopes for lists and objects.
 
 use std::sync::Arc;
 
@@ -12,13 +12,13 @@ use super::{Around, ListMeta};
 use crate::http::body::Segments;
 use crate::http::headed::Headed;
 
-/// The fields of every list.
+/// Field numbers common to all list types.
 const METADATA: u32 = 1;
 const ITEMS: u32 = 2;
-/// The longest head of an item: its tag and the length of an object below 4 GiB.
+/// The maximum item header size: a tag and the length of an object below 4 GiB.
 const ITEM_HEAD: usize = 6;
 
-/// The head says how long everything is, so the items' bytes have to be known.
+/// Builds a list's envelope. It declares the total length, so `items` must be the items' size in bytes.
 pub(super) fn around(
     (spec, facts): (&MirrorSpec, &MirrorFacts),
     meta: &ListMeta,
@@ -41,7 +41,7 @@ pub(super) fn object(spec: &MirrorSpec, object: &Object) -> Segments {
     segments
 }
 
-/// What an object takes as an item.
+/// The encoded size of an object as a list item.
 pub(super) fn item_bytes(object: &Object) -> u64 {
     list_item_bytes(object)
 }
@@ -56,7 +56,7 @@ pub(super) fn push_items(objects: &[Arc<Object>], piece: &mut Segments) {
     items.push(b"", piece);
 }
 
-/// `ListMeta` with everything that upstream always writes.
+/// Encodes `ListMeta`, including the empty fields that upstream always writes.
 fn metadata(meta: &ListMeta) -> Message {
     let ListMeta { at, continue_token, remaining, shard } = meta;
     let message = Message::default().text(1, "").text(2, &at.to_string()).text(3, continue_token);

@@ -1,5 +1,7 @@
-//! The streams of a connection, polled in the order in which they were woken. `FuturesUnordered` cannot stop where the task's budget
-//! ends: those that it polls in vain lose their place, and a watch behind a list that uses up each poll never has its turn.
+//! Polls a connection's streams in wake order.
+//!
+//! `FuturesUnordered` cannot stop when the task's budget runs out: streams polled without budget lose their
+//! position, so a list that exhausts every poll would starve a watch behind it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -11,10 +13,11 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::task::coop;
 
-/// Streams that are polled before the connection takes their frames. It keeps the room of as many frames as ever waited.
+/// The number of streams polled before the connection takes their frames. The connection's frame buffer never
+/// shrinks, so this bounds its size.
 const IN_A_ROW: usize = 16;
 
-/// Requests with their answers.
+/// The in-flight streams of a connection.
 pub(super) struct Streams {
     all: BTreeMap<u64, Stream>,
     next: u64,
@@ -27,7 +30,7 @@ struct Stream {
 }
 
 struct Woken {
-    /// Each stream once at most.
+    /// The woken streams, each at most once.
     numbers: Mutex<VecDeque<u64>>,
     connection: Waker,
 }
@@ -41,7 +44,7 @@ struct StreamWaker {
 // === impl Streams ===
 
 impl Streams {
-    /// None yet. The connection is woken whenever one is to be polled.
+    /// Creates an empty set that wakes `connection` whenever a stream needs polling.
     pub(super) fn new(connection: Waker) -> Self {
         Self {
             all: BTreeMap::new(),
@@ -62,7 +65,7 @@ impl Streams {
         self.all.insert(number, Stream { future, waker });
     }
 
-    /// Polls some of those that have been woken by now, as far as the budget goes.
+    /// Polls up to `IN_A_ROW` woken streams while the budget lasts.
     pub(super) fn poll_woken(&mut self) {
         let count = self.woken.numbers.lock().len();
         for polled in 0..count {
@@ -71,7 +74,7 @@ impl Streams {
             }
             let Some(number) = self.woken.numbers.lock().pop_front() else { return };
             let Some(Stream { future, waker }) = self.all.get_mut(&number) else { continue };
-            // Not a plain store: this poll has to see what was done by those who found it queued.
+            // Swap instead of store, to synchronize with wakers that found the stream already queued.
             waker.is_queued.swap(false, Ordering::AcqRel);
             if future.poll_unpin(&mut Context::from_waker(&waker.clone().into())).is_ready() {
                 self.all.remove(&number);

@@ -1,4 +1,4 @@
-//! Lists of a read.
+//! Serves lists: the fallback to upstream, the compaction check and shared bodies.
 
 use std::sync::Arc;
 
@@ -21,11 +21,12 @@ use crate::http::{gzip, list_body};
 use crate::mirror::bodies::BodyKey;
 use crate::passthrough::Passed;
 
-/// From so many objects on a list is a large one.
+/// The number of objects at which a list is large for the fallback limiter.
 const LARGE: usize = 1_000;
 
 impl Reading<'_> {
-    /// A list that upstream has no place for is given more time: what the mirror lacks may come.
+    /// Serves a list. If the proof times out and the fallback limiter is full, retries the mirror with a
+    /// longer timeout.
     pub(super) async fn list(&self, narrowed: &Narrowed, options: &ListOptions) -> Result<Outcome, Status> {
         let intent = options.list_intent(narrowed.reach)?;
         let otherwise = match narrowed.interest.shard {
@@ -39,7 +40,7 @@ impl Reading<'_> {
         }
         match self.listed(narrowed, &intent, otherwise).await? {
             Outcome::Pass(why, _) if narrowed.interest.shard.is_some() => Ok(Outcome::Pass(why, None)),
-            // As upstream would see it without a mirror.
+            // No limiter: upstream would get this list without weir too.
             Outcome::Pass(why @ Passed::SaysMore, _) => Ok(Outcome::Pass(why, None)),
             Outcome::Pass(why, _) => match self.place(self.size(narrowed, &intent).await) {
                 Ok(place) => Ok(Outcome::Pass(why, Some(place))),
@@ -53,8 +54,8 @@ impl Reading<'_> {
         }
     }
 
-    /// Whether upstream says that it has forgotten the state that is asked for, and a place there to say so in its own words. If it
-    /// says anything else, or nothing, the mirror answers for as long as it can.
+    /// Probes whether upstream has compacted the requested revision. On 410, returns a permit to pass the
+    /// list through, so that the client gets upstream's own error. Otherwise the mirror serves it if it can.
     async fn forgotten(&self, intent: &ListIntent) -> Option<Place> {
         let at = exactly(&intent.at).filter(|at| self.mirror.past().may_be_forgotten(*at))?;
         let place = self.place(Size::Object).ok()?;
@@ -69,7 +70,7 @@ impl Reading<'_> {
         (answer.status() == StatusCode::GONE).then_some(place)
     }
 
-    /// The mirror's answer to a list, or why it has none.
+    /// Serves the list from the mirror, or returns the reason to pass it through.
     async fn listed(
         &self,
         narrowed: &Narrowed,
@@ -86,9 +87,9 @@ impl Reading<'_> {
         };
         let mut may_share = intent.is_whole() && gzip::is_taken(&self.parts.headers);
         loop {
-            // Before the state: what is learned while that is read belongs to a later one.
+            // Read the facts first: facts learned during the read belong to a later state.
             let Some(facts) = self.mirror.facts() else { return Ok(Outcome::Pass(Passed::Loading, None)) };
-            // Who asks for hash ranges has nobody else to ask.
+            // A list with a shard selector cannot be passed through.
             if facts.lists_say_more && narrowed.interest.shard.is_none() {
                 return Ok(Outcome::Pass(Passed::SaysMore, None));
             }
@@ -113,7 +114,8 @@ impl Reading<'_> {
         BodyKey { facts, interest, at: meta.at, is_pretty: self.form.is_pretty }
     }
 
-    /// The body of a list as this client takes it, and whether it is compressed; `None` where it was made in vain for several.
+    /// Builds a list body, using the shared cache if possible, and returns whether it is compressed. `None`
+    /// if `made` was consumed by a failed attempt to share it.
     async fn shared(
         &self,
         key: Option<BodyKey>,
@@ -131,7 +133,7 @@ impl Reading<'_> {
         }
     }
 
-    /// How much a list would ask of upstream, as far as the mirror knows.
+    /// Estimates a list's cost to upstream from the mirror's content.
     pub(super) async fn size(&self, narrowed: &Narrowed, intent: &ListIntent) -> Size {
         if narrowed.interest.scope.is_one_object(self.mirror.spec().is_namespaced) {
             return Size::Object;

@@ -1,4 +1,4 @@
-//! What of a collection is read, as path and options narrow it.
+//! Derives the scope and selectors of a list or watch from its path and options.
 
 use std::sync::Arc;
 
@@ -8,14 +8,14 @@ use weir_core::options::{ListOptions, Reach};
 
 use crate::mirror::Mirror;
 
-/// How a list is narrowed, and in what terms its tokens are.
+/// A read's interest, and the namespace that its continue tokens are relative to.
 pub(in crate::http) struct Narrowed {
     pub(in crate::http) interest: Arc<Interest>,
     pub(in crate::http) namespace: Option<Arc<str>>,
     pub(in crate::http) reach: Reach,
 }
 
-/// Narrows to a namespace or a name of the path, and by the options.
+/// Combines the path's namespace and name with the selectors in `options`.
 pub(in crate::http) fn narrow(
     mirror: &Mirror,
     options: &ListOptions,

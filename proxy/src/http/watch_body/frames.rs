@@ -1,4 +1,4 @@
-//! The bytes around the objects of a watch: a line in JSON, a length and a message in protobuf.
+//! Watch event framing: one line in JSON, a length-prefixed message in protobuf.
 
 use bytes::Bytes;
 use weir_core::message::{EventKind, InterestEvent};
@@ -9,23 +9,24 @@ use weir_core::{Object, ResourceVersion, Status};
 use crate::http::body::Segments;
 use crate::http::headed::Headed;
 
-/// The longest head of an event beside its envelope: a length, the longest kind, and four heads of fields.
+/// The maximum event header size without the envelope: the length, the longest event type and four field
+/// headers.
 const EVENT_HEAD: usize = 4 + 8 + 4 * 6;
 
-/// The fixed bytes around the objects of one mirror.
+/// The watch event encoder for one mirror.
 #[derive(Clone, Debug)]
 pub struct Frames(Layout);
 
 #[derive(Clone, Debug)]
 enum Layout {
     Json {
-        /// Kind and version, where objects are kept without them.
+        /// `kind` and `apiVersion`, if objects are stored without them.
         type_meta: Bytes,
-        /// How many bytes of an object that replaces.
+        /// The number of leading object bytes that `type_meta` replaces.
         skip: usize,
     },
     Protobuf {
-        /// The envelope of an object up to its message.
+        /// The `runtime.Unknown` envelope, up to the object's message.
         envelope: Vec<u8>,
     },
 }
@@ -33,7 +34,7 @@ enum Layout {
 // === impl Frames ===
 
 impl Frames {
-    /// The frames of a mirror.
+    /// Creates the encoder for a mirror.
     pub fn new(spec: &MirrorSpec) -> Self {
         Self(match spec.id.encoding.format {
             Format::Json => Layout::json(spec),
@@ -44,14 +45,14 @@ impl Frames {
         })
     }
 
-    /// Changes.
+    /// Encodes a batch of events.
     pub(super) fn events(&self, events: &[InterestEvent]) -> Segments {
         let mut piece = Segments::default();
         self.push(events.iter().map(|event| (event.kind, &*event.object)), &mut piece);
         piece
     }
 
-    /// Events.
+    /// Appends encoded events to `to`.
     pub(super) fn push<'a>(
         &self,
         events: impl ExactSizeIterator<Item = (EventKind, &'a Object)>,
@@ -114,7 +115,7 @@ impl Frames {
         segments
     }
 
-    /// The event that ends a watch with this.
+    /// Encodes the ERROR event that ends a watch.
     pub(super) fn error(&self, status: &Status) -> Bytes {
         match &self.0 {
             Layout::Json { .. } => status.to_watch_line().into(),
@@ -137,12 +138,12 @@ impl Layout {
     }
 }
 
-/// What stands before an object of so many bytes: the length of all, and a `WatchEvent` up to the object's message in its
-/// envelope, which begins with the same bytes for all objects.
+/// Writes the bytes before an object of `object` bytes: the frame length, and the `WatchEvent` and envelope
+/// up to the object's message.
 fn push_head(head: &mut Vec<u8>, (kind, envelope): (&str, &[u8]), object: usize) {
     let raw = envelope.len() + field_bytes(object) + UNKNOWN_TAIL.len();
     let event = field_bytes(kind.len()) + field_bytes(field_bytes(raw));
-    // An object is far below 4 GiB: spans in it have 32 bits.
+    // Objects are far smaller than 4 GiB: their spans use 32-bit offsets.
     let length = u32::try_from(event).unwrap_or(u32::MAX);
     head.extend_from_slice(&length.to_be_bytes());
     push_open(head, 1, kind.len());
@@ -153,7 +154,7 @@ fn push_head(head: &mut Vec<u8>, (kind, envelope): (&str, &[u8]), object: usize)
     push_open(head, 2, object);
 }
 
-/// What a field below 16 takes whose value has so many bytes.
+/// The encoded size of a field with a number below 16 and a value of `length` bytes.
 fn field_bytes(length: usize) -> usize {
     1 + varint_len(length as u64) + length
 }
@@ -184,9 +185,9 @@ mod tests {
         segments.copy_to_bytes(segments.remaining())
     }
 
-    /// The bytes of kube-apiserver.
+    /// The expected bytes are kube-apiserver's.
     #[test]
-    fn a_bookmark_in_protobuf_is_upstreams() {
+    fn a_protobuf_bookmark_matches_upstream() {
         let object = b"\x0a\x15\x0a\0\x12\0\x1a\0\"\0*\0\x32\x0512345\x38\0\x42\0";
         let expected = b"\0\0\0\x40\x0a\x08BOOKMARK\x12\x34\x0a\x32k8s\0\x0a\x0f\x0a\x02v1\x12\x09ConfigMap\
             \x12\x17\x0a\x15\x0a\0\x12\0\x1a\0\"\0*\0\x32\x0512345\x38\0\x42\0\x1a\0\"\0";
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_of_all_sizes_are_read_again() {
+    fn frames_of_all_sizes_round_trip() {
         for size in [1, 100, 127, 128, 16_000, 17_000, 3 << 20] {
             let metadata = Message::default().text(1, "a").text(5, "u").text(6, "7");
             let object = Message::default().nested(1, &metadata).text(2, &"x".repeat(size)).into_bytes();

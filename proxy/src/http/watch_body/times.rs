@@ -1,6 +1,6 @@
-//! When a watch is due for a bookmark, and when it ends. Both fall into buckets of one second that all watches share, as
-//! upstream's bookmarks do. The wheel is tokio's: 100,000 watches wake it once a second, and the bookmarks of a connection
-//! leave in one write.
+//! Bookmark and deadline times for watches, rounded to shared one-second buckets like upstream's bookmarks.
+//!
+//! 100,000 watches then wake tokio's timer wheel once a second, and a connection's bookmarks share one write.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -8,34 +8,35 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const BUCKET: Duration = Duration::from_secs(1);
-/// How often an open watch is told how far it is.
+/// The interval between bookmarks.
 const BOOKMARK_EVERY: Duration = Duration::from_secs(60);
-/// How long before its end it is told once more, or at the next bucket.
+/// How long before the deadline the last bookmark is due, rounded up to the next bucket.
 const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
-/// A shorter watch ends exactly when it has asked to: its client would notice a second. Informers ask for five to ten minutes.
+/// Shorter watches end exactly on time, because their clients would notice a second. Informers request five
+/// to ten minutes.
 const EXACT_BELOW: Duration = Duration::from_secs(240);
 
-/// Where a bucket begins.
+/// The time that buckets are aligned to.
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// The end of a watch that has asked for this one; never later.
+/// Rounds a long watch's deadline down to its bucket.
 pub(super) fn end(asked: Instant) -> Instant {
     if asked < Instant::now() + EXACT_BELOW { asked } else { bucket(asked) }
 }
 
-/// When the next bookmark of a watch with this end is due, if any is.
+/// When the next bookmark is due for a watch that ends at `end`, if ever.
 pub(super) fn bookmark(end: Instant) -> Option<Instant> {
     let now = Instant::now();
     let last = end.checked_sub(BOOKMARK_BEFORE_END).filter(|last| *last > now)?;
     Some(bucket((last + BUCKET).min(now + BOOKMARK_EVERY)))
 }
 
-/// The beginning of the next bucket.
+/// The start of the next bucket.
 pub(super) fn next_bucket() -> Instant {
     bucket(Instant::now() + BUCKET)
 }
 
-/// The beginning of the bucket that a moment is in.
+/// The start of the bucket that contains `at`.
 fn bucket(at: Instant) -> Instant {
     at - Duration::from_nanos(at.duration_since(*ORIGIN).subsec_nanos().into())
 }
@@ -47,7 +48,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn watches_that_begin_within_ten_seconds_are_due_at_eleven_moments_at_most() {
+    async fn watches_started_within_ten_seconds_share_at_most_eleven_buckets() {
         // Another test's clock may be ahead.
         tokio::time::sleep_until(*ORIGIN).await;
         let (mut ends, mut bookmarks) = (BTreeSet::new(), BTreeSet::new());
