@@ -1,4 +1,4 @@
-//! Clients that cost too much, in a time that the test makes: who is refused, for how long, and by what name it is counted.
+//! Tests of the per-client rate limits, under paused time.
 
 mod at_once;
 
@@ -25,7 +25,7 @@ const LIMITS: ClientLimits = ClientLimits {
 const WATCH: &str = "/api/v1/pods?watch=1&resourceVersion=1";
 const LIST: &str = "/api/v1/pods?resourceVersion=0";
 
-/// Somebody who asks for something.
+/// A parsed request from a client.
 struct Asked(Parts, ReadRequest);
 
 // === impl Asked ===
@@ -49,7 +49,7 @@ impl Asked {
         Self(parts, read)
     }
 
-    /// The seconds that it is told to wait, if it is refused.
+    /// The Retry-After in seconds, if the request is rejected.
     fn refused(&self, clients: &Clients) -> Option<u32> {
         let Self(parts, request) = self;
         let status = clients.admit(parts, request).err()?;
@@ -57,7 +57,7 @@ impl Asked {
         Some(status.retry_after_seconds().expect("it says when to come again"))
     }
 
-    /// Let in, or so early that it was not refused yet.
+    /// A request guard, even if the client is over its rate limit, as for a request already in flight.
     fn guest(&self, clients: &Clients) -> Guest {
         let Self(parts, request) = self;
         clients.admit(parts, request).unwrap_or_else(|_| {
@@ -76,7 +76,7 @@ impl Asked {
         }
     }
 
-    /// How many of these have to come before the client is refused; `None` if none of a hundred is too much.
+    /// The number of requests with this outcome before the client is rejected. `None` if 100 are accepted.
     fn bears(&self, clients: &Clients, outcome: impl Fn(&Self) -> Outcome) -> Option<usize> {
         (0..100).find(|_| {
             let is_refused = self.refused(clients).is_some();
@@ -89,7 +89,7 @@ impl Asked {
         Outcome::Answer(Box::new(fail::outcome(&self.0, status)))
     }
 
-    /// The body of a list of so many bytes in two pieces, on its way.
+    /// The in-flight body of a list of `bytes` bytes in two chunks.
     fn list(&self, clients: &Clients, bytes: usize) -> ProxyBody {
         let pieces =
             [bytes / 2, bytes - bytes / 2].map(|length| Ok(Segments::from(Bytes::from(vec![b' '; length]))));
@@ -107,24 +107,24 @@ fn too_old() -> Status {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_was_refused_too_often_is_refused_at_once_and_nobody_else_is() {
+async fn too_many_rejections_throttle_only_that_client() {
     let clients = Clients::new(LIMITS);
     let (broken, other) = (Asked::by("broken", WATCH), Asked::by("other", WATCH));
     assert_eq!(broken.bears(&clients, |asked| asked.error(&too_old())), Some(50));
     for _ in 0..50 {
         drop(broken.ends(&clients, broken.error(&too_old())));
     }
-    assert_eq!(broken.refused(&clients), Some(6), "what was under way counts too");
-    assert!(Asked::by("broken", LIST).refused(&clients).is_some(), "whatever it reads");
+    assert_eq!(broken.refused(&clients), Some(6), "in-flight requests count too");
+    assert!(Asked::by("broken", LIST).refused(&clients).is_some(), "all reads are throttled");
     assert_eq!(other.refused(&clients), None);
     tokio::time::advance(Duration::from_millis(5_200)).await;
     assert_eq!(broken.refused(&clients), None);
     drop(broken.ends(&clients, broken.error(&too_old())));
-    assert_eq!(broken.refused(&clients), Some(1), "one at a time comes through");
+    assert_eq!(broken.refused(&clients), Some(1), "one request at a time is admitted");
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_no_fault_of_the_client_is_not_counted() {
+async fn server_side_failures_do_not_count_against_a_client() {
     let clients = Clients::new(LIMITS);
     let busy = [
         Status::too_many_requests("busy", 1),
@@ -145,7 +145,7 @@ async fn what_is_no_fault_of_the_client_is_not_counted() {
     assert_eq!(
         clients.0.state.lock().known.find(&clients.client(&asked.0)).map(|_| ()),
         None,
-        "nor remembered"
+        "no account was created"
     );
 }
 
@@ -165,7 +165,7 @@ async fn all_watches_of_a_client_may_expire_once_before_they_count_as_refusals()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_watch_counts_at_once() {
+async fn a_rejected_watch_counts_immediately() {
     let told: [fn(&Asked) -> Outcome; 2] =
         [|_| Outcome::Refusal, |asked| asked.error(&Status::bad_request("what?"))];
     for (index, told) in told.into_iter().enumerate() {
@@ -174,22 +174,26 @@ async fn a_refused_watch_counts_at_once() {
     }
     let clients = Clients::new(LIMITS);
     let over = |_: &Asked| Outcome::Answer(Box::new(Response::new(ProxyBody::Full(None))));
-    assert_eq!(Asked::by("brief", WATCH).bears(&clients, over), None, "a watch of no length is none");
+    assert_eq!(
+        Asked::by("brief", WATCH).bears(&clients, over),
+        None,
+        "a zero-length watch is not a rejection"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_no_credential_is_known_by_its_address() {
+async fn an_unauthenticated_client_is_keyed_by_address() {
     let clients = Clients::new(LIMITS);
     let (broken, other) = (Asked::from([10, 0, 0, 1], WATCH), Asked::from([10, 0, 0, 2], WATCH));
     assert_eq!(broken.bears(&clients, |_| Outcome::Refusal), Some(50));
     assert_eq!(other.refused(&clients), None);
     let mut credible = Asked::by("credible", WATCH);
     credible.0.extensions.insert(PeerAddress(Ipv4Addr::new(10, 0, 0, 1).into()));
-    assert_eq!(credible.refused(&clients), None, "who has one is not");
+    assert_eq!(credible.refused(&clients), None, "a client with a token is keyed by the token");
 }
 
 #[tokio::test(start_paused = true)]
-async fn large_lists_are_paid_for_and_small_ones_and_pages_are_free() {
+async fn large_lists_are_charged_and_small_ones_and_pages_are_free() {
     let clients = Clients::new(LIMITS);
     let asked = Asked::by("greedy", LIST);
     for _ in 0..1_000 {
@@ -207,30 +211,30 @@ async fn large_lists_are_paid_for_and_small_ones_and_pages_are_free() {
     assert!(Asked::by("greedy", "/api/v1/pods?limit=500&resourceVersion=0").refused(&clients).is_some());
     assert_eq!(Asked::by("modest", LIST).refused(&clients), None);
     asked.list(&clients, 1_000).collect().await.unwrap();
-    assert_eq!(asked.refused(&clients), Some(11), "as long as it takes to pay it off");
+    assert_eq!(asked.refused(&clients), Some(11), "the time to refill the bucket");
     tokio::time::advance(Duration::from_secs(11)).await;
     assert_eq!(asked.refused(&clients), None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn lists_that_break_off_cost_what_was_sent_and_many_at_once_cost_as_much_as_one_by_one() {
+async fn aborted_lists_cost_the_bytes_sent_and_concurrent_lists_reserve_theirs() {
     let clients = Clients::new(LIMITS);
     let asked = Asked::by("greedy", LIST);
     let mut broken = asked.list(&clients, 1_000);
     broken.frame().await.unwrap().unwrap();
     drop(broken);
-    // 9,500 are left, and the next one is expected to cost 500.
+    // 9,500 bytes remain, and each further list reserves 500.
     let mut open = Vec::new();
     while asked.refused(&clients).is_none() {
         open.push(asked.list(&clients, 600));
     }
     assert_eq!(open.len(), 19);
     open.truncate(10);
-    assert_eq!(asked.refused(&clients), None, "what was not sent is not paid for");
+    assert_eq!(asked.refused(&clients), None, "unsent bytes are refunded");
     for list in open {
         list.collect().await.unwrap();
     }
-    // 10,000 − 500 − 10 × 600 are left.
+    // 10,000 − 500 − 10 × 600 bytes remain.
     let mut more = Vec::new();
     while asked.refused(&clients).is_none() {
         more.push(asked.list(&clients, 600));

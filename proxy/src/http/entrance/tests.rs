@@ -1,4 +1,4 @@
-//! Handshakes one by one, over real sockets: when they are computed, and when they are given up.
+//! Tests of TLS handshake limits and timeouts, over loopback sockets.
 
 use std::net::SocketAddr;
 
@@ -11,7 +11,7 @@ use weir_daemon::clients::ListenerCertificate;
 
 use super::*;
 
-/// Nothing here takes long; what does hangs.
+/// A timeout that only a hung test reaches.
 const DEADLINE: Duration = Duration::from_secs(20);
 
 struct Fixture {
@@ -49,7 +49,7 @@ impl Fixture {
         TlsConnector::from(Arc::new(config)).connect(ServerName::try_from("127.0.0.1").unwrap(), stream).await
     }
 
-    /// Handshakes under way, connections, and those that came to nothing for a reason.
+    /// The handshakes in progress, the connections, and the handshakes that failed for `reason`.
     fn counts(&self, reason: &'static str) -> (i64, i64, u64) {
         let metrics = &self.entrance.0.metrics;
         let failed = metrics.failed.get_or_create(&Of { reason }).get();
@@ -58,13 +58,13 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn a_handshake_is_computed_when_it_is_its_turn() {
+async fn a_handshake_waits_for_a_permit_to_compute() {
     let fixture = Fixture::new(EntranceLimits { turns: 1, ..EntranceLimits::default() }).await;
     let turn = fixture.entrance.0.turns.acquire().await.unwrap();
     let both = async { tokio::join!(fixture.accepted(), fixture.connected()) };
     let mut both = std::pin::pin!(tokio::time::timeout(DEADLINE, both));
     let waits = async {
-        // The hello is read before the turn is waited for.
+        // The ClientHello is read before waiting for the permit.
         while fixture.counts("failed").0 == 0 {
             tokio::task::yield_now().await;
         }
@@ -74,20 +74,20 @@ async fn a_handshake_is_computed_when_it_is_its_turn() {
     };
     tokio::select! {
         biased;
-        _ = both.as_mut() => panic!("it is another's turn"),
+        _ = both.as_mut() => panic!("the handshake ran without a permit"),
         () = waits => {}
     }
     drop(turn);
     let (accepted, connected) = both.await.expect("its turn comes");
     let counted = accepted.unwrap();
     connected.unwrap();
-    assert_eq!(fixture.counts("failed"), (0, 1, 0), "the place for the handshake is free");
+    assert_eq!(fixture.counts("failed"), (0, 1, 0), "the handshake permit was released");
     drop(counted);
     assert_eq!(fixture.counts("failed"), (0, 0, 0));
 }
 
 #[tokio::test]
-async fn who_says_nothing_is_given_up_in_time_and_at_once_what_is_no_handshake() {
+async fn a_silent_client_times_out_and_plain_http_fails_immediately() {
     let limits = EntranceLimits { handshake: Duration::from_millis(50), ..EntranceLimits::default() };
     let fixture = Fixture::new(limits).await;
     let _silent = TcpStream::connect(fixture.address).await.unwrap();
@@ -105,14 +105,14 @@ async fn who_says_nothing_is_given_up_in_time_and_at_once_what_is_no_handshake()
 }
 
 #[tokio::test]
-async fn whoever_is_waited_for_gives_way_only_while_others_have_no_place() {
+async fn a_stalled_handshake_is_aborted_early_only_while_others_wait() {
     let short = |milliseconds| Duration::from_millis(milliseconds);
     let alone =
         EntranceLimits { handshakes: 1, hurried: short(1), handshake: short(50), ..Default::default() };
     let fixture = Fixture::new(alone).await;
     let _silent = TcpStream::connect(fixture.address).await.unwrap();
     let given_up = tokio::time::timeout(DEADLINE, fixture.accepted()).await.expect("in time");
-    assert!(matches!(given_up, Err(HandshakeError::Slow)), "nobody else has come");
+    assert!(matches!(given_up, Err(HandshakeError::Slow)), "no other connection is waiting");
 
     let fixture =
         Fixture::new(EntranceLimits { handshakes: 1, hurried: short(1), ..Default::default() }).await;

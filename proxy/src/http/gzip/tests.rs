@@ -1,4 +1,4 @@
-//! What is compressed is what upstream compresses, and comes out as it went in.
+//! Tests that gzip applies to the same responses as upstream's and round-trips.
 
 use std::io::Read;
 
@@ -27,7 +27,7 @@ fn unpacked(packed: &[u8]) -> Vec<u8> {
     plain
 }
 
-/// Text that shrinks and text that does not.
+/// Partly compressible bytes.
 fn noise(seed: u64, length: usize) -> Vec<u8> {
     let mut random = SmallRng::seed_from_u64(seed);
     (0..length).map(|at| if at % 3 == 0 { random.random() } else { b'a' }).collect()
@@ -57,7 +57,7 @@ async fn a_list_of_more_than_128_kib_is_one_member() {
 }
 
 #[tokio::test]
-async fn a_list_that_breaks_off_ends_with_its_error() {
+async fn an_aborted_list_ends_with_its_error() {
     let pieces = [Ok(segments(&[&noise(9, 200_000)])), Err(BoxError::from("cut"))];
     let (body, is_packed) = body(ProxyBody::stream(stream::iter(pieces))).await;
     assert!(is_packed && body.collect().await.is_err());
@@ -65,14 +65,14 @@ async fn a_list_that_breaks_off_ends_with_its_error() {
     assert!(!is_packed && body.collect().await.is_err());
 }
 
-/// Whether an empty block that is not the last one stands before the end, at which readers hand out what they have.
+/// Whether the member ends with an empty non-final block, which makes readers return their data.
 fn flushes(member: &[u8]) -> bool {
     let end = &member[member.len().saturating_sub(24)..];
     end.windows(4).any(|window| window == [0, 0, 0xff, 0xff])
 }
 
 #[test]
-fn each_piece_of_a_watch_is_a_member() {
+fn each_chunk_of_a_watch_is_a_member() {
     let mut members = Members::default();
     let large = noise(10, 200_000);
     let pieces = [segments(&[b"one", b"two"]), segments(&[&large, b"x"]), Segments::default()];
@@ -91,13 +91,13 @@ fn each_piece_of_a_watch_is_a_member() {
     MultiGzDecoder::new(&chain[..]).read_to_end(&mut plain).unwrap();
     assert!(members.packer.is_some());
     members.state(&Segments::default(), true);
-    assert!(members.packer.is_none(), "given back with the last piece of the state");
+    assert!(members.packer.is_none(), "freed after the last initial events");
     let twice = |piece: &Segments| [bytes(piece), bytes(piece)].concat();
     assert_eq!(plain, pieces.iter().flat_map(twice).collect::<Vec<_>>());
 }
 
 #[test]
-fn the_bare_word_counts() {
+fn only_a_plain_gzip_token_enables_compression() {
     let of = |value| HeaderMap::from_iter([(ACCEPT_ENCODING, HeaderValue::from_static(value))]);
     assert!(is_taken(&of("gzip")) && is_taken(&of("br, gzip")));
     assert!(!is_taken(&of("gzip;q=1.0")) && !is_taken(&of("*")) && !is_taken(&HeaderMap::new()));

@@ -1,4 +1,4 @@
-//! Lists and objects in protobuf are upstream's, byte for byte.
+//! Tests that protobuf lists and objects match upstream's byte for byte.
 
 use http_body_util::BodyExt;
 use weir_core::mirror::{BookmarkTemplate, JsonForm, MirrorEncoding};
@@ -48,7 +48,7 @@ fn meta(continue_token: &str, remaining: Option<usize>, shard: Option<&str>) -> 
 }
 
 #[tokio::test]
-async fn a_list_says_its_length_before_its_items() {
+async fn a_list_declares_its_length_before_its_items() {
     let (spec, facts) = mirror();
     let objects: Vec<_> = (0..70).map(|number| map(&spec, number, number * 40)).collect();
     let items = |message, object: &Arc<Object>| Message::bytes(message, 2, object.bytes());
@@ -67,9 +67,9 @@ fn list_of(mirror: (&MirrorSpec, &MirrorFacts), meta: &ListMeta, objects: Vec<Ar
     list(mirror, meta, Items::Page(objects), PROTOBUF)
 }
 
-/// The bytes of kube-apiserver for a page and for no pods.
+/// The expected bytes are kube-apiserver's, for a page and for an empty pod list.
 #[tokio::test]
-async fn what_a_list_says_of_itself_stands_in_upstreams_order() {
+async fn list_metadata_is_in_upstreams_field_order() {
     let (spec, facts) = mirror();
     let body = list_of((&spec, &facts), &meta("cbc", Some(7), Some("s")), Vec::new());
     let expected = b"k8s\0\x0a\x13\x0a\x02v1\x12\x0dConfigMapList\x12\x14\x0a\x12\x0a\0\x12\x0210\x1a\x03cbc\x20\x07\x2a\x03\x0a\x01s\x1a\0\"\0";
@@ -87,7 +87,7 @@ async fn what_a_list_says_of_itself_stands_in_upstreams_order() {
 }
 
 #[tokio::test]
-async fn a_body_whose_items_are_not_those_that_were_counted_breaks_off() {
+async fn a_body_aborts_if_its_items_differ_from_the_declared_length() {
     let (spec, facts) = mirror();
     for promised in [1, 3] {
         let objects: Vec<_> = (0..2).map(|number| map(&spec, number, 9)).collect();

@@ -1,4 +1,4 @@
-//! hyper's own client against a connection whose answers the test makes.
+//! Tests of a multiplexed connection with scripted responses against hyper's client.
 
 use std::convert::Infallible;
 use std::sync::atomic::AtomicUsize;
@@ -32,7 +32,7 @@ const PIECES: usize = 40;
 struct Connected {
     sender: SendRequest<Empty<Bytes>>,
     server: AbortHandle,
-    /// Each change is an event for every `/watch`.
+    /// Each change sends an event on every `/watch` stream.
     events: watch::Sender<()>,
     writes: Arc<AtomicUsize>,
 }
@@ -64,7 +64,7 @@ impl Connected {
         timeout(LIMIT, self.sender.clone().send_request(request)).await.expect("a head").unwrap().into_body()
     }
 
-    /// One event, until all of these have it.
+    /// Sends one event and waits until all `watches` have received it.
     async fn deliver(&self, watches: &mut [Incoming]) {
         self.events.send_replace(());
         join_all(watches.iter_mut().map(|watch| read(watch, EVENT.len()))).await;
@@ -96,13 +96,13 @@ async fn read(body: &mut Incoming, mut bytes: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_stays_behind_on_a_stream_that_falls_silent() {
+async fn all_data_is_flushed_when_a_stream_goes_idle() {
     let connected = Connected::new().await;
     read(&mut connected.open("/state").await, PIECES * PIECE.len()).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_event_for_many_watches_is_one_write_and_waits_for_no_clock() {
+async fn an_event_for_many_watches_is_one_write_without_delay() {
     let connected = Connected::new().await;
     let mut watches = join_all((0..50).map(|_| connected.open("/watch"))).await;
     let (before, began) = (connected.writes.load(Ordering::Relaxed), tokio::time::Instant::now());
@@ -111,7 +111,7 @@ async fn an_event_for_many_watches_is_one_write_and_waits_for_no_clock() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_that_use_up_every_poll_hold_up_no_other() {
+async fn streams_that_exhaust_the_budget_do_not_starve_others() {
     for (busy, watching) in [(1, 1), (1, 2), (2, 1), (2, 4), (3, 3), (3, 300)] {
         let connected = Connected::new().await;
         let _busy = join_all((0..busy).map(|_| connected.open("/busy"))).await;
@@ -133,7 +133,7 @@ async fn no_wake_up_from_another_thread_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_ends_with_its_stream_and_with_its_connection() {
+async fn a_response_is_dropped_with_its_stream_or_connection() {
     let connected = Connected::new().await;
     drop(connected.open("/watch").await);
     timeout(LIMIT, connected.events.closed()).await.expect("it was reset");

@@ -1,4 +1,4 @@
-//! When an answer counts as unread, in a time that the test makes.
+//! Tests of the write timeout, under paused time.
 
 use bytes::{Buf, Bytes};
 use futures_util::FutureExt;
@@ -10,7 +10,7 @@ use super::*;
 
 const UNREAD: Duration = Duration::from_secs(60);
 
-/// A connection with an answer, and what puts bytes into that. The answer is gone when the sender finds nobody.
+/// A connection with one response and the sender that feeds it. The channel closes when the body is dropped.
 struct Sent {
     activity: Activity,
     answers: Answers,
@@ -34,7 +34,7 @@ fn sent() -> Sent {
     Sent { activity, answers, answering, bytes }
 }
 
-/// Whether everything of a connection is given up within the time.
+/// Whether all of the connection's responses are aborted within `within`.
 async fn is_given_up(answers: &Answers, within: Duration) -> bool {
     timeout(within, answers.given_up(UNREAD)).await.is_ok()
 }
@@ -45,7 +45,7 @@ async fn text(answering: &mut Answering) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_with_more_to_say_that_nobody_reads_is_given_up_and_holds_nothing() {
+async fn an_unread_response_is_aborted_and_its_body_dropped() {
     let Sent { answers, mut answering, bytes, .. } = sent();
     bytes.send(b"first").await.unwrap();
     bytes.send(b"second").await.unwrap();
@@ -53,16 +53,16 @@ async fn an_answer_with_more_to_say_that_nobody_reads_is_given_up_and_holds_noth
     let began = Instant::now();
     assert!(is_given_up(&answers, 10 * UNREAD).await);
     assert!((UNREAD..=2 * UNREAD).contains(&began.elapsed()), "{:?}", began.elapsed());
-    assert!(bytes.is_closed(), "what it was made of is gone");
+    assert!(bytes.is_closed(), "the body was dropped");
     assert_eq!(answers.0.given_up.get(), 1);
     let error = answering.frame().await.unwrap().unwrap_err();
-    assert!(error.is::<Unread>(), "a cut answer must not look like a whole one: {error}");
+    assert!(error.is::<Unread>(), "an aborted response must not look complete: {error}");
     drop(answering);
     assert!(answers.0.under_way.lock().answers.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_was_never_asked_for_a_byte_is_given_up_too() {
+async fn a_response_that_was_never_polled_is_aborted() {
     let Sent { answers, answering: _answering, bytes, .. } = sent();
     bytes.send(b"first").await.unwrap();
     assert!(is_given_up(&answers, 10 * UNREAD).await);
@@ -70,13 +70,13 @@ async fn one_that_was_never_asked_for_a_byte_is_given_up_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_has_nothing_to_say_is_never_given_up() {
+async fn a_response_without_data_is_never_aborted() {
     let Sent { answers, mut answering, bytes, .. } = sent();
     bytes.send(b"event").await.unwrap();
     assert_eq!(text(&mut answering).await, "event");
-    assert!(!is_given_up(&answers, 100 * UNREAD).await, "nobody asks, and there is nothing");
+    assert!(!is_given_up(&answers, 100 * UNREAD).await, "not polled, no data");
     assert!(answering.frame().now_or_never().is_none());
-    assert!(!is_given_up(&answers, 100 * UNREAD).await, "somebody asks, and there is nothing");
+    assert!(!is_given_up(&answers, 100 * UNREAD).await, "polled, no data");
     bytes.send(b"another").await.unwrap();
     assert_eq!(text(&mut answering).await, "another");
     assert_eq!(answers.0.given_up.get(), 0);
@@ -98,7 +98,7 @@ async fn a_slow_reader_gets_everything_in_its_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn somebody_who_waits_is_woken_though_the_answer_was_looked_at_before() {
+async fn a_check_does_not_replace_the_readers_waker() {
     let Sent { answers, mut answering, bytes, .. } = sent();
     assert!(!is_given_up(&answers, UNREAD).await);
     let looks = async {
@@ -119,11 +119,11 @@ async fn a_connection_lives_for_as_long_as_one_of_its_requests_does() {
     let (mut read, more) = answer(&answers, &activity);
     assert!(read.frame().now_or_never().is_none());
     assert!(!is_given_up(&answers, 10 * UNREAD).await);
-    assert!(bytes.is_closed(), "one is given up without the others");
+    assert!(bytes.is_closed(), "only the unread response is aborted");
     more.send(b"event").await.unwrap();
     assert_eq!(text(&mut read).await, "event");
     drop(read);
-    assert!(!is_given_up(&answers, 10 * UNREAD).await, "one has no answer yet");
+    assert!(!is_given_up(&answers, 10 * UNREAD).await, "one request has no response yet");
     drop(undecided);
     assert!(is_given_up(&answers, UNREAD).await);
 }

@@ -1,4 +1,4 @@
-//! How a watch ends when its client is to leave, over one node in this process and under paused time.
+//! Tests of watch bodies (drain, bookmarks, initial events) over one local node, under paused time.
 
 mod sharing;
 
@@ -23,12 +23,12 @@ use weir_core::Object;
 use weir_core::mirror::JsonForm;
 
 const LENGTH: Duration = Duration::from_secs(30);
-/// Where the list of 100 objects is.
+/// The number of objects in the initial list, and its revision.
 const LISTED: u64 = 100;
-/// What all of a list have, so that they are sent in several parts.
+/// The total size of a list, large enough to be sent in several chunks.
 const LISTED_BYTES: usize = 800_000;
 
-/// A mirror of config maps, and how its clients leave.
+/// A ConfigMap mirror and its drain handle.
 struct Mirrored {
     listed: u64,
     spec: MirrorSpec,
@@ -38,14 +38,14 @@ struct Mirrored {
     _tasks: JoinSet<()>,
 }
 
-/// What a watch asks for.
+/// The options of a test watch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Asked {
     /// Changes after the list.
     Changes,
-    /// The same, with bookmarks.
+    /// Changes and bookmarks.
     Bookmarks,
-    /// The state, an end mark, and then changes.
+    /// Initial events, an end bookmark, and then changes and bookmarks.
     State,
 }
 
@@ -60,7 +60,7 @@ impl Mirrored {
         Self::of(LISTED).await
     }
 
-    /// So many objects, the last of them at a revision of this number.
+    /// Creates a mirror of `listed` objects at revision `listed`.
     async fn of(listed: u64) -> Self {
         let id = MirrorId::json("", "v1", "configmaps");
         let schema = ObjectSchema::new(FieldTable::of(&id.resource, None).unwrap()).unwrap();
@@ -75,7 +75,7 @@ impl Mirrored {
         mirrored
     }
 
-    /// Begins a new store, which knows nothing of what was before it.
+    /// Installs a new list, which discards the store's log.
     async fn list(&self, list: ListId, at: u64) {
         let bytes = LISTED_BYTES / self.listed as usize;
         let objects = (1..=self.listed).map(|number| self.padded((number, number), bytes)).collect();
@@ -99,7 +99,7 @@ impl Mirrored {
         self.node.on_feed(message, Default::default()).unwrap();
     }
 
-    /// Says that the first object changed at these revisions, and nothing else up to the last.
+    /// Feeds a statement for `(after, to]` in which the first object changes at each of `changes`.
     async fn changed(&self, changes: &[u64], (after, to): (u64, u64)) {
         let changes = changes.iter().map(|at| Change {
             rv: rv(*at),
@@ -159,7 +159,7 @@ async fn next(sending: &mut Sending) -> Option<Vec<String>> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_leaves_behind_what_there_is_and_how_far_that_is() {
+async fn a_drained_watch_ends_with_available_events_and_a_bookmark() {
     let mirrored = Mirrored::listed().await;
     let mut with = mirrored.watch(Asked::Bookmarks).await;
     let mut without = mirrored.watch(Asked::Changes).await;
@@ -172,7 +172,7 @@ async fn a_client_leaves_behind_what_there_is_and_how_far_that_is() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_quiet_client_leaves_with_a_bookmark_if_there_is_news() {
+async fn a_drained_idle_watch_gets_a_bookmark_only_if_it_advanced() {
     let mirrored = Mirrored::listed().await;
     let mut quiet = mirrored.watch(Asked::Bookmarks).await;
     let mut waiting = mirrored.watch(Asked::Bookmarks).await;
@@ -182,7 +182,7 @@ async fn a_quiet_client_leaves_with_a_bookmark_if_there_is_news() {
         mirrored.drain.begin(LENGTH);
     };
     let (none, ()) = tokio::join!(next(&mut quiet), end);
-    assert_eq!(none, None, "a bookmark at the position that it began at would say nothing");
+    assert_eq!(none, None, "no bookmark at the start revision");
     assert!(start.elapsed() > Duration::from_secs(1) && start.elapsed() <= LENGTH);
     mirrored.changed(&[], (100, 110)).await;
     assert_eq!(next(&mut waiting).await.unwrap(), ["BOOKMARK 110"]);
@@ -190,7 +190,7 @@ async fn a_quiet_client_leaves_with_a_bookmark_if_there_is_news() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_without_end_do_not_keep_a_client() {
+async fn continuous_events_do_not_delay_a_drain() {
     let mirrored = Mirrored::listed().await;
     let mut busy = mirrored.watch(Asked::Changes).await;
     mirrored.drain.begin(LENGTH);
@@ -200,19 +200,19 @@ async fn events_without_end_do_not_keep_a_client() {
         at += 1;
         let Some(events) = next(&mut busy).await else { break };
         assert_eq!(events, [format!("MODIFIED {at}")]);
-        assert!(start.elapsed() <= LENGTH, "it is still there");
+        assert!(start.elapsed() <= LENGTH, "the watch outlived the drain");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_shown_the_state_leaves_behind_its_end_mark() {
+async fn a_drain_waits_for_initial_events_and_their_end_bookmark() {
     let mirrored = Mirrored::listed().await;
     let mut showing = mirrored.watch(Asked::State).await;
     let first = next(&mut showing).await.unwrap().len();
     assert!(first < LISTED as usize, "there is more to come");
     mirrored.drain.begin(LENGTH);
-    // By now it would have had to leave, were it done.
+    // A watch without pending initial events would have ended by now.
     tokio::time::sleep(LENGTH.mul_f64(0.92)).await;
     let mut rest = Vec::new();
     while let Some(events) = next(&mut showing).await {
@@ -223,7 +223,7 @@ async fn who_is_shown_the_state_leaves_behind_its_end_mark() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_shown_the_state_too_long_leaves_without_a_bookmark() {
+async fn the_final_drain_deadline_ends_initial_events_without_a_bookmark() {
     let mirrored = Mirrored::listed().await;
     let mut showing = mirrored.watch(Asked::State).await;
     assert!(next(&mut showing).await.unwrap().len() < LISTED as usize, "there is more to come");
@@ -232,11 +232,11 @@ async fn who_is_shown_the_state_too_long_leaves_without_a_bookmark() {
     tokio::time::sleep(LENGTH.mul_f64(0.96)).await;
     assert_eq!(next(&mut showing).await, None);
     let body = watch(mirrored.watch(Asked::State).await.plan).collect().await.unwrap().to_bytes();
-    assert!(body.is_empty(), "there is no time for another");
+    assert!(body.is_empty(), "a new watch ends immediately");
 }
 
 #[tokio::test(start_paused = true)]
-async fn bw04_the_end_mark_comes_at_once_and_bookmarks_within_a_minute() {
+async fn bw04_the_end_bookmark_is_immediate_and_others_follow_within_a_minute() {
     let mirrored = Mirrored::listed().await;
     let mut sending = mirrored.watch(Asked::State).await;
     let (began, mut events) = (Instant::now(), Vec::new());
@@ -244,7 +244,7 @@ async fn bw04_the_end_mark_comes_at_once_and_bookmarks_within_a_minute() {
         events.extend(next(&mut sending).await.unwrap());
     }
     assert_eq!(events.len(), LISTED as usize + 1);
-    assert_eq!(Instant::now(), began, "nothing is waited for");
+    assert_eq!(Instant::now(), began, "the end bookmark is immediate");
     for at in [LISTED + 5, LISTED + 9] {
         let before = Instant::now();
         mirrored.changed(&[], (at - 5, at)).await;
@@ -254,7 +254,7 @@ async fn bw04_the_end_mark_comes_at_once_and_bookmarks_within_a_minute() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bw11_bookmarks_come_where_nothing_else_is_let_through() {
+async fn bw11_bookmarks_are_sent_when_selectors_filter_all_events() {
     let mirrored = Mirrored::listed().await;
     let labels = |text| weir_core::selector::LabelSelector::parse(text).unwrap();
     let shard = "shardRange(object.metadata.uid,'0x0','0x1')";
@@ -273,11 +273,11 @@ async fn bw11_bookmarks_come_where_nothing_else_is_let_through() {
     }
 }
 
-/// What was read of the state is what still comes once the store has forgotten it.
+/// After a relist, only objects that were already read can be sent, which reveals how many those are.
 #[tokio::test(start_paused = true)]
-async fn the_first_events_of_ten_thousand_leave_before_the_rest_is_read() {
+async fn initial_events_are_sent_before_the_whole_snapshot_is_read() {
     const OBJECTS: u64 = 10_000;
-    /// What is sent at once, and what is read of a shard beyond that.
+    /// An upper bound on one batch plus one chunk of read-ahead from the shard.
     const READ_AT_ONCE: usize = 1_024 + 512;
     let mirrored = Mirrored::of(OBJECTS).await;
     let mut body = watch(mirrored.watch(Asked::State).await.plan);
@@ -290,16 +290,16 @@ async fn the_first_events_of_ten_thousand_leave_before_the_rest_is_read() {
     assert!(sent <= READ_AT_ONCE, "{sent} of {OBJECTS} objects were read before the first one was sent");
 }
 
-/// How many events a piece of a body has.
+/// The number of events in a body frame.
 fn events_of<D: bytes::Buf, E: std::fmt::Debug>(frame: Option<Result<http_body::Frame<D>, E>>) -> usize {
     let Ok(mut data) = frame.unwrap().unwrap().into_data() else { return 0 };
     let length = data.remaining();
     data.copy_to_bytes(length).iter().filter(|byte| **byte == b'\n').count()
 }
 
-/// Between any two pieces of the state more happens than a hub holds.
+/// More events occur between any two chunks of initial events than a hub holds.
 #[tokio::test(start_paused = true)]
-async fn bw12_a_state_that_is_read_slowly_comes_to_its_end_and_goes_on() {
+async fn bw12_slowly_read_initial_events_complete_and_the_watch_continues() {
     const BETWEEN: u64 = 3_000;
     let mirrored = Mirrored::listed().await;
     let mut sending = mirrored.watch(Asked::State).await;
@@ -310,7 +310,7 @@ async fn bw12_a_state_that_is_read_slowly_comes_to_its_end_and_goes_on() {
         mirrored.changed(&changes, (last, last + BETWEEN)).await;
         last += BETWEEN;
     }
-    assert_eq!(events.len(), LISTED as usize + 1, "the state and its end, at the first attempt");
+    assert_eq!(events.len(), LISTED as usize + 1, "initial events and end bookmark, without a restart");
     let mut seen = LISTED;
     while seen < last {
         for event in next(&mut sending).await.unwrap() {

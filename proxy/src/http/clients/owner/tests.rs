@@ -1,4 +1,4 @@
-//! Connections of several clients, one of which is worked on while others want to be.
+//! Tests of how the connections of several clients are scheduled.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -13,11 +13,11 @@ use crate::http::clients::turns::{HEAVY, SEVERAL};
 use crate::http::clients::{Allowance, ClientLimits};
 
 const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
-/// More processor time than any test takes.
+/// More CPU time than any test uses.
 const PLENTY: Duration = Duration::from_secs(3_600);
 
 impl Owner {
-    /// Work of a client that stays light.
+    /// Runs a future in the time slices of a client that stays light.
     fn work<'a, T: Send + 'a>(&self, future: impl Future<Output = T> + Send + 'a) -> BoxFuture<'a, T> {
         let mut work = Work { future: Box::pin(future), owner: self.clone(), takes_turns: true };
         Box::pin(async move { work.run_while(Weight::Light).await.expect("it is light") })
@@ -28,7 +28,7 @@ impl Owner {
     }
 }
 
-/// The head of a request that came over this connection.
+/// The headers of a request on `connection`.
 fn request(token: &str, connection: &Owner) -> Parts {
     let request =
         Request::builder().header(AUTHORIZATION, format!("Bearer {token}")).extension(connection.clone());
@@ -41,52 +41,52 @@ fn clients(turns: usize) -> Clients {
     Clients::new(ClientLimits { turns, processor, ..ClientLimits::default() })
 }
 
-/// This client asks over the connection, and is answered.
+/// Simulates a successful request by the client with `token`.
 fn ask(clients: &Clients, token: &str, connection: &Owner) {
     let mut request = request(token, connection);
     clients.asks(&mut request);
     clients.claim(&request).settle(Voucher::Mirror, StatusCode::OK);
 }
 
-/// A connection on which this client has asked.
+/// A new connection that is attributed to the client with `token`.
 fn connection(clients: &Clients, token: &str) -> Owner {
     let connection = clients.connected(ADDRESS);
     ask(clients, token, &connection);
     connection
 }
 
-/// While one connection is worked on: whether another one would be.
+/// Whether `other` gets a time slice while `one` holds one.
 fn is_worked_on_beside(one: &Owner, other: &Owner) -> bool {
     one.work(async { other.work(async {}).now_or_never().is_some() }).now_or_never().expect("a turn")
 }
 
 #[tokio::test(start_paused = true)]
-async fn connections_of_one_client_take_turns_while_others_ask_as_well() {
+async fn a_clients_connections_share_time_slices_while_others_are_active() {
     let clients = clients(1);
     let [one, two] = [(); 2].map(|()| connection(&clients, "noisy"));
     tokio::time::advance(SEVERAL).await;
     ask(&clients, "noisy", &one);
-    assert!(is_worked_on_beside(&one, &two), "alone it has all there is");
+    assert!(is_worked_on_beside(&one, &two), "a lone client is not limited");
     let other = connection(&clients, "other");
     assert!(!is_worked_on_beside(&one, &two));
     assert!(is_worked_on_beside(&one, &other) && is_worked_on_beside(&other, &one));
     ask(&clients, "other", &two);
-    assert!(is_worked_on_beside(&one, &two), "another client asks on it now");
+    assert!(is_worked_on_beside(&one, &two), "the connection changed clients");
     tokio::time::advance(SEVERAL).await;
     ask(&clients, "other", &two);
     assert!(is_worked_on_beside(&two, &other), "it is alone again");
-    assert!(!is_worked_on_beside(&one, &one.clone()), "who asks no more may still be answered");
+    assert!(!is_worked_on_beside(&one, &one.clone()), "an inactive client is still limited");
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_limits_nobody_waits() {
+async fn without_limits_no_connection_waits() {
     let clients = Clients::unlimited();
     let [one, two, _other] = ["noisy", "noisy", "other"].map(|token| connection(&clients, token));
     assert!(is_worked_on_beside(&one, &two));
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_is_called_in_order_and_who_gives_up_leaves_his_turn_to_the_next() {
+async fn waiters_are_woken_in_order_and_a_dropped_one_wakes_the_next() {
     let clients = clients(1);
     let [one, two, three, four] = [(); 4].map(|()| connection(&clients, "noisy"));
     let _other = connection(&clients, "other");
@@ -98,14 +98,14 @@ async fn who_waits_is_called_in_order_and_who_gives_up_leaves_his_turn_to_the_ne
     })
     .now_or_never()
     .expect("a turn");
-    assert!((&mut third).now_or_never().is_none(), "the second came before");
+    assert!((&mut third).now_or_never().is_none(), "the second is ahead in the queue");
     let last = async {
         fourth.await;
         called.fetch_add(1, Ordering::Relaxed);
     };
     let first = async {
         tokio::task::yield_now().await;
-        assert_eq!(called.load(Ordering::Relaxed), 0, "two are before it");
+        assert_eq!(called.load(Ordering::Relaxed), 0, "two waiters are ahead");
         drop(second);
         third.await;
     };
@@ -113,7 +113,7 @@ async fn who_waits_is_called_in_order_and_who_gives_up_leaves_his_turn_to_the_ne
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn never_more_than_so_many_are_worked_on_and_all_come_to_their_end() {
+async fn concurrency_stays_within_the_limit_and_all_work_completes() {
     const TURNS: usize = 2;
     let clients = clients(TURNS);
     let _other = connection(&clients, "other");
@@ -135,7 +135,7 @@ async fn never_more_than_so_many_are_worked_on_and_all_come_to_their_end() {
         let work = connection.work(work);
         tasks.spawn(async move {
             if number % 10 == 0 {
-                // A connection that breaks off while it waits.
+                // A connection that closes while it waits.
                 let _ = futures_util::future::select(work, Box::pin(tokio::task::yield_now())).await;
             } else {
                 work.await;
@@ -143,7 +143,7 @@ async fn never_more_than_so_many_are_worked_on_and_all_come_to_their_end() {
         });
     }
     let all = tasks.join_all();
-    tokio::time::timeout(Duration::from_secs(60), all).await.expect("nobody is forgotten");
+    tokio::time::timeout(Duration::from_secs(60), all).await.expect("all tasks complete");
     assert!((1..=TURNS).contains(&most.load(Ordering::SeqCst)), "{most:?}");
 }
 
@@ -152,7 +152,7 @@ fn is_in_background() -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_is_in_the_background_while_its_client_is_heavy_and_nothing_else_is() {
+async fn only_a_heavy_clients_connections_run_in_the_background() {
     let clients = clients(1);
     let [one, two, other] = ["noisy", "noisy", "other"].map(|token| connection(&clients, token));
     one.spend(2 * PLENTY);
@@ -160,17 +160,17 @@ async fn a_connection_is_in_the_background_while_its_client_is_heavy_and_nothing
     let work = async {
         let mut begun = JoinSet::new();
         begun.spawn(async { is_in_background() });
-        assert_eq!(begun.join_all().await, [false], "what it begins");
+        assert_eq!(begun.join_all().await, [false], "spawned tasks use the main runtime");
         assert!(is_in_background(), "another connection of the same client");
         tokio::time::sleep(HEAVY).await;
         tokio::task::yield_now().await;
-        assert!(!is_in_background(), "it has rested");
+        assert!(!is_in_background(), "the client is light again");
     };
     two.serve(Box::pin(work)).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn made_up_tokens_get_no_turns_of_their_own() {
+async fn made_up_tokens_get_no_time_slices() {
     let clients = clients(1);
     let tries = |token, connection: &Owner, status| {
         let mut request = request(token, connection);
@@ -180,14 +180,14 @@ async fn made_up_tokens_get_no_turns_of_their_own() {
     let [one, two] = [(); 2].map(|()| clients.connected(ADDRESS));
     tries("made", &one, StatusCode::UNAUTHORIZED);
     tries("up", &two, StatusCode::UNAUTHORIZED);
-    assert!(!is_worked_on_beside(&one, &two), "both are their address's");
+    assert!(!is_worked_on_beside(&one, &two), "both connections belong to the address");
     tries("noisy", &one, StatusCode::OK);
     tries("overlooked", &one, StatusCode::OK);
     assert!(is_worked_on_beside(&one, &two) && !is_worked_on_beside(&one, &connection(&clients, "noisy")));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_is_heavy_on_a_new_connection_and_in_requests_that_wait_unless_it_is_alone() {
+async fn heaviness_applies_to_new_connections_and_pending_requests_unless_alone() {
     let clients = clients(1);
     connection(&clients, "noisy").spend(2 * PLENTY);
     let waiting = || tokio::task::yield_now().map(|()| is_in_background()).boxed();
@@ -197,7 +197,7 @@ async fn a_client_is_heavy_on_a_new_connection_and_in_requests_that_wait_unless_
 }
 
 #[tokio::test]
-async fn work_in_the_background_ends_with_who_waits_for_it() {
+async fn background_work_is_aborted_with_its_caller() {
     let clients = clients(1);
     let (noisy, (held, gone)) = (connection(&clients, "noisy"), tokio::sync::oneshot::channel::<()>());
     connection(&clients, "other");

@@ -1,4 +1,4 @@
-//! What clients may have open: of one, and of all together.
+//! Tests of the per-client and global concurrency limits.
 
 use futures_util::{FutureExt, StreamExt};
 use weir_core::GroupVersionResource;
@@ -12,19 +12,19 @@ fn few(of_all: AtOnce) -> Clients {
     Clients::new(ClientLimits { of_one: FEW, of_all, ..LIMITS })
 }
 
-/// Of all as much as of three.
+/// Global limits that fit about three clients.
 fn for_three() -> Clients {
     few(AtOnce { lists: 6, bytes: 3_000, watches: 6, late: 2, interests: 3 })
 }
 
-/// The body of an answer that goes on.
+/// Admits a request and returns a response body that never ends.
 fn open(clients: &Clients, asked: &Asked) -> ProxyBody {
     let body = ProxyBody::stream(futures_util::stream::pending());
     clients.admit(&asked.0, &asked.1).expect("a place").served(body)
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_client_has_so_much_open_and_leaves_room_for_others() {
+async fn the_per_client_limit_leaves_room_for_other_clients() {
     for path in [LIST, WATCH] {
         let clients = for_three();
         let (greedy, other) = (Asked::by("greedy", path), Asked::by("other", path));
@@ -41,18 +41,18 @@ async fn one_client_has_so_much_open_and_leaves_room_for_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_clients_together_have_so_much_open() {
+async fn the_global_limit_applies_to_all_clients_together() {
     let clients = for_three();
     let named = |number: usize| Asked::by(&format!("client-{number}"), LIST);
     let mut held: Vec<_> = (0..6).map(|number| open(&clients, &named(number))).collect();
     let waits: Vec<_> = (0..10).map(|_| named(9).refused(&clients).unwrap()).collect();
-    assert!(waits.is_sorted() && waits[9] > waits[0], "one behind the other: {waits:?}");
+    assert!(waits.is_sorted() && waits[9] > waits[0], "retries are spread: {waits:?}");
     held.pop();
     assert_eq!(named(9).refused(&clients), None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_error_holds_no_place() {
+async fn an_error_response_holds_no_permit() {
     let clients = for_three();
     let asked = Asked::by("patient", LIST);
     let errors: Vec<_> =
@@ -62,34 +62,34 @@ async fn an_error_holds_no_place() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_connection_has_taken_counts_until_it_asks_for_more() {
+async fn list_bytes_are_in_flight_until_the_next_poll() {
     let clients = for_three();
     let asked = Asked::by("slow", LIST);
     let piece = Ok(Segments::from(Bytes::from(vec![b' '; 1_200])));
     let stream = futures_util::stream::iter([piece]).chain(futures_util::stream::pending());
     let mut body = clients.admit(&asked.0, &asked.1).unwrap().served(ProxyBody::stream(stream));
-    assert_eq!(asked.refused(&clients), None, "nothing is under way yet");
+    assert_eq!(asked.refused(&clients), None, "no bytes are in flight yet");
     body.frame().await.unwrap().unwrap();
     assert!(asked.refused(&clients).is_some());
     assert_eq!(Asked::by("other", LIST).refused(&clients), None);
     assert_eq!(Asked::by("slow", WATCH).refused(&clients), None, "watches are not lists");
     assert!(body.frame().now_or_never().is_none());
-    assert_eq!(asked.refused(&clients), None, "it was asked for more");
+    assert_eq!(asked.refused(&clients), None, "the body was polled again");
     drop(body);
     let event = futures_util::stream::iter([Ok(Segments::from(Bytes::from(vec![b' '; 1_200])))]);
     let watch = Asked::by("slow", WATCH);
     let mut watch = clients.admit(&watch.0, &watch.1).unwrap().served(ProxyBody::stream(event));
     watch.frame().await.unwrap().unwrap();
-    assert_eq!(clients.0.of_all.bytes(), 0, "a silent client's last event stays with it");
+    assert_eq!(clients.0.of_all.bytes(), 0, "watch events do not count as bytes in flight");
 }
 
-/// What somebody watches who watches these namespaces.
+/// An interest in one namespace.
 fn in_namespace(name: &str) -> Interest {
     let scope = Scope { namespace: Some(name.into()), name: None };
     Interest::new(scope, Default::default(), Vec::new(), None)
 }
 
-/// What refuses a watch of one more interest.
+/// Admits a watch and registers its interest.
 fn watched(clients: &Clients, token: &str, interest: &Interest) -> Result<Guest, Status> {
     let asked = Asked::by(token, WATCH);
     let guest = clients.admit(&asked.0, &asked.1)?;
@@ -115,21 +115,21 @@ async fn interests_are_counted_once_however_many_watch_them() {
     held.push(watched(&clients, "other", &in_namespace("c")).unwrap());
     let refused = watched(&clients, "third", &in_namespace("d")).unwrap_err();
     assert!(refused.message.starts_with("clients have"), "{}", refused.message);
-    assert_eq!(clients.0.of_all.interests(), 3, "what was refused is not counted");
+    assert_eq!(clients.0.of_all.interests(), 3, "a rejected interest is not counted");
     held.clear();
     assert_eq!(clients.0.of_all.interests(), 0);
     watched(&clients, "greedy", &in_namespace("c")).unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn watches_that_are_behind_take_turns() {
+async fn lagging_watches_wait_for_replay_permits() {
     let clients = for_three();
     let guest = |token| watched(&clients, token, &in_namespace("a")).unwrap();
     let (one, two, other, third) = (guest("slow"), guest("slow"), guest("other"), guest("third"));
     let turn = one.late().await;
-    assert!(two.late().now_or_never().is_none(), "one of a client");
+    assert!(two.late().now_or_never().is_none(), "the per-client limit is 1");
     let of_other = other.late().now_or_never().expect("another client's turn");
-    assert!(third.late().now_or_never().is_none(), "two of all");
+    assert!(third.late().now_or_never().is_none(), "the global limit is 2");
     drop(of_other);
     assert!(third.late().now_or_never().is_some());
     drop(turn);
@@ -137,7 +137,7 @@ async fn watches_that_are_behind_take_turns() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn states_of_watches_are_paid_for_like_lists() {
+async fn initial_events_are_charged_like_lists() {
     let clients = Clients::new(LIMITS);
     let state = "/api/v1/pods?watch=1&resourceVersion=0";
     let asked = Asked::by("greedy", state);
@@ -163,13 +163,13 @@ async fn without_limits_nothing_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_nothing_open_any_more_is_forgotten() {
+async fn clients_with_nothing_in_flight_are_evicted() {
     let clients = Clients::new(ClientLimits::default());
     let _held = open(&clients, &Asked::by("lasting", WATCH));
     for number in 0..10 * SWEEP_AT {
         drop(open(&clients, &Asked::by(&format!("client-{number}"), WATCH)));
     }
     let open = clients.0.state.lock().open.len();
-    assert!(open <= 2 * SWEEP_AT, "{open} are remembered");
+    assert!(open <= 2 * SWEEP_AT, "{open} entries remain");
     assert_eq!(clients.0.of_all.watches(), 1);
 }

@@ -1,4 +1,4 @@
-//! What the clients of one hub have in common: bytes, wake-ups, and for a while events.
+//! Tests that the watches of one hub share encoded bytes, wake-ups and buffered events.
 
 use std::io::Read;
 use std::pin::pin;
@@ -8,7 +8,7 @@ use bytes::Buf;
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn clients_at_one_position_share_one_encoding_and_others_have_theirs() {
+async fn watches_share_an_encoding_only_at_the_same_position_and_coding() {
     let mirrored = Mirrored::listed().await;
     let watch = async || mirrored.watch(Asked::Changes).await;
     let [mut one, mut other, mut packed, mut late] =
@@ -29,7 +29,7 @@ async fn clients_at_one_position_share_one_encoding_and_others_have_theirs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_event_of_a_burst_leaves_at_once_and_the_others_together_within_2_ms() {
+async fn the_first_event_of_a_burst_is_immediate_and_the_rest_coalesce_within_2_ms() {
     let mirrored = Mirrored::listed().await;
     let mut sending = mirrored.watch(Asked::Changes).await;
     for after in [100, 103] {
@@ -48,7 +48,7 @@ async fn the_first_event_of_a_burst_leaves_at_once_and_the_others_together_withi
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hub_lets_go_of_its_events_a_minute_after_all_have_them() {
+async fn a_hub_drops_events_a_minute_after_all_watches_have_read_them() {
     let mirrored = Mirrored::listed().await;
     let (mut prompt, mut late) = (mirrored.watch(Asked::Changes).await, mirrored.watch(Asked::Changes).await);
     mirrored.changed(&[101], (100, 101)).await;
