@@ -1,8 +1,8 @@
-//! The hub of one interest: its merged, short log, from which all its clients read by position. A client is a cursor, never
-//! a queue: a slow one costs nothing here and finds its place again by number.
+//! The hub of an interest: a short merged event log that all its watches read by revision. A watch is only a
+//! cursor, without a queue, so a slow one costs nothing here.
 //!
-//! The hub begins where the interest was opened. A client older than its floor reads the shards' logs until it has come
-//! to the floor; reading on from the floor itself would lose what lies between.
+//! A hub starts at the revision at which its interest was opened. A watch behind the hub's floor first
+//! replays the shards' logs up to the floor, so that it misses no events.
 
 pub mod fanout;
 pub mod follow;
@@ -21,15 +21,15 @@ use weir_core::message::InterestEvent;
 
 use crate::merge::End;
 
-/// Runs that a hub keeps. Clients who keep up stand at one of the last few positions.
+/// The number of encoded runs that a hub caches. Watches that keep up are at one of the last few positions.
 const RUNS: usize = 4;
 
-/// How much a hub keeps.
+/// The size limits of a hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HubBounds {
-    /// At most this many events.
+    /// The maximum number of events.
     pub max_events: usize,
-    /// At most this many bytes of objects, most of which the stores hold anyway.
+    /// The maximum object bytes. Most of them are shared with the stores.
     pub max_bytes: usize,
 }
 
@@ -41,49 +41,50 @@ pub struct Hub {
     events: VecDeque<InterestEvent>,
     bytes: usize,
     end: Option<End>,
-    /// The newest first.
+    /// Cached runs, newest first.
     runs: VecDeque<Run>,
-    /// The last event at the time of the last sweep.
+    /// The revision of the newest event at the last sweep.
     swept: ResourceVersion,
 }
 
-/// Events in a row as clients are sent them, encoded by the first who wanted them.
+/// Consecutive events in wire format, encoded once by the first watch that reads them.
 #[derive(Clone, Debug)]
 pub struct Run {
-    /// The revisions of the first and of the last.
+    /// The revisions of the first and last event.
     pub events: RangeInclusive<ResourceVersion>,
-    /// For which clients.
+    /// The content coding of `parts`.
     pub coding: Coding,
-    /// The bytes, most of which are the objects' own.
+    /// The encoded bytes, mostly references to the objects.
     pub parts: Arc<[Bytes]>,
 }
 
-/// The content coding of a watch: all that the clients of one hub differ in.
+/// The content coding of a watch, the only way in which the encodings of one hub's watches differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Coding {
-    /// None.
+    /// Uncompressed.
     Identity,
-    /// Members of gzip.
+    /// gzip members.
     Gzip,
 }
 
-/// What a cursor finds.
+/// The result of reading a hub at a cursor.
 #[derive(Clone, Debug)]
 pub enum Read {
-    /// The next events; the cursor moves to the last of them.
+    /// The next events. The caller advances its cursor to the last one.
     Events(Vec<InterestEvent>),
-    /// Nothing yet.
+    /// No new events.
     Nothing,
-    /// The hub begins after the cursor: read the shards' logs up to here first.
+    /// The cursor is below this floor. Replay the shards' logs up to it first.
     Behind(ResourceVersion),
-    /// The interest has ended, and the cursor has read all that there was.
+    /// The interest has ended and the hub has no more events for the cursor.
     Ended(End),
 }
 
 // === impl HubBounds ===
 
 impl Default for HubBounds {
-    /// 4,096 events, or 8 MiB: some seconds of a busy collection, so that a client that is a little slow needs no log.
+    /// 4,096 events or 8 MiB: a few seconds of a busy resource, so that a slightly slow watch needs no
+    /// replay.
     fn default() -> Self {
         Self { max_events: 4_096, max_bytes: 8 << 20 }
     }
@@ -92,7 +93,7 @@ impl Default for HubBounds {
 // === impl Hub ===
 
 impl Hub {
-    /// A hub that begins after `floor`.
+    /// Creates an empty hub for the events after `floor`.
     pub fn new(floor: ResourceVersion, bounds: HubBounds) -> Self {
         Self {
             bounds,
@@ -105,17 +106,17 @@ impl Hub {
         }
     }
 
-    /// The lowest position from which the hub is complete.
+    /// The lowest revision from which the hub has all later events.
     pub fn floor(&self) -> ResourceVersion {
         self.floor
     }
 
-    /// The bytes of its objects.
+    /// The total size of the buffered objects in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Adds released events; the oldest go when a bound is reached.
+    /// Appends released events, evicting the oldest to stay within the bounds.
     pub fn push(&mut self, events: Vec<InterestEvent>) {
         for event in events {
             self.bytes += event.object.bytes().len();
@@ -124,8 +125,8 @@ impl Hub {
         self.trim_while(|hub| hub.events.len() > hub.bounds.max_events || hub.bytes > hub.bounds.max_bytes);
     }
 
-    /// Drops the events that were here at the last sweep. By their bounds alone the hubs of thousands of nodes would each fill up,
-    /// over days, with objects that no store holds any more.
+    /// Evicts the events that were already buffered at the last sweep. With size limits alone, the hubs of
+    /// thousands of kubelets would fill over days with objects that no store holds any more.
     pub fn sweep(&mut self) {
         self.trim_while(|hub| hub.floor < hub.swept);
         self.swept = self.events.back().map_or(self.floor, |event| event.rv);
@@ -141,13 +142,13 @@ impl Hub {
         self.runs.retain(|run| *run.events.start() > self.floor);
     }
 
-    /// Keeps what [`Hub::read`] gave, encoded.
+    /// Caches the encoding of events returned by [`Hub::read`].
     pub fn keep(&mut self, run: Run) {
         self.runs.truncate(RUNS - 1);
         self.runs.push_front(run);
     }
 
-    /// What [`Hub::read`] would give, if somebody has encoded just that.
+    /// The cached encoding of exactly the events that [`Hub::read`] would return, if any.
     pub fn run(&self, cursor: ResourceVersion, max: usize, coding: Coding) -> Option<&Run> {
         let mut events = self.after(cursor).take(max).map(|event| event.rv);
         let first = events.next().filter(|_| cursor >= self.floor)?;

@@ -1,5 +1,5 @@
-//! The task side of merges and hubs: carries what nodes say into the merges, what the merges want to the nodes, and what
-//! they release into hubs, and wakes the clients of a hub. All of it for one mirror, under one short lock.
+//! The fan-out task of a mirror: routes messages between shard nodes and the merges, pushes released events
+//! into hubs and wakes their watches. All state is under one briefly held lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,7 +27,7 @@ use crate::merge::{Asked, CREDIT, InterestId, Merges, NodeIndex, Output, ShardIn
 use crate::peers::remote::Said;
 use crate::shards::Shards;
 
-/// How often it is looked at which nodes lag, and what could not be answered is asked again.
+/// The interval for sweeping hubs, detecting lagging nodes and retrying failed log requests.
 const TICK: Duration = Duration::from_millis(100);
 
 /// Merges and hubs of one mirror.
@@ -36,21 +36,21 @@ pub struct Fanout {
     shards: Shards,
     state: Mutex<State>,
     wake: Arc<Notify>,
-    /// Questions about logs for nodes of other processes. As many as there are ranges at most: a range has one at a time.
+    /// Pending log requests for remote nodes, at most one per range.
     asks: Mutex<Vec<(Asked, LogRequest)>>,
-    /// How far all nodes have come.
+    /// The revision that all shards have reached.
     frontier: watch::Sender<ResourceVersion>,
     moves: Moves,
     restored: watch::Sender<Restore>,
     is_stale: AtomicBool,
 }
 
-/// Upstream went back, as far as this proxy has seen.
+/// The restores (rollbacks of upstream's history) that this proxy has seen.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Restore {
-    /// How often it did.
+    /// The number of restores.
     pub times: u64,
-    /// The highest position of those before, which may not be resumed.
+    /// The highest revision of the previous history. Watches may not resume at or below it.
     pub up_to: ResourceVersion,
 }
 
@@ -58,14 +58,14 @@ pub struct Restore {
 struct State {
     merges: Merges,
     hubs: Hubs,
-    /// Nothing is opened any more.
+    /// Whether the mirror has ended, so that new interests end immediately.
     is_over: bool,
 }
 
 // === impl Fanout ===
 
 impl Fanout {
-    /// Over the nodes of a mirror. Nothing moves until [`Fanout::run`].
+    /// Creates the fan-out for a mirror's shards. It makes no progress until [`Fanout::run`] is polled.
     pub fn new(shards: Shards) -> Self {
         let merges = Merges::new(shards.slots().to_vec(), CREDIT);
         let state = State { merges, hubs: Hubs::default(), is_over: false };
@@ -81,7 +81,7 @@ impl Fanout {
         }
     }
 
-    /// A node that is gone for good is lost, whatever it has said last.
+    /// Removes a node permanently and treats its session as lost, ignoring its pending messages.
     pub fn remove(&self, node: NodeIndex) {
         self.shards.remove(node);
         let mut state = self.state.lock();
@@ -89,12 +89,12 @@ impl Fanout {
         self.carry(&mut state, outputs);
     }
 
-    /// Notified when a node has said something; nodes of other processes are attached with it.
+    /// The notifier that nodes signal when they have messages. Remote nodes are attached with it.
     pub fn wake(&self) -> &Arc<Notify> {
         &self.wake
     }
 
-    /// Carries messages until dropped.
+    /// Routes messages until dropped.
     pub async fn run(self: Arc<Self>) {
         let mut answers = FuturesUnordered::new();
         let mut ticks = tokio::time::interval(TICK);
@@ -119,7 +119,7 @@ impl Fanout {
         }
     }
 
-    /// Hands what the nodes have said to the merges.
+    /// Passes the nodes' pending messages to the merges and publishes the frontier.
     fn hear(&self) {
         for (node, link) in self.shards.links().iter() {
             let said = link.take(&self.wake);
@@ -161,7 +161,7 @@ impl Fanout {
         (asked, answer)
     }
 
-    /// Sweeps hubs, leaves nodes that lag behind a replica, and asks again what could not be answered.
+    /// Sweeps hubs, fails over from nodes that lag behind a replica, and retries failed log requests.
     fn tick(&self, lag: &mut Lag) {
         let mut state = self.state.lock();
         state.hubs.sweep();
@@ -175,7 +175,7 @@ impl Fanout {
         self.carry(&mut state, outputs);
     }
 
-    /// Waits until all nodes have come to `at`, and lets them know that somebody does.
+    /// Waits until all shards have reached `at`, and tells the nodes that this revision is awaited.
     pub async fn reached(&self, at: ResourceVersion) {
         let mut frontier = self.frontier.subscribe();
         if *frontier.borrow() < at {
@@ -185,7 +185,7 @@ impl Fanout {
         let _ = frontier.wait_for(|frontier| *frontier >= at).await;
     }
 
-    /// A share of the interest's hub, which begins at the present if nobody else has it open.
+    /// Leases the hub of an interest, opening it at the current frontier if necessary.
     pub fn follow(self: &Arc<Self>, interest: &Arc<Interest>) -> Lease {
         let mut state = self.state.lock();
         if let Some(cell) = state.hubs.get(interest) {
@@ -203,24 +203,25 @@ impl Fanout {
         Lease::new(self, cell, listener)
     }
 
-    /// Up to where everything of an interest was released.
+    /// The revision up to which all of an interest's events have been released.
     pub(super) fn frontier_of(&self, id: InterestId) -> ResourceVersion {
         self.state.lock().merges.frontier_of(id).unwrap_or_default()
     }
 
-    /// Ends every interest, and those that are opened later.
+    /// Ends all current and future interests.
     pub fn end(&self) {
         let mut state = self.state.lock();
         state.is_over = true;
         self.end_all(&mut state);
     }
 
-    /// Whether it was ended.
+    /// Whether [`Fanout::end`] was called.
     pub fn is_over(&self) -> bool {
         self.state.lock().is_over
     }
 
-    /// Marks the mirror as stale, or as live again, and wakes its watches. They end cleanly while it is stale.
+    /// Marks the mirror as stale, or as live again, and wakes its watches. They end cleanly while it is
+    /// stale.
     pub(crate) fn set_stale(&self, is_stale: bool) {
         self.is_stale.store(is_stale, Ordering::Release);
         self.state.lock().hubs.wake_all();
@@ -239,22 +240,22 @@ impl Fanout {
         }
     }
 
-    /// The shards, for what lies before a hub.
+    /// The shards, for snapshots and for logs below a hub's floor.
     pub fn shards(&self) -> &Shards {
         &self.shards
     }
 
-    /// How often a shard went on at another node than before.
+    /// The number of times that a shard failed over to another node.
     pub fn moves(&self) -> u64 {
         self.state.lock().merges.moves()
     }
 
-    /// The shards that no node serves now.
+    /// The shards that are currently unavailable.
     pub fn holes(&self) -> Vec<ShardIndex> {
         self.state.lock().merges.holes()
     }
 
-    /// How many distinct interests are open.
+    /// The number of distinct open interests.
     pub fn interests(&self) -> usize {
         self.state.lock().hubs.cells().len()
     }
@@ -264,22 +265,22 @@ impl Fanout {
         self.state.lock().hubs.cells().map(|cell| cell.hub.lock().bytes()).sum()
     }
 
-    /// How far all nodes have come; zero while one of them holds nothing.
+    /// Subscribes to the revision that all shards have reached. It is zero until every shard has loaded.
     pub fn frontier(&self) -> watch::Receiver<ResourceVersion> {
         self.frontier.subscribe()
     }
 
-    /// Whether it moves by itself.
+    /// Whether the mirror is busy or quiet.
     pub fn pace(&self) -> Pace {
         self.moves.pace()
     }
 
-    /// The last time that upstream went back; changes when that is noticed, or more of it.
+    /// Subscribes to restores. The value changes on a new restore and when its highest revision rises.
     pub fn restored(&self) -> watch::Receiver<Restore> {
         self.restored.subscribe()
     }
 
-    /// Does what the merges want, and what follows from it.
+    /// Executes the merges' outputs, and any outputs that result from them.
     fn carry(&self, state: &mut State, outputs: Vec<Output>) {
         let mut queue = std::collections::VecDeque::from(outputs);
         while let Some(output) = queue.pop_front() {
@@ -316,7 +317,7 @@ impl Fanout {
         }
     }
 
-    /// A lease ends.
+    /// Releases a lease, and closes the interest if it was the last.
     pub(super) fn release(&self, id: InterestId, listener: &Listener) {
         let mut state = self.state.lock();
         if state.hubs.leave(id, listener) {

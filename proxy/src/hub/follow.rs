@@ -1,5 +1,5 @@
-//! One client's way through the log: from its own position over the shards' logs, where the hub has not gone back so far,
-//! and on in the hub. The client is a position and nothing else; a slow one is simply late.
+//! The cursor of one watch. It replays the shards' logs while it is below the hub's floor, and then reads
+//! from the hub. A slow watch holds no buffer; it just lags.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -21,49 +21,49 @@ use crate::merge::ShardIndex;
 #[cfg(test)]
 mod tests;
 
-/// How long a log that could not be read, or a window that is none, is left alone.
+/// The initial retry delay when a shard's log or window is unavailable.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
-/// The longest pause between two looks whether all shards can answer again.
+/// The maximum backoff while waiting for all shards to become available.
 const LOOK_LIMIT: Duration = Duration::from_millis(320);
-/// How long it may take until all shards can answer again after a hub has ended.
+/// How long to wait for all shards to become available after a hub has ended.
 const JUDGE_LIMIT: Duration = Duration::from_secs(10);
-/// Events handed over in one go.
+/// The maximum number of events per read from the hub.
 const MAX_EVENTS: usize = 256;
 
-/// A client that follows an interest.
+/// A watch's cursor over the events of an interest.
 #[derive(Debug)]
 pub struct Follower {
     lease: Lease,
     cursor: ResourceVersion,
-    /// The history that the cursor is of.
+    /// The history that the cursor belongs to.
     history: Option<History>,
-    /// Boxed, as is all that an idle watch does not need.
+    /// The replay in progress, if any. Boxed to keep idle watches small.
     replay: Option<Box<Replay>>,
 }
 
-/// What a client is to be given next.
+/// The result of advancing a follower.
 #[derive(Debug)]
 pub enum Next {
-    /// These events.
+    /// The next events.
     Events(Vec<InterestEvent>),
-    /// Nothing; everything up to this position was given.
+    /// No new events. All events up to this revision have been delivered.
     Nothing(ResourceVersion),
-    /// The stream cannot go on from here.
+    /// The watch cannot continue.
     Ended(End),
 }
 
-/// What the hub alone has for a client.
+/// The result of reading only the hub.
 #[derive(Debug)]
 pub enum FromHub {
-    /// The bytes of the next events.
+    /// The next events, encoded.
     Encoded(Arc<[Bytes]>),
-    /// Nothing yet.
+    /// No new events.
     Nothing,
-    /// It cannot tell; [`Follower::advance`] does.
+    /// The hub cannot serve this cursor. Call [`Follower::advance`].
     Unknown,
 }
 
-/// Reading the logs of all shards up to where the hub begins.
+/// A replay of the shards' logs up to the hub's floor.
 #[derive(Debug)]
 struct Replay {
     ranges: Vec<(ShardIndex, SlotSet, Progress)>,
@@ -73,33 +73,36 @@ struct Replay {
 // === impl Follower ===
 
 impl Follower {
-    /// A client that has everything up to `after`, a position of this history.
+    /// Creates a follower for the events after `after`, a revision of `history`.
     pub fn new(lease: Lease, after: ResourceVersion, history: Option<History>) -> Self {
         Self { lease, cursor: after, history, replay: None }
     }
 
-    /// Up to where the client has everything.
+    /// The revision up to which all events have been delivered.
     pub fn cursor(&self) -> ResourceVersion {
         self.cursor
     }
 
-    /// The lowest position from which a client could go on now.
+    /// The lowest revision from which a watch could currently resume.
     pub fn floor(&self) -> ResourceVersion {
         self.lease.shards().window().map_or(self.cursor, |window| window.floor)
     }
 
-    /// Whether the client reads the logs of shards, since the hub does not go back as far.
+    /// Whether the watch is lagging, and so replays the shards' logs.
     pub fn is_late(&self) -> bool {
         self.replay.is_some()
     }
 
-    /// Whether the mirror is stale, so that the client has to resume elsewhere. [`Follower::changed`] resolves when it becomes so.
+    /// Whether the mirror is stale, so that the client has to resume elsewhere. [`Follower::changed`]
+    /// resolves when it becomes so.
     pub(crate) fn is_stale(&self) -> bool {
         self.lease.is_stale()
     }
 
-    /// What comes next, encoded here unless another client has. The cursor moves by events only, which spares the lock that all
-    /// clients of the mirror share; who wants to know how far the mirror has come calls [`Follower::advance`].
+    /// Reads the next events from the hub, calling `encode` unless another watch has already encoded them.
+    ///
+    /// The cursor advances only by events, which avoids the mirror-wide lock. Call [`Follower::advance`] to
+    /// advance it to the frontier.
     pub fn read_hub(
         &mut self,
         coding: Coding,
@@ -130,7 +133,8 @@ impl Follower {
         Next::Events(events)
     }
 
-    /// What comes next; waits only for the logs of shards. Dropping the future loses nothing.
+    /// Reads the next events from the hub or the shards' logs. Waits only for shards, never for new events.
+    /// Cancel safe.
     pub async fn advance(&mut self) -> Next {
         let mut deadline = None;
         loop {
@@ -139,7 +143,7 @@ impl Follower {
                 Read::Events(events) => return self.given(events),
                 Read::Nothing => {
                     self.cursor = self.cursor.max(frontier);
-                    // A later replay begins where the client is then; the positions of this one may be too old by then.
+                    // Discard the replay: its positions may be too old by the time another is needed.
                     self.replay = None;
                     return Next::Nothing(self.cursor);
                 }
@@ -154,7 +158,7 @@ impl Follower {
                     Ok(events) if !events.is_empty() => return Next::Events(events),
                     Ok(_) if self.cursor > before => {}
                     Err(Unanswered::TooOld { .. } | Unanswered::NotMine) => return Next::Ended(End::TooOld),
-                    // A replica that is behind comes there, and a shard without one gets one, or the interest ends.
+                    // Retry until a replica catches up, the shard gets a node, or the interest ends.
                     Ok(_) | Err(Unanswered::NotReached { .. } | Unanswered::Empty) => {
                         tokio::time::sleep(LOOK_AGAIN).await;
                     }
@@ -163,12 +167,13 @@ impl Follower {
         }
     }
 
-    /// The hub has ended because somebody's position was too old, which need not be this client's: one that has listed since
-    /// goes on with another hub. Judged once all shards can answer in one window, for they begin anew one after the other.
+    /// Whether this watch can continue in a new hub after its hub ended. `TooOld` may have been caused by
+    /// another watch's position, while this one has listed since. Shards reload one by one, so this waits
+    /// until they have a common window.
     async fn goes_on_after(&mut self, end: End, deadline: Instant) -> bool {
         let mut pause = LOOK_AGAIN;
         while end == End::TooOld && Instant::now() < deadline && self.history.is_some() {
-            // A floor may be some moments old; without a pause it would be looked at again at once.
+            // Sleep first: a slightly outdated floor would otherwise cause a busy loop.
             tokio::time::sleep(pause).await;
             pause = LOOK_LIMIT.min(pause * 2);
             let shards = self.lease.shards();
@@ -186,17 +191,18 @@ impl Follower {
         false
     }
 
-    /// Waits until there may be more.
+    /// Waits until there may be new events.
     pub async fn changed(&mut self) {
         poll_fn(|context| self.poll_changed(context)).await;
     }
 
-    /// Ready when there may be more.
+    /// Ready when there may be new events.
     pub fn poll_changed(&mut self, context: &Context<'_>) -> Poll<()> {
         self.lease.poll_changed(context)
     }
 
-    /// One step towards the hub's floor: the events up to where all ranges have come.
+    /// Replays one step towards `floor`, and returns the events up to the revision that all ranges have
+    /// reached.
     async fn replay_to(&mut self, floor: ResourceVersion) -> Result<Vec<InterestEvent>, Unanswered> {
         let interest = self.lease.interest().clone();
         let wanted = interest.slots();

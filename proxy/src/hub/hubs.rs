@@ -1,5 +1,7 @@
-//! The open hubs of a mirror, and when their clients are woken: at once where a hub was quiet, else together with what follows
-//! within 2 ms. So the events of a burst are one piece for each client, and nothing ticks while nothing happens.
+//! The open hubs of a mirror, and the coalescing of their wake-ups.
+//!
+//! A quiet hub wakes its watches immediately, and later events within 2 ms share one wake-up. So a burst
+//! becomes one chunk per watch, and no wake-up timer runs while hubs are idle.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -13,30 +15,30 @@ use super::End;
 use super::lease::{HubCell, Listener};
 use crate::merge::InterestId;
 
-/// How long ago its clients were woken, for a hub to be quiet.
+/// The time since its last wake-up after which a hub is quiet.
 const QUIET: Duration = Duration::from_millis(2);
-/// How long other hubs wait. Timers are up to a millisecond late.
+/// The wake-up delay for hubs that are not quiet. Timers fire up to a millisecond late.
 const COALESCE: Duration = Duration::from_millis(1);
-/// How long a hub with room keeps an event that its clients have; about twice that at most.
+/// The sweep interval. An event that all watches have read is evicted after one to two intervals.
 const SWEEP_EVERY: Duration = Duration::from_secs(30);
-/// Hubs that are swept in one go, which is ten times a second: 60,000 in a round.
+/// Hubs swept per tick. At ten ticks a second, that is 60,000 per interval.
 const SWEPT_AT_ONCE: usize = 200;
 
-/// Hubs by their interests.
+/// The open hubs, by interest.
 #[derive(Debug, Default)]
 pub(super) struct Hubs {
     ids: HashMap<Arc<Interest>, InterestId>,
     open: HashMap<InterestId, Leased>,
     next_listener: u64,
-    /// The hubs with events that nobody was woken for, and when that is done.
+    /// The hubs with a deferred wake-up, which happens at `due`.
     deferred: Vec<InterestId>,
     due: Option<Instant>,
-    /// What is left of the last round of sweeps, and when it began.
+    /// The hubs that remain in the current sweep, which started at `swept`.
     unswept: Vec<InterestId>,
     swept: Option<Instant>,
 }
 
-/// A hub and its clients.
+/// A hub and its listeners.
 #[derive(Debug)]
 struct Leased {
     cell: Arc<HubCell>,
@@ -56,7 +58,7 @@ impl Hubs {
         self.open.values().map(|leased| &*leased.cell)
     }
 
-    /// One more client of a hub, which the first one opens.
+    /// Adds a listener to a hub. The first one registers the hub.
     pub(super) fn join(&mut self, cell: &Arc<HubCell>) -> Arc<Listener> {
         let leased = self.open.entry(cell.id).or_insert_with(|| {
             self.ids.insert(cell.interest.clone(), cell.id);
@@ -68,14 +70,14 @@ impl Hubs {
         listener
     }
 
-    /// A client leaves. Whether that closed the hub; one that has ended by itself is gone already.
+    /// Removes a listener and returns whether that closed the hub. False if the hub had already ended.
     pub(super) fn leave(&mut self, id: InterestId, listener: &Listener) -> bool {
         let Some(leased) = self.open.get_mut(&id) else { return false };
         leased.listeners.remove(&listener.number);
         leased.listeners.is_empty() && self.remove(id).is_some()
     }
 
-    /// Adds events. Whether [`Hubs::wake_due`] has a time from now on.
+    /// Appends events to a hub. Returns whether this gave [`Hubs::wake_due`] a new deadline.
     pub(super) fn push(&mut self, id: InterestId, events: Vec<InterestEvent>) -> bool {
         let Some(leased) = self.open.get_mut(&id) else { return false };
         leased.cell.hub.lock().push(events);
@@ -93,7 +95,7 @@ impl Hubs {
         self.deferred.len() == 1
     }
 
-    /// Wakes the clients whose time has come, or says when that is.
+    /// Performs the deferred wake-ups if they are due, and otherwise returns their deadline.
     pub(super) fn wake_due(&mut self) -> Option<Instant> {
         let (due, now) = (self.due?, Instant::now());
         if now >= due {
@@ -105,7 +107,8 @@ impl Hubs {
         self.due
     }
 
-    /// Sweeps some hubs, if it is time. Not one whose client has yet to look: its position may be older than any window.
+    /// Sweeps the next batch of hubs if a sweep is due. Skips hubs with a watch that has not read since its
+    /// wake-up, because its cursor may be older than any window.
     pub(super) fn sweep(&mut self) {
         if self.unswept.is_empty() && self.swept.is_none_or(|swept| swept.elapsed() >= SWEEP_EVERY) {
             (self.unswept, self.swept) = (self.open.keys().copied().collect(), Some(Instant::now()));
@@ -118,7 +121,7 @@ impl Hubs {
         }
     }
 
-    /// Wakes every client of every hub.
+    /// Wakes the watches of all hubs.
     pub(super) fn wake_all(&self) {
         self.open.values().flat_map(|leased| leased.listeners.values()).for_each(|listener| listener.wake());
     }

@@ -1,5 +1,7 @@
-//! Which node lags: one that did not come to where a replica of its shard was, while that replica went on and on. Judged by
-//! steps in which the replica went on, and not by a clock: where nothing happens, or everything is slow, nobody lags.
+//! Detects nodes that lag behind a replica of their shard.
+//!
+//! Lag is counted in steps in which the replica advanced, not in time, so no node lags when the cluster is
+//! idle or uniformly slow.
 
 use std::collections::BTreeMap;
 
@@ -7,19 +9,19 @@ use weir_core::ResourceVersion;
 
 use crate::merge::NodeIndex;
 
-/// Steps in which a replica went on without the node, after which the node is left.
+/// The number of steps in which a replica advances without the node catching up before failover.
 const MAX_STEPS: u32 = 10;
 
-/// Nodes that have been behind, and for how long.
+/// The lag of each followed node.
 #[derive(Debug, Default)]
 pub struct Lag(BTreeMap<NodeIndex, Behind>);
 
-/// A node that is behind a replica.
+/// A node's lag behind a replica.
 #[derive(Clone, Copy, Debug)]
 struct Behind {
-    /// Where the replica was when it began.
+    /// The replica's revision when the lag started.
     of: ResourceVersion,
-    /// Where the replica was last.
+    /// The replica's latest revision.
     seen: ResourceVersion,
     steps: u32,
 }
@@ -27,8 +29,8 @@ struct Behind {
 // === impl Lag ===
 
 impl Lag {
-    /// One step: the nodes that are followed, with how far each has come and how far the furthest replica of its shard. The
-    /// nodes to leave.
+    /// Takes each followed node with its revision and that of its shard's furthest replica. Returns the nodes
+    /// to fail over from.
     pub fn step(&mut self, followed: Vec<(NodeIndex, ResourceVersion, ResourceVersion)>) -> Vec<NodeIndex> {
         self.0.retain(|node, _| followed.iter().any(|(followed, ..)| followed == node));
         let mut left = Vec::new();
@@ -60,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_stands_still_while_a_replica_goes_on_is_left() {
+    fn a_node_that_stalls_while_a_replica_advances_lags() {
         let mut lag = Lag::default();
         let left = (1..40).map(|at| (at, lag.step(vec![(NodeIndex(0), rv(at.min(5)), rv(at))])));
         let first = left.filter(|(_, left)| !left.is_empty()).map(|(at, _)| at).next();
@@ -76,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_lags_where_nothing_happens() {
+    fn no_node_lags_in_an_idle_cluster() {
         let mut lag = Lag::default();
         for _ in 0..500 {
             assert!(lag.step(vec![(NodeIndex(0), rv(3), rv(9))]).is_empty());

@@ -1,4 +1,4 @@
-//! What a client has of a hub: a share of it, and a wake-up. The hub is open as long as somebody has a share.
+//! A watch's lease on a hub, with its waker. A hub stays open while it has a lease.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +14,7 @@ use super::{Hub, HubBounds, Run};
 use crate::merge::InterestId;
 use crate::shards::Shards;
 
-/// A hub shared by its clients.
+/// A hub shared by its watches.
 #[derive(Debug)]
 pub(super) struct HubCell {
     pub(super) id: InterestId,
@@ -22,7 +22,7 @@ pub(super) struct HubCell {
     pub(super) hub: Mutex<Hub>,
 }
 
-/// The wake-up of one client. It stays with the hub between two events, so to wait takes no lock.
+/// The waker of one watch. It stays registered with the hub, so waiting takes no lock.
 #[derive(Debug)]
 pub(super) struct Listener {
     pub(super) number: u64,
@@ -30,7 +30,7 @@ pub(super) struct Listener {
     waker: AtomicWaker,
 }
 
-/// A client's share of a hub; the interest closes with the last one.
+/// A watch's handle to a hub. Dropping the last one closes the interest.
 #[derive(Debug)]
 pub struct Lease {
     fanout: Arc<Fanout>,
@@ -74,7 +74,8 @@ impl Lease {
         Self { fanout: fanout.clone(), cell, listener }
     }
 
-    /// Up to where everything was released. Ask before reading: what is then read to the hub's end covers it.
+    /// The revision up to which all events have been released. Call it before reading: a read to the hub's
+    /// end then covers that revision.
     pub fn frontier(&self) -> ResourceVersion {
         self.fanout.frontier_of(self.cell.id)
     }
@@ -85,7 +86,7 @@ impl Lease {
         read(&self.cell.hub.lock())
     }
 
-    /// Leaves what was encoded to the other clients.
+    /// Caches an encoded run for the hub's other watches.
     pub(super) fn share(&self, run: Run) {
         self.cell.hub.lock().keep(run);
     }
@@ -99,7 +100,7 @@ impl Lease {
         if self.listener.take_news() { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// A share of the interest's hub as it is now: where this one has ended, of another one.
+    /// Takes a new lease on the same interest, which opens a new hub if this one has ended.
     #[must_use]
     pub fn again(&self) -> Self {
         self.fanout.follow(&self.cell.interest)
@@ -110,12 +111,12 @@ impl Lease {
         self.fanout.is_stale()
     }
 
-    /// What is followed.
+    /// The leased interest.
     pub fn interest(&self) -> &Arc<Interest> {
         &self.cell.interest
     }
 
-    /// The shards behind the hub.
+    /// The mirror's shards.
     pub fn shards(&self) -> &Shards {
         self.fanout.shards()
     }

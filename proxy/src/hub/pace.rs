@@ -1,41 +1,40 @@
-//! Whether the frontier of a mirror goes on by itself. Judged by its last moves: one that is asked to catch up moves too, but
-//! not as often.
+//! Classifies a mirror as busy or quiet by how often its frontier has advanced recently.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The frontier of a busy mirror has moved so often within [`LATELY`]. A second watch that catches up moves it two or three
-/// times a second at most, so asking does not make a mirror busy.
+/// The number of advances within [`LATELY`] that makes a mirror busy. Catch-up watches advance the frontier
+/// at most two or three times a second, so probes alone do not make a mirror busy.
 const BUSY_MOVES: usize = 5;
-/// What counts as lately.
+/// The window in which advances are counted.
 const LATELY: Duration = Duration::from_secs(1);
 
-/// Whether a mirror goes on by itself.
+/// Whether a mirror's frontier advances without probes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Pace {
     /// Its frontier has moved at least five times within the last second.
     Busy,
-    /// It has not.
+    /// Its frontier has moved less often.
     Quiet,
 }
 
-/// When a frontier moved last.
+/// The times of a frontier's latest advances.
 #[derive(Debug, Default)]
 pub struct Moves(Mutex<Last>);
 
 #[derive(Debug, Default)]
 struct Last {
     moves: [Option<Instant>; BUSY_MOVES],
-    /// The oldest of them, which is the next to be replaced.
+    /// The index of the oldest entry, which is replaced next.
     oldest: usize,
 }
 
 // === impl Pace ===
 
 impl Pace {
-    /// The word for it in labels.
+    /// The metric label value.
     pub fn word(self) -> &'static str {
         match self {
             Self::Busy => "busy",
@@ -47,7 +46,7 @@ impl Pace {
 // === impl Moves ===
 
 impl Moves {
-    /// The frontier has moved.
+    /// Records an advance of the frontier.
     pub fn note(&self) {
         let mut last = self.0.lock();
         let oldest = last.oldest;
@@ -55,7 +54,7 @@ impl Moves {
         last.oldest = (oldest + 1) % BUSY_MOVES;
     }
 
-    /// How it has moved lately.
+    /// The current classification.
     pub fn pace(&self) -> Pace {
         let last = self.0.lock();
         match last.moves[last.oldest] {

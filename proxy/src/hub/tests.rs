@@ -1,4 +1,4 @@
-//! The hub against a plain list of events.
+//! Tests of the hub against a plain list of events.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ fn rv(number: u64) -> ResourceVersion {
     ResourceVersion::new(number)
 }
 
-/// An event at `at`; a larger `padding` makes it larger.
+/// An event at revision `at` whose object has `padding` extra bytes.
 pub(crate) fn event(at: u64, padding: usize) -> InterestEvent {
     let padding = "x".repeat(padding);
     let json = format!(
@@ -26,10 +26,10 @@ pub(crate) fn event(at: u64, padding: usize) -> InterestEvent {
 }
 
 proptest! {
-    /// From every position at or behind the floor, reading in pieces of any size finds every later event once, in order;
-    /// below the floor the hub refuses.
+    /// From any cursor at or above the floor, reads of any size return each later event once, in order. Below
+    /// the floor, the hub returns `Behind`.
     #[test]
-    fn reading_finds_everything_behind_the_cursor(
+    fn reads_return_all_events_after_the_cursor(
         steps in proptest::collection::vec((1..5_u64, 0..300_usize), 0..40),
         start in 0..5_u64,
         max_events in 0..20_usize,
@@ -71,7 +71,7 @@ proptest! {
 }
 
 #[test]
-fn what_was_released_before_the_end_is_read_first() {
+fn events_released_before_the_end_are_read_first() {
     let mut hub = Hub::new(rv(1), HubBounds::default());
     hub.push(vec![event(2, 0)]);
     hub.end(End::TooOld);
@@ -79,7 +79,7 @@ fn what_was_released_before_the_end_is_read_first() {
     assert!(matches!(hub.read(rv(2), 9), Read::Ended(End::TooOld)));
     assert!(
         matches!(hub.read(rv(0), 9), Read::Ended(End::TooOld)),
-        "what lies before it cannot be joined to it any more"
+        "a cursor below an ended hub cannot replay into it"
     );
 }
 

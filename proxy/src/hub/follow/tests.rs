@@ -1,4 +1,4 @@
-//! What clients of an interest see when a node begins anew, over one node in this process and under paused time.
+//! Tests of followers across a relist or restore, over one local node and under paused time.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::*;
 use crate::hub::fanout::Fanout;
 use crate::shards::Shards;
 
-/// Config maps of one node.
+/// A ConfigMap mirror on one node.
 struct Mirrored {
     schema: ObjectSchema,
     node: Arc<NodeCell>,
@@ -70,7 +70,7 @@ impl Mirrored {
     }
 }
 
-/// What comes that is something.
+/// Waits for the next events or the end of the watch.
 async fn next(follower: &mut Follower) -> Result<Vec<u64>, End> {
     loop {
         match follower.advance().await {
@@ -82,12 +82,12 @@ async fn next(follower: &mut Follower) -> Result<Vec<u64>, End> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_has_listed_since_goes_on_where_an_older_one_ends() {
+async fn a_watch_from_after_a_relist_continues_while_an_older_one_ends() {
     let mirrored = Mirrored::listed(100).await;
     let mut old = mirrored.follower(100);
     tokio::task::yield_now().await;
     mirrored.list(2, 200);
-    // The list can be read before the merges have heard of it: the hub begins where they are.
+    // The list is readable before the merges see it, so the hub starts at their older frontier.
     let mut new = mirrored.follower(200);
     mirrored.change(1, (200, 205));
     assert_eq!(next(&mut old).await, Err(End::TooOld));
@@ -95,7 +95,7 @@ async fn a_client_that_has_listed_since_goes_on_where_an_older_one_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_restore_no_client_goes_on_whatever_its_position() {
+async fn a_restore_ends_every_watch() {
     let mirrored = Mirrored::listed(100).await;
     let mut client = mirrored.follower(100);
     tokio::task::yield_now().await;
