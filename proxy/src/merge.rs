@@ -1,10 +1,12 @@
-//! Merging the shards of one mirror: for each interest, the events of all ranges in one rising order. An event is released
-//! when every range of the interest has come at least as far, so each client sees strictly rising positions and can resume
-//! anywhere. A range follows one node that holds its shard, and goes on at another from its own position when that one is
-//! lost, cannot lead on, or hangs.
+//! Merges the shards of a mirror into one revision-ordered event stream per interest.
 //!
-//! [`Merges`] takes the messages of all nodes and returns what to send, what to ask and what to release. A node's frontier
-//! counts for all its registrations at once and is kept once; an interest without events costs nothing when it moves.
+//! An interest has one range per shard that it covers. An event is released once every range has reached its
+//! revision, so watches see strictly increasing revisions and can resume anywhere. A range follows one
+//! replica of its shard, and fails over from its own position if that node is lost, lacks the log or hangs.
+//!
+//! [`Merges`] is synchronous: it takes node messages and returns messages, log requests and released events.
+//! A node's frontier is stored once for all its registrations, so advancing it costs nothing for interests
+//! without events.
 
 mod check;
 mod housing;
@@ -39,12 +41,13 @@ pub struct Merges {
     merges: BTreeMap<InterestId, Merge>,
     /// Interests whose buffers hold events.
     waiting: BTreeSet<InterestId>,
-    /// Interests with a range that follows no node.
+    /// Interests with a range that has no node assigned.
     homeless: BTreeSet<InterestId>,
     frontier: ResourceVersion,
-    /// The highest position that any node has said in the present history; interests of one shard come as far.
+    /// The highest revision that any node has reported in the current history. A single-shard interest can
+    /// reach it.
     highest: ResourceVersion,
-    /// Up to where nothing of earlier histories may be resumed, as far as was said.
+    /// The highest reported revision of the previous history, up to which watches may not resume.
     refused: ResourceVersion,
     credit: Credit,
     next_open: u64,
@@ -54,8 +57,8 @@ pub struct Merges {
 // === impl Merges ===
 
 impl Merges {
-    /// Over these shards, which must partition the space; nodes come with their sessions. A node may send `credit` events for
-    /// a registration before the proxy has released them; see [`CREDIT`].
+    /// Creates the merges for `shards`, which must partition the slot space. Nodes are added with their
+    /// sessions. `credit` is the flow-control window per registration; see [`CREDIT`].
     pub fn new(shards: Vec<SlotSet>, credit: Credit) -> Self {
         Self {
             nodes: Nodes::new(shards),
@@ -71,28 +74,28 @@ impl Merges {
         }
     }
 
-    /// How many interests are open.
+    /// The number of open interests.
     pub fn len(&self) -> usize {
         self.merges.len()
     }
 
-    /// Whether none is open.
+    /// Whether no interest is open.
     pub fn is_empty(&self) -> bool {
         self.merges.is_empty()
     }
 
-    /// How far all shards have come: where a new interest begins. It falls only when upstream's history goes back; zero while
-    /// a shard has no node that holds something.
+    /// The revision that all shards have reached, at which a new interest starts. It is zero until every
+    /// shard has a loaded node, and decreases only on a restore.
     pub fn frontier(&self) -> ResourceVersion {
         self.frontier
     }
 
-    /// The history that the positions are of.
+    /// The current history.
     pub fn history(&self) -> History {
         self.nodes.history
     }
 
-    /// Opens an interest whose clients have everything up to `after`.
+    /// Opens an interest for the events after `after`.
     pub fn open(&mut self, interest: Arc<Interest>, after: ResourceVersion) -> (InterestId, Vec<Output>) {
         let id = InterestId(self.next_interest);
         self.next_interest += 1;
@@ -125,14 +128,14 @@ impl Merges {
         outputs
     }
 
-    /// Up to where everything of the interest has been released; a bookmark may promise it to a client that has read the
-    /// hub to its end afterwards.
+    /// The revision up to which all of the interest's events have been released. It is a valid bookmark for a
+    /// watch that afterwards reads the hub to its end.
     pub fn frontier_of(&self, id: InterestId) -> Option<ResourceVersion> {
         let merge = self.merges.get(&id)?;
         Some(merge.frontier(&self.nodes))
     }
 
-    /// Takes a message of a node.
+    /// Handles a message from a node.
     pub fn on_node(&mut self, node: NodeIndex, message: FromNode) -> Vec<Output> {
         match message {
             FromNode::Said(statement) => self.on_said(node, &statement),
@@ -164,7 +167,7 @@ impl Merges {
         }
     }
 
-    /// Takes the answer to [`Output::AskLog`].
+    /// Handles the response to [`Output::AskLog`].
     pub fn on_log(
         &mut self,
         asked: Asked,
@@ -191,8 +194,8 @@ impl Merges {
         match unanswered {
             Unanswered::TooOld { floor } if !range.is_behind(floor) => self.after_change(id, Vec::new()),
             Unanswered::TooOld { .. } => self.refused(node, (id, shard)),
-            // The node has lost what it had when it said where the registration begins, and is about to say so; or the answer
-            // is one of before its present session. Asking it again at once would go round in a circle.
+            // The node has lost its content since the registration started and is about to report that, or
+            // the response predates its current session. An immediate retry would spin.
             Unanswered::NotReached { .. } | Unanswered::Empty | Unanswered::NotMine => {
                 if let Some(state) = self.nodes.get_mut(node) {
                     state.unanswered.insert((id, shard));
@@ -202,7 +205,7 @@ impl Merges {
         }
     }
 
-    /// Asks again what a node could not answer, for want of a connection or of content.
+    /// Retries the log requests that failed because a node was disconnected or had no content.
     pub fn ask_again(&mut self) -> Vec<Output> {
         let nodes: Vec<NodeIndex> = self.nodes.iter().map(|(node, _)| node).collect();
         let mut outputs = Vec::new();
@@ -236,7 +239,7 @@ impl Merges {
         touched.into_iter().fold(outputs, |outputs, id| self.after_change(id, outputs))
     }
 
-    /// The node has come to `to`. Whether it can serve from now on.
+    /// Advances a node's frontier to `to`. Returns whether the node has just become able to serve.
     fn go_on(&mut self, node: NodeIndex, to: ResourceVersion) -> bool {
         let (frontier, history) = (self.frontier, self.nodes.history);
         let Some(state) = self.nodes.get_mut(node) else { return false };
@@ -251,19 +254,20 @@ impl Merges {
         is_new
     }
 
-    /// Where the present registration with this id belongs.
+    /// The interest and shard of a current registration.
     fn range_of(&self, node: NodeIndex, open: OpenId) -> Option<(InterestId, ShardIndex)> {
         self.nodes.get(node)?.registrations.get(&open).copied()
     }
 
-    /// The interest and range whose present registration this is; what is said under an older id means nothing.
+    /// The interest and range of a current registration. `None` for a superseded ID, whose messages are
+    /// ignored.
     fn registered(&mut self, node: NodeIndex, open: OpenId) -> Option<(InterestId, &mut Range)> {
         let (id, shard) = self.range_of(node, open)?;
         let range = self.merges.get_mut(&id)?.ranges.get_mut(&shard)?;
         (range.registration() == Some(open)).then_some((id, range))
     }
 
-    /// A registration has ended.
+    /// Removes a registration that has ended.
     fn forget(&mut self, node: NodeIndex, open: OpenId) -> Option<(InterestId, ShardIndex)> {
         self.nodes.get_mut(node)?.registrations.remove(&open)
     }
@@ -286,7 +290,7 @@ impl Merges {
         }
     }
 
-    /// Releases what can be released, and pursues what is missing.
+    /// Releases the events that all ranges have passed, then sends any pending requests.
     fn after_change(&mut self, id: InterestId, mut outputs: Vec<Output>) -> Vec<Output> {
         let Some(merge) = self.merges.get_mut(&id) else { return outputs };
         let frontier = merge.frontier(&self.nodes);
@@ -299,7 +303,7 @@ impl Merges {
         self.pursue(id, outputs)
     }
 
-    /// Gives credit back, asks for what is missing, registers what is away.
+    /// Returns credit, requests missing logs and registers unregistered ranges.
     fn pursue(&mut self, id: InterestId, mut outputs: Vec<Output>) -> Vec<Output> {
         let history = self.nodes.history;
         let Some(merge) = self.merges.get_mut(&id) else { return outputs };
@@ -314,7 +318,7 @@ impl Merges {
                 outputs.push(Output::AskLog(asked, LogRequest { history, interest, slots, after, to }));
             }
             if range.wants_registration(self.credit) {
-                // An id is never used twice, not even for the same range.
+                // IDs are never reused, even for the same range.
                 let open = OpenId(self.next_open);
                 self.next_open += 1;
                 range.opening(open);

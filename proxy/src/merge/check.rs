@@ -1,5 +1,5 @@
-//! The invariants of the merges, written out: counts equal what is there, bounds hold, nothing waits that could be released.
-//! Costs a walk over everything, so it is for tests and for looking into a running process.
+//! Invariant checks for the merges: counts match contents, bounds hold, and no releasable event is buffered.
+//! They walk all state, so they are for tests and debugging.
 
 use super::range::Range;
 use super::{Merges, NodeIndex};
@@ -7,25 +7,27 @@ use super::{Merges, NodeIndex};
 // === impl Merges ===
 
 impl Merges {
-    /// How many events wait in the buffers of the ranges that follow a node.
+    /// The number of buffered events in the ranges that follow `node`.
     pub fn buffered(&self, node: NodeIndex) -> usize {
         let ranges = self.merges.values().flat_map(|merge| merge.ranges.values());
         ranges.filter(|range| range.node() == Some(node)).map(Range::buffered).sum()
     }
 
-    /// Panics if counts are wrong or a bound is broken; `chunk` is the most events that one answer of a log may hold. For
-    /// tests, and for looking into a running process.
+    /// Panics if an invariant is violated. `chunk` is the maximum number of events in a log response.
     pub fn check(&self, chunk: usize) {
         for (id, merge) in &self.merges {
             let frontier = merge.frontier(&self.nodes);
-            assert!(merge.buffer.keys().all(|rv| *rv > frontier), "what can be released is released");
-            assert_eq!(self.waiting.contains(id), !merge.buffer.is_empty(), "who waits");
+            assert!(merge.buffer.keys().all(|rv| *rv > frontier), "no releasable event is buffered");
+            assert_eq!(self.waiting.contains(id), !merge.buffer.is_empty(), "`waiting` matches the buffers");
             for (shard, range) in &merge.ranges {
                 let buffered = merge.buffer.values().filter(|one| one.shard == *shard).count();
                 assert_eq!(range.buffered(), buffered, "events of a range");
                 let held = buffered + range.waiting();
                 assert!(held <= 2 * self.credit.0 as usize + chunk, "a range holds {held} events");
-                assert!(range.node().is_some() || self.homeless.contains(id), "who follows nobody is known");
+                assert!(
+                    range.node().is_some() || self.homeless.contains(id),
+                    "unassigned ranges are tracked"
+                );
                 let registered =
                     range.node().zip(range.registration()).map(|(node, open)| self.range_of(node, open));
                 assert!(

@@ -1,5 +1,7 @@
-//! Which node each range follows, and what happens when that changes: sessions come and go, nodes hang, refuse, or go over to
-//! another history. A range keeps its position and its buffer through all of it; what an old node still says means nothing.
+//! Replica assignment: chooses the node that each range follows, and fails over when a node disconnects,
+//! hangs, rejects the range or changes history.
+//!
+//! A range keeps its position and buffer across failovers. Late messages from its old node are ignored.
 
 use weir_core::message::{OpenId, ToNode};
 use weir_core::{History, ResourceVersion, SlotSet};
@@ -9,21 +11,21 @@ use super::{End, InterestId, Merges, NodeIndex, Output, ShardIndex};
 // === impl Merges ===
 
 impl Merges {
-    /// A session with a node that holds these slots stands; it takes the place of an older one, of which nothing more may be
-    /// handed in. What the node says first tells whether it can serve.
+    /// Adds a session with a node that holds `slots`. It replaces any previous session, whose messages must
+    /// no longer be passed in. The node can serve once it has sent a statement.
     pub fn on_session(&mut self, node: NodeIndex, slots: SlotSet) -> Vec<Output> {
         let outputs = self.on_session_lost(node);
         self.nodes.insert(node, slots);
         outputs
     }
 
-    /// The session with a node is gone. Every range that followed it goes on from its own position at another node, with what
-    /// it has buffered, or waits for one.
+    /// Handles a lost session. Each range that followed the node keeps its position and buffer, and fails
+    /// over to another replica or waits for one.
     pub fn on_session_lost(&mut self, node: NodeIndex) -> Vec<Output> {
         let Some(lost) = self.nodes.remove(node) else { return Vec::new() };
         for (id, merge) in &mut self.merges {
             for range in merge.ranges.values_mut() {
-                // What comes back under this number may hold more than what was lost.
+                // The node may reconnect with more log than it had before.
                 range.forgive(node);
                 if range.node() == Some(node) {
                     range.on_lost(lost.said);
@@ -34,7 +36,7 @@ impl Merges {
         self.house_all(Vec::new())
     }
 
-    /// Others have gone on without this node: its ranges go on elsewhere, where there is another.
+    /// Marks a node as lagging, and moves its ranges to other replicas where possible.
     pub fn avoid(&mut self, node: NodeIndex) -> Vec<Output> {
         let Some(state) = self.nodes.get_mut(node) else { return Vec::new() };
         state.is_avoided = true;
@@ -46,12 +48,12 @@ impl Merges {
         self.house_all(outputs)
     }
 
-    /// What the node said is over: what it holds now is nothing, of this history.
+    /// Resets a node that has dropped its content and is now in `history`.
     pub(super) fn emptied(&mut self, node: NodeIndex, history: History) -> Vec<Output> {
         let Some(state) = self.nodes.get_mut(node) else { return Vec::new() };
         state.history = history;
         let said = std::mem::take(&mut state.said);
-        // What was under way to it when it said so is registered there by now.
+        // Close registrations that were in flight at the reset, since the node has accepted them by now.
         let registrations = std::mem::take(&mut state.registrations).into_keys();
         let closed = registrations.map(|open| Output::Send(node, ToNode::Close(open))).collect();
         for (id, merge) in &mut self.merges {
@@ -63,8 +65,9 @@ impl Merges {
         closed
     }
 
-    /// A history was heard of, from a node that had come to `highest` before it. A later one than the present ends everything
-    /// that is open. Of the present one it may say that clients of others were shown more than was known.
+    /// Handles a history reported by a node that had reached `highest` in the previous one. A newer history
+    /// ends all interests. For the current one, this may raise the revision up to which watches cannot
+    /// resume.
     pub(super) fn on_history(&mut self, history: History, highest: ResourceVersion) -> Vec<Output> {
         if history < self.nodes.history {
             return Vec::new();
@@ -87,7 +90,7 @@ impl Merges {
         outputs
     }
 
-    /// The node does not hold what it said that it holds.
+    /// Handles a node that does not hold the slots that it announced.
     pub(super) fn on_not_mine(&mut self, node: NodeIndex, open: OpenId) -> Vec<Output> {
         if self.forget(node, open).is_none() {
             return Vec::new();
@@ -100,8 +103,8 @@ impl Merges {
         self.house_all(outputs)
     }
 
-    /// The node began anew behind what it had said to a registration. A range that another node had led further than that may
-    /// be ahead of where this one begins now: it registers again, and is told.
+    /// Handles a node that relisted and so ended a registration. A range that another replica had advanced
+    /// beyond this node may still be servable, so it registers again to find out.
     pub(super) fn on_too_old(&mut self, node: NodeIndex, open: OpenId) -> Vec<Output> {
         let said = self.nodes.said(Some(node));
         let Some(at) = self.forget(node, open) else { return Vec::new() };
@@ -112,7 +115,8 @@ impl Merges {
         self.refused(node, at)
     }
 
-    /// The node cannot lead a range on from where it is: another one may, and if none can, nobody can.
+    /// Handles a node whose log does not reach back to a range's position. Tries another replica, and ends
+    /// the interest if all have refused.
     pub(super) fn refused(&mut self, node: NodeIndex, (id, shard): (InterestId, ShardIndex)) -> Vec<Output> {
         let Some(merge) = self.merges.get_mut(&id) else { return Vec::new() };
         let Some(range) = merge.ranges.get_mut(&shard) else { return Vec::new() };
@@ -129,7 +133,7 @@ impl Merges {
         self.house(id, outputs)
     }
 
-    /// The ranges of an interest that follow the node leave it, where another could take them.
+    /// Unassigns an interest's ranges from `node`, unless it is still their best replica.
     pub(super) fn leave(&mut self, id: InterestId, node: NodeIndex, mut outputs: Vec<Output>) -> Vec<Output> {
         let said = self.nodes.said(Some(node));
         let Some(merge) = self.merges.get_mut(&id) else { return outputs };
@@ -149,14 +153,14 @@ impl Merges {
         outputs
     }
 
-    /// Finds nodes for all ranges that follow none.
+    /// Assigns nodes to all unassigned ranges.
     pub(super) fn house_all(&mut self, outputs: Vec<Output>) -> Vec<Output> {
         let homeless: Vec<InterestId> = self.homeless.iter().copied().collect();
         homeless.into_iter().fold(outputs, |outputs, id| self.house(id, outputs))
     }
 
-    /// Finds nodes for the ranges of an interest. A range that every node of its shard refused ends the interest; one whose
-    /// shard has no node waits for one.
+    /// Assigns nodes to an interest's ranges. Ends the interest if every replica has refused a range. A range
+    /// whose shard has no node stays unassigned.
     pub(super) fn house(&mut self, id: InterestId, mut outputs: Vec<Output>) -> Vec<Output> {
         let Some(merge) = self.merges.get_mut(&id) else { return outputs };
         let mut is_housed = true;

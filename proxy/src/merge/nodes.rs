@@ -1,8 +1,7 @@
-//! The nodes as the merges know them: which shards each can serve, how far it has come, and which of a shard's replicas is
-//! chosen. Views of other processes play no part: a node serves what it said that it holds, on a session that stands.
+//! The merges' view of the nodes: their shards and frontiers, and the chosen replica of each shard.
 //!
-//! A replica that is behind is as good as any other for a position that it has reached; the one furthest ahead is chosen
-//! because it has something to say soonest.
+//! Only live sessions count, not the membership view of other processes. Any replica is valid for revisions
+//! that it has reached; the furthest is preferred because it delivers new events soonest.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -11,31 +10,31 @@ use weir_core::{History, ResourceVersion, SlotSet};
 
 use super::{InterestId, NodeIndex, ShardIndex};
 
-/// One node on a session that stands.
+/// The state of a node with a live session.
 #[derive(Debug)]
 pub(super) struct NodeState {
     slots: SlotSet,
-    /// The history that it said it is of.
+    /// The history that the node reported.
     pub(super) history: History,
-    /// The end of the last statement said on the present session.
+    /// The node's frontier: the end of its last statement in this session.
     pub(super) said: ResourceVersion,
     /// Which range each live registration belongs to.
     pub(super) registrations: HashMap<OpenId, (InterestId, ShardIndex)>,
-    /// Ranges whose question the node could not answer yet; asked again when it says something.
+    /// Ranges whose log request failed. They are retried on the node's next statement.
     pub(super) unanswered: BTreeSet<(InterestId, ShardIndex)>,
-    /// Others went on without it: it is taken only where there is no other, until it has caught up.
+    /// Whether the node lags. Until it catches up, it is chosen only as a last resort.
     pub(super) is_avoided: bool,
 }
 
-/// The shards of the space, and who serves them.
+/// The shards and the nodes that serve them.
 #[derive(Debug)]
 pub(super) struct Nodes {
     shards: Vec<SlotSet>,
     chosen: Vec<Option<NodeIndex>>,
     up: BTreeMap<NodeIndex, NodeState>,
-    /// The history that counts: the highest that was heard of.
+    /// The current history: the highest that any node reported.
     pub(super) history: History,
-    /// How often a shard went from one node to another.
+    /// The number of shard failovers.
     moves: u64,
 }
 
@@ -68,22 +67,22 @@ impl Nodes {
         self.up.iter().map(|(index, node)| (*index, node))
     }
 
-    /// A session stands.
+    /// Adds a node with a new session.
     pub(super) fn insert(&mut self, node: NodeIndex, slots: SlotSet) {
         self.up.insert(node, NodeState::new(slots));
     }
 
-    /// The session is gone. What it had said.
+    /// Removes a node whose session was lost, and returns its state.
     pub(super) fn remove(&mut self, node: NodeIndex) -> Option<NodeState> {
         self.up.remove(&node)
     }
 
-    /// How far the node has come; zero for one that is gone.
+    /// A node's frontier. Zero if it has no session.
     pub(super) fn said(&self, node: Option<NodeIndex>) -> ResourceVersion {
         node.and_then(|node| self.up.get(&node)).map_or(ResourceVersion::ZERO, |node| node.said)
     }
 
-    /// How far the replica of each shard that is furthest ahead has come, the least of them; `None` while a shard has none.
+    /// The minimum over all shards of their furthest replica's frontier. `None` if a shard has no replica.
     pub(super) fn frontier(&self) -> Option<ResourceVersion> {
         let furthest = |(shard, _)| self.serving(shard).map(|(_, node)| node.said).max();
         self.shards().map(furthest).min().flatten()
@@ -97,7 +96,7 @@ impl Nodes {
         })
     }
 
-    /// The node for a shard: the one that is chosen already, as long as it serves and nobody does better.
+    /// Chooses a shard's node. Keeps the current choice while it serves and does not lag.
     pub(super) fn choose(&mut self, shard: ShardIndex) -> Option<NodeIndex> {
         let present = self.chosen[shard.0];
         let stays = present.filter(|node| {
@@ -112,7 +111,7 @@ impl Nodes {
         best
     }
 
-    /// The best node for a shard among those that a range takes.
+    /// The best replica of a shard among those for which `takes` is true.
     pub(super) fn best(&self, shard: ShardIndex, takes: impl Fn(NodeIndex) -> bool) -> Option<NodeIndex> {
         let serving = self.serving(shard).filter(|(index, _)| takes(*index));
         serving.max_by_key(|(index, node)| (!node.is_avoided, node.said, *index)).map(|(index, _)| index)
@@ -133,7 +132,7 @@ impl NodeState {
         }
     }
 
-    /// The node does not hold what it was asked for: it serves nothing until its next session.
+    /// Marks the node as holding no slots until its next session.
     pub(super) fn holds_nothing(&mut self) {
         self.slots = SlotSet::EMPTY;
     }

@@ -1,5 +1,5 @@
-//! One open interest: its ranges, and the events that wait until every range has come as far. A range that hangs holds back
-//! the others' events, never their positions.
+//! The merge state of one interest: its ranges, and the events buffered until all ranges reach them. A
+//! stalled range delays the other ranges' events, but not their positions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(super) struct Merge {
 #[derive(Debug)]
 pub(super) struct Buffered {
     pub(super) shard: ShardIndex,
-    /// The registration whose credit it used; none if it came from the log.
+    /// The registration whose credit the event used. `None` if it came from the log.
     pub(super) sent_by: Option<OpenId>,
     pub(super) event: InterestEvent,
 }
@@ -36,7 +36,7 @@ pub(super) struct Buffered {
 impl Merge {
     pub(super) fn frontier(&self, nodes: &Nodes) -> ResourceVersion {
         let of_ranges = self.ranges.values().map(|range| range.position(nodes.said(range.node())));
-        // Without a range there is nothing to wait for, and nothing that could be promised either.
+        // Without ranges, the frontier stays at the last released revision.
         of_ranges.min().unwrap_or(self.released)
     }
 

@@ -1,4 +1,4 @@
-//! How the nodes get on, as the merges see it: who serves which shard, who is behind, and for whom events wait.
+//! Queries about node progress: unavailable shards, lagging nodes and awaited revisions.
 
 use std::collections::BTreeMap;
 
@@ -10,18 +10,18 @@ use super::{Merges, NodeIndex, ShardIndex};
 // === impl Merges ===
 
 impl Merges {
-    /// How often a shard went on at another node than before.
+    /// The number of times that a shard failed over to another node.
     pub fn moves(&self) -> u64 {
         self.nodes.moves()
     }
 
-    /// The shards that no node serves now.
+    /// The shards that are currently unavailable.
     pub fn holes(&self) -> Vec<ShardIndex> {
         let shards = self.nodes.shards().map(|(shard, _)| shard);
         shards.filter(|shard| self.nodes.serving(*shard).next().is_none()).collect()
     }
 
-    /// The nodes that ranges follow now, with how far each has come, and how far the furthest replica of its shard has.
+    /// Each shard's chosen node, with its frontier and that of the shard's furthest replica.
     pub fn followed(&mut self) -> Vec<(NodeIndex, ResourceVersion, ResourceVersion)> {
         let shards: Vec<_> = self.nodes.shards().map(|(shard, _)| shard).collect();
         let followed = shards.into_iter().filter_map(|shard| {
@@ -32,7 +32,7 @@ impl Merges {
         followed.collect()
     }
 
-    /// The nodes for which events wait that others have sent, and up to where.
+    /// The nodes that hold back buffered events, each with the revision that it must reach.
     pub fn awaited(&self) -> BTreeMap<NodeIndex, ResourceVersion> {
         let mut awaited = BTreeMap::new();
         for merge in self.waiting.iter().filter_map(|id| self.merges.get(id)) {

@@ -1,9 +1,10 @@
-//! One range of one interest: where it stands, and how it comes to follow its node live. Live first: the node says where
-//! the registration begins (`at`), what lies before comes as statements of its log, and what it says meanwhile waits as
-//! one interval.
+//! The state machine of one range, the part of an interest on one shard.
 //!
-//! The frontier that a node says for the whole mirror counts for a range only while it is live and its own position has
-//! reached `at`; counting it earlier promises events that were never fetched.
+//! A range registers for live events first. The node responds with the registration's start revision (`at`).
+//! The gap before it is fetched from the node's log, while live events are held as one interval.
+//!
+//! The node's mirror-wide frontier applies to a range only once it is live and has reached `at`. Applying it
+//! earlier would cover events that were never fetched.
 
 use std::collections::BTreeMap;
 
@@ -13,39 +14,39 @@ use weir_core::{ResourceVersion, SlotSet};
 
 use super::NodeIndex;
 
-/// Statements that the proxy makes of what waited carry no source of their own.
+/// The placeholder source of statements that the proxy builds from live events.
 const WAITED: SourceId = SourceId(0);
 
-/// One range.
+/// The part of an interest on one shard.
 #[derive(Debug)]
 pub(super) struct Range {
     slots: SlotSet,
-    /// The node that it follows; `None` while there is none.
+    /// The assigned node, if any.
     node: Option<NodeIndex>,
-    /// Nodes that could not lead on from a position; they are asked again when it has moved.
+    /// Nodes whose log did not reach back to the recorded position. They are eligible again once it advances.
     refused: BTreeMap<NodeIndex, ResourceVersion>,
     progress: Progress,
     phase: Phase,
-    /// Who is being asked for the log.
+    /// The node with a log request in flight.
     asking: Option<NodeIndex>,
-    /// Events in the merge's buffer, wherever they came from.
+    /// This range's events in the merge's buffer, from any source.
     buffered: usize,
-    /// Credit of the present registration that was used and is free again, but not given back yet.
+    /// Credit of the current registration that has been freed but not yet returned.
     free: u32,
 }
 
-/// How far the registration is.
+/// The state of a range's registration.
 #[derive(Debug)]
 enum Phase {
     /// Not registered.
     Away,
     /// Registering.
     Opening(OpenId),
-    /// Registered at `at`, which the position has not reached.
+    /// Registered at `at`, and fetching the log up to it.
     Filling { open: OpenId, at: ResourceVersion, waiting: Vec<InterestEvent> },
-    /// Left at `until` before the position had reached `at`.
+    /// The node ended the registration at `until` while the log up to `at` was still being fetched.
     Leaving { at: ResourceVersion, until: ResourceVersion, waiting: Vec<InterestEvent> },
-    /// Registered, and everything before is here.
+    /// Registered, with all earlier events received.
     Live(OpenId),
 }
 
@@ -70,32 +71,32 @@ impl Range {
         self.slots
     }
 
-    /// The node that it follows.
+    /// The assigned node, if any.
     pub(super) fn node(&self) -> Option<NodeIndex> {
         self.node
     }
 
-    /// Follows another node from here on; the session with the old one is over, or the registration there.
+    /// Assigns a node. Any previous registration must have ended.
     pub(super) fn follow(&mut self, node: NodeIndex) {
         self.node = Some(node);
     }
 
-    /// The node cannot lead on from here.
+    /// Records that `node` cannot serve the current position.
     pub(super) fn refuse(&mut self, node: NodeIndex) {
         self.refused.insert(node, self.progress.position());
     }
 
-    /// A node that comes back may lead on after all.
+    /// Clears a node's refusal, since it may reconnect with more log.
     pub(super) fn forgive(&mut self, node: NodeIndex) {
         self.refused.remove(&node);
     }
 
-    /// Whether the node may be asked: it has not refused this position.
+    /// Whether `node` is eligible: it has not refused the current position.
     pub(super) fn takes(&self, node: NodeIndex) -> bool {
         self.refused.get(&node).is_none_or(|position| *position < self.progress.position())
     }
 
-    /// The registration that events may come from now.
+    /// The current registration, if any.
     pub(super) fn registration(&self) -> Option<OpenId> {
         match &self.phase {
             Phase::Opening(open) | Phase::Filling { open, .. } | Phase::Live(open) => Some(*open),
@@ -103,7 +104,7 @@ impl Range {
         }
     }
 
-    /// Up to where the range is complete, given what its node has said for the whole mirror.
+    /// The revision up to which the range is complete, given its node's mirror-wide frontier `said`.
     pub(super) fn position(&self, said: ResourceVersion) -> ResourceVersion {
         let own = self.progress.position();
         match &self.phase {
@@ -112,7 +113,7 @@ impl Range {
         }
     }
 
-    /// Whether it should be registered now: it is not, and at most half of the credit is buffered.
+    /// Whether to register now: the range is unregistered and buffers at most half of the credit.
     pub(super) fn wants_registration(&self, credit: Credit) -> bool {
         matches!(self.phase, Phase::Away) && self.buffered * 2 <= credit.0 as usize
     }
@@ -122,7 +123,7 @@ impl Range {
         self.free = 0;
     }
 
-    /// The registration begins at `at`.
+    /// Handles the confirmation that the registration starts at `at`.
     pub(super) fn on_live(&mut self, at: ResourceVersion) {
         if let Phase::Opening(open) = self.phase {
             let is_here = self.progress.position() >= at;
@@ -131,7 +132,7 @@ impl Range {
         }
     }
 
-    /// The node has ended the registration; everything up to `until` was said.
+    /// Handles the node ending the registration after sending all events up to `until`.
     pub(super) fn on_left(&mut self, until: ResourceVersion) {
         match std::mem::replace(&mut self.phase, Phase::Away) {
             Phase::Live(_) => drop(self.take(self.progress.position(), until, Vec::new())),
@@ -142,8 +143,8 @@ impl Range {
         }
     }
 
-    /// The registration ended, and may begin anew at the same node: the range is ahead of all that this node has `said`. False
-    /// when it is not, and nothing has changed.
+    /// Handles a registration ended by a relist. If the range is ahead of the node's frontier `said`, resets
+    /// it to register there again and returns true. Otherwise changes nothing.
     pub(super) fn on_ended(&mut self, said: ResourceVersion) -> bool {
         let is_ahead = self.progress.position() > said;
         if is_ahead {
@@ -152,8 +153,8 @@ impl Range {
         is_ahead
     }
 
-    /// The range leaves its node, which had `said` so much. The position stays, and with it everything that is buffered; what
-    /// waited is fetched again.
+    /// Unassigns the node, whose frontier was `said`. The position and buffered events are kept; held live
+    /// events are dropped and fetched again.
     pub(super) fn on_lost(&mut self, said: ResourceVersion) {
         let reached = self.position(said);
         self.phase = Phase::Away;
@@ -162,7 +163,8 @@ impl Range {
         self.take(self.progress.position(), reached, Vec::new());
     }
 
-    /// An event of the registration. It is fresh at once when the range is live; else it waits.
+    /// Handles a live event. Returns it if it is new and the range is live, and holds it while the log is
+    /// being fetched.
     pub(super) fn on_event(&mut self, from: OpenId, event: InterestEvent) -> Option<InterestEvent> {
         match &mut self.phase {
             Phase::Live(open) if *open == from => {
@@ -183,7 +185,7 @@ impl Range {
         }
     }
 
-    /// A part of the log before `at`. A late or repeated one brings nothing new.
+    /// Handles a log response and returns its new events. A late or duplicate response has none.
     pub(super) fn on_log(
         &mut self,
         from: NodeIndex,
@@ -193,7 +195,7 @@ impl Range {
         self.progress.take(statement).map(Iterator::collect).unwrap_or_default()
     }
 
-    /// Once the position has reached `at`, what waited is applied as one interval.
+    /// Applies the held live events as one interval once the position has reached `at`.
     pub(super) fn settle(&mut self) -> Vec<InterestEvent> {
         let position = self.progress.position();
         match std::mem::replace(&mut self.phase, Phase::Away) {
@@ -213,13 +215,12 @@ impl Range {
         }
     }
 
-    /// Whether a log that begins after `floor` cannot lead on: one from before the position, or one that is no longer asked
-    /// for, says nothing.
+    /// Whether a log that starts after `floor` cannot fill the range's gap. False if there is no gap.
     pub(super) fn is_behind(&self, floor: ResourceVersion) -> bool {
         floor > self.progress.position() && self.missing().is_some()
     }
 
-    /// A question came back; it may be asked again. False when it was not the present one.
+    /// Completes the in-flight log request. Returns false if it was not sent to `from`.
     pub(super) fn answered(&mut self, from: NodeIndex) -> bool {
         let is_present = self.asking == Some(from);
         if is_present {
@@ -228,8 +229,8 @@ impl Range {
         is_present
     }
 
-    /// The interval to ask the log for, if one is missing, none is being asked for, and there is room. What waits takes no
-    /// part in the room: only the log can free it.
+    /// The log interval to request, if there is a gap, no request is in flight and the buffer has room. Held
+    /// live events do not count against the room, because only the log can release them.
     pub(super) fn next_log(&mut self, credit: Credit) -> Option<(ResourceVersion, ResourceVersion)> {
         let missing =
             self.missing().filter(|_| self.asking.is_none() && self.buffered < credit.0 as usize)?;
@@ -237,30 +238,30 @@ impl Range {
         Some(missing)
     }
 
-    /// Events of this range went into the merge's buffer.
+    /// Records that `events` events entered the merge's buffer.
     pub(super) fn on_buffered(&mut self, events: usize) {
         self.buffered += events;
     }
 
-    /// An event left the merge's buffer. Only what the present registration sent gives its credit back: other events, of
-    /// the log or of an earlier registration, never used it.
+    /// Records that an event left the merge's buffer. Only events from the current registration free credit,
+    /// since no others used it.
     pub(super) fn on_released(&mut self, sent_by: Option<OpenId>) {
         self.buffered -= 1;
         self.free += u32::from(sent_by.is_some() && sent_by == self.registration());
     }
 
-    /// Credit to give back, once it is worth a message: half of what there is.
+    /// Takes the credit to return, once at least half of it is free.
     pub(super) fn take_free(&mut self, credit: Credit) -> Option<(OpenId, Credit)> {
         let open = self.registration().filter(|_| self.free > 0 && self.free * 2 >= credit.0)?;
         Some((open, Credit(std::mem::take(&mut self.free))))
     }
 
-    /// Events in the merge's buffer.
+    /// The number of events in the merge's buffer.
     pub(super) fn buffered(&self) -> usize {
         self.buffered
     }
 
-    /// Events that wait for the position to reach where the registration began.
+    /// The number of live events held until the position reaches the registration's start.
     pub(super) fn waiting(&self) -> usize {
         match &self.phase {
             Phase::Filling { waiting, .. } | Phase::Leaving { waiting, .. } => waiting.len(),

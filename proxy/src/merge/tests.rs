@@ -1,4 +1,4 @@
-//! Merges, message by message. The traces of the protocol are played with real nodes elsewhere; here nodes are words.
+//! Tests of the merges with scripted node messages. Protocol traces with real nodes are tested elsewhere.
 
 use weir_core::interest::Scope;
 use weir_core::message::EventKind;
@@ -15,7 +15,7 @@ fn rv(number: u64) -> ResourceVersion {
     ResourceVersion::new(number)
 }
 
-/// One node a shard, each of which has come to 1.
+/// One node per shard, each at revision 1.
 fn merges(nodes: usize, credit: u32) -> Merges {
     let shards = (0..nodes).map(|index| SlotSet::of_shard(index, nodes));
     let mut merges = Merges::new(shards.clone().collect(), Credit(credit));
@@ -26,8 +26,8 @@ fn merges(nodes: usize, credit: u32) -> Merges {
     merges
 }
 
-/// Two shards with two replicas each: nodes 0 and 2 hold the first, 1 and 3 the second. All have come to 1; the first two are
-/// ahead by a revision and so are chosen.
+/// Two shards with two replicas each: nodes 0 and 2 hold the first, 1 and 3 the second. Nodes 0 and 1 are at
+/// revision 2 and so are chosen; the others are at 1.
 fn replicated() -> Merges {
     let shards: Vec<_> = (0..2).map(|index| SlotSet::of_shard(index, 2)).collect();
     let mut merges = Merges::new(shards.clone(), Credit(9));
@@ -72,7 +72,7 @@ fn everything() -> Arc<Interest> {
     Arc::new(Interest::everything())
 }
 
-/// Opens everything at `after` and makes it live there.
+/// Opens an interest in everything and confirms its registrations at `after`.
 fn live(merges: &mut Merges, after: u64) -> (InterestId, Vec<OpenId>) {
     let (id, outputs) = merges.open(everything(), rv(after));
     let opens = opens(&outputs);
@@ -94,7 +94,10 @@ fn the_ranges_of_an_interest_cover_it_and_do_not_overlap() {
         let (_, outputs) = merges.open(Arc::new(interest), rv(1));
         let mut covered = SlotSet::EMPTY;
         for (node, open) in opens(&outputs) {
-            assert!(SlotSet::of_shard(node.0, nodes).covers(&open.slots), "asked of who holds it");
+            assert!(
+                SlotSet::of_shard(node.0, nodes).covers(&open.slots),
+                "registered at the node that holds it"
+            );
             assert!(covered.intersection(&open.slots).is_empty() && !open.slots.is_empty());
             covered = covered.union(&open.slots);
         }
@@ -103,7 +106,7 @@ fn the_ranges_of_an_interest_cover_it_and_do_not_overlap() {
 }
 
 #[test]
-fn an_event_waits_until_every_range_has_come_as_far() {
+fn an_event_is_buffered_until_every_range_reaches_it() {
     let mut merges = merges(3, 9);
     let (id, open) = live(&mut merges, 1);
     assert!(merges.awaited().is_empty());
@@ -131,7 +134,7 @@ fn an_interest_without_events_costs_nothing_when_a_frontier_moves() {
 }
 
 #[test]
-fn credit_is_given_back_in_halves() {
+fn credit_is_returned_in_halves() {
     let mut merges = merges(1, 8);
     let (_, open) = live(&mut merges, 1);
     let mut given = Vec::new();
@@ -146,19 +149,19 @@ fn credit_is_given_back_in_halves() {
 }
 
 #[test]
-fn a_skipped_event_gives_its_credit_back() {
+fn a_skipped_event_returns_its_credit() {
     let mut merges = merges(1, 2);
     let (_, outputs) = merges.open(everything(), rv(9));
     let (node, open) = opens(&outputs).remove(0);
     merges.on_node(node, FromNode::Live { id: open.id, at: rv(1) });
-    // The client is ahead of the node; what the node says up to there is known.
+    // The range is ahead of the node, so events up to its position are duplicates.
     let outputs = merges.on_node(node, said(1, 2, &[(2, open.id)]));
     assert!(matches!(outputs.as_slice(), [Output::Send(_, ToNode::Credit(_, Credit(1)))]), "{outputs:?}");
     assert_eq!(released(&merges.on_node(node, said(2, 12, &[(9, open.id), (12, open.id)]))), [12]);
 }
 
 #[test]
-fn closing_tells_every_node_and_later_words_mean_nothing() {
+fn closing_notifies_every_node_and_later_messages_are_ignored() {
     let mut merges = merges(2, 9);
     let (id, open) = live(&mut merges, 1);
     let outputs = merges.close(id);
@@ -172,7 +175,7 @@ fn closing_tells_every_node_and_later_words_mean_nothing() {
 }
 
 #[test]
-fn too_old_ends_the_interest_everywhere_when_no_other_node_can_lead_on() {
+fn too_old_ends_the_interest_on_all_nodes_if_no_replica_can_serve() {
     let mut merges = merges(2, 9);
     let (id, open) = live(&mut merges, 1);
     let outputs = merges.on_node(NodeIndex(1), FromNode::TooOld(open[1]));
@@ -183,7 +186,7 @@ fn too_old_ends_the_interest_everywhere_when_no_other_node_can_lead_on() {
 }
 
 #[test]
-fn who_does_not_hold_what_it_said_is_no_replica() {
+fn a_node_that_lacks_its_announced_slots_is_not_a_replica() {
     let mut merges = merges(2, 9);
     let (_, open) = live(&mut merges, 1);
     merges.on_node(NodeIndex(1), FromNode::NotMine(open[1]));
@@ -192,7 +195,7 @@ fn who_does_not_hold_what_it_said_is_no_replica() {
 }
 
 #[test]
-fn the_frontier_falls_only_when_history_goes_back() {
+fn the_frontier_decreases_only_on_a_restore() {
     let shards: Vec<_> = (0..2).map(|index| SlotSet::of_shard(index, 2)).collect();
     let mut merges = Merges::new(shards.clone(), Credit(9));
     assert_eq!(merges.frontier(), rv(0));
@@ -219,7 +222,7 @@ fn the_frontier_falls_only_when_history_goes_back() {
         matches!(outputs.as_slice(), [.., Output::Ended(_, End::Restored), Output::Restored(highest)] if *highest == rv(50))
     );
     assert_eq!((merges.frontier(), merges.len()), (rv(0), 0));
-    // A node that has not noticed serves nothing, and one that has says so once.
+    // A node that has missed the restore cannot serve. A repeated report of it has no effect.
     merges.on_node(NodeIndex(1), said(30, 60, &[]));
     merges.on_node(NodeIndex(0), said(0, 7, &[]));
     assert_eq!((merges.frontier(), merges.holes()), (rv(0), vec![ShardIndex(1)]));
@@ -238,7 +241,7 @@ fn the_frontier_falls_only_when_history_goes_back() {
 }
 
 #[test]
-fn f9_a_quiet_range_keeps_what_its_old_session_had_said() {
+fn f9_a_quiet_range_keeps_the_frontier_of_its_old_session() {
     let mut merges = merges(1, 9);
     let (id, _) = live(&mut merges, 1);
     merges.on_node(NodeIndex(0), said(1, 100, &[]));
@@ -251,7 +254,7 @@ fn f9_a_quiet_range_keeps_what_its_old_session_had_said() {
 }
 
 #[test]
-fn a_lost_node_is_followed_by_a_replica_from_the_position_of_the_range() {
+fn a_range_fails_over_to_a_replica_from_its_own_position() {
     let mut merges = replicated();
     let (id, open) = live(&mut merges, 2);
     merges.on_node(NodeIndex(0), said(2, 9, &[(5, open[0])]));
@@ -259,7 +262,7 @@ fn a_lost_node_is_followed_by_a_replica_from_the_position_of_the_range() {
     let moved = opens(&outputs);
     assert_eq!(moved.len(), 1, "one range has moved: {outputs:?}");
     assert_eq!((moved[0].0, merges.moves()), (NodeIndex(2), 1));
-    // The replica is behind; what it says again up to 9 is known, and the buffered event is released once.
+    // The replica is behind. Its events up to 9 are duplicates, and the buffered event is released once.
     merges.on_node(NodeIndex(2), FromNode::Live { id: moved[0].1.id, at: rv(3) });
     assert_eq!(released(&merges.on_node(NodeIndex(2), said(3, 8, &[(5, moved[0].1.id)]))), [0; 0]);
     assert_eq!(released(&merges.on_node(NodeIndex(1), said(2, 20, &[(7, open[1])]))), [5, 7]);
@@ -277,13 +280,13 @@ fn the_frontier_stays_where_it_was_when_the_furthest_replica_is_lost() {
     merges.on_session_lost(NodeIndex(0));
     assert_eq!(merges.frontier(), rv(50));
     let (id, _) = merges.open(everything(), rv(50));
-    assert_eq!(merges.frontier_of(id), Some(rv(50)), "the replica has yet to come there");
+    assert_eq!(merges.frontier_of(id), Some(rv(50)), "the replica has not reached it yet");
     merges.on_node(NodeIndex(2), said(1, 70, &[]));
     assert_eq!(merges.frontier(), rv(60));
 }
 
 #[test]
-fn a_replica_is_asked_before_an_interest_is_too_old() {
+fn a_replica_is_tried_before_an_interest_is_too_old() {
     let mut merges = replicated();
     let (id, outputs) = merges.open(everything(), rv(1));
     let first = opens(&outputs);
@@ -294,7 +297,7 @@ fn a_replica_is_asked_before_an_interest_is_too_old() {
     assert_eq!(second[0].0, NodeIndex(2), "{outputs:?}");
     assert!(matches!(outputs[0], Output::Send(NodeIndex(0), ToNode::Close(_))));
     merges.check(0);
-    // Late words of the first one mean nothing; when the second refuses too, nobody can lead on.
+    // A late response from the first node is ignored. The second node's refusal ends the interest.
     assert!(merges.on_log(asked(0, id, 0), Err(Unanswered::TooOld { floor: rv(9) })).is_empty());
     let outputs = merges.on_node(NodeIndex(2), FromNode::TooOld(second[0].1.id));
     assert!(matches!(outputs.last(), Some(Output::Ended(ended, End::TooOld)) if *ended == id), "{outputs:?}");
@@ -302,16 +305,19 @@ fn a_replica_is_asked_before_an_interest_is_too_old() {
 }
 
 #[test]
-fn a_node_that_others_went_on_without_is_left_and_taken_again_when_it_has_caught_up() {
+fn a_lagging_node_is_used_only_as_a_last_resort() {
     let mut merges = replicated();
     let (_, open) = live(&mut merges, 2);
     merges.on_node(NodeIndex(2), said(1, 40, &[]));
     let outputs = merges.avoid(NodeIndex(0));
     assert_eq!(opens(&outputs)[0].0, NodeIndex(2));
     assert!(matches!(outputs[0], Output::Send(NodeIndex(0), ToNode::Close(closed)) if closed == open[0]));
-    assert!(merges.on_node(NodeIndex(0), said(2, 30, &[(30, open[0])])).is_empty(), "it means nothing");
+    assert!(
+        merges.on_node(NodeIndex(0), said(2, 30, &[(30, open[0])])).is_empty(),
+        "the old registration is ignored"
+    );
     merges.check(0);
-    // It is all that there is when the other one is lost.
+    // The lagging node is the last resort when the other is lost.
     assert_eq!(opens(&merges.on_session_lost(NodeIndex(2)))[0].0, NodeIndex(0));
     merges.check(0);
 }

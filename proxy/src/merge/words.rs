@@ -1,59 +1,60 @@
-//! What goes in and out of the merges: the names of nodes, shards and interests, and what is wanted done.
+//! The input and output types of the merges.
 
 use weir_core::ResourceVersion;
 use weir_core::message::{Credit, InterestEvent, LogRequest, ToNode};
 
-/// Events that a node may send for one registration before the proxy has released them: 1,024 × about 4 KiB is 4 MiB. A
-/// range holds at most twice that and one chunk of the log, while another range of its interest hangs.
+/// The flow-control window: the events that a node may send per registration before the proxy releases them.
+/// 1,024 × about 4 KiB = 4 MiB. While another range stalls, a range holds at most twice that plus one log
+/// chunk.
 pub const CREDIT: Credit = Credit(1_024);
 
-/// Which shard of the space, in the order in which they were given.
+/// The index of a shard, in the order passed to the merges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShardIndex(pub usize);
 
-/// One node, a replica of one or more shards. A number is never used for another node.
+/// The ID of a node, which is a replica of one or more shards. IDs are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeIndex(pub usize);
 
-/// Names one open interest of the proxy.
+/// The ID of an open interest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InterestId(pub u64);
 
-/// For which range, and whom, a log is asked.
+/// Identifies a log request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Asked {
-    /// The node to ask.
+    /// The node to send it to.
     pub node: NodeIndex,
     /// The interest.
     pub interest: InterestId,
-    /// Its range.
+    /// The shard of the range.
     pub shard: ShardIndex,
 }
 
 /// Why an interest ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// No node can lead a range on from where it is: clients that are as far back must list again.
+    /// No node's log reaches back to a range's position. Watches that far behind must relist.
     TooOld,
-    /// Upstream was restored: no position of before is one of the present history, all clients must list again.
+    /// Upstream was restored, which invalidates all earlier revisions. All watches must relist.
     Restored,
-    /// The mirror has ended with all that it had.
+    /// The mirror has ended.
     Over,
 }
 
-/// What the merge wants done, in order.
+/// An action for the caller of the merges. Actions must be executed in order.
 #[derive(Clone, Debug)]
 pub enum Output {
     /// Send a message on the session of a node.
     Send(NodeIndex, ToNode),
-    /// Ask a node for its log, and give the answer to [`Merges::on_log`].
+    /// Request a node's log and pass the response to [`Merges::on_log`].
     AskLog(Asked, LogRequest),
-    /// These events are next for the clients of an interest.
+    /// Deliver these events to an interest's watches.
     Release(InterestId, Vec<InterestEvent>),
-    /// The interest cannot go on.
+    /// The interest has ended.
     Ended(InterestId, End),
-    /// Upstream's history went back; nothing up to this position may be resumed.
+    /// Upstream was restored. Watches may not resume at or below this revision.
     Restored(ResourceVersion),
-    /// The position of the last [`Output::Restored`] is this higher one: another node had shown more.
+    /// Raises the revision of the last [`Output::Restored`], because another node had advanced further.
     Refused(ResourceVersion),
 }
