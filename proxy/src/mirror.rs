@@ -1,6 +1,8 @@
-//! One mirror as the proxy sees it, and the registry of all of them. A mirror starts when it is named in the configuration,
-//! or after an authorized request that it would serve and where it saves something; it can answer once every shard holds a
-//! list. It ends when nobody has used it for long, or when upstream no longer serves its resource.
+//! The proxy's view of one mirror, and the registry of all mirrors.
+//!
+//! A mirror starts when the configuration names it, or on an authorized request for which it saves upstream
+//! work. It can serve once every shard has loaded a list. It ends when it has been idle for long or upstream
+//! no longer serves its resource.
 
 pub mod bodies;
 pub mod check;
@@ -37,34 +39,34 @@ use self::remaining::Remaining;
 use crate::hub::fanout::Fanout;
 use crate::shards::Shards;
 
-/// After upstream was restored, old positions are refused for so long: every client-go retries within 30 s, and a number
-/// of the old history cannot be told from one of the new.
+/// How long old revisions are rejected after a restore. client-go retries within 30 s, and revisions of the
+/// old and new history are indistinguishable.
 const REFUSE_AFTER_RESTORE: Duration = Duration::from_secs(75);
 
-/// How long an answer waits for replicas to come to what was shown before, and how often it looks.
+/// The timeout and polling interval for waiting until replicas reach the highest revision already served.
 const BEHIND_LIMIT: Duration = Duration::from_secs(1);
 const BEHIND_LOOK: Duration = Duration::from_millis(10);
 
-/// One mirror.
+/// The cached copy of one resource in one encoding.
 #[derive(Debug)]
 pub struct Mirror {
     spec: Arc<MirrorSpec>,
     feed: Feed,
     fanout: Arc<Fanout>,
     proofs: Proofs,
-    /// The highest revision that a list was ever shown at.
+    /// The highest revision that has been served.
     shown: AtomicU64,
-    /// The highest revision that upstream was proved to have come to.
+    /// The highest revision that upstream is known to have reached.
     proved: AtomicU64,
     refused: Mutex<Option<Refused>>,
     remaining: Remaining,
     past: Past,
     points: Points,
-    /// The last reason to check whether the mirror is what upstream holds.
+    /// The latest mismatch for the consistency check to examine.
     suspected: watch::Sender<Option<Suspicion>>,
 }
 
-/// Positions that may belong to a history that upstream went back from.
+/// The revisions that may predate a restore, and how long they are rejected.
 #[derive(Clone, Copy, Debug)]
 struct Refused {
     up_to: ResourceVersion,
@@ -94,32 +96,32 @@ impl Mirror {
         }
     }
 
-    /// What is mirrored.
+    /// The mirrored resource and its schema.
     pub fn spec(&self) -> &Arc<MirrorSpec> {
         &self.spec
     }
 
-    /// What answers repeat of upstream's, once the first list is there.
+    /// The details that responses copy from upstream, such as warnings. `None` before the first list.
     pub fn facts(&self) -> Option<Arc<MirrorFacts>> {
         self.feed.facts().borrow().clone()
     }
 
-    /// The feed, for questions to upstream.
+    /// The feed, which sends probes to upstream.
     pub fn feed(&self) -> &Feed {
         &self.feed
     }
 
-    /// Waits until all shards can answer at `revision` or later.
+    /// Waits until all shards have reached `revision`.
     pub async fn reached(&self, revision: ResourceVersion) {
         self.fanout.reached(revision).await;
     }
 
-    /// Waits until all shards can answer at all: they may have been emptied.
+    /// Waits until all shards have content, for example after they were emptied.
     pub async fn loaded(&self) {
         self.reached(ResourceVersion::ZERO.next()).await;
     }
 
-    /// Whether it has ended, and will never answer again.
+    /// Whether the mirror has ended permanently.
     pub fn is_over(&self) -> bool {
         self.fanout.is_over()
     }
@@ -129,12 +131,12 @@ impl Mirror {
         &self.fanout
     }
 
-    /// How many single objects upstream is asked for.
+    /// The rate limiter for single-object probes.
     pub fn points(&self) -> &Points {
         &self.points
     }
 
-    /// What is counted of proofs.
+    /// The proof metrics and timeout.
     pub fn proofs(&self) -> &Proofs {
         &self.proofs
     }
@@ -144,19 +146,21 @@ impl Mirror {
         self.fanout.shards()
     }
 
-    /// The revisions that all shards can answer.
+    /// The revisions that all shards can serve.
     pub fn window(&self) -> Option<Window> {
         self.shards().window()
     }
 
-    /// The newest revision that all shards can answer, never lower than what was shown before; `None` while there is none.
+    /// The newest revision that all shards can serve. `None` if there is none or it is below one already
+    /// served.
     pub fn newest(&self) -> Option<ResourceVersion> {
         let newest = self.window()?.frontier;
         let shown = self.shown.fetch_max(newest.get(), Ordering::AcqRel);
         (shown <= newest.get()).then_some(newest)
     }
 
-    /// The same, waiting a moment where the replicas that are left are behind what was shown.
+    /// Like [`Mirror::newest`], but waits up to 1 s if the remaining replicas are behind a revision already
+    /// served.
     pub async fn newest_or_behind(&self) -> Option<ResourceVersion> {
         let deadline = Instant::now() + BEHIND_LIMIT;
         loop {
@@ -168,17 +172,17 @@ impl Mirror {
         }
     }
 
-    /// How many objects are left behind pages.
+    /// The cache of `remainingItemCount` values.
     pub fn remaining(&self) -> &Remaining {
         &self.remaining
     }
 
-    /// Where it was some time ago.
+    /// The frontier's recent history, for estimating upstream's compaction.
     pub fn past(&self) -> &Past {
         &self.past
     }
 
-    /// Takes note of where it is, again and again; runs until dropped.
+    /// Samples the frontier periodically. Runs until dropped.
     pub(crate) async fn keep_past(&self) {
         loop {
             if let Some(window) = self.window() {
@@ -188,17 +192,17 @@ impl Mirror {
         }
     }
 
-    /// Remembers a revision that upstream gave.
+    /// Records that upstream has reached `revision`.
     pub fn proved(&self, revision: ResourceVersion) {
         self.proved.fetch_max(revision.get(), Ordering::AcqRel);
     }
 
-    /// The highest revision that upstream is known to have come to.
+    /// The highest revision that upstream is known to have reached.
     pub fn highest_proved(&self) -> ResourceVersion {
         ResourceVersion::new(self.proved.load(Ordering::Acquire))
     }
 
-    /// The mirror held something else than upstream, which may mean that it has yet to come there.
+    /// Reports a mismatch with upstream to the consistency check. The mirror may merely be behind.
     pub fn suspect(&self, suspicion: Suspicion) {
         self.suspected.send_replace(Some(suspicion));
     }
@@ -207,17 +211,17 @@ impl Mirror {
         self.suspected.subscribe()
     }
 
-    /// Whether a client may go on from `after`: false for a position that may be of another history.
+    /// Whether a watch may resume from `after`. False if the revision may predate a recent restore.
     pub fn may_resume(&self, after: ResourceVersion) -> bool {
         self.refused.lock().is_none_or(|refused| after > refused.up_to || Instant::now() >= refused.until)
     }
 
-    /// Ends every watch of it, and those that begin later.
+    /// Ends all current and future watches.
     pub(crate) fn end(&self) {
         self.fanout.end();
     }
 
-    /// Follows what the merges find out about upstream's history; runs until dropped.
+    /// Resets revision state after each restore and rejects old revisions for a while. Runs until dropped.
     pub(crate) async fn follow_restores(self: Arc<Self>) {
         let mut restored = self.fanout.restored();
         let mut times = restored.borrow().times;

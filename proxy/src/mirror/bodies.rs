@@ -1,6 +1,7 @@
-//! Compressed bodies of lists that several clients ask for. They are what goes first when memory runs out: each can be made again.
+//! The cache of compressed list bodies that several clients request. It is evicted first under memory
+//! pressure, because bodies can be rebuilt.
 //!
-//! A body that somebody reads lives until they have it all, whether or not it is kept here.
+//! An evicted body stays in memory until its readers finish.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -13,28 +14,29 @@ use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
 use weir_core::mirror::MirrorFacts;
 
-/// What all bodies together may hold.
+/// The cache's capacity in bytes.
 const MAX_BYTES: u64 = 64 << 20;
-/// How long a body is kept that nobody asks for.
+/// How long an unused body is cached.
 pub(crate) const IDLE: Duration = Duration::from_secs(5);
 
-/// The bodies of all mirrors of a process. Clones are the same.
+/// The body cache of all mirrors in a process. Clones share the cache.
 #[derive(Clone, Debug)]
 pub struct Bodies(Cache<BodyKey, Body>);
 
-/// The pieces of one; `None` where it cannot be shared.
+/// A body's chunks. `None` if it cannot be shared.
 type Body = Option<Arc<[Bytes]>>;
 
-/// Whose lists have the same bytes.
+/// The cache key. Lists with equal keys have identical bytes.
 #[derive(Clone, Debug)]
 pub struct BodyKey {
-    /// The mirror as it was learned with its last list: what upstream writes otherwise comes with another one.
+    /// The facts from the mirror's last list, compared by identity. A change in upstream's output replaces
+    /// them.
     pub facts: Arc<MirrorFacts>,
-    /// What is listed.
+    /// The scope and selectors.
     pub interest: Arc<Interest>,
-    /// At which revision.
+    /// The list's revision.
     pub at: ResourceVersion,
-    /// Whether it is indented.
+    /// Whether the JSON is indented.
     pub is_pretty: bool,
 }
 
@@ -51,27 +53,27 @@ impl Default for Bodies {
 }
 
 impl Bodies {
-    /// The one that is kept, or what comes of making it, which is done once for all who wait.
+    /// Returns the cached body, or builds it once for all concurrent callers.
     pub async fn get_or_make(&self, key: BodyKey, making: impl Future<Output = Body>) -> Body {
         self.0.get_with(key, making).await
     }
 
-    /// What they hold.
+    /// The cached bytes.
     pub fn bytes(&self) -> usize {
         self.tidy();
         usize::try_from(self.0.weighted_size()).unwrap_or(usize::MAX)
     }
 
-    /// Keeps none of them any longer. How many bytes that were.
+    /// Evicts all bodies and returns the bytes freed.
     pub fn drop_all(&self) -> usize {
         let held = self.bytes();
         self.0.invalidate_all();
         held.saturating_sub(self.bytes())
     }
 
-    /// Lets go of what is not to be kept; by itself the cache would do so only when it is used.
+    /// Applies pending evictions, which the cache otherwise does only when it is used.
     fn tidy(&self) {
-        // It waits only for somebody else who is doing the same.
+        // Pending only if another caller is already running the same maintenance.
         let _ = self.0.run_pending_tasks().now_or_never();
     }
 }

@@ -1,6 +1,7 @@
-//! When a mirror saves something. Reading a collection for one list, and watching it for a while after, costs upstream more
-//! than the list; so a lone list is upstream's, and the second one within a minute begins a mirror. So does whatever else
-//! will be followed by more: a watch, and a page behind the first one.
+//! Decides when lists justify starting a mirror.
+//!
+//! Listing and then watching a resource costs upstream more than one list. So a single list is passed
+//! through, and a second within a minute starts a mirror. Watches and continued lists always start one.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,21 +10,21 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use weir_core::MirrorId;
 
-/// How far two lists may be apart.
+/// The maximum time between two lists that start a mirror.
 const APART: Duration = Duration::from_secs(60);
 
-/// Kinds of which the last list is remembered: some times as many as a cluster has, 200 bytes each. Beyond, all are forgotten
-/// and every list is a lone one again.
+/// The maximum tracked resources, at about 200 bytes each: several times as many as a cluster has. If it is
+/// still reached after expiry, all entries are evicted.
 const MAX_KINDS: usize = 4_096;
 
-/// The last lone list of each kind.
+/// The time of each resource's last list without a mirror.
 #[derive(Debug, Default)]
 pub(super) struct Demand(Mutex<HashMap<MirrorId, Instant>>);
 
 // === impl Demand ===
 
 impl Demand {
-    /// Takes note of a list. Whether it is one of several.
+    /// Records a list, and returns whether the resource was listed recently.
     pub(super) fn list(&self, id: &MirrorId) -> bool {
         let now = Instant::now();
         let mut last = self.0.lock();
@@ -48,17 +49,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_second_list_of_a_kind_within_a_minute_is_one_of_several() {
+    async fn a_second_list_within_a_minute_counts_as_demand() {
         let demand = Demand::default();
         assert!(!demand.list(&kind(1)) && !demand.list(&kind(2)));
         tokio::time::advance(APART).await;
         assert!(demand.list(&kind(1)));
         tokio::time::advance(APART + Duration::from_secs(1)).await;
-        assert!(!demand.list(&kind(1)), "lone again");
+        assert!(!demand.list(&kind(1)), "the previous list has expired");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_remembered_is_bounded() {
+    async fn tracked_resources_are_bounded() {
         let demand = Demand::default();
         for number in 0..3 * MAX_KINDS {
             demand.list(&kind(number));

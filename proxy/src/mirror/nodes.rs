@@ -1,5 +1,5 @@
-//! The nodes of one mirror, followed as they come and go, and what they tell of it: its spec and facts are those of the first
-//! node that has them, since all have them of upstream.
+//! Tracks the shard nodes of one mirror as they join and leave. The spec and facts can come from any node,
+//! since all get them from upstream.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,19 +19,19 @@ use crate::peers::Peers;
 use crate::peers::peer::Peer;
 use crate::peers::remote::RemoteMirror;
 
-/// What a mirror is, once a node has told.
+/// A mirror's spec, once a node has sent it.
 pub(super) type Spec = Option<Arc<MirrorSpec>>;
 
-/// What the nodes tell of one mirror.
+/// The state of one mirror as reported by the nodes.
 pub(super) struct Told {
     id: MirrorId,
     peers: Arc<Peers>,
     fanout: Arc<Fanout>,
     spec: watch::Sender<Spec>,
     facts: watch::Sender<Option<Arc<MirrorFacts>>>,
-    /// A node said that it carries no such mirror, or another one.
+    /// Notified when a node rejects the mirror or reports a different spec.
     doubt: Notify,
-    /// Nodes that carry the mirror as something else than it was.
+    /// Whether a node has reported a different spec.
     is_changed: AtomicBool,
 }
 
@@ -58,8 +58,8 @@ impl Told {
         self.facts.subscribe()
     }
 
-    /// Follows who is there and what they tell, until it is another mirror or none. Fails where one that is not ready cannot
-    /// become so.
+    /// Tracks the nodes until the mirror changes or is gone. Fails if a mirror that is not ready is rejected
+    /// by all replicas of a shard.
     pub(super) async fn follow(self, is_ready: impl Fn() -> bool) -> Result<(), Unmirrored> {
         let mut changed = self.peers.changed();
         let mut telling = FuturesUnordered::new();
@@ -84,7 +84,7 @@ impl Told {
                     if let Some(reason) = refusal.filter(|_| !is_ready()) {
                         return Err(reason);
                     }
-                    // What is left of a shard may be nodes that have no room for it.
+                    // Only `Forbidden` ends a ready mirror: a shard's remaining nodes may just lack memory.
                     if refusal == Some(Unmirrored::Forbidden) || self.is_gone() {
                         return Ok(());
                     }
@@ -93,7 +93,7 @@ impl Told {
         }
     }
 
-    /// Why no replica of a shard takes the mirror, if all of them have said so.
+    /// The reason why a shard's replicas reject the mirror, if all of them do.
     fn refusal(&self, shard: &SlotSet) -> Option<Unmirrored> {
         let peers = self.peers.all();
         let replicas = peers.iter().filter(|peer| peer.slots().is_some_and(|held| held.covers(shard)));
@@ -101,8 +101,8 @@ impl Told {
         reasons.reduce(Option::and)?
     }
 
-    /// Whether what was mirrored is not there any more: a node has found something else, or none of them has it. One alone that
-    /// says so may have lost it, and takes it up again.
+    /// Whether the spec has changed or all connected nodes reject the mirror. A single node may just have
+    /// lost it, and will load it again.
     fn is_gone(&self) -> bool {
         let peers = self.peers.all();
         let refuses = |peer: &Arc<Peer>| peer.mirror(&self.id, self.fanout.wake()).was_refused();
@@ -126,12 +126,12 @@ impl Told {
         });
     }
 
-    /// Takes over what one node tells, until it is gone.
+    /// Copies one node's spec, facts and rejections until the node is gone.
     async fn listen(&self, mirror: Arc<RemoteMirror>) {
         let (mut spec, mut facts, mut refused) = (mirror.spec(), mirror.facts(), mirror.refused());
-        // The senders live in the mirror itself.
+        // The remote mirror owns the senders, so holding it would keep the channels open.
         drop(mirror);
-        // The node may have answered before anybody listened.
+        // The node may have responded before this subscription.
         spec.mark_changed();
         loop {
             let told = tokio::select! {
@@ -155,7 +155,7 @@ impl Told {
     }
 }
 
-/// The spec that a node tells first; `None` where nodes are not followed any more.
+/// Waits for the first spec from any node. `None` if node tracking has stopped.
 pub(super) async fn first(mut spec: watch::Receiver<Spec>) -> Spec {
     spec.wait_for(Option::is_some).await.ok()?.clone()
 }

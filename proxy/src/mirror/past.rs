@@ -1,6 +1,7 @@
-//! Where the frontier of a mirror stood some time ago, which tells the states that upstream may have forgotten by now: it forgets
-//! by the clock, and a mirror in which nothing changes could answer for all of them for ever. A state is only called old when it
-//! surely is; a proxy that has just begun calls none so.
+//! Estimates which revisions upstream may have compacted, from samples of the mirror's frontier.
+//!
+//! Upstream compacts by time, whereas a quiet mirror could serve old revisions forever. The estimate is
+//! conservative: a proxy that has just started considers no revision old.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,14 +10,14 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use weir_core::ResourceVersion;
 
-/// Every five minutes kube-apiserver has etcd forget what was over five minutes before, so each state is there for as long at
-/// least once another one has come.
+/// kube-apiserver's compaction interval. A revision stays readable for at least this long after it is
+/// superseded.
 pub const UPSTREAM_REMEMBERS: Duration = Duration::from_secs(5 * 60);
 
-/// How often the frontier is noted within that time. There are two notes more at most, of which one is old enough to count.
+/// Samples per compaction interval. At most two more are kept, one of them older than the interval.
 const NOTES: u32 = 10;
 
-/// Where the frontier stood.
+/// Timestamped samples of a mirror's frontier.
 #[derive(Debug)]
 pub struct Past {
     remembered: Duration,
@@ -26,32 +27,32 @@ pub struct Past {
 // === impl Past ===
 
 impl Past {
-    /// Nothing yet, before an upstream that remembers every state for so long.
+    /// Creates an empty record for an upstream whose compaction interval is `remembered`.
     pub fn new(remembered: Duration) -> Self {
         Self { remembered, notes: Mutex::default() }
     }
 
-    /// How long it is from one note to the next.
+    /// The interval between samples.
     pub fn apart(&self) -> Duration {
         self.remembered / NOTES
     }
 
-    /// Takes note of where the frontier is now.
+    /// Records the current frontier.
     pub fn note(&self, frontier: ResourceVersion) {
         let mut notes = self.notes.lock();
         notes.push_back((Instant::now(), frontier));
-        // What is old enough says all that those before it do.
+        // The newest sample that is old enough supersedes all earlier ones.
         while notes.get(1).is_some_and(|note| self.counts(note)) {
             notes.pop_front();
         }
     }
 
-    /// Whether the state at a revision was over so long ago that upstream may have forgotten it.
+    /// Whether `at` was superseded so long ago that upstream may have compacted it.
     pub fn may_be_forgotten(&self, at: ResourceVersion) -> bool {
         self.notes.lock().iter().any(|note| self.counts(note) && at < note.1)
     }
 
-    /// Forgets everything: the revisions are of a history that is over.
+    /// Discards all samples, after a restore.
     pub fn clear(&self) {
         self.notes.lock().clear();
     }
@@ -70,7 +71,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_state_is_old_once_the_frontier_has_been_behind_it_for_so_long() {
+    async fn a_revision_is_old_one_compaction_interval_after_the_frontier_passed_it() {
         let past = Past::new(UPSTREAM_REMEMBERS);
         past.note(rv(10));
         tokio::time::advance(UPSTREAM_REMEMBERS - Duration::from_secs(1)).await;
@@ -78,8 +79,8 @@ mod tests {
         assert!(!past.may_be_forgotten(rv(1)), "not for long enough");
         tokio::time::advance(Duration::from_secs(1)).await;
         assert!(past.may_be_forgotten(rv(9)));
-        assert!(!past.may_be_forgotten(rv(10)), "nothing had come after it by then");
-        assert!(!past.may_be_forgotten(rv(19)), "it was the state a second ago");
+        assert!(!past.may_be_forgotten(rv(10)), "it was not superseded by then");
+        assert!(!past.may_be_forgotten(rv(19)), "it was superseded a second ago");
         tokio::time::advance(UPSTREAM_REMEMBERS).await;
         assert!(past.may_be_forgotten(rv(19)) && !past.may_be_forgotten(rv(20)));
         past.clear();
@@ -87,14 +88,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn as_much_is_noted_as_is_needed() {
+    async fn samples_are_bounded() {
         let past = Past::new(UPSTREAM_REMEMBERS);
         for revision in 0..100 {
             past.note(rv(revision));
             tokio::time::advance(past.apart()).await;
         }
         assert!(past.notes.lock().len() <= NOTES as usize + 2);
-        // The last note was made 30 s ago, and ten others since the one that counts.
+        // The last sample is 30 s old, and the one that counts is nine samples before it.
         assert!(past.may_be_forgotten(rv(89)) && !past.may_be_forgotten(rv(90)));
     }
 }

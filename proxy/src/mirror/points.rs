@@ -1,6 +1,7 @@
-//! How many single objects of a namespace upstream is asked for. To look one object up costs upstream less than anything else;
-//! but a namespace whose objects are asked for by the hundred is better listed once for all of them, and then not one of them is
-//! asked for by its name. Where callers come from many namespaces at once, one list of the whole collection is cheaper again.
+//! Chooses the scope of freshness probes for single-object reads.
+//!
+//! A probe by name is the cheapest. But a namespace with many readers is better listed once for all of them,
+//! and with readers in many namespaces one list of the whole resource is cheaper still.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,26 +15,28 @@ use weir_shard_node::feed::scope::MAX_SHARED;
 use crate::bucket::{Allowance, Bucket};
 use crate::known::Known;
 
-/// How many callers in the long run, and how many at once. Of a crowd twice as many as at once are let through before it is
-/// known to be one, on top of what its namespace is asked for anyway, and that by each kind.
+/// The rate and burst of probes by name, per namespace. A spike gets up to twice the burst through before it
+/// is detected, per resource and in addition to the namespace's list.
 const ALLOWED: Allowance = Allowance { a_second: 5, at_once: 2 };
-/// Callers who find less than nothing left are not counted, so a namespace has callers again soon after a crowd.
+/// The time to refill one token. The bucket's debt is capped near this, so probes by name resume soon after a
+/// spike.
 const ONE: Duration = Duration::from_millis(200);
-/// Namespaces of which it is known how many there were.
+/// The maximum number of tracked namespaces.
 const KEPT: usize = 1_024;
-/// Objects whose metadata costs upstream about as much as one more request.
+/// The number of objects whose metadata costs upstream about as much as one extra request.
 const OBJECTS_A_REQUEST: usize = 100;
-/// How long a namespace counts behind its last caller, which is how far lists are apart; and from how many on they are a crowd.
+/// How long a namespace counts as active after a read, which equals the interval between lists. With `CROWD`
+/// active namespaces, a list of the whole resource is considered.
 const LATELY: Duration = Duration::from_millis(100);
 const CROWD: usize = 8;
 
-/// Who asked of late, by namespace.
+/// Recent single-object reads, by namespace.
 #[derive(Debug)]
 pub struct Points {
     left: Mutex<Known<Option<Arc<str>>, Bucket>>,
-    /// Until when each namespace counts; no more are kept than make a difference.
+    /// When each namespace stops being active. Capped at the size beyond which the result no longer changes.
     lately: Mutex<HashMap<Option<Arc<str>>, Instant>>,
-    /// The count of the mirror that is under way or was made last.
+    /// The in-flight or latest count of the mirror's objects.
     size: Mutex<Arc<OnceCell<Counted>>>,
 }
 
@@ -46,8 +49,8 @@ struct Counted {
 // === impl Points ===
 
 impl Points {
-    /// Whether the object of one more caller is to be asked for by its name. Those who may not count too, so a namespace that has
-    /// more of them has none.
+    /// Whether a read may probe its object by name. Rejected reads consume tokens too, so a namespace that
+    /// stays above the rate gets no probes by name.
     pub fn take(&self, namespace: Option<&Arc<str>>) -> bool {
         let now = Instant::now();
         let mut known = self.left.lock();
@@ -59,8 +62,8 @@ impl Points {
         wait.is_none()
     }
 
-    /// Counts one more caller. Where they are a crowd: up to how many objects one list of the collection is cheaper than a
-    /// question about each of their namespaces.
+    /// Records a read. If many namespaces are active, returns the object count up to which one list of the
+    /// resource is cheaper than one probe per namespace.
     pub fn crowd(&self, namespace: Option<&Arc<str>>) -> Option<usize> {
         let now = Instant::now();
         let mut lately = self.lately.lock();
@@ -71,7 +74,8 @@ impl Points {
         (lately.len() >= CROWD).then(|| lately.len() * OBJECTS_A_REQUEST)
     }
 
-    /// What counting the mirror comes to. That is a question to every shard, so those who share a list share one count.
+    /// Counts the mirror's objects with `count`. That queries every shard, so reads that share a list share
+    /// the count.
     pub async fn size(&self, count: impl Future<Output = Option<usize>>) -> Option<usize> {
         let shared = {
             let mut size = self.size.lock();
@@ -97,7 +101,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_more_namespaces_have_callers_the_longer_a_list_is_worth_it() {
+    async fn more_active_namespaces_justify_a_longer_list() {
         let points = Points::default();
         for (namespaces, worth) in [(500, Some(MAX_SHARED)), (30, Some(3_000)), (CROWD - 1, None)] {
             let crowd = |caller: usize| points.crowd(Some(&(caller % namespaces).to_string().into()));
@@ -107,7 +111,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn callers_wait_for_one_count_which_is_good_for_a_moment() {
+    async fn concurrent_callers_share_a_briefly_cached_count() {
         let points = Points::default();
         let size = |objects| {
             points.size(async move {
@@ -122,7 +126,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn two_at_once_and_five_a_second_of_a_namespace_that_has_no_more_callers() {
+    async fn probes_by_name_are_rate_limited_per_namespace() {
         let points = Points::default();
         let (one, two) = (Arc::from("one"), Arc::from("two"));
         let taken = async |namespace, callers, apart| {
@@ -134,7 +138,7 @@ mod tests {
             taken
         };
         assert_eq!((taken(&one, 20, Duration::ZERO).await, taken(&two, 20, Duration::ZERO).await), (2, 2));
-        assert_eq!(taken(&one, 100, Duration::from_millis(50)).await, 0, "more callers than that");
+        assert_eq!(taken(&one, 100, Duration::from_millis(50)).await, 0, "reads above the rate");
         let fewer = taken(&one, 100, Duration::from_millis(250)).await;
         assert!(fewer >= 90, "{fewer} of 100 when there are fewer again");
     }

@@ -1,5 +1,6 @@
-//! How answers were proved to be fresh: by what, how long it took, and whether the mirror was busy meanwhile. A busy mirror
-//! and a quiet one are counted apart, since a proof that comes by itself for the one has to be asked for by the other.
+//! Freshness proof metrics: the method, the latency, and whether the mirror was busy. Busy and quiet mirrors
+//! are counted separately, because a busy one reaches a revision unaided and a quiet one needs further
+//! probes.
 
 use std::time::Duration;
 
@@ -9,49 +10,50 @@ use weir_core::GroupResource;
 
 use crate::hub::pace::Pace;
 
-/// Upper ends of the latencies that are told apart, in seconds; the last is how long upstream itself waits for a revision.
+/// Latency histogram buckets in seconds. The last is upstream's own timeout for reaching a revision.
 const SECONDS: [f64; 12] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 3.0];
 
-/// How long a proof may take where nothing else is wished, before upstream answers instead.
+/// The default proof timeout, after which the request is passed through.
 pub const PROOF_LIMIT: Duration = Duration::from_millis(500);
 
-/// The resource, what came of it, and the pace: fourteen series a mirror.
+/// The `resource`, `proof` and `pace` labels: at most 14 series per resource.
 type Label = [(&'static str, String); 3];
 
-/// What proved a state to be fresh.
+/// The method that proved freshness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Proof {
-    /// The mirror came by itself to a revision that upstream gave after the request came in.
+    /// The mirror reached, unaided, a revision that upstream returned after the request arrived.
     Revision,
-    /// The mirror held exactly what upstream held in the scope.
+    /// The mirror's content of the scope matched upstream's.
     Comparison,
-    /// The mirror came to the revision after the feed had been asked to catch up.
+    /// The mirror reached the revision after a catch-up was requested.
     CatchUp,
-    /// The mirror came to a revision after the feed had been asked for a tick.
+    /// The mirror reached the revision after a tick was requested.
     Tick,
-    /// There was none in time: a watch was shown a state that was read at upstream, and goes on in the mirror behind it.
+    /// The proof timed out, so a watch's initial events came from an upstream list and it continues in the
+    /// mirror.
     List,
 }
 
-/// What came of a request that needed a proof.
+/// The outcome of a request that needed a proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// The mirror answers.
+    /// The mirror serves the request.
     Proved(Proof),
-    /// No proof came in time, and upstream answers.
+    /// The proof timed out and the request is passed through.
     Passed,
-    /// No proof came in time, and nobody else can answer.
+    /// The proof timed out and the request fails.
     Refused,
 }
 
-/// What is counted of proofs, by resource. Clones are the same numbers.
+/// Proof metrics by resource. Clones share the values.
 #[derive(Clone, Debug)]
 pub struct ProofMetrics {
     proofs: Family<Label, Counter>,
     seconds: Family<Label, Histogram, fn() -> Histogram>,
 }
 
-/// The same of one mirror, and how long a proof of it may take.
+/// The proof metrics and timeout of one mirror.
 #[derive(Clone, Debug)]
 pub struct Proofs {
     metrics: ProofMetrics,
@@ -62,7 +64,7 @@ pub struct Proofs {
 // === impl Proof ===
 
 impl Proof {
-    /// The word for it in labels and in the header that says who answered.
+    /// The value in metric labels and in the `Weir-Answered-By` header.
     pub fn word(self) -> &'static str {
         match self {
             Self::Revision => "revision",
@@ -106,7 +108,7 @@ impl Default for ProofMetrics {
 }
 
 impl ProofMetrics {
-    /// Shows the numbers.
+    /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
         let Self { proofs, seconds } = self;
         registry.register(
@@ -121,7 +123,7 @@ impl ProofMetrics {
         );
     }
 
-    /// The numbers of one mirror.
+    /// The metrics for `resource`, with the default timeout.
     pub fn of(&self, resource: &GroupResource) -> Proofs {
         Proofs { metrics: self.clone(), resource: resource.to_string(), limit: PROOF_LIMIT }
     }
@@ -130,18 +132,18 @@ impl ProofMetrics {
 // === impl Proofs ===
 
 impl Proofs {
-    /// The same with proofs that may take so long.
+    /// Sets the proof timeout.
     #[must_use]
     pub fn within(self, limit: Duration) -> Self {
         Self { limit, ..self }
     }
 
-    /// How long a proof may take before upstream answers instead.
+    /// The proof timeout, after which the request is passed through.
     pub fn limit(&self) -> Duration {
         self.limit
     }
 
-    /// Counts a request that waited so long for a proof.
+    /// Records a request's outcome and how long it waited for a proof.
     pub fn count(&self, outcome: Outcome, pace: Pace, waited: Duration) {
         let label = [
             ("resource", self.resource.clone()),

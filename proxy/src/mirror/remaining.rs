@@ -1,5 +1,5 @@
-//! How many objects are left behind a page, kept from page to page of a list: the first page counts, the others subtract.
-//! Counting at every page would make paging quadratic.
+//! Caches `remainingItemCount` between the pages of a list: the first page counts and later pages subtract.
+//! Counting on every page would make pagination quadratic.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,14 +7,14 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use weir_core::ResourceVersion;
 
-/// Lists that are being paged at once; the count of another is made again. 1,024 × about 200 bytes.
+/// The maximum cached counts: 1,024 × about 200 bytes. An evicted count is recomputed.
 const MAX_KEPT: usize = 1_024;
 
-/// The counts of lists that are being paged.
+/// The remaining counts of paginated lists in progress.
 #[derive(Debug, Default)]
 pub struct Remaining(Mutex<VecDeque<(Place, usize)>>);
 
-/// Where a list goes on.
+/// The start of a list's next page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
     /// The revision of the list.
@@ -28,12 +28,12 @@ pub struct Place {
 // === impl Remaining ===
 
 impl Remaining {
-    /// How many objects there are from the place on, if it is known.
+    /// The cached number of objects from `place` on.
     pub fn from(&self, place: &Place) -> Option<usize> {
         self.0.lock().iter().find(|(known, _)| known == place).map(|(_, count)| *count)
     }
 
-    /// Remembers how many there are from the place on.
+    /// Caches the number of objects from `place` on.
     pub fn remember(&self, place: Place, count: usize) {
         let mut kept = self.0.lock();
         kept.retain(|(known, _)| *known != place);
@@ -43,7 +43,7 @@ impl Remaining {
         kept.push_back((place, count));
     }
 
-    /// Forgets everything: the numbers are of a history that is over.
+    /// Evicts all counts, after a restore.
     pub fn clear(&self) {
         self.0.lock().clear();
     }
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_known_by_revision_namespace_and_key_until_it_is_forgotten() {
+    fn counts_are_keyed_by_revision_namespace_and_key_until_evicted() {
         let remaining = Remaining::default();
         remaining.remember(place(5, None, "a/b\0"), 7);
         assert_eq!(remaining.from(&place(5, None, "a/b\0")), Some(7));

@@ -1,32 +1,32 @@
-//! What is counted of self-checks.
+//! Consistency check metrics.
 
 use prometheus_client::metrics::{counter::Counter, family::Family};
 use prometheus_client::registry::Registry;
 use weir_core::GroupResource;
 
-/// One label: the resource. There are as many as mirrors.
+/// The `resource` label, with at most one value per mirror.
 type Label = [(&'static str, String); 1];
 
-/// Self-checks by resource. Clones are the same numbers.
+/// Consistency check metrics by resource. Clones share the values.
 #[derive(Clone, Debug, Default)]
 pub struct CheckMetrics {
     checks: Family<Label, Counter>,
     failures: Family<Label, Counter>,
 }
 
-/// The same of one mirror.
+/// The counters of one resource.
 #[derive(Clone, Debug, Default)]
 pub struct CheckCounts {
-    /// Comparisons that came to a result.
+    /// Conclusive checks.
     pub checks: Counter,
-    /// Those that found another content than upstream's.
+    /// Checks that found a difference from upstream.
     pub failures: Counter,
 }
 
 // === impl CheckMetrics ===
 
 impl CheckMetrics {
-    /// Shows the numbers.
+    /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
         let Self { checks, failures } = self;
         registry.register(
@@ -41,7 +41,7 @@ impl CheckMetrics {
         );
     }
 
-    /// The numbers of one mirror.
+    /// The counters for `resource`.
     pub fn of(&self, resource: &GroupResource) -> CheckCounts {
         let label = [("resource", resource.to_string())];
         let of = |family: &Family<Label, Counter>| family.get_or_create(&label).clone();

@@ -1,16 +1,16 @@
-//! How often a mirror may be built anew because a check has failed. It costs upstream a list and every client one, so what fails
-//! again and again, which a list does not help, is repaired ever more seldom.
+//! Backoff for rebuilding a mirror after a failed consistency check. A rebuild makes weir and every client
+//! relist, so repeated failures, which relisting does not fix, trigger it less and less often.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The least time between the first two.
+/// The initial backoff.
 const FIRST_APART: Duration = Duration::from_secs(60);
-/// The longest; after so long without a failure it begins anew.
+/// The maximum backoff. It also resets after this long without a failure.
 const LONGEST_APART: Duration = Duration::from_secs(3_600);
 
-/// When a mirror was built anew last, and how long it has to be left after that.
+/// The rebuild backoff of one mirror.
 #[derive(Debug)]
 pub(super) struct Rebuilds {
     last: Option<Instant>,
@@ -25,7 +25,7 @@ impl Rebuilds {
         Self { last: None, failed: None, apart: FIRST_APART }
     }
 
-    /// A check has failed. Whether the mirror may be built anew now; if so, that counts as done.
+    /// Records a failed check. Returns whether to rebuild now, and if so records the rebuild.
     pub(super) fn take(&mut self) -> bool {
         let now = Instant::now();
         let since = |then: Option<Instant>| then.map(|then| now.duration_since(then));
@@ -48,7 +48,7 @@ mod tests {
 
     const MINUTE: Duration = Duration::from_secs(60);
 
-    /// The minutes in which a mirror is built anew that fails every minute.
+    /// The minutes in which a mirror that fails every minute is rebuilt.
     async fn rebuilt(rebuilds: &mut Rebuilds, minutes: u32) -> Vec<u32> {
         let mut rebuilt = Vec::new();
         for minute in 0..minutes {
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_fails_again_and_again_is_repaired_ever_more_seldom() {
+    async fn repeated_failures_back_off_exponentially() {
         let mut rebuilds = Rebuilds::new();
         assert_eq!(rebuilt(&mut rebuilds, 250).await, [0, 1, 3, 7, 15, 31, 63, 123, 183, 243]);
         tokio::time::advance(LONGEST_APART).await;
