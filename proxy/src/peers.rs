@@ -1,5 +1,7 @@
-//! The shard nodes that this proxy sees, each a process with a session of its own. Members come and go at run time; a session
-//! that stands is kept for as long as it does, also when the node is no longer named: its answers are as good as ever.
+//! The shard nodes that this proxy knows, each a process with its own session.
+//!
+//! Membership changes at run time. A live session is kept even after its node leaves the member list, because
+//! its responses are still valid.
 
 mod names;
 pub mod pace;
@@ -25,12 +27,12 @@ use weir_shard_node::liveness::reports::NodeReports;
 use self::pace::Pace;
 use self::peer::Peer;
 
-/// In how many steps nodes are asked again for mirrors that they refused.
+/// The number of steps between retries of mirrors that nodes rejected.
 const ATTACH_EVERY: u32 = 10;
-/// How often nodes are compared. Each says something every 250 ms.
+/// The interval of the liveness check. Each node sends a message at least every 250 ms.
 const STEP: Duration = Duration::from_millis(300);
 
-/// The shard nodes that this proxy sees.
+/// The known shard nodes.
 #[derive(Debug)]
 pub struct Peers {
     dialer: Dialer,
@@ -38,7 +40,7 @@ pub struct Peers {
     shards: usize,
     state: Mutex<State>,
     condition: Mutex<Option<Condition>>,
-    /// Counts the changes of who is there.
+    /// Counts membership changes.
     changed: watch::Sender<u64>,
 }
 
@@ -46,16 +48,16 @@ pub struct Peers {
 struct State {
     peers: BTreeMap<NodeAddress, Arc<Peer>>,
     next: usize,
-    /// Sessions lost with nodes that are gone.
+    /// Sessions lost with nodes that have since been removed.
     lost_before: u64,
-    /// Whether it was said that shards have no node.
+    /// Whether unavailable shards have been logged.
     has_holes: bool,
 }
 
 // === impl Peers ===
 
 impl Peers {
-    /// Nobody yet; see [`Peers::run`].
+    /// Creates an empty set. [`Peers::run`] populates it.
     pub fn new(dialer: Dialer, lifecycle: Lifecycle, shards: usize) -> Self {
         Self {
             dialer,
@@ -67,28 +69,28 @@ impl Peers {
         }
     }
 
-    /// In how many shards the space is cut.
+    /// The number of shards.
     pub fn shards(&self) -> usize {
         self.shards
     }
 
-    /// Everybody who is there.
+    /// All known nodes.
     pub fn all(&self) -> Vec<Arc<Peer>> {
         self.state.lock().peers.values().cloned().collect()
     }
 
-    /// How many sessions stand.
+    /// The number of live sessions.
     pub fn sessions_up(&self) -> usize {
         self.all().iter().filter(|peer| peer.is_up()).count()
     }
 
-    /// How many sessions were lost so far.
+    /// The total number of lost sessions.
     pub fn sessions_lost(&self) -> u64 {
         let state = self.state.lock();
         state.lost_before + state.peers.values().map(|peer| peer.sessions_lost()).sum::<u64>()
     }
 
-    /// The shards that no node with a session holds.
+    /// The unavailable shards: those that no connected node holds.
     pub fn holes(&self) -> Vec<usize> {
         let held: Vec<SlotSet> = self.all().iter().filter_map(|peer| peer.slots()).collect();
         let is_hole = |shard: &usize| {
@@ -108,18 +110,19 @@ impl Peers {
         self.all().iter().any(|peer| matches!(*peer.reports.lock(), NodeReports::Unsupported))
     }
 
-    /// Keeps the process from becoming ready until every shard has had a node. A shard that is lost later leaves it ready: all
-    /// proxies would lose the shard together, and writes and passed reads do not need it.
+    /// Keeps the process from becoming ready until every shard has had a node. A shard that is lost later
+    /// leaves it ready: all proxies would lose the shard together, and writes and passed reads do not need
+    /// it.
     pub fn report(self: &Arc<Self>, readiness: &Readiness) {
         *self.condition.lock() = Some(readiness.condition("a node for every shard"));
     }
 
-    /// Changes when somebody comes or goes.
+    /// Subscribes to membership changes.
     pub fn changed(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
 
-    /// Follows the members, and leaves nodes that hang; runs until dropped.
+    /// Follows the member list and disconnects hung nodes. Runs until dropped.
     pub async fn run(self: Arc<Self>, members: Members) {
         let mut addresses = members.addresses();
         let mut pace = Pace::default();
@@ -154,7 +157,7 @@ impl Peers {
             state.peers.insert(address.clone(), peer.clone());
             let stop = self.lifecycle.token().clone();
             self.lifecycle.spawn(format!("session with {address}"), async move {
-                // Whether it was told or ended by itself makes no difference.
+                // Cancellation and completion need the same handling: none.
                 let _ = stop.run_until_cancelled(peer.run()).await;
             });
         }

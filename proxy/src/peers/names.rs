@@ -1,9 +1,9 @@
-//! Name sets: what the merges register by name on one session becomes one registration for each set of slots, whose names
-//! come and go. The merges know nothing of it: each of their registrations is told what it would be told if it stood alone.
+//! Name sets: combines a session's single-object registrations into one registration per slot set, whose
+//! names are added and removed.
 //!
-//! The credit that the merges give is counted here, for each of their registrations; one that has none left ends alone, as it
-//! would at the node. The set's own credit only bounds what is under way between the node and here, and is given back when it
-//! arrives.
+//! This is transparent to the merges: each registration receives the messages that it would receive alone.
+//! Its credit is enforced here, and it ends alone when that runs out, as it would at the node. The set's own
+//! credit only bounds events in flight from the node, and is returned as they arrive.
 
 mod set;
 #[cfg(test)]
@@ -18,31 +18,32 @@ use weir_core::{ObjectKey, ResourceVersion, SlotSet};
 
 use set::{NameSet, Wanted};
 
-/// Set in the ids of name sets. The merges count theirs up from 0.
+/// The bit that marks name set IDs. The merges' IDs count up from 0.
 const SET: u64 = 1 << 63;
 
-/// Events of one set under way: 16,384 × some 4 KiB is 64 MiB at a node whose session stands still, until it is given up.
+/// The events in flight per set: 16,384 × about 4 KiB = 64 MiB on a node whose session stalls, until it is
+/// closed.
 const SET_CREDIT: Credit = Credit(16_384);
 
-/// Longer keys are not sent in sets, so that a message of names stays below the size that a node takes. No key of an object is
-/// longer than 317 bytes.
+/// Longer keys are registered individually, to keep a names message within the node's size limit. Real object
+/// keys have at most 317 bytes.
 const MAX_KEY_BYTES: usize = 512;
 
 /// The name sets of one mirror on one session.
 #[derive(Debug)]
 pub(super) struct NameSets {
-    /// What each set begins with.
+    /// The initial credit of each set.
     credit: Credit,
     is_namespaced: bool,
-    /// Counts the sets; never set back, so that no id is used twice.
+    /// The number of sets opened. Never reset, so that IDs are not reused.
     opened: u64,
     sets: BTreeMap<OpenId, NameSet>,
     registrations: HashMap<OpenId, Registration>,
-    /// Where the node's last statement ended.
+    /// The end of the node's last statement.
     heard: ResourceVersion,
 }
 
-/// What becomes of a message.
+/// The messages that result from translating one message.
 #[derive(Debug, Default)]
 pub(super) struct Translated {
     /// For the node, in order.
@@ -51,7 +52,7 @@ pub(super) struct Translated {
     pub(super) said: Vec<FromNode>,
 }
 
-/// A registration of the merges that is in a set.
+/// A merge registration that belongs to a set.
 #[derive(Debug)]
 struct Registration {
     set: OpenId,
@@ -59,7 +60,7 @@ struct Registration {
     credit: Credit,
 }
 
-/// A statement that is being taken apart where registrations end.
+/// Splits a statement at the points where registrations end.
 struct Cut {
     source: SourceId,
     after: ResourceVersion,
@@ -70,7 +71,7 @@ struct Cut {
 // === impl NameSets ===
 
 impl NameSets {
-    /// A session begins: nothing is registered on it.
+    /// Resets the state for a new session.
     pub(super) fn begin(&mut self, is_namespaced: bool) {
         self.is_namespaced = is_namespaced;
         self.sets.clear();
@@ -78,7 +79,7 @@ impl NameSets {
         self.heard = ResourceVersion::ZERO;
     }
 
-    /// Translates what the merges say.
+    /// Translates a message from the merges.
     pub(super) fn say(&mut self, message: ToNode) -> Translated {
         let mut translated = Translated::default();
         match message {
@@ -99,7 +100,7 @@ impl NameSets {
         translated
     }
 
-    /// Translates what the node says.
+    /// Translates a message from the node.
     pub(super) fn hear(&mut self, message: FromNode) -> Translated {
         let mut translated = Translated::default();
         match message {
@@ -118,7 +119,7 @@ impl NameSets {
             FromNode::Restored { .. } => {
                 translated.said.push(message);
                 self.heard = ResourceVersion::ZERO;
-                // What was under way to the node when it said so is registered there by now.
+                // Keep sets whose open was in flight at the restore: the node has accepted them since.
                 let ended: Vec<OpenId> =
                     self.sets.iter().filter(|(_, set)| set.is_registered()).map(|(id, _)| *id).collect();
                 ended.into_iter().for_each(|set| drop(self.end(set, &mut translated)));
@@ -134,7 +135,8 @@ impl NameSets {
         translated
     }
 
-    /// A registration for a name that is in the set already is live at once: all that the node says from here on counts for it.
+    /// Adds a registration to its set. If the name is already there, it is live immediately and receives all
+    /// later events.
     fn open(&mut self, open: &Open, key: ObjectKey, translated: &mut Translated) {
         let set = self.set_of(open.slots);
         let registration = Registration { set, key: key.clone(), credit: open.credit };
@@ -153,7 +155,7 @@ impl NameSets {
         self.ask(registration.set, translated);
     }
 
-    /// The set for these slots.
+    /// Returns the set for `slots`, creating it if necessary.
     fn set_of(&mut self, slots: SlotSet) -> OpenId {
         if let Some((id, _)) = self.sets.iter().find(|(_, set)| set.slots() == slots) {
             return *id;
@@ -164,7 +166,8 @@ impl NameSets {
         id
     }
 
-    /// Tells the node what a set is for now, as soon as it has answered what it was told before. A set that nobody wants ends.
+    /// Sends a set's pending changes once the previous ones are acknowledged. Closes a set without
+    /// registrations.
     fn ask(&mut self, id: OpenId, translated: &mut Translated) {
         let Some(set) = self.sets.get_mut(&id) else { return };
         let message = set.ask(id, self.credit);
@@ -197,8 +200,8 @@ impl NameSets {
         }
     }
 
-    /// The node has ended a set, and with it the registrations that are returned. What it was told and had not answered comes
-    /// too late for this set: who waits for that is in another one from here on.
+    /// Handles a set ended by the node, and returns its live registrations, which end too. Registrations
+    /// whose names were not yet acknowledged move to a new set.
     fn end(&mut self, id: OpenId, translated: &mut Translated) -> Vec<OpenId> {
         let Some(set) = self.sets.remove(&id) else { return Vec::new() };
         let slots = set.slots();
@@ -244,7 +247,7 @@ impl NameSets {
         }
     }
 
-    /// Whom an event concerns, and who has no credit left for it and ends.
+    /// The registrations that receive an event, and those that end because they have no credit for it.
     fn tags(&mut self, delivery: &Delivery) -> (Vec<(OpenId, EventKind)>, Vec<OpenId>) {
         let (mut tags, mut left) = (Vec::with_capacity(delivery.tags.len()), Vec::new());
         for (tagged, kind) in &delivery.tags {
@@ -293,7 +296,7 @@ impl Cut {
         Self { source, after, events: Vec::new(), said: Vec::new() }
     }
 
-    /// Everything so far was said to this registration, and nothing more will be.
+    /// Flushes the events so far, then ends registration `id`.
     fn leave(&mut self, id: OpenId) {
         let at = self.events.last().map_or(self.after, |delivery| delivery.rv);
         if at > self.after {
@@ -314,7 +317,7 @@ fn is_set(OpenId(id): OpenId) -> bool {
     id & SET != 0
 }
 
-/// The only key that an interest is for, where nothing else narrows it.
+/// The key of an interest that selects exactly one object by name and has no other filter.
 fn key_of(interest: &Interest, is_namespaced: bool) -> Option<ObjectKey> {
     let Interest { scope, labels, fields, shard, .. } = interest;
     let name = scope.name.as_deref()?;

@@ -1,15 +1,16 @@
-//! Which node hangs: one that says nothing while the others go on. Every node says something several times a second, so its
-//! silence is counted in steps in which nearly all others were heard, and not in seconds: on a machine that is merely slow
-//! all are heard less, such steps are rare, and nobody is left.
+//! The liveness check: detects a node that is silent while the others keep sending.
+//!
+//! Every node sends several messages a second. Silence is counted in steps in which nearly all other nodes
+//! were heard, not in seconds, so a merely slow machine causes no disconnects.
 
 use std::collections::BTreeMap;
 
 use weir_daemon::members::others_went_on;
 
-/// Steps of silence, in each of which the others went on, after which a node is left.
+/// The number of silent steps, with the other nodes active, after which a node is disconnected.
 const MAX_SILENT: u32 = 4;
 
-/// What was heard of each node so far.
+/// The message count and silent steps of each node.
 #[derive(Debug, Default)]
 pub struct Pace {
     nodes: BTreeMap<usize, Heard>,
@@ -24,7 +25,7 @@ struct Heard {
 // === impl Pace ===
 
 impl Pace {
-    /// One step: how often each node that has a session was heard in all. The nodes that hang.
+    /// Takes each connected node's total message count and returns the hung nodes.
     pub fn step(&mut self, beats: impl IntoIterator<Item = (usize, u64)>) -> Vec<usize> {
         let beats: BTreeMap<usize, u64> = beats.into_iter().collect();
         self.nodes.retain(|node, _| beats.contains_key(node));
@@ -53,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_is_silent_while_the_others_are_heard_is_left_after_some_steps() {
+    fn a_node_that_is_silent_while_others_send_is_hung_after_some_steps() {
         let mut pace = Pace::default();
         for step in 0..20 {
             let hanging = pace.step([(0, step), (1, step.min(5)), (2, step)]);
@@ -64,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn when_nobody_is_heard_nobody_hangs() {
+    fn no_node_is_hung_when_all_are_silent() {
         let mut pace = Pace::default();
         for _ in 0..50 {
             assert!(pace.step([(0, 7), (1, 7), (2, 7)]).is_empty());
@@ -73,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_alone_is_never_left_and_a_new_one_has_its_time() {
+    fn a_lone_node_is_never_hung_and_a_new_one_gets_a_grace_period() {
         let mut pace = Pace::default();
         for _ in 0..50 {
             assert!(pace.step([(0, 7)]).is_empty());

@@ -1,7 +1,8 @@
-//! One shard node of another process: a session for what it says, and a second connection for what it is asked. Live events
-//! and bulk never share a connection, so a long list delays no event.
+//! The client of one remote shard node: a session for live events, and a second connection for bulk requests,
+//! so that a long list does not delay events.
 //!
-//! Losing the session is losing the node: every mirror goes on elsewhere, and what was asked of it is asked of others.
+//! Losing the session means losing the node: all its mirrors and in-flight requests fail over to other
+//! replicas.
 
 mod outgoing;
 mod session;
@@ -29,26 +30,27 @@ use self::outgoing::Outgoing;
 pub use self::session::SessionError;
 use super::remote::RemoteMirror;
 
-/// One shard node of another process.
+/// A remote shard node.
 #[derive(Debug)]
 pub struct Peer {
     index: usize,
     address: NodeAddress,
     dialer: Dialer,
     is_named: AtomicBool,
-    /// How often it was heard.
+    /// The number of messages received.
     beats: AtomicU64,
-    /// How often a session with it was lost.
+    /// The number of lost sessions.
     lost: AtomicU64,
-    /// The slots that it holds, while a session stands.
+    /// The node's slots, while it has a session.
     up: watch::Sender<Option<SlotSet>>,
     leave: Notify,
     state: Mutex<State>,
-    /// With what tells that it is lost, also while the session stands.
+    /// The bulk connection, and a token that is cancelled if it is lost, which can happen independently of
+    /// the session.
     bulk: Mutex<Option<(Channel, CancellationToken)>>,
-    /// Whose turn it is to make that connection.
+    /// Serializes dialing the bulk connection.
     dialing: Semaphore,
-    /// What it last reported about its feeds, while a session stands.
+    /// The node's latest feed reports, while it has a session.
     pub(super) reports: Mutex<NodeReports>,
 }
 
@@ -79,32 +81,32 @@ impl Peer {
         }
     }
 
-    /// Its number, never used for another node.
+    /// The node's ID, which is never reused.
     pub fn index(&self) -> usize {
         self.index
     }
 
-    /// Where it is.
+    /// The node's address.
     pub fn address(&self) -> &NodeAddress {
         &self.address
     }
 
-    /// The slots that it holds; `None` while there is no session.
+    /// The node's slots. `None` without a session.
     pub fn slots(&self) -> Option<SlotSet> {
         *self.up.borrow()
     }
 
-    /// How often it was heard.
+    /// The number of messages received.
     pub fn beats(&self) -> u64 {
         self.beats.load(Ordering::Relaxed)
     }
 
-    /// How often a session with it was lost.
+    /// The number of lost sessions.
     pub fn sessions_lost(&self) -> u64 {
         self.lost.load(Ordering::Relaxed)
     }
 
-    /// Whether a session stands.
+    /// Whether the node has a live session.
     pub fn is_up(&self) -> bool {
         self.up.borrow().is_some()
     }
@@ -113,17 +115,18 @@ impl Peer {
         self.is_named.store(is_named, Ordering::Relaxed);
     }
 
-    /// Whether it is neither named nor there.
+    /// Whether the node has left the member list and has no session.
     pub(super) fn is_gone(&self) -> bool {
         !self.is_named.load(Ordering::Relaxed) && !self.is_up()
     }
 
-    /// Ends the session; another is tried at once.
+    /// Ends the session, which triggers a reconnect.
     pub(super) fn leave(&self) {
         self.leave.notify_one();
     }
 
-    /// The mirror of a resource on this node. `wake` is notified when it has said something.
+    /// Returns this node's replica of a mirror, attaching it if necessary. `wake` is notified when it has
+    /// messages.
     pub fn mirror(self: &Arc<Self>, id: &MirrorId, wake: &Arc<Notify>) -> Arc<RemoteMirror> {
         let mut state = self.state.lock();
         if let Some(mirror) = state.mirrors.get(id) {
@@ -135,7 +138,7 @@ impl Peer {
         mirror
     }
 
-    /// Nobody here wants the mirror any more.
+    /// Detaches a mirror that the proxy no longer needs.
     pub fn forget(&self, id: &MirrorId) {
         let mut state = self.state.lock();
         state.mirrors.remove(id);
@@ -145,7 +148,7 @@ impl Peer {
         state.say(&ToNode::Detach(number));
     }
 
-    /// Asks again for the mirrors that the node does not carry.
+    /// Retries attaching the mirrors that the node rejected.
     pub(super) fn attach_again(&self) {
         let state = self.state.lock();
         for (id, _) in state.mirrors.iter().filter(|(_, mirror)| mirror.was_refused()) {
@@ -153,25 +156,26 @@ impl Peer {
         }
     }
 
-    /// Resolves when the session is lost; at once where there is none.
+    /// Resolves when the session is lost, or immediately if there is none.
     pub(super) async fn lost(&self) {
         // The sender lives in self, so the channel cannot close.
         let _ = self.up.subscribe().wait_for(Option::is_none).await;
     }
 
-    /// Says what `make` makes, in the order in which it and what follows from what is heard are made.
+    /// Sends the messages that `make` returns. It runs under the lock, which orders them with replies to
+    /// incoming messages.
     pub(super) fn say(&self, make: impl FnOnce() -> Vec<ToNode>) {
         let state = self.state.lock();
         make().iter().for_each(|message| state.say(message));
     }
 
-    /// The client for snapshots and logs, over a connection of its own.
+    /// The client for snapshots and logs, on the bulk connection.
     pub(super) async fn bulk(&self) -> Result<ShardClient<Channel>, DialError> {
         let client = ShardClient::new(self.bulk_channel().await?);
         Ok(client.max_decoding_message_size(MAX_RESPONSE_BYTES))
     }
 
-    /// The client for proofs, over the same connection.
+    /// The client for proofs, on the bulk connection.
     pub async fn feed(&self) -> Result<FeedClient<Channel>, DialError> {
         let client = FeedClient::new(self.bulk_channel().await?);
         Ok(client.max_decoding_message_size(MAX_RESPONSE_BYTES))
@@ -181,7 +185,7 @@ impl Peer {
         if let Some(channel) = self.known_bulk() {
             return Ok(channel);
         }
-        // Lists come together, and one connection is enough for them. The semaphore is never closed.
+        // Concurrent lists need only one connection. The semaphore is never closed.
         let _turn = self.dialing.acquire().await;
         if let Some(channel) = self.known_bulk() {
             return Ok(channel);
@@ -204,7 +208,7 @@ impl Peer {
             FromNode::Attached(attached) => {
                 let mut state = self.state.lock();
                 let Some(mirror) = state.mirrors.get(&attached.spec.id).cloned() else {
-                    // It was forgotten meanwhile, and the node would keep it for this session.
+                    // The mirror was dropped meanwhile. Detach it, or the node keeps it for this session.
                     state.say(&ToNode::Detach(attached.mirror));
                     return Ok(());
                 };

@@ -1,4 +1,4 @@
-//! One mirror on one node of another process: what the session says of it waits here for the mirror's fan-out.
+//! A mirror's replica on one remote node. Buffers the session's messages for the mirror's fan-out.
 
 mod questions;
 
@@ -16,29 +16,29 @@ use weir_proto::session::{self, Attached, MirrorNumber, Names, Open, Registratio
 use super::names::{NameSets, Translated};
 use super::peer::Peer;
 
-/// What a node says, and what becomes of its session, in order.
+/// A node's message or a change of its session, delivered in order.
 #[derive(Clone, Debug)]
 pub enum Said {
-    /// A session stands; the node holds these slots.
+    /// A session started with a node that holds these slots.
     Up(SlotSet),
-    /// The node says this.
+    /// A message from the node.
     Node(FromNode),
-    /// The session is gone.
+    /// The session was lost.
     Down,
 }
 
-/// What a node can answer.
+/// The slots and revisions that a node can serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
-    /// The slots that it holds.
+    /// The node's slots.
     pub slots: SlotSet,
-    /// The history that it is of.
+    /// The node's history.
     pub history: History,
-    /// Floor and frontier, as far as it has said.
+    /// The last reported floor and frontier.
     pub window: Window,
 }
 
-/// One mirror on one node of another process.
+/// A mirror's replica on one remote node.
 #[derive(Debug)]
 pub struct RemoteMirror {
     id: MirrorId,
@@ -53,23 +53,23 @@ pub struct RemoteMirror {
 #[derive(Debug)]
 struct State {
     inbox: VecDeque<Said>,
-    /// The node's number of the mirror on the present session, once it has told.
+    /// The node's number for the mirror in this session, once attached.
     number: Option<MirrorNumber>,
     slots: SlotSet,
     history: History,
     floor: ResourceVersion,
     frontier: ResourceVersion,
     awaited: Awaited,
-    /// What is registered by name.
+    /// The single-object registrations.
     names: NameSets,
 }
 
-/// Where somebody waits for the node's frontier to come.
+/// The revisions that callers are waiting for the node to reach.
 #[derive(Clone, Copy, Debug, Default)]
 struct Awaited {
-    /// What the node was told of; the next is told when it has come there.
+    /// The revision last sent to the node. The next is sent once it is reached.
     told: ResourceVersion,
-    /// The furthest.
+    /// The highest awaited revision.
     upmost: ResourceVersion,
 }
 
@@ -97,22 +97,22 @@ impl RemoteMirror {
         }
     }
 
-    /// The collection.
+    /// The mirror's ID.
     pub fn id(&self) -> &MirrorId {
         &self.id
     }
 
-    /// What is mirrored, once the node has told.
+    /// Subscribes to the spec that the node reports.
     pub fn spec(&self) -> watch::Receiver<Option<Arc<MirrorSpec>>> {
         self.spec.subscribe()
     }
 
-    /// What answers repeat of upstream's, once the node has told.
+    /// Subscribes to the details that responses copy from upstream.
     pub fn facts(&self) -> watch::Receiver<Option<Arc<MirrorFacts>>> {
         self.facts.subscribe()
     }
 
-    /// Why the node does not mirror it, if it has said so.
+    /// Subscribes to the node's reason for rejecting the mirror, if any.
     pub fn refused(&self) -> watch::Receiver<Option<Unmirrored>> {
         self.refused.subscribe()
     }
@@ -150,7 +150,7 @@ impl RemoteMirror {
         });
     }
 
-    /// Puts what is for the fan-out into the inbox. What is for the node, in words of the session.
+    /// Queues the messages for the fan-out, and returns those for the node as session messages.
     fn carry(&self, state: &mut State, translated: Translated) -> Vec<session::ToNode> {
         let Translated { to_node, said } = translated;
         state.inbox.extend(said.into_iter().map(Said::Node));
@@ -176,14 +176,14 @@ impl RemoteMirror {
         match Open::of(number, open, spec.schema.table()) {
             Ok(open) => Some(open),
             Err(error) => {
-                // The interest was made with this very table.
+                // Should not happen: the interest was built with this field table.
                 tracing::error!(%error, resource = %self.id, "an interest cannot be put into words");
                 None
             }
         }
     }
 
-    /// The session carries the mirror from now on.
+    /// Handles the node attaching the mirror.
     pub(super) fn up(&self, slots: SlotSet, attached: Attached) {
         let Attached { mirror, spec, facts, history } = attached;
         let is_namespaced = spec.is_namespaced;
@@ -203,19 +203,19 @@ impl RemoteMirror {
         self.wake.notify_one();
     }
 
-    /// The session is gone.
+    /// Handles the loss of the session.
     pub(super) fn down(&self) {
         let mut state = self.state.lock();
         if state.number.take().is_none() {
             return;
         }
-        // What it said and nobody has taken was true when it was said; the fan-out judges it as before.
+        // Keep queued messages: they are still valid, and the fan-out handles them first.
         state.inbox.push_back(Said::Down);
         drop(state);
         self.wake.notify_one();
     }
 
-    /// The node does not carry the mirror, or no longer.
+    /// Handles the node rejecting or dropping the mirror.
     pub(super) fn unmirrored(&self, reason: Unmirrored) {
         self.refused.send_replace(Some(reason));
         self.down();
@@ -229,7 +229,8 @@ impl RemoteMirror {
         self.facts.send_replace(Some(Arc::new(facts)));
     }
 
-    /// A part of a flush; the caller wakes the fan-out behind the last one. What is to be said to the node in turn.
+    /// Handles one part of a flush and returns the replies for the node. The caller wakes the fan-out after
+    /// the last part.
     pub(super) fn hear(&self, said: session::Said) -> Vec<session::ToNode> {
         let mut state = self.state.lock();
         let message = match said {
@@ -254,7 +255,7 @@ impl RemoteMirror {
         to_node
     }
 
-    /// Somebody waits for the node's frontier to come to `at`.
+    /// Tells the node that a caller is waiting for it to reach `at`.
     pub(crate) fn reach(&self, at: ResourceVersion) {
         let is_news = |state: &State| at > state.frontier.max(state.awaited.upmost);
         if !is_news(&self.state.lock()) {
@@ -276,14 +277,13 @@ impl RemoteMirror {
 // === impl State ===
 
 impl State {
-    /// What the node held is over.
+    /// Resets the window and the awaited revisions.
     fn begin_anew(&mut self) {
         (self.floor, self.frontier) = (ResourceVersion::ZERO, ResourceVersion::ZERO);
         self.awaited = Awaited::default();
     }
 
-    /// What the node is to be told of now: one position at a time, so that however often somebody waits it is told no more
-    /// often than it answers.
+    /// The next `Reach` message, if any. Only one is outstanding at a time, however many callers wait.
     fn tell_awaited(&mut self) -> Option<session::ToNode> {
         let Awaited { told, upmost } = self.awaited;
         let number = self.number?;

@@ -1,5 +1,5 @@
-//! Peers against nodes of which every word is scripted: who comes and goes, who speaks another protocol, who hangs, and who
-//! says what no node would say.
+//! Tests of peers against scripted nodes: membership changes, protocol mismatches, hangs and invalid
+//! messages.
 
 mod hostile;
 mod scripted;
@@ -22,7 +22,7 @@ fn shard(index: usize) -> SlotSet {
 const UNKNOWN: [u8; 3] = [0xc0, 0x3e, 0x01];
 
 #[tokio::test]
-async fn members_come_and_go_and_a_session_outlives_its_name() {
+async fn a_session_outlives_its_nodes_membership() {
     let (peers, lifecycle) = peers(2);
     let (first, second) = (Node::start(), Node::start());
     let mut pace = Pace::default();
@@ -40,7 +40,7 @@ async fn members_come_and_go_and_a_session_outlives_its_name() {
     peers.follow(std::slice::from_ref(&second.address));
     changed.mark_unchanged();
     peers.compare(&mut pace);
-    assert_eq!((peers.all().len(), peers.holes()), (2, Vec::new()), "its answers are as good as ever");
+    assert_eq!((peers.all().len(), peers.holes()), (2, Vec::new()), "the connected node is kept");
     drop(session);
     until("the first is gone", || peers.sessions_up() == 1).await;
     peers.compare(&mut pace);
@@ -55,7 +55,7 @@ async fn members_come_and_go_and_a_session_outlives_its_name() {
 }
 
 #[tokio::test]
-async fn ds01_a_node_that_comes_back_with_other_slots_is_no_node_of_its_old_ones() {
+async fn ds01_a_node_that_reconnects_with_other_slots_no_longer_serves_the_old_ones() {
     let (peers, lifecycle) = peers(2);
     let node = Node::start();
     peers.follow(std::slice::from_ref(&node.address));
@@ -72,7 +72,7 @@ async fn ds01_a_node_that_comes_back_with_other_slots_is_no_node_of_its_old_ones
 }
 
 #[tokio::test]
-async fn ds09_a_node_that_speaks_no_common_protocol_is_left_and_tried_again() {
+async fn ds09_a_node_without_a_common_protocol_is_disconnected_and_retried() {
     let (peers, lifecycle) = peers(1);
     let node = Node::start();
     peers.follow(std::slice::from_ref(&node.address));
@@ -90,7 +90,7 @@ async fn ds09_a_node_that_speaks_no_common_protocol_is_left_and_tried_again() {
 }
 
 #[tokio::test]
-async fn ds09_what_a_newer_node_says_besides_is_ignored() {
+async fn ds09_unknown_fields_from_a_newer_node_are_ignored() {
     let (peers, lifecycle) = peers(1);
     let node = Node::start();
     peers.follow(std::slice::from_ref(&node.address));
@@ -113,13 +113,13 @@ async fn ds09_what_a_newer_node_says_besides_is_ignored() {
         session.say_bytes([bytes, UNKNOWN.to_vec()].concat()).await;
         said += 1;
     }
-    assert!(said > 3, "the wire of the release before");
+    assert!(said > 3, "golden messages of the previous release");
     until("all is heard", || peers.all()[0].beats() == said).await;
     assert_eq!((peers.sessions_up(), peers.sessions_lost()), (1, 0));
     lifecycle.stop(StopCause::Asked);
 }
 
-/// All beat once, and are heard.
+/// Sends one heartbeat on each session and waits until all are received.
 async fn beat(peers: &Peers, sessions: &[&Session]) {
     let heard = |peers: &Peers| peers.all().iter().map(|peer| peer.beats()).sum::<u64>();
     let goal = heard(peers) + sessions.len() as u64;
@@ -130,7 +130,7 @@ async fn beat(peers: &Peers, sessions: &[&Session]) {
 }
 
 #[tokio::test]
-async fn a_node_that_says_nothing_is_left_while_others_beat_and_not_when_all_are_silent() {
+async fn a_silent_node_is_disconnected_only_while_others_send_heartbeats() {
     let (peers, lifecycle) = peers(1);
     let nodes = [Node::start(), Node::start(), Node::start()];
     let mut pace = Pace::default();
@@ -145,10 +145,10 @@ async fn a_node_that_says_nothing_is_left_while_others_beat_and_not_when_all_are
         peers.compare(&mut pace);
     }
     beat(&peers, &sessions.iter().collect::<Vec<_>>()).await;
-    assert_eq!((peers.sessions_up(), peers.sessions_lost()), (3, 0), "nobody is at fault");
+    assert_eq!((peers.sessions_up(), peers.sessions_lost()), (3, 0), "all nodes were silent");
     let mut steps = 0;
     while peers.sessions_lost() == 0 {
-        assert!(steps < 40, "it is left after some steps");
+        assert!(steps < 40, "the silent node is disconnected eventually");
         steps += 1;
         beat(&peers, &[&sessions[0], &sessions[1]]).await;
         peers.compare(&mut pace);

@@ -1,8 +1,8 @@
-//! One name set as this end knows it: which names are in it at the node, and who wants them. One change is under way at a
-//! time; what is wanted meanwhile goes into the next one, so that many registrations share one.
+//! The proxy's state of one name set: the names registered at the node and the registrations for each. One
+//! change is in flight at a time, and requests made meanwhile are batched into the next.
 //!
-//! A name is in the set from the answer to the change that added it until the change that takes it out is sent: what the node
-//! says of it in between, and only that, counts for those who want it.
+//! A name is in the set from the acknowledgement of its addition until its removal is sent. Only events
+//! received in that interval are delivered.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use weir_core::interest::Interest;
 use weir_core::message::{Credit, NamesChange, NamesEdit, Open, OpenId, ToNode};
 use weir_core::{ObjectKey, SlotSet};
 
-/// Names in one message: with 512 bytes each 2 MiB, a quarter of what a message may have.
+/// The maximum names per message: at 512 bytes each 2 MiB, a quarter of the message size limit.
 const MAX_NAMES: usize = 4_096;
 
 /// One name set.
@@ -19,14 +19,14 @@ const MAX_NAMES: usize = 4_096;
 pub(super) struct NameSet {
     slots: SlotSet,
     names: HashMap<ObjectKey, Name>,
-    /// Names that may have to be added or taken out.
+    /// Names that may need to be added or removed.
     due: BTreeSet<ObjectKey>,
-    /// The names in the message that is under way.
+    /// The names in the message in flight.
     asked: Vec<ObjectKey>,
     phase: Phase,
-    /// Who wants any of the names.
+    /// The number of registrations for all names.
     wanted: usize,
-    /// Events that arrived since credit was given back.
+    /// Events received since credit was last returned.
     used: u32,
 }
 
@@ -35,19 +35,19 @@ pub(super) struct NameSet {
 pub(super) enum Wanted {
     /// The name is in the set.
     Live,
-    /// It will be.
+    /// The name has yet to be added.
     Later,
 }
 
 #[derive(Debug)]
 enum Phase {
-    /// The node does not know of it.
+    /// Not yet sent to the node.
     New,
-    /// Its registration is under way.
+    /// The open message is in flight.
     Opening,
-    /// This change is under way.
+    /// This change is in flight.
     Changing(NamesEdit),
-    /// The node has answered everything; the next change has this number.
+    /// All changes are acknowledged. Holds the number of the next one.
     Settled(NamesEdit),
 }
 
@@ -57,14 +57,14 @@ struct Name {
     ids: Vec<OpenId>,
 }
 
-/// Where a name is.
+/// The state of a name at the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
     Out,
-    /// Going in with the message that is under way.
+    /// The message in flight adds it.
     Adding,
     In,
-    /// Going out with the message that is under way.
+    /// The message in flight removes it.
     Removing,
 }
 
@@ -87,7 +87,7 @@ impl NameSet {
         self.slots
     }
 
-    /// Whether the node has said that it is registered.
+    /// Whether the node has acknowledged the set.
     pub(super) fn is_registered(&self) -> bool {
         match self.phase {
             Phase::New | Phase::Opening => false,
@@ -111,7 +111,7 @@ impl NameSet {
         self.due.insert(key.clone());
     }
 
-    /// What the node is to be told now, if anything, and if it has answered everything before.
+    /// The next message for the node, if there are changes and none is in flight.
     pub(super) fn ask(&mut self, id: OpenId, credit: Credit) -> Option<ToNode> {
         match self.phase {
             Phase::Opening | Phase::Changing(_) => None,
@@ -133,7 +133,8 @@ impl NameSet {
         }
     }
 
-    /// The node has answered: the registration, or the change with this number. Who is live from here on.
+    /// Handles the acknowledgement of the open (`None`) or of a change. Returns the registrations that became
+    /// live.
     pub(super) fn on_answer(&mut self, answered: Option<NamesEdit>) -> Vec<OpenId> {
         let next = match (&self.phase, answered) {
             (Phase::Opening, None) => NamesEdit::FIRST,
@@ -158,19 +159,19 @@ impl NameSet {
         live
     }
 
-    /// An event arrived: who wants it.
+    /// Counts an event against the set's credit and returns the registrations that receive it.
     pub(super) fn on_event(&mut self, key: &ObjectKey) -> Vec<OpenId> {
         self.used += 1;
         let name = self.names.get(key).filter(|name| name.place == Place::In);
         name.map(|name| name.ids.clone()).unwrap_or_default()
     }
 
-    /// Credit to give back, once it is half of what there is.
+    /// Takes the credit to return, once at least half is used.
     pub(super) fn take_used(&mut self, credit: Credit) -> Option<Credit> {
         (self.used > 0 && self.used * 2 >= credit.0).then(|| Credit(std::mem::take(&mut self.used)))
     }
 
-    /// The node has ended it: who was live, and who waited for a name.
+    /// Splits an ended set into its live registrations and those still waiting for their name.
     pub(super) fn into_ended(self) -> (Vec<OpenId>, Vec<(OpenId, ObjectKey)>) {
         let (mut live, mut waiting) = (Vec::new(), Vec::new());
         for (key, Name { place, ids }) in self.names {
@@ -186,7 +187,7 @@ impl NameSet {
         (live, waiting)
     }
 
-    /// Takes names to add and to take out, as many as go into one message.
+    /// Takes as many names to add and remove as fit into one message.
     fn take_due(&mut self) -> (Vec<ObjectKey>, Vec<ObjectKey>) {
         let (mut added, mut removed) = (Vec::new(), Vec::new());
         while self.asked.len() < MAX_NAMES
@@ -206,7 +207,7 @@ impl NameSet {
                     self.names.remove(&key);
                     continue;
                 }
-                // Nothing is under way when this is asked.
+                // `Adding` and `Removing` cannot occur, because no message is in flight.
                 (Place::In, false) | (Place::Adding | Place::Removing, _) => continue,
             }
             self.asked.push(key);

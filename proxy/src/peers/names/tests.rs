@@ -1,4 +1,4 @@
-//! Name sets against a real node, step by step; `play` compares them with registrations that stand alone.
+//! Step-by-step tests of name sets against a real node. `play` compares them with individual registrations.
 
 mod line;
 mod merged;
@@ -12,7 +12,7 @@ use weir_core::shard_selector::ShardSelector;
 use super::*;
 use line::{Line, Told, World, by_name, scope};
 
-/// A line with name sets that have this credit, over a node that stands at 10.
+/// A session whose name sets have `credit`, with a node at revision 10.
 fn line(credit: u32) -> (World, Line) {
     let mut line = Line::with_sets(Credit(credit));
     let mut world = World::default();
@@ -40,7 +40,7 @@ fn names(messages: &[ToNode]) -> Vec<String> {
 }
 
 #[test]
-fn what_is_opened_while_a_message_is_under_way_shares_the_next_one() {
+fn opens_during_an_in_flight_change_are_batched() {
     let (mut world, mut line) = line(9);
     for id in 0..4 {
         open(&mut line, id, id as usize % 3, 9);
@@ -62,7 +62,7 @@ fn what_is_opened_while_a_message_is_under_way_shares_the_next_one() {
 }
 
 #[test]
-fn a_name_goes_with_the_last_who_wants_it_and_the_set_with_the_last_name() {
+fn a_name_ends_with_its_last_registration_and_a_set_with_its_last_name() {
     let (_, mut line) = line(9);
     for (id, key) in [(0, 0), (1, 0), (2, 1)] {
         open(&mut line, id, key, 9);
@@ -82,37 +82,37 @@ fn a_name_goes_with_the_last_who_wants_it_and_the_set_with_the_last_name() {
 }
 
 #[test]
-fn a_name_that_is_wanted_again_while_it_goes_out_comes_in_again() {
+fn a_name_reopened_during_its_removal_is_added_again() {
     let (mut world, mut line) = line(9);
     open(&mut line, 0, 0, 9);
     open(&mut line, 1, 1, 9);
     line.settle();
     line.close(OpenId(0));
-    // The node says this before it hears that the name is to go.
+    // The node sends this before it receives the removal.
     world.change(&mut [&mut line], &[(0, true)]);
     open(&mut line, 2, 0, 9);
     line.settle();
-    assert_eq!(line.told(2), [Told::Live(11)], "only the answer makes it live");
+    assert_eq!(line.told(2), [Told::Live(11)], "only the acknowledgement makes it live");
     world.change(&mut [&mut line], &[(0, true)]);
     line.settle();
     assert_eq!(line.told(2), [Told::Live(11), Told::Event(12, EventKind::Modified), Told::UpTo(12)]);
 }
 
 #[test]
-fn a_name_that_is_there_is_live_from_what_was_heard_last() {
+fn a_name_already_in_the_set_is_live_from_the_last_statement() {
     let (mut world, mut line) = line(9);
     open(&mut line, 0, 0, 9);
     line.settle();
     world.change(&mut [&mut line], &[(0, true)]);
     open(&mut line, 1, 0, 9);
-    assert_eq!(line.told(1), [Told::Live(10)], "the event is under way");
+    assert_eq!(line.told(1), [Told::Live(10)], "the event is in flight");
     assert!(line.under_way().is_empty());
     line.settle();
     assert_eq!(line.told(1), [Told::Live(10), Told::Event(11, EventKind::Added), Told::UpTo(11)]);
 }
 
 #[test]
-fn who_has_no_credit_left_ends_alone() {
+fn a_registration_without_credit_ends_alone() {
     let (mut world, mut line) = line(1_000);
     open(&mut line, 0, 0, 1);
     open(&mut line, 1, 0, 9);
@@ -130,12 +130,12 @@ fn who_has_no_credit_left_ends_alone() {
 }
 
 #[test]
-fn a_set_without_credit_ends_who_was_live_and_keeps_who_waited() {
+fn a_set_without_credit_ends_live_registrations_and_keeps_pending_ones() {
     let (mut world, mut line) = line(2);
     open(&mut line, 0, 0, 9);
     line.settle();
     open(&mut line, 1, 1, 9);
-    // One statement has more than the set may be sent, and the node says it before it hears of the second name.
+    // The statement exceeds the set's credit, and the node sends it before it receives the second name.
     world.change(&mut [&mut line], &[(0, true), (0, true), (0, true)]);
     line.settle();
     use EventKind::{Added, Modified};
@@ -143,7 +143,7 @@ fn a_set_without_credit_ends_who_was_live_and_keeps_who_waited() {
     assert_eq!(line.told(0), [&[Told::Live(10)], &events[..], &[Told::UpTo(12), Told::Left(12)]].concat());
     assert_eq!(line.told(1), [Told::Live(13)]);
     assert_eq!(line.interests(), 1);
-    // Credit came back with the events: many statements of two go through.
+    // Credit is returned as events arrive, so repeated statements of two events get through.
     for _ in 0..10 {
         world.change(&mut [&mut line], &[(1, true), (1, true)]);
         line.settle();
@@ -152,7 +152,7 @@ fn a_set_without_credit_ends_who_was_live_and_keeps_who_waited() {
 }
 
 #[test]
-fn slots_that_a_node_does_not_hold_are_refused_for_all_who_want_them() {
+fn not_mine_reaches_every_registration_of_the_set() {
     let mut sets = NameSets::default();
     sets.begin(true);
     for id in [4, 2] {
@@ -183,7 +183,7 @@ fn ids_of_sets_are_never_those_of_the_merges() {
         for message in line.under_way() {
             let ToNode::OpenNames(open, _) = message else { panic!("{message:?}") };
             assert!(open.id.0 >= 1 << 63, "the merges count up from 0");
-            assert!(ids.insert(open.id), "used once, whatever ends");
+            assert!(ids.insert(open.id), "IDs are not reused across sessions");
         }
         line.lose();
     }
@@ -191,7 +191,7 @@ fn ids_of_sets_are_never_those_of_the_merges() {
 }
 
 #[test]
-fn only_what_a_name_says_wholly_goes_into_a_set() {
+fn only_pure_name_selectors_go_into_a_set() {
     let of = |scope, labels: &str, fields| {
         Interest::new(scope, LabelSelector::parse(labels).unwrap(), fields, None)
     };

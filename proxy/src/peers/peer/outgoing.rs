@@ -1,4 +1,4 @@
-//! What waits to be said to one node, in order; the session's stream of requests takes it from here.
+//! The ordered queue of messages to one node, which feeds the session's request stream.
 
 use std::collections::VecDeque;
 
@@ -7,8 +7,8 @@ use tokio::sync::Notify;
 use weir_proto::session::ToNode;
 use weir_proto::wire;
 
-/// What waits to be said to the node. Its length is bounded by what the mirrors have open: an open, a close and half a credit
-/// each, and one change for a name set.
+/// The send queue. Its length is bounded by the open registrations: one open, one close and a credit message
+/// each, and one change per name set.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     messages: Mutex<VecDeque<wire::ToNode>>,
@@ -23,7 +23,7 @@ impl Outgoing {
         self.wake.notify_one();
     }
 
-    /// All that waits.
+    /// Takes all queued messages.
     #[cfg(test)]
     pub(super) fn take(&self) -> VecDeque<wire::ToNode> {
         std::mem::take(&mut *self.messages.lock())

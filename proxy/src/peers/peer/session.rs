@@ -1,4 +1,4 @@
-//! A session with a node from its beginning to its end, and the next one after it.
+//! Runs the session with a node, and reconnects with backoff.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -23,10 +23,10 @@ use weir_shard_node::liveness::reports::{NodeReports, REPORT_INTERVAL};
 use super::Peer;
 use super::outgoing::Outgoing;
 
-/// Waits between two tries to reach a node.
+/// The initial and maximum reconnect backoff.
 const FIRST_WAIT: Duration = Duration::from_millis(50);
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
-/// How long a node may take to welcome a session.
+/// The timeout for connecting and receiving the node's welcome.
 const WELCOME_LIMIT: Duration = Duration::from_secs(5);
 
 /// Why a session ended.
@@ -38,28 +38,28 @@ pub enum SessionError {
     /// The node refused or broke the session.
     #[error("session")]
     Broken(#[from] tonic::Status),
-    /// What it says cannot be understood.
+    /// The node sent an invalid message.
     #[error("message of the node")]
     Protocol(#[from] ProtocolError),
-    /// It did not welcome the session in time.
+    /// The node's welcome timed out.
     #[error("no welcome within {WELCOME_LIMIT:?}")]
     NoWelcome,
-    /// It ended the session.
+    /// The node ended the session.
     #[error("the node has ended the session")]
     Ended,
-    /// It said nothing while others went on.
+    /// The node failed the liveness check.
     #[error("left")]
     Left,
 }
 
-/// As long as it lives, the node may be spoken to. Dropping what a node says ends a session on this side only: the node
-/// would keep it, with all its registrations, until what is said to it ends too.
+/// Keeps the session's request stream open until dropped. Dropping only the response stream would leave the
+/// session and its registrations alive on the node.
 type Speaking = oneshot::Sender<()>;
 
 // === impl Peer ===
 
 impl Peer {
-    /// Keeps a session with the node until dropped, or until it is neither named nor there.
+    /// Maintains a session until dropped, or until the node is disconnected and has left the member list.
     pub(in crate::peers) async fn run(self: Arc<Self>) {
         let mut wait = FIRST_WAIT;
         loop {
@@ -124,7 +124,7 @@ impl Peer {
         }
     }
 
-    /// Greets, and names the mirrors.
+    /// Performs the hello exchange and attaches all mirrors.
     async fn begin(
         &self,
         channel: Channel,

@@ -1,4 +1,4 @@
-//! A session in words of the wire, without a connection: what the merges say of names and what becomes of it.
+//! Tests of a session's wire messages, without a connection: name sets, awaited revisions and detaching.
 
 use weir_core::History;
 use weir_core::interest::{Interest, Scope};
@@ -21,7 +21,7 @@ fn number() -> MirrorNumber {
     MirrorNumber::new(3).unwrap()
 }
 
-/// A node with a session that carries pods.
+/// A node with a session and an attached pod mirror.
 fn peer() -> (Arc<Peer>, Arc<RemoteMirror>) {
     let dialer = Dialer::new(None, Lifecycle::new());
     let peer = Arc::new(Peer::new(0, "127.0.0.1:1".parse().unwrap(), dialer));
@@ -53,14 +53,14 @@ fn flush(peer: &Peer, parts: Vec<NodeSaid>) {
     hear(peer, &FromNode::Flush(parts.collect()));
 }
 
-/// What waits to be said.
+/// Takes the queued messages to the node.
 fn said(peer: &Peer) -> Vec<ToNode> {
     let outgoing = peer.state.lock().outgoing.clone().unwrap();
     let waiting = outgoing.take();
     waiting.into_iter().map(|message| message.try_into().unwrap()).collect()
 }
 
-/// Who is live, and where.
+/// The registrations that became live, with their start revisions.
 fn live(mirror: &RemoteMirror) -> Vec<(u64, u64)> {
     let live = mirror.take().into_iter().filter_map(|heard| match heard {
         Heard::Node(NodeSaid::Live { id, at }) => Some((id.0, at.get())),
@@ -76,12 +76,12 @@ fn open(id: u64, name: &str) -> NodeMessage {
 }
 
 #[test]
-fn what_is_wanted_by_name_is_one_registration_on_the_wire() {
+fn single_object_registrations_are_one_registration_on_the_wire() {
     let (peer, mirror) = peer();
     (0..3).for_each(|id| mirror.send(open(id, &format!("pod-{id}"))));
     let mut first = said(&peer);
     let Some(ToNode::Open(set)) = first.pop() else { panic!("{first:?}") };
-    assert!(first.is_empty(), "the others wait for the answer");
+    assert!(first.is_empty(), "the others wait for the acknowledgement");
     assert_eq!((set.registration.mirror, &set.names), (number(), &Some(vec![ObjectKey::new("ns", "pod-0")])));
     let (id, at) = (set.registration.id, ResourceVersion::new(7));
     flush(&peer, vec![NodeSaid::Live { id, at }]);
@@ -98,19 +98,19 @@ fn what_is_wanted_by_name_is_one_registration_on_the_wire() {
     };
     let (added, removed): (Vec<String>, Vec<String>) = names(&said(&peer));
     assert_eq!((added, removed), (vec!["ns/pod-1".to_owned(), "ns/pod-2".to_owned()], Vec::new()));
-    // The answer to the change, and another close, which is said at once then.
+    // A close waits for the change in flight, and is sent once that is acknowledged.
     mirror.send(NodeMessage::Close(OpenId(0)));
     assert!(said(&peer).is_empty());
     flush(&peer, vec![NodeSaid::Named { id, edit: NamesEdit::FIRST, at: ResourceVersion::new(9) }]);
     assert_eq!(live(&mirror), [(1, 9), (2, 9)]);
     assert_eq!(names(&said(&peer)), (Vec::new(), vec!["ns/pod-0".to_owned()]));
-    // A name that is there is live at once, and the fan-out is woken for it.
+    // A name already in the set is live immediately.
     mirror.send(open(3, "pod-1"));
-    assert_eq!(live(&mirror), [(3, 0)], "no statement was heard");
+    assert_eq!(live(&mirror), [(3, 0)], "no statement was received");
 }
 
 #[test]
-fn what_was_registered_by_name_ends_with_the_session() {
+fn name_sets_end_with_the_session() {
     let (peer, mirror) = peer();
     mirror.send(open(0, "pod-0"));
     let [ToNode::Open(first)] = &said(&peer)[..] else { panic!("no open") };
@@ -124,14 +124,14 @@ fn what_was_registered_by_name_ends_with_the_session() {
     );
     mirror.send(open(2, "pod-0"));
     let [ToNode::Open(second)] = &said(&peer)[..] else { panic!("no open") };
-    assert!(second.registration.id > first.registration.id, "what was said of the first is for nobody");
+    assert!(second.registration.id > first.registration.id, "set IDs are not reused");
     flush(&peer, vec![NodeSaid::Live { id: first.registration.id, at: ResourceVersion::new(7) }]);
     assert_eq!(live(&mirror), []);
     flush(&peer, vec![NodeSaid::Live { id: second.registration.id, at: ResourceVersion::new(8) }]);
     assert_eq!(live(&mirror), [(2, 8)]);
 }
 
-/// The positions of which the node is told that somebody waits for them.
+/// The revisions in the queued `Reach` messages.
 fn awaited(peer: &Peer) -> Vec<u64> {
     let said = said(peer).into_iter().map(|message| match message {
         ToNode::Reach(mirror, at) if mirror == number() => at.get(),
@@ -150,14 +150,14 @@ fn a_node_is_told_of_one_awaited_position_at_a_time() {
     for at in [9, 10, 12, 11, 14, 13] {
         mirror.reach(ResourceVersion::new(at));
     }
-    assert_eq!(awaited(&peer), [12], "it is there, or has been told of another");
+    assert_eq!(awaited(&peer), [12], "one unreached revision at a time");
     flush(&peer, vec![to(11)]);
     assert_eq!(awaited(&peer), [0; 0]);
     flush(&peer, vec![to(12)]);
     assert_eq!(awaited(&peer), [14]);
     flush(&peer, vec![to(20)]);
     assert_eq!(awaited(&peer), [0; 0]);
-    // What the node held is over, and so is what it was told.
+    // A new history resets the awaited revisions.
     mirror.reach(ResourceVersion::new(30));
     assert_eq!(awaited(&peer), [30]);
     flush(&peer, vec![NodeSaid::History(History::new(1)), to(5)]);
@@ -166,11 +166,11 @@ fn a_node_is_told_of_one_awaited_position_at_a_time() {
 }
 
 #[test]
-fn a_mirror_that_was_forgotten_before_the_node_carried_it_is_left_to_the_node() {
+fn a_mirror_dropped_before_it_is_attached_is_detached() {
     let (peer, mirror) = peer();
     peer.forget(&pods());
     assert!(matches!(said(&peer).as_slice(), [ToNode::Detach(told)] if *told == number()));
     hear(&peer, &FromNode::Attached(attached()));
     assert!(matches!(said(&peer).as_slice(), [ToNode::Detach(told)] if *told == number()));
-    assert!(mirror.take().is_empty(), "nobody here hears of it");
+    assert!(mirror.take().is_empty(), "the fan-out receives nothing");
 }

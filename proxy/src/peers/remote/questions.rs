@@ -1,7 +1,7 @@
-//! What a node is asked about snapshot, log and number of objects, over the connection that is not its session's.
+//! Snapshot, log and count RPCs to a node, over the bulk connection.
 //!
-//! Questions are asked in pieces of bounded size and read to their end at once: a client that reads slowly holds no stream
-//! open, and so no part of the connection's window that other lists need.
+//! Each RPC has a bounded size and is read to its end immediately, so a slow client holds no stream open and
+//! none of the connection's flow-control window.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use weir_proto::{ProtocolError, wire};
 use super::RemoteMirror;
 use crate::peers::peer::Peer;
 
-/// How long an answer about snapshot or log may take. A node that hangs is left sooner, by its session.
+/// The RPC timeout. The session's liveness check detects a hung node sooner.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
 // === impl RemoteMirror ===
@@ -46,7 +46,7 @@ impl RemoteMirror {
                     return Ok(whole);
                 }
             }
-            // Cut short: what came is good as far as it goes, but nothing says where that is unless a piece did.
+            // The stream ended early. The objects are usable only if a chunk gave the key to continue from.
             if whole.next.is_some() { Ok(whole) } else { Err(Unanswered::Empty) }
         })
         .await
@@ -89,7 +89,7 @@ impl RemoteMirror {
         self.peer.upgrade().ok_or(Unanswered::Empty)
     }
 
-    /// The answer of a node whose session stands; one that hangs is lost with it.
+    /// Runs an RPC with a timeout, and fails it if the session is lost.
     async fn within<T>(&self, answer: impl Future<Output = Result<T, Unanswered>>) -> Result<T, Unanswered> {
         let peer = self.peer()?;
         tokio::select! {
@@ -99,7 +99,7 @@ impl RemoteMirror {
         }
     }
 
-    /// A node that cannot be asked answers as one that holds nothing: somebody else is asked.
+    /// Logs an RPC error and maps it to `Empty`, so that the caller tries another replica.
     fn lost(&self, error: &(dyn std::error::Error + 'static)) -> Unanswered {
         debug!(error, resource = %self.id, "no answer from a node");
         Unanswered::Empty

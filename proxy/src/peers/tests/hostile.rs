@@ -1,5 +1,5 @@
-//! A node that says what no node would say. It is left, or not listened to; nothing panics, and what the others say counts
-//! as before.
+//! Tests with a node that sends invalid messages. It is disconnected or ignored, nothing panics, and other
+//! nodes are unaffected.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::link::Link;
 use crate::merge::NodeIndex;
 use crate::shards::Shards;
 
-/// A mirror over an honest node of everything and a hostile one.
+/// A mirror over one correct and one faulty node, each holding all slots.
 struct Scene {
     peers: Arc<Peers>,
     lifecycle: Lifecycle,
@@ -115,7 +115,7 @@ impl Scene {
         self.fanout.frontier()
     }
 
-    /// The honest node goes on, and is heard; nobody has panicked.
+    /// Asserts that the correct node still advances the frontier and no task has panicked.
     async fn is_well(&mut self) {
         let next = self.honest_at + 1;
         self.honest.say(&nothing(self.honest_at, next)).await;
@@ -128,7 +128,7 @@ impl Scene {
 }
 
 #[tokio::test]
-async fn a_node_that_speaks_garbage_is_left_and_the_others_go_on() {
+async fn a_node_that_sends_garbage_is_disconnected_without_affecting_others() {
     let mut scene = Scene::new().await;
     let mut object = encoded(&delivery(30, 1));
     let place = object.windows(10).position(|text| text == br#"{"metadata"#.as_slice()).unwrap();
@@ -155,7 +155,7 @@ async fn a_node_that_speaks_garbage_is_left_and_the_others_go_on() {
 }
 
 #[tokio::test]
-async fn what_is_said_of_mirrors_and_registrations_that_nobody_has_is_nothing() {
+async fn messages_for_unknown_mirrors_and_registrations_are_ignored() {
     let mut scene = Scene::new().await;
     let session = scene.hostile.welcome(SlotSet::ALL).await;
     let services = MirrorId::json("", "v1", "services");
@@ -180,7 +180,7 @@ async fn what_is_said_of_mirrors_and_registrations_that_nobody_has_is_nothing() 
         session.say(message).await;
         scene.is_well().await;
     }
-    assert!(*scene.frontier().borrow() < rv(1_000), "what was said before the mirror is of no mirror");
+    assert!(*scene.frontier().borrow() < rv(1_000), "messages before the attach are ignored");
     assert_eq!(scene.peers.sessions_lost(), 0);
     scene.lifecycle.stop(StopCause::Asked);
 }

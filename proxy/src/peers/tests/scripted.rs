@@ -1,5 +1,4 @@
-//! A shard node of which a test says every word: real connections, and nothing behind them. Each session that a proxy begins
-//! is handed to the test.
+//! A scripted shard node on a real connection. Each session that the proxy opens is handed to the test.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -20,12 +19,12 @@ use weir_proto::wire::feed_server::Feed;
 use weir_proto::wire::shard_server::Shard;
 use weir_proto::{Encoded, Spoken, wire};
 
-/// A hang is a failure.
+/// A timeout that only a hung test reaches.
 pub(super) const LIMIT: Duration = Duration::from_secs(20);
 
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// The node.
+/// A scripted node.
 pub(super) struct Node {
     pub(super) address: NodeAddress,
     lifecycle: Lifecycle,
@@ -62,7 +61,7 @@ impl Node {
         Self { address, lifecycle, sessions: Mutex::new(Some(sessions)) }
     }
 
-    /// The next session that a proxy begins; it has said hello.
+    /// Waits for the next session and its hello.
     pub(super) async fn session(&self) -> Session {
         let mut sessions = self.sessions.lock().take().expect("one asks at a time");
         let session = timeout(LIMIT, sessions.recv()).await.expect("a session in time");
@@ -104,17 +103,17 @@ impl Session {
         self.say_encoded(Encoded::Message(message.into())).await;
     }
 
-    /// Bytes that need not be a message.
+    /// Sends raw bytes, which need not be a valid message.
     pub(super) async fn say_bytes(&self, bytes: Vec<u8>) {
         self.say_encoded(Encoded::Bytes(bytes.into())).await;
     }
 
     async fn say_encoded(&self, message: Encoded<wire::FromNode>) {
-        // A proxy that has left hears no more.
+        // The proxy may have disconnected.
         let _ = self.say.send(Ok(message)).await;
     }
 
-    /// A sign of life.
+    /// Sends a heartbeat.
     pub(super) async fn beat(&self) {
         self.say(&FromNode::Flush(Vec::new())).await;
     }
@@ -124,7 +123,7 @@ impl Session {
         let _ = self.say.send(Err(status)).await;
     }
 
-    /// Resolves when the proxy has left.
+    /// Waits until the proxy closes the session.
     pub(super) async fn left(mut self) {
         let left = async { while let Ok(Some(_)) = self.heard.message().await {} };
         timeout(LIMIT, left).await.expect("the proxy leaves in time");
@@ -183,7 +182,7 @@ impl Feed for Service {
     }
 }
 
-/// Waits until something is so.
+/// Polls until a condition holds.
 pub(super) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let waiting = async {
         let mut tick = tokio::time::interval(Duration::from_millis(2));
@@ -194,7 +193,7 @@ pub(super) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     timeout(LIMIT, waiting).await.unwrap_or_else(|_| panic!("{what}: not in time"));
 }
 
-/// Nodes and a proxy's view of them, which the test steps.
+/// Creates peers that the test drives by hand.
 pub(super) fn peers(shards: usize) -> (Arc<super::Peers>, Lifecycle) {
     let lifecycle = Lifecycle::new();
     let dialer = weir_daemon::peer::Dialer::new(None, lifecycle.clone());

@@ -1,5 +1,5 @@
-//! A session between what the merges say and a real node, with or without name sets between them, and what each registration
-//! is told. Both directions keep their order and carry as much as they are asked to.
+//! A simulated session to a real node, with or without name sets, that records what each registration
+//! receives. Messages are delivered in order, on demand.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -21,12 +21,12 @@ use super::super::{NameSets, Translated};
 pub(super) const KEYS: [(&str, &str); 6] =
     [("ns", "a"), ("ns", "b"), ("other", "a"), ("other", "b"), ("third", "a"), ("third", "z")];
 
-/// What a registration is told.
+/// A message received by a registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Told {
     Live(u64),
     Event(u64, EventKind),
-    /// All up to here was said; of several without an event between them the last.
+    /// Progress up to this revision. Of consecutive ones, only the last is recorded.
     UpTo(u64),
     Left(u64),
     TooOld,
@@ -42,13 +42,13 @@ pub(super) struct Line {
     sets: Option<NameSets>,
     to_node: VecDeque<ToNode>,
     from_node: VecDeque<FromNode>,
-    /// Who has neither been closed nor ended.
+    /// The registrations that are neither closed nor ended.
     open: BTreeSet<OpenId>,
     live: BTreeSet<OpenId>,
     told: BTreeMap<OpenId, Vec<Told>>,
 }
 
-/// What happens upstream, and all of it so far.
+/// The simulated upstream, with its full event log.
 #[derive(Debug, Default)]
 pub(super) struct World {
     at: u64,
@@ -73,7 +73,7 @@ pub(super) fn scope(namespace: Option<&str>, name: Option<&str>) -> Scope {
     Scope { namespace: namespace.map(Into::into), name: name.map(Into::into) }
 }
 
-/// One key, spelled in one of three ways.
+/// An interest in one key, with `spelling` (0 to 2) redundant field terms.
 pub(super) fn by_name(key: usize, spelling: usize) -> Arc<Interest> {
     let (namespace, name) = KEYS[key];
     let term = |target, value: &str| FieldTerm { target, is_negated: false, value: value.into() };
@@ -96,7 +96,7 @@ pub(super) fn interest(number: usize) -> Interest {
 // === impl World ===
 
 impl World {
-    /// A list without objects is installed at every node.
+    /// Installs an empty list on every node.
     pub(super) fn list(&mut self, lines: &mut [&mut Line]) {
         let list = self.listed();
         lines.iter_mut().for_each(|line| line.feed(list.clone()));
@@ -110,7 +110,7 @@ impl World {
         FeedMessage::List(chunk)
     }
 
-    /// Upstream's history goes back; a list follows.
+    /// Restores upstream and installs a new list.
     pub(super) fn restore(&mut self, lines: &mut [&mut Line]) {
         self.history += 1;
         let history = History::new(self.history);
@@ -118,7 +118,7 @@ impl World {
         self.list(lines);
     }
 
-    /// One statement. Objects are put or deleted; one that is not there is not deleted.
+    /// Feeds one statement of puts (`true`) and deletes. Deletes of absent objects are skipped.
     pub(super) fn change(&mut self, lines: &mut [&mut Line], changes: &[(usize, bool)]) {
         let statement = self.changed(changes);
         lines.iter_mut().for_each(|line| line.feed(statement.clone()));
@@ -181,7 +181,7 @@ impl Line {
         Self::new(None)
     }
 
-    /// The session is lost, with all that is under way; another one begins.
+    /// Drops the session with its in-flight messages, and starts a new one.
     pub(super) fn lose(&mut self) {
         self.node.detach(self.session);
         self.session = SessionId(self.session.0 + 1);
@@ -205,7 +205,7 @@ impl Line {
         }
     }
 
-    /// False where it is gone.
+    /// Grants credit. Returns false if the registration has ended.
     pub(super) fn credit(&mut self, id: OpenId, more: u32) -> bool {
         let is_open = self.open.contains(&id);
         if is_open {
@@ -234,7 +234,7 @@ impl Line {
         self.from_node.extend(said.into_iter().map(|(_, said)| said));
     }
 
-    /// The next message to the node arrives. False where none is under way.
+    /// Delivers the next message to the node. Returns false if none is in flight.
     pub(super) fn reach_node(&mut self) -> bool {
         let Some(message) = self.to_node.pop_front() else { return false };
         let said = self.node.on_session(self.session, message);
@@ -242,7 +242,7 @@ impl Line {
         true
     }
 
-    /// The node's next message arrives. False where none is under way.
+    /// Delivers the next message from the node. Returns false if none is in flight.
     pub(super) fn reach_merges(&mut self) -> bool {
         let Some(message) = self.from_node.pop_front() else { return false };
         match &mut self.sets {
@@ -255,18 +255,18 @@ impl Line {
         true
     }
 
-    /// All that is under way to the node arrives, then all that is under way from it.
+    /// Delivers all in-flight messages to the node, then all from it.
     pub(super) fn step(&mut self) {
         (0..self.to_node.len()).for_each(|_| _ = self.reach_node());
         (0..self.from_node.len()).for_each(|_| _ = self.reach_merges());
     }
 
-    /// Everything arrives, and all that follows from it.
+    /// Delivers messages until none is in flight.
     pub(super) fn settle(&mut self) {
         while self.reach_merges() || self.reach_node() {}
     }
 
-    /// What is under way to the node.
+    /// The messages in flight to the node.
     pub(super) fn under_way(&self) -> Vec<ToNode> {
         self.to_node.iter().cloned().collect()
     }
@@ -284,7 +284,7 @@ impl Line {
         self.open.contains(&id)
     }
 
-    /// What the merges hear. They hear nothing for who is closed or has ended.
+    /// Records a message to the merges. Closed and ended registrations receive nothing.
     fn hear(&mut self, message: &FromNode) {
         match message {
             FromNode::Said(statement) => {
@@ -310,7 +310,7 @@ impl Line {
             FromNode::Restored { .. } => {
                 for id in std::mem::take(&mut self.open) {
                     self.told.entry(id).or_default().push(Told::Restored);
-                    // What was under way is registered there by now.
+                    // Close registrations that were in flight, since the node has accepted them by now.
                     self.say(ToNode::Close(id));
                 }
                 self.live.clear();

@@ -1,5 +1,5 @@
-//! The merges over name sets over a real node: whatever is opened and closed, and however little credit there is, each interest
-//! is released all of its events, once.
+//! Property test of the merges over name sets and a real node: for any opens, closes and credit, each
+//! interest's events are released exactly once.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -66,7 +66,7 @@ impl Proxy {
         proxy
     }
 
-    /// The session is lost, and another one begins.
+    /// Drops the session and starts a new one.
     fn lose(&mut self) {
         self.node.detach(self.session);
         self.session = SessionId(self.session.0 + 1);

@@ -1,5 +1,5 @@
-//! Random conversations, once with registrations that stand alone and once with name sets: each registration is told the same,
-//! or, where messages take their time, something that is as true.
+//! Property tests that run random sessions with individual registrations and with name sets. Each
+//! registration receives the same messages, or equally valid ones if delivery is delayed.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::*;
 
 #[derive(Clone, Debug)]
 enum Act {
-    /// By name: a key, and how it is spelled.
+    /// Opens a registration for one key.
     Open {
         key: usize,
         spelling: usize,
@@ -27,11 +27,11 @@ enum Act {
     List,
     Restore,
     Lose,
-    /// So many messages arrive at the node, and so many of the node's.
+    /// Delivers this many messages to the node, and this many from it.
     Carry(usize, usize),
 }
 
-/// A registration that was opened, and what it is for.
+/// An opened registration and its parameters.
 struct Opened {
     id: OpenId,
     interest: Arc<Interest>,
@@ -39,7 +39,7 @@ struct Opened {
     credit: u32,
 }
 
-/// A conversation.
+/// The state of one random run.
 #[derive(Default)]
 struct Play {
     world: World,
@@ -104,13 +104,13 @@ impl Play {
         opened.into_iter().for_each(|opened| opened.credit += more);
     }
 
-    /// One of the last that were opened.
+    /// Picks one of the last eight registrations.
     fn pick(&self, which: usize) -> Option<OpenId> {
         let last: Vec<_> = self.opened.iter().rev().take(8).map(|opened| opened.id).collect();
         (!last.is_empty()).then(|| last[which % last.len()])
     }
 
-    /// What a registration was told is what happened, from where it was live on, and no more than it had credit for.
+    /// Checks that a registration received exactly the events since it became live, within its credit.
     fn judge(&self, opened: &Opened, told: &[Told]) -> Result<(), TestCaseError> {
         let Some((first, rest)) = told.split_first() else { return Ok(()) };
         let Told::Live(at) = first else {
@@ -148,7 +148,7 @@ impl Play {
         Ok(())
     }
 
-    /// All arrived: who is open is live, and has heard of everything.
+    /// Checks that, with nothing in flight, every open registration is live and up to date.
     fn judge_end(&self, line: &Line) -> Result<(), TestCaseError> {
         for opened in &self.opened {
             let told = line.told(opened.id.0);
@@ -165,8 +165,8 @@ impl Play {
     }
 }
 
-/// The same, except that more may have been said before the end: a node says events to a set that it would not say to one of
-/// its registrations for want of credit, and they count for all others.
+/// Checks that both received the same messages, except that a registration in a set may end at a later
+/// revision: the node keeps sending to the set when one registration runs out of credit.
 fn compare(alone: &[Told], sets: &[Told]) -> Result<(), TestCaseError> {
     let end = |told: &[Told]| match told {
         [.., Told::UpTo(_), Told::Left(at)] => (told.len() - 2, Some(*at)),
@@ -180,9 +180,9 @@ fn compare(alone: &[Told], sets: &[Told]) -> Result<(), TestCaseError> {
 }
 
 proptest! {
-    /// Where every message arrives at once, each registration is told the same with sets and without.
+    /// With immediate delivery, each registration receives the same messages with and without sets.
     #[test]
-    fn without_delay_each_is_told_the_same(acts in proptest::collection::vec(act(), 0..80)) {
+    fn without_delay_sets_are_transparent(acts in proptest::collection::vec(act(), 0..80)) {
         let (mut alone, mut sets) = (Line::alone(), Line::with_sets(SET_CREDIT));
         let mut play = Play::default();
         for act in [Act::List].iter().chain(&acts).chain([&Act::Change(Vec::new())]) {
@@ -205,10 +205,10 @@ proptest! {
         }
     }
 
-    /// Where messages take their time and sets have little credit, each registration is told the truth, and in the end all of
-    /// it.
+    /// With delayed delivery and little set credit, each registration receives correct events, and eventually
+    /// all of them.
     #[test]
-    fn with_delay_each_is_told_the_truth(credit in 1..6_u32, acts in proptest::collection::vec(act(), 0..80)) {
+    fn with_delay_each_registration_gets_its_exact_events(credit in 1..6_u32, acts in proptest::collection::vec(act(), 0..80)) {
         let (mut alone, mut sets) = (Line::alone(), Line::with_sets(Credit(credit)));
         let mut play = Play::default();
         for act in [Act::List].iter().chain(&acts) {
