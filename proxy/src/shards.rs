@@ -1,6 +1,7 @@
-//! The nodes of one mirror as the proxy asks them: windows, snapshots, logs. Each shard is asked of one of its replicas, and
-//! of another one when that cannot answer. Everything here is all or nothing: a shard that nobody can answer for makes the
-//! whole question fail, and no answer is silently short.
+//! Reads windows, snapshots and logs from a mirror's shards.
+//!
+//! Each shard is read from one replica, with failover to the others. Reads are all or nothing: if any shard
+//! is unavailable the read fails, so a result is never silently incomplete.
 
 pub mod snapshot;
 
@@ -20,7 +21,7 @@ use crate::merge::{NodeIndex, ShardIndex};
 use crate::peers::remote::Standing;
 use snapshot::Snapshot;
 
-/// The shards of one mirror, which partition the space, and the nodes that hold them.
+/// The shards of one mirror, which partition the slot space, and the nodes that hold them.
 #[derive(Clone, Debug)]
 pub struct Shards(Arc<Inner>);
 
@@ -33,12 +34,12 @@ struct Inner {
 // === impl Shards ===
 
 impl Shards {
-    /// Over these shards, without nodes so far.
+    /// Creates the shards, without any nodes yet.
     pub fn new(slots: Vec<SlotSet>) -> Self {
         Self(Arc::new(Inner { slots, links: ArcSwap::default() }))
     }
 
-    /// Each shard on a node in this process.
+    /// Creates one shard per local node.
     pub fn local(cells: Vec<Arc<weir_shard_node::node::cell::NodeCell>>) -> Self {
         let shards = Self::new(cells.iter().map(|cell| cell.slots()).collect());
         for (index, cell) in cells.into_iter().enumerate() {
@@ -65,12 +66,12 @@ impl Shards {
         });
     }
 
-    /// The nodes.
+    /// All nodes.
     pub fn links(&self) -> Arc<BTreeMap<NodeIndex, Link>> {
         self.0.links.load_full()
     }
 
-    /// A node.
+    /// The link to `node`, if it is known.
     pub fn link(&self, node: NodeIndex) -> Option<Link> {
         self.0.links.load().get(&node).cloned()
     }
@@ -80,17 +81,17 @@ impl Shards {
         &self.0.slots
     }
 
-    /// Which of upstream's histories is read: the latest that a node knows of; `None` while a shard holds nothing of it.
+    /// The latest history that any node holds. `None` if a shard has no content in it.
     pub fn history(&self) -> Option<History> {
         self.standing().map(|(history, _)| history)
     }
 
-    /// The earliest history of which a node still holds something.
+    /// The oldest history that any node still holds.
     pub fn oldest_history(&self) -> Option<History> {
         self.0.links.load().values().filter_map(Link::standing).map(|standing| standing.history).min()
     }
 
-    /// The revisions that all shards can answer, in one history; `None` while there is none.
+    /// The revisions that all shards can serve in the latest history, if any.
     pub fn window(&self) -> Option<Window> {
         let (_, shards) = self.standing()?;
         let furthest =
@@ -104,7 +105,7 @@ impl Shards {
         (floor <= frontier).then_some(Window { floor, frontier })
     }
 
-    /// What the replicas of each shard can answer, in the latest history.
+    /// The latest history, and the windows of each shard's replicas in it.
     fn standing(&self) -> Option<(History, Vec<Vec<Standing>>)> {
         let standing: Vec<Standing> = self.0.links.load().values().filter_map(Link::standing).collect();
         let history = standing.iter().map(|standing| standing.history).max()?;
@@ -116,7 +117,7 @@ impl Shards {
         shards.iter().all(|replicas| !replicas.is_empty()).then_some((history, shards))
     }
 
-    /// The replicas of a shard, those that say that they can answer for `at` first. Where several can, they take turns.
+    /// A shard's replicas, starting with those whose window contains `at`. Rotated randomly to spread load.
     fn replicas(&self, slots: &SlotSet, at: ResourceVersion) -> Vec<Link> {
         let links = self.0.links.load();
         let serves = |link: &&Link| link.standing().is_some_and(|standing| standing.slots.covers(slots));
@@ -133,7 +134,7 @@ impl Shards {
         replicas
     }
 
-    /// Asks the replicas of a shard one after the other until one answers.
+    /// Tries a shard's replicas in order until one succeeds.
     async fn ask<T, F: Future<Output = Result<T, Unanswered>>>(
         &self,
         (slots, at): (&SlotSet, ResourceVersion),
@@ -143,7 +144,7 @@ impl Shards {
         for link in self.replicas(slots, at) {
             match question(link).await {
                 Ok(answer) => return Ok(answer),
-                // That the window has moved says more than that a node was lost.
+                // `TooOld` is more informative than a lost node, so it takes precedence.
                 Err(unanswered) => {
                     if !matches!(refusal, Unanswered::TooOld { .. }) {
                         refusal = unanswered;
@@ -154,7 +155,8 @@ impl Shards {
         Err(refusal)
     }
 
-    /// The collection at exactly `at`, from a start on. Fails unless all shards can answer there.
+    /// Opens a snapshot at exactly `at`, starting at `from`. Fails unless all needed shards can serve that
+    /// revision.
     pub async fn snapshot(
         &self,
         interest: &Arc<Interest>,
@@ -165,7 +167,8 @@ impl Shards {
         Snapshot::open(self, interest.clone(), (history, at, from), interest.slots()).await
     }
 
-    /// The same from its beginning, of one shard only where all that it holds is known to lie in one slot.
+    /// Opens a snapshot from the first key. With a `slot` known to hold all matches, reads only that slot's
+    /// shard.
     pub async fn snapshot_in(
         &self,
         interest: &Arc<Interest>,
@@ -188,7 +191,7 @@ impl Shards {
         Ok(found.into_iter().flatten().next())
     }
 
-    /// How many objects of an interest existed at `at`, from a start on; counting ends once a shard has `at_most`.
+    /// Counts an interest's objects at `at`, starting at `from`. Each shard stops counting at `at_most`.
     pub async fn count(
         &self,
         interest: &Arc<Interest>,
@@ -216,7 +219,7 @@ impl Shards {
         Ok(try_join_all(self.0.slots.iter().map(of_shard)).await?.into_iter().sum())
     }
 
-    /// The log of one shard, of any of its replicas.
+    /// Reads a shard's log from any of its replicas.
     pub async fn log(
         &self,
         shard: ShardIndex,

@@ -1,6 +1,7 @@
-//! A snapshot over all shards: their key-ordered pieces merged, a chunk at a time. Memory is one piece a shard, whatever the
-//! size of the collection and however slow its reader. A replica that is lost on the way is followed by another one from the
-//! last key on: at one revision all replicas hold the same.
+//! A snapshot across shards, which merges their key-ordered chunks.
+//!
+//! It holds one chunk per shard, regardless of the collection's size and the reader's speed. If a replica is
+//! lost, another continues from the last key, since all replicas hold the same objects at a revision.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,14 +14,14 @@ use weir_core::{History, Object, ResourceVersion, SlotSet};
 use super::Shards;
 use crate::link::Link;
 
-/// Objects that one piece of one node in this process holds: references, 8 bytes each.
+/// Objects per chunk from a local node, as 8-byte references.
 const PIECE: usize = 512;
-/// Bytes that a piece of a node in another process is to have, roughly, and the objects of the first one.
+/// The target size in bytes of a chunk from a remote node, and the object count of the first chunk.
 const REMOTE_PIECE_BYTES: usize = 256 << 10;
 const REMOTE_FIRST: usize = 64;
 
-/// What is sent at once: 128 KiB, which two large writes take, and of small objects so many. A client that reads slowly holds
-/// two or three such batches, most of them by reference.
+/// The size limits of a response batch: 128 KiB, which is two large writes, or 256 objects. A slow client
+/// holds two or three batches, mostly by reference.
 const BATCH_BYTES: usize = 128 << 10;
 const BATCH_OBJECTS: usize = 256;
 
@@ -37,25 +38,25 @@ pub struct Snapshot {
 /// One shard's part.
 #[derive(Debug)]
 struct Part {
-    /// The slots of the shard.
+    /// The shard's slots.
     of: SlotSet,
-    /// Those that are wanted.
+    /// The slots to read.
     slots: SlotSet,
-    /// Who is read, as long as it answers.
+    /// The current replica, kept until it fails.
     link: Option<Link>,
     max_objects: usize,
     ready: VecDeque<Arc<Object>>,
     next: Ahead,
 }
 
-/// What of a part has not been read.
+/// The start of a part's unread objects.
 #[derive(Debug)]
 enum Ahead {
     From(Option<SnapshotStart>),
     End,
 }
 
-/// How many of these objects are sent at once, from the first on.
+/// The number of leading objects that form one batch.
 pub fn batch_of<'a>(objects: impl Iterator<Item = &'a Arc<Object>>) -> usize {
     let mut bytes = 0;
     let fits = |object: &&Arc<Object>| {
@@ -85,7 +86,7 @@ impl Snapshot {
             next: Ahead::From(from.clone()),
         });
         let mut snapshot = Self { shards: shards.clone(), interest, at, history, parts: parts.collect() };
-        // The first piece of every shard is read at once, so that a refusal comes before the first byte of an answer.
+        // Read each shard's first chunk now, so that a failure comes before the response's first byte.
         snapshot.fill().await?;
         Ok(snapshot)
     }
@@ -108,12 +109,12 @@ impl Snapshot {
         Ok(objects)
     }
 
-    /// The next objects in key order, as many as are sent at once; empty at the end.
+    /// The next batch of objects in key order. Empty at the end.
     pub async fn next_batch(&mut self) -> Result<Vec<Arc<Object>>, Unanswered> {
         self.take(BATCH_OBJECTS, BATCH_BYTES).await
     }
 
-    /// As much as is here; waits for shards only where that is nothing.
+    /// Takes buffered objects up to the limits. Waits for shards only if none can be returned.
     async fn take(&mut self, max_objects: usize, max_bytes: usize) -> Result<Vec<Arc<Object>>, Unanswered> {
         let (mut objects, mut bytes) = (Vec::new(), 0);
         while objects.len() < max_objects && bytes < max_bytes {
@@ -135,7 +136,7 @@ impl Snapshot {
         Ok(objects)
     }
 
-    /// Reads the next piece of every shard that has nothing ready, all at once.
+    /// Concurrently reads the next chunk of each shard whose buffer is empty.
     async fn fill(&mut self) -> Result<(), Unanswered> {
         let Self { shards, interest, at, history, parts } = self;
         let request = SnapshotRequest {
@@ -163,7 +164,7 @@ impl Part {
         self.ready.is_empty() && matches!(self.next, Ahead::From(_))
     }
 
-    /// Reads pieces until one holds an object, or to the end.
+    /// Reads chunks until one contains an object or the shard is exhausted.
     async fn fill(&mut self, shards: &Shards, mut request: SnapshotRequest) -> Result<(), Unanswered> {
         request.slots = self.slots;
         while self.ready.is_empty() {
@@ -176,14 +177,14 @@ impl Part {
             self.ready.extend(chunk.objects);
             self.next = chunk.next.map_or(Ahead::End, |key| Ahead::From(Some(SnapshotStart::Behind(key))));
             if self.ready.is_empty() {
-                // A node in this process never waits, and there may be hundreds of such pieces.
+                // Local reads never yield, and there may be hundreds of empty chunks.
                 tokio::task::yield_now().await;
             }
         }
         Ok(())
     }
 
-    /// A piece of the replica that was read before, or else of any.
+    /// Reads a chunk from the current replica, or else from any.
     async fn read(
         &mut self,
         shards: &Shards,
