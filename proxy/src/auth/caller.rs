@@ -1,7 +1,7 @@
-//! Whoever asks, as far as weir knows them: by what they show. Only upstream knows who that is.
+//! A caller, identified by its credential. Only upstream can map a token to a user.
 //!
-//! A credential is kept for as long as something has to be asked in its name, and never written out: what names a caller in
-//! maps is a keyed hash, and its `Debug` says nothing.
+//! A credential is kept only while reviews need it and is never logged: maps are keyed by a keyed hash, and
+//! `Debug` omits it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,29 +18,30 @@ use super::NoPermit;
 use super::certificate::CertificateUser;
 use super::review::{ResourceAttributes, Review};
 
-/// Somebody whom upstream can judge. One is never the other, whatever their bytes.
+/// A caller that upstream can authorize. A token never equals a certificate user, whatever its bytes.
 #[derive(Clone, Hash)]
 pub(super) enum Caller {
-    /// Who shows a bearer token: the header as it came, by which upstream judges it as it would on the request itself.
+    /// A bearer token. The header is kept verbatim, so that upstream authenticates it as it would on the
+    /// request.
     Token(HeaderValue),
-    /// Whom weir has verified by their certificate; upstream is asked about them in weir's name.
+    /// A user whose client certificate weir has verified. weir reviews it with its own credentials.
     User(Arc<CertificateUser>),
 }
 
-/// Whether upstream finds a bearer token in this header: one word behind the scheme and one space.
+/// Whether upstream would find a bearer token in this header: the scheme, one space and a word.
 pub(super) fn shows_token(authorization: &HeaderValue) -> bool {
     let Some((scheme, token)) = authorization.as_bytes().split_at_checked(7) else { return false };
     scheme.eq_ignore_ascii_case(b"bearer ") && token.first().is_some_and(|first| *first != b' ')
 }
 
-/// A caller, as a keyed hash.
+/// A keyed hash of a caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallerKey(pub(super) [u64; 2]);
 
 // === impl Caller ===
 
 impl Caller {
-    /// The caller of a request, if it is one that weir can have judged.
+    /// The caller of a request. Fails for impersonation and for requests without a token or certificate.
     pub(super) fn of(parts: &Parts) -> Result<Self, NoPermit> {
         let headers = &parts.headers;
         if headers.keys().any(|name| name.as_str().starts_with("impersonate-")) {
@@ -53,7 +54,7 @@ impl Caller {
         if shows_token(shown) { Ok(Self::Token(shown.clone())) } else { Err(NoPermit::NoToken) }
     }
 
-    /// The question whether they may do what a request asks.
+    /// The body of the access review for a request.
     pub(super) fn review(&self, info: &RequestInfo) -> Bytes {
         match self {
             Self::Token(_) => Review::of(info).body(),
@@ -61,7 +62,7 @@ impl Caller {
         }
     }
 
-    /// The same on its own: the header of a request may be a slice of all that its connection read.
+    /// A copy for long-term storage. A request's header may be a slice of the connection's whole read buffer.
     pub(super) fn kept(&self) -> Self {
         let Self::Token(shown) = self else { return self.clone() };
         let mut own = HeaderValue::from_bytes(shown.as_bytes()).unwrap_or_else(|_| shown.clone());
@@ -69,7 +70,7 @@ impl Caller {
         Self::Token(own)
     }
 
-    /// Questions about one caller go to one instance, and those about many callers to all of them.
+    /// Pins a caller's reviews to one apiserver instance, and spreads callers across instances.
     pub(super) fn affinity(&self) -> Affinity {
         match self {
             Self::Token(shown) => Affinity(fnv1a64(shown.as_bytes())),
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn only_bearers_are_judged_and_none_who_ask_as_somebody_else() {
+    fn only_bearer_tokens_without_impersonation_are_reviewed() {
         assert!(of("authorization", "Bearer t").is_ok() && of("authorization", "bEARER t").is_ok());
         for other in ["Basic Ym9i", "Bearer ", "Bearer", "Bearer  t", ""] {
             assert_eq!(of("authorization", other).unwrap_err(), NoPermit::NoToken, "{other:?}");
@@ -109,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_credential_is_never_written_out() {
+    fn debug_output_omits_the_credential() {
         let caller = of("authorization", "Bearer canary").unwrap();
         let kept = caller.kept();
         assert_eq!(shown(&kept), shown(&caller));

@@ -1,5 +1,5 @@
-//! Callers whom weir has verified itself, by their client certificates, as kube-apiserver reads them: the common name is the
-//! user, the organizations are the groups. Upstream takes weir's word for them.
+//! Client certificate authentication, with kube-apiserver's rules: the common name is the user and the
+//! organizations are the groups. Upstream trusts weir as a front proxy for these users.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -17,49 +17,51 @@ use weir_upstream::{Affinity, NotCarried, RemoteUser};
 use super::caller;
 use super::identity::Identity;
 
-/// Object identifiers of attributes, as DER writes them.
+/// DER-encoded OIDs of subject attributes.
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 const ORGANIZATION: &[u8] = &[0x55, 4, 10];
-/// 1.3.6.1.4.1.57683.2, which Kubernetes has for the uid of a user.
+/// 1.3.6.1.4.1.57683.2, Kubernetes' OID for a user's UID.
 const UID: &[u8] = &[0x2b, 6, 1, 4, 1, 0x83, 0xc2, 0x53, 2];
 
 const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 const ANONYMOUS: &str = "system:anonymous";
 const AUTHENTICATED: &str = "system:authenticated";
 const UNAUTHENTICATED: &str = "system:unauthenticated";
-/// How a browser shows a token where it can set no header.
+/// The prefix of a bearer token sent as a WebSocket subprotocol, by browsers that cannot set headers.
 const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
 
-/// A caller with a certificate. It stands in the extensions of each of their requests, and beside it, for whoever passes the
-/// request on, what upstream is told.
+/// A user authenticated by client certificate. It is stored in the request's extensions, along with the front
+/// proxy identity for passthrough.
 #[derive(Clone, Debug)]
 pub struct CertificateUser {
     certificate: Arc<ClientCertificate>,
     identity: Arc<Identity>,
     remote: Arc<RemoteUser>,
-    /// What it came with, by which it is verified again.
+    /// The presented chain, kept for verifying it again.
     presented: Option<Arc<Presented>>,
 }
 
-/// Why a certificate makes nobody.
+/// The reason why a certificate does not authenticate a user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NobodyError {
-    /// It is not trusted, or cannot be read.
+    /// It is untrusted or malformed.
     #[error("the certificate is not trusted")]
     Unknown,
     /// It has no common name.
     #[error("the certificate names no user")]
     Nameless,
-    /// It has several uids, or an empty one.
+    /// It has several UIDs or an empty one.
     #[error("the certificate has no one uid")]
     Uid,
-    /// It names a user or a group whom upstream would take for others.
+    /// Its user or group cannot be passed unchanged in front proxy headers.
     #[error(transparent)]
     NotCarried(#[from] NotCarried),
 }
 
-/// Finds out who makes a request by what their connection has shown. A certificate wins over a token, which then goes no
-/// further; one that is not trusted counts for nothing where there is a token, and is refused where there is none.
+/// Authenticates a request by its connection's client certificate, if any.
+///
+/// A valid certificate takes precedence over a token, which is removed. An invalid certificate is ignored if
+/// there is a token, and otherwise returns 401.
 pub fn identify(parts: &mut Parts) -> Result<(), Status> {
     let Some(presented) = parts.extensions.remove::<Arc<Presented>>() else { return Ok(()) };
     let user = match presented.holder() {
@@ -81,12 +83,12 @@ pub fn identify(parts: &mut Parts) -> Result<(), Status> {
     }
 }
 
-/// In upstream's words.
+/// Upstream's 401 Status.
 fn unauthorized() -> Status {
     Status::new(401, "Unauthorized", "Unauthorized")
 }
 
-/// Whether upstream would look for a user in what the request itself shows.
+/// Whether the request has a bearer token, in `Authorization` or as a WebSocket subprotocol.
 fn shows_token(headers: &HeaderMap) -> bool {
     let is_bearer = headers.get(AUTHORIZATION).is_some_and(caller::shows_token);
     let protocols = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
@@ -97,11 +99,11 @@ fn shows_token(headers: &HeaderMap) -> bool {
 // === impl CertificateUser ===
 
 impl CertificateUser {
-    /// Whom a certificate names. Who has shown one is never anonymous: upstream asks first whether it is a front proxy's, and
-    /// that it is not is an error.
+    /// The user that a certificate names. An unusable certificate is an error rather than anonymous, as
+    /// upstream, where its failure as a front proxy certificate counts as an error.
     fn of(certificate: Arc<ClientCertificate>) -> Result<Self, NobodyError> {
         let subject = &certificate.subject;
-        // Go's reader keeps the last.
+        // Go's parser keeps the last common name.
         let name = subject.values(COMMON_NAME).next_back().filter(|name| !name.is_empty());
         let name = name.ok_or(NobodyError::Nameless)?;
         let organizations: Vec<&str> = subject.values(ORGANIZATION).filter(|name| !name.is_empty()).collect();
@@ -129,24 +131,24 @@ impl CertificateUser {
         Ok(Self { certificate, identity: Arc::new(identity), remote, presented: None })
     }
 
-    /// Questions about one user go to one instance.
+    /// Pins a user's reviews to one apiserver instance.
     pub(super) fn affinity(&self) -> Affinity {
         Affinity(fnv1a64(self.certificate.sha256.as_bytes()))
     }
 
-    /// Whether their certificate is trusted now; its CA may have been withdrawn, and it expires.
+    /// Whether the certificate is still valid. It may have expired, or its CA may have been removed.
     pub(super) fn is_verified(&self) -> bool {
         let is_same =
             |holder| matches!(holder, Holder::Verified(now) if now.sha256 == self.certificate.sha256);
         self.presented.as_ref().is_none_or(|presented| is_same(presented.holder()))
     }
 
-    /// Who they are, in the words of a SelfSubjectReview.
+    /// The user's identity, as a SelfSubjectReview would report it.
     pub(super) fn identity(&self) -> Arc<Identity> {
         self.identity.clone()
     }
 
-    /// A SubjectAccessReview of them, with attributes like those of a SelfSubjectAccessReview.
+    /// Builds a SubjectAccessReview for this user and `attributes`.
     pub(super) fn review(&self, attributes: &impl Serialize) -> Value {
         let Identity { username, uid, groups, extra } = &*self.identity;
         json!({
@@ -172,7 +174,7 @@ impl PartialEq for CertificateUser {
 impl Eq for CertificateUser {}
 
 impl Hash for CertificateUser {
-    /// The certificate says all the rest.
+    /// The certificate determines the identity.
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.certificate.sha256.hash(state);
     }
@@ -213,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn the_group_of_all_users_is_added_where_upstream_adds_it() {
+    fn system_authenticated_is_added_where_upstream_adds_it() {
         for (attributes, groups) in [
             (&[(COMMON_NAME, "system:anonymous")][..], &[][..]),
             (&[(COMMON_NAME, "a"), (ORGANIZATION, "system:authenticated")], &["system:authenticated"]),
@@ -225,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_no_name_or_cannot_be_told_of_is_nobody() {
+    fn a_missing_name_bad_uid_or_unsafe_value_is_rejected() {
         for nobody in [&[][..], &[(COMMON_NAME, "")], &[(ORGANIZATION, "devs")]] {
             assert_eq!(user(nobody), Err(NobodyError::Nameless));
         }
@@ -239,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_what_upstream_takes_for_one() {
+    fn tokens_are_detected_like_upstream() {
         let shows = |name: &'static str, value: &'static str| {
             shows_token(&HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())]))
         };

@@ -1,9 +1,9 @@
-//! What upstream has decided about callers and their requests, for a few seconds: a controller that lists every second is no
-//! review every second. Who asks while the same is being asked waits for the answer.
+//! The cache of access review decisions. Entries last a few seconds, and concurrent identical requests share
+//! one review.
 //!
-//! A caller is a keyed hash of a credential here, so that none can be read out of memory or made to collide. No answer is no
-//! decision. While upstream cannot be reached at all, what it said a few minutes ago still counts: an outage of the
-//! apiserver must not take the readers with it.
+//! Keys are keyed hashes, so credentials cannot be read from the cache or made to collide. A failed review is
+//! not a decision. While upstream is unreachable, decisions stay valid for a few minutes, so that an
+//! apiserver outage does not stop reads.
 
 mod forgotten;
 
@@ -20,62 +20,63 @@ use super::caller::CallerKey;
 use super::metrics::{DecisionMetrics, How};
 use forgotten::Forgotten;
 
-/// Decisions that are remembered. 100,000 × 368 bytes, measured, are 36.8 MB. Where reasons are kept, their text comes to it.
+/// The cache's capacity: 100,000 × 368 bytes (measured) = 36.8 MB, plus any audit reasons.
 pub const DECISIONS: u64 = 100_000;
 
-/// How long decisions count.
+/// The lifetimes of cached decisions.
 #[derive(Clone, Copy, Debug)]
 pub struct DecisionLimits {
-    /// A yes.
+    /// The lifetime of an allow.
     pub allowed: Duration,
-    /// A no. The request is passed to upstream, which may have come to another decision meanwhile.
+    /// The lifetime of a denial. A denied request is passed through, so upstream may still allow it.
     pub denied: Duration,
-    /// Either, while upstream cannot be reached.
+    /// The lifetime of either while upstream is unreachable.
     pub outage: Duration,
-    /// That there was no answer.
+    /// How long a failed review is cached.
     pub unanswered: Duration,
 }
 
-/// What came of a review.
+/// The outcome of an access review.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reviewed {
-    /// A plain yes.
+    /// Explicitly allowed.
     Allowed,
-    /// Anything else that is an answer.
+    /// Denied, or any other decision than an explicit allow.
     Denied,
-    /// The same to somebody whose rights change from one moment to the next: it counts for those who asked together.
+    /// Denied, but not cached because the caller's permissions may change at any moment. Only concurrent
+    /// requests share it.
     DeniedNow,
-    /// Upstream is there and did not say.
+    /// Upstream is reachable but gave no decision.
     Undecided,
-    /// Upstream is not there.
+    /// Upstream is unreachable.
     Unreachable,
 }
 
-/// Whose request for what, as a keyed hash.
+/// The cache key: a keyed hash of a caller and its request's attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Question([u64; 2]);
 
-/// What upstream has said to a question, and why, where that is wanted.
+/// The result of one access review.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Said {
-    /// What came of it.
+    /// The outcome.
     pub reviewed: Reviewed,
-    /// In upstream's words.
+    /// Upstream's reason, if it is needed for auditing.
     pub reason: Option<Arc<str>>,
 }
 
-/// What upstream says to a question, and since when.
+/// The decision for a request, from the cache or a review.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    /// What it says.
+    /// The outcome.
     pub reviewed: Reviewed,
-    /// When it said so.
+    /// When upstream made the decision.
     pub at: Instant,
-    /// Why, where that is kept.
+    /// Upstream's reason, if it was kept.
     pub reason: Option<Arc<str>>,
 }
 
-/// Decisions of the last minutes. Clones share them.
+/// The decision cache. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Decisions {
     cache: Cache<Question, Known>,
@@ -85,16 +86,16 @@ pub struct Decisions {
     forgotten: Forgotten,
 }
 
-/// What is known about a question.
+/// A cache entry.
 #[derive(Clone, Debug)]
 struct Known {
-    /// What upstream last said, and when.
+    /// The last decision (true if allowed) and its time.
     decided: Option<(bool, Instant)>,
-    /// If that is a yes, when its review was sent: a 401 may have overtaken the answer.
+    /// For an allow, when its review was sent, since a 401 may have overtaken the response.
     yes_asked: Option<Instant>,
-    /// Why it decided so, where that is wanted.
+    /// Upstream's reason, if it is needed for auditing.
     reason: Option<Arc<str>>,
-    /// What came of asking last, and when.
+    /// The outcome and time of the last review.
     asked: (Reviewed, Instant),
 }
 
@@ -110,19 +111,19 @@ impl Default for DecisionLimits {
 // === impl Decisions ===
 
 impl Decisions {
-    /// None yet.
+    /// Creates an empty cache.
     pub fn new(limits: DecisionLimits, metrics: DecisionMetrics) -> Self {
         let cache = Cache::builder().max_capacity(DECISIONS).time_to_live(limits.outage).build();
         let forgotten = Forgotten::new();
         Self { cache, keys: [RandomState::new(), RandomState::new()], limits, metrics, forgotten }
     }
 
-    /// The question whether the caller may do something.
+    /// Hashes a caller and request attributes into a cache key.
     pub fn question(&self, asked: &impl Hash) -> Question {
         Question(self.hash(asked))
     }
 
-    /// The name here of whoever shows this.
+    /// Hashes a credential into a caller key.
     pub fn caller(&self, shown: &impl Hash) -> CallerKey {
         CallerKey(self.hash(shown))
     }
@@ -131,7 +132,7 @@ impl Decisions {
         [0, 1].map(|key: usize| self.keys[key].hash_one(hashed))
     }
 
-    /// Upstream does not know this caller: nothing counts that it has said before.
+    /// Records a 401, which invalidates the caller's earlier allows.
     pub(super) fn forget(&self, caller: CallerKey) {
         self.forgotten.forget(caller);
     }
@@ -141,8 +142,8 @@ impl Decisions {
         self.forgotten.since(|| caller).is_some_and(|forgotten| forgotten >= time)
     }
 
-    /// What is known of a caller's question, or else what comes of asking it. [`Reviewed::Unreachable`] only where nothing is
-    /// known.
+    /// Returns the cached decision, or runs `review`. Returns [`Reviewed::Unreachable`] only if there is no
+    /// earlier decision to fall back on.
     pub async fn decide<'a>(
         &self,
         (question, caller): (Question, impl Fn() -> CallerKey + Send + Sync),
@@ -150,12 +151,12 @@ impl Decisions {
     ) -> Verdict {
         match self.remembered(question, &caller).await {
             Some(verdict) => verdict,
-            // Rare, and large: kept out of the future of every request.
+            // Boxed to keep this rare, large future out of every request's future.
             None => Box::pin(self.ask((question, caller), review())).await,
         }
     }
 
-    /// The same where nothing has to be asked.
+    /// The cached decision, if it is still valid.
     pub(super) async fn remembered(
         &self,
         question: Question,
@@ -166,13 +167,13 @@ impl Decisions {
         known.counts(&self.limits).inspect(|verdict| self.metrics.count(known.how(verdict.reviewed)))
     }
 
-    /// Whether it was asked within the time for which a decision outlasts an outage.
+    /// Whether the key was reviewed within the outage grace period.
     pub(super) fn has(&self, question: Question) -> bool {
         self.cache.contains_key(&question)
     }
 
-    /// Remembers what upstream has said to a question that nobody waits for. A reason takes the place of one that was wanted,
-    /// or that may have been.
+    /// Caches the result of a reauthorization. Its reason is kept only if the entry is new or already had
+    /// one.
     pub(super) async fn learn(&self, question: Question, said: Said, sent: Instant) {
         let learnt = self.cache.entry(question).and_compute_with(async |entry| {
             let before = entry.map(moka::Entry::into_value);
@@ -183,7 +184,7 @@ impl Decisions {
         learnt.await;
     }
 
-    /// Asks, unless somebody else has by the time it is this caller's turn.
+    /// Runs the review, unless a concurrent one completes while this caller waits for the entry's lock.
     async fn ask(
         &self,
         (question, caller): (Question, impl Fn() -> CallerKey + Send + Sync),
@@ -202,7 +203,7 @@ impl Decisions {
         let (known, is_shared) = match asked.await {
             CompResult::Inserted(entry) | CompResult::ReplacedWith(entry) => (entry.into_value(), false),
             CompResult::Unchanged(entry) | CompResult::Removed(entry) => (entry.into_value(), true),
-            // Nothing is taken out here.
+            // Unreachable: a missing entry is always inserted.
             CompResult::StillNone(_) => return Verdict::without_reason(Reviewed::Undecided, came),
         };
         self.metrics.count(if is_shared { How::Shared } else { How::Asked });
@@ -213,7 +214,7 @@ impl Decisions {
         let verdict = known.counts(&self.limits).unwrap_or_else(|| known.verdict(reviewed, at));
         match known.how(verdict.reviewed) {
             How::Remembered => {}
-            // Beside how it was asked, since nobody answered.
+            // The review failed. This is counted in addition to `Asked` or `Shared`.
             how => self.metrics.count(how),
         }
         verdict
@@ -239,7 +240,7 @@ impl Known {
             Reviewed::Undecided | Reviewed::Unreachable => before.as_ref().and_then(|known| known.yes_asked),
         };
         let (decided, reason) = match reviewed {
-            // Whoever wants none gives none; the one before is as good then.
+            // Keep the previous reason if this review did not record one.
             Reviewed::Allowed => (Some((true, now)), reason.or(before.and_then(|known| known.reason))),
             Reviewed::Denied | Reviewed::DeniedNow => (Some((false, now)), None),
             Reviewed::Undecided | Reviewed::Unreachable => {
@@ -249,18 +250,19 @@ impl Known {
         Self { decided, yes_asked, reason, asked: (reviewed, now) }
     }
 
-    /// Whether it holds a yes from before its caller was forgotten, however often it was asked in vain since.
+    /// Whether the entry holds an allow from before the caller's last 401, regardless of failed reviews
+    /// since.
     fn is_revoked(&self, forgotten: Option<Instant>) -> bool {
         self.yes_asked.zip(forgotten).is_some_and(|(sent, since)| sent <= since)
     }
 
-    /// With the reason, if it is a yes.
+    /// Builds a verdict, with the reason only for an allow.
     fn verdict(&self, reviewed: Reviewed, at: Instant) -> Verdict {
         let reason = self.reason.clone().filter(|_| reviewed == Reviewed::Allowed);
         Verdict { reviewed, at, reason }
     }
 
-    /// What it means now; `None` where upstream has to be asked.
+    /// The current verdict. `None` if a new review is needed.
     fn counts(&self, limits: &DecisionLimits) -> Option<Verdict> {
         let decision = |(is_allowed, at): (bool, Instant), within: [Duration; 2]| {
             let (reviewed, within) = match is_allowed {
@@ -284,7 +286,7 @@ impl Known {
         }
     }
 
-    /// How a verdict of this comes about without a question.
+    /// The metric label for a verdict served from this entry.
     fn how(&self, reviewed: Reviewed) -> How {
         match (self.asked.0, reviewed) {
             (Reviewed::Unreachable, Reviewed::Unreachable) => How::Unreachable,

@@ -1,4 +1,4 @@
-//! How decisions about callers come about, and how the rights of those whose answers go on are looked after.
+//! Metrics of authorization decisions and of watch reauthorization.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -17,45 +17,45 @@ use tokio::time::Instant;
 use super::decisions::Reviewed;
 use super::standings::{Lost, Standings};
 
-/// How a request came to a decision.
+/// The source of a request's decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum How {
-    /// Upstream was asked.
+    /// A new access review.
     Asked,
-    /// It had said so a moment ago.
+    /// The cache.
     Remembered,
-    /// Somebody else was asking already.
+    /// A concurrent request's review.
     Shared,
-    /// It had said so minutes ago and cannot be reached now.
+    /// An expired decision, used because upstream is unreachable.
     Grace,
-    /// It cannot be reached, and has said nothing that still counts.
+    /// None: upstream is unreachable and nothing usable is cached.
     Unreachable,
-    /// It is there and gave no decision.
+    /// None: the review was inconclusive.
     Undecided,
-    /// Too many were waiting to ask it.
+    /// None: the review limiter timed out.
     Crowded,
 }
 
-/// Counts decisions. Clones count together.
+/// Decision counters. Clones share the values.
 #[derive(Clone, Debug)]
 pub struct DecisionMetrics {
     family: Family<[(&'static str, &'static str); 1], Counter>,
-    /// Those of the family in the order of [`How`]: counted for every request, so not looked up each time.
+    /// The family's counters, indexed by [`How`] to avoid a lookup per request.
     counters: [Counter; 7],
 }
 
-/// Counts what comes of asking again. Clones count together.
+/// Reauthorization metrics. Clones share the values.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RecheckMetrics {
     asked: Family<[(&'static str, &'static str); 1], Counter>,
     ended: Family<[(&'static str, &'static str); 1], Counter>,
-    /// How many of the kinds that give rights are watched.
+    /// The number of RBAC resources being watched.
     pub(super) kinds: Gauge,
-    /// Reviews a second; 0 while nothing is asked again.
+    /// Reviews per second. 0 while reauthorization is not running.
     rate: Arc<AtomicU32>,
 }
 
-/// What stands, read when somebody asks.
+/// Collects watch grant gauges at scrape time.
 #[derive(Debug)]
 struct StandingMetrics {
     standings: Arc<Standings>,
@@ -91,7 +91,7 @@ impl How {
 // === impl DecisionMetrics ===
 
 impl DecisionMetrics {
-    /// Shows the numbers.
+    /// Registers the metrics.
     pub(super) fn register(&self, registry: &mut Registry) {
         registry.register(
             "decisions",
@@ -121,7 +121,7 @@ impl Default for DecisionMetrics {
 // === impl RecheckMetrics ===
 
 impl RecheckMetrics {
-    /// Shows the numbers.
+    /// Registers the metrics.
     pub(super) fn register(&self, standings: &Arc<Standings>, registry: &mut Registry) {
         let asked = "Reviews that were asked again for open watches, by what upstream said";
         registry.register("rechecks", asked, self.asked.clone());
@@ -159,7 +159,7 @@ impl RecheckMetrics {
 // === impl StandingMetrics ===
 
 impl StandingMetrics {
-    /// How long a round takes: no question is asked again sooner than it may be.
+    /// The seconds needed to reauthorize all grants, but at least the minimum interval.
     fn period(&self, questions: usize) -> f64 {
         let rate = self.rate.load(Ordering::Relaxed).max(1);
         let round = Duration::from_secs(questions as u64) / rate;

@@ -1,5 +1,7 @@
-//! Reviews that requests wait for: a few are at upstream at once, the others in line here. When a fleet reconnects, thousands at
-//! once would only be answered later, and keep upstream from the questions that prove their answers fresh.
+//! The concurrency limiter for access reviews that requests wait on.
+//!
+//! When a fleet reconnects, thousands of concurrent reviews would only raise their latency and crowd out
+//! freshness probes at upstream.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,18 +12,18 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use crate::known::Known;
 
-/// Reviews at upstream at once: 12,800 a second where an authorizer's webhook takes 20 ms.
+/// The maximum reviews in flight: 12,800 per second with a 20 ms authorization webhook.
 const AT_ONCE: usize = 256;
-/// Those of one client, so that its line is not everybody's.
+/// The per-client limit, so that one client's backlog does not block the others.
 const OF_ONE: usize = AT_ONCE / 4;
-/// Those of all newcomers.
+/// The limit for all unverified credentials together.
 const OF_NEWCOMERS: usize = AT_ONCE / 2;
-/// How long one waits for its place. Each is a request that is open, so their number is bounded at the door.
+/// The queue timeout. Each waiter is an in-flight request, so flow control bounds their number.
 const WAIT_LIMIT: Duration = Duration::from_secs(10);
-/// Clients whose lines are kept.
+/// The maximum number of tracked clients.
 const CLIENTS: usize = 16_384;
 
-/// The line of reviews.
+/// The review limiter.
 #[derive(Debug)]
 pub(super) struct Pending {
     of_all: Semaphore,
@@ -29,18 +31,18 @@ pub(super) struct Pending {
     of_one: Mutex<Known<Asker, Arc<Semaphore>>>,
 }
 
-/// Whose review it is, by keyed hash.
+/// The limiter key of a review, as a keyed hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Asker {
-    /// That of a credential that upstream has accepted before.
+    /// A credential that upstream has accepted before.
     Accepted(u64),
-    /// That of another one, from this address: anybody can make up tokens.
+    /// The source address of an unverified credential, since tokens can be made up.
     Newcomer(u64),
-    /// Clients are not limited.
+    /// Per-client limits are disabled.
     Anybody,
 }
 
-/// The place of one review, until it is dropped.
+/// The permits of one review, released on drop.
 pub(super) struct Place<'a> {
     _of_one: Option<OwnedSemaphorePermit>,
     _of_newcomers: Option<SemaphorePermit<'a>>,
@@ -53,7 +55,7 @@ impl Pending {
         Self { of_all, of_newcomers, of_one: Mutex::new(Known::new(CLIENTS)) }
     }
 
-    /// A place; `None` where it does not come in time.
+    /// Waits for a permit. `None` on timeout.
     pub(super) async fn enter(&self, asker: Asker) -> Option<Place<'_>> {
         let own = || self.of_one.lock().get_or_insert(asker, || Arc::new(Semaphore::new(OF_ONE))).clone();
         let of_one = (asker != Asker::Anybody).then(|| own().acquire_owned());
@@ -77,7 +79,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn one_client_has_a_quarter_newcomers_have_half_and_a_place_that_is_left_goes_to_who_waits() {
+    async fn one_client_gets_a_quarter_unverified_ones_half_and_waiters_get_released_permits() {
         let pending = Pending::new();
         let mut held = Vec::new();
         for (asker, expected) in [

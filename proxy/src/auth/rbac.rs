@@ -1,8 +1,8 @@
-//! Which rights there are by name, so that a change of one says whose watches to ask about first. Only what that takes is kept:
-//! of a binding its role and whom it names, of a role a hash of its rules. What a rule means is upstream's to say.
+//! An index of RBAC objects that determines whose watches to reauthorize first after a change.
 //!
-//! A right that is added takes none away, so only what was there before and is not any more names anybody; of a role that changed it
-//! is not known which rules went.
+//! It keeps only each binding's role and subjects and a hash of each role's rules; evaluating rules is left
+//! to upstream. RBAC is additive, so only removals affect anyone. Any change to a role's rules counts as a
+//! possible removal.
 
 mod reader;
 #[cfg(test)]
@@ -17,11 +17,11 @@ use serde_json::value::RawValue;
 pub use self::reader::RbacReader;
 use super::standings::{Named, Subject};
 
-/// Objects that are kept: 100,000 × ~300 bytes ≈ 30 MB; clusters have thousands. With more nothing is said of any, and the round
-/// finds what was lost.
+/// The maximum indexed objects: 100,000 × ~300 bytes ≈ 30 MB; typical clusters have thousands. Beyond it a
+/// resource is not indexed, and its revocations wait for the periodic reauthorization.
 const MAX_OBJECTS: usize = 100_000;
 
-/// The four kinds.
+/// The four RBAC resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Kind {
     Role,
@@ -30,7 +30,7 @@ pub(super) enum Kind {
     ClusterRoleBinding,
 }
 
-/// An object of one of them; at cluster scope the namespace is empty.
+/// The key of an RBAC object. The namespace is empty at cluster scope.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Key {
     pub(super) kind: Kind,
@@ -38,7 +38,7 @@ pub(super) struct Key {
     pub(super) name: Box<str>,
 }
 
-/// One object, as far as it is looked at.
+/// The fields of an RBAC object that weir uses.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct RbacObject<'a> {
@@ -51,14 +51,14 @@ pub(super) struct RbacObject<'a> {
     rules: Option<&'a RawValue>,
 }
 
-/// Its name and position.
+/// The metadata of an object or list.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Metadata {
     pub(super) name: Box<str>,
     pub(super) namespace: Box<str>,
     pub(super) resource_version: Box<str>,
-    /// Of lists.
+    /// A list's continue token.
     #[serde(rename = "continue")]
     pub(super) more: Option<Box<str>>,
 }
@@ -78,16 +78,16 @@ struct RoleRef {
     name: Box<str>,
 }
 
-/// All rights by name.
+/// The index of roles and bindings.
 #[derive(Debug, Default)]
 pub(super) struct Rbac {
     keys: RandomState,
     bindings: HashMap<Key, Binding>,
-    /// The rules of roles, as hashes.
+    /// A hash of each role's rules.
     roles: HashMap<Key, u64>,
 }
 
-/// What a binding gives to whom.
+/// A binding's role and subjects.
 #[derive(Debug, PartialEq, Eq)]
 struct Binding {
     role: Key,
@@ -97,11 +97,11 @@ struct Binding {
 // === impl Kind ===
 
 impl Kind {
-    /// All of them.
+    /// All four resources.
     pub(super) const ALL: [Self; 4] =
         [Self::Role, Self::RoleBinding, Self::ClusterRole, Self::ClusterRoleBinding];
 
-    /// The plural.
+    /// The plural resource name.
     pub(super) fn resource(self) -> &'static str {
         match self {
             Self::Role => "roles",
@@ -122,7 +122,7 @@ impl Kind {
 // === impl RbacObject ===
 
 impl RbacObject<'_> {
-    /// Its key among the objects of a kind.
+    /// The object's key.
     pub(super) fn key(&self, kind: Kind) -> Key {
         Key { kind, namespace: self.metadata.namespace.clone(), name: self.metadata.name.clone() }
     }
@@ -143,7 +143,7 @@ impl RbacObject<'_> {
 // === impl RawSubject ===
 
 impl RawSubject {
-    /// A service account without a namespace is in that of its binding.
+    /// Converts to a user or group. A ServiceAccount's namespace defaults to its binding's.
     fn named(self, binding_namespace: &str) -> Option<Subject> {
         let Self { kind, name, namespace } = self;
         match &*kind {
@@ -161,7 +161,7 @@ impl RawSubject {
 // === impl Rbac ===
 
 impl Rbac {
-    /// An object that is there now. Whom it may have taken something from.
+    /// Adds or updates an object. Returns the subjects that may have lost permissions.
     pub(super) fn set(&mut self, kind: Kind, object: RbacObject<'_>) -> Option<Named> {
         let key = object.key(kind);
         if kind.is_role() {
@@ -175,7 +175,7 @@ impl Rbac {
         lost.map(|subjects| Named { subjects, namespace: key.reach() })
     }
 
-    /// An object that is not there any more. Whom it takes something from.
+    /// Removes an object. Returns the subjects that may have lost permissions.
     pub(super) fn delete(&mut self, key: &Key) -> Option<Named> {
         if key.kind.is_role() {
             self.roles.remove(key)?;
@@ -186,7 +186,7 @@ impl Rbac {
             .then(|| Named { subjects: subjects.into_iter().collect(), namespace: key.reach() })
     }
 
-    /// What is not among all that there is of a kind goes.
+    /// Removes the objects of `kind` that are not in `all`, and returns the affected subjects.
     pub(super) fn retain(&mut self, kind: Kind, all: &HashSet<Key>) -> Vec<Named> {
         let keys = self.roles.keys().chain(self.bindings.keys());
         let gone = keys.filter(|key| key.kind == kind && !all.contains(key));
@@ -194,18 +194,18 @@ impl Rbac {
         gone.iter().filter_map(|key| self.delete(key)).collect()
     }
 
-    /// Whether there are more than can be kept.
+    /// Whether the index exceeds its capacity.
     pub(super) fn is_full(&self) -> bool {
         self.bindings.len() + self.roles.len() > MAX_OBJECTS
     }
 
-    /// Forgets all of a kind.
+    /// Removes all objects of `kind` without reporting them.
     pub(super) fn forget(&mut self, kind: Kind) {
         self.bindings.retain(|key, _| key.kind != kind);
         self.roles.retain(|key, _| key.kind != kind);
     }
 
-    /// Those to whom bindings give a role; everywhere, if one of these does.
+    /// The subjects bound to a role. The result is cluster-wide unless all its bindings are in one namespace.
     fn bound_to(&self, role: &Key) -> Option<Named> {
         let mut named: Option<Named> = None;
         for (key, binding) in self.bindings.iter().filter(|(_, binding)| binding.role == *role) {
@@ -235,7 +235,7 @@ impl Key {
 // === impl Binding ===
 
 impl Binding {
-    /// Those who had something by this one that they have not by the next.
+    /// The subjects that lose this binding's role when it is replaced by `next`.
     fn lost(&self, next: &Self) -> Option<HashSet<Subject>> {
         let is_same_role = self.role == next.role;
         let is_lost = |subject: &&Subject| !is_same_role || !next.subjects.contains(subject);

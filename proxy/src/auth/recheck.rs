@@ -1,8 +1,8 @@
-//! The task that asks upstream again, for as long as answers stand. It spends a budget and no more, however many watches there
-//! are: with many, each question waits longer for its turn.
+//! The task that periodically reauthorizes open watches. Its reviews are rate limited, so more watches mean a
+//! longer period, not more load.
 //!
-//! What comes of a question is a matter of [`Standings`]; nothing here decides who may have what. A review that fails, or that
-//! upstream cannot decide, is repeated in its turn and ends no watch before the re-check limit.
+//! [`Standings`] acts on the results; nothing here decides access. A review that fails, or that upstream
+//! cannot decide, is retried on schedule and ends no watch before the re-check limit.
 
 mod budget;
 
@@ -22,36 +22,36 @@ use super::decisions::{Question, Reviewed, Said};
 use super::metrics::RecheckMetrics;
 use super::standings::{Asking, Lost, Standings, Step};
 
-/// Reviews under way at once. More would only wait at an upstream that is slow.
+/// The maximum reviews in flight. More would only queue at a slow upstream.
 const MAX_UNDER_WAY: usize = 32;
-/// How often those are looked for that upstream has said nothing about for too long: so many times in that time.
+/// The number of scans for expired grants per expiry period.
 const LOOKS: u32 = 20;
 
-/// Asks again.
+/// The reauthorization task.
 #[derive(Debug)]
 pub struct Rechecks {
     authorizer: Authorizer,
     rate: NonZeroU32,
 }
 
-/// A question to upstream.
+/// A request to upstream.
 enum Work {
-    /// Whether somebody still may.
+    /// An access review.
     Ask(Asking),
-    /// Who somebody is.
+    /// A SelfSubjectReview, to identify a caller.
     Name(CallerKey, Caller),
 }
 
 // === impl Rechecks ===
 
 impl Rechecks {
-    /// Reviews for what the authorizer let through, so many a second.
+    /// Creates the task for the authorizer's watch grants, limited to `rate` reviews per second.
     pub fn new(authorizer: Authorizer, rate: NonZeroU32) -> Self {
         authorizer.rechecks.set_rate(rate);
         Self { authorizer, rate }
     }
 
-    /// Asks until it is dropped.
+    /// Runs until dropped.
     pub async fn run(self) {
         let mut budget = Budget::new(self.rate, Instant::now());
         let mut under_way = FuturesUnordered::new();
@@ -93,14 +93,14 @@ impl Rechecks {
         &self.authorizer.rechecks
     }
 
-    /// What to ask next; until when there is nothing, unless something happens.
+    /// The next request, or the time to wait until. `Err(None)` means that nothing is scheduled.
     fn next(&self, budget: &mut Budget) -> Result<Work, Option<Instant>> {
         let now = Instant::now();
         if let Some(until) = budget.exhausted(now) {
             return Err(Some(until));
         }
         let (work, questions) = match self.standings().step(now) {
-            // Who a caller is is another question.
+            // Identifying the caller costs a second request.
             Step::Ask(asking) if asking.is_nameless => (Work::Ask(asking), 2),
             Step::Ask(asking) => (Work::Ask(asking), 1),
             Step::Name(key, caller) => (Work::Name(key, caller), 1),
@@ -143,7 +143,8 @@ impl Rechecks {
         }
     }
 
-    /// New requests profit by the answers. A no is theirs to hear from upstream.
+    /// Caches the result for new requests. A denial only invalidates the entry, so that they get their own
+    /// review.
     async fn learn(&self, question: Question, said: Said, sent: Instant) {
         let reviewed = match said.reviewed {
             Reviewed::Denied => Reviewed::DeniedNow,

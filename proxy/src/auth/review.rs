@@ -1,8 +1,8 @@
-//! Access reviews as upstream takes them and what their answers mean. A review names everything that upstream's authorizers see
-//! of the request itself, so that they decide the same.
+//! Builds access reviews and interprets their responses. A review has every attribute that upstream's
+//! authorizers see in the request itself, so they decide the same way.
 //!
-//! Selectors go as the client wrote them, not as weir reads them: upstream reads them in a review with the same code as in a
-//! request, and whether it heeds them at all is a matter of its version.
+//! Selectors are sent raw: upstream parses them with the same code as in a request, and its version
+//! determines whether they matter.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use weir_upstream::ReviewAnswer;
 
 use super::decisions::Reviewed;
 
-/// Bytes of a reason that is kept; upstream's name two objects and somebody.
+/// The maximum length in bytes of a kept reason. RBAC's reasons name only a binding, a role and a subject.
 const MAX_REASON: usize = 2_048;
 
 /// A SelfSubjectAccessReview.
@@ -32,7 +32,7 @@ struct ReviewSpec<'a> {
     resource_attributes: ResourceAttributes<'a>,
 }
 
-/// What a caller wants to do.
+/// The attributes of a request to authorize.
 #[derive(Clone, Copy, Hash, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct ResourceAttributes<'a> {
@@ -72,7 +72,7 @@ struct Decision {
 // === impl Review ===
 
 impl<'a> Review<'a> {
-    /// Whether somebody may do what a request asks.
+    /// Builds the review for a request.
     pub(super) fn of(info: &'a RequestInfo) -> Self {
         let resource_attributes = ResourceAttributes::of(info);
         Self {
@@ -82,7 +82,7 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// As it is sent.
+    /// The JSON request body.
     pub(super) fn body(&self) -> Bytes {
         serde_json::to_vec(self).expect("text in structs is always JSON").into()
     }
@@ -91,7 +91,7 @@ impl<'a> Review<'a> {
 // === impl ResourceAttributes ===
 
 impl<'a> ResourceAttributes<'a> {
-    /// What a request asks.
+    /// Extracts a request's attributes.
     pub(super) fn of(info: &'a RequestInfo) -> Self {
         Self {
             namespace: &info.namespace,
@@ -110,13 +110,13 @@ impl<'a> ResourceAttributes<'a> {
 // === impl Selector ===
 
 impl<'a> Selector<'a> {
-    /// An empty one is none; upstream refuses to review it.
+    /// `None` for an empty selector, which upstream rejects in a review.
     fn of(raw: Option<&'a str>) -> Option<Self> {
         raw.filter(|raw| !raw.is_empty()).map(|raw_selector| Self { raw_selector })
     }
 }
 
-/// What an answer says. Anything but a plain yes is a no, if it is an answer at all; upstream's 401 is one.
+/// Interprets a review response. Any decision but an explicit allow is a denial, as is a 4xx other than 429.
 pub(super) fn judge(answer: &ReviewAnswer) -> Reviewed {
     if answer.status.is_client_error() && answer.status != StatusCode::TOO_MANY_REQUESTS {
         return Reviewed::Denied;
@@ -129,9 +129,9 @@ pub(super) fn judge(answer: &ReviewAnswer) -> Reviewed {
     if is_plain_yes { Reviewed::Allowed } else { Reviewed::Denied }
 }
 
-/// What the response to a re-check means for an open watch. A failure to decide is no refusal, since the apiserver keeps its
-/// own watches through an outage of an authorizer. After an RBAC change has named the watch, that change explains a missing
-/// "allowed" better than the failure does.
+/// What the response to a re-check means for an open watch. A failure to decide is no refusal, since the
+/// apiserver keeps its own watches through an outage of an authorizer. After an RBAC change has named the
+/// watch, that change explains a missing "allowed" better than the failure does.
 pub(super) fn judge_recheck(answer: &ReviewAnswer, is_named_by_change: bool) -> Reviewed {
     if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&answer.status) {
         return Reviewed::Denied;
@@ -151,7 +151,8 @@ pub(super) fn judge_recheck(answer: &ReviewAnswer, is_named_by_change: bool) -> 
     }
 }
 
-/// Whether a load balancer responded in place of an apiserver that it cannot reach. The apiserver's own errors are a Status.
+/// Whether a load balancer responded in place of an apiserver that it cannot reach. The apiserver's own
+/// errors are a Status.
 pub(super) fn is_from_gateway(answer: &ReviewAnswer) -> bool {
     let is_status = || {
         serde_json::from_slice::<serde_json::Value>(&answer.body).is_ok_and(|body| body["kind"] == "Status")
@@ -159,7 +160,7 @@ pub(super) fn is_from_gateway(answer: &ReviewAnswer) -> bool {
     (502..=504).contains(&answer.status.as_u16()) && !is_status()
 }
 
-/// What upstream says to its decision; empty where it says nothing. None where that is longer than anybody writes down.
+/// The review's reason, empty if it has none. `None` if it exceeds `MAX_REASON`.
 pub(super) fn reason(answer: &ReviewAnswer) -> Option<Arc<str>> {
     let said: Result<Answer, _> = serde_json::from_slice(&answer.body);
     let reason = said.map(|said| said.status.reason).unwrap_or_default();
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn au05_a_review_has_no_selectors_where_upstream_heeds_none() {
+    fn au05_a_review_has_no_selectors_where_upstream_ignores_them() {
         for (path, query) in [
             ("/api/v1/watch/pods", "fieldSelector=spec.nodeName%3Dn1&labelSelector=a"),
             ("/api/v1/namespaces/harbor/pods/crane-0", "fieldSelector=spec.nodeName%3Dn1&labelSelector=a"),
@@ -211,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_plain_yes_is_one_and_no_answer_is_no_no() {
+    fn only_an_explicit_allow_allows_and_a_failure_is_not_a_denial() {
         let judged = |code: u16, body: &str| {
             let status = StatusCode::from_u16(code).unwrap();
             judge(&ReviewAnswer { status, body: body.to_owned().into() })

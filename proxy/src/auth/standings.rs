@@ -1,9 +1,9 @@
-//! Answers that go on only for as long as their callers may have them: what was asked of upstream when they began, whom it was
-//! asked for, and when it is to be asked again. A synchronous type that is told the time; [`recheck`](super::recheck) carries.
+//! Watch grants: the access review behind each open watch, its caller, and when to repeat it. The caller
+//! supplies the time, and [`recheck`](super::recheck) sends the reviews.
 //!
-//! One question stands for all streams that it let through, whatever their number, and costs upstream one review a round.
-//! Those whose rights may just have changed come first, and then who somebody is that came new, so that a change can name them;
-//! but one turn of four is the round's, however much there is of either. Within each of these callers take turns.
+//! Watches with the same caller and attributes share one review per round. Reviews affected by an RBAC change
+//! go first, then identity lookups for new callers, so that changes can be matched to them. Every fourth
+//! request is reserved for the periodic round. Within each queue, callers are served round-robin.
 
 mod named;
 mod queue;
@@ -28,72 +28,72 @@ use super::decisions::{Question, Reviewed};
 use super::identity::Identity;
 pub(super) use named::{Named, Subject};
 
-/// By when upstream's authorizer has learned of a change, whose answers before that may not count.
+/// The time for upstream's authorizer to see an RBAC change. Earlier decisions may be outdated.
 const SETTLED: Duration = Duration::from_secs(3);
 
-/// When questions are asked again.
+/// The timing of reauthorization.
 #[derive(Clone, Copy, Debug)]
 pub struct StandingLimits {
-    /// No question of the round is asked again sooner.
+    /// The minimum interval between periodic reviews of a grant.
     pub soonest: Duration,
-    /// For how long an answer goes on that upstream says nothing about.
+    /// How long a watch continues while its reviews fail.
     pub unanswered: Duration,
 }
 
-/// All answers that stand.
+/// All watch grants.
 #[derive(Debug)]
 pub(super) struct Standings {
     state: Mutex<State>,
-    /// Something is to be asked sooner than it was.
+    /// Notified when a review becomes due earlier than scheduled.
     sooner: Notify,
     limits: StandingLimits,
 }
 
-/// What has to be asked again, and for whom.
+/// An access review to repeat.
 #[derive(Debug)]
 pub(super) struct Asking {
     pub(super) question: Question,
     pub(super) key: CallerKey,
     pub(super) caller: Caller,
-    /// The review as it is sent.
+    /// The review's request body.
     pub(super) review: Bytes,
-    /// Whether it is not known yet who the caller is.
+    /// Whether the caller's identity is still unknown.
     pub(super) is_nameless: bool,
 }
 
-/// What is to be done now.
+/// The next action for the reauthorization task.
 #[derive(Debug)]
 pub(super) enum Step {
-    /// Ask this; it is not given out again until it is answered.
+    /// Send this review. It is not handed out again until its result is reported.
     Ask(Asking),
-    /// Ask who this is.
+    /// Look up this caller's identity.
     Name(CallerKey, Caller),
-    /// Nothing until then.
+    /// Nothing is due until this time.
     Wait(Instant),
-    /// Nothing until something is registered.
+    /// Nothing is scheduled.
     Idle,
 }
 
-/// How many there are.
+/// The numbers of watches, distinct reviews and callers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
     pub(super) streams: usize,
     pub(super) questions: usize,
     pub(super) callers: usize,
-    /// Questions whose answers may just have changed.
+    /// Reviews that an RBAC change has made urgent.
     pub(super) urgent: usize,
 }
 
-/// Why answers ended.
+/// The reason why grants were revoked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Lost {
-    /// Upstream said no.
+    /// Upstream denied access.
     Denied,
-    /// Upstream said nothing for too long.
+    /// Reviews failed for too long.
     Unanswered,
 }
 
-/// One answer that stands. It is over when this says so, or gone when this is.
+/// The grant of one watch. Signals revocation, and is unregistered on drop.
 #[derive(Debug)]
 pub struct Standing {
     standings: Arc<Standings>,
@@ -114,12 +114,12 @@ impl Default for StandingLimits {
 // === impl Standings ===
 
 impl Standings {
-    /// None yet.
+    /// Creates an empty set.
     pub(super) fn new(limits: StandingLimits) -> Self {
         Self { state: Mutex::default(), sooner: Notify::new(), limits }
     }
 
-    /// One more, of a question that upstream answered with yes then.
+    /// Registers a grant for a review that upstream allowed at `answered`.
     pub(super) fn add(
         self: &Arc<Self>,
         (question, answered): (Question, Instant),
@@ -138,7 +138,7 @@ impl Standings {
             let due = answered + self.limits.soonest;
             let streams = HashMap::from([(number, sender)]);
             let (review, namespace) = (review(), namespace.into());
-            // A yes from before a change may not be one any more, and the change was told already.
+            // The allow may predate an RBAC change that has already been processed.
             let due = match state.changed {
                 Some(changed) if answered < changed + SETTLED => Due::Urgent(answered, 0),
                 _ => Due::Round(due),
@@ -159,7 +159,7 @@ impl Standings {
         Standing { standings: self.clone(), question, number, lost, is_lost: false }
     }
 
-    /// Whether something stands that a caller was allowed.
+    /// Whether the caller has a grant.
     pub(super) fn has(&self, caller: CallerKey) -> bool {
         self.state.lock().callers.contains_key(&caller)
     }
@@ -169,17 +169,17 @@ impl Standings {
         self.state.lock().asked.get(&question).is_some_and(|asked| asked.is_named_by_change)
     }
 
-    /// Waits until something may have to be asked sooner than the last step said.
+    /// Waits until a review may be due earlier than the last step reported.
     pub(super) async fn sooner(&self) {
         self.sooner.notified().await;
     }
 
-    /// What to ask now.
+    /// The next action at `now`.
     pub(super) fn step(&self, now: Instant) -> Step {
         self.state.lock().step(now)
     }
 
-    /// What upstream has said to a question. How many answers ended by it, and why.
+    /// Applies a review's outcome. Returns the number of watches ended, and the reason.
     pub(super) fn answered(&self, question: Question, reviewed: Reviewed, now: Instant) -> (usize, Lost) {
         let mut state = self.state.lock();
         let Some(asked) = state.asked.get_mut(&question) else { return (0, Lost::Denied) };
@@ -203,26 +203,28 @@ impl Standings {
         (ended.map_or(0, |ended| ended.streams.len()), lost)
     }
 
-    /// Upstream does not know a caller any more: nothing of theirs goes on. How many answers ended.
+    /// Revokes all grants of a caller that got a 401. Returns the number of watches ended.
     pub(super) fn unknown(&self, key: CallerKey) -> usize {
         self.state.lock().forget(key)
     }
 
-    /// Who a caller is.
+    /// Records a caller's identity.
     pub(super) fn identified(&self, key: CallerKey, identity: Arc<Identity>) {
         if let Some(known) = self.state.lock().callers.get_mut(&key) {
             known.identity = Some(identity);
         }
     }
 
-    /// Asks about those first whom a change names, and about those of whom nobody knows whether it does. How many questions.
+    /// Marks as urgent the reviews of callers that an RBAC change affects, or whose identity is unknown.
+    /// Returns their number.
     pub(super) fn changed(&self, named: &Named, now: Instant) -> usize {
         let count = self.state.lock().hurry(named, now);
         self.sooner.notify_one();
         count
     }
 
-    /// Ends what upstream has said nothing about for too long, also where it was never its turn. How many answers.
+    /// Revokes grants that have gone unconfirmed for too long, even if no review was attempted. Returns the
+    /// number of watches ended.
     pub(super) fn expire(&self, now: Instant) -> usize {
         let mut state = self.state.lock();
         let is_over = |asked: &Asked| now.saturating_duration_since(asked.answered) >= self.limits.unanswered;
@@ -233,7 +235,7 @@ impl Standings {
         ended.iter().map(|asked| asked.streams.len()).sum()
     }
 
-    /// How many there are.
+    /// The current counts.
     pub(super) fn counts(&self) -> Counts {
         let state = self.state.lock();
         Counts {
@@ -244,7 +246,7 @@ impl Standings {
         }
     }
 
-    /// How long ago upstream last said yes to the question that it has been longest for.
+    /// The age of the least recently confirmed grant.
     pub(super) fn oldest(&self, now: Instant) -> Duration {
         let state = self.state.lock();
         let ages = state.asked.values().map(|asked| now.saturating_duration_since(asked.answered));
@@ -280,9 +282,9 @@ impl Standing {
         self.standings.leave(self.question, self.number)
     }
 
-    /// Ready when its caller may not have any more of it, and from then on.
+    /// Ready once the grant has been revoked, and from then on.
     pub fn poll_lost(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        // The sender is never used: that it is gone is the word.
+        // Revocation drops the sender; nothing is ever sent.
         if !self.is_lost {
             let _ = ready!(Pin::new(&mut self.lost).poll(context));
             self.is_lost = true;

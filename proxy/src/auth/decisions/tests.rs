@@ -1,4 +1,4 @@
-//! What is asked of upstream about callers, how long its answers count, and who shares them, in a time that the test makes.
+//! Tests of the decision cache (lifetimes, shared reviews, outages and 401s), under paused time.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -10,7 +10,7 @@ use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Decisions about one question, and how often it was asked.
+/// A cache that is queried for one key, and the number of reviews sent.
 struct Asking(Decisions, AtomicUsize);
 
 impl Asking {
@@ -40,7 +40,7 @@ impl Asking {
         self.0.question(&("token", "list", "pods"))
     }
 
-    /// How often a question came to its answer like this.
+    /// The number of decisions from this source.
     fn counted(&self, how: How) -> u64 {
         self.0.metrics.get(how)
     }
@@ -55,14 +55,14 @@ fn said(reviewed: Reviewed, reason: Option<&str>) -> Said {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reason_lasts_as_long_as_the_decision_that_it_is_of() {
+async fn a_reason_lasts_as_long_as_its_decision() {
     let asking = Asking::new();
     let reason = async || asking.said(Reviewed::Denied, None).await.reason;
     assert_eq!(
         asking.said(Reviewed::Allowed, Some("bound by a")).await.reason.as_deref(),
         Some("bound by a")
     );
-    // What is asked again in the round keeps the decision alive for hours.
+    // Periodic reauthorization keeps the entry alive for over an hour.
     for _ in 0..1_000 {
         advance(4 * SECOND).await;
         asking.0.learn(asking.question(), said(Reviewed::Allowed, Some("bound by b")), Instant::now()).await;
@@ -74,13 +74,13 @@ async fn a_reason_lasts_as_long_as_the_decision_that_it_is_of() {
         assert_eq!((verdict.reviewed, verdict.reason.as_deref()), (Reviewed::Allowed, Some("bound by b")));
     }
     advance(5 * SECOND).await;
-    assert_eq!(reason().await, None, "a no has none");
+    assert_eq!(reason().await, None, "a denial has no reason");
     asking.0.learn(asking.question(), said(Reviewed::Allowed, None), Instant::now()).await;
     assert_eq!(reason().await, None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reason_that_nobody_wants_is_not_kept() {
+async fn an_unneeded_reason_is_not_kept() {
     let asking = Asking::new();
     asking.decide(Reviewed::Allowed).await;
     asking.0.learn(asking.question(), said(Reviewed::Allowed, Some("bound by a")), Instant::now()).await;
@@ -88,7 +88,7 @@ async fn a_reason_that_nobody_wants_is_not_kept() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_yes_counts_for_seconds_and_a_no_for_one() {
+async fn an_allow_is_cached_for_five_seconds_and_a_denial_for_one() {
     let asking = Asking::new();
     assert_eq!(asking.decide(Reviewed::Allowed).await, Reviewed::Allowed);
     advance(4 * SECOND).await;
@@ -103,7 +103,7 @@ async fn a_yes_counts_for_seconds_and_a_no_for_one() {
 }
 
 #[tokio::test]
-async fn many_who_ask_the_same_are_one_review() {
+async fn concurrent_requests_share_one_review() {
     let asking = Asking::new();
     let decided = join_all((0..100).map(|_| asking.decide(Reviewed::Allowed))).await;
     assert!(decided.iter().all(|decided| *decided == Reviewed::Allowed));
@@ -112,7 +112,7 @@ async fn many_who_ask_the_same_are_one_review() {
 }
 
 #[tokio::test]
-async fn a_refusal_of_a_node_is_shared_by_those_who_asked_together_and_forgotten() {
+async fn a_kubelets_denial_is_shared_but_not_cached() {
     let asking = Asking::new();
     let decided = join_all((0..10).map(|_| asking.decide(Reviewed::DeniedNow))).await;
     assert!(decided.iter().all(|decided| *decided == Reviewed::DeniedNow));
@@ -121,7 +121,7 @@ async fn a_refusal_of_a_node_is_shared_by_those_who_asked_together_and_forgotten
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_upstream_says_unasked_counts_like_any_answer() {
+async fn a_reauthorization_updates_the_cache() {
     let asking = Asking::new();
     assert_eq!(asking.decide(Reviewed::Allowed).await, Reviewed::Allowed);
     let question = asking.0.question(&("token", "list", "pods"));
@@ -132,21 +132,21 @@ async fn what_upstream_says_unasked_counts_like_any_answer() {
 }
 
 #[tokio::test]
-async fn a_caller_who_leaves_while_it_asks_leaves_the_question_to_the_next() {
+async fn a_cancelled_review_is_retried_by_the_next_request() {
     let asking = Asking::new();
     assert!(asking.decide(Reviewed::Allowed).now_or_never().is_none());
     assert_eq!((asking.decide(Reviewed::Denied).await, asking.times()), (Reviewed::Denied, 2));
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_upstream_is_gone_its_last_word_counts_for_minutes() {
+async fn a_decision_stays_valid_for_minutes_while_upstream_is_unreachable() {
     let asking = Asking::new();
     asking.decide(Reviewed::Allowed).await;
     advance(30 * SECOND).await;
     for _ in 0..3 {
         assert_eq!(asking.decide(Reviewed::Unreachable).await, Reviewed::Allowed);
     }
-    assert_eq!(asking.times(), 2, "nor is it asked again at once");
+    assert_eq!(asking.times(), 2, "the failure is cached");
     assert_eq!((asking.counted(How::Grace), asking.counted(How::Unreachable)), (3, 0));
     advance(270 * SECOND).await;
     assert_eq!(asking.decide(Reviewed::Unreachable).await, Reviewed::Unreachable);
@@ -156,7 +156,7 @@ async fn while_upstream_is_gone_its_last_word_counts_for_minutes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_upstream_that_is_there_and_does_not_say_has_not_said_yes() {
+async fn an_inconclusive_review_does_not_extend_an_allow() {
     let asking = Asking::new();
     asking.decide(Reviewed::Allowed).await;
     advance(5 * SECOND).await;
@@ -165,7 +165,7 @@ async fn an_upstream_that_is_there_and_does_not_say_has_not_said_yes() {
 }
 
 #[test]
-fn questions_that_differ_in_one_part_are_others() {
+fn cache_keys_differ_by_any_attribute_and_per_cache() {
     let decisions = Decisions::new(DecisionLimits::default(), DecisionMetrics::default());
     let one = decisions.question(&("token", "list", "pods"));
     assert_eq!(one, decisions.question(&("token", "list", "pods")));
@@ -180,26 +180,26 @@ fn questions_that_differ_in_one_part_are_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_counts_that_was_said_of_a_caller_who_is_not_known_any_more() {
+async fn a_401_evicts_the_callers_decisions() {
     let asking = Asking::new();
     asking.decide(Reviewed::Allowed).await;
     asking.0.forget(asking.0.caller(&"another"));
     advance(SECOND).await;
-    assert_eq!((asking.decide(Reviewed::Denied).await, asking.times()), (Reviewed::Allowed, 1), "of another");
+    assert_eq!(
+        (asking.decide(Reviewed::Denied).await, asking.times()),
+        (Reviewed::Allowed, 1),
+        "another caller's 401"
+    );
     asking.0.forget(asking.caller());
     assert_eq!(asking.decide(Reviewed::Unreachable).await, Reviewed::Unreachable, "no grace either");
     advance(2 * SECOND).await;
     assert_eq!(asking.decide(Reviewed::Allowed).await, Reviewed::Allowed, "known again");
     advance(SECOND).await;
-    assert_eq!(
-        (asking.decide(Reviewed::Denied).await, asking.times()),
-        (Reviewed::Allowed, 3),
-        "and remembered"
-    );
+    assert_eq!((asking.decide(Reviewed::Denied).await, asking.times()), (Reviewed::Allowed, 3), "and cached");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_recheck_without_an_answer_does_not_bring_back_the_yes_of_a_forgotten_caller() {
+async fn a_failed_recheck_does_not_restore_an_allow_from_before_a_401() {
     let asking = Asking::new();
     asking.decide(Reviewed::Allowed).await;
     asking.0.forget(asking.caller());
@@ -209,7 +209,7 @@ async fn a_recheck_without_an_answer_does_not_bring_back_the_yes_of_a_forgotten_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_review_under_way_when_its_caller_is_forgotten_allows_nothing() {
+async fn a_review_in_flight_during_a_401_allows_nothing() {
     for answer in [Reviewed::Allowed, Reviewed::Unreachable] {
         let asking = Asking::new();
         asking.decide(Reviewed::Allowed).await;

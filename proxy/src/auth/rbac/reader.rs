@@ -1,7 +1,8 @@
-//! Reading the four kinds from upstream with weir's own identity: a list in pages, then a watch, over one connection for all of
-//! them. A list after a gap says what was lost in it, since it is compared with what was known.
+//! Lists and watches the four RBAC resources with weir's own credentials, over one connection. A relist is
+//! compared with the index, which reveals changes missed in a gap.
 //!
-//! Weir need not be allowed to read them. Then rights that are lost are found in the round only, which is slower and as right.
+//! Read access is optional. Without it, revocations wait for the periodic reauthorization, which is slower
+//! but equally correct.
 
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -23,20 +24,20 @@ use super::{Kind, Metadata, Rbac, RbacObject};
 use crate::auth::Authorizer;
 use crate::auth::standings::Named;
 
-/// Objects of one page of a list.
+/// Objects per list page.
 const PAGE: usize = 500;
-/// A page, or one event, is not larger: upstream's own limit for one object is some 3 MB, and 500 of them are of 2 KB.
+/// The maximum size of a page or event. Upstream limits an object to about 3 MB, and typical ones have 2 KB.
 const MAX_BYTES: usize = 64 << 20;
-/// How long a watch is open, at least; at most twice that.
+/// The minimum watch duration. The maximum is twice that.
 const WATCH_SECONDS: u64 = 300;
-/// How long a page may take.
+/// The timeout for one page.
 const PAGE_LIMIT: Duration = Duration::from_secs(60);
-/// How long after a failure upstream is read again, at first and at most.
+/// The initial and maximum backoff after a failure.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
-/// When it is tried again to read what weir may not read, or what is not there.
+/// The retry delay after 403, 404 or a full index.
 const REFUSED_PAUSE: Duration = Duration::from_secs(300);
 
-/// Reads which rights there are, and tells of those that are lost.
+/// Watches RBAC objects and reports possible revocations to the authorizer.
 #[derive(Debug)]
 pub struct RbacReader {
     upstream: Upstream,
@@ -74,31 +75,30 @@ struct Event<'a> {
     object: &'a RawValue,
 }
 
-/// How far a kind has been read.
+/// The position reached in a resource.
 enum Reached {
-    /// Up to here; what follows can be watched.
+    /// A watch can resume from this resourceVersion.
     At(Box<str>),
-    /// Nothing can be said of what follows.
+    /// A relist is required.
     Nowhere,
 }
 
-/// A kind that is watched while this is kept.
+/// Counts a resource as watched until dropped.
 struct Watched<'a>(&'a RbacReader);
 
 // === impl RbacReader ===
 
 impl RbacReader {
-    /// A reader that tells the authorizer.
+    /// Creates a reader that reports to `authorizer`.
     pub fn new(upstream: Upstream, authorizer: Authorizer) -> Self {
         Self { upstream, authorizer, rbac: Mutex::default() }
     }
 
-    /// Reads until it is dropped.
+    /// Runs until dropped.
     pub async fn run(self) {
         let mut pause = PAUSES.0;
         for turn in 0_usize.. {
             let began = Instant::now();
-            // Ends with an error only.
             let Err(error) = self.read(turn).await;
             debug!(error = &error as &dyn std::error::Error, "reading of rights broke off");
             pause = if began.elapsed() > PAUSES.1 { PAUSES.0 } else { (pause * 2).min(PAUSES.1) };
@@ -116,7 +116,7 @@ impl RbacReader {
         Ok(never.0)
     }
 
-    /// Reads one kind for as long as the connection lasts.
+    /// Lists and watches one resource until an error requires a new connection.
     async fn follow(&self, kind: Kind, connection: &Connection) -> Result<Infallible, ReadError> {
         loop {
             let pause = match self.read_kind(kind, connection).await {
@@ -143,7 +143,7 @@ impl RbacReader {
         }
     }
 
-    /// Lists and watches, for as long as one goes on from the other.
+    /// Lists once, then watches until a relist is required.
     async fn read_kind(&self, kind: Kind, connection: &Connection) -> Result<(), ReadError> {
         let mut reached = self.list(kind, connection).await?;
         let mut watched = None;
@@ -183,7 +183,7 @@ impl RbacReader {
         }
     }
 
-    /// Follows changes up to the end of one watch.
+    /// Runs one watch to its end.
     async fn watch(
         &self,
         (kind, mut version): (Kind, Box<str>),
@@ -220,7 +220,7 @@ impl RbacReader {
         Ok(Reached::At(version))
     }
 
-    /// Takes an event. Where it brings the kind to; `None` for an error.
+    /// Applies an event and returns its resourceVersion. `None` for an ERROR event.
     fn event(&self, kind: Kind, line: &[u8]) -> Result<Option<Box<str>>, ReadError> {
         let Event { r#type, object } = serde_json::from_slice(line)?;
         if r#type == "ERROR" {
@@ -269,7 +269,7 @@ fn collection(kind: Kind) -> RequestTarget {
     RequestTarget::from_escaped_path("/apis/rbac.authorization.k8s.io/v1").with_segment(kind.resource())
 }
 
-/// The length of the first line, if it is whole.
+/// The length of the first line, if it is complete.
 fn line(text: &[u8]) -> Option<usize> {
     text.iter().position(|byte| *byte == b'\n').map(|end| end + 1)
 }

@@ -1,4 +1,4 @@
-//! Whom changes of roles and bindings name.
+//! Tests of which subjects role and binding changes affect.
 
 use super::*;
 
@@ -23,7 +23,7 @@ const READERS: &str = r#"{"metadata":{"name":"readers","namespace":"harbor"},"ro
     {"kind":"ServiceAccount","name":"crane","namespace":"yard"}]}"#;
 
 #[test]
-fn a_binding_that_goes_names_its_subjects_and_one_that_comes_names_nobody() {
+fn deleting_a_binding_affects_its_subjects_and_creating_one_does_not() {
     let mut rbac = Rbac::default();
     assert_eq!(set(&mut rbac, Kind::RoleBinding, READERS), None);
     assert_eq!(set(&mut rbac, Kind::RoleBinding, READERS), None, "nothing changed");
@@ -33,19 +33,19 @@ fn a_binding_that_goes_names_its_subjects_and_one_that_comes_names_nobody() {
 }
 
 #[test]
-fn a_binding_that_changes_names_those_who_are_not_in_it_any_more() {
+fn updating_a_binding_affects_the_removed_subjects() {
     let mut rbac = Rbac::default();
     set(&mut rbac, Kind::RoleBinding, READERS);
     let fewer = READERS.replace(r#"{"kind":"User","name":"bob"},"#, "");
     assert_eq!(set(&mut rbac, Kind::RoleBinding, &fewer), named(&[user("bob")], Some("harbor")));
-    assert_eq!(set(&mut rbac, Kind::RoleBinding, READERS), None, "more");
+    assert_eq!(set(&mut rbac, Kind::RoleBinding, READERS), None, "a subject was added");
     let none =
         r#"{"metadata":{"name":"readers","namespace":"harbor"},"roleRef":{"kind":"Role","name":"reader"}}"#;
     assert_eq!(set(&mut rbac, Kind::RoleBinding, none).unwrap().subjects.len(), 3);
 }
 
 #[test]
-fn a_role_whose_rules_change_names_those_who_are_bound_to_it() {
+fn changing_a_roles_rules_affects_its_bound_subjects() {
     let mut rbac = Rbac::default();
     let role = r#"{"metadata":{"name":"reader"},"rules":[{"verbs":["list","watch"]}]}"#;
     set(&mut rbac, Kind::ClusterRole, role);
@@ -59,7 +59,7 @@ fn a_role_whose_rules_change_names_those_who_are_bound_to_it() {
     assert_eq!(set(&mut rbac, Kind::ClusterRole, role), None, "its rules are the same");
     let less = role.replace(r#","watch""#, "");
     assert_eq!(set(&mut rbac, Kind::ClusterRole, &less), named(&[user("bob")], Some("harbor")));
-    // A role of the same name in a namespace is another one.
+    // A namespaced Role with the same name is a different role.
     let own = r#"{"metadata":{"name":"reader","namespace":"harbor"},"rules":[]}"#;
     set(&mut rbac, Kind::Role, own);
     assert_eq!(rbac.delete(&key(Kind::Role, "harbor", "reader")), None);
@@ -69,14 +69,14 @@ fn a_role_whose_rules_change_names_those_who_are_bound_to_it() {
 }
 
 #[test]
-fn what_is_not_in_a_list_any_more_was_deleted() {
+fn objects_missing_from_a_relist_are_deleted() {
     let mut rbac = Rbac::default();
     set(&mut rbac, Kind::RoleBinding, READERS);
     set(&mut rbac, Kind::ClusterRole, r#"{"metadata":{"name":"other"},"rules":[]}"#);
     let kept = HashSet::from([key(Kind::RoleBinding, "harbor", "readers")]);
     assert_eq!(rbac.retain(Kind::RoleBinding, &kept), []);
     assert_eq!(rbac.retain(Kind::RoleBinding, &HashSet::new()).len(), 1);
-    assert_eq!((rbac.bindings.len(), rbac.roles.len()), (0, 1), "kinds are told apart");
+    assert_eq!((rbac.bindings.len(), rbac.roles.len()), (0, 1), "other resources are untouched");
 }
 
 #[test]

@@ -1,38 +1,38 @@
-//! So many questions a second, of which one second's may be asked at once: a change of rights that names a few watches is
-//! looked at at once, and a constant stream of changes costs no more than the rate.
+//! The rate limiter for reauthorization, with a burst of one second. An RBAC change that affects a few
+//! watches is reviewed immediately, and a stream of changes costs no more than the rate.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How much may be saved up.
+/// The burst, as a duration at the full rate.
 const AHEAD: Duration = Duration::from_secs(1);
 
-/// What may still be asked.
+/// The rate limiter's state.
 #[derive(Debug)]
 pub(super) struct Budget {
     spacing: Duration,
-    /// When all that was asked is paid for.
+    /// The time by which the rate covers all requests so far.
     paid: Instant,
 }
 
 // === impl Budget ===
 
 impl Budget {
-    /// So many a second.
+    /// Creates a limiter for `rate` requests per second.
     pub(super) fn new(rate: NonZeroU32, now: Instant) -> Self {
         Self { spacing: AHEAD / rate.get(), paid: now }
     }
 
-    /// Until when nothing may be asked; `None` if something may now.
+    /// The earliest time for the next request. `None` if one is allowed now.
     pub(super) fn exhausted(&self, now: Instant) -> Option<Instant> {
-        // Room for one more is as good as room for all of it.
+        // Room for one request suffices, even for work that costs more.
         let earliest = self.paid + self.spacing;
         earliest.checked_sub(AHEAD).filter(|earliest| *earliest > now)
     }
 
-    /// Pays for questions; more than there is room for is owed.
+    /// Charges `questions` requests, going into debt if necessary.
     pub(super) fn spend(&mut self, questions: u32, now: Instant) {
         self.paid = self.paid.max(now) + self.spacing * questions;
     }
@@ -42,7 +42,7 @@ impl Budget {
 mod tests {
     use super::*;
 
-    /// How many questions are asked by then, if as many as may be are.
+    /// The number of requests allowed in a period, at the maximum rate.
     fn asked(budget: &mut Budget, (from, length): (Instant, Duration)) -> u32 {
         let (mut count, mut now) = (0, from);
         while now < from + length {
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_may_be_spent_at_once_and_the_rate_is_kept() {
+    fn the_burst_is_one_second_and_the_rate_holds() {
         let start = Instant::now();
         let mut budget = Budget::new(NonZeroU32::new(20).unwrap(), start);
         assert_eq!(asked(&mut budget, (start, Duration::from_millis(1))), 20);
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_owed_is_paid_before_anything_else_is_asked() {
+    fn debt_delays_the_next_request() {
         let start = Instant::now();
         let mut budget = Budget::new(NonZeroU32::new(1).unwrap(), start);
         budget.spend(2, start);

@@ -1,38 +1,38 @@
-//! Whom a change of somebody's rights names.
+//! The subjects that an RBAC change affects.
 
 use std::collections::HashSet;
 
 use crate::auth::identity::Identity;
 
-/// Somebody whom a binding names. A service account is the user that it is for upstream.
+/// A subject of a binding. A ServiceAccount is represented by its user name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::auth) enum Subject {
     /// A user.
     User(Box<str>),
-    /// All of a group.
+    /// A group.
     Group(Box<str>),
 }
 
-/// Those whom a change names, and where their rights may have changed.
+/// The subjects and scope of an RBAC change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::auth) struct Named {
-    /// Who.
+    /// The affected subjects.
     pub(in crate::auth) subjects: HashSet<Subject>,
-    /// In this namespace only; `None` for everywhere.
+    /// The affected namespace. `None` if the change is cluster-wide.
     pub(in crate::auth) namespace: Option<Box<str>>,
 }
 
 // === impl Named ===
 
 impl Named {
-    /// Whether it names somebody.
+    /// Whether the change affects a user, directly or through a group.
     pub(super) fn names(&self, identity: &Identity) -> bool {
         let is_named = |subject| self.subjects.contains(&subject);
         is_named(Subject::User(identity.username.as_str().into()))
             || identity.groups.iter().any(|group| is_named(Subject::Group(group.as_str().into())))
     }
 
-    /// Whether it may change what somebody may do in a namespace, or at cluster scope where that is empty.
+    /// Whether the change applies to `namespace`, which is empty for cluster-scoped requests.
     pub(super) fn reaches(&self, namespace: &str) -> bool {
         self.namespace.as_deref().is_none_or(|own| own == namespace)
     }

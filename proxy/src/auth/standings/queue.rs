@@ -1,5 +1,5 @@
-//! Questions by the time at which they are due, and in which order those are asked that are: callers take turns, and each
-//! caller's own questions come oldest first. By age alone, somebody with very many questions would have nearly all turns.
+//! A fair queue of reviews by due time. Callers are served round-robin, and each caller's reviews oldest
+//! first. Ordering by age alone would let a caller with many reviews starve the others.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -8,28 +8,28 @@ use tokio::time::Instant;
 use crate::auth::caller::CallerKey;
 use crate::auth::decisions::Question;
 
-/// Questions that wait, at most one entry each.
+/// The scheduled reviews, each at most once.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     lines: HashMap<CallerKey, Line>,
-    /// Callers of whom nothing was due yet, by when something will be.
+    /// Callers with nothing due yet, by their next due time.
     waiting: BTreeSet<(Instant, CallerKey)>,
-    /// Callers of whom something was due: whose last turn was longest ago comes first, then who has waited longest.
+    /// Callers with a review due: least recently served first, then longest waiting.
     ready: BTreeSet<(u64, Instant, CallerKey)>,
     turns: u64,
     questions: usize,
 }
 
-/// One caller's questions.
+/// One caller's reviews.
 #[derive(Debug)]
 struct Line {
     due: BTreeSet<(Instant, Question)>,
-    /// The number of its last turn; of one that comes new, that of the last turn before it came.
+    /// The sequence number of the caller's last turn. A new caller starts at the current one.
     turn: u64,
     place: Place,
 }
 
-/// Where a caller stands, with the instant by which they are found there.
+/// The set that a caller is in, with the time in its key there.
 #[derive(Clone, Copy, Debug)]
 enum Place {
     Waiting(Instant),
@@ -39,7 +39,7 @@ enum Place {
 // === impl Queue ===
 
 impl Queue {
-    /// One more question.
+    /// Schedules a review.
     pub(super) fn insert(&mut self, key: CallerKey, (at, question): (Instant, Question)) {
         let mut line = self.lift(key).unwrap_or_else(|| Line {
             due: BTreeSet::new(),
@@ -50,14 +50,14 @@ impl Queue {
         self.put(key, line);
     }
 
-    /// One less, if it is here.
+    /// Removes a review, if it is scheduled.
     pub(super) fn remove(&mut self, key: CallerKey, (at, question): (Instant, Question)) {
         let Some(mut line) = self.lift(key) else { return };
         self.questions -= usize::from(line.due.remove(&(at, question)));
         self.put(key, line);
     }
 
-    /// The question whose turn it is.
+    /// The next review that is due at `now`.
     pub(super) fn first(&mut self, now: Instant) -> Option<(CallerKey, Question)> {
         while let Some(&(at, key)) = self.waiting.first()
             && at <= now
@@ -74,7 +74,7 @@ impl Queue {
         None
     }
 
-    /// The caller of a question that was first has had a turn.
+    /// Records that a caller was served, which moves it to the back.
     pub(super) fn took_turn(&mut self, key: CallerKey) {
         let Some(mut line) = self.lift(key) else { return };
         self.turns += 1;
@@ -85,12 +85,12 @@ impl Queue {
         self.put(key, line);
     }
 
-    /// When something will be due, where nothing is.
+    /// The earliest due time of the callers that are not ready.
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.waiting.first().map(|(at, _)| *at)
     }
 
-    /// How many questions there are.
+    /// The number of scheduled reviews.
     pub(super) fn len(&self) -> usize {
         self.questions
     }
@@ -101,7 +101,7 @@ impl Queue {
         }
     }
 
-    /// Takes a caller out.
+    /// Removes a caller and returns its reviews.
     fn lift(&mut self, key: CallerKey) -> Option<Line> {
         let line = self.lines.remove(&key)?;
         match line.place {
@@ -111,7 +111,7 @@ impl Queue {
         Some(line)
     }
 
-    /// Puts a caller in who has questions.
+    /// Inserts a caller, unless it has no reviews.
     fn put(&mut self, key: CallerKey, mut line: Line) {
         let Some(&(first, _)) = line.due.first() else { return };
         match &mut line.place {

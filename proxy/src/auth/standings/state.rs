@@ -1,4 +1,4 @@
-//! What stands and when each question is due, without a clock and without a lock.
+//! Active watch grants and their reauthorization deadlines. The caller supplies time and locking.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -14,56 +14,56 @@ use crate::auth::caller::{Caller, CallerKey};
 use crate::auth::decisions::Question;
 use crate::auth::identity::Identity;
 
-/// When a question is asked again whose answer may just have changed: upstream's own authorizer learns of the change when weir
-/// does, a little sooner or later, and each instance for itself.
+/// The delays before each urgent review after an RBAC change. It is repeated because each apiserver's
+/// authorizer may see the change slightly later than weir.
 const AGAIN: [Duration; 3] = [Duration::ZERO, Duration::from_millis(500), Duration::from_secs(3)];
-/// Of so many turns one is the round's, however much is urgent.
+/// One request in this many is reserved for the periodic round.
 const TURNS: u32 = 4;
 
-/// What stands, and what of it is due.
+/// The grants and their schedule.
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) asked: HashMap<Question, Asked>,
     pub(super) callers: HashMap<CallerKey, Known>,
-    /// Callers of whom nobody has asked yet who they are.
+    /// Callers whose identity has not been requested yet.
     pub(super) nameless: BTreeSet<CallerKey>,
     round: Queue,
-    /// Before the round: of those whose name is known, and behind them of those whose is not.
+    /// The urgent queues: first for identified callers, then for unidentified ones.
     urgent: [Queue; 2],
-    /// When somebody's rights last changed.
+    /// The time of the last RBAC change.
     pub(super) changed: Option<Instant>,
     turn: u32,
     pub(super) next: u64,
     pub(super) streams: usize,
 }
 
-/// A question of answers that stand. Some 300 bytes and those of the review, about 300 more.
+/// A review and the watches that share it. About 300 bytes, plus 300 for the request body.
 #[derive(Debug)]
 pub(super) struct Asked {
     pub(super) key: CallerKey,
     pub(super) review: Bytes,
     pub(super) namespace: Box<str>,
-    /// When upstream last said yes.
+    /// When upstream last allowed it.
     pub(super) answered: Instant,
     pub(super) due: Due,
     /// An RBAC change may have revoked it, and upstream has not allowed it since the change settled.
     pub(super) is_named_by_change: bool,
-    /// What to tell that it is over, by being dropped.
+    /// One sender per watch. Dropping it revokes the grant.
     pub(super) streams: HashMap<u64, oneshot::Sender<()>>,
 }
 
-/// When a question is asked again.
+/// The schedule of a review.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Due {
-    /// In its turn.
+    /// Due in the periodic round.
     Round(Instant),
-    /// Before its turn, for the so many-th time.
+    /// Due ahead of the round, with its index in `AGAIN`.
     Urgent(Instant, usize),
-    /// It is being asked; whether its answer may have changed since, and so is not to be believed for long.
+    /// In flight, with the index of the next urgent review if an RBAC change affects it.
     Asking(Option<usize>),
 }
 
-/// A caller of answers that stand: some 200 bytes and those of the credential.
+/// A caller with grants. About 200 bytes plus its credential.
 #[derive(Debug)]
 pub(super) struct Known {
     pub(super) caller: Caller,
@@ -125,7 +125,7 @@ impl State {
         Some(Asking { question, key, caller, review, is_nameless })
     }
 
-    /// When a question is asked next that upstream has not said no to.
+    /// Schedules the next review after one that did not revoke the grant.
     pub(super) fn schedule(&mut self, question: Question, round: Instant, now: Instant) {
         self.unschedule(question);
         let Some(asked) = self.asked.get_mut(&question) else { return };
@@ -138,7 +138,7 @@ impl State {
         self.queue(question);
     }
 
-    /// Puts a question where it is due.
+    /// Inserts a review into the queue for its schedule.
     pub(super) fn queue(&mut self, question: Question) {
         let Some(Asked { key, due, .. }) = self.asked.get(&question) else { return };
         let is_named = self.callers.get(key).is_some_and(|known| known.identity.is_some());
@@ -153,7 +153,7 @@ impl State {
         let Some(Asked { key, due, .. }) = self.asked.get(&question) else { return };
         match *due {
             Due::Round(at) => self.round.remove(*key, (at, question)),
-            // The name may have become known meanwhile.
+            // Check both queues, since the caller may have been identified meanwhile.
             Due::Urgent(at, _) => {
                 for urgent in &mut self.urgent {
                     urgent.remove(*key, (at, question));
@@ -163,7 +163,7 @@ impl State {
         }
     }
 
-    /// How many questions come before their turn.
+    /// The number of urgent reviews.
     pub(super) fn urgent(&self) -> usize {
         self.urgent.iter().map(Queue::len).sum()
     }
@@ -187,7 +187,7 @@ impl State {
             self.unschedule(*question);
             let Some(asked) = self.asked.get_mut(question) else { continue };
             asked.is_named_by_change = true;
-            // What is being asked may have been judged before the change.
+            // A review in flight may have been decided before the change.
             asked.due = match asked.due {
                 Due::Asking(_) => Due::Asking(Some(0)),
                 Due::Round(_) | Due::Urgent(..) => Due::Urgent(now, 0),
@@ -197,7 +197,7 @@ impl State {
         questions.len()
     }
 
-    /// Ends all that stands for a caller. How many answers.
+    /// Revokes all of a caller's grants. Returns the number of watches ended.
     pub(super) fn forget(&mut self, key: CallerKey) -> usize {
         let questions = self.callers.get(&key).map(|known| known.questions.clone()).unwrap_or_default();
         let ended = questions.into_iter().filter_map(|question| self.remove(question));

@@ -1,4 +1,4 @@
-//! Which question comes next, what ends with an answer, and whom a change brings forward, in a time that the test makes.
+//! Tests of review order, revocation and RBAC changes for watch grants, with a manual clock.
 
 use std::task::Waker;
 
@@ -10,14 +10,14 @@ use crate::auth::metrics::DecisionMetrics;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Answers that stand, a clock, and whoever makes questions.
+/// Watch grants, a clock, and the cache that computes their keys.
 struct Play {
     standings: Arc<Standings>,
     decisions: Decisions,
     now: Instant,
 }
 
-/// Who shows this token.
+/// A caller with this bearer token.
 fn caller(token: &str) -> Caller {
     Caller::Token(HeaderValue::from_str(&format!("Bearer {token}")).unwrap())
 }
@@ -31,7 +31,7 @@ impl Play {
         Self { standings, decisions, now: Instant::now() }
     }
 
-    /// Somebody's watch in a namespace, just allowed.
+    /// Registers a just-allowed watch in a namespace.
     fn watch(&self, token: &str, namespace: &str) -> Standing {
         let caller = caller(token);
         let question = self.decisions.question(&(token, namespace));
@@ -51,7 +51,7 @@ impl Play {
         self.now += time;
     }
 
-    /// The next question.
+    /// The next due review, skipping identity lookups.
     fn asks(&self) -> Option<Asking> {
         loop {
             match self.standings.step(self.now) {
@@ -62,7 +62,7 @@ impl Play {
         }
     }
 
-    /// All that is to be asked now, each answered with this.
+    /// Completes all due reviews with `reviewed` and returns their bodies.
     fn answers(&self, reviewed: Reviewed) -> Vec<String> {
         let mut asked = Vec::new();
         while let Some(asking) = self.asks() {
@@ -87,11 +87,11 @@ fn named(user: &str, namespace: Option<&str>) -> Named {
 }
 
 #[test]
-fn many_watches_of_one_question_are_asked_about_once_a_round() {
+fn identical_watches_share_one_review_per_round() {
     let mut play = Play::new();
     let mut watches: Vec<_> = (0..100).map(|_| play.watch("bob", "harbor")).collect();
     assert_eq!(play.counts(), (100, 1, 1, 0));
-    assert!(play.asks().is_none(), "upstream has just said so");
+    assert!(play.asks().is_none(), "the grant was just allowed");
     play.pass(5 * SECOND);
     assert_eq!(play.answers(Reviewed::Allowed), ["bob harbor"]);
     assert!(!watches.iter_mut().any(is_lost));
@@ -104,7 +104,7 @@ fn many_watches_of_one_question_are_asked_about_once_a_round() {
 }
 
 #[test]
-fn nothing_of_a_caller_goes_on_whom_upstream_does_not_know_any_more() {
+fn a_401_revokes_all_of_a_callers_grants() {
     let play = Play::new();
     let mut bobs = [play.watch("bob", "a"), play.watch("bob", "a"), play.watch("bob", "b")];
     let mut other = play.watch("eve", "a");
@@ -114,7 +114,7 @@ fn nothing_of_a_caller_goes_on_whom_upstream_does_not_know_any_more() {
 }
 
 #[test]
-fn a_yes_from_before_a_change_is_asked_about_at_once() {
+fn an_allow_from_before_a_change_is_reviewed_immediately() {
     let mut play = Play::new();
     play.standings.changed(&named("somebody", None), play.now);
     let _before = play.watch("bob", "a");
@@ -128,7 +128,7 @@ fn a_yes_from_before_a_change_is_asked_about_at_once() {
 }
 
 #[test]
-fn what_ends_by_itself_is_not_asked_about_any_more() {
+fn a_dropped_grant_is_no_longer_reviewed() {
     let mut play = Play::new();
     let (first, second, other) = (play.watch("bob", "a"), play.watch("bob", "a"), play.watch("bob", "b"));
     drop(first);
@@ -145,7 +145,7 @@ fn what_ends_by_itself_is_not_asked_about_any_more() {
 }
 
 #[test]
-fn the_round_is_in_the_order_in_which_upstream_was_last_asked() {
+fn the_round_reviews_the_oldest_grant_first() {
     let mut play = Play::new();
     let mut watches = Vec::new();
     for name in ["a", "b", "c"] {
@@ -159,7 +159,7 @@ fn the_round_is_in_the_order_in_which_upstream_was_last_asked() {
 }
 
 #[test]
-fn a_change_names_those_to_ask_about_first_and_they_are_asked_about_three_times() {
+fn grants_affected_by_a_change_are_reviewed_first_and_three_times() {
     let mut play = Play::new();
     let _others: Vec<_> = (0..50).map(|number| play.watch(&format!("other-{number}"), "harbor")).collect();
     (0..50).for_each(|number| play.is(&format!("other-{number}"), "other", "others"));
@@ -177,19 +177,19 @@ fn a_change_names_those_to_ask_about_first_and_they_are_asked_about_three_times(
 }
 
 #[test]
-fn of_whom_nobody_knows_the_name_may_be_named() {
+fn a_change_affects_callers_with_unknown_identity() {
     let mut play = Play::new();
     let _bob = play.watch("bob", "harbor");
     let _eve = play.watch("eve", "harbor");
     play.is("eve", "eve", "");
     play.pass(SECOND);
     assert_eq!(play.standings.changed(&named("eve", None), play.now), 2);
-    assert_eq!(&*play.asks().unwrap().review, b"eve harbor", "who is named comes first");
+    assert_eq!(&*play.asks().unwrap().review, b"eve harbor", "identified callers come first");
     assert!(play.asks().unwrap().is_nameless);
 }
 
 #[test]
-fn who_comes_new_is_asked_for_their_name_at_once_and_once() {
+fn a_new_caller_is_identified_immediately_and_once() {
     let play = Play::new();
     let watches: Vec<_> = ["a", "b"].into_iter().map(|namespace| play.watch("bob", namespace)).collect();
     assert!(matches!(play.standings.step(play.now), Step::Name(..)));
@@ -201,7 +201,7 @@ fn who_comes_new_is_asked_for_their_name_at_once_and_once() {
 }
 
 #[test]
-fn a_change_while_a_question_is_asked_has_it_asked_again() {
+fn a_change_during_a_review_repeats_it() {
     let mut play = Play::new();
     let _bob = play.watch("bob", "harbor");
     play.pass(5 * SECOND);
@@ -213,7 +213,7 @@ fn a_change_while_a_question_is_asked_has_it_asked_again() {
 }
 
 #[test]
-fn however_much_is_urgent_the_round_has_its_turns() {
+fn urgent_reviews_do_not_starve_the_round() {
     let mut play = Play::new();
     let _urgent: Vec<_> = (0..8).map(|number| play.watch(&format!("urgent-{number}"), "")).collect();
     (0..8).for_each(|number| play.is(&format!("urgent-{number}"), "bob", ""));
@@ -225,7 +225,7 @@ fn however_much_is_urgent_the_round_has_its_turns() {
     assert_eq!(first.iter().filter(|review| **review == "other ").count(), 1, "{first:?}");
 }
 
-/// How many questions are asked until this one is, of those that are due.
+/// The number of due reviews sent up to and including `review`.
 fn turns_until(play: &Play, review: &str) -> usize {
     let mut turns = 0;
     while let Some(asking) = play.asks() {
@@ -239,16 +239,16 @@ fn turns_until(play: &Play, review: &str) -> usize {
 }
 
 #[test]
-fn who_has_very_many_questions_does_not_stretch_the_round_of_others() {
+fn a_caller_with_many_grants_does_not_delay_the_others() {
     let mut play = Play::new();
     let _many: Vec<_> = (0..5_000).map(|number| play.watch("greedy", &number.to_string())).collect();
     let _few: Vec<_> = (0..3).map(|number| play.watch(&format!("other-{number}"), "")).collect();
     for round in 0..10 {
         play.pass(5 * SECOND);
-        // A turn of greedy's before each, and one that was begun.
+        // One of the greedy caller's reviews precedes each, plus one already started.
         assert!(turns_until(&play, "other-2 ") <= 8, "round {round}");
     }
-    // As many as there were turns left over are asked about meanwhile, the oldest first.
+    // The remaining requests go to the greedy caller, oldest first.
     let mut asked = HashSet::new();
     while let Some(asking) = play.asks() {
         asked.insert(asking.review);
@@ -257,7 +257,7 @@ fn who_has_very_many_questions_does_not_stretch_the_round_of_others() {
 }
 
 #[test]
-fn a_change_that_names_very_many_questions_of_one_asks_about_others_in_between() {
+fn urgent_reviews_are_fair_between_callers() {
     let mut play = Play::new();
     let _many: Vec<_> = (0..5_000).map(|number| play.watch("greedy", &number.to_string())).collect();
     let _few: Vec<_> = (0..3).map(|number| play.watch(&format!("other-{number}"), "")).collect();
@@ -268,12 +268,12 @@ fn a_change_that_names_very_many_questions_of_one_asks_about_others_in_between()
     assert!(turns_until(&play, "other-2 ") <= 8);
     assert_eq!(play.standings.unknown(play.decisions.caller(&caller("greedy"))), 5_000);
     play.pass(SECOND / 2);
-    assert_eq!(play.counts(), (3, 3, 3, 3), "nothing of who is unknown is asked any more");
+    assert_eq!(play.counts(), (3, 3, 3, 3), "the revoked caller's reviews are gone");
     assert!(play.asks().is_some_and(|asking| asking.review.starts_with(b"other")));
 }
 
 #[test]
-fn without_an_answer_they_go_on_for_an_hour() {
+fn grants_survive_failing_reviews_for_an_hour() {
     let mut play = Play::new();
     let mut bob = play.watch("bob", "harbor");
     for _ in 0..719 {
@@ -286,7 +286,7 @@ fn without_an_answer_they_go_on_for_an_hour() {
     let asking = play.asks().unwrap();
     let answered = play.standings.answered(asking.question, Reviewed::Undecided, play.now);
     assert_eq!((answered, is_lost(&mut bob)), ((1, Lost::Unanswered), true));
-    // Whose turn does not come ends too.
+    // A grant that is never reviewed expires too.
     let mut bob = play.watch("bob", "harbor");
     play.pass(3_600 * SECOND);
     assert_eq!((play.standings.expire(play.now), is_lost(&mut bob)), (1, true));
