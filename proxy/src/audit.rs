@@ -1,8 +1,7 @@
-//! Who was told what, of the answers that upstream's own audit log does not have because a mirror gave them: events of
-//! audit.k8s.io/v1 at the level Metadata, as kube-apiserver writes them. Never a body.
+//! Audit logging for responses served from mirrors, which upstream's audit log does not see. Events are
+//! `audit.k8s.io/v1` at Metadata level, in kube-apiserver's format, and never include a body.
 //!
-//! Where something is to be audited, what cannot be is not answered here: while a sink takes nothing, upstream answers, and
-//! writes its own log.
+//! While a sink is down, audited requests are passed through, so that upstream logs them.
 
 mod event;
 pub mod file;
@@ -19,7 +18,7 @@ pub(crate) use self::event::{Event, Stage};
 pub use self::sink::{Sink, Source};
 use crate::audited::Audited;
 
-/// What is audited, and where it goes. Clones share it.
+/// The audit policy and its sinks. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Audit(Arc<Shared>);
 
@@ -32,34 +31,34 @@ struct Shared {
 // === impl Audit ===
 
 impl Audit {
-    /// Answers about these go to all of these sinks. Without a sink nothing is audited.
+    /// Sends events for the `audited` resources to all `sinks`. Without a sink, nothing is audited.
     pub fn new(audited: Audited, sinks: Vec<Sink>) -> Self {
         Self(Arc::new(Shared { audited, sinks }))
     }
 
-    /// Nothing is audited.
+    /// Disables auditing.
     pub fn none() -> Self {
         Self::new(Audited::Only(BTreeSet::new()), Vec::new())
     }
 
-    /// Shows the numbers.
+    /// Registers the sinks' metrics.
     pub fn register(&self, registry: &mut Registry) {
         for sink in &self.0.sinks {
             sink.register(registry);
         }
     }
 
-    /// Whether answers about a resource are audited.
+    /// Whether reads of a resource are audited.
     pub(crate) fn covers(&self, resource: &GroupVersionResource) -> bool {
         !self.0.sinks.is_empty() && self.0.audited.covers(resource)
     }
 
-    /// Whether all sinks take events.
+    /// Whether all sinks accept events.
     pub(crate) fn is_up(&self) -> bool {
         self.0.sinks.iter().all(Sink::is_up)
     }
 
-    /// Tells all sinks of an event.
+    /// Queues an event on all sinks.
     pub(crate) fn put(&self, event: &Event) {
         let line = event.line();
         for sink in &self.0.sinks {

@@ -1,4 +1,4 @@
-//! An event in the form and the order of fields in which kube-apiserver writes it.
+//! The audit event, with kube-apiserver's fields and field order.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,20 +15,20 @@ use weir_core::request_info::RequestInfo;
 
 use crate::auth::Identity;
 
-/// How much of a User-Agent is written, and what says that there is more.
+/// The maximum logged User-Agent length in characters, and the suffix that marks truncation.
 const MAX_AGENT: usize = 1_024;
 const TRUNCATED: &str = "...TRUNCATED";
 
-/// How far a request has come.
+/// The audit stage of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) enum Stage {
-    /// The head of an answer that goes on is out.
+    /// The response headers of a long-running request have been sent.
     ResponseStarted,
-    /// The answer has ended, however it did.
+    /// The response has ended, successfully or not.
     ResponseComplete,
 }
 
-/// One event.
+/// An audit event.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Event {
@@ -54,7 +54,7 @@ pub(crate) struct Event {
     annotations: BTreeMap<&'static str, String>,
 }
 
-/// What was asked for.
+/// The requested object or collection.
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ObjectRef {
@@ -70,7 +70,7 @@ struct ObjectRef {
     api_version: String,
 }
 
-/// What was answered, as a Status without anything that an object could be in.
+/// The response's Status, without details that could contain an object.
 #[derive(Clone, Debug, Default, Serialize)]
 struct ResponseStatus {
     metadata: BTreeMap<(), ()>,
@@ -86,7 +86,7 @@ struct ResponseStatus {
 // === impl Event ===
 
 impl Event {
-    /// A request that came in then, by somebody whom upstream allowed it for this reason.
+    /// Creates the event for an authorized request.
     pub(crate) fn new(
         (info, uri, headers): (&RequestInfo, &http::Uri, &HeaderMap),
         (user, reason): (Arc<Identity>, Option<&str>),
@@ -120,7 +120,7 @@ impl Event {
         }
     }
 
-    /// What is answered: a code, and of an error its Status.
+    /// Records the response's status code and, for an error, its Status.
     pub(crate) fn answered(&mut self, code: u16, status: Option<&Status>) {
         self.response_status = match status {
             Some(Status { reason, message, .. }) => ResponseStatus {
@@ -134,13 +134,13 @@ impl Event {
         };
     }
 
-    /// Comes to a stage now.
+    /// Sets the stage and its timestamp.
     pub(crate) fn reach(&mut self, stage: Stage) {
         self.stage = stage;
         self.stage_timestamp = timestamp(SystemTime::now());
     }
 
-    /// As one line of JSON, without its end.
+    /// Encodes the event as one line of JSON, without a newline.
     pub(crate) fn line(&self) -> Bytes {
         serde_json::to_vec(self).expect("text in structs is always JSON").into()
     }
@@ -150,7 +150,7 @@ fn shared<S: Serializer>(identity: &Arc<Identity>, serializer: S) -> Result<S::O
     identity.as_ref().serialize(serializer)
 }
 
-/// The way that a request says it has come, and where it came from at last, which cannot be made up.
+/// The addresses in the forwarding headers, followed by the peer address, which cannot be spoofed.
 fn source_ips(headers: &HeaderMap, peer: Option<IpAddr>) -> Vec<IpAddr> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let forwarded = text("x-forwarded-for").split(',').filter_map(|part| part.trim().parse().ok());
@@ -171,7 +171,7 @@ fn agent(headers: &HeaderMap) -> String {
     }
 }
 
-/// RFC 3339 in microseconds.
+/// Formats a time as RFC 3339 with microseconds.
 pub(crate) fn timestamp(at: SystemTime) -> String {
     let since = at.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     let (seconds, micros) = (since.as_secs(), since.subsec_micros());
@@ -180,7 +180,8 @@ pub(crate) fn timestamp(at: SystemTime) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z")
 }
 
-/// Year, month and day of a day since 1970, by 400-year eras that begin in March, so that the leap day is a year's last.
+/// Converts days since 1970 to year, month and day. Uses 400-year eras that start in March, so that a leap
+/// day ends its year.
 fn date(days: u64) -> (u64, u64, u64) {
     let days = days + 719_468;
     let (era, day) = (days / 146_097, days % 146_097);
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_those_of_the_calendar() {
+    fn timestamps_match_the_calendar() {
         let at = |seconds: u64, micros: u32| timestamp(UNIX_EPOCH + Duration::new(seconds, micros * 1_000));
         assert_eq!(at(0, 0), "1970-01-01T00:00:00.000000Z");
         assert_eq!(at(951_827_696, 7), "2000-02-29T12:34:56.000007Z");
@@ -216,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_address_is_the_one_that_cannot_be_made_up() {
+    fn the_peer_address_is_the_last_source_ip() {
         let peer: Option<IpAddr> = Some("10.0.0.9".parse().unwrap());
         let ips = |pairs: &[_]| {
             let ips = source_ips(&headers(pairs), peer);
@@ -229,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_has_the_fields_of_upstreams_in_their_order() {
+    fn an_event_has_upstreams_fields_in_order() {
         let query = "limit=1&labelSelector=a";
         let info =
             RequestInfo::parse("GET", "/api/v1/namespaces/harbor/secrets", &Query::parse(query)).unwrap();

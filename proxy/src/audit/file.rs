@@ -1,7 +1,7 @@
-//! A file of events, one a line. When it is full it is put aside under its name and the time, as kube-apiserver does it, and of
-//! those that were put aside the newest are kept.
+//! The audit log file, with one event per line. Like kube-apiserver, weir rotates a full file to a
+//! timestamped name and keeps the newest backups.
 //!
-//! A line that could not be written whole is taken back, so a reader never meets half a line in the middle.
+//! A partially written line is truncated, so readers never find one in the middle of the file.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -15,35 +15,35 @@ use tokio_util::sync::CancellationToken;
 use super::event::timestamp;
 use super::sink::{Source, Writer};
 
-/// Where events are written, and how much is kept.
+/// The log's path and rotation limits.
 #[derive(Clone, Debug)]
 pub struct FileOptions {
-    /// The file.
+    /// The path of the current file.
     pub path: PathBuf,
-    /// How large it gets, in bytes.
+    /// The size in bytes at which the file is rotated.
     pub max_bytes: u64,
-    /// How many of those before it are kept; 0 for all.
+    /// The number of rotated files to keep. 0 keeps all.
     pub max_backups: usize,
 }
 
-/// Why a file cannot be written.
+/// A failure to write the audit log.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// It cannot be opened.
+    /// Opening the file failed.
     #[error("open the file")]
     Open(#[source] io::Error),
-    /// It cannot be appended to.
+    /// Appending failed.
     #[error("write the file")]
     Write(#[source] io::Error),
-    /// It cannot be put aside.
+    /// Rotation failed.
     #[error("put the full file aside")]
     Rotate(#[source] io::Error),
-    /// The thread that wrote is gone.
+    /// The blocking write task panicked or was cancelled.
     #[error("write in the background")]
     Interrupted(#[from] tokio::task::JoinError),
 }
 
-/// A file that is written. None is open after a failure.
+/// The audit log writer. It closes the file after a failure and reopens it on the next write.
 #[derive(Debug)]
 pub struct LogFile {
     options: FileOptions,
@@ -53,21 +53,21 @@ pub struct LogFile {
 // === impl LogFile ===
 
 impl LogFile {
-    /// Opens it, and goes on behind what there is.
+    /// Opens the file for appending.
     pub fn open(options: FileOptions) -> Result<Self, FileError> {
         let mut file = Self { options, open: None };
         file.opened()?;
         Ok(file)
     }
 
-    /// Writes what comes until told to stop, and then what waits.
+    /// Writes events until `stop` is cancelled, then flushes the queue.
     pub async fn run(self, source: Source, stop: CancellationToken) {
         source.write_to(self, stop).await;
     }
 
-    /// Appends lines. How many are in the file now, and why not more.
+    /// Appends lines. Returns the number written, and the error that stopped it, if any.
     fn append(&mut self, lines: &[Bytes]) -> (usize, Result<(), FileError>) {
-        // Somebody may have taken it away: what is written then is nowhere.
+        // Reopen a file that was deleted, since writes to it would be lost.
         self.open.take_if(|(file, _)| file.metadata().is_ok_and(|metadata| metadata.nlink() == 0));
         for (count, line) in lines.iter().enumerate() {
             if let Err(error) = self.append_one(line) {
@@ -87,7 +87,7 @@ impl LogFile {
         let (file, length) = self.opened()?;
         let written = file.write_all(&[line, &b"\n"[..]].concat());
         if let Err(error) = written {
-            // Best effort: what is left of the line is at the end, where readers expect it.
+            // Best effort: if truncation fails, the partial line is at the end of the file.
             let _ = file.set_len(*length);
             return Err(FileError::Write(error));
         }
@@ -125,7 +125,7 @@ impl Writer for LogFile {
     type Error = FileError;
     const BATCH: usize = 1_000;
 
-    /// On a thread that may block.
+    /// Writes on a blocking thread.
     async fn write(&mut self, lines: &[Bytes]) -> (usize, Result<(), FileError>) {
         let mut file = Self { options: self.options.clone(), open: self.open.take() };
         let lines = lines.to_vec();
@@ -138,13 +138,13 @@ impl Writer for LogFile {
                 *self = file;
                 appended
             }
-            // Its thread ends in the middle only with the process.
+            // The task is interrupted only when the process exits.
             Err(error) => (0, Err(error.into())),
         }
     }
 }
 
-/// The name under which a file is put aside: `audit-2026-01-02T03-04-05.678901.log`.
+/// The name of a rotated file: `audit-2026-01-02T03-04-05.678901.log`.
 fn backup(path: &Path, at: SystemTime) -> PathBuf {
     let time = timestamp(at).replace(':', "-");
     let (stem, end) = (stem(path), end(path));
@@ -159,7 +159,7 @@ fn end(path: &Path) -> String {
     path.extension().map(|end| format!(".{}", end.to_string_lossy())).unwrap_or_default()
 }
 
-/// What was put aside, oldest first.
+/// The rotated files, oldest first.
 fn backups(path: &Path) -> io::Result<Vec<PathBuf>> {
     let (prefix, end) = (format!("{}-", stem(path)), end(path));
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -167,7 +167,7 @@ fn backups(path: &Path) -> io::Result<Vec<PathBuf>> {
     for entry in std::fs::read_dir(directory)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         let time = name.strip_prefix(&prefix).and_then(|rest| rest.strip_suffix(&end));
-        // The form of a time, so that nothing else is taken for one and removed.
+        // Require a timestamp's shape, so that unrelated files are not deleted.
         if time.is_some_and(|time| time.len() == "2026-01-02T03-04-05.678901".len() && time.starts_with('2'))
         {
             backups.push(directory.join(name));
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
     use crate::audit::Sink;
 
-    /// A directory that is removed with its value.
+    /// A temporary directory, removed on drop.
     struct Directory(PathBuf);
 
     impl Directory {
@@ -205,7 +205,7 @@ mod tests {
         }
     }
 
-    /// Waits until something is so.
+    /// Polls until a condition holds.
     async fn until(is_so: impl Fn() -> bool) {
         let looked = async {
             let mut tick = tokio::time::interval(Duration::from_millis(1));
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_file_is_put_aside_and_the_newest_are_kept() {
+    fn a_full_file_is_rotated_and_the_newest_backups_are_kept() {
         let directory = Directory::new("full");
         let options = directory.options(6);
         std::fs::write(directory.0.join("audit-notes.log"), "kept").unwrap();
@@ -236,12 +236,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_be_written_is_kept_until_it_can_and_the_sink_says_so() {
+    async fn failed_writes_are_retried_and_mark_the_sink_down() {
         let directory = Directory::new("down");
         let options = directory.options(1_000);
         let (sink, source) = Sink::new("test");
         let file = LogFile::open(options.clone()).unwrap();
-        // A directory in its place: nothing can be opened there.
+        // A directory at the file's path makes opening it fail.
         std::fs::remove_file(&options.path).unwrap();
         std::fs::create_dir(&options.path).unwrap();
         let stop = CancellationToken::new();

@@ -1,5 +1,7 @@
-//! The queue in front of a place where events go. It is bounded, and half of it is for the ends of answers that have begun: from
-//! there on, and while what was taken from it cannot be written, new answers are upstream's.
+//! The bounded event queue of an audit backend.
+//!
+//! Half of it is reserved for the completion events of responses in flight. While it is half full or writes
+//! fail, new audited requests are passed through.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,19 +15,19 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-/// Events that wait: 10,000 × ~1.5 KB = 15 MB, as kube-apiserver's own buffer.
+/// The queue's capacity: 10,000 × ~1.5 KB = 15 MB, like kube-apiserver's buffer.
 const WAITING: usize = 10_000;
-/// How long after a failure what waits is written again.
+/// The retry delay after a failed write.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Takes events. Clones are the same one.
+/// The sending side of an audit queue. Clones share the queue.
 #[derive(Clone, Debug)]
 pub struct Sink {
     lines: mpsc::Sender<Bytes>,
     shared: Arc<Shared>,
 }
 
-/// Where they come out.
+/// The receiving side of an audit queue.
 #[derive(Debug)]
 pub struct Source {
     lines: mpsc::Receiver<Bytes>,
@@ -41,22 +43,22 @@ struct Shared {
     up: Gauge,
 }
 
-/// A place where events go.
+/// An audit backend.
 pub(super) trait Writer: Send {
-    /// Why it takes none.
+    /// The error of a failed write.
     type Error: std::error::Error + Send + Sync + 'static;
 
-    /// Events that it takes at once.
+    /// The maximum number of events per write.
     const BATCH: usize;
 
-    /// Writes events. How many it has taken, and why not more.
+    /// Writes events. Returns the number written, and the error that stopped it, if any.
     fn write(&mut self, lines: &[Bytes]) -> impl Future<Output = (usize, Result<(), Self::Error>)> + Send;
 }
 
 // === impl Sink ===
 
 impl Sink {
-    /// A queue of a name that metrics have, and its other end.
+    /// Creates a queue. `name` is its `sink` label in metrics.
     pub fn new(name: &'static str) -> (Self, Source) {
         let (sender, receiver) = mpsc::channel(WAITING);
         let (events, lost, up) = (Counter::default(), Counter::default(), Gauge::default());
@@ -65,7 +67,7 @@ impl Sink {
         (Self { lines: sender, shared: shared.clone() }, Source { lines: receiver, shared })
     }
 
-    /// Shows the numbers.
+    /// Registers the metrics.
     pub(super) fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_label(("sink".into(), self.shared.name.into()));
         registry.register(
@@ -79,7 +81,7 @@ impl Sink {
         registry.register("audit_up", up, self.shared.up.clone());
     }
 
-    /// Whether new answers can be audited.
+    /// Whether new requests can be audited.
     pub(super) fn is_up(&self) -> bool {
         let is_up = self.shared.is_up.load(Ordering::Relaxed) && self.lines.capacity() > WAITING / 2;
         self.shared.up.set(i64::from(is_up));
@@ -97,7 +99,7 @@ impl Sink {
 // === impl Source ===
 
 impl Source {
-    /// Writes what comes until told to stop, and then what waits, once.
+    /// Writes events until `stop` is cancelled, then flushes the queue without retries.
     pub(super) async fn write_to<W: Writer>(mut self, mut to: W, stop: CancellationToken) {
         let mut lines = Vec::new();
         while !stop.is_cancelled() {
@@ -121,14 +123,14 @@ impl Source {
         }
     }
 
-    /// Up to so many events, once there is one; none when nobody can send any more.
+    /// Waits for an event and takes up to `most`. Empty once all senders are dropped.
     async fn take(&mut self, most: usize) -> Vec<Bytes> {
         let mut lines = Vec::new();
         self.lines.recv_many(&mut lines, most).await;
         lines
     }
 
-    /// Whether all of these were written, which are gone then.
+    /// Writes `lines` and removes those that were written. Returns whether all were.
     async fn written<W: Writer>(&self, to: &mut W, lines: &mut Vec<Bytes>) -> bool {
         let (count, written) = to.write(lines).await;
         lines.drain(..count);
@@ -136,7 +138,7 @@ impl Source {
         written.is_ok()
     }
 
-    /// Whether what was taken has been written.
+    /// Updates the sink's health after a write, and logs changes.
     fn note(&self, written: Result<(), &(dyn std::error::Error + 'static)>) {
         let was_up = self.shared.is_up.swap(written.is_ok(), Ordering::Relaxed);
         self.shared.up.set(i64::from(written.is_ok()));
@@ -158,7 +160,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn half_of_the_room_is_for_what_has_begun_and_nothing_is_taken_beyond() {
+    async fn the_sink_is_down_at_half_capacity_and_drops_events_when_full() {
         let (sink, mut source) = Sink::new("test");
         let mut taken_up = 0;
         for number in 0..WAITING + 10 {
@@ -174,7 +176,7 @@ mod tests {
         assert!(sink.is_up());
     }
 
-    /// Takes two events at once, and fails as often as it is told before.
+    /// A writer with batches of two, whose first `failures` writes fail.
     #[derive(Default)]
     struct Slate {
         failures: usize,
@@ -196,7 +198,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_waits_at_the_end_is_written_once_and_what_failed_before_is_written_again() {
+    async fn failed_writes_are_retried_except_at_shutdown() {
         for (failures, wanted) in [(0, vec![2, 2, 1]), (1, vec![])] {
             let (sink, source) = Sink::new("test");
             (0..5).for_each(|number: usize| sink.put(Bytes::from(number.to_string())));

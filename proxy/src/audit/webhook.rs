@@ -1,5 +1,7 @@
-//! A webhook that takes lists of events, found and trusted as a kubeconfig says. A list that it did not take is sent again, so
-//! it may get one twice; kube-apiserver does the same. After a failure the next address of its name is tried.
+//! The audit webhook backend, configured by a kubeconfig.
+//!
+//! A failed batch is resent, so the webhook may receive duplicates, as from kube-apiserver. After a failure,
+//! the next address of the webhook's host is tried.
 
 use std::time::Duration;
 
@@ -11,22 +13,22 @@ use weir_upstream::{ConnectError, Connection, Role, SendError, Upstream};
 
 use super::sink::{Source, Writer};
 
-/// How long one address may take for one list; while it does, nothing else that is audited is answered from mirrors for long.
+/// The timeout for one batch at one address. Audited reads pass through if the queue fills meanwhile.
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// Why a list was not taken.
+/// The reason why a batch was not delivered.
 #[derive(Debug, thiserror::Error)]
 pub enum WebhookError {
-    /// Nobody can be reached.
+    /// Connecting failed.
     #[error("connect to the webhook")]
     Connect(#[from] ConnectError),
-    /// The request broke off.
+    /// The request failed.
     #[error("send to the webhook")]
     Send(#[from] SendError),
-    /// It was not answered.
+    /// The request timed out.
     #[error("the webhook did not answer in time")]
     Late,
-    /// It was refused.
+    /// The webhook returned a non-2xx status.
     #[error("the webhook answered with {0}")]
     Refused(StatusCode),
 }
@@ -43,12 +45,12 @@ pub struct Webhook {
 // === impl Webhook ===
 
 impl Webhook {
-    /// To the server of this configuration; nothing is sent yet.
+    /// Creates a client for the server in `to`, without connecting.
     pub fn new(to: Upstream) -> Self {
         Self { to, connection: None, failures: 0 }
     }
 
-    /// Sends what comes until told to stop, and then what waits, once.
+    /// Sends events until `stop` is cancelled, then flushes the queue without retries.
     pub async fn run(self, source: Source, stop: CancellationToken) {
         source.write_to(self, stop).await;
     }
@@ -76,7 +78,7 @@ impl Webhook {
 
 impl Writer for Webhook {
     type Error = WebhookError;
-    // As kube-apiserver sends at most.
+    // kube-apiserver's default maximum batch size.
     const BATCH: usize = 400;
 
     async fn write(&mut self, lines: &[Bytes]) -> (usize, Result<(), WebhookError>) {
@@ -122,7 +124,8 @@ mod tests {
 
     use super::*;
 
-    /// Starts a server that responds with `status` and records that it did. Without a status it drops each connection.
+    /// Starts a server that responds with `status` and records that it did. Without a status it drops each
+    /// connection.
     async fn server(life: &Lifecycle, status: Option<u16>, responses: &Arc<Mutex<Vec<u16>>>) -> Uri {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
@@ -161,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_one_object() {
+    fn a_batch_is_one_event_list() {
         let lines = [Bytes::from_static(br#"{"a":1}"#), Bytes::from_static(br#"{"b":2}"#)];
         let list: serde_json::Value = serde_json::from_slice(&list(&lines)).unwrap();
         assert_eq!((&list["kind"], list["items"].as_array().unwrap().len()), (&"EventList".into(), 2));
