@@ -1,9 +1,11 @@
-//! What weir does not serve itself, as upstream serves it: method, raw path and query, headers, bodies and trailers as they
-//! are, in both directions at once, with the credentials of the client and none of weir's, or under the name that the client's
-//! certificate has. Nothing is collected, nothing is limited in time.
+//! The reverse proxy for requests that weir does not serve from a mirror.
 //!
-//! What is not passed on, whoever asks: a shard selector (an upstream that does not know it would answer with everything,
-//! or delete everything), identity headers of a front proxy, and a request that has been here before.
+//! The method, raw path and query, headers, bodies and trailers are streamed unchanged in both directions,
+//! without a timeout. Requests carry the client's token, or the identity from its certificate, and never
+//! weir's own permissions.
+//!
+//! Three things are never forwarded: a shard selector (an upstream that ignores it would return or delete
+//! everything), a client's front proxy identity headers, and a request that has looped.
 
 mod body;
 mod headers;
@@ -32,25 +34,25 @@ pub(crate) use self::headers::asks_for_upgrade;
 pub use self::{body::PassedBody, passed::Passed, tunnel::Seat};
 use crate::drain::Drain;
 
-/// How many headers a request may have. The map of them holds three times as many and panics beyond, and some of weir's own come to
-/// them. An answer has fewer: hyper takes 16 KiB of them.
+/// The maximum number of request headers. `HeaderMap` panics beyond three times as many, and weir adds a few.
+/// Responses have fewer, because hyper limits their headers to 16 KiB.
 const MAX_HEADERS: usize = 8_192;
 
-/// The header that says who answered.
+/// The header that names the source of a response.
 const ANSWERED_BY: &str = "weir-answered-by";
 
 const SHARD_SELECTOR: &str = "shardSelector";
 
-/// How much of a read is here before its client is told anything: the whole of most.
+/// The bytes of a fallback read that are buffered before responding. Most responses fit entirely.
 const BEGUN: usize = 1 << 20;
 
-/// The same of a refusal of a credential, which is a Status of a few hundred bytes.
+/// The bytes of a 401 response that are buffered. It is normally a Status of a few hundred bytes.
 const REFUSED: usize = 64 << 10;
 
-/// How long it is waited for. One that comes slowly is passed on as it comes: its client would take it for silence.
+/// The buffering timeout. A slower response is streamed, so that the client does not see silence.
 const BEGUN_LIMIT: Duration = Duration::from_secs(1);
 
-/// How often a read is sent whose answer breaks off before that.
+/// The maximum attempts for a read whose response fails during buffering.
 const TRIES: usize = 3;
 
 /// The address of the client's connection, which the server puts into each request's extensions.
@@ -64,14 +66,14 @@ pub struct Passthrough {
     lifecycle: Lifecycle,
     drain: Drain,
     via: Arc<Via>,
-    /// Keyed at random, so that nobody can choose an instance by choosing a token.
+    /// Randomly keyed, so that a client cannot choose an apiserver instance by choosing a token.
     hasher: RandomState,
 }
 
 // === impl Passthrough ===
 
 impl Passthrough {
-    /// Tunnels of upgrades are spawned by `lifecycle`.
+    /// Creates a passthrough that spawns upgrade tunnels on `lifecycle`.
     pub fn new(upstream: Upstream, lifecycle: Lifecycle) -> Self {
         Self {
             upstream,
@@ -82,14 +84,14 @@ impl Passthrough {
         }
     }
 
-    /// The same, whose tunnels are waited for by a drain.
+    /// Sets the drain that waits for tunnels.
     #[must_use]
     pub fn drained_by(self, drain: Drain) -> Self {
         Self { drain, ..self }
     }
 
-    /// Upstream's answer. Where there is none, a Status says so, and only a request that certainly was not carried out is
-    /// answered in a way that makes clients send it again.
+    /// Forwards a request and returns upstream's response, or an error Status. The error has Retry-After only
+    /// if repeating the request is safe.
     pub async fn forward(&self, request: Request<Incoming>, why: Passed) -> Response<PassedBody> {
         let encoding = refusal::encoding(&request);
         let refusal = self.refuse(&request);
@@ -104,8 +106,8 @@ impl Passthrough {
         passed(answer, (encoding, why))
     }
 
-    /// The same for a read whose answer comes to an end by itself. The client is told nothing before its first MiB is here, so
-    /// an answer that breaks off before is asked for again: the mirror would have answered whatever became of a connection.
+    /// Like [`Self::forward`], for a get or list. Buffers the first MiB and retries if the response fails
+    /// before that, because a mirror would have served the read despite a broken connection.
     pub async fn forward_read(&self, request: Request<Incoming>, why: Passed) -> Response<PassedBody> {
         let (encoding, refusal) = (refusal::encoding(&request), self.refuse(&request));
         let (parts, body) = request.into_parts();
@@ -133,7 +135,7 @@ impl Passthrough {
         Err(refusal::unreachable())
     }
 
-    /// Reads for a client what it did not ask for in these words: with its credentials and under its name.
+    /// Sends a GET for `path` on a client's behalf, with its credentials.
     pub async fn read_for(
         &self,
         client: &Parts,
@@ -161,7 +163,7 @@ impl Passthrough {
         self.read(&parts).await
     }
 
-    /// What must not reach upstream.
+    /// The error for a request that must not reach upstream, if any.
     fn refuse(&self, request: &Request<Incoming>) -> Option<Status> {
         if request.method() == Method::CONNECT {
             return Some(Status::method_not_allowed());
@@ -191,7 +193,7 @@ impl Passthrough {
         if response.status() != StatusCode::UNAUTHORIZED {
             return Ok(response);
         }
-        // Whoever is nobody holds no place at upstream by not reading that.
+        // Buffer a 401, so that an unauthenticated client cannot hold an upstream permit by not reading it.
         let (head, body) = response.into_parts();
         let body = body.begun(REFUSED, BEGUN_LIMIT).await.map_err(|_| refusal::unreachable())?;
         Ok(Response::from_parts(head, body))
@@ -204,7 +206,7 @@ impl Passthrough {
         let affinity = self.affinity(&request);
         let (mut request, user) = self.outgoing(request.map(|body| body.map_err(Into::into).boxed_unsync()));
         headers::set_upgrade(request.headers_mut(), protocol.clone());
-        // It asks for a tunnel, so sending it twice may start something twice, whatever its method.
+        // Treat an upgrade as a write whatever its method: repeating it may start a process twice.
         let answer = match user {
             Some(user) => self.upstream.upgrade_as(&user, request, affinity).await,
             None => self.upstream.upgrade(request, affinity).await,
@@ -227,12 +229,12 @@ impl Passthrough {
         Ok(response.map(PassedBody::from))
     }
 
-    /// The request as it goes on, and whose it is if weir has verified that.
+    /// Prepares a request for upstream, and returns its certificate user, if any.
     fn outgoing(&self, mut request: Request<RequestBody>) -> (Request<RequestBody>, Option<Arc<RemoteUser>>) {
         let version = request.version();
         headers::remove_hop_by_hop(request.headers_mut());
         self.upstream.remove_claims(request.headers_mut());
-        // The client has been told to go on by the time its body is read here.
+        // hyper sends the client 100 Continue when the body is first read.
         request.headers_mut().remove(header::EXPECT);
         self.via.mark(version, request.headers_mut());
         if let Some(PeerAddress(address)) = request.extensions_mut().remove() {
@@ -246,7 +248,7 @@ impl Passthrough {
         (request, user)
     }
 
-    /// One client stays on one instance, also where it has many connections.
+    /// Pins a client to one apiserver instance, across all its connections.
     fn affinity<B>(&self, request: &Request<B>) -> Affinity {
         if let Some(affinity) = request.extensions().get::<Affinity>() {
             return *affinity;
@@ -263,7 +265,7 @@ fn nothing() -> RequestBody {
     RequestBody::new(http_body_util::Empty::new().map_err(Into::into))
 }
 
-/// An answer as the client gets it.
+/// Builds the client's response and sets `Weir-Answered-By`.
 fn passed(
     answer: Result<Response<PassedBody>, Status>,
     (encoding, why): (Encoding, Passed),
@@ -275,7 +277,7 @@ fn passed(
     response
 }
 
-/// Whether upstream, or anybody who reads the query more leniently, could see a shard selector in it.
+/// Whether upstream, or a more lenient parser, could see a shard selector in the query.
 fn names_shards(raw_query: &str) -> bool {
     let query = Query::parse(raw_query);
     query.has(SHARD_SELECTOR) || query.drops(SHARD_SELECTOR)

@@ -1,5 +1,5 @@
-//! The body of a passed-through answer. An error in it is never swallowed: the server then breaks the client's stream,
-//! since a cut list that ends well would be taken for a whole one.
+//! The body of a passed-through response. Errors always propagate and abort the client's stream, because a
+//! truncated list that ends cleanly would look complete.
 
 use std::{
     collections::VecDeque,
@@ -14,10 +14,10 @@ use http_body_util::BodyExt;
 use tokio::time::{Instant, timeout_at};
 use weir_upstream::ForwardedBody;
 
-/// Upstream's body, or that of a refusal.
+/// The body of an upstream response or of weir's own error.
 #[derive(Debug)]
 pub struct PassedBody {
-    /// What was read of it already.
+    /// Frames that were read ahead.
     begun: VecDeque<Frame<Bytes>>,
     rest: Kind,
 }
@@ -25,7 +25,7 @@ pub struct PassedBody {
 #[derive(Debug)]
 enum Kind {
     Upstream(ForwardedBody),
-    /// None once sent.
+    /// `None` once sent.
     Whole(Option<Bytes>),
 }
 
@@ -41,7 +41,7 @@ impl PassedBody {
         Self { begun: VecDeque::new(), rest: Kind::Whole((!bytes.is_empty()).then_some(bytes)) }
     }
 
-    /// The same once `bytes` bytes of it are here, or its end, or what came within the time.
+    /// Reads ahead until `bytes` bytes are buffered, the body ends or `within` elapses.
     pub(super) async fn begun(mut self, bytes: usize, within: Duration) -> Result<Self, hyper::Error> {
         let (mut begun, mut length, until) = (VecDeque::new(), 0, Instant::now() + within);
         while length < bytes {

@@ -1,22 +1,23 @@
-//! What belongs to one connection and not to the request, and what a client must not claim. `TE: trailers` stays, since
-//! upstream sends trailers only to those who say that they take them.
+//! Header handling for passthrough: hop-by-hop headers, upgrades, `Via` and `X-Forwarded-For`. `TE: trailers`
+//! is kept, because upstream sends trailers only to clients that accept them.
 
 use std::net::IpAddr;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Version, header, request::Parts};
 
-/// Headers of one connection, beside those that `Connection` names. `Proxy-*` goes as a whole.
+/// Hop-by-hop headers. Those listed in `Connection` and all `Proxy-*` headers are removed too.
 const HOP_BY_HOP: [HeaderName; 4] =
     [header::CONNECTION, HeaderName::from_static("keep-alive"), header::TRANSFER_ENCODING, header::UPGRADE];
 
-/// What kube-apiserver upgrades to. Any other protocol (h2c) would be a way for requests at which nobody has looked.
+/// The protocols that kube-apiserver upgrades to. Any other, such as h2c, could tunnel requests past weir's
+/// checks.
 const UPGRADES: [&str; 2] = ["websocket", "SPDY/3.1"];
 
 pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
 const TRAILERS: HeaderValue = HeaderValue::from_static("trailers");
 
-/// The mark that this process leaves on requests.
+/// This process's `Via` token, for loop detection.
 #[derive(Debug)]
 pub(super) struct Via {
     name: String,
@@ -35,7 +36,7 @@ impl Via {
         Self { http1: value("1.1"), http2: value("2.0"), name }
     }
 
-    /// Whether this process has marked the request already. Others in front or behind are no loop.
+    /// Whether this process has already forwarded the request. Other proxies in the chain are not a loop.
     pub(super) fn has_passed(&self, headers: &HeaderMap) -> bool {
         let values = headers.get_all(header::VIA).iter().filter_map(|value| value.to_str().ok());
         values.flat_map(|value| value.split([',', ' '])).any(|word| word == self.name)
@@ -47,8 +48,8 @@ impl Via {
     }
 }
 
-/// Removes what is about the connection only, what a client says of it among that. Repetitions of a name keep their order; that
-/// of different names means nothing, and changes here.
+/// Removes hop-by-hop headers, including those listed in `Connection`. Values of one name keep their order;
+/// the order of names may change.
 pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap) {
     let takes_trailers = tokens(headers, &header::TE).any(|token| token.eq_ignore_ascii_case("trailers"));
     let named = tokens(headers, &header::CONNECTION).filter_map(|token| token.parse().ok());
@@ -63,8 +64,8 @@ pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap) {
     }
 }
 
-/// Appends the client's address to `X-Forwarded-For`, for the `sourceIPs` of upstream's audit log. The result is one line,
-/// because kube-apiserver reads only the first.
+/// Appends the client's address to `X-Forwarded-For`, for the `sourceIPs` of upstream's audit log. The result
+/// is one line, because kube-apiserver reads only the first.
 pub(super) fn append_forwarded_for(headers: &mut HeaderMap, client: IpAddr) {
     let client = client.to_canonical().to_string();
     let mut hops: Vec<_> = headers.get_all(FORWARDED_FOR).iter().map(HeaderValue::as_bytes).collect();
@@ -75,14 +76,14 @@ pub(super) fn append_forwarded_for(headers: &mut HeaderMap, client: IpAddr) {
     }
 }
 
-/// Whether a header says who asks. It is never of the connection, whatever `Connection` says: without it the request would be
-/// somebody else's, and kube-apiserver takes it in any case.
+/// Whether a header identifies the caller. `Connection` cannot remove such a header: that would change the
+/// request's user, and kube-apiserver honours it regardless.
 fn says_who_asks(name: &HeaderName) -> bool {
     *name == header::AUTHORIZATION || name.as_str().starts_with("impersonate-")
 }
 
-/// Whether the client asks to turn its connection into a protocol that upstream speaks. HTTP/2 has no such thing, and any
-/// other wish is one that a server may overlook.
+/// Whether the request is an HTTP/1.1 upgrade to a protocol that upstream supports. A server may ignore other
+/// upgrade requests.
 pub(crate) fn asks_for_upgrade(parts: &Parts) -> bool {
     let mut wishes = parts.headers.get_all(header::UPGRADE).iter();
     let (wish, more) = (wishes.next(), wishes.next());
@@ -102,7 +103,7 @@ fn is_protocol(value: &HeaderValue, name: &str) -> bool {
     value.to_str().is_ok_and(|value| value.trim().eq_ignore_ascii_case(name.trim()))
 }
 
-/// Puts back the two headers of an upgrade.
+/// Restores the `Upgrade` and `Connection` headers of an upgrade.
 pub(super) fn set_upgrade(headers: &mut HeaderMap, protocol: Option<HeaderValue>) {
     if let Some(protocol) = protocol {
         headers.insert(header::UPGRADE, protocol);
@@ -129,7 +130,7 @@ mod tests {
         headers
     }
 
-    /// In the order of the names; values of one name in theirs.
+    /// The headers as lines, sorted by name. Values of one name keep their order.
     fn lines(headers: &HeaderMap) -> Vec<String> {
         let mut names: Vec<_> = headers.keys().map(HeaderName::as_str).collect();
         names.sort_unstable();
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_belongs_to_the_connection_goes_and_the_rest_keeps_its_repetitions() {
+    fn hop_by_hop_headers_are_removed_and_repeated_values_kept() {
         let mut given = headers(&[
             ("accept", "a"),
             ("connection", "close, X-Hop"),
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn au_02_a_connection_cannot_take_away_who_asks() {
+    fn au_02_connection_cannot_remove_identity_headers() {
         let mut given = headers(&[
             ("connection", "close, Authorization, impersonate-user, Impersonate-Extra-scopes, x-hop"),
             ("authorization", "Bearer x"),
@@ -189,14 +190,14 @@ mod tests {
     }
 
     #[test]
-    fn the_wish_for_trailers_stays() {
+    fn te_trailers_is_kept() {
         let mut given = headers(&[("te", "gzip, Trailers"), ("connection", "te")]);
         remove_hop_by_hop(&mut given);
         assert_eq!(lines(&given), ["te: trailers"]);
     }
 
     #[test]
-    fn claims_of_identity_go_in_every_spelling_and_impersonation_stays() {
+    fn front_proxy_headers_are_removed_in_any_spelling_and_impersonation_is_kept() {
         let mut given = headers(&[
             ("x-remote-user", "admin"),
             ("X_Remote_Group", "system:masters"),
@@ -211,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_is_recognised_beside_others_and_another_process_is_no_loop() {
+    fn only_our_own_via_token_is_a_loop() {
         let (here, other) = (Via::random(), Via::random());
         let mut given = headers(&[("via", "1.0 fred, 1.1 p.example.net (x)")]);
         other.mark(Version::HTTP_2, &mut given);

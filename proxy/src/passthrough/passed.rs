@@ -1,36 +1,36 @@
-//! Why a request is passed through. Each reason is one short text, for the header that says who answered and for counts;
-//! it is a bounded set, so it may be a label.
+//! The reasons for passing a request through. Each has a short text for the `Weir-Answered-By` header. The
+//! set is bounded, so it can be a metric label.
 
-/// Why weir does not answer itself.
+/// The reason why a request is passed through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Passed {
-    /// It changes something, or is no list, watch or get of a collection's objects.
+    /// The request is not a get, list or watch of a resource.
     NotARead,
-    /// It asks for an upgrade.
+    /// The request is a protocol upgrade.
     Upgrade,
-    /// The resource has no mirror, and by policy gets none.
+    /// The resource is excluded by policy or cannot be mirrored.
     NotMirrored,
-    /// The resource has no mirror, and for this request alone none is begun.
+    /// The resource has no mirror, and this request alone does not justify starting one.
     Lone,
     /// The mirror is not ready yet.
     Loading,
-    /// The answer is wanted in an encoding, or as a transformation, that the mirror does not hold.
+    /// The mirror does not hold the requested encoding or transformation.
     Encoding,
-    /// The options are such that upstream's own answer to them is wanted.
+    /// The request's options need upstream's own handling.
     Options,
-    /// Upstream's lists say of themselves what is not known here.
+    /// Upstream's lists have metadata fields that weir does not know.
     SaysMore,
-    /// The answer must prove that it is fresh.
+    /// The read needs a freshness proof that the mirror did not provide.
     Freshness,
-    /// The resourceVersion is older than what is kept here, or so old that upstream has forgotten it.
+    /// The resourceVersion is below the mirror's window, or upstream has compacted it.
     TooOld,
-    /// The resourceVersion has not been reached here.
+    /// The mirror has not reached the resourceVersion.
     NotReached,
-    /// The object is not in the mirror, which proves nothing.
+    /// The object is not in the mirror, but may have just been created.
     NotFound,
-    /// Nobody could vouch for the caller's right to read, so upstream is to say yes or no.
+    /// weir could not authorize the request, so upstream decides.
     NoPermit,
-    /// The answer is to be audited, and cannot be.
+    /// The request must be audited, and weir cannot audit it.
     Audit,
 }
 

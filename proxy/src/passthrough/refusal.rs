@@ -1,5 +1,5 @@
-//! weir's own words where upstream has none. `Retry-After` makes clients send a request again, writes too, so it stands
-//! only where that does no harm.
+//! weir's own errors for passed-through requests. `Retry-After` makes clients repeat a request, even a write,
+//! so it is set only where that is safe.
 
 use http::{
     HeaderName, HeaderValue, Request, Response, StatusCode,
@@ -13,17 +13,17 @@ use weir_core::{
 
 use super::body::PassedBody;
 
-/// Nothing was sent, or a read was lost.
+/// 503: the request was not sent, or it was a read that failed.
 pub(super) fn unreachable() -> Status {
     Status::service_unavailable("kube-apiserver cannot be reached", 1)
 }
 
-/// The client has its share of what may be under way; nothing was sent.
+/// 429: the client is at its limit of upstream requests. The request was not sent.
 pub(super) fn too_much() -> Status {
     Status::too_many_requests("this client has too much open at kube-apiserver", 1)
 }
 
-/// A write was lost: it may have been carried out.
+/// 502: a write failed in flight and may have been applied.
 pub(super) fn unknown_outcome() -> Status {
     Status::new(
         502,
@@ -32,12 +32,12 @@ pub(super) fn unknown_outcome() -> Status {
     )
 }
 
-/// The request came back.
+/// 508: the request looped back to this process.
 pub(super) fn looped() -> Status {
     Status::new(508, "LoopDetected", "this request has passed here before: weir is its own upstream")
 }
 
-/// The encoding in which this request would have upstream's errors.
+/// The encoding that upstream would use for this request's errors.
 pub(super) fn encoding<B>(request: &Request<B>) -> Encoding {
     let text = |name: HeaderName| request.headers().get(name).and_then(|value| value.to_str().ok());
     let raw_query = request.uri().query().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! A passthrough between real connections: what upstream sees, what the client gets, and how either end of it ends.
+//! Tests of passthrough over real connections: forwarded requests, relayed responses and aborted streams.
 
 mod filter;
 mod refusals;
@@ -30,7 +30,7 @@ fn trailers(value: &'static str) -> Frame<Bytes> {
 }
 
 #[tokio::test]
-async fn upstream_sees_the_request_byte_for_byte_without_what_is_not_its_business() {
+async fn the_request_is_forwarded_verbatim_without_hop_by_hop_and_front_proxy_headers() {
     let life = Lifecycle::new();
     let (upstream, mut heads) = Scripted::raw(&life, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await;
     let address = front(&life, vec![upstream.url.clone()]).await;
@@ -67,7 +67,7 @@ async fn upstream_sees_the_request_byte_for_byte_without_what_is_not_its_busines
 }
 
 #[tokio::test]
-async fn the_answer_comes_as_it_is_with_a_word_on_who_gave_it() {
+async fn the_response_is_relayed_verbatim_with_weir_answered_by() {
     let life = Lifecycle::new();
     let answer = concat!(
         "HTTP/1.1 409 Conflict\r\nWarning: 299 - \"one\"\r\nContent-Type: text/plain\r\nWarning: 299 - \"two\"\r\n",
@@ -97,7 +97,7 @@ async fn the_answer_comes_as_it_is_with_a_word_on_who_gave_it() {
 }
 
 #[tokio::test]
-async fn pf03_signs_of_overload_and_names_of_requests_arrive_once_each_and_nothing_is_tried_again() {
+async fn pf03_a_429_and_its_headers_are_relayed_once_without_a_retry() {
     let life = Lifecycle::new();
     let answer = concat!(
         "HTTP/1.1 429 Too Many Requests\r\nRetry-After: 7\r\nX-Kubernetes-PF-FlowSchema-UID: f-1\r\n",
@@ -172,7 +172,7 @@ async fn a_watch_is_flushed_event_by_event_to_an_http1_client() {
     let mut client = RawClient::connect(address).await;
     client.write("GET /?watch=1 HTTP/1.1\r\nHost: weir\r\n\r\n").await;
     let head = client.head().await;
-    assert!(head.contains("transfer-encoding: chunked"), "the head comes before any event: {head}");
+    assert!(head.contains("transfer-encoding: chunked"), "headers are sent before any event: {head}");
     feeder.send(Ok(data("event\n"))).await.unwrap();
     assert_eq!(client.until("event\n\r\n").await, "6\r\nevent\n\r\n");
     feeder.send(Ok(data("next\n"))).await.unwrap();
@@ -182,7 +182,7 @@ async fn a_watch_is_flushed_event_by_event_to_an_http1_client() {
 }
 
 #[tokio::test]
-async fn cl02_a_broken_answer_breaks_the_clients_stream_within_a_second() {
+async fn cl02_a_broken_response_aborts_the_clients_stream_within_a_second() {
     let life = Lifecycle::new();
     for cut in [
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nfirst\r\n",
@@ -203,7 +203,7 @@ async fn cl02_a_broken_answer_breaks_the_clients_stream_within_a_second() {
     }
 }
 
-/// Reads config maps for a client of an upstream whose first answer is fed by the test, and the later ones whole.
+/// Reads ConfigMaps from an upstream whose first response body is `first`, and whose later ones are complete.
 async fn read_from(life: &Lifecycle, first: RequestBody) -> (Scripted, PassedBody) {
     let first = Arc::new(Mutex::new(Some(first)));
     let upstream = Scripted::http2(life, move |_| {
@@ -220,7 +220,7 @@ async fn read_from(life: &Lifecycle, first: RequestBody) -> (Scripted, PassedBod
 }
 
 #[tokio::test]
-async fn an_answer_in_a_mirrors_place_is_asked_for_again_until_its_first_mebibyte_is_here() {
+async fn a_fallback_read_is_retried_until_its_first_mebibyte_arrives() {
     let life = Lifecycle::new();
     let (feeder, first) = scripted::fed();
     feeder.send(Ok(data("first"))).await.unwrap();
@@ -233,12 +233,12 @@ async fn an_answer_in_a_mirrors_place_is_asked_for_again_until_its_first_mebibyt
     feeder.send(Ok(data(&"x".repeat(BEGUN)))).await.unwrap();
     let (upstream, body) = read_from(&life, first).await;
     feeder.send(Err("it breaks".into())).await.unwrap();
-    assert!(within(body.collect()).await.is_err(), "what was begun breaks visibly");
+    assert!(within(body.collect()).await.is_err(), "a started response is aborted visibly");
     assert_eq!(upstream.requests(), 1);
 }
 
 #[tokio::test]
-async fn an_answer_in_a_mirrors_place_that_comes_slowly_is_passed_on_as_it_comes() {
+async fn a_slow_fallback_read_is_streamed() {
     let life = Lifecycle::new();
     let (feeder, first) = scripted::fed();
     feeder.send(Ok(data("first, "))).await.unwrap();
@@ -268,7 +268,7 @@ async fn ug06_upstream_stops_within_a_second_when_the_client_goes() {
 }
 
 #[tokio::test]
-async fn a_client_that_waits_for_leave_to_send_gets_it() {
+async fn expect_100_continue_is_honoured() {
     let life = Lifecycle::new();
     for upstream in [Scripted::http1(&life, echo).await, Scripted::http2(&life, echo).await] {
         let address = front(&life, vec![upstream.url.clone()]).await;
@@ -284,7 +284,7 @@ async fn a_client_that_waits_for_leave_to_send_gets_it() {
 }
 
 #[tokio::test]
-async fn an_answer_to_head_says_the_length_of_what_it_does_not_send() {
+async fn a_head_response_keeps_its_content_length() {
     let life = Lifecycle::new();
     let handler = |_| async {
         let mut response = Response::new(text(""));

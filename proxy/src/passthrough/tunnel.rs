@@ -1,5 +1,7 @@
-//! Two upgraded connections, joined. Bytes are carried with back-pressure and 16 KB of memory; the end of one direction
-//! ends that direction only (`kubectl exec` closes its stdin and still reads), a failure of either leg ends both.
+//! Copies bytes between two upgraded connections, with backpressure and 16 KB of buffers.
+//!
+//! EOF closes only its own direction, because `kubectl exec` closes stdin and keeps reading. An error on
+//! either side closes both.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -17,12 +19,12 @@ use crate::drain::Client;
 pub(super) struct Ends {
     pub(super) client: OnUpgrade,
     pub(super) upstream: OnUpgrade,
-    /// A place at the instance, one that a drain waits for, and one among the connections of clients.
+    /// The upstream permit, the drain guard and the client connection's permits.
     pub(super) held: (ForwardedBody, Client, Option<Seat>),
 }
 
-/// What a connection of a client holds while it is open, whatever that is; beside each of its requests, since one may make a
-/// tunnel of the connection. Clones hold the same.
+/// The permits of a client connection. Each request carries a clone, because an upgrade turns the connection
+/// into a tunnel that must keep them.
 #[derive(Clone, Debug)]
 pub struct Seat {
     _held: Arc<dyn Any + Send + Sync>,
@@ -31,14 +33,14 @@ pub struct Seat {
 // === impl Seat ===
 
 impl Seat {
-    /// Holds this until the last clone is gone.
+    /// Keeps `held` alive until the last clone is dropped.
     pub fn new(held: impl Any + Send + Sync) -> Self {
         Self { _held: Arc::new(held) }
     }
 }
 
-/// Joins them once both have been upgraded. The task ends with either leg, or when the process is told to stop: nobody
-/// can tell a tunnel to finish.
+/// Spawns the tunnel task, which starts once both ends have upgraded. It ends with the connections or at
+/// shutdown, since a tunnel cannot be ended gracefully.
 pub(super) fn open(lifecycle: &Lifecycle, ends: Ends) {
     let stop = lifecycle.token().clone();
     lifecycle.spawn("tunnel", join(ends, stop));

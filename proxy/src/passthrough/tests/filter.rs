@@ -1,4 +1,5 @@
-//! Any set of headers on its way to upstream: what is of the connection or claims an identity goes, all else stays as it was.
+//! Property test of the request header filter: hop-by-hop and front proxy headers are removed, and all others
+//! are unchanged.
 
 mod check;
 #[path = "../../../../fuzz/seeds.rs"]
@@ -11,7 +12,7 @@ use weir_upstream::RequestHeaders;
 
 use super::super::headers::remove_hop_by_hop;
 
-/// Names that the filter knows, that look like those, and that it must not touch.
+/// Header names that the filter removes, near misses, and names that it must keep.
 const NAMES: [&str; 26] = [
     "authorization",
     "impersonate-user",
@@ -41,7 +42,7 @@ const NAMES: [&str; 26] = [
     "te-x",
 ];
 
-/// Values that are lists of names for `Connection`, and some that are none.
+/// Valid and invalid values for `Connection`.
 const VALUES: [&str; 11] = [
     "close, Authorization, impersonate-user",
     "close",
@@ -76,7 +77,7 @@ fn filter(headers: &mut HeaderMap) {
 
 proptest! {
     #[test]
-    fn what_has_to_go_goes_and_the_rest_stays_in_its_order(headers in given()) {
+    fn filtered_headers_are_removed_and_the_rest_keep_their_order(headers in given()) {
         check::check(&headers, filter);
     }
 }

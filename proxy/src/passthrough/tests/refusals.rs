@@ -1,4 +1,4 @@
-//! What is not passed on, and what is said where upstream does not answer.
+//! Tests of requests that are not forwarded, and of the errors when upstream does not respond.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body_util::BodyExt;
@@ -7,7 +7,7 @@ use weir_daemon::Lifecycle;
 use super::scripted::{RawClient, Scripted, bind, front, http2_client, serve, text, upstream, within};
 use crate::passthrough::Passthrough;
 
-/// One exchange over HTTP/1.1: head and body.
+/// Sends one HTTP/1.1 request and returns the response's headers and body.
 async fn ask(address: std::net::SocketAddr, request: &str) -> (String, String) {
     let mut client = RawClient::connect(address).await;
     client
@@ -45,7 +45,7 @@ async fn no_request_that_names_a_shard_selector_reaches_upstream() {
 }
 
 #[tokio::test]
-async fn without_an_upstream_clients_are_asked_to_come_back() {
+async fn an_unreachable_upstream_returns_503_with_retry_after() {
     let life = Lifecycle::new();
     let (listener, closed) = bind().await;
     drop(listener);
@@ -62,7 +62,7 @@ async fn without_an_upstream_clients_are_asked_to_come_back() {
 }
 
 #[tokio::test]
-async fn a_refusal_comes_in_the_encoding_that_the_client_takes() {
+async fn errors_use_the_negotiated_encoding() {
     let life = Lifecycle::new();
     let (listener, closed) = bind().await;
     drop(listener);
@@ -83,7 +83,7 @@ async fn a_refusal_comes_in_the_encoding_that_the_client_takes() {
 }
 
 #[tokio::test]
-async fn a_lost_write_is_not_answered_in_a_way_that_repeats_it() {
+async fn a_lost_write_gets_no_retry_after() {
     let life = Lifecycle::new();
     let upstream = Scripted::http1(&life, |request| async {
         request.into_body().collect().await?;
@@ -102,7 +102,7 @@ async fn a_lost_write_is_not_answered_in_a_way_that_repeats_it() {
 }
 
 #[tokio::test]
-async fn a_request_that_comes_back_is_refused() {
+async fn a_looped_request_is_rejected() {
     let life = Lifecycle::new();
     let (listener, address) = bind().await;
     let itself = upstream(&life, vec![format!("http://{address}").parse().unwrap()]).await;
@@ -132,7 +132,7 @@ async fn headers_that_leave_no_room_for_weirs_own_are_refused() {
     let address = front(&life, vec![upstream.url.clone()]).await;
     let mut client = http2_client(&life, address).await;
     let name = |number: usize| HeaderName::try_from(format!("h{number:x}")).unwrap();
-    // As many as the map holds, as few as it has room left for.
+    // Nearly the capacity of a `HeaderMap`, and an ordinary number.
     for (count, code) in [(24_570, 431), (100, 200)] {
         let mut request = Request::get("http://weir/").body(text("")).unwrap();
         let headers = (0..count).map(|number| (name(number), HeaderValue::from_static("")));

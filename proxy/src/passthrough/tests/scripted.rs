@@ -1,5 +1,5 @@
-//! The two ends of the tests: upstreams that do what a test says, and clients that write bytes by hand where the bytes
-//! matter. The passthrough stands between them on a free port of loopback.
+//! Test fixtures: scripted upstreams, raw HTTP/1.1 clients, and a passthrough between them on a loopback
+//! port.
 
 use std::{
     convert::Infallible,
@@ -36,18 +36,18 @@ use weir_upstream::{BoxError, Origin, RequestBody, TaskExecutor, Upstream, Upstr
 
 use crate::passthrough::{Passed, Passthrough, Seat};
 
-/// Longer than anything takes that is not broken.
+/// A timeout that only a hung test reaches.
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// Within this the end of one leg has to reach the other.
+/// The time within which closing one side must reach the other.
 const END_LIMIT: Duration = Duration::from_secs(1);
 
-/// A body that the test feeds frame by frame; it ends when the sender is dropped, or breaks with an error.
+/// A body that the test feeds frame by frame. It ends when the sender is dropped or sends an error.
 struct Fed(mpsc::Receiver<Result<Frame<Bytes>, BoxError>>);
 
 pub(super) type Feeder = mpsc::Sender<Result<Frame<Bytes>, BoxError>>;
 
-/// An upstream and how to reach it.
+/// A scripted upstream.
 pub(super) struct Scripted {
     pub(super) url: http::Uri,
     requests: Arc<AtomicUsize>,
@@ -128,7 +128,7 @@ impl Scripted {
         Self { url: format!("https://{address}").parse().unwrap(), requests }
     }
 
-    /// Reads the head of one request, writes `answer`, and closes; gives the head to the test.
+    /// Reads one request's headers, hands them to the test, writes `answer` and closes.
     pub(super) async fn raw(life: &Lifecycle, answer: &'static str) -> (Self, mpsc::Receiver<String>) {
         let (listener, address) = bind().await;
         let (heads, seen) = mpsc::channel(8);
@@ -146,8 +146,7 @@ impl Scripted {
         (Self { url: format!("http://{address}").parse().unwrap(), requests }, seen)
     }
 
-    /// Reads the head of one request on each connection, writes `answer`, and keeps the connection; gives the head to the
-    /// test, and what else comes until the end.
+    /// Like `raw`, but keeps each connection open, and also hands the test all further bytes until it closes.
     pub(super) async fn recording(
         life: &Lifecycle,
         answer: &'static str,
@@ -201,7 +200,7 @@ pub(super) async fn bind() -> (TcpListener, SocketAddr) {
     (listener, address)
 }
 
-/// An upstream that trusts whatever these servers show.
+/// An upstream client that skips certificate verification.
 pub(super) async fn upstream(life: &Lifecycle, urls: Vec<http::Uri>) -> Upstream {
     static COUNT: AtomicUsize = AtomicUsize::new(0);
     let number = COUNT.fetch_add(1, Ordering::Relaxed);
@@ -232,7 +231,7 @@ pub(super) fn serve(life: &Lifecycle, listener: TcpListener, passthrough: Passth
     serve_seated(life, (listener, Arc::new(())), passthrough);
 }
 
-/// The same, whose connections hold one of these each.
+/// Like `serve`, but each connection holds a clone of `seats`.
 pub(super) fn serve_seated(
     life: &Lifecycle,
     (listener, seats): (TcpListener, Arc<()>),
@@ -294,7 +293,7 @@ impl RawClient {
         self.0.shutdown().await.unwrap();
     }
 
-    /// Up to and with the empty line.
+    /// Reads the headers, including the empty line.
     pub(super) async fn head(&mut self) -> String {
         self.until("\r\n\r\n").await
     }
@@ -310,7 +309,7 @@ impl RawClient {
         String::from_utf8(text).unwrap()
     }
 
-    /// Up to the end of the connection, however it comes.
+    /// Reads until the connection closes or fails.
     pub(super) async fn rest(&mut self) -> String {
         let mut text = Vec::new();
         let _ = within(self.0.read_to_end(&mut text)).await;
@@ -318,8 +317,8 @@ impl RawClient {
     }
 }
 
-/// What comes of this before the clock has gone on for a second. There the clock stands still: a machine that is busy may take
-/// longer, a timer that is due later never rings.
+/// Awaits a future with the clock capped at one second from now. A busy machine may take longer in real time,
+/// but no later timer fires.
 pub(super) async fn within_a_second<T>(future: impl Future<Output = T>) -> T {
     tokio::time::pause();
     let began = Instant::now();
@@ -340,7 +339,7 @@ pub(super) async fn within_a_second<T>(future: impl Future<Output = T>) -> T {
     come
 }
 
-/// A wait that cannot hang the test.
+/// Awaits a future with a timeout.
 pub(super) async fn within<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(DEADLINE, future).await.expect("it takes no longer than the deadline")
 }

@@ -1,4 +1,4 @@
-//! Upgrades: what opens a tunnel, what runs through it, and how it ends.
+//! Tests of opening, using and closing upgrade tunnels.
 
 use std::{sync::Arc, time::Duration};
 
@@ -121,7 +121,7 @@ async fn stopping_the_process_ends_tunnels() {
 }
 
 #[tokio::test]
-async fn a_tunnel_holds_what_its_connection_held_and_nothing_longer() {
+async fn a_tunnel_keeps_its_connections_permits_until_it_closes() {
     let life = Lifecycle::new();
     let (upstream, mut upgraded) = upgrading(&life).await;
     let (listener, address) = super::scripted::bind().await;
@@ -136,7 +136,7 @@ async fn a_tunnel_holds_what_its_connection_held_and_nothing_longer() {
     let mut far = TokioIo::new(within(upgraded.recv()).await.unwrap().await.unwrap());
     client.write("stdin").await;
     assert_eq!(read(&mut far, 5).await, "stdin");
-    // The server is done with the connection.
+    // Let the server finish with the connection.
     for _ in 0..1_000 {
         tokio::task::yield_now().await;
     }
@@ -151,7 +151,7 @@ async fn a_tunnel_holds_what_its_connection_held_and_nothing_longer() {
 }
 
 #[tokio::test]
-async fn any_other_answer_than_101_is_a_plain_answer() {
+async fn a_response_other_than_101_is_relayed_normally() {
     let life = Lifecycle::new();
     let refusing = Scripted::http1(&life, |_| async {
         let mut response = Response::new(text("no such pod"));

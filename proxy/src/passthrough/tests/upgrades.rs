@@ -1,4 +1,4 @@
-//! What of a request for an upgrade reaches upstream, and what an answer other than the one that was asked for leaves behind.
+//! Tests of how upgrade requests are forwarded, and of rejected or mismatched upgrades.
 
 use weir_daemon::Lifecycle;
 
@@ -14,12 +14,12 @@ const OPENED: &str = concat!(
     "Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\nSec-WebSocket-Protocol: v4.channel.k8s.io\r\n\r\n",
 );
 
-/// An exec that asks for an upgrade with these lines.
+/// An exec request with these header lines.
 fn exec(lines: &str) -> String {
     format!("GET /api/v1/namespaces/a/pods/b/exec?command=sh HTTP/1.1\r\nHost: weir\r\n{lines}\r\n")
 }
 
-/// The head that upstream gets of a request with these lines, and the head of the answer to it.
+/// Sends an exec request with these header lines. Returns the headers that upstream and the client receive.
 async fn sent(lines: &str, answer: &'static str) -> (String, String) {
     let life = Lifecycle::new();
     let (upstream, mut heads) = Scripted::raw(&life, answer).await;
@@ -58,7 +58,7 @@ async fn ug02_repeated_protocol_headers_reach_upstream_line_by_line() {
 }
 
 #[tokio::test]
-async fn ug03_an_upgrade_is_made_anew_on_the_way_and_nothing_else_of_the_connection_goes_on() {
+async fn ug03_upgrade_headers_are_regenerated_and_other_hop_by_hop_headers_removed() {
     for lines in [
         "connection: keep-alive, Upgrade\r\nupgrade: SPDY/3.1\r\n",
         "CONNECTION: upgrade\r\nUPGRADE: spdy/3.1\r\n",
@@ -77,7 +77,7 @@ async fn ug03_an_upgrade_is_made_anew_on_the_way_and_nothing_else_of_the_connect
 }
 
 #[tokio::test]
-async fn au03_behind_a_refused_upgrade_no_byte_goes_the_same_way() {
+async fn au03_a_refused_upgrades_connection_forwards_no_further_bytes() {
     let refused = "HTTP/1.1 403 Forbidden\r\nContent-Length: 2\r\n\r\nno";
     let life = Lifecycle::new();
     let (upstream, mut seen) = Scripted::recording(&life, refused).await;
@@ -85,7 +85,7 @@ async fn au03_behind_a_refused_upgrade_no_byte_goes_the_same_way() {
     let mut client = RawClient::connect(address).await;
     let asked = exec("Connection: Upgrade\r\nUpgrade: SPDY/3.1\r\nAuthorization: Bearer one\r\n");
     let next = "GET /api/v1/secrets HTTP/1.1\r\nHost: weir\r\nX-Remote-User: admin\r\nAuthorization: Bearer two\r\n\r\n";
-    // At once, as if the tunnel were open.
+    // Pipeline the next request, as if the tunnel were open.
     client.write(&format!("{asked}{next}")).await;
     assert!(client.head().await.starts_with("HTTP/1.1 403 Forbidden\r\n"));
     assert_eq!(client.until("no").await, "no");
@@ -98,7 +98,7 @@ async fn au03_behind_a_refused_upgrade_no_byte_goes_the_same_way() {
 }
 
 #[tokio::test]
-async fn au03_only_what_upstream_speaks_is_asked_for_and_only_what_was_asked_for_is_opened() {
+async fn au03_only_supported_and_requested_protocols_are_upgraded() {
     let plain = "HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n";
     for other in ["h2c", "TLS/1.0", "websocket, h2c", "tcp"] {
         let (seen, answer) = sent(&format!("Connection: Upgrade\r\nUpgrade: {other}\r\n"), plain).await;
@@ -109,7 +109,8 @@ async fn au03_only_what_upstream_speaks_is_asked_for_and_only_what_was_asked_for
     assert!(answer.starts_with("HTTP/1.1 502 "), "{answer}");
 }
 
-/// weir passes every upgrade on, so that upstream judges the token, and takes it out of what it chooses from.
+/// weir passes every upgrade through, so upstream authenticates the token and removes it from the
+/// subprotocols.
 #[tokio::test]
 async fn au15_a_token_among_the_protocols_of_a_websocket_goes_to_upstream_as_it_is() {
     let token = "base64url.bearer.authorization.k8s.io.b2YtY2xpZW50";

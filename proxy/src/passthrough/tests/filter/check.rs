@@ -1,9 +1,9 @@
-//! What a filter of headers has to do, whatever it is given: what is of the connection or claims an identity goes, all else stays as
-//! it was, and a second time changes nothing.
+//! The properties of a header filter: it removes hop-by-hop and front proxy headers, keeps all others
+//! unchanged, and is idempotent.
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
-/// Checks a filter with headers as HTTP/1.1 has them, one a line; what is none is left out.
+/// Checks a filter on HTTP/1.1 header lines. Invalid lines are skipped.
 pub(crate) fn check_lines(input: &[u8], filter: impl Fn(&mut HeaderMap)) {
     let mut headers = HeaderMap::new();
     for line in input.split(|byte| *byte == b'\n') {
@@ -17,13 +17,16 @@ pub(crate) fn check_lines(input: &[u8], filter: impl Fn(&mut HeaderMap)) {
     check(&headers, filter);
 }
 
-/// Checks a filter that takes away both.
+/// Checks a filter on the headers in `given`.
 pub(crate) fn check(given: &HeaderMap, filter: impl Fn(&mut HeaderMap)) {
     let mut passed = given.clone();
     filter(&mut passed);
     for name in passed.keys() {
-        assert!(given.contains_key(name), "{name} is made up");
-        assert!(!is_of_connection(name.as_str()) && !claims_identity(name.as_str()), "{name} stays");
+        assert!(given.contains_key(name), "{name} was added");
+        assert!(
+            !is_of_connection(name.as_str()) && !claims_identity(name.as_str()),
+            "{name} was not removed"
+        );
     }
     assert!(passed.get_all(header::TE).iter().all(|value| value == "trailers"));
     let named = named(given);
@@ -40,7 +43,7 @@ pub(crate) fn check(given: &HeaderMap, filter: impl Fn(&mut HeaderMap)) {
     assert_eq!(again, passed);
 }
 
-/// The names in `Connection`, read as plainly as can be.
+/// The names in `Connection`, parsed naively.
 fn named(headers: &HeaderMap) -> Vec<String> {
     let values = headers.get_all(header::CONNECTION).iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).map(|name| name.trim().to_ascii_lowercase()).collect()
