@@ -1,22 +1,22 @@
-//! Answers about which resources are audited: what upstream says of their callers is kept for the log.
+//! The audit policy: the resources whose reads are audited, and whose review reasons are therefore kept.
 
 use std::collections::BTreeSet;
 
 use weir_core::{GroupResource, GroupVersionResource};
 
-/// Answers about which resources are audited.
+/// The set of audited resources.
 #[derive(Clone, Debug)]
 pub enum Audited {
-    /// All.
+    /// All resources.
     All,
-    /// These.
+    /// Only these resources.
     Only(BTreeSet<GroupResource>),
 }
 
 // === impl Audited ===
 
 impl Audited {
-    /// Of names as users write them; `*` is all.
+    /// Parses resource names from the command line. `*` means all.
     pub fn of(names: &[String]) -> Self {
         if names.iter().any(|name| name == "*") {
             return Self::All;
@@ -25,12 +25,12 @@ impl Audited {
         Self::Only(names.map(|name| GroupResource::parse(name)).collect())
     }
 
-    /// Whether a resource is among them.
+    /// Whether a resource is audited.
     pub fn covers(&self, resource: &GroupVersionResource) -> bool {
         self.names(&resource.group_resource())
     }
 
-    /// The same in any version.
+    /// Whether a resource is audited, given without a version.
     pub fn names(&self, resource: &GroupResource) -> bool {
         match self {
             Self::All => true,

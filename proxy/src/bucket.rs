@@ -1,23 +1,23 @@
-//! A token bucket: so much at once, so much a second, and a debt that is bounded, so that nobody is shut out for long by what
-//! was let through before its price was known.
+//! A token bucket that can go into bounded debt, so that a cost known only afterwards does not lock a client
+//! out for long.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How many seconds' worth may be owed.
+/// The maximum debt, in seconds of refill.
 const DEBT_SECONDS: u64 = 30;
 
-/// How much there may be of something.
+/// The rate and burst of a token bucket.
 #[derive(Clone, Copy, Debug)]
 pub struct Allowance {
-    /// What comes back a second.
+    /// The refill rate per second.
     pub a_second: u64,
-    /// What may be used at once.
+    /// The burst, which is the bucket's capacity.
     pub at_once: u64,
 }
 
-/// What is left of an allowance.
+/// A token bucket.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bucket {
     allowance: Allowance,
@@ -28,19 +28,19 @@ pub(crate) struct Bucket {
 // === impl Bucket ===
 
 impl Bucket {
-    /// A full one.
+    /// Creates a full bucket.
     pub(crate) fn full(allowance: Allowance, now: Instant) -> Self {
         Self { allowance, left: allowance.at_once as f64, at: now }
     }
 
-    /// Takes so much, whether or not it is there.
+    /// Takes `amount` tokens, going into debt if necessary.
     pub(crate) fn take(&mut self, amount: u64, now: Instant) {
         self.refill(now);
         let debt = -((self.allowance.a_second * DEBT_SECONDS) as f64);
         self.left = (self.left - amount as f64).max(debt);
     }
 
-    /// Takes so much, or what there is; whether that was enough.
+    /// Takes up to `amount` tokens without going into debt. Returns whether there were enough.
     pub(crate) fn take_up_to(&mut self, amount: u64, now: Instant) -> bool {
         self.take(amount, now);
         let is_enough = self.left >= 0.0;
@@ -48,13 +48,13 @@ impl Bucket {
         is_enough
     }
 
-    /// Gives back what was taken for nothing.
+    /// Refunds tokens.
     pub(crate) fn give(&mut self, amount: u64, now: Instant) {
         self.refill(now);
         self.left = (self.left + amount as f64).min(self.allowance.at_once as f64);
     }
 
-    /// How long it takes until there is one; `None` if there is.
+    /// The time until one token is available. `None` if one is available now.
     pub(crate) fn wait(&mut self, now: Instant) -> Option<Duration> {
         self.refill(now);
         let missing = 1.0 - self.left;
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_taken_comes_back_at_its_pace_and_no_more_than_there_was() {
+    async fn tokens_refill_at_the_rate_up_to_the_burst() {
         let start = Instant::now();
         let at = |seconds: u64| start + Duration::from_secs(seconds);
         let mut bucket = Bucket::full(Allowance { a_second: 10, at_once: 50 }, start);
@@ -86,7 +86,7 @@ mod tests {
         bucket.take(10, at(1));
         assert!(bucket.wait(at(1)).is_some());
         bucket.take(50, at(100));
-        assert!(bucket.wait(at(100)).is_some(), "no more than at once is saved up");
+        assert!(bucket.wait(at(100)).is_some(), "refill is capped at the burst");
         bucket.give(1, at(100));
         assert_eq!(bucket.wait(at(100)), None);
     }

@@ -1,8 +1,8 @@
-//! The way out for clients when the process is told to stop: who is to leave, and when. Every watch draws a moment of its own,
-//! so that clients do not come back all at once.
+//! Graceful draining of clients at shutdown. Each watch gets a random deadline, so that clients do not all
+//! reconnect at once.
 //!
-//! A watch that is sent looks here for every event, so a look costs one atomic load: each has a channel of its own, whose
-//! closing is the call. One channel for all of them would be a lock that all of them share.
+//! A watch checks for the drain on every event, so the check is one atomic load: each watch has its own
+//! channel, which is closed to notify it. A shared channel would be a shared lock.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -19,14 +19,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-/// The share of the time during which new connections are accepted, until whoever sends them has noticed.
+/// The fraction of the drain period in which new connections are still accepted, until load balancers notice.
 const ACCEPTING: f64 = 0.1;
-/// The share of the time by which the last watch is told to end; what is left is for bytes on their way.
+/// The fraction of the period by which all watches are told to end. The rest is for bytes in flight.
 const ENDING: f64 = 0.9;
-/// The share of the time that a watch gets which has not shown its client the state yet.
+/// The fraction of the period that a watch gets to finish its initial events.
 const SHOWING: f64 = 0.95;
 
-/// The drain of a process. Clones are the same one.
+/// The drain of a process. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub struct Drain(Arc<Shared>);
 
@@ -40,51 +40,51 @@ struct Shared {
 #[derive(Debug, Default)]
 struct State {
     period: Option<Period>,
-    /// The watches that are to be called. As many as there are watches.
+    /// The notification channel of each watch.
     waiting: HashMap<u64, oneshot::Sender<()>>,
     next: u64,
 }
 
-/// When clients leave.
+/// The drain period.
 #[derive(Clone, Copy, Debug)]
 struct Period {
     begin: Instant,
     length: Duration,
 }
 
-/// A client that is waited for while this is kept.
+/// A guard that makes the drain wait for a client until it is dropped.
 #[derive(Debug)]
 pub struct Client {
     _counted: TaskTrackerToken,
 }
 
-/// A watch's part in the drain.
+/// The drain deadline of one watch.
 #[derive(Debug)]
 pub struct Turn {
     drain: Drain,
     number: u64,
     call: oneshot::Receiver<()>,
-    /// Boxed: every watch would have room for it.
+    /// Boxed to keep watches small, since it is set only during a drain.
     moment: Option<Box<Moment>>,
 }
 
-/// When one watch is to end.
+/// The times at which one watch must end.
 #[derive(Clone, Copy, Debug)]
 struct Moment {
     at: Instant,
-    /// If it has not shown the state by then.
+    /// The final deadline, for a watch that is still sending initial events.
     latest: Instant,
 }
 
 // === impl Drain ===
 
 impl Drain {
-    /// Nobody is to leave yet.
+    /// Creates a drain that has not begun.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Tells all clients to leave within this time. Said again it can only become shorter.
+    /// Starts draining over `length`. A later call can only shorten the period.
     pub fn begin(&self, length: Duration) {
         let mut state = self.0.state.lock();
         let now = Instant::now();
@@ -100,22 +100,22 @@ impl Drain {
         drop(called);
     }
 
-    /// Waits until clients are to leave.
+    /// Waits until the drain has begun.
     pub async fn begun(&self) {
         self.0.begun.cancelled().await;
     }
 
-    /// Whether clients are to leave.
+    /// Whether the drain has begun.
     pub fn has_begun(&self) -> bool {
         self.0.begun.is_cancelled()
     }
 
-    /// Waits until nobody is to be let in any more.
+    /// Waits until new connections should no longer be accepted.
     pub async fn closed(&self) {
         self.reached(ACCEPTING).await;
     }
 
-    /// Waits until nobody is let in and all clients have left, for the time of the drain at most.
+    /// Waits until accepting has stopped and all clients have left, or the period ends.
     pub async fn out(&self) {
         let all = async {
             self.closed().await;
@@ -128,12 +128,12 @@ impl Drain {
         }
     }
 
-    /// Counts a client.
+    /// Registers a client that the drain waits for.
     pub fn client(&self) -> Client {
         Client { _counted: self.0.clients.token() }
     }
 
-    /// A part in the drain for a watch.
+    /// Registers a watch for a drain deadline.
     pub fn turn(&self) -> Turn {
         let (call, number, period) = self.enter();
         Turn { drain: self.clone(), number, call, moment: period.map(Period::draw).map(Box::new) }
@@ -148,7 +148,7 @@ impl Drain {
         (call, number, state.period)
     }
 
-    /// Waits until this share of the time is over, however often the time is made shorter.
+    /// Waits until `share` of the period has elapsed, even if the period is shortened meanwhile.
     async fn reached(&self, share: f64) {
         let mut turn = self.turn();
         loop {
@@ -172,7 +172,7 @@ impl Period {
         self.begin + self.length.mul_f64(share)
     }
 
-    /// A moment for one watch, of what is left.
+    /// Picks a random deadline in the rest of the period.
     fn draw(self) -> Moment {
         let (from, to) = (Instant::now().max(self.begin), self.at(ENDING));
         let left = to.saturating_duration_since(from);
@@ -183,18 +183,18 @@ impl Period {
 // === impl Turn ===
 
 impl Turn {
-    /// Whether the watch is to end now.
+    /// Whether the watch's deadline has passed.
     pub fn has_come(&mut self) -> bool {
         self.look();
         self.moment.as_ref().is_some_and(|moment| Instant::now() >= moment.at)
     }
 
-    /// Waits until the watch is to end.
+    /// Waits for the watch's deadline.
     pub async fn come(&mut self) {
         self.until(|moment| moment.at).await;
     }
 
-    /// Waits until a watch has to end that has not yet shown the state.
+    /// Waits for the final deadline, which also ends initial events.
     pub async fn latest(&mut self) {
         self.until(|moment| moment.latest).await;
     }
@@ -214,18 +214,18 @@ impl Turn {
         }
     }
 
-    /// Waits until the time is set or made shorter.
+    /// Waits until the period is set or shortened.
     async fn called(&mut self) {
         poll_fn(|context| self.poll_called(context)).await;
     }
 
     /// Ready when [`Turn::moment`] has changed.
     pub fn poll_called(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        // The sender is never used: that it is gone is the call.
+        // The drain notifies by dropping the sender; nothing is ever sent.
         Pin::new(&mut self.call).poll(context).map(|_| self.draw())
     }
 
-    /// When the watch is to end, for one that has a timer of its own.
+    /// The watch's deadline, if set, for callers with their own timer.
     pub fn moment(&self) -> Option<Instant> {
         self.moment.as_ref().map(|moment| moment.at)
     }
@@ -236,7 +236,7 @@ impl Turn {
         }
     }
 
-    /// Draws a moment of the time as it is now, and waits for the next call.
+    /// Picks a deadline in the current period and registers for the next change.
     fn draw(&mut self) {
         let (call, number, period) = self.drain.enter();
         self.call = call;

@@ -1,11 +1,13 @@
-//! What is remembered by name, of a bounded number of names: in two generations. When the young one is full it becomes the old
-//! one, and the old one is forgotten; what is looked for is young again. So what was looked for within the last half of the
-//! bound is there, at the price of two lookups and of no clock.
+//! A bounded map with approximate LRU eviction, in two generations.
+//!
+//! When the young generation is full, it replaces the old one. A lookup moves its entry to the young
+//! generation. So the most recently used half of the capacity is always kept, at the cost of two lookups and
+//! no clock.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// Values by name.
+/// A bounded map that evicts entries that were not recently used.
 #[derive(Debug)]
 pub(crate) struct Known<K, T> {
     max_young: usize,
@@ -16,12 +18,12 @@ pub(crate) struct Known<K, T> {
 // === impl Known ===
 
 impl<K: Eq + Hash, T> Known<K, T> {
-    /// Nothing, and room for so much.
+    /// Creates an empty map for at most `max` entries.
     pub(crate) fn new(max: usize) -> Self {
         Self { max_young: max / 2, young: HashMap::new(), old: HashMap::new() }
     }
 
-    /// What is remembered of a name.
+    /// Looks up an entry and marks it as recently used.
     pub(crate) fn find(&mut self, name: &K) -> Option<&mut T> {
         if let Some((name, value)) = self.old.remove_entry(name) {
             self.make_room();
@@ -30,7 +32,7 @@ impl<K: Eq + Hash, T> Known<K, T> {
         self.young.get_mut(name)
     }
 
-    /// The same, remembered from now on.
+    /// Looks up an entry, inserting it if it is missing.
     pub(crate) fn get_or_insert(&mut self, name: K, first: impl FnOnce() -> T) -> &mut T {
         if self.find(&name).is_none() {
             self.make_room();
@@ -50,13 +52,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_more_are_remembered_than_there_is_room_for_and_who_is_looked_for_stays() {
+    fn size_is_bounded_and_recently_used_entries_stay() {
         let mut known = Known::new(10);
         known.get_or_insert(0, || 0);
         for client in 1..1_000 {
             *known.get_or_insert(client, || 0) += client;
             assert!(known.young.len() + known.old.len() <= 10);
-            assert!(known.find(&0).is_some(), "looked for all the time");
+            assert!(known.find(&0).is_some(), "a constantly used entry stays");
             assert_eq!(known.find(&client), Some(&mut client.clone()));
         }
         assert_eq!(known.find(&500), None);

@@ -1,8 +1,12 @@
-//! The proxy: peers → link → shards → merge → hub → http. It terminates client HTTP, authorizes, merges the shards of each
-//! mirror into one order and streams; it holds no objects. What it does not serve itself it passes through.
+//! The proxy: peers → link → shards → merge → hub → http.
 //!
-//! `peers` are the shard nodes in other processes, `link` is one node of one mirror, here or there, and `shards` asks one
-//! replica of each shard; `mirror` puts these together for one resource. `drain` ends clients one after the other.
+//! It terminates client HTTP, authorizes requests, merges each mirror's shards into one ordered stream and
+//! serves lists and watches from it. The objects themselves are stored in the shards. All other requests are
+//! passed through to upstream.
+//!
+//! `peers` tracks remote shard nodes, `link` connects to one local or remote node of a mirror, `shards` reads
+//! from one replica of each shard, and `mirror` combines these for one resource. `drain` ends clients
+//! gradually at shutdown.
 
 pub mod audit;
 pub mod audited;

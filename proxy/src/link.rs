@@ -1,7 +1,7 @@
-//! One node of one mirror as this proxy reaches it: in the same process, or over a session. Both say the same things in the
-//! same order; a node that is lost simply holds nothing until its next session.
+//! The proxy's link to one node of a mirror, in this process or over a session. Both deliver the same
+//! messages in the same order, and a disconnected node appears empty.
 //!
-//! Calls to another process are boxed: their futures take kilobytes, which every request would carry.
+//! Remote calls are boxed, because their futures take kilobytes that every request would otherwise carry.
 
 use std::sync::{Arc, OnceLock};
 
@@ -19,19 +19,19 @@ use weir_shard_node::node::cell::{NodeCell, Outbox};
 
 use crate::peers::remote::{RemoteMirror, Said, Standing};
 
-/// The session of this proxy at a node in the same process.
+/// The proxy's session ID on a local node.
 const SESSION: SessionId = SessionId(0);
 
-/// One node of one mirror.
+/// A link to one node of a mirror.
 #[derive(Clone, Debug)]
 pub enum Link {
     /// In this process.
     Local(LocalLink),
-    /// In another one.
+    /// In another process.
     Remote(Arc<RemoteMirror>),
 }
 
-/// A node in this process, and what it says to this proxy.
+/// A node in this process, and its message queue for the proxy.
 #[derive(Clone, Debug)]
 pub struct LocalLink {
     cell: Arc<NodeCell>,
@@ -41,12 +41,12 @@ pub struct LocalLink {
 // === impl Link ===
 
 impl Link {
-    /// A node in this process.
+    /// Creates a link to a node in this process.
     pub fn local(cell: Arc<NodeCell>) -> Self {
         Self::Local(LocalLink { cell, outbox: Arc::default() })
     }
 
-    /// What the node can answer now; `None` while it holds nothing, or is not there.
+    /// The slots and revisions that the node can serve. `None` while it is empty or disconnected.
     pub fn standing(&self) -> Option<Standing> {
         match self {
             Self::Local(LocalLink { cell, .. }) => {
@@ -57,7 +57,7 @@ impl Link {
         }
     }
 
-    /// Takes what the node has said since the last time. `wake` is notified when there is more.
+    /// Takes the node's pending messages. `wake` is notified when there are more.
     pub fn take(&self, wake: &Arc<Notify>) -> Vec<Said> {
         match self {
             Self::Local(link) => link.take(wake),
@@ -65,7 +65,7 @@ impl Link {
         }
     }
 
-    /// Says something on the session. What is said to a node that is lost is lost with it.
+    /// Sends a session message. It is dropped if the node is disconnected.
     pub fn send(&self, message: ToNode) {
         match self {
             Self::Local(LocalLink { cell, .. }) => cell.on_session(SESSION, message),
@@ -73,14 +73,15 @@ impl Link {
         }
     }
 
-    /// Somebody waits for the node's frontier to come to `at`. One in this process says at once what it has.
+    /// Tells a remote node that a caller is waiting for it to reach `at`. A local node reports progress
+    /// immediately anyway.
     pub fn reach(&self, at: ResourceVersion) {
         if let Self::Remote(mirror) = self {
             mirror.reach(at);
         }
     }
 
-    /// A piece of a snapshot.
+    /// Reads a chunk of a snapshot.
     pub async fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, Unanswered> {
         match self {
             Self::Local(LocalLink { cell, .. }) => cell.snapshot(request),
@@ -88,7 +89,7 @@ impl Link {
         }
     }
 
-    /// One object as it was at `at`, if it is of these slots.
+    /// Reads one object at `at`, if it is in `slots`.
     pub async fn get(
         &self,
         (history, slots): (History, &SlotSet),
@@ -113,7 +114,7 @@ impl Link {
         Ok(found.into_iter().find(|object| object.key() == key))
     }
 
-    /// A piece of the log of an interest.
+    /// Reads a chunk of an interest's log.
     pub async fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, Unanswered> {
         match self {
             Self::Local(LocalLink { cell, .. }) => cell.log(request),
@@ -121,7 +122,7 @@ impl Link {
         }
     }
 
-    /// How many objects of a scope there were.
+    /// Counts the objects of an interest at a revision.
     pub async fn count(&self, request: CountRequest) -> Result<Counted, Unanswered> {
         match self {
             Self::Local(LocalLink { cell, .. }) => cell.count(request),
@@ -133,7 +134,7 @@ impl Link {
 // === impl LocalLink ===
 
 impl LocalLink {
-    /// The node, where it can answer without waiting.
+    /// The local node, for synchronous calls.
     pub fn cell(&self) -> &Arc<NodeCell> {
         &self.cell
     }

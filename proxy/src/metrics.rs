@@ -1,4 +1,4 @@
-//! What operators see of a proxy's nodes and mirrors, read when somebody asks and not before.
+//! Metrics of the proxy's shard nodes and mirrors, collected at scrape time.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,11 +11,11 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use crate::mirror::registry::Mirrors;
 use crate::peers::Peers;
 
-/// The sessions with shard nodes.
+/// Collects the metrics of shard node sessions.
 #[derive(Debug)]
 pub struct PeerMetrics(pub Arc<Peers>);
 
-/// The mirrors.
+/// Collects the metrics of mirrors.
 #[derive(Debug)]
 pub struct MirrorMetrics(pub Arc<Mirrors>);
 

@@ -1,4 +1,4 @@
-//! The drain under paused time: watches end spread over the time, later news only shorten it, and clients are waited for.
+//! Tests of the drain under paused time: spread deadlines, shortening, and waiting for clients.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::Drain;
 
 const LENGTH: Duration = Duration::from_secs(30);
 
-/// After how much of a drain of 1,000 watches each of them ends, in order, in milliseconds.
+/// The sorted end times of 1,000 drained watches, in milliseconds.
 async fn ends(drain: &Drain) -> Vec<u128> {
     let mut watches = JoinSet::new();
     for _ in 0..1_000 {
@@ -21,7 +21,7 @@ async fn ends(drain: &Drain) -> Vec<u128> {
     }
     tokio::time::sleep(LENGTH).await;
     assert_eq!(watches.len(), 1_000);
-    assert!(watches.try_join_next().is_none(), "nobody leaves before the drain");
+    assert!(watches.try_join_next().is_none(), "no watch ends before the drain");
     let begun = Instant::now();
     drain.begin(LENGTH);
     let mut ends = Vec::new();
@@ -35,8 +35,8 @@ async fn ends(drain: &Drain) -> Vec<u128> {
 #[tokio::test(start_paused = true)]
 async fn watches_end_spread_over_the_time() {
     let ends = ends(&Drain::new()).await;
-    // A tenth of the time is left for bytes on their way. In each of the others a ninth of the watches ends: 111, with a
-    // deviation of 10, so that seven of those are never seen.
+    // The last tenth is for bytes in flight. Each other tenth ends 111 watches on average, with a standard
+    // deviation of 10; the bounds allow seven deviations.
     assert!(ends.last().is_some_and(|last| *last <= 27_000), "{ends:?}");
     for tenth in 0..9 {
         let range = tenth * 3_000..(tenth + 1) * 3_000;
@@ -46,7 +46,7 @@ async fn watches_end_spread_over_the_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_of_the_drain_gets_a_moment_of_what_is_left() {
+async fn a_watch_opened_during_the_drain_ends_in_the_remaining_period() {
     let drain = Drain::new();
     drain.begin(LENGTH);
     tokio::time::sleep(LENGTH / 2).await;
@@ -57,11 +57,11 @@ async fn a_watch_of_the_drain_gets_a_moment_of_what_is_left() {
         assert!(start.elapsed() <= LENGTH, "{:?}", start.elapsed());
     }
     tokio::time::sleep(LENGTH).await;
-    assert!(drain.turn().has_come(), "there is nothing left");
+    assert!(drain.turn().has_come(), "the period has ended");
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_not_shown_the_state_stays_nearly_to_the_end() {
+async fn initial_events_get_nearly_the_whole_period() {
     let drain = Drain::new();
     let mut turn = drain.turn();
     let start = Instant::now();
@@ -72,7 +72,7 @@ async fn who_has_not_shown_the_state_stays_nearly_to_the_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_time_only_becomes_shorter() {
+async fn the_period_can_only_be_shortened() {
     let drain = Drain::new();
     let mut turn = drain.turn();
     let start = Instant::now();
@@ -93,7 +93,7 @@ async fn the_time_only_becomes_shorter() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_is_over_when_the_last_client_is_out_or_the_time_is() {
+async fn the_drain_ends_with_the_last_client_or_the_period() {
     for (stays, over) in [(0, 3), (1, 3), (20, 20), (100, 30)] {
         let drain = Drain::new();
         let start = Instant::now();
@@ -105,13 +105,13 @@ async fn it_is_over_when_the_last_client_is_out_or_the_time_is() {
         });
         drain.begin(LENGTH);
         drain.out().await;
-        // New clients are let in for a tenth of the time, so it is never over before.
+        // Connections are accepted for a tenth of the period, so the drain never ends sooner.
         assert_eq!(start.elapsed().as_secs(), over, "a client that stays {stays} s");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_left_of_a_watch_that_has_gone() {
+async fn a_dropped_watch_is_unregistered() {
     let drain = Drain::new();
     let turns: Vec<_> = (0..10).map(|_| drain.turn()).collect();
     assert_eq!(drain.0.state.lock().waiting.len(), 10);
