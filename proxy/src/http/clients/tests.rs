@@ -54,7 +54,7 @@ impl Asked {
         let Self(parts, request) = self;
         let status = clients.admit(parts, request).err()?;
         assert_eq!(status.code, 429);
-        Some(status.retry_after_seconds().expect("it says when to come again"))
+        Some(status.retry_after_seconds().expect("Retry-After is set"))
     }
 
     /// A request guard, even if the client is over its rate limit, as for a request already in flight.
@@ -96,7 +96,7 @@ impl Asked {
         let body = ProxyBody::stream(futures_util::stream::iter(pieces));
         let Outcome::Answer(answer) = self.ends(clients, Outcome::Answer(Box::new(Response::new(body))))
         else {
-            panic!("an answer stays one")
+            panic!("the outcome is a response")
         };
         answer.into_body()
     }

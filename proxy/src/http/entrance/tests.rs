@@ -78,7 +78,7 @@ async fn a_handshake_waits_for_a_permit_to_compute() {
         () = waits => {}
     }
     drop(turn);
-    let (accepted, connected) = both.await.expect("its turn comes");
+    let (accepted, connected) = both.await.expect("the handshake completes");
     let counted = accepted.unwrap();
     connected.unwrap();
     assert_eq!(fixture.counts("failed"), (0, 1, 0), "the handshake permit was released");
@@ -119,7 +119,8 @@ async fn a_stalled_handshake_is_aborted_early_only_while_others_wait() {
     let _silent = TcpStream::connect(fixture.address).await.unwrap();
     let next = async { tokio::join!(fixture.accepted(), fixture.connected()) };
     let both = async { tokio::join!(fixture.accepted(), next) };
-    let (gave_way, (accepted, connected)) = tokio::time::timeout(DEADLINE, both).await.expect("a place");
+    let (gave_way, (accepted, connected)) =
+        tokio::time::timeout(DEADLINE, both).await.expect("a permit becomes free");
     assert!(matches!(gave_way, Err(HandshakeError::Hurried)));
     accepted.unwrap();
     connected.unwrap();

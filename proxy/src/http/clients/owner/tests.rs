@@ -57,7 +57,9 @@ fn connection(clients: &Clients, token: &str) -> Owner {
 
 /// Whether `other` gets a time slice while `one` holds one.
 fn is_worked_on_beside(one: &Owner, other: &Owner) -> bool {
-    one.work(async { other.work(async {}).now_or_never().is_some() }).now_or_never().expect("a turn")
+    one.work(async { other.work(async {}).now_or_never().is_some() })
+        .now_or_never()
+        .expect("a time slice is free")
 }
 
 #[tokio::test(start_paused = true)]
@@ -97,7 +99,7 @@ async fn waiters_are_woken_in_order_and_a_dropped_one_wakes_the_next() {
         assert!((&mut third).now_or_never().is_none() && (&mut fourth).now_or_never().is_none());
     })
     .now_or_never()
-    .expect("a turn");
+    .expect("a time slice is free");
     assert!((&mut third).now_or_never().is_none(), "the second is ahead in the queue");
     let last = async {
         fourth.await;

@@ -20,7 +20,7 @@ fn for_three() -> Clients {
 /// Admits a request and returns a response body that never ends.
 fn open(clients: &Clients, asked: &Asked) -> ProxyBody {
     let body = ProxyBody::stream(futures_util::stream::pending());
-    clients.admit(&asked.0, &asked.1).expect("a place").served(body)
+    clients.admit(&asked.0, &asked.1).expect("the request is admitted").served(body)
 }
 
 #[tokio::test(start_paused = true)]
@@ -128,7 +128,7 @@ async fn lagging_watches_wait_for_replay_permits() {
     let (one, two, other, third) = (guest("slow"), guest("slow"), guest("other"), guest("third"));
     let turn = one.late().await;
     assert!(two.late().now_or_never().is_none(), "the per-client limit is 1");
-    let of_other = other.late().now_or_never().expect("another client's turn");
+    let of_other = other.late().now_or_never().expect("another client gets a permit");
     assert!(third.late().now_or_never().is_none(), "the global limit is 2");
     drop(of_other);
     assert!(third.late().now_or_never().is_some());
