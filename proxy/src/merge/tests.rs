@@ -214,7 +214,7 @@ fn the_frontier_decreases_only_on_a_restore() {
         "the new session is behind"
     );
     let (early, _) = live(&mut merges, 30);
-    let why = "what the old session said does not count on the new one";
+    let why = "the old session's frontier does not apply to the new one";
     assert_eq!(merges.frontier_of(early), Some(rv(30)), "{why}");
     let outputs =
         merges.on_node(NodeIndex(0), FromNode::Restored { highest: rv(50), history: History::new(1) });
@@ -228,7 +228,7 @@ fn the_frontier_decreases_only_on_a_restore() {
     assert_eq!((merges.frontier(), merges.holes()), (rv(0), vec![ShardIndex(1)]));
     let outputs =
         merges.on_node(NodeIndex(1), FromNode::Restored { highest: rv(60), history: History::new(1) });
-    let why = "somebody may have been shown what this node had come to";
+    let why = "clients may have seen this node's frontier";
     assert!(
         matches!(outputs.as_slice(), [Output::Refused(highest)] if *highest == rv(60)),
         "{why}: {outputs:?}"
