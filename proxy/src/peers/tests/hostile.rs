@@ -122,7 +122,10 @@ impl Scene {
         self.honest_at = next;
         let mut frontier = self.frontier();
         let reached = frontier.wait_for(|at| *at >= rv(next));
-        tokio::time::timeout(scripted::LIMIT, reached).await.expect("the honest node is heard").unwrap();
+        tokio::time::timeout(scripted::LIMIT, reached)
+            .await
+            .expect("the correct node advances the frontier")
+            .unwrap();
         assert!(!self.lifecycle.is_stopping(), "a task panicked");
     }
 }

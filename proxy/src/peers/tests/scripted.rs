@@ -63,7 +63,7 @@ impl Node {
 
     /// Waits for the next session and its hello.
     pub(super) async fn session(&self) -> Session {
-        let mut sessions = self.sessions.lock().take().expect("one asks at a time");
+        let mut sessions = self.sessions.lock().take().expect("no concurrent calls");
         let session = timeout(LIMIT, sessions.recv()).await.expect("a session in time");
         *self.sessions.lock() = Some(sessions);
         let mut session = session.expect("the node runs");

@@ -158,7 +158,7 @@ impl Play {
                     Some(Told::UpTo(at) | Told::Event(at, _) | Told::Live(at)) => *at == self.world.at(),
                     _ => false,
                 };
-                prop_assert!(is_all, "{:?} was told {:?}", opened.id, told);
+                prop_assert!(is_all, "{:?} received {:?}", opened.id, told);
             }
         }
         Ok(())
