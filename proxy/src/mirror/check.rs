@@ -1,9 +1,9 @@
-//! The self-check: whether a mirror at a revision is what upstream listed at that revision. An event that was lost on the
-//! way leaves no other trace, and neither does a custom resource's new default, which changes bytes and no resourceVersion.
+//! The consistency check: compares a mirror with an upstream list at the same revision.
 //!
-//! A difference proves something only at the list's own revision: before the mirror has come there, what is lacking may be
-//! on its way. What is found false is dropped as a whole, like a history of upstream's that is over: clients have been told
-//! positions behind what they never got, and those must not be resumed.
+//! Nothing else reveals a lost event, or a changed custom resource default, which alters bytes but not the
+//! resourceVersion. A difference counts only at the list's own revision; before that, the missing events may
+//! be in flight. An inconsistent mirror is dropped entirely, as after a restore, because clients hold
+//! revisions past events that they never received and must not resume from them.
 
 pub mod counts;
 mod draw;
@@ -23,30 +23,31 @@ use self::counts::CheckCounts;
 use self::rebuilds::Rebuilds;
 use super::Mirror;
 
-/// How often a mirror is checked without a reason. Some 2 ms of upstream's time for a thousand objects' metadata.
+/// The interval of periodic checks. Listing the metadata of 1,000 objects costs upstream about 2 ms.
 pub const CHECK_EVERY: Duration = Duration::from_secs(300);
-/// The least time between a check and another one that has a reason: a busy mirror gives one with every other comparison.
+/// The minimum delay before a check that a mismatch triggers. On a busy mirror, every other comparison
+/// reports one.
 const APART: Duration = Duration::from_secs(10);
-/// How long the mirror may take to come to the revision of what it is compared with.
+/// The timeout for the mirror to reach the list's revision.
 const COME_LIMIT: Duration = Duration::from_secs(30);
-/// How often it is looked at whether all nodes have dropped what was false.
+/// The polling interval while nodes drop an invalidated history.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// What upstream holds in a part of a collection, and that the mirror held something else when it was asked.
+/// Upstream's content of a scope, which the mirror may not match.
 #[derive(Clone, Debug)]
 pub struct Suspicion {
-    /// The mirror's history before the question was sent.
+    /// The mirror's history before the probe was sent.
     pub history: History,
-    /// Which part.
+    /// The compared scope.
     pub scope: Scope,
-    /// What upstream answered.
+    /// Upstream's response.
     pub held: Arc<ScopeContent>,
-    /// The larger part that the question was about, if any. It is checked too, since the suspicions of others who shared that
-    /// question have given way to this one.
+    /// The wider scope that was probed, if any. It is checked too, because this mismatch replaced those of
+    /// other reads that shared the probe.
     pub within: Option<Scope>,
 }
 
-/// Checks one mirror.
+/// The consistency checker of one mirror.
 pub(crate) struct SelfCheck {
     mirror: Arc<Mirror>,
     suspected: watch::Receiver<Option<Suspicion>>,
@@ -55,18 +56,18 @@ pub(crate) struct SelfCheck {
     rebuilds: Rebuilds,
 }
 
-/// What a check has found.
+/// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Found {
     Equal,
-    /// So many objects differ.
+    /// This many objects differ.
     Differs(usize),
-    /// The mirror did not come to the revision, or has left it.
+    /// Inconclusive: the revision is outside the mirror's window, or its history changed.
     Nothing,
 }
 
-/// How many objects differ between what upstream holds in a part of a collection and the mirror at `at`; `None` where the mirror
-/// cannot answer there. With a slot, nothing else of the mirror is looked at.
+/// Counts the objects in `part` that differ between upstream's `held` and the mirror at `at`. `None` if the
+/// mirror cannot serve that revision. With a `slot`, only that slot is read.
 pub async fn differing(
     mirror: &Mirror,
     (part, slot): (&Arc<Interest>, Option<Slot>),
@@ -78,7 +79,7 @@ pub async fn differing(
     held.differing(objects.iter().map(|object| &**object))
 }
 
-/// Everything in a scope.
+/// An interest in all objects of a scope.
 pub fn everything_in(scope: Scope) -> Arc<Interest> {
     Arc::new(Interest::new(scope, Default::default(), Vec::new(), None))
 }
@@ -90,7 +91,7 @@ impl SelfCheck {
         Self { suspected: mirror.suspicions(), mirror, every, counts, rebuilds: Rebuilds::new() }
     }
 
-    /// Checks now and then, and when there is a reason; runs until dropped.
+    /// Checks periodically and on reported mismatches. Runs until dropped.
     pub(crate) async fn run(mut self) {
         let mut reasons_from = Instant::now();
         let mut next_round = self.next_round();
@@ -124,7 +125,7 @@ impl SelfCheck {
         Some(Suspicion { history, scope, held, within: None })
     }
 
-    /// Not all mirrors, nor all proxies, at once.
+    /// The time of the next periodic check, jittered to spread mirrors and proxies.
     fn next_round(&self) -> Instant {
         Instant::now() + self.every.mul_f64(rand::random_range(0.75..1.25))
     }
@@ -163,7 +164,7 @@ impl SelfCheck {
         self.rebuild(history).await;
     }
 
-    /// Compares at the mirror's own revision, which is enough where the two are equal, and otherwise at upstream's.
+    /// Compares at the mirror's current revision, where equality suffices, and otherwise at upstream's.
     async fn check(&self, suspicion: &Suspicion) -> Found {
         let Suspicion { history, scope, held, within: _ } = suspicion;
         let (mirror, at) = (&*self.mirror, held.revision());
@@ -174,7 +175,7 @@ impl SelfCheck {
             return Found::Equal;
         }
         let come = async {
-            // Whatever the answer: what counts is whether the mirror comes to the revision.
+            // Ignore a failed probe: the mirror may still reach the revision.
             let _ = mirror.feed().newest(true).await;
             mirror.reached(at).await;
         };
@@ -189,8 +190,8 @@ impl SelfCheck {
         }
     }
 
-    /// Has every feed drop what it told of a history, until no node holds any of it. A node may be without a feed just now, or
-    /// its feed out of reach.
+    /// Invalidates `history` on all feeds until no node holds it. Retries because a node's feed may be
+    /// missing or unreachable.
     async fn rebuild(&self, history: History) {
         let mut looks = tokio::time::interval(LOOK_EVERY);
         loop {
@@ -202,7 +203,7 @@ impl SelfCheck {
         }
     }
 
-    /// Nodes whose feed has missed that a history is over answer nobody; their feeds are told again.
+    /// Repeats the invalidation if some nodes still hold an old history, since they cannot serve.
     async fn lead_on(&self) {
         let shards = self.mirror.shards();
         let (Some(history), Some(oldest)) = (shards.history(), shards.oldest_history()) else { return };
@@ -212,7 +213,7 @@ impl SelfCheck {
     }
 }
 
-/// The next suspicion, once it is time for one. A later one takes the place of one that waits: it holds no less.
+/// Waits until `from`, then for the next mismatch. A newer mismatch supersedes a pending one.
 async fn next_of(suspected: &mut watch::Receiver<Option<Suspicion>>, from: Instant) -> Option<Suspicion> {
     sleep_until(from).await;
     // The sender lives in the mirror that is checked, so the channel cannot close.

@@ -1,7 +1,8 @@
-//! The feed of a mirror as the proxy asks it: in this process, or on one of the nodes. Which node reads upstream is no matter
-//! of agreement: they are asked in the order in which subscribers choose too, and one that reads nothing says so.
+//! The proxy's client for a mirror's feed, which runs in this process or on a shard node.
 //!
-//! An answer of one feed says nothing about another one's instance; the proxy combines none.
+//! Nodes do not elect a feed. They are tried in the rendezvous order that subscribers use, and a node without
+//! a feed returns an error. One feed's response says nothing about another feed's apiserver instance, so
+//! responses are never combined.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +23,7 @@ use weir_shard_node::feed::scope::{self, Detail, ScopeContent};
 use crate::peers::Peers;
 use crate::peers::peer::Peer;
 
-/// How long one node may take to prove something. Callers give up sooner or pass through.
+/// The timeout of a proof request to one node. Callers may give up or pass through sooner.
 const PROOF_LIMIT: Duration = Duration::from_secs(3);
 
 /// How long a feed may take to compare a whole mirror. Upstream compacts the revision after about this time.
@@ -37,21 +38,21 @@ pub enum Feed {
     Remote(RemoteFeed),
 }
 
-/// The feed on one of the nodes.
+/// The client for a feed on a shard node.
 #[derive(Debug)]
 pub struct RemoteFeed {
     peers: Arc<Peers>,
     id: MirrorId,
     facts: watch::Receiver<Option<Arc<MirrorFacts>>>,
-    /// Whether the feed could tick when it answered last.
+    /// Whether the feed could tick, according to its last response.
     can_tick: AtomicBool,
 }
 
 // === impl Feed ===
 
 impl Feed {
-    /// Upstream's newest revision, as the feed's own instance answers it after this call began; `None` where it cannot ask.
-    /// With `catch_up` the feed also sees to it that it gets there.
+    /// Upstream's newest revision, probed on the feed's apiserver instance after this call started. `None` if
+    /// the probe fails. With `catch_up`, the feed also works to reach that revision.
     pub async fn newest(&self, catch_up: bool) -> Option<ResourceVersion> {
         match self {
             Self::Local(feed) => feed.newest(catch_up).await,
@@ -62,7 +63,7 @@ impl Feed {
         }
     }
 
-    /// What a scope holds at upstream now; `None` where the feed cannot ask, or the scope holds too much to be compared.
+    /// Upstream's current content of a scope. `None` if the probe fails or the scope is too large to compare.
     pub async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
         match self {
             Self::Local(feed) => feed.scope(scope, detail).await,
@@ -72,7 +73,7 @@ impl Feed {
         }
     }
 
-    /// The metadata of a part of it, from a question that is shared with all who want any part.
+    /// The metadata of `part`, from a probe of `scope` that is shared by the callers for all its parts.
     pub async fn part(&self, scope: Scope, part: &Scope) -> Option<Arc<ScopeContent>> {
         let content = match self {
             _ if scope == *part => return self.scope(scope, Detail::Metadata).await,
@@ -84,7 +85,7 @@ impl Feed {
         Some(Arc::new(content?.within(part)))
     }
 
-    /// The revision of a tick that was sent after this call began; `None` where the feed can make none.
+    /// The revision of a tick written after this call started. `None` if the feed cannot tick.
     pub async fn tick(&self) -> Option<ResourceVersion> {
         match self {
             Self::Local(feed) => feed.tick().await,
@@ -98,7 +99,8 @@ impl Feed {
         }
     }
 
-    /// Whether a tick is worth asking for. A feed elsewhere says so with its other answers, so that nobody asks in vain.
+    /// Whether the feed can tick. A remote feed reports this in its other responses, which avoids futile
+    /// requests.
     pub fn can_tick(&self) -> bool {
         match self {
             Self::Local(feed) => feed.can_tick(),
@@ -106,7 +108,7 @@ impl Feed {
         }
     }
 
-    /// What was told of a history is false: every feed of the mirror that can be reached begins another one, unless it has.
+    /// Invalidates `history`: each reachable feed starts a new one unless it already has.
     pub async fn doubt(&self, history: History) {
         match self {
             Self::Local(feed) => feed.doubt(history),
@@ -125,7 +127,7 @@ impl Feed {
         tokio::time::timeout(COMPARISON_TIMEOUT, Box::pin(comparison)).await.ok()?
     }
 
-    /// What answers repeat of upstream's, once known.
+    /// Subscribes to the details that responses copy from upstream.
     pub fn facts(&self) -> watch::Receiver<Option<Arc<MirrorFacts>>> {
         match self {
             Self::Local(feed) => feed.facts(),
@@ -183,7 +185,7 @@ impl RemoteFeed {
         None
     }
 
-    /// Asks the nodes one after the other until one has a feed and proves it.
+    /// Tries the nodes in rendezvous order until one returns a proof.
     async fn prove(&self, prove: Prove) -> Option<Proof> {
         for peer in self.by_preference() {
             let Some(answer) = Box::pin(ask(&peer, &prove)).await else { continue };
@@ -199,14 +201,15 @@ impl RemoteFeed {
         None
     }
 
-    /// Nodes may follow different feeds, so all are told. One without a feed has nothing to drop.
+    /// Invalidates `history` on all nodes, since they may follow different feeds. Nodes without a feed ignore
+    /// it.
     async fn doubt(&self, history: History) {
         let prove = Prove { doubted: Some(history), ..self.question() };
         join_all(self.reachable().iter().map(|peer| ask(peer, &prove))).await;
     }
 }
 
-/// Asks one node.
+/// Sends a proof request to one node.
 async fn ask(peer: &Peer, prove: &Prove) -> Option<wire::Proof> {
     let asked = async {
         let mut client = peer.feed().await.ok()?;

@@ -1,5 +1,5 @@
-//! Draws the sample that the periodic check compares object by object: the whole collection if it is small, otherwise
-//! the namespace of a random object. Any larger mirror is also compared as a whole, by checksums.
+//! Draws the sample that the periodic check compares object by object: the whole collection if it is small,
+//! otherwise the namespace of a random object. Any larger mirror is also compared as a whole, by checksums.
 
 use std::sync::Arc;
 
@@ -13,16 +13,17 @@ use weir_shard_node::feed::scope::Detail;
 
 use super::{SelfCheck, Suspicion};
 
-/// How many namespaces are drawn until one is small enough.
+/// The maximum attempts to find a namespace that is small enough.
 const DRAWS: usize = 4;
-/// How many objects a range of hashes is to have from which one is drawn: it is empty once in 3,000 times.
+/// The expected number of objects in a sampled hash range, which is then empty about once in 3,000 times.
 const IN_RANGE: u128 = 8;
 
 // === impl SelfCheck ===
 
 impl SelfCheck {
-    /// Asks upstream for a part of the collection. Built-in kinds change their bytes at the same resourceVersion only with the release
-    /// of upstream, which feeds look after; of custom ones digests are compared too where there is a part that is small enough.
+    /// Lists a sampled scope from upstream. Custom resources are compared by digest too, if a scope is small
+    /// enough. Built-in objects change bytes at the same resourceVersion only on an upstream upgrade, which
+    /// feeds detect.
     pub(super) async fn ask(&self) -> Option<Suspicion> {
         let details: &[Detail] = match self.mirror.spec().form {
             JsonForm::BuiltIn => &[Detail::Metadata],
@@ -41,7 +42,8 @@ impl SelfCheck {
         None
     }
 
-    /// No namespace where all of the collection has no more than `max_objects`. `None` where nothing can be drawn.
+    /// Samples a namespace. `Some(None)` means the whole resource, which has at most `max_objects`; `None`
+    /// means that sampling failed.
     async fn draw(&self, max_objects: usize) -> Option<Option<Arc<str>>> {
         let (shards, at) = (self.mirror.shards(), self.mirror.newest()?);
         let all = Arc::new(Interest::all_of(Scope::default()));
@@ -59,7 +61,7 @@ impl SelfCheck {
     }
 }
 
-/// A range of hashes that holds a few of so many objects.
+/// A random hash range that is expected to hold `IN_RANGE` of `count` objects.
 fn some_of(count: usize) -> Option<ShardSelector> {
     let width = (HashRange::END / count.max(1) as u128 * IN_RANGE).min(HashRange::END);
     let start = rand::random_range(0..=HashRange::END - width);
