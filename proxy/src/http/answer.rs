@@ -1,5 +1,7 @@
-//! The way of a request: who asks, may they, what do they want, how fresh, answer. What a mirror cannot answer exactly is
-//! passed through, with one exception: a shard selector never reaches an upstream that might ignore it.
+//! The request handler: identifies the client, parses and authorizes the request, and serves it.
+//!
+//! A request that a mirror cannot serve exactly is passed through, with one exception: a shard selector never
+//! reaches upstream, which might ignore it.
 
 mod passing;
 
@@ -33,19 +35,20 @@ use crate::passthrough::{Passed, Passthrough};
 
 /// How long a watch waits for its mirror to load.
 pub(super) const LOADING_LIMIT: Duration = Duration::from_secs(10);
-/// When somebody is to come again who was refused for want of memory, in seconds; it is looked at every second.
+/// Retry-After in seconds at the memory limit. Memory usage is sampled every second.
 const OUT_OF_MEMORY_RETRY: u32 = 5;
-/// Upstream's own limit for requests that are no watch.
+/// kube-apiserver's timeout for requests other than watches.
 const REQUEST_LIMIT: Duration = Duration::from_secs(60);
 
-/// Answers requests.
+/// The request handler.
 #[derive(Debug)]
 pub struct Proxy {
     mirrors: Arc<Mirrors>,
     authorizer: Authorizer,
     passthrough: Passthrough,
     gate: Gate,
-    /// Another for callers whom upstream has not judged: they may be anybody, and are not to take the places of those who may read.
+    /// A second fallback limiter, for callers whose access review was inconclusive. They may be unauthorized,
+    /// so they must not take the permits of authorized callers.
     undecided: Gate,
     drain: Drain,
     admission: Admission,
@@ -57,7 +60,7 @@ pub struct Proxy {
 // === impl Proxy ===
 
 impl Proxy {
-    /// A proxy over these mirrors, whose clients leave by `drain`.
+    /// Creates a proxy that serves from `mirrors` and ends client requests when `drain` begins.
     pub fn new(
         mirrors: Arc<Mirrors>,
         authorizer: Authorizer,
@@ -71,25 +74,25 @@ impl Proxy {
         Self { mirrors, authorizer, passthrough, gate, undecided, drain, admission, clients, audit, bodies }
     }
 
-    /// The same, refusing what the memory limit leaves no room for.
+    /// Sets the memory limiter, which rejects new lists and watches at the memory limit.
     #[must_use]
     pub fn admitting(self, admission: Admission) -> Self {
         Self { admission, ..self }
     }
 
-    /// The same, refusing clients that cost too much by the limits of these.
+    /// Sets the per-client flow control.
     #[must_use]
     pub fn limiting(self, clients: Clients) -> Self {
         Self { clients, ..self }
     }
 
-    /// The same, whose answers are told to auditors.
+    /// Sets the audit backend for responses from mirrors.
     #[must_use]
     pub fn audited(self, audit: Audit) -> Self {
         Self { audit, ..self }
     }
 
-    /// What tells clients to leave.
+    /// The handle that drains clients at shutdown.
     pub fn drain(&self) -> &Drain {
         &self.drain
     }
@@ -98,7 +101,8 @@ impl Proxy {
         &self.clients
     }
 
-    /// The answer to a request. Its future is moved several times, so what few requests need is boxed, here and below.
+    /// Handles a request. This future is moved several times, so rare paths are boxed, here and in the
+    /// functions it calls.
     pub async fn answer(&self, request: Request<Incoming>) -> Response<ProxyBody> {
         let (mut parts, body) = request.into_parts();
         let identified = certificate::identify(&mut parts);
@@ -127,7 +131,7 @@ impl Proxy {
         }
     }
 
-    /// What comes of a request, and who made it, if it can be one of many.
+    /// Routes a request. Also returns its flow-control guard if the request was admitted.
     async fn decide(&self, parts: &Parts) -> (Outcome, Option<Guest>) {
         let request = match ReadRequest::read(parts) {
             Ok(request) => request,
@@ -154,7 +158,7 @@ impl Proxy {
         (outcome, Some(guest))
     }
 
-    /// Why one object is always read at upstream, where it is.
+    /// The reason why a get must go to upstream regardless of the mirror's state, if any.
     fn passes(&self, request: &ReadRequest) -> Option<Passed> {
         let Target::Object { .. } = request.target else { return None };
         if !self.mirrors.allows(&request.resource) {
@@ -163,7 +167,7 @@ impl Proxy {
         request.needs_proof().then_some(Passed::Freshness)
     }
 
-    /// A read of a form that mirrors know.
+    /// Authorizes, serves and audits a read that a mirror may be able to serve.
     async fn read(&self, parts: &Parts, (request, guest): (&ReadRequest, &Guest)) -> Result<Outcome, Status> {
         if !self.mirrors.allows(&request.resource) || self.is_refused(parts, request) {
             return Ok(Outcome::Pass(Passed::NotMirrored, None));
@@ -185,13 +189,14 @@ impl Proxy {
         })
     }
 
-    /// Whether it is known that there is no mirror for it. Upstream judges the caller then, and is asked once.
+    /// Whether the resource is known to have no mirror. Upstream then authorizes the request itself, which
+    /// saves an access review.
     fn is_refused(&self, parts: &Parts, request: &ReadRequest) -> bool {
         let form = request.form(parts, request.resource.likely_family());
         !request.names_shards() && form.is_some_and(|form| self.mirrors.is_refused(&request.mirror(form)))
     }
 
-    /// What will be told of an answer; `None` where it could not be told now, or of whom.
+    /// Builds the audit context. `None` if the audit backend is down or the user is unknown.
     async fn trail(
         &self,
         (parts, request): (&Parts, &ReadRequest),
@@ -208,7 +213,7 @@ impl Proxy {
         Some(Trail::new(&self.audit, asked))
     }
 
-    /// The same by a caller who may.
+    /// Serves an authorized read from its mirror, or passes it through.
     async fn permitted(
         &self,
         (parts, request, guest): (&Parts, &ReadRequest, &Guest),
@@ -245,7 +250,7 @@ impl Proxy {
         Ok(answer.unwrap_or_else(|_| Outcome::Answer(Box::new(fail::over_deadline()))))
     }
 
-    /// Refuses a new list or watch while there is no memory for it.
+    /// Rejects a new list or watch with 429 at the memory limit.
     fn admit(&self, request: &ReadRequest) -> Result<(), Status> {
         let kind = match request.target {
             Target::Object { .. } => return Ok(()),
@@ -258,7 +263,8 @@ impl Proxy {
         Ok(())
     }
 
-    /// Whether there is a mirror, or will be for this request. A hash range is answered from one or not at all.
+    /// Whether a mirror exists or this request should start one. A shard selector always does, because only a
+    /// mirror can serve it.
     fn is_worth_a_mirror(&self, request: &ReadRequest, id: &MirrorId) -> bool {
         if self.mirrors.is_begun(id) || request.names_shards() {
             return true;
@@ -271,7 +277,8 @@ impl Proxy {
         }
     }
 
-    /// The mirror, once it answers; what to do without it.
+    /// Starts the mirror if necessary and returns it if it can serve. Otherwise `Err` holds the request's
+    /// outcome.
     async fn mirror(
         &self,
         (request, guest): (&ReadRequest, &Guest),
@@ -303,8 +310,8 @@ impl Proxy {
         }
     }
 
-    /// Passes a read that its mirror cannot serve through, under the fallback limiter. [`Self::decide`] turns that into 429 for
-    /// a read with a shard selector.
+    /// Passes a read that its mirror cannot serve through, under the fallback limiter. [`Self::decide`] turns
+    /// that into 429 for a read with a shard selector.
     fn fall_back(&self, request: &ReadRequest, guest: &Guest, why: Passed) -> Result<Outcome, Status> {
         let size = if request.info.name.is_empty() { Size::Small } else { Size::Object };
         let place = match request.is_watch() {

@@ -1,7 +1,7 @@
-//! How much is passed through for want of a mirror: of kinds that are mirrored but cannot answer now, a few lists and
-//! watches at once, so that neither a cold start with many clients nor a feed that lags is a herd at upstream.
+//! The fallback limiter: bounds the concurrent lists and watches that are passed through because their mirror
+//! cannot serve them, so that a cold start or a lagging feed causes no thundering herd at upstream.
 //!
-//! A mirror that is there knows how much it would ask of upstream: a large list waits for the large one before it.
+//! A loaded mirror can estimate a list's size, and large lists are admitted one at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,32 +10,32 @@ use weir_core::Status;
 
 use super::line::{Held, Line};
 
-/// Lists and gets at once: each may be a whole collection that upstream holds in memory while it is sent.
+/// Concurrent lists and gets. Each may be a whole collection that upstream holds in memory while sending it.
 const LISTS: u32 = 8;
-/// Of them, those that are known to be large.
+/// How many of those lists may be large.
 const LARGE: u32 = 1;
-/// Lists of one object by its name, beside the others: upstream looks it up, as for a get, but may wait up to 100 ms before it
-/// knows how far its storage is.
+/// Concurrent single-object lists, limited separately. Upstream serves one like a get, but may wait up to 100
+/// ms for a progress notification from storage.
 const OBJECTS: u32 = 256;
-/// Watches at once.
+/// Concurrent watches.
 const WATCHES: u32 = 50;
 
-/// How long a list keeps its place, before it is known; and a watch.
+/// Initial estimates of how long a list and a watch hold their permits, for Retry-After.
 const FIRST_LIST: Duration = Duration::from_secs(1);
 const FIRST_WATCH: Duration = Duration::from_secs(10);
 
-/// How much a list asks of upstream.
+/// The cost of a list to upstream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Size {
     /// One object at most.
     Object,
-    /// A page, or as much; or nobody knows.
+    /// About one page or less, or unknown.
     Small,
     /// More than a page.
     Large,
 }
 
-/// What is let through.
+/// The fallback limiter.
 #[derive(Clone, Debug)]
 pub struct Gate {
     objects: Arc<Line>,
@@ -44,18 +44,18 @@ pub struct Gate {
     watches: Arc<Line>,
 }
 
-/// A place in the gate, held until the answer has ended.
+/// A fallback limiter permit, held until the response ends.
 #[derive(Debug)]
 pub struct Place {
     _held: Held,
-    /// That of a large list among the large ones.
+    /// The additional permit of a large list.
     _large: Option<Held>,
 }
 
 // === impl Gate ===
 
 impl Gate {
-    /// An open gate.
+    /// Creates a limiter with all permits free.
     pub fn new() -> Self {
         let line = |places, hold| Arc::new(Line::new(places, hold));
         Self {
@@ -66,7 +66,8 @@ impl Gate {
         }
     }
 
-    /// A place for a list or get of this client, which may have seven of eight of its kind; of anybody, where none is named.
+    /// Acquires a permit for a list or get, or returns 429. An identified client may hold seven eighths of
+    /// each pool.
     pub(super) fn list(&self, size: Size, client: Option<u64>) -> Result<Place, Status> {
         let (line, large) = match size {
             Size::Object => (&self.objects, None),
@@ -84,7 +85,7 @@ impl Gate {
         }
     }
 
-    /// The same for a watch.
+    /// Acquires a permit for a watch, or returns 429.
     pub(super) fn watch(&self, client: Option<u64>) -> Result<Place, Status> {
         Ok(Place { _held: self.watches.enter_as(client).map_err(refusal)?, _large: None })
     }
@@ -94,7 +95,8 @@ impl Gate {
         (self.watches.held() < WATCHES / 2).then(|| self.watch(client).ok())?
     }
 
-    /// The refusal of a watch that has waited for its mirror in vain: it comes again behind those who were refused before.
+    /// The 429 for a watch that timed out waiting for its mirror. Its Retry-After follows those of earlier
+    /// rejections.
     pub(super) fn later(&self) -> Status {
         refusal(self.watches.refuse())
     }
@@ -121,11 +123,11 @@ mod tests {
     use super::*;
 
     fn refused(entered: Result<Place, Status>) -> u32 {
-        entered.expect_err("no place is free").retry_after_seconds().expect("it says when to come again")
+        entered.expect_err("no permit is free").retry_after_seconds().expect("Retry-After is set")
     }
 
     #[tokio::test(start_paused = true)]
-    async fn as_many_as_there_are_places_come_in_and_a_place_that_is_left_is_free() {
+    async fn admits_up_to_the_limit_and_reuses_released_permits() {
         let gate = Gate::new();
         let mut held: Vec<_> = (0..LISTS).map(|_| gate.list(Size::Small, None).unwrap()).collect();
         assert_eq!(refused(gate.list(Size::Small, None)), 1);
@@ -138,21 +140,21 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_large_list_waits_for_the_one_before_it_and_for_no_small_one() {
+    async fn large_lists_are_admitted_one_at_a_time() {
         let gate = Gate::new();
         let large = gate.list(Size::Large, None).unwrap();
         assert_eq!(refused(gate.list(Size::Large, None)), 1);
         let small: Vec<_> = (1..LISTS).map(|_| gate.list(Size::Small, None).unwrap()).collect();
-        assert_eq!(refused(gate.list(Size::Small, None)), 1, "it is one of them");
+        assert_eq!(refused(gate.list(Size::Small, None)), 1, "the large list holds a list permit too");
         let object = gate.list(Size::Object, None).unwrap();
         drop((large, small, object));
         let _small: Vec<_> = (0..LISTS).map(|_| gate.list(Size::Small, None).unwrap()).collect();
         refused(gate.list(Size::Large, None));
-        assert_eq!(gate.large.held(), 0, "what found no place holds none");
+        assert_eq!(gate.large.held(), 0, "a rejected list holds no permit");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_client_has_seven_of_eight_places_of_a_kind_and_one_at_least() {
+    async fn one_client_gets_seven_eighths_of_each_pool_and_at_least_one_permit() {
         let gate = Gate::new();
         let (greedy, other) = (Some(1), Some(2));
         let mut lists: Vec<_> = (0..).map_while(|_| gate.list(Size::Small, greedy).ok()).collect();
@@ -170,36 +172,36 @@ mod tests {
         drop((lists, watches, objects));
         assert!(
             gate.lists.is_free() && gate.large.is_free() && gate.watches.is_free(),
-            "nothing is kept of them"
+            "no per-client state remains"
         );
     }
 
     #[tokio::test(start_paused = true)]
-    async fn watches_that_waited_in_vain_do_not_come_again_together() {
+    async fn retries_of_timed_out_watches_are_spread() {
         let gate = Gate::new();
         let told: Vec<_> = (0..200).filter_map(|_| gate.later().retry_after_seconds()).collect();
         assert!(told.is_sorted());
-        // Five a second: fifty places, ten seconds each.
+        // Five per second: fifty permits, held for ten seconds each.
         assert_eq!((told[0], told[4], told[5], told[99], told[199]), (1, 1, 2, 20, 30));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_is_refused_comes_behind_those_who_were_refused_before() {
+    async fn retry_after_grows_with_earlier_rejections() {
         let gate = Gate::new();
         let _held: Vec<_> = (0..LISTS).map(|_| gate.list(Size::Small, None).unwrap()).collect();
         let told: Vec<_> = (0..400).map(|_| refused(gate.list(Size::Small, None))).collect();
         assert!(told.is_sorted());
-        // Eight a second go on.
+        // Eight retries per second.
         assert_eq!((told[0], told[7], told[8], told[79], told[80]), (1, 1, 2, 10, 11));
-        assert_eq!(told[399], 30, "nobody is told to wait for longer");
+        assert_eq!(told[399], 30, "Retry-After is capped");
         tokio::time::advance(Duration::from_secs(20)).await;
-        assert_eq!(refused(gate.list(Size::Small, None)), 11, "those before have come on meanwhile");
+        assert_eq!(refused(gate.list(Size::Small, None)), 11, "the backlog has shrunk");
         tokio::time::advance(Duration::from_secs(60)).await;
         assert_eq!(refused(gate.list(Size::Small, None)), 1);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn places_that_are_held_for_long_make_for_longer_waits() {
+    async fn longer_hold_times_increase_retry_after() {
         let gate = Gate::new();
         for _ in 0..40 {
             let place = gate.list(Size::Small, None).unwrap();
@@ -208,6 +210,6 @@ mod tests {
         }
         let _held: Vec<_> = (0..LISTS).map(|_| gate.list(Size::Small, None).unwrap()).collect();
         let told: Vec<_> = (0..4).map(|_| refused(gate.list(Size::Small, None))).collect();
-        assert_eq!(told, [2, 4, 6, 8], "two seconds for each of eight places");
+        assert_eq!(told, [2, 4, 6, 8], "16 s hold time over eight permits");
     }
 }

@@ -1,4 +1,4 @@
-//! A read that its caller may do, of a mirror that answers: what comes of it.
+//! Serves an authorized read from a ready mirror, or decides to pass it through.
 
 mod below_floor;
 mod lists;
@@ -36,23 +36,23 @@ use crate::mirror::usage::InUse;
 use crate::passthrough::{Passed, Passthrough};
 use narrowed::{Narrowed, narrow};
 
-/// How often a watch looks whether a mirror that was emptied can answer.
+/// The retry interval of a watch that waits for an emptied mirror to reload.
 const LOADING_LOOK: Duration = Duration::from_millis(10);
 
-/// What comes of a request.
+/// The outcome of routing a request.
 pub(super) enum Outcome {
-    /// This answer.
+    /// Send this response.
     Answer(Box<Response<ProxyBody>>),
-    /// Upstream's, with a place in the gate where one is needed.
+    /// Pass the request through, with a fallback limiter permit if one is required.
     Pass(Passed, Option<Place>),
-    /// Upstream's refusal of the same request without its shard selector; anything but a refusal is not for the client.
+    /// Forward the request without its shard selector, and relay only a 4xx response.
     Refusal,
 }
 
-/// A read that is being answered.
+/// An authorized read of a mirror.
 pub(super) struct Reading<'a> {
     pub(super) permit: Permit,
-    /// The proof that was begun before it was there.
+    /// The proof that was prefetched during authorization.
     pub(super) ahead: Ahead,
     pub(super) mirror: &'a Arc<Mirror>,
     pub(super) request: &'a ReadRequest,
@@ -63,18 +63,18 @@ pub(super) struct Reading<'a> {
     pub(super) guest: &'a Guest,
 }
 
-/// What an answer needs beside the mirror.
+/// The proxy's shared services that a read uses.
 #[derive(Clone, Copy)]
 pub(super) struct Others<'a> {
-    /// How much may go to upstream.
+    /// The fallback limiter.
     pub(super) gate: &'a Gate,
-    /// Asks again for those whose answers go on.
+    /// Reauthorizes open watches.
     pub(super) authorizer: &'a Authorizer,
-    /// Tells clients to leave.
+    /// Ends watches at shutdown.
     pub(super) drain: &'a Drain,
-    /// The way to upstream.
+    /// The upstream client.
     pub(super) passthrough: &'a Passthrough,
-    /// Lists that others ask for too.
+    /// The cache of compressed list bodies.
     pub(super) bodies: &'a SharedBodies,
     /// Says whether the mirror is outdated.
     pub(super) mirrors: &'a Mirrors,
@@ -83,7 +83,7 @@ pub(super) struct Others<'a> {
 // === impl Reading ===
 
 impl Reading<'_> {
-    /// The answer, an error in the encoding of errors among them, or who else has to give it.
+    /// Serves the read. Errors become Status responses.
     pub(super) async fn answer(&self) -> Outcome {
         match self.outcome().await {
             Ok(outcome) => outcome,
@@ -103,7 +103,8 @@ impl Reading<'_> {
             Target::Collection { namespace, .. } if namespace.is_some() && !is_namespaced => {
                 self.passed(Passed::NotARead)
             }
-            // Upstream knows old watches of one object by its whole name only, where it has a namespace.
+            // Upstream serves a legacy watch of one namespaced object only if the path includes the
+            // namespace.
             Target::Collection { namespace: None, name: Some(_), .. } if is_namespaced => {
                 self.passed(Passed::NotARead)
             }
@@ -122,7 +123,7 @@ impl Reading<'_> {
         let mut options = ListOptions::decode(&self.request.query)?;
         options.validate(WatchListGate::On)?;
         let narrowed = narrow(self.mirror, &options, namespace, name)?;
-        // What is looked for is not in metadata.
+        // A metadata-only mirror lacks the selected fields.
         if self.form.encoding.extent == Extent::Metadata && narrowed.interest.looks_at_fields() {
             return self.passed(Passed::Encoding);
         }
@@ -143,7 +144,8 @@ impl Reading<'_> {
         }
     }
 
-    /// A watch that the mirror cannot prove to be fresh is not left to upstream for hours: only its state is read there.
+    /// Serves a watch. If the mirror cannot prove freshness, only the initial state is read from upstream, so
+    /// that the watch does not stay there for hours.
     async fn watch(&self, narrowed: &Narrowed, options: &ListOptions) -> Result<Outcome, Status> {
         let interest = &narrowed.interest;
         self.guest.watches(self.parts, (&self.request.resource, interest))?;
@@ -168,7 +170,7 @@ impl Reading<'_> {
         Ok(self.answered((body, is_packed), shard.as_deref(), proof))
     }
 
-    /// One in whose midst the mirror is emptied waits for the new content, as one does that comes later.
+    /// Starts a watch. If the mirror is emptied meanwhile, waits up to `LOADING_LIMIT` for it to reload.
     async fn loaded_watched(&self, narrowed: &Narrowed, watching: &Watching<'_>) -> Result<Watched, Status> {
         let deadline = Instant::now() + LOADING_LIMIT;
         loop {
@@ -177,7 +179,7 @@ impl Reading<'_> {
             if !is_loading || Instant::now() >= deadline {
                 return Ok(watched);
             }
-            // One shard may have been emptied later than another, so what is loaded now may yet have to go.
+            // Shards are emptied at different times, so one that looks loaded may still be reset.
             tokio::time::sleep(LOADING_LOOK).await;
             let _ = tokio::time::timeout_at(deadline, self.mirror.loaded()).await;
         }
@@ -203,7 +205,7 @@ impl Reading<'_> {
         }
     }
 
-    /// What a watch shows at its start, at upstream.
+    /// The upstream list that supplies a watch's initial events.
     fn pages(&self, narrowed: &Narrowed) -> PageSource {
         let named = narrowed.interest.scope.name.as_ref();
         let named = named.map(|name| FieldSelector::equals("metadata.name", name).to_string());
@@ -219,7 +221,7 @@ impl Reading<'_> {
         }
     }
 
-    /// A get or a form that no mirror answers: upstream does, for few at once where the mirror should have.
+    /// Passes the read through, under the fallback limiter if the mirror is loading.
     fn passed(&self, why: Passed) -> Result<Outcome, Status> {
         let place = match why {
             Passed::Loading => Some(self.place(Size::Small)?),
@@ -228,7 +230,7 @@ impl Reading<'_> {
         Ok(Outcome::Pass(why, place))
     }
 
-    /// The body as this client takes it, and whether it is compressed.
+    /// Compresses a large body if the client accepts gzip, and returns whether it did.
     async fn packed(&self, body: ProxyBody) -> (ProxyBody, bool) {
         match gzip::is_taken(&self.parts.headers) {
             true => gzip::body(body).await,
@@ -240,7 +242,7 @@ impl Reading<'_> {
         self.others.gate.list(size, self.guest.client())
     }
 
-    /// An answer from the mirror. It leaves only here, and only beside the permit.
+    /// Builds the response. All mirror data leaves through here, which requires the permit.
     fn answered(
         &self,
         (body, is_packed): (ProxyBody, bool),
@@ -278,15 +280,15 @@ impl Reading<'_> {
         if self.request.is_watch() { format.stream_media_type() } else { format.media_type() }
     }
 
-    /// What such an answer holds to its end. A list shows one state that its caller might see when they asked; a watch goes on
-    /// for hours, for as long as they may.
+    /// The guards for a streamed body. A list is authorized once, at its start; a watch lasts for hours and
+    /// is reauthorized.
     fn held(&self) -> Held {
         let standing = || self.others.authorizer.standing(&self.permit, &self.request.info);
         let standing = self.request.is_watch().then(standing);
         Held { mirror: Some(self.in_use.clone()), standing, audit: None }
     }
 
-    /// Upstream's warnings about the resource, which every answer about it carries.
+    /// Adds upstream's `Warning` headers for the resource.
     fn with_warnings(&self, mut response: Response<ProxyBody>) -> Response<ProxyBody> {
         let facts = self.mirror.facts();
         let warnings = facts.iter().flat_map(|facts| &facts.warnings);
