@@ -1,7 +1,7 @@
 //! The mirrors of a proxy as the memory limit sees them.
 //!
-//! With local shards the stores count, and hubs share their objects. Over shard nodes the hubs count. List bodies that are
-//! cached for several clients count in both cases.
+//! With local shards the stores count, and hubs share their objects. Over shard nodes the hubs count. List
+//! bodies that are cached for several clients count in both cases.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -69,7 +69,7 @@ impl Holder for Mirrors {
             if freed >= wanted {
                 break;
             }
-            // Somebody may have come meanwhile.
+            // A request may have started using it since.
             if entry.usage.end_if_unused() {
                 freed += bytes;
             }
@@ -93,15 +93,15 @@ impl Holder for Mirrors {
 }
 
 impl Mirrors {
-    /// The mirrors that are loading or loaded. One that was told to end is left out at once, so that no other mirror is
-    /// abandoned for the memory that it is about to free.
+    /// The mirrors that are loading or loaded. One that was told to end is left out at once, so that no other
+    /// mirror is abandoned for the memory that it is about to free.
     fn running(&self) -> Vec<Arc<Mirror>> {
         let entries = self.entries().into_iter().filter(|(_, entry)| !entry.usage.is_over());
         let started = self.memory.started.lock();
         entries.filter_map(|(id, _)| started.get(&id)?.upgrade()).filter(|mirror| !mirror.is_over()).collect()
     }
 
-    /// What would go with a mirror that may end and that nobody uses.
+    /// The bytes that ending a mirror would free, if it is unused and may be ended.
     fn unused_bytes(&self, (id, entry): (MirrorId, Entry)) -> Option<(Entry, usize)> {
         if self.is_kept(&id) {
             return None;

@@ -1,9 +1,11 @@
-//! The life of one mirror: it is described, read, and answers, until nobody has used it for long or upstream no longer serves
-//! its resource, or not to weir. What it was made of goes with it. One that cannot be is tried again for as long as it is asked
-//! for; until it can, requests are upstream's.
+//! The lifecycle of one mirror: discovery, loading and serving.
 //!
-//! On nodes the tasks are parts of one future, so that nothing of a mirror speaks to a node any more when the next one of the
-//! same resource begins.
+//! A mirror ends, with all its tasks, when it has been idle for long or upstream no longer serves its
+//! resource to weir. A failed start is retried for as long as the mirror is requested, and requests pass
+//! through meanwhile.
+//!
+//! With remote nodes all tasks are part of one future, so an old mirror cannot send to a node after its
+//! successor has started.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,22 +36,22 @@ use crate::hub::fanout::Fanout;
 use crate::peers::Peers;
 use crate::shards::Shards;
 
-/// How long a resource that could not be described is left alone.
+/// The delay before retrying a failed start.
 const DESCRIBE_AGAIN: Duration = Duration::from_secs(5);
 
-/// Why a mirror that was begun has ended.
+/// The reason why a mirror ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Ended {
-    /// Nobody has used it for long.
+    /// It reached the idle timeout.
     Idle,
-    /// Upstream does not serve what it mirrors, or not any more as it did, or not to weir.
+    /// The resource was removed, changed or is forbidden to weir.
     Gone,
 }
 
 // === impl Mirrors ===
 
 impl Mirrors {
-    /// One mirror from its beginning to its end.
+    /// Runs a mirror until it ends, retrying failed starts, and then unregisters it.
     pub(super) async fn live(self: Arc<Self>, id: MirrorId, entry: Entry) {
         let mut is_news = true;
         while let Err(error) = self.try_to_live(&id, &entry).await {
@@ -73,7 +75,7 @@ impl Mirrors {
         self.remove(&id, &entry);
     }
 
-    /// The same without a second try.
+    /// Runs a mirror once, without retrying.
     async fn try_to_live(&self, id: &MirrorId, entry: &Entry) -> Result<(), StartError> {
         if let Some(retry_at) = self.memory.retry_at(id) {
             entry.may_start_later.store(true, Ordering::Release);
@@ -83,7 +85,8 @@ impl Mirrors {
             tokio::time::sleep_until(retry_at).await;
             return Ok(());
         }
-        // Not a child of the process' own: its tasks end with this future, and that the process stops is no end of the mirror.
+        // Not a child of the process's token: the tasks end with this future, and shutdown must not look like
+        // the mirror ending.
         let stop = CancellationToken::new();
         let _ending = stop.clone().drop_guard();
         let ended = tokio::select! {
@@ -101,7 +104,7 @@ impl Mirrors {
         Ok(())
     }
 
-    /// Resolves when the mirror has had no users for long. One that is named goes on.
+    /// Resolves when the mirror reaches its idle timeout or is evicted. Configured mirrors have no timeout.
     async fn unused(&self, id: &MirrorId, entry: &Entry) {
         entry.usage.idle_for((!self.is_kept(id)).then_some(self.idle)).await;
     }
@@ -158,7 +161,7 @@ impl Mirrors {
         Ok((Mirror::new(spec, Feed::Local(feed.clone()), (fanout, proofs, self.past())), feed))
     }
 
-    /// Follows the nodes of a mirror until none of them carries it any more.
+    /// Serves a mirror from remote nodes until it changes or no node hosts it.
     async fn serve_nodes(&self, id: &MirrorId, peers: &Arc<Peers>, entry: &Entry) -> Result<(), StartError> {
         let state = &entry.state;
         let slots = (0..peers.shards()).map(|index| SlotSet::of_shard(index, peers.shards()));
@@ -185,19 +188,20 @@ impl Mirrors {
         Watchdog { id: id.clone(), feeds, fanout: fanout.clone(), probe: self.probe.clone() }
     }
 
-    /// Spawns a task that a mirror cannot do without: the mirror ends with it.
+    /// Spawns an essential task of a mirror. The mirror ends when the task does.
     fn carry(&self, name: String, task: impl Future<Output = ()> + Send + 'static, stop: &CancellationToken) {
         let stop = stop.clone();
         self.lifecycle.spawn(name, async move {
-            // Whether it was told or ended by itself, the mirror ends.
+            // The mirror ends whether the task was cancelled or returned.
             let _ = stop.run_until_cancelled(task).await;
             stop.cancel();
         });
     }
 
-    /// Makes the mirror known once it can answer, follows upstream's history, and compares itself with it; runs until dropped.
+    /// Publishes the mirror once it is loaded, tracks restores and runs the consistency check. Runs until
+    /// dropped.
     async fn answer(&self, mirror: Mirror, state: &watch::Sender<State>) {
-        // Not refused any more, if it was.
+        // Clears `Refused` from an earlier attempt.
         state.send_replace(State::Loading);
         let mirror = Arc::new(mirror);
         self.memory.track(&mirror);
@@ -205,7 +209,7 @@ impl Mirrors {
         let check = SelfCheck::new(mirror.clone(), self.check_every, counts);
         let ready = async {
             let mut facts = mirror.feed().facts();
-            // Their senders live in the mirror's parts.
+            // Cannot fail: the mirror owns the senders.
             let _ = facts.wait_for(Option::is_some).await;
             let _ = mirror.fanout().frontier().wait_for(|frontier| !frontier.is_zero()).await;
             info!(resource = %mirror.spec().id.resource, "mirror ready");

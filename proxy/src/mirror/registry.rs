@@ -1,4 +1,4 @@
-//! All mirrors of this process: which resources may be mirrored, which are, and how far they are.
+//! The registry of a process's mirrors: which resources may be mirrored, and the state of each mirror.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,64 +32,64 @@ use super::proofs::{PROOF_LIMIT, ProofMetrics};
 use super::usage::{InUse, Usage};
 use crate::peers::Peers;
 
-/// How soon upstream is asked again that could not be asked what a named resource is.
+/// The retry delay when discovery of a configured resource fails.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
-/// How long a mirror goes on that was begun for a request and that nobody uses: longer than the pauses of whoever lists a kind
-/// again and again.
+/// The idle timeout of a mirror that was started on demand. It exceeds the interval of clients that poll with
+/// lists.
 pub const IDLE_LIMIT: Duration = Duration::from_secs(15 * 60);
 
-/// Where the shards of a mirror are.
+/// The location of the mirrors' shards.
 #[derive(Clone, Debug)]
 pub enum Backing {
-    /// In this process, which also reads upstream.
+    /// In this process, which also runs the feeds.
     Local {
-        /// In how many shards.
+        /// The number of shards.
         shards: usize,
-        /// How much log.
+        /// The bounds of each shard's log.
         bounds: WindowBounds,
-        /// Where feeds tick, if they are to.
+        /// The namespace for ticks, if they are enabled.
         tick: Option<TickNamespace>,
     },
-    /// In processes of their own.
+    /// On remote shard nodes.
     Nodes(Arc<Peers>),
 }
 
-/// How far a mirror is.
+/// The state of a mirror.
 #[derive(Clone, Debug)]
 pub enum State {
-    /// It has not got its first list.
+    /// Waiting for the first list.
     Loading,
-    /// It answers.
+    /// Serving.
     Ready(Arc<Mirror>),
     /// The resource cannot be mirrored; it is tried again later.
     Refused,
-    /// It has ended; who wants it begins another.
+    /// Ended. The next request starts a new mirror.
     Over,
 }
 
-/// Why a named mirror did not start.
+/// The reason why a mirror failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// No node mirrors the resource.
     #[error("mirror {resource}: the nodes say {reason:?}")]
     Unmirrored {
-        /// Which one.
+        /// The resource.
         resource: GroupResource,
-        /// Why.
+        /// The nodes' reason.
         reason: Unmirrored,
     },
     /// The resource cannot be mirrored.
     #[error("mirror {resource}")]
     Describe {
-        /// Which one.
+        /// The resource.
         resource: GroupResource,
-        /// Why.
+        /// The discovery error.
         #[source]
         source: NotDescribed,
     },
 }
 
-/// All mirrors.
+/// The registry of all mirrors.
 #[derive(Debug)]
 pub struct Mirrors {
     pub(super) upstream: Upstream,
@@ -98,11 +98,11 @@ pub struct Mirrors {
     policy: MirrorPolicy,
     pub(super) backing: Backing,
     pub(super) started: Instant,
-    /// How long a mirror goes on that nobody uses.
+    /// The idle timeout.
     pub(super) idle: Duration,
     pub(super) proof_limit: Duration,
     pub(super) counts: (ProofMetrics, CheckMetrics),
-    /// What the feeds of this process count, where it has any.
+    /// The metrics of local feeds, if any.
     pub(super) feeds: FeedMetrics,
     pub(super) check_every: Duration,
     remembered: Duration,
@@ -112,14 +112,15 @@ pub struct Mirrors {
     demand: Demand,
 }
 
-/// One mirror that was begun.
+/// The registry entry of a started mirror.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) state: watch::Sender<State>,
     pub(super) health: watch::Sender<Health>,
     /// Whether the last attempt to start it ended with an error that a later attempt may not meet.
     pub(super) may_start_later: Arc<AtomicBool>,
-    /// Whether that error may be a memory limit. Shard nodes report one as `Forbidden`, like a missing permission.
+    /// Whether that error may be a memory limit. Shard nodes report one as `Forbidden`, like a missing
+    /// permission.
     pub(super) is_over_limit: Arc<AtomicBool>,
     pub(super) usage: Arc<Usage>,
 }
@@ -127,9 +128,9 @@ pub(super) struct Entry {
 // === impl State ===
 
 impl State {
-    /// Waits until a mirror that may come answers; one that was emptied counts as one that has yet to come.
+    /// Waits until the mirror is loaded, refused or over. An emptied mirror counts as loading.
     pub async fn loaded(state: &mut watch::Receiver<Self>) {
-        // One that has gone was over.
+        // A closed channel means that the mirror is over.
         let _ = state.wait_for(|state| !matches!(state, Self::Loading)).await;
         let state = state.borrow().clone();
         if let Self::Ready(mirror) = state {
@@ -141,7 +142,8 @@ impl State {
 // === impl StartError ===
 
 impl StartError {
-    /// Whether the cause lies in weir's credentials, permissions or memory, or in the connection, and not in the resource.
+    /// Whether the cause lies in weir's credentials, permissions or memory, or in the connection, and not in
+    /// the resource.
     pub(super) fn is_temporary(&self) -> bool {
         match self {
             Self::Unmirrored { reason, .. } => *reason == Unmirrored::Forbidden,
@@ -153,7 +155,7 @@ impl StartError {
 // === impl Mirrors ===
 
 impl Mirrors {
-    /// None yet.
+    /// Creates an empty registry.
     pub fn new(upstream: Upstream, lifecycle: Lifecycle, (policy, backing): (MirrorPolicy, Backing)) -> Self {
         Self {
             probe: UpstreamProbe::new(upstream.clone(), lifecycle.clone()),
@@ -175,30 +177,30 @@ impl Mirrors {
         }
     }
 
-    /// The same with mirrors that are compared with upstream so often.
+    /// Sets the interval of consistency checks.
     #[must_use]
     pub fn checked_every(self, check_every: Duration) -> Self {
         Self { check_every, ..self }
     }
 
-    /// The same with mirrors that may take so long to prove that they are fresh, before upstream answers instead.
+    /// Sets the proof timeout, after which a request is passed through.
     #[must_use]
     pub fn proved_within(self, proof_limit: Duration) -> Self {
         Self { proof_limit, ..self }
     }
 
-    /// The same before an upstream that remembers every state for so long, once it is over.
+    /// Sets upstream's compaction interval.
     #[must_use]
     pub fn remembered_for(self, remembered: Duration) -> Self {
         Self { remembered, ..self }
     }
 
-    /// Of a mirror that begins.
+    /// Creates the compaction estimate for a new mirror.
     pub(super) fn past(&self) -> Past {
         Past::new(self.remembered)
     }
 
-    /// Shows what is counted of proofs, self-checks, and the feeds of this process.
+    /// Registers the metrics of proofs, consistency checks and local feeds.
     pub fn register(&self, registry: &mut Registry) {
         let (proofs, checks) = &self.counts;
         proofs.register(registry);
@@ -208,13 +210,13 @@ impl Mirrors {
         }
     }
 
-    /// The same with mirrors that go on for so long when nobody uses them.
+    /// Sets the idle timeout.
     #[must_use]
     pub fn idle_for(self, idle: Duration) -> Self {
         Self { idle, ..self }
     }
 
-    /// The mirrors that answer.
+    /// The mirrors that are ready.
     pub fn ready(&self) -> Vec<Arc<Mirror>> {
         let ready = self.mirrors.iter().filter_map(|entry| match &*entry.state.borrow() {
             State::Ready(mirror) => Some(mirror.clone()),
@@ -223,18 +225,17 @@ impl Mirrors {
         ready.collect()
     }
 
-    /// The lists that several clients ask for.
+    /// The cache of compressed list bodies.
     pub fn bodies(&self) -> &Bodies {
         &self.bodies
     }
 
-    /// The zero of the clock of shards in this process.
+    /// The epoch of the local shards' clock.
     pub fn started(&self) -> Instant {
         self.started
     }
 
-    /// Whether the configuration names the resource, and so this is a mirror that does not end for want of users: the one in
-    /// JSON, which the process begins with.
+    /// Whether a mirror is exempt from the idle timeout: the JSON mirror of a configured resource.
     pub(crate) fn is_kept(&self, id: &MirrorId) -> bool {
         id.encoding == MirrorEncoding::JSON && self.is_named(id)
     }
@@ -243,17 +244,17 @@ impl Mirrors {
         self.policy.named.contains(&id.group_resource())
     }
 
-    /// All that were begun.
+    /// All registry entries.
     pub(super) fn entries(&self) -> Vec<(MirrorId, Entry)> {
         self.mirrors.iter().map(|entry| (entry.key().clone(), entry.value().clone())).collect()
     }
 
-    /// How many were begun.
+    /// The number of registry entries.
     pub(super) fn len(&self) -> usize {
         self.mirrors.len()
     }
 
-    /// Whether some shard is on no node that this process sees: then no mirror answers.
+    /// Whether a shard is unavailable, in which case no mirror can serve.
     pub fn has_hole(&self) -> bool {
         match &self.backing {
             Backing::Local { .. } => false,
@@ -266,29 +267,30 @@ impl Mirrors {
         self.policy.allows(resource)
     }
 
-    /// Whether the mirror of a resource was begun, or is named.
+    /// Whether the mirror has been started or its resource is configured.
     pub fn is_begun(&self, id: &MirrorId) -> bool {
         self.mirrors.contains_key(id) || self.is_named(id)
     }
 
-    /// Whether a mirror was found not to be possible lately. As long as somebody wants to know, it is tried again.
+    /// Whether the mirror's last start failed. Calling this counts as use, which keeps the retries going.
     pub fn is_refused(&self, id: &MirrorId) -> bool {
         let refused = self.mirrors.get(id).filter(|entry| matches!(*entry.state.borrow(), State::Refused));
-        // Begun to be used, and that is all.
+        // Take and drop a usage guard, only to reset the idle time.
         refused.is_some_and(|entry| entry.usage.begin().is_some())
     }
 
-    /// Whether a refused mirror has failed to start, as opposed to being of a resource that cannot be mirrored.
+    /// Whether a refused mirror has failed to start, as opposed to being of a resource that cannot be
+    /// mirrored.
     pub(crate) fn may_start_later(&self, id: &MirrorId) -> bool {
         self.mirrors.get(id).is_some_and(|entry| entry.may_start_later.load(Ordering::Acquire))
     }
 
-    /// Takes note of a list of a resource that has no mirror. Whether a mirror would save something.
+    /// Records a list of a resource without a mirror, and returns whether a mirror is now worthwhile.
     pub fn is_listed_again(&self, id: &MirrorId) -> bool {
         self.demand.list(id)
     }
 
-    /// How far the mirror of a resource is; `None` if nobody has asked for one.
+    /// Subscribes to a mirror's state. `None` if it has not been started.
     pub fn state(&self, id: &MirrorId) -> Option<watch::Receiver<State>> {
         self.mirrors.get(id).map(|entry| entry.state.subscribe())
     }
@@ -310,7 +312,7 @@ impl Mirrors {
         self.mirrors.iter().filter(|entry| *entry.health.borrow() == Health::Stale).count()
     }
 
-    /// The mirror of a resource, started if need be. It does not end for want of users while the second value lives.
+    /// Starts a mirror if necessary. Returns its state and a guard that keeps it from becoming idle.
     pub async fn begin(self: &Arc<Self>, id: &MirrorId) -> (watch::Receiver<State>, InUse) {
         loop {
             let Entry { state, usage, .. } = self.enter(id);
@@ -319,7 +321,7 @@ impl Mirrors {
             if let Some(in_use) = usage.begin() {
                 return (receiver, in_use);
             }
-            // It is about to be taken out. One that has gone was.
+            // The entry is being removed. A closed channel means that it already was.
             let _ = receiver.wait_for(|state| matches!(state, State::Over)).await;
         }
     }
@@ -344,21 +346,21 @@ impl Mirrors {
             let life = self.clone().live(id.clone(), entry.clone());
             let stop = self.lifecycle.token().clone();
             self.lifecycle.spawn(format!("mirror of {id}"), async move {
-                // Whether it was told or ended by itself, it is not there any more.
+                // Cancellation and completion need the same handling: none.
                 let _ = stop.run_until_cancelled(life).await;
             });
         }
         entry
     }
 
-    /// Takes out a mirror that is over.
+    /// Unregisters a mirror that has ended.
     pub(super) fn remove(&self, id: &MirrorId, entry: &Entry) {
         self.mirrors.remove_if(id, |_, known| Arc::ptr_eq(&known.usage, &entry.usage));
         entry.state.send_replace(State::Over);
     }
 
-    /// Starts the mirrors that the configuration names, at the versions that upstream prefers. Waits until each is ready
-    /// or does not fit in the memory limit.
+    /// Starts the mirrors that the configuration names, at the versions that upstream prefers. Waits until
+    /// each is ready or does not fit in the memory limit.
     pub async fn start_named(self: &Arc<Self>) -> Result<(), StartError> {
         let mut starting = Vec::new();
         for named in &self.policy.named {
@@ -384,7 +386,8 @@ impl Mirrors {
         Ok(())
     }
 
-    /// A named resource at the version that upstream prefers, once upstream is there to say that it can be mirrored.
+    /// Discovers a configured resource's preferred version. Retries until upstream gives a definitive
+    /// response.
     async fn described(&self, named: &GroupResource) -> Result<MirrorId, StartError> {
         loop {
             let described = async {
@@ -398,7 +401,7 @@ impl Mirrors {
                 Err(source @ NotDescribed::Describe(_)) if source.is_answer() => {
                     return Err(StartError::Describe { resource: named.clone(), source });
                 }
-                // Weir and upstream may be started together, and weir's roles be made later.
+                // weir may start before upstream is up or its RBAC roles exist.
                 Err(error) => {
                     warn!(resource = %named, error = &error as &dyn std::error::Error, "not described yet");
                     tokio::time::sleep(ASK_AGAIN).await;

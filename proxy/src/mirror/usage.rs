@@ -1,8 +1,7 @@
-//! Who uses a mirror, and how long nobody has. A request uses it from its beginning to the end of its answer, so an open watch
-//! or a list that is read slowly does for hours.
+//! Tracks a mirror's users and idle time. A request is a user until its response ends, which can take hours
+//! for a watch or a slowly read list.
 //!
-//! A mirror that nobody uses is over in the same step in which that is found out: a request comes before it and keeps the
-//! mirror, or after it and starts another.
+//! Detecting idleness and ending the mirror is atomic: a request either keeps the mirror or starts a new one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Who uses a mirror.
+/// The user count and idle time of a mirror.
 #[derive(Debug)]
 pub struct Usage {
     state: Mutex<State>,
@@ -21,25 +20,25 @@ pub struct Usage {
 #[derive(Debug)]
 struct State {
     users: usize,
-    /// When the last one came or went.
+    /// When a user last started or finished.
     changed: Instant,
     is_over: bool,
 }
 
-/// One user; the mirror is not idle as long as it lives.
+/// A guard that keeps a mirror from becoming idle.
 #[derive(Debug)]
 pub struct InUse(Arc<Usage>);
 
 // === impl Usage ===
 
 impl Usage {
-    /// Of a mirror that begins.
+    /// Creates the state of a new mirror, without users.
     pub fn new() -> Self {
         let state = State { users: 0, changed: Instant::now(), is_over: false };
         Self { state: Mutex::new(state), over: CancellationToken::new() }
     }
 
-    /// Another user; `None` if the mirror is over.
+    /// Adds a user. `None` if the mirror has ended.
     pub fn begin(self: &Arc<Self>) -> Option<InUse> {
         let mut state = self.state.lock();
         if state.is_over {
@@ -50,13 +49,13 @@ impl Usage {
         Some(InUse(self.clone()))
     }
 
-    /// Since when nobody uses it; `None` while somebody does.
+    /// When the mirror became idle. `None` while it is in use.
     pub fn idle_since(&self) -> Option<Instant> {
         let state = self.state.lock();
         (state.users == 0).then_some(state.changed)
     }
 
-    /// Resolves when the mirror is over, also because nobody has used it for so long.
+    /// Resolves when the mirror ends. Ends it once it has been idle for `limit`, if given.
     pub async fn idle_for(&self, limit: Option<Duration>) {
         let Some(limit) = limit else { return self.over.cancelled().await };
         while let Some(left) = self.left(limit) {
@@ -72,13 +71,13 @@ impl Usage {
         self.over.is_cancelled()
     }
 
-    /// Ends it, whoever uses it.
+    /// Ends the mirror even if it is in use.
     pub fn end(&self) {
         self.state.lock().is_over = true;
         self.over.cancel();
     }
 
-    /// Ends it if nobody uses it. Whether it did.
+    /// Ends the mirror if it is unused, and returns whether it did.
     pub fn end_if_unused(&self) -> bool {
         let mut state = self.state.lock();
         if state.users > 0 || state.is_over {
@@ -90,7 +89,7 @@ impl Usage {
         true
     }
 
-    /// How long it cannot come to the limit; `None` when it has, which ends it.
+    /// The minimum time until the idle timeout. Once that expires, ends the mirror and returns `None`.
     fn left(&self, limit: Duration) -> Option<Duration> {
         let mut state = self.state.lock();
         if state.users > 0 {
@@ -115,7 +114,7 @@ impl Default for Usage {
 
 impl Clone for InUse {
     fn clone(&self) -> Self {
-        // Whoever holds one may have another, also of a mirror that is over.
+        // An existing guard can be cloned even after the mirror has ended.
         self.0.state.lock().users += 1;
         Self(self.0.clone())
     }
@@ -136,7 +135,7 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(900);
 
     #[tokio::test(start_paused = true)]
-    async fn a_mirror_is_over_when_nobody_has_used_it_for_so_long() {
+    async fn a_mirror_ends_at_the_idle_timeout() {
         let (usage, began) = (Arc::new(Usage::new()), Instant::now());
         let first = usage.begin().unwrap();
         let used = async {
@@ -151,11 +150,11 @@ mod tests {
         };
         tokio::join!(usage.idle_for(Some(LIMIT)), used);
         assert_eq!(began.elapsed(), 2 * LIMIT + LIMIT / 2 + LIMIT / 2 + LIMIT);
-        assert!(usage.begin().is_none(), "nobody begins to use what is over");
+        assert!(usage.begin().is_none(), "an ended mirror accepts no users");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_that_is_in_use_ends_when_it_is_told_to_and_not_for_being_unused() {
+    async fn a_mirror_in_use_ends_only_by_force() {
         let usage = Arc::new(Usage::new());
         let user = usage.begin().unwrap();
         assert!(!usage.end_if_unused());
