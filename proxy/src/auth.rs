@@ -1,5 +1,5 @@
-//! Who may read what. [`authorize`] asks upstream with the caller's own token; the [`Permit`] that it makes is what the
-//! handlers take, so no path serves data unchecked.
+//! Authorization of reads. [`authorize`] sends upstream an access review for the caller and returns a
+//! [`Permit`]. Handlers require a permit, so no path serves data unchecked.
 //!
 //! [`authorize`]: Authorizer::authorize
 
@@ -46,45 +46,48 @@ use self::review::ResourceAttributes;
 use self::standings::{Lost, Standings};
 pub use self::standings::{Standing, StandingLimits};
 
-/// How often it is said that reviews of users with certificates are refused: each request of theirs finds out.
+/// The minimum interval between warnings that weir may not create SubjectAccessReviews. Every request with a
+/// client certificate would trigger one.
 const UNJUDGED_SAID_EVERY: Duration = Duration::from_secs(60);
 
-/// Proof that upstream lets the caller read what the request asks for. Only [`Authorizer::authorize`] makes one.
+/// Proof that upstream allows the caller's read. Only [`Authorizer::authorize`] creates one.
 #[derive(Debug)]
 pub struct Permit {
     question: Question,
-    /// When upstream said so.
+    /// When upstream made the decision.
     answered: Instant,
     caller: Caller,
-    /// Why, where that is audited and known.
+    /// The review's reason, if the resource is audited.
     reason: Option<Arc<str>>,
 }
 
-/// Why there is no permit. In every case but the last upstream is to answer the request itself.
+/// The reason why a request has no permit. Except for `Crowded`, the request is passed through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoPermit {
-    /// No bearer token and no certificate: anonymous, or known by something that weir does not judge.
+    /// The request has no bearer token or client certificate. It is anonymous or uses a method that weir does
+    /// not handle.
     #[error("no credential")]
     NoToken,
-    /// The caller asks as somebody else, which upstream judges by rules of its own.
+    /// The request uses impersonation, which upstream must authorize.
     #[error("impersonation")]
     Impersonation,
-    /// Upstream says no.
+    /// Upstream denied the request.
     #[error("not allowed")]
     Denied,
-    /// Upstream is away, or does not let weir ask about this caller.
+    /// Upstream is unreachable, or does not allow weir to review this caller.
     #[error("nobody to ask")]
     Unasked,
-    /// Upstream was asked and did not say: it has too much to do, or is unwell.
+    /// The review was inconclusive because upstream is overloaded or failing.
     #[error("no decision")]
     Undecided,
-    /// Too many wait to be judged. To pass them all on would be the herd that the line keeps away.
+    /// Too many reviews are queued. Passing the requests through would cause the herd that the review limiter
+    /// prevents.
     #[error("too many reviews")]
     Crowded,
 }
 
-/// Asks upstream, remembers for a few seconds what it said, and for as long as answers go on by it what it was asked. Clones
-/// share all of it.
+/// Sends access reviews, caches their decisions for a few seconds and tracks watch grants. Clones share the
+/// state.
 #[derive(Clone, Debug)]
 pub struct Authorizer {
     upstream: Upstream,
@@ -92,21 +95,21 @@ pub struct Authorizer {
     counted: DecisionMetrics,
     identities: Identities,
     pending: Arc<Pending>,
-    /// Answers about which resources have their reasons kept.
+    /// The resources for which review reasons are kept.
     audited: Option<Audited>,
     standings: Arc<Standings>,
     rechecks: RecheckMetrics,
     unjudged: Arc<Unjudged>,
 }
 
-/// Says that weir may not ask about users with certificates, now and then.
+/// The time of the last warning that weir may not review certificate users.
 #[derive(Debug, Default)]
 struct Unjudged(Mutex<Option<Instant>>);
 
 // === impl Unjudged ===
 
 impl Unjudged {
-    /// Whether reviews of such callers are refused at present. While they are, it is said again and again.
+    /// Whether `caller` is a certificate user and upstream has recently forbidden such reviews.
     fn covers(&self, caller: &Caller) -> bool {
         let is_recent = |said: Instant| said.elapsed() < 2 * UNJUDGED_SAID_EVERY;
         matches!(caller, Caller::User(_)) && self.0.lock().is_some_and(is_recent)
@@ -124,7 +127,7 @@ impl Unjudged {
 // === impl Permit ===
 
 impl Permit {
-    /// Why upstream gave it, where that is audited and known.
+    /// The review's reason, if the resource is audited and upstream gave one.
     pub fn reason(&self) -> Option<Arc<str>> {
         self.reason.clone()
     }
@@ -133,7 +136,7 @@ impl Permit {
 // === impl Authorizer ===
 
 impl Authorizer {
-    /// Over this upstream.
+    /// Creates an authorizer with default limits.
     pub fn new(upstream: Upstream) -> Self {
         let counted = DecisionMetrics::default();
         Self {
@@ -149,31 +152,31 @@ impl Authorizer {
         }
     }
 
-    /// The same with decisions that count for so long.
+    /// Sets the lifetimes of cached decisions.
     #[must_use]
     pub fn remembering(self, limits: DecisionLimits) -> Self {
         Self { decisions: Decisions::new(limits, self.counted.clone()), ..self }
     }
 
-    /// The same that remembers upstream's reasons where they are audited.
+    /// Keeps review reasons for the audited resources.
     #[must_use]
     pub fn explaining(self, audited: Audited) -> Self {
         Self { audited: Some(audited), ..self }
     }
 
-    /// The same whose answers that go on are asked for again by these limits.
+    /// Sets the limits for reauthorizing watches.
     #[must_use]
     pub fn rechecked(self, limits: StandingLimits) -> Self {
         Self { standings: Arc::new(Standings::new(limits)), ..self }
     }
 
-    /// Shows the numbers.
+    /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
         self.counted.register(registry);
         self.rechecks.register(&self.standings, registry);
     }
 
-    /// Whether the caller may do what the request asks, as upstream would decide it. Anything but a plain yes is no.
+    /// Authorizes a request from the cache or by an access review. Only an explicit allow yields a permit.
     pub async fn authorize(&self, parts: &Parts, info: &RequestInfo) -> Result<Permit, NoPermit> {
         let caller = Caller::of(parts)?;
         let question = self.decisions.question(&(&caller, ResourceAttributes::of(info)));
@@ -181,7 +184,8 @@ impl Authorizer {
         let verdict = match self.decisions.remembered(question, whose).await {
             Some(verdict) => verdict,
             None => {
-                // Before the question is locked: a re-check that ends watches is not to wait behind the line.
+                // Acquire the permit before locking the cache entry, so that a reauthorization does not wait
+                // behind the review queue.
                 let _place = self.place(question, &caller, parts).boxed().await?;
                 self.decisions
                     .decide((question, whose), || self.review(question, &caller, info).boxed())
@@ -198,13 +202,13 @@ impl Authorizer {
         }
     }
 
-    /// Whether the caller has an answer that goes on, and so is no stranger to upstream.
+    /// Whether the caller has a watch grant, and so is known to be authenticated.
     pub fn has_standing(&self, parts: &Parts) -> bool {
         Caller::of(parts).is_ok_and(|caller| self.standings.has(self.decisions.caller(&caller)))
     }
 
-    /// Reauthorizes a permit for as long as its response goes on. If the caller got a 401 after the permit was given, the
-    /// grant is lost from the start.
+    /// Reauthorizes a permit for as long as its response goes on. If the caller got a 401 after the permit
+    /// was given, the grant is lost from the start.
     pub fn standing(&self, permit: &Permit, info: &RequestInfo) -> Standing {
         let Permit { question, answered, caller, .. } = permit;
         let key = self.decisions.caller(caller);
@@ -218,8 +222,8 @@ impl Authorizer {
         standing
     }
 
-    /// The identity of a permit's holder; `None` where upstream does not say. During an outage it is the last known one, so
-    /// that a cached decision serves an audited resource too.
+    /// The identity of a permit's holder; `None` where upstream does not say. During an outage it is the last
+    /// known one, so that a cached decision serves an audited resource too.
     pub async fn holder(&self, permit: &Permit) -> Option<Arc<Identity>> {
         let key = self.decisions.caller(&permit.caller);
         let last_known = self.identities.last_known(key).await;
@@ -232,7 +236,8 @@ impl Authorizer {
         }
     }
 
-    /// A place for a review. Who was judged before needs none to learn that upstream is away, and to go on by that judgement.
+    /// Acquires a review limiter permit. A caller with a cached decision needs none while upstream appears to
+    /// be down, since it can fall back on that decision.
     async fn place(
         &self,
         question: Question,
@@ -263,7 +268,7 @@ impl Authorizer {
         }
     }
 
-    /// Asks now. The rights of kubelets come and go with pods, so a no to one of them is not for later.
+    /// Sends an access review. A kubelet's permissions change with its pods, so its denials are not cached.
     async fn review(&self, question: Question, caller: &Caller, info: &RequestInfo) -> Said {
         let answer = match self.decisions.has(question) {
             true => self.ask_unless_hung(caller, caller.review(info)).await,
@@ -287,7 +292,7 @@ impl Authorizer {
     async fn ask(&self, caller: &Caller, review: Bytes) -> Result<ReviewAnswer, Reviewed> {
         let answer = match caller {
             Caller::Token(token) => self.upstream.review(token, review, caller.affinity()).await,
-            // Upstream sees the name only, and would go on to say yes.
+            // Upstream sees only the user name, and would keep allowing an invalid certificate.
             Caller::User(user) if !user.is_verified() => return Err(Reviewed::Denied),
             Caller::User(user) => self.upstream.review_subject(review, user.affinity()).await,
         };
@@ -307,7 +312,8 @@ impl Authorizer {
         Ok(answer)
     }
 
-    /// Sends a review whose caller has an earlier decision to fall back on, and gives up early if upstream hangs.
+    /// Sends a review whose caller has an earlier decision to fall back on, and gives up early if upstream
+    /// hangs.
     async fn ask_unless_hung(&self, caller: &Caller, review: Bytes) -> Result<ReviewAnswer, Reviewed> {
         tokio::select! {
             biased;
@@ -316,11 +322,12 @@ impl Authorizer {
         }
     }
 
-    /// Upstream has said this to a credential. One that it does not know any more has nothing to stand by, whatever was asked.
+    /// Handles upstream's status for a credential. A 401 evicts all its decisions and revokes all its watch
+    /// grants.
     fn heed(&self, caller: &Caller, status: StatusCode) {
         if status == StatusCode::UNAUTHORIZED {
             let key = self.decisions.caller(caller);
-            // Before anything ends by it: a client that comes again at once is not to hear what was said before.
+            // Evict before ending watches, so that a client that reconnects immediately gets no cached allow.
             self.decisions.forget(key);
             self.ended(self.standings.unknown(key), Lost::Denied);
         }
@@ -333,7 +340,7 @@ impl Authorizer {
         }
     }
 
-    /// Who a caller is, asked once for as long as it is remembered.
+    /// The caller's identity, cached.
     async fn who(&self, key: CallerKey, caller: &Caller) -> Option<Arc<Identity>> {
         let token = match caller {
             Caller::Token(token) => token,

@@ -1,5 +1,7 @@
-//! Who callers are, as upstream says it of their credentials. Nothing is allowed or refused by it: it tells whose rights may
-//! have changed, whose refusals are not worth remembering, and whose name stands in the audit log.
+//! The cache of caller identities, from SelfSubjectReviews.
+//!
+//! An identity never authorizes anything. It determines which watches an RBAC change affects, whose denials
+//! are not cached, and the user in the audit log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,37 +13,39 @@ use serde::{Deserialize, Serialize};
 
 use super::caller::CallerKey;
 
-/// Callers in each of the two caches, which share their identities. 10,000 × ~600 bytes ≈ 6 MB, twice that at worst.
+/// Callers in each of the two caches, which share their identities. 10,000 × ~600 bytes ≈ 6 MB, twice that at
+/// worst.
 const IDENTITIES: u64 = 10_000;
-/// How long a name is remembered: what a token stands for seldom changes, and is never what decides.
+/// The lifetime of a cached identity. It rarely changes and never decides access.
 const REMEMBERED: Duration = Duration::from_secs(60);
-/// How long an identity is kept for an outage of upstream: as long as a decision that was made in its last fresh moment.
+/// How long an identity is kept for an outage of upstream: as long as a decision that was made in its last
+/// fresh moment.
 const KEPT_FOR_OUTAGE: Duration = Duration::from_secs(360);
-/// The group of kubelets, whose rights come and go with the pods that are bound to them.
+/// The group of kubelets, whose permissions change with the pods bound to them.
 const NODES: &str = "system:nodes";
 
-/// Who somebody is.
+/// A user, as in Kubernetes' `UserInfo`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Identity {
-    /// The name.
+    /// The user name.
     pub username: String,
-    /// The uid.
+    /// The user's UID.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub uid: String,
     /// The groups.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
-    /// What else their authenticator says.
+    /// Extra attributes from the authenticator.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub extra: BTreeMap<String, Vec<String>>,
 }
 
-/// Upstream did not say.
+/// The SelfSubjectReview failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Unsaid;
 
-/// The callers whose names are known. Clones share them.
+/// The identity cache. Clones share it.
 #[derive(Clone, Debug)]
 pub(super) struct Identities {
     fresh: Cache<CallerKey, Option<Arc<Identity>>>,
@@ -63,7 +67,7 @@ struct Status {
 // === impl Identity ===
 
 impl Identity {
-    /// Reads a SelfSubjectReview.
+    /// Parses a SelfSubjectReview response.
     pub(super) fn of_review(body: &[u8]) -> Option<Self> {
         let Answer { status: Status { user_info } } = serde_json::from_slice(body).ok()?;
         Some(user_info)
@@ -78,7 +82,7 @@ impl Identity {
 // === impl Identities ===
 
 impl Identities {
-    /// Nobody is known.
+    /// Creates an empty cache.
     pub(super) fn new() -> Self {
         let cache = |lifetime| Cache::builder().max_capacity(IDENTITIES).time_to_live(lifetime).build();
         Self { fresh: cache(REMEMBERED), last_known: cache(KEPT_FOR_OUTAGE) }
@@ -94,8 +98,8 @@ impl Identities {
         self.fresh.invalidate(&caller).await;
     }
 
-    /// Who a caller is; `None` for a credential that upstream does not know or lets say nothing. Many who ask for the same
-    /// one are one question.
+    /// A caller's identity. `None` if the review is rejected or fails; failures are not cached. Concurrent
+    /// calls share one review.
     pub(super) async fn who<'a>(
         &self,
         caller: CallerKey,
@@ -109,7 +113,7 @@ impl Identities {
             self.last_known.insert(caller, identity.clone()).await;
             Ok::<_, Unsaid>(identity)
         };
-        // Rare, and large: kept out of the future of every request.
+        // Boxed to keep this rare, large future out of every request's future.
         Box::pin(self.fresh.try_get_with(caller, asked)).await.ok().flatten()
     }
 }
@@ -123,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_review_says_who_somebody_is() {
+    fn a_self_subject_review_is_parsed() {
         let body = br#"{"kind":"SelfSubjectReview","apiVersion":"authentication.k8s.io/v1","metadata":{},"status":
             {"userInfo":{"username":"system:node:n1","uid":"7","groups":["system:nodes"],"extra":{"k":["v"]}}}}"#;
         let identity = Identity::of_review(body).unwrap();
@@ -132,7 +136,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_somebody_is_is_asked_once_and_no_answer_is_not_remembered() {
+    async fn identities_are_cached_and_failures_are_not() {
         let (identities, asked) = (Identities::new(), AtomicUsize::new(0));
         let who = async |answer: Result<Option<Identity>, Unsaid>| {
             let ask = async {
