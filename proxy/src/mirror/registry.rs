@@ -359,8 +359,8 @@ impl Mirrors {
         entry.state.send_replace(State::Over);
     }
 
-    /// Starts the mirrors that the configuration names, at the versions that upstream prefers. Waits until
-    /// each is ready or does not fit in the memory limit.
+    /// Starts the configured mirrors at upstream's preferred versions. Waits until each is ready or exceeds
+    /// the memory limit.
     pub async fn start_named(self: &Arc<Self>) -> Result<(), StartError> {
         let mut starting = Vec::new();
         for named in &self.policy.named {
