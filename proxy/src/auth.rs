@@ -222,8 +222,8 @@ impl Authorizer {
         standing
     }
 
-    /// The identity of a permit's holder; `None` where upstream does not say. During an outage it is the last
-    /// known one, so that a cached decision serves an audited resource too.
+    /// The identity of a permit's holder. `None` if upstream does not identify it. During an outage, returns
+    /// the last known identity, so that a cached decision also serves audited resources.
     pub async fn holder(&self, permit: &Permit) -> Option<Arc<Identity>> {
         let key = self.decisions.caller(&permit.caller);
         let last_known = self.identities.last_known(key).await;

@@ -13,13 +13,13 @@ use serde::{Deserialize, Serialize};
 
 use super::caller::CallerKey;
 
-/// Callers in each of the two caches, which share their identities. 10,000 × ~600 bytes ≈ 6 MB, twice that at
-/// worst.
+/// The capacity of each of the two caches, which share their identities: 10,000 × ~600 bytes ≈ 6 MB, at worst
+/// twice that.
 const IDENTITIES: u64 = 10_000;
 /// The lifetime of a cached identity. It rarely changes and never decides access.
 const REMEMBERED: Duration = Duration::from_secs(60);
-/// How long an identity is kept for an outage of upstream: as long as a decision that was made in its last
-/// fresh moment.
+/// How long an identity is kept for an upstream outage: its normal lifetime plus a decision's default grace
+/// period.
 const KEPT_FOR_OUTAGE: Duration = Duration::from_secs(360);
 /// The group of kubelets, whose permissions change with the pods bound to them.
 const NODES: &str = "system:nodes";
