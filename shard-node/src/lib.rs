@@ -1,11 +1,16 @@
-//! A shard node: feed → store → node. The feed reads one mirror from upstream; a store holds a shard's objects and its
-//! recent log; a node matches registered interests. Ring, store and node are synchronous: they take messages and a time
-//! and return messages; tasks only carry them.
+//! A shard node: feed → store → node.
 //!
-//! In a process of its own (`weir shard`) there is more around that: `host` has the mirrors, `feeds` the feeds that run here,
-//! `nodes` knows the other nodes, `remote` follows a feed wherever it is, `warm` copies a replica, and `rpc` serves proxies and
-//! nodes; `memory` keeps what all of them hold below a limit. `node` is one mirror's shard here; `nodes` are the other processes.
-//! `liveness` decides when a mirror is stale.
+//! The feed lists and watches one mirror's resource upstream. A store holds one shard's objects and their
+//! recent changes. A node matches each change against the registered interests. Ring, store and node are
+//! synchronous: they take messages and a time and return messages, and tasks only carry those messages.
+//!
+//! A separate process (`weir shard`) adds these modules:
+//!
+//! * `host` manages the mirrors, and `feeds` the feeds that run in the process.
+//! * `nodes` tracks the other processes, whereas `node` is one mirror's shard in this one.
+//! * `remote` follows a local or remote feed, and `warm` copies a replica.
+//! * `rpc` serves proxies and other nodes.
+//! * `memory` enforces the memory limit, and `liveness` decides when a mirror is stale.
 
 pub mod feed;
 pub mod feeds;

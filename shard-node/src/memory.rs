@@ -35,36 +35,38 @@ pub use self::metrics::MemoryMetrics;
 use crate::node::cell::NodeCell;
 use crate::store::Holdings;
 
-/// How often it is added up.
+/// The interval at which memory use is checked.
 pub const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// How often the limit is checked while a list is loading, which can take hundreds of megabytes in a second.
 const CHECK_LOADING_EVERY: Duration = Duration::from_millis(50);
 
-/// What the trees of a store take for an object, besides what the object accounts for itself: measured, see the benchmark of
-/// a node's memory.
+/// The overhead of one object in a store's trees, on top of the object's own size. Measured by the node
+/// memory benchmark.
 const TREE_BYTES: usize = 530;
 
-/// Upstream answers positions of the last 75 s; windows go below that only when no mirror is left to end.
+/// The apiserver serves revisions of the last 75 s. Windows are cut below that only when no unused or loading
+/// mirror is left to stop.
 const PROMISED: Duration = Duration::from_secs(75);
 
-/// Ages in which windows are cut, oldest first: the longest is ten minutes.
+/// The ages in seconds to which windows are cut, in order. The longest window is ten minutes.
 const AGES: [u64; 9] = [570, 480, 400, 330, 270, 210, 160, 120, 75];
-/// The same below what is promised.
+/// The ages in seconds to which windows are cut below [`PROMISED`].
 const YOUNG_AGES: [u64; 4] = [45, 20, 5, 0];
 
-/// Events that leave a log under one hold of its lock.
+/// The most events dropped from a log per lock acquisition.
 const CUT_AT_ONCE: usize = 2_000;
 
-/// Who holds what is limited: all mirrors of a shard node, or those of a process that has proxy and shards.
+/// The owner of the limited memory: the mirrors of a shard node, or of a process with both proxy and shards.
 pub trait Holder {
-    /// The shards.
+    /// The shards of all mirrors.
     fn cells(&self) -> Vec<Arc<NodeCell>>;
-    /// Bytes besides the shards.
+    /// Accounted bytes outside the shards.
     fn other_bytes(&self) -> usize;
-    /// Drops the answers that are kept since others may ask for the same. How many bytes go.
+    /// Drops cached responses. Returns the bytes freed.
     fn drop_answers(&self) -> usize;
-    /// Ends mirrors that nobody uses, the longest unused first, until so many bytes have gone. How many do.
+    /// Stops unused mirrors, least recently used first, until `wanted` bytes are freed. Returns the bytes
+    /// freed.
     fn end_idle(&self, wanted: usize) -> usize;
     /// The mirrors that can be abandoned, including those that are loading.
     fn footprints(&self) -> Vec<Footprint> {
@@ -74,7 +76,7 @@ pub trait Holder {
     fn abandon(&self, _id: &MirrorId) {}
 }
 
-/// What can be given up, in this order.
+/// A way to free memory, in the order in which they are tried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Answers,
@@ -94,21 +96,21 @@ const STEPS: [Step; 6] = [
     Step::LoadedMirrors,
 ];
 
-/// Keeps what a holder holds below a limit.
+/// Keeps the accounted memory of a [`Holder`] below a limit.
 #[derive(Debug)]
 pub struct Keeper<H> {
     limit: usize,
     holder: Arc<H>,
     admission: Admission,
     metrics: MemoryMetrics,
-    /// The zero of the shards' clock.
+    /// The epoch of the stores' clock.
     started: Instant,
 }
 
 // === impl Holdings ===
 
 impl Holdings {
-    /// What the limit counts of them.
+    /// The bytes that count against the memory limit.
     pub fn accounted(&self) -> usize {
         let Self { live_objects, live_bytes, log_events: _, log_bytes, index_bytes } = self;
         live_objects * TREE_BYTES + live_bytes + log_bytes + index_bytes
@@ -118,7 +120,7 @@ impl Holdings {
 // === impl Keeper ===
 
 impl<H: Holder> Keeper<H> {
-    /// A keeper of this limit. `started` is the zero of the shards' clock.
+    /// Creates a limiter for `limit` bytes. `started` is the epoch of the stores' clock.
     pub fn new(
         limit: usize,
         (holder, started): (Arc<H>, Instant),
@@ -143,7 +145,7 @@ impl<H: Holder> Keeper<H> {
         }
     }
 
-    /// Adds up, and gives up what is too much.
+    /// Sums the accounted bytes and frees any excess over the limit.
     pub fn check(&self) {
         let cells = self.holder.cells();
         let held = cells.iter().map(|cell| cell.holdings().accounted()).sum::<usize>();
@@ -203,7 +205,7 @@ impl<H: Holder> Keeper<H> {
         freed
     }
 
-    /// Cuts all windows to an age, and to a lower one until enough has gone.
+    /// Cuts all windows to each age in turn until `wanted` bytes are freed. Returns the bytes freed.
     fn cut(&self, cells: &[Arc<NodeCell>], ages: &[u64], wanted: usize) -> usize {
         let mut freed = 0;
         for age in ages {
@@ -217,7 +219,7 @@ impl<H: Holder> Keeper<H> {
         freed
     }
 
-    /// Nothing is left to give up: refuses one thing more than before.
+    /// Rejects one more class of requests, because nothing is left to free.
     fn refuse(&self, held: usize) {
         if let Some(refused) = self.admission.tighten() {
             self.metrics.refusing(refused).inc();
@@ -225,7 +227,7 @@ impl<H: Holder> Keeper<H> {
         }
     }
 
-    /// Refuses one thing less.
+    /// Accepts one class of requests again.
     fn admit(&self, held: usize) {
         if let Some(refused) = self.admission.relax() {
             info!(admitted = ?refused, held, limit = self.limit, "below the memory limit again");
@@ -233,7 +235,7 @@ impl<H: Holder> Keeper<H> {
     }
 }
 
-/// Drops what is older than `age` from a log, a few events at a time, until enough has gone.
+/// Drops events older than `age` from a log, in batches, until `wanted` bytes are freed.
 fn cut(cell: &NodeCell, (age, now): (Duration, Duration), wanted: usize) -> usize {
     let mut freed = 0;
     while freed < wanted {

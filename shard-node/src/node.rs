@@ -1,8 +1,8 @@
-//! One mirror on one shard node: the store and the interests registered over it. Everything that happens in one step
-//! under the lock of this type (registering and saying where, installing a list and ending what it made too old) is one
-//! method here.
+//! One mirror's shard: a store and the interests registered on it. Each operation that must be atomic, such
+//! as registering and reporting the position, or installing a list and expiring registrations, is one method.
 //!
-//! Messages to a session leave in the order in which they are returned; a caller that reordered them would break joining.
+//! The caller must send a session's messages in the order returned. Reordering them would break the join of a
+//! replayed log with live events.
 
 pub mod cell;
 mod registry;
@@ -25,22 +25,22 @@ use crate::store::{Applied, Listed, Now, Store};
 use registry::Registry;
 use sessions::{Batch, Sessions};
 
-/// Names one session: one proxy's stream of one mirror.
+/// Identifies a session: one proxy's stream to this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SessionId(pub u64);
 
-/// What one session has registered.
+/// A summary of one session's registrations, for validating a request about one id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Registered {
-    /// How many registrations, and names in them.
+    /// The number of registrations plus the number of names in them.
     pub count: usize,
-    /// Whether the id in question is one of them.
+    /// Whether the id is registered.
     pub has_id: bool,
-    /// The change that would be the next one, where the id is of a name set.
+    /// The next expected edit number, if the id is that of a name set.
     pub next_edit: Option<NamesEdit>,
 }
 
-/// A message and the session that it is for.
+/// A message and the session to send it to.
 pub type Outgoing = (SessionId, FromNode);
 
 /// One mirror's shard: store, registered interests, sessions.
@@ -54,7 +54,7 @@ pub struct Node {
 // === impl Node ===
 
 impl Node {
-    /// A node that holds nothing yet.
+    /// Creates an empty node.
     pub fn new(slots: SlotSet, bounds: WindowBounds) -> Self {
         Self {
             store: Store::new(slots, bounds),
@@ -63,28 +63,28 @@ impl Node {
         }
     }
 
-    /// The store, for questions about snapshot and log.
+    /// The store, for snapshot and log reads.
     pub fn store(&self) -> &Store {
         &self.store
     }
 
-    /// Goes on with the index that finds what an interest selects, see [`Store::extend_index`].
+    /// Builds the next part of an index that the interest needs; see [`Store::extend_index`].
     pub fn extend_index(&mut self, interest: &Interest) {
         self.store.extend_index(interest);
     }
 
-    /// How many interests are registered.
+    /// The number of registered interests.
     pub fn interests(&self) -> usize {
         self.registry.len()
     }
 
-    /// What a session has registered.
+    /// Summarizes a session's registrations and looks up `id` among them.
     pub fn registered(&self, session: SessionId, id: OpenId) -> Registered {
         let next_edit = self.registry.next_edit(session, id);
         Registered { next_edit, ..self.sessions.registered(session, id) }
     }
 
-    /// Opens a session and says where it begins.
+    /// Opens a session, and returns its first messages: the current history and frontier.
     pub fn attach(&mut self, session: SessionId) -> Vec<Outgoing> {
         let at = self.frontier();
         self.sessions.attach(session, at);
@@ -92,29 +92,30 @@ impl Node {
         vec![(session, history), (session, FromNode::Said(Statement::nothing(self.source(), at, at)))]
     }
 
-    /// Ends a session with all its registrations.
+    /// Closes a session and removes its registrations.
     pub fn detach(&mut self, session: SessionId) {
         self.sessions.detach(session);
         self.registry.remove_session(session);
     }
 
-    /// Takes what the feed says. A gap changes nothing; the caller subscribes again from the position in it.
+    /// Applies a message from the feed. On a gap nothing changes, and the caller resubscribes from the gap's
+    /// position.
     pub fn on_feed(&mut self, message: FeedMessage, now: Now) -> Result<Vec<Outgoing>, Gap> {
         match message {
             FeedMessage::Statement(statement) => self.on_statement(statement, now),
             FeedMessage::List(chunk) => Ok(self.on_list(chunk)),
             FeedMessage::Restored(history) => Ok(self.on_restored(history)),
-            // Comparing takes long, and is done by pieces: see `NodeCell::on_written`.
+            // Comparing digests is slow, so `NodeCell::on_written` does it in chunks.
             FeedMessage::Written(_) => Ok(Vec::new()),
         }
     }
 
-    /// Who wrote the bytes that are held has been found out.
+    /// Records which apiserver release serialized the stored objects.
     pub fn written_by(&mut self, writer: Writer) {
         self.store.written_by(writer);
     }
 
-    /// Takes what a session says.
+    /// Handles a message from a session.
     pub fn on_session(&mut self, session: SessionId, message: ToNode) -> Vec<Outgoing> {
         match message {
             ToNode::Open(open) => self.open(session, open, None),
@@ -138,12 +139,12 @@ impl Node {
         }
     }
 
-    /// Lets the window move with time.
+    /// Drops the events that have aged out of the window.
     pub fn trim(&mut self, now: Now) {
         self.store.trim(now);
     }
 
-    /// Drops the oldest events of an age, see [`Store::cut`].
+    /// Drops the oldest events of at least the given age; see [`Store::cut`].
     pub fn cut(&mut self, older: (Duration, Now), max_events: usize) -> (usize, usize) {
         self.store.cut(older, max_events)
     }
@@ -180,7 +181,7 @@ impl Node {
         Ok(self.sessions.finish(batch))
     }
 
-    /// Puts one change into the batch of every session that it concerns.
+    /// Adds a change to the batch for every registration that it matches.
     fn say(&mut self, applied: &Applied, batch: &mut Batch) {
         let Applied { previous, change } = applied;
         let seen = self.registry.seen_by(previous.as_ref(), change);
@@ -209,7 +210,7 @@ impl Node {
         }
     }
 
-    /// What is held is of a history that is over, unless the news is old.
+    /// Drops the content of the previous history. Ignores a restore that is already known.
     fn on_restored(&mut self, history: History) -> Vec<Outgoing> {
         if history <= self.store.history() {
             return Vec::new();
@@ -238,7 +239,7 @@ impl Node {
     }
 }
 
-/// One registration that sees a change.
+/// A registration that matches a change.
 #[derive(Clone, Copy, Debug)]
 struct Hit {
     session: SessionId,

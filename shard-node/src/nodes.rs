@@ -1,8 +1,8 @@
-//! The other shard nodes as this one sees them: who is named, how they are reached, what they can answer, and which of them
-//! hang. Two nodes may see different ones; nothing here is agreed upon.
+//! This node's view of the other shard nodes: membership, connections, windows and liveness. There is no
+//! consensus, so two nodes may have different views.
 //!
-//! Connections are of two kinds that never mix: one for all questions to a node, kept here, and one for each subscription,
-//! which belongs to its subscriber.
+//! One connection per node, kept here, carries all requests. Each subscription has a separate connection,
+//! which its subscriber owns.
 
 mod pulse;
 
@@ -32,30 +32,30 @@ use weir_proto::{ProtocolError, wire};
 use self::pulse::Pulse;
 use crate::liveness::reports::{NodeReports, REPORT_INTERVAL};
 
-/// How often every node is asked what it can answer.
+/// The interval at which every node is polled for its windows.
 const ROUND: Duration = Duration::from_millis(350);
 
-/// How long a node may take to say what it can answer when somebody waits for it.
+/// The timeout of a window request that a caller waits for.
 const WINDOWS_LIMIT: Duration = Duration::from_secs(2);
 
-/// Why a node has not said what it can answer.
+/// The reason why a window request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AskError {
-    /// There is no connection.
+    /// The connection could not be established.
     #[error(transparent)]
     Dial(#[from] DialError),
-    /// It refused, or was lost.
+    /// The node returned an error, or the connection was lost.
     #[error("ask for windows")]
     Refused(#[source] Box<Status>),
-    /// Its answer cannot be read.
+    /// The response is malformed.
     #[error("read windows")]
     Protocol(#[from] ProtocolError),
-    /// It took too long.
+    /// The request timed out.
     #[error("no answer within {WINDOWS_LIMIT:?}")]
     Late,
 }
 
-/// The other nodes.
+/// The other shard nodes.
 #[derive(Debug)]
 pub struct Nodes {
     own: NodeAddress,
@@ -69,7 +69,7 @@ pub struct Nodes {
 // === impl Nodes ===
 
 impl Nodes {
-    /// The members without this node, whose address is `own`.
+    /// Creates the view of the node whose address is `own`.
     pub fn new(own: NodeAddress, members: Members, dialer: Dialer) -> Self {
         Self {
             own,
@@ -86,18 +86,18 @@ impl Nodes {
         &self.own
     }
 
-    /// Changes when members come or go.
+    /// A receiver that is notified when the membership changes.
     pub fn changed(&self) -> watch::Receiver<Arc<[NodeAddress]>> {
         self.members.addresses()
     }
 
-    /// The others that are named.
+    /// All members except this node.
     pub fn others(&self) -> Vec<NodeAddress> {
         self.named().iter().filter(|address| **address != self.own).cloned().collect()
     }
 
-    /// All in the order in which they are asked to be the feed of a mirror. This node comes last where it is not named:
-    /// nobody else would choose it.
+    /// All nodes in order of preference as the feed of a mirror. If this node is not a member it comes last,
+    /// because no other node would choose it.
     pub fn order(&self, mirror: &MirrorId) -> Vec<NodeAddress> {
         let named = self.named();
         let order = rendezvous::order(named.iter().map(NodeAddress::as_str), mirror);
@@ -109,39 +109,38 @@ impl Nodes {
         order
     }
 
-    /// Resolves when it is known who the nodes are: names are looked up, and until there is an answer a node would take
-    /// itself for the only one.
+    /// Waits until the members' names have been resolved. Before that, a node would assume that it is alone.
     pub async fn known(&self) {
-        // Where nobody looks any more, nobody will be known.
+        // An error means that the resolver has stopped, so no member will ever be known.
         let _ = self.members.addresses().wait_for(|addresses| !addresses.is_empty()).await;
     }
 
-    /// A connection of the caller's own.
+    /// Opens a dedicated connection to a node.
     pub async fn dial(&self, address: &NodeAddress) -> Result<Channel, DialError> {
         self.dialer.connect(address.as_str()).await
     }
 
-    /// Whether a node hangs: it has not answered while others have, again and again.
+    /// Whether a node hangs: it has not responded for several rounds in which the others did.
     pub fn is_hanging(&self, address: &NodeAddress) -> bool {
         self.pulse.lock().is_hanging(address)
     }
 
-    /// Whether a node could not be asked the last time.
+    /// Whether the last poll of a node failed.
     pub fn is_down(&self, address: &NodeAddress) -> bool {
         self.pulse.lock().is_down(address)
     }
 
-    /// How far the others have come with a mirror, in the newest history that they hold, as they said last.
+    /// The newest history of a mirror on the other nodes and their highest frontier in it, as last reported.
     pub fn newest(&self, mirror: &MirrorId) -> Option<(History, ResourceVersion)> {
         self.pulse.lock().newest(mirror)
     }
 
-    /// What a node can answer of some mirrors; of all that it has, if none is named.
+    /// Requests a node's windows for the given mirrors, or for all of its mirrors if `mirrors` is empty.
     pub async fn windows(&self, address: &NodeAddress, mirrors: &[MirrorId]) -> Result<Windows, AskError> {
         timeout(WINDOWS_LIMIT, self.ask(address, mirrors)).await.unwrap_or(Err(AskError::Late))
     }
 
-    /// What each of the others can answer, as far as they say so in time.
+    /// Requests the windows of all other nodes concurrently, omitting nodes that fail or time out.
     pub async fn all_windows(&self, mirrors: &[MirrorId]) -> Vec<(NodeAddress, Windows)> {
         let ask = |address| async move {
             let windows = self.windows(&address, mirrors).await.ok()?;
@@ -151,7 +150,7 @@ impl Nodes {
         asked.filter_map(std::future::ready).collect().await
     }
 
-    /// The client for snapshots, logs and windows, over the connection for questions.
+    /// A client for snapshots, logs and windows, on the shared connection to a node.
     pub async fn shard(&self, address: &NodeAddress) -> Result<ShardClient<Channel>, DialError> {
         let known = self.asked.lock().get(address).cloned();
         let channel = match known {
@@ -165,7 +164,7 @@ impl Nodes {
         Ok(ShardClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES))
     }
 
-    /// What another node last reported about its feed of a mirror.
+    /// Another node's last report on its feed of a mirror.
     pub(crate) fn feed_report(&self, address: &NodeAddress, mirror: &MirrorId) -> Option<FeedReport> {
         self.reports.lock().get(address)?.of(mirror)
     }
@@ -195,7 +194,7 @@ impl Nodes {
 
     async fn poll_windows(&self) {
         let mut rounds = interval(ROUND);
-        // A process that was itself stopped must not take the others for hanging.
+        // A burst of missed ticks after this process was paused would make the others appear to hang.
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut asking = FuturesUnordered::new();
         loop {
@@ -229,7 +228,7 @@ impl Nodes {
         let request = wire::WindowRequest::from(&WindowRequest(mirrors.to_vec()));
         let answer = self.shard(address).await?.window(request).await;
         let answer = answer.map_err(|status| {
-            // A lost connection stays lost; the next question dials.
+            // The channel does not reconnect, so drop it and let the next request dial.
             self.asked.lock().remove(address);
             AskError::Refused(Box::new(status))
         })?;
@@ -241,7 +240,7 @@ impl Nodes {
     }
 }
 
-/// The client for subscriptions over a connection.
+/// A client for feed subscriptions on the given connection.
 pub fn feed(channel: Channel) -> FeedClient<Channel> {
     FeedClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES)
 }

@@ -1,5 +1,5 @@
-//! That a feed will not carry a mirror, as a status between processes: the message `Unmirrored` of the wire in its details.
-//! A status without it says nothing about the resource, and the subscriber tries again.
+//! Encodes a feed's refusal of a mirror as a gRPC status, with the wire message `Unmirrored` in its details.
+//! A status without those details says nothing about the resource, so the subscriber retries.
 
 use tonic::{Code, Status};
 use weir_core::MirrorId;
@@ -7,7 +7,7 @@ use weir_core::object::ObjectSchema;
 use weir_proto::session::{FromNode, Unmirrored};
 use weir_proto::{Encoded, wire};
 
-/// The status that carries the reason.
+/// Builds the status that carries `reason`.
 pub(crate) fn write(mirror: &MirrorId, reason: Unmirrored) -> Status {
     let message = FromNode::Unmirrored { mirror: mirror.clone(), reason };
     match Encoded::once(&wire::FromNode::from(&message)) {
@@ -16,7 +16,7 @@ pub(crate) fn write(mirror: &MirrorId, reason: Unmirrored) -> Status {
     }
 }
 
-/// The reason in a status, if it carries one.
+/// Extracts the reason from a status, if it carries one.
 pub(crate) fn read(status: &Status) -> Option<Unmirrored> {
     if status.code() != Code::NotFound {
         return None;
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reason_that_was_written_is_read() {
+    fn a_reason_survives_the_round_trip() {
         let pods = MirrorId::json("", "v1", "pods");
         for reason in [Unmirrored::NotServed, Unmirrored::NotWatchable, Unmirrored::Aggregated] {
             assert_eq!(read(&write(&pods, reason)), Some(reason));

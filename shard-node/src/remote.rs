@@ -1,8 +1,8 @@
-//! The subscription of one mirror of this node: which feed it reads, when it leaves it for another, and what it takes of what
-//! the feed says. A feed is on any node, also on this one; then there is no socket in between.
+//! Follows a feed for one mirror of this node: chooses the feed, fails over to another, and applies its
+//! messages. The feed can run on any node; a local one is read without a socket.
 //!
-//! What the node holds, and nothing else, says where it subscribes. So a feed may be left at any moment, and two may be read
-//! at once: each message is judged by itself.
+//! The subscription's position comes only from the store's content, and each message is validated on its own.
+//! So a feed can be left at any time, and two can be read concurrently.
 
 mod chosen;
 mod follower;
@@ -21,28 +21,28 @@ pub use follower::Follower;
 pub use metrics::FollowMetrics;
 pub use stream::FollowError;
 
-/// The limits of a subscription.
+/// The timeouts of a subscription.
 #[derive(Clone, Copy, Debug)]
 pub struct FollowLimits {
-    /// How long a node without content waits for its first choice before it takes the next: as long as nodes may be apart
-    /// that all lost everything, so that upstream lists once for all of them.
+    /// How long an empty node waits for its preferred feed before trying the next. This covers the spread
+    /// between nodes that all restart empty, so that they share one upstream list.
     pub first_choice: Duration,
-    /// How long a better feed must be there before it is taken.
+    /// How long a preferred feed must have been reachable before the node switches to it.
     pub back_for: Duration,
-    /// How long a feed says nothing before it is compared with what others have.
+    /// How long a feed may be silent before its position is compared with those of other nodes.
     pub silent: Duration,
-    /// How long others must have had what it has not said before it is left.
+    /// How long a silent feed may lag behind other nodes before it is left.
     pub behind: Duration,
-    /// How long a feed that was left comes last.
+    /// How long a feed that was left is ranked last.
     pub suspended: Duration,
 }
 
-/// What a subscription has told so far.
+/// The state that a subscription publishes.
 #[derive(Debug, Default)]
 pub struct Told {
-    /// What the mirror is, or why there is none.
+    /// The mirror's spec, or the reason why it was refused.
     pub spec: watch::Sender<Option<Result<Arc<MirrorSpec>, Unmirrored>>>,
-    /// What answers repeat of upstream's.
+    /// Details of upstream's responses that weir reproduces.
     pub facts: watch::Sender<Option<Arc<MirrorFacts>>>,
     /// Whether the node has ever held content.
     pub has_content: watch::Sender<bool>,

@@ -1,8 +1,8 @@
-//! The store of one mirror on one shard: every object with its versions inside the window, and the log that made them.
-//! It answers two questions, `snapshot(R)` and `log(R..)`, exactly or not at all.
+//! The store of one shard of one mirror: every version of its objects within the window, and the log of their
+//! changes. It serves `snapshot(R)` and `log(R..)` exactly or returns an error.
 //!
-//! An empty log proves nothing: what can be answered is decided by floor and frontier only, and checked again for every
-//! chunk, since the window moves while a list is read.
+//! An empty log proves nothing: only floor and frontier decide whether a revision can be served. They are
+//! checked for every chunk, because the window moves while a list is read.
 
 mod chain;
 mod check;
@@ -31,7 +31,7 @@ use staging::{Added, Staging};
 
 pub(crate) use log::gone;
 
-/// A moment, counted from any fixed start; the store never reads a clock.
+/// A time since an arbitrary fixed epoch. The store never reads a clock.
 pub type Now = Duration;
 
 /// The objects and the log of one shard of one mirror.
@@ -46,33 +46,33 @@ pub struct Store {
     writer: Writer,
 }
 
-/// What a store has once a list was installed.
+/// The content of a store once a list has been installed.
 #[derive(Debug)]
 struct Held {
     source: SourceId,
     progress: Progress,
     floor: ResourceVersion,
     keys: BTreeMap<ObjectKey, Chain>,
-    /// (uid hash, key) of every version inside the window: the second order, for shard ranges.
+    /// (uid hash, key) of every version in the window: a secondary index for shard ranges.
     by_hash: BTreeSet<(u64, ObjectKey)>,
     indexes: Indexes,
     log: Log,
     live_objects: usize,
     live_bytes: usize,
-    /// What the live objects take as items of a list in protobuf.
+    /// The size of the live objects as items of a protobuf list.
     list_bytes: u64,
 }
 
-/// One change as the store applied it, for matching.
+/// An applied change with the previous version, for matching against interests.
 #[derive(Clone, Debug)]
 pub struct Applied {
-    /// What was there before; its uid is the same.
+    /// The previous version, which has the same uid.
     pub previous: Option<Arc<Object>>,
     /// The change.
     pub change: Change,
 }
 
-/// How much a store holds; bytes are accounted, see [`Object::size`].
+/// The size of a store's content. Bytes are accounted as in [`Object::size`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Holdings {
     /// Objects that exist now.
@@ -83,16 +83,16 @@ pub struct Holdings {
     pub log_events: usize,
     /// Bytes that only the log keeps.
     pub log_bytes: usize,
-    /// Bytes of the indexes by fields and labels.
+    /// Bytes of the field and label indexes.
     pub index_bytes: usize,
 }
 
-/// What became of a chunk of a list.
+/// The result of applying a list chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Listed {
-    /// Staged; more chunks are to come.
+    /// The chunk was staged; more are expected.
     Staged,
-    /// The list is the store's content now; floor and frontier are its revision.
+    /// The list has replaced the store's content; floor and frontier are its revision.
     Installed(ResourceVersion),
     /// The list was not needed, or a chunk of it is missing.
     Ignored,
@@ -119,22 +119,22 @@ impl Store {
         self.slots
     }
 
-    /// Floor and frontier; `None` while nothing was installed.
+    /// Floor and frontier; `None` until a list is installed.
     pub fn window(&self) -> Option<Window> {
         self.held.as_ref().map(Held::window)
     }
 
-    /// Who vouched for the newest statement.
+    /// The source of the newest statement.
     pub fn source(&self) -> Option<SourceId> {
         self.held.as_ref().map(|held| held.source)
     }
 
-    /// The highest frontier that this store ever stated, over all that it held.
+    /// The highest frontier that this store has ever had, across all lists and histories.
     pub fn highest(&self) -> ResourceVersion {
         self.highest
     }
 
-    /// What is held.
+    /// The store's object, event and byte counts.
     pub fn holdings(&self) -> Holdings {
         self.held.as_ref().map(Held::holdings).unwrap_or_default()
     }
@@ -144,7 +144,8 @@ impl Store {
         self.staging.bytes()
     }
 
-    /// Takes log content. Returns the changes that were new, or the gap that keeps the statement out.
+    /// Applies a statement. Returns the changes that were new, or the gap between the frontier and the
+    /// statement.
     pub fn apply(&mut self, statement: Statement<Change>, now: Now) -> Result<Vec<Applied>, Gap> {
         let Some(held) = &mut self.held else {
             return Err(Gap { position: ResourceVersion::ZERO, after: statement.after() });
@@ -159,8 +160,8 @@ impl Store {
         Ok(applied)
     }
 
-    /// Takes a chunk of a list. The whole list is installed in one step with its last chunk, if the store is empty or the
-    /// list is newer; the log begins anew there.
+    /// Stages a list chunk. With the last chunk the list is installed atomically, if the store is empty or
+    /// the list is newer, and the log restarts at its revision.
     pub fn list(&mut self, chunk: ListChunk) -> Listed {
         let at = chunk.at;
         if self.held.as_ref().is_some_and(|held| at <= held.progress.position()) {
@@ -178,22 +179,22 @@ impl Store {
         Listed::Installed(at)
     }
 
-    /// Which of upstream's histories the content is of.
+    /// The upstream history that the content belongs to.
     pub fn history(&self) -> History {
         self.history
     }
 
-    /// Who wrote the bytes that are held.
+    /// The apiserver release that serialized the stored objects.
     pub fn writer(&self) -> Writer {
         self.writer
     }
 
-    /// Remembers who wrote them.
+    /// Records which apiserver release serialized the stored objects.
     pub fn written_by(&mut self, writer: Writer) {
         self.writer = writer;
     }
 
-    /// Drops everything: what comes is of another history.
+    /// Drops all content and switches to another history.
     pub fn clear(&mut self, history: History) {
         self.history = history;
         self.writer = Writer::Unknown;
@@ -201,15 +202,15 @@ impl Store {
         self.staging = Staging::default();
     }
 
-    /// Lets the window move with time where no event moves it.
+    /// Drops the events that have aged out of the window, for periods in which no event does so.
     pub fn trim(&mut self, now: Now) {
         if let Some(held) = &mut self.held {
             held.trim(&self.bounds, now);
         }
     }
 
-    /// Drops the oldest `max_events` of those that are of this age or older, whatever the bounds say. How many went, and how
-    /// many bytes with them.
+    /// Drops up to `max_events` of the oldest events that are at least `age` old, regardless of the window's
+    /// bounds. Returns the events and bytes dropped.
     pub fn cut(&mut self, (age, now): (Duration, Now), max_events: usize) -> (usize, usize) {
         let Some(held) = &mut self.held else { return (0, 0) };
         let (mut events, before) = (0, held.log.bytes());
@@ -246,7 +247,7 @@ impl Held {
             live_objects: objects.len(),
             list_bytes: objects.iter().map(|object| list_item_bytes(object)).sum(),
             live_bytes: objects.iter().map(|object| object.size()).sum(),
-            // Collected and not inserted one by one: that makes full nodes of both trees, at half the memory.
+            // Collecting fills the nodes of both B-trees, which takes half the memory of single inserts.
             by_hash: objects.iter().map(|object| (object.uid_hash(), object.key().clone())).collect(),
             keys: objects.into_iter().map(|object| (object.key().clone(), Chain::of(object))).collect(),
         }
@@ -297,7 +298,7 @@ impl Held {
         }
     }
 
-    /// What follows from an entry that left the log.
+    /// Advances the floor and drops old versions after an entry has left the log.
     fn drop_entry(&mut self, entry: &Entry) {
         self.floor = entry.change.rv;
         self.forget_before(entry);

@@ -1,11 +1,11 @@
-//! Warm start: an empty node copies a replica's snapshot and log instead of having upstream list. What it has then is what
-//! the replica has, except for a part of the log at its old end.
+//! Warm start: an empty node copies a replica's snapshot and log instead of causing an upstream list. The
+//! result equals the replica's content, except for the oldest part of the log.
 //!
-//! A copy is made of two answers that lie apart in time, the snapshot at F and the log after F. The floor is checked for
-//! every piece of both, so a window that moves meanwhile costs another try, never a hole. Until the copy is whole, nothing of
-//! it is in the node.
+//! A copy takes two separate reads: the snapshot at a revision F, and the log after F. The floor is checked
+//! for every chunk of both, so a window that moves meanwhile causes a retry, never a gap. Nothing is
+//! installed until the copy is complete.
 //!
-//! A node that upstream cannot lead on any more takes the log of a replica in the same way.
+//! A node whose position upstream no longer serves catches up from a replica's log in the same way.
 
 mod copy;
 
@@ -24,18 +24,18 @@ pub use copy::CopyError;
 /// A replica that has content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Donor {
-    /// Where it is.
+    /// The replica's address.
     pub address: NodeAddress,
-    /// The history that its content is of.
+    /// The history of its content.
     pub history: History,
-    /// What it could answer when it was asked.
+    /// Its window at the time of the request.
     pub window: Window,
-    /// Who wrote its content.
+    /// The apiserver release that serialized its content.
     pub writer: Writer,
 }
 
-/// The replicas of these slots that have content of a mirror, the best first: of the newest history, and there the most
-/// advanced.
+/// Finds the replicas of these slots that have content for a mirror, ordered by newest history and then
+/// highest frontier.
 pub async fn donors(nodes: &Nodes, mirror: &MirrorId, slots: &SlotSet) -> Vec<Donor> {
     let mut donors = Vec::new();
     for (address, windows) in nodes.all_windows(std::slice::from_ref(mirror)).await {
@@ -50,7 +50,8 @@ pub async fn donors(nodes: &Nodes, mirror: &MirrorId, slots: &SlotSet) -> Vec<Do
     donors
 }
 
-/// Copies the content of the first donor that can be copied. `started` is the zero of the node's clock. False if none can.
+/// Copies the first donor that can be copied, and returns false if none can. `started` is the epoch of the
+/// store's clock.
 pub async fn copy(
     nodes: &Nodes,
     donors: &[Donor],
@@ -75,7 +76,7 @@ pub async fn copy(
     false
 }
 
-/// Leads a node on by the log of the first replica that still has it from where the node is. False if none has.
+/// Catches a node up from the first replica whose log covers the node's frontier. Returns false if none does.
 pub async fn lead_on(
     nodes: &Nodes,
     donors: &[Donor],

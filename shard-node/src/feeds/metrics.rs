@@ -1,21 +1,21 @@
-//! What is counted of the feeds that run in this process, whatever they read.
+//! Metrics of the feed registry, across all resources.
 
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use prometheus_client::registry::Registry;
 
-/// Feeds and their subscribers. Clones are the same numbers.
+/// Counts feeds and their subscribers. Clones share the same values.
 #[derive(Clone, Debug, Default)]
 pub struct FeedsMetrics {
-    /// Feeds that run.
+    /// Running feeds.
     pub running: Gauge,
-    /// Subscribers that came.
+    /// Accepted subscriptions.
     pub subscriptions: Counter,
 }
 
 // === impl FeedsMetrics ===
 
 impl FeedsMetrics {
-    /// Shows the numbers.
+    /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
         let Self { running, subscriptions } = self;
         registry.register("feeds", "Feeds running in this process", running.clone());

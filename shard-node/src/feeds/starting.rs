@@ -1,4 +1,4 @@
-//! What a feed finds out before it reads: what its resource is. Instances are asked one after the other, since one that is
+//! Resource discovery before a feed starts. Upstream instances are tried in turn, because an instance that is
 //! down says nothing about the resource.
 
 use std::time::Duration;
@@ -15,35 +15,35 @@ use weir_upstream::{ConnectError, Connection, Role, Upstream};
 use super::NoFeed;
 use crate::feed::describe::{self, DescribeError};
 
-/// How long one instance may take. Subscribers of other processes wait meanwhile; see their limit for the first answer.
+/// The timeout for one instance. Remote subscribers wait meanwhile; see `FIRST_ANSWER_LIMIT` in `remote`.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
-/// How long a resource that cannot be mirrored is left alone.
+/// How long the result "cannot be mirrored" is cached.
 const REFUSED_FOR: Duration = Duration::from_secs(5);
-/// How long upstream is left alone that could not be asked.
+/// How long a failure to reach upstream is cached.
 const UNREACHABLE_FOR: Duration = Duration::from_millis(500);
 
-/// What one instance says.
+/// A discovery request in flight to one instance.
 type Asked<'a, T> = BoxFuture<'a, Result<T, DescribeError>>;
 
-/// Why nothing was found out.
+/// The reason why discovery failed.
 #[derive(Debug, thiserror::Error)]
 pub enum NotDescribed {
     /// An instance cannot be reached.
     #[error("connect to upstream")]
     Connect(#[from] ConnectError),
-    /// It did not say, or what it said makes no mirror.
+    /// The request failed, or the resource cannot be mirrored.
     #[error(transparent)]
     Describe(#[from] DescribeError),
-    /// It takes too long.
+    /// The instance timed out.
     #[error("upstream has not answered within {ANSWER_LIMIT:?}")]
     Silent,
-    /// There is none.
+    /// No upstream instance is known.
     #[error("no instance of upstream is known")]
     NoInstance,
 }
 
-/// Asks what the mirror's resource is.
+/// Discovers the resource of a mirror.
 pub async fn describe(upstream: &Upstream, id: &MirrorId) -> Result<MirrorSpec, NotDescribed> {
     let ask = |connection: Connection| -> Asked<'_, MirrorSpec> {
         Box::pin(async move { describe::describe(&connection, id).await })
@@ -51,7 +51,7 @@ pub async fn describe(upstream: &Upstream, id: &MirrorId) -> Result<MirrorSpec, 
     anywhere(upstream, 0, (&id.group_resource(), ask)).await
 }
 
-/// The same for a feed, which also has to be able to read it, beginning at one instance.
+/// Discovers the resource and checks that weir can read it, starting at the instance with index `first`.
 pub async fn readable(upstream: &Upstream, id: &MirrorId, first: usize) -> Result<MirrorSpec, NotDescribed> {
     let ask = |connection: Connection| -> Asked<'_, MirrorSpec> {
         Box::pin(async move {
@@ -63,7 +63,7 @@ pub async fn readable(upstream: &Upstream, id: &MirrorId, first: usize) -> Resul
     anywhere(upstream, first, (&id.group_resource(), ask)).await
 }
 
-/// Asks which version of a resource upstream prefers.
+/// Discovers the preferred version of a resource.
 pub async fn preferred(
     upstream: &Upstream,
     resource: &GroupResource,
@@ -74,8 +74,8 @@ pub async fn preferred(
     anywhere(upstream, 0, (resource, ask)).await
 }
 
-/// Asks one instance after the other until one answers, if only that there is no such thing. That weir may not know it may be
-/// said by an apiserver that starts, and of the others one that lets it in is enough.
+/// Tries each instance until one gives a definitive response, including "not found". A 403 is not definitive:
+/// an apiserver that is starting may return it, and one instance that grants access is enough.
 async fn anywhere<'a, T>(
     upstream: &Upstream,
     first: usize,
@@ -102,17 +102,17 @@ async fn anywhere<'a, T>(
 // === impl NotDescribed ===
 
 impl NotDescribed {
-    /// Whether upstream says so; if not, it may say something else another time.
+    /// Whether this is a definitive response from upstream, as opposed to a failure that a retry may clear.
     pub fn is_answer(&self) -> bool {
         matches!(self.why(), NoFeed::Unmirrored(_)) && !self.is_forbidden()
     }
 
-    /// Whether weir may not know, or read, the resource; it may be allowed to later.
+    /// Whether discovery or the read was forbidden. It may be allowed later.
     fn is_forbidden(&self) -> bool {
         self.why() == NoFeed::Unmirrored(Unmirrored::Forbidden)
     }
 
-    /// What subscribers are told.
+    /// The reason reported to subscribers.
     pub(super) fn why(&self) -> NoFeed {
         match self {
             Self::Describe(error) => of_description(error),
@@ -120,7 +120,7 @@ impl NotDescribed {
         }
     }
 
-    /// How long it counts.
+    /// How long this failure is cached.
     pub(super) fn lasts(&self) -> Duration {
         match self.why() {
             NoFeed::Unmirrored(_) => REFUSED_FOR,

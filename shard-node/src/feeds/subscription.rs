@@ -10,21 +10,21 @@ use super::RunningFeed;
 use crate::feed::ring::{Next, Standing};
 use crate::feed::subscription::Subscription;
 
-/// What a feed says to a subscriber.
+/// A message from a feed to a subscriber.
 #[derive(Clone, Debug)]
 pub enum Said {
-    /// Log or list content, of all slots.
+    /// A log statement, list chunk or control message, for all slots.
     Message(Arc<FeedMessage>),
-    /// What it has learned of the mirror.
+    /// Updated facts about the mirror.
     Facts(Arc<MirrorFacts>),
 }
 
-/// The feed's log went on without the subscriber, which has to come back from its own position.
+/// The subscriber fell behind the feed's ring, and has to resubscribe from its own position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the feed went past the subscriber")]
 pub struct FeedLost;
 
-/// A subscriber in this process, or the stream of one in another. It leaves the feed when it is dropped.
+/// A subscription held by a local subscriber or by the stream to a remote one. Unsubscribes on drop.
 #[derive(Debug)]
 pub struct LocalSubscription {
     feed: Arc<RunningFeed>,
@@ -37,7 +37,7 @@ pub struct LocalSubscription {
 impl LocalSubscription {
     pub(super) fn new(feed: Arc<RunningFeed>, standing: Standing) -> Self {
         let mut facts = feed.handle.facts();
-        // What is known already is told as news, too.
+        // Deliver the current facts as the first update.
         facts.mark_changed();
         Self { subscription: feed.handle.open(standing), facts, feed }
     }
@@ -47,7 +47,7 @@ impl LocalSubscription {
         &self.feed
     }
 
-    /// What comes next; waits for it. Dropping the future loses nothing.
+    /// Waits for the next message. Cancel safe.
     pub async fn next(&mut self) -> Result<Said, FeedLost> {
         loop {
             tokio::select! {

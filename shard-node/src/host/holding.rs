@@ -1,4 +1,4 @@
-//! The mirrors of a shard node as the memory limit sees them. A mirror that no session carries is unused.
+//! Exposes a shard node's mirrors to the memory limiter. A mirror without sessions counts as unused.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ impl Holder for Host {
                 break;
             }
             let mut bytes = 0;
-            // A session may have come meanwhile.
+            // A session may have attached meanwhile.
             let is_meant = |entry: &mut Entry| {
                 bytes = entry.cell.holdings().accounted();
                 entry.number == number && is_unused(entry) && bytes > 0

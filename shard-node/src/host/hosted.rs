@@ -1,5 +1,7 @@
-//! One mirror of this process: its node, and what a session says of it first. The number is the process's own and is used
-//! for one mirror only, so that a session that outlives a mirror cannot mix two.
+//! A running mirror and the metadata that a session sends on attaching to it.
+//!
+//! Mirror numbers are local to the process and never reused, so a session that outlives a mirror cannot
+//! confuse it with its successor.
 
 use std::sync::Arc;
 
@@ -13,20 +15,20 @@ use crate::node::cell::NodeCell;
 /// One mirror of this process.
 #[derive(Clone, Debug)]
 pub struct Hosted {
-    /// How sessions of this process name it.
+    /// Identifies the mirror in this process's sessions.
     pub number: MirrorNumber,
-    /// What is mirrored.
+    /// The mirrored resource.
     pub spec: Arc<MirrorSpec>,
-    /// What answers repeat of upstream's; `None` before the first list.
+    /// Details of upstream's responses that weir reproduces; `None` before the first list.
     pub facts: watch::Receiver<Option<Arc<MirrorFacts>>>,
-    /// Objects, log and sessions.
+    /// The mirror's store and sessions.
     pub cell: Arc<NodeCell>,
 }
 
 // === impl Hosted ===
 
 impl Hosted {
-    /// The collection.
+    /// The mirror's id.
     pub fn id(&self) -> &MirrorId {
         &self.spec.id
     }

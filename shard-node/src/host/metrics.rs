@@ -1,4 +1,4 @@
-//! What the mirrors and feeds of this process count.
+//! The metrics of a shard node's mirrors and feeds.
 
 use prometheus_client::registry::Registry;
 
@@ -6,21 +6,21 @@ use crate::feed::metrics::FeedMetrics;
 use crate::feeds::FeedsMetrics;
 use crate::remote::FollowMetrics;
 
-/// What the mirrors and feeds of this process count. Clones are the same numbers.
+/// The metrics of a shard node's mirrors and feeds. Clones share the same values.
 #[derive(Clone, Debug, Default)]
 pub struct HostMetrics {
-    /// What feeds read.
+    /// Metrics of the feeds' upstream reads.
     pub feed: FeedMetrics,
-    /// Which run.
+    /// Metrics of the feed registry.
     pub feeds: FeedsMetrics,
-    /// What mirrors subscribe to.
+    /// Metrics of the mirrors' subscriptions.
     pub follow: FollowMetrics,
 }
 
 // === impl HostMetrics ===
 
 impl HostMetrics {
-    /// Shows the numbers.
+    /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
         let Self { feed, feeds, follow } = self;
         feed.register(registry);

@@ -1,6 +1,7 @@
-//! The start of a shard node: the mirrors that are named, and those that replicas have. The node is ready when all of them
-//! have content; a replica that cannot be copied, or a mirror that replicas have and upstream no longer serves, holds it up
-//! for a bounded time only.
+//! Shard node startup: loads the configured mirrors and those that replicas have.
+//!
+//! The node is ready when all of them have content. A replica that cannot be copied, or a replica's mirror
+//! that upstream no longer serves, delays readiness only for a bounded time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,19 +15,19 @@ use weir_core::{GroupResource, GroupVersionResource};
 use super::Host;
 use crate::feeds::starting;
 
-/// How long a start waits for what replicas have.
+/// How long startup waits for the replicas' mirrors.
 const REPLICAS_LIMIT: Duration = Duration::from_secs(10);
 
-/// How soon upstream is asked again which version of a resource it prefers.
+/// The retry interval for discovering a resource's preferred version.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 impl Host {
-    /// Starts what the node begins with, and keeps an eye on the other nodes. Must be called inside the runtime. Resolves when
-    /// the node is ready.
+    /// Starts the initial mirrors and the polling of other nodes, and returns when the node is ready. Must be
+    /// called inside a Tokio runtime.
     pub async fn start(self: &Arc<Self>) {
         let (nodes, stop) = (self.nodes.clone(), self.lifecycle.token().clone());
         self.lifecycle.spawn_critical("other nodes", async move {
-            // Whether it was told or ended by itself, the lifecycle knows.
+            // The lifecycle notices if this task exits before shutdown.
             let _ = stop.run_until_cancelled(nodes.run()).await;
         });
         tokio::join!(self.start_named(), async {
@@ -36,21 +37,21 @@ impl Host {
         });
     }
 
-    /// The mirrors that the configuration names, until they have content or are abandoned at the memory limit.
+    /// Starts the configured mirrors, and waits until each has content or is abandoned at the memory limit.
     async fn start_named(self: &Arc<Self>) {
         let named = &self.policy.named;
         futures_util::future::join_all(named.iter().map(|named| async move {
             let id = self.preferred(named).await.mirrored_as(MirrorEncoding::JSON);
             let mut has_content = self.enter(&id).watch();
             while has_content.wait_for(|has_content| *has_content).await.is_err() && !self.is_abandoned(&id) {
-                // It was refused and is gone; upstream may serve it later.
+                // The mirror was refused and evicted; upstream may serve the resource later.
                 has_content = self.enter(&id).watch();
             }
         }))
         .await;
     }
 
-    /// The mirrors that replicas have, until they are copied.
+    /// Starts the mirrors that replicas have, and waits until they are copied.
     async fn start_warm(self: &Arc<Self>) {
         self.nodes.known().await;
         let mut mirrors = BTreeSet::new();
@@ -66,7 +67,7 @@ impl Host {
         futures_util::future::join_all(entries.iter().map(super::Entry::settled)).await;
     }
 
-    /// The version that upstream prefers, asked until it says so.
+    /// Discovers the preferred version of a resource, retrying until it succeeds.
     async fn preferred(&self, named: &GroupResource) -> GroupVersionResource {
         if named.group.is_empty() {
             return GroupVersionResource::new("", "v1", &named.resource);

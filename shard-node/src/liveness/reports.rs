@@ -17,7 +17,7 @@ use weir_proto::wire::liveness_client::LivenessClient;
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What one node has reported about its feeds.
+/// The last reports of one node about its feeds.
 #[derive(Debug, Default)]
 pub enum NodeReports {
     /// It has not responded.

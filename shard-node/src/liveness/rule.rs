@@ -7,7 +7,8 @@ use weir_proto::liveness::{FeedPhase, FeedReport};
 
 /// A mirror is stale after this long without a working watch, counted while the apiserver answers.
 const STALE_AFTER: Duration = Duration::from_secs(10);
-/// The same while the mirror loads or a feed is about to have a working watch. With the delay of reports, clients' watches end within 15 s.
+/// Replaces [`STALE_AFTER`] while the mirror loads or a feed is about to have a working watch. With the delay
+/// of reports, clients' watches end within 15 s.
 const STALE_AT_THE_LATEST: Duration = Duration::from_secs(13);
 /// A stale mirror serves again below this age. The gap to [`STALE_AFTER`] keeps a lagging mirror from flapping.
 const RECOVERED_BELOW: Duration = Duration::from_secs(5);
@@ -17,7 +18,7 @@ const MISSING_SHARD_LIMIT: Duration = Duration::from_secs(5);
 const LEAVE_AFTER: Duration = Duration::from_secs(4);
 /// The age that a healthy mirror can have, because reports and frontiers are sent periodically.
 const NORMAL_AGE: Duration = Duration::from_secs(2);
-/// The same while the feed renews its watch, which takes 5 s to work on a quiet resource.
+/// Replaces [`NORMAL_AGE`] while the feed renews its watch, which takes 5 s to work on a quiet resource.
 const RENEWAL_AGE: Duration = Duration::from_secs(7);
 /// The most that one observation counts toward staleness. A process that was paused has to observe before it decides.
 const LONGEST_STEP: Duration = Duration::from_secs(1);
@@ -39,7 +40,7 @@ pub enum Health {
     Stale,
 }
 
-/// What a mirror holds.
+/// The state of a mirror's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Content {
     /// Some shard has no node.
@@ -53,7 +54,7 @@ pub enum Content {
 /// The state of a mirror and its feeds at one moment.
 #[derive(Clone, Copy, Debug)]
 pub struct Observation<'a> {
-    /// What the mirror holds.
+    /// The state of the mirror's content.
     pub content: Content,
     /// The reports of its feeds, with `since_working` as of this moment.
     pub feeds: &'a [FeedReport],

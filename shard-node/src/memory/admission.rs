@@ -1,14 +1,14 @@
-//! What is refused while memory has run out and nothing is left to give up: new lists, and then new watches too. What is
-//! open goes on.
+//! Load shedding when memory is exhausted and nothing is left to free: new lists are rejected first, then new
+//! watches. Requests in flight continue.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// What is refused now. Clones are the same.
+/// The classes of requests that are currently rejected. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct Admission(Arc<AtomicU8>);
 
-/// What can be refused, in this order.
+/// A class of requests, in the order in which they are rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Refused {
     /// New lists.
@@ -17,26 +17,26 @@ pub enum Refused {
     Watches,
 }
 
-/// How many kinds of requests are refused at most.
+/// The level at which all classes are rejected.
 const ALL: u8 = 2;
 
 // === impl Admission ===
 
 impl Admission {
-    /// Whether new requests of a kind are refused.
+    /// Whether new requests of a class are rejected.
     pub fn refuses(&self, kind: Refused) -> bool {
         self.0.load(Ordering::Relaxed) >= kind.level()
     }
 
-    /// Refuses one kind more; which, if there was one left.
+    /// Starts rejecting the next class and returns it; `None` if all are rejected already.
     pub(super) fn tighten(&self) -> Option<Refused> {
         let level = self.0.load(Ordering::Relaxed);
-        // Only the keeper writes.
+        // No compare-and-swap is needed: `Keeper` is the only writer.
         self.0.store((level + 1).min(ALL), Ordering::Relaxed);
         Refused::of(level + 1)
     }
 
-    /// Refuses one kind less; which, if one was refused.
+    /// Stops rejecting the last class and returns it; `None` if none is rejected.
     pub(super) fn relax(&self) -> Option<Refused> {
         let level = self.0.load(Ordering::Relaxed);
         self.0.store(level.saturating_sub(1), Ordering::Relaxed);

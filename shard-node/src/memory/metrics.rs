@@ -1,4 +1,4 @@
-//! What operators see of the memory limit.
+//! Metrics of the memory limiter.
 
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use prometheus_client::registry::Registry;
@@ -6,7 +6,7 @@ use prometheus_client::registry::Registry;
 use super::Step;
 use super::admission::Refused;
 
-/// The limit, what counts against it, and how often each step was taken. Clones are the same numbers.
+/// The limit, the accounted bytes, and how often each step was taken. Clones share the same values.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryMetrics {
     pub(super) limit: Gauge,
@@ -23,7 +23,7 @@ pub struct MemoryMetrics {
 // === impl MemoryMetrics ===
 
 impl MemoryMetrics {
-    /// Shows the numbers.
+    /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
         let Self {
             limit,

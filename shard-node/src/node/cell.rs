@@ -1,9 +1,10 @@
-//! A node shared by tasks: the lock around it and the queues of its sessions. What a step says is queued before the lock is
-//! released, so a session's messages stand in the order in which they were made.
+//! A [`Node`] shared between tasks: its lock and its sessions' queues. Messages are queued before the lock is
+//! released, so each session receives them in the order in which they were produced.
 //!
-//! A queue holds at most what credit allows, `Live` and one end for each registration, an answer to each change of names, and
-//! one frontier behind each of those: a frontier without events joins the one that waits at the end. So a session that takes
-//! nothing holds what its credit allows however long the log goes on, as long as it registers and changes nothing.
+//! A queue holds at most the events that credit allows, `Live` and one final message per registration, one
+//! acknowledgement per name edit, and one frontier after each of those, because consecutive frontiers are
+//! coalesced. So the queue of a session that stops reading stays bounded by its credit, as long as the
+//! session does not register or edit anything.
 
 mod written;
 
@@ -26,7 +27,7 @@ use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet, WindowBoun
 use super::{Node, Outgoing, Registered, SessionId};
 use crate::store::{Holdings, Now};
 
-/// One mirror's shard, shared.
+/// One mirror's shard behind a lock.
 #[derive(Debug)]
 pub struct NodeCell {
     slots: SlotSet,
@@ -34,46 +35,46 @@ pub struct NodeCell {
     outboxes: Mutex<HashMap<SessionId, Arc<Outbox>>>,
 }
 
-/// What waits to be carried to one session.
+/// The queue of messages for one session.
 #[derive(Debug)]
 pub struct Outbox {
     waiting: Mutex<Waiting>,
     wake: Wake,
 }
 
-/// Who is notified when something waits.
+/// The notifiers that wake a session's task when a message is queued.
 #[derive(Clone, Debug)]
 pub struct Wake {
-    /// Of what somebody may be waiting for.
+    /// Notified for a message that a client may be waiting for.
     pub now: Arc<Notify>,
-    /// Of a frontier that nobody has asked for.
+    /// Notified for a frontier that no client is waiting for.
     pub later: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
 struct Waiting {
     messages: VecDeque<FromNode>,
-    /// Where somebody waits for the frontier to come.
+    /// The revision that a client is waiting for the frontier to reach.
     reach: Option<ResourceVersion>,
 }
 
-/// What can be said of a mirror's log and content.
+/// A summary of a store's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outline {
-    /// The history that it is of.
+    /// The history of the content.
     pub history: History,
-    /// Who vouched for the newest statement.
+    /// The source of the newest statement.
     pub source: Option<SourceId>,
-    /// Floor and frontier; `None` while nothing is held.
+    /// Floor and frontier; `None` while the store is empty.
     pub window: Option<Window>,
-    /// Who wrote the bytes that are held.
+    /// The apiserver release that serialized the stored objects.
     pub writer: Writer,
 }
 
 // === impl NodeCell ===
 
 impl NodeCell {
-    /// A node that holds nothing yet.
+    /// Creates an empty shard.
     pub fn new(slots: SlotSet, bounds: WindowBounds) -> Self {
         Self { slots, node: RwLock::new(Node::new(slots, bounds)), outboxes: Mutex::default() }
     }
@@ -83,7 +84,7 @@ impl NodeCell {
         self.slots
     }
 
-    /// Opens a session; `wake` is notified when something waits for it.
+    /// Opens a session and returns its queue. `wake` is notified when a message is queued.
     pub fn attach(&self, session: SessionId, wake: Wake) -> Arc<Outbox> {
         let outbox = Arc::new(Outbox { waiting: Mutex::default(), wake });
         let mut node = self.node.write();
@@ -93,26 +94,26 @@ impl NodeCell {
         outbox
     }
 
-    /// Ends a session.
+    /// Closes a session.
     pub fn detach(&self, session: SessionId) {
         let mut node = self.node.write();
         node.detach(session);
         self.outboxes.lock().remove(&session);
     }
 
-    /// How many sessions carry it.
+    /// The number of attached sessions.
     pub fn sessions(&self) -> usize {
         self.outboxes.lock().len()
     }
 
-    /// Hands over what a session says.
+    /// Handles a message from a session and queues the responses.
     pub fn on_session(&self, session: SessionId, message: ToNode) {
         let mut node = self.node.write();
         let outgoing = node.on_session(session, message);
         self.queue(outgoing);
     }
 
-    /// Hands over what the feed says.
+    /// Applies a message from the feed and queues the resulting events.
     pub fn on_feed(&self, message: FeedMessage, now: Now) -> Result<(), Gap> {
         let mut node = self.node.write();
         let outgoing = node.on_feed(message, now)?;
@@ -120,28 +121,28 @@ impl NodeCell {
         Ok(())
     }
 
-    /// Lets the window move with time.
+    /// Drops the events that have aged out of the window.
     pub fn trim(&self, now: Now) {
         self.node.write().trim(now);
     }
 
-    /// Drops the oldest events of an age, a bounded number of them. How many went, and how many bytes with them.
+    /// Drops up to `max_events` events of at least the given age. Returns the events and bytes dropped.
     pub fn cut(&self, older: (Duration, Now), max_events: usize) -> (usize, usize) {
         self.node.write().cut(older, max_events)
     }
 
-    /// Floor and frontier; `None` while nothing is held.
+    /// Floor and frontier; `None` while the store is empty.
     pub fn window(&self) -> Option<Window> {
         self.node.read().window()
     }
 
-    /// What can be answered, and of which history; `None` while nothing is held.
+    /// The history and window; `None` while the store is empty.
     pub fn standing(&self) -> Option<(History, Window)> {
         let node = self.node.read();
         Some((node.store().history(), node.window()?))
     }
 
-    /// What can be said of log and content in one step: of which history, who vouched last, and which part.
+    /// Reads history, source, window and writer atomically.
     pub fn outline(&self) -> Outline {
         let node = self.node.read();
         let store = node.store();
@@ -153,7 +154,7 @@ impl NodeCell {
         }
     }
 
-    /// What a session has registered.
+    /// Summarizes a session's registrations and looks up `id` among them.
     pub fn registered(&self, session: SessionId, id: OpenId) -> Registered {
         self.node.read().registered(session, id)
     }
@@ -163,13 +164,13 @@ impl NodeCell {
         self.node.read().store().history()
     }
 
-    /// A piece of a snapshot; the lock is held for this piece only.
+    /// Reads one chunk of a snapshot, holding the lock only for that chunk.
     pub fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, Unanswered> {
         self.extend_index(&request.interest);
         self.node.read().store().snapshot(request)
     }
 
-    /// A piece of the log of an interest.
+    /// Reads one chunk of an interest's log.
     pub fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, Unanswered> {
         self.node.read().store().log(request)
     }
@@ -184,14 +185,14 @@ impl NodeCell {
         self.node.read().store().get(history, key, at)
     }
 
-    /// How many objects of an interest existed at one revision, as far as one hold of the lock goes; and behind which key to go
-    /// on, `None` at the end.
+    /// Counts the objects of an interest at a revision, for one lock acquisition. Also returns the key to
+    /// continue after, or `None` at the end.
     pub fn count_piece(&self, request: &CountRequest) -> Result<(Counted, Option<ObjectKey>), Unanswered> {
         self.extend_index(&request.interest);
         self.node.read().store().count(request)
     }
 
-    /// How many objects of an interest existed at one revision. The lock is held for a piece at a time.
+    /// Counts the objects of an interest at a revision, releasing the lock between chunks.
     pub fn count(&self, mut request: CountRequest) -> Result<Counted, Unanswered> {
         let mut total = Counted::default();
         loop {
@@ -206,7 +207,7 @@ impl NodeCell {
         }
     }
 
-    /// What is held.
+    /// The store's object, event and byte counts.
     pub fn holdings(&self) -> Holdings {
         self.node.read().store().holdings()
     }
@@ -216,7 +217,7 @@ impl NodeCell {
         self.node.read().store().staged_bytes()
     }
 
-    /// Whoever selects by a field or label makes a piece of its index, as long as it is not whole.
+    /// Builds the next part of a field or label index that the interest needs, if that index is incomplete.
     fn extend_index(&self, interest: &Interest) {
         if self.node.read().store().lacks_index(interest) {
             self.node.write().extend_index(interest);
@@ -239,12 +240,12 @@ impl NodeCell {
 // === impl Outbox ===
 
 impl Outbox {
-    /// Takes everything that waits.
+    /// Takes all queued messages.
     pub fn take(&self) -> VecDeque<FromNode> {
         std::mem::take(&mut self.waiting.lock().messages)
     }
 
-    /// Somebody waits for the frontier to come to `at`.
+    /// Requests an immediate wakeup once the frontier reaches `at`.
     pub fn reach(&self, at: ResourceVersion) {
         let mut waiting = self.waiting.lock();
         if let Some(FromNode::Said(said)) = waiting.messages.back()
@@ -269,7 +270,7 @@ impl Outbox {
         match (is_urgent, is_joined) {
             (true, _) => self.wake.now.notify_one(),
             (false, false) => self.wake.later.notify_one(),
-            // Whoever has not taken the one that it joined has been woken for it.
+            // The session was already notified of the frontier that this one was coalesced with.
             (false, true) => {}
         }
     }
@@ -278,7 +279,7 @@ impl Outbox {
 // === impl Waiting ===
 
 impl Waiting {
-    /// Whether what somebody waits for comes with this message.
+    /// Whether this message reaches the awaited revision.
     fn reaches(&mut self, message: &FromNode) -> bool {
         match message {
             FromNode::Said(said) => self.reach.take_if(|at| *at <= said.to()).is_some(),
@@ -290,7 +291,7 @@ impl Waiting {
         }
     }
 
-    /// Joins a frontier to the one that waits at the end, if one does.
+    /// Coalesces a frontier with one at the end of the queue. Returns whether it did.
     fn join(&mut self, message: &FromNode) -> bool {
         let (Some(FromNode::Said(last)), FromNode::Said(said)) = (self.messages.back_mut(), message) else {
             return false;
@@ -306,7 +307,7 @@ impl Waiting {
 // === impl Wake ===
 
 impl From<Arc<Notify>> for Wake {
-    /// One that is notified of everything.
+    /// Uses one notifier for all messages.
     fn from(wake: Arc<Notify>) -> Self {
         Self { now: wake.clone(), later: wake }
     }

@@ -1,6 +1,8 @@
-//! The registered interests, indexed so that a change is offered to those that it can concern: by name, by the value that
-//! an exact field term requires, by namespace; the rest is asked one by one. A change is looked up under what the object
-//! was and what it is. A name set stands under each of its keys, and a change has one key, so it is found once.
+//! The registered interests, indexed so that a change is matched only against those that it can affect.
+//!
+//! Interests are indexed by name, by the value of an exact field term, or by namespace; the rest are scanned.
+//! A change is looked up under the object's old and new values. A name set is indexed under each of its keys;
+//! a change has one key, so it finds the set at most once.
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -22,7 +24,7 @@ struct Registered {
     slots: SlotSet,
 }
 
-/// Where an interest stands in the index.
+/// The index bucket that holds an interest.
 #[derive(Clone, Debug)]
 enum Shelf {
     Name(Arc<str>),
@@ -32,7 +34,7 @@ enum Shelf {
     Rest,
 }
 
-/// A registration with names.
+/// A registration for a set of object keys.
 #[derive(Clone, Debug)]
 struct NameSet {
     one: Registered,
@@ -43,7 +45,7 @@ struct NameSet {
 type ByKey = HashMap<ObjectKey, Vec<Registered>>;
 type ByText = HashMap<Arc<str>, Vec<Registered>>;
 
-/// Registered interests. Each stands on exactly one shelf, a name set under several keys.
+/// The registered interests. Each is in exactly one bucket, except that a name set is in one per key.
 #[derive(Debug, Default)]
 pub(super) struct Registry {
     shelf_of: HashMap<(SessionId, OpenId), Shelf>,
@@ -71,12 +73,12 @@ impl Registry {
             Shelf::Field(field, value) => put(self.by_field.entry(field).or_default(), value, one),
             Shelf::Namespace(namespace) => put(&mut self.by_namespace, namespace, one),
             Shelf::Rest => self.rest.push(one),
-            // Only a registration with names stands there.
+            // Only `insert_names` uses this bucket.
             Shelf::Names(_) => {}
         }
     }
 
-    /// Registers a name set. How many names it has.
+    /// Registers a name set. Returns the number of distinct names.
     pub(super) fn insert_names(&mut self, session: SessionId, open: Open, names: Vec<ObjectKey>) -> usize {
         let Open { id, interest, slots, credit: _ } = open;
         let one = Registered { session, id, interest, slots };
@@ -90,7 +92,7 @@ impl Registry {
         count
     }
 
-    /// The number that the next change of a name set must have; `None` where it is none.
+    /// The next expected edit number of a name set; `None` if `id` is not a name set.
     pub(super) fn next_edit(&self, session: SessionId, id: OpenId) -> Option<NamesEdit> {
         match self.shelf_of.get(&(session, id))? {
             Shelf::Names(set) => Some(set.next_edit),
@@ -98,8 +100,8 @@ impl Registry {
         }
     }
 
-    /// Changes a name set, and says how many names it has then. `None` where there is no such set, or where this is not its
-    /// next change: nothing has changed.
+    /// Edits a name set and returns its new size. Returns `None` and changes nothing if the set does not
+    /// exist or the edit is out of order.
     pub(super) fn edit(&mut self, session: SessionId, change: NamesChange) -> Option<usize> {
         let NamesChange { id, edit, added, removed } = change;
         let Some(Shelf::Names(set)) = self.shelf_of.get_mut(&(session, id)) else { return None };
@@ -146,7 +148,7 @@ impl Registry {
         *self = Self::default();
     }
 
-    /// Removes all registrations of a session in one walk.
+    /// Removes all registrations of a session in one pass.
     pub(super) fn remove_session(&mut self, session: SessionId) {
         let is_other = |one: &Registered| one.session != session;
         self.shelf_of.retain(|(of, _), _| *of != session);
@@ -160,7 +162,7 @@ impl Registry {
         self.by_field.retain(|_, values| !values.is_empty());
     }
 
-    /// Every registration that sees the change, and how.
+    /// Returns each registration that matches the change, with its event type.
     pub(super) fn seen_by(&self, previous: Option<&Arc<Object>>, change: &Change) -> Vec<Hit> {
         let previous = previous.map(|object| &**object);
         let current = current(change);
@@ -173,7 +175,7 @@ impl Registry {
         hits.collect()
     }
 
-    /// The shelves whose interests the change can concern; an interest stands on one of them only.
+    /// The buckets whose interests the change can affect. No interest is in more than one of them.
     fn candidates(&self, previous: Option<&Object>, change: &Change) -> Vec<&[Registered]> {
         let key = change.object.key();
         let mut shelves =
@@ -209,7 +211,7 @@ impl Shelf {
     }
 }
 
-/// What the object is after the change.
+/// The object after the change; `None` for a deletion.
 fn current(change: &Change) -> Option<&Object> {
     match change.kind {
         ChangeKind::Put => Some(&change.object),
@@ -217,7 +219,7 @@ fn current(change: &Change) -> Option<&Object> {
     }
 }
 
-/// Most shelves hold one registration, so they begin with room for one.
+/// Adds a registration to a bucket. Most buckets hold only one, so they start with capacity 1.
 fn put<K: Hash + Eq>(shelves: &mut HashMap<K, Vec<Registered>>, key: K, one: Registered) {
     shelves.entry(key).or_insert_with(|| Vec::with_capacity(1)).push(one);
 }
@@ -229,7 +231,7 @@ fn of<'a, K: Hash + Eq + Borrow<str>>(
     shelves.get(text).map_or(&[], Vec::as_slice)
 }
 
-/// Leaves on every shelf what is to stay.
+/// Filters every bucket and removes the empty ones.
 fn sweep<K>(shelves: &mut HashMap<K, Vec<Registered>>, keep: impl Fn(&Registered) -> bool) {
     shelves.retain(|_, shelf| {
         shelf.retain(&keep);

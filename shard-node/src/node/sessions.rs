@@ -1,5 +1,7 @@
-//! The sessions of one mirror: what each was told last, and the credit of its registrations. A node sends an event only
-//! within credit; out of it the registration ends in the same step, in order, and the store goes on.
+//! Per-session state of one mirror: the last position sent, and each registration's credit.
+//!
+//! An event is sent only if the registration has credit. Otherwise the registration ends at that point in the
+//! stream, so the store never waits for a session.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -10,17 +12,17 @@ use weir_core::{History, Object, ResourceVersion};
 
 use super::{Hit, Outgoing, Registered, SessionId};
 
-/// What one session has.
+/// The state of one session.
 #[derive(Debug)]
 struct Session {
-    /// The end of the last statement said.
+    /// The end of the last statement sent.
     said: ResourceVersion,
     accounts: HashMap<OpenId, Account>,
-    /// Registrations, and names in them.
+    /// The number of registrations plus the number of names in them.
     count: usize,
 }
 
-/// What one registration may be sent, and how many names it has.
+/// The remaining credit of a registration, and its number of names.
 #[derive(Debug)]
 struct Account {
     credit: Credit,
@@ -68,7 +70,7 @@ impl Sessions {
         }
     }
 
-    /// Whether the session is there and the id is new to it.
+    /// Adds a registration. Returns false if the session is unknown or the id is in use.
     pub(super) fn open(&mut self, session: SessionId, open: &Open) -> bool {
         let Some(session) = self.0.get_mut(&session) else { return false };
         if session.accounts.contains_key(&open.id) {
@@ -79,7 +81,7 @@ impl Sessions {
         true
     }
 
-    /// A registration has so many names from now on.
+    /// Records the number of names in a registration.
     pub(super) fn weigh(&mut self, session: SessionId, id: OpenId, names: usize) {
         let Some(session) = self.0.get_mut(&session) else { return };
         if let Some(account) = session.accounts.get_mut(&id) {
@@ -98,7 +100,7 @@ impl Sessions {
         }
     }
 
-    /// Adds an event to the batch. True when the registration had no credit left for it and ended.
+    /// Adds an event to the batch. Returns true if the registration has ended instead, for lack of credit.
     pub(super) fn say(
         &mut self,
         hit: &Hit,
@@ -129,8 +131,8 @@ impl Sessions {
         false
     }
 
-    /// Says the batch to every session. What ended for want of credit is told before the frontier that no longer counts
-    /// for it.
+    /// Turns the batch into messages for every session. A registration that ran out of credit gets `Left`
+    /// before any frontier that no longer applies to it.
     pub(super) fn finish(&mut self, mut batch: Batch) -> Vec<Outgoing> {
         let mut outgoing = Vec::with_capacity(self.0.len());
         for (id, session) in &mut self.0 {
@@ -150,7 +152,7 @@ impl Sessions {
         outgoing
     }
 
-    /// A list was installed at `at`: every registration ends, the frontier goes on.
+    /// Expires every registration and advances the frontier, after a list was installed at `at`.
     pub(super) fn end_all(&mut self, source: SourceId, at: ResourceVersion) -> Vec<Outgoing> {
         let mut outgoing = Vec::new();
         for (id, session) in &mut self.0 {
@@ -162,7 +164,7 @@ impl Sessions {
         outgoing
     }
 
-    /// Upstream's history went back: every registration ends and the frontier begins anew.
+    /// Ends every registration and resets the frontier, after upstream's history was rolled back.
     pub(super) fn restored(&mut self, highest: ResourceVersion, history: History) -> Vec<Outgoing> {
         let restored = self.0.iter_mut().map(|(id, session)| {
             drop(session.end_all());
@@ -172,7 +174,7 @@ impl Sessions {
         restored.collect()
     }
 
-    /// The same for every session.
+    /// Broadcasts a message to every session.
     pub(super) fn tell(&self, message: impl Fn() -> FromNode) -> Vec<Outgoing> {
         self.0.keys().map(|id| (*id, message())).collect()
     }

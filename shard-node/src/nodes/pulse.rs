@@ -1,5 +1,7 @@
-//! Which nodes hang, and how far they are, judged round by round. Time alone judges nobody: a node hangs when it leaves a
-//! question unanswered while others go on answering theirs. Only where there is no other, this node's own rounds count.
+//! The liveness check of other nodes, and their last reported windows.
+//!
+//! Elapsed time alone does not mark a node as hanging: it must leave a poll unanswered while the other nodes
+//! keep responding. Only if there are no others do this node's own rounds count.
 
 use std::collections::HashMap;
 
@@ -7,23 +9,23 @@ use weir_core::{History, MirrorId, ResourceVersion};
 use weir_daemon::members::{NodeAddress, others_went_on};
 use weir_proto::read::MirrorWindow;
 
-/// Rounds in which nearly all others answered while a node did not: 1 s after the one that asked it.
+/// A node hangs after this many rounds in which nearly all others responded: 1 s after it was polled.
 const OTHERS_WENT_ON: u32 = 3;
-/// Rounds of this node alone: 5 s.
+/// The rounds after which a node hangs if there is no other node to compare it with: 5 s.
 const ALONE: u32 = 14;
 
-/// What is known of the other nodes.
+/// The polling state of the other nodes.
 #[derive(Debug, Default)]
 pub(super) struct Pulse(HashMap<NodeAddress, Seen>);
 
-/// What is known of one.
+/// The polling state of one node.
 #[derive(Debug, Default)]
 struct Seen {
     windows: Vec<MirrorWindow>,
     is_asked: bool,
-    /// Whether it has answered since the last round.
+    /// Whether it has responded since the last round.
     has_answered: bool,
-    /// Rounds since it was asked, and those of them in which nearly all others answered.
+    /// Rounds since it was polled; `rounds_of_others` counts those in which nearly all others responded.
     rounds: u32,
     rounds_of_others: u32,
     is_down: bool,
@@ -32,7 +34,7 @@ struct Seen {
 // === impl Pulse ===
 
 impl Pulse {
-    /// Begins a round among these nodes. Returns whom to ask.
+    /// Starts a round. Returns the nodes to poll: those without a poll in flight.
     pub(super) fn round(&mut self, nodes: &[NodeAddress]) -> Vec<NodeAddress> {
         self.0.retain(|address, _| nodes.contains(address));
         for address in nodes {
@@ -55,14 +57,14 @@ impl Pulse {
         due
     }
 
-    /// A node has answered.
+    /// Records a node's response.
     pub(super) fn on_answer(&mut self, address: &NodeAddress, windows: Vec<MirrorWindow>) {
         if let Some(seen) = self.0.get_mut(address) {
             *seen = Seen { windows, has_answered: true, ..Seen::default() };
         }
     }
 
-    /// A node cannot be asked. True if it could be before.
+    /// Records a failed poll. Returns whether the node was up before.
     pub(super) fn on_failure(&mut self, address: &NodeAddress) -> bool {
         let Some(seen) = self.0.get_mut(address) else { return false };
         let was_up = !seen.is_down;
@@ -70,7 +72,7 @@ impl Pulse {
         was_up
     }
 
-    /// Whether it leaves a question unanswered while others go on.
+    /// Whether the node has left a poll unanswered while others keep responding.
     pub(super) fn is_hanging(&self, address: &NodeAddress) -> bool {
         let has_others = self.0.iter().any(|(other, seen)| other != address && !seen.is_down);
         self.0.get(address).is_some_and(|seen| {
@@ -78,18 +80,18 @@ impl Pulse {
         })
     }
 
-    /// Whether it could not be asked the last time.
+    /// Whether the last poll of the node failed.
     pub(super) fn is_down(&self, address: &NodeAddress) -> bool {
         self.0.get(address).is_some_and(|seen| seen.is_down)
     }
 
-    /// How many are not known to be down, and how many of them have answered since the last round.
+    /// Counts the nodes not known to be down, and those among them that responded since the last round.
     fn up_and_answered(&self) -> (usize, usize) {
         let up = self.0.values().filter(|seen| !seen.is_down);
         up.fold((0, 0), |(up, answered), seen| (up + 1, answered + usize::from(seen.has_answered)))
     }
 
-    /// How far anybody has come, in the newest history that anybody holds.
+    /// The newest history of a mirror on any node, and the highest frontier in it.
     pub(super) fn newest(&self, mirror: &MirrorId) -> Option<(History, ResourceVersion)> {
         let windows = self.0.values().flat_map(|seen| &seen.windows);
         let held = windows.filter(|one| one.mirror == *mirror);
@@ -110,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_hangs_when_the_others_go_on_without_it() {
+    fn a_node_hangs_when_only_the_others_respond() {
         let (nodes, mut pulse) = (nodes(3), Pulse::default());
         for round in 0..=OTHERS_WENT_ON {
             assert!(!pulse.is_hanging(&nodes[0]), "round {round}");
@@ -123,11 +125,11 @@ mod tests {
         assert!(pulse.is_hanging(&nodes[0]));
         assert!(!pulse.is_hanging(&nodes[1]) && !pulse.is_hanging(&nodes[2]));
         pulse.on_answer(&nodes[0], Vec::new());
-        assert!(!pulse.is_hanging(&nodes[0]), "it is back");
+        assert!(!pulse.is_hanging(&nodes[0]), "a response clears the hang");
     }
 
     #[test]
-    fn nobody_hangs_when_only_few_others_answer() {
+    fn no_node_hangs_when_only_a_few_respond() {
         let (nodes, mut pulse) = (nodes(5), Pulse::default());
         for _ in 0..100 {
             for asked in pulse.round(&nodes) {
@@ -136,7 +138,10 @@ mod tests {
                 }
             }
         }
-        assert!(nodes.iter().all(|node| !pulse.is_hanging(node)), "this machine is slow for most");
+        assert!(
+            nodes.iter().all(|node| !pulse.is_hanging(node)),
+            "most nodes are slow, so the cause is local"
+        );
         for node in &nodes[..2] {
             pulse.on_failure(node);
         }
@@ -149,24 +154,24 @@ mod tests {
                 }
             }
         }
-        assert!(pulse.is_hanging(&nodes[2]), "those that are down count for nothing");
+        assert!(pulse.is_hanging(&nodes[2]), "nodes that are down are not counted");
     }
 
     #[test]
-    fn nobody_hangs_when_nobody_answers() {
+    fn no_node_hangs_when_none_responds() {
         let (nodes, mut pulse) = (nodes(3), Pulse::default());
         for _ in 0..100 {
             pulse.round(&nodes);
         }
-        assert!(nodes.iter().all(|node| !pulse.is_hanging(node)), "this machine is slow");
+        assert!(nodes.iter().all(|node| !pulse.is_hanging(node)), "the cause is local");
     }
 
     #[test]
-    fn a_single_other_node_is_given_longer() {
+    fn a_single_other_node_gets_a_longer_timeout() {
         let (nodes, mut pulse) = (nodes(1), Pulse::default());
         assert_eq!(pulse.round(&nodes), nodes);
         for _ in 1..ALONE {
-            assert!(pulse.round(&nodes).is_empty(), "asked once");
+            assert!(pulse.round(&nodes).is_empty(), "only one poll is in flight");
         }
         assert!(!pulse.is_hanging(&nodes[0]));
         pulse.round(&nodes);
@@ -174,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_is_of_the_newest_history_and_of_those_that_are_there() {
+    fn newest_prefers_the_newest_history_among_live_members() {
         let (nodes, mut pulse) = (nodes(2), Pulse::default());
         let mirror = MirrorId::json("", "v1", "pods");
         let window = |history, frontier| MirrorWindow {
@@ -190,10 +195,10 @@ mod tests {
         assert_eq!(newest(&pulse), Some((0, 70)));
         pulse.on_answer(&nodes[1], vec![window(1, 30)]);
         assert_eq!(newest(&pulse), Some((1, 30)));
-        assert!(pulse.on_failure(&nodes[1]) && !pulse.on_failure(&nodes[1]), "told once");
+        assert!(pulse.on_failure(&nodes[1]) && !pulse.on_failure(&nodes[1]), "reported once");
         assert!(pulse.is_down(&nodes[1]) && !pulse.is_down(&nodes[0]));
         assert_eq!(newest(&pulse), Some((0, 70)));
         pulse.round(&nodes[1..]);
-        assert_eq!(newest(&pulse), None, "no longer named");
+        assert_eq!(newest(&pulse), None, "no longer a member");
     }
 }

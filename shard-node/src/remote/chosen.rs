@@ -1,5 +1,7 @@
-//! The feed that is read, and the better one that is being taken instead. Of both everything is taken; the old one is left
-//! when the new one has come as far as the node. A feed without a working watch is left for any other that accepts a
+//! Reads the current feed and hands over to a preferred one.
+//!
+//! During a handover the messages of both feeds are applied, and the old feed is left once the new one has
+//! caught up with the store. A feed without a working watch is left for any other that accepts a
 //! subscription.
 
 use std::pin::Pin;
@@ -19,55 +21,56 @@ use super::{FollowLimits, Follower};
 use crate::liveness::{FeedPhase, Liveness};
 use crate::subscriber::standing;
 
-/// How often the feed is judged, and a better one looked for.
+/// The interval at which the feed's health is checked and a better feed is looked for.
 const CHECK: Duration = Duration::from_millis(250);
-/// How often a quiet window moves with time; its shortest bound is 75 s.
+/// The interval at which a quiet window is trimmed; its shortest age bound is 75 s.
 const TRIM: Duration = Duration::from_secs(5);
-/// For how long a better feed is left alone that reads another release of upstream.
+/// The retry delay for a preferred feed that reads from a different apiserver release.
 const OTHER_RELEASE: Duration = Duration::from_secs(60);
 
-/// Why a feed is left.
+/// The reason for leaving a feed.
 #[derive(Debug)]
 pub(super) enum Left {
     /// Its stream has ended.
     Lost(FollowError),
-    /// What it says does not lead the node on.
+    /// Its messages do not continue from the store's position.
     Unled,
-    /// It begins a list, as upstream has no longer what leads the node on; a replica may.
+    /// It starts a list because upstream no longer has the events that the store needs. A replica may have
+    /// them.
     Listing,
-    /// Upstream writes otherwise what the node has.
+    /// Upstream now serializes the stored objects differently.
     Rewritten,
-    /// Its node does not answer while others do.
+    /// Its node does not respond while others do.
     Hanging,
-    /// It says nothing while others have more.
+    /// It is silent while other nodes are ahead.
     Behind {
-        /// How far they are.
+        /// The other nodes' highest frontier.
         others: ResourceVersion,
     },
 }
 
-/// What became of something that a feed said.
+/// The result of applying a feed's message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Taken {
-    /// The node goes on.
+    /// The message was applied.
     Led,
-    /// The node has to subscribe again, with what it has.
+    /// The message does not continue from the store's position; the node has to resubscribe.
     Unled,
-    /// A list begins, and the node would lose its log by it.
+    /// The message starts a list, which would discard the store's log.
     Declined,
-    /// The node has bytes that upstream writes otherwise now, and has to say so.
+    /// Upstream now serializes the stored objects differently; the node has to resubscribe and report that.
     Rewritten,
 }
 
-/// A better feed on its way.
+/// A pending subscription to a better feed.
 type Approach = Pin<Box<dyn Future<Output = Result<Stream, FollowError>> + Send>>;
 
-/// The feed that is read.
+/// The current feed and any handover in progress.
 pub(super) struct Chosen {
     current: Stream,
     limits: FollowLimits,
     heard: Instant,
-    /// How far others were when it was first seen that they have more, and when that was.
+    /// The other nodes' position when they were first seen to be ahead, and the time of that observation.
     missed: Option<((History, ResourceVersion), Instant)>,
     approach: Option<(NodeAddress, Approach)>,
     /// The better feed, once it is subscribed to.
@@ -108,7 +111,7 @@ impl Chosen {
         self.current.spec.clone()
     }
 
-    /// Reads until the feed has to be left.
+    /// Reads until the feed has to be left, and returns the reason.
     pub(super) async fn run(&mut self, follower: &mut Follower) -> Left {
         let (mut check, mut trim) = (every(CHECK), every(TRIM));
         loop {
@@ -141,7 +144,7 @@ impl Chosen {
         }
     }
 
-    /// Whether the feed has to be left.
+    /// Checks whether a silent feed hangs or lags.
     fn judge(&mut self, follower: &Follower) -> Option<Left> {
         if self.heard.elapsed() < self.limits.silent {
             self.missed = None;
@@ -153,7 +156,7 @@ impl Chosen {
         let standing = standing(&follower.cell);
         let others = follower.nodes.newest(&follower.mirror)?;
         let own = (standing.history, standing.after.unwrap_or_default());
-        // A node that waits for its first list is given as long as it waited for the feed.
+        // A node that awaits its first list allows as much time as it did for the feed to appear.
         let patience = if standing.after.is_none() { self.limits.first_choice } else { self.limits.behind };
         match self.missed {
             Some((missed, since)) if missed > own => {
@@ -184,7 +187,7 @@ impl Chosen {
         }
     }
 
-    /// Begins to approach the best feed that is better than this one. Any feed is better than a failing one.
+    /// Starts subscribing to the best feed that ranks above the current one. Any feed beats a failing one.
     fn look_for_better(&mut self, follower: &Follower) {
         let order = follower.nodes.order(&follower.mirror);
         let rank = |address: &NodeAddress| order.iter().position(|one| one == address).unwrap_or(order.len());
@@ -216,7 +219,7 @@ impl Chosen {
     fn approached(&mut self, opened: Result<Stream, FollowError>, follower: &mut Follower) {
         let Some((address, _)) = self.approach.take() else { return };
         match opened {
-            // The old feed finds out by itself that upstream serves something else now.
+            // The resource has changed upstream, which the old feed will discover by itself.
             Ok(stream) if follower.is_another(&stream.spec) => {
                 follower.trials.failed(&address);
             }
@@ -236,8 +239,8 @@ impl Chosen {
     async fn hear_next(&mut self, heard: Result<Heard, FollowError>, follower: &mut Follower) {
         let Some(next) = &self.next else { return };
         let is_led = match heard {
-            // As long as there is a feed of the release that wrote what the node has, it stays there.
-            // To compare both costs the other feed a list each time.
+            // Stay with a feed of the release that serialized the stored objects, as long as there is one.
+            // Each comparison costs the other feed a list.
             Ok(Heard::Message(FeedMessage::Written(Written { imprint: Some(_), .. })))
                 if !self.is_failing =>
             {
@@ -260,7 +263,7 @@ impl Chosen {
         }
     }
 
-    /// Leaves the old feed when the new one has come as far as the node.
+    /// Leaves the old feed once the new one has caught up with the store.
     fn hand_over(&mut self, follower: &Follower) {
         let standing = standing(&follower.cell);
         let is_level = |next: &Stream| {
@@ -271,7 +274,7 @@ impl Chosen {
         }
     }
 
-    /// Reads the new feed instead of the old one. False if there is none.
+    /// Switches to the new feed. Returns false if there is none.
     fn take_over(&mut self, why: &'static str) -> bool {
         let Some(next) = self.next.take() else { return false };
         info!(resource = %next.spec.id.resource, from = %self.current.address, to = %next.address, why, "feed handed over");
@@ -283,7 +286,7 @@ impl Chosen {
 // === impl Follower ===
 
 impl Follower {
-    /// Takes what a feed says.
+    /// Applies a message from a feed.
     pub(super) async fn take(&mut self, stream: &Stream, heard: Heard) -> Taken {
         let message = match heard {
             Heard::Facts(facts) => {
@@ -321,7 +324,7 @@ impl Follower {
     }
 }
 
-/// Connects to a better feed, waits until it has been there for a while, and subscribes from what the node has then.
+/// Connects to a better feed, waits for `back_for`, and subscribes from the store's position at that time.
 fn approach(follower: &Follower, address: NodeAddress, back_for: Duration) -> Approach {
     let (nodes, feeds) = (follower.nodes.clone(), follower.feeds.clone());
     let (mirror, cell) = (follower.mirror.clone(), follower.cell.clone());

@@ -1,25 +1,25 @@
-//! What the subscriptions of this process count.
+//! Metrics of this process's feed subscriptions.
 
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use prometheus_client::registry::Registry;
 
-/// What the subscriptions of this process count. Clones are the same numbers.
+/// Metrics of this process's feed subscriptions. Clones share the same values.
 #[derive(Clone, Debug, Default)]
 pub struct FollowMetrics {
-    /// Subscriptions that stand.
+    /// Active subscriptions.
     pub subscriptions: Gauge,
-    /// Subscriptions that ended without another in their place.
+    /// Subscriptions that ended without a handover.
     pub feeds_lost: Counter,
-    /// Subscriptions that a better feed took over while they stood.
+    /// Subscriptions that were handed over to a better feed.
     pub hand_overs: Counter,
-    /// Mirrors that began as a copy of a replica.
+    /// Mirrors that started as a copy of a replica.
     pub warm_starts: Counter,
 }
 
 // === impl FollowMetrics ===
 
 impl FollowMetrics {
-    /// Shows the numbers.
+    /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
         let Self { subscriptions, feeds_lost, hand_overs, warm_starts } = self;
         registry.register("subscriptions", "Subscriptions of this process to feeds", subscriptions.clone());

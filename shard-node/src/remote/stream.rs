@@ -1,5 +1,5 @@
-//! A subscription that stands, at a feed of this process or of another. What both say is the same, narrowed to the slots of
-//! this node.
+//! An open subscription to a local or remote feed. Both yield the same messages, filtered to this node's
+//! slots.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,39 +22,39 @@ use crate::feeds::{FeedLost, Feeds, LocalSubscription, NoFeed, Said};
 use crate::nodes::{self, Nodes};
 use crate::refusal;
 
-/// How long a feed may take for its first answer. One that begins asks upstream first what the resource is.
+/// The timeout for a feed's first response. A feed that is starting runs discovery first.
 const FIRST_ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
-/// Why a feed cannot be followed, or not any longer.
+/// The reason why a subscription failed or ended.
 #[derive(Debug, thiserror::Error)]
 pub enum FollowError {
-    /// There is no connection to its node.
+    /// The connection to the feed's node could not be established.
     #[error(transparent)]
     Dial(#[from] DialError),
-    /// There is no feed in this process.
+    /// The local feed could not start.
     #[error("no feed in this process")]
     Local(#[source] NoFeed),
-    /// It has said for good that it does not carry the mirror.
+    /// The feed has definitively refused the mirror.
     #[error("not mirrored: {0:?}")]
     Unmirrored(Unmirrored),
-    /// Its node refused, or was lost.
+    /// The feed's node returned an error, or the connection was lost.
     #[error("subscription")]
     Lost(#[source] Box<Status>),
-    /// What it says cannot be read.
+    /// A message is malformed.
     #[error("message of the feed")]
     Protocol(#[from] ProtocolError),
-    /// It ended the subscription without a word.
+    /// The feed closed the stream without a status.
     #[error("the feed has ended the subscription")]
     Ended,
-    /// It has not answered.
+    /// The feed's first response timed out.
     #[error("no answer of the feed within {FIRST_ANSWER_LIMIT:?}")]
     Silent,
-    /// It went on without this node.
+    /// This node fell behind the feed's ring.
     #[error(transparent)]
     Passed(#[from] FeedLost),
 }
 
-/// What is subscribed to.
+/// The parameters of a subscription.
 #[derive(Clone, Debug)]
 pub(super) struct Wanted {
     pub(super) mirror: MirrorId,
@@ -62,24 +62,25 @@ pub(super) struct Wanted {
     pub(super) standing: Standing,
 }
 
-/// What a feed says.
+/// A message from a feed.
 #[derive(Debug)]
 pub(super) enum Heard {
     Message(FeedMessage),
     Facts(Arc<MirrorFacts>),
 }
 
-/// A subscription that stands.
+/// An open subscription.
 #[derive(Debug)]
 pub(super) struct Stream {
-    /// Whose feed it is.
+    /// The node that runs the feed.
     pub(super) address: NodeAddress,
     pub(super) spec: Arc<MirrorSpec>,
-    /// The history of what it says next.
+    /// The history of the next message.
     pub(super) history: History,
-    /// How far the feed had come when it was subscribed to.
+    /// The feed's position when the subscription was opened.
     pub(super) at: ResourceVersion,
-    /// How far it leads: what it has said, or where it stands if that is no further than its subscriber.
+    /// The position that the stream has delivered up to, or the feed's initial position if that is not ahead
+    /// of the subscriber.
     pub(super) reached: ResourceVersion,
     range: MirrorRange,
     source: Source,
@@ -94,7 +95,7 @@ enum Source {
 // === impl Stream ===
 
 impl Stream {
-    /// Subscribes at the feed of a node.
+    /// Subscribes to a node's feed.
     pub(super) async fn open(
         (nodes, feeds): (&Nodes, &Arc<Feeds>),
         address: &NodeAddress,
@@ -107,7 +108,7 @@ impl Stream {
         Self::open_over(channel, address, wanted).await
     }
 
-    /// Subscribes at the feed of this process.
+    /// Subscribes to the feed in this process.
     pub(super) async fn open_here(
         feeds: &Arc<Feeds>,
         address: &NodeAddress,
@@ -164,7 +165,7 @@ impl Stream {
         Ok(Self {
             address: address.clone(),
             spec: Arc::new(spec),
-            // A feed that has missed a restore says nothing before it is where its subscriber is.
+            // A feed that has missed a restore stays silent until it reaches the subscriber's history.
             history: feeds.max(history),
             at,
             reached: reached(at, wanted.standing),
@@ -173,7 +174,7 @@ impl Stream {
         })
     }
 
-    /// What the feed says next; waits for it. Dropping the future loses nothing.
+    /// Waits for the next message. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Heard, FollowError> {
         let heard = match &mut self.source {
             Source::Here(subscription) => match subscription.next().await? {
@@ -202,7 +203,7 @@ impl Stream {
     }
 }
 
-/// A feed that is ahead of its subscriber has to lead it on first.
+/// The initial value of `Stream::reached`: zero if the feed first has to bring the subscriber up to date.
 fn reached(at: ResourceVersion, standing: Standing) -> ResourceVersion {
     if standing.after.is_some_and(|after| at <= after) { at } else { ResourceVersion::ZERO }
 }

@@ -1,4 +1,4 @@
-//! Which feeds failed lately: they are left alone for a little while, and those that stood still come last.
+//! Per-feed backoff after failures, and demotion of feeds that have stalled.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use weir_daemon::members::NodeAddress;
 const FIRST_WAIT: Duration = Duration::from_millis(50);
 const LONGEST_WAIT: Duration = Duration::from_secs(2);
 
-/// What came of trying nodes as feeds.
+/// The backoff state of each node's feed.
 #[derive(Debug, Default)]
 pub(super) struct Trials(HashMap<NodeAddress, Trial>);
 
@@ -23,7 +23,7 @@ struct Trial {
 // === impl Trials ===
 
 impl Trials {
-    /// It could not be reached, or refused, or its stream came to nothing. Returns how long it is left alone.
+    /// Records a failure to connect, subscribe or make progress. Returns the backoff.
     pub(super) fn failed(&mut self, address: &NodeAddress) -> Duration {
         let trial = self.0.entry(address.clone()).or_default();
         trial.wait = (trial.wait * 2).clamp(FIRST_WAIT, LONGEST_WAIT);
@@ -31,30 +31,31 @@ impl Trials {
         trial.wait
     }
 
-    /// It serves what others wrote, which does not change soon.
+    /// Delays the next attempt on a feed that reads from another apiserver release, which will not change
+    /// soon.
     pub(super) fn put_off(&mut self, address: &NodeAddress, how_long: Duration) {
         self.0.entry(address.clone()).or_default().not_before = Some(Instant::now() + how_long);
     }
 
-    /// It led on.
+    /// Resets the backoff.
     pub(super) fn succeeded(&mut self, address: &NodeAddress) {
         if let Some(trial) = self.0.get_mut(address) {
             (trial.wait, trial.not_before) = (Duration::ZERO, None);
         }
     }
 
-    /// It stood still while others went on.
+    /// Ranks a stalled feed last for `how_long`.
     pub(super) fn suspend(&mut self, address: &NodeAddress, how_long: Duration) {
         self.0.entry(address.clone()).or_default().last_until = Some(Instant::now() + how_long);
     }
 
-    /// Whether it may be tried now.
+    /// Whether the backoff has ended.
     pub(super) fn is_due(&self, address: &NodeAddress) -> bool {
         let not_before = self.0.get(address).and_then(|trial| trial.not_before);
         not_before.is_none_or(|not_before| Instant::now() >= not_before)
     }
 
-    /// Whether it comes last.
+    /// Whether the feed is ranked last.
     pub(super) fn is_suspended(&self, address: &NodeAddress) -> bool {
         let until = self.0.get(address).and_then(|trial| trial.last_until);
         until.is_some_and(|until| Instant::now() < until)
@@ -66,7 +67,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn waits_double_up_to_a_bound_and_end_with_success() {
+    async fn backoff_doubles_up_to_a_cap_and_resets_on_success() {
         let address: NodeAddress = "127.0.0.1:1".parse().unwrap();
         let mut trials = Trials::default();
         assert!(trials.is_due(&address));
@@ -80,7 +81,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_stood_still_may_be_tried_but_comes_last() {
+    async fn a_stalled_feed_may_be_tried_but_is_ranked_last() {
         let address: NodeAddress = "127.0.0.1:1".parse().unwrap();
         let mut trials = Trials::default();
         trials.suspend(&address, Duration::from_secs(60));

@@ -1,19 +1,19 @@
-//! Who may ask what. The caller is what the connection's certificate says, never what a request says.
+//! Authorizes RPCs. The caller's identity comes from the connection's certificate, never from the request.
 
 use http::Extensions;
 use tonic::Status;
 use weir_daemon::peer::Caller;
 
-/// The methods of the service, as far as callers differ.
+/// The classes of methods that require different permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Method {
     /// Live events.
     Session,
-    /// Snapshots, logs, counts and windows: nodes that start copy from each other.
+    /// Snapshots, logs, counts and windows. Shard nodes use these too, to copy a replica.
     Read,
 }
 
-/// Who asks; refuses who may not.
+/// Returns the caller, or an error if it is unauthenticated or may not call the method.
 pub(super) fn check(extensions: &Extensions, method: Method) -> Result<Caller, Status> {
     let caller = Caller::of(extensions).ok_or_else(|| Status::unauthenticated("the caller is not known"))?;
     match (caller, method) {

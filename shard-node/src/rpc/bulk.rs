@@ -1,5 +1,5 @@
-//! How many snapshots and logs are read at once, and how one is read without keeping a thread: a piece at a time, with the
-//! other tasks in between. Live delivery waits for one piece at most.
+//! Concurrency limits for snapshot, log and count reads. Each read yields between chunks, so it delays live
+//! events by one chunk at most.
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 use weir_core::message::{CountRequest, Counted, SnapshotStart, Unanswered};
@@ -7,14 +7,15 @@ use weir_daemon::peer::Caller;
 
 use crate::node::cell::NodeCell;
 
-/// Answers under way at once for proxies; the next one waits. Each holds a piece of up to 2,000 objects by reference and a
-/// message or two of `BATCH_BYTES`: 64 × 2 × 256 KiB = 32 MiB.
+/// The most reads in flight for proxies; further ones wait. Each references a chunk of up to 2,000 objects
+/// and holds one or two messages of `BATCH_BYTES`: 64 × 2 × 256 KiB = 32 MiB.
 const FOR_PROXIES: usize = 64;
 
-/// The same for nodes that start: they copy everything, and clients of proxies wait for lists meanwhile.
+/// The most reads in flight for starting nodes. They copy everything, which delays the lists of proxies'
+/// clients.
 const FOR_NODES: usize = 8;
 
-/// The room for answers of many pieces.
+/// The concurrency limiter for bulk reads.
 #[derive(Debug)]
 pub(super) struct Bulk {
     proxies: Semaphore,
@@ -30,7 +31,7 @@ impl Default for Bulk {
 }
 
 impl Bulk {
-    /// Waits for room, which lasts as long as the permit.
+    /// Waits for a permit from the caller's pool.
     pub(super) async fn enter(&self, caller: Caller) -> SemaphorePermit<'_> {
         let room = match caller {
             Caller::Proxy | Caller::Trusted => &self.proxies,
@@ -39,7 +40,7 @@ impl Bulk {
         room.acquire().await.expect("never closed")
     }
 
-    /// How many objects there were.
+    /// Counts the matching objects under a permit, yielding between chunks.
     pub(super) async fn count(
         &self,
         caller: Caller,

@@ -1,5 +1,5 @@
-//! Answers with a snapshot, in pieces. Only the last one says that it is the end: an answer that was cut short, by whatever,
-//! lacks it.
+//! Streams a snapshot in chunks. Only the last chunk is marked as final, so a truncated response is
+//! detectable.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,14 +17,14 @@ use super::out::{Lost, Out};
 use crate::host::Hosted;
 use crate::node::cell::NodeCell;
 
-/// A snapshot that is being read.
+/// A snapshot read in progress.
 struct Listing {
     cell: Arc<NodeCell>,
-    /// What is left of the question.
+    /// The remainder of the request.
     request: SnapshotRequest,
 }
 
-/// Answers until the end, the number of objects that was asked for, or the piece that cannot be answered.
+/// Streams chunks until the snapshot ends, the requested limit is reached, or a chunk cannot be served.
 pub(super) async fn run(
     (serving, caller): (Arc<Serving>, Caller),
     hosted: Arc<Hosted>,
@@ -78,7 +78,7 @@ async fn refuse(unanswered: Unanswered, out: &Out<wire::ListAnswer>) -> Result<(
     out.send((&ListAnswer::Unanswered(unanswered)).into()).await
 }
 
-/// The chunk in messages of bounded size; all but the last end behind their last object.
+/// Splits a chunk into messages of bounded size. All but the last continue after their last object.
 fn messages(chunk: SnapshotChunk) -> impl Iterator<Item = SnapshotChunk> {
     let SnapshotChunk { objects, next } = chunk;
     let mut left = Some((VecDeque::from(objects), next));

@@ -1,5 +1,5 @@
-//! Answers with the log of an interest, in statements of which each begins where the one before it ended. The floor is
-//! checked for each of them anew; an answer never says more than the store's frontier.
+//! Streams an interest's log as contiguous statements. The floor is checked again for each, and the response
+//! never goes beyond the store's frontier.
 
 use std::sync::Arc;
 
@@ -17,15 +17,15 @@ use super::out::{Lost, Out};
 use crate::host::Hosted;
 use crate::node::cell::NodeCell;
 
-/// A log that is being read.
+/// A log read in progress.
 struct Replay {
     cell: Arc<NodeCell>,
     range: MirrorRange,
-    /// What is left of the question.
+    /// The remainder of the request.
     request: LogRequest,
 }
 
-/// Answers until `to`, the frontier, or the piece that cannot be answered.
+/// Streams statements until `to` or the frontier is reached, or a chunk cannot be served.
 pub(super) async fn run(
     (serving, caller): (Arc<Serving>, Caller),
     hosted: Arc<Hosted>,
@@ -48,7 +48,7 @@ pub(super) async fn run(
 // === impl Replay ===
 
 impl Replay {
-    /// The first statement is said in any case; a frontier that has not moved since is not repeated.
+    /// Always sends the first statement, but does not repeat a frontier that has not advanced.
     async fn answer(mut self, out: &Out<wire::LogAnswer>) -> Result<(), Lost> {
         let begin = self.request.after;
         loop {
@@ -74,7 +74,7 @@ impl Replay {
     }
 }
 
-/// The statement in messages of bounded size.
+/// Splits a statement into messages of bounded size.
 fn messages(statement: &Statement<InterestEvent>) -> impl Iterator<Item = Statement<InterestEvent>> {
     let mut left = Some((statement.after(), statement.events()));
     std::iter::from_fn(move || {
@@ -91,7 +91,7 @@ fn messages(statement: &Statement<InterestEvent>) -> impl Iterator<Item = Statem
     })
 }
 
-/// How many events fill a message.
+/// The number of events that fill one message.
 fn first(events: &[InterestEvent]) -> usize {
     let mut bytes = 0;
     let is_room = |event: &&InterestEvent| {

@@ -1,31 +1,31 @@
-//! What the service counts. Beats are counted apart from flushes: every session has four a second, and they would hide how
-//! often it really speaks.
+//! Metrics of the shard service. Heartbeats are counted separately from flushes: an idle session sends four a
+//! second, which would hide the real flush rate.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// What the service counts. Clones are the same numbers.
+/// Metrics of the shard service. Clones share the same values.
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
-    /// Sessions that stand.
+    /// Open sessions.
     pub sessions: Gauge,
-    /// Flushes that were sent, without beats.
+    /// Flushes sent, excluding heartbeats.
     pub flushes: Counter,
-    /// Bytes of flushes and beats.
+    /// Bytes of flushes and heartbeats.
     pub flush_bytes: Counter,
-    /// Flushes of nothing.
+    /// Heartbeats sent, which are empty flushes.
     pub heartbeats: Counter,
-    /// Snapshots asked for.
+    /// Snapshot requests.
     pub lists: Counter,
-    /// Logs asked for.
+    /// Log requests.
     pub logs: Counter,
 }
 
 // === impl Metrics ===
 
 impl Metrics {
-    /// Shows them; the counters' text has `_total` behind the name.
+    /// Registers the metrics. Counters are exposed with the suffix `_total`.
     pub fn register(&self, registry: &mut Registry) {
         let Self { sessions, flushes, flush_bytes, heartbeats, lists, logs } = self;
         registry.register("node_sessions", "Open sessions from proxies", sessions.clone());
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_number_is_shown() {
+    fn every_metric_is_exported() {
         let metrics = Metrics::default();
         let mut registry = Registry::default();
         metrics.register(&mut registry);

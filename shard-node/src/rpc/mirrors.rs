@@ -1,4 +1,4 @@
-//! The mirrors that the service serves: those of the host. Tests of the service start mirrors themselves.
+//! The source of the service's mirrors: the host, or a fixed set in tests.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use weir_proto::session::Unmirrored;
 use super::testing::fixed::Fixed;
 use crate::host::{Host, Hosted};
 
-/// The mirrors that are served. Clones are the same.
+/// The mirrors that are served. Clones share the same mirrors.
 #[derive(Clone, Debug)]
 pub struct Mirrors(Origin);
 
-/// Where mirrors come from.
+/// The source of the mirrors.
 #[derive(Clone, Debug)]
 enum Origin {
     /// The host of this process.
@@ -26,18 +26,18 @@ enum Origin {
 // === impl Mirrors ===
 
 impl Mirrors {
-    /// Those of a host, which starts what is asked for.
+    /// Serves the mirrors of a host, which starts them on demand.
     pub fn of(host: Arc<Host>) -> Self {
         Self(Origin::Host(host))
     }
 
-    /// Those that a test starts.
+    /// Serves the mirrors that a test starts.
     #[cfg(test)]
     pub(super) fn fixed(fixed: Fixed) -> Self {
         Self(Origin::Fixed(fixed))
     }
 
-    /// What every mirror of this process holds.
+    /// The slots that this process holds of every mirror.
     pub(super) fn slots(&self) -> SlotSet {
         match &self.0 {
             Origin::Host(host) => host.slots(),
@@ -46,7 +46,7 @@ impl Mirrors {
         }
     }
 
-    /// The mirror of a collection, started if need be; may take long.
+    /// Returns a mirror, starting it if necessary, which can be slow.
     pub(super) async fn attach(&self, id: &MirrorId) -> Result<Arc<Hosted>, Unmirrored> {
         match &self.0 {
             Origin::Host(host) => host.attach(id).await,
@@ -55,7 +55,7 @@ impl Mirrors {
         }
     }
 
-    /// The mirror of a collection, if there is one.
+    /// Returns a mirror if it is running.
     pub(super) fn hosted(&self, id: &MirrorId) -> Option<Arc<Hosted>> {
         match &self.0 {
             Origin::Host(host) => host.hosted(id),

@@ -1,5 +1,7 @@
-//! The way out of a task that answers a peer. A stream that is pulled would need no task, but nobody polls it while the
-//! peer's window is full: a peer that reads no more would hold what the answer holds for as long as it likes.
+//! The sending half of a streamed response, with a write timeout.
+//!
+//! A pull-based stream would need no task, but it is not polled while the peer's flow-control window is full.
+//! A peer that stopped reading could then pin the response's memory indefinitely.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -10,40 +12,40 @@ use tokio::sync::mpsc;
 use tonic::Status;
 use weir_daemon::Lifecycle;
 
-/// How long a peer may take no message while one waits. Proxies always read, so this is a process that hangs or a
-/// connection that is dead; what it could not take until then pins no more than stores keep anyway (their windows are
-/// longer).
+/// The write timeout for one message. Proxies always read, so reaching it means a hung process or a dead
+/// connection. Messages queued until then pin nothing that the stores' longer windows do not keep anyway.
 pub(super) const STALL_LIMIT: Duration = Duration::from_secs(10);
 
-/// How long the last word may wait for a peer.
+/// The write timeout for the final status.
 const LAST_WORD_LIMIT: Duration = Duration::from_secs(1);
 
-/// Where a task puts its messages; one waits while the connection takes another.
+/// Sends messages to a peer. Buffers one message while the connection writes another.
 #[derive(Debug)]
 pub(super) struct Out<T> {
     sender: mpsc::Sender<Result<T, Status>>,
     lifecycle: Lifecycle,
 }
 
-/// What the peer gets. When the task is gone it ends; an answer that has an end says it in a message of its own.
+/// The response stream. It ends when the sender is dropped, so a complete response marks its end in a
+/// message.
 #[derive(Debug)]
 pub struct Answers<T>(mpsc::Receiver<Result<T, Status>>);
 
-/// Why a message was not taken.
+/// The reason why a message could not be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Lost {
-    /// The peer wants no more.
+    /// The peer has closed the stream.
     #[error("the peer is gone")]
     Gone,
-    /// The process stops.
+    /// The process is shutting down.
     #[error("the process stops")]
     Stopping,
-    /// The peer has read nothing for a while.
+    /// The write timed out.
     #[error("the peer has taken no message for {} s", STALL_LIMIT.as_secs())]
     Stalled,
 }
 
-/// Both ends.
+/// Creates a sender and its response stream.
 pub(super) fn channel<T>(lifecycle: &Lifecycle) -> (Out<T>, Answers<T>) {
     let (sender, receiver) = mpsc::channel(1);
     (Out { sender, lifecycle: lifecycle.clone() }, Answers(receiver))
@@ -52,7 +54,7 @@ pub(super) fn channel<T>(lifecycle: &Lifecycle) -> (Out<T>, Answers<T>) {
 // === impl Out ===
 
 impl<T> Out<T> {
-    /// Hands over a message as soon as there is room. Dropped halfway it has done nothing.
+    /// Sends a message once the buffer has room. Cancel safe.
     pub(super) async fn send(&self, message: T) -> Result<(), Lost> {
         tokio::select! {
             biased;
@@ -65,29 +67,29 @@ impl<T> Out<T> {
         }
     }
 
-    /// The whole answer at once, on a channel that nothing was sent on.
+    /// Sends a response of one message. Nothing may have been sent on the channel before.
     pub(super) fn answer(self, message: T) {
-        // Who is gone needs no answer.
+        // This fails only if the peer is gone.
         let _ = self.sender.try_send(Ok(message));
     }
 
-    /// Says why nothing more comes.
+    /// Ends the stream with an error status.
     pub(super) async fn end(self, status: Status) {
-        // Who does not take it within its time sees the stream end without it.
+        // A peer that does not read the status in time sees the stream end without it.
         let _ = self.sender.send_timeout(Err(status), LAST_WORD_LIMIT).await;
     }
 
-    /// Resolves when the peer wants no more.
+    /// Waits until the peer closes the stream.
     pub(super) async fn gone(&self) {
         self.sender.closed().await;
     }
 
-    /// Whether the peer wants no more, for a task that works long before it has something to send.
+    /// Whether the peer has closed the stream, for a task that works for long between messages.
     pub(super) fn is_lost(&self) -> bool {
         self.sender.is_closed()
     }
 
-    /// Resolves when the process stops.
+    /// Waits until shutdown starts.
     pub(super) async fn stopping(&self) {
         self.lifecycle.token().cancelled().await;
     }

@@ -1,6 +1,7 @@
-//! One session: what a proxy says is handed to the mirrors' nodes, and what they say is carried back in flushes. One task
-//! does both, so that nothing is read from a peer that takes nothing: its registrations stay those that it has, and what
-//! waits for it stays within their credit. Stores never wait for it.
+//! One proxy's session: passes its requests to the mirrors' nodes and sends their messages back in flushes.
+//!
+//! One task does both, so nothing is read from a peer that has stopped reading. Its registrations then cannot
+//! grow, and its queue stays within their credit. Stores never wait for a session.
 
 mod carried;
 mod flush;
@@ -31,11 +32,11 @@ use crate::host::Hosted;
 use crate::node::SessionId;
 use crate::node::cell::Wake;
 
-/// How long a peer may take to say hello.
+/// The timeout for the peer's `Hello`.
 const HELLO_LIMIT: Duration = Duration::from_secs(5);
 
-/// Mirrors of one session, with those that are being attached. A cluster has some hundreds of kinds; each costs the session
-/// less than 1 KiB.
+/// The most mirrors per session, including those being attached. A cluster has a few hundred resources, and
+/// each costs the session less than 1 KiB.
 const MAX_MIRRORS: usize = 4_096;
 
 /// One proxy's session.
@@ -43,19 +44,19 @@ struct Session {
     id: SessionId,
     serving: Arc<Serving>,
     out: Out<Encoded<wire::FromNode>>,
-    /// Notified when a node has said something.
+    /// Notified when a node has queued a message.
     wake: Wake,
     mirrors: BTreeMap<MirrorNumber, Carried>,
     attaching: FuturesUnordered<BoxFuture<'static, Attaching>>,
-    /// What is in `attaching`.
+    /// The ids of the mirrors in `attaching`.
     awaited: HashSet<MirrorId>,
     pace: Pace,
 }
 
-/// A mirror that was asked for, and what became of it.
+/// A requested mirror and the result of attaching it.
 type Attaching = (MirrorId, Result<Arc<Hosted>, Unmirrored>);
 
-/// Why a session ends before the peer ends it.
+/// The reason why a session ended other than by the peer closing it.
 #[derive(Debug, thiserror::Error)]
 enum Ended {
     #[error(transparent)]
@@ -76,7 +77,7 @@ enum Ended {
     Open(#[from] OpenError),
 }
 
-/// Serves a session until either end ends it or the process stops. However it ends, its registrations end with it.
+/// Serves a session until either side ends it or shutdown starts. Its registrations are always removed.
 pub(super) async fn run(
     serving: Arc<Serving>,
     mut incoming: Streaming<wire::ToNode>,
@@ -112,7 +113,7 @@ impl Session {
         }
     }
 
-    /// Ends every registration; what is left is the way to say why.
+    /// Drops all registrations, and returns the sender for the final status.
     fn leave(self) -> (SessionId, Out<Encoded<wire::FromNode>>) {
         (self.id, self.out)
     }
@@ -141,7 +142,7 @@ impl Session {
         }
     }
 
-    /// Whether there is a session; false when the peer left before.
+    /// Performs the handshake. Returns false if the peer left before it.
     async fn greet(&mut self, incoming: &mut Streaming<wire::ToNode>) -> Result<bool, Ended> {
         let message = tokio::select! {
             biased;
@@ -178,7 +179,7 @@ impl Session {
         Ok(())
     }
 
-    /// What is said of a mirror that the session does not carry crossed the news of its end.
+    /// Passes a message to the mirror's node. One for an unattached mirror raced with its end and is ignored.
     fn hand(&self, registration: Registration, message: NodeMessage) {
         if let Some(carried) = self.mirrors.get(&registration.mirror) {
             carried.hand(message);
@@ -199,8 +200,8 @@ impl Session {
         }
     }
 
-    /// Asks for a mirror, which may take long; meanwhile the session goes on. One that is there or asked for already is
-    /// not asked for again.
+    /// Starts attaching a mirror, which can be slow, without blocking the session. Does nothing if the mirror
+    /// is already attached or being attached.
     fn attach(&mut self, id: MirrorId) -> Result<(), Ended> {
         let is_carried = self.mirrors.values().any(|carried| *carried.id() == id);
         if is_carried || self.awaited.contains(&id) {
@@ -228,7 +229,7 @@ impl Session {
         match attached {
             Err(reason) => self.say(&FromNode::Unmirrored { mirror: id.clone(), reason }).await,
             Ok(hosted) => {
-                // Its first words wait in the outbox until the next flush, behind this.
+                // The mirror's first messages stay queued until the next flush, so they follow `Attached`.
                 let (carried, attached) = Carried::new(hosted, self.id, &self.wake);
                 self.mirrors.insert(attached.mirror, carried);
                 self.say(&FromNode::Attached(attached)).await
@@ -236,7 +237,7 @@ impl Session {
         }
     }
 
-    /// Says everything that the nodes have said; nothing at all is said too, as a sign of life.
+    /// Sends all queued messages, or an empty flush if a heartbeat is due.
     async fn flush(&mut self) -> Result<(), Ended> {
         let now = Instant::now();
         let looks = self.pace.begin(now);
@@ -252,7 +253,7 @@ impl Session {
         for learned in learned {
             self.say(&learned).await?;
         }
-        // What it was woken for may have gone with the flush before.
+        // The previous flush may already have sent the message that caused this wakeup.
         if parts.is_empty() && !looks.is_beat {
             return Ok(());
         }
@@ -272,7 +273,7 @@ impl Session {
         Ok(())
     }
 
-    /// Tells of mirrors that this process has no longer.
+    /// Notifies the peer of attached mirrors that have stopped.
     async fn end_mirrors(&mut self) -> Result<(), Ended> {
         let mirrors = &self.serving.mirrors;
         let is_gone = |carried: &Carried| {

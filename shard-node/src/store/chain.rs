@@ -1,4 +1,4 @@
-//! The versions of one key inside the window, newest first. Nearly every key has exactly one, which is why it is kept
+//! The versions of one key within the window, newest first. Nearly every key has exactly one, which is stored
 //! inline.
 
 use std::sync::Arc;
@@ -31,17 +31,17 @@ impl Chain {
         self.0.insert(0, Version { rv, object });
     }
 
-    /// What exists now.
+    /// The current object; `None` if it is deleted.
     pub(super) fn newest(&self) -> Option<&Arc<Object>> {
         self.0.first().and_then(|version| version.object.as_ref())
     }
 
-    /// What existed at `at`.
+    /// The object as of revision `at`.
     pub(super) fn at(&self, at: ResourceVersion) -> Option<&Arc<Object>> {
         self.0.iter().find(|version| version.rv <= at).and_then(|version| version.object.as_ref())
     }
 
-    /// Drops and returns what the version at `rv` replaced.
+    /// Removes and returns the versions older than `rv`.
     pub(super) fn drop_before(&mut self, rv: ResourceVersion) -> SmallVec<[Arc<Object>; 1]> {
         let keep = self.0.iter().take_while(|version| version.rv >= rv).count();
         let dropped = self.0.drain(keep..).filter_map(|version| version.object).collect();
@@ -57,7 +57,7 @@ impl Chain {
         self.0.iter().any(|version| version.object.as_ref().is_some_and(|object| object.uid_hash() == hash))
     }
 
-    /// Every version that is an object.
+    /// All versions except deletions.
     pub(super) fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {
         self.0.iter().filter_map(|version| version.object.as_ref())
     }
@@ -70,7 +70,7 @@ impl Chain {
         self.0.is_empty()
     }
 
-    /// Whether the newest version stands first.
+    /// Whether the versions are ordered newest first.
     pub(super) fn is_falling(&self) -> bool {
         self.0.is_sorted_by(|newer, older| newer.rv > older.rv)
     }

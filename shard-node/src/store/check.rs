@@ -1,5 +1,5 @@
-//! The invariants of a store, written out: what is counted equals what is there. Costs a walk over everything, so it is for
-//! tests and for looking into a running process, never for the way of a request.
+//! Checks a store's invariants: its counters and indexes match its content. This scans everything, so it is
+//! for tests and debugging, never for the request path.
 
 use std::collections::BTreeSet;
 
@@ -11,13 +11,13 @@ use super::{Held, Store};
 // === impl Store ===
 
 impl Store {
-    /// Panics if what the store counts is not what it holds.
+    /// Panics if an invariant is violated.
     pub fn check(&self) {
         if let Some(held) = &self.held {
             held.check_invariants();
             assert!(
                 self.highest >= held.progress.position(),
-                "the highest frontier is below the present one"
+                "the highest frontier is below the current one"
             );
         }
     }
@@ -32,12 +32,12 @@ impl Held {
         let live: Vec<_> = self.keys.values().filter_map(|chain| chain.newest()).collect();
         assert_eq!(self.live_objects, live.len(), "live objects");
         let list_bytes: u64 = live.iter().map(|object| list_item_bytes(object)).sum();
-        assert_eq!(self.list_bytes, list_bytes, "bytes of a list");
+        assert_eq!(self.list_bytes, list_bytes, "list bytes");
         assert_eq!(self.live_bytes, live.iter().map(|object| object.size()).sum::<usize>(), "live bytes");
         let versions =
             self.keys.iter().flat_map(|(key, chain)| chain.objects().map(move |object| (key, object)));
         let by_hash: BTreeSet<_> = versions.map(|(key, object)| (object.uid_hash(), key.clone())).collect();
-        assert_eq!(self.by_hash, by_hash, "the order by hash holds every version and nothing else");
+        assert_eq!(self.by_hash, by_hash, "the hash index holds exactly the stored versions");
         for (key, chain) in &self.keys {
             assert!(!chain.is_empty(), "{key} has no version");
             assert!(chain.is_falling(), "{key} has versions out of order");
@@ -48,9 +48,9 @@ impl Held {
         let dead = self.keys.values().filter(|chain| chain.newest().is_none()).count();
         assert!(
             replaced + dead <= 2 * self.log.len(),
-            "versions left memory with the log entry that replaced them"
+            "replaced versions are dropped with their log entries"
         );
         let lowest = self.log.lowest().unwrap_or(ResourceVersion::MAX);
-        assert!(lowest > self.floor, "the log begins behind the floor");
+        assert!(lowest > self.floor, "the log starts after the floor");
     }
 }

@@ -1,5 +1,5 @@
-//! Counting what there was at one revision. What lists ask most, how much there is in all, is known without a walk: the store
-//! adds it up with every change, and for an older revision the changes since are taken back.
+//! Counts objects at a revision. The total, which lists need most often, takes no scan: the store maintains
+//! it with every change, and undoes the later changes for an older revision.
 
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ use super::{Held, Store};
 // === impl Store ===
 
 impl Store {
-    /// How many objects there were, as far as one hold of the lock goes; and behind which key to go on, `None` at the end.
+    /// Counts matching objects, scanning a bounded number of keys. Also returns the key to continue after, or
+    /// `None` at the end.
     pub fn count(&self, request: &CountRequest) -> Result<(Counted, Option<ObjectKey>), Unanswered> {
         let CountRequest { history, interest, slots, at, from, at_most: _ } = request;
         let held = self.held_at(*history, slots)?;
@@ -35,14 +36,14 @@ impl Store {
 // === impl Held ===
 
 impl Held {
-    /// Everything there was; `None` where too much has changed since.
+    /// The total at revision `at`; `None` if there are too many later changes to undo.
     fn total(&self, at: ResourceVersion) -> Option<Counted> {
         let mut counted = Counted { objects: self.live_objects, list_bytes: self.list_bytes };
         let since = self.log.after(at);
         if since.len() > MAX_SCANNED {
             return None;
         }
-        // The newest first: each step leaves what there was once, and never less than nothing.
+        // Undo the newest first, so that each intermediate total is a real one and cannot underflow.
         for entry in since.rev() {
             if let Some(previous) = &entry.previous {
                 counted.add(previous);

@@ -1,9 +1,10 @@
-//! Keys by the value of a field or label: the pods of one node are found without a look at all others. An index is made
-//! once somebody selects by its attribute, a part of it with each piece that is read, so a mirror pays only for what its clients
-//! select by, and writers never wait for a whole one.
+//! Indexes of keys by field or label value, for example to find the pods of one node without a full scan.
 //!
-//! Values stand here as hashes, and every version inside the window has its entry: whoever reads this way still takes the
-//! version of its revision, and asks it whether it matches.
+//! An index is built on first use, one part for each chunk that is read. So a mirror pays only for the
+//! selectors that its clients use, and writers never wait for a whole build.
+//!
+//! Values are stored as hashes, and every version in the window has an entry. A reader must still look up the
+//! version at its revision and match it against the selector.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -16,39 +17,39 @@ use weir_core::{Object, ObjectKey};
 use super::Store;
 use super::chain::Chain;
 
-/// Keys that an index goes on by in one step, under the lock that keeps writers out: about 0.3 ms. Few in tests, whose stores
-/// are small.
+/// The keys indexed per step under the write lock: about 0.3 ms. Lower in tests, whose stores are small.
 const MADE_AT_ONCE: usize = if cfg!(test) { 3 } else { 1_000 };
-/// Labels that get an index, first come first served; lists by others pass all keys of their scope. 8 × 36 bytes an object, and
-/// twice that where no two have the same value. Fields need no bound: a kind has a dozen at most.
+/// The most labels that get an index, first come first served; lists by other labels scan their scope. The
+/// cost is 8 × 36 bytes per object, or twice that if all values differ. Fields need no bound: a resource has
+/// at most a dozen.
 const MAX_LABELS: usize = 8;
-/// What an entry takes: 24 bytes, in nodes of a tree that are two thirds full.
+/// The size of an entry: 24 bytes, in B-tree nodes that are two thirds full.
 const ENTRY_BYTES: usize = 36;
-/// How much dearer a key is that has to be looked up than one that is passed in order.
+/// The cost of looking up a key, relative to scanning one in order.
 const LOOKED_UP: usize = 4;
 
 /// The indexes of a store.
 #[derive(Debug, Default)]
 pub(super) struct Indexes(BTreeMap<Attribute, Index>);
 
-/// What objects are selected by.
+/// An indexed field or label.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Attribute {
-    /// By its number in the resource's table.
+    /// A field, by its position in the resource's field table.
     Field(usize),
     Label(Box<str>),
 }
 
 #[derive(Debug)]
 struct Index {
-    /// (hash of the value, key) of every version inside the window, as far as the index is made.
+    /// (value hash, key) of every version in the window, for the keys indexed so far.
     entries: BTreeSet<(u64, ObjectKey)>,
-    /// How many entries a value has. A hash table would grow all at once, under the lock.
+    /// The number of entries per value. Not a hash table, which would rehash all at once under the lock.
     counts: BTreeMap<u64, usize>,
     made: Made,
 }
 
-/// How far an index is made, in the order of keys.
+/// The build progress of an index, in key order.
 #[derive(Debug)]
 enum Made {
     UpTo(ObjectKey),
@@ -58,12 +59,12 @@ enum Made {
 // === impl Store ===
 
 impl Store {
-    /// Whether an interest selects by something whose index is not whole yet.
+    /// Whether an interest needs an index that is missing or incomplete.
     pub fn lacks_index(&self, interest: &Interest) -> bool {
         self.held.as_ref().is_some_and(|held| held.indexes.lacking(interest, held.keys.len()).is_some())
     }
 
-    /// Goes on with that index.
+    /// Builds the next part of the index that an interest needs.
     pub fn extend_index(&mut self, interest: &Interest) {
         if let Some(held) = &mut self.held
             && let Some(attribute) = held.indexes.lacking(interest, held.keys.len())
@@ -78,7 +79,8 @@ impl Store {
 // === impl Indexes ===
 
 impl Indexes {
-    /// A version has come, in place of `previous`. The key is the store's own, which lives as long as there are versions.
+    /// Indexes a version that replaces `previous`. `key` is the store's own copy, which lives as long as the
+    /// key has versions.
     pub(super) fn add(&mut self, (key, object): (&ObjectKey, &Object), previous: Option<&Arc<Object>>) {
         for (attribute, index) in &mut self.0 {
             let Some(value) = attribute.of(object) else { continue };
@@ -88,7 +90,7 @@ impl Indexes {
         }
     }
 
-    /// A version has left the chain of its key.
+    /// Unindexes a version that was dropped from `chain`.
     pub(super) fn forget(&mut self, object: &Object, chain: &Chain) {
         for (attribute, index) in &mut self.0 {
             let Some(value) = attribute.of(object) else { continue };
@@ -98,8 +100,8 @@ impl Indexes {
         }
     }
 
-    /// The keys from the one on of which `start` is the text, in order, whose objects may have the value that the interest
-    /// requires. `None` where all of so many keys are passed sooner than these are looked up.
+    /// The keys from `start` on, in order, whose objects may have the value that the interest requires.
+    /// `None` if no index is faster than scanning all `keys` keys.
     pub(super) fn find(
         &self,
         interest: &Interest,
@@ -111,7 +113,7 @@ impl Indexes {
         Some(found.take_while(move |(of, _)| *of == value).map(|(_, key)| key))
     }
 
-    /// Panics if an index does not hold exactly the versions of the keys up to where it is made.
+    /// Panics unless each index holds exactly the versions of the keys that it covers.
     pub(super) fn check(&self, keys: &BTreeMap<ObjectKey, Chain>) {
         for (attribute, index) in &self.0 {
             let made = keys.iter().filter(|(key, _)| index.covers(key));
@@ -119,7 +121,7 @@ impl Indexes {
             let entries: BTreeSet<_> =
                 versions.filter_map(|(key, object)| Some((attribute.of(object)?, key.clone()))).collect();
             assert_eq!(index.entries, entries, "the index of {attribute:?}");
-            assert_eq!(index.counts.values().sum::<usize>(), entries.len(), "its counts");
+            assert_eq!(index.counts.values().sum::<usize>(), entries.len(), "the index's counts");
         }
     }
 
@@ -128,7 +130,8 @@ impl Indexes {
         self.0.values().map(|index| (index.entries.len() + index.counts.len()) * ENTRY_BYTES).sum()
     }
 
-    /// The index that leaves the fewest of so many keys, and the value there; `None` where none leaves few.
+    /// The most selective complete index and the value hash to look up; `None` if none beats scanning `keys`
+    /// keys.
     fn narrowest(&self, interest: &Interest, keys: usize) -> Option<(&Index, u64)> {
         let whole = Attribute::required(interest).filter_map(|(attribute, value)| {
             let index = self.0.get(&attribute).filter(|index| index.is_whole())?;
@@ -138,7 +141,7 @@ impl Indexes {
         (count * LOOKED_UP <= keys).then_some((index, value))
     }
 
-    /// Which index is to be made next for an interest that none serves.
+    /// The index to build next for an interest that no index serves yet.
     fn lacking(&self, interest: &Interest, keys: usize) -> Option<Attribute> {
         if interest.scope.name.is_some() || self.narrowest(interest, keys).is_some() {
             return None;
@@ -147,7 +150,7 @@ impl Indexes {
         Attribute::required(interest).map(|(attribute, _)| attribute).find(|attribute| {
             match self.0.get(attribute) {
                 Some(index) => !index.is_whole(),
-                // A namespace is narrow already, and its tenant is not to use up the indexes of all.
+                // A namespace is already a narrow scope, and one tenant must not use up the label indexes.
                 None => !attribute.is_label() || has_room && interest.scope.namespace.is_none(),
             }
         })
@@ -157,7 +160,7 @@ impl Indexes {
 // === impl Attribute ===
 
 impl Attribute {
-    /// Those of which an interest requires one value, each with the hash of that.
+    /// The attributes for which an interest requires an exact value, each with that value's hash.
     fn required(interest: &Interest) -> impl Iterator<Item = (Self, u64)> {
         let fields = interest.exact_fields().map(|(field, value)| (Self::Field(field), &**value));
         let labels = interest.labels.requirements().iter();
@@ -166,7 +169,7 @@ impl Attribute {
         fields.chain(labels).map(|(attribute, value)| (attribute, fnv1a64(value.as_bytes())))
     }
 
-    /// The hash of an object's value; `None` where it lacks the label.
+    /// The hash of an object's value; `None` if the object lacks the label.
     fn of(&self, object: &Object) -> Option<u64> {
         let value = match self {
             Self::Field(field) => object.field(*field),

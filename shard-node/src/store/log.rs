@@ -1,5 +1,5 @@
-//! The ring of recent changes. An entry keeps the replaced version alive, so that exact snapshots and selector
-//! transitions inside the window can be answered; both leave memory together.
+//! The log of recent changes. An entry keeps the replaced version alive, for exact snapshots and selector
+//! transitions within the window. Both are dropped together.
 
 use std::collections::{VecDeque, vec_deque};
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use weir_core::{Object, ResourceVersion, WindowBounds};
 
 use super::{Now, Store};
 
-/// Entries looked at under one hold of the lock. 2,000 × 0.12 µs of matching (docs/performance.md) is a
-/// quarter of a millisecond.
+/// The most entries scanned per lock acquisition. At 0.12 µs per match, 2,000 take a quarter of a
+/// millisecond.
 const MAX_SCANNED: usize = 2_000;
 
-/// One change with what it replaced.
+/// A change and the version that it replaced.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) previous: Option<Arc<Object>>,
@@ -47,7 +47,7 @@ impl Log {
         self.entries.push_back(entry);
     }
 
-    /// Takes out the oldest entry if a bound says so.
+    /// Removes the oldest entry if it is outside the window's bounds.
     pub(super) fn pop_beyond(&mut self, bounds: &WindowBounds, live_bytes: usize, now: Now) -> Option<Entry> {
         let age = now.saturating_sub(self.entries.front()?.at);
         let max_bytes = (live_bytes / 100 * bounds.max_percent_of_live).max(bounds.free_bytes);
@@ -58,7 +58,7 @@ impl Log {
         self.pop()
     }
 
-    /// Takes out the oldest entry if it is of this age.
+    /// Removes the oldest entry if it is at least `age` old.
     pub(super) fn pop_older(&mut self, age: Duration, now: Now) -> Option<Entry> {
         if now.saturating_sub(self.entries.front()?.at) < age {
             return None;
@@ -80,17 +80,17 @@ impl Log {
         self.entries.front().map(|entry| entry.change.rv)
     }
 
-    /// Panics if the entries do not rise inside (floor, frontier], or do not add up.
+    /// Panics unless the revisions increase strictly within (floor, frontier] and the byte count is correct.
     pub(super) fn check_invariants(&self, floor: ResourceVersion, frontier: ResourceVersion) {
         let mut last = floor;
         for entry in &self.entries {
             assert!(
                 last < entry.change.rv && entry.change.rv <= frontier,
-                "the log rises from floor to frontier"
+                "revisions increase from floor to frontier"
             );
             last = entry.change.rv;
         }
-        assert_eq!(self.bytes, self.entries.iter().map(Entry::bytes).sum::<usize>(), "bytes of the log");
+        assert_eq!(self.bytes, self.entries.iter().map(Entry::bytes).sum::<usize>(), "log bytes");
     }
 
     /// The entries after `after`.
@@ -103,7 +103,7 @@ impl Log {
 // === impl Entry ===
 
 impl Entry {
-    /// What leaves memory with the entry.
+    /// The bytes freed by dropping the entry.
     fn bytes(&self) -> usize {
         let deleted = match self.change.kind {
             ChangeKind::Delete => self.change.object.size(),
@@ -116,8 +116,8 @@ impl Entry {
 // === impl Store ===
 
 impl Store {
-    /// The events of an interest in (after, to], or the first part of them. The statement's end says how far it goes; it
-    /// never goes beyond the frontier.
+    /// Reads the events of an interest in (after, to], or a prefix of them. The statement's end shows how far
+    /// the read got, and never exceeds the frontier.
     pub fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, Unanswered> {
         let held = self.held_at(request.history, &request.slots)?;
         let window = held.window();
@@ -147,7 +147,7 @@ impl Store {
     }
 }
 
-/// The event as an interest sees it.
+/// The watch event that a change produces for an interest, if any.
 pub(crate) fn seen_by(
     interest: &Interest,
     previous: Option<&Arc<Object>>,
@@ -165,8 +165,8 @@ pub(crate) fn seen_by(
     Some(InterestEvent { rv: change.rv, kind, object })
 }
 
-/// What those see who lose the object: upstream's own last content if it was deleted, else the previous version carrying
-/// the event's resourceVersion.
+/// The object of a DELETED event: upstream's final state for a deletion, or the previous version with the
+/// event's resourceVersion if the object stopped matching.
 pub(crate) fn gone(previous: &Arc<Object>, change: &Change) -> Arc<Object> {
     match change.kind {
         ChangeKind::Delete => change.object.clone(),

@@ -1,5 +1,5 @@
-//! Reading the collection as it was at one revision, in key order, a chunk at a time. Each chunk holds the lock by itself
-//! and checks the window anew, so writers never wait for a list.
+//! Reads the collection at one revision, in key order and in chunks. Each chunk takes the lock and checks the
+//! window separately, so writers never wait for a whole list.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -13,11 +13,11 @@ use weir_core::{HashRange, History, Object, ObjectKey, ResourceVersion, Slot};
 use super::chain::Chain;
 use super::{Held, Store};
 
-/// Keys looked at under one hold of the lock: about 0.1 ms.
+/// The most keys scanned per lock acquisition: about 0.1 ms.
 pub(super) const MAX_SCANNED: usize = 2_000;
-/// Objects that a reader takes at once, roughly.
+/// The approximate number of objects that a reader requests per chunk.
 const CHUNK: f64 = 500.0;
-/// How much dearer a key is that has to be found by its hash and sorted than one that is passed in order.
+/// The cost of finding a key by its hash and sorting it, relative to scanning one in order.
 const SORTED: f64 = 4.0;
 
 // === impl Store ===
@@ -51,8 +51,8 @@ impl Store {
         Ok(held.keys.get(key).and_then(|chain| chain.at(at)).cloned())
     }
 
-    /// Whether the ranges hold so few objects that the order by hash finds them sooner. It costs a look at all of them for
-    /// every chunk, where the order of keys costs a look at the whole mirror, once.
+    /// Whether the ranges hold so few objects that the hash index is faster. The index visits all of them for
+    /// every chunk, whereas a scan in key order visits the whole store once.
     fn is_narrow(&self, held: &Held, ranges: &[HashRange]) -> bool {
         let width: u128 = ranges.iter().map(|range| range.end() - u128::from(range.start())).sum();
         let all = HashRange::END / Slot::COUNT as u128 * self.slots.len() as u128;
@@ -77,7 +77,7 @@ impl Held {
         }
     }
 
-    /// What the scope has from the start on, in key order.
+    /// Scans the interest's scope in key order, starting at `from`.
     pub(super) fn in_order(
         &self,
         interest: &Interest,
@@ -88,8 +88,8 @@ impl Held {
         keys.take_while(move |(key, _)| key.as_str().starts_with(&prefix))
     }
 
-    /// What of that has the value that the interest requires of a field or label, and perhaps more; `None` where no index finds it
-    /// sooner.
+    /// Like `in_order`, but uses a field or label index to skip keys. May yield false positives. `None` if no
+    /// index is faster than a scan.
     pub(super) fn found(
         &self,
         interest: &Interest,
@@ -108,7 +108,7 @@ impl Held {
         Some(in_scope.filter_map(move |key| self.keys.get_key_value(key)))
     }
 
-    /// The keys of the ranges in key order; their number is what the answer has, not what the mirror has.
+    /// Reads a chunk through the hash index. The cost depends on the size of the ranges, not of the mirror.
     fn read_ranges(&self, request: &SnapshotRequest, ranges: &[HashRange]) -> SnapshotChunk {
         let prefix = request.interest.scope.prefix();
         let (start, _) = bounds(request.from.as_ref(), &prefix);
@@ -133,7 +133,7 @@ fn collect<'a>(
     versions: impl Iterator<Item = (&'a ObjectKey, &'a Chain)>,
     request: &SnapshotRequest,
 ) -> SnapshotChunk {
-    // A chunk without objects would have no end to go on behind.
+    // An empty chunk would have no key to continue after.
     let max_objects = request.max_objects.max(1);
     let is_wanted =
         |object: &&Arc<Object>| request.slots.contains(object.slot()) && request.interest.matches(object);
@@ -149,7 +149,7 @@ fn collect<'a>(
     SnapshotChunk { objects, next: None }
 }
 
-/// From the later of the wanted start and the scope's first key.
+/// The key range from the later of `from` and the scope's first key.
 fn bounds<'a>(from: Option<&'a SnapshotStart>, prefix: &'a str) -> (Bound<&'a str>, Bound<&'a str>) {
     let start = match from {
         Some(SnapshotStart::Behind(key)) if key.as_str() >= prefix => Bound::Excluded(key.as_str()),

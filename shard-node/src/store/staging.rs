@@ -1,5 +1,6 @@
-//! Lists that are still coming in. Half a list is never content, and chunks of two lists never mix; but two feeds may list
-//! at the same time, so a list does not push out the other, or neither would ever be whole.
+//! Stages lists until they are complete. A partial list is never served, and chunks of two lists never mix.
+//! Two feeds may list concurrently, so several lists are staged; if each evicted the other, neither would
+//! complete.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,10 +10,10 @@ use weir_core::{Object, ResourceVersion};
 
 use crate::memory::accounted_size;
 
-/// Lists staged at once: one a feed, of which a mirror has one or two; the one that began first makes room.
+/// The most lists staged at once; the oldest is evicted. A mirror has one or two feeds, with one list each.
 const MAX_LISTS: usize = 4;
 
-/// The chunks so far of each list.
+/// The chunks received so far of each list.
 #[derive(Debug, Default)]
 pub(super) struct Staging(VecDeque<Staged>);
 
@@ -25,14 +26,14 @@ struct Staged {
     bytes: usize,
 }
 
-/// What a chunk made of its list.
+/// The result of staging a chunk.
 #[derive(Debug)]
 pub(super) enum Added {
-    /// More chunks are to come.
+    /// More chunks are expected.
     Part,
-    /// The list is whole.
+    /// The list is complete.
     Whole(Vec<Arc<Object>>),
-    /// The chunk does not continue what is staged.
+    /// The chunk is out of sequence.
     OutOfTurn,
 }
 
@@ -61,12 +62,12 @@ impl Staging {
         self.0.iter().map(|staged| staged.bytes).sum()
     }
 
-    /// Drops the lists that a store at `frontier` no longer wants.
+    /// Drops the lists that are not newer than `frontier`.
     pub(super) fn drop_up_to(&mut self, frontier: ResourceVersion) {
         self.0.retain(|staged| staged.at > frontier);
     }
 
-    /// The list of the chunk; its first chunk begins it.
+    /// Finds the chunk's list, creating it for a first chunk.
     fn list(&mut self, chunk: &ListChunk) -> Option<&mut Staged> {
         if !self.0.iter().any(|staged| staged.list == chunk.list) && chunk.seq == 0 {
             self.0.truncate(MAX_LISTS - 1);

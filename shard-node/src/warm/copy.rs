@@ -1,4 +1,4 @@
-//! One copy of one donor.
+//! Copies the snapshot and log of one replica.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,47 +23,47 @@ use crate::node::cell::NodeCell;
 use crate::nodes::{AskError, Nodes};
 use crate::store::Now;
 
-/// Where in the donor's window the copied log begins: its length divided by this, behind the floor. The floor moves while
-/// the copy is made, so each further try keeps more distance.
+/// For each attempt, the copy starts at the floor plus the window's length divided by this number. The floor
+/// advances during a copy, so each retry starts further from it.
 const PARTS: [u64; 4] = [64, 8, 2, 1];
 
-/// How long a donor may take for one piece. Snapshots come in pieces of a quarter of a megabyte.
+/// The timeout for one message from the donor. Snapshots arrive in messages of about 256 KiB.
 const PIECE_LIMIT: Duration = Duration::from_secs(10);
 
-/// How often a donor that goes on is followed. Each time covers what happened during the time before, which is shorter and
-/// shorter; what is left, the feed leads on.
+/// The most rounds of catching up with the donor's log. Each covers the changes made during the previous one,
+/// so they get shorter; the feed supplies the rest.
 const MAX_ROUNDS: usize = 8;
 
-/// Why a donor was not copied.
+/// The reason why a copy failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
-    /// There is no connection.
+    /// The connection could not be established.
     #[error(transparent)]
     Dial(#[from] DialError),
-    /// It does not say what it can answer.
+    /// The request for the donor's window failed.
     #[error(transparent)]
     Ask(#[from] AskError),
-    /// It refused, or was lost.
+    /// The donor returned an error, or the connection was lost.
     #[error("the donor was lost")]
     Lost(#[source] Box<Status>),
-    /// Its answers cannot be read.
+    /// A response is malformed.
     #[error("read the donor's answer")]
     Protocol(#[from] ProtocolError),
-    /// It cannot answer.
+    /// The donor cannot serve the requested revisions or slots.
     #[error("the donor cannot answer")]
     Unanswered(#[from] Unanswered),
-    /// Its answer ended before its end.
+    /// A response was truncated.
     #[error("the donor's answer was cut short")]
     Short,
-    /// It has said nothing for a while.
+    /// The donor timed out.
     #[error("nothing from the donor within {PIECE_LIMIT:?}")]
     Silent,
-    /// It has nothing of this history any more.
+    /// The donor no longer has content of this history.
     #[error("the donor holds another history now")]
     Changed,
 }
 
-/// A whole copy, or a log that leads on.
+/// A snapshot with its log, or only a log for catching up.
 #[derive(Debug)]
 pub(super) struct Copy {
     history: History,
@@ -72,7 +72,7 @@ pub(super) struct Copy {
     log: Vec<Statement<Change>>,
 }
 
-/// What is asked of one donor.
+/// A copy in progress from one donor.
 struct Copying<'a> {
     nodes: &'a Nodes,
     donor: &'a Donor,
@@ -81,7 +81,7 @@ struct Copying<'a> {
     everything: Arc<Interest>,
 }
 
-/// Copies what a donor has of the slots.
+/// Copies a donor's content for the given slots.
 pub(super) async fn from_donor(
     nodes: &Nodes,
     donor: &Donor,
@@ -100,7 +100,7 @@ pub(super) async fn from_donor(
     Err(failed)
 }
 
-/// Reads the log of a donor from a position on: a copy without a snapshot.
+/// Copies a donor's log after a position, without a snapshot.
 pub(super) async fn log_of(
     nodes: &Nodes,
     donor: &Donor,
@@ -111,7 +111,7 @@ pub(super) async fn log_of(
     copying.go_on(Copy { history: donor.history, at: after, pages: Vec::new(), log: Vec::new() }).await
 }
 
-/// A little behind the floor; with `part` 1 at the frontier.
+/// The revision `1 / part` of the way from floor to frontier.
 fn begin(window: Window, part: u64) -> ResourceVersion {
     let Window { floor, frontier } = window;
     ResourceVersion::new(floor.get() + (frontier.get() - floor.get()) / part)
@@ -133,7 +133,7 @@ impl Copying<'_> {
         self.go_on(Copy { history: self.donor.history, at, pages, log: Vec::new() }).await
     }
 
-    /// Adds the log up to where the donor is.
+    /// Appends the log up to the donor's frontier.
     async fn go_on(&self, mut copy: Copy) -> Result<Copy, CopyError> {
         for _ in 0..MAX_ROUNDS {
             let to = self.window().await?.frontier;
@@ -171,7 +171,7 @@ impl Copying<'_> {
         }
     }
 
-    /// Adds the log up to `to`.
+    /// Appends the log up to `to`.
     async fn log(&self, copy: &mut Copy, to: ResourceVersion) -> Result<(), CopyError> {
         let request = LogRequest {
             history: self.donor.history,
@@ -199,7 +199,7 @@ impl Copying<'_> {
     }
 }
 
-/// The next piece of an answer; the end of the stream is not one.
+/// Receives the next message. The end of the stream is an error.
 async fn next<T>(answers: &mut Streaming<T>) -> Result<T, CopyError> {
     let next = timeout(PIECE_LIMIT, answers.message()).await.map_err(|_| CopyError::Silent)?;
     next.map_err(lost)?.ok_or(CopyError::Short)
@@ -209,7 +209,7 @@ fn lost(status: Status) -> CopyError {
     CopyError::Lost(Box::new(status))
 }
 
-/// The change behind an event of the interest in everything: it sees each change as it was made.
+/// Recovers the change from an event of the unfiltered interest, which sees every change unaltered.
 fn change_of(event: &InterestEvent) -> Option<Change> {
     let InterestEvent { rv, kind, object } = event;
     let kind = match kind {
@@ -222,7 +222,7 @@ fn change_of(event: &InterestEvent) -> Option<Change> {
 // === impl Copy ===
 
 impl Copy {
-    /// How many objects and events it has.
+    /// The numbers of objects and events.
     pub(super) fn size(&self) -> (usize, usize) {
         let objects = self.pages.iter().map(Vec::len).sum();
         (objects, self.log.iter().map(|statement| statement.events().len()).sum())
@@ -232,8 +232,8 @@ impl Copy {
         self.log.last().map_or(self.at, Statement::to)
     }
 
-    /// Hands all of it to a node as a feed would, without a pause: the node holds it as of F no longer than it takes to
-    /// apply the rest. Returns what the node can answer then.
+    /// Applies the copy to a node as feed messages, without yielding, so that the node is at the snapshot's
+    /// old revision only briefly. Returns the resulting window.
     pub(super) fn install(self, into: &NodeCell, now: Now) -> Option<Window> {
         let Self { history, at, pages, log } = self;
         let (list, count) = (ListId(rand::random()), pages.len());
@@ -244,7 +244,7 @@ impl Copy {
         let restored = (history > into.history()).then_some(FeedMessage::Restored(history));
         for message in restored.into_iter().chain(chunks).chain(log.into_iter().map(FeedMessage::Statement)) {
             if into.on_feed(message, now).is_err() {
-                // Somebody else has moved the node back; its feed leads it on from where it is.
+                // The node was reset concurrently; its feed will continue from its current position.
                 break;
             }
         }

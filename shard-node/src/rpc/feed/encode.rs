@@ -1,8 +1,8 @@
-//! What a feed says, encoded once for all subscribers of the same slots: the replicas of a shard. They read the ring at
-//! about the same time, so a short memory of the last messages is enough; one that reads later encodes again.
+//! Encodes each feed message once for all subscribers with the same slots, that is, the replicas of a shard.
+//! They read the ring at about the same time, so a small cache is enough; a late reader encodes again.
 //!
-//! Parts of a list are numbered for each reader. All readers of the same slots begin a list at its beginning and cut it
-//! alike, so they number alike.
+//! List parts are numbered per subscriber. Subscribers with the same slots all start a list at its beginning
+//! and split it identically, so their numbers agree.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -15,18 +15,19 @@ use weir_proto::feed::FeedAnswer;
 use weir_proto::limits::BATCH_BYTES;
 use weir_proto::{Encoded, MirrorRange, wire};
 
-/// Messages whose encodings are kept. Statements of one event at 1,000 events a second and 16 shards are 64 ms of it.
+/// The most cached encodings. With one event per statement, 1,000 events a second and 16 shards, this is 64
+/// ms.
 const MAX_KEPT: usize = 1_024;
-/// Their content; over it the oldest go sooner. One page of a list may be larger.
+/// The most cached bytes; above it the oldest entries are evicted. A single list page may exceed it.
 const MAX_BYTES: usize = 16 << 20;
 
-/// A message in bytes; a large one in several parts.
+/// An encoded message, in several parts if it is large.
 pub(super) type Parts = Arc<OnceLock<Vec<Encoded<wire::FeedAnswer>>>>;
 
-/// Which message, by the address of the allocation that is kept beside it, and whose slots.
+/// The cache key: the address of the message's allocation, and the subscriber's slots.
 type Key = (usize, SlotSet);
 
-/// The last encodings.
+/// The cache of recent encodings.
 #[derive(Debug, Default)]
 pub(super) struct Encodings(Mutex<Kept>);
 
@@ -37,7 +38,7 @@ struct Kept {
     bytes: usize,
 }
 
-/// One entry; the message is kept so that its address is no other one's.
+/// A cache entry. It keeps the message alive so that its address is not reused.
 #[derive(Debug)]
 struct Entry {
     key: Key,
@@ -48,7 +49,7 @@ struct Entry {
 // === impl Encodings ===
 
 impl Encodings {
-    /// What a subscriber of the range is sent; `next_part` numbers the first part, if it is one of a list.
+    /// Encodes a message for a subscriber of `range`. For a list chunk, `next_part` numbers the first part.
     pub(super) fn of(
         &self,
         message: &Arc<FeedMessage>,
@@ -56,7 +57,7 @@ impl Encodings {
         (source, next_part): (SourceId, u32),
     ) -> Parts {
         let parts = self.0.lock().entry(message, range.slots);
-        // Outside of the lock: the same message waits for whoever is first, and no other message waits.
+        // Encode outside the lock, so that only readers of the same message wait.
         parts.get_or_init(|| encode(message, range, (source, next_part)));
         parts
     }
@@ -115,7 +116,7 @@ fn encode(
     parts.into_iter().map(encode).collect()
 }
 
-/// Statements of bounded size, of which each begins where the one before it ended.
+/// Splits a statement into contiguous statements of bounded size.
 fn cut_statement(whole: &Statement<Change>) -> Vec<Statement<Change>> {
     let mut parts = Vec::new();
     let (mut after, mut left) = (whole.after(), whole.events());
@@ -131,7 +132,8 @@ fn cut_statement(whole: &Statement<Change>) -> Vec<Statement<Change>> {
     }
 }
 
-/// Chunks of bounded size. One without objects remains one, since its number counts.
+/// Splits a list chunk into chunks of bounded size. An empty chunk is kept, because its sequence number
+/// counts.
 fn cut_list(whole: ListChunk, first_part: u32) -> Vec<ListChunk> {
     let ListChunk { list, at, seq: _, is_last, objects } = whole;
     let mut parts = Vec::new();
@@ -148,7 +150,7 @@ fn cut_list(whole: ListChunk, first_part: u32) -> Vec<ListChunk> {
     parts
 }
 
-/// How many objects fill a message.
+/// The number of objects that fill one message.
 fn fitting<'a>(objects: impl Iterator<Item = &'a Arc<Object>>) -> usize {
     let mut bytes = 0;
     let has_room = |object: &&Arc<Object>| {

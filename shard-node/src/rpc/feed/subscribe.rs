@@ -1,5 +1,5 @@
-//! The task of one subscription. It ends when the subscriber is gone or reads no more, when the ring has passed it, or when
-//! the process stops.
+//! The task that streams a feed to one remote subscriber. It ends when the subscriber disconnects, stops
+//! reading or falls behind the ring, or at shutdown.
 
 use std::sync::Arc;
 
@@ -13,15 +13,15 @@ use super::encode::Encodings;
 use crate::feeds::{FeedLost, LocalSubscription, Said};
 use crate::rpc::out::{Lost, Out};
 
-/// What a subscriber wants and understands.
+/// A subscriber's slots and capabilities.
 pub(super) struct Heard {
     pub(super) range: MirrorRange,
     pub(super) protocol: Protocol,
-    /// Whether it has said who wrote what it has. One that knows nothing of releases could not read of them.
+    /// Whether the subscriber sent a writer. Older subscribers do not, and cannot decode `Written` messages.
     pub(super) knows_releases: bool,
 }
 
-/// A subscription on its way to another process.
+/// The sending side of a remote subscription.
 struct Carrying {
     heard: Heard,
     encodings: Arc<Encodings>,
@@ -30,7 +30,7 @@ struct Carrying {
     next_part: u32,
 }
 
-/// Why a subscription ends.
+/// The reason why a subscription ended.
 #[derive(Debug, thiserror::Error)]
 enum End {
     #[error(transparent)]
@@ -39,7 +39,7 @@ enum End {
     Behind(#[from] FeedLost),
 }
 
-/// Carries what the feed says.
+/// Streams the feed's messages until the subscription ends.
 pub(super) async fn run(
     subscription: LocalSubscription,
     heard: Heard,
@@ -102,7 +102,7 @@ impl Carrying {
     }
 }
 
-/// What a subscriber is told first. Facts that are known already follow by themselves.
+/// Builds the first message of a subscription. Known facts also follow in a message of their own.
 fn welcome(subscription: &LocalSubscription, protocol: Protocol) -> Subscribed {
     let feed = subscription.feed();
     Subscribed {

@@ -1,4 +1,5 @@
-//! One mirror of one session. Dropping it ends the session's registrations at the node, in whichever way the session ended.
+//! One mirror attached to one session. Dropping it removes the session's registrations from the node, however
+//! the session ended.
 
 use std::sync::Arc;
 
@@ -14,44 +15,45 @@ use crate::host::Hosted;
 use crate::node::SessionId;
 use crate::node::cell::{Outbox, Wake};
 
-/// Registrations of one session on one mirror, and names in them. An event that concerns all of them has some 9 bytes for each
-/// registration: 1.2 MB beside two objects of 3 MiB, less than a message may have. A name takes some 200 bytes: 26 MB.
+/// The most registrations plus names for one session on one mirror. An event that matches all of them takes
+/// about 9 bytes per registration: 1.2 MB, which with two objects of 3 MiB is within the message size limit.
+/// A name takes about 200 bytes of memory: 26 MB.
 const MAX_REGISTRATIONS: usize = 131_072;
 
-/// A mirror that the session carries.
+/// A mirror that is attached to a session.
 #[derive(Debug)]
 pub(super) struct Carried {
     hosted: Arc<Hosted>,
     session: SessionId,
     outbox: Arc<Outbox>,
     facts: watch::Receiver<Option<Arc<MirrorFacts>>>,
-    /// What was said last; `None` when the peer knows none.
+    /// The floor last sent; `None` if the peer knows none.
     floor: Option<ResourceVersion>,
 }
 
-/// Why a registration breaks the session.
+/// An invalid registration or edit, which ends the session.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OpenError {
-    /// It cannot be understood.
+    /// The interest is malformed.
     #[error("open")]
     Interest(#[from] ProtocolError),
-    /// The id is registered.
+    /// The id is already registered.
     #[error("open: id {} is in use", .0.0)]
     InUse(OpenId),
-    /// The session has too many.
+    /// The session has too many registrations and names.
     #[error("more than {MAX_REGISTRATIONS} registrations and names of one mirror")]
     TooMany,
-    /// Names of a registration that has none.
+    /// An edit refers to a registration that is not a name set.
     #[error("names: id {} is no name set", .0.0)]
     NotNames(OpenId),
-    /// A change was left out, or made twice.
+    /// An edit was skipped or repeated.
     #[error("names: change {} of id {} where {} is the next", .edit.get(), .id.0, .next.get())]
     Edit {
         /// The registration.
         id: OpenId,
-        /// The number that the change has.
+        /// The edit's number.
         edit: NamesEdit,
-        /// The number that it should have.
+        /// The expected number.
         next: NamesEdit,
     },
 }
@@ -59,7 +61,7 @@ pub(super) enum OpenError {
 // === impl Carried ===
 
 impl Carried {
-    /// Begins, and what the peer is told of it first.
+    /// Attaches a session to a mirror. Also returns the first message for the peer.
     pub(super) fn new(hosted: Arc<Hosted>, session: SessionId, wake: &Wake) -> (Self, Attached) {
         let mut facts = hosted.facts.clone();
         let attached = Attached {
@@ -84,7 +86,7 @@ impl Carried {
         self.hosted.cell.on_session(self.session, message);
     }
 
-    /// Somebody waits for the frontier to come to `at`.
+    /// Requests an immediate flush once the frontier reaches `at`.
     pub(super) fn reach(&self, at: ResourceVersion) {
         self.outbox.reach(at);
     }
@@ -102,7 +104,7 @@ impl Carried {
         Ok(())
     }
 
-    /// Changes a name set. One that is gone crossed the news of its end.
+    /// Edits a name set. An edit of an unknown id raced with the end of the registration and is ignored.
     pub(super) fn change(&self, names: Names) -> Result<(), OpenError> {
         let (id, edit) = (names.registration.id, names.edit);
         let registered = self.hosted.cell.registered(self.session, id);
@@ -120,16 +122,16 @@ impl Carried {
         Ok(())
     }
 
-    /// What was learned since the last time.
+    /// The mirror's facts, if they have changed since the last call.
     pub(super) fn learned(&mut self) -> Option<MirrorFacts> {
-        // A sender that is gone has nothing more to tell.
+        // A dropped sender has no more updates.
         if !self.facts.has_changed().unwrap_or(false) {
             return None;
         }
         self.facts.borrow_and_update().as_deref().cloned()
     }
 
-    /// What the node has said since the last time, and behind it the floor where the peer knows none or it is time to look.
+    /// Takes the queued messages. Appends a changed floor if the peer knows none or `looks_at_floor` is set.
     pub(super) fn said(&mut self, looks_at_floor: bool) -> Vec<Said> {
         let mut said = Vec::new();
         for message in self.outbox.take() {

@@ -1,10 +1,9 @@
-//! What the nodes have said, in messages of bounded size and in order. A statement that does not fit is cut behind an event:
-//! each part holds all events of its interval, so a receiver that gets only the first has a shorter truth and not a false
-//! one.
+//! Packs the nodes' messages, in order, into flushes of bounded size. A statement that does not fit is split
+//! after an event. Each part has all events of its interval, so it is valid even if the rest never arrives.
 //!
-//! Contents of objects are not copied here, and nothing is encoded: that happens once, into the connection's buffer. Flushes
-//! are not shared between sessions: a statement begins where the last one on its own session ended, so under load no two are
-//! the same, and without load there is one of some 30 bytes now and then.
+//! Object bytes are neither copied nor encoded here; they are encoded once, into the connection's buffer.
+//! Flushes are not shared between sessions: a statement starts where the previous one on its session ended,
+//! so under load no two are equal, and an idle session only sends about 30 bytes occasionally.
 
 use weir_core::message::{Delivery, FromNode as NodeSaid};
 use weir_core::statement::Statement;
@@ -12,11 +11,11 @@ use weir_proto::limits::BATCH_BYTES;
 use weir_proto::session::{MirrorNumber, Said};
 use weir_proto::wire;
 
-/// What a part or a tag takes besides objects, roughly.
+/// The approximate encoded size of a part and of a tag, excluding objects.
 const PART_BYTES: usize = 40;
 const TAG_BYTES: usize = 10;
 
-/// Flushes that are being filled.
+/// A builder of flushes.
 #[derive(Debug, Default)]
 struct Messages {
     done: Vec<wire::FromNode>,
@@ -24,7 +23,7 @@ struct Messages {
     bytes: usize,
 }
 
-/// One message at least: a flush of nothing is a sign of life.
+/// Builds at least one message: an empty flush is a heartbeat.
 pub(super) fn messages(parts: &[(MirrorNumber, Said)]) -> Vec<wire::FromNode> {
     let mut messages = Messages::default();
     for (mirror, said) in parts {

@@ -1,25 +1,27 @@
-//! When a session speaks: at once when it was quiet, otherwise after a short wait that gathers what comes meanwhile, and
-//! now and then without having anything to say. It reads no clock.
+//! Schedules a session's flushes: immediately after a quiet period, otherwise after a short coalescing delay,
+//! and periodically as a heartbeat. The caller supplies the time.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Flushes are so far apart at least. Under load each carries what came in the meantime; the first after a quiet time waits
-/// for nothing.
+/// The minimum interval between flushes. Under load each carries the messages queued in that time; the first
+/// after a quiet period is not delayed.
 const GATHER: Duration = Duration::from_millis(2);
 
-/// The same for a frontier that nobody waits for. Whoever waits for one says so, and to all others it is some milliseconds of
-/// age; every proxy has one of every node, so these are most of what is said.
+/// The minimum interval for a frontier that no client is waiting for. A waiting client requests its frontier
+/// explicitly, and to the others this adds milliseconds of age. Every node sends frontiers to every proxy, so
+/// they are most of the traffic.
 const FRONTIERS: Duration = Duration::from_millis(25);
 
-/// After so long without a word one is said all the same. Proxies judge a node that hangs by the words of the others.
+/// The heartbeat interval. Proxies detect a hung node by comparing it with the messages of the others.
 const BEAT: Duration = Duration::from_millis(250);
 
-/// How often floors are looked at: they choose whom to ask, and move with every event of a full window.
+/// The interval at which floors are checked. Proxies use them to choose a replica, and a full window's floor
+/// moves with every event.
 const FLOORS: Duration = Duration::from_millis(200);
 
-/// When a session spoke, and what it has to say.
+/// The time of a session's last flush, and the urgency of its queued messages.
 #[derive(Debug)]
 pub(super) struct Pace {
     spoke: Instant,
@@ -27,23 +29,23 @@ pub(super) struct Pace {
     news: News,
 }
 
-/// What a session has to say.
+/// The urgency of a session's queued messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum News {
-    /// Nothing.
+    /// Nothing is queued.
     None,
-    /// A frontier that nobody waits for.
+    /// A frontier that no client is waiting for.
     Frontier,
-    /// What somebody may wait for.
+    /// A message that a client may be waiting for.
     Awaited,
 }
 
-/// What a flush looks at besides the outboxes.
+/// The periodic work that is due in a flush.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Looks {
-    /// Whether it is time for floors again.
+    /// Whether floors are due to be checked.
     pub(super) at_floors: bool,
-    /// Whether it is time for a word, even if there is nothing to say.
+    /// Whether a heartbeat is due.
     pub(super) is_beat: bool,
 }
 
@@ -54,7 +56,7 @@ impl Pace {
         Self { spoke: now, looked: None, news: News::None }
     }
 
-    /// A node has said something.
+    /// Records that a node has queued a message.
     pub(super) fn hear(&mut self, news: News) {
         self.news = self.news.max(news);
     }
@@ -63,7 +65,7 @@ impl Pace {
         self.news
     }
 
-    /// When to speak next.
+    /// The deadline for the next flush.
     pub(super) fn due(&self) -> Instant {
         self.spoke
             + match self.news {
@@ -77,7 +79,7 @@ impl Pace {
         self.due() <= now
     }
 
-    /// A flush begins: it takes all the news.
+    /// Starts a flush, which takes all queued messages.
     pub(super) fn begin(&mut self, now: Instant) -> Looks {
         self.news = News::None;
         let at_floors = self.looked.is_none_or(|looked| now.duration_since(looked) >= FLOORS);
@@ -87,7 +89,7 @@ impl Pace {
         Looks { at_floors, is_beat: self.is_due(now) }
     }
 
-    /// Something was said.
+    /// Records that a flush was sent.
     pub(super) fn spoke(&mut self, now: Instant) {
         self.spoke = now;
     }
