@@ -9,7 +9,7 @@ use std::{env, error, fs};
 const FILES: [&str; 4] =
     ["weir/v1/common.proto", "weir/v1/feed.proto", "weir/v1/liveness.proto", "weir/v1/shard.proto"];
 
-/// Messages of which one encoding goes to many peers.
+/// The messages that are encoded once and sent to many peers.
 const SHARED: [&str; 2] = ["FeedAnswer", "FromNode"];
 
 #[expect(clippy::disallowed_methods, reason = "cargo tells a build script where to write in the environment")]

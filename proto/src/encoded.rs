@@ -1,7 +1,7 @@
-//! A message that is encoded once and sent to many peers. Encoding a batch costs more than all else that sending it costs;
-//! whoever has one batch for several subscribers calls [`Encoded::once`] and clones.
+//! Messages that are encoded once and sent to many peers. Encoding is most of the cost of sending a batch, so
+//! a sender with several subscribers calls [`Encoded::once`] and clones the result.
 //!
-//! The bytes are still copied into each connection's buffer: once, and nothing is looked at.
+//! The bytes are still copied once into each connection's buffer, without being parsed.
 
 use std::marker::PhantomData;
 
@@ -12,28 +12,28 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
 use crate::error::ProtocolError;
 
-/// A message, or its bytes.
+/// A message, either decoded or encoded.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Encoded<M> {
     /// Not encoded yet, or just received.
     Message(M),
-    /// The bytes of a whole message.
+    /// The complete encoded message.
     Bytes(Bytes),
 }
 
-/// What [`WireCodec`] can carry.
+/// A message that [`WireCodec`] can encode and decode.
 pub trait Frame: Sized + Send + 'static {
-    /// How many bytes the whole has.
+    /// The encoded length in bytes.
     fn length(&self) -> usize;
 
-    /// Writes the whole.
+    /// Encodes the message.
     fn write(&self, to: &mut impl BufMut) -> Result<(), prost::EncodeError>;
 
-    /// Reads the whole.
+    /// Decodes a message.
     fn read(from: &mut impl Buf) -> Result<Self, ProtocolError>;
 }
 
-/// The codec of all methods: protobuf, with messages that are encoded already passed through.
+/// The codec of all methods: protobuf, passing already encoded messages through.
 #[derive(Clone, Copy, Debug)]
 pub struct WireCodec<E, D>(PhantomData<fn(E) -> D>);
 
@@ -44,12 +44,12 @@ pub struct OneWay<T>(PhantomData<fn(T) -> T>);
 // === impl Encoded ===
 
 impl<M: Message + Default> Encoded<M> {
-    /// Encodes now, so that clones need not.
+    /// Encodes a message now, so that its clones share the bytes.
     pub fn once(message: &M) -> Self {
         Self::Bytes(message.encode_to_vec().into())
     }
 
-    /// How many bytes are sent.
+    /// The encoded length in bytes.
     pub fn size(&self) -> usize {
         match self {
             Self::Message(message) => message.encoded_len(),
@@ -57,7 +57,7 @@ impl<M: Message + Default> Encoded<M> {
         }
     }
 
-    /// The message; of one that was received it is there already.
+    /// Returns the message, decoding it if necessary. A received message is already decoded.
     pub fn open(self) -> Result<M, ProtocolError> {
         match self {
             Self::Message(message) => Ok(message),
@@ -132,7 +132,7 @@ impl<T: Frame> Encoder for OneWay<T> {
     type Error = Status;
 
     fn encode(&mut self, item: T, to: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        // Or the buffer doubles its way up from 8 KiB, with a copy each time.
+        // Otherwise the buffer doubles repeatedly from 8 KiB, copying each time.
         to.reserve(item.length());
         item.write(to).map_err(|error| Status::internal(error.to_string()))
     }

@@ -1,26 +1,26 @@
-//! What is wrong with a message. It is always the sender's fault: an answer that a node cannot give is no error of this
-//! kind but a message of its own, `Unanswered`.
+//! Protocol violations, which are always the sender's fault. A read that a node cannot serve is not an error
+//! of this kind but a regular message, `Unanswered`.
 
 use tonic::Status;
 
-/// A message that breaks the protocol. Fields are named as in the `.proto` files.
+/// A message that violates the protocol. Fields are named as in the `.proto` files.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ProtocolError {
-    /// A field that must be set is not.
+    /// A required field is not set.
     #[error("{0} is missing")]
     Missing(&'static str),
-    /// A field has a value that it cannot have.
+    /// A field has an invalid value.
     #[error("{0} is invalid")]
     Invalid(&'static str),
-    /// The bytes are not those of the message.
+    /// The bytes cannot be decoded.
     #[error("undecodable message")]
     Undecodable(#[from] prost::DecodeError),
-    /// There is no protocol that both speak.
+    /// The peers have no protocol version in common.
     #[error("the peer speaks protocols {oldest} to {newest}, this process none of them")]
     Version {
-        /// The oldest that the peer speaks.
+        /// The peer's oldest version.
         oldest: u32,
-        /// The newest that the peer speaks.
+        /// The peer's newest version.
         newest: u32,
     },
 }

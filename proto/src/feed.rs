@@ -1,5 +1,5 @@
-//! The feed service: a mirror's log and lists, and proofs. Statements name their mirror and slots again, so that one that
-//! strayed from another subscription cannot be taken.
+//! Messages of the feed service: a mirror's log and lists, and freshness proofs. Each statement repeats its
+//! mirror and slots, so that one from another subscription cannot be applied by mistake.
 
 mod prove;
 mod written;
@@ -20,62 +20,64 @@ use crate::parts::{
 };
 use crate::wire;
 
-/// A shard node wants a mirror.
+/// A shard node's request to subscribe to a mirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subscribe {
-    /// What the subscriber speaks.
+    /// The subscriber's protocol versions.
     pub spoken: Spoken,
-    /// What it wants.
+    /// The mirror and slots to subscribe to.
     pub range: MirrorRange,
-    /// It has everything up to here; `None`: it has nothing.
+    /// The revision up to which the subscriber has everything; `None` if it is empty.
     pub after: Option<ResourceVersion>,
-    /// The history that it knows of.
+    /// The subscriber's history.
     pub history: History,
-    /// Who wrote what it has; `None` from one that knows nothing of releases.
+    /// The apiserver release that serialized its content; `None` from a subscriber that does not track
+    /// releases.
     pub writer: Option<Writer>,
 }
 
-/// From a feed to a subscriber, in order.
+/// A message in the ordered stream from a feed to a subscriber.
 #[derive(Clone, Debug)]
 pub enum FeedAnswer {
-    /// First and once.
+    /// The first message, sent once.
     Subscribed(Subscribed),
-    /// Log content.
+    /// A part of the log.
     Statement {
-        /// What it is about.
+        /// The mirror and slots that the statement covers.
         range: MirrorRange,
-        /// What happened there.
+        /// The changes.
         statement: Statement<Change>,
     },
-    /// List content.
+    /// A part of a list.
     List {
-        /// The connection on which it was read; 0 where nobody vouches.
+        /// The upstream connection that it was read on; 0 if there is none.
         source: SourceId,
-        /// The part.
+        /// The chunk.
         chunk: ListChunk,
     },
-    /// Upstream's history went back and another one began: drop everything; a list follows.
+    /// Upstream was rolled back and this history started. The subscriber drops everything, and a list
+    /// follows.
     Restored(History),
-    /// The feed has learned these.
+    /// Updated facts about the mirror.
     Facts(MirrorFacts),
-    /// A release of upstream writes what comes next.
+    /// The apiserver release that serializes the following events.
     Written(Written),
 }
 
-/// The subscription is there.
+/// Confirms a subscription.
 #[derive(Clone, Debug)]
 pub struct Subscribed {
-    /// What is spoken from here on.
+    /// The negotiated protocol version.
     pub protocol: Protocol,
-    /// Who vouches; 0 while the feed has no watch.
+    /// The feed's upstream watch; 0 while it has none.
     pub source: SourceId,
-    /// How far the feed has come.
+    /// The feed's position.
     pub at: ResourceVersion,
     /// The mirror.
     pub spec: MirrorSpec,
-    /// What the feed has learned of it so far.
+    /// The mirror's facts, if the feed knows them yet.
     pub facts: Option<MirrorFacts>,
-    /// The history that it reads.
+    /// The feed's history.
     pub history: History,
 }
 
@@ -112,7 +114,7 @@ impl TryFrom<wire::Subscribe> for Subscribe {
 // === impl FeedAnswer ===
 
 impl FeedAnswer {
-    /// What the feed says to a subscriber of `range`; `source` is the connection that it reads.
+    /// Wraps a feed message for a subscriber of `range`. `source` is the feed's upstream connection.
     pub fn of(message: FeedMessage, range: MirrorRange, source: SourceId) -> Self {
         match message {
             FeedMessage::Statement(statement) => Self::Statement { range, statement },
@@ -122,8 +124,8 @@ impl FeedAnswer {
         }
     }
 
-    /// Reads an answer of the mirror with this schema. Before `Subscribed` has told it there are no objects, and a bare one
-    /// does.
+    /// Validates a message against the mirror's schema. The first message, `Subscribed`, has no objects, so a
+    /// bare schema is enough for it.
     pub fn read(answer: wire::FeedAnswer, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
         use wire::feed_answer::Message;
         Ok(match required(answer.message, "feed_answer.message")? {

@@ -1,15 +1,15 @@
-//! Which protocol two processes speak. Both name a range and take the newest in both; processes of different versions
-//! work side by side as long as their ranges touch. What a peer doesn't know it ignores, so everything that a peer must
-//! not ignore needs a protocol of its own.
+//! Protocol version negotiation. Each peer names a range, and both use the newest version in common, so
+//! releases interoperate as long as their ranges overlap. A peer ignores unknown fields, so anything that
+//! must not be ignored needs a new version.
 
 use crate::error::ProtocolError;
 use crate::wire;
 
-/// A version of the wire.
+/// A version of the wire protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Protocol(u32);
 
-/// The protocols that a process speaks, both bounds inclusive.
+/// The inclusive range of protocol versions that a process supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spoken {
     oldest: Protocol,
@@ -19,7 +19,7 @@ pub struct Spoken {
 // === impl Protocol ===
 
 impl Protocol {
-    /// The first one.
+    /// The first version.
     pub const V1: Self = Self(1);
 
     /// Its number.
@@ -31,10 +31,10 @@ impl Protocol {
 // === impl Spoken ===
 
 impl Spoken {
-    /// What this process speaks.
+    /// The versions that this process supports.
     pub const OURS: Self = Self { oldest: Protocol::V1, newest: Protocol::V1 };
 
-    /// A range, for a process of another version; `None` unless 1 ≤ `oldest` ≤ `newest`.
+    /// Creates a range; `None` unless 1 ≤ `oldest` ≤ `newest`.
     pub const fn new(oldest: u32, newest: u32) -> Option<Self> {
         if 1 <= oldest && oldest <= newest {
             Some(Self { oldest: Protocol(oldest), newest: Protocol(newest) })
@@ -43,7 +43,7 @@ impl Spoken {
         }
     }
 
-    /// The newest protocol that both speak.
+    /// The newest version that both ranges contain.
     pub fn agree(self, theirs: Self) -> Result<Protocol, ProtocolError> {
         let newest = self.newest.min(theirs.newest);
         if newest < self.oldest.max(theirs.oldest) {
@@ -52,7 +52,7 @@ impl Spoken {
         Ok(newest)
     }
 
-    /// The protocol that a peer has chosen out of this range.
+    /// Validates the version that a peer has chosen from this range.
     pub(crate) fn chosen(self, number: u32) -> Result<Protocol, ProtocolError> {
         match Self::new(number, number) {
             Some(theirs) => self.agree(theirs),
@@ -60,7 +60,7 @@ impl Spoken {
         }
     }
 
-    /// The greeting of this process.
+    /// The `Hello` message for this range.
     pub(crate) fn hello(self) -> wire::Hello {
         wire::Hello { oldest: self.oldest.0, newest: self.newest.0 }
     }
@@ -74,7 +74,7 @@ impl TryFrom<wire::Hello> for Spoken {
     }
 }
 
-/// Reads the greeting of a request whose answer is the same in every protocol.
+/// Validates the `Hello` of a request whose response is the same in every version.
 pub(crate) fn greeted(hello: Option<wire::Hello>) -> Result<Protocol, ProtocolError> {
     let theirs = hello.ok_or(ProtocolError::Missing("hello"))?;
     Spoken::OURS.agree(theirs.try_into()?)
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_take_the_newest_that_both_speak() {
+    fn peers_agree_on_the_newest_common_version() {
         for (ours, theirs, agreed) in [
             (spoken(1, 1), spoken(1, 1), Ok(1)),
             (spoken(1, 1), spoken(1, 3), Ok(1)),
@@ -99,12 +99,12 @@ mod tests {
             (spoken(1, 2), spoken(3, 4), Err(ProtocolError::Version { oldest: 3, newest: 4 })),
         ] {
             assert_eq!(ours.agree(theirs).map(Protocol::number), agreed, "{ours:?} {theirs:?}");
-            assert_eq!(theirs.agree(ours).is_ok(), agreed.is_ok(), "both ends come to the same");
+            assert_eq!(theirs.agree(ours).is_ok(), agreed.is_ok(), "both peers reach the same result");
         }
     }
 
     #[test]
-    fn a_greeting_names_a_range() {
+    fn a_hello_must_name_a_valid_range() {
         for (oldest, newest) in [(0, 0), (0, 1), (2, 1)] {
             let hello = wire::Hello { oldest, newest };
             assert_eq!(Spoken::try_from(hello), Err(ProtocolError::Invalid("hello")));
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_choice_outside_of_the_range_is_refused() {
+    fn a_version_outside_the_range_is_rejected() {
         assert_eq!(Spoken::OURS.chosen(1), Ok(Protocol::V1));
         assert_eq!(Spoken::OURS.chosen(0), Err(ProtocolError::Missing("protocol")));
         assert!(matches!(Spoken::OURS.chosen(2), Err(ProtocolError::Version { .. })));

@@ -1,6 +1,8 @@
-//! An interest as it travels: fields by their paths. A position in a table of fields means something only to the process
-//! that made the table, and two versions of weir may know different fields of one resource; a path that the receiver lacks
-//! is refused, never ignored, since the answer would hold more than was asked for.
+//! The wire form of an interest, which identifies fields by path.
+//!
+//! An index into a field table is local to one process, and two releases of weir may know different fields of
+//! a resource. An unknown path is rejected, never ignored, because the response would include objects that do
+//! not match.
 
 use std::sync::Arc;
 
@@ -12,7 +14,7 @@ use crate::error::ProtocolError;
 use crate::parts::{all, required};
 use crate::wire;
 
-/// An interest that is not bound to a table of fields.
+/// An interest that is not bound to a field table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedInterest {
     scope: Scope,
@@ -24,15 +26,15 @@ pub struct NamedInterest {
 /// A term of a field selector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedTerm {
-    /// Whose value is compared.
+    /// The field to compare.
     pub target: NamedTarget,
-    /// Whether it must be equal or must differ.
+    /// Whether the field must differ from the value instead of equalling it.
     pub is_negated: bool,
-    /// With what.
+    /// The value to compare with.
     pub value: Arc<str>,
 }
 
-/// What a term looks at.
+/// The field of a selector term.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NamedTarget {
     /// `metadata.name`.
@@ -41,14 +43,14 @@ pub enum NamedTarget {
     Namespace,
     /// The selectable field at this path.
     Field(Vec<String>),
-    /// A label that upstream accepts and never sets.
+    /// A field label that upstream accepts but never sets.
     NeverSet,
 }
 
 // === impl NamedInterest ===
 
 impl NamedInterest {
-    /// Names the fields of an interest that was made with `table`.
+    /// Converts an interest whose fields refer to `table`.
     pub fn of(interest: &Interest, table: &FieldTable) -> Result<Self, ProtocolError> {
         let Interest { scope, labels, fields, shard, .. } = interest;
         Ok(Self {
@@ -64,17 +66,17 @@ impl NamedInterest {
         Self { scope, labels: LabelSelector::everything(), fields: Vec::new(), shard: None }
     }
 
-    /// Where to look.
+    /// The interest's scope.
     pub fn scope(&self) -> &Scope {
         &self.scope
     }
 
-    /// Whether it is everything in its scope.
+    /// Whether it matches everything in its scope.
     pub fn is_all(&self) -> bool {
         self.labels.is_everything() && self.fields.is_empty() && self.shard.is_none()
     }
 
-    /// The interest over the mirror whose fields these are.
+    /// Resolves the field paths against a mirror's field table.
     pub fn resolve(self, table: &FieldTable) -> Result<Interest, ProtocolError> {
         let Self { scope, labels, fields, shard } = self;
         let fields = all(fields, |term| term.resolve(table))?;

@@ -1,18 +1,19 @@
-//! Sizes that both ends of a connection set. A receiver's setting limits what a sender may do, so one end alone gains
-//! nothing.
+//! Size limits that both ends of a connection must set. Each receiver's setting limits only its peer's
+//! sending.
 
-/// HTTP/2 `max_frame_size` of every connection between weir's processes, set where a listener or a connection is made, on
-/// both ends: four times HTTP/2's own default carries batches of 60 KB in one frame.
+/// HTTP/2 `max_frame_size` of every connection between weir's processes, set by both listener and dialer. At
+/// four times the HTTP/2 default, a batch of 60 KB fits in one frame.
 pub const MAX_FRAME_BYTES: u32 = 64 << 10;
 
-/// HTTP/2 window of one stream: less than 1 MiB halves the throughput of bulk.
+/// The HTTP/2 flow-control window of a stream. Below 1 MiB, the throughput of bulk reads halves.
 pub const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 
-/// HTTP/2 window of a connection. Live and bulk have connections of their own, so a reader that stops holds back only its
-/// own kind.
+/// The HTTP/2 flow-control window of a connection. Live events and bulk reads use separate connections, so a
+/// stalled reader blocks only its own class of traffic.
 pub const CONNECTION_WINDOW_BYTES: u32 = 5 << 20;
 
-/// A sender begins another message once the objects of one reach this many bytes. A single object may be larger.
+/// A sender starts a new message once the objects in one reach this many bytes. A single object may be
+/// larger.
 pub const BATCH_BYTES: usize = 256 << 10;
 
 /// `max_decoding_message_size` of every server. Requests carry no objects.

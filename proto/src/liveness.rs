@@ -21,7 +21,7 @@ pub struct FeedReports(pub Vec<(MirrorId, FeedReport)>);
 /// The state of one feed. A copy that has reached `position` holds everything that upstream had sent `since_working` ago.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FeedReport {
-    /// What the feed is doing.
+    /// The feed's current phase.
     pub phase: FeedPhase,
     /// The history that `position` belongs to.
     pub history: History,

@@ -1,5 +1,5 @@
-//! What is known of a mirror. Of a built-in resource the selectable fields don't travel, since every process has its own
-//! table of them; of a custom one they do.
+//! Wire conversions for a mirror's spec and facts. Selectable fields are sent only for custom resources;
+//! every process has its own table for the built-in ones.
 
 use std::sync::Arc;
 
@@ -88,7 +88,7 @@ impl TryFrom<wire::MirrorFacts> for MirrorFacts {
     }
 }
 
-/// Both pieces, copied so that they don't pin the message.
+/// Copies both parts of a template, so that they do not pin the message's buffer.
 fn pieces(cut: Option<wire::Cut>, field: &'static str) -> Result<(Bytes, Bytes), ProtocolError> {
     let wire::Cut { head, tail } = required(cut, field)?;
     if head.is_empty() || tail.is_empty() {

@@ -1,5 +1,5 @@
-//! The parts that many messages share: names of mirrors, slots, scopes, objects, statements. A function is named after what
-//! it reads; the `&'static str` beside a value is the field that an error names.
+//! Conversions of the parts that many messages share: mirror ids, slots, scopes, objects and statements. Each
+//! function is named after the part that it reads; a `&'static str` parameter is the field name for errors.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use weir_core::{GroupVersionResource, MirrorId, Object, ObjectKey, ResourceVersi
 use crate::error::ProtocolError;
 use crate::wire;
 
-/// Some slots of a mirror: what a statement is about.
+/// A set of slots of one mirror, as covered by a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MirrorRange {
     /// The mirror.
@@ -23,7 +23,7 @@ pub struct MirrorRange {
     pub slots: SlotSet,
 }
 
-/// The interval of a statement as it stands on the wire.
+/// A statement's source and interval, as they appear on the wire.
 pub(crate) struct Interval {
     pub(crate) source: u64,
     pub(crate) after: u64,
@@ -36,7 +36,7 @@ pub(crate) fn required<T>(value: Option<T>, field: &'static str) -> Result<T, Pr
     value.ok_or(ProtocolError::Missing(field))
 }
 
-/// Reads a repeated field; one bad member spoils it.
+/// Converts a repeated field, failing on the first invalid element.
 pub(crate) fn all<W, T>(
     values: Vec<W>,
     read: impl FnMut(W) -> Result<T, ProtocolError>,
@@ -175,7 +175,7 @@ impl From<&Object> for wire::Object {
     }
 }
 
-/// Keeps an object. Its bytes are copied, so it pins nothing of the message that it came in.
+/// Parses and validates an object. Its bytes are copied, so that it does not pin the message's buffer.
 pub(crate) fn object(
     object: Option<wire::Object>,
     schema: &ObjectSchema,
@@ -205,7 +205,7 @@ pub(crate) fn wire_objects(objects: &[Arc<Object>]) -> Vec<wire::Object> {
     objects.iter().map(|object| wire::Object::from(&**object)).collect()
 }
 
-/// Checks that the events rise inside the interval.
+/// Builds a statement, checking that the events' revisions increase within the interval.
 pub(crate) fn statement<E: Event>(
     interval: &Interval,
     events: Vec<E>,

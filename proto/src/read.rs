@@ -1,5 +1,5 @@
-//! Questions about what a node holds: snapshots, logs, counts, windows. An answer that a node cannot give is a message of
-//! its own and ends the stream; a stream that just ends has not answered.
+//! Reads of a node's content: snapshots, logs, counts and windows. A read that the node cannot serve gets an
+//! explicit message that ends the stream. A stream that simply ends is incomplete.
 
 mod count;
 mod list;

@@ -1,7 +1,7 @@
-//! A session: the ordered stream between one proxy and one shard node, for all mirrors. Mirrors go by numbers that the node
-//! gives, the same for all its sessions, so that a flush of nothing but frontiers is encoded once for all proxies.
+//! Sessions: the ordered stream between one proxy and one shard node, for all mirrors. Mirrors are identified
+//! by numbers that the node assigns and that are the same in all its sessions.
 //!
-//! In core a session is of one mirror and knows no numbers; that is what the types here add.
+//! The session types in core cover one mirror; the types here add the mirror numbers.
 
 mod from_node;
 mod to_node;
@@ -18,23 +18,24 @@ pub use to_node::{Names, Open, ToNode};
 use crate::error::ProtocolError;
 use crate::wire;
 
-/// A node's number of a mirror, from 1 on.
+/// The number that a node assigns to a mirror, starting at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MirrorNumber(NonZeroU32);
 
-/// One registration of one mirror on a session.
+/// Identifies a registration within a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Registration {
     /// The mirror.
     pub mirror: MirrorNumber,
-    /// The name of the registration there.
+    /// The registration's id within the mirror.
     pub id: OpenId,
 }
 
-/// One event that a proxy received, by which a node tells whether both speak of one history. Not compared in protocol 1.
+/// An event that a proxy has received, from which a node could tell whether they share a history. Not
+/// compared in protocol 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Witness {
-    /// Its position.
+    /// Its revision.
     pub rv: ResourceVersion,
     /// The uid of its object.
     pub uid: Box<str>,
@@ -45,7 +46,7 @@ pub struct Witness {
 // === impl MirrorNumber ===
 
 impl MirrorNumber {
-    /// The mirror with this number; `None` for 0.
+    /// Wraps a number; `None` for 0.
     pub fn new(number: u32) -> Option<Self> {
         NonZeroU32::new(number).map(Self)
     }
@@ -75,7 +76,7 @@ impl Registration {
 // === impl Witness ===
 
 impl Witness {
-    /// The event that brought `object`.
+    /// The witness for the event that delivered `object`.
     pub fn of(object: &Object) -> Self {
         Self { rv: object.rv(), uid: object.uid().into(), hash: fnv1a64(object.bytes()) }
     }

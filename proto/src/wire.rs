@@ -1,5 +1,5 @@
-//! Messages, clients and servers as generated from `weir/v1/*.proto`. A field that a sender left out has its zero value or
-//! is `None` here, so these types are read into their strict twins before anybody looks at them.
+//! Messages, clients and servers generated from `weir/v1/*.proto`. A field that the sender omitted is zero or
+//! `None` here, so these types are converted to their validated counterparts before use.
 
 #![expect(
     missing_docs,

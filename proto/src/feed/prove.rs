@@ -1,5 +1,5 @@
-//! Proofs of freshness: one question to upstream, and its answer. An answer moves no frontier, and two of them are never
-//! combined: what a feed on another instance says about its revision says nothing about this one.
+//! Freshness proofs: the result of one probe to upstream. A proof advances no frontier, and two proofs are
+//! never combined, because the revision of one instance says nothing about a feed on another.
 
 use std::sync::Arc;
 
@@ -12,43 +12,43 @@ use crate::hello::{Spoken, greeted};
 use crate::parts::{all, key, mirror, required, text};
 use crate::wire;
 
-/// Asks how new a mirror can be shown.
+/// A request for a freshness proof.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prove {
-    /// Which mirror.
+    /// The mirror.
     pub mirror: MirrorId,
-    /// The part that matters.
+    /// The part of the collection to probe.
     pub scope: Scope,
-    /// Whether its content is wanted.
+    /// Whether to return the scope's content.
     pub wants_entries: bool,
-    /// Whether the feed shall see to it that it gets to the revision soon.
+    /// Whether the feed should catch up to the revision promptly.
     pub wants_catch_up: bool,
-    /// Whether digests of the objects are wanted with the content.
+    /// Whether to include the objects' digests in the content.
     pub wants_digests: bool,
-    /// What was told of this history is false: the feed begins another one, unless it has.
+    /// A history to invalidate: the feed starts the next one, unless it already has.
     pub doubted: Option<History>,
-    /// Whether the revision of a tick is wanted.
+    /// Whether to write a tick and return its revision.
     pub wants_tick: bool,
-    /// The part of the content that is to be sent, if not all.
+    /// The part of the content to return; `None` for all of it.
     pub part: Option<Scope>,
 }
 
-/// Upstream's answer to one question, asked after the call came in.
+/// The result of one upstream probe that was sent after the request arrived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proof {
-    /// The connection on which it was asked.
+    /// The upstream connection that the probe used.
     pub source: SourceId,
-    /// Upstream's newest revision when it answered.
+    /// The revision in upstream's response.
     pub revision: ResourceVersion,
-    /// The feed's position when the question was sent.
+    /// The feed's position when the probe was sent.
     pub asked_at: ResourceVersion,
-    /// What the scope contains at `revision`, where that was wanted.
+    /// The scope's content at `revision`, if requested.
     pub entries: Option<Vec<Entry>>,
-    /// Whether the feed could tick.
+    /// Whether the feed can write ticks.
     pub can_tick: bool,
 }
 
-/// One object without its content.
+/// The identity and version of one object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// Its key.
@@ -57,14 +57,14 @@ pub struct Entry {
     pub uid: Arc<str>,
     /// `metadata.resourceVersion`.
     pub rv: ResourceVersion,
-    /// Of its bytes, where that was wanted.
+    /// The digest of its bytes, if requested.
     pub digest: Option<u64>,
 }
 
 // === impl Prove ===
 
 impl Prove {
-    /// Asks for nothing but the revision.
+    /// A request for the revision only.
     pub fn revision(mirror: MirrorId) -> Self {
         Self {
             mirror,

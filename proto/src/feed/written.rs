@@ -1,4 +1,5 @@
-//! Which release of upstream wrote what. Whoever knows of releases says who wrote what it has; whoever does not is told nothing.
+//! Wire conversions for the apiserver release that serialized a mirror's objects. A subscriber that tracks
+//! releases reports its writer; one that does not is never sent `Written`.
 
 use weir_core::ResourceVersion;
 use weir_core::release::{Imprint, Release, Writer, Written};

@@ -1,4 +1,5 @@
-//! Counts of an interest at one revision: for `remainingItemCount`, and for the length of a list that has to be told before it.
+//! Counts of an interest at one revision, for `remainingItemCount` and for lists whose length has to be sent
+//! before their items.
 
 use std::sync::Arc;
 
@@ -12,36 +13,36 @@ use crate::interest::NamedInterest;
 use crate::parts::{MirrorRange, mirror, required, slots};
 use crate::wire;
 
-/// Asks how many objects of an interest there were at exactly one revision.
+/// A request for the number of objects that match an interest at exactly one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Count {
-    /// Of which mirror, and which slots are meant.
+    /// The mirror and slots to read.
     pub range: MirrorRange,
-    /// What is counted.
+    /// The objects to count.
     pub interest: NamedInterest,
     /// The revision.
     pub at: ResourceVersion,
-    /// The lowest key that counts; `None` from the beginning.
+    /// The key to start from; `None` for the first.
     pub from: Option<SnapshotStart>,
-    /// Counting may end once there are so many; `usize::MAX` is never.
+    /// Counting may stop at this number; `usize::MAX` means no limit.
     pub at_most: usize,
-    /// The history that the revision is of.
+    /// The history that the revision belongs to.
     pub history: History,
 }
 
-/// The answer to [`Count`].
+/// The response to [`Count`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CountAnswer {
-    /// So many.
+    /// The count.
     Counted(Counted),
-    /// The node cannot say.
+    /// The node cannot serve the request.
     Unanswered(Unanswered),
 }
 
 // === impl Count ===
 
 impl Count {
-    /// The question over the mirror whose fields are `table`.
+    /// Converts a store request whose fields refer to `table`.
     pub fn of(mirror: &MirrorId, request: &CountRequest, table: &FieldTable) -> Result<Self, ProtocolError> {
         let CountRequest { history, interest, slots, at, from, at_most } = request;
         Ok(Self {
@@ -54,7 +55,7 @@ impl Count {
         })
     }
 
-    /// The question as a store takes it.
+    /// Converts to a store request, resolving fields against `table`.
     pub fn resolve(self, table: &FieldTable) -> Result<CountRequest, ProtocolError> {
         let Self { range, interest, at, from, at_most, history } = self;
         let interest = Arc::new(interest.resolve(table)?);

@@ -1,4 +1,4 @@
-//! Snapshots. The last piece says that it is the last; a stream that ends without it was cut short, and what came is no
+//! Snapshot reads. The last chunk is marked; a stream that ends without it was truncated and is not a
 //! snapshot.
 
 use std::sync::Arc;
@@ -14,36 +14,36 @@ use crate::interest::{NamedInterest, interest};
 use crate::parts::{MirrorRange, key, mirror, objects, required, slots, wire_objects};
 use crate::wire;
 
-/// Asks for the objects of an interest at exactly one revision.
+/// A request for the objects that match an interest at exactly one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct List {
-    /// Of which mirror, and which slots are meant.
+    /// The mirror and slots to read.
     pub range: MirrorRange,
-    /// What to match.
+    /// The objects to return.
     pub interest: NamedInterest,
     /// The revision.
     pub at: ResourceVersion,
-    /// The lowest key wanted; `None` from the beginning.
+    /// The key to start from; `None` for the first.
     pub from: Option<SnapshotStart>,
-    /// At most so many objects in the whole answer; `usize::MAX` is all.
+    /// The most objects in the whole response; `usize::MAX` means no limit.
     pub max_objects: usize,
-    /// The history that the revision is of.
+    /// The history that the revision belongs to.
     pub history: History,
 }
 
-/// A part of the answer to [`List`].
+/// A message in the response to [`List`].
 #[derive(Clone, Debug)]
 pub enum ListAnswer {
-    /// A piece; the last one says that it is.
+    /// A chunk. The last one is marked.
     Chunk(SnapshotChunk),
-    /// No further piece comes.
+    /// The node cannot serve the rest; no more chunks follow.
     Unanswered(Unanswered),
 }
 
 // === impl List ===
 
 impl List {
-    /// The question over the mirror whose fields are `table`.
+    /// Converts a store request whose fields refer to `table`.
     pub fn of(
         mirror: &MirrorId,
         request: &SnapshotRequest,
@@ -60,7 +60,7 @@ impl List {
         })
     }
 
-    /// The question as a store takes it.
+    /// Converts to a store request, resolving fields against `table`.
     pub fn resolve(self, table: &FieldTable) -> Result<SnapshotRequest, ProtocolError> {
         let Self { range, interest, at, from, max_objects, history } = self;
         let interest = Arc::new(interest.resolve(table)?);
@@ -108,7 +108,7 @@ impl TryFrom<wire::List> for List {
 // === impl ListAnswer ===
 
 impl ListAnswer {
-    /// Reads an answer of the mirror with this schema.
+    /// Validates a message against the mirror's schema.
     pub fn read(answer: wire::ListAnswer, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
         use wire::list_answer::Message;
         use wire::snapshot_chunk::Rest;

@@ -1,4 +1,5 @@
-//! Replays of the log of one interest. An answer may end before `to`: what counts is where its statements end.
+//! Replays of one interest's log. A response may end before `to`; it covers only the intervals of its
+//! statements.
 
 use std::sync::Arc;
 
@@ -14,39 +15,39 @@ use crate::interest::{NamedInterest, interest};
 use crate::parts::{Interval, MirrorRange, all, event_kind, mirror, object, required, slots, statement};
 use crate::wire;
 
-/// Asks for the events of an interest in (after, to].
+/// A request for the events of an interest in (after, to].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Log {
-    /// Of which mirror, and which slots are meant.
+    /// The mirror and slots to read.
     pub range: MirrorRange,
-    /// What to match.
+    /// The objects whose events to return.
     pub interest: NamedInterest,
     /// Exclusive start.
     pub after: ResourceVersion,
     /// Inclusive end.
     pub to: ResourceVersion,
-    /// The history that both are of.
+    /// The history that both revisions belong to.
     pub history: History,
 }
 
-/// A part of the answer to [`Log`].
+/// A message in the response to [`Log`].
 #[derive(Clone, Debug)]
 pub enum LogAnswer {
-    /// Log content.
+    /// A part of the log.
     Statement {
-        /// What it is about.
+        /// The mirror and slots that the statement covers.
         range: MirrorRange,
-        /// The events of the interest there.
+        /// The interest's events.
         statement: Statement<InterestEvent>,
     },
-    /// No further statement comes.
+    /// The node cannot serve the rest; no more statements follow.
     Unanswered(Unanswered),
 }
 
 // === impl Log ===
 
 impl Log {
-    /// The question over the mirror whose fields are `table`.
+    /// Converts a store request whose fields refer to `table`.
     pub fn of(mirror: &MirrorId, request: &LogRequest, table: &FieldTable) -> Result<Self, ProtocolError> {
         let LogRequest { history, interest, slots, after, to } = request;
         Ok(Self {
@@ -58,7 +59,7 @@ impl Log {
         })
     }
 
-    /// The question as a store takes it.
+    /// Converts to a store request, resolving fields against `table`.
     pub fn resolve(self, table: &FieldTable) -> Result<LogRequest, ProtocolError> {
         let Self { range, interest, after, to, history } = self;
         let interest = Arc::new(interest.resolve(table)?);
@@ -102,7 +103,7 @@ impl TryFrom<wire::Log> for Log {
 // === impl LogAnswer ===
 
 impl LogAnswer {
-    /// Reads an answer of the mirror with this schema.
+    /// Validates a message against the mirror's schema.
     pub fn read(answer: wire::LogAnswer, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
         use wire::log_answer::Message;
         Ok(match required(answer.message, "log_answer.message")? {

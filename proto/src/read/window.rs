@@ -1,4 +1,5 @@
-//! What a node can answer. A window may have moved when its answer arrives, so it chooses whom to ask and proves nothing.
+//! The revisions that a node can serve. A window may have moved by the time it is received, so it is only a
+//! hint for choosing a node.
 
 use weir_core::release::Writer;
 use weir_core::statement::SourceId;
@@ -10,31 +11,31 @@ use crate::hello::{Spoken, greeted};
 use crate::parts::{all, mirror, slots};
 use crate::wire;
 
-/// Asks what a node can answer of some mirrors; of all that it has, if none is named.
+/// A request for a node's windows of the given mirrors, or of all its mirrors if the list is empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WindowRequest(pub Vec<MirrorId>);
 
-/// What a node can answer.
+/// A node's slots and windows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Windows {
-    /// What it holds.
+    /// The slots that the node holds.
     pub slots: SlotSet,
     /// Its mirrors.
     pub mirrors: Vec<MirrorWindow>,
 }
 
-/// What a node can answer of one mirror.
+/// A node's window of one mirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MirrorWindow {
-    /// Which one.
+    /// The mirror.
     pub mirror: MirrorId,
-    /// Who vouched last; 0 where nobody has.
+    /// The source of the newest statement; 0 if there is none.
     pub source: SourceId,
-    /// `None` while it holds nothing of it.
+    /// `None` while the store is empty.
     pub window: Option<Window>,
-    /// The history that it knows of.
+    /// The history of the content.
     pub history: History,
-    /// Who wrote what it holds.
+    /// The apiserver release that serialized the content.
     pub writer: Writer,
 }
 

@@ -1,5 +1,6 @@
-//! What a shard node says on a session. One flush carries everything that was said since the last one, of all mirrors, in
-//! order; taking its statements before its other parts would move positions past what they mark.
+//! Session messages from a shard node. A flush carries all messages since the previous one, for all mirrors,
+//! in order. They must be applied in that order: applying statements first would move positions past the
+//! other messages.
 
 use weir_core::message::{Delivery, EventKind, FromNode as NodeMessage, OpenId};
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
@@ -13,74 +14,74 @@ use crate::hello::{Protocol, Spoken};
 use crate::parts::{Interval, all, event_kind, mirror, object, required, slots, statement};
 use crate::wire;
 
-/// From a shard node to a proxy, in order.
+/// A message in the ordered stream from a shard node to a proxy.
 #[derive(Clone, Debug)]
 pub enum FromNode {
-    /// First and once.
+    /// The first message, sent once.
     Welcome {
-        /// What is spoken from here on.
+        /// The negotiated protocol version.
         protocol: Protocol,
-        /// What the node holds.
+        /// The slots that the node holds.
         slots: SlotSet,
     },
-    /// The session carries a mirror from now on.
+    /// A mirror has been attached to the session.
     Attached(Attached),
-    /// The session will not carry a mirror.
+    /// A mirror was refused or has stopped.
     Unmirrored {
-        /// Which one.
+        /// The mirror.
         mirror: MirrorId,
-        /// Why.
+        /// The reason.
         reason: Unmirrored,
     },
-    /// The node has learned these.
+    /// Updated facts about a mirror.
     Learned(MirrorNumber, MirrorFacts),
-    /// What the nodes of the mirrors say.
+    /// A batch of messages from the attached mirrors.
     Flush(Vec<(MirrorNumber, Said)>),
 }
 
-/// A mirror of a session.
+/// A mirror that has been attached to a session.
 #[derive(Clone, Debug)]
 pub struct Attached {
-    /// How messages name it.
+    /// The number that identifies it in messages.
     pub mirror: MirrorNumber,
-    /// What it is.
+    /// The mirrored resource.
     pub spec: MirrorSpec,
-    /// What was learned of it so far.
+    /// Its facts, if the node knows them yet.
     pub facts: Option<MirrorFacts>,
-    /// The history that the node knows of.
+    /// The node's history of it.
     pub history: History,
 }
 
-/// Why there is no mirror.
+/// The reason why a resource is not mirrored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Unmirrored {
     /// Upstream has no such resource.
     NotServed,
-    /// It cannot be listed and watched.
+    /// It does not support list or watch.
     NotWatchable,
-    /// Another server answers for it.
+    /// An aggregated API server serves it.
     Aggregated,
-    /// Its selectable fields cannot be told from its objects.
+    /// Its selectable fields cannot be derived from its objects.
     Unselectable,
-    /// Upstream does not write its objects in this encoding.
+    /// Upstream does not serve it in this encoding.
     NotEncoded,
-    /// The configuration forbids it, by policy or by the memory limit; or upstream does.
+    /// The mirror policy, the memory limit or upstream forbids it.
     Forbidden,
 }
 
 /// A part of a flush.
 #[derive(Clone, Debug)]
 pub enum Said {
-    /// As the mirror's node says it.
+    /// A message from the mirror's shard.
     Node(NodeMessage),
-    /// The node's log begins here now. It chooses whom to ask and proves nothing.
+    /// The store's new floor, which is only a hint for choosing a node.
     Floor(ResourceVersion),
 }
 
 // === impl FromNode ===
 
 impl FromNode {
-    /// Reads a message. A proxy looks into no object, so a bare schema does for all mirrors.
+    /// Validates a message. A proxy does not inspect objects, so a bare schema is enough for all mirrors.
     pub fn read(message: wire::FromNode, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
         use wire::from_node::Message;
         Ok(match required(message.message, "from_node.message")? {
@@ -229,7 +230,7 @@ fn deliveries(
     statement(&interval, all(said.events, |event| delivery(event, schema))?)
 }
 
-/// An event with an object for everyone whom it concerns.
+/// Validates an event, which must carry exactly the objects that its tags need.
 fn delivery(delivery: wire::Delivery, schema: &ObjectSchema) -> Result<Delivery, ProtocolError> {
     let wire::Delivery { rv, present, gone, tags } = delivery;
     let tags = all(tags, |tag| Ok((OpenId(tag.id), event_kind(tag.kind)?)))?;

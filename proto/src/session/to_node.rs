@@ -1,4 +1,5 @@
-//! What a proxy says on a session. An interest arrives by names; it becomes one of core only with the mirror's schema.
+//! Session messages from a proxy. Interests name their fields by path, and are resolved with the mirror's
+//! schema.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -14,54 +15,54 @@ use crate::interest::{NamedInterest, interest};
 use crate::parts::{key_texts, keys, required, slots};
 use crate::wire;
 
-/// From a proxy to a shard node, in order.
+/// A message in the ordered stream from a proxy to a shard node.
 #[derive(Clone, Debug)]
 pub enum ToNode {
-    /// First and once.
+    /// The first message, sent once.
     Hello(Spoken),
-    /// The session shall carry this mirror.
+    /// Attach a mirror to the session.
     Attach(MirrorId),
-    /// It shall no longer carry it; registrations end.
+    /// Detach a mirror, ending its registrations.
     Detach(MirrorNumber),
     /// Register an interest.
     Open(Open),
-    /// The proxy no longer wants a registration.
+    /// End a registration.
     Close(Registration),
-    /// More events may be sent.
+    /// Grant a registration credit for more events.
     Credit(Registration, Credit),
-    /// A registration is for other names from now on.
+    /// Edit a name set.
     Names(Names),
-    /// That the mirror's frontier has come here shall be said at once.
+    /// Flush immediately when the mirror's frontier reaches this revision.
     Reach(MirrorNumber, ResourceVersion),
 }
 
 /// The registration of an interest.
 #[derive(Clone, Debug)]
 pub struct Open {
-    /// Which one.
+    /// The registration's mirror and id.
     pub registration: Registration,
-    /// What to match.
+    /// The objects whose events to send.
     pub interest: NamedInterest,
-    /// The slots meant; the node must hold all of them.
+    /// The slots to watch; the node must hold all of them.
     pub slots: SlotSet,
-    /// How many events may be sent.
+    /// The initial credit, in events.
     pub credit: Credit,
-    /// The newest event that the proxy has of the slots.
+    /// The newest event that the proxy has for these slots.
     pub witness: Option<Witness>,
-    /// Only these of the interest's objects, where it is a set of names.
+    /// For a name set, the keys to which the interest is restricted.
     pub names: Option<Vec<ObjectKey>>,
 }
 
-/// A change of a set of names.
+/// An edit of a name set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Names {
-    /// Whose.
+    /// The name set.
     pub registration: Registration,
-    /// Which change.
+    /// The edit's sequence number.
     pub edit: NamesEdit,
-    /// Wanted from now on.
+    /// The keys to add.
     pub added: Vec<ObjectKey>,
-    /// No longer wanted.
+    /// The keys to remove.
     pub removed: Vec<ObjectKey>,
 }
 
@@ -113,7 +114,7 @@ impl TryFrom<wire::ToNode> for ToNode {
 // === impl Open ===
 
 impl Open {
-    /// A registration over the mirror whose fields are `table`.
+    /// Converts a registration whose fields refer to `table`.
     pub fn of(mirror: MirrorNumber, open: &CoreOpen, table: &FieldTable) -> Result<Self, ProtocolError> {
         let CoreOpen { id, interest, slots, credit } = open;
         Ok(Self {
@@ -126,12 +127,12 @@ impl Open {
         })
     }
 
-    /// How many objects are named, or 0.
+    /// The number of keys in the name set, or 0 if there is none.
     pub fn names(&self) -> usize {
         self.names.as_ref().map_or(0, Vec::len)
     }
 
-    /// The registration as a node takes it, without witness.
+    /// Converts to a message for the node, dropping the witness.
     pub fn resolve(self, table: &FieldTable) -> Result<NodeMessage, ProtocolError> {
         let Self { registration, interest, slots, credit, witness: _, names } = self;
         let interest = Arc::new(interest.resolve(table)?);
@@ -177,13 +178,13 @@ impl TryFrom<wire::Open> for Open {
 // === impl Names ===
 
 impl Names {
-    /// A change of a set of this mirror.
+    /// Converts an edit of a name set in `mirror`.
     pub fn of(mirror: MirrorNumber, change: NamesChange) -> Self {
         let NamesChange { id, edit, added, removed } = change;
         Self { registration: Registration { mirror, id }, edit, added, removed }
     }
 
-    /// The change as a node takes it.
+    /// Converts to an edit for the node.
     pub fn resolve(self) -> NamesChange {
         let Self { registration, edit, added, removed } = self;
         NamesChange { id: registration.id, edit, added, removed }
