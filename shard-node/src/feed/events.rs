@@ -1,4 +1,4 @@
-//! The events of a watch as they arrive, in either encoding.
+//! Splits a watch stream into events, in JSON or protobuf.
 
 use std::time::Duration;
 
@@ -13,37 +13,37 @@ use weir_core::resource_version::NotAResourceVersion;
 
 use super::watch::WatchError;
 
-/// What has arrived of a watch and is no whole event yet.
+/// A buffer of received watch bytes that have not been decoded yet.
 #[derive(Debug)]
 pub(super) struct Unread {
     format: Format,
     bytes: BytesMut,
-    /// How many of the bytes were looked at and hold no end of a line.
+    /// The number of bytes already searched for a newline.
     searched: usize,
 }
 
-/// Whole events, one after the other.
+/// A sequence of complete events.
 #[derive(Debug)]
 pub(super) struct Events {
     format: Format,
     bytes: Bytes,
 }
 
-/// Why an event that is no object's cannot be read.
+/// The reason why a BOOKMARK or ERROR event cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum UnreadableEvent {
-    /// In JSON.
+    /// Invalid JSON.
     #[error(transparent)]
     Json(#[from] serde_json::Error),
-    /// In protobuf.
+    /// Invalid protobuf.
     #[error(transparent)]
     Protobuf(#[from] prost::DecodeError),
-    /// A bookmark of nothing.
+    /// A bookmark without a valid resourceVersion.
     #[error("a bookmark's resourceVersion")]
     Version(#[from] NotAResourceVersion),
 }
 
-/// A Status, as far as it is read, in JSON and as `meta.v1.Status`.
+/// The fields of `meta.v1.Status` that are needed, in JSON or protobuf.
 #[derive(Clone, PartialEq, Deserialize, Message)]
 #[serde(default)]
 struct ErrorStatus {
@@ -62,7 +62,7 @@ struct ErrorDetails {
     retry_after_seconds: i32,
 }
 
-/// An object, as far as it is read of a bookmark.
+/// The fields of a bookmark's object that are needed.
 #[derive(Clone, PartialEq, Deserialize, Message)]
 struct Bookmark {
     #[prost(message, required, tag = "1")]
@@ -79,22 +79,22 @@ struct Metadata {
 // === impl Unread ===
 
 impl Unread {
-    /// Nothing has arrived.
+    /// Creates an empty buffer.
     pub(super) fn new(format: Format) -> Self {
         Self { format, bytes: BytesMut::new(), searched: 0 }
     }
 
-    /// More of the watch.
+    /// Appends received bytes.
     pub(super) fn push(&mut self, data: &[u8]) {
         self.bytes.extend_from_slice(data);
     }
 
-    /// How many bytes there are.
+    /// The number of buffered bytes.
     pub(super) fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Takes out all whole events; `None` where there is none.
+    /// Takes all complete events; `None` if there are none.
     pub(super) fn take(&mut self) -> Option<Events> {
         let end = match self.format {
             Format::Json => {
@@ -109,7 +109,7 @@ impl Unread {
         }
         let events = Events { format: self.format, bytes: self.bytes.split_to(end).freeze() };
         if self.bytes.is_empty() {
-            // A large one is given back.
+            // Release the allocation, which may be large.
             self.bytes = BytesMut::new();
         }
         Some(events)
@@ -119,7 +119,7 @@ impl Unread {
 // === impl Events ===
 
 impl Events {
-    /// What happened, and the bytes of the object.
+    /// Yields each event's type and object bytes.
     pub(super) fn iter(&self) -> impl Iterator<Item = Result<(WatchKind, &[u8]), WatchError>> {
         let mut rest = &self.bytes[..];
         std::iter::from_fn(move || {
@@ -148,7 +148,7 @@ impl Events {
         read().map_err(WatchError::Unreadable)
     }
 
-    /// The error whose Status this is.
+    /// Converts the Status of an ERROR event to an error.
     pub(super) fn error_of(&self, object: &[u8]) -> WatchError {
         let read = || -> Result<ErrorStatus, UnreadableEvent> {
             Ok(match self.format {
@@ -188,7 +188,7 @@ impl Events {
     }
 }
 
-/// Where the last whole frame ends.
+/// The offset of the end of the last complete frame.
 fn end_of_frames(bytes: &[u8]) -> usize {
     let mut end = 0;
     while let Some(length) = WatchFrame::length(&bytes[end..]).filter(|length| *length <= bytes.len() - end) {
@@ -203,7 +203,7 @@ mod tests {
 
     use super::*;
 
-    /// A bookmark of a config map, and the error of a log that expired, as kube-apiserver sends them.
+    /// A ConfigMap bookmark as kube-apiserver sends it.
     const BOOKMARK: &[u8] =
         b"\0\0\0\x40\x0a\x08BOOKMARK\x12\x34\x0a\x32k8s\0\x0a\x0f\x0a\x02v1\x12\x09ConfigMap\
         \x12\x17\x0a\x15\x0a\0\x12\0\x1a\0\"\0*\0\x32\x0512345\x38\0\x42\0\x1a\0\"\0";
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_events_are_taken_and_the_rest_is_left() {
+    fn complete_events_are_taken_and_the_rest_stays_buffered() {
         let line =
             &b"{\"type\":\"BOOKMARK\",\"object\":{\"metadata\":{\"resourceVersion\":\"12345\"}}}\n"[..];
         for (encoding, event) in [(Format::Json, line), (Format::Protobuf, BOOKMARK)] {
@@ -234,7 +234,7 @@ mod tests {
         }
     }
 
-    /// After 200 and inside the stream, as upstream says it.
+    /// Upstream reports these errors inside the stream, after a 200.
     #[test]
     fn wr14_an_error_in_the_stream_ends_it_with_its_code_in_either_format() {
         let too_old = weir_core::Status::watch_too_old(ResourceVersion::new(3), ResourceVersion::new(5));
@@ -255,7 +255,7 @@ mod tests {
         }
     }
 
-    /// Events of which one is large, in pieces that end inside characters, escapes, lengths and events.
+    /// One event is large, and the chunks end inside characters, escapes, length prefixes and events.
     #[test]
     fn en05_events_are_the_same_however_they_arrive() {
         let escapes = "\\ \" \n \u{e9}".to_owned();
@@ -284,7 +284,7 @@ mod tests {
         }
     }
 
-    /// The objects of a stream that arrives in pieces of so many bytes.
+    /// Decodes the objects of a stream that arrives in chunks of `size` bytes.
     fn read_in_pieces(format: Format, all: &[u8], size: usize) -> Vec<Vec<u8>> {
         let (mut unread, mut objects) = (Unread::new(format), Vec::new());
         for piece in all.chunks(size) {
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_that_is_no_event_is_refused() {
+    fn a_frame_that_is_not_an_event_is_rejected() {
         let events = taken(Format::Protobuf, b"\0\0\0\x02\x0a\0").0.unwrap();
         assert!(matches!(events.iter().next(), Some(Err(WatchError::Frame(_)))));
         let empty = taken(Format::Protobuf, b"\0\0\0\0").0.unwrap();

@@ -1,5 +1,5 @@
-//! What answers of a mirror repeat of upstream's: learned with a list, or, by a feed that begins with a watch, by asking for
-//! an object that should not exist.
+//! Learns the details of upstream's responses that a mirror reproduces: list kind, warnings and bookmark
+//! format. They come from a list or, if the feed starts with a watch, from a list that matches no object.
 
 use std::sync::Arc;
 
@@ -15,20 +15,20 @@ use super::list::ListingError;
 use super::request::{self, RequestError};
 use super::verify;
 
-/// The `Warning` headers of an answer.
+/// The `Warning` headers of a response.
 pub(super) fn warnings(headers: &HeaderMap) -> Vec<Arc<str>> {
     let warnings = headers.get_all("warning").iter().filter_map(|value| value.to_str().ok());
     warnings.map(Arc::from).collect()
 }
 
-/// The facts that a list shows, and upstream's own bookmark of this kind.
+/// Builds the facts from a list's envelope and upstream's own bookmark for this resource.
 pub(super) async fn with_list(
     connection: &Connection,
     spec: &MirrorSpec,
     (envelope, warnings): (&ListEnvelope, Vec<Arc<str>>),
 ) -> Result<MirrorFacts, RequestError> {
     let template = super::watch::end_bookmark(connection, spec).await?;
-    // Composed where upstream doesn't know initial events.
+    // Compose the bookmark if upstream does not support `sendInitialEvents`.
     let bookmark = template.unwrap_or_else(|| BookmarkTemplate::composed(spec));
     if envelope.says_more {
         warn!(resource = %spec.id, "upstream's lists say more than is known here, and are passed through");
@@ -37,7 +37,7 @@ pub(super) async fn with_list(
     Ok(MirrorFacts { list_kind, warnings, lists_say_more, bookmark })
 }
 
-/// A feed that begins with a watch has seen no list.
+/// Learns the facts if the feed has none, as when it starts with a watch.
 pub(super) async fn learn(
     feed: &FeedHandle,
     connection: &Connection,
@@ -49,7 +49,7 @@ pub(super) async fn learn(
     Ok(())
 }
 
-/// The facts without a list of the collection.
+/// Learns the facts from an empty list.
 async fn without_list(connection: &Connection, spec: &MirrorSpec) -> Result<MirrorFacts, ListingError> {
     let encoding = spec.id.encoding;
     let path = verify::empty_list(spec).to_string();

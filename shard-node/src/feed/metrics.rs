@@ -1,11 +1,10 @@
-//! What feeds count, by resource. The counters outlive a feed: a mirror that starts again goes on with the same ones, so
-//! that they never fall.
+//! Feed metrics, by resource. The counters outlive a feed, so they do not reset when a mirror restarts.
 
 use prometheus_client::metrics::{counter::Counter, family::Family};
 use prometheus_client::registry::Registry;
 use weir_core::GroupVersionResource;
 
-/// One label: the resource as it is named in logs. There are as many as mirrors that ever were.
+/// The only label: the resource as it appears in logs. There is one value for each resource ever mirrored.
 type Label = [(&'static str, String); 1];
 
 /// The counters of all feeds of a process.
@@ -26,26 +25,27 @@ pub struct FeedMetrics {
 pub struct FeedCounters {
     /// Lists that upstream served, in full or in part.
     pub lists: Counter,
-    /// Lists that were begun beside a watch, for subscribers that came late.
+    /// Lists started alongside a watch, for late subscribers.
     pub late_lists: Counter,
     /// Main watches opened.
     pub watches: Counter,
-    /// Backfills begun.
+    /// Backfills started.
     pub backfills: Counter,
-    /// Histories begun after the first: upstream's went back, a subscriber knew of it, or what was told of one was false.
+    /// Histories started after the first: upstream was rolled back, a subscriber reported a newer history, or
+    /// a history was invalidated.
     pub restores: Counter,
     /// Ticks sent.
     pub ticks: Counter,
-    /// Those of them that upstream refused, did not answer in time, or did not write.
+    /// Ticks that were rejected, timed out or were not written.
     pub failed_ticks: Counter,
-    /// Questions for a proof of freshness that upstream refused.
+    /// Freshness probes that upstream rejected.
     pub refused_questions: Counter,
 }
 
 // === impl FeedMetrics ===
 
 impl FeedMetrics {
-    /// Shows the counters.
+    /// Registers the counters.
     pub fn register(&self, registry: &mut Registry) {
         let Self { lists, late_lists, watches, backfills, restores, ticks, failed_ticks, refused_questions } =
             self;

@@ -1,12 +1,15 @@
-//! When upstream is asked. One question of a kind at a time is not enough of a bound: callers of one namespace may come by the
-//! hundred each second, and those who come soon one after the other are to share a question. A scope whose answers take long is left
-//! alone for as long, so about half of the time is spent on it however much there is to do; and where many scopes are asked for at
-//! once, they take turns.
+//! Schedules freshness probes.
 //!
-//! Where other kinds are written meanwhile, upstream cannot answer before its storage has said how far it is. It asks that ten
-//! times a second while somebody waits, and at once when nobody has for that long. So a question right behind an answer is
-//! answered after 100 ms, and one that comes 100 ms later is answered at once: at the same moment, and for everyone who came
-//! meanwhile. Questions that wait for that do so here, together.
+//! Allowing one probe in flight per topic is not a sufficient limit: one namespace may have hundreds of
+//! callers a second, and those that arrive close together should share a probe. A scope whose probe was slow
+//! gets a pause of the same length, so it takes at most about half of the time. When many scopes are
+//! requested at once, they are probed in batches.
+//!
+//! If other resources have been written, the apiserver cannot respond until etcd has sent a progress
+//! notification. It requests one every 100 ms while a request waits, and immediately if none has waited for
+//! that long. So a probe sent right after a response takes 100 ms, and one sent 100 ms later returns
+//! immediately: both complete at the same moment, but the later one also serves every caller that arrived in
+//! between. Probes are therefore held here until that moment.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -15,53 +18,53 @@ use std::time::Duration;
 use tokio::time::Instant;
 use weir_core::ResourceVersion;
 
-/// How far upstream's questions to its storage are apart.
+/// The interval between the apiserver's progress requests to etcd.
 const APART: Duration = Duration::from_millis(100);
-/// How late a timer may be.
+/// The allowance for a timer that fires late.
 const LEAD: Duration = Duration::from_millis(2);
-/// An answer that takes so much longer than the fastest has waited for one of them.
+/// A response that is this much slower than the fastest one has waited for a progress request.
 const SLOW: Duration = Duration::from_millis(25);
-/// One that takes so much longer although it was asked at the right time shows that this time was not the right one.
+/// A probe that was sent on schedule and is still this much slower shows that the schedule is wrong.
 const IN_VAIN: Duration = Duration::from_millis(80);
-/// How many of them one after the other do: one may be late for any reason.
+/// The consecutive such probes after which delaying is suspended; a single one can be slow for any reason.
 const VAIN_AT_LEAST: u32 = 3;
-/// For how long the next ones will too, if anything is written. Those that are asked at
-/// the right time are fast and tell nothing.
+/// How long after a slow response probes are delayed, if there are writes. Probes sent on schedule are fast,
+/// so they do not show whether the delay is still needed.
 const LASTS: Duration = Duration::from_secs(60);
-/// For how long it is known that waiting does not help: upstream may have been busy for a moment only.
+/// How long delaying is suspended after it proved useless: upstream may have been busy only briefly.
 const VAIN_LASTS: Duration = Duration::from_secs(5);
-/// Writes that are expected since upstream asked its storage, from which on it would have to ask again. An answer is as old as
-/// `OLD` when it is here.
+/// The expected number of writes since the last progress request at which the apiserver is assumed to need
+/// another. A response is taken to be `OLD` when it arrives.
 const TOO_MANY: f64 = 0.3;
 const OLD: Duration = Duration::from_millis(5);
-/// Scopes that are asked for within that time. Those that are left over come next, in their order.
+/// The most scopes probed per `APART`. The others follow in order.
 const AT_ONCE: usize = 24;
-/// Scopes that may be asked for again are forgotten when there are more than so many.
+/// The number of tracked scopes at which those that are due again are evicted.
 const KEPT: usize = 1_024;
 
-/// When questions were answered.
+/// The timing of past probes, from which the next ones are scheduled.
 #[derive(Debug)]
 pub(super) struct Pacing<K> {
-    /// From when on each scope may be asked for again.
+    /// The earliest time at which each scope may be probed again.
     scopes: HashMap<K, Instant>,
-    /// When upstream asked its storage last, as far as answers show.
+    /// The time of the apiserver's last progress request, as inferred from responses.
     storage_asked: Option<Instant>,
-    /// When the last answer was asked for.
+    /// When the most recently completed probe was sent.
     last_asked: Option<Instant>,
-    /// When the scopes whose turn it is began to be asked for, and how many were.
+    /// When the current batch of scope probes started, and its size so far.
     turn: Option<(Instant, usize)>,
     last_slow: Option<Instant>,
-    /// The revision of that answer, until the feed has come beyond it.
+    /// The revision of the last slow response, until the feed has passed it.
     slow_at: Option<ResourceVersion>,
-    /// When waiting was last in vain, and how often it was since it last was not.
+    /// When delaying last proved useless; `in_vain` counts the consecutive probes that it did not help.
     last_vain: Option<Instant>,
     in_vain: u32,
-    /// What the fastest answer took: the way to upstream and back.
+    /// The latency of the fastest response, which approximates the round-trip time.
     fastest: Option<Duration>,
     writes: Writes,
 }
 
-/// How fast upstream's revision grows.
+/// The rate at which upstream's revision grows.
 #[derive(Debug, Default)]
 struct Writes {
     last: Option<(ResourceVersion, Instant)>,
@@ -89,19 +92,19 @@ impl<K> Default for Pacing<K> {
 }
 
 impl<K: Eq + Hash> Pacing<K> {
-    /// When a scope may be asked for. It may be past; `None` for at any time.
+    /// The earliest time to probe a scope, which may be in the past. `None` means any time.
     pub(super) fn of_scope(&self, scope: &K) -> Option<Instant> {
         self.of_same(scope).max(self.of_any()).max(self.next_turn())
     }
 
-    /// The same while another question waits at upstream. That asks its storage punctually then, and who is late waits for the
-    /// next time.
+    /// Like `of_scope`, but slightly earlier, for when another probe is waiting upstream. The apiserver then
+    /// requests progress exactly on schedule, and a late probe would wait for the next interval.
     pub(super) fn of_scope_early(&self, scope: &K) -> Option<Instant> {
         let due = self.of_same(scope).max(self.of_any());
         due.and_then(|due| due.checked_sub(LEAD)).max(self.next_turn())
     }
 
-    /// A scope is asked for now.
+    /// Records that a scope probe is being sent.
     pub(super) fn asked_for_scope(&mut self) {
         self.turn = Some(match self.turn {
             Some((began, asked)) if began.elapsed() < APART => (began, asked + 1),
@@ -109,18 +112,19 @@ impl<K: Eq + Hash> Pacing<K> {
         });
     }
 
-    /// When it is the turn of other scopes, if as many were asked for as may be at once.
+    /// The start of the next batch, if the current one is full.
     fn next_turn(&self) -> Option<Instant> {
         let (began, _) = self.turn.filter(|(_, asked)| *asked >= AT_ONCE)?;
         Some(began + APART)
     }
 
-    /// The same for who waits for nobody but those who ask the same.
+    /// The earliest time to probe a scope, considering only its own previous probes.
     pub(super) fn of_same(&self, scope: &K) -> Option<Instant> {
         self.scopes.get(scope).copied()
     }
 
-    /// When anything may be asked. Where nothing was written since upstream asked its storage, it need not ask again.
+    /// The earliest time for any probe. `None` if no delay is needed, as when nothing is likely to have been
+    /// written since the apiserver's last progress request.
     pub(super) fn of_any(&self) -> Option<Instant> {
         self.last_slow.filter(|slow| slow.elapsed() < LASTS)?;
         if self.last_vain.is_some_and(|vain| vain.elapsed() < VAIN_LASTS) {
@@ -130,30 +134,33 @@ impl<K: Eq + Hash> Pacing<K> {
         (self.writes.expected_in(asked.elapsed() + OLD) >= TOO_MANY).then(|| asked + APART)
     }
 
-    /// The same for the revision alone. A kind that has been written since upstream last waited may be busy by now, and then its
-    /// own events tell upstream how far its storage is. Only a question at once shows that.
+    /// The earliest time for a revision probe. A resource written since the last slow response may be busy
+    /// now, so that its own events keep the apiserver's watch cache current. Only an immediate probe reveals
+    /// that.
     pub(super) fn of_revision(&self) -> Option<Instant> {
         self.slow_at.and_then(|_| self.of_any())
     }
 
-    /// The feed has come so far.
+    /// Records the feed's frontier.
     pub(super) fn reached(&mut self, frontier: ResourceVersion) {
         self.slow_at.take_if(|slow_at| frontier > *slow_at);
     }
 
-    /// Whether less than one write is expected since the last answer was asked for. Not since it came: a question behind a slow one
-    /// would have upstream ask its storage just before the right time, and the next answer be slow again.
+    /// Whether less than one write is expected since the last completed probe was sent. Measuring from its
+    /// response instead would allow a probe right after a slow one, which would trigger a progress request
+    /// just ahead of schedule and make the next response slow again.
     pub(super) fn may_stand_still(&self) -> bool {
         self.last_asked.is_some_and(|asked| self.writes.expected_in(asked.elapsed()) < 1.0)
     }
 
-    /// A question was answered that was asked at `since`, of a scope or of none.
+    /// Records the response to a probe that was sent at `since`, with its scope if it has one.
     pub(super) fn answered(&mut self, scope: Option<K>, (since, revision): (Instant, ResourceVersion)) {
         let now = Instant::now();
         let took = now - since;
         let fastest = *self.fastest.insert(self.fastest.unwrap_or(took).min(took));
         let is_slow = took >= fastest + SLOW;
-        // At the right time and slow all the same: upstream has other reasons, and waiting here does not help.
+        // If a probe is slow although it was sent on schedule, the cause lies elsewhere and delaying does not
+        // help.
         let was_at_right_time = self.of_any().is_some_and(|right_time| since >= right_time);
         if was_at_right_time {
             self.in_vain = if took >= fastest + IN_VAIN { self.in_vain + 1 } else { 0 };
@@ -163,7 +170,7 @@ impl<K: Eq + Hash> Pacing<K> {
         } else if is_slow {
             (self.last_slow, self.slow_at) = (Some(now), Some(revision));
         }
-        // A slow one waited for this, a fast one made upstream do it.
+        // A slow response waited for a progress request; a fast one triggered it.
         self.storage_asked = Some(if is_slow { now } else { since });
         self.last_asked = Some(since);
         self.writes.seen(revision, now);
@@ -172,27 +179,28 @@ impl<K: Eq + Hash> Pacing<K> {
         }
     }
 
-    /// The same where the answer is a long list, which may be slow because upstream is busy. To take that for a wait would add
-    /// 100 ms just when callers have waited longest; so the time to ask moves a quarter of the way, and gets there if it was one.
+    /// Like `answered`, for a long list, which may be slow because upstream is busy. Mistaking that for a
+    /// wait on etcd would add 100 ms when callers have already waited longest. So the schedule moves only a
+    /// quarter of the way, and converges if it really was such a wait.
     pub(super) fn answered_at_length(&mut self, scope: K, (since, revision): (Instant, ResourceVersion)) {
         self.answered(Some(scope), (since, revision));
         self.storage_asked = self.storage_asked.map(|asked| since + (asked - since) / 4);
     }
 
-    /// A scope was answered that was asked for at `since`; how soon tells nothing of others.
+    /// Schedules the next probe of a scope whose last was sent at `since`, without affecting other scopes.
     pub(super) fn left(&mut self, scope: K, since: Instant) {
         let now = Instant::now();
         if self.scopes.len() >= KEPT {
             self.scopes.retain(|_, due| *due > now);
         }
-        // To wait for its storage is no work of upstream's.
+        // Time spent waiting for etcd is not load on the apiserver.
         let worked = (now - since).saturating_sub(APART);
         self.scopes.insert(scope, (since + APART).max(now + worked));
     }
 }
 
 impl<K: Eq + Hash + Clone> Pacing<K> {
-    /// Upstream wants a scope to be left alone for so long, as a refusal said.
+    /// Delays the next probe of a scope, as requested by `Retry-After`.
     pub(super) fn rest(&mut self, scope: &K, at_least: Duration) {
         let until = Instant::now() + at_least;
         self.scopes.entry(scope.clone()).and_modify(|due| *due = until.max(*due)).or_insert(until);
@@ -208,7 +216,7 @@ impl Writes {
             return;
         };
         let elapsed = now - at;
-        // Answers that come together say nothing of a rate.
+        // Responses that arrive close together give no usable rate.
         if elapsed >= APART / 2 {
             self.a_second = revision.get().saturating_sub(before.get()) as f64 / elapsed.as_secs_f64();
             self.last = Some((revision, now));

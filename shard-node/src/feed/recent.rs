@@ -1,7 +1,10 @@
-//! What scopes held at the newest revision that is known. A scope is listed ten times a second at most; whoever comes in between
-//! need not wait for that if upstream, asked after they came, is still at this revision: then nothing at all was written.
+//! Caches the content of scopes at the newest known revision.
 //!
-//! It proves nothing by its age, and is of one connection: revisions of another one may be of another history.
+//! A scope is listed at most ten times a second. A caller that arrives in between can use the cached content
+//! if a later probe finds upstream still at that revision, because then nothing was written.
+//!
+//! An entry's age proves nothing. The cache belongs to one connection, since another may serve another
+//! history.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,10 +14,11 @@ use weir_core::ResourceVersion;
 use super::scope::{Detail, ScopeContent};
 use super::waiting::Topic;
 
-/// 32 scopes × 1,000 entries (one may have 5,000) × ~150 bytes ≈ 5 MB. Callers of others wait for their next list.
+/// 32 scopes × 1,000 entries (one may have 5,000) × ~150 bytes ≈ 5 MB. Callers for other scopes wait for a
+/// list.
 const KEPT: usize = 32;
 
-/// Contents of one revision.
+/// The cached scopes of one revision.
 #[derive(Debug, Default)]
 pub(super) struct Recent {
     revision: ResourceVersion,
@@ -24,14 +28,15 @@ pub(super) struct Recent {
 // === impl Recent ===
 
 impl Recent {
-    /// Upstream has come to this revision.
+    /// Records upstream's revision, and clears the cache if it is newer.
     pub(super) fn seen(&mut self, revision: ResourceVersion) {
         if revision > self.revision {
             *self = Self { revision, contents: HashMap::new() };
         }
     }
 
-    /// Keeps an answer. Not one of bytes, which change without a revision, nor of one object, which costs no more than the revision.
+    /// Caches a response. Skips digests, which can change without a new revision, and single objects, which
+    /// cost no more to read than the revision.
     pub(super) fn keep(&mut self, topic: &Topic, content: &Arc<ScopeContent>) {
         self.seen(content.revision());
         let is_worth_it = matches!(topic, Topic::Scope(_, Detail::Metadata)) && !topic.is_named();
@@ -44,7 +49,8 @@ impl Recent {
         self.contents.contains_key(topic)
     }
 
-    /// What still holds, by what upstream has answered about its revision. The rest is forgotten, and not asked about again.
+    /// Returns the cached scopes if `revision` confirms them. Otherwise evicts them, so they are not probed
+    /// again.
     pub(super) fn confirm(
         &mut self,
         revision: Option<ResourceVersion>,
@@ -74,14 +80,14 @@ mod tests {
     }
 
     #[test]
-    fn only_its_own_revision_confirms_a_content() {
+    fn only_the_same_revision_confirms_a_cached_scope() {
         for (answer, holding) in [(Some(7), 1), (Some(8), 0), (Some(6), 0), (None, 0)] {
             assert_eq!(kept(Detail::Metadata, 7).confirm(answer.map(rv)).len(), holding, "{answer:?}");
         }
     }
 
     #[test]
-    fn bytes_and_what_was_overtaken_are_not_kept() {
+    fn digests_and_outdated_content_are_not_cached() {
         assert!(kept(Detail::Bytes, 7).confirm(Some(rv(7))).is_empty());
         assert!(kept(Detail::Metadata, 6).confirm(Some(rv(7))).is_empty());
         let mut recent = kept(Detail::Metadata, 7);

@@ -1,5 +1,7 @@
-//! Who serves a custom kind: a definition and a server of somebody else's can stand for one group version, and the APIService
-//! says which of them answers. When it moves, upstream ends no watch, and the definition stays; only the APIService changes.
+//! Detects whether an aggregated API server serves a custom resource.
+//!
+//! A CRD and an aggregated server can both claim one group version, and the APIService decides between them.
+//! When it switches, upstream ends no watch and the CRD remains; only the APIService changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,22 +21,22 @@ use super::failure::ReadError;
 use super::request::{self, RequestError};
 use super::watch::WatchError;
 
-/// All of them.
+/// The path of the APIService collection.
 const COLLECTION: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 
-/// How long one watch asks for.
+/// The `timeoutSeconds` of each watch.
 const SECONDS: u32 = 540;
 
-/// The wait before the next watch, and the longest after one that failed.
+/// The delay between watches, and the maximum backoff after failures.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// The wait where upstream has no such API, or does not let weir watch it: neither changes by itself.
+/// The retry delay after a 403 or 404, neither of which is transient.
 const REFUSED: Duration = Duration::from_secs(600);
 
-/// The longest event.
+/// The largest accepted event, in bytes.
 const MAX_EVENT: usize = 4 << 20;
 
-/// Says where the requests to a group version go.
+/// An APIService, which routes the requests for a group version.
 #[derive(Deserialize)]
 struct ApiService {
     #[serde(default)]
@@ -47,24 +49,24 @@ struct ApiServiceSpec {
     service: Option<IgnoredAny>,
 }
 
-/// How a watch of an APIService ended.
+/// The reason why an APIService watch ended.
 enum Ended {
-    /// The group version is another server's.
+    /// An aggregated server now serves the group version.
     Moved,
-    /// By its time, or because the connection or upstream went away.
+    /// The watch timed out or was closed.
     Again,
 }
 
 // === impl ApiService ===
 
 impl ApiService {
-    /// Whether another server answers.
+    /// Whether it routes to an aggregated server.
     fn is_aggregated(&self) -> bool {
         self.spec.service.is_some()
     }
 }
 
-/// Whether another server than upstream answers for a resource.
+/// Whether an aggregated API server serves a resource.
 pub(super) async fn is_aggregated(
     connection: &Connection,
     wanted: &GroupVersionResource,
@@ -80,8 +82,8 @@ pub(super) async fn is_aggregated(
     }
 }
 
-/// Ends when another server than upstream answers for a custom kind. Other kinds stay where they are, and where upstream
-/// does not let weir watch who serves, the end of the main watch has to tell.
+/// Resolves when an aggregated server takes over a custom resource; never for a built-in one. If weir may not
+/// watch APIServices, the change is noticed only when the main watch ends.
 pub(super) async fn moved(connection: Arc<Connection>, spec: Arc<MirrorSpec>) -> ReadError {
     if spec.form == JsonForm::BuiltIn {
         return std::future::pending().await;
@@ -104,7 +106,7 @@ pub(super) async fn moved(connection: Arc<Connection>, spec: Arc<MirrorSpec>) ->
     }
 }
 
-/// One watch, which begins with the APIService as it is.
+/// Runs one watch, which starts with the APIService's current state.
 async fn watch(connection: &Connection, wanted: &GroupVersionResource) -> Result<Ended, WatchError> {
     let path = RequestTarget::from_escaped_path(COLLECTION)
         .with_param("watch", true)
@@ -148,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_is_what_makes_another_server_answer() {
+    fn an_api_service_with_a_service_is_aggregated() {
         let local = r#"{"spec":{"group":"metering.test","version":"v1","groupPriorityMinimum":1000}}"#;
         let other = r#"{"spec":{"group":"metering.test","service":{"namespace":"a","name":"b","port":443}}}"#;
         let none = r#"{"spec":{"service":null}}"#;
@@ -157,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_named_like_the_version_and_the_group() {
+    fn an_api_service_is_named_after_its_version_and_group() {
         assert_eq!(name(&GroupVersionResource::new("metering.test", "v1", "gauges")), "v1.metering.test");
     }
 }

@@ -1,4 +1,4 @@
-//! Requests of a feed on its connection: paths, and answers that are not 200 turned into errors.
+//! A feed's upstream requests: builds paths, and turns responses other than 200 into errors.
 
 use std::time::Duration;
 
@@ -10,53 +10,53 @@ use serde::Deserialize;
 use weir_core::{GroupVersionResource, RequestTarget};
 use weir_upstream::{Connection, SendError};
 
-/// Small answers (discovery, single objects, errors) are read up to here.
+/// The size limit of small responses: discovery, single objects and errors.
 const MAX_SMALL_BODY: usize = 8 << 20;
 
-/// Of one object its metadata only, in JSON.
+/// The `Accept` value for one object's metadata, in JSON.
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
 
-/// Why upstream did not answer a feed as asked.
+/// The reason why an upstream request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
-    /// No answer came.
+    /// No response was received.
     #[error("ask upstream for {path}")]
     Send {
-        /// What was asked.
+        /// The request path.
         path: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: SendError,
     },
-    /// An answer came, and it was a refusal.
+    /// The status was not 200.
     #[error("upstream refused {path}: {code} {reason} {message}")]
     Refused {
-        /// What was asked.
+        /// The request path.
         path: String,
-        /// The HTTP code.
+        /// The HTTP status code.
         code: u16,
-        /// The Status' reason.
+        /// The `reason` of the Status.
         reason: String,
-        /// The Status' message.
+        /// The `message` of the Status.
         message: String,
-        /// How long not to ask again.
+        /// The `Retry-After` delay; zero if there is none.
         retry_after: Duration,
     },
-    /// The body broke off or was too long.
+    /// The body was truncated or too large.
     #[error("read the answer to {path}")]
     Body {
-        /// What was asked.
+        /// The request path.
         path: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The body is not what was asked for.
+    /// The body is not the expected JSON.
     #[error("understand the answer to {path}")]
     Json {
-        /// What was asked.
+        /// The request path.
         path: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: serde_json::Error,
     },
@@ -69,12 +69,12 @@ struct Refusal {
     message: String,
 }
 
-/// Sends a GET and returns the answer if it is 200.
+/// Sends a GET and returns the response if its status is 200.
 pub async fn get(connection: &Connection, path: &str) -> Result<Response<Incoming>, RequestError> {
     get_as(connection, path, "application/json").await
 }
 
-/// Sends a GET that takes this form and returns the answer if it is 200.
+/// Like [`get`], with the given `Accept` header.
 pub async fn get_as(
     connection: &Connection,
     path: &str,
@@ -83,7 +83,7 @@ pub async fn get_as(
     answered(connection, path, Request::get(path).header(header::ACCEPT, accept).body(Bytes::new())).await
 }
 
-/// Changes an object by a JSON merge patch, and reads its metadata from the answer.
+/// Applies a JSON merge patch to an object, and decodes the metadata in the response.
 pub async fn patch_metadata<T: for<'a> Deserialize<'a>>(
     connection: &Connection,
     path: &str,
@@ -98,7 +98,7 @@ pub async fn patch_metadata<T: for<'a> Deserialize<'a>>(
     serde_json::from_slice(&body).map_err(|source| RequestError::Json { path: path.to_owned(), source })
 }
 
-/// Sends a GET and reads the answer as JSON.
+/// Sends a GET and decodes the JSON response.
 pub async fn get_json<T: for<'a> Deserialize<'a>>(
     connection: &Connection,
     path: &str,
@@ -149,7 +149,7 @@ async fn small_body(path: &str, response: Response<Incoming>) -> Result<Bytes, R
 // === impl RequestError ===
 
 impl RequestError {
-    /// How long upstream does not want to be asked again.
+    /// The delay that upstream requested before a retry.
     pub fn retry_after(&self) -> Duration {
         match self {
             Self::Refused { retry_after, .. } => *retry_after,
@@ -157,7 +157,7 @@ impl RequestError {
         }
     }
 
-    /// The HTTP code of a refusal.
+    /// The HTTP status code, if upstream returned an error status.
     pub fn code(&self) -> Option<u16> {
         match self {
             Self::Refused { code, .. } => Some(*code),
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_namespace_is_one_segment_whatever_stands_in_it() {
+    fn a_namespace_is_escaped_as_one_path_segment() {
         let maps = GroupVersionResource::new("", "v1", "configmaps");
         let gauges = GroupVersionResource::new("metering.test", "v1", "gauges");
         for (namespace, path) in [

@@ -1,10 +1,12 @@
-//! The ring of a feed: what was read last, bounded in bytes, and where each subscriber stands in it. Subscribers are led
-//! by position and not by the order of messages: what comes next for one is what leads on from where it is, from the main
-//! watch, from a backfill beside it, or a list. So what was read for a late one reaches nobody who has no use for it, and
-//! reading from upstream waits for nobody: whom the ring has passed comes back from its own position.
+//! A feed's buffer of recent events and lists, bounded in bytes, with each subscriber's position in it.
 //!
-//! What subscribers lack is worked out from where they stand ([`Ring::wanted`]), never remembered: a backfill that broke
-//! off, or a subscriber that left, needs no bookkeeping.
+//! Delivery goes by position, not by arrival order: a subscriber's next message is whichever continues from
+//! its position, whether from the main watch, a backfill or a list. So data fetched for a late subscriber
+//! reaches only those that need it, and the main watch never waits: a subscriber that falls behind
+//! resubscribes from its own position.
+//!
+//! Demand is derived from the subscribers' positions ([`Ring::wanted`]) and never stored, so a failed
+//! backfill or a departed subscriber needs no bookkeeping.
 
 mod leading;
 mod lists;
@@ -30,50 +32,50 @@ pub use wanted::Wanted;
 pub use writing::Lacking;
 use writing::Writing;
 
-/// How long a subscriber may leave unread what others may wait for, a chunk of a list or a part of a backfill, before it is
-/// passed.
+/// How long a subscriber may leave a list chunk or backfill statement unread before it is dropped. Other
+/// subscribers may be waiting for it to make room.
 pub const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How much a ring holds, in object bytes.
+/// The capacity of a ring, in object bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct RingBounds {
-    /// The log of the main watch, and once more as much for a backfill.
+    /// The capacity for the main watch's log, and separately for a backfill.
     pub log_bytes: usize,
-    /// Lists.
+    /// The capacity for lists.
     pub list_bytes: usize,
 }
 
-/// What was read last.
+/// The recent output of a feed, and its subscribers.
 #[derive(Debug)]
 pub struct Ring {
     log: Log,
     backfill: Log,
-    /// Where the backfill that is being read has come to.
+    /// The position of the backfill in progress.
     backfilled: Option<ResourceVersion>,
     lists: Lists,
     subscribers: BTreeMap<SubscriberId, Subscriber>,
     history: History,
-    /// A history of which something false was told.
+    /// The newest history that has been invalidated.
     doubted: Option<History>,
     writing: Writing,
     position: Option<ResourceVersion>,
-    /// Upstream has no log from here or before, at any instance.
+    /// No instance can serve a watch from this revision or an earlier one.
     lost: Option<ResourceVersion>,
-    /// Upstream is known to have come to here.
+    /// The highest revision that upstream is known to have reached.
     vouched: ResourceVersion,
     now: Duration,
-    /// Subscribers began to want something.
+    /// Whether subscribers have new demand.
     wants_more: bool,
 }
 
-/// What a subscriber finds in the ring.
+/// The result of polling the ring for a subscriber.
 #[derive(Clone, Debug)]
 pub enum Next {
-    /// The next message. The same one for all who are handed it.
+    /// The next message, shared by all subscribers that receive it.
     Message(Arc<FeedMessage>),
     /// Nothing yet.
     Nothing,
-    /// The ring went past the subscriber: it has to subscribe again, from its own position.
+    /// The subscriber fell behind the ring, and has to resubscribe from its own position.
     Behind,
 }
 
@@ -99,45 +101,47 @@ impl Ring {
         }
     }
 
-    /// How far the main watch has come; `None` before it has begun.
+    /// The position of the main watch; `None` before it has started.
     pub fn position(&self) -> Option<ResourceVersion> {
         self.position
     }
 
-    /// Which history is read.
+    /// The current history.
     pub fn history(&self) -> History {
         self.history
     }
 
-    /// How many subscribers there are.
+    /// The number of subscribers.
     pub fn subscribers(&self) -> usize {
         self.subscribers.len()
     }
 
-    /// The highest position that a subscriber has, of the history that is read.
+    /// The highest position of any subscriber in the current history.
     pub fn highest_standing(&self) -> Option<ResourceVersion> {
         self.present().filter_map(|subscriber| subscriber.reached).max()
     }
 
-    // --- what is read from upstream
+    // --- input from upstream
 
-    /// The main watch begins here: behind a list, or where the first subscribers stood.
+    /// Records that the main watch starts at `at`: after a list, or at the first subscribers' position.
     pub fn begin(&mut self, at: ResourceVersion) {
         self.position = self.position.max(Some(at));
         if self.lost == Some(at) {
-            // Nothing was written since: the log from here is there again, and the list behind it is no news.
+            // The list is at the lost revision, so nothing was written: subscribers there can resume without
+            // the list.
             self.lost = Some(ResourceVersion::new(at.get().saturating_sub(1)));
             self.place_where(|_, subscriber| subscriber.reached == Some(at), Self::place);
         }
     }
 
-    /// Adds what the main watch said. The oldest goes when the ring is full, read or not.
+    /// Appends a statement of the main watch. A full ring evicts its oldest statements, even unread ones.
     pub fn push(&mut self, statement: Statement<Change>) {
         self.begin(statement.to());
         self.log.push(statement);
     }
 
-    /// Upstream's history went back, or a subscriber knew that it had: nothing that was read counts.
+    /// Switches to a new history and discards all content, after a rollback that the feed or a subscriber
+    /// detected.
     pub fn restored(&mut self, history: History) {
         self.log.clear();
         self.backfill.clear();
@@ -154,34 +158,35 @@ impl Ring {
         self.wants_more = true;
     }
 
-    /// What was told of this history is false. It is wanted of the reader that it begins the next one; who tells of a history
-    /// that is over says nothing new.
+    /// Invalidates a history, which requests the next one from the reader. Has no effect for a past history.
     pub fn doubt(&mut self, history: History) {
         self.doubted = self.doubted.max(Some(history));
         self.wants_more = true;
     }
 
-    /// No instance has the log from `after` any more: whom the ring cannot lead on from there or before needs a list.
+    /// Records that no instance can serve a watch from `after`. Subscribers at or before it need a list,
+    /// unless the ring still covers their position.
     pub fn lost(&mut self, after: ResourceVersion) {
         self.lost = self.lost.max(Some(after));
         self.place_where(|_, subscriber| subscriber.is_backfilled(), Self::place);
     }
 
-    /// Upstream has proved to have come to `revision`.
+    /// Records that upstream has reached `revision`.
     pub fn vouch(&mut self, revision: ResourceVersion) {
         self.vouched = self.vouched.max(revision);
     }
 
-    /// A backfill is read from here on.
+    /// Records that a backfill starts at `after`.
     pub fn begin_backfill(&mut self, after: ResourceVersion) {
         if self.backfill.end().is_some_and(|end| after < end) {
-            // Who still read there is led on by the new one when it comes by.
+            // Readers of the old backfill continue when the new one reaches their position.
             self.backfill.clear();
         }
         self.backfilled = Some(after);
     }
 
-    /// Adds what the backfill said. True if it is done: it met the main watch, or nobody wants it any more.
+    /// Appends a backfill statement. Returns true if the backfill has reached the main watch or has no
+    /// readers.
     pub fn push_backfill(&mut self, statement: Statement<Change>) -> bool {
         self.backfilled = self.backfilled.max(Some(statement.to()));
         self.backfill.push(statement);
@@ -190,12 +195,12 @@ impl Ring {
         is_done
     }
 
-    /// The backfill came to its end or broke off; who lacks more is found among the wanted again.
+    /// Records that the backfill ended or failed. Any remaining gap appears as demand again.
     pub fn end_backfill(&mut self) {
         self.backfilled = None;
     }
 
-    /// The instance no longer has the log from where the backfill stands: who stands there or before needs a list.
+    /// Records a 410 for the backfill: subscribers at or before its position need a list.
     pub fn expire_backfill(&mut self) {
         let Some(expired) = self.backfilled.take() else { return };
         let is_expired = |ring: &Self, subscriber: &Subscriber| {
@@ -205,27 +210,28 @@ impl Ring {
         self.place_where(is_expired, Self::lead_to_list);
     }
 
-    /// Whether so many bytes of a backfill can be added: they fit, or its fastest reader has everything. What slower ones
-    /// then lose is read again for them; one of them is the fastest next, so each backfill brings somebody to its end.
+    /// Whether `bytes` of a backfill may be added: they fit, or the fastest reader has read everything.
+    /// Whatever slower readers then miss is fetched again. One of them is the fastest next time, so every
+    /// backfill completes for at least one reader.
     pub fn has_backfill_room(&self, bytes: usize) -> bool {
         let fastest = self.backfill_readers().max();
         self.backfill.has_room(bytes) || fastest.is_none_or(|reached| Some(reached) >= self.backfill.end())
     }
 
-    /// A list is going to be read, for all that need one now and those that come before its beginning is gone.
+    /// Starts a list for the subscribers that need one now, or that arrive before its first chunk is evicted.
     pub fn begin_list(&mut self, list: ListId) {
         self.give_up_list();
         self.lists.begin(list);
         let needs_list = |ring: &Self, subscriber: &Subscriber| match subscriber.stage {
             Stage::NextList => true,
-            // What log they still find leads only to where it was lost.
+            // Any log that remains for them ends at the lost revision.
             Stage::Log | Stage::Backfill => subscriber.reached <= ring.lost,
             Stage::List(_) | Stage::Passed => false,
         };
         self.place_where(needs_list, Self::lead_to_list);
     }
 
-    /// Whether so many bytes of a list can be added; if not, its readers must read first.
+    /// Whether `bytes` of a list may be added. If not, its readers have to make room first.
     pub fn has_list_room(&mut self, bytes: usize) -> bool {
         let readers = self.list_readers();
         self.lists.make_room(bytes, &readers)
@@ -236,26 +242,26 @@ impl Ring {
         self.lists.bytes()
     }
 
-    /// Adds a chunk of the list that is being read.
+    /// Appends a chunk of the current list.
     pub fn push_list(&mut self, chunk: ListChunk) {
         self.vouch(chunk.at);
         self.lists.push(chunk);
     }
 
-    /// The list that is being read came to nothing.
+    /// Abandons the list in progress.
     pub fn give_up_list(&mut self) {
         let Some(list) = self.lists.give_up() else { return };
         let reads_it = |_: &Self, subscriber: &Subscriber| subscriber.reads(list);
         self.place_where(reads_it, Self::place);
     }
 
-    /// The connection is gone: what was read beside the main watch breaks off.
+    /// Abandons the backfill and the list in progress, after the connection was lost.
     pub fn disconnect(&mut self) {
         self.end_backfill();
         self.give_up_list();
     }
 
-    /// Lets time pass: lists that were kept long enough go, and with them what every subscriber has read.
+    /// Advances the clock: drops stalled subscribers, expired lists, and old statements that all have read.
     pub fn pass_time(&mut self, now: Duration) {
         self.now = now;
         self.pass_idle();
@@ -277,7 +283,7 @@ impl Ring {
 // === impl Subscriber ===
 
 impl Subscriber {
-    /// Whether it waits for a backfill or reads one.
+    /// Whether it is waiting for or reading a backfill.
     fn is_backfilled(&self) -> bool {
         self.stage == Stage::Backfill
     }
@@ -287,7 +293,7 @@ impl Subscriber {
     }
 }
 
-/// Joins the events read in one go into one statement. `to` is the last event's position or that of a bookmark behind it.
+/// Combines a batch of events into one statement, which ends at the last event or at a later bookmark.
 pub fn statement_of(
     source: weir_core::SourceId,
     after: ResourceVersion,
@@ -298,7 +304,7 @@ pub fn statement_of(
     Statement::new(source, after, last.max(bookmark.unwrap_or(after)), changes)
 }
 
-/// What a message counts for in a bound.
+/// The bytes that a message counts against the ring's bounds.
 pub fn bytes_of(message: &FeedMessage) -> usize {
     let overhead = size_of::<FeedMessage>();
     match message {
@@ -306,12 +312,12 @@ pub fn bytes_of(message: &FeedMessage) -> usize {
         FeedMessage::List(chunk) => {
             overhead + chunk.objects.iter().map(|object| object.bytes().len()).sum::<usize>()
         }
-        // An imprint is small, and never kept in the log.
+        // A digest is small, and is never kept in the log.
         FeedMessage::Restored(_) | FeedMessage::Written(_) => overhead,
     }
 }
 
-/// The same for a statement.
+/// The bytes that a statement counts against the ring's bounds.
 pub fn bytes_of_statement(statement: &Statement<Change>) -> usize {
     let objects = statement.events().iter().map(|change| change.object.bytes().len());
     size_of::<FeedMessage>() + objects.sum::<usize>()

@@ -1,5 +1,5 @@
-//! A subscriber's end of a feed in the same process. It leaves the feed when it is dropped, so that nothing waits for a
-//! subscriber whose task or stream is gone.
+//! A subscriber's handle to a feed in the same process. It unsubscribes on drop, so that the feed never waits
+//! for a subscriber whose task or stream is gone.
 
 use std::sync::Arc;
 
@@ -16,18 +16,18 @@ pub struct Subscription {
 // === impl Subscription ===
 
 impl Subscription {
-    /// Subscribes under a name that nobody else has at this feed.
+    /// Subscribes with an id that must be unique within the feed.
     pub fn new(feed: Arc<FeedHandle>, id: SubscriberId, standing: Standing) -> Self {
         feed.subscribe(id, standing);
         Self { feed, id }
     }
 
-    /// What comes next; waits for it. Dropping the future loses nothing.
+    /// Waits for the next message. Cancel safe.
     pub async fn next(&self) -> Next {
         self.feed.next(self.id).await
     }
 
-    /// Subscribes again, with what the subscriber has now: after [`Next::Behind`], or when a message did not lead on.
+    /// Resubscribes from the subscriber's current position, after [`Next::Behind`] or a gap.
     pub fn again(&self, standing: Standing) {
         self.feed.subscribe(self.id, standing);
     }

@@ -1,8 +1,8 @@
-//! The tick of a mirror: a write of an object that is there to be written, so that a quiet collection has an event when somebody
-//! waits for one. Once the feed's stream has come to the write, everything that was acknowledged before it was sent has come too.
+//! Ticks: writes to a designated object, which produce an event in a quiet collection when a client needs
+//! one. Once the feed has reached a tick, it has every write that was acknowledged before the tick was sent.
 //!
-//! A write that changes nothing is answered as well, with the revision of an older one, which proves nothing. So each tick has a
-//! value of its own, and counts only where the answer shows it.
+//! A no-op write returns the revision of an older write, which proves nothing. So each tick writes a unique
+//! value, and counts only if the response contains it.
 
 use std::collections::HashMap;
 use std::str::FromStr;
@@ -24,27 +24,27 @@ use super::request::{self, RequestError};
 pub const NAME: &str = "weir-tick";
 /// The annotation that is written.
 const ANNOTATION: &str = "weir.dev/tick";
-/// Ticks of one feed are so far apart: five a second at most, each of which every watch of the kind is sent.
+/// The minimum interval between a feed's ticks: at most five a second, as each can reach every watcher.
 const APART: Duration = Duration::from_millis(200);
-/// How long a mirror goes without a tick when one has failed.
+/// The backoff after a failed tick.
 const REST: Duration = Duration::from_secs(60);
-/// How long upstream may take to write it. Whoever waited for it has another answer by then.
+/// The timeout for the write. By then its callers have been served another way.
 const ANSWER: Duration = Duration::from_secs(1);
-/// The longest name that a namespace can have.
+/// The maximum length of a namespace name.
 const MAX_NAMESPACE: usize = 63;
 
 /// The namespace of the tick objects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TickNamespace(Arc<str>);
 
-/// What was given is not the name of a namespace.
+/// The input is not a valid namespace name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "a namespace has small letters, digits and '-', begins and ends with one of the former, and is at most 63 long"
 )]
 pub struct NotANamespace;
 
-/// The tick of one mirror, as its feed makes it.
+/// Writes the ticks of one mirror.
 #[derive(Debug)]
 pub struct Tick {
     path: String,
@@ -52,16 +52,16 @@ pub struct Tick {
     pace: Mutex<Pace>,
 }
 
-/// When the next one may be sent.
+/// The earliest time for the next tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pace {
-    /// None has failed of late.
+    /// No tick has failed recently.
     Works { next: Instant },
     /// The last one failed.
     Rests { until: Instant },
 }
 
-/// Why a tick failed.
+/// The reason why a tick failed.
 #[derive(Debug, thiserror::Error)]
 enum TickError {
     #[error(transparent)]
@@ -111,16 +111,16 @@ impl std::fmt::Display for TickNamespace {
 // === impl Tick ===
 
 impl Tick {
-    /// The tick of a mirror, if its objects are in namespaces.
+    /// Creates the tick of a mirror; `None` for a cluster-scoped resource.
     pub fn of(spec: &MirrorSpec, namespace: &TickNamespace, counters: &FeedCounters) -> Option<Self> {
         let object = RequestTarget::collection(&spec.id.resource, Some(&namespace.0)).with_segment(NAME);
         let pace = Mutex::new(Pace::Works { next: Instant::now() });
-        // The writer's name in the object is one and the same, whatever weir calls itself in its requests.
+        // Use a fixed field manager, independent of the User-Agent.
         let path = object.with_param("fieldManager", "weir").to_string();
         spec.is_namespaced.then(|| Self { path, counters: counters.clone(), pace })
     }
 
-    /// Whether none has failed of late.
+    /// Whether no tick has failed recently.
     pub(super) fn works(&self) -> bool {
         match *self.pace.lock() {
             Pace::Works { .. } => true,
@@ -128,7 +128,7 @@ impl Tick {
         }
     }
 
-    /// When the next one may be sent.
+    /// The earliest time for the next tick.
     pub(super) fn due(&self) -> Instant {
         match *self.pace.lock() {
             Pace::Works { next } => next,
@@ -136,7 +136,7 @@ impl Tick {
         }
     }
 
-    /// Sends one and says at which revision it was written; `None` where it was not, which is not tried again for a while.
+    /// Writes a tick and returns its revision. On failure, returns `None` and starts the backoff.
     pub(super) async fn write(&self, connection: &Connection) -> Option<ResourceVersion> {
         self.begin();
         let written = match timeout(ANSWER, self.patch(connection)).await {

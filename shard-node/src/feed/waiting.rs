@@ -1,4 +1,4 @@
-//! Callers that wait to be asked for: by what they ask, those first whose question has been waited for longest.
+//! The callers that wait for a freshness probe, grouped by topic, with the oldest topic first.
 
 use std::sync::Arc;
 
@@ -8,20 +8,20 @@ use weir_core::interest::Scope;
 
 use super::scope::{Detail, ScopeContent};
 
-/// Callers that wait to be asked for. Each is a parked request; beyond, they are refused and pass through.
+/// The most waiting callers. Each is a parked request; further ones are rejected and pass through.
 pub(super) const MAX_WAITING: usize = 4_096;
 
-/// What can be asked, one question of each at a time.
+/// The subject of a probe. At most one probe per topic is in flight.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Topic {
     Newest,
     Scope(Scope, Detail),
-    /// The newest revision, for those who go on waiting for a scope whose content is `recent`.
+    /// The newest revision, to confirm scopes cached in `recent`. Their callers keep waiting meanwhile.
     Confirmation,
     Tick,
 }
 
-/// One caller.
+/// One caller's request and its response channel.
 #[derive(Debug)]
 pub(super) enum Ask {
     Newest { answer: oneshot::Sender<ResourceVersion>, catch_up: bool },
@@ -29,15 +29,15 @@ pub(super) enum Ask {
     Tick { answer: oneshot::Sender<ResourceVersion> },
 }
 
-/// All of them. There are hundreds of callers at most times, and of topics a few.
+/// All waiting callers. There are typically hundreds of callers but only a few topics.
 #[derive(Debug, Default)]
 pub(super) struct Waiting(Vec<Callers>);
 
-/// Those of one topic.
+/// The callers of one topic.
 #[derive(Debug)]
 struct Callers {
     topic: Topic,
-    /// Who was there when the last confirmation was asked for.
+    /// The callers that were already waiting when the last confirmation was sent.
     marked: Vec<Ask>,
     later: Vec<Ask>,
 }
@@ -45,7 +45,7 @@ struct Callers {
 // === impl Topic ===
 
 impl Topic {
-    /// Whether it is about one object by its name.
+    /// Whether the topic is a single named object.
     pub(super) fn is_named(&self) -> bool {
         matches!(self, Self::Scope(scope, _) if scope.name.is_some())
     }
@@ -54,7 +54,7 @@ impl Topic {
 // === impl Ask ===
 
 impl Ask {
-    /// Answers who asked what a scope holds. One that has gone needs no answer.
+    /// Sends a scope's content to the caller, unless it has gone.
     pub(super) fn tell(self, content: &Arc<ScopeContent>) {
         if let Self::Scope { answer, .. } = self {
             let _ = answer.send(content.clone());
@@ -90,7 +90,8 @@ impl Ask {
 // === impl Waiting ===
 
 impl Waiting {
-    /// One more; beyond the limit those who have gone leave, and if none has, this one is refused.
+    /// Adds a caller. At the limit, evicts the callers that have gone, and rejects this one if there are
+    /// none.
     pub(super) fn push(&mut self, ask: Ask) {
         if self.len() >= MAX_WAITING {
             for Callers { marked, later, .. } in &mut self.0 {
@@ -112,24 +113,24 @@ impl Waiting {
         self.0.iter().map(Callers::len).sum()
     }
 
-    /// What is waited for.
+    /// The topics that have callers.
     pub(super) fn topics(&self) -> impl Iterator<Item = &Topic> {
         self.0.iter().map(|callers| &callers.topic)
     }
 
-    /// Takes those out who still wait for a topic.
+    /// Takes the callers that are still waiting for a topic.
     pub(super) fn take(&mut self, topic: &Topic) -> Vec<Ask> {
         let taken = self.0.extract_if(.., |callers| callers.topic == *topic);
         let asks = taken.flat_map(|callers| callers.marked.into_iter().chain(callers.later));
         asks.filter(|ask| !ask.is_gone()).collect()
     }
 
-    /// Marks all who wait now.
+    /// Marks all current callers.
     pub(super) fn mark(&mut self) {
         self.0.iter_mut().for_each(|callers| callers.marked.append(&mut callers.later));
     }
 
-    /// Takes those of a topic out who are marked.
+    /// Takes the marked callers of a topic.
     pub(super) fn take_marked(&mut self, topic: &Topic) -> Vec<Ask> {
         let callers = self.0.iter_mut().find(|callers| callers.topic == *topic);
         let marked = callers.map(|callers| std::mem::take(&mut callers.marked));
@@ -137,7 +138,7 @@ impl Waiting {
         marked.unwrap_or_default()
     }
 
-    /// Dropping the callers' ends refuses them.
+    /// Rejects all callers by dropping their senders.
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_wait_than_there_is_room_for_and_who_has_gone_makes_room() {
+    fn waiters_are_bounded_and_departed_ones_make_room() {
         let mut waiting = Waiting::default();
         let mut answers: Vec<_> = (0..MAX_WAITING)
             .map(|_| newest())
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn g22_a_confirmation_is_not_for_who_came_after_it_was_asked_for() {
+    fn g22_a_confirmation_does_not_serve_callers_that_arrived_after_it_was_sent() {
         let mut waiting = Waiting::default();
         let ((early, mut told), (late, mut untold)) = (scope("a"), scope("a"));
         let (topic, content) =
@@ -214,11 +215,11 @@ mod tests {
         waiting.take_marked(&topic).into_iter().for_each(|ask| ask.tell(&content));
         assert!(told.try_recv().is_ok() && untold.try_recv().is_err());
         waiting.mark();
-        assert_eq!(waiting.take(&topic).len(), 1, "who is marked has the next list all the same");
+        assert_eq!(waiting.take(&topic).len(), 1, "a marked caller still gets the next list");
     }
 
     #[test]
-    fn who_has_gone_is_not_asked_for() {
+    fn no_probe_is_sent_for_a_departed_caller() {
         let mut waiting = Waiting::default();
         let (ask, answered) = newest();
         waiting.push(ask);

@@ -1,11 +1,11 @@
-//! What subscribers of a feed want, beside what is under way for them.
+//! Waits for subscriber demand that no side request in flight covers.
 
 use tokio::time::Instant;
 
 use crate::feed::handle::FeedHandle;
 use crate::feed::ring::Wanted;
 
-/// What goes on already.
+/// The side requests that are in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Busy {
     pub(super) backfill: bool,
@@ -26,7 +26,7 @@ impl Busy {
     }
 }
 
-/// Waits for something that subscribers want and that does not go on already.
+/// Waits until `not_before`, and then for demand that is not already being served.
 pub(super) async fn wanted(feed: &FeedHandle, busy: Busy, not_before: Instant) -> Wanted {
     tokio::time::sleep_until(not_before).await;
     feed.wanted(|wanted| busy.leaves_something(wanted)).await

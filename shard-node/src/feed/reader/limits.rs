@@ -1,17 +1,17 @@
-//! How long things may take between a feed and upstream.
+//! The timeouts of a feed's upstream requests.
 
 use std::time::Duration;
 
-/// The limits of a feed's conversation with upstream.
+/// The timeouts of a feed's upstream requests.
 #[derive(Clone, Copy, Debug)]
 pub struct ReaderLimits {
-    /// The shortest time that a watch asks for.
+    /// The minimum `timeoutSeconds` of a main watch.
     pub watch_at_least: Duration,
-    /// The longest.
+    /// The maximum `timeoutSeconds` of a main watch.
     pub watch_at_most: Duration,
-    /// How long an answer to a question, or one page of a list, may take.
+    /// The timeout for a response or for one page of a list.
     pub answer: Duration,
-    /// How often it is looked at whether the frontier stands still. It is moved on after one to two times as long.
+    /// The interval between checks for an idle frontier, which is advanced after one to two intervals.
     pub look_every: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! Leading subscribers: what comes next for each from where it is.
+//! Delivery: chooses each subscriber's next message from its position.
 
 use std::sync::Arc;
 
@@ -13,11 +13,11 @@ use super::{Next, PATIENCE, Ring};
 // === impl Ring ===
 
 impl Ring {
-    /// A subscriber says what it has. What comes next for it is what leads on from there; what of that is not here is
-    /// wanted of the reader.
+    /// Adds a subscriber at its position. Whatever it needs that the ring lacks becomes demand for the
+    /// reader.
     ///
-    /// Numbers of two histories say nothing about each other: one that knows only of an older history is told first, and
-    /// then counts as empty.
+    /// Revisions of different histories are not comparable. A subscriber with an older history is sent
+    /// `Restored` first, and then counts as empty.
     pub fn subscribe(&mut self, id: SubscriberId, standing: Standing) {
         let Standing { history, after, writer } = standing;
         let mut subscriber =
@@ -27,17 +27,17 @@ impl Ring {
         self.wants_more = true;
     }
 
-    /// A subscriber is gone.
+    /// Removes a subscriber.
     pub fn unsubscribe(&mut self, id: SubscriberId) {
         self.subscribers.remove(&id);
     }
 
-    /// All subscribers are gone.
+    /// Removes all subscribers.
     pub fn end(&mut self) {
         self.subscribers.clear();
     }
 
-    /// What comes next for a subscriber.
+    /// Returns a subscriber's next message and advances its position.
     pub fn next(&mut self, id: SubscriberId) -> Next {
         let Some(mut subscriber) = self.subscribers.get(&id).copied() else { return Next::Behind };
         let before = subscriber.stage;
@@ -79,7 +79,8 @@ impl Ring {
         }
     }
 
-    /// The statement that leads on. Not in the middle of a list: its reader is behind the list's revision, or nowhere.
+    /// The statement that continues from the subscriber's position. None in the middle of a list, after which
+    /// the subscriber will be at the list's revision.
     fn step_in_log(&self, subscriber: &mut Subscriber) -> Option<Arc<FeedMessage>> {
         if matches!(subscriber.stage, Stage::List(Place { seq: 1.., .. }) | Stage::Passed) {
             return None;
@@ -106,7 +107,7 @@ impl Ring {
         if let FeedMessage::List(chunk) = &**message
             && chunk.is_last
         {
-            // From here it is led like everybody else; the main watch may be past what the ring still has.
+            // Continue with the log. The ring may already have evicted the statements that follow the list.
             subscriber.reached = subscriber.reached.max(Some(chunk.at));
             subscriber.writer = Writer::Unknown;
             self.place_in_log(subscriber);
@@ -114,7 +115,7 @@ impl Ring {
         Next::Message(message.clone())
     }
 
-    /// Decides what a subscriber of this history reads or waits for.
+    /// Chooses the stage of a subscriber in the current history.
     pub(super) fn place(&self, subscriber: &mut Subscriber) {
         let is_led = subscriber.reached.is_some_and(|reached| self.log.leads_from(reached));
         if !is_led && subscriber.reached <= self.lost {
@@ -136,7 +137,7 @@ impl Ring {
         subscriber.idle = None;
     }
 
-    /// Places the subscribers of the history that is read whom `step` is meant for.
+    /// Applies `place` to the subscribers in the current history that match `is_meant`.
     pub(super) fn place_where(
         &mut self,
         is_meant: impl Fn(&Self, &Subscriber) -> bool,
@@ -152,8 +153,8 @@ impl Ring {
         self.wants_more = true;
     }
 
-    /// Places a subscriber when it comes or the history changes. One that knows of a newer history waits until the feed
-    /// has heard of it.
+    /// Places a subscriber when it subscribes or the history changes. One with a newer history waits until
+    /// the feed has switched to it.
     pub(super) fn place_anew(&self, subscriber: &mut Subscriber) {
         if subscriber.history < self.history {
             let history = self.history;
@@ -171,7 +172,7 @@ impl Ring {
         }
     }
 
-    /// Passes the readers of lists and backfills that leave what is there unread for too long.
+    /// Drops the subscribers that have left a list chunk or backfill statement unread for `PATIENCE`.
     pub(super) fn pass_idle(&mut self) {
         let (now, lists, backfill) = (self.now, &self.lists, &self.backfill);
         for subscriber in self.subscribers.values_mut() {

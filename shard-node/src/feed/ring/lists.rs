@@ -1,8 +1,9 @@
-//! Lists from upstream, staged for the subscribers that have nothing, or nothing that upstream still leads on from. One is
-//! read at a time; the one before it may still have slow readers.
+//! Buffers upstream lists for subscribers that are empty, or whose position upstream no longer serves. One
+//! list is fetched at a time, but the previous one may still have slow readers.
 //!
-//! Bounded in bytes: over the bound only what every reader of a list has read may go, and otherwise reading it waits. So a
-//! list larger than the bound passes nobody in its middle; it only cannot take in who comes after its beginning is gone.
+//! Above the byte bound, only chunks that all readers have read are evicted; otherwise fetching waits. So a
+//! list larger than the bound loses no reader midway, but cannot accept new ones once its first chunk is
+//! gone.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,10 +12,11 @@ use std::time::Duration;
 use weir_core::ResourceVersion;
 use weir_core::message::{FeedMessage, ListChunk, ListId};
 
-/// How long a whole list is kept for others that come without content: who lost everything together needs one list.
+/// How long a complete list is kept for further empty subscribers, so that nodes that restart together share
+/// it.
 pub const KEEP_LIST: Duration = Duration::from_secs(10);
 
-/// The lists.
+/// The buffered lists.
 #[derive(Debug)]
 pub(super) struct Lists {
     max_bytes: usize,
@@ -22,12 +24,12 @@ pub(super) struct Lists {
     staged: Vec<Staged>,
 }
 
-/// Where a reader of a list stands.
+/// A reader's position in a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
-    /// In which list.
+    /// The list.
     pub(super) list: ListId,
-    /// At which chunk.
+    /// The sequence number of the next chunk.
     pub(super) seq: u32,
 }
 
@@ -36,13 +38,13 @@ struct Staged {
     id: ListId,
     /// Known with the first chunk.
     at: Option<ResourceVersion>,
-    /// The number of the first chunk that is still here.
+    /// The sequence number of the oldest buffered chunk.
     first: u32,
     chunks: VecDeque<(Arc<FeedMessage>, usize)>,
     is_whole: bool,
-    /// Whether others may still begin with it.
+    /// Whether new readers may still start this list.
     is_open: bool,
-    /// When the end was noticed.
+    /// When the list was first seen to be complete.
     ended: Option<Duration>,
 }
 
@@ -53,7 +55,7 @@ impl Lists {
         Self { max_bytes, bytes: 0, staged: Vec::new() }
     }
 
-    /// A list is going to be read. No other can be begun with from now on.
+    /// Starts a list, and closes the earlier ones to new readers.
     pub(super) fn begin(&mut self, id: ListId) {
         self.staged.iter_mut().for_each(|list| list.is_open = false);
         self.staged.push(Staged {
@@ -67,12 +69,12 @@ impl Lists {
         });
     }
 
-    /// Whether one is being read.
+    /// Whether a list is being fetched.
     pub(super) fn is_reading(&self) -> bool {
         self.staged.last().is_some_and(|list| !list.is_whole)
     }
 
-    /// Adds a chunk of the list that is being read.
+    /// Appends a chunk of the current list.
     pub(super) fn push(&mut self, chunk: ListChunk) {
         let Some(list) = self.staged.last_mut().filter(|list| list.id == chunk.list) else { return };
         list.at = Some(chunk.at);
@@ -83,31 +85,32 @@ impl Lists {
         list.chunks.push_back((Arc::new(message), bytes));
     }
 
-    /// The list that is being read came to nothing. Returns its name.
+    /// Abandons the list in progress and returns its id.
     pub(super) fn give_up(&mut self) -> Option<ListId> {
         let list = self.staged.pop_if(|list| !list.is_whole)?;
         self.bytes -= list.bytes();
         Some(list.id)
     }
 
-    /// Where a reader that has everything up to `position`, or nothing, may begin.
+    /// The start of an open list that is newer than `position`, if there is one.
     pub(super) fn beginning(&self, position: Option<ResourceVersion>) -> Option<Place> {
         let list = self.staged.last().filter(|list| list.is_open && list.first == 0)?;
         list.is_news(position).then_some(Place { list: list.id, seq: 0 })
     }
 
-    /// Whether a list has anything for a reader that has everything up to `position`.
+    /// Whether a list is newer than `position`.
     pub(super) fn is_news(&self, id: ListId, position: Option<ResourceVersion>) -> bool {
         self.staged.iter().any(|list| list.id == id && list.is_news(position))
     }
 
-    /// The chunk at this place, if it is there.
+    /// The chunk at a position, if it is buffered.
     pub(super) fn chunk(&self, place: Place) -> Option<&Arc<FeedMessage>> {
         let list = self.staged.iter().find(|list| list.id == place.list)?;
         list.chunks.get(place.seq.checked_sub(list.first)? as usize).map(|(message, _)| message)
     }
 
-    /// Makes room for so many bytes out of what all `readers` have read. False if more must be read first.
+    /// Evicts chunks that all `readers` have read until `bytes` fit. Returns false if they have to read more
+    /// first.
     pub(super) fn make_room(&mut self, bytes: usize, readers: &[Place]) -> bool {
         while self.bytes > 0 && self.bytes.saturating_add(bytes) > self.max_bytes {
             let Some(list) = self.staged.iter_mut().find(|list| list.is_front_read(readers)) else {
@@ -118,7 +121,7 @@ impl Lists {
         true
     }
 
-    /// Closes what was kept long enough, and drops what is closed and read.
+    /// Closes lists after `KEEP_LIST`, and drops the chunks of closed lists that have been read.
     pub(super) fn pass_time(&mut self, now: Duration, readers: &[Place]) {
         for list in &mut self.staged {
             if list.is_whole {
@@ -145,7 +148,7 @@ impl Lists {
 // === impl Staged ===
 
 impl Staged {
-    /// True while its revision is not known.
+    /// Whether the list is newer than `position`. True while its revision is unknown.
     fn is_news(&self, position: Option<ResourceVersion>) -> bool {
         position.zip(self.at).is_none_or(|(position, at)| at > position)
     }

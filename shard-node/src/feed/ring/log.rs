@@ -1,5 +1,6 @@
-//! A run of statements whose ends rise, bounded in bytes. Who reads it is led by position: the first statement that ends
-//! behind the reader's position is its next one, if it begins at or before it; otherwise nothing here leads it on.
+//! A sequence of statements with increasing end revisions, bounded in bytes. A reader's next statement is the
+//! first that ends after its position, provided that it starts at or before that position; otherwise there is
+//! a gap.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,12 +26,12 @@ struct Said {
     bytes: usize,
 }
 
-/// A statement that leads a reader on.
+/// The statement that continues from a reader's position.
 #[derive(Debug)]
 pub(super) struct Lead {
     /// The statement.
     pub(super) message: Arc<FeedMessage>,
-    /// Where it leads.
+    /// The statement's end revision.
     pub(super) to: ResourceVersion,
 }
 
@@ -41,7 +42,8 @@ impl Log {
         Self { max_bytes, bytes: 0, said: VecDeque::new() }
     }
 
-    /// Adds a statement; the oldest go when there are too many bytes. One that ends no later than the last is no news.
+    /// Appends a statement and evicts the oldest above the byte bound. Ignores one that does not advance the
+    /// end.
     pub(super) fn push(&mut self, statement: Statement<Change>) {
         let (after, to) = (statement.after(), statement.to());
         if self.said.back().map_or(after, |last| last.to) >= to {
@@ -56,41 +58,41 @@ impl Log {
         }
     }
 
-    /// What comes next for a reader that has everything up to `position`.
+    /// The next statement for a reader that has everything up to `position`.
     pub(super) fn lead_from(&self, position: ResourceVersion) -> Option<Lead> {
         let index = self.said.partition_point(|said| said.to <= position);
         let said = self.said.get(index).filter(|said| said.after <= position)?;
         Some(Lead { message: said.message.clone(), to: said.to })
     }
 
-    /// Whether something here leads on from `position`.
+    /// Whether a statement continues from `position`.
     pub(super) fn leads_from(&self, position: ResourceVersion) -> bool {
         self.lead_from(position).is_some()
     }
 
-    /// Where the last statement ends.
+    /// The end revision of the last statement.
     pub(super) fn end(&self) -> Option<ResourceVersion> {
         self.said.back().map(|said| said.to)
     }
 
-    /// Whether so many bytes more can be added without loss.
+    /// Whether `bytes` can be added without evicting anything.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         self.said.is_empty() || self.bytes.saturating_add(bytes) <= self.max_bytes
     }
 
-    /// Whether at most half of the bound is taken.
+    /// Whether at most half of the capacity is used.
     pub(super) fn is_half_empty(&self) -> bool {
         self.bytes * 2 <= self.max_bytes
     }
 
-    /// Drops what leads nobody on who has everything up to `position`.
+    /// Drops the statements that end at or before `position`.
     pub(super) fn drop_up_to(&mut self, position: ResourceVersion) {
         while self.said.front().is_some_and(|said| said.to <= position) {
             self.pop();
         }
     }
 
-    /// The same, but keeps half of the bound for those who come later.
+    /// Like `drop_up_to`, but keeps up to half of the capacity for later subscribers.
     pub(super) fn shrink(&mut self, position: ResourceVersion) {
         while !self.is_half_empty() && self.said.front().is_some_and(|said| said.to <= position) {
             self.pop();

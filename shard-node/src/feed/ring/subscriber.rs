@@ -1,4 +1,4 @@
-//! One subscriber, as the ring knows it: how far it has come by what it was handed, and what it waits for.
+//! The ring's state for one subscriber: its position and its stage.
 
 use std::time::Duration;
 
@@ -7,48 +7,48 @@ use weir_core::{History, ResourceVersion};
 
 use super::lists::Place;
 
-/// Names one subscriber of one feed.
+/// Identifies a subscriber of one feed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubscriberId(pub u64);
 
-/// What a subscriber has when it comes.
+/// The position from which a subscriber subscribes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
     /// The newest history that it knows of.
     pub history: History,
     /// It has everything of that history up to here; `None` if it has nothing.
     pub after: Option<ResourceVersion>,
-    /// Who wrote what it has.
+    /// The apiserver release that serialized its content.
     pub writer: Writer,
 }
 
-/// Where a subscriber stands.
+/// The delivery state of a subscriber.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Subscriber {
     pub(super) history: History,
-    /// What was handed to it leads up to here; `None` if it has nothing.
+    /// The revision up to which it has been sent everything; `None` if it is empty.
     pub(super) reached: Option<ResourceVersion>,
-    /// Who wrote what it has, as it was told or has said.
+    /// The release that serialized its content, as it reported or was last told.
     pub(super) writer: Writer,
     pub(super) stage: Stage,
-    /// False while it has to hear that its history is over.
+    /// False while it still has to be sent `Restored`.
     pub(super) is_told: bool,
-    /// Since when it leaves unread what others may wait for.
+    /// The time since which it has left a list chunk or backfill statement unread.
     pub(super) idle: Option<Duration>,
 }
 
-/// What a subscriber reads, or waits for.
+/// The source that a subscriber reads or waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The log of the main watch, behind `reached`.
+    /// The main watch's log, after `reached`.
     Log,
-    /// The log from `reached` up to the main watch: a backfill has it, or one must be made.
+    /// A backfill from `reached` up to the main watch, which may still have to be started.
     Backfill,
-    /// A list that has not begun.
+    /// A list that has not started.
     NextList,
-    /// A list. Before its first chunk, what log there still is.
+    /// A list. Until its first chunk, the subscriber reads any log that remains.
     List(Place),
-    /// The ring went past it; it has to say again where it stands.
+    /// None: the subscriber fell behind and has to resubscribe.
     Passed,
 }
 

@@ -1,4 +1,4 @@
-//! What is to be read next: worked out from where the subscribers stand and from what is being read for them already.
+//! Derives the feed's next upstream reads from the subscribers' positions and the reads already in flight.
 
 use weir_core::{History, ResourceVersion};
 
@@ -6,25 +6,25 @@ use super::Ring;
 use super::lists::Place;
 use super::subscriber::{Stage, Subscriber};
 
-/// What subscribers lack, joined: one answer serves all. What is being read for them is left out.
+/// The combined demand of all subscribers, excluding what a read in flight will supply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Wanted {
-    /// Another history began, and the feed has missed it; or what it told of its own is false.
+    /// A history to switch to, because the feed missed a restore or its own history was invalidated.
     pub history: Option<History>,
-    /// The log from here on, up to the main watch; without one, the main watch can begin here.
+    /// A backfill from this revision up to the main watch. If there is no main watch yet, it can start here.
     pub log: Option<ResourceVersion>,
     /// A list.
     pub list: bool,
-    /// A subscriber is ahead of the feed, and upstream is not known to have come so far.
+    /// The position of a subscriber that is ahead of both the feed and upstream's last known revision.
     pub ahead: Option<ResourceVersion>,
-    /// Somebody holds what another release of upstream wrote than the one that writes now.
+    /// Whether a subscriber holds objects serialized by a release other than the current one.
     pub rewritten: bool,
 }
 
 // === impl Ring ===
 
 impl Ring {
-    /// What subscribers lack and nothing that is being read will bring.
+    /// The demand that no read in flight will satisfy.
     pub fn wanted(&self) -> Wanted {
         let after_doubts = self.doubted.map(History::next).filter(|next| *next > self.history);
         let mut wanted =
@@ -48,17 +48,17 @@ impl Ring {
         wanted
     }
 
-    /// Whether a subscriber began to want something since this was asked last.
+    /// Whether there has been new demand since the last call.
     pub fn take_wants_more(&mut self) -> bool {
         std::mem::take(&mut self.wants_more)
     }
 
-    /// The subscribers of the history that is read.
+    /// The subscribers in the current history.
     pub(super) fn present(&self) -> impl Iterator<Item = &Subscriber> {
         self.subscribers.values().filter(|subscriber| subscriber.history == self.history)
     }
 
-    /// How far those have come whom the backfill that is being read leads on. Others may wait for one from further back.
+    /// The positions of the subscribers that the current backfill serves. Others may need an earlier one.
     pub(super) fn backfill_readers(&self) -> impl Iterator<Item = ResourceVersion> {
         let backfilled = self.present().filter(|subscriber| subscriber.is_backfilled());
         let is_read_by = |reached: &ResourceVersion| {
@@ -75,7 +75,7 @@ impl Ring {
         self.present().filter_map(place).collect()
     }
 
-    /// Whether the main watch is not past this position.
+    /// Whether `position` is at or ahead of the main watch.
     pub(super) fn is_level(&self, position: ResourceVersion) -> bool {
         self.position.is_some_and(|main| position >= main)
     }
@@ -93,7 +93,7 @@ impl Ring {
 // === impl Wanted ===
 
 impl Wanted {
-    /// Whether nobody lacks anything.
+    /// Whether there is no demand.
     pub fn is_nothing(&self) -> bool {
         *self == Self::default()
     }
