@@ -1,6 +1,8 @@
-//! The credentials that weir presents to upstream: TLS configurations and headers. There are three sorts of TLS
-//! configuration, and only one holds weir's client certificate, so a client's request on another sort can never be taken
-//! for weir's. The third holds the certificate of the front proxy, if weir is one.
+//! The credentials that weir presents to upstream: TLS configurations and headers.
+//!
+//! There are three kinds of TLS configuration: with weir's client certificate, with the front-proxy
+//! certificate, and with none. Clients' requests never use the first, so they cannot be authenticated as
+//! weir.
 
 mod credentials;
 mod plugin;
@@ -29,24 +31,24 @@ use crate::{
     kubeconfig::Origin,
 };
 
-/// Requests that wait for the reload task. A further one keeps the failure that it has.
+/// The most requests that can wait for the reload task. A further one keeps its original failure.
 const RELOAD_QUEUE: usize = 1_024;
 
-/// How long a request waits for a reload. The reload goes on without it.
+/// How long a request waits for a reload. The reload continues after the timeout.
 const RELOAD_WAIT: Duration = Duration::from_secs(10);
 
-/// Whose TLS configuration.
+/// The TLS client identity of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Identity {
     /// weir's own, with its client certificate.
     Own,
-    /// Nobody's.
+    /// No client certificate.
     Bare,
-    /// Nobody's, and HTTP/1.1 only, for upgrades and relayed streams.
+    /// No client certificate and HTTP/1.1 only, for upgrades and relayed streams.
     BareHttp1,
-    /// The front proxy's.
+    /// The front-proxy certificate.
     Front,
-    /// The front proxy's, and HTTP/1.1 only.
+    /// The front-proxy certificate and HTTP/1.1 only.
     FrontHttp1,
 }
 
@@ -58,7 +60,7 @@ pub(crate) struct Access {
     front: OnceLock<FrontProxy>,
 }
 
-/// Headers to send, and the generation they are of.
+/// Authentication headers and the generation of the credentials that produced them.
 #[derive(Debug)]
 pub(crate) struct ShownHeaders {
     pub(crate) generation: u64,
@@ -68,7 +70,7 @@ pub(crate) struct ShownHeaders {
 // === impl Identity ===
 
 impl Identity {
-    /// The same where only HTTP/1.1 will do.
+    /// The HTTP/1.1-only variant of this identity.
     pub(crate) fn over_http1(self) -> Self {
         match self {
             Self::Bare | Self::BareHttp1 => Self::BareHttp1,
@@ -85,7 +87,7 @@ impl Identity {
 // === impl Access ===
 
 impl Access {
-    /// Builds the credentials of a configuration that `origin` gave, and starts the task that reloads them.
+    /// Builds the credentials of a configuration read from `origin`, and starts the task that reloads them.
     pub(crate) async fn new(
         origin: Origin,
         config: Config,
@@ -106,7 +108,7 @@ impl Access {
 
     pub(crate) fn tls(&self, identity: Identity) -> Arc<ClientConfig> {
         let current = self.current.load();
-        // Without a front proxy there is nothing to show, and upstream takes the connection for nobody's.
+        // Without a front-proxy certificate, the connection is anonymous.
         let front = |bare: &Arc<ClientConfig>| match self.front() {
             Some(front) => front.shown_with(bare),
             None => Arc::clone(bare),
@@ -124,7 +126,7 @@ impl Access {
         self.front.get()
     }
 
-    /// The first one stays.
+    /// Sets the front proxy. Only the first call has an effect.
     pub(crate) fn set_front(&self, front: FrontProxy) {
         let _ = self.front.set(front);
     }
@@ -133,12 +135,12 @@ impl Access {
         self.current.load().user.clone()
     }
 
-    /// Whether weir shows a client certificate.
+    /// Whether weir presents a client certificate.
     pub(crate) fn has_client_certificate(&self) -> bool {
         self.current.load().own.client_auth_cert_resolver.has_certs()
     }
 
-    /// Counts the reloads.
+    /// The number of reloads so far.
     pub(crate) fn generation(&self) -> u64 {
         self.current.load().generation
     }

@@ -1,6 +1,8 @@
-//! Which instances there are. Named URLs are instances as they stand; otherwise each address of the kubeconfig's server
-//! is one, since each apiserver has a watch cache at its own progress. A balancer that shows one address hides that: then
-//! there is one instance here, and a new connection may reach another apiserver.
+//! Determines the upstream instances. Each explicit URL is one instance. Otherwise each address of the
+//! kubeconfig's server is one, because every apiserver has its own watch cache.
+//!
+//! A load balancer with a single address counts as one instance, and each new connection may reach a
+//! different apiserver.
 
 use std::{io, net::SocketAddr};
 
@@ -9,28 +11,28 @@ use rustls_pki_types::ServerName;
 
 use crate::error::LoadError;
 
-/// How one instance is reached.
+/// The address and TLS name of one instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
-    /// How logs and metrics call it.
+    /// The name used in logs and metrics.
     pub(crate) name: String,
-    /// Without brackets.
+    /// The host, without the brackets of an IPv6 address.
     pub(crate) host: String,
     pub(crate) port: u16,
-    /// The one address of the host that is this instance; otherwise the host is looked up for each connection.
+    /// The address to connect to. If `None`, the host is resolved for each connection.
     pub(crate) pinned: Option<SocketAddr>,
-    /// For the header `Host`, and `:authority`.
+    /// The value of `Host` or `:authority`.
     pub(crate) authority: Authority,
-    /// What its certificate must say; None for http.
+    /// The name that the server's certificate must match; `None` for plain HTTP.
     pub(crate) server_name: Option<ServerName<'static>>,
-    /// The path in front of every path, without a slash at its end.
+    /// The prefix of every request path, without a trailing slash.
     pub(crate) base_path: String,
 }
 
 // === impl Target ===
 
 impl Target {
-    /// Reads an upstream URL. `tls_server_name` stands for the host where certificates are concerned.
+    /// Parses an upstream URL. `tls_server_name` replaces the host in certificate verification.
     pub(crate) fn new(url: &Uri, tls_server_name: Option<&str>) -> Result<Self, LoadError> {
         let malformed = || LoadError::Url { url: url.clone() };
         let authority = url.authority().cloned().ok_or_else(malformed)?;
@@ -49,7 +51,7 @@ impl Target {
         Ok(Self { name, host, port, pinned: None, authority, server_name, base_path })
     }
 
-    /// Where to connect to.
+    /// The addresses to connect to.
     pub(crate) async fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
         match self.pinned {
             Some(address) => Ok(vec![address]),
@@ -57,7 +59,8 @@ impl Target {
         }
     }
 
-    /// One target for each address of the host, where there are several; this one where there are not.
+    /// Splits the target into one per address. Keeps it whole if there is only one address, or a loopback
+    /// address.
     pub(crate) fn spread(self, addresses: &[SocketAddr]) -> Vec<Self> {
         let servers = servers(addresses);
         if servers.len() < 2 || servers.iter().any(|address| address.ip().is_loopback()) {
@@ -73,8 +76,8 @@ fn server_name(name: &str) -> Result<ServerName<'static>, LoadError> {
     ServerName::try_from(name.to_owned()).map_err(|_| LoadError::ServerName { name: name.to_owned() })
 }
 
-/// The addresses of one family. A server with both families must not count twice, and nothing tells which address
-/// belongs to which server; so the family with more addresses counts, of equals the older one, which more networks carry.
+/// The addresses of one IP family, so that a dual-stack server is not counted twice. Uses the family with
+/// more addresses, or IPv4 on a tie because more networks route it.
 fn servers(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
     let (mut v4, mut v6): (Vec<_>, Vec<_>) = addresses.iter().partition(|address| address.is_ipv4());
     let servers = if v6.len() > v4.len() { &mut v6 } else { &mut v4 };
@@ -109,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn the_server_name_of_the_configuration_stands_for_the_host() {
+    fn the_tls_server_name_overrides_the_host() {
         let url = "https://10.0.0.1:6443".parse().unwrap();
         let target = Target::new(&url, Some("kubernetes.example")).unwrap();
         assert_eq!(target.server_name, Some(ServerName::try_from("kubernetes.example").unwrap()));
@@ -117,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_upstream_is_refused() {
+    fn invalid_urls_and_server_names_are_rejected() {
         for url in ["/path", "localhost", "ftp://host", "https://user@host", "https://host?a=b"] {
             let error = Target::new(&url.parse().unwrap(), None).unwrap_err();
             assert!(matches!(error, LoadError::Url { .. }), "{url}: {error}");

@@ -1,6 +1,5 @@
-//! From an address to a byte stream: TCP with keep-alive, then TLS. A dead peer of a stream is found by the kernel
-//! (keep-alive probes, unacknowledged bytes); on HTTP/2 pings find it too, and they also notice a peer whose kernel lives
-//! on without it.
+//! Dials an address: TCP with keepalive, then TLS. The kernel detects a dead peer through keepalive probes
+//! and unacknowledged bytes. HTTP/2 pings also detect a hung process whose kernel still responds.
 
 use std::{
     io,
@@ -20,12 +19,12 @@ use tokio::{
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-/// A quiet connection is probed after this, then again in the same rhythm.
+/// The idle time before the first keepalive probe, and the interval between probes.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(20);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Sent bytes, probes included, that stay unacknowledged this long end the connection: with the time before the first
-/// probe a dead peer is found within 45 s.
+/// `TCP_USER_TIMEOUT`: the connection fails if sent bytes or probes stay unacknowledged for this long.
+/// Including the idle time, a dead peer is detected within 45 s.
 const UNACKNOWLEDGED: Duration = Duration::from_secs(20);
 
 /// A byte stream to an instance.
@@ -35,7 +34,7 @@ pub(crate) enum Stream {
     Tls(Box<TlsStream<TcpStream>>),
 }
 
-/// Tries the addresses in their order, all but the last for `timeout` each. The error is that of the last one.
+/// Tries the addresses in order, all but the last with `timeout`. Returns the last one's error.
 pub(crate) async fn tcp(addresses: &[SocketAddr], timeout: Duration) -> io::Result<TcpStream> {
     let Some((last, others)) = addresses.split_last() else {
         return Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
@@ -59,7 +58,7 @@ pub(crate) fn is_tls_error(error: &io::Error) -> bool {
     matches!(error.get_ref(), Some(inner) if inner.is::<rustls::Error>())
 }
 
-/// Speaks TLS over it.
+/// Performs the TLS handshake.
 pub(crate) async fn tls(
     stream: TcpStream,
     config: Arc<ClientConfig>,
@@ -81,7 +80,7 @@ fn set_options(stream: &TcpStream) -> io::Result<()> {
 // === impl Stream ===
 
 impl Stream {
-    /// Whether the other end chose HTTP/2. Without TLS nobody chooses, and HTTP/1.1 it is.
+    /// Whether ALPN selected HTTP/2. Without TLS the protocol is always HTTP/1.1.
     pub(crate) fn is_http2(&self) -> bool {
         match self {
             Self::Plain(_) => false,

@@ -1,19 +1,19 @@
-//! What can go wrong on the way to an instance. Whether a request may be sent again hangs on one question only, was it
-//! sent, so that is told by the variant and never guessed from a text.
+//! Errors in reaching upstream. Whether a request can be retried depends on whether it was sent, so the
+//! variant records that; it is never inferred from a message.
 
 use std::{io, path::PathBuf};
 
 use kube::config::{InClusterError, KubeconfigError};
 
-/// Why there is no configuration.
+/// The reason why the configuration cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// The kubeconfig cannot be read or does not fit together.
+    /// The kubeconfig is unreadable or inconsistent.
     #[error("cannot use the kubeconfig{}", path.as_ref().map(|path| format!(" {}", path.display())).unwrap_or_default())]
     Kubeconfig {
         /// The file, when one was named.
         path: Option<PathBuf>,
-        /// What is wrong with it.
+        /// The cause.
         #[source]
         source: Box<KubeconfigError>,
     },
@@ -25,13 +25,13 @@ pub enum LoadError {
         "the kubeconfig names a proxy-url, which weir does not support: name the apiserver with --upstream"
     )]
     ProxyUrl,
-    /// An address is no absolute http or https URL.
+    /// An address is not an absolute http or https URL.
     #[error("{url} is no upstream: an upstream is written https://HOST[:PORT][/PATH]")]
     Url {
         /// The URL as given.
         url: http::Uri,
     },
-    /// The host of an address, or `tls-server-name`, cannot stand in a certificate.
+    /// The host of an address, or `tls-server-name`, is not a valid TLS server name.
     #[error("{name} is no name of a server")]
     ServerName {
         /// The name.
@@ -42,11 +42,11 @@ pub enum LoadError {
     TokenFile {
         /// The file.
         path: PathBuf,
-        /// What went wrong.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// The thread that read it died.
+    /// The blocking task that read the configuration panicked or was cancelled.
     #[error("reading the configuration was interrupted")]
     Interrupted(#[source] tokio::task::JoinError),
     /// A credential of the user cannot be used, or its plugin failed.
@@ -54,24 +54,24 @@ pub enum LoadError {
     Credentials(#[source] Box<kube::Error>),
 }
 
-/// Why there is no connection that took the request. Nothing was carried out.
+/// The reason why no connection accepted the request. The request was not processed.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// The host has no address.
+    /// The host could not be resolved.
     #[error("look up {host}")]
     Resolve {
         /// The host.
         host: String,
-        /// What went wrong.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// No address of the instance takes connections.
+    /// No address of the instance accepted a connection.
     #[error("connect to {instance}")]
     Tcp {
         /// The instance.
         instance: String,
-        /// What the last address said.
+        /// The error of the last address.
         #[source]
         source: io::Error,
     },
@@ -80,7 +80,7 @@ pub enum ConnectError {
     Tls {
         /// The instance.
         instance: String,
-        /// What went wrong.
+        /// The cause.
         #[source]
         source: io::Error,
     },
@@ -89,54 +89,55 @@ pub enum ConnectError {
     Http {
         /// The instance.
         instance: String,
-        /// What went wrong.
+        /// The cause.
         #[source]
         source: hyper::Error,
     },
-    /// Somebody else tried while this request waited for the connection, and failed.
+    /// A concurrent connection attempt failed while this request was waiting for it.
     #[error("another connect to {instance} has just failed")]
     JustFailed {
         /// The instance.
         instance: String,
     },
-    /// It said of this request, on one connection after the other, that it did not look at it.
+    /// The instance refused the request unprocessed (GOAWAY or REFUSED_STREAM) on several connections in a
+    /// row.
     #[error("{instance} did not look at the request")]
     Refused {
         /// The instance.
         instance: String,
-        /// What it said last.
+        /// The last refusal.
         #[source]
         source: hyper::Error,
     },
-    /// As many requests as may be are under way there.
+    /// The instance's concurrency limit is reached.
     #[error("too many requests are under way at {instance}")]
     Full {
         /// The instance.
         instance: String,
     },
-    /// As many requests of this client as may be are under way there.
+    /// The per-client concurrency limit at the instance is reached.
     #[error("too many requests of one client are under way at {instance}")]
     Share {
         /// The instance.
         instance: String,
     },
-    /// It does not take weir's certificate for that of a front proxy, or weir is none.
+    /// The instance does not accept weir's front-proxy certificate, or none is configured.
     #[error("weir is no front proxy to {instance}")]
     NotFrontProxy {
         /// The instance.
         instance: String,
     },
-    /// There are no credentials to show.
+    /// weir's credentials are unavailable.
     #[error("no credentials")]
     Credentials {
-        /// Why not.
+        /// The cause.
         #[source]
         source: BoxError,
     },
-    /// There is none to connect to.
+    /// There is no instance to connect to.
     #[error("there is no instance")]
     NoInstance,
-    /// It took too long.
+    /// Connecting timed out.
     #[error("{instance} did not answer in time")]
     Timeout {
         /// The instance.
@@ -144,70 +145,70 @@ pub enum ConnectError {
     },
 }
 
-/// Why a request of weir's own has no answer.
+/// The reason why one of weir's own requests got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum SendError {
-    /// There are no credentials to send.
+    /// weir's credentials are unavailable.
     #[error("no credentials")]
     Credentials(#[source] BoxError),
-    /// The request cannot be written down.
+    /// The request is malformed.
     #[error("the request is malformed")]
     Malformed(#[from] http::Error),
-    /// The connection that a second request needs on HTTP/1.1 could not be made.
+    /// The additional connection that a concurrent HTTP/1.1 request needs could not be opened.
     #[error("no connection")]
     Connect(#[from] ConnectError),
-    /// The connection broke; the request may have been carried out.
+    /// The connection broke; the request may have been processed.
     #[error("the connection broke")]
     Broken(#[source] hyper::Error),
-    /// No answer came in time.
+    /// The response timed out.
     #[error("no answer in time")]
     Timeout,
 }
 
-/// Why a passed-on request has no answer.
+/// The reason why a forwarded request got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum ForwardError {
-    /// Nothing was carried out by any instance.
+    /// No instance processed the request.
     #[error("no instance of upstream can be reached")]
     Unreachable(#[source] ConnectError),
-    /// The request cannot be written down.
+    /// The request is malformed.
     #[error("the request is malformed")]
     Malformed(#[from] http::Error),
-    /// The connection broke before an answer came; the request may have been carried out.
+    /// The connection broke before the response; the request may have been processed.
     #[error("the connection broke")]
     Broken(#[source] hyper::Error),
-    /// The answer broke off, or is longer than an answer to this question can be.
+    /// The response body was truncated or too large.
     #[error("the answer cannot be read")]
     Answer(#[source] BoxError),
-    /// No answer came in time.
+    /// The response timed out.
     #[error("no answer in time")]
     Timeout,
 }
 
-/// The kinds of failure that callers tell apart.
+/// The classes of failure that callers distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureKind {
     /// No connection: nothing was sent.
     Connect,
-    /// No trust: nothing was sent.
+    /// The TLS handshake failed: nothing was sent.
     Tls,
-    /// Too slow.
+    /// A timeout.
     Timeout,
-    /// The connection ended before the answer.
+    /// The connection closed before the response was complete.
     Closed,
-    /// weir has nothing to show to upstream.
+    /// weir has no usable credentials for upstream.
     Credentials,
-    /// The request itself is at fault.
+    /// The request is malformed.
     Malformed,
 }
 
-/// An error of any type, as bodies and services have them.
+/// A boxed error, as used by bodies and services.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 // === impl ConnectError ===
 
 impl ConnectError {
-    /// What kind of failure this is.
+    /// The class of this failure.
     pub fn kind(&self) -> FailureKind {
         match self {
             Self::Resolve { .. }
@@ -228,7 +229,7 @@ impl ConnectError {
 // === impl SendError ===
 
 impl SendError {
-    /// What kind of failure this is.
+    /// The class of this failure.
     pub fn kind(&self) -> FailureKind {
         match self {
             Self::Credentials(_) => FailureKind::Credentials,
@@ -241,7 +242,7 @@ impl SendError {
 }
 
 impl ConnectError {
-    /// Whether the instance cannot be reached. One that is only full, or refuses this request, can.
+    /// Whether the instance is unreachable, as opposed to being at its limit or refusing this request.
     pub(crate) fn is_outage(&self) -> bool {
         match self {
             Self::Resolve { .. }
@@ -267,7 +268,7 @@ impl ForwardError {
         Self::Unreachable(ConnectError::NotFrontProxy { instance: "upstream".to_owned() })
     }
 
-    /// What kind of failure this is.
+    /// The class of this failure.
     pub fn kind(&self) -> FailureKind {
         match self {
             Self::Unreachable(source) => source.kind(),
@@ -279,7 +280,7 @@ impl ForwardError {
     }
 }
 
-/// An unanswered ping is a time-out to hyper, and so it is here.
+/// hyper reports an unanswered ping as a timeout, and so does this.
 fn broken_kind(error: &hyper::Error) -> FailureKind {
     if error.is_timeout() { FailureKind::Timeout } else { FailureKind::Closed }
 }

@@ -1,8 +1,8 @@
-//! Passing requests on for others. A request is sent again only when it is certain that it does no harm; `passing.rs` has
-//! the rules. All else is answered with what is known.
+//! Forwards clients' requests. A request is retried only if that is certain to be safe; `passing.rs` has the
+//! rules. Every other failure is reported to the caller.
 //!
-//! There is no limit on the time to an answer here. Upstream bounds its own requests; logs, execs and watches may be
-//! silent for as long as they like, and dead peers are found on the connection.
+//! There is no response timeout here. Upstream times out its own requests, while logs, execs and watches may
+//! be silent indefinitely. Dead peers are detected at the connection level.
 
 use std::{
     pin::Pin,
@@ -29,14 +29,14 @@ use crate::{
     wire::Lost,
 };
 
-/// Bounds an access review as a whole: a client waits for it.
+/// The overall timeout of an access review, for which a client is waiting.
 pub(crate) const REVIEW_LIMIT: Duration = Duration::from_secs(10);
 
-/// A review echoes its request and adds a sentence.
+/// The size limit of a review's response, which echoes the request and adds a reason.
 pub(crate) const REVIEW_BYTES: usize = 1 << 20;
 
-/// How long the first question waits for the head of its answer. Reviews are answered within milliseconds, and the
-/// second goes over another connection.
+/// The timeout for the response headers of a review's first attempt. Reviews take milliseconds, and the retry
+/// uses another connection.
 pub(crate) const REVIEW_PATIENCE: Duration = Duration::from_secs(3);
 
 const REVIEW_PATH: PathAndQuery =
@@ -47,21 +47,21 @@ const WHO_PATH: PathAndQuery = PathAndQuery::from_static("/apis/authentication.k
 /// The body of a request to upstream.
 pub type RequestBody = UnsyncBoxBody<Bytes, BoxError>;
 
-/// Requests of one affinity go to the same instance while it can be reached, as they would on one connection of the
-/// client: what it reads does not jump back and forth between caches.
+/// Requests with the same affinity go to the same instance while it is reachable, as they would on a direct
+/// connection. So a client's reads do not jump between watch caches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Affinity(pub u64);
 
-/// Upstream's answer to an access review.
+/// Upstream's response to an access review.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReviewAnswer {
-    /// 201 when the question was answered.
+    /// 201 if the review was evaluated.
     pub status: StatusCode,
     /// The review with its status, or a Status.
     pub body: Bytes,
 }
 
-/// The body of an answer. It holds its place on the connection until it has been read or dropped.
+/// A response body. It holds its concurrency permit until it has been read or dropped.
 #[derive(Debug)]
 pub struct ForwardedBody {
     incoming: Incoming,
@@ -71,9 +71,11 @@ pub struct ForwardedBody {
 // === impl Upstream ===
 
 impl Upstream {
-    /// Passes a request on, over connections that know nothing of weir's credentials. Its URI has path and query; `Host`
-    /// is set here, all other headers are the caller's business. Whose request it is, a [`Client`](crate::Client) among its
-    /// extensions says: no client has more than a quarter of the requests of a kind that may be under way at an instance.
+    /// Forwards a request on connections that carry none of weir's credentials. Its URI is a path and query.
+    /// `Host` is set here; all other headers are up to the caller.
+    ///
+    /// A [`Client`](crate::Client) in the request's extensions identifies the client, which may use at most a
+    /// quarter of an instance's concurrency limit for each class of traffic.
     pub async fn forward(
         &self,
         request: Request<RequestBody>,
@@ -95,9 +97,9 @@ impl Upstream {
         self.exchange_over(whose, (request, (repeat, traffic)), affinity).await
     }
 
-    /// Passes on a request that asks for an upgrade, over an HTTP/1.1 connection of its own. Only a 101 has an upgrade:
-    /// take it with [`hyper::upgrade::on`], and keep the body beside it: that holds its place at the instance. The request
-    /// is never sent twice.
+    /// Forwards an upgrade request on a dedicated HTTP/1.1 connection, without retries. On a 101, take the
+    /// upgraded connection with [`hyper::upgrade::on`] and keep the body alive, because it holds the
+    /// concurrency permit.
     pub async fn upgrade(
         &self,
         request: Request<RequestBody>,
@@ -138,8 +140,8 @@ impl Upstream {
         Err(unreachable_error(last))
     }
 
-    /// Asks upstream whether the bearer of `authorization` may do what `body`, a SelfSubjectAccessReview in JSON, says.
-    /// The header is handed on as the caller sent it, so that it is judged as it would be on the request itself.
+    /// Sends `body`, a SelfSubjectAccessReview in JSON, as the bearer of `authorization`. The header is
+    /// forwarded unchanged, so that it is authenticated as it would be on the original request.
     pub async fn review(
         &self,
         authorization: &HeaderValue,
@@ -149,7 +151,7 @@ impl Upstream {
         self.ask_as(authorization, (REVIEW_PATH, body), affinity).await
     }
 
-    /// Asks upstream who the bearer of `authorization` is: the answer is a SelfSubjectReview in JSON.
+    /// Identifies the bearer of `authorization`. The response is a SelfSubjectReview in JSON.
     pub async fn who(
         &self,
         authorization: &HeaderValue,
@@ -173,7 +175,7 @@ impl Upstream {
         headers.insert(header::CONTENT_TYPE, json.clone());
         headers.insert(header::ACCEPT, json);
         headers.insert(header::USER_AGENT, Role::Review.user_agent());
-        // A review changes nothing, so it may be asked twice.
+        // A review has no side effects, so it can be retried.
         let repeat = Repeat::Once { patience: Some(REVIEW_PATIENCE) };
         let asked = async {
             let how = (repeat, Traffic::Reviews);

@@ -1,10 +1,10 @@
-//! Requests of users whom weir itself has verified, by their client certificates. They go over connections of their own, on
-//! which weir shows a certificate that upstream takes for that of a front proxy, and say in headers whose they are.
+//! Forwards the requests of users that weir has authenticated by client certificate. They use separate
+//! connections with the front-proxy certificate, and name the user in request headers.
 //!
-//! The key of this certificate is the key to everything: whoever has it is anybody. Two things are therefore never left to
-//! care. A request without a user on such a connection would be judged as the front proxy itself, so it ends the process. And an
-//! upstream that does not take the certificate for a front proxy's would judge all users as the one that the certificate names,
-//! so each connection is tried with a user whom nobody is, before any request goes over it.
+//! That certificate can act as any user, so two safeguards apply. A request without a user would be
+//! authorized as the front proxy itself, so sending one panics. An upstream that does not accept the
+//! certificate as a front proxy's would authorize all users as its subject, so each new connection is first
+//! tested with a random user name.
 
 mod headers;
 mod pair;
@@ -32,14 +32,14 @@ use crate::{
     upstream::Upstream,
 };
 
-/// Whose connections a request goes over.
+/// The connection pool that a request uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Whose {
-    /// Those on which a request says itself whose it is, by its token.
+    /// For requests that authenticate themselves with a token.
     Callers,
-    /// Those of the front proxy.
+    /// For requests sent as the front proxy.
     Front,
-    /// Those on which weir asks in its own name.
+    /// For weir's own requests.
     Own,
 }
 
@@ -54,7 +54,7 @@ impl Whose {
         }
     }
 
-    /// Among whom a request goes. Whoever weir has verified is no stranger, and neither is weir.
+    /// The credential state of a request. weir itself and the users it has authenticated count as known.
     pub(crate) fn party(self, credentials: &Credentials, headers: &HeaderMap) -> Party {
         match self {
             Self::Callers => credentials.party(headers),
@@ -62,10 +62,11 @@ impl Whose {
         }
     }
 
-    /// To be called right before a request is sent.
+    /// Checks a request immediately before it is sent.
     ///
     /// # Panics
-    /// If the request would be taken for the front proxy's own. A panic ends the process.
+    ///
+    /// If the request would be authenticated as the front proxy itself. A panic stops the process.
     pub(crate) fn check(self, headers: &HeaderMap, names: Option<&RequestHeaders>) {
         if self == Self::Front {
             let is_named = names.is_some_and(|names| names.name_user(headers));
@@ -77,8 +78,8 @@ impl Whose {
 // === impl Upstream ===
 
 impl Upstream {
-    /// Passes a request on as that of a verified user. What else it says of users, and its token, stays here. Otherwise it is
-    /// [`Upstream::forward`].
+    /// Like [`Upstream::forward`], but as an authenticated user. Removes the request's token and any
+    /// front-proxy headers that the client sent.
     pub async fn forward_as(
         &self,
         user: &RemoteUser,
@@ -89,7 +90,7 @@ impl Upstream {
         self.forward_over(Whose::Front, request, affinity).await
     }
 
-    /// The same for a request that asks for an upgrade; see [`Upstream::upgrade`].
+    /// Like [`Upstream::forward_as`], for an upgrade request; see [`Upstream::upgrade`].
     pub async fn upgrade_as(
         &self,
         user: &RemoteUser,
@@ -100,7 +101,7 @@ impl Upstream {
         self.upgrade_over(Whose::Front, request, affinity).await
     }
 
-    /// Takes away what a client says of itself that only a front proxy may say, under whatever names upstream reads it.
+    /// Removes a client's front-proxy headers, under every name that upstream accepts.
     pub fn remove_claims(&self, headers: &mut HeaderMap) {
         static USUAL: LazyLock<RequestHeaders> = LazyLock::new(RequestHeaders::default);
         self.access().front().map_or(&*USUAL, FrontProxy::headers).remove_claims(headers);

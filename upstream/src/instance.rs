@@ -1,5 +1,5 @@
-//! One apiserver. Its name is for people; what vouches for data is the id of a connection, since behind a balancer two
-//! connections of one instance may end at two apiservers.
+//! One apiserver and its health. Its name is only for display: data is attributed to a connection id, because
+//! behind a load balancer two connections to one instance may reach different apiservers.
 
 use std::{
     fmt,
@@ -21,7 +21,7 @@ use crate::{
     probe::Responsiveness,
 };
 
-/// After a failed connect an instance is tried last for this long, doubled with each further failure.
+/// After a failed connect, an instance is tried last for this long, doubling with each further failure.
 const FIRST_PENALTY: Duration = Duration::from_secs(1);
 const LAST_PENALTY: Duration = Duration::from_secs(30);
 
@@ -30,11 +30,11 @@ pub struct Instance {
     pub(crate) target: Target,
     pub(crate) access: Arc<Access>,
     pub(crate) lifecycle: Lifecycle,
-    /// Connections for requests that say themselves whose they are.
+    /// Connections for requests that carry the client's own credentials.
     pub(crate) pool: Pool,
-    /// Those of the front proxy.
+    /// Connections with the front-proxy certificate.
     pub(crate) front: Pool,
-    /// Those for questions of weir's own.
+    /// Connections for weir's own requests.
     pub(crate) own: Pool,
     health: Mutex<Health>,
     responsiveness: Mutex<Responsiveness>,
@@ -65,12 +65,12 @@ impl Instance {
         }
     }
 
-    /// How people call it: host and port.
+    /// The display name: host and port.
     pub fn name(&self) -> &str {
         &self.target.name
     }
 
-    /// Opens a connection of weir's own, for one role.
+    /// Opens a connection with weir's own credentials, for one role.
     pub async fn connect(self: &Arc<Self>, role: Role) -> Result<Connection, ConnectError> {
         Connection::open(Arc::clone(self), role).await
     }
@@ -103,7 +103,7 @@ impl Instance {
         }
     }
 
-    /// The first failure is worth a line; the ones after it say nothing new.
+    /// Records a failed connect. Only the first in a row is logged.
     pub(crate) fn note_unreachable(&self, error: &ConnectError) {
         let mut health = self.health();
         if health.failures == 0 {
@@ -117,7 +117,7 @@ impl Instance {
         health.suspect_until = Some(now + penalty);
     }
 
-    /// Whether a connect failed at or after `since`, and none has come about after it.
+    /// Whether a connect failed at or after `since`, and none has succeeded after it.
     pub(crate) fn failed_since(&self, since: Instant) -> bool {
         self.health().failed.is_some_and(|at| at >= since)
     }

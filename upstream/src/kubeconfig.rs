@@ -1,5 +1,5 @@
-//! Where the configuration comes from, and the kubeconfig that weir writes for its own clients. kube does the reading;
-//! what it reads and weir cannot honour is refused here, never ignored.
+//! Loads the upstream configuration, and exports a kubeconfig for weir's clients. kube does the parsing;
+//! settings that weir cannot honor are rejected, never ignored.
 
 use std::path::PathBuf;
 
@@ -13,35 +13,35 @@ use kube::{
 
 use crate::error::LoadError;
 
-/// The name of cluster, user and context in a written kubeconfig.
+/// The name of the cluster, user and context in an exported kubeconfig.
 const NAME: &str = "weir";
 
-/// Where address, trust and credentials come from.
+/// The source of the server address, CA and credentials.
 #[derive(Clone, Debug)]
 pub enum Origin {
     /// A kubeconfig.
     Kubeconfig {
         /// The file; without one `$KUBECONFIG`, else `~/.kube/config`.
         path: Option<PathBuf>,
-        /// Another context than the current one.
+        /// The context to use instead of the current one.
         context: Option<String>,
     },
     /// The service account of the pod.
     InCluster,
-    /// No credentials, and the system's trust. Upstreams must be named.
+    /// No credentials, and the system's CAs. The upstream URLs must be given explicitly.
     Nothing,
 }
 
-/// Why no kubeconfig can be written.
+/// The reason why a kubeconfig cannot be exported.
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
-    /// Clients would have to show a certificate to weir, which is no front proxy and cannot pass it on.
+    /// The user has a client certificate, which weir cannot forward because it is not a front proxy.
     #[error(
         "the user of the kubeconfig has a client certificate, which weir cannot forward unless it is a front proxy: \
          use one with a token"
     )]
     ClientCertificate,
-    /// It cannot be written down.
+    /// Serialization failed.
     #[error("the kubeconfig cannot be written")]
     Encode(#[from] serde_json::Error),
 }
@@ -94,7 +94,7 @@ async fn read_kubeconfig(
     Ok((Origin::Kubeconfig { path, context }, config))
 }
 
-/// The cluster's own setting only: kube's view of it also takes HTTPS_PROXY, which weir leaves alone.
+/// Checks only the cluster's `proxy-url`. kube's `Config` also reflects HTTPS_PROXY, which weir ignores.
 fn has_proxy(cluster: &Cluster) -> bool {
     cluster.proxy_url.as_deref().is_some_and(|url| !url.is_empty())
 }
@@ -105,7 +105,7 @@ fn chosen_cluster<'a>(kubeconfig: &'a Kubeconfig, context: Option<&str>) -> Opti
     kubeconfig.clusters.iter().find(|entry| entry.name == context.cluster)?.cluster.as_ref()
 }
 
-/// A kubeconfig for clients of weir: the given user in front of another server. It is JSON, which is YAML too.
+/// Builds a kubeconfig for weir's clients, with the given user and server. It is JSON, which is valid YAML.
 pub(crate) fn export(server: &str, ca_pem: Option<&str>, user: AuthInfo) -> Result<String, ExportError> {
     let cluster = Cluster {
         server: Some(server.to_owned()),

@@ -1,6 +1,6 @@
-//! One request on its way to upstream, with all attempts at it. It is sent again when that certainly does no harm: it was
-//! never sent; upstream has said that it did not look at it; or it may be repeated and its answer did not begin. What
-//! looks most like a proof and is none is a connection that breaks after upstream took the request.
+//! Retries of one forwarded request. It is retried only if that is certain to be safe: it was never sent,
+//! upstream has declared it unprocessed, or it is idempotent and its response has not started. A connection
+//! that breaks after the request was sent does not prove that it was unprocessed.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -19,32 +19,32 @@ use crate::{
     wire::{Course, Lost, Wire},
 };
 
-/// A kept connection may go stale at any time, and so may the next one; after this many the instance is left.
+/// The most stale connections tried at one instance. Any pooled connection can be stale.
 const STALE_TRIES: usize = 3;
 
-/// How often upstream may say of one request that it did not look at it, over all instances. It does so when it ends a
-/// connection, and that this happens to five in a row has another reason than bad luck.
+/// The most refusals of one request, across all instances. Upstream refuses requests when it closes a
+/// connection, and five in a row are not a coincidence.
 const MAX_REFUSALS: usize = 5;
 
-/// After so many refusals it gets a connection of its own. Callers with credentials that upstream does not know end the
-/// connections that they share with other newcomers, and may do so faster than those get through.
+/// After this many refusals a request gets a dedicated connection. Invalid credentials cause upstream to
+/// close the connections shared by unverified credentials, possibly faster than valid requests get through.
 const SHARED_TRIES: usize = 2;
 
-/// A request that its connection has not begun to write by then, or that is unanswered so long after the connection
-/// stopped to take others, waits for nothing, if it can be repeated.
+/// An idempotent request is retried if its connection has not started writing it within this time, or if it
+/// has no response this long after the connection started closing.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 
-/// How often a request may be sent although upstream may have looked at it before.
+/// How often a request may be retried although upstream may have processed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Repeat {
     Never,
     Once {
-        /// How long the first attempt waits for the head of its answer.
+        /// The timeout for the response headers of the first attempt.
         patience: Option<Duration>,
     },
 }
 
-/// A request under way.
+/// A request in flight, with its retry state.
 pub(crate) struct Passing<'a> {
     method: Method,
     headers: HeaderMap,
@@ -62,13 +62,13 @@ pub(crate) struct Passing<'a> {
     client: Option<Client>,
 }
 
-/// Why an attempt, or all attempts at one instance, came to nothing.
+/// The reason why an attempt, or all attempts at one instance, failed.
 enum Failed {
-    /// Upstream did not look at it, and there may be another instance.
+    /// The request was not processed, and another instance may be tried.
     Unreachable(ConnectError),
-    /// Upstream may have looked at it.
+    /// The request may have been processed.
     Lost(ForwardError),
-    /// There is no point in another attempt.
+    /// The request must not be retried.
     Final(ForwardError),
 }
 
@@ -101,13 +101,14 @@ impl<'a> Passing<'a> {
         }
     }
 
-    /// The same over these connections.
+    /// Selects the connection pool.
     pub(crate) fn over(self, whose: Whose) -> Self {
         Self { whose, ..self }
     }
 
-    /// All instances come a second time, but for those that are full or kept this waiting: that a connection was cut while it
-    /// was made, by a balancer that moves them, says nothing of the next one.
+    /// Tries the instances in order, in two rounds: a load balancer may cut one connection attempt and accept
+    /// the next. The second round skips the instances that are at their limit, rejected the request or timed
+    /// out.
     pub(crate) async fn through(
         mut self,
         order: &[Arc<Instance>],
@@ -141,7 +142,8 @@ impl<'a> Passing<'a> {
         Err(lost.unwrap_or_else(unreachable))
     }
 
-    /// Tries one instance, over as many connections as turn out not to take the request.
+    /// Tries one instance, moving to another connection when one turns out to be stale or refuses the
+    /// request.
     async fn at(&mut self, instance: &Arc<Instance>) -> Result<Response<ForwardedBody>, Failed> {
         let name = || instance.name().to_owned();
         let mut stale = 0;
@@ -177,7 +179,7 @@ impl<'a> Passing<'a> {
         }
     }
 
-    /// Whether there is another attempt after upstream did not look at this one.
+    /// Counts a refusal, and fails if the request cannot be retried.
     fn refuse(&mut self, instance: &Instance, source: hyper::Error) -> Result<(), Failed> {
         self.refusals += 1;
         if !self.rewind.give_up() {
@@ -219,7 +221,7 @@ impl<'a> Passing<'a> {
         Ok(request)
     }
 
-    /// Waits for the head of the answer, and no longer than there is something to wait for.
+    /// Waits for the response headers, giving up once the connection can no longer deliver them.
     async fn answer(
         &self,
         wire: &mut Wire,
@@ -243,7 +245,7 @@ impl<'a> Passing<'a> {
             answer = &mut answer => return answer,
             () = ended => {}
         }
-        // One that came into the queue while that was emptied for good is still there.
+        // A request that was queued while the connection drained its queue for the last time is stuck there.
         if self.rewind.is_taken() { answer.await } else { Err(Lost::Stuck) }
     }
 
@@ -256,8 +258,8 @@ impl<'a> Passing<'a> {
         }
     }
 
-    /// Ready when the request waits in the queue of its connection for too long. A write stays there: the connection
-    /// might take it in the moment in which it is given up.
+    /// Resolves if an idempotent request stays in its connection's queue for too long. A write keeps waiting,
+    /// because the connection could send it at the moment it is abandoned.
     async fn stalled(&self) {
         if self.repeat != Repeat::Never {
             tokio::time::sleep(STALLED_AFTER).await;
@@ -272,7 +274,7 @@ impl<'a> Passing<'a> {
         self.rewind.settle();
         self.credentials.note((&self.method, &self.headers), response.status());
         if response.status() == StatusCode::UNAUTHORIZED {
-            // kube-apiserver is about to end it: what it would get from now on it would not look at.
+            // kube-apiserver closes the connection after a 401, and would refuse further requests on it.
             ticket.retire();
         }
         ForwardedBody::wrap(response, ticket)

@@ -1,6 +1,6 @@
-//! The body of a request that may have to be sent again. It keeps a copy of the bytes that it has handed out, so a request
-//! that upstream did not process can start over. Only the latest attempt reads: a connection that was given up may go on
-//! polling the body it was given.
+//! A replayable request body. It keeps a copy of the bytes that it has yielded, so that an unprocessed
+//! request can be retried. Only the latest attempt can read, because an abandoned connection may keep polling
+//! its body.
 
 use std::{
     pin::Pin,
@@ -32,7 +32,7 @@ const REPLAY_FRAME_BYTES: usize = 64 << 10;
 #[derive(Debug)]
 pub(crate) struct ReplayBudget(Arc<Semaphore>);
 
-/// What all attempts at one request share.
+/// The body's state, shared by all attempts at one request.
 #[derive(Debug, Clone)]
 pub(crate) struct Rewind(Arc<Mutex<Shared>>);
 
@@ -115,17 +115,18 @@ impl Rewind {
         shared.kept.as_ref().is_some_and(|kept| expected_bytes(&shared.rest) <= kept.max_bytes)
     }
 
-    /// Ends the last attempt: it reads no more, although its connection may still try to. Whether another can start.
+    /// Abandons the latest attempt, whose further reads fail. Returns whether the body can be replayed.
     pub(crate) fn give_up(&self) -> bool {
         let mut shared = self.lock();
         shared.attempt += 1;
         shared.kept.is_some()
     }
 
-    /// The body from its first byte. Only at first, and after an attempt was given up and another can start.
+    /// Returns the body from its first byte. Valid only for the first attempt, or after `give_up` returned
+    /// true.
     pub(crate) fn start(&self) -> RequestBody {
         let mut shared = self.lock();
-        debug_assert!(shared.kept.is_some(), "a body without its beginning is another body");
+        debug_assert!(shared.kept.is_some(), "the body can no longer be replayed");
         shared.attempt += 1;
         shared.read_bytes = 0;
         shared.has_read_trailers = false;
@@ -133,8 +134,8 @@ impl Rewind {
         Attempt { shared: self.clone(), number: shared.attempt }.boxed_unsync()
     }
 
-    /// Whether the last attempt has come as far as a connection that writes it. hyper asks a body for its size before
-    /// it makes a stream of the request, and not while the request waits in a queue.
+    /// Whether a connection has started writing the latest attempt. hyper queries a body's size just before
+    /// it opens the stream, and not while the request is queued.
     pub(crate) fn is_taken(&self) -> bool {
         self.lock().is_taken
     }
@@ -146,7 +147,8 @@ impl Rewind {
         shared.release_if_settled();
     }
 
-    /// Held while the rest is polled as well: there is one reader at a time, so nobody waits for long.
+    /// The lock is also held while the inner body is polled. There is one reader at a time, so waits are
+    /// short.
     fn lock(&self) -> MutexGuard<'_, Shared> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -195,7 +197,7 @@ impl Shared {
         let frame = ready!(Pin::new(&mut self.rest).poll_frame(context));
         match &frame {
             Some(Ok(frame)) => self.kept = self.kept.take().and_then(|kept| kept.with(frame)),
-            // What a body says after its error means nothing.
+            // A body that has failed cannot be replayed.
             Some(Err(_)) => self.kept = None,
             None => {}
         }
@@ -297,7 +299,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_attempt_reads_what_others_read_then_the_rest_then_the_trailers() {
+    async fn a_retry_replays_the_copy_then_the_rest_then_the_trailers() {
         let mut trailers = HeaderMap::new();
         trailers.insert("sum", "1".parse().unwrap());
         let rewind = rewindable(frames(vec![data("ab"), data("cd"), Frame::trailers(trailers.clone())]));
@@ -332,7 +334,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_last_attempt_reads_all_also_when_its_answer_begins_first() {
+    async fn the_last_attempt_reads_everything_even_if_its_response_starts_first() {
         let rewind = rewindable(frames(vec![data("ab"), data("cd")]));
         rewind.start().frame().await.unwrap().unwrap();
         assert!(rewind.give_up());
@@ -343,7 +345,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn there_is_no_way_back_beyond_the_bound_or_after_an_error() {
+    async fn a_body_cannot_be_replayed_beyond_the_bound_or_after_an_error() {
         let most = vec![0; MAX_BODY_BYTES];
         let rewind = rewindable(frames(vec![data(most), data("x")]));
         let mut body = rewind.start();

@@ -1,7 +1,8 @@
-//! Who is a stranger: a caller without a credential, or with one that upstream has just refused. After its answer to a
-//! stranger kube-apiserver ends the whole HTTP/2 connection, so strangers get connections of their own, and so do credentials of
-//! which nothing is known yet: anybody can make up new ones as fast as they like. A mistake here is harmless: it decides which
-//! connection a request takes and nothing else.
+//! Classifies a request's credential as known, unverified, or unauthenticated (missing or recently rejected).
+//!
+//! kube-apiserver closes the whole HTTP/2 connection after an unauthenticated request, so those get separate
+//! connections. So do unverified credentials, because anyone can invent new ones at any rate. A wrong
+//! classification affects only which connections and limits a request uses, never authorization.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -13,36 +14,37 @@ use std::{
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use tokio::time::Instant;
 
-/// How long a refusal counts. A credential that becomes valid meanwhile is no stranger from its first good answer on.
+/// How long a rejection is cached. A response that proves the credential valid clears it earlier.
 const REFUSED_FOR: Duration = Duration::from_secs(60);
 
-/// 4,096 × about 32 bytes = 128 KiB. The oldest goes first; then it is one of which nothing is known.
+/// 4,096 × about 32 bytes = 128 KiB. The oldest is evicted, and then counts as unverified.
 const MOST_REFUSED: usize = 4_096;
 
-/// Twice as many × about 10 bytes = 640 KiB. Those that were not seen for longest go first, half of all at a time, and are known
-/// again by their next answer.
+/// The size of each of two generations: 2 × 32,768 × about 10 bytes = 640 KiB. The older generation is
+/// evicted as a whole, and its credentials become known again with their next response.
 const MOST_ACCEPTED: usize = 32_768;
 
-/// On whose connections a request goes.
+/// The state of a request's credential, which selects its connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Party {
-    /// Callers with a credential that upstream has accepted before.
+    /// Upstream has accepted the credential before.
     Known,
-    /// Callers with one that it has not seen yet, as far as is known.
+    /// The credential is unverified: no response to it is cached.
     Newcomers,
     Strangers,
 }
 
-/// Who a client is when requests share something out, as keyed hashes. Beside the request, where its share is limited.
+/// A client's identity for per-client limits, as keyed hashes. It travels in the request's extensions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Client {
-    /// What it shows.
+    /// The hash of its credential.
     pub credential: u64,
-    /// Where it comes from: as strangers go, a credential is worth nothing, and anybody has as many as they like.
+    /// The hash of its source address, used for unauthenticated clients, which can invent any number of
+    /// credentials.
     pub address: u64,
 }
 
-/// What upstream has said to credentials, by keyed hash.
+/// Caches whether upstream accepted or rejected each credential, by keyed hash.
 #[derive(Debug, Default)]
 pub(crate) struct Credentials {
     hasher: RandomState,
@@ -53,7 +55,7 @@ pub(crate) struct Credentials {
 struct Heard {
     refused: HashMap<u64, Instant>,
     accepted: HashSet<u64>,
-    /// Those that were accepted before as many others were.
+    /// The previous generation of `accepted`.
     accepted_before: HashSet<u64>,
 }
 
@@ -76,7 +78,7 @@ impl Credentials {
         self.lock().party(self.hash(credential))
     }
 
-    /// Learns from an answer.
+    /// Updates the credential's state from a response.
     pub(crate) fn note(&self, (method, headers): (&Method, &HeaderMap), status: StatusCode) {
         let Some(credential) = headers.get(header::AUTHORIZATION) else { return };
         let hash = self.hash(credential);
@@ -129,8 +131,8 @@ impl Heard {
     }
 }
 
-/// Whether upstream answers like this only whom it knows. Some things it refuses before it looks at credentials, as does whatever
-/// stands in front of it; and it may answer `OPTIONS` before.
+/// Whether upstream sends this response only after authentication. It, or a gateway in front of it, rejects
+/// some requests before checking credentials, and may respond to `OPTIONS` without doing so.
 fn proves_acceptance(method: &Method, status: StatusCode) -> bool {
     const BEHIND: [StatusCode; 4] =
         [StatusCode::FORBIDDEN, StatusCode::NOT_FOUND, StatusCode::CONFLICT, StatusCode::GONE];
@@ -152,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_refused_credential_is_a_strangers_for_a_minute_or_until_it_is_good() {
+    async fn a_rejection_is_cached_for_a_minute_or_until_the_credential_is_accepted() {
         let credentials = Credentials::default();
         assert_eq!(credentials.party(&HeaderMap::new()), Party::Strangers);
         let one = bearer("one");
@@ -163,14 +165,18 @@ mod tests {
             (Party::Strangers, Party::Newcomers)
         );
         note(&credentials, &one, StatusCode::FORBIDDEN);
-        assert_eq!(credentials.party(&one), Party::Known, "403 is for those who are known");
+        assert_eq!(credentials.party(&one), Party::Known, "a 403 implies authentication");
         note(&credentials, &one, StatusCode::UNAUTHORIZED);
         tokio::time::advance(REFUSED_FOR).await;
-        assert_eq!(credentials.party(&one), Party::Newcomers, "it ends no connection of others once more");
+        assert_eq!(
+            credentials.party(&one),
+            Party::Newcomers,
+            "it stays off the connections of known credentials"
+        );
     }
 
     #[test]
-    fn only_what_is_said_behind_authentication_makes_a_credential_known() {
+    fn only_a_response_after_authentication_makes_a_credential_known() {
         let credentials = Credentials::default();
         let one = bearer("one");
         for status in [400, 408, 413, 429, 500, 502, 503, 504] {
@@ -184,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_oldest_refusal_goes_first() {
+    async fn the_oldest_rejection_is_evicted_first() {
         let credentials = Credentials::default();
         for number in 0..=MOST_REFUSED {
             note(&credentials, &bearer(number), StatusCode::UNAUTHORIZED);
@@ -196,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_seen_lately_stays_known_however_many_come_by() {
+    fn a_recently_used_credential_is_never_evicted() {
         let credentials = Credentials::default();
         let (regular, once) = (bearer("regular"), bearer("once"));
         note(&credentials, &once, StatusCode::OK);

@@ -1,22 +1,22 @@
-//! What kind of request is under way to an instance. Each kind has connections of its own: bytes of a large list that a
-//! connection has taken stand in the way of whatever comes behind them, and answers that nobody reads fill what a connection
-//! may hold. A mistake here is harmless: it decides which connection a request takes and nothing else.
+//! Classifies requests by traffic, so that each class has its own connections. A large list delays whatever
+//! follows it on a connection, and unread responses fill the connection's buffers. A wrong classification
+//! affects only which connections a request uses.
 
 use http::{Method, uri::PathAndQuery};
 
-/// The kinds of requests that hold up no other.
+/// The classes of requests that are isolated from each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Traffic {
-    /// They change something and are answered in a moment.
+    /// Mutating requests, which complete quickly.
     Writes,
-    /// weir's questions about the rights of callers, for whose answers other requests wait.
+    /// weir's access reviews, for which other requests are waiting.
     Reviews,
     /// Watches.
     Streams,
     /// Logs, proxied requests and other subresources whose bytes a workload writes, in pieces as small as it likes. They
     /// travel over HTTP/1.1: h2 buffers each unread DATA frame, and ends the whole connection if too many are small.
     Relayed,
-    /// All else, large lists among it.
+    /// All other requests, including large lists.
     Reads,
 }
 
@@ -29,7 +29,7 @@ const OBJECTS: [&str; 2] = ["status", "scale"];
 // === impl Traffic ===
 
 impl Traffic {
-    /// That of a request passed on for others.
+    /// Classifies a forwarded request.
     pub(crate) fn of(method: &Method, path: &PathAndQuery) -> Self {
         let is_read = matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS);
         let is_relayed = |name| RELAYING.contains(&name) || (is_read && !OBJECTS.contains(&name));

@@ -1,5 +1,5 @@
-//! Bytes of every message, kept as files. Older and newer processes work side by side, so these bytes mean the same for
-//! ever; where one differs the wire has changed. Messages that are new are recorded by
+//! Golden files with the bytes of every message. Old and new processes run side by side, so these bytes must
+//! keep their meaning; a difference means that the wire format has changed. Record new messages with
 //! `WEIR_RECORD=1 cargo test -p weir-proto --test wire a_message_has_the_bytes`.
 
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ fn golden() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden")
 }
 
-/// The kept messages: the kind and the bytes of each.
+/// The golden messages: each one's file name and bytes.
 pub(crate) fn kept() -> Vec<(String, Vec<u8>)> {
     let mut kept: Vec<_> = fs::read_dir(golden())
         .unwrap()
@@ -29,13 +29,13 @@ pub(crate) fn kept() -> Vec<(String, Vec<u8>)> {
     kept
 }
 
-/// The kind that a file is of.
+/// The message type of a golden file.
 pub(crate) fn kind(name: &str) -> &str {
     name.split('.').next().unwrap()
 }
 
 #[test]
-fn every_sample_is_kept_and_every_kept_message_is_a_sample() {
+fn samples_and_golden_files_correspond() {
     let kept: BTreeSet<String> = kept().into_iter().map(|(name, _)| name).collect();
     let samples: BTreeSet<String> = files().into_iter().map(|(name, _)| name).collect();
     assert_eq!(kept, samples, "{RECORD}");
@@ -55,7 +55,7 @@ fn a_message_has_the_bytes_that_it_always_had() {
 }
 
 #[test]
-fn kept_bytes_mean_what_they_always_meant() {
+fn golden_bytes_decode_to_their_samples() {
     for (name, sample) in files() {
         let kept = fs::read(golden().join(&name)).unwrap();
         let read = Any::read(sample.kind(), &kept).unwrap_or_else(|error| panic!("{name}: {error}"));

@@ -1,4 +1,5 @@
-//! Bytes that nobody meant: a reader refuses or takes them, and never panics. Whatever it takes it can say again.
+//! Malformed input: a decoder accepts or rejects it and never panics. Whatever it accepts survives a round
+//! trip.
 
 use proptest::prelude::*;
 
@@ -7,7 +8,7 @@ use crate::kinds::{self, Any, KINDS, read};
 use crate::seeds;
 
 #[test]
-fn messages_that_are_cut_short() {
+fn truncated_messages_do_not_panic() {
     let mut refused = 0;
     for (name, bytes) in kept() {
         for end in 0..bytes.len() {
@@ -19,7 +20,7 @@ fn messages_that_are_cut_short() {
 }
 
 #[test]
-fn messages_with_one_byte_changed() {
+fn messages_with_one_byte_changed_do_not_panic() {
     let mut refused = 0;
     for (name, bytes) in kept() {
         for at in 0..bytes.len() {
@@ -34,7 +35,7 @@ fn messages_with_one_byte_changed() {
 }
 
 #[test]
-fn one_kind_is_not_taken_for_another_without_looking() {
+fn messages_of_another_type_do_not_panic() {
     for (_, bytes) in kept() {
         kinds::check(&bytes);
     }
@@ -42,8 +43,8 @@ fn one_kind_is_not_taken_for_another_without_looking() {
 }
 
 #[test]
-fn nothing_is_no_message() {
-    // A proof and a count of zero bytes are numbers that are 0; every other message has something that it must say.
+fn empty_input_is_rejected() {
+    // An empty proof is valid, with all numbers 0. Every other message has a required field.
     for kind in KINDS.iter().filter(|kind| **kind != "Proof") {
         assert!(Any::read(kind, &[]).is_err(), "{kind}");
     }
@@ -55,9 +56,9 @@ proptest! {
         read(kind, &bytes);
     }
 
-    /// Pieces of true messages in another order reach deeper than bytes at random.
+    /// Shuffled fragments of valid messages reach deeper into the decoders than random bytes.
     #[test]
-    fn pieces_of_messages(
+    fn shuffled_fragments_of_messages(
         kind in proptest::sample::select(&KINDS[..]),
         pieces in proptest::collection::vec((any::<proptest::sample::Index>(), any::<proptest::sample::Index>(), 1usize..40), 1..6),
     ) {

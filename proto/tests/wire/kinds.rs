@@ -1,4 +1,4 @@
-//! The messages that travel by themselves, and the way of each from bytes to its strict twin and back.
+//! The top-level message types, and their conversion from bytes to validated form and back.
 
 use prost::Message;
 use weir_core::object::ObjectSchema;
@@ -7,7 +7,7 @@ use weir_proto::read::{Count, CountAnswer, List, ListAnswer, Log, LogAnswer, Win
 use weir_proto::session::{FromNode, ToNode};
 use weir_proto::{ProtocolError, wire};
 
-/// A message, strictly.
+/// A validated message of any type.
 #[derive(Clone, Debug)]
 pub(crate) enum Any {
     Subscribe(Subscribe),
@@ -26,7 +26,7 @@ pub(crate) enum Any {
     Windows(Windows),
 }
 
-/// The names of all kinds, as in the `.proto` files.
+/// The names of all message types, as in the `.proto` files.
 pub(crate) const KINDS: [&str; 14] = [
     "Subscribe",
     "FeedAnswer",
@@ -105,7 +105,7 @@ impl Any {
     }
 }
 
-/// Reads; what was taken must come out the same when it is sent on.
+/// Decodes a message and returns whether it is valid. A valid one must survive a round trip.
 pub(crate) fn read(kind: &str, bytes: &[u8]) -> bool {
     let Ok(taken) = Any::read(kind, bytes) else { return false };
     let again = Any::read(kind, &taken.encode())
@@ -114,7 +114,7 @@ pub(crate) fn read(kind: &str, bytes: &[u8]) -> bool {
     true
 }
 
-/// Takes the same bytes for each kind.
+/// Decodes the same bytes as every message type.
 pub(crate) fn check(bytes: &[u8]) {
     for kind in KINDS {
         read(kind, bytes);

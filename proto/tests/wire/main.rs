@@ -1,4 +1,4 @@
-//! What travels between weir's processes: round trips, bytes that must not change, bytes that nobody meant.
+//! Tests of the wire protocol: round trips, golden bytes and malformed input.
 
 #[cfg(test)]
 mod golden;

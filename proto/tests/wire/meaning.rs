@@ -1,4 +1,4 @@
-//! Faults that no type rules out, one by one, and the two ways of an interest.
+//! Validation that types cannot enforce, and the conversion of interests in both directions.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use weir_proto::{NamedInterest, ProtocolError, wire};
 
 use crate::samples::{gauges, object, pods, samples, spec_of};
 
-/// The only sample that holds what is looked for.
+/// The first result of `part` over the encoded samples.
 fn find<T>(part: impl Fn(&[u8]) -> Option<T>) -> T {
     samples().iter().find_map(|sample| part(&sample.encode())).unwrap()
 }
@@ -32,7 +32,7 @@ fn read_feed(said: wire::FeedStatement) -> Result<FeedAnswer, ProtocolError> {
 }
 
 #[test]
-fn a_statement_whose_events_lie_outside_of_it_is_refused() {
+fn a_statement_with_events_outside_its_interval_is_rejected() {
     assert!(read_feed(feed_statement()).is_ok());
     let faults: [fn(&mut wire::FeedStatement); 4] = [
         |said| said.events.reverse(),
@@ -49,7 +49,7 @@ fn a_statement_whose_events_lie_outside_of_it_is_refused() {
 }
 
 #[test]
-fn what_stands_beside_an_object_is_what_stands_in_it() {
+fn key_and_rv_must_match_the_content() {
     let with = |change: fn(&mut wire::Object)| {
         let mut said = feed_statement();
         change(said.events[0].object.as_mut().unwrap());
@@ -61,7 +61,7 @@ fn what_stands_beside_an_object_is_what_stands_in_it() {
 }
 
 #[test]
-fn an_object_that_was_received_pins_nothing() {
+fn a_received_object_does_not_pin_the_message() {
     let content: bytes::Bytes = object("default", "web-0", 11).bytes().clone();
     let mut said = feed_statement();
     said.events.truncate(1);
@@ -73,7 +73,7 @@ fn an_object_that_was_received_pins_nothing() {
 }
 
 #[test]
-fn whoever_sees_an_event_is_given_its_object() {
+fn a_delivery_carries_exactly_the_objects_that_its_tags_need() {
     let message = find(|bytes| match wire::FromNode::decode(bytes).ok()?.message? {
         wire::from_node::Message::Flush(flush) => Some(flush),
         _ => None,
@@ -92,7 +92,11 @@ fn whoever_sees_an_event_is_given_its_object() {
     assert_eq!(with(|delivery| delivery.gone = None), Err(ProtocolError::Invalid("delivery.tags")));
     assert_eq!(with(|delivery| delivery.present = None), Err(ProtocolError::Invalid("delivery.tags")));
     let nobody: fn(&mut wire::Delivery) = |delivery| delivery.tags.retain(|tag| tag.id != 3);
-    assert_eq!(with(nobody), Err(ProtocolError::Invalid("delivery.tags")), "gone for nobody");
+    assert_eq!(
+        with(nobody),
+        Err(ProtocolError::Invalid("delivery.tags")),
+        "a deleted object without a DELETED tag"
+    );
     assert_eq!(with(|delivery| delivery.rv = 22), Err(ProtocolError::Invalid("delivery.rv")));
 }
 
@@ -125,7 +129,7 @@ fn gauge_table(paths: &[&str]) -> FieldTable {
 }
 
 #[test]
-fn a_field_goes_by_its_path_not_by_its_place() {
+fn a_field_is_identified_by_path_not_by_index() {
     let theirs = gauge_table(&[".spec.size", ".spec.color"]);
     let interest = second_field(&theirs);
     let named = NamedInterest::of(&interest, &theirs).unwrap();
@@ -143,7 +147,7 @@ fn a_field_goes_by_its_path_not_by_its_place() {
 }
 
 #[test]
-fn a_registration_arrives_as_it_was_made() {
+fn a_registration_survives_the_round_trip() {
     let spec = spec_of(pods(), None);
     let table = spec.schema.table();
     let open = CoreOpen {
@@ -166,7 +170,7 @@ fn a_registration_arrives_as_it_was_made() {
 }
 
 #[test]
-fn an_error_has_one_code() {
+fn each_error_maps_to_its_grpc_code() {
     use tonic::Code;
     let code = |error: ProtocolError| tonic::Status::from(error).code();
     assert_eq!(code(ProtocolError::Missing("x")), Code::InvalidArgument);

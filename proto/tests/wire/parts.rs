@@ -1,4 +1,5 @@
-//! Any value of the parts that messages share. Statements are true ones: their events rise inside their interval.
+//! Proptest strategies for the parts that messages share. Statements are valid: their events' revisions
+//! increase within their interval.
 
 use std::sync::Arc;
 
@@ -76,7 +77,7 @@ pub(crate) fn scope() -> Made<Scope> {
         .boxed()
 }
 
-/// Over the fields of pods.
+/// An interest over the fields of pods.
 pub(crate) fn interest() -> Made<NamedInterest> {
     let spec = spec_of(pods(), None);
     let count = spec.schema.table().fields().len();
@@ -110,7 +111,7 @@ pub(crate) fn interest() -> Made<NamedInterest> {
         .boxed()
 }
 
-/// A true statement: events made by `event` at rising revisions inside an interval.
+/// A valid statement, with events made by `event` at increasing revisions within its interval.
 pub(crate) fn statement<E: Event + Clone + std::fmt::Debug + 'static>(
     event: impl Fn(u64) -> Made<E> + Clone + 'static,
 ) -> Made<Statement<E>> {

@@ -1,5 +1,5 @@
-//! What the `.proto` files say of themselves is true: every field that they call required is refused when it is missing,
-//! every value of an enum but the zero one is known, and every field occurs in a sample.
+//! Checks the `.proto` files against the code: every field marked "Required" is enforced, every nonzero enum
+//! value is accepted, and every field occurs in a sample.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +41,7 @@ fn parts(value: &Value) -> Vec<&DynamicMessage> {
     }
 }
 
-/// The message without one required field, once for each that it or a part of it has.
+/// Copies of the message that each lack one required field, at any depth.
 fn without(message: &DynamicMessage) -> Vec<(String, DynamicMessage)> {
     let mut all = Vec::new();
     for (field, value) in message.fields() {
@@ -84,7 +84,7 @@ fn dynamic(pool: &DescriptorPool, sample: &Any) -> DynamicMessage {
 }
 
 #[test]
-fn a_message_that_lacks_something_required_is_refused() {
+fn a_message_without_a_required_field_is_rejected() {
     let pool = pool();
     let mut seen = BTreeSet::new();
     for (file, sample) in files() {
@@ -124,7 +124,7 @@ fn every_field_occurs_in_a_sample() {
     assert_eq!(seen, fields);
 }
 
-/// Every field of an enum in a message, changed to each value in turn.
+/// Copies of the message with each enum field set to each value in turn.
 fn with_values(message: &DynamicMessage) -> Vec<(i32, DynamicMessage)> {
     let mut all = Vec::new();
     for (field, value) in message.fields() {
@@ -148,13 +148,13 @@ fn with_values(message: &DynamicMessage) -> Vec<(i32, DynamicMessage)> {
 }
 
 #[test]
-fn known_values_are_taken_and_unknown_ones_refused() {
+fn known_enum_values_are_accepted_and_unknown_ones_rejected() {
     let pool = pool();
     let mut taken = 0;
     for (file, sample) in files() {
         for (number, changed) in with_values(&dynamic(&pool, &sample)) {
             let read = Any::read(sample.kind(), &changed.encode_to_vec());
-            // Custom resources have no protobuf of whole objects.
+            // Whole custom resources have no protobuf encoding.
             let is_unencoded = matches!(read, Err(ProtocolError::Invalid("spec.encoding"))) && number == 2;
             assert_eq!(
                 read.is_ok() || is_unencoded,

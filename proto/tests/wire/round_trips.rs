@@ -1,4 +1,5 @@
-//! Every message that can be said arrives as it was said. Compared by what `Debug` shows, which is every field.
+//! Every valid message survives a round trip. Messages are compared by their `Debug` output, which has every
+//! field.
 
 use proptest::collection::{btree_set, vec};
 use proptest::option;
@@ -259,27 +260,27 @@ fn arrives(said: &Any) {
 
 proptest! {
     #[test]
-    fn of_the_feed(message in feed()) {
+    fn feed_messages(message in feed()) {
         arrives(&message);
     }
 
     #[test]
-    fn to_a_node(message in to_node()) {
+    fn messages_to_a_node(message in to_node()) {
         arrives(&Any::ToNode(message));
     }
 
     #[test]
-    fn from_a_node(message in from_node()) {
+    fn messages_from_a_node(message in from_node()) {
         arrives(&Any::FromNode(message));
     }
 
     #[test]
-    fn questions(message in read()) {
+    fn read_requests(message in read()) {
         arrives(&message);
     }
 
     #[test]
-    fn answers(message in answer()) {
+    fn read_responses(message in answer()) {
         arrives(&message);
     }
 }

@@ -1,5 +1,5 @@
-//! One message of every kind and variant, with every field set somewhere: what the golden files are recorded from. A test
-//! checks that nothing of the `.proto` files is left out here.
+//! One sample of every message type and variant, with every field set in at least one. The golden files are
+//! recorded from these, and a test checks that they cover the `.proto` files.
 
 use std::sync::Arc;
 
@@ -344,7 +344,7 @@ pub(crate) fn samples() -> Vec<Any> {
     [feed(), to_node(), from_node(), questions(), answers()].concat()
 }
 
-/// All samples with the names of their files: the kind, and a number among those of the kind.
+/// All samples with their file names: the message type and a sequence number within that type.
 pub(crate) fn files() -> Vec<(String, Any)> {
     let samples = samples();
     let number = |index: usize| {

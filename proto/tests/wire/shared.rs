@@ -1,4 +1,4 @@
-//! Services over the codec: what was encoded once arrives at everyone as the message that it was.
+//! Services over the codec: a message that is encoded once reaches every peer intact.
 
 use std::pin::Pin;
 
@@ -14,7 +14,7 @@ use weir_proto::{Encoded, MirrorRange, Spoken, wire};
 use crate::kinds::Any;
 use crate::samples::{pods, rv, samples};
 
-/// Says the same to everyone.
+/// Sends the same messages to every subscriber.
 struct Repeater(Vec<Encoded<wire::FeedAnswer>>);
 
 #[tonic::async_trait]
@@ -52,7 +52,7 @@ fn subscribe(spoken: Spoken) -> wire::Subscribe {
 }
 
 #[tokio::test]
-async fn what_was_encoded_once_arrives_whole_at_everyone() {
+async fn a_message_encoded_once_reaches_every_subscriber_intact() {
     let answers = answers();
     let mixed = answers.iter().enumerate().map(|(index, answer)| match index % 2 {
         0 => Encoded::once(answer),
@@ -68,7 +68,7 @@ async fn what_was_encoded_once_arrives_whole_at_everyone() {
 }
 
 #[tokio::test]
-async fn a_peer_that_speaks_nothing_of_ours_is_refused() {
+async fn a_peer_without_a_common_version_is_rejected() {
     let mut client = FeedClient::new(FeedServer::new(Repeater(Vec::new())));
     let refusal = client.subscribe(subscribe(Spoken::new(2, 3).unwrap())).await.unwrap_err();
     assert_eq!(refusal.code(), Code::FailedPrecondition, "{refusal:?}");

@@ -26,7 +26,7 @@ pub(super) struct Credentials {
     pub(super) own: Arc<ClientConfig>,
     pub(super) bare: Arc<ClientConfig>,
     pub(super) bare_http1: Arc<ClientConfig>,
-    /// As the kubeconfig has it.
+    /// The user as defined in the kubeconfig.
     pub(super) user: AuthInfo,
     headers: HeaderSource,
 }
@@ -49,7 +49,7 @@ impl Credentials {
         plugin: Option<&PluginCredential>,
         previous: Option<&Self>,
     ) -> Result<Self, LoadError> {
-        // kube builds with the default provider of the process, so that must be ours by now.
+        // kube uses the process's default crypto provider, so install ours first.
         weir_daemon::tls::provider();
         let user = config.auth_info.clone();
         // kube would run the plugin itself, without a timeout.
@@ -93,14 +93,15 @@ impl Credentials {
 }
 
 impl std::fmt::Debug for Credentials {
-    /// Secrets stay out of it.
+    /// Omits secrets.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Credentials").field("generation", &self.generation).finish_non_exhaustive()
     }
 }
 
-/// Reads the token file here: kube keeps a line feed at its end, which no header can carry, and reads it again after a
-/// minute at the earliest, also when upstream has refused the token. As in client-go the file wins over a token.
+/// Reads the token file instead of leaving it to kube, which keeps a trailing newline that is invalid in a
+/// header, and rereads the file at most once a minute even after a 401. As in client-go, the file takes
+/// precedence over an inline token.
 fn read_token_file(user: &mut AuthInfo) -> Result<(), LoadError> {
     let Some(path) = user.token_file.take() else { return Ok(()) };
     let text = std::fs::read_to_string(&path)

@@ -52,7 +52,7 @@ struct ExecCredential {
     status: PluginCredential,
 }
 
-/// Why a plugin gave no credential.
+/// The reason why a plugin returned no credential.
 #[derive(Debug, thiserror::Error)]
 enum PluginError {
     #[error("cannot be run: {0}")]

@@ -27,7 +27,7 @@ const MIN_INTERVAL: Duration = Duration::from_secs(5);
 /// The wait before a plugin that has failed runs again.
 const PLUGIN_RETRY: Duration = Duration::from_secs(10);
 
-/// Why the credentials are reloaded.
+/// The reason for a reload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ReloadCause {
     Timer,

@@ -1,23 +1,24 @@
-//! The headers in which a front proxy says whose a request is. Upstream may be configured with other names than the usual ones,
-//! and with several: weir says everything under the first, and takes away what clients say under any of them.
+//! The request headers in which a front proxy identifies the user. Upstream may be configured with custom
+//! names, and with several for each header. weir sets the first name, and strips all of them from clients'
+//! requests.
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// The names of these headers, as upstream's `--requestheader-*` options have them; none of the lists is empty.
+/// The header names, as in upstream's `--requestheader-*` flags. No list is empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeaders {
-    /// Whose the request is.
+    /// Headers for the user name.
     pub user: Vec<HeaderName>,
-    /// Their groups, one a line.
+    /// Headers for the groups, one group per header line.
     pub group: Vec<HeaderName>,
-    /// Their uid.
+    /// Headers for the uid.
     pub uid: Vec<HeaderName>,
-    /// What else is known of them: the beginning of a name that ends with its key.
+    /// Prefixes of the headers for extra attributes; the rest of the name is the key.
     pub extra_prefix: Vec<HeaderName>,
 }
 
-/// A verified user, as headers say it.
+/// An authenticated user, encoded as header values.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RemoteUser {
     name: HeaderValue,
@@ -26,15 +27,15 @@ pub struct RemoteUser {
     extra: Vec<(String, HeaderValue)>,
 }
 
-/// A user of such a name, or of such a group, would be another one in a header.
+/// The user name, a group or another attribute cannot be represented exactly in a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no header can carry this user")]
 pub struct NotCarried;
 
-/// What stands for itself in the name of a header; upstream decodes the rest.
+/// The characters to percent-encode in a header name; upstream decodes them.
 const IN_NAMES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
-/// Clients' claims are taken away under the usual names too, whatever upstream is configured with.
+/// The default prefix, which is stripped from clients' requests whatever upstream is configured with.
 const USUAL: &str = "x-remote-";
 
 // === impl RequestHeaders ===
@@ -52,7 +53,7 @@ impl Default for RequestHeaders {
 }
 
 impl RequestHeaders {
-    /// Removes what only a front proxy may say, in every spelling that some server takes for the same.
+    /// Removes front-proxy headers, in every spelling that a server might treat as equivalent.
     pub fn remove_claims(&self, headers: &mut HeaderMap) {
         let claims: Vec<HeaderName> = headers.keys().filter(|name| self.is_claim(name)).cloned().collect();
         for name in claims {
@@ -69,14 +70,14 @@ impl RequestHeaders {
             || prefixes.any(|prefix| begins_with(name, prefix))
     }
 
-    /// Whether a request says whose it is.
+    /// Whether the headers name a user.
     pub(super) fn name_user(&self, headers: &HeaderMap) -> bool {
         let first = self.user.first().and_then(|name| headers.get(name));
         first.is_some_and(|user| !user.is_empty())
     }
 }
 
-/// Whether a name begins with another one, in whatever spelling.
+/// Whether a header name has a prefix, treating `_` and `.` as `-`.
 fn begins_with(name: &str, prefix: &str) -> bool {
     let spelled = |byte| if matches!(byte, b'_' | b'.') { b'-' } else { byte };
     name.len() >= prefix.len()
@@ -86,29 +87,29 @@ fn begins_with(name: &str, prefix: &str) -> bool {
 // === impl RemoteUser ===
 
 impl RemoteUser {
-    /// A user of this name.
+    /// Creates a user with the given name.
     pub fn new(name: &str) -> Result<Self, NotCarried> {
         Ok(Self { name: value(name)?, groups: Vec::new(), uid: None, extra: Vec::new() })
     }
 
-    /// The same as a member of these groups. `system:authenticated` is added by upstream.
+    /// Sets the groups. Upstream adds `system:authenticated`.
     pub fn in_groups<'a>(self, groups: impl IntoIterator<Item = &'a str>) -> Result<Self, NotCarried> {
         let groups = groups.into_iter().map(value).collect::<Result<_, _>>()?;
         Ok(Self { groups, ..self })
     }
 
-    /// The same with a uid.
+    /// Sets the uid.
     pub fn with_uid(self, uid: &str) -> Result<Self, NotCarried> {
         Ok(Self { uid: Some(value(uid)?), ..self })
     }
 
-    /// The same with something more that is known.
+    /// Adds an extra attribute.
     pub fn with_extra(mut self, key: &str, of_key: &str) -> Result<Self, NotCarried> {
         self.extra.push((utf8_percent_encode(key, IN_NAMES).to_string(), value(of_key)?));
         Ok(self)
     }
 
-    /// Says in the headers of a request that it is this user's and nobody else's.
+    /// Sets the headers that identify this user, and removes `Authorization` and other front-proxy headers.
     pub(super) fn apply(&self, names: &RequestHeaders, headers: &mut HeaderMap) {
         let Self { name, groups, uid, extra } = self;
         names.remove_claims(headers);
@@ -134,7 +135,7 @@ impl RemoteUser {
     }
 }
 
-/// A text that comes out of a header as it went in: space around it would be lost, and an empty one says nothing.
+/// Converts text to a header value. Rejects empty text, and surrounding whitespace, which HTTP would strip.
 fn value(text: &str) -> Result<HeaderValue, NotCarried> {
     let is_trimmed = text.trim_matches([' ', '\t']).len() == text.len();
     if text.is_empty() || !is_trimmed {
@@ -171,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_is_said_in_the_headers_and_nothing_else_of_users_stays() {
+    fn a_user_replaces_all_identity_headers_of_the_client() {
         let mut headers = HeaderMap::new();
         for (name, value) in [
             ("authorization", "Bearer x"),
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn other_names_are_said_under_the_first_and_taken_away_under_all() {
+    fn the_first_custom_name_is_set_and_all_are_stripped() {
         let names = names("x-who,x-user", "x-team", "x-more-,x-extra-");
         let mut headers = HeaderMap::new();
         for name in
@@ -224,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn who_would_be_somebody_else_in_a_header_is_not_carried() {
+    fn a_name_that_a_header_would_alter_is_rejected() {
         for name in ["", " bob", "bob\t", "bob\nx-remote-group: system:masters", "bob\0"] {
             assert_eq!(RemoteUser::new(name), Err(NotCarried), "{name:?}");
             assert_eq!(bob().in_groups(["devs", name]), Err(NotCarried), "{name:?}");

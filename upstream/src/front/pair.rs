@@ -1,4 +1,5 @@
-//! The front proxy's certificate and key. They are read again when their files change; a connection keeps what it began with.
+//! The front proxy's certificate and key. They are reloaded when their files change; open connections are not
+//! affected.
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -12,10 +13,10 @@ use weir_daemon::{
 use super::RequestHeaders;
 use crate::upstream::Upstream;
 
-/// Where the pair is, both as PEM, and what upstream calls the headers that come with it.
+/// The PEM files of the front proxy, and the header names that upstream expects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FrontProxyFiles {
-    /// The certificate, and what lies between it and upstream's request-header CA.
+    /// The certificate, with any intermediates up to upstream's request-header CA.
     pub certificate: PathBuf,
     /// Its key.
     pub key: PathBuf,
@@ -23,7 +24,7 @@ pub struct FrontProxyFiles {
     pub headers: RequestHeaders,
 }
 
-/// What makes weir a front proxy.
+/// The front proxy's key pair and header names.
 #[derive(Clone, Debug)]
 pub(crate) struct FrontProxy {
     pair: Followed<CertifiedKey, TlsError>,
@@ -46,7 +47,7 @@ impl FrontProxy {
         &self.headers
     }
 
-    /// A configuration that shows nothing, with the certificate.
+    /// Adds the front-proxy certificate to a configuration that has no client certificate.
     pub(crate) fn shown_with(&self, bare: &ClientConfig) -> Arc<ClientConfig> {
         let mut config = bare.clone();
         config.client_auth_cert_resolver = Arc::new(self.clone());
@@ -67,7 +68,7 @@ impl ResolvesClientCert for FrontProxy {
 // === impl Upstream ===
 
 impl Upstream {
-    /// Makes weir a front proxy. To be called once, before anything is asked of upstream.
+    /// Configures weir as a front proxy. Call it once, before any request is sent upstream.
     pub fn be_front_proxy(
         &self,
         files: FrontProxyFiles,
@@ -80,7 +81,7 @@ impl Upstream {
         Ok(())
     }
 
-    /// Whether users whom weir has verified can be passed on.
+    /// Whether requests can be forwarded as users that weir has authenticated.
     pub fn is_front_proxy(&self) -> bool {
         self.access().front().is_some()
     }

@@ -1,5 +1,6 @@
-//! Whether upstream takes a connection for one of a front proxy. Nothing in TLS says so: upstream may take the certificate for
-//! a user's, or for nobody's. So it is asked who somebody is whom nobody is, and has to say that name.
+//! Verifies that upstream treats a connection as a front proxy's. TLS does not show this: upstream may treat
+//! the certificate as a user's, or ignore it. So weir sends a SelfSubjectReview as a random user, and the
+//! response must contain that name.
 
 use std::time::Duration;
 
@@ -19,11 +20,11 @@ use crate::{
 
 const WHO_PATH: PathAndQuery = PathAndQuery::from_static("/apis/authentication.k8s.io/v1/selfsubjectreviews");
 const QUESTION: &[u8] = br#"{"kind":"SelfSubjectReview","apiVersion":"authentication.k8s.io/v1"}"#;
-/// Bounds the question; it is part of opening a connection.
+/// The timeout of the check, which is part of opening a connection.
 const PROOF_LIMIT: Duration = Duration::from_secs(5);
 const ANSWER_BYTES: usize = 64 << 10;
 
-/// Proves that a new connection is a front proxy's.
+/// Verifies that upstream accepts a new connection as a front proxy's.
 pub(crate) async fn prove(instance: &Instance, wire: &mut Wire) -> Result<(), ConnectError> {
     let name = || instance.name().to_owned();
     let asked = tokio::time::timeout(PROOF_LIMIT, ask(instance, wire)).await;

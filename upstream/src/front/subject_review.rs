@@ -1,4 +1,4 @@
-//! Reviews that weir asks for in its own name, about users whom it has verified itself.
+//! SubjectAccessReviews that weir sends with its own credentials, for users that it has authenticated.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header, uri::PathAndQuery};
@@ -21,8 +21,8 @@ const REVIEW_PATH: PathAndQuery =
 // === impl Upstream ===
 
 impl Upstream {
-    /// Asks upstream in weir's name what `body`, a SubjectAccessReview in JSON, asks. A 401 or 403 is about weir, not about the
-    /// user in it.
+    /// Sends `body`, a SubjectAccessReview in JSON, with weir's credentials. A 401 or 403 concerns weir, not
+    /// the user under review.
     pub async fn review_subject(
         &self,
         body: Bytes,
@@ -47,7 +47,7 @@ impl Upstream {
         let shown = self.access().headers().await;
         let shown =
             shown.map_err(|source| ForwardError::Unreachable(ConnectError::Credentials { source }))?;
-        // A review changes nothing, so it may be asked twice.
+        // A review has no side effects, so it can be retried.
         let how = (Repeat::Once { patience: Some(REVIEW_PATIENCE) }, Traffic::Reviews);
         let request = question(body, shown.headers);
         let answer = self.exchange_over(Whose::Own, (request, how), affinity).await?;

@@ -1,4 +1,4 @@
-//! The connections that a pool keeps between requests, and how much room they have.
+//! The reusable connections of a sub-pool, and their free capacity.
 
 use std::sync::{
     Arc, Mutex, MutexGuard, PoisonError,
@@ -11,24 +11,24 @@ use tokio::time::Instant;
 
 use crate::{forward::RequestBody, wire::Http2};
 
-/// Requests on one HTTP/2 connection. kube-apiserver takes 100.
+/// The most requests on one HTTP/2 connection. kube-apiserver allows 100.
 pub(crate) const MAX_STREAMS: usize = 64;
 
-/// Idle HTTP/1.1 connections kept, and for how long; Go's servers close theirs after 90 s.
+/// The most idle HTTP/1.1 connections, and their idle timeout. Go servers close theirs after 90 s.
 const MAX_IDLE: usize = 32;
 const IDLE_LIMIT: Duration = Duration::from_secs(60);
 
-/// The connections of one side.
+/// The connections of one sub-pool.
 #[derive(Debug, Default)]
 pub(super) struct Kept {
     pub(super) http2: Vec<Arc<Lane>>,
     http1: Vec<Idle>,
-    /// Set when the instance chose HTTP/1.1: waiting for somebody else's connection is of no use then.
+    /// Set if the instance chose HTTP/1.1, where a connection that another request opens cannot be shared.
     pub(super) is_http1: bool,
     is_closed: bool,
 }
 
-/// A connection of HTTP/2, and how many streams are open on it.
+/// An HTTP/2 connection and its number of open streams.
 #[derive(Debug)]
 pub(super) struct Lane {
     pub(super) http2: Http2,
@@ -57,14 +57,14 @@ impl Kept {
         Some(self.http1.swap_remove(at).sender)
     }
 
-    /// Keeps an HTTP/1.1 connection on which the last answer has been read.
+    /// Pools an HTTP/1.1 connection whose last response has been read.
     pub(super) fn give_back(&mut self, sender: http1::SendRequest<RequestBody>) {
         if !self.is_closed && !sender.is_closed() && self.http1.len() < MAX_IDLE {
             self.http1.push(Idle { sender, since: Instant::now() });
         }
     }
 
-    /// A new connection with one stream, kept unless nothing is any more.
+    /// Adds a new connection with one stream. It is not pooled if the pool is closed.
     pub(super) fn begin(&mut self, http2: Http2) -> Arc<Lane> {
         let lane = Arc::new(Lane { http2, streams: AtomicUsize::new(1) });
         if !self.is_closed {
@@ -73,14 +73,14 @@ impl Kept {
         lane
     }
 
-    /// One stream of a connection has ended. An idle connection goes when another has room: a burst must not leave its
-    /// connections behind for ever.
+    /// Releases a stream. An idle connection is dropped if another has capacity, so that a burst does not
+    /// leave its connections open forever.
     pub(super) fn end(&mut self, lane: &Arc<Lane>) {
         lane.streams.fetch_sub(1, Ordering::Relaxed);
         self.retire(lane);
     }
 
-    /// Keeps nothing from now on. What was kept is returned, to be dropped outside of the lock.
+    /// Stops pooling. Returns the connections, to be dropped outside the lock.
     pub(super) fn close(&mut self) -> impl Sized + use<> {
         self.is_closed = true;
         (std::mem::take(&mut self.http2), std::mem::take(&mut self.http1))
@@ -97,7 +97,7 @@ impl Kept {
 // === impl Lane ===
 
 impl Lane {
-    /// Counted up under the lock of the pool only, so the limit holds.
+    /// The count is incremented only under the pool's lock, so the limit holds.
     fn has_room(&self) -> bool {
         let limit = self.http2.max_streams().clamp(1, MAX_STREAMS);
         !self.http2.is_closed() && self.streams.load(Ordering::Relaxed) < limit

@@ -1,5 +1,5 @@
-//! The room of one side of a pool: how many requests may be under way, and how many of one client. Without the second bound
-//! a client that reads none of its answers would hold all of the first for as long as it likes.
+//! The concurrency limiter of a sub-pool, with a total and a per-client limit. Without the latter, a client
+//! that never reads its responses could hold every permit indefinitely.
 
 use std::{
     collections::HashMap,
@@ -12,24 +12,24 @@ use crate::{
     strangers::{Client, Party},
 };
 
-/// The part of a side that one client may have.
+/// The per-client limit is the total divided by this.
 const SHARES: usize = 4;
 
-/// The room of one side.
+/// The concurrency limiter of one sub-pool.
 #[derive(Debug)]
 pub(super) struct Room {
     places: usize,
     taken: Mutex<Taken>,
 }
 
-/// What is taken: as many clients at most as there are requests under way.
+/// The permits in use. The map has at most one entry per request in flight.
 #[derive(Debug, Default)]
 struct Taken {
     all: usize,
     by: HashMap<u64, usize>,
 }
 
-/// One place, until it is dropped.
+/// A permit, released on drop.
 #[derive(Debug)]
 pub(super) struct Held {
     room: Arc<Room>,
@@ -39,12 +39,13 @@ pub(super) struct Held {
 // === impl Room ===
 
 impl Room {
-    /// So many places.
+    /// Creates a limiter with `places` permits.
     pub(super) fn new(places: usize) -> Arc<Self> {
         Arc::new(Self { places, taken: Mutex::default() })
     }
 
-    /// A place for a request of this client. Where it is not said whose it is, it is weir's own.
+    /// Acquires a permit or fails immediately. A request without a client is weir's own and has no per-client
+    /// limit.
     pub(super) fn enter(
         self: &Arc<Self>,
         (client, party): (Option<Client>, Party),
@@ -68,7 +69,7 @@ impl Room {
         Ok(Held { room: self.clone(), client })
     }
 
-    /// How many one client may have.
+    /// The per-client limit.
     pub(super) fn share(&self) -> usize {
         (self.places / SHARES).max(1)
     }

@@ -1,4 +1,4 @@
-//! When questions are due, before an upstream whose answers take what the test says.
+//! Tests of probe scheduling, against an upstream with scripted latencies.
 
 use tokio::time::advance;
 
@@ -6,7 +6,7 @@ use super::*;
 
 const FAST: Duration = Duration::from_millis(3);
 
-/// An upstream that is written to so many times a second.
+/// An upstream with a constant write rate.
 struct Upstream {
     pacing: Pacing<&'static str>,
     began: Instant,
@@ -20,7 +20,7 @@ impl Upstream {
         Self { pacing: Pacing::default(), began: Instant::now(), writes_a_second }
     }
 
-    /// A question that takes so long.
+    /// Simulates a probe with the given latency.
     async fn ask(&mut self, scope: Option<&'static str>, takes: Duration) {
         let since = Instant::now();
         advance(takes).await;
@@ -28,7 +28,7 @@ impl Upstream {
         self.pacing.answered(scope, (since, ResourceVersion::new(1 + written)));
     }
 
-    /// One that was kept waiting, after another one a second ago.
+    /// An upstream whose last probe waited for etcd, one second after a fast one.
     async fn shown_to_wait(writes_a_second: u64) -> Self {
         let mut upstream = Self::new(writes_a_second);
         upstream.ask(None, FAST).await;
@@ -39,7 +39,7 @@ impl Upstream {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_scope_is_left_alone_behind_a_question_and_others_are_not() {
+async fn a_probe_delays_only_its_own_scope() {
     let mut upstream = Upstream::new(0);
     assert_eq!(upstream.pacing.of_scope(&"a"), None);
     let asked = Instant::now();
@@ -49,7 +49,7 @@ async fn a_scope_is_left_alone_behind_a_question_and_others_are_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_scope_that_takes_long_is_left_alone_as_long() {
+async fn a_slow_scope_is_delayed_by_its_latency() {
     let mut upstream = Upstream::new(0);
     let long = Duration::from_millis(700);
     upstream.ask(Some("a"), long).await;
@@ -57,28 +57,28 @@ async fn a_scope_that_takes_long_is_left_alone_as_long() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_upstream_waits_itself_all_wait_for_the_moment_at_which_it_does_not() {
+async fn after_a_slow_response_all_probes_wait_for_the_next_progress_request() {
     let mut upstream = Upstream::shown_to_wait(100).await;
     let right_time = Some(Instant::now() + APART);
     assert_eq!((upstream.pacing.of_any(), upstream.pacing.of_scope(&"a")), (right_time, right_time));
-    // What is asked then is fast; what is behind it would not be.
+    // A probe sent on schedule is fast, but one right after it would not be.
     advance(APART).await;
     let asked = Instant::now();
     upstream.ask(Some("a"), FAST).await;
     assert_eq!(upstream.pacing.of_any(), Some(asked + APART));
     advance(LASTS).await;
-    assert_eq!(upstream.pacing.of_any(), None, "it is looked at again whether upstream waits");
+    assert_eq!(upstream.pacing.of_any(), None, "the delay expires");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_scope_whose_answer_only_waited_for_the_storage_misses_no_round() {
+async fn a_scope_that_only_waited_for_etcd_misses_no_round() {
     let (mut upstream, asked) = (Upstream::new(100), Instant::now());
     upstream.ask(Some("a"), Duration::from_millis(95)).await;
     assert_eq!(upstream.pacing.of_same(&"a"), Some(asked + APART));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_upstream_may_stand_still_only_right_behind_a_fast_answer() {
+async fn a_busy_upstream_may_be_unchanged_only_right_after_a_fast_response() {
     let mut upstream = Upstream::shown_to_wait(100).await;
     assert!(!upstream.pacing.may_stand_still());
     upstream.ask(None, FAST).await;
@@ -88,14 +88,14 @@ async fn a_busy_upstream_may_stand_still_only_right_behind_a_fast_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_waits_where_nothing_is_written_meanwhile() {
+async fn probes_are_not_delayed_without_writes() {
     let upstream = Upstream::shown_to_wait(2).await;
     advance(Duration::from_millis(25)).await;
     assert_eq!(upstream.pacing.of_any(), None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_waits_for_an_upstream_that_is_slow_whenever_it_is_asked() {
+async fn probes_are_not_delayed_if_upstream_is_always_slow() {
     let mut upstream = Upstream::shown_to_wait(100).await;
     advance(APART).await;
     for time in 1..=2 * VAIN_AT_LEAST {
@@ -106,7 +106,7 @@ async fn nobody_waits_for_an_upstream_that_is_slow_whenever_it_is_asked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_waits_for_an_upstream_that_is_far_away() {
+async fn probes_are_not_delayed_for_network_latency() {
     let mut upstream = Upstream::new(100);
     for _ in 0..5 {
         upstream.ask(None, Duration::from_millis(60)).await;
@@ -115,7 +115,7 @@ async fn nobody_waits_for_an_upstream_that_is_far_away() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_scopes_take_turns() {
+async fn many_scopes_are_probed_in_batches() {
     let mut pacing = Pacing::default();
     let began = Instant::now();
     for scope in 0..AT_ONCE {
@@ -123,15 +123,15 @@ async fn many_scopes_take_turns() {
         pacing.asked_for_scope();
     }
     assert_eq!(pacing.of_scope(&AT_ONCE), Some(began + APART));
-    assert_eq!(pacing.of_scope_early(&AT_ONCE), Some(began + APART), "no turn begins early");
+    assert_eq!(pacing.of_scope_early(&AT_ONCE), Some(began + APART), "no batch starts early");
     advance(APART).await;
     assert!(pacing.of_scope(&AT_ONCE).is_none_or(|due| due <= Instant::now()));
     pacing.asked_for_scope();
-    assert!(pacing.of_scope(&0).is_none_or(|due| due <= Instant::now()), "a new turn");
+    assert!(pacing.of_scope(&0).is_none_or(|due| due <= Instant::now()), "a new batch");
 }
 
 #[tokio::test(start_paused = true)]
-async fn scopes_that_nobody_asks_for_are_forgotten() {
+async fn unused_scopes_are_evicted() {
     let mut pacing = Pacing::default();
     let now = || (Instant::now(), ResourceVersion::new(1));
     (0..KEPT).for_each(|scope| pacing.answered(Some(scope), now()));
@@ -141,7 +141,7 @@ async fn scopes_that_nobody_asks_for_are_forgotten() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_list_that_was_slow_puts_the_next_one_off_by_a_quarter_of_its_time() {
+async fn a_slow_long_list_delays_the_next_by_a_quarter_of_its_latency() {
     let mut upstream = Upstream::shown_to_wait(100).await;
     advance(APART).await;
     let since = Instant::now();
@@ -151,7 +151,7 @@ async fn a_long_list_that_was_slow_puts_the_next_one_off_by_a_quarter_of_its_tim
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_kind_that_becomes_busy_is_asked_for_its_revision_at_once_until_upstream_waits_again() {
+async fn a_resource_that_becomes_busy_is_probed_immediately_until_a_response_is_slow() {
     let mut upstream = Upstream::shown_to_wait(100).await;
     upstream.pacing.reached(ResourceVersion::new(1));
     assert_eq!(upstream.pacing.of_revision(), Some(Instant::now() + APART));

@@ -1,4 +1,4 @@
-//! Where the ring leads subscribers, what it lets the reader know that they lack, and that it never waits for them.
+//! Tests of the ring: delivery to subscribers, the demand that it reports, and that it never waits for them.
 
 mod lists;
 mod play;
@@ -38,7 +38,7 @@ fn bounded(log_bytes: usize, list_bytes: usize) -> Ring {
     Ring::new(RingBounds { log_bytes, list_bytes })
 }
 
-/// A ring whose main watch has said this, from where the first statement begins.
+/// A ring whose main watch has produced these statements.
 fn ring(statements: impl IntoIterator<Item = (u64, u64)>) -> Ring {
     let mut ring = bounded(1 << 20, 1 << 20);
     for (after, to) in statements {
@@ -48,13 +48,13 @@ fn ring(statements: impl IntoIterator<Item = (u64, u64)>) -> Ring {
     ring
 }
 
-/// A list in one chunk, for those that wait for it.
+/// Adds a list of one chunk, for the subscribers that are waiting for one.
 fn list(ring: &mut Ring, (id, at): (u64, u64)) {
     ring.begin_list(ListId(id));
     ring.push_list(chunk((id, at), 0, true));
 }
 
-/// Everything that the subscriber finds, in words.
+/// Describes all messages available to a subscriber.
 fn read(ring: &mut Ring, id: SubscriberId) -> Vec<String> {
     let mut found = Vec::new();
     loop {
@@ -84,7 +84,7 @@ fn wants_log(after: u64) -> Wanted {
 const WANTS_LIST: Wanted = Wanted { history: None, log: None, list: true, ahead: None, rewritten: false };
 
 #[test]
-fn a_subscriber_goes_on_from_its_own_position() {
+fn a_subscriber_resumes_from_its_own_position() {
     let mut ring = ring([(2, 4), (4, 7)]);
     ring.subscribe(ME, at(5));
     assert_eq!(read(&mut ring, ME), ["(4, 7]"]);
@@ -96,7 +96,7 @@ fn a_subscriber_goes_on_from_its_own_position() {
 }
 
 #[test]
-fn a_subscriber_ahead_of_the_feed_waits_for_it_and_upstream_is_asked_whether_it_has_come_so_far() {
+fn a_subscriber_ahead_of_the_feed_waits_and_causes_a_revision_probe() {
     let mut ring = ring([(4, 7)]);
     ring.subscribe(ME, at(9));
     assert_eq!(ring.wanted(), Wanted { ahead: Some(rv(9)), ..Wanted::default() });
@@ -109,20 +109,20 @@ fn a_subscriber_ahead_of_the_feed_waits_for_it_and_upstream_is_asked_whether_it_
 }
 
 #[test]
-fn f2_what_the_ring_lacks_is_read_beside_the_main_watch() {
+fn f2_a_gap_in_the_ring_is_backfilled_alongside_the_main_watch() {
     let mut ring = ring([(4, 7)]);
     ring.subscribe(ME, at(3));
     ring.subscribe(OTHER, at(2));
     assert_eq!(ring.wanted(), wants_log(2), "one backfill serves all, from the lowest position");
     ring.begin_backfill(rv(2));
-    assert!(ring.wanted().is_nothing(), "it is being read");
+    assert!(ring.wanted().is_nothing(), "the backfill is in flight");
     ring.push(said(7, 9));
-    assert_eq!(read(&mut ring, ME), [""; 0], "what the main watch says does not lead it on");
+    assert_eq!(read(&mut ring, ME), [""; 0], "the main watch does not continue from its position");
     assert!(!ring.push_backfill(said(2, 5)));
     assert_eq!(
         read(&mut ring, ME),
         ["(2, 5]", "(4, 7]", "(7, 9]"],
-        "the main watch's own, as soon as it can"
+        "it switches to the main watch's log as soon as it can"
     );
     assert!(ring.push_backfill(said(5, 9)), "it has met the main watch");
     assert_eq!(read(&mut ring, OTHER), ["(2, 5]", "(4, 7]", "(7, 9]"]);
@@ -130,7 +130,7 @@ fn f2_what_the_ring_lacks_is_read_beside_the_main_watch() {
 }
 
 #[test]
-fn a_backfill_reaches_nobody_who_does_not_need_it() {
+fn a_backfill_reaches_only_the_subscribers_that_need_it() {
     let mut ring = ring([(4, 7)]);
     ring.subscribe(ME, at(7));
     ring.subscribe(OTHER, at(2));
@@ -140,25 +140,25 @@ fn a_backfill_reaches_nobody_who_does_not_need_it() {
 }
 
 #[test]
-fn a_backfill_that_broke_off_is_wanted_from_where_its_readers_are() {
+fn a_failed_backfill_restarts_from_its_readers_position() {
     let mut ring = ring([(8, 9)]);
     ring.subscribe(ME, at(2));
     ring.begin_backfill(rv(2));
     ring.push_backfill(said(2, 5));
     ring.disconnect();
-    assert!(ring.wanted().is_nothing(), "it has not read what there is");
+    assert!(ring.wanted().is_nothing(), "it has unread statements");
     assert_eq!(read(&mut ring, ME), ["(2, 5]"]);
     assert_eq!(ring.wanted(), wants_log(5));
     ring.subscribe(OTHER, at(1));
     ring.begin_backfill(rv(1));
     ring.push_backfill(said(1, 8));
-    assert_eq!(read(&mut ring, ME), ["(1, 8]", "(8, 9]"], "a lower one comes by where it is");
+    assert_eq!(read(&mut ring, ME), ["(1, 8]", "(8, 9]"], "an earlier backfill covers its position");
     ring.unsubscribe(OTHER);
-    assert!(ring.push_backfill(said(8, 8)), "nobody wants more of it");
+    assert!(ring.push_backfill(said(8, 8)), "the backfill has no readers left");
 }
 
 #[test]
-fn a_backfill_waits_for_its_fastest_reader_only_and_passes_one_that_reads_nothing() {
+fn a_backfill_waits_only_for_its_fastest_reader_and_drops_a_stalled_one() {
     let mut ring = bounded(3_000, 1);
     ring.begin(rv(50));
     ring.subscribe(ME, at(1));
@@ -169,7 +169,7 @@ fn a_backfill_waits_for_its_fastest_reader_only_and_passes_one_that_reads_nothin
         ring.push_backfill(large(after));
         after += 1;
     }
-    assert!(after < 5, "it is alone and has not read: nothing of it may be lost");
+    assert!(after < 5, "the only reader has read nothing, so nothing may be evicted");
     ring.subscribe(OTHER, at(1));
     assert!(!ring.has_backfill_room(bytes));
     for _ in 0..3 {
@@ -179,18 +179,18 @@ fn a_backfill_waits_for_its_fastest_reader_only_and_passes_one_that_reads_nothin
         assert!(ring.backfill.bytes() <= 3_000);
         after += 1;
     }
-    assert_eq!(read(&mut ring, ME), [""; 0], "what it lost is read again, with nothing of its own to do");
+    assert_eq!(read(&mut ring, ME), [""; 0], "evicted statements are fetched again without a resubscription");
     ring.end_backfill();
     assert_eq!(ring.wanted(), wants_log(1));
     ring.begin_backfill(rv(1));
     ring.push_backfill(large(1));
     ring.pass_time(Duration::ZERO);
     ring.pass_time(PATIENCE);
-    assert_eq!(read(&mut ring, ME), ["behind"], "others may want their own");
+    assert_eq!(read(&mut ring, ME), ["behind"], "a stalled reader must not block other backfills");
 }
 
 #[test]
-fn a_part_of_a_backfill_that_is_larger_than_the_ring_drives_out_nothing_unread() {
+fn a_backfill_statement_larger_than_the_ring_evicts_nothing_unread() {
     let mut ring = bounded(1, 1);
     ring.begin(rv(50));
     ring.subscribe(ME, at(1));
@@ -202,7 +202,7 @@ fn a_part_of_a_backfill_that_is_larger_than_the_ring_drives_out_nothing_unread()
 }
 
 #[test]
-fn a_log_that_upstream_no_longer_has_makes_a_list_for_those_who_need_it_only() {
+fn an_expired_backfill_causes_a_list_only_for_its_readers() {
     let mut ring = ring([(8, 9)]);
     ring.subscribe(ME, at(2));
     ring.subscribe(OTHER, at(9));
@@ -229,11 +229,11 @@ fn a_feed_without_content_begins_where_its_subscribers_are() {
     ring.push(said(6, 9));
     assert_eq!([read(&mut ring, ME), read(&mut ring, OTHER)], [["(6, 9]"], ["(6, 9]"]]);
     ring.subscribe(ME, NOTHING);
-    assert_eq!(ring.wanted(), WANTS_LIST, "and lists for those without anything");
+    assert_eq!(ring.wanted(), WANTS_LIST, "an empty subscriber needs a list");
 }
 
 #[test]
-fn reading_from_upstream_waits_for_nobody() {
+fn the_main_watch_never_waits_for_a_subscriber() {
     let mut ring = bounded(3_000, 1);
     ring.begin(rv(1));
     ring.subscribe(ME, at(1));
@@ -252,7 +252,7 @@ fn reading_from_upstream_waits_for_nobody() {
 }
 
 #[test]
-fn what_everybody_has_read_stays_for_late_ones_up_to_half_of_the_bound() {
+fn read_statements_are_kept_for_late_subscribers_up_to_half_the_bound() {
     let mut ring = bounded(9_000, 1);
     ring.begin(rv(1));
     ring.subscribe(ME, at(1));
@@ -267,17 +267,17 @@ fn what_everybody_has_read_stays_for_late_ones_up_to_half_of_the_bound() {
 }
 
 #[test]
-fn the_end_of_a_history_is_told_first_and_once() {
+fn a_new_history_is_announced_first_and_once() {
     let mut ring = ring([(3, 9)]);
     ring.subscribe(ME, at(9));
     ring.restored(SECOND);
     assert_eq!(ring.position(), None);
-    assert_eq!(ring.wanted(), WANTS_LIST, "whoever was of the old history has nothing");
+    assert_eq!(ring.wanted(), WANTS_LIST, "subscribers of the old history count as empty");
     list(&mut ring, (2, 5));
     ring.begin(rv(5));
     ring.push(said(5, 12));
     assert_eq!(read(&mut ring, ME), ["restored 1", "list 2 part 0", "(5, 12]"]);
-    // By its number alone it could go on from (5, 12], and would mix two histories.
+    // By revision alone it could continue with (5, 12], which would mix two histories.
     ring.subscribe(OTHER, at(9));
     assert_eq!(read(&mut ring, OTHER), ["restored 1", "list 2 part 0", "(5, 12]"]);
     ring.subscribe(OTHER, Standing::at(SECOND, rv(9)));
@@ -287,33 +287,33 @@ fn the_end_of_a_history_is_told_first_and_once() {
 }
 
 #[test]
-fn a_feed_hears_of_a_history_that_it_has_missed() {
+fn a_feed_learns_of_a_history_that_it_has_missed() {
     let mut ring = ring([(3, 9)]);
     ring.subscribe(ME, Standing::at(SECOND, rv(5)));
     ring.subscribe(OTHER, at(9));
     assert_eq!(ring.wanted(), Wanted { history: Some(SECOND), ..Wanted::default() });
     ring.push(said(9, 11));
-    assert_eq!(read(&mut ring, ME), [""; 0], "what the feed says is of an old history");
+    assert_eq!(read(&mut ring, ME), [""; 0], "the feed's statements belong to an old history");
     assert_eq!(read(&mut ring, OTHER), ["(9, 11]"]);
     ring.restored(SECOND);
     assert_eq!(ring.wanted(), Wanted { log: Some(rv(5)), list: true, ..Wanted::default() });
     ring.begin(rv(5));
     ring.push(said(5, 6));
-    assert_eq!(read(&mut ring, ME), ["(5, 6]"], "its content counts");
+    assert_eq!(read(&mut ring, ME), ["(5, 6]"], "its content stays valid");
     assert_eq!(read(&mut ring, OTHER), ["restored 1"]);
 }
 
 #[test]
-fn a_history_of_which_something_false_was_told_ends_once() {
+fn an_invalidated_history_ends_once() {
     let mut ring = ring([(3, 9)]);
     ring.subscribe(ME, at(9));
     ring.doubt(FIRST);
     assert!(ring.take_wants_more());
     assert_eq!(ring.wanted(), Wanted { history: Some(SECOND), ..Wanted::default() });
     ring.restored(SECOND);
-    assert_eq!(ring.wanted(), WANTS_LIST, "what was read counts for nothing");
+    assert_eq!(ring.wanted(), WANTS_LIST, "the old content is discarded");
     ring.doubt(FIRST);
-    assert_eq!(ring.wanted(), WANTS_LIST, "others find out later, and it has ended already");
+    assert_eq!(ring.wanted(), WANTS_LIST, "a later invalidation of the same history has no effect");
     ring.doubt(SECOND);
     assert_eq!(ring.wanted().history, Some(SECOND.next()));
 }

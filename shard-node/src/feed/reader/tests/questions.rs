@@ -1,4 +1,4 @@
-//! Questions of a feed that upstream refuses.
+//! Tests of freshness probes that upstream rejects.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::fed::{Fed, LIMIT};
 use super::{FIRST, Standing};
 
 #[tokio::test]
-async fn a_question_that_upstream_refuses_costs_only_its_callers() {
+async fn a_rejected_probe_affects_only_its_callers() {
     for code in [400, 429, 500] {
         let fed = Fed::start(40).await;
         let _one = fed.feed.open(Standing::at(FIRST, fed.written()));
@@ -19,10 +19,10 @@ async fn a_question_that_upstream_refuses_costs_only_its_callers() {
         fed.sim.instance(0).refuse(Fits::verb("list"), 1, code);
         let scope = Scope { namespace: Some("team-0".into()), name: None };
         let (newest, content) = tokio::join!(fed.feed.newest(false), fed.feed.scope(scope, Detail::Metadata));
-        assert!(newest.is_some() != content.is_some(), "{code}: one is refused and the other answered");
+        assert!(newest.is_some() != content.is_some(), "{code}: exactly one probe is rejected");
         let refused = Instant::now();
-        assert!(fed.feed.newest(false).await.is_some(), "{code}: and asked again when somebody wants it");
-        // A 429 wants to be left alone for a second.
+        assert!(fed.feed.newest(false).await.is_some(), "{code}: the next probe succeeds");
+        // A 429 comes with `Retry-After: 1`.
         let rest = u64::from(code == 429);
         assert!(refused.elapsed().as_secs() <= rest, "{code}: over the same connection");
         assert_eq!((fed.counted()[2], fed.feed.counters().refused_questions.get()), (1, 1), "{code}");
@@ -30,7 +30,7 @@ async fn a_question_that_upstream_refuses_costs_only_its_callers() {
 }
 
 #[tokio::test]
-async fn a_refused_question_is_not_asked_again_at_once() {
+async fn a_rejected_probe_is_not_retried_immediately() {
     let fed = Fed::start(41).await;
     let _one = fed.feed.open(Standing::at(FIRST, fed.written()));
     fed.connected().await;
@@ -42,9 +42,9 @@ async fn a_refused_question_is_not_asked_again_at_once() {
     assert!(began.elapsed().as_millis() >= 300, "{:?}", began.elapsed());
 }
 
-/// The storage of such an instance is gone: its watches stay open, and say nothing.
+/// Such an instance has lost etcd: its watches stay open but silent.
 #[tokio::test]
-async fn an_instance_that_fails_every_question_is_left() {
+async fn an_instance_that_fails_every_probe_is_left() {
     let fed = Fed::start(42).await;
     let _one = fed.feed.open(Standing::at(FIRST, fed.written()));
     fed.connected().await;
@@ -53,13 +53,13 @@ async fn an_instance_that_fails_every_question_is_left() {
     let began = Instant::now();
     while fed.feed.source().is_some() {
         assert_eq!(fed.feed.newest(false).await, None);
-        assert!(began.elapsed().as_secs() < 30, "the feed stays there");
+        assert!(began.elapsed().as_secs() < 30, "the feed did not leave the instance");
     }
-    assert!(began.elapsed().as_secs() >= 10, "{:?}: one failure says nothing", began.elapsed());
+    assert!(began.elapsed().as_secs() >= 10, "{:?}: a single failure is not enough", began.elapsed());
 }
 
 #[tokio::test]
-async fn cs01_what_a_scope_held_is_given_again_only_while_nothing_is_written() {
+async fn cs01_a_cached_scope_is_reused_only_while_nothing_is_written() {
     let fed = Fed::start(43).await;
     let _one = fed.feed.open(Standing::at(FIRST, fed.written()));
     fed.connected().await;

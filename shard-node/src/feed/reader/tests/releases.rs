@@ -1,5 +1,5 @@
-//! Another release of upstream: it is compared before anything that it has written is said, and read anew only where somebody
-//! holds other bytes.
+//! Tests of an apiserver upgrade: the digest is compared before any event of the new release is delivered,
+//! and the feed relists only if a subscriber's bytes differ.
 
 use weir_core::message::FeedMessage;
 use weir_core::release::{Imprint, Release, Writer, Written};
@@ -12,7 +12,7 @@ use super::{FIRST, NOTHING, Next, Standing, Subscription, next};
 const OLDER: &str = "v1.36.3+weir-sim";
 const NEWER: &str = "v1.37.2+weir-sim";
 
-/// Reads a list, and what comes to who reads it.
+/// Reads a list, and returns its revision and digest.
 async fn listed(subscription: &Subscription) -> (ResourceVersion, Imprint) {
     let mut objects = Vec::new();
     loop {
@@ -27,7 +27,7 @@ async fn listed(subscription: &Subscription) -> (ResourceVersion, Imprint) {
     }
 }
 
-/// The next message, which names a release.
+/// The next message, which must announce a release.
 async fn written(subscription: &Subscription) -> Written {
     let Next::Message(message) = next(subscription).await else { panic!("the ring has room") };
     let FeedMessage::Written(written) = &*message else { panic!("{message:?} instead of a release") };
@@ -35,19 +35,19 @@ async fn written(subscription: &Subscription) -> Written {
 }
 
 #[tokio::test]
-async fn what_another_release_writes_is_compared_first_and_listed_where_it_differs() {
+async fn a_new_release_is_compared_first_and_relisted_if_it_differs() {
     let fed = Fed::start(40).await;
     let one = fed.feed.open(NOTHING);
     let (at, held) = listed(&one).await;
     assert_eq!(written(&one).await, Written { release: Release::named(NEWER), imprint: None });
     fed.connected().await;
     assert_eq!(fed.lists(), 1);
-    // It writes them alike the first time, and otherwise the second time.
+    // The first restart keeps the release; the second changes the serialization.
     for (release, version, is_same) in [(Version::V1_37, NEWER, true), (Version::V1_36, OLDER, false)] {
         fed.sim.instance(0).become_release(release);
         if is_same {
             fed.connected().await;
-            assert_eq!(fed.lists(), 0, "a restart alone is no news");
+            assert_eq!(fed.lists(), 0, "a restart alone causes no list");
             continue;
         }
         let Written { release, imprint } = written(&one).await;

@@ -1,4 +1,5 @@
-//! Ticks of a feed: a write brings the stream to the present, many that wait share few, and one that fails fails nothing else.
+//! Tests of ticks: a write advances the feed, concurrent callers share one, and a failure affects nothing
+//! else.
 
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -7,7 +8,7 @@ use super::fed::{APART, Fed, read_to};
 use super::{FIRST, Standing};
 
 #[tokio::test]
-async fn a_tick_brings_a_quiet_feed_to_the_present() {
+async fn a_tick_advances_a_quiet_feed_to_the_current_revision() {
     let fed = Fed::start(20).await;
     fed.create_tick();
     let one = fed.feed.open(Standing::at(FIRST, fed.written()));
@@ -17,14 +18,14 @@ async fn a_tick_brings_a_quiet_feed_to_the_present() {
     let written = fed.feed.tick().await.expect("a tick");
     assert_eq!(written, fed.written(), "it is the newest change of a pod");
     fed.reached(written).await;
-    assert_eq!(read_to(&one, written).await.lists, 0, "and comes by the stream");
+    assert_eq!(read_to(&one, written).await.lists, 0, "it arrives through the watch");
     assert_eq!(fed.ticks(), [200]);
     let counters = fed.feed.counters();
     assert_eq!((counters.ticks.get(), counters.failed_ticks.get()), (1, 0));
 }
 
 #[tokio::test]
-async fn who_comes_while_a_tick_is_under_way_gets_the_next_and_all_share_it() {
+async fn callers_that_arrive_during_a_tick_share_the_next_one() {
     let fed = Fed::start(21).await;
     fed.create_tick();
     let _one = fed.feed.open(Standing::at(FIRST, fed.written()));
@@ -32,7 +33,7 @@ async fn who_comes_while_a_tick_is_under_way_gets_the_next_and_all_share_it() {
     fed.ticks();
     let began = Instant::now();
     let before = fed.feed.tick().await.expect("a tick");
-    // Whoever asks now may have seen what was acknowledged since.
+    // These callers may have seen writes that were acknowledged after the first tick.
     let all = join_all((0..200).map(|_| fed.feed.tick())).await;
     assert!(all.iter().all(|tick| *tick > Some(before)), "{before} {all:?}");
     for _ in 0..8 {
@@ -44,7 +45,7 @@ async fn who_comes_while_a_tick_is_under_way_gets_the_next_and_all_share_it() {
 }
 
 #[tokio::test]
-async fn nobody_who_has_gone_is_ticked_for() {
+async fn no_tick_is_written_for_a_departed_caller() {
     let fed = Fed::start(22).await;
     fed.create_tick();
     let _one = fed.feed.open(Standing::at(FIRST, fed.written()));
@@ -54,7 +55,7 @@ async fn nobody_who_has_gone_is_ticked_for() {
         fed.feed.tick().await.expect("a tick");
         fed.ticks();
         let left = tokio::time::timeout(APART / 20, fed.feed.tick()).await;
-        // The next one was not due yet, unless the machine had no time for the first.
+        // The second tick was not due yet, unless the machine was too slow; then try again.
         if left.is_err() && began.elapsed() < APART {
             break;
         }
@@ -63,14 +64,14 @@ async fn nobody_who_has_gone_is_ticked_for() {
     while left.elapsed() < APART * 2 {
         fed.feed.newest(false).await.expect("the feed asks");
     }
-    assert!(fed.ticks().is_empty(), "nobody is left who waits");
+    assert!(fed.ticks().is_empty(), "no caller is waiting");
 }
 
 #[tokio::test]
-async fn a_tick_that_fails_ends_nothing_and_is_not_tried_again_soon() {
+async fn a_failed_tick_keeps_the_connection_and_backs_off() {
     for code in [403, 404, 409, 422, 429] {
         let fed = Fed::start(23).await;
-        // Without the object upstream says 404 by itself.
+        // Without the tick object, upstream returns 404 anyway.
         if code != 404 {
             fed.create_tick();
             fed.sim.instance(0).refuse(weir_sim::Fits::verb("patch"), 1, code);
@@ -80,7 +81,7 @@ async fn a_tick_that_fails_ends_nothing_and_is_not_tried_again_soon() {
         let all = join_all((0..5).map(|_| fed.feed.tick())).await;
         assert_eq!(all, [None; 5], "{code}");
         assert!(!fed.feed.can_tick() && fed.feed.tick().await.is_none(), "{code}");
-        assert!(fed.feed.newest(false).await.is_some(), "{code}: the connection goes on");
+        assert!(fed.feed.newest(false).await.is_some(), "{code}: the connection stays open");
         assert_eq!(fed.ticks(), [code]);
         let counters = fed.feed.counters();
         assert_eq!((counters.ticks.get(), counters.failed_ticks.get(), counters.watches.get()), (1, 1, 1));
@@ -88,7 +89,7 @@ async fn a_tick_that_fails_ends_nothing_and_is_not_tried_again_soon() {
 }
 
 #[tokio::test]
-async fn a_tick_without_an_answer_is_given_up() {
+async fn a_tick_without_a_response_times_out() {
     let fed = Fed::start(24).await;
     fed.create_tick();
     let _one = fed.feed.open(Standing::at(FIRST, fed.written()));
@@ -97,5 +98,5 @@ async fn a_tick_without_an_answer_is_given_up() {
     assert_eq!(fed.feed.tick().await, None);
     fed.sim.instance(0).thaw();
     assert!(!fed.feed.can_tick());
-    assert!(fed.feed.newest(false).await.is_some(), "the connection goes on");
+    assert!(fed.feed.newest(false).await.is_some(), "the connection stays open");
 }
