@@ -1,4 +1,4 @@
-//! Small objects for the tests of this crate. They are real JSON and go through the same scan as upstream's.
+//! Small objects for this crate's tests. They are real JSON and are parsed like upstream's.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use weir_core::object::ObjectSchema;
 use weir_core::selector::FieldTable;
 use weir_core::{GroupVersionResource, Object, ResourceVersion, Slot, SlotSet};
 
-/// A pod of the tests.
+/// A test pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Pod {
     pub(crate) namespace: String,

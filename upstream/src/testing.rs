@@ -1,4 +1,4 @@
-//! A small apiserver for tests: it listens on a free port of loopback, answers with what the test says, and counts.
+//! A small test server: it listens on a free loopback port, runs the test's handler, and counts connections.
 
 use std::{
     convert::Infallible,
@@ -36,7 +36,7 @@ pub(crate) use frames::{Act, Asked, FrameServer};
 
 pub(crate) type TestBody = UnsyncBoxBody<Bytes, BoxError>;
 
-/// What the server speaks.
+/// The server's protocol.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Speaks {
     Plain,
@@ -44,7 +44,7 @@ pub(crate) enum Speaks {
     Http1,
 }
 
-/// What the handler knows of the connection.
+/// The connection details that the handler receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Peer {
     /// Counted from 0.
@@ -59,7 +59,7 @@ pub(crate) struct TestServer {
     connections: Arc<AtomicUsize>,
 }
 
-/// A CA with what it signed: the server's certificate, and one for a client.
+/// A CA, with a server certificate and a client certificate that it has signed.
 #[derive(Clone)]
 pub(crate) struct Authority {
     pub(crate) ca_pem: String,
@@ -109,7 +109,8 @@ impl Authority {
 }
 
 impl TestServer {
-    /// Serves until the life ends. An error of the handler breaks the connection (HTTP/1.1) or the stream (HTTP/2).
+    /// Serves until the lifecycle ends. A handler error breaks the connection (HTTP/1.1) or the stream
+    /// (HTTP/2).
     pub(crate) async fn start<H, F>(life: &Lifecycle, speaks: Speaks, handler: H) -> Self
     where
         H: Fn(Request<Incoming>) -> F + Clone + Send + Sync + 'static,
@@ -229,7 +230,7 @@ pub(crate) fn text(text: impl Into<Bytes>) -> Response<TestBody> {
     Response::new(Full::new(text.into()).map_err(infallible).boxed_unsync())
 }
 
-/// An answer whose head comes and whose body never does.
+/// A response whose body never arrives.
 pub(crate) fn silence() -> Response<TestBody> {
     Response::new(Silent.boxed_unsync())
 }
@@ -252,7 +253,7 @@ pub(crate) fn infallible(never: Infallible) -> BoxError {
     match never {}
 }
 
-/// A file that goes with its owner.
+/// A temporary file, removed on drop.
 pub(crate) struct TestFile {
     pub(crate) path: PathBuf,
 }

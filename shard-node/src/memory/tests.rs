@@ -1,4 +1,4 @@
-//! The order in which memory is given up, over real shards with a clock of the test's own.
+//! Tests of the order in which memory is freed, with real shards and paused time.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -36,7 +36,7 @@ impl Holder for Mirrors {
     }
 }
 
-/// A shard with one pod that was changed at these seconds.
+/// A shard with one pod that was changed at the given times, in seconds.
 fn cell(seconds: &[u64]) -> Arc<NodeCell> {
     let pod = Pod { padding: 10_000, ..Pod::new("ns", "pod", "uid") };
     let cell = NodeCell::new(SlotSet::ALL, WindowBounds::default());
@@ -63,7 +63,7 @@ fn events(cell: &NodeCell) -> usize {
     cell.holdings().log_events
 }
 
-/// Mirrors whose changes are 500, 100, 50 and 0 s old in the one, 300 s in the other.
+/// Two mirrors: one with changes that are 500, 100, 50 and 0 s old, and one with a change that is 300 s old.
 async fn mirrors() -> (Arc<Mirrors>, Instant) {
     let (used, unused) = (cell(&[0, 400, 450, 500]), cell(&[200]));
     let started = Instant::now();
@@ -90,7 +90,7 @@ async fn memory_is_freed_in_order_and_requests_are_refused_last() {
     };
     let whole = held(&mirrors);
     keep(whole);
-    assert_eq!((held(&mirrors), taken()), (whole, [0; 5]), "nothing is too much");
+    assert_eq!((held(&mirrors), taken()), (whole, [0; 5]), "within the limit");
     keep(whole - 1);
     assert_eq!((events(&mirrors.used), taken()), (3, [1, 0, 0, 0, 0]), "the oldest change of all");
     let unused = mirrors.unused.lock().clone().unwrap();
@@ -98,15 +98,15 @@ async fn memory_is_freed_in_order_and_requests_are_refused_last() {
     keep(held(&mirrors) - 1);
     assert_eq!((events(&unused), events(&mirrors.used)), (0, 3));
     keep(held(&mirrors) - 1);
-    assert_eq!((events(&mirrors.used), taken()), (2, [3, 0, 0, 0, 0]), "what is younger than 75 s is left");
+    assert_eq!((events(&mirrors.used), taken()), (2, [3, 0, 0, 0, 0]), "events younger than 75 s are kept");
     keep(held(&mirrors) - 1);
-    assert!(mirrors.unused.lock().is_none(), "then the mirror that nobody uses");
+    assert!(mirrors.unused.lock().is_none(), "then the unused mirror is stopped");
     assert_eq!((events(&mirrors.used), taken()), (2, [3, 1, 0, 0, 0]));
     keep(held(&mirrors) - 1);
     assert_eq!(
         (events(&mirrors.used), taken()),
         (1, [3, 1, 1, 0, 0]),
-        "then what is promised, the older part first"
+        "then events younger than 75 s are dropped, oldest first"
     );
     keep(1);
     let left = mirrors.used.holdings();
@@ -115,12 +115,12 @@ async fn memory_is_freed_in_order_and_requests_are_refused_last() {
     keep(1);
     assert!(admission.refuses(Refused::Watches) && taken()[4] == 1);
     keep(1);
-    assert_eq!(taken(), [3, 1, 2, 1, 1], "that nothing more can be refused is no news");
+    assert_eq!(taken(), [3, 1, 2, 1, 1], "there is no further class to reject");
     assert_eq!(mirrors.used.holdings().live_objects, 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn answers_that_are_kept_for_others_go_before_anything_else() {
+async fn cached_responses_are_dropped_first() {
     let (mirrors, started) = mirrors().await;
     let metrics = MemoryMetrics::default();
     let whole = held(&mirrors);
@@ -129,7 +129,7 @@ async fn answers_that_are_kept_for_others_go_before_anything_else() {
         Keeper::new(limit, (mirrors.clone(), started), Admission::default(), metrics.clone()).check();
         (held(&mirrors), metrics.answers.get(), metrics.windows.get())
     };
-    assert_eq!(keep(whole + 1_000), (whole, 0, 0), "nothing is too much");
+    assert_eq!(keep(whole + 1_000), (whole, 0, 0), "within the limit");
     assert_eq!(keep(whole + 999), (whole, 1, 0));
     assert_eq!(mirrors.answers.load(Ordering::Relaxed), 0);
     let (left, dropped, cut) = keep(whole - 1);
@@ -137,7 +137,7 @@ async fn answers_that_are_kept_for_others_go_before_anything_else() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_refused_is_admitted_again_step_by_step_well_below_the_limit() {
+async fn load_shedding_ends_step_by_step_well_below_the_limit() {
     let (mirrors, _) = mirrors().await;
     let admission = Admission::default();
     for _ in 0..3 {
@@ -153,7 +153,7 @@ async fn what_was_refused_is_admitted_again_step_by_step_well_below_the_limit() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_held_besides_shards_counts() {
+async fn memory_outside_the_shards_counts() {
     let admission = Admission::default();
     let mirrors =
         Mirrors { used: cell(&[0]), unused: Mutex::default(), others: 1 << 30, answers: AtomicUsize::new(0) };

@@ -1,4 +1,4 @@
-//! One node with its sessions, message by message.
+//! Tests of one node and its sessions, message by message.
 
 use std::time::Duration;
 
@@ -96,7 +96,7 @@ fn a_session_that_ends_takes_its_registrations_along() {
 }
 
 #[test]
-fn f8_a_new_list_ends_every_registration_before_its_frontier_is_said() {
+fn f8_a_new_list_ends_every_registration_before_its_frontier_is_sent() {
     let mut node = node(SlotSet::ALL);
     open(&mut node, 1, SlotSet::ALL, 9);
     let said: Vec<_> = list(&mut node, 7).into_iter().map(|(_, said)| said).collect();
@@ -105,14 +105,14 @@ fn f8_a_new_list_ends_every_registration_before_its_frontier_is_said() {
 }
 
 #[test]
-fn a_restored_upstream_ends_everything_and_says_what_may_not_be_resumed() {
+fn a_restore_ends_all_registrations_and_reports_the_highest_frontier() {
     let mut node = node(SlotSet::ALL);
     open(&mut node, 1, SlotSet::ALL, 9);
     say(&mut node, (1, 50), Vec::new());
     let said = node.on_feed(FeedMessage::Restored(History::new(1)), Duration::ZERO).unwrap();
     assert!(matches!(said.as_slice(), [(SESSION, FromNode::Restored { highest, .. })] if *highest == rv(50)));
     assert_eq!((node.window(), node.interests()), (None, 0));
-    // The new history is at a lower number, and its list is taken all the same.
+    // The new history's list is installed although its revision is lower.
     let said: Vec<_> = list(&mut node, 9).into_iter().map(|(_, said)| said).collect();
     assert!(matches!(said.as_slice(), [FromNode::Said(frontier)] if frontier.to() == rv(9)));
 }
@@ -122,7 +122,10 @@ fn a_quiet_statement_costs_one_message_a_session() {
     let mut node = node(SlotSet::ALL);
     (0..100).for_each(|id| drop(open(&mut node, id, SlotSet::ALL, 9)));
     assert_eq!(say(&mut node, (1, 2), Vec::new()).len(), 1);
-    assert!(say(&mut node, (0, 2), Vec::new()).is_empty(), "nothing new, nothing said");
+    assert!(
+        say(&mut node, (0, 2), Vec::new()).is_empty(),
+        "a statement that does not advance the frontier is not forwarded"
+    );
 }
 
 fn keys(names: &[&str]) -> Vec<ObjectKey> {
@@ -141,7 +144,7 @@ fn change(node: &mut Node, edit: u64, (added, removed): (&[&str], &[&str])) -> V
     node.on_session(SESSION, ToNode::Names(change))
 }
 
-/// The positions of the events in what was said.
+/// The revisions of the events in these messages.
 fn events(said: &[FromNode]) -> Vec<u64> {
     let statements = said.iter().filter_map(|said| match said {
         FromNode::Said(statement) => Some(statement.events()),
@@ -169,8 +172,8 @@ fn a_name_set_is_one_registration_whose_names_change_in_one_step() {
     assert_eq!(node.registered(SESSION, OpenId(1)).count, 3);
     let said = say(&mut node, (5, 8), vec![pod("a", 6), pod("c", 7), pod("b", 8)]);
     assert_eq!(events(&said), [7, 8]);
-    assert!(change(&mut node, 1, (&["a"], &[])).is_empty(), "this change was made");
-    assert!(change(&mut node, 3, (&["a"], &[])).is_empty(), "one was left out");
+    assert!(change(&mut node, 1, (&["a"], &[])).is_empty(), "a repeated edit");
+    assert!(change(&mut node, 3, (&["a"], &[])).is_empty(), "an edit was skipped");
     node.on_session(SESSION, ToNode::Close(OpenId(1)));
     assert!(change(&mut node, 2, (&["a"], &[])).is_empty(), "the set is gone");
     assert!(events(&say(&mut node, (8, 9), vec![pod("c", 9)])).is_empty());

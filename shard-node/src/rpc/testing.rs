@@ -1,5 +1,5 @@
-//! A service over small mirrors, and a peer that speaks to it as a proxy does: through gRPC's own client, without a socket
-//! where none is wanted.
+//! Test fixtures: a service over small mirrors, and a peer that acts as a proxy through the gRPC client, with
+//! or without a socket.
 
 pub(crate) mod fixed;
 
@@ -30,12 +30,12 @@ use crate::node::cell::NodeCell;
 use crate::testing::{rv, table};
 use fixed::Fixed;
 
-/// No answer of a test takes longer, by the clock of the test.
+/// The timeout of every response, by the test's clock.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 pub(super) type Client = ShardClient<ShardServer<ShardService>>;
 
-/// A service and what it stands on.
+/// A service and its dependencies.
 pub(super) struct Node {
     pub(super) mirrors: Fixed,
     pub(super) lifecycle: Lifecycle,
@@ -43,20 +43,20 @@ pub(super) struct Node {
     pub(super) service: ShardService,
 }
 
-/// A mirror, and the sender of what is learned of it.
+/// A mirror and the sender of its facts.
 pub(super) struct Mirror {
     pub(super) hosted: Arc<Hosted>,
     pub(super) facts: watch::Sender<Option<Arc<MirrorFacts>>>,
 }
 
-/// The other end of a session.
+/// The proxy's end of a session.
 pub(super) struct Peer {
     say: mpsc::Sender<wire::ToNode>,
     heard: Streaming<Encoded<wire::FromNode>>,
     parts: VecDeque<(MirrorNumber, Said)>,
 }
 
-/// A request of this caller.
+/// Builds a request from this caller.
 pub(super) fn of<T>(caller: Caller, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.extensions_mut().insert(caller);
@@ -77,7 +77,7 @@ pub(super) fn facts(list_kind: &str) -> Arc<MirrorFacts> {
     })
 }
 
-/// Objects are pods in all of them.
+/// A spec for any resource name. The objects are always pods.
 pub(super) fn spec(plural: &str) -> MirrorSpec {
     MirrorSpec {
         id: mirror_id(plural),
@@ -95,14 +95,14 @@ pub(super) fn schema() -> ObjectSchema {
 // === impl Node ===
 
 impl Node {
-    /// Without mirrors.
+    /// Creates a service without mirrors.
     pub(super) fn new(slots: SlotSet) -> Self {
         let (mirrors, lifecycle, metrics) = (Fixed::new(slots), Lifecycle::new(), Metrics::default());
         let service = ShardService::new(Mirrors::fixed(mirrors.clone()), lifecycle.clone(), metrics.clone());
         Self { mirrors, lifecycle, metrics, service }
     }
 
-    /// With one mirror that holds what was listed at 10.
+    /// Creates a service with one mirror that has listed `objects` at revision 10.
     pub(super) fn with_pods(objects: Vec<Arc<Object>>) -> (Self, Mirror) {
         let node = Self::new(SlotSet::ALL);
         let pods = node.mirror("pods", 1);
@@ -110,7 +110,7 @@ impl Node {
         (node, pods)
     }
 
-    /// A new mirror with this number that holds nothing.
+    /// Adds an empty mirror with this number.
     pub(super) fn mirror(&self, plural: &str, number: u32) -> Mirror {
         self.mirror_within(plural, number, WindowBounds::default())
     }
@@ -130,7 +130,7 @@ impl Node {
         ShardClient::new(ShardServer::new(self.service.clone()))
     }
 
-    /// A session that nobody has greeted.
+    /// Opens a session without sending `Hello`.
     pub(super) async fn silent_session(&self, caller: Caller) -> Result<Peer, Status> {
         let (say, mut said) = mpsc::channel(10_000);
         let stream = futures_util::stream::poll_fn(move |context| said.poll_recv(context));
@@ -146,7 +146,7 @@ impl Node {
         peer
     }
 
-    /// A session that carries this mirror; what it says first was heard.
+    /// Opens a session, attaches a mirror and consumes its initial messages.
     pub(super) async fn session_of(&self, plural: &str) -> (Peer, MirrorNumber) {
         let mut peer = self.session().await;
         let number = peer.attach(plural).await.mirror;
@@ -192,7 +192,7 @@ impl Peer {
     }
 
     pub(super) async fn say_wire(&self, message: wire::ToNode) {
-        // A node that has ended the session hears nothing more.
+        // This fails if the node has ended the session.
         let _ = self.say.send(message).await;
     }
 
@@ -229,7 +229,7 @@ impl Peer {
         self.say(&ToNode::Close(registration(mirror, id))).await;
     }
 
-    /// The next message, whatever it is.
+    /// The next message of any kind.
     pub(super) async fn next(&mut self) -> Result<FromNode, Status> {
         let message = self.next_wire().await?.ok_or_else(|| Status::ok("the session has ended"))?;
         Ok(FromNode::read(message, &schema()).unwrap())
@@ -241,7 +241,7 @@ impl Peer {
         Ok(message.map(|message| message.open().unwrap()))
     }
 
-    /// The next part of a flush; beats are passed over.
+    /// The next part of a flush, skipping heartbeats.
     pub(super) async fn part(&mut self) -> (MirrorNumber, Said) {
         loop {
             if let Some(part) = self.parts.pop_front() {
@@ -254,12 +254,12 @@ impl Peer {
         }
     }
 
-    /// The next part, which must be a node's word; in short.
+    /// The next part of a flush, formatted by `brief`.
     pub(super) async fn said(&mut self) -> String {
         brief(&self.part().await.1)
     }
 
-    /// Why the session ended; what is said before is passed over.
+    /// The status that ends the session, skipping all earlier messages.
     pub(super) async fn end(&mut self) -> Status {
         loop {
             if let Err(status) = self.next().await {
@@ -282,7 +282,7 @@ pub(super) fn registration(mirror: MirrorNumber, id: u64) -> Registration {
     Registration { mirror, id: OpenId(id) }
 }
 
-/// A part of a flush in a few characters.
+/// Formats a part of a flush compactly.
 pub(super) fn brief(said: &Said) -> String {
     use weir_core::message::FromNode as Node;
     match said {

@@ -1,4 +1,4 @@
-//! Snapshots, logs, counts and windows as peers see them.
+//! Tests of snapshots, logs, counts and windows from a peer's side.
 
 mod listing;
 mod replay;
@@ -44,14 +44,14 @@ async fn windows(client: &mut Client, wanted: &[&str]) -> Windows {
     answer.into_inner().try_into().unwrap()
 }
 
-/// So many pods, listed at 10.
+/// `count` pods, for a list at revision 10.
 fn pods(count: usize) -> Vec<Arc<weir_core::Object>> {
     let pod = |number| Pod::new("ns", &format!("pod-{number:05}"), &format!("uid-{number}")).object(9);
     (0..count).map(pod).collect()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_count_goes_over_many_pieces() {
+async fn a_count_spans_many_chunks() {
     let (node, _pods) = Node::with_pods(pods(5_000));
     let mut client = node.client();
     let pod = pods(1);
@@ -73,7 +73,7 @@ async fn a_count_goes_over_many_pieces() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_counted_is_said() {
+async fn a_count_that_cannot_be_served_reports_why() {
     let node = Node::new(SlotSet::of_shard(0, 2));
     node.mirror("pods", 1).list(10, Vec::new());
     node.mirror("empties", 2);
@@ -95,7 +95,7 @@ async fn what_cannot_be_counted_is_said() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn windows_are_those_of_the_mirrors_that_are_there() {
+async fn windows_cover_only_running_mirrors() {
     let (node, pods) = Node::with_pods(Vec::new());
     node.mirror("empties", 2);
     pods.state((10, 12), Vec::new());
@@ -117,7 +117,7 @@ async fn windows_are_those_of_the_mirrors_that_are_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_and_proxies_may_read_and_strangers_may_not() {
+async fn nodes_and_proxies_may_read_and_unauthenticated_callers_may_not() {
     let (node, _pods) = Node::with_pods(Vec::new());
     let request = || wire::WindowRequest::from(&WindowRequest(Vec::new()));
     for caller in [Caller::Proxy, Caller::Trusted, Caller::Shard { index: 3, count: 4 }] {
@@ -139,7 +139,7 @@ async fn nodes_and_proxies_may_read_and_strangers_may_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_question_that_breaks_the_protocol_is_refused() {
+async fn a_request_that_violates_the_protocol_is_rejected() {
     let (node, _pods) = Node::with_pods(Vec::new());
     let mut client = node.client();
     let good = listing::question(10, usize::MAX);
@@ -158,6 +158,6 @@ async fn a_question_that_breaks_the_protocol_is_refused() {
     ] {
         assert_eq!(client.list(of(Caller::Proxy, list)).await.err().unwrap().code(), code);
     }
-    // The process is none the worse.
+    // The service still works.
     assert_eq!(listing::list(&mut client, 10, usize::MAX).await.unwrap().len(), 0);
 }

@@ -1,4 +1,5 @@
-//! The store against a naive one, over random histories, bounds, chunks and starts; and its refusals, one by one.
+//! Compares the store with a naive model over random histories, bounds, chunks and starting keys, and tests
+//! each of its errors.
 
 mod naive;
 
@@ -96,7 +97,7 @@ fn snapshot(store: &Store, mut request: SnapshotRequest) -> Result<Vec<Arc<Objec
     }
 }
 
-/// Runs the history, asking everything after each step that changed the store.
+/// Runs the history, calling `ask` after each step that changed the store.
 fn run(steps: &[Step], bounds: WindowBounds, ask: impl Fn(&Store, &Naive)) {
     let (mut store, mut naive, mut now, mut lists) =
         (Store::new(SlotSet::ALL, bounds), Naive::default(), Duration::ZERO, 0);
@@ -119,7 +120,7 @@ fn run(steps: &[Step], bounds: WindowBounds, ask: impl Fn(&Store, &Naive)) {
                 store.list(chunk((lists, naive.revision), 0, true, objects));
             }
         }
-        // A part of it, so that some questions find the index unmade.
+        // Build only a part, so that some reads find the index incomplete.
         for interest in interests().iter().filter(|interest| interest.scope.namespace.is_none()) {
             store.extend_index(interest);
         }
@@ -131,8 +132,8 @@ fn run(steps: &[Step], bounds: WindowBounds, ask: impl Fn(&Store, &Naive)) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// At every revision of the window, every snapshot is the replay of the log, in key order, in chunks; outside the
-    /// window it is refused.
+    /// At every revision in the window, a snapshot equals the replayed log, in key order. Outside the window
+    /// it fails.
     #[test]
     fn snapshots_equal_the_replay(steps in steps(), bounds in bounds()) {
         run(&steps, bounds, |store, naive| {
@@ -154,7 +155,8 @@ proptest! {
         });
     }
 
-    /// From every revision of the window the log is what the interest sees; from below it is refused.
+    /// From every revision in the window, the log equals the interest's events. From below the floor it
+    /// fails.
     #[test]
     fn logs_equal_the_replay(steps in steps(), bounds in bounds()) {
         run(&steps, bounds, |store, naive| {
@@ -209,10 +211,9 @@ proptest! {
         });
     }
 
-    /// Stores of disjoint slots answer with disjoint parts whose union is the answer of one store; and a store asked for
-    /// some of its slots answers for those only.
+    /// Reads of disjoint slot sets return only those slots, and their union equals a read of all slots.
     #[test]
-    fn slots_cut_answers(steps in steps(), count in 1..5_usize) {
+    fn slots_partition_the_results(steps in steps(), count in 1..5_usize) {
         run(&steps, WindowBounds::default(), |store, naive| {
             let at = store.window().unwrap().frontier;
             let mut parts = Vec::new();
@@ -246,7 +247,7 @@ fn bytes(objects: &[Arc<Object>]) -> Vec<String> {
 }
 
 #[test]
-fn a_store_without_content_answers_nothing() {
+fn an_empty_store_serves_nothing() {
     let store = Store::new(SlotSet::ALL, WindowBounds::default());
     let everything = Interest::everything();
     assert_eq!(store.snapshot(&request(&everything, SlotSet::ALL, rv(0))).unwrap_err(), Unanswered::Empty);
@@ -258,11 +259,11 @@ fn slots_that_the_store_does_not_wholly_hold_are_refused() {
     let mut store = Store::new(SlotSet::of_shard(0, 2), WindowBounds::default());
     store.list(chunk((1, 5), 0, true, Vec::new()));
     let refused = store.snapshot(&request(&Interest::everything(), SlotSet::ALL, rv(5))).unwrap_err();
-    assert_eq!(refused, Unanswered::NotMine, "half an answer would look like a whole one");
+    assert_eq!(refused, Unanswered::NotMine, "a partial result would look complete");
 }
 
 #[test]
-fn a_list_is_content_only_when_it_is_whole() {
+fn a_list_is_installed_only_when_it_is_complete() {
     let mut store = Store::new(SlotSet::ALL, WindowBounds::default());
     let pods = ["a", "b", "c"].map(|name| Pod::new("ns", name, name).object(3));
     let part = |index: usize| vec![pods[index].clone()];
@@ -276,7 +277,7 @@ fn a_list_is_content_only_when_it_is_whole() {
 }
 
 #[test]
-fn two_lists_at_once_do_not_push_each_other_out() {
+fn concurrent_lists_do_not_evict_each_other() {
     let mut store = Store::new(SlotSet::ALL, WindowBounds::default());
     let pod = Pod::new("ns", "a", "u");
     assert_eq!(store.list(chunk((1, 5), 0, false, Vec::new())), Listed::Staged);
@@ -303,7 +304,10 @@ fn memory_returns_when_the_window_moves() {
     let before = store.holdings();
     let changes = (0..99).map(|number| small(number).put(102 + number as u64)).collect();
     store.apply(Statement::new(SourceId(1), rv(101), rv(200), changes).unwrap(), Duration::ZERO).unwrap();
-    assert!(store.holdings().log_bytes > before.live_bytes * 9 / 10, "the window keeps what was replaced");
+    assert!(
+        store.holdings().log_bytes > before.live_bytes * 9 / 10,
+        "the window keeps the replaced versions"
+    );
     store.trim(Duration::from_secs(61));
     store.check();
     let after = store.holdings();

@@ -1,4 +1,4 @@
-//! Which node is the feed, and what happens to the others when it is not any more.
+//! Tests of feed selection and failover between shard nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn shard(index: usize, count: usize) -> SlotSet {
     SlotSet::of_shard(index, count)
 }
 
-/// A shard on each of so many nodes that all see each other, the first choice for pods first.
+/// Starts `count` nodes with one shard each, in order of preference as the feed of pods.
 async fn shards(world: &World, count: usize) -> Vec<Node> {
     let ports = World::ports(count);
     let all: Vec<_> = ports.iter().map(PeerPort::local_address).collect();
@@ -56,7 +56,7 @@ async fn one_node_reads_upstream_for_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn when_the_feed_dies_the_next_one_leads_on_without_a_list() {
+async fn when_the_feed_dies_the_next_one_resumes_without_a_list() {
     let world = World::start(2).await;
     let mut nodes = shards(&world, 3).await;
     world.compare(&all(&nodes)).await;
@@ -66,7 +66,7 @@ async fn when_the_feed_dies_the_next_one_leads_on_without_a_list() {
     world.compare(&all(&nodes)).await;
     assert!(nodes[0].is_feed() && !nodes[1].is_feed());
     assert_eq!(lists(&nodes), 0, "the one list was the dead node's");
-    assert_eq!(pods_windows(&nodes).await, floors, "windows go on");
+    assert_eq!(pods_windows(&nodes).await, floors, "the windows are preserved");
     assert!(nodes.iter().all(|node| node.metrics.follow.feeds_lost.get() > 0));
 }
 
@@ -79,7 +79,7 @@ async fn pods_windows(nodes: &[Node]) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_better_feed_that_is_back_is_taken_while_the_old_one_is_read() {
+async fn a_preferred_feed_that_returns_takes_over_while_the_old_one_is_read() {
     let world = World::start(3).await;
     let mut nodes = shards(&world, 3).await;
     world.compare(&all(&nodes)).await;
@@ -100,7 +100,7 @@ async fn a_better_feed_that_is_back_is_taken_while_the_old_one_is_read() {
     world.write(100);
     world.compare(&[&back, &nodes[0], &nodes[1]]).await;
     assert!(back.is_feed());
-    assert_eq!(lists(&nodes), 0, "those that had content needed none");
+    assert_eq!(lists(&nodes), 0, "nodes with content needed no list");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -113,7 +113,7 @@ async fn after_the_death_of_all_nodes_upstream_lists_once() {
         addresses.push(node.kill().await);
     }
     world.write(50);
-    // The first choice comes last, and the others wait for it.
+    // The preferred feed's node starts last, and the others wait for it.
     let mut nodes = Vec::new();
     for (index, address) in addresses.iter().enumerate().rev() {
         let port = PeerPort::bind(*address, None).unwrap();
@@ -134,7 +134,7 @@ async fn ds_01_nodes_that_take_each_other_for_the_feed_do_not_wait_for_each_othe
     let all: Vec<_> = ports.iter().map(PeerPort::local_address).collect();
     let mut nodes = Vec::new();
     for (index, port) in ports.into_iter().enumerate() {
-        // Each sees the other one alone.
+        // Each node's only member is the other one.
         nodes.push(world.node(port, World::plan(shard(index, 2), &[all[1 - index]])).await);
     }
     let (a, b) = timeout(LIMIT, async { tokio::join!(nodes[0].pods(), nodes[1].pods()) }).await.unwrap();
@@ -145,7 +145,7 @@ async fn ds_01_nodes_that_take_each_other_for_the_feed_do_not_wait_for_each_othe
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_feed_that_stands_still_while_others_go_on_is_left() {
+async fn a_stalled_feed_is_left_when_other_nodes_advance() {
     let world = World::start(6).await;
     let ports = World::ports(3);
     let all: Vec<_> = ports.iter().map(PeerPort::local_address).collect();
@@ -168,13 +168,13 @@ async fn a_feed_that_stands_still_while_others_go_on_is_left() {
     world.write(200);
     world.compare(&[&second, &third]).await;
     let (_, last) = world.truth(&SlotSet::ALL);
-    assert!(first.pods().await.cell.window().unwrap().frontier < last, "it stands still");
-    assert_eq!(third.lists(), 0, "led on, not listed anew");
+    assert!(first.pods().await.cell.window().unwrap().frontier < last, "the first node is stalled");
+    assert_eq!(third.lists(), 0, "it resumed without a list");
     held.catch_up();
     world.compare(&[&first]).await;
 }
 
-/// Holds the instance that the first node reads.
+/// Stalls the instance that the first node reads.
 async fn held_instance(world: &World, first: &Node, second: &Node) -> weir_sim::InstanceHandle {
     for index in 0..2 {
         let instance = world.sim.instance(index);
@@ -188,7 +188,7 @@ async fn held_instance(world: &World, first: &Node, second: &Node) -> weir_sim::
                 frontiers.tick().await;
             }
         };
-        // Nothing tells that a watch is held, so one that is not is given the time that it would need.
+        // A stalled watch gives no signal, so wait as long as a working one would need.
         let has_come = timeout(Duration::from_secs(1), comes).await.is_ok();
         if has_come && first.pods().await.cell.window().unwrap().frontier < last {
             return instance;
@@ -198,7 +198,7 @@ async fn held_instance(world: &World, first: &Node, second: &Node) -> weir_sim::
     panic!("both nodes read the same instance");
 }
 
-/// A relay whose address comes first as the feed of pods, and a node behind it among others.
+/// Starts three nodes, with the preferred feed of pods behind a relay.
 async fn behind_relay(world: &World) -> (Relay, Vec<Node>) {
     let mut ports = World::ports(3).into_iter();
     let behind = ports.next().unwrap();
@@ -235,7 +235,7 @@ async fn a_feed_whose_node_hangs_is_left_and_taken_again() {
     world.write(200);
     world.compare(&all(&nodes)).await;
     let gap = frozen.elapsed();
-    assert!(gap < Duration::from_secs(10), "sooner than by pings of the connection: {gap:?}");
+    assert!(gap < Duration::from_secs(10), "failover is faster than the connection's pings: {gap:?}");
     assert!(nodes[1].is_feed(), "the next in order");
     relay.thaw();
     until("both are handed over", || {
@@ -268,7 +268,7 @@ async fn a_restored_upstream_is_a_new_history_on_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_feed_ends_when_nobody_subscribes_to_it_and_begins_again() {
+async fn a_feed_stops_without_subscribers_and_restarts_on_demand() {
     let world = World::start(8).await;
     let node = world.node(World::ports(1).remove(0), World::plan(SlotSet::ALL, &[])).await;
     let feeds = node.brief_feeds();

@@ -1,4 +1,4 @@
-//! What a node holds, read as a proxy would read it.
+//! Reads a node's content as a proxy would.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use weir_core::message::{SnapshotRequest, SnapshotStart};
 use weir_core::{Object, ResourceVersion};
 use weir_shard_node::host::Hosted;
 
-/// Everything that a node holds, at a revision or now.
+/// All of a node's objects, at a revision or at its frontier.
 pub(crate) fn objects(mirror: &Hosted, at: Option<ResourceVersion>) -> Vec<Arc<Object>> {
     let (history, window) = mirror.cell.standing().expect("content");
     let mut request = SnapshotRequest {
@@ -28,7 +28,7 @@ pub(crate) fn objects(mirror: &Hosted, at: Option<ResourceVersion>) -> Vec<Arc<O
     }
 }
 
-/// The same as keys and revisions.
+/// The keys and revisions of [`objects`].
 pub(crate) fn content(mirror: &Hosted, at: Option<ResourceVersion>) -> BTreeMap<String, u64> {
     let objects = objects(mirror, at);
     objects.iter().map(|object| (object.key().to_string(), object.rv().get())).collect()

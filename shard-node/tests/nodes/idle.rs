@@ -1,4 +1,4 @@
-//! Mirrors of a node that no session carries: they end after a while, and at the memory limit at once.
+//! Tests of mirrors without sessions: they stop after the idle timeout, or immediately at the memory limit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ fn nodes() -> MirrorId {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_mirror_ends_when_no_session_carries_it_and_leaves_its_feed() {
+async fn a_mirror_without_sessions_stops_and_leaves_its_feed() {
     let world = World::start(41).await;
     let port = World::ports(1).remove(0);
     let idle = Duration::from_millis(300);
@@ -37,7 +37,7 @@ async fn a_mirror_ends_when_no_session_carries_it_and_leaves_its_feed() {
     carried.cell.detach(session);
     until("the other ends when it is left", || node.host.hosted(&pods()).is_none()).await;
     let again = node.host.attach(&nodes()).await.unwrap();
-    assert_ne!(again.number, number, "a number names one mirror only");
+    assert_ne!(again.number, number, "mirror numbers are not reused");
     let feed = node.host.feeds().running(&pods());
     until("nobody subscribes to its feed", || {
         feed.as_ref().is_none_or(|feed| feed.handle.subscribers() == 0)
@@ -46,7 +46,7 @@ async fn a_mirror_ends_when_no_session_carries_it_and_leaves_its_feed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_waits_for_a_mirror_that_is_ended_meanwhile_gets_the_next() {
+async fn attaching_to_a_mirror_that_stops_meanwhile_starts_a_new_one() {
     let world = World::start(42).await;
     for instance in [0, 1] {
         world.sim.instance(instance).freeze();
@@ -65,7 +65,7 @@ async fn whoever_waits_for_a_mirror_that_is_ended_meanwhile_gets_the_next() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn at_the_memory_limit_what_no_session_carries_goes_first() {
+async fn at_the_memory_limit_mirrors_without_sessions_stop_first() {
     let world = World::start(43).await;
     let node = world.node(World::ports(1).remove(0), World::plan(SlotSet::ALL, &[])).await;
     let carried = node.host.attach(&pods()).await.unwrap();
@@ -78,12 +78,12 @@ async fn at_the_memory_limit_what_no_session_carries_goes_first() {
         Keeper::new(limit, holder, Admission::default(), MemoryMetrics::default()).check();
     };
     check(held);
-    assert!(node.host.hosted(&nodes()).is_some(), "nothing is too much");
+    assert!(node.host.hosted(&nodes()).is_some(), "within the limit");
     check(held - 1);
     assert!(node.host.hosted(&nodes()).is_none() && node.host.hosted(&pods()).is_some());
     let used = carried.cell.holdings().accounted();
     check(used);
-    assert!(node.host.hosted(&pods()).is_some(), "a mirror that a session carries stays while it fits");
+    assert!(node.host.hosted(&pods()).is_some(), "a mirror with a session stays while it fits");
     check(used - 1);
     assert!(node.host.hosted(&pods()).is_none(), "and is abandoned when it does not");
     assert_eq!(node.host.attach(&pods()).await.unwrap_err(), Unmirrored::Forbidden);

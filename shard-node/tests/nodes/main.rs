@@ -1,4 +1,4 @@
-//! Shard nodes together: feeds on one for all, what becomes of them when a node dies or stands still, warm starts.
+//! Tests of several shard nodes: shared feeds, failover when a node dies or stalls, and warm starts.
 
 #[cfg(test)]
 mod feeds;

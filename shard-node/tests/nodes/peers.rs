@@ -1,4 +1,4 @@
-//! What a peer may ask of feeds, and what it is answered.
+//! Tests of the feed service from a peer's side.
 
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -24,7 +24,7 @@ async fn prove(node: &Node, wants_entries: bool) -> Result<Proof, Status> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_feed_that_runs_proves_and_a_question_starts_none() {
+async fn a_proof_needs_a_running_feed_and_starts_none() {
     let world = World::start(21).await;
     let node = world.node(World::ports(1).remove(0), World::plan(SlotSet::ALL, &[])).await;
     let refused = prove(&node, false).await.unwrap_err();
@@ -49,7 +49,7 @@ async fn only_a_feed_that_runs_proves_and_a_question_starts_none() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_history_that_is_doubted_ends_once_whoever_says_so() {
+async fn a_history_ends_once_however_often_it_is_invalidated() {
     let world = World::start(23).await;
     let node = world.node(World::ports(1).remove(0), World::plan(SlotSet::ALL, &[])).await;
     node.pods().await;
@@ -59,7 +59,7 @@ async fn a_history_that_is_doubted_ends_once_whoever_says_so() {
     until("the feed watches", || feed.handle.source().is_some()).await;
     for _ in 0..3 {
         let prove = Prove { doubted: Some(first), ..Prove::revision(pods()) };
-        // Whether the question is answered makes no difference: the feed drops its connection meanwhile.
+        // The request may fail, because the feed drops its connection meanwhile.
         let _ = client(&node).await.prove(wire::Prove::from(&prove)).await;
         until("another history", || feed.handle.history() > first).await;
         world.compare(&[&node]).await;
@@ -71,7 +71,7 @@ async fn a_history_that_is_doubted_ends_once_whoever_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_subscriber_is_told_first_what_it_subscribes_to() {
+async fn a_subscription_starts_with_the_mirrors_spec() {
     let world = World::start(22).await;
     let node = world.node(World::ports(1).remove(0), World::plan(SlotSet::ALL, &[])).await;
     let mut client = client(&node).await;

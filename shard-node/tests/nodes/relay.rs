@@ -1,5 +1,5 @@
-//! A relay in front of a node that can stop passing anything on while all its connections stand, as if the node had been
-//! stopped.
+//! A TCP relay in front of a node. It can stop forwarding while its connections stay open, as if the node had
+//! been paused.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// The relay; its connections end with it.
+/// The relay. Dropping it closes its connections.
 pub(crate) struct Relay {
     pub(crate) address: SocketAddr,
     is_frozen: Arc<watch::Sender<bool>>,
@@ -20,7 +20,7 @@ pub(crate) struct Relay {
 // === impl Relay ===
 
 impl Relay {
-    /// Takes connections at `listener` and passes them on.
+    /// Accepts connections on `listener` and forwards them to `to`.
     pub(crate) fn new(listener: TcpListener, to: SocketAddr) -> Self {
         let address = listener.local_addr().expect("bound");
         let is_frozen = Arc::new(watch::Sender::new(false));

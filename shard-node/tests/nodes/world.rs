@@ -1,5 +1,5 @@
-//! Several shard nodes in one process in front of a simulated apiserver. Between them everything is real: sockets, HTTP/2,
-//! the services. Each has a life of its own, so that one can die while the others go on.
+//! A test fixture: several shard nodes in one process, in front of a simulated apiserver. Sockets, HTTP/2 and
+//! the services between them are real. Each node has its own lifecycle, so it can be killed separately.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -27,10 +27,10 @@ use weir_sim::{
 };
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
-/// How long anything may take.
+/// The timeout of every wait.
 pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 
-/// Limits that a test can wait for.
+/// Subscription timeouts that are short enough for tests.
 pub(crate) const LIMITS: FollowLimits = FollowLimits {
     first_choice: Duration::from_secs(10),
     back_for: Duration::from_millis(300),
@@ -39,7 +39,7 @@ pub(crate) const LIMITS: FollowLimits = FollowLimits {
     suspended: Duration::from_secs(60),
 };
 
-/// The simulated cluster, and what is common to all nodes.
+/// The simulated cluster and the state that all nodes share.
 pub(crate) struct World {
     pub(crate) sim: Sim,
     churn: Mutex<Churn>,
@@ -47,18 +47,18 @@ pub(crate) struct World {
     directory: PathBuf,
 }
 
-/// How a node is made.
+/// The configuration of a node.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) slots: SlotSet,
-    /// The nodes that it sees.
+    /// Its view of the members.
     pub(crate) sees: Vec<NodeAddress>,
     pub(crate) bounds: WindowBounds,
-    /// Which instance of upstream comes first.
+    /// The upstream instance that it lists first.
     pub(crate) instance: usize,
-    /// How the others know it, where that is not the address that it listens on.
+    /// Its member address, if that differs from its listening address.
     pub(crate) own: Option<SocketAddr>,
-    /// How long a mirror goes on that no session carries.
+    /// How long a mirror keeps running without sessions.
     pub(crate) idle: Duration,
 }
 
@@ -75,7 +75,7 @@ pub(crate) fn pods() -> MirrorId {
     MirrorId::json("", "v1", "pods")
 }
 
-/// Waits until something is so.
+/// Polls until a condition holds.
 pub(crate) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let deadline = Instant::now() + LIMIT;
     let mut tick = interval(Duration::from_millis(5));
@@ -93,7 +93,7 @@ impl World {
         println!("seed {seed}");
         #[expect(clippy::disallowed_methods, reason = "the tester's own switch, not a setting of weir")]
         if std::env::var("WEIR_LOG").is_ok() {
-            // Only the first world of a process can.
+            // This succeeds only once per process.
             let _ = weir_daemon::telemetry::start(weir_daemon::telemetry::LogFormat::Text, None);
         }
         let cluster = ClusterConfig { seed, ..ClusterConfig::default() };
@@ -117,7 +117,7 @@ impl World {
         Self { sim, churn: Mutex::new(churn), instances, directory }
     }
 
-    /// Some writes, of which many concern pods.
+    /// Makes random writes, many of them to pods.
     pub(crate) fn write(&self, steps: usize) {
         let mut churn = self.churn.lock().unwrap();
         for _ in 0..steps {
@@ -125,7 +125,7 @@ impl World {
         }
     }
 
-    /// The pods in some slots, and the last revision at which one changed.
+    /// The expected pods in some slots, and the revision of the last change to any pod.
     pub(crate) fn truth(&self, slots: &SlotSet) -> (BTreeMap<String, u64>, ResourceVersion) {
         let resource = self.sim.resource("pods").unwrap();
         let mut events = Vec::new();
@@ -148,7 +148,7 @@ impl World {
         (pods, last)
     }
 
-    /// Addresses for so many nodes, in the order in which they come as the feed of pods.
+    /// Binds ports for `count` nodes, in order of preference as the feed of pods.
     pub(crate) fn ports(count: usize) -> Vec<PeerPort> {
         let mut ports: Vec<_> =
             (0..count).map(|_| PeerPort::bind("127.0.0.1:0".parse().unwrap(), None).unwrap()).collect();
@@ -158,13 +158,13 @@ impl World {
         ports
     }
 
-    /// A node of these slots that sees the nodes at these addresses.
+    /// The configuration of a node with these slots and members.
     pub(crate) fn plan(slots: SlotSet, sees: &[SocketAddr]) -> Plan {
         let sees = sees.iter().copied().map(NodeAddress::from).collect();
         Plan { slots, sees, bounds: WindowBounds::default(), instance: 0, own: None, idle: IDLE_LIMIT }
     }
 
-    /// A node that listens; what it begins with is under way.
+    /// Starts a node's server. `Node::ready` starts its initial mirrors.
     pub(crate) async fn node(&self, port: PeerPort, plan: Plan) -> Node {
         let Plan { slots, sees, bounds, instance, own, idle } = plan;
         let (lifecycle, address) = (Lifecycle::new(), port.local_address());
@@ -198,7 +198,7 @@ impl World {
         Node { host, address, metrics, lifecycle, is_killed: false }
     }
 
-    /// Waits until the nodes have all pods of their slots, and compares.
+    /// Waits until the nodes have caught up, and compares their pods with the expected state.
     pub(crate) async fn compare(&self, nodes: &[&Node]) {
         for node in nodes {
             let (truth, last) = self.truth(&node.host.slots());
@@ -219,43 +219,43 @@ impl Drop for World {
 // === impl Node ===
 
 impl Node {
-    /// The mirror of pods; started if need be.
+    /// The mirror of pods, started if necessary.
     pub(crate) async fn pods(&self) -> Arc<Hosted> {
         timeout(LIMIT, self.host.attach(&pods())).await.expect("attached in time").expect("pods are mirrored")
     }
 
-    /// Waits until the node has what it begins with.
+    /// Starts the node's initial mirrors and waits for them.
     pub(crate) async fn ready(&self) {
         timeout(LIMIT, self.host.start()).await.expect("ready in time");
     }
 
-    /// How many lists of pods its feeds have read.
+    /// The number of lists of pods that its feeds have read.
     pub(crate) fn lists(&self) -> u64 {
         self.metrics.feed.of(&pods().resource).lists.get()
     }
 
-    /// Feeds of its own upstream that end soon when nobody subscribes to them.
+    /// A separate feed registry on the node's upstream, with a short idle timeout.
     pub(crate) fn brief_feeds(&self) -> Arc<Feeds> {
         let upstream = self.host.feeds().upstream().clone();
         let metrics = (FeedMetrics::default(), FeedsMetrics::default());
         Arc::new(Feeds::new(upstream, self.lifecycle.clone(), metrics).idle_for(Duration::from_millis(100)))
     }
 
-    /// Whether it is a feed of pods.
+    /// Whether it runs a feed of pods that has subscribers.
     pub(crate) fn is_feed(&self) -> bool {
         self.host.feeds().running(&pods()).is_some_and(|feed| feed.handle.subscribers() > 0)
     }
 
-    /// A task that ends with the node.
+    /// Spawns a task that ends with the node.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.lifecycle.token().clone();
         self.lifecycle.spawn("of a test", async move {
-            // Whether it was told or ended by itself makes no difference.
+            // Cancellation and completion need no different handling.
             let _ = stop.run_until_cancelled(task).await;
         });
     }
 
-    /// Its sudden death: nothing is said on its connections.
+    /// Kills the node without a graceful shutdown.
     pub(crate) async fn kill(mut self) -> SocketAddr {
         self.is_killed = true;
         self.lifecycle.stop(StopCause::Asked);

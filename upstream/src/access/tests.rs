@@ -1,4 +1,4 @@
-//! Every kind of user that a kubeconfig can name, judged by what a server saw.
+//! Tests of every kind of kubeconfig user, checked by the credentials that a server receives.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::{
     testing::{Authority, Peer, Speaks, TestFile, TestServer, infallible, kubeconfig, text},
 };
 
-/// Answers with what identifies the caller.
+/// Starts a server that echoes the caller's credentials.
 async fn mirror(life: &Lifecycle, speaks: Speaks) -> TestServer {
     TestServer::start(life, speaks, |request| async move {
         let header = |name: &str| {
@@ -54,7 +54,7 @@ where
 }
 
 #[tokio::test]
-async fn every_kind_of_user_is_shown_to_upstream_and_none_on_what_is_passed_on() {
+async fn every_kind_of_user_is_sent_on_own_requests_and_never_on_forwarded_ones() {
     let life = Lifecycle::new();
     let server = mirror(&life, Speaks::Http2).await;
     let plugin = r#"echo '{"kind":"ExecCredential","apiVersion":"client.authentication.k8s.io/v1","status":{"token":"made"}}'"#;
@@ -82,7 +82,7 @@ async fn every_kind_of_user_is_shown_to_upstream_and_none_on_what_is_passed_on()
 }
 
 #[tokio::test]
-async fn a_client_certificate_is_shown_on_own_connections_only() {
+async fn a_client_certificate_is_presented_on_own_connections_only() {
     let life = Lifecycle::new();
     for speaks in [Speaks::Http2, Speaks::Http1] {
         let server = mirror(&life, speaks).await;
@@ -123,12 +123,12 @@ async fn on_a_401_credentials_are_read_again_and_the_request_is_sent_once_more()
     assert_eq!(
         connection.send(Request::new(Bytes::new())).await.unwrap().status(),
         200,
-        "no needless reading"
+        "no reload without a 401"
     );
 }
 
 #[tokio::test]
-async fn the_trust_of_the_kubeconfig_is_kept_on_both_ways() {
+async fn the_kubeconfigs_tls_settings_apply_to_own_and_forwarded_requests() {
     let life = Lifecycle::new();
     let server = mirror(&life, Speaks::Http2).await;
     let load = async |cluster: serde_json::Value| {
@@ -160,7 +160,7 @@ async fn the_trust_of_the_kubeconfig_is_kept_on_both_ways() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_honoured_is_refused_with_a_clear_sentence() {
+async fn unusable_settings_are_rejected_with_a_clear_message() {
     let life = Lifecycle::new();
     let cases = [
         (
@@ -197,7 +197,7 @@ async fn what_cannot_be_honoured_is_refused_with_a_clear_sentence() {
 }
 
 #[tokio::test]
-async fn an_exported_kubeconfig_leads_the_same_user_to_another_server() {
+async fn an_exported_kubeconfig_has_the_same_user_and_the_given_server() {
     let life = Lifecycle::new();
     let server = mirror(&life, Speaks::Http2).await;
     let upstream = server.upstream(&life, &json!({"token": "abc"})).await;

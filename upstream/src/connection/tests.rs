@@ -1,4 +1,4 @@
-//! A connection against a small server: which socket, which headers, which end.
+//! Tests of `Connection` against a small server: socket reuse, headers and termination.
 
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ async fn on_http2_all_requests_share_the_connection_and_its_id() {
 }
 
 #[tokio::test]
-async fn on_http1_a_request_beside_a_watch_has_a_connection_and_an_id_of_its_own() {
+async fn on_http1_a_request_during_a_watch_has_its_own_connection_and_id() {
     let life = Lifecycle::new();
     for speaks in [Speaks::Http1, Speaks::Plain] {
         let server = server(&life, speaks).await;
@@ -81,7 +81,8 @@ async fn on_http1_a_request_beside_a_watch_has_a_connection_and_an_id_of_its_own
             if id(&again) == second_id {
                 break again;
             }
-            // The connection becomes ready a moment after its answer was read; until then another one is opened.
+            // A connection becomes ready shortly after its response is read; until then another one is
+            // opened.
             read(again).await;
         };
         assert!(read(again).await.ends_with(" 1"), "the idle connection is used again");
@@ -90,7 +91,7 @@ async fn on_http1_a_request_beside_a_watch_has_a_connection_and_an_id_of_its_own
 }
 
 #[tokio::test]
-async fn a_base_path_stands_in_front_of_every_path() {
+async fn a_base_path_prefixes_every_path() {
     let life = Lifecycle::new();
     let server = server(&life, Speaks::Plain).await;
     let upstream = bare(&life, vec![format!("{}k8s/", server.url()).parse().unwrap()]).await;
@@ -168,9 +169,9 @@ async fn a_dropped_connection_ends_its_tasks_and_stopping_ends_the_pools() {
     assert!(stopped.left.is_empty(), "{:?}", stopped.left);
 }
 
-/// As when clients leave while their answers are on the way.
+/// This happens when clients leave while their responses are in flight.
 #[tokio::test]
-async fn ov08_frames_for_streams_that_are_over_never_end_the_connection() {
+async fn ov08_frames_for_closed_streams_never_end_the_connection() {
     let life = Lifecycle::new();
     let server = FrameServer::start(&life, |asked| {
         let streams = [Some(asked.stream), asked.stream.checked_sub(4)].into_iter().flatten();

@@ -1,4 +1,4 @@
-//! Passing on: which instance, over which connection, how often, and what the sender of the request is told.
+//! Tests of forwarding: choice of instance and connection, retries, and errors.
 
 use std::sync::{
     Arc,
@@ -29,7 +29,7 @@ async fn read(response: Response<ForwardedBody>) -> String {
     String::from_utf8(response.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap()
 }
 
-/// Says its name.
+/// Starts a server that responds with its name.
 async fn named(life: &Lifecycle, name: &'static str) -> TestServer {
     TestServer::start(life, Speaks::Plain, move |_| async move { Ok(text(name)) }).await
 }
@@ -60,7 +60,7 @@ async fn upstream_of(life: &Lifecycle, servers: &[&TestServer]) -> Upstream {
 }
 
 #[tokio::test]
-async fn an_instance_that_takes_no_connection_is_passed_over_also_by_writes() {
+async fn an_unreachable_instance_is_skipped_even_by_writes() {
     let life = Lifecycle::new();
     let good = named(&life, "good").await;
     let upstream = bare(&life, vec![closed_url().await, good.url()]).await;
@@ -71,7 +71,7 @@ async fn an_instance_that_takes_no_connection_is_passed_over_also_by_writes() {
     assert_eq!(upstream.order(ANY)[0].name(), good.address.to_string(), "the suspect comes last");
 }
 
-/// An address whose first connection is dropped unheard; the others lead to a server.
+/// An address that drops its first connection and relays the others to a server.
 async fn dropping_one(life: &Lifecycle, server: &TestServer) -> http::Uri {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (url, to) = (format!("https://{}", listener.local_addr().unwrap()), server.address);
@@ -90,7 +90,7 @@ async fn dropping_one(life: &Lifecycle, server: &TestServer) -> http::Uri {
 }
 
 #[tokio::test]
-async fn a_connection_that_a_balancer_cuts_while_it_is_made_is_made_again() {
+async fn a_connection_attempt_that_a_balancer_cuts_is_retried() {
     let life = Lifecycle::new();
     for (name, is_first) in [("first", true), ("last", false)] {
         let good = TestServer::start(&life, Speaks::Http2, move |_| async move { Ok(text(name)) }).await;
@@ -106,7 +106,7 @@ async fn a_connection_that_a_balancer_cuts_while_it_is_made_is_made_again() {
 }
 
 #[tokio::test]
-async fn without_any_instance_the_request_was_not_sent_and_the_kind_is_told() {
+async fn without_a_reachable_instance_the_error_is_unreachable() {
     let life = Lifecycle::new();
     let upstream = bare(&life, vec![closed_url().await, closed_url().await]).await;
     let error = upstream.forward(request(Method::POST, "/"), ANY).await.unwrap_err();
@@ -142,7 +142,7 @@ async fn pf01_a_lost_write_is_never_sent_again() {
         assert!(matches!(error, ForwardError::Broken(_)));
     }
     let with_body = Request::get("/").body(full(Bytes::from_static(b"x"))).unwrap();
-    assert!(upstream.forward(with_body, ANY).await.is_err(), "the body of a read is gone too");
+    assert!(upstream.forward(with_body, ANY).await.is_err(), "a GET with a body is not retried either");
     assert_eq!(seen.load(Ordering::SeqCst), 5);
     assert_eq!(good.connections(), 0);
 }
@@ -181,7 +181,7 @@ async fn streams_fill_a_connection_up_to_the_limit_and_then_the_next() {
     assert_eq!(server.connections(), 2);
     drop(watches.remove(0));
     let next = upstream.forward(request(Method::GET, "/"), ANY).await.unwrap();
-    assert_eq!(number(&next), "0", "a place is free again");
+    assert_eq!(number(&next), "0", "a stream slot is free again");
 }
 
 #[tokio::test]
@@ -197,7 +197,7 @@ async fn a_burst_shares_the_connection_that_its_first_request_opens() {
 }
 
 #[tokio::test]
-async fn an_http1_connection_is_used_again_after_its_answer_was_read() {
+async fn an_http1_connection_is_reused_after_its_response_was_read() {
     let life = Lifecycle::new();
     let server = named(&life, "x").await;
     let upstream = upstream_of(&life, &[&server]).await;
@@ -208,7 +208,7 @@ async fn an_http1_connection_is_used_again_after_its_answer_was_read() {
 }
 
 #[tokio::test]
-async fn a_review_is_asked_with_the_callers_header_and_its_answer_read() {
+async fn a_review_is_sent_with_the_callers_authorization_header() {
     let life = Lifecycle::new();
     let server = TestServer::start(&life, Speaks::Http2, |request| async move {
         let (parts, body) = request.into_parts();
@@ -240,7 +240,7 @@ async fn a_review_is_asked_with_the_callers_header_and_its_answer_read() {
 }
 
 #[tokio::test]
-async fn a_review_may_be_asked_twice_and_is_bounded_in_time() {
+async fn a_review_is_retried_once_and_has_a_timeout() {
     let life = Lifecycle::new();
     let (bad, seen) = breaking(&life).await;
     let good = named(&life, "good").await;
@@ -251,7 +251,7 @@ async fn a_review_may_be_asked_twice_and_is_bounded_in_time() {
 
     let silent = TestServer::start(&life, Speaks::Plain, |_| async move { Ok(silence()) }).await;
     let upstream = upstream_of(&life, &[&silent]).await;
-    // The connection exists before time is paused, so only the silence is waited for.
+    // Connect before pausing time, so that only the response can time out.
     let watch = upstream.forward(request(Method::GET, "/"), ANY).await.unwrap();
     tokio::time::pause();
     let error = upstream.review(&caller, Bytes::new(), ANY).await.unwrap_err();
@@ -304,5 +304,5 @@ async fn an_upgrade_has_its_own_http1_connection_and_only_a_101_is_one() {
     tunnel.shutdown().await.unwrap();
     let mut echoed = String::new();
     tunnel.read_to_string(&mut echoed).await.unwrap();
-    assert_eq!(echoed, "hello", "half-closed, and the other half still carries");
+    assert_eq!(echoed, "hello", "the other direction still works after a half-close");
 }

@@ -1,4 +1,4 @@
-//! What reaches upstream of requests of verified users, over which connections, and what does not go out at all.
+//! Tests of requests sent as the front proxy: their headers and connections, and those that are never sent.
 
 use std::sync::{Arc, Mutex};
 
@@ -14,7 +14,7 @@ use crate::{
     testing::{Peer, Speaks, TestBody, TestFile, TestServer, text},
 };
 
-/// What a server was asked: over which connection, what, and whose it took it for.
+/// A request that the server received, with its connection and authenticated user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Line {
     peer: Peer,
@@ -25,7 +25,7 @@ struct Line {
 
 type Lines = Arc<Mutex<Vec<Line>>>;
 
-/// Believes the headers of whoever shows a certificate, if it believes any.
+/// A fake apiserver. If `believes` is set, it trusts the front-proxy headers of a client with a certificate.
 #[derive(Clone)]
 struct Double {
     lines: Lines,
@@ -58,7 +58,7 @@ impl Double {
     }
 }
 
-/// Upstream as a front proxy sees it, with what it was asked.
+/// An upstream configured as a front proxy, with the requests that the server received.
 struct Fixture {
     upstream: Upstream,
     lines: Lines,
@@ -85,7 +85,7 @@ impl Fixture {
         Self { upstream, lines, _life: life, _server: server }
     }
 
-    /// What was asked beside the question who somebody is.
+    /// The requests other than SelfSubjectReviews.
     fn asked(&self) -> Vec<Line> {
         let lines = self.lines.lock().unwrap();
         lines.iter().filter(|line| !line.path.ends_with("/selfsubjectreviews")).cloned().collect()
@@ -102,7 +102,7 @@ fn request(path: &str) -> Request<RequestBody> {
 }
 
 #[tokio::test]
-async fn a_verified_user_goes_over_connections_of_the_front_proxy_and_nobody_else_does() {
+async fn only_authenticated_users_use_front_proxy_connections() {
     for speaks in [Speaks::Http2, Speaks::Http1] {
         let fixture = Fixture::new(speaks, true).await;
         for _ in 0..3 {
@@ -123,7 +123,7 @@ async fn a_verified_user_goes_over_connections_of_the_front_proxy_and_nobody_els
         assert_eq!(fixture.asked().len(), 6);
         let lines = fixture.lines.lock().unwrap();
         let proofs: Vec<_> = lines.iter().filter(|line| line.path.ends_with("/selfsubjectreviews")).collect();
-        assert_eq!(proofs.len(), 1, "one for the connection that was kept: {proofs:?}");
+        assert_eq!(proofs.len(), 1, "one check for the pooled connection: {proofs:?}");
         assert!(proofs[0].user.starts_with("weir:nobody:"));
     }
 }
@@ -145,7 +145,7 @@ async fn an_upstream_that_takes_the_certificate_for_a_users_is_sent_nothing() {
 }
 
 #[tokio::test]
-async fn an_upgrade_has_a_connection_of_its_own_that_is_proved_first() {
+async fn an_upgrade_has_its_own_connection_that_is_verified_first() {
     let fixture = Fixture::new(Speaks::Http2, true).await;
     let answer = fixture.upstream.upgrade_as(&bob(), request("/exec"), Affinity(0)).await.unwrap();
     assert_eq!(answer.status(), StatusCode::OK);
@@ -156,7 +156,7 @@ async fn an_upgrade_has_a_connection_of_its_own_that_is_proved_first() {
 }
 
 #[tokio::test]
-async fn who_is_no_front_proxy_passes_no_verified_user_on() {
+async fn without_a_front_proxy_certificate_no_user_is_forwarded() {
     let (life, lines) = (Lifecycle::new(), Lines::default());
     let double = Double { lines: lines.clone(), believes: true };
     let server = TestServer::start(&life, Speaks::Http2, move |request| double.clone().answer(request)).await;
@@ -167,7 +167,7 @@ async fn who_is_no_front_proxy_passes_no_verified_user_on() {
 }
 
 #[tokio::test]
-async fn a_review_about_somebody_is_asked_with_weirs_own_credential() {
+async fn a_subject_access_review_uses_weirs_own_credentials() {
     let fixture = Fixture::new(Speaks::Http2, true).await;
     let answer = fixture.upstream.review_subject("{}".into(), Affinity(0)).await.unwrap();
     assert_eq!((answer.status, &answer.body[..]), (StatusCode::OK, &b"answer"[..]));

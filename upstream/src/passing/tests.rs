@@ -1,5 +1,5 @@
-//! What is sent again, and how often: upstream ends connections, refuses streams and falls silent, and each request is
-//! carried out once or its sender is told that nobody knows.
+//! Tests of retries when upstream closes connections, refuses streams or hangs. Each request is processed
+//! once, or its caller learns that the outcome is unknown.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -37,7 +37,7 @@ fn created(asked: &Asked) -> Vec<Act> {
     vec![Act::Answer { stream: asked.stream, status: "201" }]
 }
 
-/// The bodies of the requests, in order of the alphabet.
+/// The bodies of the requests, sorted.
 fn bodies(asked: &[Asked], on: impl Fn(usize) -> bool) -> Vec<&str> {
     let mut bodies: Vec<_> =
         asked.iter().filter(|asked| on(asked.connection)).map(|asked| asked.body.as_str()).collect();
@@ -64,7 +64,7 @@ async fn pf01_writes_beyond_the_last_stream_of_a_goaway_are_sent_once_more_and_t
     let first = asked.iter().find(|asked| asked.stream == 1 && asked.connection == 0).unwrap();
     let again = bodies(&asked, |connection| connection > 0);
     assert_eq!(again.len(), 2);
-    assert!(!again.contains(&first.body.as_str()), "it was carried out");
+    assert!(!again.contains(&first.body.as_str()), "it was already processed");
     assert_eq!(server.connections(), 2);
 }
 
@@ -129,7 +129,8 @@ async fn a_refused_stream_is_sent_again_a_few_times() {
     assert_eq!(server.asked().len(), 3 + 1 + MAX_REFUSALS);
 }
 
-/// Answers strangers as kube-apiserver does: 401, and the end of the connection for all that it has not read yet.
+/// Treats unauthenticated requests as kube-apiserver does: a 401, and a GOAWAY that refuses all later
+/// streams.
 fn guarded(asked: &Asked) -> Vec<Act> {
     if asked.body.starts_with("good") {
         return created(asked);
@@ -139,12 +140,12 @@ fn guarded(asked: &Asked) -> Vec<Act> {
 }
 
 #[tokio::test]
-async fn strangers_have_connections_of_their_own() {
+async fn unauthenticated_clients_have_their_own_connections() {
     let life = Lifecycle::new();
     let server = FrameServer::start(&life, guarded).await;
     let upstream = server.upstream(&life).await;
     for (token, body, connection) in [
-        // Nobody knows either of them yet.
+        // Both credentials are unverified.
         (Some("good"), "good 0", 0),
         (Some("wrong"), "bad", 0),
         (Some("good"), "good 1", 1),
@@ -156,7 +157,7 @@ async fn strangers_have_connections_of_their_own() {
         (Some("also good"), "good 3", 6),
         (Some("also good"), "good 4", 1),
         (Some("good"), "good 5", 1),
-        // One that was good ends it, once.
+        // A known credential that becomes invalid closes the shared connection, but only once.
         (Some("also good"), "bad", 1),
         (Some("also good"), "bad", 7),
         (Some("good"), "good 6", 8),
@@ -167,10 +168,11 @@ async fn strangers_have_connections_of_their_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_cost_others_nothing() {
+async fn unauthenticated_clients_do_not_fail_other_requests() {
     const WRITES: usize = 200;
     let life = Lifecycle::new();
-    // The answer to a new wrong token waits until a request of others is under way behind it, which is then not read.
+    // Delay the 401 for a new invalid token until another request follows on the connection, and refuse that
+    // one.
     let waiting = Mutex::new(HashMap::new());
     let carried_out = Arc::new(Mutex::new(Vec::new()));
     let carry_out = Arc::clone(&carried_out);
@@ -179,7 +181,7 @@ async fn strangers_cost_others_nothing() {
         if let Some(last) = waiting.remove(&asked.connection) {
             let mut acts = vec![Act::GoAway { last }, Act::Answer { stream: last, status: "401" }];
             if asked.stream < last {
-                // Its head came before, only its end came after: it counts as read, and is answered.
+                // Its stream was opened earlier and only its body ended later, so it counts as processed.
                 carry_out.lock().unwrap().push(asked.body.clone());
                 acts.extend(guarded(asked));
             }
@@ -224,7 +226,7 @@ async fn strangers_cost_others_nothing() {
     assert_eq!((writes.len(), writes.iter().collect::<HashSet<_>>().len()), (WRITES, WRITES), "once each");
     assert!(
         server.connections() > 3,
-        "{} connections: none of the shared ones was ended",
+        "{} connections: no shared connection was closed",
         server.connections()
     );
 }
@@ -239,10 +241,10 @@ async fn a_read_on_a_connection_that_ends_and_stays_silent_is_repeated_and_a_wri
     })
     .await;
     let upstream = server.upstream(&life).await;
-    // Strangers share connections whatever they ask for.
+    // Unauthenticated requests share connections across all classes of traffic.
     let read = async { upstream.forward(Request::new(RequestBody::default()), ANY).await };
     let write = async { send(&upstream, post(None, "taken")).await };
-    // Tells that the connection is closing.
+    // This request reveals that the connection is closing.
     let later = async {
         while server.asked().len() < 2 {
             tokio::task::yield_now().await;
@@ -261,7 +263,7 @@ async fn a_read_on_a_connection_that_ends_and_stays_silent_is_repeated_and_a_wri
 }
 
 #[tokio::test]
-async fn a_review_without_an_answer_is_asked_again_over_another_connection() {
+async fn a_review_without_a_response_is_retried_on_another_connection() {
     let life = Lifecycle::new();
     let server = FrameServer::start(&life, |asked| match asked.connection {
         0 => Vec::new(),

@@ -1,4 +1,4 @@
-//! Which requests share connections and room, and which do not.
+//! Tests of which requests share connections and concurrency limits.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -16,7 +16,7 @@ use crate::{
 
 const BEARER: &str = "Bearer x";
 
-/// More than all windows of a connection.
+/// More than a stream's flow-control window.
 const UNREAD: usize = 1 << 20;
 
 fn request(method: Method, path: &str) -> Request<RequestBody> {
@@ -29,7 +29,7 @@ async fn send(upstream: &Upstream, method: Method, path: &str) -> Response<Forwa
 }
 
 #[tokio::test]
-async fn a_full_instance_is_not_asked_and_is_not_suspected_for_it() {
+async fn an_instance_at_its_limit_is_skipped_but_not_suspected() {
     let life = Lifecycle::new();
     let server = TestServer::start(&life, Speaks::Plain, |_| async { Ok(text("x")) }).await;
     let upstream = bare(&life, vec![server.url()]).await;
@@ -40,24 +40,24 @@ async fn a_full_instance_is_not_asked_and_is_not_suspected_for_it() {
     assert!(matches!(error, ForwardError::Unreachable(ConnectError::Full { .. })), "{error}");
     assert!(!instance.is_suspect());
     let stranger = upstream.forward(Request::new(RequestBody::default()), Affinity(0)).await;
-    assert!(stranger.is_ok(), "they have room of their own");
+    assert!(stranger.is_ok(), "unauthenticated clients have their own limit");
     send(&upstream, Method::POST, "/").await;
     send(&upstream, Method::GET, "/?watch=1").await;
     drop(all);
     let answer = send(&upstream, Method::GET, "/").await;
-    assert_eq!(room.taken(), 1, "held while the answer is");
+    assert_eq!(room.taken(), 1, "the response holds the permit");
     drop(answer);
     assert_eq!(room.taken(), 0);
 }
 
-/// Whose request it is.
+/// Attributes a request to a client.
 fn of(client: Client, mut request: Request<RequestBody>) -> Request<RequestBody> {
     request.extensions_mut().insert(client);
     request
 }
 
 #[tokio::test]
-async fn no_client_has_more_than_a_quarter_of_a_kind_whatever_it_reads() {
+async fn no_client_gets_more_than_a_quarter_of_a_class() {
     let life = Lifecycle::new();
     let server = TestServer::start(&life, Speaks::Plain, |_| async { Ok(text("x")) }).await;
     let upstream = bare(&life, vec![server.url()]).await;
@@ -85,7 +85,7 @@ async fn no_client_has_more_than_a_quarter_of_a_kind_whatever_it_reads() {
 }
 
 #[tokio::test]
-async fn strangers_share_by_where_they_come_from_whatever_they_show() {
+async fn unauthenticated_clients_are_limited_by_source_address() {
     let life = Lifecycle::new();
     let server = TestServer::start(&life, Speaks::Plain, |_| async { Ok(text("x")) }).await;
     let upstream = bare(&life, vec![server.url()]).await;
@@ -101,7 +101,7 @@ async fn strangers_share_by_where_they_come_from_whatever_they_show() {
     assert!(enter(client(0, 2)).is_ok());
 }
 
-/// Says over which connection it was asked.
+/// Starts a server that responds with the number of the connection.
 async fn telling(life: &Lifecycle) -> TestServer {
     TestServer::start(life, Speaks::Http2, |request| async move {
         let Peer { connection, .. } = *request.extensions().get().unwrap();
@@ -111,7 +111,7 @@ async fn telling(life: &Lifecycle) -> TestServer {
 }
 
 #[tokio::test]
-async fn each_kind_of_request_has_a_connection_of_its_own_and_keeps_it() {
+async fn each_class_of_request_has_and_reuses_its_own_connection() {
     let life = Lifecycle::new();
     let server = telling(&life).await;
     let upstream = server.upstream(&life, &serde_json::json!({})).await;
@@ -128,12 +128,16 @@ async fn each_kind_of_request_has_a_connection_of_its_own_and_keeps_it() {
         let body = send(&upstream, method, path).await.into_body().collect().await.unwrap();
         taken.push(String::from_utf8(body.to_bytes().to_vec()).unwrap());
     }
-    assert_eq!(taken, ["1", "2", "3", "1", "3", "1", "2", "3", "1", "3"], "0 was for who was new");
+    assert_eq!(
+        taken,
+        ["1", "2", "3", "1", "3", "1", "2", "3", "1", "3"],
+        "0 served the unverified credential"
+    );
     let asked = upstream.review(&HeaderValue::from_static(BEARER), Bytes::new(), Affinity(0)).await.unwrap();
     assert_eq!(asked.body, "4");
 }
 
-/// Answers reads with more than anybody takes, and writes with a word.
+/// Starts a server with large responses to reads and small ones to writes.
 async fn pouring(life: &Lifecycle) -> TestServer {
     TestServer::start(life, Speaks::Http2, |request| async move {
         let body: TestBody = match *request.method() {
@@ -148,7 +152,7 @@ async fn pouring(life: &Lifecycle) -> TestServer {
 }
 
 #[tokio::test]
-async fn ug07_a_write_is_answered_beside_answers_that_nobody_reads() {
+async fn ug07_unread_responses_do_not_block_writes() {
     let life = Lifecycle::new();
     let server = pouring(&life).await;
     let upstream = server.upstream(&life, &serde_json::json!({})).await;
@@ -166,7 +170,7 @@ async fn ug07_a_write_is_answered_beside_answers_that_nobody_reads() {
     assert_eq!(
         server.connections(),
         6,
-        "two for each kind that nobody reads, and one for writes and who was new"
+        "two for each unread class, one for writes and one for the unverified credential"
     );
     drop(unread);
 }

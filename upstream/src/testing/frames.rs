@@ -1,5 +1,6 @@
-//! An HTTP/2 server at the level of frames, for what a well-behaved library does not do: refuse one stream, name any last
-//! stream in a GOAWAY, break off. It reads no header, so what a script knows of a request is its body.
+//! A frame-level HTTP/2 server, for behavior that a library does not offer: refusing one stream, sending a
+//! GOAWAY with any last stream id, or dropping the connection. It decodes no headers, so scripts identify
+//! requests by their bodies.
 
 use std::{
     collections::HashMap,
@@ -35,7 +36,7 @@ const END_HEADERS: u8 = 4;
 const REFUSED_STREAM: u32 = 7;
 const PREFACE_BYTES: usize = 24;
 
-/// What the server does. Statuses have three digits.
+/// An action of the server. A status has three digits.
 #[derive(Clone, Debug)]
 pub(crate) enum Act {
     Answer { stream: u32, status: &'static str },
@@ -44,7 +45,7 @@ pub(crate) enum Act {
     Break,
 }
 
-/// A request that has been read to its end.
+/// A request that has been read completely.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Asked {
     /// Counted from 0.
@@ -61,8 +62,8 @@ pub(crate) struct FrameServer {
 }
 
 impl FrameServer {
-    /// Does what the script says to each request. As Go's server does, it reads nothing of streams beyond the last that
-    /// its own GOAWAY named.
+    /// Runs the script for each request. Like Go's server, it ignores streams above the last id in its
+    /// GOAWAY.
     pub(crate) async fn start<S>(life: &Lifecycle, script: S) -> Self
     where
         S: Fn(&Asked) -> Vec<Act> + Clone + Send + Sync + 'static,
@@ -83,7 +84,7 @@ impl FrameServer {
                 spawner.spawn("frame connection", async move {
                     let Ok(stream) = acceptor.accept(tcp).await else { return };
                     let connection = Served { number, stream, bodies: HashMap::new(), last: u32::MAX };
-                    // The client ends connections as it likes.
+                    // The client may close the connection at any time.
                     let _ = connection.serve(script, &asked).await;
                 });
             }
@@ -124,7 +125,8 @@ impl<T: io::AsyncRead + io::AsyncWrite + Unpin> Served<T> {
         S: Fn(&Asked) -> Vec<Act>,
     {
         self.stream.read_exact(&mut [0; PREFACE_BYTES]).await?;
-        // A window of 8 MiB for each stream, and for the connection all there is: nothing waits for this server.
+        // An 8 MiB stream window and the largest connection window, so that flow control never blocks the
+        // client.
         let window = [&4_u16.to_be_bytes()[..], &(8_u32 << 20).to_be_bytes()].concat();
         self.write(SETTINGS, 0, (0, &window)).await?;
         self.write(WINDOW_UPDATE, 0, (0, &0x7fff_0000_u32.to_be_bytes())).await?;
@@ -134,7 +136,7 @@ impl<T: io::AsyncRead + io::AsyncWrite + Unpin> Served<T> {
             for act in script(&request) {
                 match act {
                     Act::Answer { stream, status } => {
-                        // `:status` by its place in the static table, its value as it is.
+                        // HPACK: the name `:status` from the static table, with a literal value.
                         let head = [&[0x08, 3], status.as_bytes()].concat();
                         self.write(HEADERS, END_HEADERS | END_STREAM, (stream, &head)).await?;
                     }
@@ -152,7 +154,7 @@ impl<T: io::AsyncRead + io::AsyncWrite + Unpin> Served<T> {
         }
     }
 
-    /// Reads one frame; a request when this was its end.
+    /// Reads one frame, and returns the request if the frame completes one.
     async fn read(&mut self) -> io::Result<Option<Asked>> {
         let mut head = [0; 9];
         self.stream.read_exact(&mut head).await?;

@@ -1,4 +1,4 @@
-//! When a tick may be sent, in paused time, and what its answer has to show.
+//! Tests of tick scheduling, in paused time, and of the validation of a tick's response.
 
 use super::*;
 use weir_core::GroupVersionResource;
@@ -22,7 +22,7 @@ fn tick() -> Tick {
 }
 
 #[test]
-fn a_namespace_is_a_label() {
+fn a_namespace_is_a_dns_label() {
     for name in ["weir", "a", "0", "team-0", &"x".repeat(63)] {
         assert_eq!(name.parse::<TickNamespace>().unwrap().to_string(), name);
     }
@@ -32,7 +32,7 @@ fn a_namespace_is_a_label() {
 }
 
 #[tokio::test]
-async fn only_kinds_in_namespaces_tick() {
+async fn only_namespaced_resources_tick() {
     let namespace: TickNamespace = "weir".parse().unwrap();
     let of = |spec: MirrorSpec| Tick::of(&spec, &namespace, &FeedCounters::default()).map(|tick| tick.path);
     let path = "/apis/apps/v1/namespaces/weir/deployments/weir-tick?fieldManager=weir";
@@ -45,7 +45,7 @@ async fn ticks_are_never_more_than_five_a_second() {
     let (tick, began) = (tick(), Instant::now());
     let mut sent = Vec::new();
     while began.elapsed() < Duration::from_secs(10) {
-        // As often as time can be told apart, somebody waits.
+        // Request a tick every millisecond.
         if tick.due() <= Instant::now() {
             tick.begin();
             sent.push(Instant::now());
@@ -60,7 +60,7 @@ async fn ticks_are_never_more_than_five_a_second() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_fails_is_not_followed_for_a_minute() {
+async fn a_failed_tick_backs_off_for_a_minute() {
     let tick = tick();
     tick.begin();
     assert!(tick.works());
@@ -69,21 +69,21 @@ async fn one_that_fails_is_not_followed_for_a_minute() {
     tokio::time::advance(REST - Duration::from_millis(1)).await;
     assert!(!tick.works());
     tokio::time::advance(Duration::from_millis(1)).await;
-    assert!(tick.works() && tick.due() <= Instant::now(), "it is looked at again");
+    assert!(tick.works() && tick.due() <= Instant::now(), "the backoff has ended");
     tick.begin();
     assert_eq!(tick.due(), Instant::now() + APART);
     assert_eq!((tick.counters.ticks.get(), tick.counters.failed_ticks.get()), (2, 1));
 }
 
 #[test]
-fn an_answer_counts_only_where_it_shows_what_was_written() {
+fn a_response_counts_only_if_it_contains_the_written_value() {
     let answer = |metadata: &str| {
         let answer: Answer = serde_json::from_str(&format!(r#"{{"metadata":{{{metadata}}}}}"#)).unwrap();
         answer.written("new").ok()
     };
     let wrote = answer(r#""resourceVersion":"7","annotations":{"weir.dev/tick":"new","other":"x"}"#);
     assert_eq!(wrote, Some(ResourceVersion::new(7)));
-    // Somebody changed it on the way, or took it out: nothing may have been written.
+    // If the annotation was changed or removed on the way, the write may have been a no-op.
     assert_eq!(answer(r#""resourceVersion":"7","annotations":{"weir.dev/tick":"old"}"#), None);
     assert_eq!(answer(r#""resourceVersion":"7""#), None);
     assert_eq!(answer(r#""resourceVersion":"none","annotations":{"weir.dev/tick":"new"}"#), None);

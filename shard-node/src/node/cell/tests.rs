@@ -1,4 +1,4 @@
-//! What takes more than one hold of the lock.
+//! Tests of operations that span several lock acquisitions.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use weir_core::release::{Imprint, Release, Written};
 use super::*;
 use crate::testing::{Pod, rv};
 
-/// A node with so many pods in a namespace, and as many in the next one.
+/// A node with `pods` pods in each of two namespaces.
 fn node(pods: usize) -> NodeCell {
     let namespaces = ["a", "b"].into_iter();
     let objects = namespaces.flat_map(|namespace| {
@@ -25,7 +25,7 @@ fn node(pods: usize) -> NodeCell {
 }
 
 #[test]
-fn a_count_over_many_pieces_is_whole_and_stops_when_there_are_enough() {
+fn a_count_over_many_chunks_is_complete_and_stops_at_its_limit() {
     let node = node(4_500);
     let scope = |namespace: Option<&str>| Scope { namespace: namespace.map(Arc::from), name: None };
     let request = |scope: &Scope, at| CountRequest {
@@ -52,7 +52,7 @@ fn a_count_over_many_pieces_is_whole_and_stops_when_there_are_enough() {
 }
 
 #[test]
-fn what_waits_for_a_session_that_takes_nothing_is_bounded_by_its_credit() {
+fn the_queue_of_a_session_that_does_not_read_is_bounded_by_its_credit() {
     const REGISTRATIONS: u64 = 20;
     const CREDIT: u32 = 10;
     let node = node(0);
@@ -74,7 +74,7 @@ fn what_waits_for_a_session_that_takes_nothing_is_bounded_by_its_credit() {
     let said = REGISTRATIONS as usize * (1 + CREDIT as usize + 1) + 2;
     assert!(longest <= 2 * said, "{longest} messages wait");
     assert_eq!(node.registered(session, OpenId(1)).count, 0);
-    // All of it joins, and nothing that was paid for is missing.
+    // The statements are contiguous, and no event within the credit is missing.
     let (mut position, mut events) = (rv(9), 0);
     for message in outbox.take() {
         if let FromNode::Said(statement) = message {
@@ -86,7 +86,7 @@ fn what_waits_for_a_session_that_takes_nothing_is_bounded_by_its_credit() {
     assert_eq!((position, events), (rv(29_999), REGISTRATIONS as usize * CREDIT as usize));
 }
 
-/// The imprint of so many pods in each namespace of [`node`], the last ones with so many bytes more.
+/// The digest of the pods of [`node`], with the last pod of each namespace padded by `more` bytes.
 fn imprint(pods: usize, more: usize) -> Imprint {
     let mut imprint = Imprint::new(rv(9));
     let all = ["a", "b"].into_iter().flat_map(|namespace| (0..pods).map(move |pod| (namespace, pod)));
@@ -99,7 +99,7 @@ fn imprint(pods: usize, more: usize) -> Imprint {
 }
 
 #[tokio::test]
-async fn what_another_release_writes_otherwise_is_found_in_whatever_piece() {
+async fn a_different_serialization_is_detected_in_any_chunk() {
     let (release, node) = (Release::new(37).unwrap(), node(700));
     let written = |imprint| Written { release, imprint };
     assert!(node.on_written(&written(Some(imprint(700, 0)))).await);
@@ -109,7 +109,7 @@ async fn what_another_release_writes_otherwise_is_found_in_whatever_piece() {
     let later = Imprint::of_sums(rv(10), Box::new(*imprint(700, 0).sums()));
     assert!(
         !node.on_written(&written(Some(later))).await,
-        "what the node has not reached cannot be compared"
+        "a revision beyond the frontier cannot be compared"
     );
     assert!(node.on_written(&written(None)).await);
     assert_eq!(node.outline().writer, Writer::Release(release));

@@ -1,4 +1,4 @@
-//! The index against asking every interest, and what it spares.
+//! Compares the interest index with a full scan, and checks how many interests it skips.
 
 use proptest::prelude::*;
 use weir_core::interest::Scope;
@@ -57,9 +57,10 @@ fn names() -> impl Strategy<Value = Vec<ObjectKey>> {
 }
 
 proptest! {
-    /// What the index finds is what asking everybody finds, each once, after registrations came and went.
+    /// After arbitrary insertions and removals, the index finds the same registrations as a full scan, each
+    /// once.
     #[test]
-    fn the_index_finds_what_asking_everybody_finds(
+    fn the_index_matches_a_full_scan(
         registered in proptest::collection::vec((0..3_u64, 0..12_usize, any::<bool>()), 0..40),
         sets in proptest::collection::vec((0..3_u64, 0..12_usize, names(), names(), names()), 0..8),
         gone in proptest::option::of(0..3_u64),

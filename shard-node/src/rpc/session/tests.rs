@@ -1,4 +1,4 @@
-//! Sessions as a proxy sees them: order, pace, and every way to end. Time stands still unless all wait for it.
+//! Tests of sessions from a proxy's side: order, pacing and termination. They run in paused time.
 
 mod hostile;
 mod life;

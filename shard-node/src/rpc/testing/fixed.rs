@@ -1,4 +1,4 @@
-//! Mirrors that a test starts and ends itself, where a host would. Who attaches to one that is announced waits for it.
+//! A stand-in for the host, whose mirrors a test starts and stops itself.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use weir_proto::session::Unmirrored;
 
 use crate::host::Hosted;
 
-/// The mirrors of a test. Clones are the same.
+/// The mirrors of a test. Clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct Fixed {
     slots: SlotSet,
     hosted: Arc<watch::Sender<HashMap<MirrorId, Announced>>>,
 }
 
-/// A mirror, or the word that it will come.
+/// A mirror, or a placeholder for one that is starting.
 #[derive(Clone, Debug)]
 enum Announced {
     Coming,
@@ -26,17 +26,17 @@ enum Announced {
 // === impl Fixed ===
 
 impl Fixed {
-    /// None yet; each will hold these slots.
+    /// Creates an empty set whose mirrors will hold these slots.
     pub(crate) fn new(slots: SlotSet) -> Self {
         Self { slots, hosted: Arc::default() }
     }
 
-    /// A mirror will come: who attaches waits for it.
+    /// Marks a mirror as starting, so that attaching to it waits.
     pub(crate) fn announce(&self, id: MirrorId) {
         self.hosted.send_modify(|hosted| drop(hosted.insert(id, Announced::Coming)));
     }
 
-    /// A mirror is there.
+    /// Adds a mirror.
     pub(crate) fn insert(&self, one: Hosted) -> Arc<Hosted> {
         let one = Arc::new(one);
         let entry = (one.id().clone(), Announced::Here(one.clone()));
@@ -44,17 +44,17 @@ impl Fixed {
         one
     }
 
-    /// A mirror is there no longer.
+    /// Removes a mirror.
     pub(crate) fn remove(&self, id: &MirrorId) {
         self.hosted.send_modify(|hosted| drop(hosted.remove(id)));
     }
 
-    /// What every mirror of this process holds.
+    /// The slots of every mirror.
     pub(crate) fn slots(&self) -> SlotSet {
         self.slots
     }
 
-    /// The mirror of a collection; waits for one that will come.
+    /// Returns a mirror, waiting if it is starting.
     pub(crate) async fn attach(&self, id: &MirrorId) -> Result<Arc<Hosted>, Unmirrored> {
         let mut hosted = self.hosted.subscribe();
         let is_known = |hosted: &HashMap<_, Announced>| !matches!(hosted.get(id), Some(Announced::Coming));
@@ -63,7 +63,7 @@ impl Fixed {
         found.ok_or(Unmirrored::NotServed)
     }
 
-    /// The mirror of a collection, if there is one.
+    /// Returns a mirror if it is running.
     pub(crate) fn hosted(&self, id: &MirrorId) -> Option<Arc<Hosted>> {
         self.hosted.borrow().get(id)?.here()
     }

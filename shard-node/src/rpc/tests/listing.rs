@@ -1,4 +1,4 @@
-//! Snapshots over the wire: whole at exactly one revision, or visibly not whole.
+//! Tests of snapshots over gRPC: each is complete at exactly one revision, or detectably incomplete.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,12 +17,12 @@ use super::super::testing::{Client, Mirror, Node, mirror_id, of, schema};
 use super::pods;
 use crate::testing::{Pod, rv, table};
 
-/// Why an answer is no snapshot.
+/// The reason why a response is not a complete snapshot.
 #[derive(Debug, PartialEq)]
 pub(super) enum Broken {
     Unanswered(Unanswered),
     Status(Code),
-    /// The stream ended without its end.
+    /// The stream ended without a final chunk.
     Cut,
 }
 
@@ -45,7 +45,7 @@ pub(super) fn question(at: u64, max_objects: usize) -> wire::List {
     wired("pods", &request(at, max_objects))
 }
 
-/// The messages of an answer, as a reader takes them: all, or why not.
+/// Reads all chunks of a response, or the reason why it is incomplete.
 async fn chunks(client: &mut Client, list: wire::List) -> Result<Vec<SnapshotChunk>, Broken> {
     let status = |status: Status| Broken::Status(status.code());
     let wanted = list.max_objects.unwrap_or(u64::MAX);
@@ -78,7 +78,7 @@ fn names(objects: &[Arc<Object>]) -> Vec<&str> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_comes_in_messages_of_bounded_size_and_says_its_end() {
+async fn a_snapshot_comes_in_messages_of_bounded_size_and_marks_the_last() {
     let pod = |number: usize| Pod {
         padding: 1_000,
         ..Pod::new("ns", &format!("pod-{number:05}"), &format!("u{number}"))
@@ -94,14 +94,14 @@ async fn a_snapshot_comes_in_messages_of_bounded_size_and_says_its_end() {
     assert_eq!(names(&objects), expected);
     let (last, others) = chunks.split_last().unwrap();
     assert!(last.next.is_none());
-    // Each of the others names its own end, behind which another node could go on.
+    // Every other chunk names a key after which another node could continue.
     for chunk in others {
         assert!(chunk.next.as_ref().unwrap() >= chunk.objects.last().unwrap().key());
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_is_that_of_its_revision_whatever_happens_meanwhile() {
+async fn a_snapshot_is_unaffected_by_concurrent_changes() {
     let (node, mirror) = Node::with_pods(pods(5_000));
     let mut client = node.client();
     let mut answers = client.list(of(Caller::Proxy, question(10, usize::MAX))).await.unwrap().into_inner();
@@ -123,7 +123,7 @@ async fn a_snapshot_is_that_of_its_revision_whatever_happens_meanwhile() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_limit_ends_the_answer_without_its_end() {
+async fn a_limit_ends_the_response_with_a_continuation_key() {
     let (node, _pods) = Node::with_pods(pods(3_000));
     let mut client = node.client();
     for limit in [1, 7, 2_500] {
@@ -138,11 +138,11 @@ async fn a_limit_ends_the_answer_without_its_end() {
         assert_eq!(rest.iter().map(|chunk| chunk.objects.len()).sum::<usize>(), 3_000 - limit);
     }
     let all = chunks(&mut client, question(10, 3_000)).await.unwrap();
-    assert!(all.last().unwrap().next.is_none(), "just enough is the end");
+    assert!(all.last().unwrap().next.is_none(), "a limit equal to the total ends the snapshot");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_interest_that_finds_nothing_has_an_end_too() {
+async fn an_empty_result_has_a_final_chunk_too() {
     let (node, _pods) = Node::with_pods(pods(9_000));
     let scope = weir_core::interest::Scope { namespace: None, name: Some("pod-08999".into()) };
     let everything = Interest::everything();
@@ -150,7 +150,7 @@ async fn an_interest_that_finds_nothing_has_an_end_too() {
     let wanted = |interest| SnapshotRequest { interest: Arc::new(interest), ..request(10, usize::MAX) };
     let found = chunks(&mut node.client(), wired("pods", &wanted(last))).await.unwrap();
     assert_eq!(found.iter().map(|chunk| chunk.objects.len()).sum::<usize>(), 1);
-    assert_eq!(found.len(), 1, "pieces without objects are not sent");
+    assert_eq!(found.len(), 1, "empty chunks are not sent");
     let scope = weir_core::interest::Scope { namespace: Some("nowhere".into()), name: None };
     let none = Interest::new(scope, everything.labels.clone(), Vec::new(), None);
     let found = chunks(&mut node.client(), wired("pods", &wanted(none))).await.unwrap();
@@ -158,7 +158,7 @@ async fn an_interest_that_finds_nothing_has_an_end_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_listed_is_said() {
+async fn a_list_that_cannot_be_served_reports_why() {
     let node = Node::new(SlotSet::of_shard(0, 2));
     node.mirror("pods", 1).list(10, Vec::new());
     node.mirror("empties", 2);
@@ -177,7 +177,7 @@ async fn what_cannot_be_listed_is_said() {
     }
 }
 
-/// A long list that has begun, and the mirror under it; `end` happens before it is over.
+/// Starts a long list, calls `end` after its first chunk, and returns how the list fails.
 async fn interrupted(end: impl FnOnce(&Node, &Mirror)) -> Broken {
     let bounds = WindowBounds { max_events: 1, min_age: Duration::ZERO, ..WindowBounds::default() };
     let node = Node::new(SlotSet::ALL);
@@ -196,14 +196,14 @@ async fn interrupted(end: impl FnOnce(&Node, &Mirror)) -> Broken {
             Ok(None) => return Broken::Cut,
             Ok(Some(answer)) => match ListAnswer::read(answer, &schema()).unwrap() {
                 ListAnswer::Unanswered(unanswered) => return Broken::Unanswered(unanswered),
-                ListAnswer::Chunk(chunk) => assert!(chunk.next.is_some(), "it must not look whole"),
+                ListAnswer::Chunk(chunk) => assert!(chunk.next.is_some(), "it must not look complete"),
             },
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn ds05_a_list_that_is_overtaken_by_the_window_never_looks_whole() {
+async fn ds05_a_list_that_is_overtaken_by_the_window_never_looks_complete() {
     let broken = interrupted(|_, mirror| {
         let pod = |at| Pod::new("ns", "pod-08999", "uid-8999").put(at);
         (11..20).for_each(|at| mirror.state((at - 1, at), vec![pod(at)]));
@@ -212,7 +212,7 @@ async fn ds05_a_list_that_is_overtaken_by_the_window_never_looks_whole() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ds05_a_list_of_a_history_that_is_over_never_looks_whole() {
+async fn ds05_a_list_that_is_interrupted_by_a_restore_never_looks_complete() {
     let broken = interrupted(|_, mirror| {
         mirror.hear(FeedMessage::Restored(History::new(1)));
         mirror.list(10, pods(9_000));
@@ -221,13 +221,13 @@ async fn ds05_a_list_of_a_history_that_is_over_never_looks_whole() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ds05_a_list_of_a_process_that_stops_never_looks_whole() {
+async fn ds05_a_list_that_is_interrupted_by_shutdown_never_looks_complete() {
     let broken = interrupted(|node, _| node.lifecycle.stop(StopCause::Asked));
     assert_eq!(broken.await, Broken::Status(Code::Unavailable));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_that_takes_nothing_is_left_and_one_that_goes_is_forgotten() {
+async fn a_stalled_reader_times_out_and_a_departed_one_is_dropped() {
     let (node, _pods) = Node::with_pods(pods(20_000));
     let mut client = node.client();
     let mut stalled = client.list(of(Caller::Proxy, question(10, usize::MAX))).await.unwrap().into_inner();
@@ -252,7 +252,7 @@ async fn a_reader_that_takes_nothing_is_left_and_one_that_goes_is_forgotten() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn readers_beyond_the_room_wait_for_their_turn() {
+async fn readers_beyond_the_concurrency_limit_wait() {
     let pod = |number: usize| Pod { padding: 5_000, ..Pod::new("ns", &format!("pod-{number:05}"), "u") };
     let (node, _pods) = Node::with_pods((0..200).map(|number| pod(number).object(9)).collect());
     let mut client = node.client();
@@ -260,7 +260,7 @@ async fn readers_beyond_the_room_wait_for_their_turn() {
     for _ in 0..100 {
         waiting.push(client.list(of(Caller::Proxy, question(10, usize::MAX))).await.unwrap().into_inner());
     }
-    // Nobody has read a thing, and each is answered in its turn.
+    // None has been read yet; each is served in turn.
     for mut answers in waiting {
         let (mut objects, mut messages) = (0, 0);
         while let Some(answer) = answers.message().await.unwrap() {
@@ -275,7 +275,7 @@ async fn readers_beyond_the_room_wait_for_their_turn() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_that_copy_take_no_room_from_proxies() {
+async fn nodes_that_copy_do_not_use_the_permits_of_proxies() {
     let pod = |number: usize| Pod { padding: 5_000, ..Pod::new("ns", &format!("pod-{number:05}"), "u") };
     let (node, _pods) = Node::with_pods((0..200).map(|number| pod(number).object(9)).collect());
     let mut client = node.client();
@@ -290,7 +290,7 @@ async fn nodes_that_copy_take_no_room_from_proxies() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn behind_the_last_object_there_is_the_end() {
+async fn a_list_that_starts_after_the_last_object_is_empty() {
     let (node, _pods) = Node::with_pods(pods(3));
     let from = Some(SnapshotStart::Behind(ObjectKey::new("ns", "pod-00002")));
     let rest = SnapshotRequest { from, ..request(10, usize::MAX) };

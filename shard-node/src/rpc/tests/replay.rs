@@ -1,4 +1,4 @@
-//! Logs over the wire: statements that join, up to what the node has and no further.
+//! Tests of logs over gRPC: contiguous statements, up to the node's frontier and no further.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(super) fn question(interest: &Interest, interval: (u64, u64)) -> wire::Log {
     wired("pods", &request(interest, interval))
 }
 
-/// The statements of an answer, and the reason if it ended with one.
+/// The statements of a response, and the `Unanswered` that ended it, if any.
 async fn replay(node: &Node, log: wire::Log) -> (Vec<Statement<InterestEvent>>, Option<Unanswered>) {
     let mut answers = node.client().log(of(Caller::Proxy, log)).await.unwrap().into_inner();
     let mut statements = Vec::new();
@@ -50,7 +50,7 @@ async fn replay(node: &Node, log: wire::Log) -> (Vec<Statement<InterestEvent>>, 
     (statements, None)
 }
 
-/// Checks that the statements join from `after` on; where they end, and the positions of all events.
+/// Asserts that the statements are contiguous from `after`. Returns their end and all events' revisions.
 fn joined(after: u64, statements: &[Statement<InterestEvent>]) -> (u64, Vec<u64>) {
     let mut at = rv(after);
     for statement in statements {
@@ -69,7 +69,7 @@ fn changing(mirror: &Mirror, (after, last): (u64, u64), padding: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_goes_over_many_pieces_and_ends_where_it_was_asked_to() {
+async fn a_log_spans_many_chunks_and_ends_at_the_requested_revision() {
     let (node, mirror) = Node::with_pods(Vec::new());
     changing(&mirror, (10, 9_000), 0);
     let everything = Interest::everything();
@@ -96,17 +96,17 @@ async fn messages_of_a_log_are_bounded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn g3_a_node_that_lags_says_no_more_than_it_has() {
+async fn g3_a_lagging_node_never_reports_beyond_its_frontier() {
     let (node, mirror) = Node::with_pods(Vec::new());
     let everything = Interest::everything();
-    // It stands where the peer stands, and so has nothing to say about what comes.
+    // The node is at the peer's position, so it has nothing to send.
     let (statements, unanswered) = replay(&node, question(&everything, (10, 20))).await;
     assert_eq!((joined(10, &statements), unanswered), ((10, Vec::new()), None));
     assert_eq!(statements.len(), 1);
     changing(&mirror, (10, 12), 0);
     let (statements, unanswered) = replay(&node, question(&everything, (10, 20))).await;
     assert_eq!((joined(10, &statements), unanswered), ((12, vec![11, 12]), None));
-    // Behind the peer it says so.
+    // A node that is behind the peer reports that.
     let (statements, unanswered) = replay(&node, question(&everything, (15, 20))).await;
     assert_eq!((statements.len(), unanswered), (0, Some(Unanswered::NotReached { frontier: rv(12) })));
 }
@@ -122,7 +122,7 @@ fn small_window() -> (Node, Mirror) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn g4_the_floor_is_checked_for_every_piece() {
+async fn g4_the_floor_is_checked_for_every_chunk() {
     let (node, mirror) = small_window();
     let log = question(&Interest::everything(), (10, 6_000));
     let mut answers = node.client().log(of(Caller::Proxy, log)).await.unwrap().into_inner();
@@ -138,13 +138,16 @@ async fn g4_the_floor_is_checked_for_every_piece() {
         }
     }
     let (to, events) = joined(10, &statements);
-    assert!(to < 6_000 && events == (11..=to).collect::<Vec<_>>(), "what was said until then holds");
+    assert!(
+        to < 6_000 && events == (11..=to).collect::<Vec<_>>(),
+        "the statements before the failure are valid"
+    );
     let floor = mirror.cell().window().unwrap().floor;
     assert_eq!(unanswered, Some(Unanswered::TooOld { floor }));
 }
 
 #[tokio::test(start_paused = true)]
-async fn g5_a_log_that_begins_below_the_floor_says_nothing_else() {
+async fn g5_a_log_that_starts_below_the_floor_returns_only_too_old() {
     let (node, mirror) = small_window();
     changing(&mirror, (6_000, 9_000), 0);
     let floor = mirror.cell().window().unwrap().floor;
@@ -153,7 +156,7 @@ async fn g5_a_log_that_begins_below_the_floor_says_nothing_else() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_replayed_is_said() {
+async fn a_log_that_cannot_be_served_reports_why() {
     let node = Node::new(SlotSet::of_shard(0, 2));
     node.mirror("pods", 1).list(10, Vec::new());
     node.mirror("empties", 2);

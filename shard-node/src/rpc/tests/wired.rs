@@ -1,5 +1,5 @@
-//! The service behind the real server of peers, over loopback: what HTTP/2 adds is the end of a connection, and windows that
-//! fill.
+//! Tests of the service behind the real peer server on loopback, which adds closed connections and HTTP/2
+//! flow control.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use crate::node::SessionId;
 use crate::testing::Pod;
 use weir_core::interest::Interest;
 
-/// No feed is asked for here.
+/// A feed service that these tests never call.
 struct NoFeed;
 
 type Subscription = Pin<Box<dyn Stream<Item = Result<Encoded<wire::FeedAnswer>, Status>> + Send>>;
@@ -44,7 +44,7 @@ impl Feed for NoFeed {
     }
 }
 
-/// The address of the node, once it listens.
+/// Starts the server and returns its address.
 fn serve(node: &Node) -> String {
     let port = PeerPort::bind("127.0.0.1:0".parse().unwrap(), None).unwrap();
     let address = port.local_address().to_string();
@@ -53,7 +53,7 @@ fn serve(node: &Node) -> String {
     address
 }
 
-/// A proxy's connection; its tasks are none of the node's.
+/// Connects as a proxy, with a lifecycle separate from the node's.
 async fn dial(address: &str) -> ShardClient<Channel> {
     let channel = Dialer::new(None, weir_daemon::Lifecycle::new()).connect(address).await.unwrap();
     ShardClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -82,7 +82,7 @@ fn registrations(mirror: &Mirror) -> usize {
     mirror.cell().registered(SessionId(1), OpenId(1)).count
 }
 
-/// A session with one registration and the first event behind it.
+/// Opens a session with one registration, and reads its first event.
 async fn joined(client: &mut ShardClient<Channel>, mirror: &Mirror, credit: u32) -> Peer {
     let mut peer = session(client).await;
     let number = peer.attach("pods").await.mirror;
@@ -106,7 +106,7 @@ async fn events_come_over_a_connection_and_its_end_ends_the_session() {
 }
 
 #[tokio::test]
-async fn a_proxy_hears_at_once_that_the_process_stops() {
+async fn a_proxy_is_notified_of_shutdown_immediately() {
     let (node, mirror) = Node::with_pods(Vec::new());
     let mut client = dial(&serve(&node)).await;
     let mut peer = joined(&mut client, &mirror, 1_000).await;
@@ -117,11 +117,11 @@ async fn a_proxy_hears_at_once_that_the_process_stops() {
 }
 
 #[tokio::test]
-async fn what_waits_for_a_peer_that_does_not_read_stays_within_its_credit() {
+async fn the_queue_of_a_peer_that_does_not_read_stays_within_its_credit() {
     let (node, mirror) = Node::with_pods(Vec::new());
     let mut client = dial(&serve(&node)).await;
     let mut peer = joined(&mut client, &mirror, 2_000).await;
-    // Far more than windows and buffers take; the peer reads none of it.
+    // Far more than the flow-control windows and buffers hold; the peer reads none of it.
     for at in 12..=4_000 {
         let pod = Pod { padding: 20_000, ..Pod::new("ns", "a", "u") };
         mirror.state((at - 1, at), vec![pod.put(at)]);
@@ -129,8 +129,8 @@ async fn what_waits_for_a_peer_that_does_not_read_stays_within_its_credit() {
             tokio::task::yield_now().await;
         }
     }
-    assert_eq!(registrations(&mirror), 0, "the store has gone on without it");
-    // It reads again: everything within the credit, then where it was left, then what no longer counts for it.
+    assert_eq!(registrations(&mirror), 0, "the registration ran out of credit");
+    // On reading again, the peer gets the events within its credit, then `Left`, then the later frontier.
     let mut events = 1;
     let left = loop {
         let (_, said) = peer.part().await;

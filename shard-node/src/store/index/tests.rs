@@ -1,4 +1,4 @@
-//! Which indexes are made and used. That they change no answer is a property of the store's own tests.
+//! Tests of which indexes are built and used. The store's property tests check that they change no result.
 
 use weir_core::interest::Scope;
 use weir_core::message::SnapshotRequest;
@@ -10,7 +10,7 @@ use crate::store::snapshot::MAX_SCANNED;
 use crate::store::tests::{chunk, request};
 use crate::testing::{Pod, rv, table};
 
-/// More pods than one hold of the lock looks at: 4 of each app, and 4 on each node but for the half that is on none.
+/// More pods than one chunk scans: 4 per app, and 4 per node, with half of them on no node.
 fn store() -> Store {
     let mut store = Store::new(SlotSet::ALL, WindowBounds::default());
     let pod = |number: usize| Pod {
@@ -28,7 +28,7 @@ fn selecting(labels: &str, node: Option<&str>) -> Interest {
 }
 
 #[test]
-fn what_has_a_value_is_found_without_a_look_at_the_rest() {
+fn an_indexed_value_is_found_without_a_full_scan() {
     for interest in
         [selecting("", Some("node-7")), selecting("app=app-7", None), selecting("app=app-8", Some(""))]
     {
@@ -45,7 +45,7 @@ fn what_has_a_value_is_found_without_a_look_at_the_rest() {
 }
 
 #[test]
-fn only_so_many_labels_have_an_index_and_none_for_one_namespace() {
+fn label_indexes_are_limited_and_not_built_for_one_namespace() {
     let mut store = store();
     let scope = Scope { namespace: Some("ns".into()), name: None };
     assert!(!store.lacks_index(&Interest::new(
@@ -59,5 +59,5 @@ fn only_so_many_labels_have_an_index_and_none_for_one_namespace() {
         assert_eq!(store.lacks_index(&interest), number < MAX_LABELS);
         store.extend_index(&interest);
     }
-    assert!(store.lacks_index(&selecting("", Some("node-7"))), "fields have room of their own");
+    assert!(store.lacks_index(&selecting("", Some("node-7"))), "field indexes are not limited");
 }

@@ -1,4 +1,4 @@
-//! The naive store: all changes in a list, replayed for every question.
+//! The naive model of a store: a list of all changes, replayed for every read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,17 +21,17 @@ pub(super) enum Step {
     Delete {
         pod: usize,
     },
-    /// Something else than a pod was written.
+    /// A write to another resource.
     Skip,
-    /// All that was written since reaches the store as one statement, and time passes.
+    /// All pending changes reach the store as one statement, and time passes.
     Feed {
         seconds: u64,
     },
-    /// The store is filled anew from a list.
+    /// The store is refilled from a list.
     List,
 }
 
-/// What the naive store knows.
+/// The model's state.
 #[derive(Default)]
 pub(super) struct Naive {
     pub(super) changes: Vec<Change>,
@@ -86,7 +86,7 @@ impl Naive {
         Statement::new(SourceId(1), after, rv(self.revision), changes).unwrap()
     }
 
-    /// What an interest sees in (after, to], written out from states before and after each change.
+    /// The events of an interest in (after, to], derived from the states before and after each change.
     pub(super) fn log(
         &self,
         interest: &Interest,

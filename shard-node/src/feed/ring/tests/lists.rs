@@ -1,4 +1,4 @@
-//! Lists: who reads them, who shares them, and what they wait for.
+//! Tests of lists in the ring: their readers, sharing and backpressure.
 
 use super::*;
 
@@ -14,7 +14,7 @@ fn seconds(seconds: u64) -> Duration {
 }
 
 #[test]
-fn a_late_list_reaches_nobody_who_has_content() {
+fn a_late_list_reaches_no_subscriber_that_has_content() {
     let mut ring = ring([(2, 4)]);
     ring.subscribe(ME, at(4));
     ring.subscribe(OTHER, NOTHING);
@@ -22,13 +22,13 @@ fn a_late_list_reaches_nobody_who_has_content() {
     list(&mut ring, (1, 9));
     assert_eq!(read(&mut ring, ME), [""; 0], "it would end all its interests");
     assert_eq!(read(&mut ring, OTHER), ["list 1 part 0"]);
-    assert_eq!(ring.position(), Some(rv(4)), "the main watch goes on from where it was");
+    assert_eq!(ring.position(), Some(rv(4)), "the main watch keeps its position");
     ring.push(said(4, 11));
     assert_eq!([read(&mut ring, ME), read(&mut ring, OTHER)], [["(4, 11]"], ["(4, 11]"]]);
 }
 
 #[test]
-fn behind_a_late_list_a_subscriber_is_led_on_by_a_backfill_where_the_ring_is_past_it() {
+fn a_late_list_is_followed_by_a_backfill_if_the_ring_is_past_it() {
     let mut ring = bounded(1, 1 << 20);
     ring.begin(rv(4));
     ring.subscribe(ME, NOTHING);
@@ -43,7 +43,7 @@ fn behind_a_late_list_a_subscriber_is_led_on_by_a_backfill_where_the_ring_is_pas
 }
 
 #[test]
-fn whoever_comes_while_a_list_is_read_shares_it_if_its_beginning_is_there() {
+fn a_new_subscriber_shares_a_list_while_its_first_chunk_is_buffered() {
     let mut ring = bounded(1, 2_500);
     ring.begin(rv(4));
     ring.subscribe(ME, NOTHING);
@@ -60,14 +60,18 @@ fn whoever_comes_while_a_list_is_read_shares_it_if_its_beginning_is_there() {
     ring.push_list(objects(((1, 9), 3, true)));
     assert_eq!(read(&mut ring, OTHER), ["list 1 part 2", "list 1 part 3"]);
     assert_eq!(read(&mut ring, THIRD), [""; 0]);
-    assert_eq!(ring.wanted(), WANTS_LIST, "the next one is for those who missed the beginning");
+    assert_eq!(ring.wanted(), WANTS_LIST, "a subscriber that missed the start needs the next list");
     list(&mut ring, (2, 11));
     assert_eq!(read(&mut ring, THIRD), ["list 2 part 0"]);
-    assert_eq!(read(&mut ring, ME), ["list 1 part 2", "list 1 part 3"], "and disturbs no slow reader");
+    assert_eq!(
+        read(&mut ring, ME),
+        ["list 1 part 2", "list 1 part 3"],
+        "a slow reader of the previous list is unaffected"
+    );
 }
 
 #[test]
-fn whoever_lost_everything_together_needs_one_list() {
+fn subscribers_that_restart_together_share_one_list() {
     let mut ring = ring([]);
     ring.subscribe(ME, NOTHING);
     list(&mut ring, (1, 9));
@@ -79,13 +83,13 @@ fn whoever_lost_everything_together_needs_one_list() {
     assert!(ring.wanted().is_nothing());
     assert_eq!(read(&mut ring, OTHER), ["list 1 part 0"]);
     ring.pass_time(seconds(100) + KEEP_LIST);
-    assert_eq!(ring.lists.bytes(), 0, "nobody needs it any more");
+    assert_eq!(ring.lists.bytes(), 0, "the expired list is dropped");
     ring.subscribe(THIRD, NOTHING);
     assert_eq!(ring.wanted(), WANTS_LIST, "a later wave needs another");
 }
 
 #[test]
-fn a_list_larger_than_the_ring_passes_nobody_in_its_middle_however_slow() {
+fn a_list_larger_than_the_ring_waits_for_slow_readers() {
     let mut ring = bounded(1, 1_500);
     ring.begin(rv(4));
     ring.subscribe(ME, NOTHING);
@@ -112,7 +116,7 @@ fn a_list_larger_than_the_ring_passes_nobody_in_its_middle_however_slow() {
 }
 
 #[test]
-fn a_subscriber_that_reads_nothing_holds_a_list_up_for_a_stated_time_only() {
+fn a_stalled_subscriber_blocks_a_list_only_until_its_timeout() {
     let mut ring = bounded(1, 1);
     ring.begin(rv(4));
     ring.subscribe(ME, NOTHING);
@@ -126,13 +130,13 @@ fn a_subscriber_that_reads_nothing_holds_a_list_up_for_a_stated_time_only() {
     assert!(ring.has_list_room(1));
     assert_eq!(read(&mut ring, OTHER), ["behind"]);
     ring.push_list(objects(((1, 9), 1, true)));
-    assert_eq!(read(&mut ring, ME), ["list 1 part 1"], "who waits for the list is not idle");
+    assert_eq!(read(&mut ring, ME), ["list 1 part 1"], "a subscriber that waits for a chunk is not stalled");
     ring.subscribe(OTHER, NOTHING);
     assert_eq!(ring.wanted(), WANTS_LIST);
 }
 
 #[test]
-fn a_list_that_was_given_up_is_wanted_again() {
+fn an_abandoned_list_is_requested_again() {
     let mut ring = ring([(2, 4)]);
     ring.subscribe(ME, NOTHING);
     ring.begin_list(ListId(1));
@@ -145,7 +149,7 @@ fn a_list_that_was_given_up_is_wanted_again() {
 }
 
 #[test]
-fn a_list_that_upstream_forced_goes_to_all_behind_the_log_that_there_is() {
+fn a_relist_goes_to_all_subscribers_after_the_remaining_log() {
     let mut ring = ring([(2, 4), (4, 6)]);
     ring.subscribe(ME, at(4));
     ring.subscribe(OTHER, at(6));
@@ -161,7 +165,7 @@ fn a_list_that_upstream_forced_goes_to_all_behind_the_log_that_there_is() {
     ring.subscribe(THIRD, at(3));
     assert_eq!(read(&mut ring, THIRD), ["(2, 4]", "(4, 6]", "list 1 part 0", "(9, 10]"]);
     ring.subscribe(THIRD, at(1));
-    assert_eq!(read(&mut ring, THIRD), ["list 1 part 0", "(9, 10]"], "no backfill can lead it");
+    assert_eq!(read(&mut ring, THIRD), ["list 1 part 0", "(9, 10]"], "no backfill can cover its position");
     ring.subscribe(THIRD, at(7));
-    assert_eq!(ring.wanted(), wants_log(7), "another feed led it past what was lost");
+    assert_eq!(ring.wanted(), wants_log(7), "another feed advanced it past the lost revision");
 }

@@ -1,22 +1,22 @@
-//! The ring between a reader and subscribers that do what they like: whatever happens, everything that a subscriber is
-//! handed leads on from where it is, and when all is quiet everybody has everything.
+//! A property test of the ring with an arbitrary reader and subscribers: every message continues from its
+//! subscriber's position, and at quiescence every subscriber has everything.
 
 use proptest::prelude::*;
 
 use super::*;
 
 const SUBSCRIBERS: u64 = 3;
-/// Rounds until all is quiet; a play of some hundred steps leaves far less to do.
+/// The most rounds until quiescence. A run of a few hundred steps needs far fewer.
 const MAX_ROUNDS: usize = 2_000;
 
-/// One step, with a number that says how far.
+/// One step. The number is a distance, a duration or a subscriber.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Write,
     ReadMain(u64),
     ReadBackfill(u64),
     ReadList,
-    /// No instance has the log of the main watch any more.
+    /// No instance can resume the main watch.
     LoseLog,
     ExpireBackfill,
     Disconnect,
@@ -26,12 +26,12 @@ enum Step {
     SubscribeAgain(u64),
     /// The subscriber has lost everything.
     Empty(u64),
-    /// Another feed leads the subscriber on.
+    /// Another feed advances the subscriber.
     LeadElsewhere(u64),
     Leave(u64),
 }
 
-/// A list that is being read.
+/// A list in progress.
 #[derive(Clone, Copy, Debug)]
 struct List {
     id: u64,
@@ -54,7 +54,7 @@ struct Play {
     ring: Ring,
     /// Upstream's newest revision, by history.
     revisions: Vec<u64>,
-    /// Which of them the feed has verified.
+    /// The history that the feed has verified.
     epoch: usize,
     takers: Vec<Taker>,
     list: Option<List>,
@@ -108,7 +108,7 @@ impl Play {
         self.revisions.len() - 1
     }
 
-    /// What upstream's log says behind `after`, of which every revision is a change.
+    /// Up to `length` revisions of upstream's log after `after`. Every revision is a change.
     fn said(&self, after: u64, length: u64) -> Statement<Change> {
         let to = self.revision().min(after + length);
         let pod = Pod { padding: 300, ..Pod::new("ns", "a", "u") };
@@ -116,7 +116,7 @@ impl Play {
         Statement::new(SourceId(self.epoch as u64), rv(after), rv(to), changes).unwrap()
     }
 
-    /// One step. False if it had nothing to do.
+    /// Runs one step. Returns false if it had nothing to do.
     fn play(&mut self, step: Step) -> bool {
         match step {
             Step::Write => *self.revisions.last_mut().unwrap() += 1,
@@ -261,7 +261,7 @@ impl Play {
         self.ring.subscribe(SubscriberId(who), taker.standing);
     }
 
-    /// Another feed knows the newest history and is anywhere in it.
+    /// Moves a subscriber to a position in the newest history, as another feed would.
     fn lead_elsewhere(&mut self, who: u64) {
         let (newest, taker) = (self.newest(), &mut self.takers[who as usize]);
         let history = History::new(newest as u64);
@@ -285,13 +285,17 @@ impl Play {
             Next::Behind => self.subscribe(who),
             Next::Message(message) => match &*message {
                 FeedMessage::Restored(newer) => {
-                    assert!(*newer > *history, "told once, and only what is news");
+                    assert!(*newer > *history, "only a newer history is announced");
                     taker.standing = Standing::nothing(*newer);
                     taker.list = None;
                 }
                 FeedMessage::Statement(said) => {
                     let position = after.expect("a statement leads nobody on who has nothing");
-                    assert_eq!(said.source().0, history.get(), "of the history that the subscriber has");
+                    assert_eq!(
+                        said.source().0,
+                        history.get(),
+                        "the statement belongs to the subscriber's history"
+                    );
                     assert!(said.after() <= position && position < said.to(), "{said:?} at {position}");
                     *after = Some(said.to());
                 }
@@ -302,7 +306,7 @@ impl Play {
                     assert_eq!(part.seq, expected, "no part of a list is missing");
                     taker.list = Some((part.list, part.seq + 1));
                     if part.is_last {
-                        assert!(*after < Some(part.at), "a list that is no news was read in vain");
+                        assert!(*after < Some(part.at), "the list is newer than the subscriber's position");
                         *after = Some(part.at);
                         taker.list = None;
                     }
@@ -312,7 +316,7 @@ impl Play {
         true
     }
 
-    /// Everybody goes on until nobody has anything to do.
+    /// Runs the reader and all subscribers until none makes progress.
     fn come_to_rest(&mut self) {
         for _ in 0..MAX_ROUNDS {
             let mut is_news = false;
@@ -342,14 +346,14 @@ impl Play {
         assert_eq!(
             (self.ring.lists.bytes(), self.ring.backfill.bytes()),
             (0, 0),
-            "what nobody needs is gone"
+            "unneeded lists and backfills are dropped"
         );
     }
 }
 
 proptest! {
     #[test]
-    fn everybody_is_led_to_everything(
+    fn every_subscriber_eventually_has_everything(
         log_bytes in prop_oneof![Just(1_usize), Just(1_500), Just(1 << 20)],
         list_bytes in prop_oneof![Just(1_usize), Just(1_000), Just(1 << 20)],
         steps in proptest::collection::vec(step(), 0..150),

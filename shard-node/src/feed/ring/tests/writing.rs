@@ -1,4 +1,4 @@
-//! Releases of upstream: where whoever holds something is compared, and who needs a list.
+//! Tests of apiserver upgrades in the ring: when a subscriber is sent a digest, and when it needs a list.
 
 use super::*;
 
@@ -11,7 +11,7 @@ fn written_by(after: u64, writer: Writer) -> Standing {
 }
 
 #[test]
-fn whoever_holds_something_is_compared_where_the_other_release_began() {
+fn a_subscriber_gets_the_digest_where_the_new_release_took_over() {
     let mut ring = ring([(2, 4)]);
     ring.written_by(release(36), None);
     ring.subscribe(ME, at(4));
@@ -23,13 +23,21 @@ fn whoever_holds_something_is_compared_where_the_other_release_began() {
     ring.push(said(4, 9));
     assert!(ring.wanted().is_nothing());
     assert_eq!(read(&mut ring, ME), ["release 37 at 4", "(4, 9]"]);
-    assert_eq!(read(&mut ring, OTHER), ["(2, 4]", "release 37 at 4", "(4, 9]"], "it is led there first");
+    assert_eq!(
+        read(&mut ring, OTHER),
+        ["(2, 4]", "release 37 at 4", "(4, 9]"],
+        "it is brought to the digest's revision first"
+    );
     ring.written_by(release(37), None);
-    assert_eq!([read(&mut ring, ME), read(&mut ring, OTHER)], [[""; 0]; 2], "the next watch is no news");
+    assert_eq!(
+        [read(&mut ring, ME), read(&mut ring, OTHER)],
+        [[""; 0]; 2],
+        "a new watch of the same release is not announced"
+    );
 }
 
 #[test]
-fn whoever_comes_with_what_another_release_wrote_wants_an_imprint_of_now() {
+fn a_subscriber_with_another_releases_objects_needs_a_current_digest() {
     let mut ring = ring([(2, 9)]);
     ring.written_by(release(36), None);
     ring.written_by(release(37), Some(Imprint::new(rv(4))));
@@ -45,7 +53,7 @@ fn whoever_comes_with_what_another_release_wrote_wants_an_imprint_of_now() {
 }
 
 #[test]
-fn whoever_holds_other_bytes_wants_one_list_for_everybody() {
+fn a_subscriber_with_different_bytes_causes_one_list_for_all() {
     let mut ring = ring([(2, 9)]);
     ring.written_by(release(37), None);
     ring.subscribe(ME, written_by(9, Writer::Others));
@@ -54,14 +62,14 @@ fn whoever_holds_other_bytes_wants_one_list_for_everybody() {
     ring.lost(rv(9));
     list(&mut ring, (1, 12));
     ring.begin(rv(12));
-    assert!(ring.wanted().is_nothing(), "it is on its way");
+    assert!(ring.wanted().is_nothing(), "the list is being delivered");
     assert_eq!(read(&mut ring, ME), ["list 1 part 0", "release 37"]);
     assert_eq!(read(&mut ring, OTHER), ["list 1 part 0", "release 37"]);
     assert!(ring.wanted().is_nothing());
 }
 
 #[test]
-fn a_list_that_another_release_wrote_is_kept_for_nobody() {
+fn a_list_of_the_previous_release_is_discarded() {
     let mut ring = ring([(2, 4)]);
     ring.written_by(release(36), None);
     ring.subscribe(ME, NOTHING);

@@ -1,4 +1,4 @@
-//! Encodings are shared between replicas, and cutting loses nothing.
+//! Tests that replicas share encodings, and that splitting a message loses nothing.
 
 use weir_core::MirrorId;
 use weir_core::message::ListId;
@@ -15,7 +15,7 @@ fn shard(index: usize) -> SlotSet {
     SlotSet::of_shard(index, 2)
 }
 
-/// Pods of both shards, `kib` large each.
+/// Pods of both shards, of `kib` KiB each.
 fn pods(count: usize, kib: usize) -> Vec<Pod> {
     let pod = |number| {
         let pod = Pod::in_slots(shard(number % 2), &format!("pod-{number:03}"));
@@ -49,7 +49,7 @@ fn replicas_get_the_same_bytes_and_other_shards_their_own() {
 }
 
 #[test]
-fn a_large_statement_is_cut_without_a_gap() {
+fn a_large_statement_is_split_without_a_gap() {
     let changes: Vec<_> = pods(20, 100).iter().enumerate().map(|(i, pod)| pod.put(i as u64 + 11)).collect();
     let statement = Statement::new(SourceId(7), rv(10), rv(50), changes).unwrap();
     let message = Arc::new(FeedMessage::Statement(statement));
@@ -67,7 +67,7 @@ fn a_large_statement_is_cut_without_a_gap() {
 }
 
 #[test]
-fn parts_of_a_list_are_numbered_on_over_its_pages() {
+fn list_parts_are_numbered_consecutively_across_pages() {
     let encodings = Encodings::default();
     let page = |seq, is_last| {
         let objects = pods(12, 100).iter().map(|pod| pod.object(5)).collect();
@@ -98,7 +98,7 @@ fn an_empty_page_is_one_part() {
 }
 
 #[test]
-fn what_is_kept_is_bounded() {
+fn the_cache_is_bounded() {
     let encodings = Encodings::default();
     for number in 0..2 * MAX_KEPT as u64 {
         let statement = Statement::nothing(SourceId(7), rv(number), rv(number + 1));

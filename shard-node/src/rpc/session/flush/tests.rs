@@ -1,4 +1,4 @@
-//! What is cut still says the same.
+//! Tests that splitting flushes preserves their content.
 
 use weir_core::ResourceVersion;
 use weir_core::message::{EventKind, OpenId};
@@ -28,7 +28,7 @@ fn live(id: u64) -> (MirrorNumber, Said) {
     (mirror(), Said::Node(NodeSaid::Live { id: OpenId(id), at: rv(1) }))
 }
 
-/// What a peer makes of the messages.
+/// Decodes the messages as a peer would.
 fn read(messages: Vec<wire::FromNode>) -> Vec<Vec<(MirrorNumber, Said)>> {
     let flush = |message| match FromNode::read(message, &schema()).unwrap() {
         FromNode::Flush(parts) => parts,
@@ -67,7 +67,7 @@ fn a_frontier_of_each_mirror_is_one_small_message() {
 }
 
 #[test]
-fn a_long_statement_is_cut_behind_events_and_nothing_is_lost() {
+fn a_long_statement_is_split_after_events_without_loss() {
     let events: Vec<_> = (11..=1_010).map(|at| delivery(at, 2_000)).collect();
     let messages = messages(&[live(1), said((10, 2_000), events), live(2)]);
     assert!((8..20).contains(&messages.len()), "{} messages for 2.2 MB", messages.len());
@@ -89,7 +89,7 @@ fn a_long_statement_is_cut_behind_events_and_nothing_is_lost() {
 }
 
 #[test]
-fn an_object_larger_than_a_message_should_be_goes_alone_and_is_read() {
+fn an_oversized_object_is_sent_in_its_own_message() {
     let huge = 3 << 20;
     let parts = [
         said((10, 11), vec![delivery(11, huge)]),
@@ -105,7 +105,7 @@ fn an_object_larger_than_a_message_should_be_goes_alone_and_is_read() {
 }
 
 #[test]
-fn many_small_parts_are_cut_too() {
+fn many_small_parts_are_split_too() {
     let parts: Vec<_> = (0..50_000).map(live).collect();
     let messages = messages(&parts);
     assert!(messages.len() > 1 && messages.iter().all(|message| size(message) < BATCH_BYTES));

@@ -1,4 +1,5 @@
-//! Peers that break the protocol: the session ends with a status that says why, or the message is for nobody.
+//! Tests of protocol violations: either the session ends with an explanatory status, or the message is
+//! ignored.
 
 use http_body_util::{BodyExt, Full};
 use tonic::Code;
@@ -15,7 +16,7 @@ use weir_proto::{Spoken, wire};
 use super::super::super::testing::{Node, Peer, mirror_id, open, registration};
 use super::super::SessionId;
 
-/// A session with this conversation behind the greeting, and why it ended.
+/// Sends these messages after the handshake, and returns the status that ends the session.
 async fn ended(conversation: &[wire::ToNode]) -> tonic::Status {
     let (node, _pods) = Node::with_pods(Vec::new());
     let (mut peer, _) = node.session_of("pods").await;
@@ -75,7 +76,7 @@ fn opening_names(keys: usize) -> wire::ToNode {
 }
 
 #[tokio::test(start_paused = true)]
-async fn changes_of_names_that_make_no_sense_end_the_session() {
+async fn invalid_name_edits_end_the_session() {
     const INVALID: Code = Code::InvalidArgument;
     const TOO_MANY: (Code, &str) =
         (Code::ResourceExhausted, "more than 131072 registrations and names of one mirror");
@@ -105,7 +106,7 @@ async fn changes_of_names_that_make_no_sense_end_the_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn names_that_are_taken_out_make_room_for_others() {
+async fn removed_names_make_room_for_others() {
     let (node, pods_mirror) = Node::with_pods(Vec::new());
     let (mut peer, _) = node.session_of("pods").await;
     peer.say_wire(opening_names(131_071)).await;
@@ -117,7 +118,7 @@ async fn names_that_are_taken_out_make_room_for_others() {
     assert_eq!(peer.said().await, "named 1 by 2 at 10");
     assert_eq!(pods_mirror.cell().registered(SessionId(1), OpenId(1)).count, 131_072);
     peer.close(pods(), 1).await;
-    // For a set that is gone.
+    // An edit of a closed set is ignored.
     peer.say_wire(names(7, &["m/0"], &[])).await;
     peer.open(pods(), 2, 9).await;
     assert_eq!(peer.said().await, "live 2 at 10");
@@ -125,7 +126,7 @@ async fn names_that_are_taken_out_make_room_for_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_begins_with_hello_and_soon() {
+async fn a_session_must_start_with_a_timely_hello() {
     let node = Node::new(SlotSet::ALL);
     let mut peer = node.silent_session(Caller::Proxy).await.unwrap();
     peer.say(&ToNode::Attach(mirror_id("pods"))).await;
@@ -137,7 +138,7 @@ async fn a_session_begins_with_hello_and_soon() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_for_nobody_changes_nothing() {
+async fn messages_for_unknown_mirrors_and_ids_are_ignored() {
     let (node, pods_mirror) = Node::with_pods(Vec::new());
     let (mut peer, mirror) = node.session_of("pods").await;
     for stranger in [mirror, MirrorNumber::new(4_000_000_000).unwrap()] {
@@ -156,7 +157,7 @@ async fn what_is_for_nobody_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_kind_that_nobody_knows_is_refused_and_the_session_goes_on() {
+async fn an_unknown_resource_is_refused_and_the_session_continues() {
     let (node, _pods) = Node::with_pods(Vec::new());
     let mut peer = node.session().await;
     peer.say(&ToNode::Attach(mirror_id("nothings"))).await;
@@ -172,7 +173,7 @@ async fn attach_many(peer: &Peer, kinds: impl Iterator<Item = String>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn thousands_of_kinds_are_too_many() {
+async fn attaching_too_many_mirrors_ends_the_session() {
     let node = Node::new(SlotSet::ALL);
     let kinds = || (0..5_000).map(|number| format!("kind{number}s"));
     kinds().for_each(|kind| node.mirrors.announce(mirror_id(&kind)));
@@ -180,7 +181,7 @@ async fn thousands_of_kinds_are_too_many() {
     attach_many(&peer, kinds()).await;
     let status = peer.end().await;
     assert_eq!(status.code(), Code::ResourceExhausted);
-    // The same one again and again is one.
+    // Repeated requests for one mirror count once.
     let mut peer = node.session().await;
     attach_many(&peer, (0..5_000).map(|_| "kind0s".to_owned())).await;
     node.mirror("kind0s", 1);
@@ -195,7 +196,7 @@ async fn thousands_of_kinds_are_too_many() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bytes_that_are_no_message_end_the_session() {
+async fn undecodable_bytes_end_the_session() {
     let node = Node::new(SlotSet::ALL);
     for garbage in [&b"\0\0\0\0\x05\xff\xff\xff\xff\xff"[..], b"\x07\0\0\0\x01\0", b"\0\xff\xff\xff\xff"] {
         let mut request = http::Request::new(Body::new(Full::new(Bytes::from_static(garbage))));

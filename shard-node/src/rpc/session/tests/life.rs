@@ -1,4 +1,4 @@
-//! How sessions begin, what they carry, and every way in which they end.
+//! Tests of the session lifecycle: handshake, attaching mirrors, and termination.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ async fn a_session_from_hello_to_its_end() {
     tokio::time::sleep(Duration::from_millis(5)).await;
     pods.state((12, 13), Vec::new());
     assert!(matches!(peer.next().await.unwrap(), FromNode::Flush(parts) if parts.is_empty()));
-    // Again, from where the node stands now.
+    // Attaching again starts at the node's current frontier.
     assert_eq!(peer.attach("pods").await.mirror, mirror);
     for said in ["history 0", "(13, 13]", "floor 10"] {
         assert_eq!(peer.said().await, said);
@@ -64,7 +64,7 @@ async fn a_session_from_hello_to_its_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_of_other_protocols_is_refused() {
+async fn a_peer_without_a_common_version_is_refused() {
     let node = Node::new(SlotSet::ALL);
     let mut peer = node.silent_session(Caller::Proxy).await.unwrap();
     peer.say(&ToNode::Hello(Spoken::new(7, 9).unwrap())).await;
@@ -74,7 +74,7 @@ async fn a_peer_of_other_protocols_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_newer_peer_that_speaks_ours_too_is_welcome() {
+async fn a_newer_peer_with_a_common_version_is_accepted() {
     let node = Node::new(SlotSet::ALL);
     let mut peer = node.silent_session(Caller::Trusted).await.unwrap();
     peer.say(&ToNode::Hello(Spoken::new(1, 9).unwrap())).await;
@@ -91,7 +91,7 @@ async fn only_proxies_have_sessions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_learned_is_told_before_the_frontier_of_the_list() {
+async fn facts_are_sent_before_the_frontier_of_the_list() {
     let node = Node::new(SlotSet::ALL);
     let pods = node.mirror("pods", 1);
     let mut peer = node.session().await;
@@ -117,7 +117,7 @@ async fn what_is_learned_is_told_before_the_frontier_of_the_list() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_kind_that_takes_its_time_holds_up_no_other() {
+async fn a_slow_attach_does_not_block_other_mirrors() {
     let (node, pods) = Node::with_pods(Vec::new());
     node.mirrors.announce(mirror_id("slows"));
     let mut peer = node.session().await;
@@ -141,7 +141,7 @@ async fn a_kind_that_takes_its_time_holds_up_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_mirror_that_ends_is_told_and_may_come_back_under_another_number() {
+async fn a_stopped_mirror_is_reported_and_may_return_with_another_number() {
     let (node, _pods) = Node::with_pods(Vec::new());
     let (mut peer, _) = node.session_of("pods").await;
     node.mirrors.remove(&mirror_id("pods"));
@@ -153,7 +153,7 @@ async fn a_mirror_that_ends_is_told_and_may_come_back_under_another_number() {
         }
     };
     assert_eq!(reason, Unmirrored::NotServed);
-    // What crossed that news is for nobody.
+    // Messages that raced with the mirror's end are ignored.
     peer.open(MirrorNumber::new(1).unwrap(), 5, 9).await;
     peer.credit(MirrorNumber::new(1).unwrap(), 5, 9).await;
     node.mirror("pods", 2).list(30, Vec::new());
@@ -192,7 +192,7 @@ async fn a_peer_that_hangs_up_leaves_nothing_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_that_stops_says_so() {
+async fn shutdown_ends_the_session_with_unavailable() {
     let (node, pods) = Node::with_pods(Vec::new());
     let (mut peer, mirror) = node.session_of("pods").await;
     peer.open(mirror, 1, 9).await;
@@ -206,7 +206,7 @@ async fn a_process_that_stops_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_reads_no_more_is_left_and_the_store_goes_on() {
+async fn a_peer_that_stops_reading_times_out_and_the_store_continues() {
     let (node, pods) = Node::with_pods(Vec::new());
     let (mut peer, mirror) = node.session_of("pods").await;
     peer.open(mirror, 1, 1_000_000).await;
@@ -219,7 +219,7 @@ async fn a_peer_that_reads_no_more_is_left_and_the_store_goes_on() {
         }
     }
     let at = pods.cell().window().unwrap().frontier.get();
-    assert!((9_000..12_000).contains(&at), "left after some 10 s and {at} events");
+    assert!((9_000..12_000).contains(&at), "expected a timeout after about 10 s, got one at revision {at}");
     let status = peer.end().await;
     assert_eq!(status.code(), Code::DeadlineExceeded);
     assert_eq!(status.message(), "the peer has taken no message for 10 s");

@@ -1,4 +1,4 @@
-//! The order of what a session says, by which a proxy knows what counts for which registration.
+//! Tests of message order in a session, from which a proxy derives which statements cover which registration.
 
 use weir_core::History;
 use weir_core::message::{FeedMessage, NamesEdit};
@@ -8,7 +8,7 @@ use super::super::super::testing::{Node, open, registration};
 use crate::testing::Pod;
 
 #[tokio::test(start_paused = true)]
-async fn live_stands_before_the_events_that_count_for_it() {
+async fn live_precedes_the_events_that_it_covers() {
     let (node, pods) = Node::with_pods(Vec::new());
     let (mut peer, mirror) = node.session_of("pods").await;
     pods.state((10, 11), vec![Pod::new("ns", "early", "u0").put(11)]);
@@ -24,7 +24,7 @@ async fn live_stands_before_the_events_that_count_for_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn g6_an_id_that_is_registered_is_not_taken_again() {
+async fn g6_a_registered_id_cannot_be_reused() {
     let (node, _pods) = Node::with_pods(Vec::new());
     let (mut peer, mirror) = node.session_of("pods").await;
     peer.open(mirror, 1, 9).await;
@@ -36,29 +36,29 @@ async fn g6_an_id_that_is_registered_is_not_taken_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn g7_left_stands_at_the_last_word_that_counted() {
+async fn g7_left_follows_the_last_event_within_the_credit() {
     let (node, pods) = Node::with_pods(Vec::new());
     let (mut peer, mirror) = node.session_of("pods").await;
     peer.open(mirror, 1, 1).await;
     assert_eq!(peer.said().await, "live 1 at 10");
-    // One statement has both: what was paid for, and what was not.
+    // One statement has an event within the credit and one beyond it.
     pods.state((10, 14), vec![Pod::new("ns", "a", "u1").put(11), Pod::new("ns", "b", "u2").put(13)]);
     assert_eq!(peer.said().await, "(10, 11] 11:Added->1");
     assert_eq!(peer.said().await, "left 1 at 11");
     assert_eq!(peer.said().await, "(11, 14]");
-    // Credit for what is gone is dropped, and the registration stays gone.
+    // Credit for an ended registration is ignored.
     peer.credit(mirror, 1, 100).await;
     pods.state((14, 15), vec![Pod::new("ns", "c", "u3").put(15)]);
     assert_eq!(peer.said().await, "(14, 15]");
 }
 
 #[tokio::test(start_paused = true)]
-async fn g8_a_frontier_never_overtakes_an_event_that_waits() {
+async fn g8_a_frontier_never_overtakes_a_queued_event() {
     let (node, pods) = Node::with_pods(Vec::new());
     let (mut peer, mirror) = node.session_of("pods").await;
     peer.open(mirror, 1, 9).await;
     assert_eq!(peer.said().await, "live 1 at 10");
-    // All of it waits for one flush.
+    // All of these are queued for one flush.
     pods.state((10, 11), Vec::new());
     pods.state((11, 12), Vec::new());
     pods.state((12, 13), vec![Pod::new("ns", "a", "u1").put(13)]);
@@ -70,7 +70,7 @@ async fn g8_a_frontier_never_overtakes_an_event_that_waits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn g10_left_stands_before_the_frontier_that_no_longer_counts() {
+async fn g10_left_precedes_the_frontier_that_no_longer_applies() {
     let (node, pods) = Node::with_pods(Vec::new());
     let (mut peer, mirror) = node.session_of("pods").await;
     peer.open(mirror, 1, 0).await;
@@ -85,7 +85,7 @@ async fn g10_left_stands_before_the_frontier_that_no_longer_counts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_of_names_is_answered_in_order() {
+async fn a_name_edit_is_acknowledged_in_order() {
     let (node, pods) = Node::with_pods(Vec::new());
     let (mut peer, mirror) = node.session_of("pods").await;
     let key = |name: &str| weir_core::ObjectKey::new("ns", name);
@@ -105,7 +105,7 @@ async fn a_change_of_names_is_answered_in_order() {
     assert_eq!(peer.said().await, "named 1 by 1 at 12");
     pods.state((12, 14), vec![pod("a", 13), pod("b", 14)]);
     assert_eq!(peer.said().await, "(12, 14] 14:Modified->1");
-    // The credit is the set's, and its end is that of all names.
+    // The credit belongs to the whole set, so running out ends it for all names.
     pods.state((14, 15), vec![pod("b", 15)]);
     for said in ["left 1 at 14", "(14, 15]"] {
         assert_eq!(peer.said().await, said);
@@ -128,13 +128,13 @@ async fn f8_registrations_end_before_the_frontier_of_a_new_list() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restored_upstream_ends_registrations_and_its_floor_is_told_anew() {
+async fn a_restore_ends_registrations_and_the_floor_is_sent_again() {
     let (node, pods) = Node::with_pods(Vec::new());
     let (mut peer, mirror) = node.session_of("pods").await;
     peer.open(mirror, 1, 9).await;
     assert_eq!(peer.said().await, "live 1 at 10");
     pods.hear(FeedMessage::Restored(History::new(1)));
-    // The list of the new history is there before the old one's end is said; its revision happens to be the same.
+    // The new history's list arrives before the restore is flushed, and happens to have the same revision.
     pods.list(10, Vec::new());
     for said in ["restored 10 to 1", "(0, 10]", "floor 10"] {
         assert_eq!(peer.said().await, said);

@@ -1,4 +1,4 @@
-//! When a session speaks. The clock of these tests moves only when everybody waits.
+//! Tests of when a session flushes, in paused time.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ fn millis(from: Instant) -> u128 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_quiet_session_speaks_at_once_and_a_busy_one_gathers() {
+async fn a_quiet_session_flushes_immediately_and_a_busy_one_coalesces() {
     let (node, pods) = Node::with_pods(Vec::new());
     let (mut peer, mirror) = node.session_of("pods").await;
     peer.open(mirror, 1, 10_000).await;
@@ -30,7 +30,7 @@ async fn a_quiet_session_speaks_at_once_and_a_busy_one_gathers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_frontier_is_said_at_once_only_where_somebody_waits_for_it() {
+async fn a_frontier_is_flushed_immediately_only_if_it_is_awaited() {
     let (node, pods) = Node::with_pods(Vec::new());
     let (mut peer, mirror) = node.session_of("pods").await;
     let start = Instant::now();
@@ -43,7 +43,7 @@ async fn a_frontier_is_said_at_once_only_where_somebody_waits_for_it() {
     goes_on();
     assert_eq!(peer.said().await, "(10, 12]");
     assert!((25..=26).contains(&millis(start)), "{} ms", millis(start));
-    // Before it is there, and two steps early.
+    // The request arrives two revisions early.
     peer.say(&ToNode::Reach(mirror, ResourceVersion::new(14))).await;
     tokio::time::sleep(Duration::from_millis(5)).await;
     let start = Instant::now();
@@ -51,13 +51,13 @@ async fn a_frontier_is_said_at_once_only_where_somebody_waits_for_it() {
     goes_on();
     assert_eq!(peer.said().await, "(12, 14]");
     assert_eq!(millis(start), 0);
-    // When it is there and waits for its time.
+    // The request arrives while the frontier is already queued.
     goes_on();
     tokio::time::sleep(Duration::from_millis(5)).await;
     peer.say(&ToNode::Reach(mirror, ResourceVersion::new(15))).await;
     assert_eq!(peer.said().await, "(14, 15]");
     assert!((5..=6).contains(&millis(start)), "{} ms", millis(start));
-    // Nobody waits any more.
+    // No request is outstanding.
     goes_on();
     assert_eq!(peer.said().await, "(15, 16]");
     assert!((30..=32).contains(&millis(start)), "{} ms", millis(start));
@@ -88,7 +88,7 @@ async fn under_load_a_flush_comes_every_two_milliseconds_and_carries_everything(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_without_news_gives_a_sign_of_life_every_quarter_of_a_second() {
+async fn an_idle_session_sends_a_heartbeat_every_250_ms() {
     let (node, pods) = Node::with_pods(Vec::new());
     let (mut peer, _) = node.session_of("pods").await;
     let mut last = Instant::now();
@@ -99,7 +99,7 @@ async fn a_session_without_news_gives_a_sign_of_life_every_quarter_of_a_second()
         last = Instant::now();
     }
     assert!(node.metrics.heartbeats.get() >= 20);
-    // Something said counts as a sign.
+    // Any flush resets the heartbeat timer.
     tokio::time::sleep(Duration::from_millis(200)).await;
     pods.state((10, 11), Vec::new());
     assert_eq!(peer.said().await, "(10, 11]");
@@ -109,7 +109,7 @@ async fn a_session_without_news_gives_a_sign_of_life_every_quarter_of_a_second()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_that_carries_nothing_gives_signs_of_life_too() {
+async fn a_session_without_mirrors_sends_heartbeats_too() {
     let node = Node::new(weir_core::SlotSet::ALL);
     let mut peer = node.session().await;
     for _ in 0..3 {
@@ -118,7 +118,7 @@ async fn a_session_that_carries_nothing_gives_signs_of_life_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_floor_that_moves_all_the_time_is_said_now_and_then() {
+async fn a_constantly_moving_floor_is_sent_periodically() {
     let bounds = WindowBounds { max_events: 1, min_age: Duration::ZERO, ..WindowBounds::default() };
     let node = Node::new(weir_core::SlotSet::ALL);
     let pods = node.mirror_within("pods", 1, bounds);
@@ -141,7 +141,7 @@ async fn a_floor_that_moves_all_the_time_is_said_now_and_then() {
     assert!((9..=11).contains(&floors.len()), "{floors:?}");
     assert!(floors.is_sorted(), "{floors:?}");
     let window = pods.cell().window().unwrap();
-    // It stands still, and so the peer learns where within one look.
+    // The floor has stopped moving, so the next check sends its final value.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let floor = format!("floor {}", window.floor);
     assert_eq!(peer.said().await, floor);
