@@ -1,10 +1,12 @@
-//! The wire between weir's processes: feeds, shard nodes and proxies. The messages stand in `weir/v1/*.proto`; each has a
-//! strict twin here, in which a value that must exist is no `Option` and everything was checked. Whoever receives a message
-//! reads it into its twin first; types of [`wire`] go no further than that.
+//! The gRPC protocol between weir's processes: feeds, shard nodes and proxies.
 //!
-//! Objects, and fields of selectors, mean something only together with a mirror's schema. Twins that hold objects are read
-//! with `read(message, schema)`; interests arrive as [`NamedInterest`] and are resolved against the mirror that they are
-//! for. Everything else is `TryFrom`.
+//! The messages are defined in `weir/v1/*.proto`. Each has a validated counterpart here, in which required
+//! values are not `Option`s. A receiver converts a message first, so the generated types in [`wire`] go no
+//! further.
+//!
+//! Objects and selector fields can be interpreted only with a mirror's schema. Messages that hold objects are
+//! converted with `read(message, schema)`, and interests arrive as [`NamedInterest`] and are resolved against
+//! their mirror. Everything else uses `TryFrom`.
 
 pub mod encoded;
 mod error;

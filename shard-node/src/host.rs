@@ -1,8 +1,10 @@
-//! All mirrors of one shard node: what may be mirrored, what is, and which feeds run here. A mirror starts when it is named in
-//! the configuration, when a replica has it, or when somebody attaches to it. One that is not named ends when no session has
-//! carried it for long; that of a feed is the feed's own, which reads on for subscribers on other nodes.
+//! Manages the mirrors and feeds of one shard node.
 //!
-//! A mirror's tasks are its own: when one ends, the mirror has ended and nothing else. Only a panic stops the process.
+//! A mirror starts when the configuration names it, when a replica has it, or when a session attaches to it.
+//! Unless it is configured, it stops after a long time without sessions. Its feed has a separate lifetime and
+//! keeps running for subscribers on other nodes.
+//!
+//! When a mirror's task exits, only that mirror stops. Only a panic stops the process.
 
 mod holding;
 pub mod hosted;
@@ -39,40 +41,41 @@ use crate::node::cell::NodeCell;
 use crate::nodes::Nodes;
 use crate::remote::{FollowLimits, Follower, Told};
 
-/// How long a refusal of a mirror counts.
+/// How long the refusal of a mirror is cached.
 const REFUSED_FOR: Duration = Duration::from_secs(5);
 
-/// How long a mirror goes on that no session carries: proxies have let go of it after as long a time already.
+/// How long a mirror keeps running without sessions. Proxies have already waited as long before detaching.
 pub const IDLE_LIMIT: Duration = Duration::from_secs(15 * 60);
 
-/// How often it is looked at in that time whether a session carries it; one that came and went in between is not seen.
+/// How many times per idle period a mirror is checked for sessions. A session that comes and goes between two
+/// checks is missed.
 const LOOKS_AT_IDLE: u32 = 60;
 
-/// What a shard node is made of.
+/// The configuration and dependencies of a [`Host`].
 pub struct HostParts {
-    /// Where feeds read.
+    /// The upstream that feeds read from.
     pub upstream: Upstream,
-    /// Whose tasks the mirrors are.
+    /// Supervises the mirrors' tasks.
     pub lifecycle: Lifecycle,
     /// The shard nodes.
     pub members: Members,
-    /// How they are reached.
+    /// Connects to the other shard nodes.
     pub dialer: Dialer,
-    /// This node's own address, as the members write it.
+    /// This node's address, as it appears in `members`.
     pub own: NodeAddress,
-    /// What every mirror of this node holds.
+    /// The slots that this node holds of every mirror.
     pub slots: SlotSet,
-    /// How much log.
+    /// The bounds of each store's window.
     pub bounds: WindowBounds,
-    /// What may be mirrored.
+    /// The resources that may be mirrored.
     pub policy: MirrorPolicy,
-    /// How long a mirror goes on that no session carries, unless it is named.
+    /// How long a mirror keeps running without sessions, unless the configuration names it.
     pub idle: Duration,
-    /// The limits of subscriptions.
+    /// The timeouts of feed subscriptions.
     pub limits: FollowLimits,
-    /// What is counted.
+    /// The metrics to update.
     pub metrics: HostMetrics,
-    /// Where feeds tick, if they are to.
+    /// The namespace of the tick objects; `None` disables ticks.
     pub tick: Option<TickNamespace>,
 }
 
@@ -88,7 +91,7 @@ pub struct Host {
     metrics: HostMetrics,
     feeds: Arc<Feeds>,
     nodes: Arc<Nodes>,
-    /// The zero of the nodes' clock.
+    /// The epoch of the stores' clock.
     started: Instant,
     mirrors: Mutex<Mirrors>,
     admission: Admission,
@@ -101,21 +104,21 @@ struct Mirrors {
     last_number: u32,
 }
 
-/// One mirror that was started.
+/// A mirror that has been started.
 #[derive(Clone, Debug)]
 struct Entry {
     number: MirrorNumber,
     cell: Arc<NodeCell>,
     told: Arc<Told>,
     stop: CancellationToken,
-    /// When somebody asked for it, or a session was last seen to carry it.
+    /// When the mirror was last requested, or last seen to have a session.
     used: Instant,
 }
 
 // === impl Host ===
 
 impl Host {
-    /// No mirrors yet; see [`Host::start`].
+    /// Creates a host with no mirrors; see [`Host::start`].
     pub fn new(parts: HostParts) -> Arc<Self> {
         let HostParts { upstream, lifecycle, members, dialer, own, slots, .. } = parts;
         let HostParts { bounds, policy, idle, limits, metrics, tick, .. } = parts;
@@ -140,12 +143,12 @@ impl Host {
         })
     }
 
-    /// What every mirror of this node holds.
+    /// The slots that this node holds of every mirror.
     pub fn slots(&self) -> SlotSet {
         self.slots
     }
 
-    /// The zero of the nodes' clock.
+    /// The epoch of the stores' clock.
     pub fn started(&self) -> Instant {
         self.started
     }
@@ -155,7 +158,8 @@ impl Host {
         &self.feeds
     }
 
-    /// For whoever keeps the memory limit. While it refuses anything, no mirror begins but those that the node is not ready without.
+    /// The load-shedding state that the memory limiter sets. While it rejects lists, only configured mirrors
+    /// can start.
     pub fn admission(&self) -> &Admission {
         &self.admission
     }
@@ -165,8 +169,8 @@ impl Host {
         &self.nodes
     }
 
-    /// The mirror of a resource; starts it if it is not there, unless memory has run out. Waits until a feed has told what it
-    /// is, or that it is none.
+    /// Returns a mirror, starting it if necessary and if the memory limit allows. Waits until a feed has
+    /// described the resource or refused it.
     pub async fn attach(self: &Arc<Self>, id: &MirrorId) -> Result<Arc<Hosted>, Unmirrored> {
         if !self.policy.allows(&id.resource) {
             return Err(Unmirrored::Forbidden);
@@ -185,36 +189,36 @@ impl Host {
                 biased;
                 // The sender lives in the entry.
                 _ = spec.wait_for(Option::is_some) => return entry.hosted().unwrap_or(Err(Unmirrored::NotServed)),
-                // It was ended meanwhile: another one begins.
+                // The mirror was stopped meanwhile; start a new one.
                 () = entry.stop.cancelled() => {}
             }
         }
         Err(Unmirrored::NotServed)
     }
 
-    /// The mirror of a resource, once it is known what it is.
+    /// Returns a mirror if it is running and its resource has been described.
     pub fn hosted(&self, id: &MirrorId) -> Option<Arc<Hosted>> {
         let entry = self.mirrors.lock().entries.get(id).cloned();
         entry?.hosted()?.ok()
     }
 
-    /// Whether a mirror was begun, whatever becomes of it.
+    /// Whether a mirror has an entry, even if it is still starting or was refused.
     pub fn is_begun(&self, id: &MirrorId) -> bool {
         self.mirrors.lock().entries.contains_key(id)
     }
 
-    /// All mirrors of which it is known what they are.
+    /// All mirrors whose resources have been described.
     pub fn all(&self) -> Vec<Arc<Hosted>> {
         let entries: Vec<_> = self.mirrors.lock().entries.values().cloned().collect();
         entries.iter().filter_map(|entry| entry.hosted()?.ok()).collect()
     }
 
-    /// Ends a mirror. Its number is not used again.
+    /// Stops a mirror. Its number is never reused.
     pub fn end(&self, id: &MirrorId) {
         self.end_where(id, |_| true);
     }
 
-    /// The entry of a mirror; a new one begins to follow a feed.
+    /// Returns a mirror's entry. If there is none, creates it and starts following a feed.
     fn enter(self: &Arc<Self>, id: &MirrorId) -> Entry {
         let mut mirrors = self.mirrors.lock();
         if let Some(entry) = mirrors.entries.get_mut(id) {
@@ -243,13 +247,13 @@ impl Host {
                     () = host.follow(&id, number, follower) => {}
                 }
             };
-            // Whether it was told or ended by itself, it is not there any more.
+            // Whether cancelled or completed, the mirror is gone.
             let _ = stop.run_until_cancelled(followed).await;
         });
         entry
     }
 
-    /// Follows until the mirror is refused, and forgets that after a while.
+    /// Follows feeds until the mirror is refused, and evicts the refusal after `REFUSED_FOR`.
     async fn follow(&self, id: &MirrorId, number: MirrorNumber, follower: Follower) {
         follower.run().await;
         info!(resource = %id, "not mirrored");
@@ -257,7 +261,7 @@ impl Host {
         self.end_where(id, |entry| entry.number == number);
     }
 
-    /// Resolves when no session has carried the mirror for long, and takes it out in the same step.
+    /// Waits until the mirror has had no session for the idle timeout, and removes it under the same lock.
     async fn unused(&self, id: &MirrorId, number: MirrorNumber) {
         if self.is_kept(id) {
             return std::future::pending().await;
@@ -279,12 +283,12 @@ impl Host {
         }
     }
 
-    /// Whether the node begins with the mirror, which then does not end for want of users.
+    /// Whether the configuration names the mirror, which exempts it from the idle timeout.
     fn is_kept(&self, id: &MirrorId) -> bool {
         id.encoding == MirrorEncoding::JSON && self.policy.named.contains(&id.group_resource())
     }
 
-    /// Ends a mirror if it is as said. Whether it did.
+    /// Stops a mirror if `is_meant` accepts its entry. Returns whether it was stopped.
     fn end_where(&self, id: &MirrorId, is_meant: impl FnOnce(&mut Entry) -> bool) -> bool {
         let mut mirrors = self.mirrors.lock();
         if !mirrors.entries.get_mut(id).is_some_and(is_meant) {
@@ -300,7 +304,7 @@ impl Host {
 // === impl Entry ===
 
 impl Entry {
-    /// The mirror, once it is known whether it is one.
+    /// The mirror or its refusal; `None` until a feed has responded.
     fn hosted(&self) -> Option<Result<Arc<Hosted>, Unmirrored>> {
         let Self { number, cell, told, stop: _, used: _ } = self;
         let spec = told.spec.borrow().clone()?;
@@ -309,7 +313,7 @@ impl Entry {
         }))
     }
 
-    /// Resolves when the node holds content, or will not.
+    /// Waits until the store has content or the mirror is refused.
     async fn settled(&self) {
         let (mut spec, mut has_content) = (self.told.spec.subscribe(), self.told.has_content.subscribe());
         // The senders live in the entry.

@@ -1,9 +1,9 @@
-//! The gRPC service of a shard node: sessions, snapshots, logs, counts and windows of the mirrors of this process. Methods
-//! read a message into its strict twin, ask the mirror's node, and write its answer; nothing is decided here that the node
-//! has not decided.
+//! The gRPC service of a shard node: sessions, snapshots, logs, counts and windows of this process's mirrors.
+//! Each method validates the request, calls the mirror's node and encodes the result; it decides nothing
+//! itself.
 //!
-//! What a node can't answer is an answer (`Unanswered`), never a gRPC status: a status says that the peer broke the
-//! protocol, may not ask, or that the process stops.
+//! A read that the node cannot serve gets an `Unanswered` response, never a gRPC error. An error status means
+//! that the peer violated the protocol or is not authorized, or that the process is shutting down.
 
 mod access;
 mod bulk;
@@ -44,7 +44,7 @@ use crate::host::Hosted;
 use crate::node::SessionId;
 use crate::node::cell::Outline;
 
-/// Serves the mirrors of this process. Clones serve the same.
+/// Serves the mirrors of this process. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct ShardService(Arc<Serving>);
 
@@ -54,14 +54,14 @@ struct Serving {
     lifecycle: Lifecycle,
     metrics: Metrics,
     bulk: Bulk,
-    /// The last session's number. 0 is the proxy's own in a process that is both.
+    /// The last session id assigned. 0 is reserved for the in-process proxy.
     sessions: AtomicU64,
 }
 
 // === impl ShardService ===
 
 impl ShardService {
-    /// A service over these mirrors; sessions and answers are tasks of `lifecycle` and end when it stops.
+    /// Creates the service. Sessions and response streams run as tasks of `lifecycle` and end at shutdown.
     pub fn new(mirrors: Mirrors, lifecycle: Lifecycle, metrics: Metrics) -> Self {
         let (bulk, sessions) = (Bulk::default(), AtomicU64::new(0));
         Self(Arc::new(Serving { mirrors, lifecycle, metrics, bulk, sessions }))
@@ -149,12 +149,12 @@ impl Shard for ShardService {
 // === impl Serving ===
 
 impl Serving {
-    /// A number for a session, used for no other one of this process.
+    /// Allocates a session id that is unique in this process.
     fn session_id(&self) -> SessionId {
         SessionId(self.sessions.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
-    /// The mirror that a question is about, if this node has it and holds all the slots.
+    /// Looks up the mirror of a request. Fails unless this node has it and holds all the slots.
     fn find(&self, mirror: &MirrorId, slots: &SlotSet) -> Result<Arc<Hosted>, Unanswered> {
         if !self.mirrors.slots().covers(slots) {
             return Err(Unanswered::NotMine);
@@ -182,7 +182,7 @@ impl Serving {
         }
     }
 
-    /// What can be answered of the wanted mirrors; of all, where none is named.
+    /// The windows of the `wanted` mirrors, or of all mirrors if it is empty.
     fn windows(&self, wanted: &[MirrorId]) -> Windows {
         let hosted = match wanted {
             [] => self.mirrors.all(),

@@ -1,6 +1,7 @@
-//! The task that carries a feed's messages to one node of the same process. It ends when it is dropped, and leaves the feed.
+//! The task that delivers a feed's messages to one shard in the same process. Dropping it unsubscribes.
 //!
-//! What the node has, and nothing else, says where it subscribes: another feed, or a copy of a replica, may have moved it.
+//! The subscription's position comes only from the store's content, because another feed or a copy of a
+//! replica may have advanced it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,14 +18,14 @@ use crate::feed::ring::{Next, Standing, SubscriberId};
 use crate::feed::subscription::Subscription;
 use crate::node::cell::{NodeCell, Outline};
 
-/// How often a quiet window moves with time; its shortest bound is 75 s.
+/// The interval at which a quiet window is trimmed; its shortest age bound is 75 s.
 const TRIM_EVERY: Duration = Duration::from_secs(5);
 
 /// A shard in this process, as a feed compares it with upstream.
 #[derive(Debug)]
 pub(crate) struct LocalReplica(pub(crate) Arc<NodeCell>);
 
-/// Carries messages until the task is dropped. `started` is the zero of the node's clock.
+/// Delivers messages until dropped. `started` is the epoch of the store's clock.
 pub async fn run(feed: Arc<FeedHandle>, node: Arc<NodeCell>, id: SubscriberId, started: Instant) {
     feed.consistency().add_replicas(Arc::new(LocalReplica(node.clone())));
     let subscription = Subscription::new(feed, id, standing(&node));
@@ -50,13 +51,13 @@ pub async fn run(feed: Arc<FeedHandle>, node: Arc<NodeCell>, id: SubscriberId, s
     }
 }
 
-/// What a node has.
+/// The history, position and writer from which a shard subscribes.
 pub fn standing(node: &NodeCell) -> Standing {
     let Outline { history, window, writer, source: _ } = node.outline();
     Standing { history, after: window.map(|window| window.frontier), writer }
 }
 
-/// Hands a message to the node. False if it did not lead the node on, which then has to subscribe again.
+/// Applies a message. Returns false if the shard has to resubscribe.
 async fn take(node: &NodeCell, message: &FeedMessage, started: Instant) -> bool {
     if let FeedMessage::Written(written) = message {
         return node.on_written(written).await;

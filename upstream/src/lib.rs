@@ -1,9 +1,12 @@
-//! How weir reaches kube-apiserver. Ways that never mix: connections of weir's own, with weir's credentials
-//! ([`Connection`]), and requests passed on for others, which carry what their senders gave and nothing of weir's, not
-//! even a client certificate ([`Upstream::forward`], [`Upstream::upgrade`], [`Upstream::review`]). And a third, for users whom
-//! weir has verified: with the certificate of a front proxy, and never without saying whose they are ([`Upstream::forward_as`]).
+//! The client for kube-apiserver. It has three kinds of connections, which never mix:
 //!
-//! kube reads the configuration and builds TLS configurations and headers from it; no request goes through it.
+//! * weir's own, with weir's credentials ([`Connection`]).
+//! * Those for forwarded requests, which carry only the client's credentials and no client certificate
+//!   ([`Upstream::forward`], [`Upstream::upgrade`], [`Upstream::review`]).
+//! * Those for users that weir has authenticated, which use the front-proxy certificate and always name the
+//!   user ([`Upstream::forward_as`]).
+//!
+//! kube reads the configuration and builds the TLS configurations and headers; no request goes through it.
 
 mod access;
 mod addresses;

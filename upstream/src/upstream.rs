@@ -1,5 +1,5 @@
-//! The upstream as a whole: its instances and the configuration that leads to them. Cheap to clone; the connections of
-//! all clones are shared.
+//! The upstream as a whole: its instances and their configuration. Clones are cheap and share all
+//! connections.
 
 use std::{
     fmt,
@@ -26,22 +26,22 @@ use crate::{
     strangers::{Credentials, Party},
 };
 
-/// How often the addresses of the server are looked up again.
+/// The interval at which the server's name is resolved again.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(30);
 
 /// Instance events that a subscriber may fall behind by; it is then told that it has lagged.
 const INSTANCE_EVENTS: usize = 8;
 
-/// Where upstream is and how weir is let in.
+/// The location of upstream and weir's credentials for it.
 #[derive(Clone, Debug)]
 pub struct UpstreamOptions {
-    /// Where address, trust and credentials come from.
+    /// The source of the server address, CA and credentials.
     pub origin: Origin,
-    /// The instances by name. Without any, the addresses of the origin's server are the instances.
+    /// The URLs of the instances. If empty, each address of the origin's server is an instance.
     pub urls: Vec<Uri>,
 }
 
-/// The kube-apiservers that weir stands in front of.
+/// The kube-apiservers behind weir.
 #[derive(Clone)]
 pub struct Upstream(Arc<Shared>);
 
@@ -57,8 +57,8 @@ struct Shared {
 // === impl Upstream ===
 
 impl Upstream {
-    /// Reads the configuration. Connects to nothing, but runs the plugin of the user, if there is one. Must be called
-    /// inside the runtime; what it opens later is spawned by `lifecycle`.
+    /// Loads the configuration and runs the credential plugin, if any, without connecting. Must be called
+    /// inside a Tokio runtime; later tasks are spawned through `lifecycle`.
     pub async fn load(options: UpstreamOptions, lifecycle: &Lifecycle) -> Result<Self, LoadError> {
         let UpstreamOptions { origin, urls } = options;
         let (origin, config) = origin.read_and_pin().await?;
@@ -94,8 +94,8 @@ impl Upstream {
         self.0.instances.load_full()
     }
 
-    /// Whether an error says that upstream cannot be reached, and not only that one request has no answer: callers can bring
-    /// that about for their own.
+    /// Whether an error shows that upstream is unreachable, as opposed to the failure of a single request,
+    /// which a client can provoke.
     pub fn is_away(&self, error: &ForwardError) -> bool {
         match error {
             ForwardError::Unreachable(error) => error.is_outage() || self.is_suspect(),
@@ -124,17 +124,18 @@ impl Upstream {
         self.instances().iter().all(|instance| instance.is_suspect())
     }
 
-    /// Whether upstream has accepted the `Authorization` of these headers before, as far as is remembered. It decides no right.
+    /// Whether the cache shows that upstream has accepted this `Authorization` header. This is not
+    /// authorization.
     pub fn has_accepted(&self, headers: &http::HeaderMap) -> bool {
         self.credentials().party(headers) == Party::Known
     }
 
-    /// Whether weir itself shows a client certificate to upstream.
+    /// Whether weir itself presents a client certificate to upstream.
     pub fn has_client_certificate(&self) -> bool {
         self.0.access.has_client_certificate()
     }
 
-    /// A kubeconfig for clients of weir at `server`: the user of weir's own, and `ca_pem` to trust.
+    /// Builds a kubeconfig for clients of weir at `server`, with weir's own user and `ca_pem` as the CA.
     pub fn export_kubeconfig(&self, server: &str, ca_pem: Option<&str>) -> Result<String, ExportError> {
         if self.has_client_certificate() && !self.is_front_proxy() {
             return Err(ExportError::ClientCertificate);
@@ -142,12 +143,12 @@ impl Upstream {
         kubeconfig::export(server, ca_pem, self.0.access.user())
     }
 
-    /// What weir shows.
+    /// weir's own credentials.
     pub(crate) fn access(&self) -> &Access {
         &self.0.access
     }
 
-    /// The credentials that upstream does not know.
+    /// The cached state of clients' credentials.
     pub(crate) fn credentials(&self) -> &Credentials {
         &self.0.credentials
     }
@@ -156,7 +157,8 @@ impl Upstream {
         &self.0.replay_budget
     }
 
-    /// The instances in the order in which a request tries them: those of its affinity first, suspects last.
+    /// The instances in the order in which a request tries them: starting at its affinity, with suspect ones
+    /// last.
     pub(crate) fn order(&self, affinity: Affinity) -> Vec<Arc<Instance>> {
         let mut order = self.0.instances.load().as_ref().clone();
         if !order.is_empty() {
@@ -167,7 +169,7 @@ impl Upstream {
         order
     }
 
-    /// The task ends when the process stops, or with the last clone of this.
+    /// Resolves the server's name periodically, until shutdown or until the last clone is dropped.
     fn follow_addresses(&self, server: Target) {
         if server.host.parse::<std::net::IpAddr>().is_ok() {
             return;
@@ -190,7 +192,7 @@ impl Upstream {
         });
     }
 
-    /// Idle connections would keep their tasks, and so the stopping process, for nothing.
+    /// Closes the pools at shutdown, because the tasks of idle connections would delay it.
     fn close_pools_at_stop(&self) {
         let shared = Arc::downgrade(&self.0);
         let stop = self.0.lifecycle.token().clone();
@@ -213,7 +215,7 @@ impl fmt::Debug for Upstream {
 // === impl Shared ===
 
 impl Shared {
-    /// Instances that stay keep their connections.
+    /// Replaces the instances. Unchanged ones keep their connections.
     fn replace(&self, targets: Vec<Target>) {
         let known = self.instances.load();
         if !known.is_empty() && known.iter().map(|instance| &instance.target).eq(targets.iter()) {
@@ -265,7 +267,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_that_stays_is_the_same_instance_after_a_look_up() {
+    async fn an_unchanged_address_keeps_its_instance_after_resolving_again() {
         let upstream = named(&["https://x"]).await;
         upstream.0.replace(targets("https://api.example", &["10.0.0.1:443", "10.0.0.2:443"]));
         let before = upstream.instances();
@@ -278,7 +280,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_to_connect_to_is_refused() {
+    async fn a_configuration_without_a_server_is_rejected() {
         let options = UpstreamOptions { origin: Origin::Nothing, urls: Vec::new() };
         let error = Upstream::load(options, &Lifecycle::new()).await.unwrap_err();
         assert!(matches!(error, LoadError::Url { .. }), "{error}");

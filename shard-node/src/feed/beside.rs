@@ -26,7 +26,7 @@ use super::ring::{self, Ring, Wanted};
 use super::verify::{REVISION_RECHECK, newest_revision};
 use super::watch::Watching;
 
-/// The wait after something beside the main watch came to nothing.
+/// The backoff after a failed side request.
 const PAUSE: Duration = Duration::from_secs(1);
 
 type Answer<T> = Pin<Box<dyn Future<Output = Result<T, ReadError>> + Send>>;
@@ -34,38 +34,38 @@ type Answer<T> = Pin<Box<dyn Future<Output = Result<T, ReadError>> + Send>>;
 /// A list for late subscribers that is in flight.
 pub(super) type LateList = Answer<Listed>;
 
-/// What goes beside the main watch.
+/// The side requests in flight on one connection.
 pub(super) struct Beside {
     connection: Arc<Connection>,
     spec: Arc<MirrorSpec>,
     feed: Arc<FeedHandle>,
-    /// How long upstream may take for an answer.
+    /// The timeout for an upstream response.
     answer: Duration,
     catch_up: Option<CatchUp>,
     backfill: Option<Backfill>,
     list: Option<LateList>,
     ahead: Option<Answer<Ahead>>,
-    /// Nothing is started before.
+    /// The end of the current backoff.
     not_before: Instant,
 }
 
-/// A watch that brings late subscribers to the main watch. It asks for a short time, since only the end of a watch
-/// brings a bookmark soon where nothing happens; what is then still lacking is begun again.
+/// A watch that brings late subscribers up to the main watch. Its timeout is short, because on a quiet
+/// resource only the end of a watch produces a prompt bookmark. If a gap remains, another backfill starts.
 struct Backfill {
     opening: Option<Answer<Watching>>,
     open: Option<Watching>,
-    /// What was said and has no room yet.
+    /// A statement that is waiting for room in the ring.
     waiting: Option<Statement<Change>>,
     has_said: bool,
 }
 
-/// A watch that brings the main watch to the present, which it is told of about a second after it was begun.
+/// A short watch that advances the feed to upstream's current revision. Its bookmark arrives after about 1 s.
 struct CatchUp {
     opening: Option<Answer<Watching>>,
     open: Option<Watching>,
-    /// Whether it has had its bookmark: what is wanted later needs another one.
+    /// Whether its bookmark has arrived; a later revision then needs another watch.
     has_bookmark: bool,
-    /// Up to where somebody wants to be brought.
+    /// The highest revision that a caller is waiting for.
     wanted: ResourceVersion,
 }
 
@@ -76,20 +76,20 @@ struct Ahead {
     revision: ResourceVersion,
 }
 
-/// What the reader has to know of.
+/// A result of the side requests that the reader has to handle.
 pub(super) enum Turn {
-    /// The second watch said something new.
+    /// The catch-up watch produced a statement.
     Said(Statement<Change>),
     /// A subscriber knows of a history that the feed has missed.
     History(History),
-    /// A subscriber holds what another release of upstream wrote.
+    /// A subscriber holds objects that another apiserver release serialized.
     Rewritten,
 }
 
 // === impl Beside ===
 
 impl Beside {
-    /// Nothing yet, on this connection.
+    /// Creates an idle set of side requests for a connection.
     pub(super) fn new(
         connection: Arc<Connection>,
         spec: Arc<MirrorSpec>,
@@ -109,7 +109,7 @@ impl Beside {
         }
     }
 
-    /// The list or log that the main watch needs comes first: what goes beside it is given up and wanted again later.
+    /// Cancels all side requests, so that the main list goes first. They restart later if still needed.
     pub(super) fn clear(&mut self) {
         self.catch_up = None;
         self.backfill = None;
@@ -128,8 +128,8 @@ impl Beside {
         self.list = Some(list);
     }
 
-    /// A second watch catches up from now on. One whose bookmark is still to come may be told of what was written since too, so
-    /// it goes on: begun again for everyone who asks, it would never come to its bookmark.
+    /// Starts a catch-up watch, unless one is still waiting for its bookmark. That bookmark may cover the
+    /// newer writes too, and a watch that restarted for every caller would never get one.
     fn catch_up(&mut self, after: ResourceVersion, wanted: ResourceVersion) {
         if let Some(catch_up) = self.catch_up.as_mut().filter(|catch_up| !catch_up.has_bookmark) {
             catch_up.wanted = catch_up.wanted.max(wanted);
@@ -143,7 +143,8 @@ impl Beside {
         self.catch_up = Some(CatchUp { opening: Some(opening), open: None, has_bookmark: false, wanted });
     }
 
-    /// What came of a question: upstream's history may have gone back, or somebody wants the feed to come to what it said.
+    /// Handles a probe's result: fails if upstream's revision went backward, and starts a requested catch-up
+    /// watch.
     pub(super) fn on_answered(&mut self, answered: &Answered) {
         if answered.is_refusal() {
             self.feed.counters().refused_questions.inc();
@@ -157,7 +158,7 @@ impl Beside {
         }
     }
 
-    /// The second watch has said something. Where its bookmark is not enough, there is another one.
+    /// Handles a statement of the catch-up watch, and starts another watch if its bookmark falls short.
     fn on_caught_up(&mut self, said: &Statement<Change>) {
         let Some(catch_up) = self.catch_up.as_mut().filter(|_| said.events().is_empty()) else { return };
         let had = std::mem::replace(&mut catch_up.has_bookmark, true);
@@ -167,7 +168,7 @@ impl Beside {
         }
     }
 
-    /// Goes on with everything until the reader has to know of something. Dropping the future loses nothing.
+    /// Drives the side requests until there is a result for the reader. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Turn, ReadError> {
         loop {
             let busy = Busy {
@@ -175,7 +176,7 @@ impl Beside {
                 list: self.list.is_some(),
                 ahead: self.ahead.is_some(),
             };
-            // Not biased: each has its turn, and none of them waits for long.
+            // Not biased, so that no branch starves another.
             tokio::select! {
                 wanted = wanted(&self.feed, busy, self.not_before) => {
                     if let Some(history) = wanted.history {
@@ -192,7 +193,7 @@ impl Beside {
                         return Ok(Turn::Said(statement));
                     }
                     Err(error) if error.is_connection_closed() => return Err(error),
-                    // What the second watch could not bring, the main one brings later.
+                    // The main watch will deliver what the catch-up watch did not.
                     Ok(None) | Err(_) => self.catch_up = None,
                 },
                 said = next_of_backfill(&mut self.backfill, &self.feed) => self.on_backfill(said)?,
@@ -322,7 +323,7 @@ impl Beside {
     }
 }
 
-/// What the second watch says, if there is one.
+/// The next statement of the catch-up watch; pending forever if there is none.
 async fn next_of(catch_up: &mut Option<CatchUp>) -> Result<Option<Statement<Change>>, ReadError> {
     let Some(CatchUp { opening, open, .. }) = catch_up else { return std::future::pending().await };
     if let Some(answer) = opening {

@@ -1,5 +1,6 @@
-//! What upstream's discovery and definitions say of a resource: its kind, its scope, who writes its JSON, which fields it
-//! can be selected by. Resources whose revisions are not upstream's own are refused here, and those that weir may not read.
+//! Discovers a resource from the discovery API and its CustomResourceDefinition: its kind, scope, JSON
+//! serializer and selectable fields. Refuses aggregated resources, whose revisions are not upstream's, and
+//! resources that weir may not read.
 
 use std::sync::Arc;
 
@@ -15,33 +16,33 @@ use super::registration;
 use super::request::{self, RequestError};
 use super::verify;
 
-/// The kind of objects of which only the metadata is read.
+/// The kind of metadata-only objects.
 const METADATA_KIND: &str = "PartialObjectMetadata";
 
-/// Why a resource cannot be mirrored.
+/// The reason why a resource cannot be mirrored.
 #[derive(Debug, thiserror::Error)]
 pub enum DescribeError {
-    /// Upstream did not say.
+    /// A discovery request failed.
     #[error(transparent)]
     Request(#[from] RequestError),
     /// Upstream does not serve it.
     #[error("upstream serves no {0}")]
     Unknown(GroupResource),
-    /// It has no list or no watch.
+    /// It does not support list or watch.
     #[error("{0} cannot be listed and watched")]
     NoWatch(GroupResource),
-    /// Another server answers for it; its revisions are not upstream's.
+    /// An aggregated API server serves it, so its revisions are not upstream's.
     #[error("{0} is served by an aggregated API server")]
     Aggregated(GroupResource),
-    /// Its fields cannot be told from its objects.
+    /// Its selectable fields cannot be derived from its objects.
     #[error("{0} selects by fields that its objects don't show")]
     Fields(GroupResource),
-    /// Too many or too deep fields, or no such encoding.
+    /// Its fields are too many or too deeply nested, or the encoding is not supported.
     #[error("no schema for {id}")]
     Schema {
-        /// Which mirror.
+        /// The mirror.
         id: MirrorId,
-        /// Why.
+        /// The cause.
         #[source]
         source: SchemaError,
     },
@@ -125,7 +126,7 @@ pub async fn preferred(
     Ok(GroupVersionResource::new(&wanted.group, &group.preferred.version, &wanted.resource))
 }
 
-/// What there is to know of a resource before it is read.
+/// Discovers everything that a feed needs to know before it reads a resource.
 pub async fn describe(connection: &Connection, id: &MirrorId) -> Result<MirrorSpec, DescribeError> {
     let wanted = &id.resource;
     let named = wanted.group_resource();
@@ -157,8 +158,8 @@ pub async fn describe(connection: &Connection, id: &MirrorId) -> Result<MirrorSp
     })
 }
 
-/// Tries the list and the watch by which the mirror would be read, where they find nothing: upstream may not write such objects
-/// in its encoding, and weir may not be allowed one of them. Whoever only asks what a resource is needs no right to read it.
+/// Tries an empty list and watch of the mirror, because upstream may not support the encoding or may forbid
+/// either verb. This is separate from [`describe`], which needs no permission to read the resource.
 pub async fn try_reading(connection: &Connection, spec: &MirrorSpec) -> Result<(), DescribeError> {
     let encoding = spec.id.encoding;
     let list = verify::empty_list(spec);
@@ -167,7 +168,7 @@ pub async fn try_reading(connection: &Connection, spec: &MirrorSpec) -> Result<(
         Err(error) if error.code() == Some(406) => {
             return Err(DescribeError::Schema { id: spec.id.clone(), source: SchemaError::NoProtobuf });
         }
-        // All objects are written in JSON.
+        // Every resource supports JSON.
         Err(error) if encoding.format == Format::Json && is_passing(&error) => {}
         listed => drop(listed?),
     }
@@ -183,7 +184,8 @@ pub async fn try_reading(connection: &Connection, spec: &MirrorSpec) -> Result<(
     Ok(())
 }
 
-/// Whether a refusal says nothing of weir's rights: upstream is busy, or still makes the cache of a new kind.
+/// Whether an error status is unrelated to permissions: upstream is overloaded, or is still initializing the
+/// watch cache of a new resource.
 fn is_passing(error: &RequestError) -> bool {
     error.code().is_some_and(|code| code != 403)
 }
@@ -245,7 +247,7 @@ async fn custom_fields(
     }))
 }
 
-/// A 404 is an answer here.
+/// Maps a 404 to `None`.
 fn found<T>(answer: Result<T, RequestError>) -> Result<Option<T>, DescribeError> {
     match answer {
         Ok(value) => Ok(Some(value)),

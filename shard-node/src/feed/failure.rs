@@ -1,4 +1,4 @@
-//! Why a connection to upstream was given up, or something that was read beside the main watch.
+//! Errors that end a feed's upstream connection or one of its side requests.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::watch::WatchError;
 /// The longest `Retry-After` that is obeyed in full. API Priority and Fairness asks for at most 32 s.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 
-/// Why reading failed.
+/// The reason why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReadError {
     #[error("connect to upstream")]
@@ -33,20 +33,20 @@ pub(super) enum ReadError {
     Unserved,
 }
 
-/// What a failure says of the resource.
+/// The evidence that a failure gives about the resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Served {
-    /// Nobody answered.
+    /// No response was received.
     Unknown,
-    /// There was an answer, and the resource is there.
+    /// Upstream responded, and the resource exists.
     Yes,
-    /// There is no such resource.
+    /// The resource does not exist.
     No,
     /// Weir may not read it.
     Forbidden,
 }
 
-/// The answer, or that none came in time.
+/// Applies a timeout to a request.
 pub(super) async fn within<T>(limit: Duration, answer: impl Future<Output = T>) -> Result<T, ReadError> {
     tokio::time::timeout(limit, answer).await.map_err(|_| ReadError::Silent(limit))
 }
@@ -54,7 +54,7 @@ pub(super) async fn within<T>(limit: Duration, answer: impl Future<Output = T>) 
 // === impl ReadError ===
 
 impl ReadError {
-    /// Whether upstream no longer has the log from the position asked for, or none that can be understood.
+    /// Whether upstream no longer has the events after the requested revision, or they cannot be decoded.
     pub(super) fn is_expired(&self) -> bool {
         match self {
             Self::Watch(error) => error.is_expired() || error.is_beyond(),
@@ -91,7 +91,7 @@ impl ReadError {
         }
     }
 
-    /// What it says of the resource.
+    /// The evidence that this error gives about the resource.
     pub(super) fn served(&self) -> Served {
         match self {
             Self::Unserved => Served::No,

@@ -1,17 +1,18 @@
-//! What a feed does next: which instance it reads, and whether it goes on from its position or lists. Kept apart from the
-//! reading so that the rules can be tested without an upstream.
+//! Decides a feed's next step: which instance to read, and whether to resume its watch or relist. It does no
+//! I/O, so the rules can be tested without an upstream.
 //!
-//! A 410 is no reason to list at once: after the restart of one apiserver every older revision is 410 there, while another
-//! still has the log. The same (instance, revision) is never asked twice in a row of refusals.
+//! A 410 does not trigger an immediate relist: a restarted apiserver returns 410 for every older revision
+//! while another instance can still serve it. An (instance, revision) pair that returned 410 is not retried
+//! until the feed has made progress.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use weir_core::ResourceVersion;
 
-/// The first wait after a failure.
+/// The initial backoff.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
-/// The longest wait between two tries.
+/// The maximum backoff.
 const LONGEST_WAIT: Duration = Duration::from_secs(30);
 /// While failures cost upstream little, every instance is tried within this time, so that events resume soon after
 /// an outage.
@@ -21,31 +22,31 @@ const LIST_BACKOFF_FACTOR: u32 = 10;
 /// How many more connections to a single address are tried after a 410. With two apiservers behind a load balancer
 /// that picks at random, all six reach the same one once in 64 times.
 const BALANCER_RETRIES: u32 = 5;
-/// How long weir must have been refused before that counts: an apiserver that starts knows nobody's rights yet.
+/// How long 403s must persist before they count: a starting apiserver has not loaded RBAC yet.
 const FORBIDDEN_FOR: Duration = Duration::from_secs(5);
 
 /// One of upstream's instances, in the order of the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InstanceIndex(pub usize);
 
-/// What to do next.
+/// A feed's next action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Watch from this position.
     Watch {
-        /// At which instance.
+        /// The instance to watch.
         instance: InstanceIndex,
         /// Exclusive start.
         after: ResourceVersion,
     },
     /// List, and watch from there.
     List {
-        /// At which instance.
+        /// The instance to list from.
         instance: InstanceIndex,
     },
 }
 
-/// Where a feed stands with its upstream.
+/// A feed's position and the failure state of each upstream instance.
 #[derive(Clone, Debug)]
 pub struct Plan {
     instances: usize,
@@ -55,39 +56,41 @@ pub struct Plan {
     failures: u32,
     /// Connections that were tried again after a 410, since the last progress.
     balancer_retries: u32,
-    /// Who has said that there is no such resource, since anybody last served it.
+    /// The instances that have returned 404 since the resource was last served.
     unserved: BTreeSet<InstanceIndex>,
-    /// Who serves another release than the one that wrote what was read, and who has failed since that was found.
+    /// The instances whose release differs from the one that serialized the content; `tried` holds those that
+    /// have failed since that was found.
     strangers: BTreeSet<InstanceIndex>,
     tried: BTreeSet<InstanceIndex>,
     forbidden: Option<Forbidden>,
 }
 
-/// Weir may not read the resource, as an instance has said, and none has let it since.
+/// A run of 403s during which no instance has allowed the read.
 #[derive(Clone, Copy, Debug)]
 struct Forbidden {
     since: Duration,
-    /// How many tries had failed before.
+    /// The number of failures before the first 403.
     before: u32,
-    /// When it was last said.
+    /// The time of the latest 403.
     until: Duration,
 }
 
-/// What the feed reads.
+/// The read that the feed needs next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Aim {
-    /// Nothing before a subscriber says what it has.
+    /// None, until a subscriber reports its position.
     Undecided,
     /// A list.
     List,
-    /// The log from here on.
+    /// A watch from this revision.
     Log(ResourceVersion),
 }
 
 // === impl Plan ===
 
 impl Plan {
-    /// A feed without content. `first` is where it begins, so that feeds spread over the instances.
+    /// Creates the plan of an empty feed. It starts at instance `first`, so that feeds spread over the
+    /// instances.
     pub fn new(instances: usize, first: usize) -> Self {
         let instances = instances.max(1);
         Self {
@@ -104,7 +107,7 @@ impl Plan {
         }
     }
 
-    /// The next step; `None` while it is not known where to begin.
+    /// The next step; `None` until the starting point is known.
     pub fn next(&self) -> Option<Step> {
         let after = match self.aim {
             Aim::Undecided => return None,
@@ -118,17 +121,17 @@ impl Plan {
         })
     }
 
-    /// A feed without content begins with the log, since a subscriber has everything up to `after`.
+    /// Starts an empty feed with a watch, because a subscriber has everything up to `after`.
     pub fn begin_at(&mut self, after: ResourceVersion) {
         self.aim = Aim::Log(after);
     }
 
-    /// A feed without content begins with a list.
+    /// Starts an empty feed with a list.
     pub fn begin_with_list(&mut self) {
         self.aim = Aim::List;
     }
 
-    /// Content up to `at` was read from `instance`.
+    /// Records that `instance` has delivered everything up to `at`.
     pub fn on_progress(&mut self, instance: InstanceIndex, at: ResourceVersion) {
         self.current = instance;
         if self.aim != Aim::Log(at) {
@@ -140,7 +143,7 @@ impl Plan {
         self.on_served();
     }
 
-    /// An instance serves the resource.
+    /// Records that an instance serves the resource.
     pub fn on_served(&mut self) {
         self.unserved.clear();
         self.strangers.clear();
@@ -148,8 +151,9 @@ impl Plan {
         self.forbidden = None;
     }
 
-    /// The instance serves another release than the one that wrote what was read. True if one comes next that may serve the same
-    /// and has the log; each is tried once more before the other release is taken.
+    /// Records that an instance runs a different release from the one that serialized the content. Returns
+    /// true if the plan moves to an instance that may have both that release and the log. Each is tried once
+    /// more before the new release is accepted.
     pub fn on_another_release(&mut self, instance: InstanceIndex) -> bool {
         let Some(after) = self.position() else { return false };
         self.strangers.insert(instance);
@@ -164,25 +168,26 @@ impl Plan {
         next.is_some()
     }
 
-    /// An instance answered for the resource, if only with an error: it is served, which does not make it readable there.
+    /// Records a response, even an error, that shows the resource exists. It may still be unreadable there.
     pub fn on_known(&mut self) {
         self.unserved.clear();
         self.forbidden = None;
     }
 
-    /// An instance that has just failed says that weir may not read the resource; `now` is the time since the feed began.
+    /// Records a 403 from the instance that has just failed. `now` is the time since the feed started.
     pub fn on_forbidden(&mut self, now: Duration) {
         let before = self.failures.saturating_sub(1);
         self.forbidden.get_or_insert(Forbidden { since: now, before, until: now }).until = now;
     }
 
-    /// An instance says that there is no such resource.
+    /// Records a 404 from an instance.
     pub fn on_unserved(&mut self, instance: InstanceIndex) {
         self.unserved.insert(instance);
     }
 
-    /// Whether the resource is gone, or weir's right to read it: all instances have failed since one of them served it, and
-    /// those that answered say so. One alone may not have heard of the resource yet, and another may still serve it.
+    /// Whether the resource, or weir's permission to read it, is gone: every instance has failed since it was
+    /// last served, and those that responded said so. One instance is not enough, because it may not know the
+    /// resource yet while another serves it.
     pub fn is_gone(&self) -> bool {
         let have_all_failed = |before: u32| {
             usize::try_from(self.failures.saturating_sub(before)).is_ok_and(|failed| failed >= self.instances)
@@ -194,19 +199,20 @@ impl Plan {
         is_unserved || is_forbidden
     }
 
-    /// The instance no longer has the log from `after`.
+    /// Records that the instance cannot serve a watch from `after`.
     pub fn on_expired(&mut self, instance: InstanceIndex, after: ResourceVersion) {
         self.expired.insert((instance, after));
     }
 
-    /// The instance could not be read. Returns how long to wait at most; the caller takes a random part of it.
+    /// Records a failure and moves to the next instance. Returns the backoff, to which the caller applies
+    /// jitter.
     pub fn on_failed(&mut self, instance: InstanceIndex) -> Duration {
         self.current = InstanceIndex((instance.0 + 1) % self.instances);
         self.failures = self.failures.saturating_add(1);
         if !self.strangers.is_empty() {
             self.tried.insert(instance);
         }
-        // The first round over the instances costs no more than the first wait each.
+        // The backoff doubles per round over the instances, not per failure.
         let rounds = self.failures / u32::try_from(self.instances).unwrap_or(1);
         FIRST_WAIT.saturating_mul(1 << rounds.min(12)).min(LONGEST_WAIT)
     }
@@ -229,13 +235,13 @@ impl Plan {
         may_retry
     }
 
-    /// Upstream's history went back: nothing that was read counts.
+    /// Resets the plan after upstream's history was rolled back.
     pub fn on_restored(&mut self) {
         self.aim = Aim::Undecided;
         self.expired.clear();
     }
 
-    /// How far the content goes.
+    /// The revision up to which the feed has read.
     pub fn position(&self) -> Option<ResourceVersion> {
         match self.aim {
             Aim::Log(after) => Some(after),
@@ -247,7 +253,7 @@ impl Plan {
 // === impl Step ===
 
 impl Step {
-    /// Where it is done.
+    /// The instance to read from.
     pub fn instance(self) -> InstanceIndex {
         match self {
             Self::Watch { instance, .. } | Self::List { instance } => instance,

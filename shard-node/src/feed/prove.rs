@@ -1,10 +1,11 @@
-//! Questions that a feed asks upstream for others: which revision is the newest now; what a scope holds now; a second watch
-//! that brings the feed to the present; and a tick, which gives the feed's stream an event to bring. All go over the feed's own
-//! connection: progress belongs to an instance (another one may be seconds behind, silently), and a proof from another one
-//! says nothing about this feed.
+//! Freshness probes that a feed sends upstream on behalf of callers: the newest revision, the current content
+//! of a scope, a catch-up watch, or a tick, which produces an event on the feed's watch.
 //!
-//! Who asks while a question is under way waits for the next one. Its answer was made before they came, so for them it
-//! would prove nothing. A question that upstream refuses costs only those who asked it: the stream beside it is as good as before.
+//! All use the feed's own connection. Progress is specific to an instance, and another one may silently lag
+//! by seconds, so its response would prove nothing about this feed.
+//!
+//! A caller that arrives while a probe is in flight waits for the next one, because the response may predate
+//! its request. A rejected probe fails only its callers; the watch is unaffected.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -30,43 +31,44 @@ use super::tick::Tick;
 use super::waiting::{Ask, MAX_WAITING, Topic, Waiting};
 use super::watch::WatchError;
 
-/// Scopes that are asked for at once; the callers of others are refused and are served when the feed has caught up.
+/// The most probes in flight. Callers for further scopes are rejected, and are served once the feed catches
+/// up.
 const MAX_SCOPES: usize = 256;
-/// Upstream sends a bookmark two seconds before the end of a watch, and none to a watch of two seconds or less: this is the
-/// length that gets one soonest.
+/// The watch timeout that yields a bookmark soonest: upstream sends one 2 s before a watch ends, and none if
+/// the timeout is 2 s or less.
 pub(super) const CATCH_UP_SECONDS: u32 = 3;
-/// An instance that fails every question for so long has lost its storage: the watches that it has open say nothing any more, and
-/// do not end.
+/// An instance that fails every probe for this long has lost etcd. Its open watches stay silent without
+/// ending.
 const FAILING_FOR: Duration = Duration::from_secs(10);
-/// The longest that a question is left alone because a refusal asks for it.
+/// The longest `Retry-After` that is honored.
 const LONGEST_REST: Duration = Duration::from_secs(30);
-/// Objects from which on a list is milliseconds of work for upstream.
+/// The number of objects at which a list costs upstream milliseconds.
 const LONG_LIST: usize = 500;
 
-/// The callers' end.
+/// The callers' half of the probe channel.
 #[derive(Clone, Debug)]
 pub struct Questions {
     asks: mpsc::Sender<Ask>,
     tick: Option<Arc<Tick>>,
 }
 
-/// The feed's end.
+/// The feed's half of the probe channel, which batches callers and sends the probes.
 pub struct Asking {
     asks: mpsc::Receiver<Ask>,
     waiting: Waiting,
     under_way: FuturesUnordered<UnderWay>,
-    /// What is under way, and since when.
+    /// The topics of the probes in flight, and when each was sent.
     topics: HashMap<Topic, Instant>,
     pacing: Pacing<Topic>,
     recent: Recent,
     tick: Option<Arc<Tick>>,
-    /// Since when every question fails.
+    /// The time since which every probe has failed.
     failing: Option<Instant>,
 }
 
 type UnderWay = Pin<Box<dyn Future<Output = Result<Answered, WatchError>> + Send>>;
 
-/// A pair of ends, of a mirror that has a tick or none.
+/// Creates both halves of the probe channel, for a mirror with or without a tick.
 pub fn questions(tick: Option<Tick>) -> (Questions, Asking) {
     let (sender, asks) = mpsc::channel(MAX_WAITING);
     let tick = tick.map(Arc::new);
@@ -78,24 +80,26 @@ pub fn questions(tick: Option<Tick>) -> (Questions, Asking) {
 // === impl Questions ===
 
 impl Questions {
-    /// Upstream's newest revision, asked for after this call began; `None` where the feed has no connection, lost it, or
-    /// too many ask. With `catch_up` the feed also sees to it that it gets there.
+    /// Returns upstream's newest revision, from a probe sent after this call started. `None` if the feed has
+    /// no connection, loses it, or has too many callers. With `catch_up`, the feed also advances to that
+    /// revision.
     pub async fn newest(&self, catch_up: bool) -> Option<ResourceVersion> {
         let (answer, answered) = oneshot::channel();
         self.asks.try_send(Ask::Newest { answer, catch_up }).ok()?;
         answered.await.ok()
     }
 
-    /// What a scope holds at upstream's newest revision, asked for after this call began; `None` as above, and where the scope
-    /// holds too much to be compared.
+    /// Returns the content of a scope at upstream's newest revision, from a probe sent after this call
+    /// started. `None` as for [`Questions::newest`], or if the scope is too large to compare.
     pub async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
         let (answer, answered) = oneshot::channel();
         self.asks.try_send(Ask::Scope { answer, scope, detail }).ok()?;
         answered.await.ok()
     }
 
-    /// The revision of a tick that was sent after this call began: once the feed has come there, everything that was
-    /// acknowledged before the call has come too. `None` as above, and where no tick can be made.
+    /// Returns the revision of a tick sent after this call started. Once the feed reaches it, the feed has
+    /// every write that was acknowledged before the call. `None` as for [`Questions::newest`], or if ticks
+    /// are unavailable.
     pub async fn tick(&self) -> Option<ResourceVersion> {
         let (answer, answered) = oneshot::channel();
         let can_ask = self.can_tick() && self.asks.try_send(Ask::Tick { answer }).is_ok();
@@ -103,7 +107,7 @@ impl Questions {
         answered.await.ok()
     }
 
-    /// Whether a tick is worth asking for: there is to be one, and none has failed of late.
+    /// Whether ticks are enabled and none has failed recently.
     pub fn can_tick(&self) -> bool {
         self.tick.as_ref().is_some_and(|tick| tick.works())
     }
@@ -112,7 +116,7 @@ impl Questions {
 // === impl Asking ===
 
 impl Asking {
-    /// Takes callers, asks for them, and returns what came of a question. Dropping the future loses nothing.
+    /// Accepts callers and sends their probes, until one completes. Cancel safe.
     pub async fn next(
         &mut self,
         connection: &Arc<Connection>,
@@ -147,7 +151,7 @@ impl Asking {
         }
     }
 
-    /// Refuses everyone who waits: the feed has lost its connection.
+    /// Rejects all waiting callers, because the feed has lost its connection.
     pub fn refuse(&mut self) {
         self.waiting.clear();
         self.under_way.clear();
@@ -157,14 +161,14 @@ impl Asking {
         while self.asks.try_recv().is_ok() {}
     }
 
-    /// Refuses everyone who comes, until dropped: the feed has no connection to ask over.
+    /// Rejects all callers until dropped, while the feed cannot send probes.
     pub async fn refuse_for_now(&mut self) {
         self.refuse();
         while self.asks.recv().await.is_some() {}
         std::future::pending::<()>().await;
     }
 
-    /// A topic that no question is under way about, and those who wait for it.
+    /// Takes a topic that is due and has no probe in flight, with its callers.
     fn due(&mut self) -> Option<(Topic, Vec<Ask>)> {
         while let Ok(ask) = self.asks.try_recv() {
             self.waiting.push(ask);
@@ -185,7 +189,7 @@ impl Asking {
         }
     }
 
-    /// The question whether what is recent still holds, if it may, and somebody waits for some of it.
+    /// A probe that confirms cached scopes, if a caller waits for one and the revision is probably unchanged.
     fn confirmation(&mut self) -> Option<(Topic, Vec<Ask>)> {
         let is_served = |topic| self.recent.has(topic) && !self.topics.contains_key(topic);
         let is_due = !self.topics.contains_key(&Topic::Confirmation)
@@ -198,7 +202,8 @@ impl Asking {
         })
     }
 
-    /// Keeps what is recent, and gives what is confirmed to those who came before that was asked.
+    /// Updates the cache, and serves confirmed scopes to the callers that arrived before the confirmation was
+    /// sent.
     fn remember(&mut self, answered: &Answered) {
         if answered.topic == Topic::Confirmation {
             let revision = answered.revision.filter(|revision| *revision >= answered.frontier);
@@ -212,20 +217,21 @@ impl Asking {
         }
     }
 
-    /// When the next question may be sent that somebody waits for and that is not under way.
+    /// The earliest time to send a probe that has callers and is not in flight.
     fn next_due(&self) -> Option<Instant> {
         let waiting = self.waiting.topics().filter(|topic| !self.topics.contains_key(topic));
-        // What may be asked at any time would have been, but for the time that passed since.
+        // An unrestricted topic is waiting only because its restriction has just expired, so it is due now.
         let now = Instant::now();
         waiting.map(|topic| self.not_before(topic).unwrap_or(now)).min()
     }
 
-    /// When a question may be sent that is not to be sent at any time. It may be past.
+    /// The earliest time to probe a topic, which may be in the past. `None` means any time.
     fn not_before(&self, topic: &Topic) -> Option<Instant> {
         match topic {
-            // It is left alone only where it was refused.
+            // `of_same` applies only after a rejection.
             Topic::Newest => self.pacing.of_revision().max(self.pacing.of_same(topic)),
-            // Nobody shares it with those who ask for other objects, so it need not wait for them.
+            // A probe for one object is not shared with callers for other objects, so it need not wait for
+            // them.
             topic if topic.is_named() => self.pacing.of_same(topic),
             Topic::Confirmation => self.pacing.of_same(topic).max(self.pacing.of_same(&Topic::Newest)),
             Topic::Scope(..) if self.topics.contains_key(&Topic::Confirmation) => {
@@ -236,7 +242,7 @@ impl Asking {
         }
     }
 
-    /// Takes note of how long upstream took for an answer. A tick is a write, which it never waits with.
+    /// Records a probe's latency for pacing. Ticks are writes, which never wait for a progress notification.
     fn note(&mut self, answered: &Answered, since: Instant) {
         if let Some(refusal) = &answered.refusal {
             self.pacing.left(answered.topic.clone(), since);
@@ -255,7 +261,8 @@ impl Asking {
         }
     }
 
-    /// Ends the connection to an instance that has failed for long; one failure costs only those who asked.
+    /// Fails the connection if its probes have failed for `FAILING_FOR`. A single failure affects only its
+    /// callers.
     fn judge(&mut self, answered: &Answered) -> Result<(), WatchError> {
         let is_failure = answered.refusal.as_ref().is_some_and(|refusal| refusal.is_failure);
         if !is_failure {
@@ -268,11 +275,11 @@ impl Asking {
         Err(WatchError::Failing)
     }
 
-    /// Sends one question for everyone who waits for the topic.
+    /// Sends one probe for all callers of the topic.
     fn ask(&mut self, question: Question, asks: Vec<Ask>) {
         if matches!(question.topic, Topic::Scope(..)) {
             if self.topics.len() >= MAX_SCOPES {
-                // Dropping the callers' ends refuses them.
+                // Dropping the callers' senders rejects them.
                 return;
             }
             if !question.topic.is_named() {

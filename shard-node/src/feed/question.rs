@@ -1,4 +1,4 @@
-//! One question under way: what is asked over the feed's connection, and who is told.
+//! Sends one freshness probe on the feed's connection and delivers the result to its callers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,28 +15,28 @@ use super::verify::newest_revision;
 use super::waiting::{Ask, Topic};
 use super::watch::WatchError;
 
-/// What one question brought, for the feed itself.
+/// The result of a probe, for the feed's own use.
 pub struct Answered {
     pub(super) topic: Topic,
-    /// Upstream's newest revision when it answered; `None` where it refused to, or was asked for a tick and gave none.
+    /// Upstream's revision in the response; `None` if it rejected the probe or the tick failed.
     pub revision: Option<ResourceVersion>,
-    /// How far the feed was when the question was sent; an answer below it means that history went back.
+    /// The feed's frontier when the probe was sent. A lower revision means that history was rolled back.
     pub frontier: ResourceVersion,
-    /// Whether a caller wants the feed to get to the revision soon, and it is not there.
+    /// Whether the feed is behind the revision and a caller requested a catch-up.
     pub catches_up: bool,
     pub(super) refusal: Option<Refusal>,
-    /// All that the scope held, if it was of one.
+    /// The complete content of the scope, for a scope probe.
     pub(super) content: Option<Arc<ScopeContent>>,
 }
 
-/// How upstream refused a question.
+/// Upstream's rejection of a probe.
 pub(super) struct Refusal {
-    /// It could not answer, rather than would not.
+    /// Whether the status was a 5xx.
     pub(super) is_failure: bool,
     pub(super) retry_after: Duration,
 }
 
-/// One question under way.
+/// One probe.
 pub(super) struct Question {
     pub(super) topic: Topic,
     pub(super) connection: Arc<Connection>,
@@ -48,7 +48,7 @@ pub(super) struct Question {
 // === impl Answered ===
 
 impl Answered {
-    /// Whether upstream refused to answer those who asked.
+    /// Whether upstream rejected the probe.
     pub fn is_refusal(&self) -> bool {
         self.refusal.is_some()
     }
@@ -57,7 +57,7 @@ impl Answered {
 // === impl Question ===
 
 impl Question {
-    /// Asks, and tells everyone who waited.
+    /// Sends the probe and responds to its callers.
     pub(super) async fn send(self, asks: Vec<Ask>) -> Result<Answered, WatchError> {
         let unanswered = self.answered(None);
         let is_of_scope = matches!(self.topic, Topic::Scope(..));
@@ -90,7 +90,7 @@ impl Question {
         Ok(Answered { content: Some(content), ..answered })
     }
 
-    /// One that fails ends nothing: it only serves nobody.
+    /// Writes a tick. A failure affects only its callers, not the connection.
     async fn tick(self, asks: Vec<Ask>) -> Answered {
         let Some(tick) = &self.tick else { return self.answered(None) };
         let revision = tick.write(&self.connection).await;
@@ -131,8 +131,9 @@ impl Question {
     }
 }
 
-/// Whether a refusal says nothing of the connection, whose credentials may be over, nor of the resource, which may be gone or not
-/// be weir's to read any more. A scope may be the namespace that a selector names of a kind that has none: upstream knows no such path.
+/// Whether an error concerns only this probe, as opposed to the connection's credentials or the resource's
+/// existence or permissions. A scope probe can get a 404 because a selector names a namespace for a
+/// cluster-scoped resource.
 fn is_about_the_question(error: &RequestError, is_of_scope: bool) -> bool {
     match error.code() {
         Some(404) => is_of_scope,

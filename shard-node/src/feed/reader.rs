@@ -40,7 +40,7 @@ use super::{registration, restarts};
 /// While retries fail at the shortest interval, one failure in this time is logged as a warning.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Reads one mirror.
+/// Lists and watches one mirror's resource.
 #[derive(Debug)]
 pub struct Reader {
     upstream: Upstream,
@@ -54,28 +54,29 @@ pub struct Reader {
     failed_list: Duration,
     next_warning: Instant,
     asking: Asking,
-    /// Whether the spec was made for the connection that comes next; a later one may serve something else.
+    /// Whether discovery has just run, so that the next watch can skip it. A later one may find another
+    /// resource.
     is_described: bool,
-    /// Until when instances want to be left alone, as they said themselves.
+    /// The end of the `Retry-After` delay of each instance.
     resting: BTreeMap<InstanceIndex, Instant>,
     began: Instant,
-    /// The release that the connection serves, as far as upstream says.
+    /// The apiserver release behind the connection, if upstream reports it.
     serves: Option<Release>,
 }
 
-/// How a main watch ended.
+/// The next step after a main watch has ended.
 #[derive(Clone, Copy, Debug)]
 enum Ended {
-    /// The plan says how to go on.
+    /// Continue according to the plan.
     Again,
-    /// The connection served another history.
+    /// Reconnect, because the history has changed.
     Reconnect,
 }
 
 // === impl Reader ===
 
 impl Reader {
-    /// A reader that has read nothing; `first` spreads the mirrors over the instances.
+    /// Creates a reader that starts at instance `first`, which spreads mirrors over the instances.
     pub fn new(
         upstream: Upstream,
         spec: Arc<MirrorSpec>,
@@ -101,18 +102,19 @@ impl Reader {
         }
     }
 
-    /// The same with other limits.
+    /// Sets the timeouts.
     #[must_use]
     pub fn limited(self, limits: ReaderLimits) -> Self {
         Self { limits, ..self }
     }
 
-    /// Reads until dropped, or until the resource is not there any more. It begins when the first subscriber says what it has.
+    /// Reads until it is dropped or the resource is gone. Starts when the first subscriber reports its
+    /// position.
     pub async fn run(mut self) {
         let (feed, look_every) = (self.feed.clone(), self.limits.look_every);
         let upstream = self.upstream.clone();
         let spec = self.spec.clone();
-        // Boxed, since it is large and moves with whatever it is a part of.
+        // Boxed, because this future is large and would move with its parent.
         let read = Box::pin(self.read());
         tokio::select! {
             biased;
@@ -158,7 +160,8 @@ impl Reader {
         }
     }
 
-    /// Where to begin, if that is not known: where the subscribers are, or with a list if none has anything.
+    /// The next step. An empty feed waits for subscribers and starts at their position, or lists if they are
+    /// empty.
     async fn begin(&mut self) -> Step {
         loop {
             if let Some(step) = self.plan.next() {
@@ -177,7 +180,8 @@ impl Reader {
         }
     }
 
-    /// Whether there is nothing to read any more, as a failure says.
+    /// Records a failure, and returns whether the feed has to stop because the resource is gone or has
+    /// changed.
     fn is_over(&mut self, instance: InstanceIndex, error: &ReadError) -> bool {
         match error.served() {
             Served::No => self.plan.on_unserved(instance),
@@ -193,8 +197,8 @@ impl Reader {
         is_over
     }
 
-    /// Fails where upstream serves another resource by this name than the one that is read. Only definitions of custom
-    /// resources change; upstream ends all watches when one does.
+    /// Fails if the resource no longer matches its spec. Only CRDs can change, and upstream then ends all
+    /// watches.
     async fn is_as_described(&mut self, connection: &Connection) -> Result<(), ReadError> {
         if std::mem::take(&mut self.is_described) || self.spec.form == JsonForm::BuiltIn {
             return Ok(());
@@ -212,7 +216,7 @@ impl Reader {
         warn!(resource = %self.spec.id.resource, instance = instance.0, error, ?wait, "feed lost upstream");
     }
 
-    /// One connection to one instance, until it fails, another instance is due or nothing that was read counts.
+    /// Reads over one connection until it fails, the plan chooses another instance, or the history changes.
     async fn read_instance(&mut self, instance: InstanceIndex) -> Result<(), ReadError> {
         let instances = self.upstream.instances();
         let connection = Arc::new(instances[instance.0 % instances.len()].connect(Role::Feed).await?);
@@ -273,7 +277,7 @@ impl Reader {
         }
     }
 
-    /// Another history began: nothing that was read counts.
+    /// Starts a new history and discards everything read so far.
     fn restored(&mut self, history: History) {
         info!(resource = %self.spec.id.resource, %history, "another history of upstream began");
         self.feed.counters().restores.inc();
@@ -283,7 +287,7 @@ impl Reader {
         self.continuity = Continuity::default();
     }
 
-    /// A list for everybody: the feed has nothing, or no instance has the log from where it is.
+    /// Lists for all subscribers, because the feed is empty or no instance can resume from its position.
     async fn list(&mut self, connection: &Arc<Connection>, instance: InstanceIndex) -> Result<(), ReadError> {
         // No proof is given before the watch after this list.
         self.feed.consistency().release_proofs();
@@ -305,7 +309,7 @@ impl Reader {
             feed: self.feed.clone(),
             answer: self.limits.answer,
         };
-        // A list that breaks off was not read.
+        // Collect separately, so that a failed list leaves no trace.
         let mut seen = Memory::default();
         let Listed { at, objects } = list.read(id, |object| seen.on_listed(object)).await?;
         self.memory.take_over(seen);
@@ -340,7 +344,7 @@ impl Reader {
         self.check_contact(beside, connection, after).await;
         let error = loop {
             let frontier = self.plan.position().unwrap_or(after);
-            // Not biased: a busy main watch must not keep late subscribers from their turn, nor they it.
+            // Not biased, so that a busy main watch and late subscribers cannot starve each other.
             tokio::select! {
                 said = main.next() => match said {
                     Ok(Some(statement)) => self.state(instance, statement),

@@ -1,9 +1,11 @@
-//! What one name, a namespace, or a small collection, holds at upstream now: the keys, uids and resourceVersions of its objects,
-//! read as one metadata-only list, or digests of their bytes too, read as one list of whole objects. A mirror that holds
-//! exactly these *is* at that revision for the scope, whether or not its frontier has come there.
+//! Reads the current upstream content of a scope: one name, one namespace or a small collection.
 //!
-//! Equal content does not mean an equal log: an object created and deleted in between leaves no trace here, and its two
-//! events are still to come. So a comparison never moves a frontier.
+//! A metadata-only list gives the keys, uids and resourceVersions; a list of whole objects also gives
+//! digests. A mirror that holds exactly these objects is at that revision for the scope, even if its frontier
+//! is behind.
+//!
+//! Equal content does not imply an equal log: an object that was created and deleted in between leaves no
+//! trace here, and its two events are still to come. So a comparison never advances a frontier.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,32 +24,32 @@ use weir_upstream::Connection;
 
 use super::request::{self, RequestError};
 
-/// Objects that a scope may hold to be compared: about 1 MB of metadata.
+/// The most objects in a scope that can be compared: about 1 MB of metadata.
 pub const MAX_OBJECTS: usize = 1_000;
 
-/// The same for a whole collection whose one list stands in for those of many namespaces.
+/// The most objects in a whole collection, whose list replaces those of many namespaces.
 pub const MAX_SHARED: usize = 5_000;
 
-/// The same where whole objects are read to be digested: they may be a thousand times as large.
+/// The most objects in a scope that is read with digests. Whole objects can be a thousand times larger.
 pub const MAX_DIGESTED: usize = 200;
 
-/// Metadata only. Upstream writes it in protobuf for a third of what it costs in JSON; who writes no protobuf answers in JSON.
+/// The `Accept` value for metadata only. Protobuf costs upstream a third of JSON, which is the fallback.
 pub(super) const METADATA: &str = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1, \
                         application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
 
-/// How long a body may take. What is asked about is small, so one that takes longer has stalled, and with it perhaps the connection.
+/// The timeout for the body. Scopes are small, so a slower body has stalled, possibly with its connection.
 const BODY_LIMIT: Duration = Duration::from_secs(30);
 
-/// What is read of each object.
+/// The level of detail that is read for each object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Detail {
     /// Key, uid and resourceVersion.
     Metadata,
-    /// A digest of its bytes besides: a new default of a custom resource changes them at the same resourceVersion.
+    /// Also a digest of its bytes, which a new CRD default changes without a new resourceVersion.
     Bytes,
 }
 
-/// What a scope holds at one revision.
+/// The content of a scope at one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScopeContent {
     revision: ResourceVersion,
@@ -64,14 +66,14 @@ pub struct Entry {
     pub uid: Arc<str>,
     /// `metadata.resourceVersion`.
     pub rv: ResourceVersion,
-    /// Of its bytes, where they were read.
+    /// The digest of its bytes, if they were read.
     pub digest: Option<u64>,
 }
 
-/// Why a body could not be read.
+/// An error in reading a body.
 type Fault = Box<dyn std::error::Error + Send + Sync>;
 
-/// Reads a scope; one that holds too much is not read to the end.
+/// Reads a scope. If it exceeds the object limit, the result is incomplete.
 pub async fn read(
     connection: &Connection,
     spec: &MirrorSpec,
@@ -86,7 +88,7 @@ pub async fn read(
     let path = target.to_string();
     let fault = |source| RequestError::Body { path: path.clone(), source };
     let response = request::get_as(connection, &path, detail.accept()).await?;
-    // Nobody is asked for the scope again before.
+    // The scope cannot be probed again until this read ends.
     let read = tokio::time::timeout(BODY_LIMIT, content(response, detail)).await;
     read.unwrap_or_else(|_| Err("it took too long".into())).map_err(fault)
 }
@@ -119,7 +121,7 @@ async fn content(response: Response<Incoming>, detail: Detail) -> Result<ScopeCo
 // === impl Detail ===
 
 impl Detail {
-    /// How many objects a scope may hold that is asked about for its own sake.
+    /// The most objects in a scope whose list is not shared between namespaces.
     pub fn max_objects(self) -> usize {
         match self {
             Self::Metadata => MAX_OBJECTS,
@@ -138,9 +140,9 @@ impl Detail {
 // === impl ScopeContent ===
 
 impl ScopeContent {
-    /// All that a scope holds at a revision.
+    /// Creates the complete content of a scope at a revision.
     pub fn whole(revision: ResourceVersion, mut entries: Vec<Entry>) -> Self {
-        // Upstream lists in this order; that it always will is not for a comparison to rely on.
+        // Upstream lists in key order, but the comparison should not depend on that.
         entries.sort_by(|one, other| one.key.cmp(&other.key));
         Self { revision, entries, is_whole: true }
     }
@@ -150,7 +152,7 @@ impl ScopeContent {
         &self.entries
     }
 
-    /// Upstream's revision when it answered.
+    /// The revision of upstream's response.
     pub fn revision(&self) -> ResourceVersion {
         self.revision
     }
@@ -160,7 +162,7 @@ impl ScopeContent {
         self.is_whole
     }
 
-    /// What of it lies in a scope.
+    /// The part of the content that lies in `scope`.
     pub fn within(&self, scope: &Scope) -> Self {
         let prefix = scope.prefix();
         let first = self.entries.partition_point(|entry| entry.key.as_str() < prefix.as_str());
@@ -169,8 +171,8 @@ impl ScopeContent {
         Self { entries: entries.collect(), ..*self }
     }
 
-    /// How many objects are in one of the two only, or differ; `None` where the scope was not read to its end. Those of the mirror
-    /// come in key order.
+    /// Counts the objects that differ or exist on one side only; `None` if the content is incomplete.
+    /// `objects` must be in key order.
     pub fn differing<'a>(&self, objects: impl Iterator<Item = &'a Object>) -> Option<usize> {
         if !self.is_whole {
             return None;
@@ -236,16 +238,16 @@ mod tests {
         let differing = |objects: &[Object]| content.differing(objects.iter());
         assert_eq!(differing(&held), Some(0));
         assert_eq!(differing(&held[..1]), Some(1), "one is missing");
-        assert_eq!(differing(&[]), Some(2), "both are");
+        assert_eq!(differing(&[]), Some(2), "both are missing");
         let third = object("c", "3", 7);
         assert_eq!(differing(&[held[0].clone(), held[1].clone(), third.clone()]), Some(1), "one too many");
         assert_eq!(differing(&[held[0].clone(), object("b", "2", 7)]), Some(1), "another version");
         assert_eq!(differing(&[held[0].clone(), object("b", "3", 6)]), Some(1), "recreated");
-        assert_eq!(differing(&[held[0].clone(), third]), Some(2), "one for another");
+        assert_eq!(differing(&[held[0].clone(), third]), Some(2), "one missing and one extra");
         let named = Scope { namespace: Some("n".into()), name: Some("b".into()) };
-        assert_eq!(content.within(&named).differing(held[1..].iter()), Some(0), "a part of it");
+        assert_eq!(content.within(&named).differing(held[1..].iter()), Some(0), "a narrower scope");
         let unread = ScopeContent { is_whole: false, ..content.clone() };
-        assert_eq!(unread.differing(held.iter()), None, "not read to the end");
+        assert_eq!(unread.differing(held.iter()), None, "incomplete content");
     }
 
     #[test]
@@ -258,11 +260,11 @@ mod tests {
             assert_eq!(read(Detail::Metadata), entry(&json, None));
             assert_eq!(read(Detail::Bytes), entry(&json, Some(fnv1a64(item))));
         }
-        assert!(Entry::read(b"{}", &ObjectSchema::bare(), Detail::Metadata).is_err(), "of no version");
+        assert!(Entry::read(b"{}", &ObjectSchema::bare(), Detail::Metadata).is_err(), "no resourceVersion");
     }
 
     #[test]
-    fn other_bytes_at_the_same_version_differ_where_they_were_read() {
+    fn digests_detect_different_bytes_at_the_same_version() {
         let (held, other) = (object("a", "1", 5), fnv1a64(b"other"));
         for (digest, differing) in [(None, 0), (Some(fnv1a64(held.bytes())), 0), (Some(other), 1)] {
             let content = ScopeContent::whole(ResourceVersion::new(9), vec![entry(&held, digest)]);

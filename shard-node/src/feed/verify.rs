@@ -16,14 +16,14 @@ use weir_upstream::Connection;
 
 use super::request::{self, RequestError};
 
-/// A name and a namespace that no object should have; an object that did would only make the question dearer.
+/// A name and namespace that no object should have. One that did would only make the request more expensive.
 pub(super) const NOBODY: &str = "weir-asks-for-nobody";
 
 /// How long to wait before reading a revision again that was too low. kine (k3s with several servers) can report
 /// a revision that lags behind one that a watch has delivered.
 pub(super) const REVISION_RECHECK: Duration = Duration::from_secs(2);
 
-/// What a feed remembers of the history that it has read.
+/// The evidence that a feed keeps about the history it has read.
 #[derive(Clone, Debug, Default)]
 pub struct Memory {
     cluster: Option<String>,
@@ -39,21 +39,21 @@ struct Newest {
     uid: String,
 }
 
-/// What is known of upstream's history when a new connection is asked.
+/// The revisions known to exist when a new connection is verified.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Known {
-    /// How far the feed has read; `None` before it has begun.
+    /// The feed's position; `None` before it has started.
     pub read: Option<ResourceVersion>,
-    /// The highest position of a subscriber, which may have come by another feed.
+    /// The highest position of a subscriber, which may come from another feed.
     pub by_subscribers: Option<ResourceVersion>,
 }
 
-/// What a new connection shows.
+/// The result of verifying a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nothing speaks against going on.
+    /// Nothing indicates a different history.
     SameHistory,
-    /// Upstream was restored from a backup or swapped.
+    /// Upstream was restored from a backup or replaced.
     Restored,
 }
 
@@ -79,25 +79,25 @@ struct Metadata {
 // === impl Memory ===
 
 impl Memory {
-    /// Remembers a change.
+    /// Records a change.
     pub fn on_change(&mut self, change: &Change) {
         self.remember(change.rv(), change.kind, &change.object);
     }
 
-    /// Remembers an object of a list.
+    /// Records a listed object.
     pub fn on_listed(&mut self, object: &Object) {
         self.remember(object.rv(), ChangeKind::Put, object);
     }
 
-    /// Remembers what was seen meanwhile, now that it counts as read. The newest change is compared at exactly how far the
-    /// feed has read, so one from beyond would look like another history.
+    /// Merges the evidence from a list once it is complete. The newest change is compared at exactly the
+    /// feed's position, so a change beyond that would look like a different history.
     pub fn take_over(&mut self, seen: Self) {
         let Self { cluster, newest } = seen;
         self.cluster = self.cluster.take().or(cluster);
         self.newest = newest.or(self.newest.take());
     }
 
-    /// Forgets what was read: it was of another history.
+    /// Discards the evidence of a previous history.
     pub fn clear(&mut self) {
         *self = Self::default();
     }
@@ -108,7 +108,7 @@ impl Memory {
         }
     }
 
-    /// Asks upstream over a new connection.
+    /// Verifies upstream's history on a new connection.
     pub async fn verify(
         &mut self,
         connection: &Connection,
@@ -140,7 +140,7 @@ impl Memory {
         Ok(Verdict::SameHistory)
     }
 
-    /// A point read of the newest known object at exactly the frontier. What upstream no longer keeps proves nothing.
+    /// Reads the most recently changed object at exactly the frontier. A compacted revision proves nothing.
     async fn newest_differs(
         &self,
         connection: &Connection,
@@ -168,7 +168,7 @@ impl Memory {
     }
 }
 
-/// The uid of the namespace kube-system, by which clusters are told apart; `None` where weir may not read it.
+/// The uid of the kube-system namespace, which identifies the cluster; `None` if it is forbidden or missing.
 async fn cluster_identity(connection: &Connection) -> Result<Option<String>, RequestError> {
     match request::get_json::<Item>(connection, "/api/v1/namespaces/kube-system").await {
         Ok(namespace) => Ok(Some(namespace.metadata.uid).filter(|uid| !uid.is_empty())),
@@ -177,7 +177,8 @@ async fn cluster_identity(connection: &Connection) -> Result<Option<String>, Req
     }
 }
 
-/// Upstream's newest revision: a consistent list that finds nothing, which costs one look-up whatever the collection holds.
+/// Gets upstream's newest revision from a consistent list that matches nothing, which costs one lookup
+/// regardless of the collection's size.
 pub async fn newest_revision(
     connection: &Connection,
     spec: &MirrorSpec,

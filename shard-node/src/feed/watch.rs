@@ -1,5 +1,5 @@
-//! Reading a watch: events to statements. All events that arrived together become one statement, so a burst costs one step
-//! everywhere behind.
+//! Reads a watch and turns its events into statements. Events that arrive together form one statement, so a
+//! burst costs one step in every later stage.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,44 +21,44 @@ use super::request::{self, RequestError};
 use super::ring::statement_of;
 use super::verify::NOBODY;
 
-/// The longest event: the largest object and its envelope.
+/// The largest accepted event: the largest object plus its envelope.
 const MAX_EVENT: usize = MAX_OBJECT_BYTES + (64 << 10);
 
-/// Why a watch ended otherwise than by its end.
+/// The reason why a watch failed.
 #[derive(Debug, thiserror::Error)]
 pub enum WatchError {
-    /// Upstream did not answer.
+    /// The request failed.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The body broke off.
+    /// Reading the body failed.
     #[error("read the watch")]
     Body(#[source] hyper::Error),
-    /// A line that is no event.
+    /// A JSON line is not a watch event.
     #[error("understand a line of the watch")]
     Line(#[from] WatchLineError),
-    /// The same in protobuf.
+    /// A protobuf frame is not a watch event.
     #[error("understand a frame of the watch")]
     Frame(#[from] WatchFrameError),
     /// An event whose object is too large to be mirrored.
     #[error("an object of more than {MAX_OBJECT_BYTES} bytes")]
     LongEvent,
-    /// An object that cannot be kept. It is never skipped.
+    /// An object cannot be parsed. It is never skipped.
     #[error("keep the object of an event")]
     Object(#[from] ObjectError),
-    /// Positions that do not rise.
+    /// The events' revisions do not increase.
     #[error("events out of order")]
     Order(#[from] Malformed),
     /// An ERROR event.
     #[error("upstream ended the watch: {code} {message}")]
     Ended {
-        /// The Status' code.
+        /// The `code` of the Status.
         code: u16,
-        /// The Status' message.
+        /// The `message` of the Status.
         message: String,
-        /// How long not to ask again.
+        /// The requested delay before a retry.
         retry_after: Duration,
     },
-    /// Upstream has failed every question for a while.
+    /// Upstream has failed every freshness probe for a while.
     #[error("upstream answers no question")]
     Failing,
     /// An ERROR event without a Status, or a bookmark without a revision.
@@ -91,7 +91,8 @@ impl Watching {
             .with_param("timeoutSeconds", seconds)
             .to_string();
         let response = request::get_as(connection, &path, &spec.id.encoding.accept_watch()).await?;
-        // Over HTTP/1.1 every request may take another connection, and the connection is what vouches.
+        // Over HTTP/1.1 each request may use a different connection, and the source identifies the
+        // connection.
         let source = response.extensions().get::<SourceId>().copied().unwrap_or_else(|| connection.id());
         Ok(Self {
             body: response.into_body(),
@@ -102,12 +103,12 @@ impl Watching {
         })
     }
 
-    /// Who vouches for it.
+    /// The source of this watch's statements.
     pub fn source(&self) -> SourceId {
         self.source
     }
 
-    /// The next statement; `None` at the end of the watch. Dropping the future loses nothing: what was read stays here.
+    /// The next statement; `None` at the end of the watch. Cancel safe.
     pub async fn next(&mut self) -> Result<Option<Statement<Change>>, WatchError> {
         loop {
             if let Some(statement) = self.take_events()? {
@@ -123,7 +124,7 @@ impl Watching {
         }
     }
 
-    /// All whole events that are there, as one statement.
+    /// Combines all buffered complete events into one statement.
     fn take_events(&mut self) -> Result<Option<Statement<Change>>, WatchError> {
         let Some(events) = self.unread.take() else { return Ok(None) };
         let mut changes = Vec::new();
@@ -165,7 +166,7 @@ impl WatchError {
         )
     }
 
-    /// How long upstream does not want to be asked again.
+    /// The delay that upstream requested before a retry.
     pub fn retry_after(&self) -> Duration {
         match self {
             Self::Ended { retry_after, .. } => *retry_after,
@@ -181,7 +182,7 @@ impl WatchError {
         }
     }
 
-    /// Whether upstream no longer has the log from the position asked for.
+    /// Whether upstream no longer has the events after the requested revision (410).
     pub fn is_expired(&self) -> bool {
         match self {
             Self::Ended { code, .. } => *code == 410,
@@ -205,8 +206,8 @@ fn watch_target(spec: &MirrorSpec) -> RequestTarget {
         .with_param("allowWatchBookmarks", true)
 }
 
-/// The bookmark that upstream sends behind the initial events of a collection without any; `None` where upstream does
-/// not send one.
+/// Fetches the bookmark that ends the initial events, using a watch that matches no object. `None` if
+/// upstream does not send one.
 pub async fn end_bookmark(
     connection: &Connection,
     spec: &MirrorSpec,

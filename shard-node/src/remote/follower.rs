@@ -1,5 +1,5 @@
-//! The task of one mirror's subscription: a warm start, then one feed after the other. It ends when it is dropped, or when
-//! feeds say that there is no such mirror, or another one than the node follows.
+//! The task that follows feeds for one mirror: a warm start, then one feed after another. It ends when it is
+//! dropped, or when feeds report that the resource is gone or its spec has changed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,10 +23,10 @@ use crate::nodes::Nodes;
 use crate::subscriber::standing;
 use crate::warm::{self, Donor};
 
-/// How often feeds are tried again when none can be had.
+/// The retry interval while no feed accepts a subscription.
 const TRY_AGAIN: Duration = Duration::from_millis(50);
 
-/// What a subscription is made of.
+/// Keeps one mirror's shard subscribed to a feed.
 #[derive(Debug)]
 pub struct Follower {
     pub(super) mirror: MirrorId,
@@ -37,15 +37,15 @@ pub struct Follower {
     pub(super) metrics: FollowMetrics,
     pub(super) limits: FollowLimits,
     pub(super) trials: Trials,
-    /// Whether a list may end the log that the node has: no replica can lead it on.
+    /// Whether a list may replace the store's log, because no replica can supply the missing events.
     pub(super) takes_lists: bool,
-    /// The zero of the node's clock.
+    /// The epoch of the store's clock.
     pub(super) started: Instant,
-    /// Since when the node has been looking for its first content.
+    /// When the node started waiting for its first content.
     pub(super) empty_since: Instant,
 }
 
-/// What the feeds that were tried say of a mirror that there was. One of them may ask an instance that lags.
+/// Collects the feeds' refusals of a known mirror. One is not enough: that feed's apiserver may be lagging.
 #[derive(Debug, Default)]
 struct Refused {
     reason: Option<Unmirrored>,
@@ -55,7 +55,7 @@ struct Refused {
 // === impl Follower ===
 
 impl Follower {
-    /// The subscription of one mirror, which fills `cell`. `started` is the zero of the node's clock.
+    /// Creates a follower that fills `cell`. `started` is the epoch of the store's clock.
     pub fn new(
         mirror: MirrorId,
         (cell, started): (Arc<NodeCell>, Instant),
@@ -79,12 +79,12 @@ impl Follower {
         }
     }
 
-    /// What it tells.
+    /// The state that this follower publishes.
     pub fn told(&self) -> Arc<Told> {
         self.told.clone()
     }
 
-    /// Follows feeds until dropped.
+    /// Follows feeds until it is dropped or the mirror is refused.
     pub async fn run(mut self) {
         if let Err(reason) = self.begin().await {
             self.refuse(reason);
@@ -104,10 +104,10 @@ impl Follower {
         }
     }
 
-    /// Copies a replica, if one has content. What the mirror is comes from a feed first; where the replica stands, a
-    /// subscription costs upstream nothing.
+    /// Copies a replica, if one has content. The mirror's spec comes from a feed first; subscribing at the
+    /// replica's position avoids an upstream list.
     async fn begin(&mut self) -> Result<(), Unmirrored> {
-        // Whoever is not found in time can be found later.
+        // Members that are not resolved in time can be found later.
         let _ = timeout(self.limits.first_choice, self.nodes.known()).await;
         let donors = self.donors().await;
         let Some(Donor { history, window, .. }) = donors.first() else { return Ok(()) };
@@ -131,11 +131,11 @@ impl Follower {
         if !donors.is_empty() {
             return donors;
         }
-        // A replica that was too busy to say what it has is worth a second question: without it upstream is asked for a list.
+        // Retry once in case a replica was too busy to respond: the alternative is an upstream list.
         warm::donors(&self.nodes, &self.mirror, &slots).await
     }
 
-    /// One feed, and whatever it is left for while it can be read. Returns whom to try first next.
+    /// Reads a feed, and those that it hands over to, until one is left. Returns the node to try first next.
     async fn follow(&mut self, mut chosen: Chosen) -> Option<NodeAddress> {
         info!(resource = %self.mirror, feed = %chosen.address(), at = %chosen.at(), "subscribed");
         self.learn(&chosen.spec());
@@ -165,7 +165,7 @@ impl Follower {
                 info!(resource = %self.mirror, is_led = !self.takes_lists, "upstream has lost the log, asked replicas");
             }
             Left::Rewritten => {
-                // No replica has it otherwise.
+                // Every replica has the old serialization too.
                 self.takes_lists = true;
                 info!(resource = %self.mirror, feed = %address, "another release of upstream writes it otherwise");
             }
@@ -182,7 +182,7 @@ impl Follower {
         Some(address)
     }
 
-    /// The first feed that can be had, tried in order, `preferred` before all.
+    /// Subscribes to the first feed that accepts, in order of preference and starting with `preferred`.
     async fn choose(
         &mut self,
         preferred: Option<NodeAddress>,
@@ -216,7 +216,7 @@ impl Follower {
         }
     }
 
-    /// Whom to try now.
+    /// The nodes to try now, in order.
     fn candidates(&self, preferred: Option<&NodeAddress>, standing: Standing) -> Vec<NodeAddress> {
         let is_waiting = self.empty_since.elapsed() < self.limits.first_choice;
         let mut order = if standing.after.is_none() && self.is_empty() && is_waiting {
@@ -229,7 +229,7 @@ impl Follower {
         order
     }
 
-    /// All nodes as feeds of this mirror, the most wanted first, the doubtful ones last.
+    /// All nodes in order of preference as this mirror's feed, with suspect ones last.
     fn order(&self, preferred: Option<&NodeAddress>) -> Vec<NodeAddress> {
         let mut order = self.nodes.order(&self.mirror);
         // A feed that has just begun a list works, whatever it last reported. Another feed would list again.
@@ -241,14 +241,14 @@ impl Follower {
         order
     }
 
-    /// Whether the feed of a node fails or stood still lately, or the node cannot be reached.
+    /// Whether a node is unreachable, or its feed is failing or has recently stalled.
     pub(super) fn is_doubtful(&self, address: &NodeAddress) -> bool {
         self.trials.is_suspended(address)
             || self.nodes.is_down(address)
             || self.feed_report(address).is_some_and(|report| report.phase == FeedPhase::Failing)
     }
 
-    /// What a node last reported about its feed of this mirror.
+    /// A node's last report on its feed of this mirror.
     pub(super) fn feed_report(&self, address: &NodeAddress) -> Option<FeedReport> {
         if address == self.nodes.own() {
             return self.feeds.report(&self.mirror);
@@ -261,7 +261,7 @@ impl Follower {
         !*self.told.has_content.borrow()
     }
 
-    /// Whether a feed reads something else by the name of what the node follows.
+    /// Whether a feed's spec differs from the one that this node already follows.
     pub(super) fn is_another(&self, spec: &MirrorSpec) -> bool {
         matches!(&*self.told.spec.borrow(), Some(Ok(known)) if !known.is_same(spec))
     }
@@ -291,7 +291,7 @@ impl Refused {
     fn take(&mut self, error: &FollowError) {
         match error {
             FollowError::Unmirrored(reason) => self.reason = Some(*reason),
-            // A node that cannot be reached says nothing.
+            // An unreachable node counts neither way.
             FollowError::Dial(_) | FollowError::Lost(_) | FollowError::Silent => {}
             FollowError::Local(_)
             | FollowError::Protocol(_)

@@ -1,8 +1,10 @@
-//! The gRPC feed service: subscriptions of shard nodes, and proofs. A subscription may start a feed in this process, which
-//! reads upstream; a question for a proof never does, since a feed that begins has nothing to prove and another node may
-//! have one that runs.
+//! The gRPC feed service: subscriptions for shard nodes, and freshness proofs.
 //!
-//! A subscriber that stops reading holds up nobody: the ring goes past it, and its stream ends with a word.
+//! A subscription may start a feed in this process. A proof request never does, because a new feed has
+//! nothing to prove and another node may already run one.
+//!
+//! A subscriber that stops reading blocks no other: it falls behind the ring, and its stream ends with an
+//! error.
 
 mod encode;
 mod subscribe;
@@ -28,7 +30,7 @@ use crate::feed::scope::{self, Detail};
 use crate::feeds::{Feeds, NoFeed};
 use crate::refusal;
 
-/// Serves the feeds of this process. Clones serve the same.
+/// Serves the feeds of this process. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct FeedService(Arc<Serving>);
 
@@ -42,7 +44,7 @@ struct Serving {
 // === impl FeedService ===
 
 impl FeedService {
-    /// A service over these feeds; subscriptions are tasks of `lifecycle` and end when it stops.
+    /// Creates the service. Subscriptions run as tasks of `lifecycle` and end at shutdown.
     pub fn new(feeds: Arc<Feeds>, lifecycle: Lifecycle) -> Self {
         Self(Arc::new(Serving { feeds, lifecycle, encodings: Arc::default() }))
     }
@@ -73,8 +75,8 @@ impl wire::feed_server::Feed for FeedService {
     }
 
     async fn prove(&self, request: Request<wire::Prove>) -> Result<Response<wire::Proof>, Status> {
-        // Everybody who is known may ask how new a mirror is: it tells no content. They may doubt, too: a history is dropped
-        // once, however many say so.
+        // Any authenticated caller may request a proof, which reveals no object content. It may also
+        // invalidate a history, which is dropped only once however many callers request that.
         caller(request.extensions())?;
         let wants_comparison = extensions::wants_comparison(&request);
         let prove = Prove::try_from(request.into_inner())?;
@@ -102,7 +104,7 @@ async fn compare(feed: &FeedHandle) -> Result<Response<wire::Proof>, Status> {
     Ok(response)
 }
 
-/// The position is taken before the question is sent, so it is no higher than the feed's was then.
+/// Builds a proof. The position is read first, so it is no higher than the feed's when the probe is sent.
 async fn prove_at(feed: &FeedHandle, prove: &Prove) -> Option<Proof> {
     let asked_at = feed.position().unwrap_or_default();
     let source = feed.source().unwrap_or(SourceId(0));
@@ -129,7 +131,8 @@ fn caller(extensions: &http::Extensions) -> Result<Caller, Status> {
     Caller::of(extensions).ok_or_else(|| Status::unauthenticated("the caller is not known"))
 }
 
-/// A shard node gets its own slots; a proxy holds no objects and gets none.
+/// Authorizes a subscription: a shard node only for its own slots, and a proxy, which holds no objects,
+/// never.
 fn may_subscribe(caller: Caller, slots: &SlotSet) -> Result<(), Status> {
     match caller {
         Caller::Trusted => Ok(()),

@@ -1,4 +1,4 @@
-//! Warm starts: what a copy answers is what its donor answers.
+//! Tests of warm starts: a copy serves the same results as its donor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use weir_sim::Churn;
 use crate::held::{content, objects};
 use crate::world::{LIMITS, Node, Plan, World, pods, until};
 
-/// The log of everything behind a revision, up to another.
+/// All events in (after, to].
 fn log(mirror: &Hosted, after: ResourceVersion, to: ResourceVersion) -> Vec<InterestEvent> {
     let (history, _) = mirror.cell.standing().unwrap();
     let interest = Arc::new(Interest::everything());
@@ -38,10 +38,10 @@ fn seen(events: &[InterestEvent]) -> Vec<(u64, String, Vec<u8>)> {
     events.iter().map(see).collect()
 }
 
-/// Compares every answer that both can give.
+/// Compares every snapshot and log that both can serve.
 fn assert_equal(copy: &Hosted, donor: &Hosted) {
     let (ours, theirs) = (copy.cell.window().unwrap(), donor.cell.window().unwrap());
-    assert!(ours.floor >= theirs.floor, "a copy promises no more than its donor");
+    assert!(ours.floor >= theirs.floor, "a copy's floor is not below its donor's");
     let end = ours.frontier.min(theirs.frontier);
     assert!(ours.floor < end, "something to compare: {ours:?} {theirs:?}");
     let whole = log(donor, ours.floor, end);
@@ -58,7 +58,7 @@ fn assert_equal(copy: &Hosted, donor: &Hosted) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_answers_as_its_donor_does() {
+async fn a_copy_serves_the_same_results_as_its_donor() {
     let world = World::start(11).await;
     let mut ports = World::ports(3).into_iter();
     let all: Vec<_> = ports.as_slice().iter().map(PeerPort::local_address).collect();
@@ -76,7 +76,7 @@ async fn a_copy_answers_as_its_donor_does() {
     let copy = world.node(ports.next().unwrap(), World::plan(half, &all)).await;
     copy.ready().await;
     let hosted = copy.host.all();
-    assert_eq!(hosted.len(), 1, "what a replica has is mirrored unasked");
+    assert_eq!(hosted.len(), 1, "a replica's mirror starts without a request");
     assert_eq!(copy.metrics.follow.warm_starts.get(), 1);
     let (ours, theirs) = (copy.pods().await, donor.pods().await);
     let theirs_now = theirs.cell.window().unwrap();
@@ -112,7 +112,7 @@ fn assert_same_slots(copy: &Hosted, donor: &Hosted, slots: SlotSet) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_of_a_window_that_moves_is_whole() {
+async fn a_copy_of_a_moving_window_is_complete() {
     let world = World::start(12).await;
     let mut ports = World::ports(3).into_iter();
     let all: Vec<_> = ports.as_slice().iter().map(PeerPort::local_address).collect();
@@ -142,7 +142,7 @@ async fn a_copy_of_a_window_that_moves_is_whole() {
     assert_eq!(donor.lists(), 1);
 }
 
-/// Compares what both still answer: the donor's window is the shorter one.
+/// Compares the overlap of both windows; the donor's is the shorter one.
 fn assert_equal_where_both(copy: &Hosted, donor: &Hosted) {
     let (ours, theirs) = (copy.cell.window().unwrap(), donor.cell.window().unwrap());
     let end = ours.frontier.min(theirs.frontier);
@@ -183,11 +183,11 @@ async fn replicas_restarted_one_after_the_other_cost_upstream_nothing() {
         assert_equal(&*nodes[index].pods().await, &*nodes[1 - index].pods().await);
     }
     lists += nodes.iter().map(Node::lists).sum::<u64>();
-    assert_eq!(lists, 1, "the one of the beginning");
+    assert_eq!(lists, 1, "only the initial list");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_donor_that_is_gone_is_passed_over() {
+async fn an_unreachable_donor_is_skipped() {
     let world = World::start(15).await;
     let node = world.node(World::ports(1).remove(0), World::plan(SlotSet::ALL, &[])).await;
     let donor = node.pods().await;
@@ -208,7 +208,7 @@ async fn a_donor_that_is_gone_is_passed_over() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_upstream_has_lost_a_replica_leads_on() {
+async fn a_replica_supplies_the_log_that_upstream_has_lost() {
     let world = World::start(16).await;
     let mut ports = World::ports(2).into_iter();
     let all: Vec<_> = ports.as_slice().iter().map(PeerPort::local_address).collect();
@@ -217,7 +217,7 @@ async fn what_upstream_has_lost_a_replica_leads_on() {
     let theirs = replica.pods().await;
     world.write(100);
     world.compare(&[&replica]).await;
-    // Content that stands still from here on.
+    // This copy has no feed, so it falls behind from here on.
     let (history, window) = theirs.cell.standing().unwrap();
     let donor = Donor { address: replica.address.into(), history, window, writer: Writer::Unknown };
     let ours =
@@ -227,7 +227,7 @@ async fn what_upstream_has_lost_a_replica_leads_on() {
     let before = ours.cell.window().unwrap();
     world.write(100);
     world.compare(&[&replica]).await;
-    // Upstream starts anew: nothing older than now can be watched, and the feed of this node has not begun.
+    // After the restart upstream serves no older revision, and this node's feed has not started yet.
     world.sim.compact();
     for instance in 0..2 {
         world.sim.instance(instance).restart();

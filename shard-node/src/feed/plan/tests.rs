@@ -1,4 +1,4 @@
-//! What a feed does next, whatever became of the last step.
+//! Tests of a feed's next step after each outcome of the previous one.
 
 use super::*;
 
@@ -15,7 +15,7 @@ fn list(instance: usize) -> Option<Step> {
 }
 
 #[test]
-fn an_expired_position_is_asked_of_every_instance_before_a_list() {
+fn an_expired_position_is_tried_on_every_instance_before_a_relist() {
     let mut plan = Plan::new(3, 1);
     plan.begin_with_list();
     assert_eq!(plan.next(), list(1));
@@ -35,7 +35,7 @@ fn an_expired_position_is_asked_of_every_instance_before_a_list() {
 #[test]
 fn a_feed_begins_where_its_subscribers_stand_and_lists_only_if_no_instance_has_the_log() {
     let mut plan = Plan::new(2, 0);
-    assert_eq!(plan.next(), None, "nobody has said what it has");
+    assert_eq!(plan.next(), None, "no subscriber has reported a position");
     plan.begin_at(rv(4));
     assert_eq!(plan.next(), watch(0, 4));
     plan.on_expired(InstanceIndex(0), rv(4));
@@ -43,11 +43,11 @@ fn a_feed_begins_where_its_subscribers_stand_and_lists_only_if_no_instance_has_t
     plan.on_expired(InstanceIndex(1), rv(4));
     assert_eq!(plan.next(), list(0));
     plan.on_restored();
-    assert_eq!((plan.next(), plan.position()), (None, None), "what they have decides again");
+    assert_eq!((plan.next(), plan.position()), (None, None), "the subscribers' positions decide again");
 }
 
 #[test]
-fn a_failed_instance_is_left_and_waits_grow_to_a_bound() {
+fn a_failed_instance_is_left_and_the_backoff_grows_to_a_cap() {
     let mut plan = Plan::new(2, 0);
     plan.on_progress(InstanceIndex(0), rv(3));
     let mut waits = Vec::new();
@@ -72,7 +72,7 @@ fn a_release_is_left_when_no_instance_serves_it_any_more() {
     assert!(plan.on_another_release(InstanceIndex(1)));
     assert_eq!(plan.next(), watch(2, 3));
     assert!(plan.on_another_release(InstanceIndex(2)));
-    assert_eq!(plan.next(), watch(0, 3), "it may only have been cut off");
+    assert_eq!(plan.next(), watch(0, 3), "its failure may have been transient");
     plan.on_served();
     plan.on_failed(InstanceIndex(0));
     assert!(plan.on_another_release(InstanceIndex(1)) && plan.on_another_release(InstanceIndex(2)));
@@ -83,7 +83,7 @@ fn a_release_is_left_when_no_instance_serves_it_any_more() {
 }
 
 #[test]
-fn an_instance_that_answers_with_errors_does_not_keep_a_release() {
+fn an_instance_that_responds_with_errors_does_not_keep_a_release() {
     let mut plan = Plan::new(2, 0);
     plan.on_progress(InstanceIndex(0), rv(3));
     plan.on_failed(InstanceIndex(0));
@@ -106,7 +106,7 @@ fn an_instance_without_the_log_does_not_keep_a_release() {
 }
 
 #[test]
-fn a_resource_is_gone_when_every_instance_that_answers_says_so() {
+fn a_resource_is_gone_when_every_responding_instance_returns_404() {
     let mut plan = Plan::new(2, 0);
     plan.on_progress(InstanceIndex(0), rv(3));
     let fail = |plan: &mut Plan, instance: usize, is_answer: bool| {
@@ -116,18 +116,18 @@ fn a_resource_is_gone_when_every_instance_that_answers_says_so() {
         plan.on_failed(InstanceIndex(instance));
     };
     fail(&mut plan, 0, true);
-    assert!(!plan.is_gone(), "the other one has not been asked");
+    assert!(!plan.is_gone(), "the other instance has not been tried");
     plan.on_served();
     fail(&mut plan, 1, false);
-    assert!(!plan.is_gone(), "nobody says so");
+    assert!(!plan.is_gone(), "no instance has returned 404");
     fail(&mut plan, 0, true);
-    assert!(plan.is_gone(), "the other one cannot be asked");
+    assert!(plan.is_gone(), "the other instance is unreachable");
     plan.on_progress(InstanceIndex(1), rv(4));
     assert!(!plan.is_gone());
 }
 
 #[test]
-fn what_weir_may_not_read_is_gone_when_no_instance_has_let_it_for_a_while() {
+fn a_resource_is_gone_when_every_instance_has_forbidden_it_for_a_while() {
     let mut plan = Plan::new(2, 0);
     plan.on_progress(InstanceIndex(0), rv(3));
     let forbid = |plan: &mut Plan, instance: usize, after: Duration| {
@@ -140,7 +140,7 @@ fn what_weir_may_not_read_is_gone_when_no_instance_has_let_it_for_a_while() {
     assert!(!forbid(&mut plan, 0, Duration::ZERO));
     assert!(!forbid(&mut plan, 1, FORBIDDEN_FOR / 2), "they may have started together");
     plan.on_served();
-    assert!(!forbid(&mut plan, 0, FORBIDDEN_FOR), "the other one let it");
+    assert!(!forbid(&mut plan, 0, FORBIDDEN_FOR), "the other instance allowed it");
     assert!(!forbid(&mut plan, 1, FORBIDDEN_FOR * 3 / 2));
     assert!(forbid(&mut plan, 0, FORBIDDEN_FOR * 2));
     plan.on_progress(InstanceIndex(1), rv(4));

@@ -1,9 +1,11 @@
-//! What a reader does about releases of upstream. A feed stays with the one that wrote what its subscribers hold as long as an
-//! instance serves it. When none does, one list at exactly the revision that they have decides whether the other one writes it
-//! otherwise, and only then there is a list for everybody, at a later revision.
+//! Handles apiserver upgrades, after which the same revision of an object may be serialized differently.
 //!
-//! Nothing that a release has written is said before its imprint. So a watch opens later by that list, once for each change of
-//! release; and what a node compares is of one release.
+//! A feed stays with the release that serialized its subscribers' content as long as an instance runs it.
+//! Then one list at exactly the subscribers' revision shows whether the new release serializes it
+//! differently. Only in that case does the feed relist for all subscribers, at a later revision.
+//!
+//! No event from a new release is delivered before its digest. That delays the watch by one list per upgrade,
+//! and ensures that the content a node compares comes from a single release.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,17 +29,17 @@ use crate::feed::ring::{Lacking, Ring};
 use crate::feed::verify::newest_revision;
 use crate::feed::watch::Watching;
 
-/// How long an instance may take to say that it has no log from a position. One that has it, and to whom nothing happens, says
-/// nothing.
+/// How long to wait for a 410. An instance that accepts the watch sends nothing while the resource is quiet.
 const SAID_AT_ONCE: Duration = Duration::from_millis(500);
 
-/// How often upstream is asked whether anything was written since.
+/// The interval at which upstream is polled for a newer revision.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 // === impl Reader ===
 
 impl Reader {
-    /// Learns which release a new connection serves. False if another instance may serve the one that the mirror is of.
+    /// Learns the release behind a new connection. Returns false if another instance may still run the
+    /// mirror's.
     pub(super) async fn meets_release(
         &mut self,
         connection: &Connection,
@@ -49,21 +51,21 @@ impl Reader {
         Ok(!is_another || !self.plan.on_another_release(instance))
     }
 
-    /// Sees to it that what comes next, the log of an instance after a position, may be of the release that is served. False if
-    /// something else has to come next.
+    /// Prepares the subscribers for this release's events after the given position. Returns false if the plan
+    /// has changed and the watch must not start.
     pub(super) async fn agrees_on_release(
         &mut self,
         connection: &Connection,
         (instance, after): (InstanceIndex, ResourceVersion),
     ) -> Result<bool, ReadError> {
         if self.spec.form == JsonForm::Custom {
-            // Upstream ends all watches of a kind whose definition changes, and leaves the connection.
+            // A CRD change ends all watches of the resource but keeps the connection open.
             self.learn_release(connection).await?;
         }
         let Some(release) = self.serves else { return Ok(true) };
         let lacking = self.feed.look(|ring| ring.lacks_before(release));
         if lacking == Lacking::Imprint && !has_log(connection, &self.spec, after).await? {
-            // What follows is another instance, or a list in any case.
+            // The plan will try another instance or relist anyway.
             self.plan.on_expired(instance, after);
             return Ok(false);
         }
@@ -87,8 +89,9 @@ impl Reader {
         Ok(())
     }
 
-    /// Has everybody take a list next. One of the same revision would be no news to anybody, and a shard that has it could not be
-    /// told from one that has not; so something has to be written first, whatever it is. Any cluster does so every few seconds.
+    /// Plans a relist for all subscribers, once upstream's revision has passed `held`. Stores would ignore a
+    /// list at the same revision, and shards with and without it would be indistinguishable. Any write is
+    /// enough, and every cluster has one every few seconds.
     async fn relist_behind(
         &mut self,
         connection: &Connection,
@@ -113,7 +116,7 @@ impl Reader {
     }
 }
 
-/// Whether an instance has the log from a position.
+/// Whether an instance can serve a watch from a position.
 async fn has_log(
     connection: &Connection,
     spec: &Arc<MirrorSpec>,
@@ -127,8 +130,8 @@ async fn has_log(
     }
 }
 
-/// What everything comes to at a revision, as the connection's release writes it; `None` where upstream has forgotten the
-/// revision, or has not come there. Each page may take so long.
+/// Computes the digest of the collection at a revision, as this connection's release serializes it. `None` if
+/// the revision is compacted or not reached yet. The timeout applies to each page.
 async fn imprint(
     connection: &Connection,
     spec: &MirrorSpec,

@@ -1,4 +1,5 @@
-//! A reader in front of a simulated apiserver, over real sockets: what it asks upstream for, and what its subscribers get.
+//! Tests of a reader against a simulated apiserver over real sockets: the requests that it sends, and the
+//! messages that its subscribers receive.
 
 mod fed;
 mod questions;
@@ -32,13 +33,13 @@ async fn subscribers_without_content_need_one_list() {
     assert_eq!(fed.counted(), [1, 0, 1, 0, 0]);
     assert_eq!(fed.feed.subscribers(), 2);
     drop(other);
-    assert_eq!(fed.feed.subscribers(), 1, "who is gone is not waited for");
+    assert_eq!(fed.feed.subscribers(), 1, "a dropped subscriber is removed");
     assert!(fed.feed.source().is_some() && fed.feed.position() >= Some(at));
 }
 
-/// Upstream forgets what is older than its newest change while every page is under way.
+/// Upstream compacts to its newest revision while each page is in flight.
 #[tokio::test]
-async fn pg13_a_collection_that_no_list_of_short_pages_comes_to_the_end_of_is_read_in_longer_ones() {
+async fn pg13_a_list_that_keeps_expiring_is_retried_with_larger_pages() {
     let fed = Fed::start(8).await;
     fed.fill(1_200);
     fed.sim.instance(0).throttle(Some(4_000_000));
@@ -57,7 +58,7 @@ async fn pg13_a_collection_that_no_list_of_short_pages_comes_to_the_end_of_is_re
     };
     assert_eq!(read.lists, 1);
     let lists = fed.lists();
-    assert!((2..=5).contains(&lists), "{lists} pages were asked for");
+    assert!((2..=5).contains(&lists), "{lists} pages were requested");
 }
 
 #[tokio::test]
@@ -71,11 +72,11 @@ async fn a_feed_begins_where_its_subscribers_are_and_lists_nothing() {
     assert_eq!(fed.lists(), 0);
     assert_eq!(fed.counted(), [0, 0, 1, 0, 0]);
     let facts = fed.feed.facts().borrow().clone().unwrap();
-    assert_eq!(&*facts.list_kind, "PodList", "what answers repeat is known all the same");
+    assert_eq!(&*facts.list_kind, "PodList", "the facts are learned without a full list");
 }
 
 #[tokio::test]
-async fn a_late_subscriber_is_listed_for_beside_the_main_watch() {
+async fn a_late_subscriber_gets_a_list_alongside_the_main_watch() {
     let fed = Fed::start(3).await;
     let one = fed.feed.open(Standing::at(FIRST, fed.written()));
     fed.write(10);
@@ -87,8 +88,8 @@ async fn a_late_subscriber_is_listed_for_beside_the_main_watch() {
     assert_eq!(read_to(&late, at).await.lists, 1);
     let later = fed.feed.open(NOTHING);
     assert_eq!(read_to(&later, at).await.lists, 1);
-    assert_eq!(fed.lists(), 1, "the same for all that come soon");
-    assert_eq!(fed.counted(), [1, 1, 1, 0, 0], "and the main watch went on");
+    assert_eq!(fed.lists(), 1, "subscribers that arrive soon share the list");
+    assert_eq!(fed.counted(), [1, 1, 1, 0, 0], "the main watch continued");
 }
 
 #[tokio::test]
@@ -115,7 +116,7 @@ async fn f2_a_subscriber_behind_a_quiet_mirror_comes_to_the_main_watch_too() {
     fed.write(50);
     let at = fed.written();
     let one = fed.feed.open(Standing::at(FIRST, at));
-    // What others wrote moves the main watch by a bookmark, and nothing happens to pods.
+    // Writes to other resources advance the main watch by a bookmark, while pods are unchanged.
     fed.write_others(50);
     let behind = fed.feed.open(Standing::at(FIRST, at));
     fed.catch_up().await;
@@ -129,7 +130,7 @@ async fn f2_a_subscriber_behind_a_quiet_mirror_comes_to_the_main_watch_too() {
 }
 
 #[tokio::test]
-async fn a_log_that_upstream_no_longer_has_makes_a_list_for_the_late_one_only() {
+async fn an_expired_backfill_causes_a_list_for_the_late_subscriber_only() {
     let fed = Fed::start(6).await;
     let behind = fed.written();
     fed.write(20);
@@ -147,7 +148,7 @@ async fn a_log_that_upstream_no_longer_has_makes_a_list_for_the_late_one_only() 
 }
 
 #[tokio::test]
-async fn a_list_that_upstream_forced_goes_to_all() {
+async fn a_relist_after_410_goes_to_all_subscribers() {
     let fed = Fed::start(7).await;
     let standing = Standing::at(FIRST, fed.written());
     let [one, other] = [standing, standing].map(|standing| fed.feed.open(standing));
@@ -160,11 +161,11 @@ async fn a_list_that_upstream_forced_goes_to_all() {
     let at = fed.written();
     assert_eq!((read_to(&one, at).await.lists, read_to(&other, at).await.lists), (1, 1));
     assert_eq!(fed.lists(), 1);
-    assert_eq!(fed.counted()[1], 0, "it is the main watch's own");
+    assert_eq!(fed.counted()[1], 0, "it is not a list for late subscribers");
 }
 
 #[tokio::test]
-async fn a_subscriber_that_does_not_read_slows_nobody() {
+async fn a_subscriber_that_does_not_read_slows_no_other() {
     let fed = Fed::bounded(8, 300_000).await;
     let standing = Standing::at(FIRST, fed.written());
     let [slow, one] = [standing, standing].map(|standing| fed.feed.open(standing));
@@ -176,15 +177,15 @@ async fn a_subscriber_that_does_not_read_slows_nobody() {
         fed.write(50);
         assert_eq!(read_to(&one, fed.written()).await.lists, 0);
     }
-    assert!(matches!(got(&slow).await, Got::Behind), "the ring went past it");
+    assert!(matches!(got(&slow).await, Got::Behind), "it fell behind the ring");
     slow.again(Standing::at(FIRST, stopped));
     let read = read_to(&slow, fed.written()).await;
-    assert_eq!((read.lists, read.first_after), (0, Some(stopped)), "and it comes back from where it was");
-    assert_eq!(fed.counted()[2], 1, "without a word to the main watch");
+    assert_eq!((read.lists, read.first_after), (0, Some(stopped)), "it resumes from its own position");
+    assert_eq!(fed.counted()[2], 1, "the main watch was not restarted");
 }
 
 #[tokio::test]
-async fn the_end_of_a_history_is_found_and_told() {
+async fn a_restore_is_detected_and_announced() {
     let fed = Fed::start(9).await;
     fed.sim.back_up();
     let one = fed.feed.open(NOTHING);
@@ -199,7 +200,7 @@ async fn the_end_of_a_history_is_found_and_told() {
 }
 
 #[tokio::test]
-async fn a_feed_hears_of_another_history_from_its_subscriber() {
+async fn a_feed_learns_of_a_new_history_from_a_subscriber() {
     let fed = Fed::start(10).await;
     let one = fed.feed.open(NOTHING);
     fed.write(5);
@@ -208,7 +209,7 @@ async fn a_feed_hears_of_another_history_from_its_subscriber() {
     let told = fed.feed.open(Standing::at(FIRST.next(), at));
     assert!(matches!(got(&one).await, Got::Restored(history) if history == FIRST.next()));
     fed.write(5);
-    assert_eq!(read_to(&told, fed.written()).await.lists, 0, "what it has counts");
+    assert_eq!(read_to(&told, fed.written()).await.lists, 0, "its content stays valid");
     assert_eq!(read_to(&one, fed.written()).await.lists, 1);
     assert_eq!(fed.feed.history(), FIRST.next());
 }
@@ -239,20 +240,20 @@ async fn a_subscriber_ahead_of_a_lagging_instance_only_waits() {
     fed.write(20);
     let ahead = fed.feed.open(Standing::at(FIRST, fed.written()));
     let silent = tokio::time::timeout(LIMIT / 20, got(&ahead)).await;
-    assert!(silent.is_err(), "nothing leads it on yet");
+    assert!(silent.is_err(), "the feed has nothing newer yet");
     fed.sim.instance(0).catch_up();
     fed.write(5);
     assert_eq!(read_to(&ahead, fed.written()).await.lists, 0);
     assert_eq!(fed.counted()[4], 0);
 }
 
-/// What comes next for a subscriber, in time.
+/// A subscriber's next message, with a timeout.
 async fn next(subscription: &Subscription) -> Next {
     tokio::time::timeout(LIMIT, subscription.next()).await.expect("in time")
 }
 
 #[tokio::test]
-async fn a_frontier_that_stands_still_is_moved_on_by_itself() {
+async fn an_idle_frontier_is_advanced_periodically() {
     let limits = ReaderLimits { look_every: Duration::from_millis(20), ..ReaderLimits::default() };
     let fed = Fed::limited(30, 1 << 20, limits).await;
     let one = fed.feed.open(Standing::at(FIRST, fed.written()));

@@ -1,7 +1,8 @@
-//! Which release of upstream writes what the ring says, and who holds what another one wrote.
+//! Tracks which apiserver release serializes the ring's events, and which subscribers hold another's objects.
 //!
-//! Nobody is told of a release before it stands where the imprint was taken: what the log says up to there belongs to what is
-//! compared. A subscriber whose bytes differ says so by coming again, and then a list is wanted for everybody.
+//! A subscriber is told of a new release only when it is at the digest's revision, because the events up to
+//! there are part of the compared content. If its bytes differ, it reports that by resubscribing, and the
+//! feed relists for all subscribers.
 
 use std::sync::Arc;
 
@@ -12,30 +13,30 @@ use super::Ring;
 use super::lists::Place;
 use super::subscriber::{Stage, Subscriber};
 
-/// Who writes what is said.
+/// The release that serializes the current events.
 #[derive(Debug, Default)]
 pub(super) struct Writing {
     release: Option<Release>,
-    /// What everything came to when it began to write, for those who held something then.
+    /// The digest of the collection when that release took over, for subscribers that had content then.
     imprint: Option<Imprint>,
 }
 
-/// What has to come before anything that a release has written.
+/// The prerequisite for delivering a release's events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lacking {
     /// Nothing.
     Nothing,
-    /// An imprint: somebody holds what another release wrote.
+    /// A digest: a subscriber holds objects that another release serialized.
     Imprint,
-    /// A list: somebody holds what no release that serves writes so.
+    /// A list: a subscriber's objects differ from the current release's serialization.
     List,
 }
 
 // === impl Ring ===
 
 impl Ring {
-    /// What comes from now on is written by this release, which makes the imprint of what was said before. Without one nobody
-    /// holds anything that another release wrote, or a list follows.
+    /// Records the release that serializes all further events, with its digest of the earlier content.
+    /// Without a digest, either no subscriber holds another release's objects or a list follows.
     pub fn written_by(&mut self, release: Release, imprint: Option<Imprint>) {
         let before = self.writing.release.replace(release);
         let is_another = before.is_some_and(|before| before != release);
@@ -51,7 +52,7 @@ impl Ring {
         {
             subscriber.writer = wrote;
         }
-        // Whoever came now would take a list of the other release for one of this.
+        // A new subscriber would attribute the old release's list to the new one.
         self.lists.clear();
         self.place_where(|_, subscriber| matches!(subscriber.stage, Stage::List(_)), Self::place);
     }
@@ -61,7 +62,7 @@ impl Ring {
         self.writing.release
     }
 
-    /// What is lacking before something may be said that this release has written.
+    /// The prerequisite for delivering this release's events to the current subscribers.
     pub fn lacks_before(&self, release: Release) -> Lacking {
         let stay = self.present().filter(|subscriber| subscriber.reached > self.lost);
         stay.map(|subscriber| self.lacks(subscriber, release))
@@ -69,7 +70,7 @@ impl Ring {
             .unwrap_or(Lacking::Nothing)
     }
 
-    /// Whether something is lacking now.
+    /// Whether a subscriber needs a digest or a list for the current release.
     pub(super) fn is_rewritten(&self) -> bool {
         self.writing.release.is_some_and(|release| self.lacks_before(release) != Lacking::Nothing)
     }
@@ -91,7 +92,7 @@ impl Ring {
         }
     }
 
-    /// That the subscriber has come to what another release writes, if it has.
+    /// The `Written` message, if the subscriber has reached the point where another release takes over.
     pub(super) fn step_in_writing(&self, subscriber: &mut Subscriber) -> Option<Arc<FeedMessage>> {
         let (release, reached) = (self.writing.release?, subscriber.reached?);
         if matches!(subscriber.stage, Stage::List(Place { seq: 1.., .. }) | Stage::Passed) {

@@ -10,14 +10,14 @@ use weir_core::{Checksum, History, Object, ResourceVersion};
 
 use super::NodeCell;
 
-/// Objects that are read between two looks at what else there is to do.
+/// The number of objects read between two yields to the scheduler.
 const PIECE: usize = 256;
 
 // === impl NodeCell ===
 
 impl NodeCell {
-    /// A release writes what comes next. False if it writes otherwise what is held, which then says so until a list has taken
-    /// its place.
+    /// Handles the announcement of the release that serializes the following events. Returns false if it
+    /// serializes the stored objects differently; the writer is then `Writer::Others` until the next list.
     pub async fn on_written(&self, Written { release, imprint }: &Written) -> bool {
         let is_same = match imprint {
             None => true,
@@ -28,7 +28,7 @@ impl NodeCell {
         is_same
     }
 
-    /// Remembers who wrote what is held.
+    /// Records which apiserver release serialized the stored objects.
     pub fn written_by(&self, writer: Writer) {
         self.node.write().written_by(writer);
     }

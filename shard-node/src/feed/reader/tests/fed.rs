@@ -1,4 +1,4 @@
-//! A simulated apiserver, a feed that reads its pods, and subscribers that check that what they get leads them on.
+//! A test fixture: a simulated apiserver, a feed of its pods, and subscribers that check for gaps.
 
 use std::sync::Mutex;
 
@@ -16,7 +16,7 @@ use weir_core::message::{FeedMessage, ListId};
 use weir_daemon::{Lifecycle, StopCause};
 use weir_sim::{Churn, ChurnShape, ClusterConfig, Record, Sim, SimConfig};
 
-/// How long anything may take.
+/// The timeout of every wait.
 pub(super) const LIMIT: Duration = Duration::from_secs(20);
 
 /// A feed in front of a simulated apiserver.
@@ -29,7 +29,7 @@ pub(super) struct Fed {
     pub(super) servers: Servers,
 }
 
-/// What a subscriber found.
+/// A message that a subscriber received.
 #[derive(Debug)]
 pub(super) enum Got {
     Said(Statement<Change>),
@@ -38,23 +38,23 @@ pub(super) enum Got {
     Behind,
 }
 
-/// What a subscriber read on its way.
+/// A summary of the messages that a subscriber read.
 #[derive(Debug, Default)]
 pub(super) struct Read {
-    /// Whole lists.
+    /// The number of complete lists.
     pub(super) lists: usize,
-    /// Where the first statement began.
+    /// The start of the first statement.
     pub(super) first_after: Option<ResourceVersion>,
 }
 
-/// How often a feed may tick, at least so far apart.
+/// The minimum interval between ticks.
 pub(super) const APART: Duration = Duration::from_millis(200);
 
 fn pods() -> MirrorId {
     MirrorId::json("", "v1", "pods")
 }
 
-/// What comes next. Who writes it is left out.
+/// The next message, skipping `Written`.
 pub(super) async fn got(subscription: &Subscription) -> Got {
     loop {
         return match next(subscription).await {
@@ -72,7 +72,7 @@ pub(super) async fn got(subscription: &Subscription) -> Got {
     }
 }
 
-/// Reads until everything up to `end` is there. Statements have no hole and lists no part missing.
+/// Reads up to `end`, asserting that statements have no gaps and lists no missing chunks.
 pub(super) async fn read_to(subscription: &Subscription, end: ResourceVersion) -> Read {
     let mut read = Read::default();
     let (mut position, mut part) = (None, None);
@@ -103,12 +103,12 @@ impl Fed {
         Self::bounded(seed, 1 << 20).await
     }
 
-    /// With a ring of so many bytes of log.
+    /// Starts a feed whose ring holds `log_bytes` of log.
     pub(super) async fn bounded(seed: u64, log_bytes: usize) -> Self {
         Self::limited(seed, log_bytes, ReaderLimits::default()).await
     }
 
-    /// With these limits of the reader.
+    /// Starts a feed with custom reader timeouts.
     pub(super) async fn limited(seed: u64, log_bytes: usize, limits: ReaderLimits) -> Self {
         Self::new(seed, log_bytes, limits, Topology::Http1).await
     }
@@ -148,7 +148,7 @@ impl Fed {
         fed
     }
 
-    /// Changes so many pods.
+    /// Makes `pods` changes to pods.
     pub(super) fn write(&self, pods: usize) {
         let mut churn = self.churn.lock().unwrap();
         let before = self.pod_changes().len();
@@ -157,7 +157,7 @@ impl Fed {
         }
     }
 
-    /// Creates so many pods.
+    /// Creates `pods` pods.
     pub(super) fn fill(&self, pods: usize) {
         let resource = self.sim.resource("pods").unwrap();
         for number in 0..pods {
@@ -168,7 +168,7 @@ impl Fed {
         }
     }
 
-    /// Changes so many other things, and no pod.
+    /// Makes `changes` changes to other resources.
     pub(super) fn write_others(&self, changes: usize) {
         let resource = self.sim.resource("namespaces").unwrap();
         for number in 0..changes {
@@ -178,20 +178,20 @@ impl Fed {
         }
     }
 
-    /// The last change of a pod.
+    /// The revision of the last change to a pod.
     pub(super) fn written(&self) -> ResourceVersion {
         *self.pod_changes().last().unwrap()
     }
 
-    /// The last change of a pod before the feed began.
+    /// The revision of the last change to a pod before the feed started.
     pub(super) fn first(&self) -> ResourceVersion {
         self.first
     }
 
-    /// Lets the feed come to upstream's present, in which nothing happens.
+    /// Advances the feed to upstream's current revision, while nothing is written.
     pub(super) async fn catch_up(&self) {
         let now = loop {
-            // Refused until the feed has a connection.
+            // Probes are rejected until the feed has a connection.
             match self.feed.newest(true).await {
                 Some(now) => break now,
                 None => tokio::task::yield_now().await,
@@ -208,21 +208,21 @@ impl Fed {
         self.sim.apply(weir_sim::Op::Create { resource, namespace, body }).unwrap();
     }
 
-    /// The codes with which ticks were answered since this was asked last.
+    /// The status codes of the ticks since the last call.
     pub(super) fn ticks(&self) -> Vec<u16> {
         let path = "/api/v1/namespaces/team-0/pods/weir-tick?";
         let is_tick = |line: &weir_sim::RequestLine| line.verb == "patch" && line.uri.starts_with(path);
         self.sim.take_requests().into_iter().filter(is_tick).map(|line| line.code).collect()
     }
 
-    /// Waits for a connection over which the feed asks.
+    /// Waits until the feed can send probes.
     pub(super) async fn connected(&self) {
         while self.feed.newest(false).await.is_none() {
             tokio::task::yield_now().await;
         }
     }
 
-    /// Waits until the feed has come to a revision.
+    /// Waits until the feed has reached a revision.
     pub(super) async fn reached(&self, revision: ResourceVersion) {
         let deadline = Instant::now() + LIMIT;
         while self.feed.position() < Some(revision) {
@@ -231,12 +231,12 @@ impl Fed {
         }
     }
 
-    /// No log from before the present is left.
+    /// Drops the instance's watch history.
     pub(super) fn forget_history(&self) {
         self.sim.instance(0).forget_history(self.sim.resource("pods").unwrap());
     }
 
-    /// Lets things happen that the feed will not be able to read: its watch is gone meanwhile, and the log too.
+    /// Makes changes that the feed cannot watch: its watch is cut and the history is dropped.
     pub(super) fn hold(&self, change: impl FnOnce()) {
         let instance = self.sim.instance(0);
         instance.hold();
@@ -247,12 +247,12 @@ impl Fed {
         self.forget_history();
     }
 
-    /// Comes back from the last backup, as another history.
+    /// Restores the last backup, which starts a new history.
     pub(super) fn restore(&self) {
         self.sim.restore();
     }
 
-    /// Lists of all pods that upstream was asked for since this was asked last.
+    /// The number of list requests for all pods since the last call.
     pub(super) fn lists(&self) -> usize {
         let requests = self.sim.take_requests();
         let is_list = |uri: &str| uri.starts_with("/api/v1/pods?limit=") && !uri.contains("fieldSelector");
