@@ -1,7 +1,9 @@
-//! What goes beside the main watch on the same connection: the watch that catches up, a backfill for subscribers that are
-//! behind the ring, a list for those that have nothing, and the question whether upstream has come to where a subscriber
-//! already is. One of each at a time; none holds up the main watch, and a failure ends it only if
-//! the connection takes no more requests.
+//! Side requests on the main watch's connection: a catch-up watch, a backfill for subscribers that are behind
+//! the ring, a list for empty subscribers, and a probe of whether upstream has reached a subscriber's
+//! position.
+//!
+//! At most one of each is in flight. None blocks the main watch, and a failure ends that watch only if the
+//! connection accepts no more requests.
 
 mod wanted;
 
@@ -143,8 +145,7 @@ impl Beside {
         self.catch_up = Some(CatchUp { opening: Some(opening), open: None, has_bookmark: false, wanted });
     }
 
-    /// Handles a probe's result: fails if upstream's revision went backward, and starts a requested catch-up
-    /// watch.
+    /// Handles a probe's result: rechecks a revision below the frontier, and starts a requested catch-up.
     pub(super) fn on_answered(&mut self, answered: &Answered) {
         if answered.is_refusal() {
             self.feed.counters().refused_questions.inc();

@@ -20,7 +20,7 @@ pub struct Answered {
     pub(super) topic: Topic,
     /// Upstream's revision in the response; `None` if it rejected the probe or the tick failed.
     pub revision: Option<ResourceVersion>,
-    /// The feed's frontier when the probe was sent. A lower revision means that history was rolled back.
+    /// The feed's frontier when the probe was sent. A lower revision means a stale response or a rollback.
     pub frontier: ResourceVersion,
     /// Whether the feed is behind the revision and a caller requested a catch-up.
     pub catches_up: bool,

@@ -1,8 +1,9 @@
-//! The task that reads one mirror from upstream: connect, verify, list or watch, and again. It ends when it is dropped, or
-//! when the resource is not there any more: no instance serves it, or lets weir read it, or it is something else.
+//! The reflector of one mirror: connects, verifies, lists or watches, and repeats. It ends when it is
+//! dropped, or when the resource is gone, forbidden on every instance, or redefined.
 //!
-//! A watch that ends by its own time goes on over the same connection under the same source; everything else takes a new
-//! connection. Events flow on it after the checks in `verify`, and proofs after the comparison in `consistency`.
+//! A watch that times out normally is renewed on the same connection, with the same source. Anything else
+//! takes a new connection. Events flow on it after the checks in `verify`, and proofs after the comparison in
+//! `consistency`.
 
 mod continuity;
 mod limits;
