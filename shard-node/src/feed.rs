@@ -1,6 +1,9 @@
-//! The feed: reads one mirror from one upstream instance and hands it to shards. [`ring`] holds what was read last, so
-//! that reading from upstream never waits for a subscriber; [`plan`] decides what to do next; [`reader`] does it, over
-//! [`list`] and [`watch`], with what late subscribers need beside the main watch; and [`verify`] asks on every new connection whether upstream's history is still the same.
+//! The feed: lists and watches one mirror's resource on one upstream instance, and delivers it to shards.
+//!
+//! * [`ring`] buffers recent events, so that the upstream watch never waits for a subscriber.
+//! * [`plan`] decides which instance to read, and whether to list or watch.
+//! * [`reader`] carries that out with [`list`] and [`watch`], and makes side requests for late subscribers.
+//! * [`verify`] checks on every new connection that upstream's history is unchanged.
 
 mod beside;
 pub mod consistency;

@@ -1,8 +1,8 @@
-//! The feeds that run in this process: one for each mirror that somebody subscribes to here, whoever it is. A feed starts
-//! with its first subscriber and ends when it has had none for a while, or when there is nothing to read any more.
+//! The registry of this process's feeds: one for each mirror that has a subscriber here, local or remote. A
+//! feed starts with its first subscriber, and stops when it has been idle or its resource is gone.
 //!
-//! A feed reads its content from upstream only. It never asks another feed, so nodes that see each other as the feed of a mirror
-//! do not wait for each other.
+//! A feed reads its content only from upstream, never from another feed, so two nodes that each choose the
+//! other as a mirror's feed cannot deadlock.
 
 mod memory;
 mod metrics;
@@ -40,36 +40,36 @@ use crate::liveness::probe::UpstreamProbe;
 use memory::AbandonedFeeds;
 use starting::NotDescribed;
 
-/// How long a feed goes on without a subscriber: long enough for all of them to restart one after the other.
+/// How long a feed keeps running without subscribers: long enough for a rolling restart of all of them.
 pub const IDLE_LIMIT: Duration = Duration::from_secs(60);
 
 /// How often subscribers are counted.
 const IDLE_CHECK: Duration = Duration::from_secs(1);
 
-/// A feed that runs.
+/// A running feed.
 #[derive(Debug)]
 pub struct RunningFeed {
-    /// What it reads.
+    /// The mirror that it reads.
     pub spec: Arc<MirrorSpec>,
-    /// The ring and the questions.
+    /// The handle to its ring and its freshness probes.
     pub handle: Arc<FeedHandle>,
 }
 
-/// Why there is no feed.
+/// The reason why a feed could not start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoFeed {
     /// The resource cannot be mirrored.
     #[error("not mirrored: {0:?}")]
     Unmirrored(Unmirrored),
-    /// Upstream could not be asked what the resource is.
+    /// Discovery of the resource failed on every upstream instance.
     #[error("upstream could not be asked")]
     Unreachable,
-    /// The process stops.
+    /// The process is shutting down.
     #[error("the process stops")]
     Stopping,
 }
 
-/// How far a feed is.
+/// The startup state of a feed.
 #[derive(Clone, Debug)]
 enum State {
     Starting,
@@ -77,7 +77,7 @@ enum State {
     Refused { why: NoFeed, error: String },
 }
 
-/// What a subscriber finds.
+/// The result of looking up a feed for a subscriber.
 enum Found {
     Subscribed(LocalSubscription),
     Refused(NoFeed),
@@ -101,7 +101,7 @@ pub struct Feeds {
 // === impl Feeds ===
 
 impl Feeds {
-    /// None yet.
+    /// Creates an empty registry.
     pub fn new(upstream: Upstream, lifecycle: Lifecycle, metrics: (FeedMetrics, FeedsMetrics)) -> Self {
         let probe = UpstreamProbe::new(upstream.clone(), lifecycle.clone());
         Self {
@@ -117,13 +117,13 @@ impl Feeds {
         }
     }
 
-    /// The same with feeds that go on without a subscriber for so long.
+    /// Sets how long a feed keeps running without subscribers.
     #[must_use]
     pub fn idle_for(self, idle_limit: Duration) -> Self {
         Self { idle_limit, ..self }
     }
 
-    /// The same with feeds that tick where they find objects for it.
+    /// Sets the namespace in which feeds look for tick objects.
     #[must_use]
     pub fn ticking_in(self, tick: Option<TickNamespace>) -> Self {
         Self { tick, ..self }
@@ -135,12 +135,12 @@ impl Feeds {
         Self { replicas: Some(replicas), ..self }
     }
 
-    /// Where feeds read.
+    /// The upstream that the feeds read from.
     pub fn upstream(&self) -> &Upstream {
         &self.upstream
     }
 
-    /// Subscribes to the feed of a mirror; starts it if it does not run.
+    /// Subscribes to a mirror's feed, starting the feed if it is not running.
     pub async fn subscribe(
         self: &Arc<Self>,
         id: &MirrorId,
@@ -152,7 +152,7 @@ impl Feeds {
                 Found::Refused(why) => return Err(why),
                 Found::Starting(mut state) => {
                     let started = state.wait_for(|state| !matches!(state, State::Starting));
-                    // An error inside means that the feed has gone again; the next look starts another.
+                    // An inner error means that the feed is already gone; the next lookup starts another.
                     let stop = self.lifecycle.token();
                     stop.run_until_cancelled(started).await.ok_or(NoFeed::Stopping)?.ok();
                 }
@@ -184,18 +184,18 @@ impl Feeds {
         Some(self.feeds.lock().get(id)?.borrow().report())
     }
 
-    /// How many run.
+    /// The number of running feeds.
     pub fn len(&self) -> usize {
         let is_running = |state: &&watch::Sender<State>| matches!(*state.borrow(), State::Running(_));
         self.feeds.lock().values().filter(is_running).count()
     }
 
-    /// Whether none runs.
+    /// Whether no feed is running.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Subscribes under the lock, so that a feed about to end sees the subscriber or is not found.
+    /// Subscribes under the lock, so that a feed about to stop either sees the subscriber or is not found.
     fn find(self: &Arc<Self>, id: &MirrorId, standing: Standing) -> Found {
         if self.abandoned.contains(id) {
             return Found::Refused(NoFeed::Unmirrored(Unmirrored::Forbidden));
@@ -219,13 +219,13 @@ impl Feeds {
         let (feeds, id) = (self.clone(), id.clone());
         let stop = self.lifecycle.token().clone();
         self.lifecycle.spawn(format!("feed of {id}"), async move {
-            // Whether it was told or ended by itself makes no difference.
+            // Cancellation and completion need no different handling.
             let _ = stop.run_until_cancelled(feeds.run(&id)).await;
         });
         Found::Starting(receiver)
     }
 
-    /// One feed, from its first subscriber until it has had none for a while. What it has entered it takes out itself.
+    /// Runs a feed from its first subscriber until it is idle, and then removes its registry entry.
     async fn run(&self, id: &MirrorId) {
         let first = self.first_instance(id);
         let spec = match starting::readable(&self.upstream, id, first).await {
@@ -254,13 +254,13 @@ impl Feeds {
             biased;
             () = self.idle(id, handle) => {}
             () = self.abandoned.until_contains(id) => drop(self.feeds.lock().remove(id)),
-            // What it read is not there any more: whoever subscribes next learns what is.
+            // The resource is gone or has changed; the next subscriber repeats discovery.
             () = reader.run() => drop(self.feeds.lock().remove(id)),
         }
         handle.end();
     }
 
-    /// Resolves when the feed has had no subscriber for a while, and takes it out in the same step.
+    /// Waits until the feed has been idle for the limit, and removes it under the same lock.
     async fn idle(&self, id: &MirrorId, handle: &FeedHandle) {
         let mut busy = Instant::now();
         let mut check = tokio::time::interval(IDLE_CHECK);
@@ -276,7 +276,7 @@ impl Feeds {
         }
     }
 
-    /// Remembers for a while that there is no feed.
+    /// Caches a failure to start, and evicts it when it expires.
     async fn refuse(&self, id: &MirrorId, refused: NotDescribed) {
         warn!(resource = %id, error = &refused as &dyn std::error::Error, "no feed");
         self.set(id, State::Refused { why: refused.why(), error: error_chain(&refused) });
@@ -290,10 +290,10 @@ impl Feeds {
         }
     }
 
-    /// Spreads the mirrors over the instances, all processes alike.
+    /// Spreads mirrors over the upstream instances. Every process computes the same result.
     fn first_instance(&self, id: &MirrorId) -> usize {
         let hash = weir_core::fnv1a64(id.resource.collection_path().as_bytes());
-        // A remainder by a length is below it.
+        // The remainder is less than the length, so it fits.
         usize::try_from(hash % self.upstream.instances().len().max(1) as u64).unwrap_or(0)
     }
 }
@@ -312,7 +312,7 @@ impl State {
     }
 }
 
-/// Counts something for as long as the value lives.
+/// Increments a gauge and returns a guard that decrements it on drop.
 fn counted(gauge: &Gauge) -> impl Drop + use<> {
     struct Counted(Gauge);
     impl Drop for Counted {

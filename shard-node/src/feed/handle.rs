@@ -1,4 +1,4 @@
-//! What a feed's reader and its subscribers share: the ring, and the wake-ups between them.
+//! The state that a feed's reader and subscribers share: the ring and its wakeups.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,22 +23,22 @@ use super::ring::{self, Next, Ring, RingBounds, Standing, SubscriberId, Wanted};
 use super::scope::{Detail, ScopeContent};
 use super::subscription::Subscription;
 
-/// What the ring of a feed holds.
+/// The capacity of a feed's ring.
 const BOUNDS: RingBounds = RingBounds {
-    // At 1,000 changes a second of 4 KiB each, 16 seconds for a subscriber that lags.
+    // At 1,000 changes a second of 4 KiB each, a subscriber may lag by 16 s.
     log_bytes: 64 << 20,
-    // 70,000 pods of 7 KiB: up to here a list is kept whole for those that come a little later. Of a larger one no more
-    // than this is read ahead of its slowest reader.
+    // A list of up to 70,000 pods of 7 KiB is kept whole for subscribers that arrive shortly after. For a
+    // larger list, this bounds the read-ahead of its slowest reader.
     list_bytes: 512 << 20,
 };
 
-/// How often what was kept long enough is looked for.
+/// The interval at which expired content is dropped from the ring.
 const TICK: Duration = Duration::from_secs(1);
 
 /// How long the feed waits for the response that starts a catch-up of its own.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Names of subscribers that the feed gives begin here; below are those that its own process chooses.
+/// The first subscriber id that the feed assigns. Lower ids are for callers that choose their own.
 const FIRST_GIVEN_ID: u64 = 1 << 32;
 
 /// A feed, shared between its reader and its subscribers.
@@ -47,9 +47,9 @@ pub struct FeedHandle {
     ring: Mutex<Ring>,
     /// Counts changes of the ring, so that a subscriber can wait for more.
     changed: watch::Sender<u64>,
-    /// A subscriber has read, or is gone.
+    /// Notified when a subscriber has read or unsubscribed.
     read: Notify,
-    /// A subscriber began to lack something.
+    /// Notified when a subscriber has new demand.
     wants_more: Notify,
     source: watch::Sender<Option<SourceId>>,
     facts: watch::Sender<Option<Arc<MirrorFacts>>>,
@@ -67,12 +67,12 @@ pub struct FeedHandle {
 // === impl FeedHandle ===
 
 impl FeedHandle {
-    /// A feed that has read nothing; its reader answers the questions.
+    /// Creates an empty feed. Its reader serves the probes sent through `questions`.
     pub fn new(questions: Questions) -> Self {
         Self::bounded(questions, BOUNDS)
     }
 
-    /// The same with other bounds.
+    /// Like [`FeedHandle::new`], with custom ring bounds.
     pub fn bounded(questions: Questions, bounds: RingBounds) -> Self {
         Self {
             questions,
@@ -92,13 +92,13 @@ impl FeedHandle {
         }
     }
 
-    /// Counts where the mirror's earlier feeds counted.
+    /// Sets the counters, which the mirror's earlier feeds may have used too.
     #[must_use]
     pub fn counted_by(self, counters: FeedCounters) -> Self {
         Self { counters, ..self }
     }
 
-    /// What the feed counts.
+    /// The feed's counters.
     pub fn counters(&self) -> &FeedCounters {
         &self.counters
     }
@@ -115,7 +115,7 @@ impl FeedHandle {
         &self.health
     }
 
-    /// How long the pages of its lists are.
+    /// The page size of the feed's lists.
     pub(super) fn page_size(&self) -> &PageSize {
         &self.page_size
     }
@@ -124,56 +124,55 @@ impl FeedHandle {
         &self.page_bytes
     }
 
-    // --- what a subscriber is told before the first message
+    // --- feed state
 
-    /// The upstream watch that is read; `None` while there is none.
+    /// The current upstream watch; `None` while there is none.
     pub fn source(&self) -> Option<SourceId> {
         *self.source.borrow()
     }
 
-    /// How far the feed has come; `None` where it has read nothing.
+    /// The feed's position; `None` if it has read nothing.
     pub fn position(&self) -> Option<ResourceVersion> {
         self.ring.lock().position()
     }
 
-    /// Which of upstream's histories is read, as far as the feed knows.
+    /// The current upstream history, as far as the feed knows.
     pub fn history(&self) -> History {
         self.ring.lock().history()
     }
 
-    /// What answers repeat, once known.
+    /// The details of upstream's responses that weir reproduces, once they are known.
     pub fn facts(&self) -> watch::Receiver<Option<Arc<MirrorFacts>>> {
         self.facts.subscribe()
     }
 
     // --- subscribers
 
-    /// A subscriber that is gone when the value is dropped.
+    /// Opens a subscription, which unsubscribes on drop.
     pub fn open(self: &Arc<Self>, standing: Standing) -> Subscription {
         let id = SubscriberId(self.next_id.fetch_add(1, Ordering::Relaxed));
         Subscription::new(self.clone(), id, standing)
     }
 
-    /// How many subscribers there are.
+    /// The number of subscribers.
     pub fn subscribers(&self) -> usize {
         self.ring.lock().subscribers()
     }
 
-    /// A subscriber comes, or comes again, with what it has; what the ring cannot lead on from there, the reader is asked
-    /// to read again.
+    /// Subscribes or resubscribes from a position. The reader fetches whatever the ring no longer holds.
     pub fn subscribe(&self, id: SubscriberId, standing: Standing) {
         self.change(|ring| ring.subscribe(id, standing));
-        // It may have left what it was reading.
+        // The subscriber may have stopped reading a list or backfill, which makes room.
         self.read.notify_waiters();
     }
 
-    /// A subscriber is gone; nothing waits for it any more.
+    /// Removes a subscriber, so that no list or backfill waits for it.
     pub fn unsubscribe(&self, id: SubscriberId) {
         self.change(|ring| ring.unsubscribe(id));
         self.read.notify_waiters();
     }
 
-    /// What comes next for a subscriber; waits for it. Dropping the future loses nothing.
+    /// Waits for a subscriber's next message. Cancel safe.
     pub async fn next(&self, id: SubscriberId) -> Next {
         let mut changed = self.changed.subscribe();
         loop {
@@ -191,22 +190,23 @@ impl FeedHandle {
 
     // --- proofs of freshness; after a break in contact they wait until the shards have been compared with upstream
 
-    /// Upstream's newest revision, as the feed's own instance answers it after this call began; see [`Questions::newest`].
+    /// Probes the feed's own instance for its newest revision, after this call starts; see
+    /// [`Questions::newest`].
     pub async fn newest(&self, catch_up: bool) -> Option<ResourceVersion> {
         self.consistency.when_verified(|| self.questions.newest(catch_up)).await
     }
 
-    /// What a scope holds at upstream now; see [`Questions::scope`].
+    /// Lists the current content of a scope upstream; see [`Questions::scope`].
     pub async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
         self.consistency.when_verified(|| self.questions.scope(scope.clone(), detail)).await
     }
 
-    /// The revision of a tick that was sent after this call began; see [`Questions::tick`].
+    /// The revision of a tick that was sent after this call started; see [`Questions::tick`].
     pub async fn tick(&self) -> Option<ResourceVersion> {
         self.consistency.when_verified(|| self.questions.tick()).await
     }
 
-    /// Whether a tick is worth asking for; see [`Questions::can_tick`].
+    /// Whether a tick is likely to succeed; see [`Questions::can_tick`].
     pub fn can_tick(&self) -> bool {
         self.questions.can_tick()
     }
@@ -222,21 +222,21 @@ impl FeedHandle {
         &self.consistency
     }
 
-    /// What was told of this history is false: the reader drops it and begins the next one, unless it has.
+    /// Invalidates a history: the reader drops it and starts the next one, unless it already has.
     pub fn doubt(&self, history: History) {
         self.change(|ring| ring.doubt(history));
     }
 
-    // --- the end
+    // --- shutdown
 
-    /// Passes all subscribers: nothing is read any more.
+    /// Drops all subscribers, because the feed has stopped.
     pub fn end(&self) {
         self.change(Ring::end);
     }
 
     // --- the reader
 
-    /// Changes the ring and wakes whom it concerns.
+    /// Modifies the ring and wakes the subscribers, and the reader if there is new demand.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut Ring) -> T) -> T {
         let mut ring = self.ring.lock();
         let result = change(&mut ring);
@@ -249,12 +249,12 @@ impl FeedHandle {
         result
     }
 
-    /// Looks at the ring.
+    /// Reads the ring under its lock.
     pub(super) fn look<T>(&self, look: impl FnOnce(&Ring) -> T) -> T {
         look(&self.ring.lock())
     }
 
-    /// What subscribers lack, once `can_start` takes something of it.
+    /// Waits until the subscribers have demand that `can_start` accepts.
     pub(super) async fn wanted(&self, can_start: impl Fn(&Wanted) -> bool) -> Wanted {
         loop {
             let more = self.wants_more.notified();
@@ -266,7 +266,7 @@ impl FeedHandle {
         }
     }
 
-    /// Adds a chunk of the list that is being read once its readers have made room.
+    /// Appends a chunk of the current list, waiting for its readers to make room.
     pub(super) async fn push_list(&self, chunk: ListChunk) {
         self.health.on_page();
         let message = FeedMessage::List(chunk);
@@ -276,7 +276,7 @@ impl FeedHandle {
         self.change(|ring| ring.push_list(chunk));
     }
 
-    /// Waits until so many bytes of a backfill can be added.
+    /// Waits until `bytes` of a backfill fit in the ring.
     pub(super) async fn backfill_room(&self, bytes: usize) {
         self.until(|ring| ring.has_backfill_room(bytes)).await;
     }
@@ -285,7 +285,7 @@ impl FeedHandle {
         self.source.send_replace(source);
     }
 
-    /// Publishes what answers repeat.
+    /// Publishes the mirror's facts.
     pub(super) fn set_facts(&self, facts: MirrorFacts) {
         self.facts.send_replace(Some(Arc::new(facts)));
     }
@@ -305,22 +305,22 @@ impl FeedHandle {
         self.event_batches.load(Ordering::Relaxed)
     }
 
-    /// Has a frontier that stands still moved on; runs until dropped. Upstream tells an open watch how far it is once a minute,
-    /// and what clients can go on from is as old as what they were told last.
+    /// Advances an idle frontier periodically; runs until dropped. Upstream sends a watch only one bookmark a
+    /// minute, and clients can resume only from the last revision that they were sent.
     pub(super) async fn keep_young(&self, look_every: Duration) {
         let mut before = None;
         loop {
             tokio::time::sleep(look_every.mul_f64(rand::random_range(0.9..1.1))).await;
             let position = self.position();
             if position.is_some() && position == before {
-                // Whatever comes of it: it is looked at again.
+                // Ignore failures: the next round tries again.
                 let _ = self.questions.newest(true).await;
             }
             before = position;
         }
     }
 
-    /// Lets time pass in the ring; runs until dropped.
+    /// Advances the ring's clock periodically; runs until dropped.
     pub(super) async fn keep_house(&self) {
         let started = Instant::now();
         let mut tick = tokio::time::interval(TICK);
@@ -339,7 +339,7 @@ impl FeedHandle {
         drop(ring);
         if wants_more {
             self.wants_more.notify_one();
-            // It may have left what it was reading.
+            // The subscriber may have stopped reading a list or backfill, which makes room.
             self.read.notify_waiters();
         }
         next

@@ -1,6 +1,8 @@
-//! Reading a collection in pages. The pages of one list are one snapshot; a 410 between them starts the list again, and
-//! the inconsistent rest that upstream offers then is never taken. Pages are longer then: a list that takes more time than
-//! upstream keeps its revision would begin again for ever, and one page is one state however long it takes.
+//! Paginated lists. All pages of a list are one snapshot: a 410 between pages restarts the list, and the
+//! inconsistent continuation that upstream offers is never used.
+//!
+//! The restart uses larger pages. Otherwise a list that outlasts its revision would restart forever, whereas
+//! a single page is consistent however long it takes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,53 +25,53 @@ use super::page_retry::PageRetry;
 use super::request::{self, RequestError};
 use super::ring::Ring;
 
-/// Objects a page, and a part of one that is handed on.
+/// The initial number of objects per page, and the size of the chunks passed to subscribers.
 pub const PAGE: usize = 500;
-/// How many times as many there are after each list that upstream could not finish, and at most.
+/// The factor by which the page size grows after a list has expired, and the largest page size.
 const LONGER: usize = 10;
 const LONGEST: usize = 500_000;
 
-/// Why a list came to nothing.
+/// The reason why a list failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ListingError {
-    /// Upstream did not answer.
+    /// The request failed.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The body broke off.
+    /// Reading the body failed.
     #[error("read a page of the list")]
     Body(#[source] hyper::Error),
-    /// The body is no list.
+    /// The body is not a list.
     #[error("understand a page of the list")]
     Page(#[from] ListError),
-    /// An item cannot be kept.
+    /// An item cannot be parsed.
     #[error("keep an item of the list")]
     Object(#[from] ObjectError),
-    /// Two pages of one list at two revisions.
+    /// Two pages of one list have different revisions.
     #[error("a page at {got} in a list at {expected}")]
     Mixed {
         /// The first page's revision.
         expected: ResourceVersion,
-        /// The other's.
+        /// The later page's revision.
         got: ResourceVersion,
     },
 }
 
-/// How many objects the pages of a feed's lists have.
+/// The number of objects per page in a feed's lists.
 #[derive(Debug)]
 pub(super) struct PageSize(AtomicUsize);
 
-/// One page as it was read.
+/// One decoded page.
 #[derive(Debug)]
 pub struct Page {
-    /// For the stores, in parts of one size; at least one.
+    /// The objects, in one or more chunks of at most [`PAGE`].
     pub chunks: Vec<ListChunk>,
-    /// What stood around the items.
+    /// The list's fields other than its items.
     pub envelope: ListEnvelope,
     /// `Warning` headers.
     pub warnings: Vec<Arc<str>>,
 }
 
-/// A list that is being read.
+/// A list in progress.
 #[derive(Debug)]
 pub struct Listing<'a> {
     connection: &'a Connection,
@@ -77,7 +79,7 @@ pub struct Listing<'a> {
     list: ListId,
     size: usize,
     seq: u32,
-    /// Whether its revision was chosen.
+    /// Whether the list is at a requested, exact revision.
     is_exact: bool,
     at: Option<ResourceVersion>,
     next: Option<String>,
@@ -85,35 +87,35 @@ pub struct Listing<'a> {
     page_bytes: Option<&'a PageBytes>,
 }
 
-/// A whole list on its way into the ring: the pages are read as its readers make room.
+/// Reads a complete list into the ring, fetching pages as subscribers make room.
 #[derive(Debug)]
 pub(super) struct WholeList {
     pub(super) connection: Arc<Connection>,
     pub(super) spec: Arc<MirrorSpec>,
     pub(super) feed: Arc<FeedHandle>,
-    /// How long upstream may take for a page.
+    /// The timeout for a page of the initial size.
     pub(super) answer: Duration,
 }
 
-/// What a whole list was.
+/// A summary of a completed list.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Listed {
     /// Its revision.
     pub(super) at: ResourceVersion,
-    /// How many objects it has.
+    /// The number of objects.
     pub(super) objects: usize,
 }
 
 // === impl WholeList ===
 
 impl WholeList {
-    /// Reads the list; `seen` is shown every object.
+    /// Reads the list, calling `seen` for every object.
     pub(super) async fn read(self, list: ListId, mut seen: impl FnMut(&Object)) -> Result<Listed, ReadError> {
         let Self { connection, spec, feed, answer } = self;
         let size = feed.page_size().get();
         let mut listing = Listing::new(&connection, &spec, (list, size));
         listing.page_bytes = Some(feed.page_bytes());
-        // A longer page may take as much longer.
+        // Scale the timeout with the page size.
         let patience = answer * u32::try_from(size / PAGE).unwrap_or(1);
         let mut retry = PageRetry::new(&connection, &spec, feed.look(Ring::release));
         let mut objects = 0;
@@ -160,7 +162,7 @@ impl PageSize {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// For lists that begin from now on.
+    /// Increases the page size for subsequent lists.
     fn grow(&self) {
         let longer = self.get().saturating_mul(LONGER).min(LONGEST);
         info!(objects = longer, "pages of a list are longer, since upstream forgot its revision");
@@ -171,7 +173,7 @@ impl PageSize {
 // === impl ListingError ===
 
 impl ListingError {
-    /// Whether upstream has forgotten the revision of the list.
+    /// Whether the list's revision has been compacted.
     fn is_expired(&self) -> bool {
         matches!(self, Self::Request(error) if error.code() == Some(410))
     }
@@ -180,18 +182,18 @@ impl ListingError {
 // === impl Listing ===
 
 impl<'a> Listing<'a> {
-    /// A list from the beginning. Its resourceVersion is left unset, so upstream answers with its newest state.
+    /// Starts a list. Its resourceVersion is unset, so upstream returns its most recent state.
     pub fn new(connection: &'a Connection, spec: &'a MirrorSpec, (list, size): (ListId, usize)) -> Self {
         Self { connection, spec, list, size, seq: 0, is_exact: false, at: None, next: None, page_bytes: None }
     }
 
-    /// The same at exactly a revision.
+    /// Lists at exactly the revision `at`.
     #[must_use]
     pub fn exactly(self, at: ResourceVersion) -> Self {
         Self { is_exact: true, at: Some(at), ..self }
     }
 
-    /// The next page; its last chunk says whether it is the last one.
+    /// Fetches the next page. Its last chunk shows whether the list is complete.
     pub async fn next_page(&mut self) -> Result<Page, ListingError> {
         self.next_page_on(self.connection).await
     }
