@@ -1,9 +1,9 @@
-//! A connection of weir's own to one instance, with weir's credentials. A proof about an instance holds only on the
-//! connection that the watch is on, so every answer carries the id of the connection it came over.
+//! A connection to one instance that carries weir's own credentials. A freshness proof holds only on the
+//! watch's connection, so every response carries the id of its connection.
 //!
-//! On HTTP/2 that is one connection. HTTP/1.1 carries one request at a time, so there a [`Connection`] is a handle on
-//! several, each with an id of its own: while a watch is open, the next request goes over another one, and its answer
-//! has another id. Read the id from the answer's extensions, where both cases look the same.
+//! With HTTP/2 a [`Connection`] is one TCP connection. With HTTP/1.1 it is a handle to several, each with its
+//! own id: while a watch is open, the next request uses another one. Read the id from the response's
+//! extensions, which works in both cases.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -24,23 +24,24 @@ use crate::{
     wire::{self, Http2, Lost, Pings, Purpose, Windows, Wire},
 };
 
-/// Lists are large and few here: 2 MB of one stream may be on its way, 5 MB of a connection.
+/// Flow-control windows for a few large lists: 2 MiB per stream and 5 MiB per connection.
 const BULK: Windows = Windows { stream: 2 << 20, connection: 5 << 20 };
 
-/// Upstream gives up after 60 s by itself; what has not begun to answer by then never will.
+/// The timeout for response headers. The apiserver's own request timeout is 60 s.
 const ANSWER_LIMIT: Duration = Duration::from_secs(75);
 
-/// HTTP/1.1 connections that a handle keeps; a further one is used once.
+/// The most HTTP/1.1 connections that a handle keeps; further ones are used once.
 const MAX_KEPT: usize = 8;
 
-/// What a connection of weir's own is for; upstream's audit log tells them apart by the user agent.
+/// The purpose of one of weir's own connections. It appears in the User-Agent, and so in upstream's audit
+/// log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// List, watch and discovery.
     Feed,
     /// Access reviews.
     Review,
-    /// Consistency questions.
+    /// Freshness probes.
     Proof,
     /// Audit events, for a webhook that is reached in the same way.
     Audit,
@@ -49,13 +50,13 @@ pub enum Role {
 /// The protocol of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// Many requests at once.
+    /// HTTP/2: concurrent requests.
     Http2,
-    /// One request at a time.
+    /// HTTP/1.1: one request at a time.
     Http1,
 }
 
-/// A connection of weir's own.
+/// A connection that carries weir's own credentials.
 #[derive(Debug)]
 pub struct Connection {
     instance: Arc<Instance>,
@@ -70,7 +71,7 @@ enum Lanes {
     Http1(Mutex<Vec<Socket>>),
 }
 
-/// One HTTP/1.1 connection that waits for a request.
+/// One reusable HTTP/1.1 connection.
 #[derive(Debug)]
 struct Socket {
     id: SourceId,
@@ -108,7 +109,7 @@ impl Connection {
         Ok(Self { instance, id, role, lanes })
     }
 
-    /// The id of the connection; on HTTP/1.1 that of the first one.
+    /// The connection's id; with HTTP/1.1, that of the first TCP connection.
     pub fn id(&self) -> SourceId {
         self.id
     }
@@ -118,12 +119,12 @@ impl Connection {
         &self.instance
     }
 
-    /// What it is for.
+    /// The connection's purpose.
     pub fn role(&self) -> Role {
         self.role
     }
 
-    /// What it speaks.
+    /// The negotiated protocol.
     pub fn protocol(&self) -> Protocol {
         match self.lanes {
             Lanes::Http2(_) => Protocol::Http2,
@@ -131,7 +132,7 @@ impl Connection {
         }
     }
 
-    /// Whether it takes no more requests. On HTTP/1.1 it always does: it connects again.
+    /// Whether it accepts no more requests. Never true with HTTP/1.1, which reconnects.
     pub fn is_closed(&self) -> bool {
         match &self.lanes {
             Lanes::Http2(http2) => http2.is_closed(),
@@ -147,12 +148,12 @@ impl Connection {
         }
     }
 
-    /// Sends a request with weir's credentials; its URI has path and query. The answer's extensions hold the
-    /// [`SourceId`] of the connection it came over. On a 401 the credentials are read again, and when they are newer the
-    /// request is sent once more.
+    /// Sends a request with weir's credentials; its URI is a path and query. The response's extensions hold
+    /// the [`SourceId`] of its connection. A 401 reloads the credentials and, if there are newer ones,
+    /// retries once.
     ///
-    /// The wait for the head of the answer is bounded; its body may go on for ever. Dropping the future or the body
-    /// ends the request at upstream.
+    /// The response headers have a timeout, but the body does not. Dropping the future or the body cancels
+    /// the request upstream.
     pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Incoming>, SendError> {
         let (response, generation) = self.send_once(&request).await?;
         if response.status() != StatusCode::UNAUTHORIZED {
@@ -231,7 +232,7 @@ fn lock(sockets: &Mutex<Vec<Socket>>) -> MutexGuard<'_, Vec<Socket>> {
     sockets.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Random, so that two processes never call two connections the same.
+/// A random id, so that ids from different processes do not collide.
 fn random_id() -> SourceId {
     SourceId(rand::random())
 }

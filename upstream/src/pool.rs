@@ -1,7 +1,7 @@
-//! The connections to one instance over which requests of others are passed on. Nothing of weir's goes over them.
+//! The pooled connections to one instance, separated by credential state and class of traffic.
 //!
-//! hyper-util's pool was the plainer way; it puts every stream on one HTTP/2 connection, and upstream takes a hundred:
-//! the next request, perhaps a write, would wait for a watch to end.
+//! hyper-util's pool puts every stream on one HTTP/2 connection, and upstream allows 100 per connection. The
+//! next request, possibly a write, would have to wait for a watch to end.
 
 pub(crate) mod kept;
 mod room;
@@ -30,9 +30,9 @@ use self::{
     room::{Held, Room},
 };
 
-/// Requests under way in one pool of an instance, by their kind, tunnels and relayed requests among the streams. Together 16,384: 256 connections of HTTP/2,
-/// or as many of HTTP/1.1 as a process may have descriptors. Beyond it the instance counts as one that cannot be reached. One client has a
-/// quarter of each at most.
+/// The concurrency limits of one pool, by class; tunnels and relayed requests count as streams. The total of
+/// 16,384 is 256 HTTP/2 connections, or with HTTP/1.1 about a process's file descriptor limit. At its limit
+/// an instance is skipped like an unreachable one. One client may use a quarter of each.
 const MAX_WRITES: usize = 3_072;
 const MAX_REVIEWS: usize = 1_024;
 const MAX_STREAMED: usize = 8_192;
@@ -43,14 +43,15 @@ const MAX_READS: usize = 4_096;
 /// connection. With 1 GiB, 64 stalled streams stay within that for any frames of 4 bytes or more; a watch event is larger.
 pub(crate) const SHARED: Windows = Windows { stream: 256 << 10, connection: (1 << 31) - 1 };
 
-/// Strangers under way at one instance, so that they never take the room of others.
+/// The concurrency limit for unauthenticated clients, which is separate so that they cannot crowd out others.
 const MAX_STRANGERS: usize = 1_024;
 
-/// Bounds the wait for a connection that somebody else opens: two connects that time out.
+/// The timeout for waiting on a concurrent connection attempt: two connect timeouts.
 const TURN_LIMIT: Duration = Duration::from_secs(10);
 
-/// The pool of one instance. Strangers are few and have no kinds. Newcomers have room among the known, and connections of their own:
-/// some of them turn out to be strangers.
+/// The pool of one instance. Unauthenticated requests are few and are not split by class. Unverified
+/// credentials share the limits of known ones but have their own connections, because some turn out to be
+/// invalid.
 #[derive(Debug)]
 pub(crate) struct Pool {
     known: Kinds,
@@ -61,7 +62,7 @@ pub(crate) struct Pool {
     relayed_strangers: Side,
 }
 
-/// Sides by the kind of requests.
+/// One sub-pool for each class of traffic.
 #[derive(Debug)]
 struct Kinds {
     writes: Side,
@@ -70,16 +71,16 @@ struct Kinds {
     reads: Side,
 }
 
-/// On which connections a request goes.
+/// The attributes that select a request's sub-pool.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Way {
     pub(crate) party: Party,
     pub(crate) traffic: Traffic,
-    /// Whose request it is, where one client may have its share only.
+    /// The client, if a per-client limit applies.
     pub(crate) client: Option<Client>,
 }
 
-/// The connections of one kind of requests.
+/// A sub-pool: the connections for one class of requests.
 #[derive(Debug)]
 struct Side {
     identity: Identity,
@@ -89,25 +90,25 @@ struct Side {
     room: Arc<Room>,
 }
 
-/// A connection with room for one more request, counted already.
+/// A connection with a slot reserved for one request.
 enum Free {
     Lane(Arc<Lane>),
     Http1(http1::SendRequest<RequestBody>),
 }
 
-/// The right to send one request, held until its answer has been read or dropped.
+/// A permit and connection for one request, held until its response has been read or dropped.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     wire: Wire,
-    /// None for a connection that is not kept.
+    /// `None` for a connection that is not pooled.
     kept: Option<Arc<Mutex<Kept>>>,
-    /// On an HTTP/2 connection.
+    /// The stream slot, on an HTTP/2 connection.
     place: Option<Place>,
-    /// At the instance.
+    /// The concurrency limiter's permit.
     _room: Held,
 }
 
-/// Counts as one stream of its connection while it lives.
+/// Counts as one stream of its connection until dropped.
 #[derive(Debug)]
 struct Place {
     lane: Arc<Lane>,
@@ -117,7 +118,7 @@ struct Place {
 // === impl Pool ===
 
 impl Pool {
-    /// No connections yet; what they show is this identity's.
+    /// Creates an empty pool whose connections use `identity`.
     pub(crate) fn new(identity: Identity) -> Self {
         let known = Kinds {
             writes: Side::new(identity, Room::new(MAX_WRITES)),
@@ -132,24 +133,24 @@ impl Pool {
         Self { known, newcomers, strangers, relayed, relayed_strangers }
     }
 
-    /// A connection with room, opened if need be.
+    /// Checks out a connection with a free slot, opening one if necessary.
     pub(crate) async fn ticket(&self, instance: &Instance, way: Way) -> Result<Ticket, ConnectError> {
         self.side(way).ticket(instance, way).await
     }
 
-    /// A connection that is new, for a request after some on kept connections were lost: those may have gone stale.
+    /// Opens a new connection, for a request that has found pooled ones to be stale.
     pub(crate) async fn dial(&self, instance: &Instance, way: Way) -> Result<Ticket, ConnectError> {
         let side = self.side(way);
         let room = side.room(instance, way)?;
         Ok(side.admit(side.open(instance).await?, room))
     }
 
-    /// A connection for one request, which no other request can end.
+    /// Opens a dedicated connection, which no other request can cause to be closed.
     pub(crate) async fn alone(&self, instance: &Instance, way: Way) -> Result<Ticket, ConnectError> {
         self.side(way).unshared(instance, way).await
     }
 
-    /// A connection for one request that hopes for an upgrade: HTTP/1.1 whatever the others speak, and never kept.
+    /// Opens a dedicated HTTP/1.1 connection for an upgrade request.
     pub(crate) async fn single(
         &self,
         instance: &Instance,
@@ -158,7 +159,7 @@ impl Pool {
         self.alone(instance, Way { party, traffic: Traffic::Relayed, client }).await
     }
 
-    /// Keeps no connection from now on. Requests under way go on.
+    /// Stops pooling connections. Requests in flight continue.
     pub(crate) fn close(&self) {
         let Self { known, newcomers, strangers, relayed, relayed_strangers } = self;
         let others = [strangers, relayed, relayed_strangers];
@@ -185,7 +186,7 @@ impl Pool {
 // === impl Kinds ===
 
 impl Kinds {
-    /// Other connections in the same room.
+    /// Separate connections under the same concurrency limits.
     fn beside(&self) -> Self {
         let [writes, reviews, streams, reads] = self.sides().map(Side::beside);
         Self { writes, reviews, streams, reads }
@@ -230,7 +231,7 @@ impl Side {
             return Ok(self.admit(self.open(instance).await?, room));
         }
         let asked = Instant::now();
-        // The semaphore is never closed, so the permit comes or takes too long.
+        // The semaphore is never closed, so only the timeout can fail.
         let turn = tokio::time::timeout(TURN_LIMIT, self.dialling.acquire()).await;
         let _turn = turn.map_err(|_| ConnectError::Timeout { instance: instance.name().to_owned() })?;
         if let Some(lane) = self.free() {
@@ -246,7 +247,7 @@ impl Side {
         self.room.enter((way.client, way.party), instance)
     }
 
-    /// A new connection. As the front proxy's it is used once it is proved to be one.
+    /// Opens a connection. A front-proxy connection is verified before use.
     async fn wire(&self, instance: &Instance) -> Result<Wire, ConnectError> {
         let identity = self.identity;
         let mut wire =
@@ -296,15 +297,15 @@ impl Ticket {
         &mut self.wire
     }
 
-    /// No other request goes over this connection: it is about to end.
+    /// Removes the connection from the pool, because it is about to close.
     pub(crate) fn retire(&self) {
         let Some(Place { lane, kept }) = &self.place else { return };
         lock(kept).http2.retain(|other| !Arc::ptr_eq(other, lane));
         lane.http2.close();
     }
 
-    /// To be called when the answer has been read. A ticket that is dropped instead takes an HTTP/1.1 connection with
-    /// it, which is no loss: there is an answer on it that nobody wants.
+    /// Returns the connection to the pool after the response has been read. Dropping the ticket instead
+    /// closes an HTTP/1.1 connection, which still has an unread response on it.
     pub(crate) fn give_back(self) {
         let (Wire::Http1(sender), Some(kept)) = (self.wire, &self.kept) else { return };
         lock(kept).give_back(sender);

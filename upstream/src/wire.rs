@@ -1,5 +1,5 @@
-//! From a byte stream to HTTP: one connection that takes requests, HTTP/2 where the other end chose it. Everything that
-//! both kinds of connection share, weir's own and the pooled ones, is here.
+//! One HTTP connection over a byte stream, using HTTP/2 if the server selects it. Both weir's own connections
+//! and the pooled ones are built on this.
 
 mod keepalive;
 
@@ -34,29 +34,29 @@ use crate::{
     instance::Instance,
 };
 
-/// Bounds a connect as a whole: look-up, TCP, TLS.
+/// The overall connect timeout, including DNS, TCP and TLS.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
 /// How long one address of a name may take while further ones are left to try. It allows for one lost SYN.
 const ADDRESS_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// What Go's servers allow; hyper's own 16 KB would cut off answers with many warnings.
+/// Go's default header limit. hyper's 16 KB would reject responses with many warnings.
 const HEADER_BYTES: u32 = 1 << 20;
 const HTTP1_HEADERS: usize = 1_024;
 
-/// Frames of this size save reads and cost one buffer a connection.
+/// The HTTP/2 frame size. Larger frames save reads and cost one buffer per connection.
 const FRAME_BYTES: u32 = 64 * 1024;
 
-/// How much may be on its way to us.
+/// The HTTP/2 flow-control windows.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Windows {
-    /// Bytes of one stream.
+    /// The stream window in bytes.
     pub(crate) stream: u32,
-    /// Bytes of a connection.
+    /// The connection window in bytes.
     pub(crate) connection: u32,
 }
 
-/// What a connection is opened for.
+/// The identity and windows of a new connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Purpose {
     pub(crate) identity: Identity,
@@ -71,41 +71,41 @@ pub(crate) enum Wire {
     Http1(http1::SendRequest<RequestBody>),
 }
 
-/// An HTTP/2 connection; clones are the same connection.
+/// An HTTP/2 connection. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct Http2 {
     sender: http2::SendRequest<RequestBody>,
-    /// How many streams the other end takes, as far as it has said so.
+    /// The server's current `SETTINGS_MAX_CONCURRENT_STREAMS`.
     max_streams: Arc<AtomicUsize>,
     course: watch::Sender<Course>,
     read_due: ReadDue,
 }
 
-/// Where a connection is between its first request and its last.
+/// The lifecycle state of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Course {
     Open,
-    /// It is given no requests any more; answers may still come.
+    /// It gets no new requests; responses may still arrive.
     Closing,
-    /// Nor does it take those that wait in its queue.
+    /// It has closed, and will not send the requests in its queue.
     Ended,
 }
 
-/// Why a request has no answer.
+/// The reason why a request got no response.
 pub(crate) enum Lost {
     /// It was never sent.
     Unsent(hyper::Error),
-    /// Nothing will ever send it.
+    /// It is stuck in the connection's queue and will never be sent.
     Stuck,
-    /// The other end has said that it did not look at it.
+    /// The server declared that it did not process it.
     Refused(hyper::Error),
-    /// It may have been carried out.
+    /// It may have been processed.
     Sent(hyper::Error),
-    /// It may have been carried out, and the wait was given up.
+    /// It may have been processed, and the wait for its response timed out.
     Silent,
 }
 
-/// Opens a connection to the instance and remembers how that went.
+/// Opens a connection to the instance and records the result in its health.
 pub(crate) async fn open(instance: &Instance, purpose: Purpose) -> Result<Wire, ConnectError> {
     let opened = match tokio::time::timeout(CONNECT_LIMIT, open_unlimited(instance, purpose)).await {
         Ok(opened) => opened,
@@ -166,8 +166,8 @@ async fn http2_wire(instance: &Instance, stream: Stream, purpose: Purpose) -> Re
         .initial_connection_window_size(windows.connection)
         .max_frame_size(FRAME_BYTES)
         .max_header_list_size(HEADER_BYTES)
-        // Each answer that crosses the reset of a client who has left may count as an error, and by default the 1,025th in the
-        // life of a connection ends it, with the requests of everybody else.
+        // Each response that races with a departed client's reset may count as an error. By default the
+        // 1,025th closes the connection, with all other clients' requests.
         .max_local_error_reset_streams(None)
         .keep_alive_interval(pings.interval)
         .keep_alive_timeout(pings.timeout)
@@ -184,7 +184,7 @@ async fn http2_wire(instance: &Instance, stream: Stream, purpose: Purpose) -> Re
     let course = watch::Sender::new(Course::Open);
     let told = course.clone();
     let driver = async move {
-        // The connection is dropped with its queue before the word goes out.
+        // Drop the connection and its queue before announcing the end.
         let result = watched.await;
         told.send_replace(Course::Ended);
         result
@@ -205,7 +205,7 @@ async fn http1_wire(instance: &Instance, stream: Stream) -> Result<Wire, hyper::
     Ok(Wire::Http1(sender))
 }
 
-/// The task ends when the connection breaks, or when nobody holds its sender or one of its answers any more.
+/// Spawns the connection's task, which ends when it breaks or when its sender and all responses are dropped.
 fn spawn_driver<F>(instance: &Instance, connection: F)
 where
     F: Future<Output = Result<(), hyper::Error>> + Send + 'static,
@@ -221,7 +221,7 @@ where
 // === impl Wire ===
 
 impl Wire {
-    /// Addresses the request to the instance, as this protocol does it; the path stays byte for byte what it is.
+    /// Sets the request's URI and host for this instance and protocol, preserving the path byte for byte.
     pub(crate) fn address(
         &self,
         instance: &Instance,
@@ -231,7 +231,7 @@ impl Wire {
         let target = &instance.target;
         let path = match target.base_path.as_str() {
             "" => path.clone(),
-            // The base itself, which has no slash at its end.
+            // The root maps to the base path, without a trailing slash.
             base if path.path() == "/" => {
                 let query = path.query().map(|query| format!("?{query}")).unwrap_or_default();
                 PathAndQuery::from_maybe_shared(format!("{base}{query}"))?
@@ -257,7 +257,7 @@ impl Wire {
         Ok(())
     }
 
-    /// Ready when the connection has come so far. An HTTP/1.1 connection has one request, and never does.
+    /// Resolves when the connection reaches a state. Never resolves for HTTP/1.1, which has only one request.
     pub(crate) fn until(&self, course: Course) -> impl Future<Output = ()> + Send + use<> {
         let told = match self {
             Self::Http2(http2) => Some(http2.course.subscribe()),
@@ -265,12 +265,12 @@ impl Wire {
         };
         async move {
             let Some(mut told) = told else { return std::future::pending().await };
-            // Without a sender there is no connection.
+            // An error means that the connection is gone, which is past every state.
             drop(told.wait_for(|now| *now >= course).await);
         }
     }
 
-    /// Waits until it takes the next request, once the answer before it has been read.
+    /// Waits until the connection accepts another request, after the previous response has been read.
     pub(crate) async fn ready(&mut self) -> Result<(), hyper::Error> {
         match self {
             Self::Http2(_) => Ok(()),
@@ -278,7 +278,7 @@ impl Wire {
         }
     }
 
-    /// Sends an addressed request.
+    /// Sends a request that [`Wire::address`] has prepared.
     pub(crate) async fn send(&mut self, request: Request<RequestBody>) -> Result<Response<Incoming>, Lost> {
         match self {
             Self::Http2(http2) => http2.sender.try_send_request(request).await,
@@ -310,7 +310,7 @@ impl Http2 {
         self.sender.is_closed()
     }
 
-    /// To be called when it is to get no more requests.
+    /// Marks the connection as closing.
     pub(crate) fn close(&self) {
         self.course.send_if_modified(|course| {
             let is_news = *course < Course::Closing;
@@ -338,12 +338,13 @@ impl From<TrySendError<Request<RequestBody>>> for Lost {
     }
 }
 
-/// Whether the other end has said that it did not look at this request. h2 fails a stream with the GOAWAY of the other end
-/// only if the stream came after the last that this GOAWAY names, or was not begun when it came; the streams before fail
-/// when the connection does, and that error is another one. REFUSED_STREAM says it of one stream.
+/// Whether the server declared that it did not process this request, by REFUSED_STREAM or GOAWAY. h2 fails a
+/// stream with the server's GOAWAY only if the stream is above its last stream id or had not started. Earlier
+/// streams fail later, with the connection's error.
 ///
-/// hyper looks for a GOAWAY once more right after it made the stream. One that comes in this instant, names the stream and
-/// so has seen its head is mistaken for a proof; no body was sent by then, and the stream is reset.
+/// hyper checks for a GOAWAY again right after it opens the stream. One that arrives at that instant and
+/// covers the stream is mistaken for a refusal, although the server has seen the headers. No body has been
+/// sent by then, and the stream is reset.
 fn is_refusal(error: &hyper::Error) -> bool {
     let mut cause = error.source();
     while let Some(error) = cause {
