@@ -1,45 +1,47 @@
-//! What the simulated apiserver serves: its resources, each with the forms that belong to its kind.
+//! The resources that the simulated apiserver serves, and how each is serialized.
 //!
-//! The bookmark of a built-in kind is the zero value of its Go struct, so it is more than metadata; `bookmark_tail`
-//! holds what follows the metadata. A custom resource has none.
+//! The bookmark of a built-in kind is the zero value of its Go struct, so it has more than metadata;
+//! `bookmark_tail` holds the remainder. A custom resource has no such tail.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use weir_core::{GroupResource, GroupVersionResource};
 
-/// A resource of the catalog, by its place in it. Valid only for the cluster whose catalog gave it.
+/// Index of a resource in a [`Catalog`]. Valid only for the cluster whose catalog returned it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ResourceId(pub(crate) usize);
 
-/// Whether the objects of a resource live in namespaces.
+/// Whether a resource is namespaced or cluster-scoped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
-    /// In a namespace each.
+    /// Namespaced.
     Namespaced,
-    /// In none.
+    /// Cluster-scoped.
     Cluster,
 }
 
-/// Who defined a resource, which decides the form of its JSON.
+/// Whether a resource is built in or custom, which determines its JSON serialization.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// Compiled in: keys in struct order, items of lists without kind and apiVersion.
+    /// Built in: keys are in Go struct order, and list items omit `kind` and `apiVersion`.
     BuiltIn,
-    /// By a CustomResourceDefinition: sorted keys, items complete, `continue` always present in lists.
+    /// Defined by a CustomResourceDefinition: keys are sorted, list items are complete, and lists always have
+    /// `continue`.
     Custom,
 }
 
-/// Whether an instance keeps a watch cache of a resource.
+/// Whether instances keep a watch cache for a resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Caching {
-    /// Yes: bookmarks, history from the instance's start on, resourceVersion=0 from its own state.
+    /// Watch cache enabled: watches get bookmarks, history begins when the instance starts, and
+    /// `resourceVersion=0` is served from the cache.
     Cached,
-    /// No, as for events: every read sees the log itself, no plain bookmarks.
+    /// No watch cache, as for events: reads go to the log, and watches get no periodic bookmarks.
     Uncached,
 }
 
-/// All that is known of one resource.
+/// Description of one resource.
 #[derive(Debug, Clone)]
 pub struct ResourceInfo {
     /// Group, version and plural name.
@@ -54,11 +56,11 @@ pub struct ResourceInfo {
     pub origin: Origin,
     /// With a watch cache or without.
     pub caching: Caching,
-    /// What a bookmark's object has after its metadata: a comma and pairs, or nothing.
+    /// JSON that follows the metadata in a bookmark's object: a comma and more members, or empty.
     pub bookmark_tail: String,
-    /// Fields that may be selected besides those that every object has, as dotted paths (custom resources only).
+    /// Selectable fields besides name and namespace, as dotted paths (custom resources only).
     pub selectable: Vec<String>,
-    /// The text of the Warning header that comes with every answer about it.
+    /// Text of the `Warning` header on responses for this resource.
     pub deprecation: Option<String>,
 }
 
@@ -97,7 +99,7 @@ impl ResourceInfo {
         format!("{}List", self.kind)
     }
 
-    /// Whether its objects live in namespaces.
+    /// Whether the resource is namespaced.
     pub fn is_namespaced(&self) -> bool {
         self.scope == Scope::Namespaced
     }
@@ -127,7 +129,7 @@ impl Catalog {
         Self { resources: BUILT_IN.iter().map(BuiltIn::info).collect(), unserved: BTreeSet::new() }
     }
 
-    /// Adds a resource, or hands back the one that has its group and plural already.
+    /// Adds a resource, or returns the existing one with the same group and plural name.
     pub fn add(&mut self, info: ResourceInfo) -> ResourceId {
         self.find(&info.gvr.group_resource()).unwrap_or_else(|| {
             self.resources.push(info);
@@ -145,7 +147,7 @@ impl Catalog {
         self.position(|own| own == gvr).filter(|id| !self.unserved.contains(id))
     }
 
-    /// Serves a resource no longer, or again.
+    /// Stops or resumes serving a resource.
     pub fn set_served(&mut self, id: ResourceId, is_served: bool) {
         if is_served {
             self.unserved.remove(&id);
@@ -154,7 +156,7 @@ impl Catalog {
         }
     }
 
-    /// What is known of a resource.
+    /// Returns the description of a resource.
     pub fn info(&self, id: ResourceId) -> &ResourceInfo {
         &self.resources[id.0]
     }
@@ -165,12 +167,12 @@ impl Catalog {
         all.filter(|(id, _)| !self.unserved.contains(id))
     }
 
-    /// How many there are.
+    /// Number of resources, including those not being served.
     pub fn len(&self) -> usize {
         self.resources.len()
     }
 
-    /// Whether there is none.
+    /// Whether the catalog is empty.
     pub fn is_empty(&self) -> bool {
         self.resources.is_empty()
     }

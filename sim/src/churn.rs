@@ -1,8 +1,8 @@
-//! A cluster that lives: nodes, pods, config maps and one custom resource, written by a seed.
+//! Seeded write workload on nodes, pods, config maps and one custom resource.
 //!
-//! One step is one write. Names come back: what was deleted is often created again under its name with another uid,
-//! which is where caches go wrong. Whoever restores a backup under a churn does no harm: it looks again at what there
-//! is when a write misses.
+//! Each step is one write. Deleted objects are often recreated with the same name and a new UID, a common
+//! source of cache bugs. Restoring a backup during churn is safe: a failed write makes the churn relist its
+//! pods.
 
 mod bodies;
 
@@ -21,14 +21,14 @@ use crate::write::{Op, Preconditions};
 
 pub use bodies::gauges;
 
-/// How much there is of each kind.
+/// Number of objects of each kind.
 #[derive(Debug, Clone, Copy)]
 pub struct ChurnShape {
     /// Nodes.
     pub nodes: usize,
     /// Namespaces that the objects are spread over.
     pub namespaces: usize,
-    /// Pods, on the average.
+    /// Pods, on average.
     pub pods: usize,
     /// Config maps.
     pub config_maps: usize,
@@ -36,7 +36,7 @@ pub struct ChurnShape {
     pub gauges: usize,
 }
 
-/// Writes one thing after another to a cluster.
+/// Generates a deterministic sequence of writes to a cluster.
 #[derive(Debug)]
 pub struct Churn {
     shape: ChurnShape,
@@ -47,7 +47,7 @@ pub struct Churn {
     absent: VecDeque<(ResourceId, StoreKey)>,
 }
 
-/// A churn that runs by itself. Dropping it stops it.
+/// Handle of a churn that runs in the background. Dropping it stops the churn.
 #[derive(Debug)]
 pub struct ChurnHandle {
     tasks: TaskTracker,
@@ -63,8 +63,8 @@ struct Ids {
     gauges: ResourceId,
 }
 
-/// Names that the apiserver accepts for RBAC objects, among others, and that need escaping in a field selector or
-/// a URL. A churn names its gauges after them.
+/// Names that the apiserver accepts (for RBAC objects, among others) but that need escaping in a field
+/// selector or URL. A churn uses them as name prefixes of its gauges.
 pub const AWKWARD_NAMES: [&str; 10] = [
     "hello world",
     "cn=dev,ou=groups",
@@ -80,7 +80,7 @@ pub const AWKWARD_NAMES: [&str; 10] = [
 
 const APPS: [&str; 5] = ["shop", "search", "mail", "ledger", "thumbs"];
 
-/// At most so many names wait to come back; a name that finds no room comes back at once.
+/// Maximum number of deleted names waiting to be recreated. Beyond it, the oldest is recreated immediately.
 const ABSENT_NAMES: usize = 32;
 
 // === impl ChurnShape ===
@@ -94,7 +94,7 @@ impl Default for ChurnShape {
 // === impl Churn ===
 
 impl Churn {
-    /// Fills a cluster and is ready to change it. The custom resource is registered if it was not.
+    /// Creates the initial objects and returns the churn. Registers the custom resource if necessary.
     pub fn fill(cluster: &mut Cluster, seed: u64, shape: ChurnShape) -> Self {
         let gauges = cluster.register(gauges());
         let built_in = |name| cluster.resource(name).expect("a built-in resource");
@@ -117,7 +117,7 @@ impl Churn {
         churn
     }
 
-    /// Writes one thing.
+    /// Performs one write.
     pub fn step(&mut self, cluster: &mut Cluster) {
         match self.seed.below(100) {
             0..45 => self.patch_pod(cluster),
@@ -158,7 +158,7 @@ impl Churn {
         self.write(cluster, Op::Patch { resource: self.ids.pods, key, patch });
     }
 
-    /// The further the number of pods is from what it should be, the likelier is the way back.
+    /// Creates or deletes a pod, biased toward the target pod count.
     fn add_or_remove_pod(&mut self, cluster: &mut Cluster) {
         if self.seed.below(2 * self.shape.pods.max(1)) >= self.pods.len() {
             return self.create_pod(cluster);
@@ -204,7 +204,7 @@ impl Churn {
         }
     }
 
-    /// The same name, another object.
+    /// Recreates the oldest deleted object under the same name, or patches a pod if there is none.
     fn bring_back(&mut self, cluster: &mut Cluster) {
         match self.absent.pop_front() {
             Some((resource, key)) => self.create(cluster, resource, &key),
@@ -226,7 +226,7 @@ impl Churn {
         self.write(cluster, Op::Delete { resource, key, only_if: Preconditions::default() });
     }
 
-    /// A write that misses means that somebody else writes too, or that history went back.
+    /// Applies `op` and relists pods if it fails, which suggests another writer or a restored backup.
     fn write(&mut self, cluster: &mut Cluster, op: Op) {
         if cluster.apply(op).is_err() {
             self.look_again(cluster);
@@ -263,7 +263,7 @@ impl Churn {
 // === impl Sim ===
 
 impl Sim {
-    /// Lets a churn make one step each `interval`. Its task ends when the handle is dropped.
+    /// Spawns a task that runs one churn step per `interval` until the handle is dropped.
     pub fn run_churn(&self, mut churn: Churn, interval: Duration) -> ChurnHandle {
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
@@ -285,7 +285,7 @@ impl Sim {
 // === impl ChurnHandle ===
 
 impl ChurnHandle {
-    /// Stops the churn and waits until it is out.
+    /// Stops the churn and waits for its task to exit.
     pub async fn stop(self) {
         let Self { tasks, guard } = self;
         drop(guard);

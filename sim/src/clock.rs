@@ -1,6 +1,6 @@
-//! The simulated time: a function of the revision, so that timestamps repeat under a seed.
+//! Simulated timestamps, derived from the revision so that a seed reproduces them.
 //!
-//! It has nothing to do with the time of day; nothing waits for it.
+//! They are unrelated to the wall clock, and no timer uses them.
 
 use weir_core::ResourceVersion;
 
@@ -10,7 +10,7 @@ const START: u64 = 1_767_225_600;
 /// A fast but plausible cluster: 20 writes a second.
 const REVISIONS_PER_SECOND: u64 = 20;
 
-/// The time at which a revision was written, as RFC 3339 text in seconds.
+/// The time at which revision `rv` was written, in RFC 3339 format with whole seconds.
 pub(crate) fn timestamp(rv: ResourceVersion) -> String {
     let seconds = START.saturating_add(rv.get() / REVISIONS_PER_SECOND);
     let (days, second) = (seconds / 86_400, seconds % 86_400);
@@ -19,7 +19,7 @@ pub(crate) fn timestamp(rv: ResourceVersion) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{:02}Z", second % 60)
 }
 
-/// Year, month and day of a day since 1970.
+/// Converts days since 1970 to year, month and day.
 fn date(mut day: u64) -> (u64, u64, u64) {
     let is_leap =
         |year: u64| year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_those_of_the_calendar() {
+    fn timestamps_follow_the_gregorian_calendar() {
         assert_eq!(timestamp(ResourceVersion::ZERO), "2026-01-01T00:00:00Z");
         assert_eq!(timestamp(ResourceVersion::new(20 * (59 * 86_400 + 3_661))), "2026-03-01T01:01:01Z");
         assert_eq!(date(19_782), (2024, 2, 29));

@@ -1,7 +1,7 @@
-//! The whole simulated cluster as one plain value: a log, the instances that read it, and what goes wrong.
+//! The simulated cluster's state: a log, the apiserver instances that read it, and injected faults.
 //!
-//! It is synchronous and knows no time: whoever has to wait is told so and asks again. Tests drive it directly; the
-//! HTTP server holds it behind a lock.
+//! It is synchronous and has no clock: a read that must block returns [`Step::Wait`], and the caller retries.
+//! Tests drive it directly; the HTTP server holds it behind a lock.
 
 mod upheaval;
 
@@ -21,31 +21,31 @@ use crate::seed::Seed;
 use crate::watching::{Then, Watch, WatchItem, WatchQuery};
 use crate::write::{Op, Writer, Written};
 
-/// How a cluster is made.
+/// Configuration of a [`Cluster`].
 #[derive(Debug, Clone)]
 pub struct ClusterConfig {
-    /// Determines uids, generated names and all else that looks random.
+    /// Seed for UIDs, generated names and all other randomness.
     pub seed: u64,
-    /// How many instances read the log.
+    /// Number of apiserver instances.
     pub instances: usize,
     /// The revision before the first write.
     pub first_revision: u64,
-    /// How many events of each collection an instance keeps for watches.
+    /// Events per resource that an instance keeps for watches.
     pub watch_history: usize,
-    /// How many events the log keeps; `None` keeps all, for a checker. Older ones are compacted away.
+    /// Events that the log keeps; older ones are compacted. `None` keeps all, as a checker needs.
     pub kept_events: Option<usize>,
-    /// After how many events all instances get a progress notice; 0 for never.
+    /// Number of events between progress notifications to all instances; 0 disables them.
     pub progress_every: u64,
     /// Resources besides the built-in ones.
     pub resources: Vec<ResourceInfo>,
 }
 
-/// One entry of the truth: what happened to the log, in order.
+/// An entry in the ordered record of changes to the log, from which tests derive the expected state.
 #[derive(Debug, Clone)]
 pub enum Record {
     /// An event was written.
     Event(Arc<LogEvent>),
-    /// Something else happened to the log.
+    /// The log was compacted, restored or rewritten.
     Upheaval(Upheaval),
 }
 
@@ -85,7 +85,7 @@ impl Default for ClusterConfig {
 // === impl Cluster ===
 
 impl Cluster {
-    /// A cluster that has the namespaces of a new one.
+    /// Creates a cluster with the default namespaces.
     pub fn new(config: ClusterConfig) -> Self {
         let mut catalog = Catalog::built_in();
         for info in &config.resources {
@@ -114,13 +114,13 @@ impl Cluster {
         &self.catalog
     }
 
-    /// Serves one more resource from now on.
+    /// Starts serving another resource.
     pub fn register(&mut self, info: ResourceInfo) -> ResourceId {
         self.catalog.add(info)
     }
 
-    /// Serves a resource no longer, or again, as when its definition is deleted and made anew: its objects stay, and its
-    /// watches end with those of all others.
+    /// Stops or resumes serving a resource, as when its CRD is deleted and recreated. Its objects are kept.
+    /// All watches end, including those of other resources.
     pub fn set_served(&mut self, resource: ResourceId, is_served: bool) {
         self.catalog.set_served(resource, is_served);
         for instance in &mut self.instances {
@@ -128,7 +128,7 @@ impl Cluster {
         }
     }
 
-    /// A resource by the name that users write: `pods`, `deployments.apps`.
+    /// Looks up a resource by a name such as `pods` or `deployments.apps`.
     pub fn resource(&self, name: &str) -> Option<ResourceId> {
         self.catalog.find(&GroupResource::parse(name))
     }
@@ -138,12 +138,12 @@ impl Cluster {
         &self.log
     }
 
-    /// What happened, in order, as far back as it is kept.
+    /// The retained changes to the log, oldest first.
     pub fn record(&self) -> impl Iterator<Item = &Record> {
         self.record.iter()
     }
 
-    /// How many events were ever written.
+    /// Total number of events written.
     pub fn written(&self) -> u64 {
         self.written
     }
@@ -156,15 +156,16 @@ impl Cluster {
         &self.instances[id.0]
     }
 
-    /// How many instances there are.
+    /// Number of instances.
     pub fn instances(&self) -> usize {
         self.instances.len()
     }
 
-    /// Does a write and whatever faults are due after it.
+    /// Applies a write, then any planned faults that are due.
     ///
     /// # Errors
-    /// 404, 409 or 422, as upstream says them.
+    ///
+    /// 404, 409 or 422, with kube-apiserver's messages.
     pub fn apply(&mut self, op: Op) -> Result<Written, Status> {
         self.check_namespace(&op)?;
         let resource = op.resource();
@@ -176,15 +177,16 @@ impl Cluster {
         Ok(written)
     }
 
-    /// All instances learn how far the log is, as by etcd's progress notices.
+    /// Sends a progress notification to all instances, as etcd does.
     pub fn notice_progress(&mut self) {
         self.instances.iter_mut().for_each(Instance::notice_all);
     }
 
-    /// Answers a list from an instance.
+    /// Serves a list from an instance.
     ///
     /// # Errors
-    /// 410 for a state that is gone, 504 for one that has not come.
+    ///
+    /// 410 for a compacted revision, 504 for one that the instance has not reached.
     pub fn list(
         &mut self,
         id: InstanceId,
@@ -194,10 +196,11 @@ impl Cluster {
         self.reader(id, query.resource).list(query.resource, query, patience)
     }
 
-    /// Answers a get from an instance.
+    /// Serves a get from an instance.
     ///
     /// # Errors
-    /// 404 for a missing object, 504 for a state that has not come.
+    ///
+    /// 404 for a missing object, 504 for a revision that the instance has not reached.
     pub fn get(
         &mut self,
         (id, resource): (InstanceId, ResourceId),
@@ -210,7 +213,8 @@ impl Cluster {
     /// Opens a watch on an instance.
     ///
     /// # Errors
-    /// What has to be said as the one ERROR event of the stream.
+    ///
+    /// The status to send as the stream's only ERROR event.
     pub fn watch(
         &mut self,
         id: InstanceId,
@@ -221,7 +225,7 @@ impl Cluster {
         self.reader(id, query.resource).open_watch(query, capacity, patience)
     }
 
-    /// Reads on in a watch: at most `max` things, and what follows them.
+    /// Returns up to `max` further items of a watch, and the watch's state after them.
     pub fn read_on(&mut self, id: InstanceId, watch: &mut Watch, max: usize) -> (Vec<WatchItem>, Then) {
         let capacity = self.config.watch_history;
         self.reader(id, watch.query().resource).read_on(watch, max, capacity)
@@ -232,7 +236,7 @@ impl Cluster {
         self.reader(id, watch.query().resource).bookmark(watch)
     }
 
-    /// The rules in force at an instance.
+    /// The fault rules active on an instance.
     pub(crate) fn rules(&mut self, id: InstanceId) -> &mut Rules {
         &mut self.rules[id.0]
     }
@@ -280,7 +284,7 @@ impl Cluster {
         self.run_plan();
     }
 
-    /// Halves the record when it holds twice what is to be kept.
+    /// Trims the record to `kept_events` once it is twice that long, and compacts the log to match.
     fn forget_old_events(&mut self) {
         let Some(kept) = self.config.kept_events.filter(|kept| self.record.len() >= 2 * kept.max(&1)) else {
             return;

@@ -1,7 +1,7 @@
-//! What can go wrong, on request or by a plan that counts events.
+//! Faults, injected directly or by a plan scheduled on event counts.
 //!
-//! Two kinds: a change of state (an instance lags, the log is compacted) takes effect when it is made; a rule waits for
-//! the request or stream that it fits. Nothing here looks at a clock, so an order of faults repeats.
+//! A state change (an instance lags, the log is compacted) takes effect immediately; a rule applies to later
+//! requests that match it. Nothing here reads a clock, so fault sequences are reproducible.
 
 use std::collections::VecDeque;
 
@@ -13,106 +13,106 @@ use crate::json::Node;
 use crate::release::Release;
 use crate::seed::Seed;
 
-/// One instance, counted from 0.
+/// Zero-based index of an apiserver instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InstanceId(pub usize);
 
-/// One thing that goes wrong.
+/// An injectable fault.
 #[derive(Debug, Clone)]
 pub enum Fault {
-    /// An instance follows the log at another pace.
+    /// Sets how far an instance lags behind the log.
     Pace(InstanceId, Pace),
-    /// All streams of an instance end cleanly.
+    /// Ends all watches of an instance cleanly.
     EndStreams(InstanceId),
-    /// All streams of an instance break.
+    /// Aborts all watches of an instance.
     CutStreams(InstanceId),
-    /// An instance starts anew: all streams break, all older revisions are 410 for watches.
+    /// Restarts an instance: its watches are aborted, and watches from older revisions get 410.
     Restart(InstanceId),
-    /// The same, and it is another release from then on.
+    /// Restarts an instance as another Kubernetes release.
     Release(InstanceId, Release),
-    /// An instance's watch history of a collection is overwritten up to the present.
+    /// Discards an instance's watch history for a resource.
     ForgetHistory(InstanceId, ResourceId),
-    /// The next event of a collection is missing from the watches of an instance.
+    /// Drops the next event of a resource from an instance's watches.
     LoseNext(InstanceId, ResourceId),
-    /// Revisions below the log's present become unreadable.
+    /// Compacts the log up to its current revision.
     Compact,
-    /// A copy of the log is kept.
+    /// Takes a backup of the log.
     Backup,
-    /// The last kept copy becomes the log, and all instances start anew.
+    /// Restores the latest backup and restarts all instances.
     Restore,
-    /// The objects of a custom resource get a default value where they lack it, at the same revisions; its watches
-    /// end and their history is gone.
+    /// Adds a default to the objects of a custom resource that lack the field, without changing their
+    /// revisions. The resource's watches end and its watch history is discarded.
     AddDefault {
         /// The custom resource.
         resource: ResourceId,
-        /// The keys that lead to the value.
+        /// Path of the field.
         path: Vec<String>,
         /// The value.
         value: Node,
     },
-    /// Something that waits for a request to an instance.
+    /// Adds a rule for later requests to an instance.
     Rule(InstanceId, Rule),
-    /// An instance accepts requests and says nothing, or goes on.
+    /// Freezes or unfreezes an instance. While frozen, it accepts requests but sends nothing.
     Freeze(InstanceId, Frozen),
-    /// The watches of a collection say nothing at an instance, whatever it knows, or go on.
+    /// Stalls or resumes an instance's watches of one resource.
     Mute(InstanceId, ResourceId, Frozen),
-    /// Bodies of an instance flow at most at this rate; `None` lifts it.
+    /// Limits an instance's matching response bodies to this many bytes per second; `None` removes the limit.
     Throttle(InstanceId, Fits, Option<u32>),
 }
 
-/// Whether an instance stands still as a stopped process does.
+/// Whether an instance is suspended, like a process after SIGSTOP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Frozen {
-    /// It does.
+    /// Suspended.
     Yes,
-    /// It does not.
+    /// Running.
     No,
 }
 
-/// Which requests a rule fits.
+/// Selects the requests that a rule matches.
 #[derive(Debug, Clone, Default)]
 pub struct Fits {
-    /// Only this verb, as access rules name it (`list`, `watch`, `get`, `create` …).
+    /// Only this authorization verb (`list`, `watch`, `get`, `create` …).
     pub verb: Option<&'static str>,
-    /// Only this collection.
+    /// Only this resource.
     pub resource: Option<ResourceId>,
 }
 
-/// A fault for requests and streams to come.
+/// A fault applied to future requests.
 #[derive(Debug, Clone)]
 pub struct Rule {
-    /// Which.
+    /// The requests to match.
     pub fits: Fits,
-    /// How many of them.
+    /// Number of requests to affect.
     pub times: u32,
-    /// What happens to them.
+    /// The effect on each.
     pub effect: Effect,
 }
 
-/// What a rule does.
+/// The effect of a rule on a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// The request is answered with an error of this code (401, 429, 500 …).
+    /// Responds with an error of this status code (401, 429, 500 …).
     Refuse(u16),
-    /// The request is answered as by an instance whose cache of the collection is still being made.
+    /// Responds with 429, as while the resource's watch cache is initializing.
     NotReady,
-    /// A watch's connection breaks after so many events.
+    /// Aborts a watch after this many events.
     CutAfter(u32),
-    /// A watch ends cleanly after so many events.
+    /// Ends a watch cleanly after this many events.
     EndAfter(u32),
-    /// A watch is opened, and all that it says is an error of this code, and after how many seconds to come again.
+    /// Accepts a watch and sends only an ERROR event with this code and `retryAfterSeconds`.
     FailWith(u16, u32),
-    /// The bytes of a watch come in pieces of so many, wherever events end.
+    /// Splits a watch's body into chunks of this many bytes, regardless of event boundaries.
     InPieces(usize),
-    /// The body of a list or get breaks off after so many bytes.
+    /// Aborts the body of a list or get after this many bytes.
     TruncateAt(usize),
-    /// A list says of itself what no version of it did so far.
+    /// Adds an unknown field to a list's metadata, as a future release might.
     SayMore,
-    /// A watch has an event of a type that no version of it had so far, behind the first change.
+    /// Sends a watch event of an unknown type (`SYNCED`) after the first batch of changes.
     SaySynced,
 }
 
-/// The rules in force at one instance.
+/// The fault rules active on one instance.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Rules {
     rules: Vec<Rule>,
@@ -122,39 +122,39 @@ pub(crate) struct Rules {
     throttled: Option<(Fits, u32)>,
 }
 
-/// Faults in order, each due when the cluster has seen so many events.
+/// A schedule of faults, each due after a given number of events.
 #[derive(Debug, Clone, Default)]
 pub struct FaultPlan {
     due: VecDeque<(u64, Fault)>,
 }
 
-/// What a random plan is made of.
+/// Parameters of a random fault plan.
 #[derive(Debug, Clone)]
 pub struct PlanShape {
-    /// How many instances there are.
+    /// Number of instances.
     pub instances: usize,
-    /// The collections that faults may name.
+    /// Resources that faults may target.
     pub resources: Vec<ResourceId>,
-    /// Up to which event.
+    /// Faults are scheduled within this many events.
     pub events: u64,
-    /// How many faults.
+    /// Number of faults.
     pub faults: usize,
 }
 
 // === impl Fits ===
 
 impl Fits {
-    /// Every request for a collection.
+    /// Matches every request for a resource.
     pub fn resource(resource: ResourceId) -> Self {
         Self { verb: None, resource: Some(resource) }
     }
 
-    /// Every request of a verb.
+    /// Matches every request with a verb.
     pub fn verb(verb: &'static str) -> Self {
         Self { verb: Some(verb), resource: None }
     }
 
-    /// Every request of a verb for a collection.
+    /// Matches every request with a verb for a resource.
     pub fn both(verb: &'static str, resource: ResourceId) -> Self {
         Self { verb: Some(verb), resource: Some(resource) }
     }
@@ -175,12 +175,12 @@ impl Rules {
         self.throttled = bytes_per_second.map(|rate| (fits, rate));
     }
 
-    /// How many bytes of an answer flow in a second, if not all at once.
+    /// The response rate limit for a request, if any.
     pub(crate) fn bytes_per_second(&self, (verb, resource): (&str, Option<ResourceId>)) -> Option<u32> {
         self.throttled.as_ref().filter(|(fits, _)| fits.covers(verb, resource)).map(|(_, rate)| *rate)
     }
 
-    /// The first effect that `of` accepts among the rules that fit; it is used up by one.
+    /// Consumes one use of the first matching rule whose effect `of` accepts, and returns the result of `of`.
     pub(crate) fn take<T>(
         &mut self,
         (verb, resource): (&str, Option<ResourceId>),
@@ -194,7 +194,7 @@ impl Rules {
         taken
     }
 
-    /// Whether an effect is planted; it is used up by one.
+    /// Consumes one use of a matching rule with effect `wanted`. Returns whether there was one.
     pub(crate) fn take_one(&mut self, asked: (&str, Option<ResourceId>), wanted: Effect) -> bool {
         self.take(asked, |effect| (effect == wanted).then_some(())).is_some()
     }
@@ -203,14 +203,14 @@ impl Rules {
 // === impl FaultPlan ===
 
 impl FaultPlan {
-    /// A plan of faults with the number of events after which each is due.
+    /// Creates a plan from faults and the event counts at which they are due.
     pub fn new(faults: impl IntoIterator<Item = (u64, Fault)>) -> Self {
         let mut due: Vec<_> = faults.into_iter().collect();
         due.sort_by_key(|(at, _)| *at);
         Self { due: due.into() }
     }
 
-    /// A plan that a seed determines. It never loses events: that is a fault which no client can survive.
+    /// Generates a plan from a seed. It never drops events, because no client can recover from that.
     pub fn random(seed: &mut Seed, shape: &PlanShape) -> Self {
         let faults = (0..shape.faults).filter_map(|_| {
             let at = seed.below(usize::try_from(shape.events).unwrap_or(usize::MAX)) as u64;
@@ -219,18 +219,18 @@ impl FaultPlan {
         Self::new(faults)
     }
 
-    /// The next fault that is due when the cluster has seen so many events.
+    /// Removes and returns the next fault that is due after `events` events.
     pub(crate) fn next_due(&mut self, events: u64) -> Option<Fault> {
         self.due.front().filter(|(at, _)| *at <= events)?;
         self.due.pop_front().map(|(_, fault)| fault)
     }
 
-    /// How many faults are still to come.
+    /// Number of pending faults.
     pub fn len(&self) -> usize {
         self.due.len()
     }
 
-    /// Whether none is to come.
+    /// Whether no fault is pending.
     pub fn is_empty(&self) -> bool {
         self.due.is_empty()
     }
@@ -260,13 +260,13 @@ fn random_fault(seed: &mut Seed, shape: &PlanShape) -> Option<Fault> {
     }
 }
 
-/// What was done to the log besides writing events.
+/// A change to the log other than an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Upheaval {
     /// Revisions below this one became unreadable.
     Compacted(ResourceVersion),
-    /// A backup was restored; the log went on at this revision, as the next history.
+    /// A backup was restored; the log continued from this revision as a new history.
     Restored(ResourceVersion),
-    /// Bytes of a collection changed at the same revisions.
+    /// Objects of a resource were rewritten without changing their revisions.
     Rewritten(ResourceId),
 }

@@ -1,12 +1,12 @@
-//! The values of selectable fields, read from an object's tree.
+//! Extracts the values of selectable fields from an object.
 //!
-//! Which fields a request may name is core's table; here is only what value an object has. A field that a kind
-//! accepts but never sets (`status.podIPs`) has no value here, which selects like the empty string.
+//! Core's table defines which fields a selector may use. A field that a kind accepts but never sets
+//! (`status.podIPs`) has no value here and matches like the empty string.
 
 use crate::catalog::ResourceInfo;
 use crate::json::Node;
 
-/// A field's label and the keys that lead to it.
+/// A field label and its JSON path.
 type Path = (&'static str, &'static [&'static str]);
 
 const EVENTS: &[Path] = &[
@@ -23,7 +23,7 @@ const EVENTS: &[Path] = &[
     ("type", &["type"]),
 ];
 
-/// Whether events can be selected by a label. Core's table has none of theirs: a mirror never serves them.
+/// Whether events support this field label. Core's table omits events because they are never mirrored.
 pub(crate) fn is_of_events(label: &str) -> bool {
     ["metadata.name", "metadata.namespace"].contains(&label) || EVENTS.iter().any(|(own, _)| *own == label)
 }
@@ -51,7 +51,7 @@ pub(crate) fn values(info: &ResourceInfo, tree: &Node) -> Vec<(&'static str, Str
     };
     let mut values: Vec<_> = paths.iter().map(|(label, path)| (*label, scalar(tree.at(path)))).collect();
     if let Some(controller) = tree.text_at(&["reportingComponent"]) {
-        // An event of the newer API has no source.
+        // Events written through the newer API have no source.
         let source = values.iter_mut().find(|(label, value)| *label == "source" && value.is_empty());
         source.into_iter().for_each(|(_, value)| controller.clone_into(value));
     }

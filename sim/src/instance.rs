@@ -1,7 +1,8 @@
-//! One instance of the simulated apiserver: how far it has read the one log, and what its watch history still holds.
+//! One simulated apiserver instance: its position in the log and the extent of its watch history.
 //!
-//! An instance is behind the log only while it is told to be. What it shows of a collection may be older still: a
-//! quiet collection's revision moves only when somebody asks for a fresh read or a progress notice comes, as upstream.
+//! An instance lags only when a fault makes it. A resource's revision may be older still: as in
+//! kube-apiserver, the revision of an idle resource advances only on a consistent read or a progress
+//! notification.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -14,24 +15,24 @@ use crate::release::Release;
 /// How an instance follows the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pace {
-    /// It has every event at once.
+    /// Applies every event immediately.
     Current,
-    /// It stays this many revisions behind.
+    /// Lags by this many revisions.
     Behind(u64),
-    /// It stands still.
+    /// Applies no further events.
     Held,
 }
 
-/// How a stream ends before its time.
+/// How a watch ends early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StreamEnd {
-    /// As if its time were up.
+    /// Cleanly, as at its timeout.
     Clean,
-    /// With its connection.
+    /// With a transport error.
     Broken,
 }
 
-/// The state of one instance. All of it is lost at a restart, but for the pace and the release.
+/// State of one instance. A restart resets its caches but keeps its pace and release.
 #[derive(Debug, Clone)]
 pub struct Instance {
     applied: ResourceVersion,
@@ -50,7 +51,7 @@ pub struct Instance {
 // === impl Instance ===
 
 impl Instance {
-    /// An instance that starts on a log: its history begins at the present.
+    /// Creates an instance whose watch history begins at the log's current revision.
     pub(crate) fn starting_on(log: &Log) -> Self {
         Self {
             applied: log.head(),
@@ -72,7 +73,7 @@ impl Instance {
         self.applied
     }
 
-    /// The revision at which its caches were made.
+    /// The revision at which its watch caches were initialized.
     pub fn started(&self) -> ResourceVersion {
         self.started
     }
@@ -82,19 +83,19 @@ impl Instance {
         self.pace
     }
 
-    /// Which release it is.
+    /// The Kubernetes release that it simulates.
     pub fn release(&self) -> Release {
         self.release
     }
 
-    /// The revision it shows for a collection.
+    /// The revision that its watch cache reports for a resource.
     pub fn shown(&self, log: &Log, resource: ResourceId) -> ResourceVersion {
         let noticed = self.noticed_of.get(&resource).copied().unwrap_or(self.noticed).max(self.noticed);
         log.newest(resource, noticed, self.applied).unwrap_or(noticed)
     }
 
-    /// The lowest revision after which its watch history of a collection is complete, when it keeps `capacity`
-    /// events of each.
+    /// The lowest revision after which its watch history of a resource is complete, given `capacity` events
+    /// per resource.
     pub fn floor(&self, log: &Log, resource: ResourceId, capacity: usize) -> ResourceVersion {
         let raised = self.floors.get(&resource).copied().unwrap_or(ResourceVersion::ZERO);
         let base = self.started.max(raised).max(log.first_kept());
@@ -102,22 +103,22 @@ impl Instance {
         overwritten.map_or(base, |event| event.rv)
     }
 
-    /// The number that a stream opened now belongs to; another one later means that it has ended.
+    /// The watch epoch of a resource. A watch ends when the epoch changes from the one in which it opened.
     pub fn epoch_of(&self, resource: ResourceId) -> u64 {
         self.epoch + self.ends.get(&resource).copied().unwrap_or(0)
     }
 
-    /// How the streams ended that ended last.
+    /// How the most recently terminated watches ended.
     pub fn last_end(&self) -> StreamEnd {
         self.last_end
     }
 
-    /// Whether its watches pass over the event of a revision, as a lost one.
+    /// Whether an injected fault drops the event at `rv` from its watches.
     pub fn has_lost(&self, rv: ResourceVersion) -> bool {
         self.lost.contains(&rv)
     }
 
-    /// Reads on in the log as far as its pace allows; never back.
+    /// Advances through the log as far as its pace allows. Never moves backward.
     pub(crate) fn follow(&mut self, log: &Log) {
         let to = match self.pace {
             Pace::Current => log.head(),
@@ -127,52 +128,52 @@ impl Instance {
         self.applied = self.applied.max(to);
     }
 
-    /// Takes another pace.
+    /// Sets the pace and advances accordingly.
     pub(crate) fn set_pace(&mut self, pace: Pace, log: &Log) {
         self.pace = pace;
         self.follow(log);
     }
 
-    /// A progress notice for one collection: somebody asked for a fresh read of it.
+    /// Applies a progress notification for one resource, as requested by a consistent read.
     pub(crate) fn notice(&mut self, resource: ResourceId) {
         self.noticed_of.insert(resource, self.applied);
     }
 
-    /// A progress notice for all collections, as etcd sends from time to time.
+    /// Applies a progress notification for all resources, as etcd sends periodically.
     pub(crate) fn notice_all(&mut self) {
         self.noticed = self.applied;
         self.noticed_of.clear();
     }
 
-    /// Ends every stream that is open.
+    /// Ends all open watches.
     pub(crate) fn end_streams(&mut self, how: StreamEnd) {
         self.epoch += 1;
         self.last_end = how;
     }
 
-    /// Ends every stream of a collection that is open, cleanly.
+    /// Cleanly ends all open watches of a resource.
     pub(crate) fn end_streams_of(&mut self, resource: ResourceId) {
         self.last_end = StreamEnd::Clean;
         *self.ends.entry(resource).or_default() += 1;
     }
 
-    /// Forgets the watch history of a collection.
+    /// Discards the watch history of a resource.
     pub(crate) fn forget_history(&mut self, resource: ResourceId) {
         self.floors.insert(resource, self.applied);
     }
 
-    /// Plants the loss of one event in all its watches.
+    /// Drops the event at `rv` from all its watches.
     pub(crate) fn lose(&mut self, rv: ResourceVersion) {
         self.lost.insert(rv);
     }
 
-    /// Starts anew as another release.
+    /// Restarts as another release.
     pub(crate) fn become_release(&mut self, release: Release, log: &Log) {
         self.release = release;
         self.restart(log);
     }
 
-    /// Starts anew at the present of the log: all streams break, all history is gone.
+    /// Restarts at the log's current revision, aborting all watches and discarding the watch history.
     pub(crate) fn restart(&mut self, log: &Log) {
         let (pace, release, epoch) = (self.pace, self.release, self.epoch + 1);
         let (ends, last_end) = (std::mem::take(&mut self.ends), StreamEnd::Broken);

@@ -1,13 +1,13 @@
-//! JSON values that keep the order of their keys, and the writer that makes the bytes a Go server makes.
+//! Order-preserving JSON values, and an encoder that matches Go's output byte for byte.
 //!
-//! Key order is data here: a built-in object comes in the order of its Go struct, a custom one sorted, and a mirror
-//! is right only if it hands on the bytes. `serde_json::Value` sorts its keys, so it cannot stand for the first kind.
+//! Key order matters: built-in objects use Go struct order, custom objects are sorted, and a mirror must
+//! preserve the bytes. `serde_json::Value` sorts keys, so it cannot represent built-in objects.
 
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 
-/// One JSON value; an object is a list of pairs in the order of its text.
+/// A JSON value whose objects keep their key order.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub enum Node {
     /// `null`.
@@ -31,12 +31,13 @@ impl Node {
     /// Parses JSON text.
     ///
     /// # Errors
-    /// The parser's, for text that is not one JSON value.
+    ///
+    /// If `text` is not exactly one JSON value.
     pub fn parse(text: &[u8]) -> Result<Self, serde_json::Error> {
         serde_json::from_slice(text)
     }
 
-    /// An object without keys.
+    /// An empty object.
     pub fn object() -> Self {
         Self::Object(Vec::new())
     }
@@ -83,7 +84,7 @@ impl Node {
         }
     }
 
-    /// Sets a key, at the end if it is new. A value that is no object becomes one first.
+    /// Sets a key, appending it if it is new. A non-object value is first replaced by an empty object.
     pub fn set(&mut self, key: &str, value: Self) {
         let pairs = self.as_object();
         match pairs.iter_mut().find(|(k, _)| k == key) {
@@ -92,14 +93,14 @@ impl Node {
         }
     }
 
-    /// Removes a key and hands back its value.
+    /// Removes a key and returns its value.
     pub fn remove(&mut self, key: &str) -> Option<Self> {
         let Self::Object(pairs) = self else { return None };
         let index = pairs.iter().position(|(k, _)| k == key)?;
         Some(pairs.remove(index).1)
     }
 
-    /// The value of a key to change, made an empty object if it was missing.
+    /// Returns the value of a key for modification, inserting an empty object if it is missing.
     pub fn entry(&mut self, key: &str) -> &mut Self {
         let pairs = self.as_object();
         let index = pairs.iter().position(|(k, _)| k == key).unwrap_or_else(|| {
@@ -109,7 +110,7 @@ impl Node {
         &mut pairs[index].1
     }
 
-    /// Sorts the keys of this value and of all values in it.
+    /// Sorts object keys recursively.
     pub fn sort_deep(&mut self) {
         match self {
             Self::Object(pairs) => {
@@ -121,7 +122,7 @@ impl Node {
         }
     }
 
-    /// Moves the given keys to the front, in the given order; the others keep theirs.
+    /// Moves `keys` to the front, in the given order. Other keys keep their relative order.
     pub fn order_first(&mut self, keys: &[&str]) {
         let rank = |key: &str| keys.iter().position(|k| *k == key).unwrap_or(keys.len());
         if let Self::Object(pairs) = self {

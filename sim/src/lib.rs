@@ -1,11 +1,12 @@
-//! A simulated kube-apiserver: the upstream of `weir dev` and of tests.
+//! A simulated kube-apiserver: the upstream for `weir dev` and for tests.
 //!
-//! Its rules are written anew from what the real one does, not shared with weir's store: a fault in one must not hide
-//! in the other. [`Cluster`] is the whole of it as a plain value without tokio; [`Sim`] puts it behind a lock and HTTP.
+//! It reimplements kube-apiserver's behavior independently of weir's store, so that a bug in one cannot mask
+//! a bug in the other. [`Cluster`] is the synchronous state, without tokio; [`Sim`] adds a lock and HTTP.
 //!
-//! What it does not do, it refuses as the real one refuses what it does not know: protobuf, YAML and Table answers,
-//! patches other than merge patches, server-side apply, shard selectors (ignored, as with upstream's gate off).
-//! It has no admission, no defaults and no controllers: an object is what was written, and its namespace must exist.
+//! Unsupported features are rejected as kube-apiserver rejects unknown ones: protobuf, YAML and Table
+//! responses, patches other than merge patches, and server-side apply. Shard selectors are ignored, as with
+//! the feature gate off. There is no admission, defaulting or controller: objects are stored as written, and
+//! their namespace must exist.
 
 mod catalog;
 mod churn;

@@ -1,8 +1,8 @@
-//! The one log under all instances: what etcd is to real ones. Every state of every object since the last compaction,
-//! and every event in order.
+//! The log shared by all instances, standing in for etcd: every object version since the last compaction, and
+//! the events in order.
 //!
-//! One revision counter serves all resources, so a collection's revisions have gaps. A compaction removes only what no
-//! instance still has to read, whatever revision it names: instances that lag keep what they hold.
+//! All resources share one revision counter, so each resource's revisions have gaps. Compaction keeps the
+//! versions that a lagging instance still needs, whatever revision it is given.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -13,14 +13,14 @@ use weir_core::ResourceVersion;
 use crate::catalog::ResourceId;
 use crate::object::{Object, StoreKey};
 
-/// One life of the log: restoring a backup starts the next. Revisions of two histories are never compared.
+/// Generation of the log, incremented by each restore. Revisions of different histories are not comparable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct History(pub u32);
 
-/// What an event did.
+/// The type of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EventType {
-    /// The object came into being.
+    /// The object was created.
     Added,
     /// It was changed.
     Modified,
@@ -28,24 +28,24 @@ pub enum EventType {
     Deleted,
 }
 
-/// One change, as it stands in the log.
+/// One change in the log.
 #[derive(Debug, Clone)]
 pub struct LogEvent {
-    /// The life of the log that it belongs to.
+    /// The log generation in which it was written.
     pub history: History,
     /// Its revision.
     pub rv: ResourceVersion,
-    /// The collection.
+    /// The resource.
     pub resource: ResourceId,
-    /// What happened.
+    /// The type of change.
     pub event: EventType,
-    /// The new object; for a deletion the last one, under the revision of the deletion.
+    /// The new object; for a deletion, its last state with the deletion's revision.
     pub object: Arc<Object>,
-    /// What it replaced.
+    /// The previous state, if any.
     pub previous: Option<Arc<Object>>,
 }
 
-/// The state of all collections over time.
+/// Versioned state of all resources.
 #[derive(Debug, Clone)]
 pub struct Log {
     history: History,
@@ -55,7 +55,7 @@ pub struct Log {
     tables: Vec<Table>,
 }
 
-/// One collection over time.
+/// Versioned state of one resource.
 #[derive(Debug, Clone, Default)]
 struct Table {
     versions: BTreeMap<StoreKey, Vec<Version>>,
@@ -71,12 +71,12 @@ struct Version {
 // === impl LogEvent ===
 
 impl LogEvent {
-    /// The key of the object it is about.
+    /// The object's key.
     pub fn key(&self) -> &StoreKey {
         self.object.key()
     }
 
-    /// The uid of the object it is about.
+    /// The object's UID.
     pub fn uid(&self) -> &str {
         self.object.uid()
     }
@@ -85,13 +85,13 @@ impl LogEvent {
 // === impl Log ===
 
 impl Log {
-    /// An empty log that stands at a revision.
+    /// An empty log at revision `head`.
     pub fn starting_at(head: ResourceVersion) -> Self {
         let (compacted, dropped) = (ResourceVersion::ZERO, ResourceVersion::ZERO);
         Self { history: History(0), head, compacted, dropped, tables: Vec::new() }
     }
 
-    /// The life it is in.
+    /// The current generation.
     pub fn history(&self) -> History {
         self.history
     }
@@ -111,8 +111,7 @@ impl Log {
         self.table(resource)?.versions.get(key).and_then(|versions| Version::of(versions, at))
     }
 
-    /// The objects whose key begins with a prefix and is at or past a start, as they were at a revision, in the
-    /// order of keys.
+    /// The objects at revision `at` whose keys start with `prefix` and are at least `from`, in key order.
     pub fn scan<'a>(
         &'a self,
         resource: ResourceId,
@@ -155,7 +154,7 @@ impl Log {
         self.dropped
     }
 
-    /// Writes one change at the next revision, which the object must carry, and hands back its event.
+    /// Appends a change at the next revision, which `object` must already carry, and returns its event.
     pub fn append(&mut self, resource: ResourceId, event: EventType, object: Object) -> Arc<LogEvent> {
         let rv = self.head.next();
         debug_assert_eq!(object.rv(), rv, "an object is written under its own revision");
@@ -171,7 +170,7 @@ impl Log {
         event
     }
 
-    /// Makes revisions below `at` unreadable. What `needed` and later states need stays.
+    /// Makes revisions below `at` unreadable, but keeps the versions visible at `needed` and later.
     pub fn compact(&mut self, at: ResourceVersion, needed: ResourceVersion) {
         self.compacted = self.compacted.max(at.min(self.head));
         let keep_from = self.compacted.min(needed);
@@ -180,7 +179,7 @@ impl Log {
         }
     }
 
-    /// Drops events at or below a revision. A watch from before can no longer be answered by anyone.
+    /// Drops events at or below `up_to`. No instance can then serve a watch from an earlier revision.
     pub fn drop_events(&mut self, up_to: ResourceVersion) {
         self.dropped = self.dropped.max(up_to.min(self.head));
         for table in &mut self.tables {
@@ -189,13 +188,13 @@ impl Log {
         }
     }
 
-    /// Continues from an older copy of itself, as another history.
+    /// Replaces the log with `backup` and starts a new history.
     pub fn restore(&mut self, backup: &Self) {
         let history = History(self.history.0 + 1);
         *self = Self { history, ..backup.clone() };
     }
 
-    /// Replaces every kept state of a collection's objects by what `change` makes of it; revisions stay.
+    /// Applies `change` to every retained object version of a resource, keeping the revisions.
     pub fn rewrite(&mut self, resource: ResourceId, change: impl Fn(&Object) -> Option<Object>) {
         let versions = self.table_mut(resource).versions.values_mut().flatten();
         for object in versions.filter_map(|version| version.object.as_mut()) {
@@ -225,7 +224,7 @@ impl Version {
         versions[..count].last()?.object.as_ref()
     }
 
-    /// Drops what no read at or past a revision sees; false if nothing is left.
+    /// Drops versions that are not visible at or after `keep_from`. Returns false if the key can be removed.
     fn forget(versions: &mut Vec<Self>, keep_from: ResourceVersion) -> bool {
         let count = versions.partition_point(|version| version.rv <= keep_from);
         versions.drain(..count.saturating_sub(1));

@@ -1,7 +1,7 @@
-//! An object as the simulated apiserver keeps it: the bytes that a GET answers, and what selection needs of them.
+//! Stored objects: the bytes of a GET response, plus the labels and fields that selectors need.
 //!
-//! The bytes are those of a single object. A list item of a built-in kind is the same text without its kind and
-//! apiVersion, which stand first for exactly that reason; see [`Object::item`].
+//! A built-in list item is those bytes without `kind` and `apiVersion`, which is why these keys come first;
+//! see [`Object::item`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,12 +15,12 @@ use crate::catalog::ResourceInfo;
 use crate::fields;
 use crate::json::{Node, object};
 
-/// Where an object stands in its collection: `namespace/name`, or `name` where there are no namespaces. Ordered by
-/// bytes, as etcd orders; that is not the order of (namespace, name) pairs.
+/// An object's key: `namespace/name`, or `name` if cluster-scoped. Ordered bytewise as in etcd, which differs
+/// from the order of (namespace, name) pairs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StoreKey(Arc<str>);
 
-/// One state of one object. Immutable.
+/// An immutable version of an object.
 #[derive(Debug, Clone)]
 pub struct Object {
     key: StoreKey,
@@ -64,7 +64,7 @@ impl StoreKey {
         &self.0
     }
 
-    /// The namespace; empty for an object that is in none.
+    /// The namespace; empty for a cluster-scoped object.
     pub fn namespace(&self) -> &str {
         self.0.split_once('/').map_or("", |(namespace, _)| namespace)
     }
@@ -90,8 +90,8 @@ impl fmt::Display for StoreKey {
 // === impl Object ===
 
 impl Object {
-    /// Makes the object of a complete tree: its metadata has name, uid and resourceVersion (and a namespace where
-    /// the resource has them). Orders the keys as the resource's kind has them.
+    /// Builds an object from a tree whose metadata has name, UID, resourceVersion and, if namespaced, a
+    /// namespace. Orders the keys as kube-apiserver does for the resource.
     pub fn from_tree(info: &ResourceInfo, mut tree: Node) -> Self {
         order(info, &mut tree);
         let text = |key| tree.text_at(&["metadata", key]).unwrap_or_default();
@@ -120,7 +120,7 @@ impl Object {
         &self.uid
     }
 
-    /// The resourceVersion that its bytes show.
+    /// The resourceVersion in its metadata.
     pub fn rv(&self) -> ResourceVersion {
         self.rv
     }
@@ -130,7 +130,7 @@ impl Object {
         &self.bytes
     }
 
-    /// Its bytes as a list has them, in two parts to be joined: a built-in kind loses kind and apiVersion.
+    /// Its bytes as a list item, in two parts to concatenate. Built-in kinds omit `kind` and `apiVersion`.
     pub fn item(&self) -> [&[u8]; 2] {
         match self.item.start {
             0 => [b"", &self.bytes],
@@ -170,7 +170,7 @@ impl Object {
         Self::from_tree(info, tree)
     }
 
-    /// Only its metadata, as a metadata client sees it. Custom kinds too have it in struct order there.
+    /// The object as `PartialObjectMetadata`. The metadata is in struct order, even for custom kinds.
     pub fn metadata_only(&self) -> Node {
         let mut metadata = self.tree().remove("metadata").unwrap_or_else(Node::object);
         metadata.order_first(&METADATA_ORDER);
@@ -203,7 +203,7 @@ fn order(info: &ResourceInfo, tree: &mut Node) {
     }
 }
 
-/// How many bytes of a built-in object its kind and apiVersion take, the brace included.
+/// Length of a built-in object's `kind` and `apiVersion` prefix, including the opening brace and the comma.
 fn type_meta_len(info: &ResourceInfo) -> usize {
     if info.is_custom() {
         return 0;

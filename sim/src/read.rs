@@ -1,7 +1,7 @@
-//! Lists and gets: which state a request asks for, and what an instance answers from where it stands.
+//! List and get semantics: the revision that a request needs, and how an instance serves it.
 //!
-//! An instance waits for a revision rather than answer with an older one; nothing here waits, it only says
-//! [`Step::Wait`]. A page made by the cache and one made by the log itself differ in the spelling of their tokens.
+//! An instance waits for a revision rather than serve an older one. Nothing here blocks; it returns
+//! [`Step::Wait`]. Pages from the watch cache and from the log encode their continue tokens differently.
 
 use std::sync::Arc;
 
@@ -15,47 +15,47 @@ use crate::object::{Object, StoreKey};
 use crate::refusal::{self, TooOld};
 use crate::selection::Selection;
 
-/// What a question to an instance comes to.
+/// Outcome of a read that may have to wait.
 #[derive(Debug, Clone)]
 pub enum Step<T> {
-    /// The answer.
+    /// The result.
     Ready(T),
     /// The instance has to reach this revision first.
     Wait(ResourceVersion),
 }
 
-/// What a caller does when an instance is not far enough.
+/// Whether the caller can still wait for a lagging instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Patience {
-    /// It can wait still.
+    /// The wait has not timed out.
     Waits,
-    /// It has waited as long as it may.
+    /// The wait has timed out.
     Exhausted,
 }
 
-/// The state that a list asks for.
+/// The revision that a list requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListVersion {
-    /// Whatever the instance has; a limit is ignored.
+    /// The instance's cached state; the limit is ignored.
     Any,
     /// At least this revision.
     NotOlderThan(ResourceVersion),
-    /// At least the log's revision when the question was asked.
+    /// At least the log's revision when the request arrived.
     Consistent(ResourceVersion),
     /// Exactly this revision.
     Exact(ResourceVersion),
-    /// Exactly the revision of a token; with `resourceVersion=0` a cache ignores the limit.
+    /// Exactly the revision of a continue token. With `resourceVersion=0`, the watch cache ignores the limit.
     Token {
         /// The token's revision.
         at: ResourceVersion,
         /// Whether `resourceVersion=0` came with it.
         any: AnyState,
     },
-    /// The current state of the log, past all caches.
+    /// The current state of the log, bypassing the watch cache.
     Direct,
 }
 
-/// Whether a request with a token also said `resourceVersion=0`.
+/// Whether a request with a continue token also set `resourceVersion=0`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AnyState {
     /// It did.
@@ -67,30 +67,30 @@ pub enum AnyState {
 /// One list request.
 #[derive(Debug, Clone)]
 pub struct ListQuery {
-    /// The collection.
+    /// The resource.
     pub resource: ResourceId,
     /// One namespace of it, or all.
     pub namespace: Option<String>,
-    /// What is wanted of it.
+    /// Label and field selectors.
     pub selection: Selection,
-    /// The state that is asked for.
+    /// The requested revision.
     pub version: ListVersion,
-    /// How many items at most.
+    /// Maximum number of items.
     pub limit: Option<usize>,
-    /// The first key that may be in the answer, relative to the collection or namespace, without a slash before it.
+    /// The first key to consider, relative to the resource or namespace, without a leading slash.
     pub start: String,
 }
 
 /// Where the next page begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NextPage {
-    /// The token.
+    /// The continue token.
     pub token: ContinueToken,
-    /// How it is written, which shows who made the page: a cache puts a slash before the key, the log does not.
+    /// The token's key encoding: the watch cache adds a leading slash, the log does not.
     pub spelling: KeySpelling,
 }
 
-/// The answer to a list.
+/// One page of a list.
 #[derive(Debug, Clone)]
 pub struct Page {
     /// The objects, in the order of their keys.
@@ -99,13 +99,13 @@ pub struct Page {
     pub rv: ResourceVersion,
     /// Set when there may be more.
     pub next: Option<NextPage>,
-    /// How many more, where that is told.
+    /// The `remainingItemCount`, if reported.
     pub remaining: Option<u64>,
-    /// Whether the list says of itself what no version of it did so far.
+    /// Whether to add an unknown field to the list's metadata (an injected fault).
     pub says_more: bool,
 }
 
-/// An instance and what it reads from, for the time of one question.
+/// An instance and its log, borrowed for one read.
 #[derive(Debug)]
 pub(crate) struct Reader<'a> {
     pub(crate) log: &'a Log,
@@ -145,10 +145,11 @@ impl ListQuery {
 // === impl Reader ===
 
 impl Reader<'_> {
-    /// Answers a list.
+    /// Serves a list.
     ///
     /// # Errors
-    /// 410 for a state that is gone, 504 for one that has not come.
+    ///
+    /// 410 for a compacted revision, 504 for one that the instance has not reached.
     pub(crate) fn list(
         &mut self,
         resource: ResourceId,
@@ -178,10 +179,11 @@ impl Reader<'_> {
         Ok(Step::Ready(self.page(query, at, (limit, KeySpelling::Slash))))
     }
 
-    /// Answers a get of one key; `version` is never exact.
+    /// Serves a get; `version` is never exact.
     ///
     /// # Errors
-    /// 404 for a missing object, 504 for a state that has not come.
+    ///
+    /// 404 for a missing object, 504 for a revision that the instance has not reached.
     pub(crate) fn get(
         &mut self,
         resource: ResourceId,
@@ -207,7 +209,7 @@ impl Reader<'_> {
         object.map(Step::Ready).ok_or_else(|| refusal::not_found(self.info, key.name()))
     }
 
-    /// Whoever asks for a revision that the collection does not show yet makes the instance ask for progress.
+    /// Requests a progress notification if the resource's cache has not reached `version`.
     pub(crate) fn catch_up(&mut self, resource: ResourceId, version: ListVersion) {
         if self.instance.shown(self.log, resource) < version.needs() {
             self.instance.notice(resource);
@@ -229,7 +231,7 @@ impl Reader<'_> {
         }
     }
 
-    /// An exact state: from a snapshot of the cache where one is kept, else from the log.
+    /// Lists at an exact revision, from a cache snapshot if there is one, otherwise from the log.
     fn list_exact(&self, query: &ListQuery, at: ResourceVersion) -> Result<Page, Status> {
         if !self.has_snapshot(query.resource, at) {
             return self.list_log_at(query, at);
@@ -256,8 +258,8 @@ impl Reader<'_> {
         }))
     }
 
-    /// A snapshot is made by each event of the collection, and by the cache's first list; compaction drops those
-    /// from before it.
+    /// Whether the cache has a snapshot for `at`. Its initial list and each event create one; compaction
+    /// drops older ones.
     fn has_snapshot(&self, resource: ResourceId, at: ResourceVersion) -> bool {
         let (started, compacted) = (self.instance.started(), self.log.compacted());
         let first = (started >= compacted).then_some(started).filter(|first| *first <= at);
@@ -265,7 +267,7 @@ impl Reader<'_> {
         first.or_else(|| self.log.newest(resource, after, at)).is_some()
     }
 
-    /// An object as the instance's release writes it.
+    /// An object as the instance's release serializes it.
     pub(crate) fn written(&self, object: &Arc<Object>) -> Arc<Object> {
         self.instance.release().writes(self.info, object)
     }

@@ -1,6 +1,6 @@
-//! The errors of the simulated apiserver in upstream's words.
+//! Error statuses with kube-apiserver's messages.
 //!
-//! `kind` in the details of an error about an object is the plural of its resource, not its kind.
+//! In the details of an error about an object, `kind` is the resource's plural name, except in a 422.
 
 use weir_core::ResourceVersion;
 use weir_core::Status;
@@ -8,21 +8,21 @@ use weir_core::status::{Cause, Details};
 
 use crate::catalog::ResourceInfo;
 
-/// What a list, a watch or a page that came too late is told.
+/// The kind of request that gets 410 Expired.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum TooOld {
     /// A list at a compacted revision.
     List,
-    /// A page of a compacted revision, with the token that goes on without it.
+    /// A continuation of a list at a compacted revision.
     Page {
-        /// The token of the rest at the latest revision.
+        /// Continue token for the remainder at the latest revision.
         fresh: String,
     },
-    /// A watch below an instance's history.
+    /// A watch from before an instance's watch history.
     Watch {
-        /// Where the client wanted to start.
+        /// The requested revision.
         from: ResourceVersion,
-        /// The lowest revision that it could have named.
+        /// The lowest revision that can be watched.
         lowest: ResourceVersion,
     },
     /// A watch of an uncached resource at a compacted revision.
@@ -39,20 +39,20 @@ pub(crate) fn already_exists(info: &ResourceInfo, name: &str) -> Status {
     about(info, name, (409, "AlreadyExists"), format!("{info} \"{name}\" already exists"))
 }
 
-/// 409 for a write on top of a state that is no longer there.
+/// 409 for a write with a stale resourceVersion.
 pub(crate) fn modified_since(info: &ResourceInfo, name: &str) -> Status {
     let advice =
         "the object has been modified; please apply your changes to the latest version and try again";
     conflict(info, name, advice)
 }
 
-/// 409 with the reason that keeps the operation from being done.
+/// 409 Conflict with the given explanation.
 pub(crate) fn conflict(info: &ResourceInfo, name: &str, why: &str) -> Status {
     let message = format!("Operation cannot be fulfilled on {info} \"{name}\": {why}");
     about(info, name, (409, "Conflict"), message)
 }
 
-/// 422 for an object with one faulty field.
+/// 422 for an object with one invalid field.
 pub(crate) fn invalid(
     info: &ResourceInfo,
     name: &str,
@@ -68,7 +68,7 @@ pub(crate) fn invalid(
     status
 }
 
-/// 410 in the form that fits what came too late.
+/// 410 with the message for the kind of request.
 pub(crate) fn expired(what: TooOld) -> Status {
     const PAGE: &str = "The provided continue parameter is too old to display a consistent list result. You can \
         start a new list without the continue parameter, or use the continue token in this response to retrieve \
@@ -84,7 +84,7 @@ pub(crate) fn expired(what: TooOld) -> Status {
     }
 }
 
-/// 504 for a revision that an instance has not reached. A wait that was cut short asks to come back.
+/// 504 for a revision that an instance has not reached. A timed-out wait sets `retry_after_seconds`.
 pub(crate) fn too_new(wanted: ResourceVersion, current: ResourceVersion, retry_after_seconds: u32) -> Status {
     let message = format!("Timeout: Too large resource version: {wanted}, current: {current}");
     let cause = Cause {
@@ -96,7 +96,7 @@ pub(crate) fn too_new(wanted: ResourceVersion, current: ResourceVersion, retry_a
     Status { details: Some(details), ..Status::new(504, "Timeout", message) }
 }
 
-/// 404 for a path that names nothing the server has, as built-in groups answer it.
+/// 404 for an unknown resource in a built-in group.
 pub(crate) fn no_such_resource() -> Status {
     let status = Status::new(404, "NotFound", "the server could not find the requested resource");
     Status { details: Some(Details::default()), ..status }

@@ -1,15 +1,15 @@
-//! The releases that an instance can be. They differ in one thing: the newer one writes a default of pods that the older one
-//! does not know, at the same resourceVersion.
+//! Simulated Kubernetes releases. Apart from the version that they report, they differ in one way: the older
+//! one omits a defaulted pod field that the newer one returns, at the same resourceVersion.
 
 use std::sync::Arc;
 
 use crate::catalog::ResourceInfo;
 use crate::object::Object;
 
-/// The field of pods that the older release leaves out.
+/// The pod field that the older release omits.
 const NEW_FIELD: [&str; 2] = ["spec", "enableServiceLinks"];
 
-/// Which release an instance is.
+/// The Kubernetes release that an instance simulates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Release {
     /// The older one.
@@ -22,7 +22,7 @@ pub enum Release {
 // === impl Release ===
 
 impl Release {
-    /// How it names its minor version.
+    /// The `minor` field of `/version`.
     pub(crate) fn minor(self) -> &'static str {
         match self {
             Self::V1_36 => "36",
@@ -30,7 +30,7 @@ impl Release {
         }
     }
 
-    /// How it names itself.
+    /// The `gitVersion` field of `/version`.
     pub(crate) fn version(self) -> &'static str {
         match self {
             Self::V1_36 => "v1.36.3+weir-sim",
@@ -38,7 +38,7 @@ impl Release {
         }
     }
 
-    /// An object as it writes it.
+    /// An object as this release serializes it.
     pub(crate) fn writes(self, info: &ResourceInfo, object: &Arc<Object>) -> Arc<Object> {
         let [part, field] = NEW_FIELD;
         let knows_all = self == Self::V1_37 || info.kind != "Pod";

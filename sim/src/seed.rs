@@ -1,17 +1,17 @@
-//! The one source of chance. All that looks random (uids, name suffixes, churn, fault plans) comes from a seed, so a
-//! run repeats as long as the calls come in the same order.
+//! The only source of randomness. UIDs, name suffixes, churn and fault plans derive from a seed, so a run is
+//! reproducible as long as calls happen in the same order.
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-/// A stream of random values that a number determines.
+/// A deterministic random number generator.
 #[derive(Debug, Clone)]
 pub struct Seed(StdRng);
 
 // === impl Seed ===
 
 impl Seed {
-    /// The stream of a number.
+    /// Creates a generator from a seed value.
     pub fn new(number: u64) -> Self {
         Self(StdRng::seed_from_u64(number))
     }
@@ -21,12 +21,12 @@ impl Seed {
         if bound == 0 { 0 } else { self.0.random_range(0..bound) }
     }
 
-    /// Whether something happens that happens in `percent` of all cases.
+    /// Returns true with a probability of `percent` %.
     pub fn percent(&mut self, percent: u32) -> bool {
         self.0.random_range(0..100) < percent
     }
 
-    /// One of several things.
+    /// A random element; `None` for an empty slice.
     pub fn pick<'a, T>(&mut self, from: &'a [T]) -> Option<&'a T> {
         from.get(self.below(from.len()))
     }
@@ -44,7 +44,7 @@ impl Seed {
         self.text(5)
     }
 
-    /// So many characters of the alphabet that the server uses.
+    /// A random string from the alphabet that kube-apiserver uses for generated names.
     pub fn text(&mut self, length: usize) -> String {
         const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
         (0..length).map(|_| char::from(ALPHABET[self.below(ALPHABET.len())])).collect()
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn uids_are_version_4_and_repeat() {
+    fn uids_are_version_4_and_deterministic() {
         let (mut one, mut other) = (Seed::new(7), Seed::new(7));
         for _ in 0..100 {
             let uid = one.uid();

@@ -1,10 +1,10 @@
-//! What a list or a watch wants of a collection: everything, or what its label and field selectors say.
+//! Label and field selector matching for lists and watches.
 
 use weir_core::selector::{FieldSelector, LabelSelector};
 
 use crate::object::Object;
 
-/// The selectors of one request; their field labels are known to be the resource's.
+/// The selectors of one request. Their field labels are already validated for the resource.
 #[derive(Debug, Clone)]
 pub struct Selection {
     /// The label selector.
@@ -21,7 +21,7 @@ impl Selection {
         Self { labels: LabelSelector::default(), fields: FieldSelector::everything() }
     }
 
-    /// Whether an object is wanted.
+    /// Whether an object matches both selectors.
     pub fn matches(&self, object: &Object) -> bool {
         let has_labels = self.labels.matches(|key| object.labels().get(key).map(String::as_str));
         has_labels
@@ -31,7 +31,7 @@ impl Selection {
             })
     }
 
-    /// Whether no selector narrows the collection.
+    /// Whether both selectors are empty.
     pub fn is_everything(&self) -> bool {
         self.labels.is_everything() && self.fields.is_everything()
     }

@@ -1,7 +1,7 @@
-//! The handle on a running simulation: a cluster behind a lock, and a signal for those who wait for it to change.
+//! Shared handle to a simulation: a cluster behind a lock, plus change notification.
 //!
-//! The lock is held for one question or one write, never over an await. Whoever changes the cluster goes through
-//! [`Sim::with`], which wakes the streams; a change made any other way would be seen late.
+//! The lock is held for one read or write, never across an await. Changes must go through [`Sim::with`],
+//! which wakes the watches; any other change would be seen late.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
@@ -20,54 +20,54 @@ use crate::release::Release;
 use crate::users::{User, Users};
 use crate::write::{Op, Written};
 
-/// How a simulation is made.
+/// Configuration of a [`Sim`].
 #[derive(Debug, Clone)]
 pub struct SimConfig {
     /// The cluster.
     pub cluster: ClusterConfig,
-    /// Tokens and whom they stand for.
+    /// Bearer tokens and their users.
     pub users: Vec<(String, User)>,
-    /// How long things take.
+    /// Timeouts and intervals.
     pub timing: Timing,
 }
 
-/// The waits of the HTTP server. The defaults are upstream's.
+/// Timeouts and intervals of the HTTP server. The defaults are kube-apiserver's.
 #[derive(Debug, Clone)]
 pub struct Timing {
     /// How long a request waits for a revision.
     pub patience: Duration,
-    /// How far plain bookmarks are apart.
+    /// Interval between periodic bookmarks.
     pub bookmark_period: Duration,
-    /// How long before its end a watch gets its last bookmark.
+    /// How long before its timeout a watch gets its last bookmark.
     pub last_bookmark: Duration,
-    /// How soon after its start a watch that got an end mark may get a plain bookmark.
+    /// Delay of the first periodic bookmark on a watch with an initial-events-end bookmark.
     pub first_bookmark: Duration,
-    /// How long a watch without timeoutSeconds runs.
+    /// Timeout of a watch without `timeoutSeconds`.
     pub watch_timeout: Duration,
 }
 
-/// One request that an instance received, as an audit log would name it.
+/// A request log entry, with the fields that an audit log would record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestLine {
-    /// Who received it.
+    /// The instance that received the request.
     pub instance: InstanceId,
-    /// The verb as access rules name it; the method in lower case for a path that is no resource.
+    /// The authorization verb; the lowercase method for a non-resource path.
     pub verb: String,
     /// Path and query as sent.
     pub uri: String,
     /// The User-Agent header.
     pub user_agent: String,
-    /// The user; empty for a token that nobody has.
+    /// The user name; empty if authentication or impersonation failed.
     pub user: String,
-    /// The code of the answer.
+    /// The response status code.
     pub code: u16,
 }
 
-/// A running simulation. Clones are handles on the same one.
+/// A running simulation. Clones share its state.
 #[derive(Debug, Clone)]
 pub struct Sim(Arc<Shared>);
 
-/// One instance of a simulation, for making faults happen.
+/// Handle for injecting faults into one instance.
 #[derive(Debug, Clone)]
 pub struct InstanceHandle {
     sim: Sim,
@@ -85,7 +85,8 @@ struct Shared {
     timing: Timing,
 }
 
-/// About 10 MB; the oldest go first, so whoever asserts on requests takes them out with [`Sim::take_requests`].
+/// Capacity of the request log, about 10 MB. The oldest entries are evicted, so tests that assert on requests
+/// should drain it with [`Sim::take_requests`].
 const REQUEST_LINES: usize = 65_536;
 
 // === impl SimConfig ===
@@ -133,63 +134,64 @@ impl Sim {
         }))
     }
 
-    /// Lets `change` at the cluster, then wakes all who wait for it.
+    /// Runs `change` on the cluster, then wakes all waiting requests.
     pub fn with<T>(&self, change: impl FnOnce(&mut Cluster) -> T) -> T {
         let result = change(&mut self.0.cluster.lock());
         self.0.changed.send_modify(|count| *count += 1);
         result
     }
 
-    /// Looks at the cluster without waking anyone.
+    /// Reads the cluster without waking waiting requests.
     pub fn read<T>(&self, look: impl FnOnce(&Cluster) -> T) -> T {
         look(&self.0.cluster.lock())
     }
 
-    /// Does one write.
+    /// Applies one write.
     ///
     /// # Errors
-    /// 404, 409 or 422, as upstream says them.
+    ///
+    /// 404, 409 or 422, with kube-apiserver's messages.
     pub fn apply(&self, op: Op) -> Result<Written, Status> {
         self.with(|cluster| cluster.apply(op))
     }
 
-    /// Makes revisions below the present unreadable.
+    /// Compacts the log up to its current revision.
     pub fn compact(&self) {
         self.with(|cluster| cluster.inject(Fault::Compact));
     }
 
-    /// Keeps a copy of the log.
+    /// Takes a backup of the log.
     pub fn back_up(&self) {
         self.with(|cluster| cluster.inject(Fault::Backup));
     }
 
-    /// Makes the last kept copy the log; all instances start anew.
+    /// Restores the latest backup and restarts all instances.
     pub fn restore(&self) {
         self.with(|cluster| cluster.inject(Fault::Restore));
     }
 
-    /// Gives a custom resource a default: bytes change at the same revisions, its watches end.
+    /// Adds a default to a custom resource. Objects change without new revisions, and its watches end.
     pub fn add_default(&self, resource: ResourceId, path: &[&str], value: Node) {
         let path = path.iter().map(|key| (*key).to_owned()).collect();
         self.with(|cluster| cluster.inject(Fault::AddDefault { resource, path, value }));
     }
 
-    /// The truth: every event and upheaval in order, as far back as it is kept.
+    /// The retained events, compactions, restores and rewrites, oldest first.
     pub fn log(&self) -> Vec<Record> {
         self.ask(|cluster| cluster.record().cloned().collect())
     }
 
-    /// A resource by the name that users write: `pods`, `deployments.apps`.
+    /// Looks up a resource by a name such as `pods` or `deployments.apps`.
     pub fn resource(&self, name: &str) -> Option<ResourceId> {
         self.ask(|cluster| cluster.resource(name))
     }
 
-    /// One instance, for making faults happen.
+    /// Returns the fault injection handle of an instance.
     pub fn instance(&self, index: usize) -> InstanceHandle {
         InstanceHandle { sim: self.clone(), id: InstanceId(index) }
     }
 
-    /// Changes who may do what.
+    /// Reads or changes the users and their permissions.
     pub fn with_users<T>(&self, change: impl FnOnce(&mut Users) -> T) -> T {
         change(&mut self.0.users.lock())
     }
@@ -211,7 +213,8 @@ impl Sim {
         }
     }
 
-    /// Asks the cluster something that changes nothing that others wait for.
+    /// Runs `question` on the cluster without waking waiting requests. It must not change state that they
+    /// wait for.
     pub(crate) fn ask<T>(&self, question: impl FnOnce(&mut Cluster) -> T) -> T {
         question(&mut self.0.cluster.lock())
     }
@@ -240,27 +243,27 @@ impl Sim {
 // === impl InstanceHandle ===
 
 impl InstanceHandle {
-    /// Which one it is.
+    /// The instance's index.
     pub fn id(&self) -> InstanceId {
         self.id
     }
 
-    /// Makes it stay so many revisions behind the log.
+    /// Makes the instance lag by `revisions`.
     pub fn delay(&self, revisions: u64) {
         self.inject(Fault::Pace(self.id, Pace::Behind(revisions)));
     }
 
-    /// Makes it stand still in the log; it goes on answering.
+    /// Stops the instance from applying events. It keeps serving requests.
     pub fn hold(&self) {
         self.inject(Fault::Pace(self.id, Pace::Held));
     }
 
-    /// Makes it follow the log at once again.
+    /// Removes any lag.
     pub fn catch_up(&self) {
         self.inject(Fault::Pace(self.id, Pace::Current));
     }
 
-    /// Stops it from answering anything, as SIGSTOP does.
+    /// Stops the instance from responding, like SIGSTOP.
     pub fn freeze(&self) {
         self.inject(Fault::Freeze(self.id, Frozen::Yes));
     }
@@ -270,87 +273,87 @@ impl InstanceHandle {
         self.inject(Fault::Freeze(self.id, Frozen::No));
     }
 
-    /// Lets its watches of a collection say nothing; it answers everything else.
+    /// Stalls the instance's watches of a resource. Other requests are still served.
     pub fn mute(&self, resource: ResourceId) {
         self.inject(Fault::Mute(self.id, resource, Frozen::Yes));
     }
 
-    /// Lets them go on.
+    /// Resumes muted watches.
     pub fn unmute(&self, resource: ResourceId) {
         self.inject(Fault::Mute(self.id, resource, Frozen::No));
     }
 
-    /// Starts it anew: its streams end and its watch history begins at the present.
+    /// Restarts the instance: its watches are aborted and its watch history is discarded.
     pub fn restart(&self) {
         self.inject(Fault::Restart(self.id));
     }
 
-    /// Starts it anew as another release.
+    /// Restarts the instance as another release.
     pub fn become_release(&self, release: Release) {
         self.inject(Fault::Release(self.id, release));
     }
 
-    /// Ends all its streams cleanly.
+    /// Ends all its watches cleanly.
     pub fn end_streams(&self) {
         self.inject(Fault::EndStreams(self.id));
     }
 
-    /// Breaks all its streams.
+    /// Aborts all its watches.
     pub fn cut_streams(&self) {
         self.inject(Fault::CutStreams(self.id));
     }
 
-    /// Answers the next `times` requests that fit as while its cache is being made.
+    /// Rejects the next `times` matching requests with 429, as while the watch cache is initializing.
     pub fn not_ready(&self, fits: Fits, times: u32) {
         self.inject(Fault::Rule(self.id, Rule { fits, times, effect: Effect::NotReady }));
     }
 
-    /// Overwrites its watch history of a collection up to the present.
+    /// Discards its watch history of a resource.
     pub fn forget_history(&self, resource: ResourceId) {
         self.inject(Fault::ForgetHistory(self.id, resource));
     }
 
-    /// Plants the loss of the next event of a collection in its watches.
+    /// Drops the next event of a resource from its watches.
     pub fn lose_next(&self, resource: ResourceId) {
         self.inject(Fault::LoseNext(self.id, resource));
     }
 
-    /// Refuses the next `times` requests that fit with an error of that code.
+    /// Rejects the next `times` matching requests with status `code`.
     pub fn refuse(&self, fits: Fits, times: u32, code: u16) {
         self.inject(Fault::Rule(self.id, Rule { fits, times, effect: Effect::Refuse(code) }));
     }
 
-    /// Breaks the next watch of a collection after so many events.
+    /// Aborts the next watch of a resource after `events` events.
     pub fn cut_after(&self, resource: ResourceId, events: u32) {
         let effect = Effect::CutAfter(events);
         self.inject(Fault::Rule(self.id, Rule { fits: Fits::both("watch", resource), times: 1, effect }));
     }
 
-    /// Opens the next `times` watches of a collection, and ends them with an error of that code and after how many seconds to
-    /// come again.
+    /// Accepts the next `times` watches of a resource and ends each with an ERROR event that carries `code`
+    /// and `retry_after` (in seconds).
     pub fn fail_with(&self, resource: ResourceId, times: u32, (code, retry_after): (u16, u32)) {
         let effect = Effect::FailWith(code, retry_after);
         self.inject(Fault::Rule(self.id, Rule { fits: Fits::both("watch", resource), times, effect }));
     }
 
-    /// Sends the next watch of a collection in pieces of so many bytes.
+    /// Splits the next watch of a resource into chunks of `bytes` bytes.
     pub fn in_pieces(&self, resource: ResourceId, bytes: usize) {
         let effect = Effect::InPieces(bytes);
         self.inject(Fault::Rule(self.id, Rule { fits: Fits::both("watch", resource), times: 1, effect }));
     }
 
-    /// Breaks the body of the next list of a collection off after so many bytes.
+    /// Aborts the body of the next list of a resource after `bytes` bytes.
     pub fn truncate_at(&self, resource: ResourceId, bytes: usize) {
         let effect = Effect::TruncateAt(bytes);
         self.inject(Fault::Rule(self.id, Rule { fits: Fits::both("list", resource), times: 1, effect }));
     }
 
-    /// Lets bodies flow at most at this rate; `None` lifts it.
+    /// Rate limits all response bodies; `None` removes the limit.
     pub fn throttle(&self, bytes_per_second: Option<u32>) {
         self.throttle_only(Fits::default(), bytes_per_second);
     }
 
-    /// The same for answers to requests that fit; all others flow freely.
+    /// Rate limits only the responses to matching requests. Replaces any earlier limit.
     pub fn throttle_only(&self, fits: Fits, bytes_per_second: Option<u32>) {
         self.inject(Fault::Throttle(self.id, fits, bytes_per_second));
     }

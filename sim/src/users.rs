@@ -1,7 +1,7 @@
-//! Who may do what at the simulated apiserver: bearer tokens, front proxies, and rights in the manner of RBAC.
+//! Users and permissions of the simulated apiserver: bearer tokens, front proxies and RBAC-like rules.
 //!
-//! A right with no namespaces named holds everywhere and at cluster scope; one with namespaces holds only in them.
-//! Members of `system:masters` may do everything.
+//! A rule without namespaces applies in all namespaces and at cluster scope. Members of `system:masters` are
+//! allowed everything.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,22 +9,22 @@ use weir_core::Status;
 use weir_core::selector::FieldSelector;
 use weir_core::status::Details;
 
-/// Somebody who has a token.
+/// A user and their permissions.
 #[derive(Debug, Clone, Default)]
 pub struct User {
     /// The name.
     pub name: String,
     /// The uid.
     pub uid: String,
-    /// The groups, without `system:authenticated`, which everybody with a token is in.
+    /// The groups. `system:authenticated` is implied for every authenticated user.
     pub groups: Vec<String>,
-    /// What else is known of them.
+    /// Extra attributes.
     pub extra: BTreeMap<String, Vec<String>>,
-    /// What they may do.
+    /// The permissions.
     pub rights: Vec<Right>,
 }
 
-/// One right. `*` in a list means all.
+/// A permission rule. `*` matches any verb, group, resource or namespace.
 #[derive(Debug, Clone, Default)]
 pub struct Right {
     /// Verbs: `get`, `list`, `watch`, `create` …
@@ -33,11 +33,12 @@ pub struct Right {
     pub groups: Vec<String>,
     /// Plurals, `plural/subresource` for subresources.
     pub resources: Vec<String>,
-    /// Namespaces; none named means everywhere.
+    /// Namespaces; empty means all, and cluster scope.
     pub namespaces: Vec<String>,
-    /// Names of objects; none named means all.
+    /// Object names; empty means all.
     pub names: Vec<String>,
-    /// Terms that the field selector of a request must have, `spec.nodeName=node-1`; none means any request.
+    /// Terms that the request's field selector must contain, such as `spec.nodeName=node-1`; empty means any
+    /// request.
     pub selecting: Vec<String>,
 }
 
@@ -48,12 +49,12 @@ pub struct Users {
     front_proxies: Vec<Vec<u8>>,
 }
 
-/// What somebody wants to do.
+/// Authorization attributes of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Attributes {
-    /// Something with a resource.
+    /// A resource request.
     Resource(ResourceAttributes),
-    /// Something with a path that is none.
+    /// A non-resource request.
     Path {
         /// The method in lower case.
         verb: String,
@@ -62,7 +63,7 @@ pub enum Attributes {
     },
 }
 
-/// What somebody wants to do with a resource. Empty strings stand for what is not named.
+/// Authorization attributes of a resource request. Unset attributes are empty strings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResourceAttributes {
     /// The verb.
@@ -77,24 +78,24 @@ pub struct ResourceAttributes {
     pub namespace: String,
     /// The object's name.
     pub name: String,
-    /// The terms of the field selector, where a right may depend on them.
+    /// The field selector's terms, for verbs whose authorization may depend on them.
     pub fields: Vec<String>,
 }
 
 // === impl User ===
 
 impl User {
-    /// Somebody who may do everything.
+    /// A member of `system:masters`.
     pub fn admin(name: &str) -> Self {
         Self { groups: vec!["system:masters".to_owned()], ..Self::named(name) }
     }
 
-    /// Somebody who may do nothing yet.
+    /// A user without permissions.
     pub fn named(name: &str) -> Self {
         Self { name: name.to_owned(), uid: format!("uid-{name}"), ..Self::default() }
     }
 
-    /// Who comes without a credential.
+    /// The user for requests without credentials.
     pub(crate) fn anonymous() -> Self {
         Self {
             name: "system:anonymous".to_owned(),
@@ -103,7 +104,7 @@ impl User {
         }
     }
 
-    /// Gives one more right.
+    /// Adds a permission.
     #[must_use]
     pub fn may(mut self, right: Right) -> Self {
         self.rights.push(right);
@@ -124,12 +125,12 @@ impl User {
         groups
     }
 
-    /// Whether this user may do everything.
+    /// Whether this user is in `system:masters`.
     pub(crate) fn is_master(&self) -> bool {
         self.groups.iter().any(|group| group == "system:masters")
     }
 
-    /// Whether this user may do that.
+    /// Whether this user is authorized for `wanted`.
     pub fn is_allowed(&self, wanted: &Attributes) -> bool {
         if self.is_master() {
             return true;
@@ -165,7 +166,7 @@ impl Attributes {
         }
     }
 
-    /// The same with something before the verb.
+    /// Returns a copy with `prefix` prepended to the verb.
     pub(crate) fn with_verb_prefix(&self, prefix: &str) -> Self {
         let mut prefixed = self.clone();
         match &mut prefixed {
@@ -179,27 +180,27 @@ impl Attributes {
 // === impl Right ===
 
 impl Right {
-    /// Verbs on resources of a group, everywhere.
+    /// Allows `verbs` on `resources` of `group`, cluster-wide.
     pub fn new(verbs: &[&str], group: &str, resources: &[&str]) -> Self {
         let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
         Self { verbs: owned(verbs), groups: owned(&[group]), resources: owned(resources), ..Self::default() }
     }
 
-    /// The same in one namespace only.
+    /// Restricts the rule to a namespace. Repeat to allow several.
     #[must_use]
     pub fn in_namespace(mut self, namespace: &str) -> Self {
         self.namespaces.push(namespace.to_owned());
         self
     }
 
-    /// The same for one object's name only.
+    /// Restricts the rule to an object name. Repeat to allow several.
     #[must_use]
     pub fn named(mut self, name: &str) -> Self {
         self.names.push(name.to_owned());
         self
     }
 
-    /// The same for requests only whose field selector has this term, as those of a node have for the pods on it.
+    /// Restricts the rule to requests whose field selector contains `term`, as for a kubelet's own pods.
     #[must_use]
     pub fn selecting(mut self, term: &str) -> Self {
         self.selecting.push(term.to_owned());
@@ -224,7 +225,7 @@ impl Right {
 // === impl ResourceAttributes ===
 
 impl ResourceAttributes {
-    /// The terms of a field selector; of one that cannot be read, none.
+    /// The terms of a field selector; empty if it cannot be parsed.
     pub(crate) fn terms(selector: &str) -> Vec<String> {
         let selector = FieldSelector::parse(selector).unwrap_or_default();
         selector.requirements().iter().map(ToString::to_string).collect()
@@ -234,37 +235,38 @@ impl ResourceAttributes {
 // === impl Users ===
 
 impl Users {
-    /// Gives somebody a token, or another user to a token that is there.
+    /// Maps a token to a user, replacing any earlier mapping.
     pub fn set(&mut self, token: &str, user: User) {
         self.by_token.insert(token.to_owned(), user);
     }
 
-    /// Believes whoever shows this certificate, in DER, what they say of the users of their requests.
+    /// Trusts the identity headers of clients that present this certificate (DER).
     pub fn trust_front_proxy(&mut self, certificate: &[u8]) {
         self.front_proxies.push(certificate.to_vec());
     }
 
-    /// Believes no front proxy any more.
+    /// Removes all trusted front proxies.
     pub fn distrust_front_proxies(&mut self) {
         self.front_proxies.clear();
     }
 
-    /// Whether somebody who shows this certificate is believed.
+    /// Whether this certificate belongs to a trusted front proxy.
     pub(crate) fn is_front_proxy(&self, certificate: &[u8]) -> bool {
         self.front_proxies.iter().any(|trusted| trusted == certificate)
     }
 
-    /// Makes a token worthless.
+    /// Revokes a token.
     pub fn revoke(&mut self, token: &str) {
         self.by_token.remove(token);
     }
 
-    /// The user of a name who has a token.
+    /// Looks up a user with a token by name.
     pub fn named(&self, name: &str) -> Option<User> {
         self.by_token.values().find(|user| user.name == name).cloned()
     }
 
-    /// Who an Authorization header stands for; `None` for a token that nobody has.
+    /// Authenticates an `Authorization` header: anonymous without a bearer token, `None` for an unknown
+    /// token.
     pub fn who(&self, authorization: Option<&str>) -> Option<User> {
         let bearer = authorization.and_then(|text| {
             let (scheme, token) = text.split_once(' ')?;
@@ -276,7 +278,7 @@ impl Users {
     }
 }
 
-/// 403 in upstream's words.
+/// 403 with kube-apiserver's message.
 pub(crate) fn forbidden(user: &User, wanted: &Attributes) -> Status {
     let refuse = |message: String, details: Details| Status {
         details: Some(details),

@@ -1,7 +1,8 @@
-//! Watches: where a stream starts, what it carries, when it ends.
+//! Watch semantics: start position, events and termination.
 //!
-//! A watch is a position in the log, not a queue: whoever polls it reads on from there. Its end without a word is
-//! upstream's way too (a timeout, a restart, a history that was overwritten); only a bad start is an ERROR event.
+//! A watch is a position in the log, not a queue; each poll reads on from there. As in kube-apiserver, a
+//! timeout, a restart or falling out of the history ends it silently. Only an invalid start produces an ERROR
+//! event.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,9 +22,9 @@ use crate::selection::Selection;
 pub enum WatchFrom {
     /// With the events after a revision.
     After(ResourceVersion),
-    /// With the state as ADDED events, then what follows it.
+    /// With the current state as ADDED events, then later changes.
     Initial(ListVersion),
-    /// With what follows the state, without showing it.
+    /// With changes after the current state, without initial events.
     Now(ListVersion),
 }
 
@@ -32,20 +33,20 @@ pub enum WatchFrom {
 pub enum Bookmarks {
     /// None.
     None,
-    /// Plain ones.
+    /// Periodic bookmarks.
     Plain,
-    /// Plain ones, and one that marks the end of the initial state.
+    /// Periodic bookmarks and the initial-events-end bookmark.
     WithEndMark,
 }
 
 /// One watch request.
 #[derive(Debug, Clone)]
 pub struct WatchQuery {
-    /// The collection.
+    /// The resource.
     pub resource: ResourceId,
     /// One namespace of it, or all.
     pub namespace: Option<String>,
-    /// What is wanted of it.
+    /// Label and field selectors.
     pub selection: Selection,
     /// Where it starts.
     pub from: WatchFrom,
@@ -53,17 +54,17 @@ pub struct WatchQuery {
     pub bookmarks: Bookmarks,
 }
 
-/// One thing that a watch says.
+/// A watch event.
 #[derive(Debug, Clone)]
 pub enum WatchItem {
-    /// An object that came, changed or left, as this watch sees it.
+    /// A change to an object, as seen through the watch's selectors.
     Change {
         /// ADDED, MODIFIED or DELETED.
         event: EventType,
-        /// The object to show.
+        /// The object to send.
         object: Arc<Object>,
     },
-    /// A promise that everything up to a revision was said.
+    /// A bookmark: all events up to a revision have been sent.
     Bookmark {
         /// That revision.
         rv: ResourceVersion,
@@ -72,7 +73,7 @@ pub enum WatchItem {
     },
 }
 
-/// Whether a bookmark carries the annotation of the end of the initial state.
+/// Whether a bookmark has the `k8s.io/initial-events-end` annotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EndMark {
     /// It does.
@@ -81,16 +82,16 @@ pub enum EndMark {
     No,
 }
 
-/// What follows a batch.
+/// State of a watch after a batch of events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Then {
-    /// More is there.
+    /// More events are ready.
     More,
-    /// Nothing until the instance reads on.
+    /// No events until the instance advances.
     Idle,
-    /// The stream has ended, cleanly.
+    /// The watch ended cleanly.
     Ended,
-    /// The stream has ended with its connection.
+    /// The watch was aborted.
     Broken,
 }
 
@@ -108,12 +109,12 @@ pub struct Watch {
 // === impl Watch ===
 
 impl Watch {
-    /// The request that it answers.
+    /// The watch request.
     pub fn query(&self) -> &WatchQuery {
         &self.query
     }
 
-    /// Whether plain bookmarks may come.
+    /// Whether the client allows bookmarks.
     pub fn has_bookmarks(&self) -> bool {
         self.query.bookmarks != Bookmarks::None
     }
@@ -127,10 +128,11 @@ impl Watch {
 // === impl Reader ===
 
 impl Reader<'_> {
-    /// Opens a watch. `capacity` bounds the instance's history in events.
+    /// Opens a watch. `capacity` bounds the instance's history, in events.
     ///
     /// # Errors
-    /// What has to be said as the one ERROR event of the stream.
+    ///
+    /// The status to send as the stream's only ERROR event.
     pub(crate) fn open_watch(
         &mut self,
         query: &WatchQuery,
@@ -143,7 +145,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads on: at most `max` things.
+    /// Returns up to `max` further items, and the watch's state after them.
     pub(crate) fn read_on(&self, watch: &mut Watch, max: usize, capacity: usize) -> (Vec<WatchItem>, Then) {
         let resource = watch.query.resource;
         if watch.epoch != self.instance.epoch_of(resource) {
@@ -253,7 +255,8 @@ impl Reader<'_> {
         items
     }
 
-    /// What an event is to a watch: an object that starts to match was added, one that stops to match deleted.
+    /// Filters an event for a watch. An object that starts to match is ADDED; one that stops matching is
+    /// DELETED.
     fn shown_to(&self, watch: &Watch, event: &LogEvent) -> Option<WatchItem> {
         let matched = event.previous.as_ref().filter(|previous| watch.sees(previous));
         let matches = event.event != EventType::Deleted && watch.sees(&event.object);

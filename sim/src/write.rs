@@ -1,7 +1,7 @@
-//! Writes: what they check, which fields the server sets, and when nothing is written at all.
+//! Write semantics: validation, server-set fields and no-op writes.
 //!
-//! A write that changes nothing is answered but leaves no event. An object with finalizers is not gone when it is
-//! deleted: it is changed, and the write that takes the last finalizer away deletes it.
+//! A write that changes nothing succeeds without an event. Deleting an object with finalizers only sets its
+//! `deletionTimestamp`; the write that removes the last finalizer deletes it.
 
 use std::sync::Arc;
 
@@ -18,9 +18,9 @@ use crate::seed::Seed;
 /// One write.
 #[derive(Debug, Clone)]
 pub enum Op {
-    /// Creates an object in a namespace (or in none), under the name in its metadata or one made of generateName.
+    /// Creates an object, named by `metadata.name` or generated from `metadata.generateName`.
     Create {
-        /// The collection.
+        /// The resource.
         resource: ResourceId,
         /// The namespace.
         namespace: Option<String>,
@@ -29,7 +29,7 @@ pub enum Op {
     },
     /// Replaces an object; a resourceVersion in the body must be the current one.
     Update {
-        /// The collection.
+        /// The resource.
         resource: ResourceId,
         /// The object.
         key: StoreKey,
@@ -38,7 +38,7 @@ pub enum Op {
     },
     /// Applies a JSON merge patch.
     Patch {
-        /// The collection.
+        /// The resource.
         resource: ResourceId,
         /// The object.
         key: StoreKey,
@@ -47,16 +47,16 @@ pub enum Op {
     },
     /// Deletes an object.
     Delete {
-        /// The collection.
+        /// The resource.
         resource: ResourceId,
         /// The object.
         key: StoreKey,
-        /// What must be true of it.
+        /// Preconditions for the deletion.
         only_if: Preconditions,
     },
 }
 
-/// What must be true of an object for its deletion.
+/// Preconditions for deleting an object.
 #[derive(Debug, Clone, Default)]
 pub struct Preconditions {
     /// Its uid.
@@ -65,16 +65,16 @@ pub struct Preconditions {
     pub rv: Option<String>,
 }
 
-/// What a write did.
+/// Result of a write.
 #[derive(Debug, Clone)]
 pub struct Written {
-    /// The object that the answer shows.
+    /// The object to return in the response.
     pub object: Arc<Object>,
-    /// The event in the log; none when nothing was written.
+    /// The logged event; `None` for a no-op write.
     pub event: Option<Arc<LogEvent>>,
 }
 
-/// The log and what a write needs besides.
+/// The log and context, borrowed for one write.
 #[derive(Debug)]
 pub(crate) struct Writer<'a> {
     pub(crate) log: &'a mut Log,
@@ -86,7 +86,7 @@ pub(crate) struct Writer<'a> {
 // === impl Op ===
 
 impl Op {
-    /// The collection that it changes.
+    /// The resource that it changes.
     pub fn resource(&self) -> ResourceId {
         match self {
             Self::Create { resource, .. }
@@ -100,10 +100,11 @@ impl Op {
 // === impl Writer ===
 
 impl Writer<'_> {
-    /// Does a write.
+    /// Applies a write.
     ///
     /// # Errors
-    /// 404, 409 or 422, as upstream says them.
+    ///
+    /// 404, 409 or 422, with kube-apiserver's messages.
     pub(crate) fn write(&mut self, op: Op) -> Result<Written, Status> {
         match op {
             Op::Create { namespace, body, .. } => self.create(namespace, body),
@@ -245,7 +246,7 @@ impl Writer<'_> {
     }
 }
 
-/// What a client cannot change: it is taken from the object as it stands.
+/// Copies the metadata fields that clients cannot change from the stored object `own` into `tree`.
 fn keep_server_fields(own: &Node, tree: &mut Node) {
     const KEPT: [&str; 7] = [
         "name",

@@ -1,5 +1,5 @@
-//! The objects of the churning cluster, in the key order and about the size that real ones have (2 to 6 KB, most of it
-//! in managedFields and status). Values that no selector looks at are plausible, not meaningful.
+//! Object bodies for the churn workload, with realistic key order and size (2 to 6 KB, mostly managedFields
+//! and status). Fields that no selector uses hold plausible filler.
 
 use weir_core::GroupVersionResource;
 
@@ -7,7 +7,7 @@ use crate::catalog::ResourceInfo;
 use crate::json::{Node, object};
 use crate::seed::Seed;
 
-/// The custom resource of the churning cluster: `gauges.metering.weir.test`.
+/// The churn workload's custom resource, `gauges.metering.weir.test`.
 pub fn gauges() -> ResourceInfo {
     let gvr = GroupVersionResource::new("metering.weir.test", "v1", "gauges");
     ResourceInfo {
@@ -105,7 +105,7 @@ pub(super) fn pod(seed: &mut Seed, app: &str, node: &str) -> Node {
     object([("metadata", metadata), ("spec", spec), ("status", object([("phase", text("Pending"))]))])
 }
 
-/// What a kubelet reports of a pod, as a merge patch.
+/// A kubelet's pod status update, as a merge patch.
 pub(super) fn pod_status(seed: &mut Seed) -> Node {
     let phase = if seed.percent(90) { "Running" } else { "Pending" };
     let ip = format!("10.{}.{}.{}", seed.below(250), seed.below(250), 1 + seed.below(250));
@@ -163,7 +163,7 @@ pub(super) fn reading(seed: &mut Seed) -> Node {
     object([("status", object([("value", Node::from(seed.below(100_000) as u64)), ("samples", samples)]))])
 }
 
-/// Another tier, as a merge patch: objects enter and leave label selectors.
+/// A merge patch that sets a random `tier` label, moving objects into and out of label selectors.
 pub(super) fn move_to_tier(seed: &mut Seed) -> Node {
     let labels = object([("tier", text(tier(seed)))]);
     object([("metadata", object([("labels", labels)]))])

@@ -1,4 +1,4 @@
-//! Faults as they happen to a cluster. What they are stands in `fault`.
+//! Applies the faults defined in `fault` to a cluster.
 
 use super::{Cluster, Record};
 use crate::catalog::ResourceId;
@@ -11,13 +11,13 @@ use weir_core::ResourceVersion;
 // === impl Cluster ===
 
 impl Cluster {
-    /// Sets the plan of faults, which counts the events written so far too.
+    /// Installs a fault plan. Its event counts include the events already written.
     pub fn set_plan(&mut self, plan: FaultPlan) {
         self.plan = plan;
         self.run_plan();
     }
 
-    /// Makes a fault happen now.
+    /// Injects a fault immediately.
     pub fn inject(&mut self, fault: Fault) {
         match fault {
             Fault::Pace(id, pace) => self.instances[id.0].set_pace(pace, &self.log),
@@ -76,7 +76,7 @@ impl Cluster {
     }
 }
 
-/// Sets the value at a path of keys where there is none; whether it did.
+/// Sets the value at `path` if it is absent. Returns whether it was absent.
 fn set_missing(tree: &mut Node, path: &[String], value: &Node) -> bool {
     let Some((last, parents)) = path.split_last() else { return false };
     let parent = parents.iter().fold(tree, |node, key| node.entry(key));

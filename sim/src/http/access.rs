@@ -1,9 +1,11 @@
-//! Who asks, and what the request is judged as, before anything in it is known to be right: unknown resources and
-//! broken options too.
+//! Authentication, impersonation and authorization attributes. They are evaluated before validation, so they
+//! also apply to unknown resources and invalid options.
 //!
-//! A front proxy's word about the user counts before any token, and stands for a user who has a token too: their rights.
+//! Front proxy headers take precedence over a token. If they name a known user, that user's permissions
+//! apply.
 //!
-//! Impersonation is judged by the rights to the request itself (the verb gets a prefix), and only masters have them.
+//! Impersonation is authorized against the request's own attributes with a prefixed verb, and only
+//! `system:masters` may impersonate.
 
 use http::HeaderValue;
 use http::header::AUTHORIZATION;
@@ -16,14 +18,15 @@ use super::route::{PathForm, Route};
 use crate::sim::Sim;
 use crate::users::{self, Attributes, ResourceAttributes, User};
 
-/// The certificate, in DER, that a client has shown on its connection; it stands in the extensions of its requests.
+/// The connection's client certificate in DER, stored in the extensions of each request.
 #[derive(Clone, Debug)]
 pub(super) struct Shown(pub(super) Vec<u8>);
 
-/// Who asks, or whom they impersonate.
+/// Authenticates a request and returns the effective user, after impersonation.
 ///
 /// # Errors
-/// 401 for a token that nobody has, 400 and 403 for an impersonation that cannot be.
+///
+/// 401 for an unknown token, 400 for malformed impersonation headers, 403 for forbidden impersonation.
 pub(super) fn who(sim: &Sim, parts: &Parts, wanted: &Attributes) -> Result<User, Status> {
     let header = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok());
     let user = fronted(sim, parts).or_else(|| sim.who(header(AUTHORIZATION.as_str())));
@@ -44,7 +47,7 @@ pub(super) fn who(sim: &Sim, parts: &Parts, wanted: &Attributes) -> Result<User,
     Ok(impersonated)
 }
 
-/// The user that a front proxy has named.
+/// The user named by a trusted front proxy's headers.
 fn fronted(sim: &Sim, parts: &Parts) -> Option<User> {
     let Shown(certificate) = parts.extensions.get()?;
     if !sim.with_users(|users| users.is_front_proxy(certificate)) {
@@ -72,7 +75,7 @@ fn nobody_named(groups: &[String]) -> Status {
     ))
 }
 
-/// What the request is judged as, before anything in it is known to be right.
+/// The authorization attributes of a request, which need not be valid.
 pub(super) fn attributes(parts: &Parts, route: &Route, query: &Query) -> Attributes {
     let Route::Resource(target) = route else {
         let verb = parts.method.as_str().to_lowercase();

@@ -1,7 +1,7 @@
-//! Bodies of answers, and the ways in which they can go wrong: too slow, or broken off.
+//! Response bodies, with throttling and truncation faults.
 //!
-//! A broken body ends in an error, so the client sees a connection or stream that was reset, never a short answer that
-//! looks whole.
+//! A truncated body ends in an error, so the client sees a reset connection or stream, never a short response
+//! that looks complete.
 
 use std::time::Duration;
 
@@ -11,44 +11,44 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
 
-/// The body of an answer.
+/// A response body.
 pub(crate) type Body = UnsyncBoxBody<Bytes, Broken>;
 
-/// The simulated connection breaks here.
+/// Body error that aborts the connection or stream.
 #[derive(Debug, thiserror::Error)]
 #[error("the simulated connection breaks here")]
 pub(crate) struct Broken;
 
-/// How a body flows.
+/// Faults applied to a body.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Flow {
-    /// At most this rate.
+    /// Rate limit, if any.
     pub(crate) bytes_per_second: Option<u32>,
-    /// It breaks off after so many bytes.
+    /// Aborts the body after this many bytes.
     pub(crate) truncate_at: Option<usize>,
 }
 
-/// Longer bodies are sent in chunks and without a length, as upstream sends them.
+/// Longer bodies are sent chunked, without `Content-Length`, as kube-apiserver sends them.
 const LONGEST_WITH_LENGTH: usize = 2_048;
 
-/// What is written at once: the client's pace, not this, decides how much is held.
+/// Bytes per write. Buffering depends on how fast the client reads, not on this value.
 const CHUNK_BYTES: usize = 16 * 1_024;
 
 // === impl Flow ===
 
 impl Flow {
-    /// The time that so many bytes take.
+    /// Time to send `bytes` at the rate limit, if there is one.
     pub(crate) fn duration(self, bytes: usize) -> Option<Duration> {
         self.bytes_per_second.map(|rate| Duration::from_secs_f64(bytes as f64 / f64::from(rate.max(1))))
     }
 
-    /// How much is written at once: a twentieth of a second's worth where the rate is limited.
+    /// Bytes per write: at most 50 ms worth when rate limited.
     fn chunk(self) -> usize {
         self.bytes_per_second.map_or(CHUNK_BYTES, |rate| (rate as usize / 20).clamp(1, CHUNK_BYTES))
     }
 }
 
-/// A body that is known as a whole.
+/// A body from a complete string, subject to `flow`.
 pub(crate) fn whole(text: String, flow: Flow) -> Body {
     let bytes = Bytes::from(text);
     let is_plain = flow.bytes_per_second.is_none() && flow.truncate_at.is_none();
@@ -71,19 +71,20 @@ pub(crate) fn whole(text: String, flow: Flow) -> Body {
     StreamBody::new(chunks.chain(broken)).boxed_unsync()
 }
 
-/// The break of a connection. hyper throws away what it has not sent when a body fails, so it gets a turn to send.
+/// Returns the error that aborts a body. Yields first so that hyper can flush: it discards unsent data when a
+/// body fails.
 pub(crate) async fn broken() -> Broken {
     tokio::task::yield_now().await;
     Broken
 }
 
-/// A body without a length, as all bodies of watches are, that is known as a whole.
+/// A body from a complete string, sent without `Content-Length` like every watch body.
 pub(crate) fn lines(text: String) -> Body {
     let frame = (!text.is_empty()).then(|| Ok(Frame::data(Bytes::from(text))));
     StreamBody::new(stream::iter(frame)).boxed_unsync()
 }
 
-/// The same bytes in pieces of so many.
+/// Splits `body` into chunks of at most `size` bytes.
 pub(crate) fn in_pieces(body: Body, size: usize) -> Body {
     streamed((body, Bytes::new()), move |(mut body, mut rest)| async move {
         while rest.is_empty() {
@@ -97,7 +98,7 @@ pub(crate) fn in_pieces(body: Body, size: usize) -> Body {
     })
 }
 
-/// A body that is made as it is read.
+/// A body generated on demand by `next`.
 pub(crate) fn streamed<S, F, R>(state: S, next: F) -> Body
 where
     S: Send + 'static,

@@ -1,5 +1,4 @@
-//! Discovery: which groups, versions and resources there are. Only the older, one-document-per-group form, which every
-//! client falls back to.
+//! Discovery endpoints. Only unaggregated discovery is served, which every client falls back to.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +16,7 @@ const REVIEW_GROUPS: [(&str, &str, &str); 2] = [
     ("authorization.k8s.io", "selfsubjectaccessreviews", "SelfSubjectAccessReview"),
 ];
 
-/// `/version`, indented whoever asks.
+/// `/version`, always pretty-printed.
 pub(super) fn version(exchange: &Exchange) -> Answer {
     let release = exchange.sim.ask(|cluster| cluster.instance(exchange.id).release());
     let tree = object([
@@ -113,7 +112,7 @@ fn group_tree(name: &str, version: &str) -> Node {
     ])
 }
 
-/// A resource, and its status where it has one.
+/// Discovery entries for a resource and its status subresource, if any.
 fn resource_trees(info: &ResourceInfo) -> Vec<Node> {
     let texts = |texts: &[&str]| Node::Array(texts.iter().map(|text| Node::from(*text)).collect());
     let plural = info.gvr.resource.to_string();

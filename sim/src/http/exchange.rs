@@ -1,6 +1,7 @@
-//! One request and its answer: who asks, may they, what do they want.
+//! Request handling: authentication, authorization and dispatch.
 //!
-//! The order is upstream's: 401, then 403 (for unknown resources too), then what the path names, then the options.
+//! Errors follow kube-apiserver's order: 401, 403 (also for unknown resources), path errors, then option
+//! errors.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use crate::refusal;
 use crate::sim::{RequestLine, Sim};
 use crate::users::{self, User};
 
-/// A request that was let in, with all that its answer may need.
+/// An authorized request and its context.
 pub(super) struct Exchange {
     pub(super) sim: Sim,
     pub(super) id: InstanceId,
@@ -39,7 +40,7 @@ pub(super) struct Exchange {
     pub(super) user: User,
 }
 
-/// A request for a resource that is there.
+/// A request for a served resource.
 pub(super) struct ResourceCall {
     pub(super) exchange: Exchange,
     pub(super) target: Target,
@@ -47,13 +48,13 @@ pub(super) struct ResourceCall {
     pub(super) info: Arc<ResourceInfo>,
 }
 
-/// Upstream's limit for the body of a request.
+/// kube-apiserver's request body limit.
 const BODY_BYTES: usize = 3 * 1_024 * 1_024;
 
-/// Upstream's limit for all but watches.
+/// kube-apiserver's timeout for requests other than watches.
 const LONGEST_REQUEST: Duration = Duration::from_secs(60);
 
-/// Answers one request.
+/// Handles one request.
 pub(super) async fn answer(
     sim: Sim,
     id: InstanceId,
@@ -111,7 +112,7 @@ pub(super) async fn answer(
 // === impl Exchange ===
 
 impl Exchange {
-    /// Answers within the time that the request gives itself; a watch has its own.
+    /// Handles the request within its `timeout` parameter. Watches have their own timeout.
     async fn answer_in_time(self, route: Route, verb: &str) -> Answer {
         if verb == "watch" {
             return self.answer(route).await;
@@ -121,7 +122,7 @@ impl Exchange {
             Err(status) => return Answer::Failure(status),
         };
         let late = || Answer::Text(504, respond::PLAIN, DEADLINE_BODY.to_owned());
-        // Shorter than any clock here can tell.
+        // Below the timer's resolution.
         if limit < Duration::from_millis(1) {
             return late();
         }
@@ -180,7 +181,7 @@ impl Exchange {
         }
     }
 
-    /// Asks the cluster until it has an answer or the time is up.
+    /// Retries `ask` on every cluster change until it is ready or the wait times out.
     pub(super) async fn patiently<T>(
         &self,
         mut ask: impl FnMut(&mut Cluster, Patience) -> Result<Step<T>, Status>,
@@ -210,7 +211,7 @@ impl ResourceCall {
         let has_name = self.target.name.is_some();
         let is_watch_path = self.target.form == PathForm::Watch;
         let method = match self.exchange.parts.method.clone() {
-            // Custom resources are dispatched by verb, and its body is left out on the way.
+            // Custom resources are dispatched by verb, so HEAD acts as GET. hyper drops the body.
             Method::HEAD if self.info.is_custom() => Method::GET,
             method => method,
         };
@@ -237,7 +238,7 @@ pub(super) async fn thawed(sim: &Sim, id: InstanceId) {
     until(sim, |cluster| !cluster.rules(id).is_frozen).await;
 }
 
-/// Waits while an instance is frozen, or its watches of a collection say nothing.
+/// Waits while an instance is frozen or its watches of `resource` are muted.
 pub(super) async fn unmuted(sim: &Sim, id: InstanceId, resource: ResourceId) {
     let speaks = |cluster: &mut Cluster| {
         let rules = cluster.rules(id);

@@ -1,6 +1,6 @@
-//! The forms of an answer: JSON, compact or indented, of whole objects or of their metadata only.
+//! Content negotiation and encoding: compact or pretty JSON, of full objects or metadata only.
 //!
-//! Errors are negotiated on their own: a client that accepts nothing but metadata gets them indented.
+//! Errors are negotiated separately: a client that accepts only metadata gets them pretty-printed.
 
 use http::HeaderMap;
 use http::header::{ACCEPT, USER_AGENT};
@@ -14,7 +14,7 @@ use crate::object::Object;
 use crate::read::Page;
 use crate::watching::EndMark;
 
-/// How an answer is written.
+/// The negotiated response format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Form {
     pub(crate) view: View,
@@ -22,14 +22,14 @@ pub(crate) struct Form {
     errors: Layout,
 }
 
-/// What of an object is shown.
+/// The requested representation of objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum View {
-    /// All of it.
+    /// The full object.
     Whole,
-    /// Its metadata, as a PartialObjectMetadata; the client asked for one object, or a watch.
+    /// `PartialObjectMetadata`, for a single object or a watch.
     Metadata,
-    /// The same for a list.
+    /// `PartialObjectMetadataList`, for a list.
     MetadataList,
 }
 
@@ -51,7 +51,7 @@ const NOT_ACCEPTABLE: &str = "only the following media types are accepted: appli
 // === impl Form ===
 
 impl Form {
-    /// The form for errors before anything is negotiated, and for what has no other.
+    /// The default format, for errors before negotiation and for responses with no other representation.
     pub(crate) fn plain(headers: &HeaderMap, query: &Query) -> Self {
         let layout = layout(headers, query);
         let accepts_json = clauses(headers).is_none_or(|all| all.iter().any(|c| c.view == Some(View::Whole)));
@@ -59,10 +59,11 @@ impl Form {
         Self { view: View::Whole, layout, errors }
     }
 
-    /// The form that the client accepts.
+    /// Negotiates the format from the `Accept` header.
     ///
     /// # Errors
-    /// 406 when there is none.
+    ///
+    /// 406 if no format is acceptable.
     pub(crate) fn negotiate(headers: &HeaderMap, query: &Query, info: &ResourceInfo) -> Result<Self, Status> {
         let plain = Self::plain(headers, query);
         let Some(clauses) = clauses(headers) else { return Ok(plain) };
@@ -75,12 +76,12 @@ impl Form {
         Ok(Self { view, ..plain })
     }
 
-    /// The text of a tree.
+    /// Encodes a JSON tree.
     pub(crate) fn text(self, tree: &Node) -> String {
         self.layout.text(tree)
     }
 
-    /// The text of one object.
+    /// Encodes one object.
     pub(crate) fn object(self, object: &Object) -> String {
         match (self.view, self.layout) {
             (View::Whole, Layout::Compact) => format!("{}\n", String::from_utf8_lossy(object.bytes())),
@@ -89,7 +90,7 @@ impl Form {
         }
     }
 
-    /// The text of a list.
+    /// Encodes a list.
     pub(crate) fn list(self, info: &ResourceInfo, page: &Page) -> String {
         let text = match self.view {
             View::Whole => whole_list(info, page),
@@ -101,12 +102,12 @@ impl Form {
         }
     }
 
-    /// The text of an error.
+    /// Encodes an error.
     pub(crate) fn error(self, status: &Status) -> String {
         self.errors.text(&status_tree(status))
     }
 
-    /// The object of a bookmark.
+    /// Encodes the object of a BOOKMARK event.
     pub(crate) fn bookmark(self, info: &ResourceInfo, rv: ResourceVersion, mark: EndMark) -> String {
         let annotations = object([("k8s.io/initial-events-end", Node::from("true"))]);
         let mut metadata = object([("resourceVersion", Node::from(rv.to_string()))]);
@@ -135,7 +136,7 @@ impl Form {
         }
     }
 
-    /// The object of a change.
+    /// Encodes the object of an ADDED, MODIFIED or DELETED event.
     pub(crate) fn watched(self, object: &Object) -> String {
         match self.view {
             View::Whole => String::from_utf8_lossy(object.bytes()).into_owned(),
@@ -268,12 +269,12 @@ fn list_metadata(page: &Page) -> Node {
 
 struct Clause {
     quality: f32,
-    /// Whether the router of built-in resources knows the media type, which it does not of `application/*`.
+    /// Whether the router for built-in resources accepts the media type. It rejects `application/*`.
     is_routed: bool,
     view: Option<View>,
 }
 
-/// The clauses of the first Accept header, the most wanted first; none when everything is accepted.
+/// The clauses of the first `Accept` header, by descending quality. `None` if it is absent or empty.
 fn clauses(headers: &HeaderMap) -> Option<Vec<Clause>> {
     let accept = headers.get(ACCEPT)?.to_str().ok().filter(|text| !text.trim().is_empty())?;
     let mut clauses: Vec<_> = accept.split(',').map(Clause::parse).collect();

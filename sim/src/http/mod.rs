@@ -1,5 +1,5 @@
-//! The HTTP side of the simulated apiserver. Everything that decides an answer is in the plain types beside it; here
-//! requests are read, waited for, and written out.
+//! HTTP layer of the simulated apiserver: parses requests, waits for the cluster and writes responses. The
+//! API semantics live in the crate's synchronous types.
 
 mod access;
 mod body;

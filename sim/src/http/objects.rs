@@ -1,6 +1,7 @@
-//! Writes over HTTP. JSON bodies only; of patches, merge patches.
+//! Write handlers. Only JSON bodies and merge patches are supported.
 //!
-//! `status` is the one subresource that is known: a write to it changes nothing but the status.
+//! `status` is the only subresource. An update to it changes only the status; a patch may also change
+//! metadata.
 
 use http::header::CONTENT_TYPE;
 use weir_core::status::Details;

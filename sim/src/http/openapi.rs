@@ -1,5 +1,5 @@
-//! As much of OpenAPI v3 as clients need to see that faulty fields are the server's to judge, so that kubectl does not
-//! insist on schemas of its own. There are no schemas: the simulation takes any field.
+//! Minimal OpenAPI v3: enough to advertise server-side field validation, so that kubectl skips client-side
+//! validation. There are no schemas, because the simulator accepts any field.
 
 use super::exchange::Exchange;
 use super::form::Form;
@@ -7,7 +7,7 @@ use super::respond::Answer;
 use crate::catalog::ResourceInfo;
 use crate::json::{Node, object};
 
-/// `/openapi/v3`: where the document of each group and version is.
+/// `/openapi/v3`: the index of per-group-version documents.
 pub(super) fn index(exchange: &Exchange) -> Answer {
     let mut roots: Vec<_> =
         exchange.sim.read(|cluster| cluster.catalog().all().map(|(_, info)| root(info)).collect());
@@ -34,14 +34,14 @@ pub(super) fn document(exchange: &Exchange, wanted: &str) -> Answer {
     shown(exchange, &tree)
 }
 
-/// The path of a group and version, without the slash before it.
+/// The path of a group version, without the leading slash.
 fn root(info: &ResourceInfo) -> String {
     let collection = info.gvr.collection_path();
     let root = collection.strip_suffix(&format!("/{}", info.gvr.resource)).unwrap_or(&collection);
     root.trim_start_matches('/').to_owned()
 }
 
-/// The one operation that kubectl looks at, with the one parameter.
+/// The PATCH operation with its `fieldValidation` parameter, which is all that kubectl checks.
 fn patch_path(info: &ResourceInfo) -> (String, Node) {
     let namespace = if info.is_namespaced() { "namespaces/{namespace}/" } else { "" };
     let path = format!("/{}/{namespace}{}/{{name}}", root(info), info.gvr.resource);

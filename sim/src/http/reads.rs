@@ -1,6 +1,6 @@
-//! Lists and gets over HTTP: from options to the state that they ask for.
+//! List and get handlers: map request options to the revision to read.
 //!
-//! `resourceVersion` is looked at as text first: `00` is the number 0 but not the text that asks for any state.
+//! `resourceVersion` is compared as a string first: `00` parses as 0 but does not mean "any version".
 
 use std::num::IntErrorKind;
 
@@ -20,7 +20,7 @@ use crate::object::StoreKey;
 use crate::read::{AnyState, ListQuery, ListVersion};
 use crate::selection::Selection;
 
-/// The options of a list or watch, checked as far as upstream checks them before it looks at any state.
+/// List or watch options, after the validation that kube-apiserver does before reading storage.
 pub(super) struct Options {
     pub(super) list: ListOptions,
     pub(super) selection: Selection,
@@ -31,10 +31,11 @@ pub(super) struct Options {
 // === impl Options ===
 
 impl Options {
-    /// Reads and checks the options of a request for a collection.
+    /// Parses and validates the options of a collection request.
     ///
     /// # Errors
-    /// 400, 406 or 422, in upstream's order.
+    ///
+    /// 400, 406 or 422, in kube-apiserver's order.
     pub(super) fn read(call: &ResourceCall) -> Result<Self, Status> {
         let exchange = &call.exchange;
         let form = Form::negotiate(&exchange.parts.headers, &exchange.query, &call.info)?;
@@ -50,7 +51,7 @@ impl Options {
         Ok(Self { list, selection, form, is_watch })
     }
 
-    /// The namespace that a selector narrows a request for all of them to.
+    /// The namespace from the path or, for an all-namespaces request, from the field selector.
     pub(super) fn namespace(&self, call: &ResourceCall) -> Option<String> {
         let selected = || self.selection.fields.exact("metadata.namespace").map(str::to_owned);
         let is_narrowed = call.info.is_namespaced() && call.target.namespace.is_none();
@@ -58,7 +59,7 @@ impl Options {
     }
 }
 
-/// Answers a list.
+/// Serves a list.
 pub(super) async fn list(call: &ResourceCall, options: Options) -> Result<Answer, Status> {
     if options.form.view == View::Metadata {
         let object = go_type(call, "List");
@@ -83,7 +84,7 @@ pub(super) async fn list(call: &ResourceCall, options: Options) -> Result<Answer
     Ok(Answer::json(200, options.form.list(&call.info, &page)))
 }
 
-/// Answers a get.
+/// Serves a get.
 pub(super) async fn get(call: &ResourceCall) -> Result<Answer, Status> {
     let exchange = &call.exchange;
     let form = Form::negotiate(&exchange.parts.headers, &exchange.query, &call.info)?;
@@ -117,7 +118,7 @@ pub(super) async fn get(call: &ResourceCall) -> Result<Answer, Status> {
     Ok(Answer::json(200, form.object(&object)))
 }
 
-/// A get's broken resourceVersion: a cache makes another error of it than the storage.
+/// The error for a get with a malformed resourceVersion: 500 from the watch cache, 400 from storage.
 fn bad_version(call: &ResourceCall, why: String) -> Status {
     if call.info.is_cached() {
         Status::new(500, "", why)
@@ -126,7 +127,7 @@ fn bad_version(call: &ResourceCall, why: String) -> Status {
     }
 }
 
-/// The name of upstream's own type, which shows in some errors.
+/// The name of kube-apiserver's Go type, which appears in some error messages.
 fn go_type(call: &ResourceCall, suffix: &str) -> String {
     let group = call.info.gvr.group.split('.').next().unwrap_or_default();
     match (call.info.is_custom(), group) {
@@ -136,10 +137,11 @@ fn go_type(call: &ResourceCall, suffix: &str) -> String {
     }
 }
 
-/// A resourceVersion as the storage reads it.
+/// Parses a resourceVersion as the storage layer does.
 ///
 /// # Errors
-/// Upstream's text.
+///
+/// kube-apiserver's error message.
 pub(super) fn parse_version(text: &str) -> Result<ResourceVersion, String> {
     let number = match text.as_bytes() {
         [b'+' | b'-', ..] => None,
@@ -153,13 +155,13 @@ pub(super) fn parse_version(text: &str) -> Result<ResourceVersion, String> {
     Err(format!("resourceVersion: Invalid value: \"{text}\": strconv.ParseUint: parsing \"{text}\": {fault}"))
 }
 
-/// The name that a field selector asks for, if the options can be read at all.
+/// The `metadata.name` that the field selector requires, if the options can be decoded.
 pub(super) fn named_by_selector(query: &Query) -> Option<String> {
     let options = ListOptions::decode(query).ok()?;
     options.field_selector.exact("metadata.name").map(str::to_owned)
 }
 
-/// The state that list options ask for, and the key from which on.
+/// The revision that a list requests, and the key to start from.
 fn list_version(options: &ListOptions, head: ResourceVersion) -> Result<(ListVersion, String), Status> {
     let text = &*options.resource_version;
     if !options.continue_token.is_empty() {
@@ -194,7 +196,7 @@ fn list_version(options: &ListOptions, head: ResourceVersion) -> Result<(ListVer
     Ok((version, String::new()))
 }
 
-/// The selector of a path that names an object; a given one must not name another.
+/// The field selector for a path that names an object. An explicit selector must require the same name.
 fn narrowed(selector: &FieldSelector, name: &str) -> Result<FieldSelector, Status> {
     const NAME: &str = "metadata.name";
     if selector.is_everything() {
@@ -205,7 +207,7 @@ fn narrowed(selector: &FieldSelector, name: &str) -> Result<FieldSelector, Statu
     is_same.then(|| selector.clone()).ok_or_else(fault)
 }
 
-/// Refuses a field label that the resource cannot be selected by.
+/// Rejects field labels that the resource does not support.
 fn check_fields(call: &ResourceCall, selector: &FieldSelector) -> Result<(), Status> {
     let info = &call.info;
     let custom = info.is_custom().then(|| CustomFields {

@@ -1,4 +1,4 @@
-//! From an answer to the bytes of a response: the headers that all have, errors in their own form, planted refusals.
+//! Builds HTTP responses: common headers, error encoding and injected errors.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -13,9 +13,9 @@ use super::body::{self, Body, Flow};
 use super::form::Form;
 use crate::fault::Effect;
 
-/// An answer before its common headers.
+/// A handler's result, before the common headers are added.
 pub(super) enum Answer {
-    /// A text of a media type, with its code.
+    /// Status code, media type and body.
     Text(u16, &'static str, String),
     /// An error.
     Failure(Status),
@@ -23,14 +23,14 @@ pub(super) enum Answer {
     Stream(Body),
 }
 
-/// What the response to a request has, whatever the answer is.
+/// Per-request data needed to build any response.
 pub(super) struct Common {
     errors: Form,
     audit_id: HeaderValue,
     warning: Option<HeaderValue>,
 }
 
-/// The media type of bare texts.
+/// The media type of plain text bodies.
 pub(super) const PLAIN: &str = "text/plain; charset=utf-8";
 
 const JSON: &str = "application/json";
@@ -39,12 +39,12 @@ const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 // === impl Answer ===
 
 impl Answer {
-    /// A JSON text.
+    /// A JSON response.
     pub(super) fn json(code: u16, text: String) -> Self {
         Self::Text(code, JSON, text)
     }
 
-    /// The bare 404 of a path that nobody serves.
+    /// The plain text 404 for an unknown path.
     pub(super) fn not_found() -> Self {
         Self::Text(404, PLAIN, "404 page not found\n".to_owned())
     }
@@ -53,7 +53,7 @@ impl Answer {
 // === impl Common ===
 
 impl Common {
-    /// Reads a request for what its response must have.
+    /// Extracts the error format and audit ID from a request.
     pub(super) fn new(parts: &Parts, query: &Query, warning: Option<String>) -> Self {
         let warning = warning.map(|text| format!("299 - \"{text}\""));
         Self {
@@ -63,7 +63,7 @@ impl Common {
         }
     }
 
-    /// The response.
+    /// Builds the response.
     pub(super) fn respond(self, answer: Answer, flow: Flow) -> Response<Body> {
         let Self { errors, audit_id, warning } = self;
         let (code, content_type, body, retry_after) = match answer {
@@ -92,7 +92,8 @@ impl Common {
     }
 }
 
-/// What a planted refusal says: upstream's text for 429 and 401, an internal error for other codes.
+/// The response for an injected error: kube-apiserver's message for 429 and 401, an internal error for other
+/// codes.
 pub(super) fn refusal(effect: Effect) -> Option<Answer> {
     match effect {
         Effect::Refuse(429) => {
@@ -118,7 +119,7 @@ pub(super) fn refusal(effect: Effect) -> Option<Answer> {
     }
 }
 
-/// Where a body is planted to break off.
+/// The byte offset of an injected truncation.
 pub(super) fn truncation(effect: Effect) -> Option<usize> {
     match effect {
         Effect::TruncateAt(bytes) => Some(bytes),
@@ -126,7 +127,7 @@ pub(super) fn truncation(effect: Effect) -> Option<usize> {
     }
 }
 
-/// The id that the client gave, or one that is unique in this process.
+/// The client's `Audit-ID`, or a new one that is unique in this process.
 fn audit_id(parts: &Parts) -> HeaderValue {
     static ANSWERED: AtomicU64 = AtomicU64::new(0);
     parts.headers.get(AUDIT_ID).cloned().unwrap_or_else(|| {

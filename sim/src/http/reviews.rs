@@ -1,4 +1,4 @@
-//! Reviews: who the caller is, and what the caller may do. They are asked with POST and kept nowhere.
+//! SelfSubjectReview, SelfSubjectAccessReview and SubjectAccessReview. They are POST-only and never stored.
 
 use http::Method;
 use weir_core::Status;
@@ -22,7 +22,7 @@ pub(super) fn is_review(target: &Target) -> bool {
     &*target.gvr.version == "v1" && [WHO, MAY, MAY_THEY].contains(&named)
 }
 
-/// Answers a review.
+/// Serves a review.
 pub(super) fn answer(exchange: &Exchange, target: &Target) -> Answer {
     if exchange.parts.method != Method::POST || target.name.is_some() || target.namespace.is_some() {
         return Answer::Failure(refusal::method_not_allowed());
@@ -58,7 +58,7 @@ fn who(exchange: &Exchange) -> Node {
     ])
 }
 
-/// Somebody else's rights, by their name and groups.
+/// Evaluates a SubjectAccessReview for the user and groups in its spec.
 fn may_they(exchange: &Exchange) -> Result<Node, Status> {
     may(exchange, "SubjectAccessReview", |spec| {
         let texts =

@@ -1,11 +1,11 @@
-//! What a path names. Only the paths of the resource API and of discovery; everything else is not found.
+//! Path routing for the resource API, discovery, OpenAPI and health checks. Other paths are not found.
 //!
-//! Segments are decoded before they are looked at, and `namespaces//pods` is the collection over all namespaces.
+//! Paths are percent-decoded before they are split, and `namespaces//pods` means all namespaces.
 
 use percent_encoding::percent_decode_str;
 use weir_core::GroupVersionResource;
 
-/// What a path names.
+/// The endpoint that a path addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Route {
     /// A collection or an object of it.
@@ -26,29 +26,29 @@ pub(crate) enum Route {
     OpenApi,
     /// `/openapi/v3/ROOT`: the document of a group and version.
     OpenApiOf(String),
-    /// Nothing.
+    /// An unknown path.
     Unknown,
 }
 
-/// What a path of the resource API names.
+/// A parsed resource API path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Target {
     /// Group, version and plural.
     pub(crate) gvr: GroupVersionResource,
-    /// The namespace; none for all of them and at cluster scope.
+    /// The namespace; `None` for all namespaces and for cluster-scoped resources.
     pub(crate) namespace: Option<String>,
     /// The object's name.
     pub(crate) name: Option<String>,
     /// The subresource.
     pub(crate) subresource: Option<String>,
-    /// Whether it is one of the deprecated paths of watches.
+    /// Whether the path uses the deprecated `/watch/` prefix.
     pub(crate) form: PathForm,
 }
 
-/// The two forms of paths.
+/// Whether a path has the `/watch/` prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PathForm {
-    /// The usual one.
+    /// Without the prefix.
     Plain,
     /// With `/watch/` before the collection.
     Watch,
@@ -57,7 +57,7 @@ pub(crate) enum PathForm {
 // === impl Route ===
 
 impl Route {
-    /// Reads a path.
+    /// Parses a path.
     pub(crate) fn parse(path: &str) -> Self {
         let trimmed = path.trim_end_matches('/');
         let decode = |segment: &str| percent_decode_str(segment).decode_utf8_lossy().into_owned();
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_name_what_upstream_says() {
+    fn resource_paths_parse_like_kube_apiserver() {
         assert_eq!(target("/api/v1/pods"), ("pods@v1".into(), None, None, None));
         assert_eq!(target("/api/v1/namespaces/a/pods/"), ("pods@v1".into(), some("a"), None, None));
         assert_eq!(target("/api/v1/namespaces//pods"), ("pods@v1".into(), None, None, None));
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn other_paths_are_discovery_or_nothing() {
+    fn other_paths_are_discovery_or_unknown() {
         assert_eq!(Route::parse("/apis/"), Route::Groups);
         assert_eq!(Route::parse("/api/v1"), Route::Resources(String::new(), "v1".into()));
         assert_eq!(Route::parse("/api/v1//pods"), Route::Unknown);

@@ -1,7 +1,7 @@
-//! The listeners: one for each instance, HTTP/1.1 and HTTP/2, plain or with TLS.
+//! One listener per instance, serving HTTP/1.1 and HTTP/2 with optional TLS.
 //!
-//! Every task belongs to the handle that [`Sim::serve`] returns. Dropping the handle stops the listener and cuts all
-//! its connections, as the death of a process does.
+//! The handle that [`Sim::serve`] returns owns every task. Dropping it stops the listener and closes all
+//! connections, like a process crash.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -27,16 +27,16 @@ use super::exchange;
 use crate::fault::InstanceId;
 use crate::sim::Sim;
 
-/// Where and how an instance listens.
+/// Listener options of an instance.
 #[derive(Debug, Default)]
 pub struct Listen {
-    /// A socket that listens already; without one a free port of 127.0.0.1 is taken.
+    /// A bound listener. Defaults to a free port on 127.0.0.1.
     pub listener: Option<TcpListener>,
     /// TLS with this configuration; its ALPN decides whether HTTP/2 is offered.
     pub tls: Option<Arc<ServerConfig>>,
 }
 
-/// An instance that listens. Dropping it is its death.
+/// A listening instance. Dropping it simulates a crash.
 #[derive(Debug)]
 pub struct Handle {
     addr: SocketAddr,
@@ -45,24 +45,25 @@ pub struct Handle {
     go_away: watch::Sender<()>,
 }
 
-/// The limits of upstream's HTTP/2 server.
+/// kube-apiserver's HTTP/2 limits.
 const STREAMS_PER_CONNECTION: u32 = 100;
 const FRAME_BYTES: u32 = 262_144;
 
 // === impl Handle ===
 
 impl Handle {
-    /// Where it listens.
+    /// The listen address.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// Sends GOAWAY on every open connection, as `--goaway-chance` does. Requests in flight go on, watches too.
+    /// Sends GOAWAY on every open connection, as `--goaway-chance` does. In-flight requests, including
+    /// watches, continue.
     pub fn go_away(&self) {
         self.go_away.send_replace(());
     }
 
-    /// Stops listening, cuts all connections and waits until every task is out.
+    /// Stops listening, closes all connections and waits for every task to exit.
     pub async fn shutdown(self) {
         let Self { tasks, guard, .. } = self;
         drop(guard);
@@ -74,10 +75,11 @@ impl Handle {
 // === impl Sim ===
 
 impl Sim {
-    /// Lets an instance listen.
+    /// Starts serving an instance.
     ///
     /// # Errors
-    /// When no socket can be had.
+    ///
+    /// If the socket cannot be bound.
     pub async fn serve(&self, instance: usize, listen: Listen) -> io::Result<Handle> {
         let listener = match listen.listener {
             Some(listener) => listener,
@@ -113,7 +115,7 @@ struct Server {
 // === impl Server ===
 
 impl Server {
-    /// Accepts until it is told to stop.
+    /// Accepts connections until cancelled.
     async fn run(self, listener: TcpListener) {
         loop {
             let accepted = tokio::select! {
@@ -138,7 +140,7 @@ impl Server {
     }
 
     async fn connection(&self, stream: TcpStream) {
-        // Without this every event of a watch waits for the acknowledgement of the one before.
+        // Otherwise Nagle's algorithm delays each watch event until the previous one is acknowledged.
         if let Err(error) = stream.set_nodelay(true) {
             debug!(%error, "nodelay failed");
         }
@@ -188,7 +190,7 @@ impl Server {
     }
 }
 
-/// Spawns what hyper spawns (the streams of HTTP/2) where the handle can count and stop it.
+/// Executor for hyper's HTTP/2 stream tasks that lets the handle track and cancel them.
 #[derive(Clone)]
 struct Tracked {
     tasks: TaskTracker,

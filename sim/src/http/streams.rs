@@ -1,7 +1,7 @@
-//! Watches over HTTP: one line for each event, bookmarks by the clock, an end without a word.
+//! Watch handler: one line per event, periodic bookmarks, and a silent end at the timeout.
 //!
-//! The stream is pulled: a client that does not read holds nothing but its position, and finds its history gone when it
-//! is too slow.
+//! The stream is pull-based: a client that does not read holds only its position, which falls out of the
+//! watch history if the client is too slow.
 
 use bytes::Bytes;
 use hyper::body::Frame;
@@ -22,10 +22,10 @@ use crate::log::EventType;
 use crate::read::ListVersion;
 use crate::watching::{Bookmarks, Then, Watch, WatchFrom, WatchItem, WatchQuery};
 
-/// What is written at once at most; a burst shares a write.
+/// Maximum number of events coalesced into one write.
 const ITEMS_PER_WRITE: usize = 64;
 
-/// A watch on its way to one client.
+/// State of one watch response.
 struct Stream {
     call: ResourceCall,
     watch: Watch,
@@ -34,23 +34,23 @@ struct Stream {
     deadline: Instant,
     bookmark_at: Option<Instant>,
     end: EndAfter,
-    /// Whether an event of a new type is still to come.
+    /// Whether an injected `SYNCED` event is pending.
     says_synced: bool,
     flow: Flow,
 }
 
-/// When a stream is to end early, and how.
+/// An injected early end of a watch.
 #[derive(Debug, Clone, Copy)]
 enum EndAfter {
-    /// Not before its time.
+    /// Runs until its timeout.
     Never,
-    /// Cleanly, after so many more events.
+    /// Ends cleanly after this many more events.
     Clean(u32),
-    /// With a broken connection, after so many more events.
+    /// Aborts after this many more events.
     Broken(u32),
 }
 
-/// Answers a watch. What goes wrong once the resourceVersion was read is an ERROR event.
+/// Serves a watch. Errors after the resourceVersion is parsed are sent as an ERROR event.
 pub(super) async fn watch(call: ResourceCall, options: Options) -> Result<Answer, Status> {
     let query = watch_query(&call, &options)?;
     let id = call.exchange.id;
@@ -83,7 +83,7 @@ pub(super) async fn watch(call: ResourceCall, options: Options) -> Result<Answer
         WatchTimeout::After(length) => length,
         WatchTimeout::Unset | WatchTimeout::Over => sim.timing().watch_timeout,
     };
-    // A length beyond what an instant can hold is as good as a century.
+    // Cap the timeout so that the deadline cannot overflow `Instant`.
     let century = Duration::from_secs(3_153_600_000);
     let mut stream = Stream {
         changes: sim.changes(),
@@ -142,7 +142,7 @@ fn watch_query(call: &ResourceCall, options: &Options) -> Result<WatchQuery, Sta
 // === impl Stream ===
 
 impl Stream {
-    /// The next piece of the body; the state that follows it is none when the body has ended.
+    /// Returns the next body frame and the remaining stream, which is `None` after an abort.
     async fn next(mut self) -> Option<(Result<Frame<Bytes>, Broken>, Option<Self>)> {
         let (sim, id) = (self.call.exchange.sim.clone(), self.call.exchange.id);
         loop {
@@ -211,7 +211,7 @@ impl Stream {
         format!("{{\"type\":\"{event}\",\"object\":{object}}}\n")
     }
 
-    /// A watch that got an end mark may get a plain bookmark soon; the others wait for their time.
+    /// Time of the first periodic bookmark. It comes earlier for a watch with an initial-events-end bookmark.
     fn first_bookmark(&self) -> Option<Instant> {
         let timing = self.call.exchange.sim.timing();
         let at = self.next_bookmark()?;
@@ -219,7 +219,8 @@ impl Stream {
         Some(if is_marked { at.min(Instant::now() + timing.first_bookmark) } else { at })
     }
 
-    /// A period from now, but some time before the end; never when that has passed.
+    /// Time of the next bookmark: one period from now, but at least `last_bookmark` before the deadline.
+    /// `None` once that point has passed.
     fn next_bookmark(&self) -> Option<Instant> {
         let timing = self.call.exchange.sim.timing();
         let now = Instant::now();
