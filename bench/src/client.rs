@@ -1,5 +1,5 @@
-//! A client as client-go is one: TLS, many requests on one HTTP/2 connection, and windows of its size. With HTTP/1.1 it
-//! sends one request a connection.
+//! Benchmark client modeled on client-go: TLS, HTTP/2 multiplexing and the same flow control windows. Over
+//! HTTP/1.1, a connection carries one request at a time.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -24,20 +24,20 @@ use crate::served::TOKEN;
 
 const ANSWERED_BY: &str = "weir-answered-by";
 
-/// client-go lets so much of one stream be on its way, and does not bound the connection.
+/// client-go's HTTP/2 windows: 4 MiB per stream, effectively unlimited per connection.
 const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 1 << 30;
 
-/// What a connection speaks.
+/// HTTP version of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// One request at a time.
+    /// HTTP/1.1.
     Http1,
-    /// Many.
+    /// HTTP/2.
     Http2,
 }
 
-/// Connects.
+/// Opens TLS connections to weir.
 #[derive(Clone)]
 pub struct Dialer {
     address: SocketAddr,
@@ -59,7 +59,7 @@ enum Sender {
 // === impl Dialer ===
 
 impl Dialer {
-    /// To weir at this address, with this CA.
+    /// Creates a dialer for `address` that trusts the CA in `ca_file`.
     pub fn new(address: SocketAddr, ca_file: &Path, lifecycle: Lifecycle) -> Result<Self> {
         let mut roots = RootCertStore::empty();
         for certificate in CertificateDer::pem_file_iter(ca_file).context("read the CA")? {
@@ -111,7 +111,7 @@ impl Dialer {
 // === impl Client ===
 
 impl Client {
-    /// The answer to a GET that a mirror gave; anything else is an error here.
+    /// Sends a GET. Fails unless the response is successful and served from a mirror.
     pub async fn get(&mut self, path: &str) -> Result<Response<Incoming>> {
         let response = self.ask(path).await?;
         if !is_mirrored(&response) {
@@ -120,7 +120,7 @@ impl Client {
         Ok(response)
     }
 
-    /// Whatever answer there is to a GET.
+    /// Sends a GET and returns the response, whatever its status.
     pub async fn ask(&mut self, path: &str) -> Result<Response<Incoming>> {
         let address = self.address;
         let (uri, host) = match self.sender {
@@ -138,14 +138,14 @@ impl Client {
         })
     }
 
-    /// The same connection, for a request beside the others. Fails for HTTP/1.1.
+    /// Returns another handle to this connection, for concurrent requests. Fails for HTTP/1.1.
     pub fn share(&self) -> Result<Self> {
         let Sender::Http2(sender) = &self.sender else { bail!("one request at a time") };
         Ok(Self { address: self.address, sender: Sender::Http2(sender.clone()) })
     }
 }
 
-/// Whether it is what was asked for, from a mirror.
+/// Whether a response is successful and served from a mirror.
 pub fn is_mirrored(response: &Response<Incoming>) -> bool {
     let by = response.headers().get(ANSWERED_BY);
     response.status().is_success() && by.is_some_and(|by| by.as_bytes().starts_with(b"mirror"))

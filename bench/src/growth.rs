@@ -1,7 +1,8 @@
-//! How a cost grows: the exponent k of `cost = c · size^k`. A fixed cost flattens a fit over the whole curve and can hide a steep
-//! end, so the last step is worth a fit of its own.
+//! Estimates the scaling exponent k in `cost = c · size^k`. A fixed cost flattens a fit over the whole curve
+//! and can hide a steep end, so also fit the last step separately.
 
-/// The slope of the least-squares line through the logarithms of sizes and costs; not a number without two sizes.
+/// Slope of the least-squares line through `(size, cost)` points on a log-log scale. NaN with fewer than two
+/// distinct sizes.
 pub fn exponent(points: &[(f64, f64)]) -> f64 {
     let logarithms = || points.iter().map(|(size, cost)| (size.ln(), cost.ln()));
     let mean = logarithms().map(|(x, _)| x).sum::<f64>() / points.len() as f64;

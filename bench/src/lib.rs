@@ -1,10 +1,11 @@
-//! Two things that measure. [`load`] is the load generator of `weir bench`, for any endpoint of the Kubernetes API. The rest is
-//! what the micro-benchmarks and the measurements of weir's own bounds share: objects, mirrors, a served weir, clients, and
-//! the figures of memory and processors.
+//! Load generator and benchmark harness. [`load`] implements `weir bench` for any Kubernetes API endpoint.
+//! The other modules support the micro-benchmarks and the checks of weir's resource bounds: test objects,
+//! mirrors, servers, clients, and memory and CPU measurement.
 //!
-//! Three ways lead to a mirror: [`mirrored`] feeds one by hand, in process; [`served`] is the whole of weir behind TLS, in
-//! front of a simulated apiserver; [`processes`] are shard nodes and proxies with connections between them, in front of the
-//! same. Where that apiserver would be the limit, [`scripted`] takes its place.
+//! There are three ways to get a mirror. [`mirrored`] feeds one directly, in process. [`served`] runs all of
+//! weir behind TLS against a simulated apiserver. [`processes`] runs shard nodes and proxies that talk over
+//! the network, also against the simulator. Where the simulator would be the bottleneck, [`scripted`]
+//! replaces it.
 
 pub mod client;
 pub mod cpu;

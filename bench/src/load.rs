@@ -1,9 +1,9 @@
-//! The load generator of `weir bench`: it asks any endpoint of the Kubernetes API as clients do, measures the answers, and
-//! checks them while it measures. A fast wrong answer ends a run with an error; it is never a figure.
+//! The load generator behind `weir bench`: it sends realistic requests to any Kubernetes API endpoint, and
+//! measures and verifies the responses. An incorrect response fails the run instead of producing a result.
 //!
-//! Requests are due at times that are fixed before the first one is sent, and latency counts from there: a server that
-//! stalls delays no question, so what it makes others wait shows ([`schedule`]). What is right is known from what the
-//! generator itself wrote ([`check`]), not from what another server says.
+//! The load is open-loop: send times are fixed in advance and latency counts from them, which avoids
+//! coordinated omission when a server stalls ([`schedule`]). The expected state comes from the generator's
+//! own writes ([`check`]), not from another server.
 
 pub mod audience;
 pub mod check;

@@ -1,5 +1,5 @@
-//! How much memory the process has: what the system counts as resident, and what the allocator has handed out. The two
-//! differ by what the allocator rounds up and holds back, which is why a bound looks at both.
+//! Memory usage of this process: resident set size and allocated heap. They differ by allocator overhead and
+//! retained pages, so bounds check both.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,11 +7,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use tikv_jemalloc_ctl::{epoch, stats};
 
-/// How often settling looks.
+/// Polling interval while waiting for memory to settle.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Looks without a fall that count as settled; the allocator gives back within a second.
+/// Consecutive polls without a decrease that count as settled. The allocator releases pages within a second.
 const CALM_LOOKS: usize = 8;
-/// Settling ends after so many looks, settled or not: 15 s.
+/// Maximum number of polls (15 s), settled or not.
 const MAX_LOOKS: usize = 60;
 
 /// The memory of the process at one moment.
@@ -23,14 +23,14 @@ pub struct Memory {
     pub heap: usize,
 }
 
-/// Bytes, for a person.
+/// A byte count that displays in megabytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Mega(pub usize);
 
 // === impl Memory ===
 
 impl Memory {
-    /// The present.
+    /// Reads the current usage.
     pub fn now() -> Result<Self> {
         let rollup =
             std::fs::read_to_string("/proc/self/smaps_rollup").context("read /proc/self/smaps_rollup")?;
@@ -39,7 +39,7 @@ impl Memory {
         Ok(Self { rss: rss_of(&rollup).context("Rss in /proc/self/smaps_rollup")?, heap })
     }
 
-    /// The present, once the allocator has given back what it does not need.
+    /// Reads the usage after the allocator has released unused pages.
     pub async fn settled() -> Result<Self> {
         let (mut lowest, mut calm) = (Self::now()?, 0);
         for _ in 0..MAX_LOOKS {
@@ -54,7 +54,7 @@ impl Memory {
         Ok(lowest)
     }
 
-    /// What was added since.
+    /// The growth since `before`.
     #[must_use]
     pub fn since(self, before: Self) -> Self {
         Self { rss: self.rss.saturating_sub(before.rss), heap: self.heap.saturating_sub(before.heap) }
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_the_kernel_writes() {
+    fn parses_smaps_rollup() {
         let rollup = "55d0-7ffe ---p 00000000 00:00 0 [rollup]\nRss:                1732 kB\nPss:  594 kB\n";
         assert_eq!(rss_of(rollup), Some(1_732 << 10));
         assert_eq!(rss_of("Pss: 594 kB\n"), None);

@@ -1,4 +1,5 @@
-//! A mirror in this process that is fed by hand: nodes, merges and hubs as weir runs them, without a feed, upstream and HTTP.
+//! An in-process mirror that benchmarks feed directly: real shards, merges and hubs, without a feed, upstream
+//! or HTTP.
 
 use std::sync::Arc;
 
@@ -19,16 +20,16 @@ use weir_shard_node::node::cell::NodeCell;
 
 use crate::pods::PodMirror;
 
-/// Objects of one chunk of a list; a page of a feed.
+/// Objects per list chunk, equal to a feed's page size.
 pub const CHUNK: usize = 500;
 
-/// A longer watch than any measurement.
+/// Watch timeout, longer than any measurement.
 const WATCH_SECONDS: u64 = 3_600;
 
 /// One mirror.
 #[derive(Clone, Debug)]
 pub struct Mirrored {
-    /// Where messages are pushed.
+    /// Input for feed messages.
     pub feed: Hand,
     /// The shards.
     pub nodes: Vec<Arc<NodeCell>>,
@@ -36,7 +37,7 @@ pub struct Mirrored {
     pub fanout: Arc<Fanout>,
 }
 
-/// Feeds every shard by hand, one after the other, in the caller's own task.
+/// Stand-in for a feed: applies messages to each shard in turn, on the caller's task.
 #[derive(Clone, Debug)]
 pub struct Hand {
     nodes: Vec<Arc<NodeCell>>,
@@ -46,7 +47,7 @@ pub struct Hand {
 // === impl Hand ===
 
 impl Hand {
-    /// Gives a message to all shards.
+    /// Applies a message to all shards.
     pub fn push(&self, message: &FeedMessage) {
         for node in &self.nodes {
             let taken = node.on_feed(message.narrowed(&node.slots()), self.started.elapsed());
@@ -58,7 +59,7 @@ impl Hand {
 // === impl Mirrored ===
 
 impl Mirrored {
-    /// An empty mirror of so many shards. Nothing moves until [`Mirrored::start`].
+    /// Creates an empty mirror. Events are not delivered until [`Mirrored::start`].
     pub fn new(shards: usize, bounds: WindowBounds) -> Self {
         let nodes: Vec<_> = (0..shards)
             .map(|index| Arc::new(NodeCell::new(SlotSet::of_shard(index, shards), bounds)))
@@ -68,18 +69,18 @@ impl Mirrored {
         Self { feed, nodes, fanout }
     }
 
-    /// Starts the tasks that carry messages.
+    /// Spawns the fan-out task.
     pub fn start(&self, lifecycle: &Lifecycle) {
         lifecycle.spawn_critical("fan-out", self.fanout.clone().run());
     }
 
-    /// Waits until all shards have come to `at`.
+    /// Waits until all shards have reached `at`.
     pub async fn reached(&self, at: ResourceVersion) {
         // The sender lives in the fan-out, so the channel cannot close.
         let _ = self.fanout.frontier().wait_for(|frontier| *frontier >= at).await;
     }
 
-    /// Gives a list to the nodes at once, without the tasks.
+    /// Loads a list into the shards synchronously, without the fan-out task.
     pub fn fill(&self, at: ResourceVersion, objects: impl Iterator<Item = Arc<Object>>) {
         for message in list(at, objects) {
             for node in &self.nodes {
@@ -89,7 +90,7 @@ impl Mirrored {
         }
     }
 
-    /// The body of a watch of an interest from `after` on, with the state at `after` before it if there is one given.
+    /// The response body of a watch on `interest` from `after`, preceded by `initial` if given.
     pub fn watch(
         &self,
         pods: &PodMirror,
@@ -100,7 +101,7 @@ impl Mirrored {
     }
 }
 
-/// [`Mirrored::watch`] of any mirror.
+/// Like [`Mirrored::watch`], for any mirror.
 pub fn watch_of(
     fanout: &Arc<Fanout>,
     spec: &Arc<MirrorSpec>,
@@ -118,7 +119,7 @@ pub fn watch_of(
     })
 }
 
-/// The chunks of a list, as a feed reads it.
+/// Splits objects into list chunks, as a feed delivers them.
 pub fn list(
     at: ResourceVersion,
     objects: impl Iterator<Item = Arc<Object>>,
@@ -136,7 +137,7 @@ pub fn list(
     })
 }
 
-/// A statement that puts these objects, which rise from `after`.
+/// A statement that puts `objects`, whose revisions must ascend from `after`.
 pub fn puts(after: ResourceVersion, objects: impl IntoIterator<Item = Arc<Object>>) -> Statement<Change> {
     let changes = objects.into_iter().map(|object| Change { rv: object.rv(), kind: ChangeKind::Put, object });
     let changes: Vec<Change> = changes.collect();

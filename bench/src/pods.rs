@@ -1,5 +1,5 @@
-//! Pods as upstream writes them, made from their numbers, so that two runs measure the same bytes. A pod keeps its key and
-//! uid whatever its size: one that is replaced by a smaller one stays on its shard.
+//! Deterministic pods in kube-apiserver's format, derived from their index so that runs measure the same
+//! bytes. Key and UID do not depend on size, so a resized pod stays on its shard.
 
 mod message;
 
@@ -14,37 +14,37 @@ use weir_core::object::ObjectSchema;
 use weir_core::selector::{FieldSelector, FieldTable, LabelSelector};
 use weir_core::{GroupVersionResource, Object, ResourceVersion};
 
-/// Pods of one namespace.
+/// Pods per namespace.
 const IN_NAMESPACE: usize = 1_000;
-/// What an entry of the environment adds to a pod.
+/// Approximate size of one environment variable.
 const SETTING_BYTES: usize = 76;
 
-/// A pod's identity; all of it follows from the number.
+/// A pod's index, which determines its identity.
 #[derive(Clone, Copy, Debug)]
 pub struct PodNumber(pub usize);
 
-/// How large pods are.
+/// Size range of pods, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct PodBytes {
-    /// At least about this.
+    /// Approximate minimum.
     pub least: usize,
-    /// At most about this.
+    /// Approximate maximum.
     pub most: usize,
 }
 
-/// What a mirror of pods is.
+/// Description of a pod mirror.
 #[derive(Clone, Debug)]
 pub struct PodMirror {
-    /// The mirror.
+    /// The mirror's specification.
     pub spec: Arc<MirrorSpec>,
-    /// What answers repeat.
+    /// Upstream details that responses reproduce.
     pub facts: MirrorFacts,
 }
 
 // === impl PodNumber ===
 
 impl PodNumber {
-    /// The pod at a revision, of about so many bytes.
+    /// The pod's JSON at `rv`, with a size in the given range.
     pub fn json(self, rv: ResourceVersion, size: PodBytes) -> String {
         let mut rng = SmallRng::seed_from_u64(self.0 as u64);
         let target = rng.random_range(size.least..=size.most);
@@ -65,12 +65,12 @@ impl PodNumber {
         text
     }
 
-    /// The same pod in protobuf, of a size that follows from that of its JSON.
+    /// The pod in protobuf. `size` refers to its JSON.
     pub fn message(self, rv: ResourceVersion, size: PodBytes) -> Vec<u8> {
         message::of_json(&self.json(rv, size))
     }
 
-    /// The name of its node; every pod has one of its own among `nodes`.
+    /// The name of its node. Every pod has a node of its own.
     pub fn node(self) -> String {
         format!("node-{:05}", self.0)
     }
@@ -116,10 +116,10 @@ impl PodNumber {
 // === impl PodBytes ===
 
 impl PodBytes {
-    /// Without any setting.
+    /// The smallest pod, without environment variables.
     pub const SMALL: Self = Self { least: 0, most: 0 };
 
-    /// About so many.
+    /// Approximately `bytes` bytes.
     pub const fn about(bytes: usize) -> Self {
         Self { least: bytes, most: bytes }
     }
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_rise_like_keys() {
+    fn keys_sort_in_index_order() {
         let keys: Vec<String> = [0, 1, 999, 1_000, 70_000]
             .map(|number| {
                 PodMirror::new().object(PodNumber(number), ResourceVersion::new(7), PodBytes::SMALL)

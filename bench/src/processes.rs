@@ -1,6 +1,6 @@
-//! Shard nodes and proxies as `weir shard` and `weir proxy` build them: mTLS, HTTP/2 and the sessions between them, feeds that
-//! read upstream. A process may hold several of them, each with connections of its own; what is counted of a process is then
-//! counted of all.
+//! Shard nodes and proxies assembled as in `weir shard` and `weir proxy`, with mTLS, HTTP/2 sessions and
+//! feeds that read upstream. One process may host several, each with its own connections; process-wide
+//! metrics then cover all of them.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -25,27 +25,27 @@ use weir_shard_node::rpc::metrics::Metrics;
 
 use crate::simulated::{Files, Origin, mirror};
 
-/// What all processes of a measurement are told.
+/// Configuration shared by all processes of a measurement.
 #[derive(Clone, Debug)]
 pub struct Common {
     /// Upstream.
     pub origin: Origin,
-    /// Where the certificates are.
+    /// The certificate directory.
     pub certificates: PathBuf,
 }
 
-/// Which shard of how many.
+/// A shard's index and the shard count.
 #[derive(Clone, Copy, Debug)]
 pub struct Place {
-    /// Counted from 0.
+    /// Zero-based index.
     pub index: usize,
-    /// How many there are.
+    /// Number of shards.
     pub count: usize,
 }
 
 /// A shard node.
 pub struct ShardNode {
-    /// Where it listens.
+    /// The listen address.
     pub address: SocketAddr,
     /// Its mirrors.
     pub host: Arc<Host>,
@@ -53,7 +53,7 @@ pub struct ShardNode {
 
 /// A proxy without its listener for clients.
 pub struct ProxyNode {
-    /// The nodes that it sees.
+    /// Its shard nodes.
     pub peers: Arc<Peers>,
     /// The mirror of the collection.
     pub mirror: Arc<Mirror>,
@@ -62,7 +62,7 @@ pub struct ProxyNode {
 // === impl Common ===
 
 impl Common {
-    /// Makes certificates for a proxy and for the shards of each of these numbers, all of one CA.
+    /// Issues certificates from one CA for a proxy and for every shard of each shard count in `counts`.
     pub fn new(origin: Origin, files: &Files, counts: &[usize]) -> Result<Self> {
         let (ca, certificates) = (PeerCa::generate()?, files.directory().to_owned());
         files.write("peer-ca.crt", ca.pem())?;
@@ -75,13 +75,13 @@ impl Common {
         Ok(Self { origin, certificates })
     }
 
-    /// In words, for another process.
+    /// Encodes the configuration as command-line arguments for a child process.
     pub fn arguments(&self) -> Vec<String> {
         let Self { origin: Origin { kubeconfig, url }, certificates } = self;
         vec![kubeconfig.display().to_string(), url.clone(), certificates.display().to_string()]
     }
 
-    /// Reads what [`Common::arguments`] wrote, and returns what follows it.
+    /// Parses the output of [`Common::arguments`] and returns the remaining arguments.
     pub fn read(arguments: &[String]) -> Result<(Self, &[String])> {
         let [kubeconfig, url, certificates, rest @ ..] = arguments else {
             bail!("KUBECONFIG URL CERTIFICATES are missing")
@@ -105,13 +105,14 @@ impl Common {
 // === impl Place ===
 
 impl Place {
-    /// A port where a node of this shard is reached.
+    /// Binds a loopback port for a node of this shard.
     pub fn bind(self, common: &Common) -> Result<PeerPort> {
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         Ok(PeerPort::bind(any, Some(common.tls(&self.name())?))?)
     }
 
-    /// A port beside which the node at `feed` is the first choice for the feed of the collection.
+    /// Binds a port that ranks below `feed` in rendezvous order, so that the node at `feed` runs the
+    /// collection's feed.
     pub fn bind_behind(self, common: &Common, feed: SocketAddr) -> Result<PeerPort> {
         let feed = feed.to_string();
         loop {
@@ -132,7 +133,8 @@ impl Place {
 // === impl ShardNode ===
 
 impl ShardNode {
-    /// Starts a node that sees these nodes, itself among them, and waits until it holds the collection.
+    /// Starts a node with `nodes` (including itself) as members, and waits until it has loaded the
+    /// collection.
     pub async fn start(
         common: &Common,
         (place, port): (Place, PeerPort),
@@ -168,7 +170,7 @@ impl ShardNode {
         Ok(Self { address, host })
     }
 
-    /// Objects that it holds now.
+    /// Number of objects that it currently holds.
     pub fn objects(&self) -> Result<usize> {
         let hosted = self.host.hosted(&mirror()).context("the collection is not mirrored")?;
         Ok(hosted.cell.holdings().live_objects)
@@ -178,7 +180,7 @@ impl ShardNode {
 // === impl ProxyNode ===
 
 impl ProxyNode {
-    /// Starts a proxy over these nodes, which hold so many shards, and waits until its mirror answers.
+    /// Starts a proxy for `shards` shards on `nodes`, and waits until its mirror is ready.
     pub async fn start(
         common: &Common,
         (shards, nodes): (usize, &[SocketAddr]),
@@ -187,7 +189,7 @@ impl ProxyNode {
         let peers = Arc::new(Peers::new(common.proxy_dialer(lifecycle)?, lifecycle.clone(), shards));
         let (run, stop) = (peers.clone().run(members(nodes)?), lifecycle.token().clone());
         lifecycle.spawn_critical("nodes", async move {
-            // Whether it was told or ended by itself, the lifecycle knows.
+            // The lifecycle distinguishes cancellation from an unexpected exit.
             let _ = stop.run_until_cancelled(run).await;
         });
         let upstream = common.origin.reach(lifecycle).await?;
@@ -199,13 +201,13 @@ impl ProxyNode {
         Ok(Self { peers, mirror })
     }
 
-    /// How often nodes were heard so far.
+    /// Number of heartbeats received from shard nodes.
     pub fn heard(&self) -> u64 {
         self.peers.all().iter().map(|peer| peer.beats()).sum()
     }
 }
 
-/// Which nodes there are. Which shard each holds, it says itself.
+/// A static member list. The shard numbers are placeholders: each node reports its own.
 fn members(nodes: &[SocketAddr]) -> Result<Members> {
     let node = |address: &SocketAddr| StaticNode { index: 0, count: 1, address: (*address).into() };
     Ok(Members::fixed(nodes.iter().map(node).collect())?)

@@ -1,5 +1,5 @@
-//! The rows that the measurements print. A bound in bytes or counts must hold on any machine; a bound in time is said to
-//! be missed, which fails nothing, since it also tells of the machine.
+//! Result tables of the bounds benchmarks. A bound on bytes or counts must hold on any machine. A timing
+//! bound also depends on the machine, so exceeding it is reported but does not fail the run.
 
 use std::io::Write as _;
 
@@ -11,36 +11,36 @@ pub struct Table {
     broken: usize,
 }
 
-/// How a figure stands to its bound.
+/// Result of comparing a value with its bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Within it.
+    /// Within the bound.
     Holds,
-    /// Beyond a bound that does not depend on the machine.
+    /// Exceeds a machine-independent bound.
     Broken,
-    /// Beyond a bound in time.
+    /// Exceeds a timing bound.
     Missed,
 }
 
-/// Sorted durations or counts, asked for by rank.
+/// Sorted durations or counts, for computing percentiles.
 #[derive(Clone, Debug)]
 pub struct Ranks(Vec<u64>);
 
 // === impl Table ===
 
 impl Table {
-    /// Prints the head.
+    /// Prints the title and header.
     pub fn new(title: &str) -> Result<Self> {
         print(&format!("\n**{title}**\n\n| figure | measured | bound | |\n|---|---|---|---|"))?;
         Ok(Self::default())
     }
 
-    /// A figure without a bound.
+    /// Prints a value without a bound.
     pub fn figure(&mut self, what: &str, measured: &str) -> Result<()> {
         print(&format!("| {what} | {measured} | | |"))
     }
 
-    /// A figure beside its bound.
+    /// Prints a value with its bound and verdict.
     pub fn bound(&mut self, what: &str, (measured, bound): (&str, &str), verdict: Verdict) -> Result<()> {
         let word = match verdict {
             Verdict::Holds => "holds",
@@ -60,12 +60,12 @@ impl Table {
 // === impl Verdict ===
 
 impl Verdict {
-    /// Of a bound in bytes or counts.
+    /// The verdict for a bound on bytes or counts.
     pub fn of(holds: bool) -> Self {
         if holds { Self::Holds } else { Self::Broken }
     }
 
-    /// Of a bound in time.
+    /// The verdict for a timing bound.
     pub fn of_timing(holds: bool) -> Self {
         if holds { Self::Holds } else { Self::Missed }
     }
@@ -74,30 +74,30 @@ impl Verdict {
 // === impl Ranks ===
 
 impl Ranks {
-    /// Of these values.
+    /// Sorts `values`.
     pub fn new(mut values: Vec<u64>) -> Self {
         values.sort_unstable();
         Self(values)
     }
 
-    /// The value that so many percent do not exceed; 0 without any.
+    /// The given percentile; 0 if there are no values.
     pub fn percentile(&self, percent: usize) -> u64 {
         let last = self.0.len().saturating_sub(1);
         self.0.get((self.0.len() * percent / 100).min(last)).copied().unwrap_or_default()
     }
 
-    /// How many there are.
+    /// Number of values.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no values.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// The answer of the program to its caller.
+/// Writes a line to stdout and flushes it.
 fn print(line: &str) -> Result<()> {
     let mut out = std::io::stdout().lock();
     writeln!(out, "{line}")?;
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranks_are_of_the_sorted_values() {
+    fn percentiles_use_sorted_values() {
         let ranks = Ranks::new((0..1_000).rev().collect());
         assert_eq!((ranks.percentile(50), ranks.percentile(99), ranks.percentile(100)), (500, 990, 999));
         assert_eq!(Ranks::new(Vec::new()).percentile(99), 0);

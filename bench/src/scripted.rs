@@ -1,6 +1,6 @@
-//! An upstream whose collections follow scripts, over TLS and HTTP/2. The simulated apiserver parses, merges and keeps what is
-//! written, which costs more than weir spends on it; this one only copies bytes. It answers the lists and watches of a feed,
-//! and passes all else (discovery, reviews) to a simulated apiserver that is empty.
+//! A scripted upstream over TLS and HTTP/2. The simulated apiserver parses, merges and stores each write,
+//! which costs more than weir's own work; this server only copies bytes. It serves a feed's lists and watches
+//! and forwards everything else (discovery, reviews) to an empty simulator.
 
 mod script;
 
@@ -31,11 +31,11 @@ use weir_upstream::TaskExecutor;
 pub use self::script::{Expected, LISTED_AT, Resource, Script, Shape};
 use crate::simulated::{Files, Origin};
 
-/// Upstream. It listens until its lifecycle stops.
+/// The scripted upstream. It listens until its lifecycle stops.
 pub struct Scripted {
-    /// How it is found.
+    /// Its URL and kubeconfig.
     pub origin: Origin,
-    /// A place for further files.
+    /// A temporary directory for more files.
     pub files: Files,
     lists: Arc<AtomicU64>,
     _handle: Handle,
@@ -55,7 +55,7 @@ type Body = UnsyncBoxBody<Bytes, hyper::Error>;
 // === impl Scripted ===
 
 impl Scripted {
-    /// Listens, and writes a kubeconfig that leads here.
+    /// Starts listening and writes a kubeconfig for this server.
     pub async fn start(scripts: Vec<Arc<Script>>, lifecycle: &Lifecycle) -> Result<Self> {
         let handle = empty_sim(&scripts).serve(0, Listen::default()).await?;
         let stream = TcpStream::connect(handle.addr()).await?;
@@ -78,7 +78,7 @@ impl Scripted {
         Ok(Self { origin, files, lists, _handle: handle })
     }
 
-    /// How many lists of whole collections were begun since this was last asked.
+    /// Number of full lists started since the last call.
     pub fn take_lists(&self) -> u64 {
         self.lists.swap(0, Ordering::Relaxed)
     }
@@ -91,7 +91,7 @@ impl Front {
         while let Some(Ok((stream, _))) = self.lifecycle.token().run_until_cancelled(listener.accept()).await
         {
             let served = Box::pin(self.clone().serve(stream));
-            // A connection that fails shows as updates that do not come.
+            // A failed connection shows up as missing updates.
             self.lifecycle.spawn("connection", async move { drop(served.await) });
         }
     }
@@ -110,7 +110,8 @@ impl Front {
         Ok(self.sim.send_request(request).await?.map(Body::new))
     }
 
-    /// The answer of a script, if it is one's to give. A feed uses selectors only to ask for what does not exist.
+    /// The scripted response to `uri`, or `None` to forward the request. A feed uses selectors only to match
+    /// nothing.
     fn scripted(&self, uri: &Uri) -> Result<Option<Body>> {
         let is_asked =
             |script: &&Arc<Script>| uri.path().rsplit('/').next() == Some(script.resource().plural);

@@ -1,5 +1,5 @@
-//! The whole of weir as `weir serve` builds it, in front of a simulated apiserver: TLS and HTTP/2 on both sides, over
-//! loopback, in this process. Clients belong into another process, or their memory would be counted as weir's.
+//! All of weir in this process, assembled as in `weir serve`, against a simulated apiserver, with TLS and
+//! HTTP/2 over loopback on both sides. Run clients in another process, or their memory counts as weir's.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -26,9 +26,10 @@ use crate::simulated::{Origin, Simulated, mirror};
 
 /// weir's default.
 const SHARDS: usize = 4;
-/// Longer than any measurement: a scripted upstream lists only its first state, which a self-check takes for a restore.
+/// Consistency check interval, longer than any measurement. A scripted upstream lists only its initial state,
+/// which the check would mistake for a restore.
 const CHECK_EVERY: Duration = Duration::from_secs(24 * 3_600);
-/// Loading takes a second or two; beyond this something is wrong.
+/// Timeout for loading, which normally takes a second or two.
 const LOAD_LIMIT: Duration = Duration::from_secs(60);
 
 /// weir over a collection of config maps.
@@ -48,7 +49,7 @@ pub struct Served {
 
 /// weir alone, in front of any upstream.
 pub struct Weir {
-    /// Its mirrors, in the order in which they were asked for.
+    /// Its mirrors, in the order requested.
     pub mirrors: Vec<Arc<Mirror>>,
     /// Where clients connect.
     pub address: SocketAddr,
@@ -106,7 +107,7 @@ impl Served {
         self.simulated.write(number, value)
     }
 
-    /// How long it takes from a write at upstream until all shards have it, in microseconds.
+    /// Writes to upstream and returns the microseconds until all shards have the change.
     pub async fn ingest(&self, number: usize, value: u64) -> Result<u64> {
         let mut frontier = self.mirror.fanout().frontier();
         let begun = Instant::now();

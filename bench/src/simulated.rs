@@ -1,5 +1,5 @@
-//! A simulated apiserver with a collection of config maps, and the files by which weir finds it, from this process or from
-//! another one. It is upstream in every measurement that has one, so its own work is to be kept out of the figures.
+//! A simulated apiserver with a collection of config maps, plus the files that weir needs to reach it from
+//! any process. Measurements that use it as upstream must exclude its own cost.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -14,43 +14,43 @@ use weir_upstream::{Origin as Found, Upstream, UpstreamOptions};
 
 /// The token of the one user that the simulated apiserver knows.
 pub const TOKEN: &str = "admin";
-/// Where all objects are.
+/// The namespace of all objects.
 const NAMESPACE: &str = "default";
 
-/// What the collection looks like.
+/// Dimensions of the collection.
 #[derive(Clone, Copy, Debug)]
 pub struct Collection {
-    /// How many objects.
+    /// Number of objects.
     pub objects: usize,
-    /// Bytes of data of each.
+    /// Bytes of data per object.
     pub data_bytes: usize,
 }
 
-/// Upstream.
+/// The simulated upstream.
 pub struct Simulated {
-    /// What holds the objects.
+    /// The simulator.
     pub sim: Sim,
-    /// How it is found.
+    /// Its URL and kubeconfig.
     pub origin: Origin,
-    /// A place for further files.
+    /// A temporary directory for more files.
     pub files: Files,
     resource: ResourceId,
     _handle: Handle,
 }
 
-/// How upstream is found.
+/// Connection details of an upstream.
 #[derive(Clone, Debug)]
 pub struct Origin {
     /// The kubeconfig of weir's own identity.
     pub kubeconfig: PathBuf,
-    /// The one instance.
+    /// The URL of its only instance.
     pub url: String,
 }
 
-/// A directory that goes with the process.
+/// A temporary directory, removed on drop.
 pub struct Files(PathBuf);
 
-/// What is mirrored.
+/// The ID of the config map mirror.
 pub fn mirror() -> MirrorId {
     MirrorId::json("", "v1", "configmaps")
 }
@@ -63,7 +63,7 @@ pub fn name(number: usize) -> String {
 // === impl Simulated ===
 
 impl Simulated {
-    /// Fills upstream, lets it listen, and writes a kubeconfig that leads there.
+    /// Populates the simulator, starts serving it and writes a kubeconfig for it.
     pub async fn start(collection: Collection) -> Result<Self> {
         let (sim, resource) = filled(collection)?;
         let (tls, files) = (ServerTls::self_made()?, Files::new()?);
@@ -86,14 +86,14 @@ impl Simulated {
 // === impl Origin ===
 
 impl Origin {
-    /// Writes a kubeconfig that leads to a listener.
+    /// Writes a kubeconfig for the server at `address`.
     pub(crate) fn write(files: &Files, address: SocketAddr, tls: &ServerTls) -> Result<Self> {
         let url = format!("https://{address}");
         let ca_file = files.write("upstream-ca.pem", tls.ca_pem.as_ref().context("a CA of its own")?)?;
         Ok(Self { kubeconfig: files.write("kubeconfig", &kubeconfig(&url, &ca_file))?, url })
     }
 
-    /// Connections to it, of one process.
+    /// Creates an upstream client for this process.
     pub async fn reach(&self, lifecycle: &Lifecycle) -> Result<Upstream> {
         let origin = Found::Kubeconfig { path: Some(self.kubeconfig.clone()), context: None };
         let urls = vec![self.url.parse::<Uri>()?];
@@ -119,12 +119,12 @@ impl Files {
         Ok(Self(path))
     }
 
-    /// Where they are.
+    /// The directory's path.
     pub fn directory(&self) -> &Path {
         &self.0
     }
 
-    /// Writes one.
+    /// Writes a file in the directory and returns its path.
     pub fn write(&self, name: &str, text: &str) -> Result<PathBuf> {
         let path = self.0.join(name);
         std::fs::write(&path, text).with_context(|| format!("write {}", path.display()))?;
@@ -134,12 +134,12 @@ impl Files {
 
 impl Drop for Files {
     fn drop(&mut self) {
-        // What is left lies in the system's directory for such things.
+        // Best effort: leftovers are in the system's temporary directory.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
-/// An upstream that holds the collection.
+/// Creates a simulator populated with the collection.
 fn filled(collection: Collection) -> Result<(Sim, ResourceId)> {
     let cluster = ClusterConfig { instances: 1, ..ClusterConfig::default() };
     let sim = Sim::new(SimConfig { cluster, ..SimConfig::default() });

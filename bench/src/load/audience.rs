@@ -1,6 +1,8 @@
-//! Many watchers, of one collection or of several, and writes by a schedule. Each watcher reads its stream as a client does, goes
-//! on from its last revision where the stream ends, and is judged on every event: order, repetition, and that nothing is lacking
-//! of what was written. A delivery takes from when its write was due until the watcher has its last byte.
+//! A group of watchers on one or more collections, with scheduled writes.
+//!
+//! Each watcher resumes from its last revision when its stream ends, and is checked for reordered, duplicate
+//! and missing events. Delivery latency runs from a write's scheduled time until the watcher has the event's
+//! last byte.
 
 mod hearing;
 mod mix;
@@ -23,27 +25,27 @@ use super::run::{Endpoint, RunError, Tally};
 use super::schedule::{Held, Plan, Schedule};
 use super::writer::Clock;
 
-/// How long watches are waited for until they are open: those that begin with a large collection take long to read it.
+/// Timeout for opening all watches, long enough to read the initial state of a large collection.
 const OPEN_LIMIT: Duration = Duration::from_secs(300);
 
-/// How long deliveries are waited for after the last write. What has not come by then is said to be lacking.
+/// Timeout for deliveries after the last write. Events that take longer count as missing.
 const SETTLE_LIMIT: Duration = Duration::from_secs(30);
 
-/// How many watches are being opened at once.
+/// Maximum number of watches being opened concurrently.
 const OPENING: usize = 64;
 
-/// The watchers of a measurement. They end when this is dropped.
+/// The watchers of a measurement. Dropping it stops them.
 pub struct Audience {
     endpoint: Endpoint,
     watches: Vec<Watch>,
     hearing: Arc<Hearing>,
     done: CancellationToken,
     ended: mpsc::Receiver<Result<Ended, RunError>>,
-    /// What it took until all were open.
+    /// Results of the opening phase.
     opening: Row,
 }
 
-/// What writes came to.
+/// Results of the write phase.
 struct Written {
     schedule: Schedule,
     tally: Tally,
@@ -52,7 +54,7 @@ struct Written {
 // === impl Audience ===
 
 impl Audience {
-    /// Opens all watches and waits until each has said that it is open.
+    /// Opens all watches and waits until each is established and in sync.
     pub async fn open(endpoint: &Endpoint, watches: Vec<Watch>, begin: Begin) -> Result<Self, RunError> {
         let before = endpoint.reading()?;
         let hearing = Arc::new(Hearing::new(Clock::start(), (watches.len(), OPENING)));
@@ -62,7 +64,7 @@ impl Audience {
             let watcher = Watcher::new(endpoint, &hearing, (number, watch), begin);
             let (outcomes, done) = (outcomes.clone(), done.clone());
             endpoint.lifecycle.spawn("watcher", async move {
-                // Nobody listens any more after an error.
+                // The receiver is dropped after an error.
                 let _ = outcomes.send(watcher.run(&done).await).await;
             });
         }
@@ -73,21 +75,22 @@ impl Audience {
         Ok(audience)
     }
 
-    /// The row of the opening and that of the deliveries. The first is no figure either before all watches are judged.
+    /// Returns the rows for the initial sync and for deliveries. Neither is reported until all watches are
+    /// verified.
     pub async fn rows(self, what: &str, mix: Mix, plan: Plan) -> Result<Vec<Row>, RunError> {
         let opening = Row {
             what: format!("{what}, sync"),
             unit: "informers",
             checked: self.opening.count,
             seconds: self.opening.latency.max / 1e3,
-            // Nothing was written yet, so nothing is to be taken off the other endpoint's figures.
+            // There were no writes yet, so there is nothing to subtract from the other endpoint's CPU time.
             other_cpu_seconds: 0.0,
             ..self.opening.clone()
         };
         Ok(vec![opening, self.deliveries(what, mix, plan).await?])
     }
 
-    /// Writes, waits for the deliveries, then ends all watches and judges each.
+    /// Runs the writes, waits for their delivery, then stops and verifies all watches.
     pub async fn deliveries(mut self, what: &str, mix: Mix, plan: Plan) -> Result<Row, RunError> {
         let before = self.endpoint.reading()?;
         let written = self.write(mix, plan).await?;
@@ -133,7 +136,8 @@ impl Audience {
         Ok(Written { schedule, tally })
     }
 
-    /// Waits until each watcher has come to the last write that it watches; how many deliveries there have to be.
+    /// Waits until each watcher has received its last matching write. Returns the expected number of
+    /// deliveries.
     async fn settle(&mut self) -> Result<u64, RunError> {
         let (targets, counts): (Vec<_>, Vec<_>) = self.watches.iter().map(Watch::wanted).unzip();
         let (hearing, awaited) = (self.hearing.clone(), targets.clone());
@@ -144,7 +148,7 @@ impl Audience {
         Ok(counts.iter().sum())
     }
 
-    /// Something to wait for, for a limited time, unless a watcher ends before; `None` if it does not come.
+    /// Awaits `awaited`, returning `None` after `limit`. Fails if a watcher exits first.
     async fn watched<T>(
         &mut self,
         limit: Duration,
@@ -158,7 +162,7 @@ impl Audience {
         }
     }
 
-    /// Ends all watches, and judges each; how many events were judged.
+    /// Stops and verifies all watches. Returns the number of events checked.
     async fn finish(&mut self) -> Result<u64, RunError> {
         self.done.cancel();
         let mut checked = 0;
@@ -179,7 +183,7 @@ impl Drop for Audience {
     }
 }
 
-/// A watcher that ended before it was told to.
+/// The error for a watcher that exited before it was stopped.
 fn early(ended: Option<Result<Ended, RunError>>) -> RunError {
     match ended {
         Some(Err(error)) => error,
@@ -187,7 +191,7 @@ fn early(ended: Option<Result<Ended, RunError>>) -> RunError {
     }
 }
 
-/// Writes have to be held, and what they make has to come as fast as they do.
+/// The achieved fraction of the schedule: the lower of the writes' and the deliveries'.
 fn held(written: &Written, deliveries: &Tally, wanted: u64) -> Held {
     let Written { schedule, tally } = written;
     let planned = schedule.time_for(schedule.len());

@@ -1,8 +1,8 @@
-//! What is right: what the generator knows of the objects that are its own, because it read them once and wrote all that
-//! changed since. Plain values without a clock, so every check can be shown a wrong answer in a test.
+//! Response verification. The generator knows the expected state of its objects because it lists them once
+//! and makes all later writes. The checks are synchronous, so tests can feed them incorrect responses.
 //!
-//! A list or an event that comes while a write is on its way cannot be judged yet; the caller first waits until every
-//! write that had begun by then is acknowledged ([`super::writer`]).
+//! A list or event that arrives while a write is in flight cannot be verified yet. The caller first waits
+//! until every write started by then is acknowledged ([`super::writer`]).
 
 mod list;
 mod truth;
@@ -14,10 +14,10 @@ pub use self::list::Freshness;
 pub use self::truth::{Truth, Write};
 pub use self::watch::{WatchBegin, WatchCheck};
 
-/// A wrong answer.
+/// A correctness violation in a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Wrong {
-    /// An event that is not after the one before it.
+    /// An event whose revision is not above the previous one.
     #[error("a watch sent {key} at {rv} after it had sent {last}")]
     Backwards {
         /// The object.
@@ -27,7 +27,7 @@ pub enum Wrong {
         /// The revision before it.
         last: ResourceVersion,
     },
-    /// A bookmark below what was sent.
+    /// A bookmark below a revision already sent.
     #[error("a watch sent a bookmark at {rv} after it had sent {last}")]
     BookmarkBackwards {
         /// The bookmark.
@@ -41,7 +41,7 @@ pub enum Wrong {
         /// The object.
         key: ObjectKey,
     },
-    /// An object that was not asked for.
+    /// An object outside the request's scope.
     #[error("{key} was sent to somebody who had not asked for it")]
     OutOfScope {
         /// The object.
@@ -50,21 +50,21 @@ pub enum Wrong {
     /// A write that a watch did not send.
     #[error("a watch from {from} that came to {to} never sent {key} at {rv}")]
     Gap {
-        /// Where it began.
+        /// The watch's start revision.
         from: ResourceVersion,
-        /// What it sent last.
+        /// The last revision it sent.
         to: ResourceVersion,
         /// The object.
         key: ObjectKey,
         /// The revision of the write.
         rv: ResourceVersion,
     },
-    /// Keys that do not rise.
+    /// List items that are not in strictly ascending key order.
     #[error("a list at {at} has {key} at or after its place")]
     Order {
         /// The revision of the list.
         at: ResourceVersion,
-        /// The object that is not after the one before it.
+        /// The out-of-order object.
         key: ObjectKey,
     },
     /// Pages of different revisions.
@@ -85,35 +85,35 @@ pub enum Wrong {
         /// Its revision.
         rv: ResourceVersion,
     },
-    /// A list that is older than it may be.
+    /// A list that misses an acknowledged write.
     #[error("a list is at {at}, though {known} had been acknowledged before it was asked for")]
     Stale {
         /// The revision of the list.
         at: ResourceVersion,
-        /// The revision that it has to have.
+        /// The minimum acceptable revision.
         known: ResourceVersion,
     },
-    /// A list at another revision than the one that was asked for.
+    /// A list at a revision other than the requested one.
     #[error("a list is at {at}, though {asked} exactly was asked for")]
     NotExact {
         /// The revision of the list.
         at: ResourceVersion,
-        /// The one that was asked for.
+        /// The requested revision.
         asked: ResourceVersion,
     },
-    /// An object of a list at another revision than it had at the list's.
+    /// A list item older than the object was at the list's revision.
     #[error("a list at {at} has {key} at {got}, where it was at {wanted}")]
     Content {
         /// The revision of the list.
         at: ResourceVersion,
         /// The object.
         key: ObjectKey,
-        /// What the list has.
+        /// The item's revision.
         got: ResourceVersion,
-        /// What is right.
+        /// The expected revision.
         wanted: ResourceVersion,
     },
-    /// An object that a list lacks.
+    /// An object missing from a list.
     #[error("a list at {at} lacks {key}")]
     Lacking {
         /// The revision of the list.

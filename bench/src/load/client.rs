@@ -1,8 +1,8 @@
-//! A client as client-go is one: TLS, many requests on each of a chosen number of HTTP/2 connections, and windows of its
-//! size; or HTTP/1.1, where a connection carries one request at a time.
+//! HTTP client modeled on client-go: TLS and a configurable number of multiplexed HTTP/2 connections with the
+//! same flow control windows, or a pool of HTTP/1.1 connections.
 //!
-//! A connection that the server gives up is replaced. A request that was not sent for that reason is sent again; one that
-//! may have been sent is not, for it may have been carried out.
+//! Connections that the server closes are replaced. Unsent requests and GETs are retried. A write that may
+//! have been sent is not, because it may have been applied.
 
 mod body;
 mod dial;
@@ -28,49 +28,49 @@ use self::dial::{Sender1, Sender2};
 pub use self::error::RequestError;
 use super::target::Target;
 
-/// What a connection speaks.
+/// HTTP version of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wire {
-    /// One request at a time.
+    /// HTTP/1.1.
     Http1,
-    /// Many.
+    /// HTTP/2.
     Http2,
 }
 
-/// Whether answers may come compressed.
+/// Accepted content encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
-    /// As they are.
+    /// No compression.
     Identity,
-    /// With gzip, as client-go asks.
+    /// gzip, as client-go requests.
     Gzip,
 }
 
-/// How a client connects.
+/// Connection options of a client.
 #[derive(Clone, Copy, Debug)]
 pub struct Manner {
-    /// What it speaks.
+    /// The HTTP version.
     pub wire: Wire,
-    /// How many connections it has; with HTTP/1.1 so many at most.
+    /// Number of connections; for HTTP/1.1, the maximum.
     pub connections: usize,
-    /// Whether it takes gzip.
+    /// The accepted content encoding.
     pub encoding: Encoding,
 }
 
-/// What is asked.
+/// A request.
 #[derive(Clone, Debug)]
 pub struct Ask {
     /// The method.
     pub method: Method,
     /// Path and query.
     pub path: String,
-    /// The forms that are accepted.
+    /// The `Accept` header.
     pub accept: &'static str,
-    /// What is sent, and its media type.
+    /// The body's media type and bytes.
     pub body: Option<(&'static str, Bytes)>,
 }
 
-/// Answers over connections of its own. Clones are the same client.
+/// A client with its own connections. Clones share them.
 #[derive(Clone)]
 pub struct Client(Arc<Shared>);
 
@@ -85,55 +85,55 @@ struct Shared {
     hung_up: CancellationToken,
 }
 
-/// A connection of HTTP/1.1 while an answer comes over it; it serves the next one when the body was read to its end.
+/// An HTTP/1.1 connection in use by one request. It returns to the pool once the body is fully read.
 struct Lease {
     client: Client,
     sender: Option<Sender1>,
     _permit: OwnedSemaphorePermit,
 }
 
-/// An answer whose head says yes.
+/// A successful (2xx) response.
 pub struct Answer {
-    /// Where weir says it came from; empty from others.
+    /// The `weir-answered-by` header; empty for other servers.
     pub answered_by: String,
-    /// What follows.
+    /// The response body.
     pub body: Body,
 }
 
-/// The forms that are asked for.
+/// Media types.
 pub mod forms {
     /// JSON.
     pub const JSON: &str = "application/json";
-    /// Protobuf, as controllers ask for built-in kinds.
+    /// Protobuf, which controllers use for built-in kinds.
     pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
-    /// The metadata of a list only.
+    /// A metadata-only list in JSON.
     pub const METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
-    /// The same in protobuf.
+    /// A metadata-only list in protobuf.
     pub const METADATA_PROTOBUF: &str =
         "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
-    /// A patch that says what changes.
+    /// A JSON merge patch.
     pub const MERGE_PATCH: &str = "application/merge-patch+json";
 }
 
-/// What the server is told of who asks.
+/// The `User-Agent` header.
 const AGENT: &str = concat!("weir-bench/", env!("CARGO_PKG_VERSION"));
 
-/// Answers of up to a gigabyte over loopback come in less.
+/// Timeout for the response headers, and again for the body. It allows for a gigabyte over loopback.
 pub const ANSWER_LIMIT: Duration = Duration::from_secs(120);
 
-/// How often a request is tried that was not sent because its connection was given up.
+/// Maximum attempts for a request whose connection closes.
 const TRIES: usize = 4;
 
-/// How much of a refusal is read.
+/// How much of an error response is read.
 const REFUSAL_BYTES: usize = 65_536;
 
-/// Streams that a server lets be open on one connection: kube-apiserver 100. A few are left for other requests.
+/// Watches per HTTP/2 connection. kube-apiserver allows 100 streams; the rest are left for other requests.
 const STREAMS_PER_CONNECTION: usize = 90;
 
 // === impl Wire ===
 
 impl Wire {
-    /// How many connections so many open watches need.
+    /// Number of connections needed for `watches` concurrent watches.
     pub fn connections_for(self, watches: usize) -> usize {
         match self {
             Self::Http1 => watches,
@@ -145,23 +145,23 @@ impl Wire {
 // === impl Ask ===
 
 impl Ask {
-    /// To read JSON.
+    /// A GET that accepts JSON.
     pub fn get(path: impl Into<String>) -> Self {
         Self { method: Method::GET, path: path.into(), accept: forms::JSON, body: None }
     }
 
-    /// To create an object.
+    /// A POST that creates an object.
     pub fn create(path: impl Into<String>, object: impl Into<Bytes>) -> Self {
         let body = Some((forms::JSON, object.into()));
         Self { method: Method::POST, path: path.into(), accept: forms::JSON, body }
     }
 
-    /// To delete an object.
+    /// A DELETE of an object.
     pub fn delete(path: impl Into<String>) -> Self {
         Self { method: Method::DELETE, ..Self::get(path) }
     }
 
-    /// To change an object.
+    /// A merge patch of an object.
     pub fn patch(path: impl Into<String>, patch: impl Into<Bytes>) -> Self {
         let body = Some((forms::MERGE_PATCH, patch.into()));
         Self { method: Method::PATCH, path: path.into(), accept: forms::JSON, body }
@@ -171,7 +171,7 @@ impl Ask {
 // === impl Client ===
 
 impl Client {
-    /// A client without connections yet; each is opened when it is needed.
+    /// Creates a client. Connections are opened on demand.
     pub fn new(target: Target, manner: Manner, lifecycle: Lifecycle) -> Self {
         let connections = manner.connections.max(1);
         Self(Arc::new(Shared {
@@ -186,17 +186,17 @@ impl Client {
         }))
     }
 
-    /// How it connects.
+    /// Its connection options.
     pub fn manner(&self) -> Manner {
         self.0.manner
     }
 
-    /// Drops every connection at once, as the end of its process would.
+    /// Drops all connections immediately, like a process exit.
     pub fn hang_up(&self) {
         self.0.hung_up.cancel();
     }
 
-    /// The answer, once its head has come and says yes.
+    /// Sends a request and waits for the response headers. A non-2xx status is an error.
     pub async fn send(&self, ask: &Ask) -> Result<Answer, RequestError> {
         let answered = tokio::time::timeout(ANSWER_LIMIT, self.respond(ask)).await;
         let (response, lease) = answered.map_err(|_| RequestError::Late(ANSWER_LIMIT))??;
@@ -212,7 +212,7 @@ impl Client {
         Err(RequestError::Refused { method: ask.method.clone(), path: ask.path.clone(), status, message })
     }
 
-    /// The whole of an answer.
+    /// Sends a request and reads the whole body.
     pub async fn fetch(&self, ask: &Ask) -> Result<Bytes, RequestError> {
         let answer = self.send(ask).await?;
         Ok(answer.body.all().await?.0)
@@ -227,7 +227,7 @@ impl Client {
                 Ok(response) => return Ok((response, lease)),
                 Err(unsent) => unsent,
             };
-            // A read that was begun harms nobody when it is begun again.
+            // A GET is idempotent, so it is retried even if it may have been sent.
             let again = unsent.take_message().or_else(|| self.read_again(ask));
             match again {
                 Some(again) if tried < TRIES => request = again,
@@ -256,7 +256,7 @@ impl Client {
         }
     }
 
-    /// The connections take turns.
+    /// Returns the next HTTP/2 connection, round-robin, dialing if necessary.
     async fn multiplexed(&self) -> Result<Sender2, RequestError> {
         let shared = &self.0;
         let turn = shared.turn.fetch_add(1, Ordering::Relaxed) % shared.multiplexed.len();
@@ -267,7 +267,7 @@ impl Client {
         }
         let sender = dial::http2(&shared.target, &shared.lifecycle, &shared.hung_up).await?;
         let mut slot = slot.lock();
-        // Whoever was first to replace it is the one that counts; the other connection ends unused.
+        // If another task replaced the connection first, use that one and drop ours.
         if let Some(first) = slot.as_ref().filter(|sender| !sender.is_closed()) {
             return Ok(first.clone());
         }
@@ -316,13 +316,13 @@ impl Client {
     }
 }
 
-/// What sending came to: an answer, or a request that may be sent again.
+/// Result of one attempt: a response, or an error that returns the request if it was not sent.
 type Sent = (Result<Response<Incoming>, TrySendError<Request<Full<Bytes>>>>, Option<Lease>);
 
 // === impl Lease ===
 
 impl Lease {
-    /// The answer was read to its end.
+    /// Returns the connection to the pool after the body was fully read.
     fn give_back(mut self) {
         if let Some(sender) = self.sender.take() {
             self.client.0.idle.lock().push(sender);

@@ -1,5 +1,5 @@
-//! The kinds that are filled and read, their paths, and the names by which the generator knows what is its own: what has
-//! names of its form in namespaces with its prefix, and what has no namespace and a name with it.
+//! The resources that the generator uses, their paths and its naming scheme. It recognizes its own objects by
+//! a prefix of the name and, if they are namespaced, of the namespace.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,13 +7,13 @@ use std::str::FromStr;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use weir_core::{HashRange, ObjectKey};
 
-/// What the names of namespaces and nodes begin with.
+/// Prefix of the generator's namespaces and cluster-scoped objects.
 pub const PREFIX: &str = "weir-bench-";
 
-/// Label values that pods are spread over: a selector of one has 1 % hits.
+/// Number of values of the `tier` label, so that selecting one matches 1 % of the objects.
 pub const TIERS: usize = 100;
 
-/// A kind.
+/// A resource that the generator supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Pods.
@@ -24,45 +24,45 @@ pub enum Kind {
     Secrets,
     /// Services.
     Services,
-    /// Nodes, which have no namespace.
+    /// Nodes (cluster-scoped).
     Nodes,
     /// Leases.
     Leases,
-    /// CSI drivers, which have no namespace.
+    /// CSI drivers (cluster-scoped).
     CsiDrivers,
-    /// Runtime classes, which have no namespace.
+    /// Runtime classes (cluster-scoped).
     RuntimeClasses,
 }
 
-/// No kind that the generator knows.
+/// Error for an unsupported resource name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("one of pods, configmaps, secrets, services, nodes, leases, csidrivers, runtimeclasses")]
 pub struct UnknownKind;
 
-/// What of a collection is asked for.
+/// The subset of a collection that a request selects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// All of it.
+    /// All objects.
     All,
-    /// What is in a namespace.
+    /// The objects in a namespace.
     Namespace(String),
     /// The pods of a node.
     Node(String),
-    /// What has this value of the label `tier`.
+    /// The objects with this value of the `tier` label.
     Tier(String),
     /// One object.
     Name(ObjectKey),
-    /// What has a uid whose hash lies in a range.
+    /// The objects whose UID hash is in a range.
     Shard(HashRange),
 }
 
-/// What stands for itself in a query.
+/// Characters to percent-encode in a query: all but the unreserved ones.
 const PLAIN: AsciiSet = NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 // === impl Kind ===
 
 impl Kind {
-    /// All of them.
+    /// All supported resources.
     pub const ALL: [Self; 8] = [
         Self::Pods,
         Self::ConfigMaps,
@@ -74,7 +74,7 @@ impl Kind {
         Self::RuntimeClasses,
     ];
 
-    /// The plural, as paths have it.
+    /// The plural name used in paths.
     pub fn plural(self) -> &'static str {
         match self {
             Self::Pods => "pods",
@@ -88,7 +88,7 @@ impl Kind {
         }
     }
 
-    /// Group and version, as objects have them.
+    /// The `apiVersion` of its objects.
     pub fn api_version(self) -> &'static str {
         match self {
             Self::Pods | Self::ConfigMaps | Self::Secrets | Self::Services | Self::Nodes => "v1",
@@ -98,7 +98,7 @@ impl Kind {
         }
     }
 
-    /// Whether its objects are in namespaces.
+    /// Whether the resource is namespaced.
     pub fn is_namespaced(self) -> bool {
         !matches!(self, Self::Nodes | Self::CsiDrivers | Self::RuntimeClasses)
     }
@@ -118,7 +118,7 @@ impl Kind {
         format!("{}/{}", self.collection(key.namespace()), key.name())
     }
 
-    /// What the names of the generator's own objects begin with.
+    /// Name prefix of the generator's objects.
     pub fn name_prefix(self) -> &'static str {
         match self {
             Self::Pods => "pod-",
@@ -155,7 +155,7 @@ impl FromStr for Kind {
 // === impl Scope ===
 
 impl Scope {
-    /// The path of a list or a watch of it, with its selectors; more parameters are added with `&`.
+    /// The list or watch path, with selectors. It ends in `?` if there are none.
     pub fn path(&self, kind: Kind) -> String {
         let all = kind.collection("");
         match self {
@@ -172,7 +172,7 @@ impl Scope {
     }
 }
 
-/// One of so many equal ranges of the hashes.
+/// Range `number` of `of` equal ranges of the hash space.
 pub fn nth_range(number: u64, of: u64) -> HashRange {
     let of = u128::from(of.max(1));
     let number = u128::from(number) % of;
@@ -180,14 +180,14 @@ pub fn nth_range(number: u64, of: u64) -> HashRange {
     HashRange::new(bound(number), bound(number + 1)).expect("fewer ranges than hashes are not empty")
 }
 
-/// A value as a query has it.
+/// Percent-encodes a query value.
 pub fn quote(text: &str) -> String {
     utf8_percent_encode(text, &PLAIN).to_string()
 }
 
 fn shard_selector(range: HashRange) -> String {
     let (start, end) = (range.start(), range.end());
-    // 2^64 has a digit more than the hashes.
+    // 2^64 needs one more hex digit than a hash.
     let end = if end == HashRange::END { format!("{end:#x}") } else { format!("{end:#018x}") };
     format!("shardRange(object.metadata.uid,'{start:#018x}','{end}')")
 }
@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ranges_are_a_partition_and_weir_reads_them() {
+    fn ranges_partition_the_hash_space_and_parse_as_shard_selectors() {
         let mut begins = 0;
         for number in 0..7 {
             let range = nth_range(number, 7);

@@ -1,43 +1,43 @@
-//! How two endpoints stand to each other. A ratio is made of each round's pair, which were measured one right after the other;
-//! their median is what is said, and lowest and highest tell whether it means anything.
+//! A/B comparison of two endpoints. Each round measures both back to back and yields one ratio. The median
+//! ratio is the result; the lowest and highest show whether it is significant.
 
 use serde::Serialize;
 
 use super::report::Row;
 
-/// Two endpoints in one measurement.
+/// Comparison of two endpoints in one measurement.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Comparison {
-    /// What was measured.
+    /// The measurement's name.
     pub what: String,
-    /// The one that ratios are of.
+    /// The endpoint in the numerator.
     pub a: String,
-    /// The one that they are to.
+    /// The endpoint in the denominator.
     pub b: String,
-    /// Whether a round of either is void.
+    /// Whether either endpoint missed the planned rate in any round.
     pub void: bool,
     /// The ratios.
     pub ratios: Vec<Ratio>,
 }
 
-/// One figure of both.
+/// One metric of both endpoints.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Ratio {
-    /// What it is, with its unit.
+    /// The metric's name and unit.
     pub figure: &'static str,
-    /// The median of the rounds of the one.
+    /// Median over the rounds for endpoint A.
     pub a: f64,
-    /// The median of those of the other.
+    /// Median over the rounds for endpoint B.
     pub b: f64,
     /// The median of the rounds' ratios.
     pub median: f64,
-    /// The lowest.
+    /// The lowest ratio.
     pub lowest: f64,
-    /// The highest.
+    /// The highest ratio.
     pub highest: f64,
 }
 
-/// A figure of a row; none where it was not measured.
+/// Extracts a metric from a row; `None` if it was not measured.
 type Figure = fn(&Row) -> Option<f64>;
 
 const FIGURES: [(&str, Figure); 5] = [
@@ -54,7 +54,7 @@ const FIGURES: [(&str, Figure); 5] = [
 // === impl Comparison ===
 
 impl Comparison {
-    /// Of the rounds of one measurement; none without any.
+    /// Compares the rounds of one measurement; `None` if there are none.
     pub fn of(pairs: &[(Row, Row)]) -> Option<Self> {
         let (a, b) = pairs.first()?;
         let ratios = FIGURES.into_iter().filter_map(|(name, figure)| Ratio::of((name, figure), pairs));
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn ratios_are_of_rounds_and_not_of_sums() {
+    fn ratios_are_computed_per_round() {
         let pairs =
             [(row(2.0, 1.0), row(1.0, 1.0)), (row(9.0, 1.0), row(3.0, 2.0)), (row(5.0, 1.0), row(1.0, 4.0))];
         let comparison = Comparison::of(&pairs).unwrap();
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_writes_cost_anyway_is_taken_off() {
+    fn background_write_cpu_is_subtracted() {
         let mut upstream = row(1.0, 3.0);
         upstream.background_cpu_seconds = 1.0;
         assert_eq!(upstream.cpu_each(), Some(200.0));
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_void_round_voids_it_and_what_was_not_measured_has_no_ratio() {
+    fn void_round_voids_the_comparison_and_unmeasured_metrics_have_no_ratio() {
         let mut void = row(1.0, 1.0);
         void.hold(Held(0.5));
         void.servers.clear();

@@ -1,5 +1,5 @@
-//! Controllers: each has a connection of its own and an informer for each of several kinds, which reads the collection and then
-//! follows it. A list and a WatchList differ only in how an informer begins, so the beginning is a row of its own.
+//! Controller scenario: each controller has its own connection and an informer for each of several resources.
+//! List and WatchList differ only in the initial sync, so that phase gets its own row.
 
 use std::fmt;
 
@@ -10,23 +10,24 @@ use super::run::{Endpoint, RunError};
 use super::schedule::Plan;
 use super::writer::Writer;
 
-/// Controllers that are all alike.
+/// Settings for a set of identical controllers.
 #[derive(Clone, Debug)]
 pub struct ControllerSettings {
-    /// How many.
+    /// Number of controllers.
     pub count: usize,
-    /// What each has informers of; none twice.
+    /// The resources that each has informers for, without duplicates.
     pub kinds: Vec<Kind>,
-    /// How informers begin.
+    /// How informers do their initial sync.
     pub begin: Begin,
-    /// The tokens that controllers have, in turn; none means that all have the endpoint's.
+    /// Bearer tokens, assigned round-robin. If empty, all use the endpoint's credentials.
     pub tokens: Vec<String>,
 }
 
 // === impl ControllerSettings ===
 
 impl ControllerSettings {
-    /// Measures two rows: until all informers are in sync, and the deliveries of writes that go to the kinds in turn.
+    /// Measures two rows: the initial sync of all informers, and the delivery of writes spread evenly over
+    /// the resources.
     pub async fn run(&self, endpoint: &Endpoint, plan: Plan) -> Result<Vec<Row>, RunError> {
         let writers = self.writers(endpoint).await?;
         let mix = Mix::new(writers.iter().map(Flow::of_all))?;

@@ -1,7 +1,7 @@
-//! Fills a cluster with objects of a realistic form. What is there already stays as it is, so a fill that broke off goes on
-//! when it is run again.
+//! Populates a cluster with realistic objects. Existing objects are left unchanged, so rerunning resumes an
+//! interrupted fill.
 //!
-//! This is no measurement: so many requests are under way, and the next follows when one is answered.
+//! A fill is not a measurement: it is closed-loop, with a fixed number of requests in flight.
 
 mod objects;
 mod sizing;
@@ -20,29 +20,29 @@ use super::client::{Ask, Client, RequestError};
 use super::collection::{Kind, PREFIX};
 use super::run::{Endpoint, RunError};
 
-/// What is to be there.
+/// The objects to create.
 #[derive(Clone, Copy, Debug)]
 pub struct FillSettings {
-    /// Of what kind.
+    /// The resource.
     pub kind: Kind,
-    /// How many.
+    /// Number of objects.
     pub count: usize,
-    /// About how many bytes of JSON each has when it is read, with what the server adds.
+    /// Approximate JSON size of each in bytes when read back, including server-added fields.
     pub size: usize,
-    /// Over how many namespaces they are spread.
+    /// Number of namespaces to spread them over.
     pub namespaces: usize,
-    /// Over how many nodes pods are spread.
+    /// Number of nodes to spread pods over.
     pub nodes: usize,
-    /// How many requests are under way at once.
+    /// Number of concurrent requests.
     pub under_way: usize,
 }
 
-/// What a fill came to.
+/// Result of a fill.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Filled {
-    /// How many were created.
+    /// Number of objects created.
     pub created: usize,
-    /// How many were there.
+    /// Number of objects that already existed.
     pub existed: usize,
     /// How long it took.
     pub took: Duration,
@@ -54,11 +54,11 @@ enum Step {
     Existed,
 }
 
-/// A server that is too busy is asked again after this, so often.
+/// Backoff after a 429, for up to `TRIES` attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 const TRIES: usize = 30;
 
-/// Makes what is missing.
+/// Creates the missing objects.
 pub async fn fill(endpoint: &Endpoint, settings: FillSettings) -> Result<Filled, RunError> {
     let (client, began) = (endpoint.writing_client(), Instant::now());
     if settings.kind.is_namespaced() {
@@ -76,7 +76,7 @@ pub async fn fill(endpoint: &Endpoint, settings: FillSettings) -> Result<Filled,
         endpoint.lifecycle.spawn("fill", async move {
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
-                // The other side goes after the first error.
+                // The receiver is dropped after the first error.
                 if number >= settings.count
                     || steps.send(make(&client, settings, number).await).await.is_err()
                 {
@@ -97,7 +97,7 @@ pub async fn fill(endpoint: &Endpoint, settings: FillSettings) -> Result<Filled,
     if endpoint.lifecycle.is_stopping() { Err(RunError::Stopped) } else { Ok(filled) }
 }
 
-/// Upstream drops the status of an object that is created, so pods get theirs afterwards.
+/// Creates one object. The apiserver ignores status on create, so a pod's status is patched afterward.
 async fn make(client: &Client, settings: FillSettings, number: usize) -> Result<Step, RunError> {
     let FillSettings { kind, .. } = settings;
     let key = key(settings, number);

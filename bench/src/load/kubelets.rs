@@ -1,6 +1,8 @@
-//! Kubelets: each has a connection of its own, and on it informers of its node, its pods, the services, CSI drivers and runtime
-//! classes, and of each config map and secret that its pods mount. Leases and statuses are written for them, over the
-//! connections of the writers: the endpoint that takes the writes may be another than the one that is read.
+//! Kubelet scenario: each kubelet has its own connection, with informers for its node, its pods, services,
+//! CSI drivers, runtime classes, and each config map and secret that its pods mount.
+//!
+//! Lease and status updates use the writers' connections, because writes may go to a different endpoint than
+//! reads.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,26 +20,26 @@ use super::run::{Endpoint, RunError};
 use super::schedule::{Plan, Rate};
 use super::writer::{Patch, Writer};
 
-/// Kubelets of the first nodes that pods were spread over.
+/// Settings for kubelets, which take the first nodes that pods were spread over.
 #[derive(Clone, Debug)]
 pub struct KubeletSettings {
-    /// How many.
+    /// Number of kubelets.
     pub count: usize,
-    /// How many config maps each watches by name, and how many secrets.
+    /// Number of config maps, and of secrets, that each watches by name.
     pub mounts: usize,
-    /// How informers begin.
+    /// How informers do their initial sync.
     pub begin: Begin,
-    /// How often each renews its lease.
+    /// Interval between a kubelet's lease renewals.
     pub lease_every: Duration,
-    /// How often each reports the status of its node.
+    /// Interval between a kubelet's node status updates.
     pub status_every: Duration,
-    /// How often a service changes; mounted config maps and mounted secrets change as often each.
+    /// Write rate for each of services, mounted config maps and mounted secrets.
     pub changes: Rate,
-    /// The tokens that kubelets have, in turn; none means that all have the endpoint's.
+    /// Bearer tokens, assigned round-robin. If empty, all use the endpoint's credentials.
     pub tokens: Vec<String>,
 }
 
-/// What kubelets read and write; weights are writes a second.
+/// The collections that kubelets read and write. Weights are writes per second.
 struct Cluster {
     nodes: Flow,
     leases: Flow,
@@ -48,17 +50,17 @@ struct Cluster {
     quiet: Vec<Writer>,
 }
 
-/// A node with its images and conditions is about this large. Leases are not padded.
+/// Typical size of a node with its images and conditions. Leases are not padded.
 const NODE_BYTES: usize = 6_000;
 
-/// Nodes or leases that are being created at once.
+/// Number of nodes or leases created concurrently.
 const REGISTERING: usize = 32;
 
 // === impl KubeletSettings ===
 
 impl KubeletSettings {
-    /// Measures two rows: until all informers are in sync, and deliveries. The plan's rate is that of the pods' statuses; all
-    /// other writes are added to it.
+    /// Measures two rows: the initial sync of all informers, and deliveries. The plan's rate applies to pod
+    /// status updates; all other writes are additional.
     pub async fn run(&self, endpoint: &Endpoint, plan: Plan) -> Result<Vec<Row>, RunError> {
         let cluster = self.cluster(endpoint, plan.rate).await?;
         let each = cluster.informers(0, self.mounts).len();
@@ -101,7 +103,7 @@ impl KubeletSettings {
         Ok(flows)
     }
 
-    /// Creates an object for each kubelet that lacks it; the flow writes each of them so often.
+    /// Creates any missing per-kubelet objects, and returns a flow that writes each one once per `every`.
     async fn register(
         &self,
         endpoint: &Endpoint,
@@ -121,7 +123,7 @@ impl KubeletSettings {
 // === impl Cluster ===
 
 impl Cluster {
-    /// The watches of all kubelets, of which each has one of the clients.
+    /// The watches of all kubelets, with one client per kubelet.
     fn watches(&self, clients: &[Client], mounts: usize) -> Vec<Watch> {
         let watches = clients.iter().enumerate().flat_map(|(number, client)| {
             let informers = self.informers(number, mounts).into_iter();
@@ -130,7 +132,7 @@ impl Cluster {
         watches.collect()
     }
 
-    /// What one kubelet follows. Where there are too few objects to mount, kubelets share them.
+    /// The informers of one kubelet. Kubelets share mounted objects if there are too few.
     fn informers(&self, number: usize, mounts: usize) -> Vec<(&Writer, Scope)> {
         let nth = |flow: &Flow, number: usize| flow.keys[number % flow.keys.len()].clone();
         let node = nth(&self.nodes, number);
@@ -153,7 +155,7 @@ impl Cluster {
     }
 }
 
-/// The collections that kubelets watch though they are mostly empty, as far as the endpoint serves them.
+/// The usually empty collections that kubelets watch, omitting any that the endpoint does not serve.
 async fn quiet(endpoint: &Endpoint) -> Result<Vec<Writer>, RunError> {
     let (client, mut writers) = (endpoint.writing_client(), Vec::new());
     for kind in [Kind::CsiDrivers, Kind::RuntimeClasses] {

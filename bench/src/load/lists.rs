@@ -1,6 +1,6 @@
-//! Lists by a schedule, of a whole collection or of parts, in every form and freshness. Each one is judged: it is exactly the
-//! collection at its revision, and as fresh as it was asked for. With a write before each list nothing that a server may
-//! have kept from the list before is of use to it.
+//! List scenario: scheduled lists of a collection or of subsets, in any encoding and consistency mode. Each
+//! list is verified to match the collection at its revision and to be as fresh as requested. An optional
+//! write before each list defeats any response cache in the server.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,7 +22,7 @@ mod settings;
 
 pub use self::settings::{Between, Form, ListSettings, Shape, Unknown, Version};
 
-/// What lists share.
+/// State shared by all list requests.
 struct Lister {
     endpoint: Endpoint,
     client: Client,
@@ -33,7 +33,7 @@ struct Lister {
     pages: AtomicU64,
 }
 
-/// What came of one list.
+/// The raw response pages of one list.
 struct Come {
     pages: Vec<Bytes>,
     bytes: u64,
@@ -50,7 +50,7 @@ impl ListSettings {
         self.run_with(endpoint, (client, Writer::new(endpoint.writing_client(), truth)), plan).await
     }
 
-    /// The same, judged by a writer that others may write with meanwhile.
+    /// Like [`Self::run`], but verifies against a writer that other tasks may use concurrently.
     pub(super) async fn run_with(
         &self,
         endpoint: &Endpoint,
@@ -67,7 +67,7 @@ impl ListSettings {
             mirrored: AtomicU64::new(0),
             pages: AtomicU64::new(0),
         });
-        // Opens connections, and lets the server ask who may read.
+        // Warm up: open a connection and fill the server's authorization cache.
         lister.clone().list(0, Instant::now()).await?;
         let before = endpoint.reading()?;
         let schedule = plan.begin(Instant::now());
@@ -104,7 +104,7 @@ impl Lister {
             if let Err(error) = self.writer.write(number, since).await {
                 return Ok(Outcome::Failed(error));
             }
-            // The write has a time of its own.
+            // Exclude the write from the list's latency.
             since = Instant::now();
         }
         let scope = &self.scopes[usize::try_from(number).unwrap_or_default() % self.scopes.len()];
@@ -125,7 +125,7 @@ impl Lister {
         Ok(Outcome::Answered { latency: at.saturating_duration_since(since), at, bytes, wire_bytes })
     }
 
-    /// All pages of a list, one after the other.
+    /// Fetches all pages of a list sequentially.
     async fn fetch(&self, path: &str) -> Result<Come, Broken> {
         let mut come = Come { pages: Vec::new(), bytes: 0, wire_bytes: 0 };
         let mut next = String::new();
@@ -154,7 +154,7 @@ impl Lister {
         }
     }
 
-    /// The pages put together.
+    /// Decodes and concatenates the pages, which must have the same revision.
     fn read(&self, path: &str, pages: Vec<Bytes>) -> Result<ListRead, RunError> {
         let mut whole: Option<ListRead> = None;
         for page in pages {
@@ -172,7 +172,7 @@ impl Lister {
     }
 }
 
-/// Why there is no whole list.
+/// Failure to fetch a list: a request error is counted, a run error is fatal.
 enum Broken {
     Request(RequestError),
     Run(RunError),
@@ -187,7 +187,7 @@ impl From<RequestError> for Broken {
 // === impl ListSettings ===
 
 impl ListSettings {
-    /// The parts that lists ask for in turn.
+    /// The scopes that lists cycle through.
     fn scopes(&self, truth: &Truth) -> Result<Vec<Scope>, RunError> {
         let scopes: Vec<_> = match self.shape {
             Shape::Full | Shape::Paged(_) => vec![Scope::All],
@@ -228,7 +228,7 @@ impl ListSettings {
         }
         match self.version {
             Version::Consistent => {}
-            // With a limit, 0 would be answered without one.
+            // With `resourceVersion=0` the server would ignore the limit.
             Version::Any if self.is_paged() => {
                 add("resourceVersion=1&resourceVersionMatch=NotOlderThan".to_owned());
             }
@@ -238,7 +238,7 @@ impl ListSettings {
         path
     }
 
-    /// The query of further pages: a token carries the revision.
+    /// Path and query of later pages, without `resourceVersion`: the continue token carries it.
     fn further<'a>(&self, path: &'a str) -> &'a str {
         path.split("&resourceVersion=").next().unwrap_or(path)
     }

@@ -1,4 +1,4 @@
-//! One measurement of any sort, at one endpoint or at two in turn.
+//! Runs a scenario against one endpoint, or alternately against two.
 
 use super::compare::Comparison;
 use super::controllers::ControllerSettings;
@@ -12,35 +12,35 @@ use super::soak::{SoakSettings, note_growth};
 use super::storm::StormSettings;
 use super::watches::WatchSettings;
 
-/// What is measured.
+/// A scenario and its settings.
 #[derive(Clone, Debug)]
 pub enum Measure {
     /// Lists.
     Lists(ListSettings),
     /// Watches.
     Watches(WatchSettings),
-    /// Everybody who connects at once.
+    /// Many clients connecting at the same time.
     Storm(StormSettings),
     /// Informers of several kinds.
     Controllers(ControllerSettings),
-    /// What the nodes of a cluster read and write.
+    /// Kubelets' reads and writes.
     Kubelets(KubeletSettings),
-    /// The same load lap after lap; laps take the place of rounds.
+    /// The same load over many iterations, which replace rounds.
     Soak(SoakSettings),
 }
 
-/// Where.
+/// The endpoints to measure.
 #[derive(Clone)]
 pub enum Endpoints {
-    /// At one endpoint.
+    /// One endpoint.
     One(Endpoint),
-    /// At two, in rounds that take turns: whatever else the machine does is done to both.
+    /// Two endpoints in alternating rounds, so that background load affects both.
     Two {
-        /// The one that ratios are of.
+        /// The endpoint in the numerator of ratios.
         a: Endpoint,
-        /// The one that they are to.
+        /// The endpoint in the denominator.
         b: Endpoint,
-        /// How many rounds.
+        /// Number of rounds.
         rounds: u32,
     },
 }
@@ -48,7 +48,7 @@ pub enum Endpoints {
 // === impl Measure ===
 
 impl Measure {
-    /// Measures, and adds what came of it to a report, also if a later part fails.
+    /// Runs the scenario and adds its results to `report`. Completed rounds are kept if a later one fails.
     pub async fn run(&self, endpoints: &Endpoints, plan: Plan, report: &mut Report) -> Result<(), RunError> {
         let (sides, rounds) = match endpoints {
             Endpoints::One(_) => (1, 1),
@@ -95,7 +95,7 @@ impl Measure {
         plan: Plan,
         round: u32,
     ) -> Result<Vec<(Row, Row)>, RunError> {
-        // Who is first has the caches of the machine to warm, so both are in turn.
+        // Alternate the order, because the endpoint that runs first warms the machine's caches.
         let (of_a, of_b) = if round.is_multiple_of(2) {
             let of_a = self.rows(a, plan).await?;
             (of_a, self.rows(b, plan).await?)

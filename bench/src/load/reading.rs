@@ -1,5 +1,5 @@
-//! What answers say, as far as it is checked: keys and revisions. Read anew from the bytes of every answer, by code that
-//! weir does not share, for a fault in a reader of its own would hide itself here.
+//! Decodes the keys and revisions that verification needs from each response. It shares no decoder with weir,
+//! so that a bug in weir's cannot hide itself.
 
 mod events;
 mod json;
@@ -13,11 +13,11 @@ pub use self::events::{Event, EventKind, Lines, Memo};
 /// A list, or a page of one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListRead {
-    /// The revision that it claims to be of.
+    /// The list's resourceVersion.
     pub rv: ResourceVersion,
-    /// Where the next page begins; empty on the last one.
+    /// The continue token; empty on the last page.
     pub next: String,
-    /// Its objects in their order.
+    /// The items, in response order.
     pub items: Vec<ItemRead>,
 }
 
@@ -30,7 +30,7 @@ pub struct ItemRead {
     pub rv: ResourceVersion,
 }
 
-/// An object as far as the generator needs it.
+/// The fields of an object that the generator needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectRead {
     /// Its key.
@@ -45,19 +45,19 @@ pub struct ObjectRead {
     pub tier: String,
 }
 
-/// What cannot be read.
+/// A response that cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// Not the JSON of the API.
+    /// Invalid or unexpected JSON.
     #[error("the JSON of the answer")]
     Json(#[from] serde_json::Error),
-    /// Not its protobuf.
+    /// Invalid protobuf.
     #[error("the protobuf of the answer: {0}")]
     Protobuf(&'static str),
-    /// No revision.
+    /// An invalid resourceVersion.
     #[error("{0:?} is no revision")]
     Revision(String),
-    /// A line of a watch that is no event.
+    /// An unknown watch event type.
     #[error("the watch has an event of type {0:?}")]
     EventType(String),
 }
@@ -65,7 +65,7 @@ pub enum ReadError {
 // === impl ListRead ===
 
 impl ListRead {
-    /// Reads JSON or protobuf, whichever it is: protobuf begins with four bytes that no JSON begins with.
+    /// Decodes a JSON or protobuf list. Protobuf is recognized by its four-byte magic prefix.
     pub fn parse(body: &[u8]) -> Result<Self, ReadError> {
         match body.strip_prefix(protobuf::MAGIC) {
             Some(rest) => protobuf::list(rest),
@@ -77,12 +77,12 @@ impl ListRead {
 // === impl ObjectRead ===
 
 impl ObjectRead {
-    /// Reads one object.
+    /// Decodes one JSON object.
     pub fn parse(body: &[u8]) -> Result<Self, ReadError> {
         json::object(body)
     }
 
-    /// Reads all objects of a list.
+    /// Decodes a JSON list into its revision and objects.
     pub fn parse_list(body: &[u8]) -> Result<(ResourceVersion, Vec<Self>), ReadError> {
         json::objects(body)
     }
@@ -92,7 +92,7 @@ fn revision(text: &str) -> Result<ResourceVersion, ReadError> {
     text.parse().map_err(|_| ReadError::Revision(text.to_owned()))
 }
 
-/// What a refusal says, or its beginning where it is no Status.
+/// The message of a `Status` body, or the first 200 characters of any other body.
 pub(crate) fn status_message(body: &[u8]) -> String {
     #[derive(Deserialize)]
     struct Status {

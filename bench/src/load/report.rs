@@ -1,4 +1,4 @@
-//! What a run came to: rows, as a table for people and as JSON for programs.
+//! Results of a run, rendered as a table, HTML or JSON.
 
 mod html;
 mod table;
@@ -13,106 +13,107 @@ use super::run::{Endpoint, Tally};
 use super::schedule::Held;
 use super::servers::{NoProcess, Reading, Sample, Usage};
 
-/// A run.
+/// The results of a run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// The version of weir that measured.
+    /// Version of the weir binary that ran the benchmark.
     pub version: &'static str,
-    /// When it began, in seconds since 1970.
+    /// Start time, in seconds since 1970.
     pub began: u64,
-    /// The processors of the machine.
+    /// Number of available CPUs.
     pub processors: usize,
     /// The command line.
     pub command: Vec<String>,
-    /// What was measured.
+    /// The measurements.
     pub rows: Vec<Row>,
-    /// How two endpoints stand to each other.
+    /// A/B comparisons, if two endpoints were measured.
     pub comparisons: Vec<Comparison>,
 }
 
 /// One measurement.
 #[derive(Clone, Debug, Serialize)]
 pub struct Row {
-    /// Who was asked.
+    /// The endpoint's name.
     pub endpoint: String,
-    /// What was measured.
+    /// The measurement's name.
     pub what: String,
-    /// What is counted: lists, deliveries.
+    /// The unit counted, such as lists or deliveries.
     pub unit: &'static str,
-    /// How many a second were planned; of deliveries, as many as the writes make. None where nothing was planned.
+    /// Planned rate per second; for deliveries, the rate that the writes imply. `None` if there was no
+    /// schedule.
     pub planned_rate: Option<f64>,
-    /// The share of the schedule that was held.
+    /// Achieved fraction of the schedule.
     pub held: Held,
-    /// Whether it was less than 95 %: then the row says nothing about its rate.
+    /// Whether `held` is below 95 %, in which case the results are not valid for the planned rate.
     pub void: bool,
-    /// How many were counted.
+    /// Number of units completed.
     pub count: u64,
-    /// How long it took, in seconds.
+    /// Duration in seconds.
     pub seconds: f64,
     /// Latencies in milliseconds.
     pub latency: Ranks,
-    /// Value by percentile.
+    /// `(percentile, milliseconds)` points.
     pub curve: Vec<(f64, f64)>,
-    /// Bytes of the answers, decompressed.
+    /// Response bytes after decompression.
     pub bytes: u64,
-    /// Bytes of the answers as they came.
+    /// Response bytes on the wire.
     pub wire_bytes: u64,
-    /// How many answers were checked.
+    /// Number of responses or events verified.
     pub checked: u64,
-    /// What the servers used.
+    /// Resource usage of the server processes.
     pub servers: Vec<Usage>,
-    /// Seconds of processor time that the other endpoint of a comparison used meanwhile, for the writes.
+    /// CPU seconds that the other endpoint of a comparison spent on the writes during this measurement.
     pub other_cpu_seconds: f64,
-    /// Seconds of the servers' processor time that are not for answers: the same writes cost them as much while another
-    /// endpoint was asked.
+    /// CPU seconds to subtract from the servers' usage: the cost of the same writes while the other endpoint
+    /// was measured.
     pub background_cpu_seconds: f64,
-    /// Seconds of processor time that the generator itself used.
+    /// CPU seconds used by the generator.
     pub own_cpu_seconds: f64,
-    /// What failed.
+    /// Failed requests, grouped by error.
     pub failures: Vec<Failure>,
-    /// Latencies by the second.
+    /// Latencies per second.
     pub timeline: Vec<Second>,
-    /// What the servers used from second to second, from when the measurement was prepared.
+    /// Server resource usage per second, including the setup phase.
     pub samples: Vec<Sample>,
-    /// Further figures.
+    /// Scenario-specific metrics.
     pub figures: Vec<Figure>,
 }
 
-/// What failed, and how often.
+/// An error and its count.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Failure {
-    /// How.
+    /// The error message.
     pub what: String,
-    /// How often.
+    /// Number of occurrences.
     pub count: u64,
 }
 
 /// Latencies of one second.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Second {
-    /// Which one.
+    /// Seconds since the start.
     pub second: u64,
-    /// How many.
+    /// Number of samples.
     pub count: u64,
-    /// Half took at most so many milliseconds.
+    /// Median, in milliseconds.
     pub p50: f64,
-    /// 99 of 100.
+    /// 99th percentile, in milliseconds.
     pub p99: f64,
 }
 
-/// A figure of one measurement only.
+/// A scenario-specific metric.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Figure {
-    /// What it is, with its unit.
+    /// Its name and unit.
     pub what: &'static str,
-    /// How much.
+    /// Its value.
     pub value: f64,
 }
 
 // === impl Report ===
 
 impl Report {
-    /// A run that begins now.
+    /// Creates an empty report that starts now.
     pub fn begin(command: Vec<String>) -> Self {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         Self {
@@ -129,7 +130,7 @@ impl Report {
 // === impl Row ===
 
 impl Row {
-    /// A row of what was counted, and of what the processes used since a reading.
+    /// Builds a row from `tally` and the processes' resource usage since `before`.
     pub fn of(endpoint: &Endpoint, tally: &Tally, before: &Reading) -> Result<Self, NoProcess> {
         let after = endpoint.reading()?;
         let mut servers = after.since(before);
@@ -149,7 +150,7 @@ impl Row {
         })
     }
 
-    /// A row of nothing.
+    /// An empty row.
     pub fn empty(endpoint: &str, held: Held) -> Self {
         Self {
             endpoint: endpoint.to_owned(),
@@ -176,24 +177,24 @@ impl Row {
         }
     }
 
-    /// Says how much of its schedule was held.
+    /// Sets the achieved fraction of the schedule, and `void` accordingly.
     pub fn hold(&mut self, held: Held) {
         (self.held, self.void) = (held, held.is_void());
     }
 
-    /// Processor seconds of all servers, for answers.
+    /// CPU seconds of all server processes, less the background cost of writes.
     pub fn cpu_seconds(&self) -> f64 {
         let used: f64 = self.servers.iter().map(|usage| usage.cpu_seconds).sum();
         (used - self.background_cpu_seconds).max(0.0)
     }
 
-    /// Milliseconds of the servers' processor time for each that was counted; none without processes to read.
+    /// Server CPU milliseconds per unit; `None` without monitored processes or completed units.
     pub fn cpu_each(&self) -> Option<f64> {
         let is_known = !self.servers.is_empty() && self.count > 0;
         is_known.then(|| self.cpu_seconds() * 1e3 / self.count as f64)
     }
 
-    /// How many failed.
+    /// Number of failed requests.
     pub fn failed(&self) -> u64 {
         self.failures.iter().map(|failure| failure.count).sum()
     }

@@ -1,4 +1,4 @@
-//! What all measurements share: an endpoint with its processes, requests by a schedule, and what their answers come to.
+//! Shared by all scenarios: the endpoint under test, request pacing and run errors.
 
 mod tally;
 
@@ -19,131 +19,132 @@ use super::servers::{NoProcess, Reading, ServerPid};
 use super::target::{Target, TargetError};
 use super::writer::Writer;
 
-/// An endpoint that is measured.
+/// An endpoint under test.
 #[derive(Clone)]
 pub struct Endpoint {
-    /// What rows call it.
+    /// Its name in reports.
     pub name: String,
-    /// Where it is.
+    /// Its address and credentials.
     pub target: Target,
     /// The processes that serve it.
     pub pids: Vec<ServerPid>,
-    /// Where its objects are written, if that is the same for two that are compared.
+    /// Where writes go, if two compared endpoints share one write target.
     pub writes: Option<Arc<Writes>>,
-    /// How clients connect.
+    /// Connection options for its clients.
     pub manner: Manner,
-    /// The tasks of the generator.
+    /// Owner of the generator's tasks.
     pub lifecycle: Lifecycle,
 }
 
-/// The endpoint that takes the writes of a comparison.
+/// The endpoint that receives the writes of a comparison.
 #[derive(Clone)]
 pub struct Writes {
-    /// Where it is.
+    /// Its address and credentials.
     pub target: Target,
-    /// The processes of the other one that is compared, if what the writes cost them is to be taken off its figures.
+    /// The other compared endpoint's processes, if the cost of writes is to be subtracted from its results.
     pub pids: Vec<ServerPid>,
 }
 
-/// Why a run ends without its figures.
+/// An error that aborts a run.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// The endpoint answered wrongly.
+    /// The endpoint returned an incorrect response.
     #[error("WRONG ANSWER from {endpoint}: {what}: {wrong}")]
     Wrong {
-        /// Who.
+        /// The endpoint's name.
         endpoint: String,
-        /// To what.
+        /// The request.
         what: String,
-        /// What is wrong.
+        /// The violation.
         wrong: Box<Wrong>,
     },
-    /// An answer that nobody can read.
+    /// A response could not be decoded.
     #[error("UNREADABLE ANSWER from {endpoint}: {what}")]
     Unreadable {
-        /// Who.
+        /// The endpoint's name.
         endpoint: String,
-        /// To what.
+        /// The request.
         what: String,
-        /// What went wrong.
+        /// The decoding error.
         #[source]
         source: ReadError,
     },
-    /// What was written last never came.
+    /// Some watches did not deliver the last write in time.
     #[error(
         "WRONG ANSWER from {endpoint}: {watchers} watches did not bring the last write within {} s",
         .limit.as_secs()
     )]
     Silent {
-        /// Who.
+        /// The endpoint's name.
         endpoint: String,
-        /// How many watches.
+        /// Number of such watches.
         watchers: usize,
-        /// How long they were waited for.
+        /// The timeout.
         limit: Duration,
     },
-    /// A request without which there is nothing to measure.
+    /// A request that the measurement depends on failed.
     #[error("{what}")]
     Request {
-        /// What was being done.
+        /// The operation.
         what: &'static str,
-        /// Why it did not work.
+        /// The request's error.
         #[source]
         source: RequestError,
     },
-    /// Nothing of the generator's own is there.
+    /// The cluster has none of the generator's objects of this kind.
     #[error(
         "there are no {0} in namespaces that begin with weir-bench-: run `weir bench fill --kind {0}` first"
     )]
     Empty(Kind),
-    /// A target.
+    /// The target is invalid.
     #[error(transparent)]
     Target(#[from] TargetError),
-    /// A process of a server.
+    /// A server process cannot be monitored.
     #[error(transparent)]
     Process(#[from] NoProcess),
-    /// What cannot be done with what is there.
+    /// The scenario cannot run under the current conditions.
     #[error("{0}")]
     Unfit(String),
-    /// Told to stop.
+    /// The run was cancelled.
     #[error("stopped before the end")]
     Stopped,
 }
 
-/// Requests under way at once. More are waited for, and their latency counts from when they were due all the same.
+/// Maximum number of requests in flight. Further requests wait, and their latency still counts from their
+/// scheduled time.
 const UNDER_WAY: usize = 4_096;
 
-/// A timer is late by up to a millisecond and a busy scheduler by another: that is not the server's time.
+/// Scheduling slack that is not charged to the server: up to 1 ms for the timer and 1 ms for a busy runtime.
 const TICK: Duration = Duration::from_millis(2);
 
 // === impl Endpoint ===
 
 impl Endpoint {
-    /// A client of it with connections of its own.
+    /// Creates a client with its own connections.
     pub fn client(&self) -> Client {
         Client::new(self.target.clone(), self.manner, self.lifecycle.clone())
     }
 
-    /// A client of whoever takes its writes, with connections of its own.
+    /// Creates a client for the write target, with its own connections.
     pub fn writing_client(&self) -> Client {
         let target = self.writes.as_ref().map_or(&self.target, |writes| &writes.target);
         Client::new(target.clone(), self.manner, self.lifecycle.clone())
     }
 
-    /// What all processes have used by now: its own, then those of [`Writes`].
+    /// Current resource usage of the endpoint's processes, followed by those of [`Writes`].
     pub fn reading(&self) -> Result<Reading, NoProcess> {
         let writes = self.writes.iter().flat_map(|writes| &writes.pids);
         let pids: Vec<_> = self.pids.iter().chain(writes).copied().collect();
         Reading::of(&pids)
     }
 
-    /// The same with at least so many connections.
+    /// Creates a client with at least `connections` connections.
     pub fn client_with(&self, connections: usize) -> Client {
         let manner = Manner { connections: self.manner.connections.max(connections), ..self.manner };
         Client::new(self.target.clone(), manner, self.lifecycle.clone())
     }
 
-    /// The endpoint as each of these tokens reaches it; without any, as its own user does.
+    /// One target per token, or the endpoint's own target if there are no tokens.
     pub fn targets(&self, tokens: &[String]) -> Result<Vec<Target>, RunError> {
         if tokens.is_empty() {
             return Ok(vec![self.target.clone()]);
@@ -151,8 +152,9 @@ impl Endpoint {
         tokens.iter().map(|token| Ok(self.target.as_token(token)?)).collect()
     }
 
-    /// Clients that share no connection, each with room for so many watches. They are connected already: watches that begin
-    /// together would each dial, and the server would pay for handshakes that no real client makes.
+    /// Creates `count` clients that share no connections, each with capacity for `watches` watches. They
+    /// connect up front: otherwise concurrent watches would each dial, and the server would pay for
+    /// handshakes that no real client makes.
     pub async fn separate_clients(
         &self,
         count: usize,
@@ -176,13 +178,13 @@ impl Endpoint {
         Ok(Writer::new(client, truth))
     }
 
-    /// Reads the generator's own objects.
+    /// Lists the generator's objects to build the expected state. Fails if there are none.
     pub async fn truth(&self, client: &Client, kind: Kind) -> Result<Truth, RunError> {
         let truth = self.truth_or_empty(client, kind).await?;
         if truth.is_empty() { Err(RunError::Empty(kind)) } else { Ok(truth) }
     }
 
-    /// The same where there need not be any.
+    /// Like [`Self::truth`], but accepts an empty collection.
     pub async fn truth_or_empty(&self, client: &Client, kind: Kind) -> Result<Truth, RunError> {
         let ask = Ask::get(kind.collection(""));
         let body = client.fetch(&ask).await;
@@ -192,17 +194,17 @@ impl Endpoint {
         Ok(Truth::new(kind, rv, objects))
     }
 
-    /// An error that names the endpoint and what was asked.
+    /// The error for an incorrect response to the request `what`.
     pub fn wrong(&self, what: &str, wrong: Wrong) -> RunError {
         RunError::Wrong { endpoint: self.name.clone(), what: what.to_owned(), wrong: Box::new(wrong) }
     }
 
-    /// The same for an answer that cannot be read.
+    /// The error for an undecodable response to the request `what`.
     pub fn unreadable(&self, what: &str, source: ReadError) -> RunError {
         RunError::Unreadable { endpoint: self.name.clone(), what: what.to_owned(), source }
     }
 
-    /// Starts a task for each request when it is due, and gives what each comes to to `take`. The first error ends it.
+    /// Spawns each request at its scheduled time and passes its outcome to `take`. Stops at the first error.
     pub async fn paced<T, F>(
         &self,
         schedule: Schedule,
@@ -237,7 +239,7 @@ impl Endpoint {
                         let outcome = asked.await;
                         drop(permit);
                         if let Some(outcomes) = outcomes_of_task {
-                            // Nobody listens any more after an error.
+                            // The receiver is dropped after an error.
                             let _ = outcomes.send(outcome).await;
                         }
                     });
@@ -251,7 +253,7 @@ impl Endpoint {
     }
 }
 
-/// From when the latency of a request counts: from when it was due, if the generator comes later than its timer explains.
+/// Start time for a request's latency: now, or its scheduled time if the generator is more than `TICK` late.
 fn since(due: Instant) -> Instant {
     let now = Instant::now();
     if now.saturating_duration_since(due) <= TICK { now } else { due }

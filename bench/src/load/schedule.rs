@@ -1,5 +1,6 @@
-//! When requests are due. All times follow from the rate and the beginning, none from how earlier requests fared: whoever
-//! waits for an answer before asking again asks a slow server less, and never sees how slow it was to others.
+//! Open-loop request schedules. Send times depend only on the rate and the start time, never on earlier
+//! responses: a closed loop would send less to a slow server and under-report its latency (coordinated
+//! omission).
 
 use std::num::NonZeroU32;
 use std::str::FromStr;
@@ -8,23 +9,24 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::Instant;
 
-/// The most that is scheduled in one run: 100,000 a second for ten minutes do not fit, which nobody could hold anyway.
+/// Maximum number of requests in one run. It is less than ten minutes at 100,000 per second, a rate that
+/// could not be sustained anyway.
 const MOST: u64 = 50_000_000;
 
-/// Below this share of its schedule a row says nothing about the rate that it names.
+/// Minimum achieved fraction of the schedule for a row to be valid at its planned rate.
 const HELD: f64 = 0.95;
 
-/// How often a second.
+/// A rate per second.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd, Serialize)]
 #[serde(transparent)]
 pub struct Rate(f64);
 
-/// No rate.
+/// Error for an invalid rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a rate is a number above 0 and at most 1,000,000, a second")]
 pub struct NoRate;
 
-/// A plan of requests.
+/// A plan with a start time.
 #[derive(Clone, Copy, Debug)]
 pub struct Schedule {
     began: Instant,
@@ -33,20 +35,20 @@ pub struct Schedule {
     len: u64,
 }
 
-/// What is planned: how often, for how long, and how many at once.
+/// Rate, duration and burst size of a load.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// How often a second, on average.
+    /// Average request rate.
     pub rate: Rate,
-    /// For how long.
+    /// Duration of the load.
     pub duration: Duration,
-    /// At most so many.
+    /// Maximum number of requests.
     pub most: Option<u64>,
-    /// How many are due at the same moment.
+    /// Number of requests scheduled at the same instant.
     pub burst: NonZeroU32,
 }
 
-/// How much of a schedule was held: 1 is all of it.
+/// Achieved fraction of a schedule, from 0 to 1.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd, Serialize)]
 #[serde(transparent)]
 pub struct Held(pub f64);
@@ -54,13 +56,13 @@ pub struct Held(pub f64);
 // === impl Rate ===
 
 impl Rate {
-    /// So many a second.
+    /// Creates a rate, which must be above 0 and at most 1,000,000.
     pub fn new(per_second: f64) -> Result<Self, NoRate> {
         let is_rate = per_second > 0.0 && per_second <= 1e6;
         if is_rate { Ok(Self(per_second)) } else { Err(NoRate) }
     }
 
-    /// How many a second.
+    /// The rate per second.
     pub fn per_second(self) -> f64 {
         self.0
     }
@@ -77,18 +79,18 @@ impl FromStr for Rate {
 // === impl Plan ===
 
 impl Plan {
-    /// Single requests at this rate for so long.
+    /// A plan without bursts.
     pub fn steady(rate: Rate, duration: Duration) -> Self {
         Self { rate, duration, most: None, burst: NonZeroU32::MIN }
     }
 
-    /// One of so many equal parts of it.
+    /// One of `of` equal parts of the plan.
     #[must_use]
     pub fn part(self, of: u32) -> Self {
         Self { duration: self.duration / of, most: self.most.map(|most| most.div_ceil(of.into())), ..self }
     }
 
-    /// The plan from a moment on.
+    /// Schedules the plan to start at `began`.
     pub fn begin(self, began: Instant) -> Schedule {
         let Self { rate, duration, most, burst } = self;
         let fits = (rate.0 * duration.as_secs_f64()).round().max(1.0) as u64;
@@ -99,33 +101,33 @@ impl Plan {
 // === impl Schedule ===
 
 impl Schedule {
-    /// How many requests there are.
+    /// Number of requests.
     pub fn len(&self) -> u64 {
         self.len
     }
 
-    /// Whether there is none.
+    /// Whether there are no requests.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// When it began.
+    /// The start time.
     pub fn began(&self) -> Instant {
         self.began
     }
 
-    /// When a request is due.
+    /// The scheduled time of a request.
     pub fn due(&self, number: u64) -> Instant {
         let first_of_burst = number - number % self.burst;
         self.began + Duration::from_secs_f64(first_of_burst as f64 / self.rate.0)
     }
 
-    /// How long the first so many requests have: until the next one is due.
+    /// Time allotted to the first `count` requests: until the next burst is due.
     pub fn time_for(&self, count: u64) -> Duration {
         self.due(count.next_multiple_of(self.burst)).duration_since(self.began)
     }
 
-    /// How much of it was held, by when the answers came, counted from the beginning, and how long the fastest took.
+    /// The achieved fraction, given the responses' arrival times since the start and the minimum latency.
     pub fn held(&self, mut came: Vec<Duration>, fastest: Duration) -> Held {
         let answered = came.len() as f64 / self.len.max(1) as f64;
         Held(answered * pace(&mut came, fastest, |count| self.time_for(count as u64)))
@@ -135,14 +137,14 @@ impl Schedule {
 // === impl Held ===
 
 impl Held {
-    /// Whether the rate stands for what was measured.
+    /// Whether too little of the schedule was achieved for the results to be valid.
     pub fn is_void(self) -> bool {
         self.0 < HELD
     }
 }
 
-/// How fast answers came to how fast they were planned, at most 1; `planned` says when so many were to be there. The
-/// slowest hundredth is left out: one answer that is late at the very end says nothing of the rate.
+/// Ratio of the achieved to the planned rate, capped at 1. `planned(n)` is the time allotted to `n`
+/// responses. The last 1 % are ignored, because a straggler at the end says nothing about the rate.
 pub(super) fn pace(came: &mut [Duration], fastest: Duration, planned: impl Fn(usize) -> Duration) -> f64 {
     const LEAST: Duration = Duration::from_millis(1);
     came.sort_unstable();
@@ -174,7 +176,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_in_time_hold_the_schedule_however_long_each_took() {
+    async fn constant_latency_does_not_void_the_schedule() {
         let schedule = schedule(1);
         let took = Duration::from_millis(900);
         let came: Vec<_> = (0..200).map(|n| schedule.due(n) - schedule.began() + took).collect();
@@ -185,7 +187,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_a_few_requests_the_last_has_until_the_next_would_be_due() {
+    async fn last_request_may_take_one_full_interval() {
         let schedule = Plan::steady(Rate::new(0.5).unwrap(), Duration::from_secs(6)).begin(Instant::now());
         let is_void =
             |last| schedule.held([0, 2, last].map(Duration::from_secs).into(), Duration::ZERO).is_void();
@@ -193,14 +195,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_falls_behind_voids_it() {
+    async fn lagging_server_voids_the_schedule() {
         let schedule = schedule(1);
         let came = (0..200).map(|n| (schedule.due(n) - schedule.began()).mul_f64(1.1)).collect();
         assert!(schedule.held(came, Duration::ZERO).is_void());
     }
 
     #[tokio::test]
-    async fn refused_requests_void_it() {
+    async fn rejected_requests_void_the_schedule() {
         let schedule = schedule(1);
         let came = (0..180).map(|n| schedule.due(n) - schedule.began()).collect();
         assert!(schedule.held(came, Duration::ZERO).is_void());

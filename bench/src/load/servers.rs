@@ -1,5 +1,5 @@
-//! What servers use, by the ids of their processes: processor time and resident memory as the system counts them. The
-//! generator's own share is read the same way and kept apart, or it would pass for the server's.
+//! CPU time and resident memory of server processes, read from `/proc`. The generator's own CPU time is
+//! recorded separately so that it is not mistaken for the server's.
 
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -11,58 +11,58 @@ use tokio::time::{Instant, sleep};
 
 use crate::cpu;
 
-/// A process to watch.
+/// A server process to monitor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(transparent)]
 pub struct ServerPid(pub u32);
 
-/// What a process has used so far.
+/// Cumulative resource usage of a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Used {
-    /// Processor time, in user mode and in the kernel, over all its threads.
+    /// User and system CPU time, over all threads.
     pub cpu: Duration,
     /// Bytes resident now.
     pub rss: u64,
 }
 
-/// What a process used between two moments.
+/// Resource usage of a process between two readings.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Usage {
     /// The process.
     pub pid: ServerPid,
     /// Its name.
     pub name: String,
-    /// Seconds of processor time.
+    /// CPU seconds.
     pub cpu_seconds: f64,
     /// Bytes resident at the end.
     pub rss_bytes: u64,
 }
 
-/// What all processes of a server used in about a second.
+/// Resource usage of all server processes over about one second.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Sample {
-    /// When that was over, in seconds from the first reading.
+    /// End of the interval, in seconds since the first reading.
     pub second: f64,
-    /// Processor time, in cores.
+    /// CPU utilization, in cores.
     pub cores: f64,
     /// Bytes resident then.
     pub rss_bytes: u64,
 }
 
-/// Several processes at one moment.
+/// Snapshot of the resource usage of several processes.
 #[derive(Clone, Debug)]
 pub struct Reading {
     servers: Vec<(ServerPid, Used)>,
     own: Duration,
 }
 
-/// A process whose figures cannot be read.
+/// Error for a process whose usage cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read what process {pid} uses")]
 pub struct NoProcess {
     /// The process.
     pub pid: u32,
-    /// What went wrong; none if its figures are not in the form that is known.
+    /// The I/O error; `None` if the data had an unexpected format.
     #[source]
     pub source: Option<std::io::Error>,
 }
@@ -70,7 +70,7 @@ pub struct NoProcess {
 // === impl ServerPid ===
 
 impl ServerPid {
-    /// What it has used so far.
+    /// Reads the process's cumulative usage.
     pub fn used(self) -> Result<Used, NoProcess> {
         let unknown = || NoProcess { pid: self.0, source: None };
         let cpu = cpu_of(&self.read("stat")?).ok_or_else(unknown)?;
@@ -91,13 +91,13 @@ impl ServerPid {
 // === impl Reading ===
 
 impl Reading {
-    /// The present.
+    /// Takes a snapshot.
     pub fn of(pids: &[ServerPid]) -> Result<Self, NoProcess> {
         let servers = pids.iter().map(|pid| Ok((*pid, pid.used()?)));
         Ok(Self { servers: servers.collect::<Result<_, _>>()?, own: cpu::used() })
     }
 
-    /// What each server used since another reading of the same processes.
+    /// Each process's usage since an earlier reading of the same processes.
     pub fn since(&self, before: &Self) -> Vec<Usage> {
         let pairs = self.servers.iter().zip(&before.servers);
         let usage = pairs.map(|((pid, now), (_, then))| Usage {
@@ -109,13 +109,13 @@ impl Reading {
         usage.collect()
     }
 
-    /// Seconds of processor time that this process used since another reading.
+    /// CPU seconds that the generator used since an earlier reading.
     pub fn own_since(&self, before: &Self) -> f64 {
         self.own.saturating_sub(before.own).as_secs_f64()
     }
 }
 
-/// Adds a sample every second, until it is dropped or a process is gone.
+/// Appends a sample every second, until the future is dropped or a process exits.
 pub async fn sample(pids: &[ServerPid], samples: &mut Vec<Sample>) -> Result<Infallible, NoProcess> {
     let (began, mut before) = (Instant::now(), Reading::of(pids)?);
     loop {
@@ -128,7 +128,8 @@ pub async fn sample(pids: &[ServerPid], samples: &mut Vec<Sample>) -> Result<Inf
     }
 }
 
-/// The name, in parentheses, may hold spaces and parentheses itself.
+/// Parses the CPU time from `/proc/PID/stat`. The parenthesized name may itself contain spaces and
+/// parentheses.
 fn cpu_of(stat: &str) -> Option<Duration> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_whitespace().skip(11);
@@ -146,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_the_kernel_writes() {
+    fn parses_proc_stat_and_status() {
         let stat = "7 (a (b) c) S 1 7 7 0 -1 4194560 900 0 0 0 250 50 0 0 20 0 9 0 100 1 1";
         let ticks = clock_ticks_per_second() as f64;
         assert_eq!(cpu_of(stat), Some(Duration::from_secs_f64(300.0 / ticks)));
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_is_gone_is_an_error() {
+    fn missing_process_is_an_error() {
         let own = ServerPid(std::process::id());
         assert!(own.used().unwrap().rss > 0);
         assert_eq!(ServerPid(u32::MAX).used().unwrap_err().pid, u32::MAX);

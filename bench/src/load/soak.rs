@@ -1,6 +1,8 @@
-//! Hours of the same load, in laps: controllers connect, follow writes while somebody lists, are judged, and leave. One long
-//! measurement would keep every revision that every watcher saw, find a gap only at its end, and never show what a server
-//! keeps of clients that have gone.
+//! Soak scenario: hours of the same load, in iterations. In each, controllers connect, follow writes while
+//! another client lists, are verified, and disconnect.
+//!
+//! One long measurement would retain every revision that every watcher saw, detect gaps only at the end, and
+//! never show whether a server leaks the state of disconnected clients.
 
 use std::time::Duration;
 
@@ -13,30 +15,31 @@ use super::run::{Endpoint, RunError};
 use super::schedule::{Held, Plan, Rate};
 use super::writer::Writer;
 
-/// A soak.
+/// Settings for a soak test.
 #[derive(Clone, Debug)]
 pub struct SoakSettings {
-    /// Who watches.
+    /// The controllers that watch.
     pub controllers: ControllerSettings,
-    /// How often the first of their kinds is listed.
+    /// List rate for the first of their resources.
     pub lists: Rate,
-    /// How long a lap is at most.
+    /// Maximum duration of an iteration.
     pub lap: Duration,
 }
 
-/// Objects of a page, as kubectl asks.
+/// Page size, as in kubectl.
 const PAGE: u32 = 500;
 
 // === impl SoakSettings ===
 
 impl SoakSettings {
-    /// How many laps fill this time.
+    /// Number of iterations in `duration`.
     pub(super) fn laps(&self, duration: Duration) -> u32 {
         let laps = duration.as_millis().div_ceil(self.lap.as_millis().max(1));
         u32::try_from(laps).unwrap_or(u32::MAX)
     }
 
-    /// Measures one lap. It is one row, since what lists cost a server cannot be told from what deliveries cost it meanwhile.
+    /// Measures one iteration. It yields one row, because the server's cost for lists cannot be separated
+    /// from that for concurrent deliveries.
     pub(super) async fn run(&self, endpoint: &Endpoint, plan: Plan) -> Result<Row, RunError> {
         let writers = self.controllers.writers(endpoint).await?;
         let mix = Mix::new(writers.iter().map(Flow::of_all))?;
@@ -63,7 +66,7 @@ impl SoakSettings {
     }
 }
 
-/// Numbers the laps of one endpoint, and says in each how much its processes have grown since the first.
+/// Numbers one endpoint's iterations and adds to each the RSS growth since the first.
 pub(super) fn note_growth<'a>(laps: impl Iterator<Item = &'a mut Row>) {
     let mut first = None;
     for (number, row) in laps.enumerate() {

@@ -1,6 +1,6 @@
-//! Everybody connects at once, as after the restart of a proxy: each client has a connection of its own, reads the collection
-//! as a WatchList, and is in sync when its initial events have ended. What each read is judged. Latency is the time from the
-//! beginning of the storm until a client is in sync, retries included.
+//! Reconnect storm scenario, as after a proxy restart: all clients connect at once, each on its own
+//! connection, and sync through WatchList. Each client's initial state is verified. Latency runs from the
+//! start of the storm until a client is in sync, including retries.
 
 mod audit;
 
@@ -22,20 +22,20 @@ use super::servers::Reading;
 use super::target::Target;
 use super::writer::Writer;
 
-/// A storm.
+/// Settings for a reconnect storm.
 #[derive(Clone, Debug)]
 pub struct StormSettings {
-    /// What everybody reads.
+    /// The resource to watch.
     pub kind: Kind,
-    /// How many clients.
+    /// Number of clients.
     pub clients: usize,
-    /// Whether each reads the pods of a node, or all of them everything.
+    /// Whether each client watches one node's pods instead of the whole collection.
     pub by_node: bool,
-    /// The tokens that clients have, in turn; none means that all have the endpoint's.
+    /// Bearer tokens, assigned round-robin. If empty, all use the endpoint's credentials.
     pub tokens: Vec<String>,
-    /// How long the slowest may take.
+    /// Timeout for all clients to sync.
     pub limit: Duration,
-    /// The audit log of the apiserver behind the endpoint, to count what reaches it.
+    /// Audit log of the apiserver behind the endpoint, used to count upstream requests.
     pub audit_log: Option<PathBuf>,
 }
 
@@ -48,7 +48,7 @@ struct Refugee {
     began: Instant,
 }
 
-/// A client that is in sync, with its watch, which stays open as long as the storm.
+/// A synced client. Its watch stays open until the storm ends.
 struct Synced {
     check: WatchCheck,
     path: String,
@@ -58,7 +58,8 @@ struct Synced {
     _open: (Client, Body),
 }
 
-/// client-go waits so long after 429 with `Retry-After: 1`, and about so long after a connection that fails.
+/// Retry backoff. It matches client-go after a 429 with `Retry-After: 1`, and roughly after a connection
+/// failure.
 const PAUSE: Duration = Duration::from_secs(1);
 
 // === impl StormSettings ===
@@ -103,7 +104,7 @@ impl StormSettings {
             };
             let (outcomes, limit) = (outcomes.clone(), self.limit);
             endpoint.lifecycle.spawn("client", async move {
-                // Nobody listens any more after an error.
+                // The receiver is dropped after an error.
                 let _ = outcomes.send(refugee.sync(limit).await).await;
             });
         }
@@ -195,7 +196,7 @@ impl Refugee {
         }
     }
 
-    /// The initial events, or why they broke off.
+    /// Opens the watch and reads its initial events. The inner error is a failed request.
     async fn read(&self, ask: &Ask) -> Result<Result<(WatchCheck, Body), RequestError>, RunError> {
         let mut body = match self.client.send(ask).await {
             Ok(answer) => answer.body,

@@ -1,5 +1,7 @@
-//! Where the load goes and as whom. A target that is not on this machine is refused unless its owner says so: what a
-//! bench does to a server is what an attack does. The addresses that were judged are the ones that are connected to.
+//! The load target's address and credentials.
+//!
+//! A benchmark can overload a server, so non-loopback targets are rejected unless the user opts in.
+//! Connections use the same resolved addresses that were checked.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -16,23 +18,23 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
 use secrecy::ExposeSecret as _;
 
-/// What names a target.
+/// How a target is specified.
 #[derive(Clone, Debug)]
 pub enum Source {
-    /// A kubeconfig: without a file `$KUBECONFIG`, else `~/.kube/config`.
+    /// A kubeconfig. The default is `$KUBECONFIG`, then `~/.kube/config`.
     Kubeconfig {
         /// The file.
         path: Option<PathBuf>,
-        /// Another context than the current one.
+        /// A context to use instead of the current one.
         context: Option<String>,
     },
-    /// An address, and what is needed to be let in.
+    /// A URL and credentials.
     Server {
         /// Scheme, host and port.
         url: Uri,
         /// A bearer token.
         token: Option<String>,
-        /// The CA that signed its certificate; without it the system's.
+        /// The CA to trust. Defaults to the system's roots.
         ca_file: Option<PathBuf>,
     },
 }
@@ -40,13 +42,13 @@ pub enum Source {
 /// Which targets are allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
-    /// Those on this machine.
+    /// Only loopback addresses.
     Loopback,
-    /// All: the person at the terminal owns the cluster.
+    /// Any address; the user has confirmed owning the cluster.
     Anywhere,
 }
 
-/// An endpoint of the API, and who asks it.
+/// A resolved API endpoint with credentials.
 #[derive(Clone)]
 pub struct Target {
     addresses: Arc<[SocketAddr]>,
@@ -56,58 +58,58 @@ pub struct Target {
     authorization: Option<HeaderValue>,
 }
 
-/// What TLS needs.
+/// TLS configuration and server name.
 pub(crate) struct Trust {
     pub(crate) config: ClientConfig,
     pub(crate) name: ServerName<'static>,
 }
 
-/// Why there is no target.
+/// Failure to load a target.
 #[derive(Debug, thiserror::Error)]
 pub enum TargetError {
-    /// The kubeconfig.
+    /// The kubeconfig is unreadable or invalid.
     #[error("the kubeconfig cannot be used")]
     Kubeconfig(#[source] Box<KubeconfigError>),
-    /// Certificates of the kubeconfig.
+    /// The certificates are invalid.
     #[error("its certificates cannot be used")]
     Certificates(#[source] Box<kube::Error>),
-    /// The CA.
+    /// The CA file cannot be read.
     #[error("cannot read the CA {path:?}")]
     Ca {
         /// The file.
         path: PathBuf,
-        /// What went wrong.
+        /// The underlying error.
         #[source]
         source: rustls_pki_types::pem::Error,
     },
-    /// The file with the token.
+    /// The token file cannot be read.
     #[error("cannot read the token {path:?}")]
     TokenFile {
         /// The file.
         path: PathBuf,
-        /// What went wrong.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
-    /// A plugin, a password: nothing that every request can carry as it is.
+    /// The user has unsupported credentials: an exec plugin, an auth provider or a password.
     #[error("the user of the kubeconfig has neither a token nor a client certificate")]
     Credentials,
-    /// A token that no header can carry.
+    /// The token is not a valid header value.
     #[error("the token has characters that no header can carry")]
     Token,
-    /// Not a URL of a server.
+    /// The URL is not a valid server address.
     #[error("{0} is no address of a server: https://HOST:PORT is")]
     Url(Uri),
-    /// The name has no addresses.
+    /// DNS resolution failed.
     #[error("cannot look up {host}")]
     LookUp {
         /// The name.
         host: String,
-        /// What went wrong.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
-    /// Another machine, and nobody said that it may be loaded.
+    /// The target is not on loopback, and the user has not opted in.
     #[error("{0} is not on this machine: --i-own-this-cluster says that you may load it")]
     NotLoopback(String),
 }
@@ -115,9 +117,9 @@ pub enum TargetError {
 // === impl Target ===
 
 impl Target {
-    /// Finds it, and refuses what is out of reach. Nothing is connected to yet.
+    /// Loads and resolves a target without connecting to it. Rejects addresses outside `reach`.
     pub async fn load(source: &Source, reach: Reach) -> Result<Self, TargetError> {
-        // kube builds with the default provider of the process, so that must be ours by now.
+        // kube uses the process's default crypto provider, so install ours first.
         weir_daemon::tls::provider();
         let config = source.read().await?;
         let url = &config.cluster_url;
@@ -139,7 +141,7 @@ impl Target {
         Ok(Self { addresses, authority, prefix, tls, authorization })
     }
 
-    /// The same endpoint, asked by somebody else.
+    /// The same endpoint with another bearer token.
     pub fn as_token(&self, token: &str) -> Result<Self, TargetError> {
         Ok(Self { authorization: Some(bearer(token)?), ..self.clone() })
     }
@@ -161,7 +163,7 @@ impl Target {
         self.authorization.as_ref()
     }
 
-    /// A path of the API as this endpoint has it.
+    /// Prepends the endpoint's URL prefix to an API path.
     pub(crate) fn path(&self, path: &str) -> String {
         format!("{}{path}", self.prefix)
     }
@@ -205,7 +207,7 @@ fn read_ca(path: &Path) -> Result<Vec<Vec<u8>>, TargetError> {
     certificates.map(|certificate| Ok(certificate.map_err(fail)?.to_vec())).collect()
 }
 
-/// What every request carries. As in client-go a file wins over a token.
+/// The `Authorization` header for all requests. As in client-go, a token file takes precedence over a token.
 fn authorization(user: &AuthInfo) -> Result<Option<HeaderValue>, TargetError> {
     if user.exec.is_some() || user.auth_provider.is_some() || user.username.is_some() {
         return Err(TargetError::Credentials);
@@ -227,7 +229,7 @@ fn bearer(token: &str) -> Result<HeaderValue, TargetError> {
 fn trust(config: &Config, host: &str) -> Result<Trust, TargetError> {
     let certificates = |source| TargetError::Certificates(Box::new(source));
     let mut tls = config.rustls_client_config().map_err(certificates)?;
-    // Each connection costs the server a whole handshake, as that of a client which just started.
+    // Force a full handshake per connection, as for a newly started client.
     tls.resumption = Resumption::disabled();
     let name = config.tls_server_name.clone().unwrap_or_else(|| host.to_owned());
     let name = ServerName::try_from(name).map_err(|_| TargetError::Url(config.cluster_url.clone()))?;

@@ -1,5 +1,5 @@
-//! Many watchers of one collection, over connections that they share. Writes go to all objects in turn, whether anybody
-//! watches them or not.
+//! Watch scenario: many watchers of one collection over shared connections. Writes go to all objects
+//! round-robin, whether or not they are watched.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,33 +13,33 @@ use super::report::Row;
 use super::run::{Endpoint, RunError};
 use super::schedule::Plan;
 
-/// One row.
+/// Settings for one watch measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatchSettings {
-    /// Of what kind.
+    /// The resource.
     pub kind: Kind,
-    /// How many watchers.
+    /// Number of watchers.
     pub count: usize,
-    /// What each watches.
+    /// The scope of each watch.
     pub watched: Watched,
-    /// Where each begins.
+    /// How each watch starts.
     pub begin: Begin,
 }
 
-/// What watchers watch; where there are parts they take them in turn.
+/// The scope of each watch. Nodes, names and ranges are assigned round-robin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Watched {
-    /// The whole collection, all of them.
+    /// The whole collection.
     Whole,
     /// The pods of one node.
     Node,
     /// One object.
     Name,
-    /// One of so many ranges of uids.
+    /// One of this many UID hash ranges.
     Shard(u32),
 }
 
-/// No word for it.
+/// Error for an unrecognized watch scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("one of whole, node, name, shard:N")]
 pub struct UnknownWatch;
@@ -58,7 +58,7 @@ impl WatchSettings {
         audience.deliveries(&self.to_string(), Mix::new([Flow::of_all(&writer)])?, plan).await
     }
 
-    /// What watchers watch, in turn.
+    /// The scopes to assign to watchers.
     fn scopes(&self, truth: &Truth) -> Result<Vec<Scope>, RunError> {
         let scopes: Vec<_> = match self.watched {
             Watched::Whole => vec![Scope::All],
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn watched_is_what_it_says() {
+    fn watch_scopes_round_trip_and_invalid_ones_are_rejected() {
         for text in ["whole", "node", "name", "shard:16"] {
             assert_eq!(text.parse::<Watched>().unwrap().to_string(), text);
         }

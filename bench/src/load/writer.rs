@@ -1,5 +1,5 @@
-//! Writes to the generator's own objects. Each write carries the time that it was due, from which watchers tell how long its
-//! event took, and what was acknowledged is what lists and watches are judged by.
+//! Writes to the generator's objects. Each write carries its scheduled time, from which watchers compute
+//! delivery latency. Acknowledged writes update the expected state for verifying lists and watches.
 
 mod patch;
 
@@ -19,20 +19,21 @@ use super::client::{Ask, Client, RequestError};
 use super::collection::Kind;
 use super::reading::ObjectRead;
 
-/// The annotation that every write changes: when it was due, in nanoseconds since 1970.
+/// Annotation with a write's scheduled time, in nanoseconds since 1970.
 pub const DUE_ANNOTATION: &str = "bench.weir.dev/due";
 
-/// The annotation with the number of the write: two may be due at once, and a patch that changes nothing makes no revision.
+/// Annotation with a write's number. Two writes may share a scheduled time, and a no-op patch would create no
+/// revision.
 pub const NUMBER_ANNOTATION: &str = "bench.weir.dev/number";
 
-/// Two readings of the clock at the same moment.
+/// A monotonic instant paired with the wall clock, for converting between them.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     instant: Instant,
     nanos: u64,
 }
 
-/// Writes. Clones are the same writer.
+/// Writes objects and tracks their expected state. Clones share that state.
 #[derive(Clone)]
 pub struct Writer(Arc<Shared>);
 
@@ -43,7 +44,7 @@ struct Shared {
     clock: Clock,
     truth: Mutex<Truth>,
     under_way: Mutex<UnderWay>,
-    /// The lowest number that is under way; a write below it has come to its end.
+    /// The lowest in-flight write number. All writes below it have finished.
     lowest: watch::Sender<u64>,
 }
 
@@ -53,7 +54,7 @@ struct UnderWay {
     numbers: BTreeSet<u64>,
 }
 
-/// Says at its end that the write is over, also if it is given up.
+/// Guard that marks a write as finished on drop, including on cancellation.
 struct Began<'a> {
     shared: &'a Shared,
     number: u64,
@@ -62,24 +63,24 @@ struct Began<'a> {
 // === impl Clock ===
 
 impl Clock {
-    /// Both now.
+    /// Reads both clocks.
     pub fn start() -> Self {
         let nanos = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
         Self { instant: Instant::now(), nanos: u64::try_from(nanos).unwrap_or(u64::MAX) }
     }
 
-    /// A moment in nanoseconds since 1970.
+    /// Converts an instant to nanoseconds since 1970.
     pub fn nanos(&self, at: Instant) -> u64 {
         let since = at.saturating_duration_since(self.instant).as_nanos();
         self.nanos.saturating_add(u64::try_from(since).unwrap_or(u64::MAX))
     }
 
-    /// How long ago that was.
+    /// Time elapsed since `nanos`.
     pub fn since(&self, nanos: u64) -> Duration {
         Duration::from_nanos(self.nanos(Instant::now()).saturating_sub(nanos))
     }
 
-    /// Whether a moment lies after this reading.
+    /// Whether `nanos` is at or after this clock's start.
     pub fn is_later(&self, nanos: u64) -> bool {
         nanos >= self.nanos
     }
@@ -88,7 +89,7 @@ impl Clock {
 // === impl Writer ===
 
 impl Writer {
-    /// A writer of the objects that this truth knows.
+    /// Creates a writer for the objects in `truth`.
     pub fn new(client: Client, truth: Truth) -> Self {
         Self(Arc::new(Shared {
             client,
@@ -101,14 +102,14 @@ impl Writer {
         }))
     }
 
-    /// Changes the object whose turn it is.
+    /// Patches the object that `number` selects, round-robin.
     pub async fn write(&self, number: u64, due: Instant) -> Result<ResourceVersion, RequestError> {
         let shared = &*self.0;
         let key = &shared.keys[usize::try_from(number).unwrap_or_default() % shared.keys.len()];
         self.write_to((key, Patch::Annotations), number, due).await
     }
 
-    /// Changes one object.
+    /// Patches one object.
     pub async fn write_to(
         &self,
         (key, patch): (&ObjectKey, Patch),
@@ -121,26 +122,26 @@ impl Writer {
         let body = shared.client.fetch(&ask).await?;
         let read = ObjectRead::parse(&body).map_err(|error| RequestError::Unreadable(Box::new(error)));
         let ObjectRead { rv, .. } = read?;
-        // Before the write counts as over: who waits for that finds it here.
+        // Record the write before the guard drops, so that callers of `settled` see it.
         shared.truth.lock().wrote(key, rv);
         Ok(rv)
     }
 
-    /// Waits until every write that has begun by now is over.
+    /// Waits until every write started so far has finished.
     pub async fn settled(&self) {
         let next = self.0.under_way.lock().next;
-        // The sender lives as long as this.
+        // Cannot fail: `self` owns the sender.
         let _ = self.0.lowest.subscribe().wait_for(|lowest| *lowest >= next).await;
     }
 
-    /// Looks at what is known.
+    /// Reads the expected state.
     pub fn with_truth<T>(&self, look: impl FnOnce(&Truth) -> T) -> T {
         look(&self.0.truth.lock())
     }
 
-    /// Judges an answer by what is known. An object that it lacks, or has too much, may have been deleted or labelled by
-    /// somebody else, as the garbage collector of a cluster deletes pods of nodes that do not exist: the server is asked
-    /// before it is blamed.
+    /// Runs `check` against the expected state. Before reporting a missing or out-of-scope object, fetches it
+    /// to see whether another client deleted or relabeled it, as the pod garbage collector does with pods on
+    /// nonexistent nodes. Such objects are excluded and the check is repeated.
     pub async fn judge(&self, check: impl Fn(&Truth) -> Result<(), Wrong>) -> Result<(), Wrong> {
         loop {
             match self.with_truth(&check) {
@@ -154,7 +155,7 @@ impl Writer {
         }
     }
 
-    /// Whether an object is gone, or is in other scopes than the one that is known.
+    /// Whether an object was deleted or its selectable attributes changed.
     async fn is_another(&self, key: &ObjectKey) -> bool {
         match self.0.client.fetch(&Ask::get(self.0.kind.object(key))).await {
             Ok(body) => {

@@ -1,9 +1,9 @@
-//! The same pods in protobuf, with the numbers that upstream has for their fields.
+//! Protobuf encoding of the benchmark pods, with Kubernetes' field numbers.
 
 use serde_json::Value;
 use weir_core::protobuf::Message;
 
-/// The message of a pod, given its JSON.
+/// Converts a pod's JSON to protobuf.
 pub(super) fn of_json(json: &str) -> Vec<u8> {
     let pod: Value = serde_json::from_str(json).expect("a made pod is JSON");
     let (metadata, spec, status) = (&pod["metadata"], &pod["spec"], &pod["status"]);

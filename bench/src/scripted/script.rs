@@ -1,5 +1,5 @@
-//! A collection in which every update follows from its number, so nothing is stored. All events have the same length, with the
-//! revision in the same place: a watcher checks them without parsing, and leaves the machine to weir.
+//! A collection whose updates are computed from their index, so nothing is stored. All events have the same
+//! length and revision offset, so watchers verify them without parsing and leave the CPU to weir.
 
 use std::fmt::Write as _;
 use std::ops::Range;
@@ -8,13 +8,14 @@ use anyhow::{Result, ensure};
 use tokio::sync::watch;
 use weir_core::{MirrorId, ResourceVersion};
 
-/// The revision before the first update; the following nine billion have as many digits.
+/// The revision before the first update. The next nine billion have the same number of digits.
 pub const LISTED_AT: ResourceVersion = ResourceVersion::new(1_000_000_000);
 
-/// From one updated object to the next. A prime: all have their turn, and neighbours in time are none in a store.
+/// Index step between updated objects. It is prime so that every object gets updated and consecutive updates
+/// are far apart in the store.
 const STRIDE: u64 = 7_919;
 
-/// Events that are due together are sent in pieces of about this size.
+/// Approximate chunk size for events that are ready together.
 const PIECE_BYTES: usize = 64 << 10;
 
 /// A namespaced resource of version v1.
@@ -26,18 +27,18 @@ pub struct Resource {
     pub(super) kind: &'static str,
 }
 
-/// What a collection looks like. Whatever their kind, its objects have the body of a pod.
+/// Dimensions of a collection. Its objects have a pod's body, whatever their kind.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
-    /// How many objects; a multiple of `nodes`.
+    /// Number of objects; a multiple of `nodes`.
     pub objects: u64,
-    /// About how many bytes each has; some 300 at least.
+    /// Approximate size of each in bytes; at least about 300.
     pub bytes: usize,
-    /// Over how many nodes they are spread.
+    /// Number of nodes that they are spread over.
     pub nodes: u64,
 }
 
-/// A collection, and how many of its updates have happened.
+/// A scripted collection and its number of released updates.
 #[derive(Debug)]
 pub struct Script {
     resource: Resource,
@@ -48,22 +49,22 @@ pub struct Script {
     is_frozen: watch::Sender<bool>,
 }
 
-/// What a watcher has to receive next.
+/// Verifies the event stream of one watcher.
 #[derive(Clone, Debug)]
 pub struct Expected {
     line_bytes: usize,
-    /// Where in a line the revision stands.
+    /// Byte range of the revision within a line.
     digits: Range<usize>,
     step: u64,
     next: u64,
-    /// How much of the present line has come, and the number that its digits make so far.
+    /// Bytes received of the current line, and the revision parsed from them so far.
     read: (usize, u64),
 }
 
 // === impl Resource ===
 
 impl Resource {
-    /// Pods, which alone can be selected by node.
+    /// Pods, the only resource that can be selected by node.
     pub const PODS: Self = Self { group: "", plural: "pods", kind: "Pod" };
     /// Services.
     pub const SERVICES: Self = Self { group: "", plural: "services", kind: "Service" };
@@ -71,7 +72,7 @@ impl Resource {
     pub const SLICES: Self =
         Self { group: "discovery.k8s.io", plural: "endpointslices", kind: "EndpointSlice" };
 
-    /// The one with this plural.
+    /// Looks up a resource by its plural name.
     pub fn named(plural: &str) -> Option<Self> {
         [Self::PODS, Self::SERVICES, Self::SLICES].into_iter().find(|resource| resource.plural == plural)
     }
@@ -85,7 +86,7 @@ impl Resource {
 // === impl Script ===
 
 impl Script {
-    /// Before its first update.
+    /// Creates a script with no updates released.
     pub fn new(resource: Resource, shape: Shape) -> Self {
         const SETTING: &str = r#",{"name":"SETTING","value":"0123456789abcdef0123456789abcdef"}"#;
         let version = resource.mirror().resource.api_version();
@@ -104,22 +105,23 @@ impl Script {
         Self { settings, ..bare }
     }
 
-    /// What it is a collection of.
+    /// The collection's resource.
     pub fn resource(&self) -> Resource {
         self.resource
     }
 
-    /// Lets updates happen until there were so many.
+    /// Releases updates up to a total of `updates`.
     pub fn release(&self, updates: u64) {
         self.released.send_if_modified(|released| std::mem::replace(released, updates) != updates);
     }
 
-    /// Holds back what happens from its watches, or lets it go. Lists tell the revision all the same.
+    /// Stalls or resumes the watches. Empty lists still report the current revision.
     pub fn set_frozen(&self, is_frozen: bool) {
         self.is_frozen.send_replace(is_frozen);
     }
 
-    /// The path of a watcher's watch, and what has to come in it. Watchers take the nodes in turn, if there are several.
+    /// The watch path for a watcher, and the verifier for its stream. If there are several nodes, watchers
+    /// are assigned to them round-robin.
     pub fn watch(&self, watcher: u64) -> (String, Expected) {
         let (nodes, collection) = (self.shape.nodes, self.resource.mirror().resource.collection_path());
         let first = watcher % nodes;
@@ -146,12 +148,12 @@ impl Script {
         self.list(LISTED_AT.get(), &next, &items)
     }
 
-    /// A list of nothing, at the present revision.
+    /// An empty list at the current revision.
     pub(super) fn empty_list(&self) -> String {
         self.list(LISTED_AT.get() + *self.released.borrow(), "", "")
     }
 
-    /// Waits for an update; some events from that one on, and the number of the update after them.
+    /// Waits for update `from`, then returns a chunk of events starting there and the next update's index.
     pub(super) async fn lines(&self, from: u64) -> (String, u64) {
         let mut released = self.released.subscribe();
         let end = *released.wait_for(|released| *released > from).await.expect("the sender is part of this");
@@ -199,7 +201,8 @@ impl Script {
 // === impl Expected ===
 
 impl Expected {
-    /// Takes a piece of the stream; how many events ended in it. Fails at one that is not the next, or has another length.
+    /// Verifies a chunk of the stream and returns the number of events completed in it. Fails on an event
+    /// with the wrong revision or length.
     pub fn take(&mut self, mut piece: &[u8]) -> Result<u64> {
         let mut events = 0;
         while !piece.is_empty() {
@@ -232,7 +235,7 @@ fn revision(update: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// What the watcher of the second of four nodes makes of these updates.
+    /// Feeds these updates to the verifier for the second of four nodes.
     fn heard(updates: &[u64], piece_bytes: usize) -> Result<u64> {
         let script = Script::new(Resource::PODS, Shape { objects: 100, bytes: 1_000, nodes: 4 });
         let (mut lines, (_, mut expected)) = (String::new(), script.watch(1));
@@ -241,14 +244,14 @@ mod tests {
     }
 
     #[test]
-    fn events_are_counted_however_they_are_cut() {
+    fn events_are_counted_across_chunk_boundaries() {
         for piece_bytes in [1, 7, 1_000, 10_000] {
             assert_eq!(heard(&[1, 5, 9], piece_bytes).unwrap(), 3);
         }
     }
 
     #[test]
-    fn a_gap_a_repeat_and_the_event_of_another_node_are_wrong() {
+    fn gaps_duplicates_and_other_nodes_events_are_rejected() {
         for updates in [[1, 9], [1, 1], [1, 2]] {
             assert!(heard(&updates, 7).is_err(), "{updates:?}");
         }

@@ -1,5 +1,5 @@
-//! What all watchers of a measurement have heard. Latencies are summed in a few histograms, each used by many watchers: one
-//! for each would take more memory than their streams.
+//! Statistics shared by all watchers of a measurement. Watchers share a few latency histograms, because one
+//! each would use more memory than their streams.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,20 +14,20 @@ use crate::load::reading::{Event, EventKind, Memo};
 use crate::load::run::{Outcome, Tally};
 use crate::load::writer::Clock;
 
-/// How many histograms there are.
+/// Number of histograms.
 const PARTS: usize = 16;
 
-/// The sum over all watchers.
+/// Progress and latencies of all watchers.
 pub(super) struct Hearing {
-    /// Lines that were read already.
+    /// Cache of recently parsed events.
     pub(super) memo: Memo,
-    /// How many watches may be opened at once.
+    /// Concurrency limit for opening watches.
     pub(super) opening: Arc<Semaphore>,
     clock: Clock,
     began: Instant,
     openings: Mutex<Tally>,
     parts: [Mutex<Tally>; PARTS],
-    /// How far each watcher has come.
+    /// The highest revision that each watcher has received.
     reached: Vec<AtomicU64>,
     open: watch::Sender<u64>,
     heard: watch::Sender<u64>,
@@ -37,7 +37,7 @@ pub(super) struct Hearing {
 // === impl Hearing ===
 
 impl Hearing {
-    /// Nothing heard yet.
+    /// Creates empty statistics.
     pub(super) fn new(clock: Clock, (watchers, opening): (usize, usize)) -> Self {
         let now = Instant::now();
         Self {
@@ -54,24 +54,24 @@ impl Hearing {
         }
     }
 
-    /// A watcher is there, for the first time, after it has read so many bytes.
+    /// Records a watcher's initial sync and the bytes it read until then.
     pub(super) fn opened(&self, bytes: u64, wire_bytes: u64) {
         let at = Instant::now();
         self.openings.lock().take(Outcome::Answered { latency: at - self.began, at, bytes, wire_bytes });
         self.open.send_modify(|open| *open += 1);
     }
 
-    /// How long each watcher took until it was there, counted from the beginning of all.
+    /// Takes the watchers' sync times, measured from their common start.
     pub(super) fn take_openings(&self) -> Tally {
         std::mem::replace(&mut self.openings.lock(), Tally::new(self.began))
     }
 
-    /// A watcher goes on after its stream has ended.
+    /// Counts a watch that resumed after its stream ended.
     pub(super) fn reopened_one(&self) {
         self.reopened.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A watcher received an event. Only those of this measurement's own writes are deliveries.
+    /// Records an event. Only events from this measurement's writes count as deliveries.
     pub(super) fn take(&self, watcher: usize, event: &Event, bytes: usize) {
         self.reached[watcher].fetch_max(event.rv.get(), Ordering::Relaxed);
         self.delivered(watcher, event, bytes);
@@ -90,12 +90,12 @@ impl Hearing {
         part.wire_bytes += bytes as u64;
     }
 
-    /// How often a stream ended and its watcher went on.
+    /// Number of times that watches resumed.
     pub(super) fn reopened(&self) -> u64 {
         self.reopened.load(Ordering::Relaxed)
     }
 
-    /// All deliveries, the seconds counted from a beginning.
+    /// All deliveries, with the timeline starting at `began`.
     pub(super) fn tally(&self, began: Instant) -> Tally {
         let mut all = Tally::new(began);
         for part in &self.parts {
@@ -104,25 +104,25 @@ impl Hearing {
         all
     }
 
-    /// Resolves when so many watches are open.
+    /// Waits until `count` watches are open.
     pub(super) async fn open_at_least(&self, count: u64) {
-        // The sender lives as long as this.
+        // Cannot fail: `self` owns the sender.
         let _ = self.open.subscribe().wait_for(|open| *open >= count).await;
     }
 
-    /// Resolves when each watcher has come so far.
+    /// Waits until each watcher has reached its target revision.
     pub(super) async fn reached(&self, targets: &[ResourceVersion]) {
         let is_there = || self.lacking(targets) == 0;
-        // As above.
+        // Cannot fail: `self` owns the sender.
         let _ = self.heard.subscribe().wait_for(|_| is_there()).await;
     }
 
-    /// How many watchers have not come so far.
+    /// Number of watchers that have not reached their target revision.
     pub(super) fn lacking(&self, targets: &[ResourceVersion]) -> usize {
         let reached = self.reached.iter().map(|reached| reached.load(Ordering::Relaxed));
         reached.zip(targets).filter(|(reached, target)| *reached < target.get()).count()
     }
 
-    /// How long a watcher waits before it opens its stream again.
+    /// Backoff before a watcher reconnects.
     pub(super) const PAUSE: Duration = Duration::from_millis(200);
 }

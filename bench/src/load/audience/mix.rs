@@ -1,5 +1,5 @@
-//! Writes of several sorts under one schedule. A schedule for each would start them all at the same moment, and one of a few
-//! writes would say nothing about whether its rate was held.
+//! Interleaves several kinds of writes on one schedule. Separate schedules would all start at the same
+//! instant, and one with few writes could not show whether its rate was sustained.
 
 use tokio::time::Instant;
 use weir_core::ObjectKey;
@@ -8,25 +8,25 @@ use crate::load::check::Truth;
 use crate::load::run::{Outcome, RunError};
 use crate::load::writer::{Patch, Writer};
 
-/// Writes of one sort.
+/// One kind of write.
 pub struct Flow {
-    /// Who writes.
+    /// The writer.
     pub writer: Writer,
-    /// The objects that are written, in turn.
+    /// The objects to write, round-robin.
     pub keys: Vec<ObjectKey>,
-    /// What is changed.
+    /// The change to make.
     pub patch: Patch,
-    /// How often, relative to the other flows.
+    /// Frequency relative to the other flows.
     pub weight: f64,
 }
 
-/// Flows that take turns, each with the number of its writes so far.
+/// Weighted flows, each with its number of writes so far.
 pub struct Mix(Vec<(Flow, usize)>);
 
 // === impl Flow ===
 
 impl Flow {
-    /// Changes the annotations of all objects that a writer knows.
+    /// A flow that patches the annotations of all the writer's objects.
     pub fn of_all(writer: &Writer) -> Self {
         let keys = writer.with_truth(Truth::keys);
         Self { writer: writer.clone(), keys, patch: Patch::Annotations, weight: 1.0 }
@@ -36,7 +36,7 @@ impl Flow {
 // === impl Mix ===
 
 impl Mix {
-    /// Of those flows that have objects.
+    /// Combines the flows that have objects. Fails if none has.
     pub fn new(flows: impl IntoIterator<Item = Flow>) -> Result<Self, RunError> {
         let flows = flows.into_iter().filter(|flow| !flow.keys.is_empty());
         let flows: Vec<_> = flows.map(|flow| (flow, 0)).collect();
@@ -51,7 +51,7 @@ impl Mix {
         self.0.iter().map(|(flow, _)| flow.weight).sum()
     }
 
-    /// The next write, of the flow that is furthest behind its share.
+    /// Performs the next write, from the flow that is furthest behind its share.
     pub(super) fn write(
         &mut self,
         number: u64,

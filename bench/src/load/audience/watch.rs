@@ -1,4 +1,5 @@
-//! What one watcher is to watch, and how it begins. The kind is that of the writer whose writes it is judged by.
+//! Specification of one watch: its scope and how it starts. Its resource and expected events come from its
+//! writer.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,33 +11,33 @@ use crate::load::collection::Scope;
 use crate::load::lists::Unknown;
 use crate::load::writer::Writer;
 
-/// One watch that is to be opened.
+/// A watch to open.
 pub struct Watch {
     pub(super) client: Client,
     pub(super) writer: Writer,
     pub(super) scope: Scope,
 }
 
-/// Where watchers begin.
+/// How watchers start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Begin {
-    /// At the present.
+    /// From the current revision, without initial state.
     Now,
     /// With a list at resourceVersion=0, as informers do without WatchList.
     List,
-    /// With the collection itself, as a WatchList.
+    /// With initial events (WatchList).
     WatchList,
 }
 
 // === impl Watch ===
 
 impl Watch {
-    /// A client's watch of a part of a writer's collection.
+    /// A watch by `client` of `scope` in the writer's collection.
     pub fn new(client: &Client, writer: &Writer, scope: Scope) -> Self {
         Self { client: client.clone(), writer: writer.clone(), scope }
     }
 
-    /// The last write that it has to bring, and how many in all.
+    /// The revision of the last write that the watch must deliver, and the number of such writes.
     pub(super) fn wanted(&self) -> (ResourceVersion, u64) {
         self.writer.with_truth(|truth| {
             let writes = truth.all_writes().filter(|(_, write)| write.is_in(&self.scope));

@@ -1,4 +1,4 @@
-//! One watcher: a stream, and where it goes on after that.
+//! One watcher: reads a watch stream and resumes it when it ends.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::load::client::{Ask, Body, Client, RequestError};
 use crate::load::reading::{EventKind, Lines, ListRead};
 use crate::load::run::{Endpoint, RunError};
 
-/// A client that watches.
+/// A watch client.
 pub(super) struct Watcher {
     endpoint: Endpoint,
     client: Client,
@@ -22,13 +22,13 @@ pub(super) struct Watcher {
     number: usize,
     /// Whether it has been counted as open.
     is_open: bool,
-    /// What it has read, decompressed.
+    /// Bytes read, after decompression.
     bytes: u64,
-    /// Its list as it came.
+    /// Wire size of its initial list.
     listed_wire_bytes: u64,
 }
 
-/// What a watcher has received by its end.
+/// A watcher's final state, for verification.
 pub(super) struct Ended {
     pub(super) number: usize,
     pub(super) check: WatchCheck,
@@ -38,19 +38,19 @@ pub(super) struct Ended {
 
 /// How a stream ended.
 enum StreamEnd {
-    /// Its time was up, or its connection broke: the next one goes on.
+    /// The stream timed out or its connection broke; the watcher resumes.
     Over,
-    /// The watcher was told to end.
+    /// The watcher was stopped.
     Told,
 }
 
-/// How often a watcher tries in a row without any event between.
+/// Maximum number of consecutive retries without an event.
 const TRIES: usize = 20;
 
 // === impl Watcher ===
 
 impl Watcher {
-    /// One that has not asked yet.
+    /// Creates a watcher without sending a request.
     pub(super) fn new(
         endpoint: &Endpoint,
         hearing: &Arc<Hearing>,
@@ -76,7 +76,7 @@ impl Watcher {
         }
     }
 
-    /// Watches until it is told to end.
+    /// Watches until `done` is cancelled.
     pub(super) async fn run(mut self, done: &CancellationToken) -> Result<Ended, RunError> {
         let (mut events, mut tried, mut is_known) = (0, 0, false);
         loop {
@@ -102,7 +102,7 @@ impl Watcher {
         }
     }
 
-    /// The next stream, or why it was not opened; before the first one the list, if it begins with one.
+    /// Opens the next stream, after the initial list if one is needed. The inner error is a failed request.
     async fn ask(&mut self) -> Result<Result<Body, RequestError>, RunError> {
         let _turn = self.hearing.opening.clone().acquire_owned().await;
         if self.begin == Begin::List && !self.check.is_live() {
@@ -125,7 +125,7 @@ impl Watcher {
         Ask::get(format!("{}{and}{query}", self.path))
     }
 
-    /// Whoever begins with the collection is there when it has come.
+    /// Counts the watcher as open once it has its initial state.
     fn open(&mut self, body: &Body) {
         if !self.is_open && self.check.is_live() {
             self.is_open = true;
@@ -133,7 +133,7 @@ impl Watcher {
         }
     }
 
-    /// Where the next stream begins.
+    /// Query string for the next watch request.
     fn query(&self) -> String {
         let watch = "watch=true&allowWatchBookmarks=true";
         if self.check.is_live() {
@@ -156,7 +156,7 @@ impl Watcher {
                 () = self.endpoint.lifecycle.token().cancelled() => return Err(RunError::Stopped),
                 piece = body.next() => piece,
             };
-            // A connection that breaks is as good an end as any; so is half a line before it.
+            // A broken connection counts as a normal end, and a partial last line is discarded.
             let Ok(Some(piece)) = piece else { return Ok(self.over()) };
             self.bytes += piece.len() as u64;
             lines.push(&piece);
@@ -176,7 +176,7 @@ impl Watcher {
         }
     }
 
-    /// Initial events that broke off are asked for again from the beginning.
+    /// Handles the end of a stream. Incomplete initial events are discarded and requested again.
     fn over(&mut self) -> StreamEnd {
         self.check.begin_again();
         StreamEnd::Over

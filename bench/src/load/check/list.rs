@@ -1,4 +1,4 @@
-//! A list at R is the collection as it was at R: nothing newer, nothing older, nothing less, in the order of keys.
+//! List verification: a list at revision R must contain exactly the collection's state at R, in key order.
 
 use weir_core::ResourceVersion;
 
@@ -6,22 +6,22 @@ use super::{Truth, Wrong};
 use crate::load::collection::Scope;
 use crate::load::reading::ListRead;
 
-/// Which revision a list may be of.
+/// The revisions acceptable for a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
     /// Any, as with resourceVersion=0.
     Any,
-    /// Not below one that had been acknowledged before the list was asked for.
+    /// At least this revision, which was acknowledged before the request.
     AtLeast(ResourceVersion),
-    /// This one.
+    /// Exactly this revision.
     Exactly(ResourceVersion),
 }
 
 // === impl Truth ===
 
 impl Truth {
-    /// Judges a whole list, its pages put together. One below the revision that the objects were read at is judged by
-    /// itself only, since nothing is known of that time.
+    /// Verifies a complete list, with its pages concatenated. A list older than the initial read is checked
+    /// only for freshness and internal consistency, because the state at that time is unknown.
     pub fn check_list(&self, list: &ListRead, scope: &Scope, freshness: Freshness) -> Result<(), Wrong> {
         let at = list.rv;
         match freshness {
@@ -40,7 +40,7 @@ impl Truth {
         if at < self.from() { Ok(()) } else { self.check_content(list, scope) }
     }
 
-    /// Both are in the order of keys.
+    /// Compares the list with the expected objects. Both are in key order.
     fn check_content(&self, list: &ListRead, scope: &Scope) -> Result<(), Wrong> {
         let at = list.rv;
         let is_judged = |key| self.kind().is_own(key) && !self.is_forgotten(key);
@@ -55,8 +55,8 @@ impl Truth {
                 return Err(self.not_asked_for(&item.key, at));
             }
             let wanted = known.version_at(at);
-            // A later one, though not after the list's, is that of a writer whom nobody knows: another program, or a write
-            // whose answer was lost.
+            // A newer item (up to the list's revision) comes from an unrecorded write: one by another
+            // program, or one whose response was lost.
             if item.rv < wanted {
                 return Err(Wrong::Content { at, key: key.clone(), got: item.rv, wanted });
             }

@@ -1,4 +1,4 @@
-//! The generator's own objects, and every revision that they have had since they were read.
+//! Expected state: the generator's objects and every revision they have had since the initial list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};
@@ -9,7 +9,7 @@ use weir_core::{ObjectKey, ResourceVersion, fnv1a64};
 use crate::load::collection::{Kind, Scope};
 use crate::load::reading::ObjectRead;
 
-/// What is known of the collection.
+/// The expected state of a collection.
 #[derive(Clone, Debug)]
 pub struct Truth {
     kind: Kind,
@@ -20,10 +20,10 @@ pub struct Truth {
     writes: BTreeMap<ResourceVersion, Write>,
 }
 
-/// A write that was acknowledged.
+/// An acknowledged write.
 #[derive(Clone, Debug)]
 pub struct Write {
-    /// To what.
+    /// The object written.
     pub key: ObjectKey,
     facts: Option<Arc<Facts>>,
 }
@@ -31,11 +31,11 @@ pub struct Write {
 #[derive(Clone, Debug)]
 pub(super) struct Known {
     facts: Arc<Facts>,
-    /// Rising; the first is the one that it was read at.
+    /// In ascending order, starting with the revision in the initial list.
     versions: Vec<ResourceVersion>,
 }
 
-/// What scopes ask for; no write changes it.
+/// The attributes that scopes select on. The generator's writes never change them.
 #[derive(Debug)]
 struct Facts {
     uid_hash: u64,
@@ -46,7 +46,8 @@ struct Facts {
 // === impl Truth ===
 
 impl Truth {
-    /// The collection as a list had it. What is not the generator's own is left out.
+    /// Builds the expected state from a list at revision `from`, ignoring objects that the generator did not
+    /// create.
     pub fn new(kind: Kind, from: ResourceVersion, objects: Vec<ObjectRead>) -> Self {
         let own = objects.into_iter().filter(|object| kind.is_own(&object.key));
         let known = own.map(|ObjectRead { key, rv, uid, node, tier }| {
@@ -63,7 +64,7 @@ impl Truth {
         }
     }
 
-    /// A write was acknowledged with this revision.
+    /// Records an acknowledged write.
     pub fn wrote(&mut self, key: &ObjectKey, rv: ResourceVersion) {
         self.newest = self.newest.max(rv);
         let facts = self.objects.get_mut(key).map(|known| {
@@ -74,13 +75,13 @@ impl Truth {
         self.writes.insert(rv, Write { key: key.clone(), facts });
     }
 
-    /// Somebody else has deleted it: nothing more is said of it.
+    /// Excludes an object from verification, because another client deleted or changed it.
     pub fn forget(&mut self, key: &ObjectKey) {
         self.objects.remove(key);
         self.forgotten.insert(key.clone());
     }
 
-    /// Whether an object is in other scopes by now than the one that was read.
+    /// Whether the object's UID, node or tier has changed since the initial list.
     pub fn differs(&self, object: &ObjectRead) -> bool {
         self.objects.get(&object.key).is_some_and(|known| {
             let Facts { uid_hash, node, tier } = &*known.facts;
@@ -88,7 +89,7 @@ impl Truth {
         })
     }
 
-    /// Whether it was forgotten.
+    /// Whether the object is excluded from verification.
     pub(super) fn is_forgotten(&self, key: &ObjectKey) -> bool {
         self.forgotten.contains(key)
     }
@@ -98,7 +99,7 @@ impl Truth {
         self.kind
     }
 
-    /// The revision that it was read at: of anything before that nothing is known.
+    /// The revision of the initial list. Earlier states are unknown.
     pub fn from(&self) -> ResourceVersion {
         self.from
     }
@@ -108,28 +109,28 @@ impl Truth {
         self.newest
     }
 
-    /// How many objects there are.
+    /// Number of objects.
     pub fn len(&self) -> usize {
         self.objects.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no objects.
     pub fn is_empty(&self) -> bool {
         self.objects.is_empty()
     }
 
-    /// The keys in their order.
+    /// The keys, sorted.
     pub fn keys(&self) -> Vec<ObjectKey> {
         self.objects.keys().cloned().collect()
     }
 
-    /// The keys of the pods of these nodes, in their order.
+    /// The keys of the pods on these nodes, sorted.
     pub fn keys_on(&self, nodes: &BTreeSet<&str>) -> Vec<ObjectKey> {
         let bound = self.objects.iter().filter(|(_, known)| nodes.contains(known.facts.node.as_str()));
         bound.map(|(key, _)| key.clone()).collect()
     }
 
-    /// The different namespaces, nodes and tiers that scopes can ask for.
+    /// The distinct non-empty values of `of(key, node, tier)`, sorted.
     pub fn distinct(&self, of: fn(&ObjectKey, &str, &str) -> String) -> Vec<String> {
         let values = self.objects.iter().map(|(key, known)| of(key, &known.facts.node, &known.facts.tier));
         let mut values: Vec<_> = values.filter(|value| !value.is_empty()).collect();
@@ -138,13 +139,13 @@ impl Truth {
         values
     }
 
-    /// The writes after one revision and up to another, in their order.
+    /// The writes in `(after, to]`, in order.
     pub fn writes(
         &self,
         after: ResourceVersion,
         to: ResourceVersion,
     ) -> impl DoubleEndedIterator<Item = (ResourceVersion, &Write)> {
-        // A range may not end before it begins.
+        // `BTreeMap::range` panics on an inverted range.
         let writes = self.writes.range((Excluded(after), Included(to.max(after.next()))));
         writes.filter(move |(rv, _)| **rv <= to).map(|(rv, write)| (*rv, write))
     }
@@ -154,12 +155,12 @@ impl Truth {
         self.writes(ResourceVersion::ZERO, self.newest)
     }
 
-    /// Whether somebody asks for this object; what is not known is not judged.
+    /// Whether an object is in `scope`. Unknown objects pass.
     pub fn is_in(&self, scope: &Scope, key: &ObjectKey) -> bool {
         self.objects.get(key).is_none_or(|known| known.facts.are_in(scope, key))
     }
 
-    /// The objects that somebody asks for.
+    /// The objects in `scope`.
     pub(super) fn within<'a>(
         &'a self,
         scope: &'a Scope,
@@ -171,7 +172,7 @@ impl Truth {
 // === impl Write ===
 
 impl Write {
-    /// Whether somebody asks for the object.
+    /// Whether the written object is in `scope`.
     pub fn is_in(&self, scope: &Scope) -> bool {
         self.facts.as_ref().is_none_or(|facts| facts.are_in(scope, &self.key))
     }
@@ -195,7 +196,7 @@ impl Facts {
 // === impl Known ===
 
 impl Known {
-    /// The newest revision at or before another one that is known.
+    /// The newest known revision at or before `at`, or the first if all are later.
     pub(super) fn version_at(&self, at: ResourceVersion) -> ResourceVersion {
         let after = self.versions.partition_point(|version| *version <= at);
         self.versions[after.max(1) - 1]

@@ -1,5 +1,5 @@
-//! A watch sends every change of what was asked for once, in the order of revisions, across all the streams that a client
-//! makes of it.
+//! Watch verification: every matching change must arrive exactly once and in revision order, across
+//! reconnects.
 
 use std::collections::BTreeMap;
 
@@ -14,25 +14,25 @@ use crate::load::reading::{Event, EventKind, ItemRead, ListRead};
 pub enum WatchBegin {
     /// With the changes after a revision.
     After(ResourceVersion),
-    /// With the collection, and a bookmark at its end.
+    /// With initial events, ended by a bookmark.
     Initial,
 }
 
-/// What one watcher has received so far.
+/// Verification state of one watcher.
 #[derive(Clone, Debug)]
 pub struct WatchCheck {
     scope: Scope,
     from: ResourceVersion,
     last: ResourceVersion,
     stage: Stage,
-    /// The initial events, as the list that they stand for.
+    /// The initial state, as a list.
     initial: Option<ListRead>,
     seen: Vec<ResourceVersion>,
 }
 
 #[derive(Clone, Debug)]
 enum Stage {
-    /// The collection is being sent, in any order of revisions.
+    /// Receiving initial events, which need not be in revision order.
     Initial(BTreeMap<ObjectKey, ResourceVersion>),
     Live,
 }
@@ -40,7 +40,7 @@ enum Stage {
 // === impl WatchCheck ===
 
 impl WatchCheck {
-    /// Nothing received yet.
+    /// Creates the state for a new watch.
     pub fn new(scope: Scope, begin: WatchBegin) -> Self {
         let (from, stage) = match begin {
             WatchBegin::After(from) => (from, Stage::Live),
@@ -49,7 +49,7 @@ impl WatchCheck {
         Self { scope, from, last: from, stage, initial: None, seen: Vec::new() }
     }
 
-    /// Where the watch goes on after its stream has ended.
+    /// The revision to resume from.
     pub fn last(&self) -> ResourceVersion {
         self.last
     }
@@ -59,25 +59,25 @@ impl WatchCheck {
         matches!(self.stage, Stage::Live)
     }
 
-    /// What was asked for.
+    /// The watch's scope.
     pub fn scope(&self) -> &Scope {
         &self.scope
     }
 
-    /// The stream broke off: initial events are sent again from the first.
+    /// Discards incomplete initial events after the stream broke; the server will resend them.
     pub fn begin_again(&mut self) {
         if let Stage::Initial(objects) = &mut self.stage {
             objects.clear();
         }
     }
 
-    /// Takes a list in place of initial events: the watch goes on from its revision.
+    /// Records a list as the initial state. The watch continues from its revision.
     pub fn take_list(&mut self, list: ListRead) {
         (self.from, self.last, self.stage) = (list.rv, list.rv, Stage::Live);
         self.initial = Some(list);
     }
 
-    /// Takes an event. Errors of the stream are for the caller to judge.
+    /// Records an event and checks its order. ERROR events are left to the caller.
     pub fn take(&mut self, event: &Event) -> Result<(), Wrong> {
         let (rv, last) = (event.rv, self.last);
         match (&event.kind, &event.key) {
@@ -117,7 +117,8 @@ impl WatchCheck {
         Ok(())
     }
 
-    /// Judges what was received against everything that was written up to there, once all writes are known.
+    /// Verifies the received events against all writes up to the last revision. Call it once all writes are
+    /// acknowledged.
     pub fn finish(&self, truth: &Truth) -> Result<(), Wrong> {
         if let Some(initial) = &self.initial {
             truth.check_list(initial, &self.scope, Freshness::Any)?;

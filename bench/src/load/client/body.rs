@@ -1,4 +1,4 @@
-//! What follows the head of an answer: pieces as they come, decompressed where they are compressed.
+//! Streaming response bodies, with transparent gzip decompression.
 
 use std::io::Write as _;
 
@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 
 use super::{ANSWER_LIMIT, Lease, RequestError};
 
-/// The body of an answer.
+/// A response body.
 pub struct Body {
     incoming: Incoming,
     inflate: Option<MultiGzDecoder<Vec<u8>>>,
@@ -29,7 +29,7 @@ impl Body {
         Self { incoming: response.into_body(), inflate, wire_bytes: 0, lease }
     }
 
-    /// The next piece; `None` at the end. Dropping the future halfway loses nothing.
+    /// The next chunk; `None` at the end. Cancel safe.
     pub async fn next(&mut self) -> Result<Option<Bytes>, RequestError> {
         while let Some(frame) = self.incoming.frame().await {
             let Ok(piece) = frame.map_err(RequestError::Body)?.into_data() else { continue };
@@ -53,7 +53,7 @@ impl Body {
         self.wire_bytes
     }
 
-    /// All of it, and how many bytes came over the wire.
+    /// Reads the whole body. Also returns its size on the wire.
     pub async fn all(mut self) -> Result<(Bytes, u64), RequestError> {
         let whole = self.gather(usize::MAX);
         let whole = tokio::time::timeout(ANSWER_LIMIT, whole).await;
@@ -61,7 +61,7 @@ impl Body {
         Ok((whole.freeze(), self.wire_bytes))
     }
 
-    /// The beginning of it.
+    /// Reads until the body ends or at least `bytes` bytes have arrived.
     pub(super) async fn up_to(mut self, bytes: usize) -> Result<Bytes, RequestError> {
         let part = tokio::time::timeout(ANSWER_LIMIT, self.gather(bytes)).await;
         Ok(part.map_err(|_| RequestError::Late(ANSWER_LIMIT))??.freeze())
@@ -77,8 +77,8 @@ impl Body {
     }
 }
 
-/// All that a piece holds. A compressed WatchList is several gzip members in a row, and its next piece may be long in coming, so
-/// nothing may stay behind in the decoder.
+/// Decompresses a chunk completely. A compressed WatchList is a series of gzip members and the next chunk may
+/// take long to arrive, so no output may stay buffered in the decoder.
 fn inflated(inflate: &mut MultiGzDecoder<Vec<u8>>, piece: &[u8]) -> std::io::Result<Vec<u8>> {
     inflate.write_all(piece)?;
     inflate.flush()?;
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_member_of_a_stream_is_read_as_soon_as_it_has_come() {
+    fn each_gzip_member_is_decoded_as_soon_as_it_arrives() {
         let mut inflate = MultiGzDecoder::new(Vec::new());
         for (line, piece_bytes) in [("initial\n".repeat(20_000), 4_096), ("next\n".to_owned(), 3)] {
             let mut member = GzEncoder::new(Vec::new(), Compression::fast());

@@ -1,4 +1,4 @@
-//! Connections to a target. Each belongs to the life of the process and ends when its client hangs up.
+//! Dials a target. Each connection runs in a lifecycle task until its client hangs up.
 
 use std::io;
 use std::sync::Arc;
@@ -21,19 +21,19 @@ use crate::load::target::{Target, Trust};
 pub(super) type Sender1 = http1::SendRequest<Full<Bytes>>;
 pub(super) type Sender2 = http2::SendRequest<Full<Bytes>>;
 
-/// Bytes in and out, with TLS or without.
+/// A byte stream, with or without TLS.
 trait Stream: Read + Write + Send + Unpin {}
 
 impl<S: Read + Write + Send + Unpin> Stream for S {}
 
-/// client-go lets so much of one stream be on its way, and does not bound the connection.
+/// client-go's HTTP/2 windows: 4 MiB per stream, effectively unlimited per connection.
 const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 1 << 30;
 
-/// A server that takes longer to shake hands counts as away.
+/// Timeout for the TCP and TLS handshakes together.
 const CONNECT_LIMIT: Duration = Duration::from_secs(30);
 
-/// A connection that carries one request at a time.
+/// Opens an HTTP/1.1 connection.
 pub(super) async fn http1(
     target: &Target,
     lifecycle: &Lifecycle,
@@ -45,7 +45,7 @@ pub(super) async fn http1(
     Ok(sender)
 }
 
-/// A connection that carries many.
+/// Opens an HTTP/2 connection.
 pub(super) async fn http2(
     target: &Target,
     lifecycle: &Lifecycle,
@@ -63,7 +63,7 @@ pub(super) async fn http2(
     Ok(sender)
 }
 
-/// Drives a connection until its client hangs up. How it ended is told to whoever waits for an answer on it.
+/// Drives a connection until its client hangs up. Connection errors surface through its in-flight requests.
 fn until(
     hung_up: &CancellationToken,
     connection: impl Future<Output = ()> + Send + 'static,

@@ -1,4 +1,4 @@
-//! Why a request has no answer, or none that is of use.
+//! Request errors of the load generator's client.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use http::{Method, StatusCode};
 
 use crate::load::reading::ReadError;
 
-/// Why there is no answer.
+/// A failed request.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
     /// The server cannot be reached.
@@ -14,41 +14,41 @@ pub enum RequestError {
     Connect {
         /// The server.
         authority: String,
-        /// What went wrong.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
-    /// The connection cannot be used.
+    /// The connection failed.
     #[error("the connection failed")]
     Connection(#[source] hyper::Error),
-    /// The request cannot be written down.
+    /// The path is not a valid URI.
     #[error("{0:?} is no path")]
     Path(String),
-    /// Nothing came in time.
+    /// The request timed out.
     #[error("no answer within {} s", .0.as_secs())]
     Late(Duration),
-    /// The server says no.
+    /// The server responded with a non-2xx status.
     #[error("{method} {path} was answered {status}: {message}")]
     Refused {
-        /// How it was asked.
+        /// The request method.
         method: Method,
-        /// What was asked.
+        /// The request path.
         path: String,
-        /// The code.
+        /// The status code.
         status: StatusCode,
-        /// What it says.
+        /// The error message.
         message: String,
     },
-    /// A stream that was over before what had to come in it.
+    /// A stream ended before the expected data.
     #[error("the stream ended early")]
     Ended,
-    /// The answer to a write is not the object that was written.
+    /// The response to a write cannot be decoded as an object.
     #[error("the answer to a write cannot be read")]
     Unreadable(#[source] Box<ReadError>),
-    /// The body broke off.
+    /// The body was truncated.
     #[error("the answer broke off")]
     Body(#[source] hyper::Error),
-    /// The body is not what its headers say.
+    /// The body is not valid gzip.
     #[error("the answer cannot be decompressed")]
     Inflate(#[source] std::io::Error),
 }
@@ -56,7 +56,7 @@ pub enum RequestError {
 // === impl RequestError ===
 
 impl RequestError {
-    /// Whether asking again is of no use.
+    /// Whether the error is permanent: a 4xx status other than 429.
     pub fn is_final(&self) -> bool {
         match self {
             Self::Refused { status, .. } => {

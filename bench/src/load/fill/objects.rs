@@ -1,5 +1,6 @@
-//! The objects of a fill, made from their numbers. Pods look as a controller, the scheduler and a kubelet leave them: what
-//! costs a server is in the many small fields of labels, owners, managed fields and conditions, not in one long string.
+//! Object bodies for a fill, derived from their index. Pods look as they do after a controller, the scheduler
+//! and a kubelet have handled them, because server cost depends on many small fields (labels, owners, managed
+//! fields, conditions) rather than on one long string.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -9,19 +10,19 @@ use super::{FillSettings, node};
 use crate::load::collection::{Kind, TIERS};
 use crate::load::writer::{DUE_ANNOTATION, NUMBER_ANNOTATION};
 
-/// An object as it is created, and the patch of its status, if it needs one.
+/// An object's create body, and its status patch if it needs one.
 pub(super) struct Made {
     pub(super) object: Bytes,
     pub(super) status: Option<Bytes>,
 }
 
-/// When all of it was made, as it says.
+/// The timestamp used in all objects.
 const TIME: &str = "2026-01-01T00:00:00Z";
 
-/// Pods of one owner.
+/// Pods per owner.
 const REPLICAS: usize = 10;
 
-/// What an entry of the environment of a pod takes.
+/// Approximate size of one environment variable of a pod.
 const SETTING_BYTES: usize = 90;
 
 // === impl Made ===
@@ -46,7 +47,7 @@ impl Made {
         }
         metadata["labels"]["app.kubernetes.io/managed-by"] = "weir-bench".into();
         metadata["labels"]["tier"] = format!("tier-{:03}", number % TIERS).into();
-        // As long as a write makes them, so that none changes the size.
+        // Placeholders for the annotations that writes set, so that writes barely change the size.
         metadata["annotations"][DUE_ANNOTATION] = "0".repeat(19).into();
         metadata["annotations"][NUMBER_ANNOTATION] = "0".into();
         let missing = settings.size.saturating_sub(length(&object) + status.as_ref().map_or(0, length));
@@ -65,7 +66,7 @@ fn length(value: &Value) -> usize {
     value.to_string().len()
 }
 
-/// Fills up to the wanted size with what kinds have most of.
+/// Pads an object by about `missing` bytes, in the field that usually dominates its kind's size.
 fn pad(object: &mut Value, kind: Kind, missing: usize) {
     match kind {
         Kind::Pods => {
@@ -77,7 +78,7 @@ fn pad(object: &mut Value, kind: Kind, missing: usize) {
             let settings: Vec<_> = (0..missing / SETTING_BYTES).map(setting).collect();
             object["spec"]["containers"][0]["env"] = settings.into();
         }
-        // Base64 that is its own text; valid as long as its length divides by four.
+        // Already base64: it is valid as long as its length is a multiple of four.
         Kind::Secrets => object["data"]["value"] = "d2Vp".repeat(missing / 4).into(),
         Kind::ConfigMaps => object["data"]["value"] = "weir ".repeat(missing / 5).into(),
         Kind::Services | Kind::Nodes | Kind::Leases | Kind::CsiDrivers | Kind::RuntimeClasses => {
@@ -93,7 +94,7 @@ fn lease(number: usize) -> Value {
 fn service(number: usize) -> Value {
     let ports = json!([{"name": "http", "port": 80, "protocol": "TCP", "targetPort": 8080}]);
     let selector = json!({"app": format!("web-{:05}", number / REPLICAS)});
-    // Headless: the range of a small cluster has few addresses.
+    // Headless, because a small cluster has few service IPs.
     json!({"kind": "Service", "spec": {"clusterIP": "None", "ports": ports, "selector": selector}})
 }
 
@@ -137,7 +138,7 @@ fn container() -> Value {
     })
 }
 
-/// What a controller manages; the server adds its own entry for whoever creates the object.
+/// A controller's `managedFields` entry. The server adds another for the client that creates the object.
 fn managed_fields() -> Value {
     let fields = json!({
         "f:metadata": {"f:generateName": {}, "f:labels": {".": {}, "f:app": {}, "f:pod-template-hash": {}},

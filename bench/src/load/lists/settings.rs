@@ -1,4 +1,4 @@
-//! What lists can be asked for, in the words of the command line.
+//! Options of the list scenario and their command-line syntax.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,41 +6,41 @@ use std::str::FromStr;
 use super::Kind;
 use crate::load::client::forms;
 
-/// One row.
+/// Settings for one list measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListSettings {
-    /// Of what kind.
+    /// The resource.
     pub kind: Kind,
-    /// Which part.
+    /// The subset to list.
     pub shape: Shape,
-    /// In which form.
+    /// The response encoding.
     pub form: Form,
-    /// How fresh.
+    /// The consistency mode.
     pub version: Version,
-    /// What happens before each.
+    /// The action before each list.
     pub between: Between,
 }
 
-/// Which part of a collection.
+/// The subset of a collection to list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
-    /// All of it.
+    /// The whole collection.
     Full,
-    /// All of it, so many at a time.
+    /// The whole collection, in pages of this size.
     Paged(u32),
-    /// One namespace after the other.
+    /// Each namespace in turn.
     Namespace,
-    /// The pods of one node after the other.
+    /// The pods of each node in turn.
     Node,
-    /// The pods of the same node each time, so that a proxy has to judge the request once only.
+    /// The pods of the same node each time, so that a proxy authorizes the request only once.
     SameNode,
-    /// The objects with one value of a label that 1 % has, after the other.
+    /// Each value of the `tier` label in turn; each matches 1 % of the objects.
     Label,
-    /// One of so many ranges of uids after the other.
+    /// Each of this many UID hash ranges in turn.
     Sharded(u32),
 }
 
-/// The form of answers.
+/// Response encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     /// JSON.
@@ -49,22 +49,22 @@ pub enum Form {
     Protobuf,
     /// Metadata only, in JSON.
     Metadata,
-    /// The same in protobuf.
+    /// Metadata only, in protobuf.
     MetadataProtobuf,
 }
 
-/// How fresh answers have to be.
+/// Consistency mode of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
-    /// They contain every write that was acknowledged before.
+    /// Must reflect every write acknowledged before the request.
     Consistent,
-    /// Whatever the server has: resourceVersion=0.
+    /// Any revision, as with `resourceVersion=0`.
     Any,
-    /// The newest revision that is known, exactly.
+    /// Exactly the newest known revision.
     Exact,
 }
 
-/// What happens before each list.
+/// The action before each list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Between {
     /// Nothing.
@@ -73,7 +73,7 @@ pub enum Between {
     Write,
 }
 
-/// No word for it.
+/// Error for an unrecognized option value; it lists the valid ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("one of {0}")]
 pub struct Unknown(pub(crate) &'static str);
@@ -81,7 +81,7 @@ pub struct Unknown(pub(crate) &'static str);
 // === impl Form ===
 
 impl Form {
-    /// What is accepted.
+    /// The `Accept` header for this encoding.
     pub(super) fn accept(self) -> &'static str {
         match self {
             Self::Json => forms::JSON,
@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shapes_are_what_they_say() {
+    fn shapes_round_trip_and_invalid_ones_are_rejected() {
         for text in ["full", "paged:500", "namespace", "node", "label", "sharded:16"] {
             assert_eq!(text.parse::<Shape>().unwrap().to_string(), text);
         }

@@ -1,5 +1,6 @@
-//! The events of a watch: lines of JSON. Watchers of the same objects receive the same bytes, so a line that was just read
-//! for another watcher is compared with that and not parsed again; what every watcher received is still looked at in full.
+//! Decodes newline-delimited JSON watch events. Watchers of the same objects receive the same bytes, so
+//! recent lines are cached and compared instead of parsed again. Every watcher's bytes are still checked in
+//! full.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -12,44 +13,44 @@ use weir_core::{ObjectKey, ResourceVersion};
 use super::{ReadError, revision, status_message};
 use crate::load::writer::{DUE_ANNOTATION, NUMBER_ANNOTATION};
 
-/// An event as far as it is checked.
+/// The fields of a watch event that are verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// What happened.
+    /// The event type.
     pub kind: EventKind,
-    /// The object's key; of a bookmark none.
+    /// The object's key; `None` for bookmarks and errors.
     pub key: Option<ObjectKey>,
     /// The revision.
     pub rv: ResourceVersion,
-    /// When the write was due that made it, in nanoseconds since 1970, if the generator wrote it.
+    /// Scheduled time of the write in nanoseconds since 1970, if the generator made it.
     pub due_nanos: Option<u64>,
     /// The number of that write.
     pub number: Option<u64>,
 }
 
-/// What happened.
+/// The type of a watch event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EventKind {
-    /// The object is new to the watcher.
+    /// ADDED.
     Added,
-    /// It changed.
+    /// MODIFIED.
     Modified,
-    /// It is gone.
+    /// DELETED.
     Deleted,
-    /// Nothing, up to this revision.
+    /// BOOKMARK.
     Bookmark {
         /// Whether it ends the initial events.
         ends_initial: bool,
     },
-    /// The watch is over, for this reason.
+    /// ERROR, with its message.
     Error(String),
 }
 
-/// Cuts a stream into lines.
+/// Splits a byte stream into lines.
 #[derive(Debug, Default)]
 pub struct Lines(BytesMut);
 
-/// The lines that were read last. A few writes are on their way to all watchers at a time.
+/// Cache of recently parsed lines. It can be small because only a few writes are being delivered at a time.
 #[derive(Debug, Default)]
 pub struct Memo(Mutex<Kept>);
 
@@ -94,7 +95,7 @@ const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 // === impl Event ===
 
 impl Event {
-    /// Reads a line.
+    /// Decodes one line.
     pub fn parse(line: &[u8]) -> Result<Self, ReadError> {
         let RawEvent { kind, object } = serde_json::from_slice(line)?;
         if kind == "ERROR" {
@@ -124,12 +125,12 @@ impl Event {
 // === impl Lines ===
 
 impl Lines {
-    /// Adds what came.
+    /// Appends a chunk.
     pub fn push(&mut self, piece: &[u8]) {
         self.0.extend_from_slice(piece);
     }
 
-    /// Bytes of a line whose end has not come.
+    /// Number of buffered bytes not yet returned as a line.
     pub fn pending(&self) -> usize {
         self.0.len()
     }
@@ -138,7 +139,7 @@ impl Lines {
 impl Iterator for Lines {
     type Item = Bytes;
 
-    /// The next whole line; `None` until more has come.
+    /// The next complete line; `None` until more data is pushed.
     fn next(&mut self) -> Option<Bytes> {
         let end = memchr::memchr(b'\n', &self.0)?;
         let line = self.0.split_to(end).freeze();
@@ -150,8 +151,8 @@ impl Iterator for Lines {
 // === impl Memo ===
 
 impl Memo {
-    /// The event of a line. One that only carries on the annotations of a write, because somebody else changed the object
-    /// after it, has no due time.
+    /// Decodes a line, using the cache. If another client changed the object after a write, that event still
+    /// carries the write's annotations, so its scheduled time is cleared.
     pub fn read(&self, line: &Bytes) -> Result<Arc<Event>, ReadError> {
         if let Some(event) = self.0.lock().known(line) {
             return Ok(event);
@@ -165,7 +166,7 @@ impl Memo {
         }
         let event = Arc::new(event);
         kept.lines.truncate(MEMO_LINES - 1);
-        // A copy: the line is a part of a buffer that would stay as long.
+        // Copy the line, because a slice would keep its whole buffer alive.
         kept.lines.push_front((Bytes::copy_from_slice(line), event.clone()));
         Ok(event)
     }

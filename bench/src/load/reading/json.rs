@@ -1,4 +1,4 @@
-//! Lists and objects in JSON. Only what is checked is kept; the rest is passed over.
+//! Decodes JSON lists and objects, keeping only the fields that are verified.
 
 use std::borrow::Cow;
 

@@ -1,11 +1,11 @@
-//! Lists in protobuf, without a schema: an envelope (`Unknown`) around a list, whose first field is its metadata and whose
-//! second is repeated, an object each, whose first field is its metadata. That holds for every kind.
+//! Decodes protobuf lists without a schema. For every kind, an `Unknown` envelope wraps a list whose field 1
+//! is its metadata and whose field 2 repeats its items; field 1 of each item is its metadata.
 
 use weir_core::ObjectKey;
 
 use super::{ItemRead, ListRead, ReadError, revision};
 
-/// What the envelope begins with.
+/// Magic prefix of the envelope.
 pub(super) const MAGIC: &[u8] = b"k8s\0";
 
 /// Field numbers, by message.
@@ -19,7 +19,7 @@ const METADATA_NAME: u64 = 1;
 const METADATA_NAMESPACE: u64 = 3;
 const METADATA_RV: u64 = 6;
 
-/// The fields of a message that have a length, in their order.
+/// Iterator over the length-delimited fields of a message.
 struct Fields<'a>(&'a [u8]);
 
 const CUT: ReadError = ReadError::Protobuf("it ends within a field");

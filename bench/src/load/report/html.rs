@@ -1,10 +1,10 @@
-//! The report for a browser: one file without anything to load, the plots drawn as SVG.
+//! HTML report: one self-contained file with inline SVG plots.
 
 use std::fmt::Write as _;
 
 use super::{Report, Row, comparisons, table};
 
-/// What surrounds the rows.
+/// Document head and styles.
 const HEAD: &str = "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>weir bench</title><style>\
     body{font:14px/1.5 system-ui,sans-serif;margin:2rem auto;max-width:75rem;padding:0 1rem;color:#222}\
     pre{overflow-x:auto;background:#f6f6f6;padding:1rem}section{border-top:1px solid #ccc;margin-top:2rem}\
@@ -12,7 +12,7 @@ const HEAD: &str = "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><ti
     svg{background:#fafafa;border:1px solid #ddd}text{font-size:11px;fill:#555}\
     polyline{fill:none;stroke-width:1.5}.one{stroke:#0b62a4}.two{stroke:#d1610d}</style>";
 
-/// A plot and its margins, in pixels.
+/// Plot size and margin, in pixels.
 const WIDTH: f64 = 340.0;
 const HEIGHT: f64 = 180.0;
 const MARGIN: f64 = 40.0;
@@ -23,7 +23,7 @@ struct Line<'a> {
     points: &'a [(f64, f64)],
 }
 
-/// The whole page.
+/// Renders the report as an HTML page.
 pub fn html(report: &Report) -> String {
     let Report { version, began, processors, command, rows, comparisons: compared } = report;
     let mut page = HEAD.to_owned();
@@ -123,7 +123,7 @@ mod tests {
     use crate::load::schedule::Held;
 
     #[test]
-    fn a_page_loads_nothing_and_takes_no_markup_from_rows() {
+    fn page_is_self_contained_and_escapes_markup() {
         let mut report = Report::begin(vec!["weir".to_owned(), "--x=<script>".to_owned()]);
         let mut row = Row::empty("a<b>", Held(0.5));
         row.curve = vec![(0.0, 1.0), (50.0, 2.0), (100.0, 8.0)];

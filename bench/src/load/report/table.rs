@@ -1,4 +1,4 @@
-//! The table for people, in Markdown: it lines up in a terminal and can be pasted into a page.
+//! Markdown tables, aligned so that they are also readable in a terminal.
 
 use std::fmt::Write as _;
 
@@ -23,7 +23,7 @@ const HEADS: [&str; 13] = [
 
 const COMPARED: [&str; 7] = ["what", "figure", "A", "B", "A / B", "lowest", "highest"];
 
-/// All rows, and below them what needs a sentence.
+/// Renders the rows, followed by notes on void rows, extra metrics and failures.
 pub fn table(rows: &[Row]) -> String {
     let mut lines = vec![HEADS.map(str::to_owned).to_vec()];
     lines.extend(rows.iter().map(cells));
@@ -32,7 +32,7 @@ pub fn table(rows: &[Row]) -> String {
     text
 }
 
-/// How two endpoints stand to each other: the ratio of each round's pair, its median and its spread.
+/// Renders A/B comparisons: the median and range of the per-round ratios.
 pub fn comparisons(all: &[Comparison]) -> String {
     let mut lines = vec![COMPARED.map(str::to_owned).to_vec()];
     for Comparison { what, ratios, void, .. } in all {
@@ -46,7 +46,7 @@ pub fn comparisons(all: &[Comparison]) -> String {
     aligned(&lines)
 }
 
-/// The lines of a table, the first of which is its head.
+/// Aligns the cells of a table whose first line is the header.
 fn aligned(lines: &[Vec<String>]) -> String {
     let columns = lines.first().map_or(0, Vec::len);
     let widths: Vec<_> = (0..columns)

@@ -1,4 +1,4 @@
-//! What the answers to one kind of request come to: latencies, bytes, failures, over all and by the second.
+//! Aggregates request outcomes: latencies (overall and per second), bytes and failures.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,46 +10,46 @@ use crate::load::latency::Latency;
 use crate::load::report::{Failure, Second};
 use crate::load::schedule::{self, Held, Schedule};
 
-/// What one request came to.
+/// Outcome of one request.
 #[derive(Debug)]
 pub enum Outcome {
-    /// An answer.
+    /// A successful response.
     Answered {
         /// How long it took.
         latency: Duration,
-        /// When its last byte came.
+        /// When its last byte arrived.
         at: Instant,
-        /// Its bytes, decompressed.
+        /// Bytes after decompression.
         bytes: u64,
-        /// Its bytes as they came.
+        /// Bytes on the wire.
         wire_bytes: u64,
     },
-    /// No answer, or a refusal.
+    /// No response, or an error status.
     Failed(RequestError),
 }
 
-/// The sum.
+/// Aggregated outcomes of one kind of request.
 #[derive(Debug)]
 pub struct Tally {
     began: Instant,
     /// All latencies.
     pub latency: Latency,
-    /// Bytes, decompressed.
+    /// Bytes after decompression.
     pub bytes: u64,
-    /// Bytes as they came.
+    /// Bytes on the wire.
     pub wire_bytes: u64,
     came: Vec<Duration>,
     failures: BTreeMap<String, u64>,
     seconds: BTreeMap<u64, Latency>,
 }
 
-/// Failures are told apart by their text; a few texts say enough, the rest is counted together.
+/// Maximum number of distinct error messages. Further ones are counted as "others".
 const FAILURE_TEXTS: usize = 8;
 
 // === impl Tally ===
 
 impl Tally {
-    /// Nothing yet.
+    /// Creates an empty tally whose timeline starts at `began`.
     pub fn new(began: Instant) -> Self {
         Self {
             began,
@@ -62,7 +62,7 @@ impl Tally {
         }
     }
 
-    /// Adds what a request came to.
+    /// Records an outcome.
     pub fn take(&mut self, outcome: Outcome) {
         match outcome {
             Outcome::Answered { latency, at, bytes, wire_bytes } => {
@@ -74,7 +74,7 @@ impl Tally {
         }
     }
 
-    /// Adds an answer without a body of interest.
+    /// Records a response without counting its bytes.
     pub fn answered(&mut self, latency: Duration, at: Instant) {
         self.latency.record(latency);
         let offset = at.saturating_duration_since(self.began);
@@ -82,7 +82,7 @@ impl Tally {
         self.seconds.entry(offset.as_secs()).or_default().record(latency);
     }
 
-    /// Adds all of another that has the same beginning in time, whatever it took for that.
+    /// Merges a tally that began no later than this one, shifting its times to this one's timeline.
     pub fn add(&mut self, other: &Self) {
         self.latency.add(&other.latency);
         self.bytes += other.bytes;
@@ -98,7 +98,7 @@ impl Tally {
         }
     }
 
-    /// Adds a failure.
+    /// Records a failure.
     pub fn failed(&mut self, error: &RequestError) {
         let text = texts(error);
         let is_known = self.failures.contains_key(&text) || self.failures.len() < FAILURE_TEXTS;
@@ -106,29 +106,29 @@ impl Tally {
         *self.failures.entry(text).or_default() += 1;
     }
 
-    /// How many were answered.
+    /// Number of successful responses.
     pub fn count(&self) -> u64 {
         self.came.len() as u64
     }
 
-    /// What failed, and how often.
+    /// Failures, grouped by error message.
     pub fn failures(&self) -> Vec<Failure> {
         let failures = self.failures.iter();
         failures.map(|(what, count)| Failure { what: what.clone(), count: *count }).collect()
     }
 
-    /// How much of the schedule was held.
+    /// The achieved fraction of `schedule`.
     pub fn held(&self, schedule: &Schedule) -> Held {
         schedule.held(self.came.clone(), self.latency.fastest())
     }
 
-    /// How fast answers came to how fast they were planned, spread evenly over that time; at most 1.
+    /// Ratio of the achieved rate to that of responses spread evenly over `planned`, capped at 1.
     pub fn pace(&self, planned: Duration) -> f64 {
         let share = |count: usize| planned.mul_f64(count as f64 / self.came.len().max(1) as f64);
         schedule::pace(&mut self.came.clone(), self.latency.fastest(), share)
     }
 
-    /// Latencies by the second.
+    /// Latencies per second.
     pub fn seconds(&self) -> Vec<Second> {
         let seconds = self.seconds.iter().map(|(second, latency)| {
             let ranks = latency.ranks();
@@ -138,7 +138,8 @@ impl Tally {
     }
 }
 
-/// An error with its causes. The path of a request differs from one to the next, so only its answer counts.
+/// Formats an error with its causes. For an error status it omits the request path, so that equal errors
+/// group together.
 fn texts(error: &RequestError) -> String {
     if let RequestError::Refused { status, message, .. } = error {
         return format!("{status}: {message}");

@@ -1,4 +1,4 @@
-//! What the apiserver saw of a storm, by its audit log: lines of JSON, each an `Event` of `audit.k8s.io/v1`.
+//! Counts a storm's upstream requests in the apiserver's audit log (JSON lines of `audit.k8s.io/v1` events).
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek as _, SeekFrom};
@@ -11,10 +11,10 @@ use weir_shard_node::feed::list::PAGE;
 use crate::load::collection::Kind;
 use crate::load::report::Figure;
 
-/// A line is written a moment after its answer.
+/// Grace period for audit events, which are written shortly after the response.
 const SETTLE: Duration = Duration::from_millis(200);
 
-/// The log from some moment on.
+/// An audit log, read from a given offset.
 pub(super) struct AuditLog(File);
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -47,7 +47,7 @@ struct ObjectReference {
 // === impl AuditLog ===
 
 impl AuditLog {
-    /// From behind what has been answered so far.
+    /// Opens the log, skipping the requests completed so far.
     pub(super) async fn from_now(path: &Path) -> io::Result<Self> {
         let mut file = File::open(path)?;
         tokio::time::sleep(SETTLE).await;
@@ -55,7 +55,7 @@ impl AuditLog {
         Ok(Self(file))
     }
 
-    /// The requests about a kind that were answered since, and all reviews.
+    /// Counts the requests for `kind`, and all reviews, since the log was opened.
     pub(super) async fn figures(self, kind: Kind) -> io::Result<[Figure; 4]> {
         tokio::time::sleep(SETTLE).await;
         let Seen { lists, watches, proofs, reviews } = Seen::read(BufReader::new(self.0), &kind.to_string())?;
@@ -72,7 +72,7 @@ impl AuditLog {
 // === impl Seen ===
 
 impl Seen {
-    /// The last line may be half written.
+    /// Counts the events in `log`, ignoring a partially written last line.
     fn read(mut log: impl BufRead, resource: &str) -> io::Result<Self> {
         let (mut seen, mut line) = (Self::default(), Vec::new());
         while log.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
@@ -99,8 +99,8 @@ impl Seen {
 // === impl Event ===
 
 impl Event {
-    /// A list of weir's own in other pages than those that fill a mirror. A filling that upstream could not finish is repeated
-    /// in longer ones, and counts as a list only the first time.
+    /// Whether this is a list by weir with a page size other than the one that loads a mirror. A load that
+    /// upstream could not finish is retried with larger pages, so only its first attempt counts as a list.
     fn is_proof(&self) -> bool {
         self.user_agent.starts_with("weir/") && self.parameter("limit") != Some(&PAGE.to_string())
     }
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_request_counts_once_as_what_it_is() {
+    fn each_request_is_counted_once_in_its_category() {
         let (feed, done) = ("weir/1.0 (feed)", "ResponseComplete");
         let lines = [
             ("list", "RequestReceived", "pods", "limit=500", feed),
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn another_log_is_not_taken_for_one_without_requests() {
+    fn non_audit_log_is_an_error() {
         assert!(Seen::read(&b"{\"msg\":\"serving\"}\n"[..], "pods").is_err());
     }
 }

@@ -1,21 +1,21 @@
-//! What a write changes. All are merge patches, even where a kubelet replaces the object: a replacement needs the revision of
-//! the write before it, and so could not be sent when it is due.
+//! The patches that writes apply. All are merge patches, even where a kubelet uses an update: an update needs
+//! the previous write's revision, so it could not be sent on schedule.
 
 use serde_json::json;
 
 use super::{DUE_ANNOTATION, NUMBER_ANNOTATION};
 use crate::load::client::Ask;
 
-/// What a write changes besides the annotations that date it.
+/// The change that a write makes besides its time and number annotations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Patch {
     /// Nothing.
     Annotations,
     /// The status of a pod.
     PodStatus,
-    /// A condition of a node; not `Ready`, which would invite the scheduler.
+    /// A node condition other than `Ready`, which would let the scheduler use the node.
     NodeStatus,
-    /// The time at which a lease was renewed.
+    /// A lease's `renewTime`.
     Renewal,
 }
 
@@ -40,7 +40,7 @@ impl Patch {
     }
 }
 
-/// On a fixed day: nobody reads these leases, so the date is not worth a calendar.
+/// Formats the time of day on a fixed date. Nothing reads these leases, so the date does not matter.
 fn time_of_day(nanos: u64) -> String {
     let (seconds, micros) = (nanos / 1_000_000_000, nanos / 1_000 % 1_000_000);
     format!(
