@@ -1,5 +1,6 @@
-//! How weir's processor time for an update grows with one thing at a time: linearly at most with what the update must touch, and
-//! not with anything else. The time is that of the whole process, so at low rates most of it is waking up and system calls.
+//! Scaling curves: weir's CPU time per update as one parameter varies. It may grow at most linearly with the
+//! data that an update touches, and not with anything else. The time covers the whole process, so wakeups and
+//! system calls dominate at low rates.
 
 use anyhow::{Context as _, Result};
 use weir_bench::growth::exponent;
@@ -7,7 +8,7 @@ use weir_bench::report::{Table, Verdict};
 
 use crate::rig::{Load, Scale};
 
-/// By how much an exponent may exceed its bound: 1.6 times the cost for ten times the size, for caches, trees and noise.
+/// Tolerance on an exponent, for caches, trees and noise: 1.6 times the cost at ten times the size.
 const ALLOWANCE: f64 = 0.2;
 
 struct Curve {
@@ -23,7 +24,8 @@ const CURVES: [Curve; 6] = [
         what: "watchers of everything",
         sizes: &[1, 10, 100, 1_000, 10_000],
         bound: 1.0,
-        // A rate that two cores hold at the last point; watchers that lag would get their events in cheaper batches.
+        // A rate that two cores sustain at the largest size. Lagging watchers would get cheaper, batched
+        // events.
         vary: |load, watchers| (load.watchers, load.rate) = (watchers, 10),
     },
     Curve {
@@ -32,7 +34,7 @@ const CURVES: [Curve; 6] = [
         bound: 0.0,
         vary: |load, nodes| (load.watchers, load.shape.nodes) = (nodes, nodes),
     },
-    // Every shard has to say that it has nothing at a revision.
+    // Every shard must report its progress at each revision, even without an event.
     Curve { what: "shards", sizes: &[1, 4, 16], bound: 1.0, vary: |load, shards| load.shards = shards },
     Curve {
         what: "objects of 300 bytes",

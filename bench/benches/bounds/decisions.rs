@@ -1,4 +1,4 @@
-//! What 100,000 remembered decisions hold, by the allocator's own count.
+//! Heap usage of 100,000 cached authorization decisions, as reported by the allocator.
 
 use anyhow::{Result, ensure};
 use futures_util::FutureExt as _;
@@ -12,7 +12,7 @@ const BOUND: usize = 40_000_000;
 /// Runs the measurement.
 pub(crate) async fn measure() -> Result<bool> {
     let mut table = Table::new("100,000 decisions about callers, each of another question")?;
-    // The cache keeps house on this thread: no measurement of its own beside it.
+    // The cache does its maintenance on this thread, so it needs no separate measurement.
     let before = Memory::now()?;
     let decisions = Decisions::new(DecisionLimits::default(), DecisionMetrics::default());
     for number in 0..DECISIONS {

@@ -1,4 +1,5 @@
-//! 10,000 watches of one collection through the whole of weir: what upstream sees of them, and what an idle one costs.
+//! 10,000 watches of one collection through all of weir: the upstream watches they cause, and the cost of an
+//! idle watch.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -19,7 +20,7 @@ use weir_daemon::Lifecycle;
 
 use crate::workers::{Worker, say, told_to_end};
 
-/// What an idle watch over HTTP/2 may hold.
+/// Memory bound for an idle HTTP/2 watch.
 const IDLE_BYTES: usize = 3_000;
 const COLLECTION: Collection = Collection { objects: 100, data_bytes: 1_000 };
 const PATH: &str = "/api/v1/configmaps";
@@ -66,7 +67,8 @@ pub(crate) async fn measure(protocol: Protocol) -> Result<bool> {
     Ok(table.holds())
 }
 
-/// What is allocated is the program's doing. What is resident is the system's too, and varies.
+/// Reports the memory of an idle watch. Heap is a hard bound; RSS also depends on the system, so it is a soft
+/// one.
 fn idle_watch(table: &mut Table, protocol: Protocol, (heap, rss): (usize, usize)) -> Result<()> {
     let what = "an idle watch after that, its share of the connection included";
     if protocol == Protocol::Http1 {
@@ -76,15 +78,15 @@ fn idle_watch(table: &mut Table, protocol: Protocol, (heap, rss): (usize, usize)
     table.bound("the same, resident", (&format!("{rss} B"), "3 KB"), Verdict::of_timing(rss <= IDLE_BYTES))
 }
 
-/// The watches of the collection that upstream was asked for since it was last looked at. A feed also asks once, by the
-/// watch of a name that nobody has, what a bookmark looks like.
+/// Number of upstream watches of the collection since the last call. Excludes the feed's one watch of a
+/// nonexistent name, which it uses to learn the bookmark format.
 fn upstream_watches(served: &Served) -> usize {
     let requests = served.sim.take_requests();
     let watches = requests.iter().filter(|line| line.verb == "watch" && line.uri.contains(PATH));
     watches.filter(|line| !line.uri.contains("fieldSelector")).count()
 }
 
-/// The client: opens the watches, says so, and says how many have got an event once all have.
+/// Client process: opens the watches, prints `open`, and prints `got N` once all have received an event.
 pub(crate) async fn watchers(arguments: &[String]) -> Result<bool> {
     let [address, ca_file, word] = arguments else { anyhow::bail!("watchers ADDRESS CA PROTOCOL") };
     let protocol = if word == "Http1" { Protocol::Http1 } else { Protocol::Http2 };

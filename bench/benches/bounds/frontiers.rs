@@ -1,6 +1,8 @@
-//! What it costs to say how far everybody is: 1,500 revisions a second that nobody asked for but one object's, which every
-//! node must tell every proxy so that each knows what it has not missed. Counted is the processor time of one shard node
-//! with 10 proxies, and that of one proxy with 16 nodes; all in one would not fit a small machine.
+//! CPU cost of progress reporting. Upstream writes 1,500 revisions per second and only one object is watched,
+//! but every node must still report its frontier to every proxy.
+//!
+//! One shard node with 10 proxies and one proxy with 16 nodes are measured separately, because the full
+//! topology would not fit a small machine.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,29 +22,29 @@ const COLLECTION: Collection = Collection { objects: 1_000, data_bytes: 500 };
 const SHARDS: usize = 16;
 const PROXIES: usize = 10;
 const REVISIONS_A_SECOND: f64 = 1_500.0;
-/// One of so many revisions is of the object that is followed.
+/// One in this many writes goes to the watched object.
 const FOLLOWED: u64 = 50;
 const LOOK: Duration = Duration::from_secs(10);
-/// After a start, until it has settled.
+/// Warm-up before each measurement.
 const SETTLE: Duration = Duration::from_secs(2);
 const MOST_PERCENT: f64 = 5.0;
 
-/// Upstream, and how many revisions it was given so far.
+/// Writes to upstream and counts the revisions.
 struct Writer {
     upstream: Simulated,
     written: u64,
-    /// When the followed object was written.
+    /// Times of the writes to the watched object.
     followed: Vec<u64>,
 }
 
-/// What happens at upstream while somebody is looked at.
+/// Upstream load during a measurement.
 #[derive(Clone, Copy)]
 enum Load {
     Quiet,
     Writes,
 }
 
-/// What a process used in a look.
+/// A process's CPU utilization, and message and revision rates, during a measurement.
 struct Used {
     share: Share,
     messages: f64,
@@ -61,7 +63,7 @@ pub(crate) async fn measure() -> Result<bool> {
     Ok(table.holds())
 }
 
-/// A node serves one session a proxy, whatever the number of shards.
+/// Measures a shard node. It serves one session per proxy, whatever the number of shards.
 async fn of_node(table: &mut Table, common: &Common, writer: &mut Writer) -> Result<()> {
     let (lifecycle, place) = (Lifecycle::new(), Place { index: 0, count: 1 });
     let port = place.bind(common)?;
@@ -119,7 +121,7 @@ async fn of_proxy(table: &mut Table, common: &Common, writer: &mut Writer) -> Re
     nodes.end().await
 }
 
-/// How many messages proxies have got so far.
+/// Number of messages that the proxies have received.
 async fn heard(proxies: &mut Worker) -> Result<u64> {
     proxies.ask("cpu").await?.get(1).copied().context("two numbers")
 }
@@ -136,7 +138,7 @@ async fn started(common: &Common, (proxies, shards): (usize, usize), nodes: &[So
 // === impl Writer ===
 
 impl Writer {
-    /// What a process uses under a load, once that has settled.
+    /// Measures a process under `load`, after a warm-up.
     async fn look(&mut self, worker: &mut Worker, load: Load) -> Result<Used> {
         self.load(load, SETTLE).await?;
         let (before, written, begun) = (worker.ask("cpu").await?, self.written, Instant::now());
@@ -157,7 +159,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes at the rate, millisecond by millisecond; more slowly where the machine is too busy.
+    /// Writes at the target rate in 1 ms steps, or more slowly if the machine is too busy.
     async fn write(&mut self, within: Duration) -> Result<()> {
         let mut ticks = tokio::time::interval(Duration::from_millis(1));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);

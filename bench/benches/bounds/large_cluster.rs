@@ -1,6 +1,6 @@
-//! What decides at 15,000 nodes: each watches all services and all endpoint slices, so 100 updates a second are 1.5 million
-//! deliveries. Over sockets that is 1.6 GB a second to encrypt and, on the same machine, to decrypt; so beside it stand the share
-//! of one proxy among 30, and all cursors without their sockets.
+//! The dominant load at 15,000 nodes: each watches all services and endpoint slices, so 100 updates per
+//! second are 1.5 million deliveries. Over sockets that is 1.6 GB/s to encrypt and decrypt on one machine, so
+//! the benchmark also measures one proxy's share out of 30, and all cursors without sockets.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::rig::{Load, Scale, Way};
 const LOAD: Load = Load {
     resources: &[Resource::SERVICES, Resource::SLICES],
     rate: 100,
-    // A quarter of a second: where the average watcher lags further, updates wait and the rate is not held.
+    // 250 ms of updates. If the average watcher lags further, updates are delayed and the rate is missed.
     most_under_way: 25,
     length: Duration::from_secs(10),
     ..Load::USUAL
@@ -29,7 +29,7 @@ const NODE_PODS: Load = Load {
     ..Load::USUAL
 };
 
-/// The cursors are last, since they stay in this process until it ends.
+/// Cursors run last, because they stay in this process until it exits.
 const ROWS: [(&str, u64, Way); 3] = [
     ("500 nodes, a connection each", 500, Way::Sockets { sharing: 1 }),
     ("15,000 nodes, 50 on a connection", 15_000, Way::Sockets { sharing: 50 }),

@@ -1,7 +1,9 @@
-//! The bounds that the design promises, measured: `cargo bench -p weir-bench --bench bounds`, or with the name of one
-//! measurement behind `--`. Each runs in a process of its own, since memory that one has used would be counted for the
-//! next; clients run in further ones. A broken bound that does not depend on the machine ends with exit code 1.
-//! `curves`, `large-cluster` and `throughput` take the word `small` after their name, to be tried in a debug build.
+//! Measures the design's resource bounds: `cargo bench -p weir-bench --bench bounds`, optionally with a
+//! measurement's name after `--`.
+//!
+//! Each measurement runs in its own process so that its memory does not count toward the next; clients run in
+//! further processes. Exceeding a machine-independent bound exits with code 1. `curves`, `large-cluster` and
+//! `throughput` accept `small` after their name, for a trial in a debug build.
 
 mod curves;
 mod decisions;
@@ -29,12 +31,12 @@ use weir_bench::client::Protocol;
 
 use self::rig::Scale;
 
-/// The same allocator with the same options as in the binary: resident bytes are a property of both.
+/// The `weir` binary's allocator and options, because RSS depends on both.
 #[cfg(not(target_env = "msvc"))]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// A thread in the background returns memory within a second of its being freed.
+/// A background thread returns freed memory to the system within a second.
 #[cfg(not(target_env = "msvc"))]
 #[expect(unsafe_code, reason = "the allocator reads its options from a symbol with this name")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
@@ -60,7 +62,7 @@ const ALL: [&str; 15] = [
 ];
 
 fn main() -> ExitCode {
-    // Cargo adds --bench; options are for the harness that this is not.
+    // Ignore options such as Cargo's `--bench`, which are meant for the default harness.
     let arguments: Vec<String> =
         std::env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect();
     let outcome = match arguments.split_first() {
@@ -77,7 +79,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Every measurement; all run, also behind one that fails.
+/// Runs every measurement, even after one fails.
 fn all() -> Result<bool> {
     let mut all_hold = true;
     for name in ALL {
@@ -120,7 +122,7 @@ fn one(name: &str, rest: &[String]) -> Result<bool> {
     })
 }
 
-/// This program, to be run again in another role.
+/// Path of this executable, for starting child processes.
 fn this_program() -> Result<OsString> {
     Ok(std::env::current_exe().context("find this program")?.into_os_string())
 }

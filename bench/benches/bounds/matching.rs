@@ -1,4 +1,4 @@
-//! 10,000 interests that differ by node: what an event costs while they are registered, and what each takes.
+//! 10,000 interests, one per node name: CPU cost per event and memory per interest.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ const EVENTS: usize = 20_000;
 const ROUNDS: usize = 5;
 const SESSION: SessionId = SessionId(0);
 const LISTED_AT: ResourceVersion = ResourceVersion::new(1);
-/// A short window: what is measured is an event, not the growth of a log.
+/// A short window, so that log growth does not affect the cost of an event.
 const BOUNDS: WindowBounds = WindowBounds {
     max_age: Duration::from_secs(600),
     max_events: 1_000,
@@ -30,15 +30,16 @@ const BOUNDS: WindowBounds = WindowBounds {
     free_bytes: 0,
     min_age: Duration::ZERO,
 };
-/// How much an event may cost with all interests, against one: hash maps that no longer fit the caches.
+/// Allowed ratio of the event cost with all interests to that with one. It allows for hash maps outgrowing
+/// the CPU caches.
 const MOST_TIMES: u64 = 3;
 
-/// What happens to the pods.
+/// The pods that the events change.
 #[derive(Clone, Copy)]
 enum Events {
-    /// Of nodes that have an interest: each matches one.
+    /// Pods on watched nodes: each event matches one interest.
     Matched,
-    /// Of nodes without.
+    /// Pods on unwatched nodes.
     Unmatched,
 }
 
@@ -70,7 +71,7 @@ pub(crate) async fn measure() -> Result<bool> {
     Ok(table.holds())
 }
 
-/// A node with interests in the first nodes of the cluster.
+/// A shard with one interest for each of the first `interests` cluster nodes.
 fn node_with(pods: &PodMirror, interests: usize) -> Result<Node> {
     let mut node = Node::new(SlotSet::ALL, BOUNDS);
     for message in list(LISTED_AT, pods.objects(PODS, LISTED_AT, SIZE).into_iter()) {
@@ -91,7 +92,7 @@ fn open(node: &mut Node, pods: &PodMirror, number: usize) {
     node.on_session(SESSION, ToNode::Open(open));
 }
 
-/// What one event costs the node, in nanoseconds: the median of some rounds.
+/// The shard's time per event in nanoseconds, as the median of several rounds.
 fn cost(node: &mut Node, pods: &PodMirror, (events, interests): (Events, usize)) -> Result<u64> {
     let mut rounds = Vec::new();
     for _ in 0..ROUNDS {
@@ -118,7 +119,7 @@ fn cost(node: &mut Node, pods: &PodMirror, (events, interests): (Events, usize))
     Ok(Ranks::new(rounds).percentile(50))
 }
 
-/// One statement an event; the objects are versions of few, made without parsing.
+/// One statement per event. The objects are new versions of 100 pods, built without parsing.
 fn messages(pods: &PodMirror, after: ResourceVersion, number: impl Fn(usize) -> usize) -> Vec<FeedMessage> {
     let first: Vec<Arc<Object>> =
         (0..100).map(|event| pods.object(PodNumber(number(event)), LISTED_AT, SIZE)).collect();
@@ -131,7 +132,7 @@ fn messages(pods: &PodMirror, after: ResourceVersion, number: impl Fn(usize) -> 
     statements.map(FeedMessage::Statement).collect()
 }
 
-/// What a registration takes at one node.
+/// Reports the memory of one registration on a shard.
 fn registered(table: &mut Table, pods: &PodMirror) -> Result<()> {
     let mut node = node_with(pods, 0)?;
     let before = Memory::now()?;
@@ -143,7 +144,7 @@ fn registered(table: &mut Table, pods: &PodMirror) -> Result<()> {
     )
 }
 
-/// What an interest takes in all: proxy and four shards.
+/// Reports the total memory of one interest, on the proxy and four shards.
 async fn followed(table: &mut Table, pods: &PodMirror) -> Result<()> {
     let (lifecycle, mirror) = (Lifecycle::new(), Mirrored::new(SHARDS, BOUNDS));
     mirror.start(&lifecycle);
@@ -154,7 +155,7 @@ async fn followed(table: &mut Table, pods: &PodMirror) -> Result<()> {
     let before = Memory::now()?;
     let leases: Vec<_> =
         (0..INTERESTS).map(|number| mirror.fanout.follow(&pods.of_node(PodNumber(number)))).collect();
-    // A bookmark of upstream's behind all registrations: once it is through, so are they.
+    // Push a bookmark after the registrations: once it has been processed, so have they.
     let behind = LISTED_AT.next();
     mirror.feed.push(&FeedMessage::Statement(weir_core::Statement::nothing(
         weir_core::SourceId(1),

@@ -1,5 +1,6 @@
-//! What 100,000 mirrored pods of 2-6 KB cost, and what is given back when nearly all of them shrink. A second process
-//! mirrors the small ones from the beginning: what the first one holds more than that is memory not given back.
+//! Memory of 100,000 mirrored pods of 2-6 KB, and how much is released when nearly all of them shrink. A
+//! second process mirrors the final state from the start; any excess of the first over it is unreleased
+//! memory.
 
 use std::process::Command;
 use std::time::Duration;
@@ -16,14 +17,14 @@ use weir_shard_node::store::Holdings;
 const OBJECTS: usize = 100_000;
 const SHARDS: usize = 4;
 const LARGE: PodBytes = PodBytes { least: 2_000, most: 6_000 };
-/// One of so many objects stays large.
+/// One in this many objects stays large.
 const KEPT: usize = 100;
-/// Changes of one statement.
+/// Changes per statement.
 const BATCH: usize = 500;
 const LISTED_AT: ResourceVersion = ResourceVersion::new(1_000);
-/// What must be given back, of what the replaced objects took.
+/// Minimum percentage of the replaced objects' memory that must be released.
 const LEAST_BACK: usize = 85;
-/// Beyond every bound in time of the window.
+/// Longer than every age limit of the window.
 const LATER: Duration = Duration::from_secs(3_600);
 
 /// Runs the measurement.
@@ -55,7 +56,7 @@ pub(crate) async fn measure() -> Result<bool> {
     Ok(table.holds())
 }
 
-/// Mirrors what the other process ends with, and says what that costs.
+/// Child process: mirrors the final state directly and prints its RSS and heap.
 pub(crate) async fn fresh() -> Result<bool> {
     let (pods, mirror) = (PodMirror::new(), Mirrored::new(SHARDS, WindowBounds::default()));
     let objects = (0..OBJECTS).map(|number| pods.object(PodNumber(number), LISTED_AT, size_after(number)));
@@ -79,7 +80,7 @@ fn content(table: &mut Table, raw: usize, (held, added, full): (Holdings, Memory
     table.bound("RSS of the process", (&measured, &bound), Verdict::of(full.rss <= most))
 }
 
-/// What is given back: the pages of what was replaced, but for those that something which stayed shares.
+/// Reports the released memory. Pages shared with surviving objects cannot be released.
 fn given_back(
     table: &mut Table,
     (full, held): (Memory, Holdings),

@@ -1,5 +1,5 @@
-//! What a shard node holds that has one shard of four, against one that has the whole: each in a process of its own, which
-//! reads the feed of a further node over its connection, as most nodes do.
+//! Memory of a shard node with one of four shards, compared with a node that holds everything. Each runs in
+//! its own process and follows another node's feed, as most nodes do.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,15 +16,15 @@ use crate::workers::Worker;
 
 const COLLECTION: Collection = Collection { objects: 20_000, data_bytes: 4_000 };
 const SHARDS: usize = 4;
-/// Changes behind the list, which the logs keep.
+/// Changes after the initial list, which the logs retain.
 const WRITES: usize = 10_000;
 const WRITE_EVERY: Duration = Duration::from_millis(1);
-/// How long a node may need for what was written.
+/// Time allowed for a node to catch up with the writes.
 const CATCH_UP: Duration = Duration::from_secs(5);
-/// What a part may take beyond its share, in percent.
+/// Allowed excess over a shard's proportional share, in percent.
 const MOST_BEYOND: usize = 10;
 
-/// What a node said of itself: bytes that were added, and objects.
+/// A node's reported memory growth in bytes, and its object count.
 struct Held {
     heap: usize,
     rss: usize,

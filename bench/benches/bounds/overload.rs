@@ -1,5 +1,6 @@
-//! What has brought down other watch caches, at the size at which it did. The tests of the same names are smaller, and judge
-//! neither memory nor time. Names of cases may follow that of the measurement.
+//! Overload scenarios that have taken down other watch caches, at the scale of those incidents. The tests
+//! with the same ids are smaller and check neither memory nor time. Case ids may follow the measurement's
+//! name.
 
 mod lists;
 mod watches;
@@ -18,7 +19,7 @@ use weir_daemon::{Lifecycle, StopCause};
 
 use crate::rig::{Load, Server};
 
-/// Each with the number of its pods, and their size.
+/// Case id, number of pods and pod size in bytes.
 const CASES: [(&str, u64, usize); 6] = [
     ("ov01", 10_000, 1_000),
     ("ov02", 8_000, 400),
@@ -27,11 +28,11 @@ const CASES: [(&str, u64, usize); 6] = [
     ("ov08", 50_000, 1_000),
     ("ov12", 100_000, 1_000),
 ];
-/// No case takes as long unless something hangs.
+/// Timeout per case, reached only if something hangs.
 const LIMIT: Duration = Duration::from_secs(420);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Upstream, and the way to a weir in front of it.
+/// A scripted upstream and a dialer for the weir in front of it.
 struct Stage {
     script: Arc<Script>,
     upstream: Scripted,
@@ -39,7 +40,7 @@ struct Stage {
     lifecycle: Lifecycle,
 }
 
-/// So many things at a steady rate.
+/// A fixed number of operations at a steady rate.
 #[derive(Clone, Copy)]
 struct Schedule {
     begun: Instant,
@@ -129,7 +130,7 @@ impl Schedule {
     }
 }
 
-/// By how many bytes weir's heap is larger than now, at most, until then.
+/// Peak growth of weir's heap in bytes, from now until `until`.
 async fn growth(weir: &mut Server, until: Instant) -> Result<usize> {
     let (before, mut looks) = (weir.held().await?.heap, interval(LOOK_EVERY));
     let mut most = before;

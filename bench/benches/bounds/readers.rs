@@ -1,4 +1,4 @@
-//! Clients that read a large list slowly: what weir holds for each, and whether the writers notice.
+//! Slow readers of a large list: weir's memory per reader, and their effect on ingest latency.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -22,23 +22,24 @@ use crate::workers::{Worker, say, told, told_to_end};
 const READERS: usize = 8;
 const COLLECTION: Collection = Collection { objects: 10_000, data_bytes: 3_800 };
 const PATH: &str = "/api/v1/configmaps?resourceVersion=0";
-/// What a slow reader takes.
+/// Read rate of a slow reader.
 const BYTES_A_SECOND: f64 = 1e6;
-/// How long the readers are only looked at, before somebody writes: writes take memory of their own.
+/// How long memory is sampled before the writes start, because writes allocate too.
 const QUIET: Duration = Duration::from_millis(2_500);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 const WRITES: u64 = 500;
 const WRITE_EVERY: Duration = Duration::from_millis(5);
-/// What weir may hold for one of them.
+/// Memory bound per reader.
 const MOST_BYTES: usize = 4_000_000;
-/// How much later a write may be there, at the 99th percentile: the noise of a machine, not the length of a list.
+/// Allowed increase in p99 ingest latency: enough for machine noise, but not for waiting on a list.
 const MOST_LATER_MICROS: u64 = 5_000;
 
 /// Runs the measurement.
 pub(crate) async fn measure() -> Result<bool> {
     let mut table = Table::new("8 clients that read a list of 10,000 objects of 4 KB at 1 MB/s each")?;
     let served = Served::start(COLLECTION).await?;
-    // The first list makes every object's bytes shareable, once; that is the mirror's memory and not a client's.
+    // The first list makes each object's bytes shareable. That one-time cost belongs to the mirror, not to a
+    // client.
     let mut whole = Worker::start("readers", &served, &["http2".to_owned(), "fast".to_owned()])?;
     let read = whole.said("read").await?;
     table.figure("8 such lists at once, read at full speed", &read)?;
@@ -51,7 +52,7 @@ pub(crate) async fn measure() -> Result<bool> {
     Ok(table.holds())
 }
 
-/// One protocol.
+/// Measures slow readers over one protocol.
 async fn slow(
     table: &mut Table,
     served: &Served,
@@ -87,7 +88,7 @@ async fn slow(
     table.bound(&what, (&latency(&during), "p99 + 5 ms"), Verdict::of_timing(later <= MOST_LATER_MICROS))
 }
 
-/// How long writes take to be in all shards.
+/// Measures the latency from a write until all shards have it.
 async fn ingest(served: &Served, round: u64) -> Result<Ranks> {
     let mut due = tokio::time::interval(WRITE_EVERY);
     let mut took = Vec::new();
@@ -104,7 +105,7 @@ fn latency(ranks: &Ranks) -> String {
     format!("{middle:.2} / {high:.2} ms")
 }
 
-/// Bytes that wait in the sockets of a listener's connections.
+/// Bytes in the kernel send queues of a listener's connections.
 fn send_queues(local: SocketAddr) -> Result<usize> {
     let table = std::fs::read_to_string("/proc/net/tcp").context("read /proc/net/tcp")?;
     let port = format!(":{:04X}", local.port());
@@ -119,14 +120,14 @@ fn send_queues(local: SocketAddr) -> Result<usize> {
 }
 
 impl Worker {
-    /// Asks how much was read so far.
+    /// Queries the number of bytes read so far.
     async fn said_bytes(&mut self) -> Result<f64> {
         self.tell("bytes")?;
         Ok(self.said("bytes").await?.parse()?)
     }
 }
 
-/// The client: begins to read, at a speed, and says how far it is when asked.
+/// Client process: reads lists at full or limited speed and reports the bytes read.
 pub(crate) async fn readers(arguments: &[String]) -> Result<bool> {
     let [address, ca_file, protocol, speed] = arguments else {
         anyhow::bail!("readers ADDRESS CA PROTOCOL SPEED")
@@ -165,7 +166,7 @@ pub(crate) async fn whole(mut body: Incoming) -> Result<u64> {
     Ok(bytes)
 }
 
-/// Reads no faster than the speed allows.
+/// Reads a body at no more than `BYTES_A_SECOND`.
 pub(crate) async fn slowly(mut body: Incoming, count: Arc<AtomicU64>) {
     let (begun, mut bytes) = (Instant::now(), 0);
     while let Some(Ok(frame)) = body.frame().await {

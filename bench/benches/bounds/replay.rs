@@ -1,7 +1,8 @@
-//! A proxy that reads everything, snapshot and log, at full speed, and another one that only wants to hear of changes. Three
-//! things take turns, so that what the machine does meanwhile hits them alike: nobody reads; somebody reads from another
-//! node, a process of its own; somebody reads from the node that tells of the changes. A reader and what it reads from keep
-//! two cores busy, so on a small machine only the last two can be told apart from waiting for a core.
+//! Effect of a bulk read (snapshot and log, at full speed) by one proxy on another proxy's event latency.
+//!
+//! Three cases alternate, so that background load affects them equally: no bulk read, a read from another
+//! node process, and a read from the node that delivers the events. A bulk read keeps two cores busy, so on a
+//! small machine only the difference between the last two is free of CPU contention.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -33,20 +34,20 @@ use crate::workers::{Worker, next_told, say};
 const COLLECTION: Collection = Collection { objects: 20_000, data_bytes: 5_000 };
 const WRITE_EVERY: Duration = Duration::from_millis(2);
 const TURNS: usize = 24;
-/// Nobody reads, from another node, from the same one.
+/// Labels of the three cases.
 const KINDS: [&str; 3] =
     ["nobody reads", "1 GB is read from another node", "1 GB is read from the same node"];
-/// A turn without the reader.
+/// Duration of a round without a bulk read.
 const QUIET: Duration = Duration::from_millis(500);
-/// What is read in all.
+/// Minimum total size of the bulk reads.
 const LEAST_BYTES: u64 = 1_000_000_000;
 const MOST_LATER_MICROS: i64 = 2_000;
-/// Between two turns, until everything has come.
+/// Delay between rounds, for outstanding events to arrive.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The proxy that hears of changes.
+/// The proxy whose event latency is measured.
 struct Listener {
-    /// When each change that has not come yet was written.
+    /// Write times of the changes not yet received.
     written: Arc<Mutex<VecDeque<Instant>>>,
     took: Arc<Mutex<Vec<u64>>>,
 }
@@ -101,7 +102,7 @@ pub(crate) async fn measure() -> Result<bool> {
     Ok(table.holds())
 }
 
-/// The 99th percentile of the turn in the middle: one in which the machine stood still counts no more there than another.
+/// Median of the rounds' p99 latencies, which is robust to a round in which the machine stalled.
 fn usual_p99(turns: Vec<Vec<u64>>) -> u64 {
     Ranks::new(turns.into_iter().map(|turn| Ranks::new(turn).percentile(99)).collect()).percentile(50)
 }
@@ -109,7 +110,7 @@ fn usual_p99(turns: Vec<Vec<u64>>) -> u64 {
 // === impl Read ===
 
 impl Read {
-    /// With the address of the node.
+    /// Starts the node and its reader. Also returns the node's address.
     async fn start(common: &Common) -> Result<(Self, String)> {
         let mut arguments = common.arguments();
         arguments.push("1".to_owned());
@@ -122,7 +123,7 @@ impl Read {
         Ok((Self { node, replayer, bytes: 0, reading: Duration::ZERO }, address))
     }
 
-    /// How long changes took while everything was read once.
+    /// Runs one bulk read and returns the event latencies during it.
     async fn turn(&mut self, listener: &Listener, upstream: &Simulated) -> Result<Vec<u64>> {
         let (begun, mut read) = (Instant::now(), Ok(Vec::new()));
         let took = listener.turn(upstream, async { read = self.replayer.ask("replayed").await }).await?;
@@ -168,7 +169,7 @@ impl Listener {
         listener
     }
 
-    /// Writes until something has ended; how long each change took, in microseconds.
+    /// Writes until `until` completes. Returns each change's latency in microseconds.
     async fn turn(&self, upstream: &Simulated, until: impl Future<Output = ()>) -> Result<Vec<u64>> {
         let mut due = interval(WRITE_EVERY);
         due.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -192,7 +193,8 @@ impl Listener {
     }
 }
 
-/// The proxy that reads everything: when it is told to, it says how many bytes of objects it has read.
+/// Bulk reader process: on each `replayed` command, reads the snapshot and log and prints the object bytes
+/// read.
 pub(crate) async fn replayer(arguments: &[String]) -> Result<bool> {
     let (common, rest) = Common::read(arguments)?;
     let [address] = rest else { bail!("NODE is missing") };
@@ -216,7 +218,7 @@ pub(crate) async fn replayer(arguments: &[String]) -> Result<bool> {
 
 type Client = ShardClient<tonic::transport::Channel>;
 
-/// Reads the whole snapshot; its bytes.
+/// Reads the whole snapshot and returns its object bytes.
 async fn listed(client: &mut Client, (history, at): (History, ResourceVersion)) -> Result<u64> {
     let (interest, slots) = (Arc::new(Interest::everything()), SlotSet::ALL);
     let request = SnapshotRequest { history, interest, slots, at, from: None, max_objects: usize::MAX };
@@ -232,7 +234,7 @@ async fn listed(client: &mut Client, (history, at): (History, ResourceVersion)) 
     Ok(bytes)
 }
 
-/// Reads the whole log; its bytes.
+/// Reads the whole log and returns its object bytes.
 async fn logged(client: &mut Client, (history, window): (History, Window)) -> Result<u64> {
     let (interest, slots) = (Arc::new(Interest::everything()), SlotSet::ALL);
     let request = LogRequest { history, interest, slots, after: window.floor, to: window.frontier };

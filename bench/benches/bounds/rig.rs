@@ -1,5 +1,6 @@
-//! Updates from a scripted upstream through the whole of weir to watchers that check each of them. weir is a new process for
-//! every load, and only its processor time is counted; upstream and watchers are this process, on the same cores.
+//! Test rig that sends updates from a scripted upstream through all of weir to watchers that verify each one.
+//! Each load gets a new weir process, and only its CPU time counts. Upstream and watchers run in this
+//! process, on the same cores.
 
 mod server;
 mod watchers;
@@ -17,58 +18,59 @@ use weir_daemon::{Lifecycle, StopCause};
 pub(crate) use self::server::{Held, Kept, Server, serve};
 use self::watchers::Heard;
 
-/// How often it is looked whether watchers have caught up. They wake nobody, which would cost as much as their reading.
+/// Polling interval for watcher progress. Notifications would cost the watchers as much as their reading.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
-/// How long they may take for that after the last update.
+/// Timeout for the watchers to catch up after the last update.
 const DRAIN_LIMIT: Duration = Duration::from_secs(60);
-/// Before a measurement the same load runs for this part of its length.
+/// The warm-up runs the same load for the measurement's length divided by this.
 const WARM_UP_PART: u32 = 5;
-/// Below this share of its rate a figure is not one of that rate.
+/// Minimum achieved fraction of the target rate for a result to be valid.
 const HELD: f64 = 0.95;
 
-/// What weir is given to do.
+/// A workload for weir.
 #[derive(Clone, Copy)]
 pub(crate) struct Load {
-    /// The collections; updates go to them in turn.
+    /// The collections, updated round-robin.
     pub(crate) resources: &'static [Resource],
     pub(crate) shape: Shape,
     pub(crate) shards: u64,
     pub(crate) kept: Kept,
-    /// Watchers of each collection; a multiple of the nodes.
+    /// Watchers per collection; a multiple of `shape.nodes`.
     pub(crate) watchers: u64,
     pub(crate) way: Way,
-    /// Updates a second.
+    /// Updates per second.
     pub(crate) rate: u64,
-    /// Updates that may be on their way to the average watcher. Further ones wait, and the rate is not held.
+    /// Maximum number of updates in flight to the average watcher. Further ones wait, so the rate is missed.
     pub(crate) most_under_way: u64,
     pub(crate) length: Duration,
 }
 
-/// How events come to watchers.
+/// How events reach the watchers.
 #[derive(Clone, Copy)]
 pub(crate) enum Way {
-    /// Over TLS and HTTP/2, so many watchers sharing a connection.
+    /// Over TLS and HTTP/2, with `sharing` watchers per connection.
     Sockets { sharing: u64 },
-    /// Watchers take the bodies of their watches themselves. All is one process then, and all of it is counted.
+    /// Watchers poll the response bodies directly. Everything then runs in one process, and all of it is
+    /// counted.
     Cursors,
 }
 
-/// Whether a measurement is made, or only tried.
+/// Whether to run a full measurement or a trial.
 #[derive(Clone, Copy)]
 pub(crate) enum Scale {
     Full,
-    /// A hundredth of the load, which a debug build can bear. Its figures mean nothing.
+    /// A hundredth of the load, which a debug build can sustain. The results are meaningless.
     Small,
 }
 
-/// What a load came to.
+/// Results of a load.
 pub(crate) struct Measured {
     load: Load,
     updates: u64,
-    /// Until the last delivery.
+    /// Time until the last delivery.
     took: Duration,
     cpu: Duration,
-    /// Of this process.
+    /// CPU time of this process.
     own_cpu: Duration,
     /// Resident bytes of weir at the end.
     pub(crate) rss: usize,
@@ -86,7 +88,7 @@ struct Rig {
 // === impl Scale ===
 
 impl Scale {
-    /// Reads what follows the name of a measurement.
+    /// Parses the arguments after the measurement's name.
     pub(crate) fn read(arguments: &[String]) -> Result<Self> {
         match arguments {
             [] => Ok(Self::Full),
@@ -120,7 +122,7 @@ impl Scale {
 // === impl Load ===
 
 impl Load {
-    /// What measurements vary.
+    /// The baseline that measurements vary.
     pub(crate) const USUAL: Self = Self {
         resources: &[Resource::PODS],
         shape: Shape { objects: 10_000, bytes: 1_000, nodes: 1 },
@@ -175,14 +177,14 @@ impl Rig {
         })
     }
 
-    /// Releases updates when they are due, for so long, and waits for their deliveries; how many there were.
+    /// Releases updates on schedule for `length`, waits for their delivery and returns their number.
     async fn update(&mut self, length: Duration) -> Result<u64> {
         let (begun, first, rate) = (Instant::now(), self.released, self.load.rate as f64);
         while begun.elapsed() < length {
             let due = (begun.elapsed().as_secs_f64() * rate) as u64 + 1;
             self.release((first + due).min(self.delivered()? + self.load.most_under_way));
             let next = begun + Duration::from_secs_f64(due as f64 / rate).min(length);
-            // Always until a later tick of the timer, or this would spin at high rates.
+            // Always sleep until a later timer tick, or this loop would spin at high rates.
             sleep_until(next.max(Instant::now() + LOOK_EVERY / 10)).await;
         }
         while self.delivered()? < self.released {
@@ -207,17 +209,17 @@ impl Rig {
 // === impl Measured ===
 
 impl Measured {
-    /// Updates a second that came to all their watchers.
+    /// Updates per second delivered to all their watchers.
     pub(crate) fn rate(&self) -> f64 {
         self.updates as f64 / self.took.as_secs_f64()
     }
 
-    /// Whether that is the rate that was asked for.
+    /// Whether the target rate was sustained.
     pub(crate) fn is_held(&self) -> bool {
         self.rate() >= HELD * self.load.rate as f64
     }
 
-    /// weir's processor time for an update.
+    /// weir's CPU time per update.
     pub(crate) fn micros_per_update(&self) -> f64 {
         self.cpu.as_secs_f64() * 1e6 / self.updates as f64
     }

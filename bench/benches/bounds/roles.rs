@@ -1,4 +1,4 @@
-//! Shard nodes and proxies in processes of their own, which tell when they are asked what they have used.
+//! Child process entry points for shard nodes and proxies, which report their resource usage on request.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use weir_proxy::hub::follow::{Follower, Next};
 
 use crate::workers::{next_told, say};
 
-/// A shard node beside the feed's: says where it listens once it holds the collection, and then the bytes of memory that
-/// were added (allocated, resident), and the objects that it holds.
+/// A shard node that follows another node's feed. It prints its address once loaded, then reports on request
+/// its CPU time, or its memory growth (heap, RSS) and object count.
 pub(crate) async fn node(arguments: &[String]) -> Result<bool> {
     let (common, rest) = Common::read(arguments)?;
     let [index, count, feed] = rest else { bail!("INDEX COUNT FEED are missing") };
@@ -43,7 +43,7 @@ pub(crate) async fn node(arguments: &[String]) -> Result<bool> {
     Ok(true)
 }
 
-/// All shard nodes in one process, one for each shard: says where they listen once they hold the collection.
+/// One node per shard, all in one process. Prints their addresses once they are loaded.
 pub(crate) async fn nodes(arguments: &[String]) -> Result<bool> {
     let (common, rest) = Common::read(arguments)?;
     let [count] = rest else { bail!("COUNT is missing") };
@@ -64,8 +64,8 @@ pub(crate) async fn nodes(arguments: &[String]) -> Result<bool> {
     Ok(true)
 }
 
-/// So many proxies in one process, each of which follows one object: says when they answer, and then when that object's
-/// events came to the first of them.
+/// Several proxies in one process, each watching one object. Prints `ready`, then reports on request its CPU
+/// time or the arrival times of the first proxy's events.
 pub(crate) async fn proxies(arguments: &[String]) -> Result<bool> {
     let (common, rest) = Common::read(arguments)?;
     let [proxies, shards, nodes @ ..] = rest else { bail!("PROXIES SHARDS NODES are missing") };
@@ -90,12 +90,12 @@ pub(crate) async fn proxies(arguments: &[String]) -> Result<bool> {
     Ok(true)
 }
 
-/// The system's time in microseconds, which all processes share.
+/// Wall clock time in microseconds, comparable across processes.
 pub(crate) fn now() -> Result<u64> {
     Ok(SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is set")?.as_micros() as u64)
 }
 
-/// Follows the first object, and notes when each of its events came.
+/// Watches the first object and records the arrival time of each event.
 fn follow_one(proxy: &ProxyNode, lifecycle: &Lifecycle) -> Arc<Mutex<Vec<u64>>> {
     let scope = Scope { namespace: None, name: Some(name(0).as_str().into()) };
     let interest = Arc::new(Interest::new(scope, LabelSelector::everything(), Vec::new(), None));
@@ -118,7 +118,7 @@ fn follow_one(proxy: &ProxyNode, lifecycle: &Lifecycle) -> Arc<Mutex<Vec<u64>>> 
     came
 }
 
-/// What the process has used in microseconds, and how many messages it has got.
+/// Prints the process's CPU time in microseconds and the number of messages received.
 fn say_cpu(messages: u64) -> Result<()> {
     say(&format!("cpu {} {messages}", cpu::used().as_micros()))
 }

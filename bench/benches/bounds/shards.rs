@@ -1,5 +1,5 @@
-//! A watch over 8 shards against one over 1 shard, at 1,000 events a second: from the feed's push to the piece of the
-//! client's body. The two take turns of a quarter of a second, so that what the machine does meanwhile hits both alike.
+//! Watch latency over 8 shards compared with 1 shard, at 1,000 events per second, from the feed's push to the
+//! response body frame. The two alternate every 250 ms so that background load affects both equally.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,12 +21,12 @@ use weir_proxy::http::body::ProxyBody;
 const PODS: usize = 1_000;
 const SIZE: PodBytes = PodBytes::about(2_000);
 const EVENT_EVERY: Duration = Duration::from_millis(1);
-/// Events of one turn.
+/// Events per round.
 const TURN: usize = 250;
 const TURNS: usize = 40;
 const LISTED_AT: ResourceVersion = ResourceVersion::new(1);
 const MOST_LATER_MICROS: u64 = 2_000;
-/// Ranges and bytes of one event in a body: type, kind, object, end.
+/// Body parts per event: type, kind, object and terminator.
 const PARTS: usize = 4;
 const DRAIN_LIMIT: Duration = Duration::from_secs(10);
 
@@ -34,7 +34,7 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(10);
 struct Side {
     mirror: Mirrored,
     at: ResourceVersion,
-    /// When each event that has not come yet was pushed.
+    /// Push times of the events not yet received.
     pushed: Arc<Mutex<VecDeque<Instant>>>,
     took: watch::Receiver<Vec<u64>>,
 }
@@ -89,7 +89,7 @@ impl Side {
         Self { mirror, at: LISTED_AT, pushed, took }
     }
 
-    /// Pushes the events of one turn, one each millisecond.
+    /// Pushes one round of events, one per millisecond.
     async fn turn(&mut self, objects: &[Arc<Object>], turn: usize) {
         let mut due = tokio::time::interval(EVENT_EVERY);
         due.set_missed_tick_behavior(MissedTickBehavior::Burst);
@@ -104,7 +104,7 @@ impl Side {
         }
     }
 
-    /// Microseconds of each event, once all have come.
+    /// Waits for all events and returns their latencies in microseconds.
     async fn ranks(&mut self) -> Result<Ranks> {
         let all = self.took.wait_for(|took| took.len() == TURN * TURNS);
         let took = tokio::time::timeout(DRAIN_LIMIT, all).await.context("events are missing")??.clone();
@@ -116,7 +116,7 @@ impl Side {
     }
 }
 
-/// The client: takes the pieces of the body as the connection would.
+/// Polls the body as a connection would, recording each event's latency.
 async fn read(mut body: ProxyBody, pushed: Arc<Mutex<VecDeque<Instant>>>, took: watch::Sender<Vec<u64>>) {
     while let Some(Ok(frame)) = body.frame().await {
         let now = Instant::now();

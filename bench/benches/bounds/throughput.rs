@@ -1,5 +1,6 @@
-//! Updates of 1 KB through feed, shards and merge to one watcher, with TLS on both sides, for 20 s. The window matters: the
-//! default one keeps all of them, some 3 GB, and frees nothing in that time; the short one is in its steady state.
+//! Throughput of 1 KB updates through feed, shards and merge to one watcher, with TLS on both sides, for 20
+//! s. The default window retains all updates (about 3 GB) and frees nothing in that time; the short window is
+//! in steady state.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ const STEADY: Load = Load {
     ..Load::USUAL
 };
 
-/// More than can be taken, so the watcher sets the pace; it stays within the 4,096 events of its hub.
+/// A rate above capacity, so the watcher sets the pace. It stays within its hub's 4,096 events.
 const FLAT_OUT: Load = Load { kept: Kept::Short, rate: 20 * LEAST_RATE, most_under_way: 4_000, ..STEADY };
 
 /// Runs the measurement.

@@ -1,5 +1,5 @@
-//! What sending costs whoever does nothing else: the same bytes again and again, in the largest writes, from one thread to a reader
-//! on loopback. No server that uses this socket and this TLS delivers for less.
+//! Baseline CPU cost of sending: one thread repeatedly writes the same bytes, in the largest writes, to a
+//! loopback reader. This is a lower bound for any server on the same socket and TLS stack.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -15,7 +15,7 @@ use weir_bench::report::Table;
 use weir_daemon::tls::{ServerTls, provider};
 
 const EVENT: usize = 7_000;
-/// So many fit the kernel's largest packet.
+/// This many events fit in the kernel's largest packet.
 const EVENTS_A_WRITE: usize = 9;
 const WRITES: usize = 20_000;
 const ROUNDS: usize = 5;

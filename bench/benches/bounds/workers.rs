@@ -1,5 +1,5 @@
-//! The other process of a measurement: a load client, or a process of weir, which says in lines what it has done and is told
-//! in lines to go on. It ends with its standard input, so that it never outlives the measurement.
+//! Child processes of a measurement (load clients or weir processes), controlled by a line protocol on stdin
+//! and stdout. A child exits when its stdin closes, so it never outlives the measurement.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -9,7 +9,7 @@ use tokio::task::spawn_blocking;
 
 use weir_bench::served::Served;
 
-/// The measurement's end.
+/// The parent's handle on a child process.
 pub(crate) struct Worker {
     child: Child,
     input: Option<ChildStdin>,
@@ -35,7 +35,7 @@ impl Worker {
         Ok(Self { child, input, output })
     }
 
-    /// Waits for a line that begins so, and returns its rest.
+    /// Reads the child's next line, which must start with `word`, and returns the remainder.
     pub(crate) async fn said(&mut self, word: &'static str) -> Result<String> {
         let mut output = self.output.take().context("the client has ended")?;
         let (line, output) = spawn_blocking(move || {
@@ -50,20 +50,20 @@ impl Worker {
         }
     }
 
-    /// Tells the client to go on.
+    /// Sends a command to the child.
     pub(crate) fn tell(&mut self, word: &str) -> Result<()> {
         let input = self.input.as_mut().context("the client was told to end")?;
         Ok(writeln!(input, "{word}")?)
     }
 
-    /// Tells the client to go on, and waits for the numbers that it says then.
+    /// Sends a command and parses the numbers in the child's response.
     pub(crate) async fn ask(&mut self, word: &'static str) -> Result<Vec<u64>> {
         self.tell(word)?;
         let said = self.said(word).await?;
         Ok(said.split_whitespace().map(str::parse).collect::<Result<_, _>>()?)
     }
 
-    /// Tells the client to end, and waits for it.
+    /// Closes the child's stdin and waits for it to exit.
     pub(crate) async fn end(mut self) -> Result<()> {
         drop(self.input.take());
         let status = spawn_blocking(move || self.child.wait()).await??;
@@ -71,28 +71,28 @@ impl Worker {
     }
 }
 
-/// Says a line to the measurement.
+/// Prints a line to the parent.
 pub(crate) fn say(line: &str) -> Result<()> {
     let mut out = std::io::stdout().lock();
     writeln!(out, "{line}")?;
     Ok(out.flush()?)
 }
 
-/// Waits for a line of the measurement.
+/// Waits for the command `word` from the parent.
 pub(crate) async fn told(word: &'static str) -> Result<()> {
     let mut line = String::new();
     let line = spawn_blocking(move || std::io::stdin().read_line(&mut line).map(|_| line)).await??;
     if line.trim() == word { Ok(()) } else { bail!("told {line:?} where {word:?} was due") }
 }
 
-/// The next line of the measurement; `None` once it tells the client to end.
+/// The parent's next command; `None` once stdin is closed.
 pub(crate) async fn next_told() -> Result<Option<String>> {
     let mut line = String::new();
     let line = spawn_blocking(move || std::io::stdin().read_line(&mut line).map(|_| line)).await??;
     Ok(line.ends_with('\n').then(|| line.trim().to_owned()))
 }
 
-/// Waits until the measurement tells the client to end.
+/// Waits until the parent closes stdin.
 pub(crate) async fn told_to_end() -> Result<()> {
     spawn_blocking(|| std::io::copy(&mut std::io::stdin(), &mut std::io::sink())).await??;
     Ok(())

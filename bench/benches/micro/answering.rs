@@ -1,4 +1,4 @@
-//! Requests and answers: reading path and options, and making the bodies of lists and watches.
+//! Benchmarks of request parsing and of building list and watch response bodies.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ const AT: ResourceVersion = ResourceVersion::new(1_000);
 const PATH: &str = "/api/v1/namespaces/team-001/pods";
 const QUERY: &str = "allowWatchBookmarks=true&fieldSelector=spec.nodeName%3Dnode-00017&labelSelector=app%3Dweb%2Ctier+in+%28front%2Cback%29&resourceVersion=12345&timeoutSeconds=431&watch=true";
 
-/// What a request needs before anybody is asked: query, path, options and their checks.
+/// Parsing and validating a request's query, path and options.
 #[divan::bench(max_time = 1)]
 fn request_parse(bencher: Bencher<'_, '_>) {
     bencher.bench(|| {
@@ -44,13 +44,13 @@ fn list_body(bencher: Bencher<'_, '_>, shards: usize) {
     listed(bencher, MirrorEncoding::JSON, shards);
 }
 
-/// The same in protobuf, with the count that has to come first.
+/// A list in protobuf, including the size count that must precede it.
 #[divan::bench(args = [1, 4], max_time = 2)]
 fn list_body_protobuf(bencher: Bencher<'_, '_>, shards: usize) {
     listed(bencher, MirrorEncoding::PROTOBUF, shards);
 }
 
-/// The same in JSON, compressed; its bytes are those before.
+/// A gzip-compressed JSON list. Throughput counts uncompressed bytes.
 #[divan::bench(args = [1], max_time = 4)]
 fn list_body_gzip(bencher: Bencher<'_, '_>, shards: usize) {
     let (pods, mirror) = filled(MirrorEncoding::JSON, shards);
@@ -65,13 +65,13 @@ fn list_body_gzip(bencher: Bencher<'_, '_>, shards: usize) {
     bencher.with_inputs(packed).bench_local_values(finished);
 }
 
-/// The same objects as the initial events of a watch.
+/// 10,000 objects as the initial events of a watch.
 #[divan::bench(args = [1, 4], max_time = 2)]
 fn watch_frames(bencher: Bencher<'_, '_>, shards: usize) {
     watched(bencher, MirrorEncoding::JSON, shards);
 }
 
-/// The same in protobuf.
+/// Initial events in protobuf.
 #[divan::bench(args = [1, 4], max_time = 2)]
 fn watch_frames_protobuf(bencher: Bencher<'_, '_>, shards: usize) {
     watched(bencher, MirrorEncoding::PROTOBUF, shards);
@@ -122,7 +122,7 @@ fn snapshot(mirror: &Mirrored) -> Snapshot {
     snapshot.expect("shards in this process do not wait").expect("the revision is in the window")
 }
 
-/// Takes pieces until so many objects are through; their bytes.
+/// Polls frames until `objects` objects have been seen. Returns the total bytes.
 fn drained(mut body: ProxyBody, objects: usize) -> usize {
     let (mut bytes, mut seen) = (0, 0);
     while seen < objects {
@@ -135,12 +135,12 @@ fn drained(mut body: ProxyBody, objects: usize) -> usize {
     bytes
 }
 
-/// Whether a part is an object; around one in protobuf nothing begins with metadata's tag.
+/// Whether a body part is an object. In protobuf, no framing part starts with the metadata tag.
 fn is_object(part: &[u8]) -> bool {
     [&b"{\"metadata\""[..], b"\"metadata\"", b"\x0a"].iter().any(|head| part.starts_with(head))
 }
 
-/// Takes pieces to the end, over the turns that it gives to others; their bytes.
+/// Polls a body to its end, through its cooperative yields. Returns the total bytes.
 fn finished(mut body: ProxyBody) -> usize {
     let mut bytes = 0;
     loop {

@@ -1,4 +1,4 @@
-//! What a remembered decision adds to a request: who asks, what for, and the look-up.
+//! Benchmark of a cached authorization decision: identifying the client, building the key and looking it up.
 
 use divan::Bencher;
 use http::Request;
@@ -13,7 +13,7 @@ const PATH: &str = "/api/v1/namespaces/default/configmaps";
 const QUERY: &str = "allowWatchBookmarks=true&labelSelector=app%3Dweb&resourceVersion=12345&watch=true";
 const HOUR: std::time::Duration = std::time::Duration::from_secs(3_600);
 
-/// The check of a request whose like was allowed a moment ago. Bound: 5 µs.
+/// Authorizing a request with a cached allow decision. Bound: 5 µs.
 #[divan::bench(max_time = 1)]
 fn remembered_decision(bencher: Bencher<'_, '_>) {
     let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");

@@ -1,4 +1,5 @@
-//! One event from a hub to the bodies of its watchers. Allocations are those of one encoding, however many watch.
+//! Benchmark of delivering one event from a hub to its watchers' bodies. It allocates for one encoding,
+//! however many watchers there are.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ fn deliver(bencher: Bencher<'_, '_>, watchers: usize) {
         let statement = FeedMessage::Statement(puts(after, pods.objects(1, after.next(), SIZE)));
         mirror.nodes[0].on_feed(statement, Default::default()).expect("there is no gap");
         runtime.block_on(mirror.reached(after.next()));
-        // The hub may gather for a moment.
+        // The hub may briefly coalesce events.
         runtime.block_on(tokio::time::sleep(std::time::Duration::from_millis(3)));
     };
     bencher.counter(ItemsCount::new(watchers)).with_inputs(write).bench_local_values(|()| {

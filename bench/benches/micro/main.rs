@@ -1,5 +1,6 @@
-//! The steps that a byte goes through on its way, each by itself, with what it allocates: `cargo bench -p weir-bench --bench
-//! micro`, or with a part of a name behind `--`. The counts of allocations are exact; times are of this machine.
+//! Micro-benchmarks of each stage of the data path, with allocation counts: `cargo bench -p weir-bench
+//! --bench micro`, optionally with a name filter after `--`. Allocation counts are exact; times depend on the
+//! machine.
 
 mod answering;
 mod deciding;
@@ -11,7 +12,7 @@ mod storing;
 
 use divan::AllocProfiler;
 
-/// Counts what each benchmark allocates, over the allocator of the binary.
+/// Counts each benchmark's allocations, on top of the `weir` binary's allocator.
 #[cfg(not(target_env = "msvc"))]
 #[global_allocator]
 static ALLOCATOR: AllocProfiler<tikv_jemallocator::Jemalloc> =

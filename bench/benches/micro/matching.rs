@@ -1,4 +1,4 @@
-//! Registered interests: one change, of which one interest hears, while more and more of them are registered.
+//! Benchmark of matching a change to one interest as the number of registered interests grows.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ const BOUNDS: WindowBounds = WindowBounds {
     min_age: Duration::ZERO,
 };
 
-/// A node with an interest in each of the first `interests` nodes of the cluster takes a change of a pod of one of them.
+/// A shard with one interest per cluster node applies a change to a pod on one of those nodes.
 #[divan::bench(args = [0, 1, 100, 10_000], max_time = 2)]
 fn node_takes_one_change(bencher: Bencher<'_, '_>, interests: usize) {
     let pods = PodMirror::new();
@@ -47,8 +47,8 @@ fn node_takes_one_change(bencher: Bencher<'_, '_>, interests: usize) {
     bencher.with_inputs(next).bench_local_values(|message| node.on_feed(message, Duration::ZERO));
 }
 
-/// A change of one of at most 100 pods, spread over those that have an interest, so that more interests do not mean
-/// more pods.
+/// A change to one of at most 100 pods, spread over the watched ones, so that the working set does not grow
+/// with the number of interests.
 fn next(objects: &[Arc<Object>], at: &Cell<ResourceVersion>, among: usize) -> FeedMessage {
     let (after, pods) = (at.get(), among.min(100));
     let rv = after.next();

@@ -1,4 +1,4 @@
-//! The proxy's side: merging what nodes say, and reading a hub.
+//! Benchmarks of the proxy side: merging the nodes' statements, and reading and writing a hub.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ fn object() -> Arc<Object> {
     PodMirror::new().object(PodNumber(1), AT, PodBytes::about(1_000))
 }
 
-/// Where all nodes begin.
+/// The initial revision of all nodes.
 const START: ResourceVersion = ResourceVersion::new(1);
 
-/// Each node says one interval in which the one event is its own; the last of them releases them all.
+/// Each node reports one interval with one event. The last report releases all the events.
 #[divan::bench(args = [1, 4, 8, 32], max_time = 1)]
 fn merge_on_said(bencher: Bencher<'_, '_>, nodes: usize) {
     let shards = |index| SlotSet::of_shard(index, nodes);
@@ -47,7 +47,7 @@ fn merge_on_said(bencher: Bencher<'_, '_>, nodes: usize) {
     });
 }
 
-/// Opens everything at every node.
+/// Opens an interest in everything on every node.
 fn opened(merges: &mut Merges) -> Vec<OpenId> {
     let (_, outputs) = merges.open(Arc::new(Interest::everything()), START);
     let mut opens = Vec::new();
@@ -83,7 +83,7 @@ fn hub_read(bencher: Bencher<'_, '_>) {
     bencher.counter(ItemsCount::new(READ)).bench_local(|| hub.read(divan::black_box(cursor), READ));
 }
 
-/// A full hub takes one event, and drops one.
+/// Pushing one event into a full hub, which evicts one.
 #[divan::bench(max_time = 1)]
 fn hub_push(bencher: Bencher<'_, '_>) {
     let (mut hub, object) = (Hub::new(ResourceVersion::ZERO, HubBounds::default()), object());

@@ -1,4 +1,4 @@
-//! From upstream's bytes to an object, and from a feed's message to a shard's.
+//! Benchmarks of parsing upstream bytes into objects and of narrowing feed messages to a shard.
 
 use divan::Bencher;
 use divan::counter::{BytesCount, ItemsCount};
@@ -36,7 +36,7 @@ fn object_parse(bencher: Bencher<'_, '_>, bytes: usize) {
     bencher.bench(|| Object::parse(divan::black_box(json.as_bytes()), &mirror.spec.schema));
 }
 
-/// As a proxy reads the items of a shard node's list.
+/// Parsing only an object's identity, as a proxy does for the items of a shard node's list.
 #[divan::bench(args = SIZES, max_time = 1)]
 fn object_identify(bencher: Bencher<'_, '_>, bytes: usize) {
     let (json, schema) = (json(bytes), ObjectSchema::identity());
@@ -44,7 +44,7 @@ fn object_identify(bencher: Bencher<'_, '_>, bytes: usize) {
     bencher.bench(|| Object::parse(divan::black_box(json.as_bytes()), &schema));
 }
 
-/// The same pod in protobuf, whose bytes are counted.
+/// Parsing the same pod in protobuf. Throughput counts protobuf bytes.
 #[divan::bench(args = SIZES, max_time = 1)]
 fn object_parse_protobuf(bencher: Bencher<'_, '_>, bytes: usize) {
     let mirror = PodMirror::encoded(MirrorEncoding::PROTOBUF);
@@ -53,7 +53,7 @@ fn object_parse_protobuf(bencher: Bencher<'_, '_>, bytes: usize) {
     bencher.bench(|| Object::parse(divan::black_box(&message), &mirror.spec.schema));
 }
 
-/// A line of a watch, from its bytes to the object that is kept.
+/// Parsing a watch event line into a stored object.
 #[divan::bench(args = SIZES, max_time = 1)]
 fn watch_line_to_object(bencher: Bencher<'_, '_>, bytes: usize) {
     let mirror = PodMirror::new();
@@ -66,7 +66,7 @@ fn watch_line_to_object(bencher: Bencher<'_, '_>, bytes: usize) {
     });
 }
 
-/// One of `shards` takes its part of a statement of 100 changes.
+/// Narrowing a statement of 100 changes to one of `shards` shards.
 #[divan::bench(args = [1, 4, 16], max_time = 1)]
 fn statement_narrowing(bencher: Bencher<'_, '_>, shards: usize) {
     let mirror = PodMirror::new();

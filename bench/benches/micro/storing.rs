@@ -1,4 +1,4 @@
-//! The store: taking changes, reading a snapshot in chunks, reading the log.
+//! Benchmarks of the store: applying changes, reading a snapshot in chunks and reading the log.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const CHUNK: usize = 512;
 const LOGGED: usize = 1_000;
 /// The pod of the first change.
 const CHANGED: usize = (AT.get() as usize + 1) * 37 % PODS;
-/// A window that is full soon, so that every change also makes one leave.
+/// A window that fills quickly, so that every change also evicts one.
 const BOUNDS: WindowBounds = WindowBounds {
     max_age: Duration::from_secs(600),
     max_events: LOGGED,
@@ -40,7 +40,7 @@ fn filled(pods: &PodMirror) -> (Store, Vec<Arc<Object>>) {
     (store, objects)
 }
 
-/// Changes of pods spread over the collection, rising from `after`.
+/// Changes to pods across the collection, with revisions ascending from `after`.
 fn changes(objects: &[Arc<Object>], after: ResourceVersion, count: usize) -> Vec<Arc<Object>> {
     let numbers = (1..=count as u64).map(|step| after.get() + step);
     numbers.map(|rv| Arc::new(objects[rv as usize * 37 % PODS].with_rv(ResourceVersion::new(rv)))).collect()
@@ -90,8 +90,7 @@ fn snapshot_in_chunks(bencher: Bencher<'_, '_>) {
     });
 }
 
-/// Few of 10,000 objects: the pod of one node, found by an index and by a look at all of them, those with a label, and one by
-/// its name.
+/// Selecting a few of 10,000 objects: by node (with and without an index), by label and by name.
 #[divan::bench(args = ["node", "node without index", "label", "name"], max_time = 1)]
 fn few_of_many(bencher: Bencher<'_, '_>, by: &str) {
     let pods = PodMirror::new();
@@ -120,7 +119,7 @@ fn few_of_many(bencher: Bencher<'_, '_>, by: &str) {
     });
 }
 
-/// How many objects there are: as the store knows it, and counted one by one.
+/// Counting all objects: from the store's total, and by iteration.
 #[divan::bench(args = ["known", "counted"], max_time = 1)]
 fn count_of_all(bencher: Bencher<'_, '_>, by: &str) {
     let (store, _) = filled(&PodMirror::new());

@@ -1,4 +1,4 @@
-//! Large collections that many ask for at once.
+//! Overload cases with many concurrent lists of large collections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,10 +19,10 @@ use crate::readers::{slowly, whole};
 use crate::rig::{Held, Server};
 
 const PODS: &str = "/api/v1/pods";
-/// A consistent list that takes no time to read.
+/// A consistent list that is quick to read.
 const PAGE: &str = "/api/v1/pods?limit=500";
 
-/// The feed of 200 MB says nothing for 15 s, while 300 consistent lists a second ask for all of it.
+/// The feed of a 200 MB collection stalls for 15 s while clients send 300 consistent full lists per second.
 pub(super) async fn frozen(stage: &Stage, weir: &mut Server, table: &mut Table) -> Result<()> {
     let clients = stage.connect(10, Protocol::Http2).await?;
     stage.script.set_frozen(true);
@@ -49,7 +49,8 @@ pub(super) async fn frozen(stage: &Stage, weir: &mut Server, table: &mut Table) 
     time_within(table, "… from the thaw to an answer of the mirror", (recovered, Duration::from_secs(5)))
 }
 
-/// Whether a list is refused. Upstream's answer is read slowly and so lasts: all lists that upstream counts were there at once.
+/// Sends a list and returns whether it was rejected. Passed-through responses are read slowly and stay open,
+/// so all lists that upstream counts were concurrent.
 async fn list(stage: &Stage, mut client: Client, thaw: Instant) -> Result<bool> {
     let answer = client.ask(PODS).await?;
     let code = answer.status().as_u16();
@@ -85,7 +86,7 @@ pub(super) async fn slow(stage: &Stage, weir: &mut Server, table: &mut Table) ->
     table.bound("… still connected after 15 s; read", (&read, "150"), Verdict::of(open >= 150))
 }
 
-/// 20 clients read the state of 100,000 objects again and again, at 500 updates a second.
+/// 20 clients repeat WatchLists of 100,000 objects, at 500 updates per second.
 pub(super) async fn beside_states(stage: &Stage, table: &mut Table) -> Result<()> {
     let (watch, readers) =
         (open(stage, (1, 1), Protocol::Http2).await?, stage.connect(20, Protocol::Http2).await?);

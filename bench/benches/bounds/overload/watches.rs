@@ -1,4 +1,4 @@
-//! Watchers that do not read, cannot keep up, or leave at once.
+//! Overload cases with watchers that stall, lag or disconnect immediately.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub(super) async fn stuck(stage: &Stage, weir: &mut Server, table: &mut Table) -
         (Duration::from_micros(late.value_at_quantile(0.99)), Duration::from_millis(100)),
     )?;
     table.bound("… of the 5, still connected", (&left.to_string(), "0"), Verdict::of(left == 0))?;
-    // The window takes some 125 MB. A queue for each of the 5 would take 75 MB.
+    // The window takes about 125 MB. A queue for each of the 5 stalled watchers would take 75 MB.
     bytes_within(table, "… heap added in the first 100 s", (filling, 175_000_000))?;
     bytes_within(table, "… heap added in the last 200 s", (grown, 10_000_000))
 }
@@ -53,12 +53,12 @@ pub(super) async fn burst(stage: &Stage, weir: &mut Server, table: &mut Table) -
     stage.judge_lists(table, 0)
 }
 
-/// 5,000 watches are left 20 ms after their state has begun, twice. The second time is judged.
+/// Aborts 5,000 watches 20 ms into their initial events. This runs twice, and the second round is checked.
 pub(super) async fn aborted(stage: &Stage, weir: &mut Server, table: &mut Table) -> Result<()> {
     let kept = stage.dialer.connect(Protocol::Http2).await?;
     let round =
         || stream::iter(0..5_000).map(Ok).try_for_each_concurrent(50, |number| abort(stage, &kept, number));
-    // What the first round makes for good is no leak: threads for heavy clients, connections to upstream.
+    // Long-lived state from the first round is not a leak: threads for heavy clients, upstream connections.
     round().await?;
     sleep(Duration::from_secs(5)).await;
     let before = weir.held().await?;
@@ -81,7 +81,8 @@ pub(super) async fn aborted(stage: &Stage, weir: &mut Server, table: &mut Table)
     bytes_within(table, "… heap that stays", (after.heap.saturating_sub(before.heap), 5_000_000))
 }
 
-/// In turn: a socket is closed with unread bytes, a connection of HTTP/2 is ended, a stream is reset.
+/// Aborts a watch in one of three ways: closing a socket with unread data, closing an HTTP/2 connection, or
+/// resetting a stream.
 async fn abort(stage: &Stage, kept: &Client, number: usize) -> Result<()> {
     let mut client = match number % 3 {
         0 => stage.dialer.connect(Protocol::Http1).await?,
@@ -93,7 +94,7 @@ async fn abort(stage: &Stage, kept: &Client, number: usize) -> Result<()> {
     Ok(())
 }
 
-/// Watches of all updates: so many connections with so many each.
+/// Opens `each` watches of all updates on each of `connections` connections.
 pub(super) async fn open(
     stage: &Stage,
     (connections, each): (usize, usize),
@@ -108,7 +109,7 @@ pub(super) async fn open(
     Ok(watches)
 }
 
-/// How late deliveries were, in microseconds. Fails unless each watch brings each update, once and in order.
+/// Delivery latencies in microseconds. Fails unless every watch delivers every update exactly once, in order.
 pub(super) async fn follow(
     stage: &Stage,
     watches: Vec<Incoming>,

@@ -1,4 +1,4 @@
-//! The weir of a rig: a process of its own, unless its watchers need to reach into it.
+//! The rig's weir instance: a child process, unless the watchers need in-process access.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -20,9 +20,9 @@ use crate::workers::{Worker, next_told, say};
 /// How much history stores keep.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kept {
-    /// weir's default: never less than 75 s, so all that a measurement writes.
+    /// weir's default of at least 75 s, which covers a whole measurement.
     Default,
-    /// The same without that minimum: old versions are dropped as fast as new ones come.
+    /// The default without that minimum, so old versions are dropped as fast as new ones arrive.
     Short,
 }
 
@@ -32,7 +32,7 @@ pub(crate) enum Server {
     Here(Weir),
 }
 
-/// What weir has used and holds; hubs and window are those of its first mirror.
+/// weir's resource usage. `hubs` and `window` refer to its first mirror.
 pub(super) struct State {
     pub(super) cpu: Duration,
     pub(super) rss: usize,
@@ -40,7 +40,7 @@ pub(super) struct State {
     pub(super) window: u64,
 }
 
-/// What weir has to give back.
+/// Resources that weir must release.
 #[derive(Clone, Copy)]
 pub(crate) struct Held {
     /// Allocated bytes.
@@ -65,7 +65,7 @@ impl Kept {
 // === impl Server ===
 
 impl Server {
-    /// Starts the process, which writes its CA to a file; with its address.
+    /// Starts the child process, which writes its CA to `ca_file`. Also returns its address.
     pub(crate) async fn apart(load: &Load, origin: &Origin, ca_file: &Path) -> Result<(Self, SocketAddr)> {
         let mut arguments = vec![
             origin.kubeconfig.display().to_string(),
@@ -89,7 +89,7 @@ impl Server {
         Ok(State { cpu: Duration::from_micros(micros), rss: rss as usize, hubs, window })
     }
 
-    /// Takes processor time.
+    /// Queries the resources that weir holds. The query itself costs weir CPU time.
     pub(crate) async fn held(&mut self) -> Result<Held> {
         let Self::Apart(worker) = self else { bail!("weir has no process of its own") };
         let [heap, tasks, files, hubs] = worker.ask("held").await?[..] else {
@@ -106,7 +106,7 @@ impl Server {
     }
 }
 
-/// The process: says where it listens, and its state whenever it is asked.
+/// Server process: prints its address, then reports its state on each command.
 pub(crate) async fn serve(arguments: &[String]) -> Result<bool> {
     let [kubeconfig, url, ca_file, shards, min_age, resources @ ..] = arguments else {
         bail!("weir KUBECONFIG URL CA SHARDS MIN_AGE RESOURCE…")
@@ -132,7 +132,8 @@ fn held(weir: &Weir) -> Result<[u64; 4]> {
         .map(|count| count as u64))
 }
 
-/// Resident bytes are the kernel's running count: adding up pages would take time that is then counted.
+/// CPU time, RSS, hubs and window size. RSS is the kernel's counter, because summing pages would add to the
+/// measured CPU time.
 fn numbers(weir: &Weir) -> Result<[u64; 4]> {
     let (micros, rss) = (cpu::used().as_micros() as u64, ServerPid(std::process::id()).used()?.rss);
     let mirror = weir.mirrors.first().context("no mirror")?;

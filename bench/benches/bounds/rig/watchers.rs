@@ -1,4 +1,4 @@
-//! The watchers of a rig. None opens its watch again: one that weir ends fails the measurement.
+//! The rig's watchers. They never reconnect, so a watch that weir ends fails the measurement.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -17,7 +17,7 @@ use weir_daemon::Lifecycle;
 use super::server::Server;
 use super::{Rig, Way};
 
-/// What all watchers have received.
+/// Delivery count and first error, over all watchers.
 #[derive(Default)]
 pub(super) struct Heard {
     deliveries: AtomicU64,
@@ -84,7 +84,7 @@ impl Rig {
 // === impl Heard ===
 
 impl Heard {
-    /// How many events came so far, unless a watcher has failed.
+    /// Number of events received so far. Fails if any watcher has failed.
     pub(super) fn deliveries(&self) -> Result<u64> {
         match self.first_fault.get() {
             Some(fault) => bail!("a watcher failed: {fault}"),
