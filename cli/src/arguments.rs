@@ -1,4 +1,5 @@
-//! Options that several commands share, as written, and what they make. What is wrong with them is said in one sentence.
+//! Command-line options shared by several commands, and the values built from them. Errors are one sentence
+//! long.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -109,7 +110,7 @@ pub(crate) struct CommonArguments {
 // === impl UpstreamArguments ===
 
 impl UpstreamArguments {
-    /// Finds upstream.
+    /// Loads the upstream configuration and starts the version check.
     pub(crate) async fn load(self, lifecycle: &Lifecycle) -> Result<Upstream, Fault> {
         let Self { kubeconfig, context, in_cluster, upstream } = self;
         let origin =
@@ -124,7 +125,7 @@ impl UpstreamArguments {
 // === impl NodesArguments ===
 
 impl NodesArguments {
-    /// Follows who there is.
+    /// The shard node membership, static or from DNS.
     pub(crate) fn members(self, lifecycle: &Lifecycle) -> Result<Members, Fault> {
         let Self { node, nodes_dns, shards } = self;
         match (nodes_dns, shards) {
@@ -139,7 +140,7 @@ impl NodesArguments {
 // === impl PeerArguments ===
 
 impl PeerArguments {
-    /// The certificates, followed as the files change; `None` without them.
+    /// The peer TLS configuration, reloaded when its files change; `None` if not configured.
     pub(crate) fn tls(self, process: &Process) -> Result<Option<PeerTls>, Fault> {
         let Self { peer_ca: Some(ca), peer_cert: Some(certificate), peer_key: Some(key) } = self else {
             return Ok(None);
@@ -160,7 +161,7 @@ impl CommonArguments {
         telemetry::start(format, None).map_err(|error| Fault::usage("logging", error))
     }
 
-    /// What is mirrored.
+    /// The mirror policy from `--mirror`.
     pub(crate) fn policy(&self) -> MirrorPolicy {
         let named = self.mirror.iter().filter(|name| !name.is_empty());
         MirrorPolicy { named: named.map(|name| GroupResource::parse(name)).collect() }

@@ -1,4 +1,4 @@
-//! Options of what is told to auditors, and what is made of them. Their names are kube-apiserver's.
+//! Audit options, named as in kube-apiserver, and the sinks built from them.
 
 use std::path::PathBuf;
 
@@ -37,17 +37,18 @@ pub(crate) struct AuditArguments {
 // === impl AuditArguments ===
 
 impl AuditArguments {
-    /// Whether anything is audited.
+    /// Whether an audit file or webhook is configured.
     pub(crate) fn has_sink(&self) -> bool {
         self.audit_log_path.is_some() || self.audit_webhook_config_file.is_some()
     }
 
-    /// Of what.
+    /// The audited resources.
     pub(crate) fn audited(&self) -> Audited {
         Audited::of(&self.audit)
     }
 
-    /// Says so where reads that are to be audited will be in nobody's log: upstream does not see what a mirror answers.
+    /// Warns about audited resources that are mirrored without a sink. Upstream never sees reads served from
+    /// a mirror, so they would be in no audit log.
     pub(crate) fn warn_of_unaudited(&self, policy: &MirrorPolicy) {
         let audited = self.audited();
         for resource in policy.named.iter().filter(|resource| !self.has_sink() && audited.names(resource)) {
@@ -55,7 +56,7 @@ impl AuditArguments {
         }
     }
 
-    /// Opens the file, finds the webhook, and starts the tasks that write to them.
+    /// Opens the file, loads the webhook's kubeconfig and spawns their writer tasks.
     pub(crate) async fn start(&self, process: &Process) -> Result<Audit, Fault> {
         let (lifecycle, mut sinks) = (&process.lifecycle, Vec::new());
         if let Some(path) = &self.audit_log_path {

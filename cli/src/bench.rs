@@ -1,5 +1,5 @@
-//! `weir bench`: the load generator for any endpoint of the Kubernetes API. A wrong answer, and anything that keeps a
-//! measurement from being made, ends with exit code 1; rows that were measured before are printed all the same.
+//! `weir bench`: the load generator for any Kubernetes API endpoint. An incorrect response or a failed
+//! measurement exits with code 1, and a usage error with code 2. Rows measured until then are still printed.
 
 mod arguments;
 mod controllers;
@@ -59,7 +59,7 @@ enum BenchCommand {
     Soak(soak::SoakArguments),
 }
 
-/// Measures, prints, and says no if anything was wrong.
+/// Runs the benchmark and prints its results. Fails on an incorrect response.
 pub(crate) async fn bench(arguments: BenchArguments) -> Result<(), Fault> {
     telemetry::start(LogFormat::Text, None).map_err(|error| Fault::usage("logging", error))?;
     if let Err(error) = weir_daemon::limits::raise_open_files() {
@@ -112,7 +112,7 @@ impl BenchCommand {
     async fn run(self, endpoints: &Endpoints, report: &mut Report) -> Result<(), Fault> {
         let (measures, plan) = match self {
             Self::Fill(arguments) => {
-                // Two endpoints that are compared are in front of the same objects.
+                // Compared endpoints serve the same objects, so filling one is enough.
                 let (Endpoints::One(endpoint) | Endpoints::Two { a: endpoint, .. }) = endpoints;
                 return arguments.run(endpoint).await;
             }
@@ -141,7 +141,7 @@ async fn run(
     Ok(())
 }
 
-/// What a run that failed means to its caller: a wrong command line where that is at fault.
+/// Classifies a run error as a usage error or a failure.
 fn fault(error: RunError) -> Fault {
     match error {
         RunError::Unfit(_) | RunError::Process(_) | RunError::Target(_) => Fault::usage("weir bench", error),

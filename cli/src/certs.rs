@@ -1,5 +1,5 @@
-//! `weir certs`: a CA of weir's own processes and their certificates, for a trial. In earnest they come from whatever issues
-//! certificates in the cluster, with the same names.
+//! `weir certs`: creates a CA and peer certificates for a trial. In production, the cluster's certificate
+//! issuer provides them, with the same names.
 
 use std::path::PathBuf;
 

@@ -1,6 +1,6 @@
-//! `weir dev`: weir to try things on, in front of the embedded simulated apiserver with a cluster that keeps changing, or of a
-//! real one. In one process as `weir serve`, or as shard nodes and proxies in processes of their own. Everything between
-//! weir and upstream, and between weir's processes, is real: TLS, HTTP/2, tokens, access reviews.
+//! `weir dev`: runs weir for experiments, against the embedded simulator with a churning cluster or against a
+//! real cluster. It runs in one process like `weir serve`, or as separate shard node and proxy processes. All
+//! communication with upstream and between processes is real: TLS, HTTP/2, tokens and access reviews.
 
 mod children;
 mod simulated;
@@ -21,10 +21,10 @@ use crate::fault::Fault;
 use crate::process::{ListenArguments, Process, say_ready};
 use crate::serve::here;
 
-/// Events that the simulated cluster keeps: some minutes of its changes.
+/// Events that the simulated cluster retains: at least several minutes at the default rate.
 const KEPT_EVENTS: usize = 50_000;
 
-/// The kinds of a simulated cluster.
+/// The resources that the simulated cluster changes.
 const SIMULATED: [&str; 4] = ["pods", "nodes", "configmaps", "gauges.metering.weir.test"];
 
 /// Arguments of `weir dev`.
@@ -63,15 +63,15 @@ pub(crate) struct DevArguments {
     listen: ListenArguments,
 }
 
-/// The upstream that weir is in front of.
+/// The upstream behind weir.
 enum Front {
-    /// A simulated one, with what keeps it changing.
+    /// A simulated cluster and its churn task.
     Simulated(Cluster, ChurnHandle),
-    /// A real one.
+    /// A real cluster.
     Real,
 }
 
-/// Serves until told to stop.
+/// Serves until shutdown.
 pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), Fault> {
     arguments.mirror_the_simulated();
     let process = Process::begin("dev", &arguments.listen.common)?;
@@ -99,7 +99,7 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), Fault> {
                 children.ready().await;
                 Ok(())
             };
-            // Told to stop while they start: they are told too.
+            // A shutdown during startup also stops the children.
             if process.start(ready).await?.is_some() {
                 process.readiness.started();
             }
@@ -133,8 +133,8 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), Fault> {
 // === impl DevArguments ===
 
 impl DevArguments {
-    /// What a simulated cluster has is mirrored from the beginning, so that the first command of a new user shows it; a lone
-    /// list would be passed through.
+    /// Mirrors the simulated resources from the start, so that a new user's first command is served from a
+    /// mirror. A single list would otherwise be passed through.
     fn mirror_the_simulated(&mut self) {
         let mirror = &mut self.listen.common.mirror;
         if self.kubeconfig.is_none() && mirror.is_empty() {
@@ -175,12 +175,12 @@ impl DevArguments {
         }
     }
 
-    /// The processes, if there are to be any.
+    /// The process counts; `None` in single-process mode.
     fn processes(&self) -> Option<Shape> {
         Some(Shape { shards: self.shards, replicas: self.replicas?, proxies: self.proxies? })
     }
 
-    /// What the children are told.
+    /// The options for the child processes.
     fn told(&self, (directory, written): (&Path, &Path), front: &Front) -> Told {
         let (kubeconfig, urls) = match front {
             Front::Simulated(cluster, _) => (cluster.kubeconfig(), cluster.urls()),
@@ -226,7 +226,7 @@ impl DevArguments {
     }
 }
 
-/// Three things to try, in another terminal.
+/// Prints example commands to run in another terminal.
 #[expect(clippy::print_stdout, reason = "what the command is for")]
 fn say_commands(address: SocketAddr, kubeconfig: &Path, front: &Front) {
     let curl = format!("curl -sk -H 'Authorization: Bearer {TOKEN}'");

@@ -1,10 +1,10 @@
-//! What operators may choose about the door: whether clients are limited, and how soon they come to proxies that are new.
+//! Flow control options: per-client limits, and GOAWAY for rebalancing clients onto new proxies.
 
 use clap::{Args, ValueEnum};
 use weir_proxy::http::clients::{ClientLimits, Clients};
 use weir_proxy::http::entrance::EntranceLimits;
 
-/// The most likely that a request may be the last on its connection, as at kube-apiserver: more would be handshakes and little else.
+/// Maximum `--goaway-chance`, as in kube-apiserver. Above it, handshakes would dominate.
 const MOST_LIKELY: f64 = 0.02;
 
 /// Options of the door.
@@ -37,7 +37,8 @@ impl DoorArguments {
         }
     }
 
-    /// The bounds of connections, of which one address has half, so that no one can shut the others out.
+    /// Connection limits. With client limits on, one address may use at most half, so it cannot starve the
+    /// others.
     pub(crate) fn entrance(&self, limits: EntranceLimits) -> EntranceLimits {
         let of_one_address = match self.client_limits {
             Switch::On => Some(limits.connections.div_ceil(2)),
@@ -46,7 +47,7 @@ impl DoorArguments {
         EntranceLimits { of_one_address, ..limits }
     }
 
-    /// The same options for another process.
+    /// These options as arguments for a child process.
     pub(crate) fn told(&self) -> [[String; 2]; 2] {
         let Self { client_limits, goaway_chance } = self;
         let limits = match client_limits {
@@ -73,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_address_has_half_of_the_connections_where_clients_are_limited() {
+    fn client_limits_cap_one_address_at_half_the_connections() {
         let of_one = |client_limits, connections| {
             let door = DoorArguments { client_limits, goaway_chance: 0.0 };
             door.entrance(EntranceLimits { connections, ..EntranceLimits::default() }).of_one_address
@@ -83,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chance_is_a_small_share() {
+    fn goaway_chance_is_between_zero_and_two_percent() {
         assert_eq!((chance("0"), chance("0.001"), chance("0.02")), (Ok(0.0), Ok(0.001), Ok(0.02)));
         for text in ["0.03", "-0.001", "1", "NaN", "inf", "", "often"] {
             assert!(chance(text).is_err(), "{text:?}");

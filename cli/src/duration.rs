@@ -1,12 +1,11 @@
-//! Lengths of time on the command line: a number and its unit. A number alone is refused, since nobody agrees on what it
-//! would mean.
+//! Parses command-line durations: a number and a unit. A bare number is rejected as ambiguous.
 
 use std::time::Duration;
 
-/// The longest: a day. Whoever wants more has mistaken the unit.
+/// The maximum, one day. A larger value probably has the wrong unit.
 const LONGEST: Duration = Duration::from_secs(86_400);
 
-/// Reads `500ms`, `30s`, `5m` or `1h`.
+/// Parses `500ms`, `30s`, `5m` or `1h`.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(end);
@@ -28,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_with_a_unit_is_a_length() {
+    fn parses_a_number_with_a_unit() {
         for (text, seconds) in [("30s", 30.0), ("0s", 0.0), ("250ms", 0.25), ("5m", 300.0), ("24h", 86_400.0)]
         {
             assert_eq!(parse(text), Ok(Duration::from_secs_f64(seconds)), "{text}");
@@ -36,7 +35,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused() {
+    fn rejects_invalid_durations() {
         for text in ["", "30", "s", "1.5s", "-1s", " 1s", "1s ", "1d", "25h", "99999999999999999999s"] {
             assert!(parse(text).is_err(), "{text:?}");
         }

@@ -1,24 +1,23 @@
-//! What a person at a terminal is told when weir cannot go on: one sentence, and an exit code that tells a wrong command
-//! line from a failure.
+//! Fatal errors: a one-sentence message, and an exit code that distinguishes usage errors from failures.
 
 use std::process::ExitCode;
 
-/// Why weir ends.
+/// A fatal error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Fault {
-    /// The command line, or a file that it names.
+    /// An invalid command line, or an invalid file named on it.
     #[error("{0}")]
     Usage(String),
-    /// Anything that went wrong while running.
+    /// A runtime failure.
     #[error("{what}")]
     Failed {
-        /// What was being done.
+        /// The failed operation.
         what: &'static str,
-        /// Why it did not work.
+        /// The underlying error.
         #[source]
         source: anyhow::Error,
     },
-    /// A task without which weir is of no use has ended.
+    /// A critical task exited.
     #[error("stopped: {0}")]
     Stopped(String),
 }
@@ -26,7 +25,8 @@ pub(crate) enum Fault {
 // === impl Fault ===
 
 impl Fault {
-    /// A fault of the command line or of a file, with its causes in one sentence. Parsers show the place below theirs.
+    /// A usage error with its causes on one line. Further lines, such as a parser's source excerpt, are
+    /// dropped.
     pub(crate) fn usage(what: &str, error: impl Into<anyhow::Error>) -> Self {
         let causes = format!("{:#}", error.into());
         Self::Usage(format!("{what}: {}", causes.lines().next().unwrap_or_default()))
@@ -45,7 +45,7 @@ impl Fault {
     }
 }
 
-/// Tells the person at the terminal.
+/// Prints the error to stderr.
 #[expect(clippy::print_stderr, reason = "the last word of the process to its user")]
 pub(crate) fn say(fault: &Fault) {
     match fault {

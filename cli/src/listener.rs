@@ -1,4 +1,4 @@
-//! Options of the listener that clients connect to, and the TLS that they make.
+//! Options of the client listener, and the TLS configuration built from them.
 
 use std::path::PathBuf;
 
@@ -12,7 +12,7 @@ use weir_upstream::{FrontProxyFiles, RequestHeaders, Upstream};
 use crate::fault::Fault;
 use crate::process::Process;
 
-/// Of the open files that a process may have, so many in a hundred may be connections of clients: the rest is for upstream.
+/// Percentage of the open-file limit available to client connections. The rest is for upstream.
 const CONNECTIONS_OF_100_FILES: u64 = 75;
 
 /// How clients connect, beside where.
@@ -62,7 +62,7 @@ pub(crate) struct TlsArguments {
 // === impl TlsArguments ===
 
 impl TlsArguments {
-    /// What these options make; files are followed as they change.
+    /// Builds the TLS configuration, which is reloaded when its files change.
     pub(crate) fn tls(&self, process: &Process, upstream: &Upstream) -> Result<ClientTls, Fault> {
         let tls = ClientTls::new(self.certificate(), self.client_ca_file.clone());
         let tls = tls.map_err(|error| {
@@ -90,18 +90,18 @@ impl TlsArguments {
         Some(FrontProxyFiles { certificate, key, headers })
     }
 
-    /// Bounds of connections.
+    /// Connection limits.
     pub(crate) fn limits(&self) -> EntranceLimits {
         let limits = EntranceLimits::default();
         let asked = self.max_connections.map_or(limits.connections, |asked| asked as usize);
-        // It was raised when the process began; to ask again changes nothing.
+        // The limit was raised at startup, so this call only reads it.
         let files = weir_daemon::limits::raise_open_files().ok().flatten();
         let room = files.map(|files| usize::try_from(files / 100 * CONNECTIONS_OF_100_FILES));
         let room = room.and_then(Result::ok).unwrap_or(usize::MAX).max(1);
         EntranceLimits { connections: asked.min(room), ..limits }
     }
 
-    /// The same options for another process.
+    /// These options as arguments for a child process.
     pub(crate) fn written(&self) -> Vec<String> {
         let Self { tls_self_signed, max_connections, .. } = self;
         let files = [

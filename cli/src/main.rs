@@ -1,5 +1,5 @@
-//! The one binary `weir`: parse, build, run, drain. What is wrong with the command line or its files is said in one
-//! sentence, with exit code 2; what goes wrong later ends with 1.
+//! Entry point of the `weir` binary. Usage errors print one sentence and exit with code 2; runtime failures
+//! exit with code 1.
 
 mod arguments;
 mod audit;
@@ -24,12 +24,12 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-/// jemalloc gives memory back after bursts, and keeps idle connections small; see docs/decisions.
+/// jemalloc releases memory after bursts and keeps idle connections small; see docs/decisions.
 #[cfg(not(target_env = "msvc"))]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// A thread in the background returns memory within a second of its being freed.
+/// A background thread returns freed memory to the system within a second.
 #[cfg(not(target_env = "msvc"))]
 #[expect(unsafe_code, reason = "the allocator reads its options from a symbol with this name")]
 #[unsafe(export_name = "_rjem_malloc_conf")]

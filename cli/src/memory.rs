@@ -1,5 +1,5 @@
-//! The memory limit on the command line, and the task that keeps it. A limit that is not given is taken from the control group
-//! of the process, with room for what is not counted: connections, and what the allocator keeps.
+//! Parses `--memory-limit` and spawns the task that enforces it. The default derives from the cgroup limit,
+//! with headroom for unaccounted memory: connections and pages that the allocator retains.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use weir_shard_node::memory::{Admission, CHECK_EVERY, Holder, Keeper, MemoryMetr
 
 use crate::process::Process;
 
-/// The part of the control group's limit that mirrors may hold, in percent.
+/// Percentage of the cgroup limit available to mirrors.
 const PART: u64 = 80;
 
-/// Reads `2Gi`, `512Mi`, `1G` or a number of bytes.
+/// Parses `2Gi`, `512Mi`, `1G` or a number of bytes.
 pub(crate) fn parse(text: &str) -> Result<u64, String> {
     let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(end);
@@ -39,12 +39,13 @@ pub(crate) fn effective_limit(given: Option<u64>) -> Option<u64> {
     limit(given, limits::memory())
 }
 
-/// The limit that holds: what is given, or a part of what the process may take.
+/// The given limit, or else `PART` percent of the cgroup's.
 fn limit(given: Option<u64>, group: Option<u64>) -> Option<u64> {
     given.or_else(|| group.map(|bytes| bytes / 100 * PART))
 }
 
-/// Keeps what a process holds below its limit, if it has one. `started` is the zero of its shards' clock.
+/// Spawns the task that enforces the memory limit, if there is one. `started` is the epoch of the shards'
+/// clock.
 pub(crate) fn keep<H: Holder + Send + Sync + 'static>(
     process: &Process,
     (holder, started): (Arc<H>, Instant),
@@ -63,7 +64,7 @@ pub(crate) fn keep<H: Holder + Send + Sync + 'static>(
 fn spawn<H: Holder + Send + Sync + 'static>(lifecycle: &Lifecycle, keeper: Keeper<H>) {
     let stop = lifecycle.token().clone();
     lifecycle.spawn_critical("memory limit", async move {
-        // Whether it was told or ended by itself, the lifecycle knows.
+        // The lifecycle distinguishes cancellation from an unexpected exit.
         let _ = stop.run_until_cancelled(keeper.run(CHECK_EVERY)).await;
     });
 }
@@ -73,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_is_a_number_with_a_unit_or_without() {
+    fn parses_bytes_with_an_optional_unit() {
         for (text, bytes) in
             [("1", 1), ("2Gi", 2 << 30), ("512Mi", 512 << 20), ("3G", 3_000_000_000), ("4k", 4_000)]
         {
@@ -85,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_is_not_given_is_a_part_of_the_groups() {
+    fn default_limit_is_a_fraction_of_the_cgroup_limit() {
         assert_eq!(limit(Some(7), Some(1_000)), Some(7));
         assert_eq!(limit(None, Some(1_000)), Some(800));
         assert_eq!(limit(None, None), None);

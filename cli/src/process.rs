@@ -1,4 +1,4 @@
-//! What every command shares: the runtime, the parts of a process that serves clients, and its end.
+//! Process setup shared by the commands: the runtime, assembly of the client-facing server, and shutdown.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -32,9 +32,9 @@ use crate::listener::TlsArguments;
 use crate::memory;
 use crate::rights::RightsArguments;
 
-/// How long the tasks of a process may take to end.
+/// Grace period for tasks to exit at shutdown.
 const GRACE: Duration = Duration::from_secs(10);
-/// The same where clients have had their time already: last bytes take no longer.
+/// Grace period after clients have been drained, when only final writes remain.
 const GRACE_AFTER_DRAIN: Duration = Duration::from_secs(1);
 
 /// Options of every command that serves clients.
@@ -70,22 +70,22 @@ pub(crate) struct ListenArguments {
     pub(crate) common: CommonArguments,
 }
 
-/// What every process has: its life, what ends it, and what operators see of it.
+/// Per-process state: lifecycle, signal handlers, readiness and metrics.
 pub(crate) struct Process {
     pub(crate) lifecycle: Lifecycle,
-    /// Taken out while somebody waits for them.
+    /// `None` while a task is waiting on the signals.
     signals: Mutex<Option<Signals>>,
     pub(crate) readiness: Readiness,
     pub(crate) metrics: Metrics,
-    /// What became of certificate files that changed.
+    /// Results of certificate reloads.
     pub(crate) reloads: Reloads,
     admin: Option<Admin>,
-    /// How clients leave, once there can be any.
+    /// The client drain and its duration, set once the process serves clients.
     clients: OnceLock<(Drain, Duration)>,
 }
 
-/// Runs a command on a runtime of as many threads as there are cores. What is left on other threads at its end is not waited for:
-/// one that reads the standard input may do so for ever.
+/// Runs a command on a runtime with one thread per core. Blocking tasks are not awaited at exit, because a
+/// read of stdin may never return.
 pub(crate) fn block_on(command: impl Future<Output = Result<(), Fault>>) -> Result<(), Fault> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Fault::failed("start the runtime", error))?;
@@ -97,7 +97,8 @@ pub(crate) fn block_on(command: impl Future<Output = Result<(), Fault>>) -> Resu
 // === impl ListenArguments ===
 
 impl ListenArguments {
-    /// Builds everything, waits until the named mirrors answer, and serves. The address.
+    /// Assembles the server, waits until the `--mirror` resources are ready and starts serving. Returns the
+    /// listen address.
     pub(crate) async fn serve(
         &self,
         process: &Process,
@@ -139,7 +140,7 @@ impl ListenArguments {
         Ok(address)
     }
 
-    /// Binds the address of clients, and writes their kubeconfig.
+    /// Binds the client listener and writes the `--write-kubeconfig` file.
     fn bind(&self, process: &Process, upstream: &Upstream) -> Result<ClientPort, Fault> {
         let tls = self.tls.tls(process, upstream)?;
         let port = ClientPort::bind(self.listen, tls.clone());
@@ -165,7 +166,7 @@ impl ListenArguments {
 // === impl Process ===
 
 impl Process {
-    /// Begins the life of a process: logging, signals, and what operators see.
+    /// Initializes the process: logging, resource limits, signal handlers, metrics and the admin server.
     pub(crate) fn begin(role: &'static str, common: &CommonArguments) -> Result<Self, Fault> {
         common.start_logging()?;
         if let Err(error) = weir_daemon::limits::raise_open_files() {
@@ -201,7 +202,7 @@ impl Process {
         Ok(Self { lifecycle, signals, readiness, metrics, reloads, admin, clients })
     }
 
-    /// What a start comes to; `None` if the process is told to stop before.
+    /// Runs the startup future. Returns `None` if shutdown begins first.
     pub(crate) async fn start<T>(
         &self,
         start: impl Future<Output = Result<T, Fault>>,
@@ -229,7 +230,7 @@ impl Process {
         started
     }
 
-    /// Runs until a signal, and then until clients have left, or until the end of a task that weir cannot do without.
+    /// Runs until a signal arrives and clients are drained, or until a critical task exits.
     pub(crate) async fn run(self) -> Result<(), Fault> {
         let Self { lifecycle, signals, readiness, metrics: _metrics, reloads: _reloads, admin, clients } =
             self;
@@ -253,16 +254,16 @@ impl Process {
     }
 }
 
-/// Upstream itself waits 3 s for a revision that it has not got.
+/// Parses `--proof-limit`. The maximum is 3 s, which is how long kube-apiserver waits for a revision.
 fn proof_limit(text: &str) -> Result<Duration, String> {
     let limit = duration::parse(text)?;
     if limit > Duration::from_secs(3) { Err("it is 3s at most".to_owned()) } else { Ok(limit) }
 }
 
-/// Tells the process to stop when its standard input ends.
+/// Begins shutdown when stdin closes.
 async fn until_stdin_ends(lifecycle: Lifecycle) {
     let ended = async {
-        // Whatever is written there means nothing, and a failure is an end.
+        // Input is discarded, and a read error counts as EOF.
         let _ = tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink()).await;
     };
     if lifecycle.token().run_until_cancelled(ended).await.is_some() {
@@ -276,12 +277,12 @@ pub(crate) fn say(line: &str) {
     println!("{line}");
 }
 
-/// Prints the line that says that weir can answer.
+/// Prints the `ready:` line.
 pub(crate) fn say_ready(address: SocketAddr) {
     say(&format!("ready: https://{address}"));
 }
 
-/// Writes a file that nobody sees half written, readable by its owner only.
+/// Atomically writes a file that only its owner can read.
 pub(crate) fn write_atomically(path: &Path, text: &str) -> std::io::Result<()> {
     use std::io::Write;
     use std::os::unix::fs::OpenOptionsExt;

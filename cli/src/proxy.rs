@@ -1,5 +1,5 @@
-//! `weir proxy`: the process that clients speak to. It holds no objects: lists and watches are merged of what the shard nodes
-//! say, and everything else is passed through.
+//! `weir proxy`: the client-facing process. It stores no collections: lists and watches are merged from the
+//! shard nodes, and everything else is passed through.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ pub(crate) struct ProxyArguments {
     listen: ListenArguments,
 }
 
-/// Serves until told to stop.
+/// Serves until shutdown.
 pub(crate) async fn proxy(arguments: ProxyArguments) -> Result<(), Fault> {
     let ProxyArguments { nodes, peers, upstream, listen } = arguments;
     let process = Process::begin("proxy", &listen.common)?;
@@ -45,7 +45,7 @@ pub(crate) async fn proxy(arguments: ProxyArguments) -> Result<(), Fault> {
     process.metrics.with_registry(|registry| registry.register_collector(metrics));
     let (run, stop) = (peers.clone().run(members), process.lifecycle.token().clone());
     process.lifecycle.spawn_critical("nodes", async move {
-        // Whether it was told or ended by itself, the lifecycle knows.
+        // The lifecycle distinguishes cancellation from an unexpected exit.
         let _ = stop.run_until_cancelled(run).await;
     });
     let backing = Backing::Nodes(peers);

@@ -1,5 +1,6 @@
-//! `weir rbac`: the least that weir's own identity has to be allowed, as manifests for kubectl. Callers are judged with their own
-//! credentials, so nothing here lets weir do what they may; and without a right that weir lacks, requests are passed through.
+//! `weir rbac`: prints manifests with the minimum permissions for weir's own identity. Clients are authorized
+//! with their own credentials, so these roles do not give weir their permissions. If weir lacks a permission,
+//! the affected requests are passed through.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
@@ -25,14 +26,14 @@ pub(crate) struct RbacArguments {
     proxy_service_account: Option<ServiceAccount>,
 }
 
-/// Whom the roles are for.
+/// The subject of a role binding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ServiceAccount {
     namespace: String,
     name: String,
 }
 
-/// What was given is not the name of a service account.
+/// Error for a malformed service account name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a service account is given as NAMESPACE:NAME")]
 struct NotAnAccount;
@@ -44,11 +45,11 @@ struct Rule {
     verbs: &'static [&'static str],
 }
 
-/// What a rule is about.
+/// The target of a rule.
 enum What {
-    /// Paths that are no resources.
+    /// Non-resource URLs.
     Paths(Vec<String>),
-    /// Resources of one group, all of them or those with these names.
+    /// Resources of one group, restricted to `names` unless that is empty.
     Resources { group: String, resources: Vec<String>, names: Vec<String> },
 }
 
@@ -115,7 +116,8 @@ impl Display for Rule {
     }
 }
 
-/// The role that serves whatever is mirrored, and that of what is.
+/// The roles for reading upstream: `weir-shard` for discovery and cluster identity, `weir-mirrored` for the
+/// mirrored resources.
 fn roles(mirrored: &BTreeSet<GroupResource>) -> Vec<Role> {
     let rules = describing(mirrored).into_iter().chain(moving(mirrored)).chain([identity()]);
     let serving = Role { name: "weir-shard", rules: rules.collect() };
@@ -132,7 +134,7 @@ fn roles(mirrored: &BTreeSet<GroupResource>) -> Vec<Role> {
     [serving, mirrors].into_iter().filter(|role| !role.rules.is_empty()).collect()
 }
 
-/// What a mirror of a kind that is defined asks as long as it lives.
+/// The rule for watching APIServices, which a custom resource's mirror does for its whole lifetime.
 fn moving(mirrored: &BTreeSet<GroupResource>) -> Option<Rule> {
     let is_defined = mirrored.is_empty() || mirrored.iter().any(|resource| resource.group.contains('.'));
     let why = "Whether another server takes a group over while its definitions stay.";
@@ -156,8 +158,8 @@ fn object(why: &'static str, (group, resource): (&str, &str), names: Vec<String>
     }
 }
 
-/// What weir asks about a resource before it is mirrored, whoever holds it. The core group has no aggregated server and no
-/// definitions, and what is defined has a group with a dot.
+/// Rules for the discovery that every process does before mirroring a resource. The core group has no
+/// aggregated server or CRDs, and a CRD's group always contains a dot.
 fn describing(mirrored: &BTreeSet<GroupResource>) -> Vec<Rule> {
     let is_any = mirrored.is_empty();
     let groups: BTreeSet<&str> = mirrored.iter().map(|resource| &*resource.group).collect();
@@ -179,7 +181,7 @@ fn describing(mirrored: &BTreeSet<GroupResource>) -> Vec<Rule> {
     rules
 }
 
-/// The role of what answers clients. Those with tokens are judged without it.
+/// The role for serving clients. Clients with tokens can be authorized without it.
 fn answering(mirrored: &BTreeSet<GroupResource>) -> Role {
     let resources = |why, (group, resources): (&str, &[&str]), verbs| Rule {
         why,
@@ -239,7 +241,7 @@ subjects:
     )
 }
 
-/// YAML takes JSON's lists and strings.
+/// Formats a JSON list, which is also valid YAML.
 fn list(words: &[impl AsRef<str>]) -> String {
     let words: Vec<_> = words.iter().map(|word| quoted(word.as_ref())).collect();
     format!("[{}]", words.join(", "))
@@ -258,7 +260,7 @@ mod tests {
         roles(&mirrored).iter().map(ToString::to_string).collect()
     }
 
-    /// The lines that matter, without comments.
+    /// The rule lines of the manifests, without comments.
     fn rules(mirrored: &[&str]) -> Vec<String> {
         let text = printed(mirrored);
         let lines = text.lines().filter(|line| line.starts_with("  - ") || line.starts_with("    "));
@@ -266,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn the_core_group_needs_no_definitions() {
+    fn core_group_needs_no_crd_access() {
         let expected = [
             r#"nonResourceURLs: ["/api/v1"]"#,
             r#"verbs: ["get"]"#,
@@ -282,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn other_groups_are_looked_up_and_defined_ones_by_their_names() {
+    fn named_groups_need_apiservices_and_custom_resources_need_their_crds() {
         let found = rules(&["deployments.apps", "gauges.metering.weir.test"]).join("\n");
         for expected in [
             r#"nonResourceURLs: ["/apis/apps", "/apis/apps/*", "/apis/metering.weir.test", "/apis/metering.weir.test/*"]"#,
@@ -298,14 +300,14 @@ mod tests {
     }
 
     #[test]
-    fn without_mirrors_nothing_may_be_read_but_what_tells_of_resources() {
+    fn without_mirrors_only_discovery_is_granted() {
         let text = printed(&[]);
         assert!(text.contains(r#"["/api/v1", "/apis/*"]"#) && !text.contains("weir-mirrored"), "{text}");
         assert_eq!(text.matches("watch\"").count(), 1, "{text}");
     }
 
     #[test]
-    fn what_answers_clients_asks_about_them_and_reads_no_object_but_those_that_give_rights() {
+    fn proxy_role_creates_access_reviews_and_reads_only_rbac_objects() {
         let text = answering(&BTreeSet::from([GroupResource::parse("pods")])).to_string();
         for expected in [
             "resources: [\"subjectaccessreviews\"]\n    verbs: [\"create\"]",

@@ -1,4 +1,4 @@
-//! Options of who may read what, and what is made of them.
+//! Authorization options, and the authorizer built from them.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub(crate) struct RightsArguments {
 // === impl RightsArguments ===
 
 impl RightsArguments {
-    /// What judges callers, and the tasks that do it again.
+    /// Builds the authorizer and spawns the tasks that reauthorize open watches.
     pub(crate) fn authorizer(&self, process: &Process, upstream: &Upstream, audited: Audited) -> Authorizer {
         let limits = StandingLimits { unanswered: self.recheck_limit, ..StandingLimits::default() };
         let authorizer = Authorizer::new(upstream.clone()).rechecked(limits).explaining(audited);

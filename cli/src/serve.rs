@@ -23,7 +23,7 @@ pub(crate) struct ServeArguments {
     listen: ListenArguments,
 }
 
-/// Serves until told to stop.
+/// Serves until shutdown.
 pub(crate) async fn serve(arguments: ServeArguments) -> Result<(), Fault> {
     let ServeArguments { upstream, shards, feeds, listen } = arguments;
     let process = Process::begin("serve", &listen.common)?;
@@ -35,7 +35,7 @@ pub(crate) async fn serve(arguments: ServeArguments) -> Result<(), Fault> {
     process.run().await
 }
 
-/// Shards in this process.
+/// The backing for in-process shards.
 pub(crate) fn here(shards: u16, tick: Option<TickNamespace>) -> Backing {
     Backing::Local { shards: usize::from(shards), bounds: WindowBounds::of_one_in(shards.into()), tick }
 }

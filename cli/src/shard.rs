@@ -1,5 +1,5 @@
-//! `weir shard`: a node that holds one shard of every mirror, as one of its replicas, and reads upstream for those mirrors of
-//! which it is the feed.
+//! `weir shard`: a node that holds a replica of one shard of every mirror, and reads upstream for the mirrors
+//! whose feed it runs.
 
 use std::net::SocketAddr;
 
@@ -45,7 +45,7 @@ pub(crate) struct ShardArguments {
     common: CommonArguments,
 }
 
-/// Serves until told to stop.
+/// Serves until shutdown.
 pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), Fault> {
     let ShardArguments { shard: (index, count), listen, advertise, nodes, peers, .. } = arguments;
     let ShardArguments { upstream, feeds, common, .. } = arguments;

@@ -1,4 +1,4 @@
-//! Options of every command of `weir bench`: whom it asks, how it connects, and how much it asks.
+//! Options shared by the `weir bench` subcommands: target, connections and load.
 
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::{Path, PathBuf};
@@ -69,7 +69,7 @@ pub(super) struct TargetArguments {
     rounds: u32,
 }
 
-/// A process, and which of two endpoints it serves.
+/// A server process and the compared endpoint that it belongs to.
 #[derive(Clone, Copy, Debug)]
 struct SidedPid {
     side: Side,
@@ -84,7 +84,7 @@ enum Side {
     B,
 }
 
-/// No process.
+/// Error for an invalid `--pid`.
 #[derive(Debug, thiserror::Error)]
 #[error("the id of a process, with a: or b: before it where two endpoints are compared")]
 struct NoPid;
@@ -115,7 +115,7 @@ pub(super) struct TokenArguments {
 // === impl TargetArguments ===
 
 impl TargetArguments {
-    /// Finds the endpoint, or both, and the processes behind them.
+    /// Loads the endpoint, or both compared endpoints, with their server processes.
     pub(super) async fn endpoints(self, lifecycle: &Lifecycle) -> Result<Endpoints, Fault> {
         let is_compared = !self.compare.is_empty();
         if self.pid.iter().any(|pid| (pid.side == Side::Only) == is_compared) {
@@ -198,7 +198,7 @@ impl FromStr for SidedPid {
 // === impl PlanArguments ===
 
 impl PlanArguments {
-    /// Single requests.
+    /// The plan for these options, without bursts.
     pub(super) fn plan(&self) -> Plan {
         Plan { rate: self.rate, duration: self.duration, most: self.count, burst: NonZeroU32::MIN }
     }
@@ -207,7 +207,7 @@ impl PlanArguments {
 // === impl TokenArguments ===
 
 impl TokenArguments {
-    /// The tokens of the file; none without one.
+    /// Reads the tokens file. Returns no tokens without `--tokens`.
     pub(super) fn read(&self) -> Result<Vec<String>, Fault> {
         let Some(path) = &self.tokens else { return Ok(Vec::new()) };
         let text = std::fs::read_to_string(path).map_err(|error| Fault::usage("--tokens", error))?;
@@ -219,7 +219,7 @@ impl TokenArguments {
     }
 }
 
-/// Reads a length of time after which something is repeated.
+/// Parses a non-zero interval.
 pub(super) fn period(text: &str) -> Result<Duration, String> {
     let period = duration::parse(text)?;
     if period.is_zero() { Err("a period is longer than zero".to_owned()) } else { Ok(period) }

@@ -1,4 +1,4 @@
-//! `weir bench controllers`: two rows for each way in which informers begin.
+//! `weir bench controllers`: two rows for each `--begin` mode.
 
 use clap::Args;
 use weir_bench::load::audience::Begin;
@@ -36,12 +36,12 @@ pub(super) struct ControllerArguments {
 // === impl ControllerArguments ===
 
 impl ControllerArguments {
-    /// A measurement for each way to begin.
+    /// One measurement per `--begin` mode.
     pub(super) fn measures(&self) -> Result<(Vec<Measure>, Plan), Fault> {
         self.measures_as(Measure::Controllers)
     }
 
-    /// The same of a measurement that has controllers in it.
+    /// Like [`Self::measures`], for any scenario built on controller settings.
     pub(super) fn measures_as(
         &self,
         measure: impl Fn(ControllerSettings) -> Measure,

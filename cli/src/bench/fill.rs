@@ -1,4 +1,4 @@
-//! `weir bench fill`.
+//! `weir bench fill`: populates a cluster with benchmark objects.
 
 use clap::Args;
 use weir_bench::load::collection::Kind;
@@ -35,7 +35,7 @@ pub(super) struct FillArguments {
 // === impl FillArguments ===
 
 impl FillArguments {
-    /// Makes what is missing, and says how much that was.
+    /// Creates the missing objects and prints the counts.
     pub(super) async fn run(self, endpoint: &Endpoint) -> Result<(), Fault> {
         for kind in self.kind {
             let settings = FillSettings {

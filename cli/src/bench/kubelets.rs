@@ -1,4 +1,5 @@
-//! `weir bench kubelets`. `--rate` is that of the pods' statuses only; the periods default to a real kubelet's.
+//! `weir bench kubelets`. `--rate` applies only to pod status updates; the intervals default to a real
+//! kubelet's.
 
 use std::time::Duration;
 
@@ -42,7 +43,7 @@ pub(super) struct KubeletArguments {
 // === impl KubeletArguments ===
 
 impl KubeletArguments {
-    /// A measurement for each way to begin.
+    /// One measurement per `--begin` mode.
     pub(super) fn measures(&self) -> Result<(Vec<Measure>, Plan), Fault> {
         let tokens = self.tokens.read()?;
         let settings = |begin| KubeletSettings {

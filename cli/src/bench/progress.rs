@@ -1,4 +1,4 @@
-//! A bar on standard error while a terminal waits for rows. Load follows a schedule, so progress is time.
+//! Progress bar, shown if stderr is a terminal. Load follows a schedule, so progress is measured in time.
 
 use std::io::{IsTerminal, Write, stderr};
 use std::pin::pin;
@@ -8,10 +8,10 @@ use tokio::time::{Instant, timeout};
 
 const WIDTH: usize = 30;
 const EVERY: Duration = Duration::from_millis(250);
-/// Back to the beginning of the line, which is emptied.
+/// Moves to the start of the line and clears it.
 const ERASE: &str = "\r\x1b[K";
 
-/// So many measurements are done of so many, each planned to take so long.
+/// `done` of `all` measurements are complete, and each is planned to take `each`.
 pub(super) struct Progress {
     pub(super) done: usize,
     pub(super) all: usize,
@@ -19,7 +19,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Shows the bar until the next measurement is over. A terminal that has gone is no reason to end that.
+    /// Shows the bar while `measurement` runs. Terminal write errors are ignored.
     pub(super) async fn shown_during<T>(&self, measurement: impl Future<Output = T>) -> T {
         let (mut measurement, began) = (pin!(measurement), Instant::now());
         while stderr().is_terminal() {
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bar_follows_the_plan_and_is_not_full_before_the_end() {
+    fn bar_tracks_planned_time_and_is_never_full_early() {
         let progress = Progress { done: 1, all: 2, each: Duration::from_secs(10) };
         assert_eq!(progress.line(Duration::from_secs(5)), "[######################        ] 2 of 2, 5 s");
         assert!(progress.line(Duration::from_secs(99)).contains("# ]"));

@@ -1,4 +1,4 @@
-//! `weir bench soak`: the options of `controllers`, but `--duration` is that of all laps together.
+//! `weir bench soak`: takes the options of `controllers`, but `--duration` covers all iterations.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub(super) struct SoakArguments {
 // === impl SoakArguments ===
 
 impl SoakArguments {
-    /// A soak for each way to begin.
+    /// One soak test per `--begin` mode.
     pub(super) fn measures(&self) -> Result<(Vec<Measure>, Plan), Fault> {
         let (lists, lap) = (self.list_rate, self.lap);
         self.controllers.measures_as(|controllers| Measure::Soak(SoakSettings { controllers, lists, lap }))

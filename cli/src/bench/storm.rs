@@ -1,4 +1,4 @@
-//! `weir bench storm`.
+//! `weir bench storm`: many clients connect and sync at the same time.
 
 use std::num::NonZeroU32;
 use std::path::PathBuf;

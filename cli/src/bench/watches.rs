@@ -1,4 +1,4 @@
-//! `weir bench watches`: a row for each part that is watched.
+//! `weir bench watches`: one row for each watch scope.
 
 use std::num::NonZeroU32;
 

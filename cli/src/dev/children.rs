@@ -1,6 +1,6 @@
-//! The processes that `weir dev` starts: shard nodes and proxies on loopback, with certificates of a CA made for this run. What
-//! dies is started again, at the same address; when `weir dev` ends, in whatever way, they end too, since each of them reads
-//! a pipe that it holds.
+//! Supervises the child processes of `weir dev`: shard nodes and proxies on loopback, with certificates from
+//! a per-run CA. A child that exits is restarted on the same address. Each reads a pipe that `weir dev`
+//! holds, so all exit when it does, however it ends.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -18,45 +18,45 @@ use weir_daemon::peer::certs;
 
 use crate::process::say;
 
-/// Outside of the ports that systems give to outgoing connections, so that a child that died finds its own free.
+/// Below the ephemeral port range, so that a restarted child finds its port free.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
-/// How long a child that died stays dead.
+/// Delay before restarting a child.
 const RESTART_AFTER: Duration = Duration::from_millis(200);
-/// How long a child may take to end.
+/// Timeout for a child to exit.
 const END_LIMIT: Duration = Duration::from_secs(45);
 
-/// How many processes there are.
+/// Process counts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
-    /// Shards of the space.
+    /// Number of shards.
     pub(crate) shards: u16,
-    /// Nodes for each of them.
+    /// Shard nodes per shard.
     pub(crate) replicas: u16,
-    /// Processes that clients speak to.
+    /// Number of proxies.
     pub(crate) proxies: u16,
 }
 
-/// What all children are told.
+/// Options for the child processes.
 #[derive(Clone, Debug)]
 pub(crate) struct Told {
     /// Where certificates are written.
     pub(crate) directory: PathBuf,
     /// The first proxy's address; port 0 takes a free one.
     pub(crate) listen: SocketAddr,
-    /// The kubeconfig for clients of the first proxy; the others' have `.1`, `.2`, … behind the name.
+    /// Path of the first proxy's client kubeconfig. The others append `.1`, `.2`, … to it.
     pub(crate) written: PathBuf,
-    /// What every child is told besides: upstream, mirrors, logging.
+    /// Extra arguments for every child: upstream, mirrors and logging.
     pub(crate) common: Vec<String>,
-    /// What every shard node is told besides.
+    /// Extra arguments for every shard node.
     pub(crate) of_shards: Vec<String>,
-    /// What every proxy is told besides.
+    /// Extra arguments for every proxy.
     pub(crate) of_proxies: Vec<String>,
 }
 
-/// One child, as it is started again and again.
+/// The command line and readiness of one child, kept across restarts.
 #[derive(Debug)]
 struct Spec {
-    /// What it is, as it is shown.
+    /// Display name.
     name: String,
     listen: String,
     admin: SocketAddr,
@@ -75,7 +75,7 @@ pub(crate) struct Children {
 // === impl Children ===
 
 impl Children {
-    /// Starts all of them; they are tasks of `lifecycle`.
+    /// Starts all children, each supervised by a task of `lifecycle`.
     pub(crate) fn start(shape: Shape, told: &Told, lifecycle: &Lifecycle) -> anyhow::Result<Self> {
         let certificates = told.directory.join("certs");
         certs::write_trial(&certificates, usize::from(shape.shards)).context("make certificates")?;
@@ -117,10 +117,10 @@ impl Children {
         Ok(Self { specs, address: first.context("there is no proxy")? })
     }
 
-    /// Waits until every child has said that it can answer.
+    /// Waits until every child has reported ready.
     pub(crate) async fn ready(&self) {
         for spec in &self.specs {
-            // The sender lives in the spec.
+            // Cannot fail: the spec owns the sender.
             let _ = spec.ready.subscribe().wait_for(|ready| *ready).await;
         }
     }
@@ -148,7 +148,7 @@ impl Told {
 // === impl Spec ===
 
 impl Spec {
-    /// Keeps the child running until the process stops, and then waits for its end.
+    /// Restarts the child until shutdown, then waits for it to exit.
     async fn keep(&self, lifecycle: &Lifecycle) {
         let stop = lifecycle.token();
         while !stop.is_cancelled() {
@@ -156,7 +156,7 @@ impl Spec {
                 Ok(child) => self.attend(child, lifecycle).await,
                 Err(error) => warn!(child = %self.name, %error, "cannot start a child"),
             }
-            // Told to stop or not: the loop looks.
+            // The loop condition checks for cancellation.
             let _ = stop.run_until_cancelled(tokio::time::sleep(RESTART_AFTER)).await;
         }
     }
@@ -168,11 +168,11 @@ impl Spec {
         command.spawn()
     }
 
-    /// Follows one life of the child.
+    /// Monitors one run of the child, until it exits or shutdown stops it.
     async fn attend(&self, mut child: Child, lifecycle: &Lifecycle) {
         let Self { name, listen, admin, .. } = self;
         say(&format!("child: {name} pid {} listen {listen} admin {admin}", child.id().unwrap_or_default()));
-        // The pipe that ends the child when this process ends.
+        // Closing this pipe makes the child exit.
         let stdin = child.stdin.take();
         let lines = child.stdout.take().map(|stdout| BufReader::new(stdout).lines());
         let told = async {
@@ -208,7 +208,7 @@ fn peers(certificates: &Path, name: &str) -> Vec<String> {
     .concat()
 }
 
-/// An address of loopback that nobody listens on.
+/// A currently unused loopback address.
 fn free_address() -> anyhow::Result<SocketAddr> {
     for _ in 0..1_000 {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, rand::random_range(PORTS)));

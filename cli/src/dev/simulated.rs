@@ -1,4 +1,4 @@
-//! The simulated upstream of `weir dev`, and the files by which weir finds it.
+//! The simulated upstream of `weir dev` and its kubeconfig.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -13,10 +13,10 @@ use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
 use crate::fault::Fault;
 
-/// Who the simulated apiserver lets do everything.
+/// Bearer token of the simulated apiserver's admin user.
 pub(super) const TOKEN: &str = "admin";
 
-/// The simulated upstream, and the files by which weir finds it.
+/// The running simulator instances and the directory with their kubeconfig.
 pub(super) struct Cluster {
     handles: Vec<Handle>,
     pub(super) directory: PathBuf,
@@ -25,7 +25,7 @@ pub(super) struct Cluster {
 // === impl Cluster ===
 
 impl Cluster {
-    /// Starts the instances and writes down how to reach them.
+    /// Starts the instances and writes their kubeconfig and CA.
     pub(super) async fn start(sim: &Sim, instances: u8) -> Result<Self, Fault> {
         let tls = ServerTls::self_made().map_err(|error| Fault::failed("make a certificate", error))?;
         let mut handles = Vec::new();
@@ -50,12 +50,12 @@ impl Cluster {
         loaded.map_err(|error| Fault::failed("reach the simulated apiserver", error))
     }
 
-    /// Where the instances are.
+    /// The instances' URLs.
     pub(super) fn urls(&self) -> Vec<String> {
         self.handles.iter().map(|handle| format!("https://{}", handle.addr())).collect()
     }
 
-    /// The kubeconfig of weir's own identity there.
+    /// Path of the kubeconfig with weir's own credentials.
     pub(super) fn kubeconfig(&self) -> PathBuf {
         self.directory.join("kubeconfig")
     }
@@ -70,8 +70,9 @@ impl Cluster {
     }
 }
 
-/// Defines the custom resource that the churn writes. Upstream says by its definition that a resource is a custom one and
-/// which of its fields can be selected; without it the kind passes for a built-in one, whose bytes differ.
+/// Creates the CRD for the churn's custom resource. weir reads it to learn that the resource is custom and
+/// which fields are selectable; without it, weir would assume a built-in kind, which is serialized
+/// differently.
 pub(super) fn define_gauges(cluster: &mut weir_sim::Cluster) -> Result<(), Status> {
     let definitions = GroupVersionResource::new("apiextensions.k8s.io", "v1", "customresourcedefinitions");
     let info = ResourceInfo::built_in(definitions, "CustomResourceDefinition", Scope::Cluster);
