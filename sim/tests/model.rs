@@ -1,6 +1,6 @@
-//! The simulated apiserver judged by itself: whatever goes wrong by plan, a client that follows the protocol (list,
-//! watch, resume, list again at 410) ends with the log's own state and has seen every change once, in order. If this
-//! fails, no test that uses the simulation as its truth means anything.
+//! Model test of the simulator: under any random fault plan, a reflector (list, watch, resume, relist on 410)
+//! ends with the log's state and sees every change once, in order. Every test that takes its expected state
+//! from the simulator depends on this.
 
 #[cfg(test)]
 mod tests {
@@ -15,7 +15,7 @@ mod tests {
 
     const STEPS: u64 = 400;
 
-    /// One client of one collection on one instance.
+    /// A reflector for one resource on one instance.
     struct Reflector {
         at: InstanceId,
         resource: ResourceId,
@@ -130,7 +130,7 @@ mod tests {
         own.collect()
     }
 
-    /// Runs one seed; hands back how many lists the reflectors needed.
+    /// Runs one seed and returns the reflectors' total number of lists.
     fn run(seed: u64) -> usize {
         let config = ClusterConfig { seed, watch_history: 60, ..ClusterConfig::default() };
         let mut cluster = Cluster::new(config);
@@ -160,7 +160,7 @@ mod tests {
             cluster.inject(Fault::Pace(id, Pace::Current));
         }
         for reflector in &mut reflectors {
-            // Two ends and a list again are the most that can still come.
+            // At most two terminated watches and one relist can remain.
             for _ in 0..4 {
                 reflector.run(&mut cluster, usize::MAX);
             }
@@ -175,13 +175,13 @@ mod tests {
     }
 
     #[test]
-    fn every_reflector_ends_with_the_truth() {
+    fn every_reflector_converges_to_the_log() {
         let mut lists = 0;
         for seed in 0..15 {
-            // Shown when the run fails, and enough to repeat it.
+            // Shown on failure, to reproduce the run.
             println!("seed {seed}");
             lists += run(seed);
         }
-        assert!(lists > 15 * 6, "no plan ever made anybody list again");
+        assert!(lists > 15 * 6, "no fault plan caused a relist");
     }
 }

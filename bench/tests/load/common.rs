@@ -1,4 +1,4 @@
-//! A simulated apiserver, and an endpoint that leads there.
+//! Test fixture: a simulated apiserver and an endpoint for it.
 
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ pub(crate) fn settings(kind: Kind, count: usize) -> FillSettings {
     FillSettings { kind, count, size: 3_000, namespaces: 3, nodes: 5, under_way: 4 }
 }
 
-/// So many, at once as far as the machine can.
+/// A plan of `count` requests at 200 per second.
 pub(crate) fn plan(count: u64) -> Plan {
     let steady = Plan::steady(Rate::new(200.0).unwrap(), Duration::from_secs(60));
     Plan { most: Some(count), ..steady }

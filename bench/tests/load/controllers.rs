@@ -1,4 +1,4 @@
-//! Controllers, with WatchList and without.
+//! Tests of the controller scenario, with and without WatchList.
 
 use weir_bench::load::audience::{Audience, Begin, Flow, Mix, Watch};
 use weir_bench::load::check::Wrong;
@@ -19,7 +19,7 @@ pub(crate) fn three(begin: Begin) -> ControllerSettings {
 }
 
 #[tokio::test]
-async fn informers_begin_as_told_and_receive_every_write() {
+async fn informers_sync_in_the_given_mode_and_receive_every_write() {
     let mut bed = Bed::filled_with(&KINDS, 10).await;
     bed.sim.with_users(|users| users.set("other", User::admin("other")));
     for (begin, wire, lists) in
@@ -39,7 +39,7 @@ async fn informers_begin_as_told_and_receive_every_write() {
 }
 
 #[tokio::test]
-async fn an_event_that_is_lost_is_wrong() {
+async fn lost_event_fails_the_run() {
     for begin in [Begin::WatchList, Begin::List] {
         let bed = Bed::filled_with(&KINDS, 10).await;
         bed.sim.instance(0).lose_next(bed.sim.resource("secrets").unwrap());
@@ -50,7 +50,7 @@ async fn an_event_that_is_lost_is_wrong() {
 }
 
 #[tokio::test]
-async fn the_list_that_an_informer_begins_with_is_judged() {
+async fn initial_list_of_an_informer_is_verified() {
     // The simulated apiserver ignores shard selectors. No secret is written, so only their list can be wrong.
     let bed = Bed::filled_with(&KINDS, 10).await;
     let pods = bed.endpoint.writer(Kind::Pods).await.unwrap();

@@ -1,4 +1,4 @@
-//! Fills.
+//! Tests of `fill` and of the loopback restriction on targets.
 
 use weir_bench::load::client::Wire;
 use weir_bench::load::collection::Kind;
@@ -8,7 +8,7 @@ use weir_bench::load::target::{Reach, Source, Target, TargetError};
 use crate::common::{Bed, settings};
 
 #[tokio::test]
-async fn a_fill_makes_what_is_missing() {
+async fn fill_creates_only_missing_objects() {
     for wire in [Wire::Http1, Wire::Http2] {
         let bed = Bed::with(wire).await;
         for kind in Kind::ALL {
@@ -32,7 +32,7 @@ async fn pods_get_their_status() {
 }
 
 #[tokio::test]
-async fn other_machines_are_refused_unless_they_are_owned() {
+async fn non_loopback_targets_require_opt_in() {
     let url = "https://192.0.2.1:6443".parse().unwrap();
     let source = Source::Server { url, token: None, ca_file: None };
     let refused = Target::load(&source, Reach::Loopback).await.map(drop);

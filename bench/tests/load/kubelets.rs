@@ -1,4 +1,4 @@
-//! Kubelets: what they ask for, what is written for them, and that each of their watches is judged.
+//! Tests of the kubelet scenario: its watches, its writes and their verification.
 
 use std::time::Duration;
 
@@ -27,12 +27,12 @@ fn two(begin: Begin) -> KubeletSettings {
 }
 
 #[tokio::test]
-async fn kubelets_watch_and_write_what_is_theirs() {
+async fn kubelets_watch_and_write_their_own_objects() {
     let bed = Bed::filled_with(&KINDS[..4], 10).await;
     for begin in [Begin::WatchList, Begin::List] {
         bed.sim.take_requests();
         let rows = two(begin).run(&bed.endpoint, plan(40)).await.unwrap();
-        // A service comes to both, a lease to neither, anything else to one.
+        // A service update reaches both kubelets, a lease update neither, and any other update one.
         assert_eq!((rows[0].count, rows[1].count, rows[1].failed()), (2 * 9, 2 * 5 + 10 + 3 * 5, 0));
         let requests = bed.sim.take_requests();
         let asked =
@@ -45,11 +45,11 @@ async fn kubelets_watch_and_write_what_is_theirs() {
 }
 
 #[tokio::test]
-async fn an_event_of_any_kind_that_is_lost_is_wrong() {
+async fn lost_event_of_any_kind_fails_the_run() {
     for kind in KINDS {
         let bed = Bed::filled_with(&KINDS, 5).await;
         bed.sim.instance(0).lose_next(bed.sim.resource(kind.plural()).unwrap());
-        // Every watch has two writes at least, so the second shows the gap.
+        // Every watch gets at least two writes, so the second reveals the gap.
         let ended = two(Begin::WatchList).run(&bed.endpoint, plan(64)).await;
         let Err(RunError::Wrong { wrong, what, .. }) = ended else { panic!("{kind}: {ended:?}") };
         assert!(matches!(*wrong, Wrong::Gap { .. }) && what.contains(kind.plural()), "{what}: {wrong}");
@@ -57,7 +57,7 @@ async fn an_event_of_any_kind_that_is_lost_is_wrong() {
 }
 
 #[tokio::test]
-async fn a_kind_that_was_not_filled_is_named() {
+async fn error_names_the_unfilled_kind() {
     let bed = Bed::filled(Kind::Pods, 5).await;
     let ended = two(Begin::List).run(&bed.endpoint, plan(1)).await;
     assert!(matches!(ended, Err(RunError::Empty(Kind::Services))), "{ended:?}");

@@ -1,4 +1,4 @@
-//! Lists of every shape, and answers that are wrong.
+//! Tests of the list scenario: every shape, and detection of incorrect responses.
 
 use weir_bench::load::check::Wrong;
 use weir_bench::load::client::Wire;
@@ -19,7 +19,7 @@ const FULL: ListSettings = ListSettings {
 };
 
 #[tokio::test]
-async fn every_shape_and_freshness_is_measured_and_right() {
+async fn every_shape_and_freshness_is_measured_and_verified() {
     let bed = Bed::filled(Kind::Pods, 30).await;
     let shapes = [Shape::Full, Shape::Paged(7), Shape::Namespace, Shape::Node, Shape::SameNode, Shape::Label];
     for shape in shapes {
@@ -33,7 +33,7 @@ async fn every_shape_and_freshness_is_measured_and_right() {
 }
 
 #[tokio::test]
-async fn metadata_is_a_form_of_its_own() {
+async fn metadata_lists_are_smaller_than_full_lists() {
     let bed = Bed::filled(Kind::ConfigMaps, 30).await;
     let full = ListSettings { kind: Kind::ConfigMaps, ..FULL };
     let whole = full.run(&bed.endpoint, plan(5)).await.unwrap();
@@ -43,7 +43,7 @@ async fn metadata_is_a_form_of_its_own() {
 }
 
 #[tokio::test]
-async fn http1_carries_the_same() {
+async fn lists_work_over_http1() {
     let bed = Bed::with(Wire::Http1).await;
     fill(&bed.endpoint, settings(Kind::Secrets, 10)).await.unwrap();
     let row = ListSettings { kind: Kind::Secrets, ..FULL }.run(&bed.endpoint, plan(20)).await.unwrap();
@@ -51,7 +51,7 @@ async fn http1_carries_the_same() {
 }
 
 #[tokio::test]
-async fn an_old_state_is_right_where_any_will_do() {
+async fn stale_list_passes_with_resource_version_zero() {
     let bed = Bed::filled(Kind::Pods, 10).await;
     bed.sim.instance(0).hold();
     let lagging = ListSettings { version: Version::Any, ..FULL };
@@ -59,7 +59,7 @@ async fn an_old_state_is_right_where_any_will_do() {
 }
 
 #[tokio::test]
-async fn a_server_that_ignores_the_shard_selector_is_wrong() {
+async fn ignored_shard_selector_fails_the_run() {
     let bed = Bed::filled(Kind::Pods, 10).await;
     let sharded = ListSettings { shape: Shape::Sharded(4), ..FULL };
     let ended = sharded.run(&bed.endpoint, plan(8)).await;
@@ -68,7 +68,7 @@ async fn a_server_that_ignores_the_shard_selector_is_wrong() {
 }
 
 #[tokio::test]
-async fn what_fails_is_counted_and_voids_the_row() {
+async fn failures_are_counted_and_void_the_row() {
     let bed = Bed::filled(Kind::Pods, 10).await;
     let pods = bed.sim.resource("pods").unwrap();
     // The first write of a run opens the connections and is not counted.
@@ -79,7 +79,7 @@ async fn what_fails_is_counted_and_voids_the_row() {
 }
 
 #[tokio::test]
-async fn a_body_that_breaks_off_is_no_short_list() {
+async fn truncated_body_is_a_request_error() {
     let bed = Bed::filled(Kind::Pods, 10).await;
     bed.sim.instance(0).truncate_at(bed.sim.resource("pods").unwrap(), 5_000);
     let ended = FULL.run(&bed.endpoint, plan(8)).await;
@@ -87,7 +87,7 @@ async fn a_body_that_breaks_off_is_no_short_list() {
 }
 
 #[tokio::test]
-async fn nothing_to_list_is_said() {
+async fn empty_collection_is_an_error() {
     let bed = Bed::start().await;
     let ended = FULL.run(&bed.endpoint, plan(1)).await;
     assert!(matches!(ended, Err(RunError::Empty(Kind::Pods))), "{ended:?}");

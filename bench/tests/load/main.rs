@@ -1,5 +1,5 @@
-//! The load generator in front of the simulated apiserver: what it measures is there, and what that apiserver does wrong on
-//! purpose ends the run.
+//! Tests of the load generator against the simulated apiserver: its counts are accurate, and injected faults
+//! fail the run.
 
 #[cfg(test)]
 mod common;

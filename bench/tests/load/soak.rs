@@ -1,4 +1,4 @@
-//! Soaks of three laps, which end by their count of writes.
+//! Tests of the soak scenario, with three iterations that each end after a fixed number of writes.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ async fn soak(endpoints: Endpoints) -> Result<Report, RunError> {
 }
 
 #[tokio::test]
-async fn each_lap_is_a_row() {
+async fn each_iteration_is_a_row() {
     let bed = Bed::filled_with(&KINDS, 10).await;
     let Report { rows, .. } = soak(Endpoints::One(bed.endpoint.clone())).await.unwrap();
     let counts: Vec<_> = rows.iter().map(|row| (row.count, figure(row, "lists"), row.failed())).collect();
@@ -31,7 +31,7 @@ async fn each_lap_is_a_row() {
 }
 
 #[tokio::test]
-async fn two_endpoints_take_turns_lap_by_lap() {
+async fn two_endpoints_alternate_each_iteration() {
     let bed = Bed::filled_with(&KINDS, 10).await;
     let endpoints = Endpoints::Two { a: bed.endpoint.clone(), b: bed.endpoint.clone(), rounds: 1 };
     let report = soak(endpoints).await.unwrap();
@@ -41,7 +41,7 @@ async fn two_endpoints_take_turns_lap_by_lap() {
 }
 
 #[tokio::test]
-async fn a_wrong_answer_ends_it() {
+async fn incorrect_response_fails_the_soak() {
     let bed = Bed::filled_with(&KINDS, 10).await;
     bed.sim.instance(0).lose_next(bed.sim.resource("pods").unwrap());
     let ended = soak(Endpoints::One(bed.endpoint.clone())).await;

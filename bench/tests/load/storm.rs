@@ -1,4 +1,4 @@
-//! Storms, and two endpoints in turn.
+//! Tests of the storm scenario and of A/B comparisons.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,10 +27,10 @@ fn storm(by_node: bool, tokens: &[&str]) -> StormSettings {
 }
 
 #[tokio::test]
-async fn everybody_is_in_sync_at_last() {
+async fn all_clients_sync_after_retries() {
     let bed = Bed::filled(Kind::Pods, 10).await;
     bed.sim.with_users(|users| users.set("other", User::admin("other")));
-    // Every request of the storm finds a server that is too busy, once.
+    // One 429 for each client of the storm.
     bed.sim.instance(0).refuse(Fits::both("watch", bed.sim.resource("pods").unwrap()), 20, 429);
     bed.sim.take_requests();
     let row = storm(true, &["admin", "other"]).run(&bed.endpoint).await.unwrap();
@@ -45,14 +45,14 @@ async fn everybody_is_in_sync_at_last() {
 }
 
 #[tokio::test]
-async fn who_may_not_read_ends_the_storm() {
+async fn unauthenticated_client_fails_the_storm() {
     let bed = Bed::filled(Kind::Pods, 10).await;
     let ended = storm(false, &["nobody"]).run(&bed.endpoint).await;
     assert!(matches!(ended, Err(RunError::Request { .. })), "{ended:?}");
 }
 
 #[tokio::test]
-async fn two_endpoints_take_turns() {
+async fn two_endpoints_alternate_each_round() {
     let (one, other) = (Bed::start().await, Bed::start().await);
     for bed in [&one, &other] {
         fill(&bed.endpoint, settings(Kind::Pods, 10)).await.unwrap();
@@ -74,7 +74,7 @@ async fn two_endpoints_take_turns() {
     assert!(figures.contains(&"p50 ms") && figures.contains(&"RSS MB"), "{figures:?}");
     for bed in [&one, &other] {
         let lists = bed.sim.take_requests().iter().filter(|line| line.uri.contains("spec.nodeName")).count();
-        // Each round opens its connections with a list that does not count.
+        // Each round starts with an unmeasured warm-up list.
         assert_eq!(lists, 3 * (10 + 1));
     }
     let json = serde_json::to_value(&report).unwrap();
@@ -85,7 +85,7 @@ async fn two_endpoints_take_turns() {
 }
 
 #[tokio::test]
-async fn one_of_two_takes_the_writes_of_both() {
+async fn compared_endpoints_share_one_write_target() {
     let bed = Bed::filled(Kind::Pods, 10).await;
     bed.sim.with_users(|users| users.set("writer", User::admin("writer")));
     let b = Endpoint { target: bed.endpoint.target.as_token("writer").unwrap(), ..bed.endpoint.clone() };
@@ -108,7 +108,7 @@ async fn one_of_two_takes_the_writes_of_both() {
         .filter(|line| line.verb == "patch")
         .map(|line| line.user)
         .collect();
-    // Each of the four turns opens its connections with a write and a list that do not count.
+    // Each endpoint starts each of its two rounds with an unmeasured write and list.
     assert_eq!(writers, vec!["writer"; 4 * (10 + 1)]);
     for pair in report.rows.chunks(2) {
         assert_eq!((pair[0].background_cpu_seconds, pair[1].other_cpu_seconds), (0.0, 0.0));

@@ -1,4 +1,4 @@
-//! Watches of every part, and streams that are wrong.
+//! Tests of the watch scenario: every scope, and detection of incorrect streams.
 
 use std::num::NonZeroU32;
 
@@ -17,7 +17,7 @@ const WHOLE: WatchSettings =
     WatchSettings { kind: Kind::Pods, count: 6, watched: Watched::Whole, begin: Begin::Now };
 
 #[tokio::test]
-async fn every_write_comes_to_every_watcher_of_the_whole() {
+async fn every_write_reaches_every_unfiltered_watcher() {
     let bed = Bed::filled(Kind::Pods, 10).await;
     for begin in [Begin::Now, Begin::WatchList] {
         let row = WatchSettings { begin, ..WHOLE }.run(&bed.endpoint, plan(20)).await.unwrap();
@@ -29,9 +29,9 @@ async fn every_write_comes_to_every_watcher_of_the_whole() {
 }
 
 #[tokio::test]
-async fn watchers_of_a_part_receive_that_part() {
+async fn scoped_watchers_receive_only_their_scope() {
     let bed = Bed::filled(Kind::Pods, 10).await;
-    // Ten pods on five nodes, ten watchers: each write comes to two.
+    // Ten pods on five nodes and ten watchers, so each write reaches two.
     let nodes = WatchSettings { count: 10, watched: Watched::Node, ..WHOLE };
     assert_eq!(nodes.run(&bed.endpoint, plan(20)).await.unwrap().count, 40);
     let names = WatchSettings { count: 10, watched: Watched::Name, ..WHOLE };
@@ -39,7 +39,7 @@ async fn watchers_of_a_part_receive_that_part() {
 }
 
 #[tokio::test]
-async fn bursts_and_http1_come_as_well() {
+async fn bursts_are_delivered_over_http1() {
     let bed = Bed::with(Wire::Http1).await;
     fill(&bed.endpoint, settings(Kind::Secrets, 5)).await.unwrap();
     let burst = NonZeroU32::new(8).unwrap();
@@ -50,7 +50,7 @@ async fn bursts_and_http1_come_as_well() {
 }
 
 #[tokio::test]
-async fn a_stream_that_ends_goes_on_where_it_ended() {
+async fn aborted_watch_resumes_from_its_last_revision() {
     let bed = Bed::filled(Kind::Pods, 10).await;
     let pods = bed.sim.resource("pods").unwrap();
     for events in 1..4 {
@@ -63,7 +63,7 @@ async fn a_stream_that_ends_goes_on_where_it_ended() {
 }
 
 #[tokio::test]
-async fn an_event_that_is_lost_is_wrong() {
+async fn lost_event_fails_the_run() {
     let bed = Bed::filled(Kind::Pods, 10).await;
     bed.sim.instance(0).lose_next(bed.sim.resource("pods").unwrap());
     let ended = WHOLE.run(&bed.endpoint, plan(10)).await;
@@ -72,7 +72,7 @@ async fn an_event_that_is_lost_is_wrong() {
 }
 
 #[tokio::test]
-async fn a_shard_selector_that_is_ignored_is_wrong() {
+async fn ignored_shard_selector_fails_the_run() {
     let bed = Bed::filled(Kind::Pods, 10).await;
     let shards = WatchSettings { watched: Watched::Shard(2), ..WHOLE };
     let ended = shards.run(&bed.endpoint, plan(10)).await;

@@ -1,4 +1,4 @@
-//! `weir bench` as a person runs it, in front of `weir dev`: tables, files and exit codes.
+//! End-to-end tests of `weir bench` against `weir dev`: tables, report files and exit codes.
 
 use std::path::Path;
 
@@ -64,7 +64,7 @@ fn rows_are_printed_and_written() {
 }
 
 #[test]
-fn without_tls_the_same_is_served_to_the_same_people() {
+fn h2c_listener_serves_authenticated_clients_on_loopback_only() {
     let mut weir = Running::start("h2c", &["--pods", "10", "--listen-h2c", "127.0.0.1:0"]);
     weir.ready();
     let log = std::fs::read_to_string(weir.directory.join("log")).unwrap();
@@ -83,7 +83,7 @@ fn without_tls_the_same_is_served_to_the_same_people() {
 }
 
 #[test]
-fn what_is_wrong_with_the_command_line_is_said() {
+fn usage_errors_are_explained() {
     let kubeconfig = "/nonexistent/kubeconfig";
     for (arguments, words) in [
         (&["--server", "https://192.0.2.1", "lists"][..], "--i-own-this-cluster"),
@@ -104,8 +104,8 @@ fn what_is_wrong_with_the_command_line_is_said() {
 }
 
 #[test]
-fn a_server_that_is_away_is_a_failure() {
-    // A port that was just given back has nobody behind it.
+fn unreachable_server_exits_with_code_1() {
+    // Nothing listens on a port that was just released.
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let output = bench(&["--server", &format!("http://{free}"), "lists"]).output().unwrap();
     assert_eq!(output.status.code(), Some(1));

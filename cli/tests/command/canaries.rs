@@ -1,5 +1,5 @@
-//! What nobody must find in logs, metrics, audit events, errors or on a disk: tokens, keys, and what is in objects. Processes
-//! are run at the most talkative level with values that occur nowhere else, and everything that they leave is searched.
+//! Checks that tokens, keys and object contents never leak into logs, metrics, audit events, errors or files.
+//! Processes run at trace level with unique canary values, and all their output is searched.
 
 mod client;
 mod keys;
@@ -18,19 +18,19 @@ use self::client::Client;
 use self::keys::Keys;
 use crate::dev::{LIMIT, Running};
 
-/// Weir's own token, those of clients, and what is in objects.
+/// Canaries: weir's own token, client tokens and object contents.
 const OWN: &str = "canary-own-token";
 const READER: &str = "canary-reader-token";
 const UNKNOWN: &str = "canary-unknown-token";
 const KEPT: &str = "canary-kept-body";
 const WRITTEN: &str = "canary-written-body";
 
-/// What weir says at its start where no client can show a certificate.
+/// Startup log message when client certificates are not requested.
 const NOT_ASKED: &str = "clients are not asked for certificates";
-/// The same where secrets are mirrored without a sink for audit events.
+/// Startup log message when secrets are mirrored without an audit sink.
 const UNAUDITED: &str = "in no audit log";
 
-/// An apiserver in this process, the kubeconfig of weir's own identity there, and keys that weir may be started with.
+/// An in-process apiserver, weir's kubeconfig for it, and TLS keys for weir.
 pub(crate) struct Cluster {
     pub(crate) sim: Sim,
     _handle: Handle,
@@ -84,8 +84,8 @@ impl Drop for Cluster {
     }
 }
 
-/// What clients do who may, and who may not, and what goes wrong, over both protocols. Only those who may see what is in an
-/// object.
+/// Sends authorized, unauthenticated and invalid requests over both protocols. Only authorized responses may
+/// contain object contents.
 async fn visit(running: &Running, keys: Option<&Keys>) {
     let token = |token: &str| json!({ "token": token });
     let mut readers = vec![
@@ -130,7 +130,7 @@ async fn reads_and_writes(reader: &Client) {
     }
 }
 
-/// Every file below a directory but kubeconfigs, which are there to hold a token.
+/// Collects all files below a directory except kubeconfigs, which are meant to hold a token.
 fn files(directory: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
@@ -143,7 +143,7 @@ fn files(directory: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// Nothing that a process has left holds any of these.
+/// Asserts that no file left by the process contains a canary, key files aside.
 fn search(running: &Running, canaries: &[String]) {
     let mut found = Vec::new();
     files(&running.directory, &mut found);
@@ -157,7 +157,7 @@ fn search(running: &Running, canaries: &[String]) {
     }
 }
 
-/// Every token and body, and the keys in files below a directory.
+/// The token and body canaries, plus fragments of the key files in the process's directory.
 fn canaries(running: &Running) -> Vec<String> {
     let mut canaries: Vec<_> = [OWN, READER, UNKNOWN, KEPT, WRITTEN].map(str::to_owned).into();
     let mut found = Vec::new();
@@ -183,7 +183,7 @@ fn log(running: &Running) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_process_leaves_nothing_of_what_it_holds() {
+async fn serve_leaks_no_secrets() {
     let cluster = Cluster::start("serve").await;
     let (kubeconfig, audit) = (cluster.kubeconfig(), cluster.directory.join("audit.log"));
     let keys = cluster.keys.arguments();
@@ -214,7 +214,7 @@ async fn one_process_leaves_nothing_of_what_it_holds() {
     running.tell(Signal::TERM);
     running.ended();
     let log = log(&running);
-    assert!(log.contains("TRACE"), "the log is as talkative as it can be");
+    assert!(log.contains("TRACE"), "trace logging is enabled");
     assert!(!log.contains(NOT_ASKED) && !log.contains(UNAUDITED));
     let canaries = [canaries(&running), cluster.keys.canaries.clone()].concat();
     search(&running, &canaries);
@@ -226,7 +226,7 @@ async fn one_process_leaves_nothing_of_what_it_holds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn shards_and_proxies_leave_nothing_of_what_they_hold_and_say() {
+async fn shards_and_proxies_leak_no_secrets() {
     let cluster = Cluster::start("processes").await;
     let kubeconfig = cluster.kubeconfig();
     let more = [
@@ -248,7 +248,7 @@ async fn shards_and_proxies_leave_nothing_of_what_they_hold_and_say() {
     let mut running = Running::run("dev", "canaries-processes", &more);
     while !running.line().starts_with("ready: ") {}
     let canaries = canaries(&running);
-    assert!(canaries.len() > 5, "the keys of the processes are among them");
+    assert!(canaries.len() > 5, "the canaries include the peer keys");
     visit(&running, None).await;
     search(&running, &canaries);
     running.tell(Signal::TERM);

@@ -1,4 +1,4 @@
-//! `weir dev` as a person runs it: it says when it is ready, serves what it mirrors, and ends on SIGTERM without a complaint.
+//! End-to-end tests of `weir dev`: it reports ready, serves from its mirrors and exits cleanly on SIGTERM.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::PathBuf;
@@ -13,10 +13,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use weir_daemon::{Lifecycle, StopCause};
 use weir_upstream::{Origin, Role, Upstream, UpstreamOptions};
 
-/// A debug build on a busy machine starts within seconds.
+/// Timeout for waits. A debug build starts within seconds, even on a busy machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
-/// A process of weir's, and its directory. Both end with the value.
+/// A weir process and its directory. Dropping it kills the process and removes the directory.
 pub(crate) struct Running {
     pub(crate) child: Child,
     stdout: BufReader<ChildStdout>,
@@ -32,7 +32,7 @@ impl Running {
         })
     }
 
-    /// The same with another command, whose log is as talkative as it can be.
+    /// Starts a subcommand with trace logging.
     pub(crate) fn run(command: &str, name: &str, more: &[&str]) -> Self {
         Self::spawn(command, name, |command| {
             command.args(more).env("WEIR_LOG", "trace");
@@ -45,10 +45,10 @@ impl Running {
         let mut command = Command::new(assert_cmd::cargo::cargo_bin("weir"));
         command.args([first, "--listen", "127.0.0.1:0", "--write-kubeconfig"]);
         command.arg(directory.join("kubeconfig"));
-        // Tests keep to one connection, which one request in a thousand would end.
+        // Tests use a single connection, which a random GOAWAY would close.
         command.args(["--goaway-chance", "0"]);
         change(&mut command);
-        // What weir leaves behind of its own would be here.
+        // Any temporary files that weir leaks end up in this directory.
         command.env("TMPDIR", &directory).stdout(Stdio::piped());
         command.stderr(std::fs::File::create(directory.join("log")).unwrap());
         let mut child = command.spawn().unwrap();
@@ -56,7 +56,7 @@ impl Running {
         Self { child, stdout, directory }
     }
 
-    /// The address that weir says it is ready at.
+    /// Waits for the `ready:` line and returns its address.
     pub(crate) fn ready(&mut self) -> String {
         let line = self.line();
         let address = line.strip_prefix("ready: https://").unwrap_or_else(|| panic!("{line:?}"));
@@ -78,13 +78,13 @@ impl Running {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    /// How it ends when it is told to, and what else it had said.
+    /// Sends a signal, then returns the exit status and remaining stdout.
     fn end(&mut self, signal: Signal) -> (ExitStatus, String) {
         self.tell(signal);
         self.ended()
     }
 
-    /// How it ends, and what else it had said.
+    /// Waits for the process to exit, and returns its status and remaining stdout.
     pub(crate) fn ended(&mut self) -> (ExitStatus, String) {
         let said = self.within(|stdout| {
             let mut text = String::new();
@@ -94,13 +94,13 @@ impl Running {
         (self.child.wait().unwrap(), said)
     }
 
-    /// Reads what weir prints, for a limited time.
+    /// Reads stdout, killing the process if that takes longer than `LIMIT`.
     fn within(&mut self, read: impl FnOnce(&mut BufReader<ChildStdout>) -> String) -> String {
         let (done, is_done) = sync_channel::<()>(1);
         let pid = Pid::from_child(&self.child);
         std::thread::scope(|scope| {
             scope.spawn(move || {
-                // The end of the other side is as good as its word.
+                // Dropping the sender signals completion.
                 if is_done.recv_timeout(LIMIT) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
                     let _ = kill_process(pid, Signal::KILL);
                 }
@@ -120,7 +120,7 @@ impl Drop for Running {
     }
 }
 
-/// The answer to a request that is made as the written kubeconfig says.
+/// Sends a GET using the written kubeconfig. Returns the status code, `weir-answered-by` header and body.
 async fn get(running: &Running, path: &str) -> (u16, String, String) {
     let lifecycle = Lifecycle::new();
     let origin = Origin::Kubeconfig { path: Some(running.directory.join("kubeconfig")), context: None };
@@ -132,14 +132,14 @@ async fn get(running: &Running, path: &str) -> (u16, String, String) {
     let by = answer.headers()["weir-answered-by"].to_str().unwrap().to_owned();
     let body = answer.into_body().collect().await.unwrap().to_bytes();
     drop(connection);
-    // A client that does not take part in the end of a connection would be waited for.
+    // Close the connection, or weir would wait for this client at shutdown.
     lifecycle.stop(StopCause::Asked);
     assert!(lifecycle.stopped(LIMIT).await.left.is_empty());
     (code, by, String::from_utf8(body.to_vec()).unwrap())
 }
 
 #[tokio::test]
-async fn dev_says_that_it_is_ready_serves_and_ends() {
+async fn dev_reports_ready_serves_and_exits() {
     let mut running = Running::start(
         "serves",
         &["--mirror", "pods,gauges.metering.weir.test", "--shards", "3", "--pods", "40", "--drain", "1s"],
@@ -180,7 +180,7 @@ async fn dev_ends_on_an_interrupt_and_leaves_no_files_behind() {
 }
 
 #[test]
-fn a_mirror_of_what_upstream_does_not_have_is_refused() {
+fn mirroring_an_unknown_resource_is_a_usage_error() {
     let mut command = assert_cmd::Command::cargo_bin("weir").unwrap();
     command.args(["dev", "--listen", "127.0.0.1:0", "--mirror", "gadgets.weir.test"]).timeout(LIMIT);
     let output = command.output().unwrap();

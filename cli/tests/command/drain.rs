@@ -1,5 +1,5 @@
-//! SIGTERM under load: `weir dev` says that it is not ready, ends watches one after the other where their clients can go on,
-//! lets a list finish, and takes a second signal at its word.
+//! Tests of draining on SIGTERM under load: `weir dev` reports not ready, ends watches gradually at resumable
+//! points, lets an in-flight list finish, and exits immediately on a second signal.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -18,13 +18,13 @@ use weir_upstream::{Connection, Origin, Role, Upstream, UpstreamOptions};
 
 use crate::dev::{LIMIT, Running};
 
-/// Clients of a process, as its kubeconfig says.
+/// Connects to a process using its written kubeconfig.
 pub(crate) struct Clients {
     weir: Upstream,
     lifecycle: Lifecycle,
 }
 
-/// What a watch was sent, to its end.
+/// The events that a watch received, and when it ended.
 struct Watched {
     path: &'static str,
     lines: Vec<Value>,
@@ -52,7 +52,7 @@ impl Drop for Clients {
     }
 }
 
-/// The body of an answer, which `by` has given.
+/// Sends a GET and returns its body. Asserts status 200 and that `weir-answered-by` starts with `by`.
 async fn ask(connection: &Connection, path: &str, by: &str) -> Incoming {
     let answer = connection.send(Request::get(path).body(Bytes::new()).unwrap()).await.unwrap();
     let answered = answer.headers()["weir-answered-by"].to_str().unwrap();
@@ -64,20 +64,20 @@ async fn json(body: Incoming) -> Value {
     serde_json::from_slice(&body.collect().await.unwrap().to_bytes()).unwrap()
 }
 
-/// Reads a watch to its end, which has to be a clean one, and says when the first event is there.
+/// Reads a watch until it ends, which must be cleanly. Signals `first` when the first event arrives.
 async fn watch(mut body: Incoming, path: &'static str, first: mpsc::Sender<()>) -> Watched {
     let mut text = Vec::new();
     while let Some(frame) = body.frame().await {
         text.extend_from_slice(frame.unwrap().data_ref().unwrap());
         let _ = first.try_send(());
     }
-    assert_eq!(text.last(), Some(&b'\n'), "{path}: an event is cut");
+    assert_eq!(text.last(), Some(&b'\n'), "{path}: the last event is truncated");
     let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     let lines = lines.map(|line| serde_json::from_slice(line).unwrap()).collect();
     Watched { path, lines, ended: Instant::now() }
 }
 
-/// Code and body of an answer on the admin port.
+/// Sends a GET to the admin port and returns the status code and body.
 pub(crate) fn admin(address: &str, path: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(LIMIT)).unwrap();
@@ -88,12 +88,12 @@ pub(crate) fn admin(address: &str, path: &str) -> (u16, String) {
     (head[9..12].parse().unwrap(), body.to_owned())
 }
 
-/// Waits until something is so.
+/// Polls until `is_so` returns true, or panics after `LIMIT`.
 pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let deadline = Instant::now() + LIMIT;
     let mut tick = tokio::time::interval(Duration::from_millis(20));
     while !is_so().await {
-        assert!(Instant::now() < deadline, "{what}: not in time");
+        assert!(Instant::now() < deadline, "{what}: timed out");
         tick.tick().await;
     }
 }
@@ -107,7 +107,7 @@ const PODS_WITHOUT: &str = "/api/v1/pods?watch=1&resourceVersion=";
 const PASSED: &str = "/apis/metering.weir.test/v1/gauges?watch=1&resourceVersion=";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn watches_end_one_after_the_other_where_their_clients_can_go_on() {
+async fn drain_ends_watches_gradually_at_resumable_points() {
     let more = ["--pods", "40", "--mirror", "pods", "--changes", "50", "--drain", "5s"];
     let mut running = Running::start("drain", &more);
     running.ready();
@@ -133,7 +133,8 @@ async fn watches_end_one_after_the_other_where_their_clients_can_go_on() {
         assert_eq!((bookmarks > 0, is_last), (*path == PODS, *path == PODS), "{path}: {bookmarks} bookmarks");
         assert!(lines.iter().all(|event| event["type"] != "ERROR"), "{path}");
     }
-    // All 40 within one of 4.5 seconds, or within a second by chance: 1 in 10^24.
+    // The 40 watches end at random times over 4.5 s. The chance that all fall within one second is about 1 in
+    // 10^24.
     let ends = || watched.iter().filter(|watched| watched.path == PODS).map(|watched| watched.ended);
     let spread = ends().max().unwrap() - ends().min().unwrap();
     assert!(spread > Duration::from_secs(1), "all ended within {spread:?}");
@@ -145,7 +146,7 @@ async fn watches_end_one_after_the_other_where_their_clients_can_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_process_that_drains_is_alive_and_not_ready_and_a_second_signal_ends_it_at_once() {
+async fn draining_process_is_live_but_not_ready_and_exits_on_a_second_signal() {
     let more = ["--pods", "40", "--mirror", "pods", "--drain", "1h", "--admin", "127.0.0.1:0"];
     let mut running = Running::start("second", &more);
     let line = running.line();
@@ -160,7 +161,7 @@ async fn a_process_that_drains_is_alive_and_not_ready_and_a_second_signal_ends_i
     assert_eq!(admin(operators, "/livez").0, 200);
     let list = || Request::get("/api/v1/pods?resourceVersion=0").body(Bytes::new()).unwrap();
     until("the old connection takes no request", async || connection.send(list()).await.is_err()).await;
-    let other = clients.connect().await.expect("whoever has not noticed yet is let in");
+    let other = clients.connect().await.expect("new connections are accepted while draining");
     assert!(json(ask(&other, "/api/v1/pods?resourceVersion=0", "mirror").await).await["items"].is_array());
     assert!(running.child.try_wait().unwrap().is_none());
     running.tell(Signal::TERM);
@@ -171,24 +172,24 @@ async fn a_process_that_drains_is_alive_and_not_ready_and_a_second_signal_ends_i
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_list_in_flight_finishes_while_nobody_is_let_in_any_more() {
+async fn in_flight_list_finishes_after_the_listener_closes() {
     const DRAIN: Duration = Duration::from_secs(30);
     let more = ["--pods", "3000", "--mirror", "pods", "--changes", "1", "--drain", "30s"];
     let mut running = Running::start("list", &more);
     let address = running.ready();
     let clients = Clients::of(&running).await;
     let connection = clients.connect().await.unwrap();
-    // More than the client and the sockets between hold unread.
+    // The list is larger than the client's and the sockets' buffers.
     let body = ask(&connection, "/api/v1/pods?resourceVersion=0", "mirror").await;
     running.tell(Signal::TERM);
     let told = Instant::now();
     until("nobody is let in", async || TcpStream::connect(&address).is_err()).await;
     assert!(running.child.try_wait().unwrap().is_none(), "it waits for the list");
     let body = body.collect().await.unwrap().to_bytes();
-    assert!(body.len() > 4 << 20, "{} bytes are no long list", body.len());
+    assert!(body.len() > 4 << 20, "the list is too small: {} bytes", body.len());
     let list: Value = serde_json::from_slice(&body).unwrap();
     assert!(list["items"].as_array().unwrap().len() > 2_000);
     let (status, _) = running.ended();
     assert_eq!(status.code(), Some(0));
-    assert!(told.elapsed() < DRAIN, "nobody else was there, and it went on for {:?}", told.elapsed());
+    assert!(told.elapsed() < DRAIN, "the drain took {:?} with no clients left", told.elapsed());
 }

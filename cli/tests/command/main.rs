@@ -1,5 +1,5 @@
-//! The binary as a person or a script runs it: what it prints, what it exits with. What it serves is tested in process, in
-//! the crate `tests`.
+//! End-to-end tests of the binary: output and exit codes. Serving behavior is tested in process, in the
+//! `tests` crate.
 
 #[cfg(test)]
 mod bench;

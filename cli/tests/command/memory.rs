@@ -9,8 +9,8 @@ use weir_upstream::Connection;
 use crate::dev::{LIMIT, Running};
 use crate::drain::{Clients, admin};
 
-/// What an operator sees of the steps, in the order in which they are taken. Windows of more than 75 s come before unused mirrors;
-/// nothing is as old here.
+/// Counters of the memory pressure steps, in the order in which they are taken. Windows older than 75 s are
+/// trimmed before unused mirrors are stopped, but none gets that old here.
 const STEPS: [&str; 4] = [
     "weir_memory_answers_dropped_total",
     "weir_memory_mirrors_ended_total",
@@ -19,11 +19,11 @@ const STEPS: [&str; 4] = [
 ];
 const MAPS: &str = "/api/v1/configmaps?resourceVersion=0";
 const PODS: &str = "/api/v1/pods?resourceVersion=0";
-/// So many objects are written between two looks.
+/// Objects created between two metric scrapes.
 const AT_ONCE: usize = 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_process_at_its_memory_limit_takes_one_step_after_the_other() {
+async fn memory_pressure_steps_are_taken_in_order() {
     let more = [
         "--pods",
         "40",
@@ -42,7 +42,7 @@ async fn a_process_at_its_memory_limit_takes_one_step_after_the_other() {
     running.ready();
     let clients = Clients::of(&running).await;
     let connection = clients.connect().await.unwrap();
-    // The mirror in this form is one that nobody uses from here on.
+    // Start a metadata mirror that stays unused afterward.
     assert_eq!(watch(&connection, "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1").await, 200);
     let (mut seen, deadline, mut number) = (Vec::new(), Instant::now() + 3 * LIMIT, 0);
     let mut looks = tokio::time::interval(Duration::from_millis(200));
@@ -102,7 +102,7 @@ async fn create(connection: &Connection, number: usize) {
     assert_eq!(answer.status(), 201);
 }
 
-/// The code of a list of all, as somebody else may have asked for it.
+/// Sends a full list that the response cache can share, and returns its status code.
 async fn list(connection: &Connection) -> u16 {
     let request = Request::get(MAPS).header("accept-encoding", "gzip").body(Bytes::new()).unwrap();
     code(connection, request).await

@@ -1,4 +1,4 @@
-//! A process is ready when the mirrors are that it was told to have, and not before.
+//! Tests that a process becomes ready only after its `--mirror` resources have loaded.
 
 use weir_sim::{Fits, RequestLine};
 
@@ -7,7 +7,7 @@ use crate::dev::Running;
 use crate::drain::{admin, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_process_is_alive_and_not_ready_while_one_of_its_mirrors_loads() {
+async fn process_is_live_but_not_ready_while_a_mirror_loads() {
     let cluster = Cluster::start("loading").await;
     let instance = cluster.sim.instance(0);
     instance.throttle_only(Fits::resource(cluster.sim.resource("secrets").unwrap()), Some(1));

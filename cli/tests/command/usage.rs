@@ -1,5 +1,5 @@
-//! What a person gets who types a wrong command line: one sentence that says what is wrong, and exit code 2. Nothing here
-//! needs an upstream; where a file is at fault, weir must say so before it tries to reach one.
+//! Tests of usage errors: a one-sentence message and exit code 2. No test needs an upstream, because weir
+//! must report an invalid file before it connects.
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::dev::LIMIT;
 
-/// A directory that is removed with its value.
+/// A temporary directory, removed on drop.
 struct Directory(PathBuf);
 
 impl Directory {
@@ -43,7 +43,7 @@ fn weir(arguments: &[&str]) -> Command {
     command
 }
 
-/// What weir says of a wrong command line.
+/// Runs an invalid command line, asserts exit code 2 and returns stderr.
 #[track_caller]
 fn refusal(arguments: &[&str]) -> String {
     let output = weir(arguments).output().unwrap();
@@ -53,7 +53,7 @@ fn refusal(arguments: &[&str]) -> String {
     said
 }
 
-/// One sentence, with these words in it; the log before it complains of nothing.
+/// Asserts that stderr ends with a one-line error containing `words`, preceded only by INFO logs.
 #[track_caller]
 fn refused(arguments: &[&str], words: &[&str]) {
     let said = refusal(arguments);
@@ -101,13 +101,13 @@ fn help_names_every_command_and_option() {
 }
 
 #[test]
-fn the_version_is_the_packages() {
+fn version_flag_prints_the_package_version() {
     let output = weir(&["--version"]).output().unwrap();
     assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("weir {}\n", env!("CARGO_PKG_VERSION")));
 }
 
 #[test]
-fn without_a_command_weir_says_how_it_is_used() {
+fn missing_command_prints_usage() {
     assert!(refusal(&[]).contains("Usage: weir"));
     assert!(refusal(&["nonsense"]).contains("'nonsense'"));
 }
@@ -173,7 +173,7 @@ fn a_kubeconfig_for_clients_with_a_certificate_is_refused_and_not_written() {
 }
 
 #[test]
-fn a_place_to_listen_or_a_certificate_that_cannot_be_had_is_named() {
+fn unusable_listen_address_or_certificate_is_named() {
     let directory = Directory::new("listen");
     let from = directory.write("kubeconfig", &kubeconfig("{token: t}"));
     let first = ["serve", "--kubeconfig", from.as_str()];
@@ -189,7 +189,7 @@ fn a_place_to_listen_or_a_certificate_that_cannot_be_had_is_named() {
 }
 
 #[test]
-fn a_fault_is_said_at_once_by_a_process_that_ends_with_its_standard_input() {
+fn startup_error_exits_without_waiting_for_stdin() {
     let directory = Directory::new("pipe");
     let from = directory.write("kubeconfig", &kubeconfig("{token: t}"));
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -200,7 +200,7 @@ fn a_fault_is_said_at_once_by_a_process_that_ends_with_its_standard_input() {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    // It stays open until the process has ended by itself; if it does not, dropping it ends the process.
+    // Keep stdin open so that the process must exit by itself. If it hangs, dropping stdin stops it.
     let _stdin = child.stdin.take();
     let (tell, told) = std::sync::mpsc::channel();
     std::thread::spawn(move || tell.send(child.wait_with_output()));
@@ -210,7 +210,7 @@ fn a_fault_is_said_at_once_by_a_process_that_ends_with_its_standard_input() {
 }
 
 #[test]
-fn a_process_waits_for_an_upstream_that_is_not_there_and_ends_when_told_to() {
+fn process_retries_an_unreachable_upstream_and_exits_on_sigterm() {
     let directory = Directory::new("waits");
     let from = directory.write("kubeconfig", &kubeconfig("{token: t}"));
     for command in ["serve", "shard"] {
@@ -229,7 +229,7 @@ fn a_process_waits_for_an_upstream_that_is_not_there_and_ends_when_told_to() {
         std::thread::spawn(move || {
             said.lines().map_while(Result::ok).for_each(|line| drop(tell.send(line)));
         });
-        // Upstream is asked again and again.
+        // Wait for two attempts to reach upstream.
         for _ in 0..2 {
             while !told.recv_timeout(LIMIT).expect(command).contains(" yet") {}
         }

@@ -1,4 +1,4 @@
-//! The same seed makes the same cluster and the same changes.
+//! Tests of the churn workload: determinism, variety and object sizes.
 
 use super::*;
 use crate::cluster::{ClusterConfig, Record};
@@ -20,14 +20,14 @@ fn run(seed: u64, steps: usize) -> Vec<Arc<LogEvent>> {
 }
 
 #[test]
-fn a_seed_repeats_every_byte() {
+fn same_seed_produces_identical_objects() {
     let bytes = |seed| run(seed, 300).iter().map(|event| event.object.bytes().clone()).collect::<Vec<_>>();
     assert_eq!(bytes(5), bytes(5));
     assert_ne!(bytes(5), bytes(6));
 }
 
 #[test]
-fn all_sorts_of_things_happen() {
+fn churn_adds_modifies_deletes_and_recreates_objects() {
     let events = run(3, 2_000);
     let count = |kind| events.iter().filter(|event| event.event == kind).count();
     assert!(count(EventType::Added) > 200, "{}", count(EventType::Added));
@@ -58,7 +58,7 @@ fn objects_have_the_size_of_real_ones() {
 }
 
 #[test]
-fn a_restored_backup_does_not_stop_it() {
+fn churn_continues_after_a_restore() {
     let mut cluster = Cluster::new(ClusterConfig::default());
     let mut churn = Churn::fill(&mut cluster, 1, ChurnShape::default());
     cluster.inject(crate::fault::Fault::Backup);
@@ -75,7 +75,7 @@ fn a_restored_backup_does_not_stop_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_runs_by_itself_until_it_is_stopped() {
+async fn background_churn_runs_until_stopped() {
     let sim = Sim::new(crate::sim::SimConfig::default());
     let churn = sim.with(|cluster| Churn::fill(cluster, 1, ChurnShape::default()));
     let mut changes = sim.changes();

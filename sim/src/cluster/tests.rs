@@ -1,4 +1,4 @@
-//! The rules of the simulated apiserver without a socket: writes, reads, watches, and every fault.
+//! Tests of the simulated cluster without HTTP: writes, reads, watches and faults.
 
 mod faults;
 mod watches;
@@ -116,7 +116,7 @@ fn rv(number: u64) -> ResourceVersion {
 }
 
 #[test]
-fn a_seed_repeats_the_log() {
+fn same_seed_produces_the_same_log() {
     let run = |seed| {
         let mut cluster = Cluster::new(ClusterConfig { seed, ..Default::default() });
         for name in ["b", "a"] {
@@ -130,7 +130,7 @@ fn a_seed_repeats_the_log() {
 }
 
 #[test]
-fn objects_have_the_bytes_of_their_kind() {
+fn built_in_and_custom_objects_serialize_like_kube_apiserver() {
     let mut cluster = cluster();
     let built_in = cluster.put("configmaps", "web", r#","labels":{"b":"1","a":"<2>"}"#);
     let text = format!(
@@ -163,7 +163,7 @@ fn a_write_that_changes_nothing_leaves_no_event() {
 }
 
 #[test]
-fn writes_that_cannot_be_are_refused() {
+fn conflicting_writes_and_missing_targets_are_rejected() {
     let mut cluster = cluster();
     cluster.put("configmaps", "web", "");
     let resource = cluster.resource("configmaps").unwrap();
@@ -187,7 +187,7 @@ fn writes_that_cannot_be_are_refused() {
 }
 
 #[test]
-fn finalizers_hold_an_object() {
+fn finalizers_delay_deletion() {
     let mut cluster = cluster();
     let created = cluster.put("configmaps", "web", r#","finalizers":["weir.test/hold"]"#).rv();
     let mut watch = cluster.open(FIRST, WatchFrom::After(created), "").unwrap();
@@ -203,7 +203,7 @@ fn finalizers_hold_an_object() {
 }
 
 #[test]
-fn order_is_that_of_the_storage_keys() {
+fn lists_are_in_storage_key_order() {
     let mut cluster = cluster();
     let namespaces = cluster.resource("namespaces").unwrap();
     let config_maps = cluster.resource("configmaps").unwrap();
@@ -217,7 +217,7 @@ fn order_is_that_of_the_storage_keys() {
 }
 
 #[test]
-fn a_lagging_instance_waits_or_shows_the_past() {
+fn lagging_instance_waits_or_serves_stale_state() {
     let mut cluster = cluster();
     let old = cluster.put("configmaps", "a", "").rv();
     cluster.inject(Fault::Pace(SECOND, Pace::Held));
@@ -233,7 +233,7 @@ fn a_lagging_instance_waits_or_shows_the_past() {
 }
 
 #[test]
-fn a_delayed_instance_stays_so_many_revisions_behind() {
+fn delayed_instance_lags_by_the_given_revisions() {
     let mut cluster = cluster();
     cluster.inject(Fault::Pace(FIRST, Pace::Behind(2)));
     for name in ["a", "b", "c"] {
@@ -243,7 +243,7 @@ fn a_delayed_instance_stays_so_many_revisions_behind() {
 }
 
 #[test]
-fn a_quiet_collection_shows_an_old_revision_until_asked() {
+fn idle_resource_reports_an_old_revision_until_a_consistent_read() {
     let mut cluster = cluster();
     let own = cluster.put("configmaps", "a", "").rv();
     let foreign = cluster.put("secrets", "s", "").rv();
@@ -253,7 +253,7 @@ fn a_quiet_collection_shows_an_old_revision_until_asked() {
 }
 
 #[test]
-fn pages_are_one_state() {
+fn pages_come_from_one_snapshot() {
     let mut cluster = cluster();
     for name in ["a", "b", "c", "d", "e"] {
         cluster.put("configmaps", name, "");
@@ -298,7 +298,7 @@ fn compaction_makes_exact_reads_and_tokens_410() {
 }
 
 #[test]
-fn compaction_spares_what_a_held_instance_shows() {
+fn compaction_keeps_versions_that_a_lagging_instance_needs() {
     let mut cluster = cluster();
     cluster.put("configmaps", "a", "");
     cluster.inject(Fault::Pace(SECOND, Pace::Held));

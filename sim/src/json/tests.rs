@@ -1,4 +1,4 @@
-//! JSON keeps the order of its keys, is escaped as Go does it, and is patched as the RFC says.
+//! Tests of JSON key order, Go-compatible escaping and merge patches.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! HTTP/1.1 by hand: one request a connection, chunks told apart from the end of the connection.
+//! A minimal HTTP/1.1 client: one request per connection. It distinguishes a complete chunked body from a
+//! closed connection.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -8,7 +9,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// No answer of these tests takes longer, by far; a hang is a failure.
+/// Generous timeout that turns a hang into a failure.
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// A client of one instance.
@@ -17,7 +18,7 @@ pub(crate) struct Client {
     pub(crate) token: String,
 }
 
-/// An answer whose body may still be coming.
+/// A response whose body may still be streaming.
 pub(crate) struct Answer {
     pub(crate) code: u16,
     pub(crate) headers: HashMap<String, String>,
@@ -65,7 +66,7 @@ impl Client {
             body.len()
         );
         stream.write_all(request.as_bytes()).await.unwrap();
-        timeout(LIMIT, Answer::read(BufReader::new(stream))).await.expect("no answer in time")
+        timeout(LIMIT, Answer::read(BufReader::new(stream))).await.expect("response timed out")
     }
 }
 
@@ -106,10 +107,10 @@ impl Answer {
             (String::from_utf8(self.pending).unwrap(), end)
         })
         .await
-        .expect("no end of the body in time")
+        .expect("body timed out")
     }
 
-    /// The next line of a chunked body; how the body ended when there is none.
+    /// The next line of a chunked body, or how the body ended.
     pub(crate) async fn line(&mut self) -> Result<String, End> {
         timeout(LIMIT, async {
             loop {

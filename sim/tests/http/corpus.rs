@@ -1,4 +1,4 @@
-//! Refusals that a real kube-apiserver was seen to give, asked again here.
+//! Replays requests whose error responses were recorded from a real kube-apiserver.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ async fn fixture() -> Fixture {
     fixture
 }
 
-/// Puts revisions and tokens into a path.
+/// Expands the revision and token placeholders in a path.
 fn expand(path: &str, head: u64) -> String {
     let mut text = path.replace("{rv+1000000}", &(head + 1_000_000).to_string()).replace("{expired}", "1001");
     while let Some((before, rest)) = text.split_once("{token:") {
@@ -50,7 +50,7 @@ fn expand(path: &str, head: u64) -> String {
 }
 
 #[tokio::test]
-async fn refusals_are_those_of_a_real_apiserver() {
+async fn errors_match_a_real_apiserver() {
     let fixture = fixture().await;
     let head = fixture.head();
     let mut faults = Vec::new();

@@ -1,11 +1,11 @@
-//! What all these tests start from.
+//! The fixture shared by the HTTP tests.
 
 use weir_core::GroupVersionResource;
 use weir_sim::{ClusterConfig, Handle, Listen, Node, Op, ResourceInfo, Right, Sim, SimConfig, User};
 
 use crate::client::Client;
 
-/// A simulation of two instances that listen.
+/// A simulation with two listening instances.
 pub(crate) struct Fixture {
     pub(crate) sim: Sim,
     pub(crate) handles: Vec<Handle>,

@@ -1,5 +1,5 @@
-//! The simulated apiserver over a real socket, spoken to by a client that knows nothing but bytes: what hyper makes of
-//! a body that breaks off cannot be seen with a client that hides it.
+//! Tests of the simulated apiserver over real sockets. They use a byte-level client, because a regular one
+//! would hide how hyper ends a truncated body.
 
 #[cfg(test)]
 mod client;

@@ -25,7 +25,7 @@ where
     let (sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
     let mut driver = JoinSet::new();
     driver.spawn(async move {
-        // Its end is seen by the requests on it.
+        // Connection errors surface through its requests.
         let _ = connection.await;
     });
     (sender, driver)
@@ -57,7 +57,7 @@ async fn many_watches_share_a_connection() {
 }
 
 #[tokio::test]
-async fn a_cut_resets_one_stream_only() {
+async fn aborted_watch_resets_only_its_stream() {
     let fixture = Fixture::start().await;
     let config_maps = fixture.sim.resource("configmaps").unwrap();
     let stream = TcpStream::connect(fixture.handles[0].addr()).await.unwrap();
@@ -76,7 +76,7 @@ async fn a_cut_resets_one_stream_only() {
 }
 
 #[tokio::test]
-async fn tls_is_what_the_caller_configures() {
+async fn serves_with_the_given_tls_config() {
     let key = rcgen::generate_simple_self_signed(["sim".to_owned()]).unwrap();
     let certificate = key.cert.der().clone();
     let private = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.signing_key.serialize_der()));

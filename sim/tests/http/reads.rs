@@ -1,10 +1,10 @@
-//! Lists, gets, discovery and refusals.
+//! Tests of lists, gets, discovery and error responses.
 
 use crate::client::End;
 use crate::fixture::Fixture;
 
 #[tokio::test]
-async fn a_list_has_upstreams_bytes() {
+async fn list_bytes_match_kube_apiserver() {
     let fixture = Fixture::start().await;
     let rv = fixture.create("configmaps", "web");
     let (code, text) =
@@ -42,7 +42,7 @@ async fn pages_follow_their_tokens() {
 }
 
 #[tokio::test]
-async fn faults_in_options_are_upstreams() {
+async fn option_errors_match_kube_apiserver() {
     let fixture = Fixture::start().await;
     for (path, code, message) in [
         ("/api/v1/pods?limit=abc", 400, "strconv.ParseInt: parsing \"abc\": invalid syntax"),
@@ -74,7 +74,7 @@ async fn faults_in_options_are_upstreams() {
 }
 
 #[tokio::test]
-async fn who_may_not_is_told_so_before_anything_else() {
+async fn authentication_and_authorization_precede_validation() {
     let fixture = Fixture::start().await;
     let bob = fixture.client(0).with_token("bob-token");
     assert_eq!(bob.text("/api/v1/namespaces/default/configmaps").await.0, 200);
@@ -93,7 +93,7 @@ async fn who_may_not_is_told_so_before_anything_else() {
 }
 
 #[tokio::test]
-async fn reviews_tell_who_and_what() {
+async fn self_reviews_report_identity_and_access() {
     let fixture = Fixture::start().await;
     let bob = fixture.client(0).with_token("bob-token");
     let answer = bob.send("POST", "/apis/authentication.k8s.io/v1/selfsubjectreviews", "{}").await;
@@ -114,7 +114,7 @@ async fn reviews_tell_who_and_what() {
 }
 
 #[tokio::test]
-async fn discovery_names_what_is_served() {
+async fn discovery_lists_the_served_resources() {
     let fixture = Fixture::start().await;
     let client = fixture.client(0);
     let (_, groups) = client.text("/apis").await;
@@ -131,7 +131,7 @@ async fn discovery_names_what_is_served() {
 }
 
 #[tokio::test]
-async fn the_form_follows_the_client() {
+async fn response_format_is_negotiated() {
     let fixture = Fixture::start().await;
     fixture.create("configmaps", "web");
     let client = fixture.client(0);
@@ -152,7 +152,7 @@ async fn the_form_follows_the_client() {
 }
 
 #[tokio::test]
-async fn refusals_are_counted_down() {
+async fn injected_errors_stop_after_their_count() {
     let fixture = Fixture::start().await;
     let pods = fixture.sim.resource("pods").unwrap();
     fixture.sim.instance(0).refuse(weir_sim::Fits::both("list", pods), 2, 429);
@@ -194,7 +194,7 @@ async fn a_consistent_read_waits_for_the_instance() {
 }
 
 #[tokio::test]
-async fn a_revision_that_does_not_come_is_504() {
+async fn unreached_revision_returns_504() {
     let fixture = Fixture::with(|config| config.timing.patience = std::time::Duration::ZERO).await;
     let head = fixture.head();
     let answer = fixture.client(0).get("/api/v1/pods?resourceVersion=99999").await;
@@ -204,7 +204,7 @@ async fn a_revision_that_does_not_come_is_504() {
 }
 
 #[tokio::test]
-async fn a_request_keeps_to_its_own_time() {
+async fn timeout_parameter_is_honored() {
     let fixture = Fixture::with(|config| config.timing.patience = std::time::Duration::from_secs(60)).await;
     let (code, text) = fixture.client(0).text("/api/v1/pods?resourceVersion=99999&timeout=10ms").await;
     assert_eq!((code, text.as_str()), (504, weir_core::status::DEADLINE_BODY));
@@ -213,7 +213,7 @@ async fn a_request_keeps_to_its_own_time() {
 }
 
 #[tokio::test]
-async fn a_cache_in_the_making_is_429_in_json() {
+async fn initializing_cache_returns_a_429_status() {
     let fixture = Fixture::start().await;
     fixture.sim.instance(0).not_ready(weir_sim::Fits::verb("watch"), 1);
     let (code, text) = fixture.client(0).text("/api/v1/pods?watch=1&timeoutSeconds=1").await;
@@ -254,7 +254,7 @@ async fn events_have_no_cache() {
 }
 
 #[tokio::test]
-async fn impersonation_is_for_masters() {
+async fn only_system_masters_may_impersonate() {
     let fixture = Fixture::start().await;
     let as_bob = ("Impersonate-User: bob\r\n", "");
     let allowed = "/api/v1/namespaces/default/configmaps";
@@ -280,7 +280,7 @@ async fn a_restored_backup_shows_lower_revisions() {
 }
 
 #[tokio::test]
-async fn clients_learn_that_the_server_judges_fields() {
+async fn openapi_advertises_server_side_field_validation() {
     let fixture = Fixture::start().await;
     let client = fixture.client(0);
     let (_, index) = client.text("/openapi/v3").await;

@@ -1,4 +1,4 @@
-//! Watches.
+//! Tests of watches over HTTP.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ fn kind_of(line: &str) -> &str {
 }
 
 #[tokio::test]
-async fn a_watch_goes_on_from_its_revision() {
+async fn watch_streams_changes_after_its_revision() {
     let fixture = Fixture::start().await;
     let head = fixture.head();
     let path = format!("/api/v1/configmaps?watch=1&resourceVersion={head}");
@@ -23,7 +23,7 @@ async fn a_watch_goes_on_from_its_revision() {
 }
 
 #[tokio::test]
-async fn a_watch_list_marks_the_end_of_the_state() {
+async fn watch_list_sends_the_initial_events_end_bookmark() {
     let fixture = Fixture::start().await;
     fixture.create("gauges.metering.weir.test", "g");
     let rv = fixture.head();
@@ -72,7 +72,7 @@ async fn an_old_revision_is_an_error_event() {
 }
 
 #[tokio::test]
-async fn a_watch_ends_at_its_time_without_a_word() {
+async fn watch_ends_silently_at_its_timeout() {
     let fixture = Fixture::start().await;
     let mut watch = fixture.client(0).get("/api/v1/pods?watch=1&timeoutSeconds=1").await;
     assert_eq!(watch.line().await, Err(End::Whole));
@@ -81,7 +81,7 @@ async fn a_watch_ends_at_its_time_without_a_word() {
 }
 
 #[tokio::test]
-async fn a_stream_is_cut_after_so_many_events() {
+async fn watch_is_aborted_after_the_given_event_count() {
     let fixture = Fixture::start().await;
     let config_maps = fixture.sim.resource("configmaps").unwrap();
     let head = fixture.head();
@@ -98,7 +98,7 @@ async fn a_stream_is_cut_after_so_many_events() {
 }
 
 #[tokio::test]
-async fn a_restart_ends_streams_and_a_held_instance_says_nothing() {
+async fn restart_aborts_watches_and_a_held_instance_sends_no_events() {
     let fixture = Fixture::start().await;
     let path = format!("/api/v1/configmaps?watch=1&resourceVersion={}", fixture.head());
     let mut watches = [fixture.client(0).get(&path).await, fixture.client(1).get(&path).await];
@@ -112,7 +112,7 @@ async fn a_restart_ends_streams_and_a_held_instance_says_nothing() {
 }
 
 #[tokio::test]
-async fn a_frozen_instance_answers_when_it_is_thawed() {
+async fn frozen_instance_responds_after_thaw() {
     let fixture = Fixture::start().await;
     fixture.sim.instance(0).freeze();
     let client = fixture.client(0);
@@ -125,7 +125,7 @@ async fn a_frozen_instance_answers_when_it_is_thawed() {
 }
 
 #[tokio::test]
-async fn the_death_of_an_instance_breaks_its_streams() {
+async fn instance_shutdown_aborts_its_watches() {
     let mut fixture = Fixture::start().await;
     let path = format!("/api/v1/configmaps?watch=1&resourceVersion={}", fixture.head());
     let mut watch = fixture.client(0).get(&path).await;
@@ -134,7 +134,7 @@ async fn the_death_of_an_instance_breaks_its_streams() {
 }
 
 #[tokio::test]
-async fn the_old_watch_paths_send_the_state() {
+async fn legacy_watch_paths_send_initial_events() {
     let fixture = Fixture::start().await;
     fixture.create("configmaps", "a");
     fixture.create("configmaps", "b");

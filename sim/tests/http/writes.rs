@@ -1,11 +1,11 @@
-//! Writes.
+//! Tests of writes over HTTP.
 
 use crate::fixture::Fixture;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 #[tokio::test]
-async fn an_object_lives() {
+async fn create_patch_update_and_delete_an_object() {
     let fixture = Fixture::start().await;
     let client = fixture.client(0);
     let created = client.send("POST", CONFIG_MAPS, r#"{"metadata":{"name":"web"},"data":{"k":"1"}}"#).await;
@@ -37,7 +37,7 @@ async fn an_object_lives() {
 }
 
 #[tokio::test]
-async fn a_status_is_written_apart() {
+async fn status_patch_ignores_the_spec() {
     let fixture = Fixture::start().await;
     fixture.create("gauges.metering.weir.test", "g");
     let path = "/apis/metering.weir.test/v1/namespaces/default/gauges/g/status";
@@ -61,7 +61,7 @@ async fn a_collection_is_deleted_by_selector() {
 }
 
 #[tokio::test]
-async fn bodies_that_are_not_understood_are_refused() {
+async fn invalid_request_bodies_are_rejected() {
     let fixture = Fixture::start().await;
     let client = fixture.client(0);
     let yaml = ("Content-Type: application/yaml\r\n", "a: b");

@@ -1,4 +1,4 @@
-//! Each check is shown what is right, which passes, and the same with one fault, which does not.
+//! Tests of the verifiers: each accepts a correct response and rejects one with a single fault.
 
 use weir_core::{ObjectKey, ResourceVersion};
 
@@ -29,7 +29,7 @@ fn truth() -> Truth {
     let foreign = ObjectRead { key: ObjectKey::new("default", "a"), ..read("x", 3) };
     let objects = vec![foreign, read("a", 5), read("b", 7), read("c", 10)];
     let mut truth = Truth::new(Kind::Pods, rv(10), objects);
-    // Acknowledged in another order than carried out.
+    // Acknowledged out of order.
     for (name, at) in [("b", 17), ("b", 12), ("a", 15)] {
         truth.wrote(&key(name), rv(at));
     }
@@ -46,7 +46,7 @@ fn judge(list: &ListRead) -> Result<(), Wrong> {
 }
 
 #[test]
-fn lists_are_right_at_every_revision() {
+fn correct_lists_pass_at_every_revision() {
     for (at, a, b) in
         [(10, 5, 7), (11, 5, 7), (12, 5, 12), (15, 15, 12), (16, 15, 12), (17, 15, 17), (99, 15, 17)]
     {
@@ -55,26 +55,26 @@ fn lists_are_right_at_every_revision() {
 }
 
 #[test]
-fn what_others_own_is_not_judged() {
+fn foreign_objects_are_ignored() {
     let mut with_foreign = list(17, &[("a", 15), ("b", 17), ("c", 10)]);
     with_foreign.items.insert(0, ItemRead { key: ObjectKey::new("default", "new"), rv: rv(16) });
     judge(&with_foreign).unwrap();
 }
 
 #[test]
-fn a_list_with_an_old_object_is_wrong() {
+fn list_with_a_stale_object_is_rejected() {
     let wrong = judge(&list(17, &[("a", 15), ("b", 12), ("c", 10)]));
     assert_eq!(wrong, Err(Wrong::Content { at: rv(17), key: key("b"), got: rv(12), wanted: rv(17) }));
 }
 
 #[test]
-fn a_list_that_saw_too_much_is_wrong() {
+fn list_with_an_object_newer_than_itself_is_rejected() {
     let wrong = judge(&list(16, &[("a", 15), ("b", 17), ("c", 10)]));
     assert_eq!(wrong, Err(Wrong::Newer { at: rv(16), key: key("b"), rv: rv(17) }));
 }
 
 #[test]
-fn a_short_list_is_wrong_wherever_it_is_short() {
+fn list_missing_any_object_is_rejected() {
     let whole = [("a", 15), ("b", 17), ("c", 10)];
     for missing in 0..3 {
         let mut items = whole.to_vec();
@@ -84,7 +84,7 @@ fn a_short_list_is_wrong_wherever_it_is_short() {
 }
 
 #[test]
-fn an_object_that_never_was_is_wrong() {
+fn list_with_a_nonexistent_object_is_rejected() {
     let wrong = judge(&list(17, &[("a", 15), ("aa", 11), ("b", 17), ("c", 10)]));
     assert_eq!(wrong, Err(Wrong::Invented { at: rv(17), key: key("aa") }));
     let wrong = judge(&list(17, &[("a", 15), ("b", 17), ("c", 10), ("d", 11)]));
@@ -92,7 +92,7 @@ fn an_object_that_never_was_is_wrong() {
 }
 
 #[test]
-fn keys_out_of_order_or_twice_are_wrong() {
+fn unordered_or_duplicate_keys_are_rejected() {
     let swapped = judge(&list(17, &[("b", 17), ("a", 15), ("c", 10)]));
     assert_eq!(swapped, Err(Wrong::Order { at: rv(17), key: key("a") }));
     let twice = judge(&list(17, &[("a", 15), ("b", 17), ("b", 17), ("c", 10)]));
@@ -100,7 +100,7 @@ fn keys_out_of_order_or_twice_are_wrong() {
 }
 
 #[test]
-fn a_list_is_as_fresh_as_was_asked() {
+fn list_must_meet_the_requested_freshness() {
     let (truth, list) = (truth(), list(16, &[("a", 15), ("b", 12), ("c", 10)]));
     let judge = |freshness| truth.check_list(&list, &Scope::All, freshness);
     judge(Freshness::AtLeast(rv(15))).unwrap();
@@ -110,7 +110,7 @@ fn a_list_is_as_fresh_as_was_asked() {
 }
 
 #[test]
-fn a_list_of_a_part_has_that_part() {
+fn scoped_list_must_match_its_scope() {
     let truth = truth();
     let judge =
         |scope: &Scope, items: &[(&str, u64)]| truth.check_list(&list(17, items), scope, Freshness::Any);
@@ -130,7 +130,7 @@ fn a_list_of_a_part_has_that_part() {
 }
 
 #[test]
-fn a_write_of_others_may_be_seen() {
+fn writes_by_other_clients_are_tolerated() {
     for (c, is_right) in [(10, true), (14, true), (17, true), (9, false)] {
         let judged = judge(&list(17, &[("a", 15), ("b", 17), ("c", c)]));
         assert_eq!(judged.is_ok(), is_right, "{c}: {judged:?}");
@@ -138,7 +138,7 @@ fn a_write_of_others_may_be_seen() {
 }
 
 #[test]
-fn what_others_delete_is_not_judged_any_more() {
+fn objects_deleted_by_other_clients_are_excluded() {
     let mut truth = truth();
     truth.forget(&key("b"));
     for items in [&[("a", 15), ("c", 10)][..], &[("a", 15), ("b", 2), ("c", 10)]] {
@@ -156,7 +156,7 @@ fn bookmark(at: u64, ends_initial: bool) -> Event {
     Event { kind: EventKind::Bookmark { ends_initial }, key: None, rv: rv(at), due_nanos: None, number: None }
 }
 
-/// A watcher that began at 10 and received these.
+/// Verifies a watch that started at revision 10 and received `events`.
 fn watched(scope: Scope, events: &[(&str, u64)]) -> Result<(), Wrong> {
     let mut check = WatchCheck::new(scope, WatchBegin::After(rv(10)));
     for (name, at) in events {
@@ -166,15 +166,15 @@ fn watched(scope: Scope, events: &[(&str, u64)]) -> Result<(), Wrong> {
 }
 
 #[test]
-fn a_watch_that_sends_everything_is_right() {
+fn complete_watch_passes() {
     watched(Scope::All, &[("b", 12), ("a", 15), ("b", 17)]).unwrap();
-    // As far as it came.
+    // A watch is verified only up to its last revision.
     watched(Scope::All, &[("b", 12), ("a", 15)]).unwrap();
     watched(Scope::Node("on-a".to_owned()), &[("a", 15)]).unwrap();
 }
 
 #[test]
-fn a_watch_that_goes_back_or_repeats_is_wrong() {
+fn reordered_or_duplicate_events_are_rejected() {
     let back = watched(Scope::All, &[("a", 15), ("b", 12)]);
     assert_eq!(back, Err(Wrong::Backwards { key: key("b"), rv: rv(12), last: rv(15) }));
     let twice = watched(Scope::All, &[("b", 12), ("b", 12)]);
@@ -184,13 +184,13 @@ fn a_watch_that_goes_back_or_repeats_is_wrong() {
 }
 
 #[test]
-fn a_watch_with_a_gap_is_wrong() {
+fn watch_with_a_gap_is_rejected() {
     let gap = watched(Scope::All, &[("b", 12), ("b", 17)]);
     assert_eq!(gap, Err(Wrong::Gap { from: rv(10), to: rv(17), key: key("a"), rv: rv(15) }));
 }
 
 #[test]
-fn a_bookmark_promises_what_was_before_it() {
+fn bookmark_must_not_skip_events_or_go_backward() {
     let mut check = WatchCheck::new(Scope::All, WatchBegin::After(rv(10)));
     check.take(&event(EventKind::Modified, "b", 12)).unwrap();
     check.take(&bookmark(16, false)).unwrap();
@@ -201,7 +201,7 @@ fn a_bookmark_promises_what_was_before_it() {
 }
 
 #[test]
-fn a_watch_of_a_part_that_sends_more_is_wrong() {
+fn out_of_scope_event_is_rejected() {
     let more = watched(Scope::Node("on-b".to_owned()), &[("b", 12), ("a", 15), ("b", 17)]);
     assert_eq!(more, Err(Wrong::OutOfScope { key: key("a") }));
 }
@@ -221,7 +221,7 @@ fn initial_events_come_in_any_order_and_once() {
 }
 
 #[test]
-fn initial_events_that_are_not_the_collection_are_wrong() {
+fn stale_initial_events_are_rejected() {
     let mut check = WatchCheck::new(Scope::All, WatchBegin::Initial);
     for (name, at) in [("a", 5), ("b", 7)] {
         check.take(&event(EventKind::Added, name, at)).unwrap();

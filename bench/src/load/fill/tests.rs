@@ -1,4 +1,4 @@
-//! Made objects have the size that was asked for, and follow from their numbers.
+//! Tests that generated objects have the requested size and are deterministic.
 
 use super::objects::Made;
 use super::{FillSettings, key};
@@ -9,7 +9,7 @@ fn settings(kind: Kind, size: usize) -> FillSettings {
 }
 
 #[test]
-fn objects_have_the_size_that_was_asked_for() {
+fn objects_have_the_requested_size() {
     for kind in Kind::ALL {
         for size in [8_000, 40_000] {
             let settings = settings(kind, size);
@@ -22,7 +22,7 @@ fn objects_have_the_size_that_was_asked_for() {
 }
 
 #[test]
-fn objects_are_spread_and_made_from_their_numbers() {
+fn objects_are_deterministic_and_spread_by_index() {
     let settings = settings(Kind::Pods, 0);
     assert_eq!(key(settings, 4).as_str(), "weir-bench-0001/pod-0000004");
     let made = |number| Made::new(settings, &key(settings, number), number).object;

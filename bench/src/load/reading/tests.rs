@@ -1,4 +1,4 @@
-//! Lists and events in either format say the same keys and revisions, however they are cut.
+//! Tests of list and event decoding, in both formats and across chunk boundaries.
 
 use bytes::Bytes;
 use weir_core::{ObjectKey, ResourceVersion};
@@ -9,7 +9,7 @@ fn item(namespace: &str, name: &str, rv: u64) -> ItemRead {
     ItemRead { key: ObjectKey::new(namespace, name), rv: ResourceVersion::new(rv) }
 }
 
-/// A field with a length.
+/// Encodes a length-delimited field.
 fn field(number: u8, value: &[u8]) -> Vec<u8> {
     let mut bytes = vec![number << 3 | 2];
     let mut length = value.len();
@@ -26,7 +26,7 @@ fn protobuf_list() -> Vec<u8> {
     let metadata = [field(1, b"a"), field(3, b"ns"), field(5, b"uid"), field(6, b"7")].concat();
     let spec = vec![b'x'; 300];
     let object = [field(1, &metadata), field(2, &spec)].concat();
-    // A varint (remainingItemCount) is passed over.
+    // A varint field (remainingItemCount), which must be skipped.
     let list_metadata = [field(2, b"9"), field(3, b"token"), vec![4 << 3, 5]].concat();
     let list = [field(1, &list_metadata), field(2, &object)].concat();
     let kind = [field(1, b"v1"), field(2, b"PodList")].concat();
@@ -52,7 +52,7 @@ fn an_empty_list_has_null_or_no_items() {
 }
 
 #[test]
-fn a_cut_answer_is_an_error_at_every_length() {
+fn truncated_response_is_an_error_at_every_length() {
     let whole = protobuf_list();
     for length in 5..whole.len() {
         assert!(ListRead::parse(&whole[..length]).is_err(), "{length} of {}", whole.len());
@@ -61,7 +61,7 @@ fn a_cut_answer_is_an_error_at_every_length() {
 }
 
 #[test]
-fn objects_say_what_selectors_ask_for() {
+fn objects_expose_their_selectable_attributes() {
     let json = r#"{"metadata":{"name":"a","namespace":"n","resourceVersion":"3","uid":"u","labels":{"tier":"x"}},
         "spec":{"nodeName":"node-1"}}"#;
     let read = ObjectRead::parse(json.as_bytes()).unwrap();
@@ -69,7 +69,7 @@ fn objects_say_what_selectors_ask_for() {
 }
 
 #[test]
-fn events_are_lines_wherever_they_are_cut() {
+fn events_are_decoded_across_chunk_boundaries() {
     let text = concat!(
         r#"{"type":"ADDED","object":{"metadata":{"name":"a","namespace":"n","resourceVersion":"3","annotations":{"bench.weir.dev/due":"42"}}}}"#,
         "\n",
@@ -91,7 +91,7 @@ fn events_are_lines_wherever_they_are_cut() {
 }
 
 #[test]
-fn a_line_that_differs_is_another_event() {
+fn cache_distinguishes_different_lines() {
     let memo = Memo::default();
     let line = |rv: u32| {
         let line = format!(
@@ -107,7 +107,7 @@ fn a_line_that_differs_is_another_event() {
 }
 
 #[test]
-fn annotations_that_are_carried_on_are_no_delivery() {
+fn inherited_annotations_do_not_count_as_a_delivery() {
     let memo = Memo::default();
     let line = |rv: u32| {
         let annotations = r#""bench.weir.dev/due":"42","bench.weir.dev/number":"7""#;
@@ -116,6 +116,6 @@ fn annotations_that_are_carried_on_are_no_delivery() {
     };
     assert_eq!(memo.read(&line(3)).unwrap().due_nanos, Some(42));
     assert_eq!(memo.read(&line(4)).unwrap().due_nanos, None);
-    // To another watcher, which is behind.
+    // The first event again, as a lagging watcher receives it.
     assert_eq!(memo.read(&line(3)).unwrap().due_nanos, Some(42));
 }

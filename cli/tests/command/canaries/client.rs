@@ -1,4 +1,4 @@
-//! A client of a process of weir's, over HTTP/2 or HTTP/1.1.
+//! Test client for a weir process, over HTTP/2 or HTTP/1.1.
 
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
@@ -13,19 +13,19 @@ use weir_upstream::{Affinity, Origin, Role, Upstream, UpstreamOptions};
 use super::keys::Keys;
 use crate::dev::{LIMIT, Running};
 
-/// A client with a user of its own.
+/// A client with its own credentials.
 pub(super) struct Client {
     pub(super) name: String,
     weir: Upstream,
     lifecycle: Lifecycle,
-    /// What it shows over HTTP/1.1, if it speaks that.
+    /// The `Authorization` header, if the client uses HTTP/1.1.
     http1: Option<String>,
 }
 
 // === impl Client ===
 
 impl Client {
-    /// A user as a kubeconfig has it, of a process that may have been started with these keys.
+    /// Creates a client from a kubeconfig `user` entry. Pass `keys` if the process was started with them.
     pub(super) async fn of(running: &Running, name: &str, (user, keys): (Value, Option<&Keys>)) -> Self {
         let text = std::fs::read_to_string(running.directory.join("kubeconfig")).unwrap();
         let mut config: Value = serde_json::from_str(&text).unwrap();
@@ -40,13 +40,13 @@ impl Client {
         Self { name: name.to_owned(), weir, lifecycle, http1: None }
     }
 
-    /// The same over HTTP/1.1, with a token.
+    /// Switches to HTTP/1.1 with a bearer token.
     pub(super) fn over_http1(mut self, token: &str) -> Self {
         self.http1 = Some(format!("Bearer {token}"));
         self
     }
 
-    /// The code of an answer, and its body.
+    /// Sends a request and returns the status code and body.
     pub(super) async fn ask(&self, method: Method, path: &str, body: &str) -> (u16, String) {
         let request = Request::builder().method(method).uri(path).header(CONTENT_TYPE, "application/json");
         let body = Bytes::from(body.to_owned());
@@ -55,7 +55,7 @@ impl Client {
             let request = request.body(body).unwrap();
             return whole(timeout(LIMIT, connection.send(request)).await.unwrap().unwrap()).await;
         };
-        // What is sent like an upgrade and asks for none is a plain request over HTTP/1.1.
+        // Without an `Upgrade` header, the upgrade path sends a plain HTTP/1.1 request.
         let body = Full::new(body).map_err(|never| match never {}).boxed_unsync();
         let request = request.header(AUTHORIZATION, shown).body(body).unwrap();
         whole(timeout(LIMIT, self.weir.upgrade(request, Affinity(0))).await.unwrap().unwrap()).await

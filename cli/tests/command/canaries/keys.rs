@@ -1,4 +1,4 @@
-//! The files with keys that weir is started with, made for one process, and how a key would look in a text.
+//! Generates the key files for one weir process, and the strings that would reveal a leaked key.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ pub(super) struct Keys {
     directory: PathBuf,
     /// The front proxy's certificate in DER.
     pub(super) front: Vec<u8>,
-    /// What nobody must find.
+    /// Key fragments that must not appear in any output.
     pub(super) canaries: Vec<String>,
 }
 
@@ -29,12 +29,12 @@ impl Keys {
         keys
     }
 
-    /// Where the CA of a pair is.
+    /// Path of a key pair's CA.
     pub(super) fn ca(&self, name: &str) -> PathBuf {
         self.file(name, "ca")
     }
 
-    /// What weir is told of the files.
+    /// The command-line options that pass these files to weir.
     pub(super) fn arguments(&self) -> Vec<String> {
         let file = |option: &str, name, end| format!("--{option}={}", self.file(name, end).display());
         vec![
@@ -46,7 +46,7 @@ impl Keys {
         ]
     }
 
-    /// The client with a certificate, as a kubeconfig has it.
+    /// The kubeconfig `user` entry for the client certificate.
     pub(super) fn reader(&self) -> Value {
         json!({"client-certificate": self.file("reader", "crt"), "client-key": self.file("reader", "key")})
     }
@@ -55,7 +55,7 @@ impl Keys {
         self.directory.join(format!("{name}.{end}"))
     }
 
-    /// Writes a certificate, its key, and the CA that exists for it alone. The certificate.
+    /// Writes a certificate, its key and its own CA. Returns the certificate in DER.
     fn pair(&mut self, name: &str, usage: ExtendedKeyUsagePurpose) -> Vec<u8> {
         let (ca, key) = (authority(), KeyPair::generate().unwrap());
         let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
@@ -77,9 +77,9 @@ fn authority() -> Ca {
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
-/// A key as its file has it, and a part of it as bytes are shown: one by one, and in hexadecimal digits.
+/// Fragments of a key as they could be logged: a PEM line, a `Debug` byte list and hex digits.
 fn written(der: &[u8], pem: &str) -> Vec<String> {
-    // Behind what is the same in each key of its kind.
+    // Skip the prefix that all keys of this type share.
     let secret = &der[36..52];
     let shown = format!("{secret:?}");
     let digits: String = secret.iter().map(|byte| format!("{byte:02x}")).collect();

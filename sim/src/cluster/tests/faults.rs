@@ -1,4 +1,4 @@
-//! Faults, and that a seed repeats their order.
+//! Tests of fault injection and deterministic fault plans.
 
 use super::*;
 
@@ -56,7 +56,7 @@ fn a_lost_event_is_missing_from_one_instance_only() {
 }
 
 #[test]
-fn a_plan_acts_by_the_count_of_events() {
+fn plan_triggers_on_event_count() {
     let mut cluster = cluster();
     let written = cluster.written();
     cluster.set_plan(FaultPlan::new([(written + 2, Fault::Pace(FIRST, Pace::Held))]));
@@ -68,7 +68,7 @@ fn a_plan_acts_by_the_count_of_events() {
 }
 
 #[test]
-fn a_rule_is_used_up() {
+fn rule_expires_after_its_count() {
     let mut cluster = cluster();
     let rule = Rule { fits: Fits::verb("list"), times: 2, effect: Effect::Refuse(500) };
     cluster.inject(Fault::Rule(FIRST, rule));
@@ -80,7 +80,7 @@ fn a_rule_is_used_up() {
 }
 
 #[test]
-fn a_bounded_log_forgets_and_says_so() {
+fn bounded_log_returns_410_for_dropped_revisions() {
     let mut cluster = Cluster::new(ClusterConfig { kept_events: Some(10), ..Default::default() });
     let first = cluster.put("configmaps", "a", "").rv();
     for round in 0..50 {
@@ -93,7 +93,7 @@ fn a_bounded_log_forgets_and_says_so() {
 }
 
 #[test]
-fn a_seed_repeats_the_order_of_faults() {
+fn same_seed_produces_the_same_faults() {
     let run = |seed| {
         let mut cluster = Cluster::new(ClusterConfig { seed, ..Default::default() });
         let resources = vec![cluster.resource("configmaps").unwrap()];

@@ -1,4 +1,4 @@
-//! Watches: where they begin, what they see, and how they end.
+//! Tests of watch start positions, filtering and termination.
 
 use super::*;
 
@@ -15,7 +15,7 @@ fn a_watch_resumes_after_its_revision() {
 }
 
 #[test]
-fn a_watch_list_ends_its_state_with_a_mark() {
+fn watch_list_ends_initial_events_with_a_bookmark() {
     let mut cluster = cluster();
     cluster.put("configmaps", "b", "");
     cluster.put("configmaps", "a", "");
@@ -30,7 +30,7 @@ fn a_watch_list_ends_its_state_with_a_mark() {
 }
 
 #[test]
-fn a_state_in_small_batches_is_whole_and_in_order() {
+fn initial_events_in_small_batches_are_complete_and_ordered() {
     let mut cluster = cluster();
     for name in ["a", "b", "c"] {
         cluster.put("configmaps", name, "");
@@ -52,7 +52,7 @@ fn a_state_in_small_batches_is_whole_and_in_order() {
 }
 
 #[test]
-fn selectors_turn_changes_into_comings_and_goings() {
+fn selector_transitions_become_added_and_deleted_events() {
     let mut cluster = cluster();
     let start = cluster.log().head();
     let mut watch = cluster.open(FIRST, WatchFrom::After(start), "app=web").unwrap();
@@ -70,7 +70,7 @@ fn selectors_turn_changes_into_comings_and_goings() {
 }
 
 #[test]
-fn what_leaves_a_selector_shows_its_last_matching_content() {
+fn object_leaving_a_selector_is_sent_with_its_last_matching_state() {
     let mut cluster = cluster();
     cluster.put("configmaps", "a", r#","labels":{"app":"web"}"#);
     let start = cluster.log().head();
@@ -83,7 +83,7 @@ fn what_leaves_a_selector_shows_its_last_matching_content() {
 }
 
 #[test]
-fn a_restarted_instance_answers_410_for_all_that_was() {
+fn restarted_instance_returns_410_for_earlier_revisions() {
     let mut cluster = cluster();
     let old = cluster.put("configmaps", "a", "").rv();
     let head = cluster.put("configmaps", "b", "").rv();
@@ -112,7 +112,7 @@ fn an_overwritten_history_is_410_and_ends_slow_watches() {
 }
 
 #[test]
-fn a_watch_in_the_future_skips_what_comes_before() {
+fn watch_from_a_future_revision_skips_earlier_events() {
     let mut cluster = cluster();
     let head = cluster.log().head().get();
     let mut watch = cluster.open(FIRST, WatchFrom::After(rv(head + 1)), "").unwrap();
@@ -122,7 +122,7 @@ fn a_watch_in_the_future_skips_what_comes_before() {
 }
 
 #[test]
-fn a_state_in_the_future_is_504() {
+fn initial_events_at_a_future_revision_return_504() {
     let mut cluster = cluster();
     let head = cluster.log().head();
     let status =
@@ -132,13 +132,13 @@ fn a_state_in_the_future_is_504() {
 }
 
 #[test]
-fn bookmarks_promise_only_what_was_said() {
+fn bookmarks_never_pass_undelivered_events() {
     let mut cluster = cluster();
     let start = cluster.log().head();
     let mut watch = cluster.open(FIRST, WatchFrom::After(start), "").unwrap();
-    assert!(cluster.bookmark(FIRST, &watch).is_none(), "nothing has moved");
+    assert!(cluster.bookmark(FIRST, &watch).is_none(), "the revision has not advanced");
     let own = cluster.put("configmaps", "a", "").rv();
-    assert!(cluster.bookmark(FIRST, &watch).is_none(), "an event is still to come");
+    assert!(cluster.bookmark(FIRST, &watch).is_none(), "an event is still undelivered");
     cluster.said(FIRST, &mut watch);
     let foreign = cluster.put("secrets", "s", "").rv();
     let promised = |item| match item {
