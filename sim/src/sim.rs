@@ -201,7 +201,8 @@ impl Sim {
         self.0.requests.lock().drain(..).collect()
     }
 
-    /// Whether any request with this user agent had an `Accept-Encoding` header. The simulation never compresses.
+    /// Whether any request with this user agent had an `Accept-Encoding` header. The simulation never
+    /// compresses.
     pub fn saw_accept_encoding(&self, user_agent: &str) -> bool {
         self.0.encoding_agents.lock().contains(user_agent)
     }

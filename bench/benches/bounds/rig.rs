@@ -136,7 +136,8 @@ impl Load {
         length: Duration::from_millis(2_500),
     };
 
-    /// Starts everything, measures, and ends it. Fails unless every watcher received each of its updates once and in order.
+    /// Starts the rig, measures the load and shuts down. Fails unless every watcher received each of its
+    /// updates exactly once, in order.
     pub(crate) async fn measure(self, scale: Scale) -> Result<Measured> {
         weir_daemon::limits::raise_open_files()?;
         let (load, lifecycle) = (scale.apply(self), Lifecycle::new());
