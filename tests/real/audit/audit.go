@@ -1,6 +1,6 @@
-// Package audit reads the apiservers' audit logs: the only witness of who asked upstream, and so of who answered. A
-// request that is in no log was answered by weir. A line is written when an answer is complete, which may be a moment
-// after the client has it: ask only after a later request of one's own (a fence) has been logged.
+// Package audit reads the apiservers' audit logs, the only independent evidence of which requests reached
+// upstream. A request that is in no log was served by weir. An entry may be written shortly after the client
+// has the response, so call Fence before querying.
 package audit
 
 import (
@@ -36,11 +36,11 @@ type Entry struct {
 		Code int `json:"code"`
 	} `json:"responseStatus"`
 	Received time.Time `json:"requestReceivedTimestamp"`
-	Reached  time.Time `json:"stageTimestamp"` // when it came to the stage
-	Instance string    `json:"-"`              // whose log it is from
+	Reached  time.Time `json:"stageTimestamp"` // when the request reached the stage
+	Instance string    `json:"-"`              // the apiserver that logged it
 }
 
-// Filter says which entries are meant; a zero field means any. Time is when a request came in.
+// Filter selects entries. A zero field matches anything. Since applies to the time a request was received.
 type Filter struct {
 	AgentPrefix string
 	User        string
@@ -80,7 +80,7 @@ func (f Filter) takes(e Entry) bool {
 		!e.Received.Before(f.Since)
 }
 
-// Select gives the entries of all instances that a filter takes. A watch has two: at its start and at its end.
+// Select returns the matching entries of all instances. A watch has two, for its start and its end.
 func (l *Log) Select(filter Filter) ([]Entry, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -98,7 +98,7 @@ func (l *Log) Select(filter Filter) ([]Entry, error) {
 	return selected, nil
 }
 
-// Requests counts each request once, whatever number of stages it logged.
+// Requests is like Select, but returns one entry per request regardless of how many stages were logged.
 func (l *Log) Requests(filter Filter) ([]Entry, error) {
 	entries, err := l.Select(filter)
 	started := map[string]bool{}
@@ -113,11 +113,11 @@ func (l *Log) Requests(filter Filter) ([]Entry, error) {
 	return requests, err
 }
 
-// read takes what was appended since the last time; a line without its end is left for the next.
+// read parses newly appended entries, leaving an incomplete last line for the next call.
 func (f *file) read() error {
 	source, err := os.Open(f.instance.Audit)
 	if os.IsNotExist(err) {
-		return nil // the instance never answered
+		return nil // the instance has logged nothing yet
 	}
 	if err != nil {
 		return err
@@ -141,7 +141,7 @@ func (f *file) read() error {
 	}
 }
 
-// String is the entry for a failed test's output.
+// String formats the entry for test output.
 func (e Entry) String() string {
 	return fmt.Sprintf("%s: %s %s by %s (%s) %d", e.Instance, e.Verb, e.URI, e.User.Username, e.UserAgent, e.ResponseStatus.Code)
 }

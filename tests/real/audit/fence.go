@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	// sendLimit bounds the requests of one fence, all together.
+	// sendLimit is the total timeout for the requests of one fence.
 	sendLimit = 20 * time.Second
-	// logLimit bounds the time until an answered request is in the log of its instance.
+	// logLimit is the timeout for a completed request to appear in the audit log.
 	logLimit = 10 * time.Second
 )
 
-// Fence waits until a request of its own is in the log of every instance: then what was answered before is there too. The
-// agent has to be new; an entry whose agent begins with it would be taken for the request.
+// Fence sends a marker request to every instance and waits until it is logged, so that earlier responses are
+// logged too. No earlier request's user agent may start with agent.
 func (l *Log) Fence(t testing.TB, agent string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), sendLimit)

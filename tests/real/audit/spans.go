@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// Span is how long one request kept an apiserver busy: from when it came in to when its answer was complete.
+// Span is the interval from a request's arrival at an apiserver to the end of its response.
 type Span struct {
 	Entry
-	End time.Time // zero while the answer goes on
+	End time.Time // zero while the request is in flight
 }
 
-// complete is the stage of a request whose answer has been given to its end.
+// complete is the audit stage of a finished response.
 const complete = "ResponseComplete"
 
-// Spans gives each request that a filter takes once, in no order.
+// Spans returns one span per matching request, in no particular order.
 func (l *Log) Spans(filter Filter) ([]Span, error) {
 	entries, err := l.Select(filter)
 	return spans(entries), err
@@ -40,7 +40,7 @@ func spans(entries []Entry) []Span {
 	return all
 }
 
-// AtOnce is the largest number of spans that went on at the same time. One that ends when another begins does not meet it.
+// AtOnce returns the peak number of concurrent spans. A span that ends as another begins does not overlap it.
 func AtOnce(spans []Span) int {
 	type step struct {
 		at time.Time

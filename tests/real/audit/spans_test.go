@@ -7,7 +7,7 @@ import (
 
 var began = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// entry is a stage of a request that came in at one second and reached the stage at another.
+// entry returns an audit entry. received and reached are in seconds.
 func entry(instance, id, stage string, received, reached int) Entry {
 	at := func(seconds int) time.Time { return began.Add(time.Duration(seconds) * time.Second) }
 	return Entry{ID: id, Instance: instance, Stage: stage, Received: at(received), Reached: at(reached)}
@@ -21,7 +21,7 @@ func TestRequestsAtOnceAreCounted(t *testing.T) {
 		entry("b", "2", complete, 1, 2),
 		entry("a", "3", complete, 2, 4), // begins as two others end
 		entry("a", "2", complete, 1, 3),
-		entry("a", "4", started, 5, 5), // goes on
+		entry("a", "4", started, 5, 5), // still in flight
 		entry("a", "5", complete, 6, 7),
 	}
 	all := spans(entries)

@@ -4,7 +4,7 @@ import (
 	"strings"
 )
 
-// The user agents by which weir marks its own requests to upstream; its version stands where the suite can't know it.
+// The prefix and suffixes of the user agents of weir's own requests. The version between them is not matched.
 const (
 	feedMark   = "(feed)"
 	reviewMark = "(review)"
@@ -12,10 +12,10 @@ const (
 	ownPrefix  = "weir/"
 )
 
-// Source is on whose behalf a request reached upstream.
+// Source identifies the originator of an upstream request.
 type Source int
 
-// The sources that the suite tells apart.
+// The sources that the suite distinguishes.
 const (
 	Client Source = iota
 	Feed
@@ -23,8 +23,8 @@ const (
 	Proof
 )
 
-// Source tells weir's own requests from those of its clients. The mark alone is not enough: a review is asked with the
-// client's token, so its user is the client's.
+// Source classifies the request by its user agent. The user name would not do: an access review is sent with
+// the client's token.
 func (e Entry) Source() Source {
 	if !strings.HasPrefix(e.UserAgent, ownPrefix) {
 		return Client
@@ -41,7 +41,7 @@ func (e Entry) Source() Source {
 	}
 }
 
-// From keeps the entries of one source.
+// From returns the entries with the given source.
 func From(entries []Entry, source Source) []Entry {
 	var kept []Entry
 	for _, e := range entries {
@@ -60,8 +60,9 @@ func (e Entry) IsComparison() bool {
 	return e.Source() == Feed && e.Verb == "list" && found && isExact
 }
 
-// IsOfItsOwnAccord tells whether weir asks for something that it can do without: who has which rights, so as to notice at once
-// that one was taken away. It asks without knowing whether it may, and goes on without.
+// IsOfItsOwnAccord reports whether the entry is one of weir's optional RBAC lists, which let it detect
+// revoked permissions immediately. weir attempts them without checking its access and keeps working if they
+// are denied.
 func (e Entry) IsOfItsOwnAccord() bool {
 	return e.Verb == "list" && strings.HasPrefix(e.URI, "/apis/rbac.authorization.k8s.io/v1/")
 }
