@@ -1,5 +1,5 @@
-// Package client speaks raw HTTP to an apiserver or to weir. The suite compares bytes, headers and frames, all of which
-// client-go hides; where the suite wants to know what a real client makes of them, it uses client-go beside this.
+// Package client is a raw HTTP client for an apiserver or weir. The suite compares bytes, headers and frames,
+// all of which client-go hides. Tests of real client behaviour use client-go as well.
 package client
 
 import (
@@ -16,14 +16,14 @@ import (
 	"time"
 )
 
-// Endpoint is a server and the authority that signed its certificate.
+// Endpoint is a server's URL and CA certificate.
 type Endpoint struct {
 	Name string
 	URL  string
 	CA   []byte
 }
 
-// Client sends requests of one caller to one endpoint. Its user agent marks them in the audit logs.
+// Client sends requests to one endpoint as one user. Its user agent identifies them in the audit logs.
 type Client struct {
 	Endpoint Endpoint
 	Agent    string
@@ -40,33 +40,33 @@ type Answer struct {
 	Body   []byte
 }
 
-// AnsweredBy is the header in which weir says where an answer came from.
+// AnsweredBy is the header in which weir reports the response source.
 const AnsweredBy = "Weir-Answered-By"
 
-// FromMirror says whether weir answered from a mirror, with or without a proof that it was fresh.
+// FromMirror reports whether weir served the response from a mirror, with or without a freshness proof.
 func FromMirror(header http.Header) bool {
 	who, _, _ := strings.Cut(header.Get(AnsweredBy), "; ")
 	return who == "mirror"
 }
 
-// Request is what a test wants to send; zero fields are left out.
+// Request describes an HTTP request. Zero fields are omitted.
 type Request struct {
 	Method string
-	Path   string // path and query, sent as it stands
+	Path   string // path and query, sent verbatim
 	Header http.Header
 	Body   []byte
 }
 
-// requestLimit bounds a request whose answer is read whole; kube-apiserver's own bound is 60 s.
+// requestLimit is the timeout for a non-streaming request. kube-apiserver's own is 60 s.
 const requestLimit = 70 * time.Second
 
-// New makes a client with connections of its own. An empty token makes an anonymous one.
+// New returns a client with its own connection pool. An empty token makes it anonymous.
 func New(endpoint Endpoint, token, agent string) *Client {
 	return newClient(endpoint, token, agent, &tls.Config{})
 }
 
-// NewShowing makes a client that shows a certificate, whether or not the server hints that it would trust it; the token may
-// be empty.
+// NewShowing returns a client that presents the certificate regardless of the CAs that the server advertises.
+// The token may be empty.
 func NewShowing(endpoint Endpoint, certificate tls.Certificate, token, agent string) *Client {
 	show := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &certificate, nil }
 	return newClient(endpoint, token, agent, &tls.Config{GetClientCertificate: show})
@@ -81,12 +81,12 @@ func newClient(endpoint Endpoint, token, agent string, config *tls.Config) *Clie
 		DisableCompression:  true,
 		MaxIdleConnsPerHost: 64,
 	}
-	// A redirect is an answer like any other; following it would hide it.
+	// Do not follow redirects: tests must see them.
 	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return &Client{endpoint, agent, token, "application/json", &http.Client{Transport: transport, CheckRedirect: stay}}
 }
 
-// Accepting is the same client for answers in another form.
+// Accepting returns a copy of the client with a different Accept header.
 func (c *Client) Accepting(form string) *Client {
 	other := *c
 	other.accept = form
@@ -96,7 +96,7 @@ func (c *Client) Accepting(form string) *Client {
 // Close drops the client's idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// Open sends a request and returns with its headers; the caller closes the body.
+// Open sends a request and returns once the response headers arrive. The caller closes the body.
 func (c *Client) Open(ctx context.Context, r Request) (*http.Response, error) {
 	method := r.Method
 	if method == "" {
@@ -123,7 +123,7 @@ func (c *Client) Open(ctx context.Context, r Request) (*http.Response, error) {
 	return c.http.Do(request)
 }
 
-// Send makes a request and reads the whole answer.
+// Send sends a request and reads the whole response.
 func (c *Client) Send(ctx context.Context, r Request) (Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestLimit)
 	defer cancel()
@@ -136,7 +136,7 @@ func (c *Client) Send(ctx context.Context, r Request) (Answer, error) {
 	return Answer{response.StatusCode, response.Header, body}, err
 }
 
-// Must is Send for tests: a request without an answer ends the test.
+// Must is like Send, but fails the test on error.
 func (c *Client) Must(t testing.TB, r Request) Answer {
 	t.Helper()
 	answer, err := c.Send(t.Context(), r)
@@ -146,7 +146,7 @@ func (c *Client) Must(t testing.TB, r Request) Answer {
 	return answer
 }
 
-// Get is Must for a path that has to be answered with 200.
+// Get sends a GET request and fails the test unless the status is 200.
 func (c *Client) Get(t testing.TB, path string) Answer {
 	t.Helper()
 	answer := c.Must(t, Request{Path: path})
@@ -169,7 +169,7 @@ func (c *Client) Write(ctx context.Context, method, path string, body []byte) (A
 	return answer, err
 }
 
-// Excerpt is the beginning of a body, short enough for a test's output.
+// Excerpt truncates a body for test output.
 func Excerpt(body []byte) string {
 	const most = 600
 	if len(body) <= most {

@@ -7,14 +7,14 @@ import (
 	"strings"
 )
 
-// Object is the part of any Kubernetes object that the suite reasons about.
+// Object holds the fields of a Kubernetes object that the suite inspects.
 type Object struct {
 	Kind       string     `json:"kind"`
 	APIVersion string     `json:"apiVersion"`
 	Metadata   ObjectMeta `json:"metadata"`
 }
 
-// ObjectMeta is an object's metadata as far as the suite needs it.
+// ObjectMeta holds the metadata fields that the suite inspects.
 type ObjectMeta struct {
 	Name            string            `json:"name"`
 	Namespace       string            `json:"namespace"`
@@ -52,7 +52,8 @@ type Status struct {
 // endAnnotation marks the bookmark that ends the initial events of a stream.
 const endAnnotation = "k8s.io/initial-events-end"
 
-// CollectionPath is a collection in a namespace, or over all of them when it is given none. The root is the API's, as /api/v1.
+// CollectionPath returns a collection's path under an API root such as /api/v1. An empty namespace means all
+// namespaces.
 func CollectionPath(root, namespace, plural string) string {
 	if namespace == "" {
 		return root + "/" + plural
@@ -60,7 +61,7 @@ func CollectionPath(root, namespace, plural string) string {
 	return fmt.Sprintf("%s/namespaces/%s/%s", root, namespace, plural)
 }
 
-// Key is the object's place in its collection: namespace/name, or the name of a cluster-scoped object.
+// Key returns namespace/name, or the name of a cluster-scoped object.
 func (o Object) Key() string {
 	if o.Metadata.Namespace == "" {
 		return o.Metadata.Name
@@ -71,10 +72,10 @@ func (o Object) Key() string {
 // RV is the object's resourceVersion as a number; 0 when it has none.
 func (o Object) RV() uint64 { return RV(o.Metadata.ResourceVersion) }
 
-// EndsInitialEvents tells a bookmark with the initial-events-end annotation from others.
+// EndsInitialEvents reports whether the object has the initial-events-end annotation.
 func (o Object) EndsInitialEvents() bool { return o.Metadata.Annotations[endAnnotation] == "true" }
 
-// RV reads a resourceVersion; what is none reads as 0, which no object and no list has.
+// RV parses a resourceVersion. It returns 0, which no object or list has, for invalid input.
 func RV(text string) uint64 {
 	rv, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
@@ -83,14 +84,14 @@ func RV(text string) uint64 {
 	return rv
 }
 
-// ParseObject reads an object.
+// ParseObject decodes a JSON object.
 func ParseObject(raw []byte) (Object, error) {
 	var object Object
 	err := json.Unmarshal(raw, &object)
 	return object, err
 }
 
-// ParseList reads a list.
+// ParseList decodes a JSON list. It fails if the kind does not end in "List".
 func ParseList(raw []byte) (List, error) {
 	var list List
 	if err := json.Unmarshal(raw, &list); err != nil {
@@ -102,10 +103,10 @@ func ParseList(raw []byte) (List, error) {
 	return list, nil
 }
 
-// RV is the revision that the list names.
+// RV returns the list's resourceVersion as a number.
 func (l List) RV() uint64 { return RV(l.Metadata.ResourceVersion) }
 
-// Meta reads the object of an event; one that can't be read has no name and no revision, which every check rejects.
+// Meta decodes the event's object. A malformed one has no name or revision, which every check rejects.
 func (e Event) Meta() Object {
 	object, _ := ParseObject(e.Object)
 	return object

@@ -10,23 +10,23 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 )
 
-// Protobuf and ProtobufStream are the media types of Kubernetes' messages.
+// Protobuf and ProtobufStream are the Kubernetes protobuf media types.
 const (
 	Protobuf       = "application/vnd.kubernetes.protobuf"
 	ProtobufStream = Protobuf + ";stream=watch"
 )
 
-// magic stands before every message that stands alone.
+// magic is the prefix of the Kubernetes protobuf envelope.
 const magic = "k8s\x00"
 
-// Frame is one event of a watch in protobuf.
+// Frame is one event of a protobuf watch.
 type Frame struct {
 	Type   string
 	Object []byte // the message, without its envelope
-	Bytes  []byte // all of it, with its length
+	Bytes  []byte // the whole frame, including the length prefix
 }
 
-// OpenEnvelope takes a message out of its envelope.
+// OpenEnvelope decodes the runtime.Unknown envelope of a protobuf body.
 func OpenEnvelope(body []byte) (*runtime.Unknown, error) {
 	if len(body) < len(magic) || string(body[:len(magic)]) != magic {
 		return nil, fmt.Errorf("no envelope: %q", Excerpt(body))
@@ -35,7 +35,7 @@ func OpenEnvelope(body []byte) (*runtime.Unknown, error) {
 	return unknown, unknown.Unmarshal(body[len(magic):])
 }
 
-// ParseProtobufList reads what all lists have in common.
+// ParseProtobufList decodes the list and item metadata of any protobuf list.
 func ParseProtobufList(body []byte) (*metav1.PartialObjectMetadataList, error) {
 	unknown, err := OpenEnvelope(body)
 	if err != nil {
@@ -45,7 +45,8 @@ func ParseProtobufList(body []byte) (*metav1.PartialObjectMetadataList, error) {
 	return list, list.Unmarshal(unknown.Raw)
 }
 
-// ReadFrame reads the next event of a watch, whose object has to be in its envelope; io.EOF after a clean end.
+// ReadFrame reads the next watch event, whose object must be in an envelope. It returns io.EOF after a clean
+// end.
 func ReadFrame(body io.Reader) (Frame, error) {
 	length := make([]byte, 4)
 	if _, err := io.ReadFull(body, length); err != nil {
@@ -72,7 +73,7 @@ func (f Frame) Meta() (*metav1.PartialObjectMetadata, error) {
 	return object, object.Unmarshal(f.Object)
 }
 
-// IsError says whether the frame ends a watch, and with which status.
+// IsError returns the Status of an ERROR event, and false for any other frame.
 func (f Frame) IsError() (*metav1.Status, bool) {
 	if f.Type != string(watch.Error) {
 		return nil, false

@@ -12,8 +12,8 @@ import (
 	"strings"
 )
 
-// Stall asks for a path on a connection of its own, over HTTP/1.1, and reads the head of the answer and no more of it, with
-// little room for the rest. What it returns ends the connection.
+// Stall simulates a client that stops reading. It requests path on a new HTTP/1.1 connection with a small
+// receive buffer and reads only the status line. The caller closes the connection.
 func Stall(endpoint Endpoint, token, path string) (io.Closer, error) {
 	address, err := url.Parse(endpoint.URL)
 	if err != nil {

@@ -17,38 +17,38 @@ import (
 type Event struct {
 	Type   string          `json:"type"`
 	Object json.RawMessage `json:"object"`
-	Line   []byte          `json:"-"` // the whole line without its end
+	Line   []byte          `json:"-"` // the raw line, without the newline
 	At     time.Time       `json:"-"` // when it was read
 }
 
-// ErrQuiet says that a stream stayed open and brought nothing in the time given. It is not an end of the stream.
+// ErrQuiet means that no event arrived before the timeout. The stream is still open.
 var ErrQuiet = errors.New("no event in time")
 
-// Stream is an open watch. Its events are read ahead by a goroutine of its own, which ends with the stream or with Close.
+// Stream is an open watch. A goroutine buffers its events until the stream ends or Close is called.
 type Stream struct {
 	Header http.Header
 
 	events chan Event
-	end    error // why events was closed; read after that only
+	end    error // why events was closed; valid only afterwards
 	cancel context.CancelFunc
 }
 
-// Refused is an answer to a watch that is not a stream.
+// Refused is the error for a watch request whose status is not 200.
 type Refused struct{ Answer Answer }
 
 func (r *Refused) Error() string {
 	return fmt.Sprintf("watch refused: %d %s", r.Answer.Status, Excerpt(r.Answer.Body))
 }
 
-// backlog is how many events may wait unread: more than any test sends on one stream that it doesn't read.
+// backlog is the default event buffer size. It exceeds what any test leaves unread on one stream.
 const backlog = 1 << 14
 
-// Watch opens a stream. An answer other than 200 comes back as *Refused.
+// Watch opens a watch. It returns *Refused if the status is not 200.
 func (c *Client) Watch(ctx context.Context, path string) (*Stream, error) {
 	return c.WatchAhead(ctx, path, backlog)
 }
 
-// WatchAhead is Watch with a bound of its own on the events that are read ahead; beyond it nothing is read from the server.
+// WatchAhead is like Watch, but buffers at most ahead events and stops reading while the buffer is full.
 func (c *Client) WatchAhead(ctx context.Context, path string, ahead int) (*Stream, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	response, err := c.Open(ctx, Request{Path: path})
@@ -67,7 +67,7 @@ func (c *Client) WatchAhead(ctx context.Context, path string, ahead int) (*Strea
 	return s, nil
 }
 
-// MustWatch is Watch for tests; the stream is closed when the test ends.
+// MustWatch is like Watch, but fails the test on error and closes the stream when the test ends.
 func (c *Client) MustWatch(t testing.TB, path string) *Stream {
 	t.Helper()
 	stream, err := c.Watch(t.Context(), path)
@@ -104,10 +104,10 @@ func (s *Stream) read(ctx context.Context, body io.ReadCloser) {
 	}
 }
 
-// Close ends the stream from this side.
+// Close cancels the watch.
 func (s *Stream) Close() { s.cancel() }
 
-// Next waits for one event. It returns io.EOF after a clean end, ErrQuiet when nothing came within the limit.
+// Next waits for one event. It returns io.EOF after a clean end and ErrQuiet on timeout.
 func (s *Stream) Next(limit time.Duration) (Event, error) {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
@@ -122,7 +122,7 @@ func (s *Stream) Next(limit time.Duration) (Event, error) {
 	}
 }
 
-// Must is Next for an event that has to come.
+// Must is like Next, but fails the test on error.
 func (s *Stream) Must(t testing.TB, limit time.Duration) Event {
 	t.Helper()
 	event, err := s.Next(limit)
@@ -132,7 +132,7 @@ func (s *Stream) Must(t testing.TB, limit time.Duration) Event {
 	return event
 }
 
-// Rest reads until the stream ends by itself, at most for the limit.
+// Rest reads events until the server ends the stream or the limit expires.
 func (s *Stream) Rest(limit time.Duration) ([]Event, error) {
 	var events []Event
 	deadline := time.Now().Add(limit)

@@ -9,44 +9,44 @@ import (
 	"sync"
 )
 
-// Tap records what a client-go client asked and was given, byte for byte, while it goes by. The client sees no difference.
+// Tap transparently records a client-go client's requests and raw responses.
 type Tap struct {
 	mu        sync.Mutex
 	exchanges []*Exchange
 }
 
-// Exchange is one request and as much of its answer as the client has read.
+// Exchange is one request and the part of its response that the client has read.
 type Exchange struct {
 	Path   string
 	Query  url.Values
-	Status int // 0 when there was no answer
+	Status int // 0 if there was no response
 	Header http.Header
 
 	mu   sync.Mutex
 	body bytes.Buffer
 }
 
-// Wrap puts the tap into a transport, as rest.Config.WrapTransport wants it.
+// Wrap is a rest.Config.WrapTransport function that installs the tap.
 func (t *Tap) Wrap(next http.RoundTripper) http.RoundTripper { return tapped{t, next} }
 
-// Exchanges are all requests so far, in the order in which they were answered.
+// Exchanges returns all exchanges so far, in response order.
 func (t *Tap) Exchanges() []*Exchange {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return append([]*Exchange(nil), t.exchanges...)
 }
 
-// Body is what was read of the answer so far.
+// Body returns the response bytes read so far.
 func (e *Exchange) Body() []byte {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return bytes.Clone(e.body.Bytes())
 }
 
-// IsWatch tells a stream from a list.
+// IsWatch reports whether the request is a watch.
 func (e *Exchange) IsWatch() bool { return e.Query.Get("watch") != "" }
 
-// Events are the whole lines of a stream so far.
+// Events decodes the complete watch events read so far.
 func (e *Exchange) Events() ([]Event, error) {
 	body := e.Body()
 	var events []Event
