@@ -15,11 +15,11 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// Instance is one kube-apiserver behind its relay. Its own address changes when it is started again; the relay's doesn't.
+// Instance is one kube-apiserver behind a TCP relay. Its address changes on restart; the relay's is stable.
 type Instance struct {
 	Name  string
 	Relay *Relay
-	Audit string // the audit log, appended to by every life of the instance
+	Audit string // audit log path, appended to across restarts
 	Store *Relay // between the instance and etcd; nil without Options.Lagging
 
 	cluster *Cluster
@@ -29,21 +29,22 @@ type Instance struct {
 	address string
 }
 
-// The programs that an instance can be: kube-apiserver, the release before it, and the oldest supported release. Only the
-// long mode has the last two.
+// The binaries an instance can run: the current kube-apiserver, the previous release, and the oldest
+// supported release. The last two are built only in long mode.
 const (
 	Newer  = "kube-apiserver"
 	Older  = "kube-apiserver-older"
 	Oldest = "kube-apiserver-oldest"
 )
 
-// startLimit bounds one start of one program; on a cold and busy machine an apiserver needs 20 s.
+// startLimit is the startup timeout for one process. An apiserver needs 20 s on a cold, busy machine.
 const startLimit = 90 * time.Second
 
-// auditMegabytes is more than any run writes: a log that is begun anew at the default of 100 would hide what came before.
+// auditMegabytes exceeds the audit output of any run. Rotation at the default 100 MB would hide earlier
+// entries.
 const auditMegabytes = "100000"
 
-// auditPolicy logs who asked for what, once when an answer starts and once when it is complete.
+// auditPolicy is the policy template. It logs the ResponseStarted and ResponseComplete stages.
 const auditPolicy = `{"apiVersion":"audit.k8s.io/v1","kind":"Policy","omitStages":["RequestReceived"],"rules":[%s]}`
 
 func (c *Cluster) newInstance(name string, flags ...string) (*Instance, error) {
@@ -61,19 +62,19 @@ func (c *Cluster) newInstance(name string, flags ...string) (*Instance, error) {
 	}, nil
 }
 
-// Direct is the instance itself, past the relay.
+// Direct returns the instance's own endpoint, bypassing the relay.
 func (i *Instance) Direct() client.Endpoint {
 	return client.Endpoint{Name: i.Name, URL: "https://" + i.address, CA: i.cluster.pki.ca}
 }
 
-// Address is where the instance listens in this life.
+// Address returns the current listen address, which changes on restart.
 func (i *Instance) Address() string { return i.address }
 
 // Process is the running apiserver.
 func (i *Instance) Process() *Process { return i.process }
 
-// Start runs the instance on a free port and waits until it is ready. Another process may take the port in between, so
-// a start that fails early is tried again.
+// Start runs the instance on a free port and waits until it is ready. It makes up to three attempts, because
+// another process may take the port first.
 func (i *Instance) Start(ctx context.Context) error {
 	var err error
 	for range 3 {
@@ -84,13 +85,13 @@ func (i *Instance) Start(ctx context.Context) error {
 	return err
 }
 
-// Restart ends the instance without notice and starts it again. (Asked to end, it would keep its watches for 60 s.)
+// Restart kills the instance and starts it again. A graceful shutdown would keep watches open for 60 s.
 func (i *Instance) Restart(ctx context.Context) error {
 	i.process.Kill()
 	return i.Start(ctx)
 }
 
-// RestartAs is Restart with another program from now on.
+// RestartAs switches the instance to another binary and restarts it.
 func (i *Instance) RestartAs(ctx context.Context, program string) error {
 	i.program = program
 	return i.Restart(ctx)
@@ -117,8 +118,8 @@ func (i *Instance) startOnce(ctx context.Context) error {
 	return nil
 }
 
-// warm asks for each custom resource until it is served: an apiserver makes those caches on first use, ready or not, and
-// refuses with 429 meanwhile.
+// warm lists each custom resource until it is served. An apiserver creates those caches on first use, even
+// after it is ready, and returns 429 until they are initialized.
 func (i *Instance) warm(ctx context.Context) error {
 	admin := client.New(i.Direct(), AdminToken, "weir-suite/start")
 	defer admin.Close()
@@ -137,7 +138,7 @@ func (i *Instance) warm(ctx context.Context) error {
 	return nil
 }
 
-// storeURL is etcd as the instance sees it.
+// storeURL returns the etcd URL that the instance connects to.
 func (i *Instance) storeURL() string {
 	if i.Store != nil {
 		return "http://" + i.Store.Addr()
@@ -161,7 +162,7 @@ func (i *Instance) arguments(port int) []string {
 		"--requestheader-client-ca-file", file("front-proxy-ca.crt"), "--requestheader-allowed-names", "proxy",
 		"--requestheader-username-headers", "X-Remote-User", "--requestheader-group-headers", "X-Remote-Group",
 		"--requestheader-extra-headers-prefix", "X-Remote-Extra-", "--requestheader-uid-headers", "X-Remote-Uid",
-		// No controller makes default service accounts here, and pods must be creatable all the same.
+		// No controller creates default service accounts here, so this plugin would reject pods.
 		"--disable-admission-plugins", "ServiceAccount",
 		"--endpoint-reconciler-type", "none",
 		"--max-requests-inflight", "4000", "--max-mutating-requests-inflight", "2000",
@@ -177,12 +178,13 @@ func (i *Instance) arguments(port int) []string {
 	return append(args, i.flags...)
 }
 
-// keepHistory makes an apiserver remember every revision since its start, so that no comparison depends on how long a
-// test waited. By default the watch cache overwrites events older than 75 s once it holds 100 of them, and then answers
-// 410 to every revision below its oldest event. That age is the request timeout plus 15 s; no other flag sets it.
+// keepHistory makes an apiserver retain every revision since its start, so that comparisons do not depend on
+// how long a test waited. By default the watch cache overwrites events older than 75 s once it holds 100 of
+// them, and then returns 410 for revisions below its oldest event. That age is the request timeout plus 15 s;
+// no other flag sets it.
 var keepHistory = []string{"--request-timeout", "4h", "--etcd-compaction-interval", "0"}
 
-// authorization names the authorizers.
+// authorization returns the apiserver's authorization flags.
 func (c *Cluster) authorization() []string {
 	if c.options.Authorization == "" {
 		return []string{"--authorization-mode", "Node,RBAC"}
@@ -210,10 +212,10 @@ func (i *Instance) awaitReady(ctx context.Context) error {
 	})
 }
 
-// stop is an error that ends a poll.
+// stop wraps an error that poll must not retry.
 type stop struct{ error }
 
-// poll repeats an attempt until it succeeds, at most for the limit; the last failure is the answer.
+// poll retries attempt until it succeeds or the limit expires, and then returns the last error.
 func poll(ctx context.Context, limit time.Duration, attempt func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -241,10 +243,10 @@ func freePort() (int, error) {
 	return listener.Addr().(*net.TCPAddr).Port, nil
 }
 
-// binary is the path of a program that build.sh made.
+// binary returns the path of a program built by build.sh.
 func (c *Cluster) binary(name string) string { return filepath.Join(c.bin, name) }
 
-// Program is the path of a program that build.sh made, for tests that run it themselves.
+// Program returns the path of a program built by build.sh, for tests that run it themselves.
 func (c *Cluster) Program(name string) string { return c.binary(name) }
 
 // file is a path in the cluster's directory.

@@ -1,6 +1,6 @@
-// Package cluster starts a real control plane on loopback: etcd, kube-apiservers on it, each behind a relay, and weir in
-// front of the relays. Two apiservers are the default because most wrong designs work with one: each has a cache of its
-// own, at its own progress.
+// Package cluster starts a real control plane on loopback: etcd, kube-apiservers, a relay in front of each,
+// and weir in front of the relays. The default is two apiservers, whose watch caches advance independently:
+// most design errors do not show with one.
 package cluster
 
 import (
@@ -19,8 +19,8 @@ import (
 	"weir.dev/tests/real/modes"
 )
 
-// Tokens of the users that every apiserver knows. Admin and Weir are of system:masters under different names, so that
-// the audit log can tell them apart; Reader may read everything; Bob may nothing.
+// Bearer tokens accepted by every apiserver. Admin and Weir are in system:masters under different names, so
+// that the audit log distinguishes them. Reader can read everything; Bob has no permissions.
 const (
 	AdminToken  = "suite-admin"
 	WeirToken   = "suite-weir"
@@ -28,43 +28,44 @@ const (
 	BobToken    = "suite-bob"
 )
 
-// Options decide what a cluster is made of.
+// Options configures a cluster.
 type Options struct {
-	// Mirrors are what weir is told to mirror from the start.
+	// Mirrors are the resources that weir mirrors from startup.
 	Mirrors []string
-	// Topology says of which processes weir is made.
+	// Topology selects weir's processes.
 	Topology Topology
-	// Gated adds an apiserver that weir doesn't know, with the shard selector feature on.
+	// Gated adds an apiserver with the ShardedListAndWatch feature gate enabled. weir does not use it.
 	Gated bool
-	// Witness has the suite's own reads and writes go to that one, so that all others can be disturbed. It makes it.
+	// Witness sends the suite's own reads and writes to the gated apiserver, so that faults can be injected
+	// into all others. It implies Gated.
 	Witness bool
-	// Plain puts the gated apiserver in weir's place: the suite then judges itself.
+	// Plain substitutes the gated apiserver for weir, to validate the suite's expectations.
 	Plain bool
-	// Fault names the lie that the apiserver in weir's place tells; see Faults.
+	// Fault names an entry of Faults to inject into the substitute's responses.
 	Fault string
-	// Apart is a resource, as GROUP/RESOURCE, that the apiservers keep in an etcd of its own, with revisions of its own.
+	// Apart is a resource, as GROUP/RESOURCE, stored in a separate etcd with independent revisions.
 	Apart string
 	// Lagging puts a relay between instance A and etcd, Instance.Store, so that A can be made to lag behind B.
 	Lagging bool
-	// Backup keeps a copy of etcd's data from before weir started, for Restore.
+	// Backup copies etcd's data before weir starts, for Restore.
 	Backup bool
-	// Bare leaves weir out; the caller starts it, with what it wants to be there before.
+	// Bare skips starting weir, so that the caller can prepare the cluster first.
 	Bare bool
-	// Lone makes one apiserver, which is both A and B, for tests of what no second one can change.
+	// Lone starts a single apiserver as both A and B, for tests that a second one cannot affect.
 	Lone bool
-	// Unseeded leaves the suite's own objects out; Apply brings others.
+	// Unseeded skips creating the seed objects. Use Apply to create others.
 	Unseeded bool
 	// DefaultHistory leaves the apiservers' watch history and compaction at their defaults, as benchmarks need them.
 	DefaultHistory bool
-	// Arguments are more of those that weir's one process is started with, or each of its proxies.
+	// Arguments are extra flags for `weir serve`, or for each proxy.
 	Arguments []string
-	// Flags are more of those that every apiserver is started with.
+	// Flags are extra flags for every apiserver.
 	Flags []string
-	// AuditRules are the rules of the apiservers' audit policy, as JSON, where not everything is to be logged.
+	// AuditRules are the apiservers' audit policy rules, as JSON. The default logs every request's metadata.
 	AuditRules string
-	// Callers are more lines of the apiservers' file of tokens: token,name,uid,"group,…".
+	// Callers are extra lines for the apiservers' token file: token,name,uid,"group,…".
 	Callers []string
-	// Authorization is an AuthorizationConfiguration in the place of the authorizers Node and RBAC.
+	// Authorization is an AuthorizationConfiguration that replaces the Node and RBAC authorizers.
 	Authorization string
 }
 
@@ -75,18 +76,18 @@ type Cluster struct {
 	Instances []*Instance
 	A, B      *Instance
 	Gated     *Instance
-	// Weir is what the suite judges; nil when the cluster is bare.
+	// Weir is the server under test; nil with Options.Bare.
 	Weir *Weir
 
 	bin     string
 	pki     *pki
 	etcd    *store
-	apart   *store // of Options.Apart; nil without it
+	apart   *store // etcd for Options.Apart, or nil
 	options Options
 	seeded  bool
 }
 
-// Start brings everything up; what runs when it fails has been ended.
+// Start starts a cluster. On error it stops the processes it has started.
 func Start(ctx context.Context, options Options) (*Cluster, error) {
 	bin, err := build(ctx)
 	if err != nil {
@@ -125,7 +126,7 @@ func (c *Cluster) start(ctx context.Context) error {
 	if err := c.addInstances(); err != nil {
 		return err
 	}
-	// The first apiserver makes what a new cluster needs; started together they would wait for each other's work.
+	// Let the first apiserver bootstrap the cluster alone; concurrent ones would wait for each other.
 	if err := c.startInstances(ctx, c.Instances[:1]); err != nil {
 		return err
 	}
@@ -154,7 +155,7 @@ func (c *Cluster) start(ctx context.Context) error {
 	return err
 }
 
-// warm makes sure that every instance serves the custom resources, and that those do which are started from now on.
+// warm waits until every instance serves the custom resources, and makes later instance starts wait too.
 func (c *Cluster) warm(ctx context.Context) error {
 	c.seeded = true
 	for _, instance := range c.Instances {
@@ -204,7 +205,7 @@ func (c *Cluster) startInstances(ctx context.Context, instances []*Instance) err
 	return group.Wait()
 }
 
-// Close ends every process by its number and removes the directory, unless WEIR_KEEP is set.
+// Close stops every process by PID and, unless WEIR_KEEP is set, removes the directory.
 func (c *Cluster) Close() {
 	if c.Weir != nil {
 		c.Weir.close()
@@ -228,7 +229,7 @@ func (c *Cluster) Close() {
 	}
 }
 
-// Upstream is a client of the instance that the suite's own reads and writes go to; it is never disturbed on purpose.
+// Upstream returns a client for the suite's own reads and writes. No faults are injected into its apiserver.
 func (c *Cluster) Upstream(token, agent string) *client.Client {
 	if c.options.Witness {
 		return client.New(c.Gated.Direct(), token, agent)
@@ -236,7 +237,7 @@ func (c *Cluster) Upstream(token, agent string) *client.Client {
 	return client.New(c.B.Direct(), token, agent)
 }
 
-// Kubectl is the real kubectl's command with a kubeconfig for an endpoint, its requests made by the admin.
+// Kubectl returns a command that runs the real kubectl with the given kubeconfig.
 func (c *Cluster) Kubectl(ctx context.Context, kubeconfig string, args ...string) *exec.Cmd {
 	command := exec.CommandContext(ctx, c.binary("kubectl"), append([]string{"--kubeconfig", kubeconfig}, args...)...)
 	command.Env = append(os.Environ(), "HOME="+c.Dir)
@@ -248,7 +249,7 @@ func (c *Cluster) WriteKubeconfig(name string, endpoint client.Endpoint, token s
 	return c.writeKubeconfig(name, endpoint, fmt.Sprintf("{token: %q}", token))
 }
 
-// WriteShowing is WriteKubeconfig for a user who shows a certificate.
+// WriteShowing is like WriteKubeconfig, but authenticates with a client certificate.
 func (c *Cluster) WriteShowing(name string, endpoint client.Endpoint, shown Shown) (string, error) {
 	certificate, err := c.Certificate(shown)
 	if err != nil {
@@ -268,7 +269,7 @@ func (c *Cluster) WriteShowing(name string, endpoint client.Endpoint, shown Show
 	return c.writeKubeconfig(name, endpoint, fmt.Sprintf("{client-certificate: %q, client-key: %q}", shownFile, keyFile))
 }
 
-// writeKubeconfig is given the user as YAML.
+// writeKubeconfig writes a kubeconfig whose user entry is the given YAML.
 func (c *Cluster) writeKubeconfig(name string, endpoint client.Endpoint, user string) (string, error) {
 	authority := c.file(name + ".ca")
 	if err := os.WriteFile(authority, endpoint.CA, 0o600); err != nil {
@@ -300,7 +301,7 @@ func Root() (string, error) {
 	return "", errors.New("not inside the module")
 }
 
-// build makes the programs, or finds them made, and returns their directory.
+// build runs build.sh, which reuses cached binaries, and returns their directory.
 func build(ctx context.Context) (string, error) {
 	root, err := Root()
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// Compact makes etcd forget every revision before one.
+// Compact compacts etcd, discarding all revisions below before.
 func (c *Cluster) Compact(ctx context.Context, before uint64) error {
 	status, answer, err := c.askEtcd(ctx, "/v3/kv/compaction", map[string]any{"revision": fmt.Sprint(before), "physical": true})
 	if err == nil && status != http.StatusOK && !strings.Contains(answer, compacted) {
@@ -19,10 +19,10 @@ func (c *Cluster) Compact(ctx context.Context, before uint64) error {
 	return err
 }
 
-// compacted is what etcd says of a revision that it has forgotten.
+// compacted is part of etcd's error message for a compacted revision.
 const compacted = "has been compacted"
 
-// Has says whether etcd can still read at a revision.
+// Has reports whether etcd can still serve a read at the revision.
 func (c *Cluster) Has(ctx context.Context, revision uint64) (bool, error) {
 	key := []byte("/registry/namespaces/default")
 	status, answer, err := c.askEtcd(ctx, "/v3/kv/range", map[string]any{"key": key, "revision": fmt.Sprint(revision)})
@@ -38,7 +38,7 @@ func (c *Cluster) Has(ctx context.Context, revision uint64) (bool, error) {
 	}
 }
 
-// askEtcd uses the JSON form of etcd's own protocol.
+// askEtcd sends a request to etcd's JSON gateway.
 func (c *Cluster) askEtcd(ctx context.Context, path string, question any) (int, string, error) {
 	body, err := json.Marshal(question)
 	if err != nil {

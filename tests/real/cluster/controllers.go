@@ -6,17 +6,18 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// ControllersToken is that of kube-controller-manager: a user with the rights that upstream gives it by default.
+// ControllersToken authenticates as system:kube-controller-manager, with that user's default permissions.
 const ControllersToken = "suite-controllers"
 
-// AllControllers starts a whole kube-controller-manager in front of an endpoint, with controllers as its flag --controllers takes
-// them; all act as the admin. The caller ends it. What it does shows when it works. build.sh makes it in the long mode only.
+// AllControllers starts kube-controller-manager (built only in long mode) against the endpoint, as the admin,
+// with the given --controllers values. It does not wait for readiness. The caller stops the process.
 func (c *Cluster) AllControllers(endpoint client.Endpoint, controllers ...string) (*Process, error) {
 	return c.startManager(endpoint, AdminToken, controllers)
 }
 
-// Collectors starts the garbage collector and the namespace controller of kube-controller-manager, each with the rights of its
-// own account as in most clusters; in the long mode those of the program itself. The caller ends it.
+// Collectors starts the garbage collector and the namespace controller, each with its own service account as
+// in most clusters. If whole is set (long mode), they run in the real kube-controller-manager. The caller
+// stops the process.
 func (c *Cluster) Collectors(endpoint client.Endpoint, whole bool) (*Process, error) {
 	if whole {
 		names := []string{"garbage-collector-controller", "namespace-controller"}
@@ -25,7 +26,8 @@ func (c *Cluster) Collectors(endpoint client.Endpoint, whole bool) (*Process, er
 	return c.startControllers(endpoint)
 }
 
-// Keepers starts the same two, and those controllers that give each new namespace what everybody expects there. The caller ends it.
+// Keepers starts the controllers of Collectors plus those that create each namespace's default objects. The
+// caller stops the process.
 func (c *Cluster) Keepers(endpoint client.Endpoint) (*Process, error) {
 	return c.startControllers(endpoint, "--root-ca-file", c.pki.file("ca.crt"))
 }
@@ -51,7 +53,7 @@ func (c *Cluster) startManager(endpoint client.Endpoint, token string, controlle
 		"--leader-elect=false",
 		"--secure-port", "0",
 		"--service-account-private-key-file", c.pki.file("sa.key"), "--root-ca-file", c.pki.file("ca.crt"),
-		// The defaults are made for controllers that share an apiserver with everybody; a test would wait for them.
+		// The default client rate limits would slow the tests down.
 		"--kube-api-qps", "300", "--kube-api-burst", "600",
 	}
 	return start(command{name: name, binary: c.binary(name), args: append(args, more...), dir: c.Dir})

@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// store is one etcd.
+// store is an etcd instance.
 type store struct {
 	name    string
-	url     string // kept over restarts where it can be: the apiservers know only one
+	url     string // reused across restarts if possible: the apiservers have no other etcd URL
 	process *Process
 }
 
@@ -74,10 +74,10 @@ func (s *store) await(ctx context.Context) error {
 	})
 }
 
-// etcdGrace is how long etcd may take to end by itself.
+// etcdGrace is etcd's graceful shutdown timeout.
 const etcdGrace = 10 * time.Second
 
-// saveData copies etcd's data while etcd stands still. The apiservers wait for it and notice nothing else.
+// saveData stops etcd, copies its data and restarts it. The apiservers only see a delay.
 func (c *Cluster) saveData(ctx context.Context) error {
 	c.etcd.process.End(etcdGrace)
 	if err := os.CopyFS(c.file("etcd.saved"), os.DirFS(c.file("etcd.data"))); err != nil {
@@ -86,8 +86,8 @@ func (c *Cluster) saveData(ctx context.Context) error {
 	return c.etcd.start(ctx, c)
 }
 
-// Restore is the disaster: everything stops, the copy of Options.Backup takes the place of etcd's data, everything starts.
-// Each revision since the copy is forgotten, and will be given again to other changes.
+// Restore simulates disaster recovery: it stops the apiservers and etcd, restores etcd's data from the
+// backup, and restarts them. Revisions after the backup are lost and will be reused for other changes.
 func (c *Cluster) Restore(ctx context.Context) error {
 	for _, instance := range c.Instances {
 		instance.process.Kill()

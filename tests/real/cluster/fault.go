@@ -17,8 +17,8 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// Faults are the lies that a stand-in can be made to tell, to show that the suite notices each. They are told of answers
-// that a mirror would give; the rest passes.
+// Faults are the response corruptions that can be injected into the substitute for weir, to show that the
+// suite detects each. They apply only to requests that a mirror would serve.
 var Faults = map[string]Fault{
 	"drop":           {Line: func(n int, line string) string { return unless(n%4 == 3, line) }},
 	"repeat":         {Line: func(n int, line string) string { return line + unless(n%4 != 3, line) }},
@@ -30,9 +30,9 @@ var Faults = map[string]Fault{
 	"late end":       {Line: func(_ int, line string) string { return unless(strings.Contains(line, "initial-events-end"), line) }},
 }
 
-// Fault changes one thing of each answer; what is nil is left as it is.
+// Fault corrupts one aspect of each request or response. Nil hooks change nothing.
 type Fault struct {
-	Line  func(n int, line string) string // the n-th line of a stream, its end included
+	Line  func(n int, line string) string // rewrites the n-th line of a watch, newline included
 	List  func(path string, body []byte) []byte
 	Query func(url.Values)
 }
@@ -60,7 +60,7 @@ func dropLastItem(_ string, body []byte) []byte {
 	return append(bytes.Clone(body[:last]), body[end:]...)
 }
 
-// keepFirst answers each path for ever with what it was answered first.
+// keepFirst returns a List hook that always replays the first body seen for each path.
 func keepFirst() func(string, []byte) []byte {
 	var kept sync.Map
 	return func(path string, body []byte) []byte {
@@ -69,7 +69,7 @@ func keepFirst() func(string, []byte) []byte {
 	}
 }
 
-// serveFault puts a server that tells one lie in front of an endpoint. It ends with the process.
+// serveFault starts a reverse proxy that injects the named fault. It runs until the test process exits.
 func (c *Cluster) serveFault(name string, behind client.Endpoint) (client.Endpoint, error) {
 	fault, known := Faults[name]
 	if !known {

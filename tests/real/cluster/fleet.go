@@ -13,20 +13,20 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Topology says of which processes weir is made. The zero value is the one process of `weir serve`.
+// Topology describes weir's processes. The zero value is a single `weir serve`.
 type Topology struct {
 	Shards, Replicas, Proxies int
-	// Relays puts a relay in front of each node, and tells the apiservers' relays who is who, so that the link between any
-	// two processes can be harmed.
+	// Relays puts a relay in front of each node and makes the apiservers' relays identify their clients, so
+	// that faults can be injected between any two processes.
 	Relays bool
-	// Sees says whether an observer is told of a node; nil: each is told of all.
+	// Sees reports whether observer is configured with node's address. If nil, every process gets all nodes.
 	Sees func(observer, node *Member) bool
 }
 
-// Processes is how many there are.
+// Processes returns the total number of shard nodes and proxies.
 func (t Topology) Processes() int { return t.Shards*t.Replicas + t.Proxies }
 
-// Fleet is weir as many processes.
+// Fleet is a multi-process weir deployment.
 type Fleet struct {
 	Nodes   []*Member // by shard, then by replica
 	Proxies []*Member
@@ -38,10 +38,11 @@ type Fleet struct {
 	upstream string // kubeconfig
 }
 
-// fleetDrain is the drain time of every proxy: short, because each test that ends one waits for it.
+// fleetDrain is every proxy's drain period. It is short because each test that stops a proxy waits for it.
 const fleetDrain = 3 * time.Second
 
-// StartFleet starts weir as many processes in front of the same apiservers and waits until each is ready; the caller closes it.
+// StartFleet starts a multi-process weir in front of the cluster's apiservers and waits until every process
+// is ready. The caller closes the fleet.
 func (c *Cluster) StartFleet(ctx context.Context, name string, topology Topology, mirrors []string) (*Fleet, error) {
 	f := &Fleet{name: name, cluster: c, topology: topology, mirrors: mirrors}
 	if err := f.prepare(ctx); err != nil {
@@ -61,7 +62,7 @@ func (c *Cluster) StartFleet(ctx context.Context, name string, topology Topology
 	return f, nil
 }
 
-// prepare makes the certificates, the members and their relays, and then the arguments, which name all of them.
+// prepare creates the certificates, members and relays, and then the command lines that refer to them.
 func (f *Fleet) prepare(ctx context.Context) error {
 	var err error
 	if f.upstream, err = f.cluster.WriteKubeconfig(f.name+"-upstream", f.cluster.A.behindRelay(), WeirToken); err != nil {
@@ -152,7 +153,7 @@ func (f *Fleet) arguments(m *Member) []string {
 		args = append(args, "--mirror", strings.Join(f.mirrors, ","))
 	}
 	if m.Proxy {
-		// A certificate of its own making would be another after each restart.
+		// A self-signed certificate would change on every restart.
 		args = append(args, "--tls-cert-file", f.cluster.pki.file("server.crt"), "--tls-private-key-file", f.cluster.pki.file("server.key"),
 			"--drain", fleetDrain.String())
 		args = append(args, f.cluster.pki.certificateArguments()...)
@@ -168,7 +169,7 @@ func (f *Fleet) arguments(m *Member) []string {
 	return args
 }
 
-// place is a node's shard as the command line writes it.
+// place formats a node's shard as INDEX/COUNT for the command line.
 func (f *Fleet) place(node *Member) string {
 	return fmt.Sprintf("%d/%d", node.Shard, f.topology.Shards)
 }
@@ -184,7 +185,7 @@ func (f *Fleet) Replicas(shard int) []*Member {
 	return f.Nodes[shard*f.topology.Replicas : (shard+1)*f.topology.Replicas]
 }
 
-// AwaitReady waits until every process can answer.
+// AwaitReady waits until every process is ready.
 func (f *Fleet) AwaitReady(ctx context.Context) error {
 	group, sub := errgroup.WithContext(ctx)
 	for _, member := range f.Members() {
@@ -193,7 +194,7 @@ func (f *Fleet) AwaitReady(ctx context.Context) error {
 	return group.Wait()
 }
 
-// Kill ends all processes at once, without notice.
+// Kill sends SIGKILL to all processes concurrently and waits for them to exit.
 func (f *Fleet) Kill() {
 	var group errgroup.Group
 	for _, member := range f.Members() {
@@ -202,10 +203,10 @@ func (f *Fleet) Kill() {
 			return nil
 		})
 	}
-	_ = group.Wait() // nothing in it can fail
+	_ = group.Wait() // the goroutines always return nil
 }
 
-// Close ends all processes and relays.
+// Close kills all processes and closes the relays.
 func (f *Fleet) Close() {
 	f.Kill()
 	for _, node := range f.Nodes {

@@ -13,19 +13,20 @@ import (
 	"sync"
 )
 
-// Holder stands before an instance and passes everything on, but can hold back what the watches of some collections say.
-// Lists are then ahead of streams, on one and the same connection: a relay, which knows no requests, can't do that.
+// Holder is a reverse proxy in front of an instance that can stall selected watches. Lists then run ahead of
+// watches on the same connection, which a TCP relay cannot arrange.
 type Holder struct {
 	instance *Instance
 	takes    func(path string) bool
 	server   *http.Server
 
 	mu    sync.Mutex
-	held  chan struct{} // closed when bytes may go on; nil when they may
-	bytes int           // that had to wait
+	held  chan struct{} // closed to resume the watches; nil while they are not stalled
+	bytes int           // total bytes stalled
 }
 
-// Hold puts a holder for the watches of some paths before an instance, and moves the instance's connections to it.
+// Hold starts a Holder for watches whose path matches takes, and cuts the relay's connections so that clients
+// reconnect through it.
 func (i *Instance) Hold(takes func(path string) bool) (*Holder, error) {
 	file := i.cluster.pki.file
 	certificate, err := tls.LoadX509KeyPair(file("server.crt"), file("server.key"))
@@ -43,7 +44,7 @@ func (i *Instance) Hold(takes func(path string) bool) (*Holder, error) {
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(i.cluster.pki.ca)
 	h := &Holder{instance: i, takes: takes}
-	quiet := log.New(io.Discard, "", 0) // of connections that are cut
+	quiet := log.New(io.Discard, "", 0) // connections are cut on purpose
 	h.server = &http.Server{
 		ErrorLog:  quiet,
 		TLSConfig: &tls.Config{Certificates: []tls.Certificate{certificate}},
@@ -63,7 +64,7 @@ func (i *Instance) Hold(takes func(path string) bool) (*Holder, error) {
 	return h, nil
 }
 
-// Silence holds the streams back until it is called with false.
+// Silence stalls or resumes the selected watches.
 func (h *Holder) Silence(silent bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -76,14 +77,14 @@ func (h *Holder) Silence(silent bool) {
 	}
 }
 
-// Held is how many bytes had to wait so far.
+// Held returns the number of bytes stalled so far.
 func (h *Holder) Held() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.bytes
 }
 
-// Close lets everything go and moves the instance's connections back.
+// Close resumes the watches and routes the relay directly to the instance again.
 func (h *Holder) Close() {
 	h.Silence(false)
 	h.instance.Relay.Pin(h.instance.address)
@@ -99,7 +100,7 @@ func (h *Holder) wrap(response *http.Response) error {
 	return nil
 }
 
-// await waits until n bytes may go on, or nobody wants them any more.
+// await blocks while the watches are stalled, or until ctx is done. It counts n bytes if it blocks.
 func (h *Holder) await(ctx context.Context, n int) {
 	h.mu.Lock()
 	held := h.held

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// Direction is one of the two ways through a relay.
+// Direction is the direction of traffic through a relay.
 type Direction int
 
-// The directions, as seen from who connected.
+// The directions, relative to the client that opened the connection.
 const (
 	ToServer Direction = iota
 	ToClient
@@ -16,8 +16,8 @@ const (
 
 func (d Direction) String() string { return [...]string{"to the server", "to the client"}[d] }
 
-// Link is all connections of one client through a relay, and what is done to them. A relay has one more that stands for
-// all clients; the harm of both adds up.
+// Link holds one client's connections through a relay and the faults injected into them. Each relay also has
+// a link for all clients; the faults of both apply.
 type Link struct {
 	Client string
 
@@ -27,32 +27,32 @@ type Link struct {
 	delay   [2]time.Duration
 	open    map[net.Conn]struct{}
 	moved   [2]int // bytes
-	harmed  int    // bytes that were held back or delayed
+	harmed  int    // bytes stalled or delayed
 }
 
 func (r *Relay) newLink(client string) *Link {
 	return &Link{Client: client, relay: r, open: map[net.Conn]struct{}{}}
 }
 
-// Refuse makes the relay close the client's new connections at once, or take them again.
+// Refuse sets whether the relay immediately closes the client's new connections.
 func (l *Link) Refuse(refused bool) { l.relay.set(func() { l.refused = refused }) }
 
-// Silence holds back every byte of one direction until it is called with false.
+// Silence stalls or resumes traffic in one direction.
 func (l *Link) Silence(direction Direction, silent bool) {
 	l.relay.set(func() { l.silent[direction] = silent })
 }
 
-// Delay makes every byte of both directions that much late.
+// Delay adds latency in both directions.
 func (l *Link) Delay(delay time.Duration) {
 	l.relay.set(func() { l.delay = [2]time.Duration{delay, delay} })
 }
 
-// Heal takes all harm away.
+// Heal clears all injected faults.
 func (l *Link) Heal() {
 	l.relay.set(func() { l.refused, l.silent, l.delay = false, [2]bool{}, [2]time.Duration{} })
 }
 
-// Cut closes the client's open connections and says how many there were.
+// Cut closes the client's open connections and returns their number.
 func (l *Link) Cut() int {
 	l.relay.mu.Lock()
 	defer l.relay.mu.Unlock()
@@ -62,28 +62,28 @@ func (l *Link) Cut() int {
 	return len(l.open)
 }
 
-// Open is how many connections the client has.
+// Open returns the number of open connections.
 func (l *Link) Open() int {
 	l.relay.mu.Lock()
 	defer l.relay.mu.Unlock()
 	return len(l.open)
 }
 
-// Harmed is how many bytes were held back or delayed so far.
+// Harmed returns the number of bytes stalled or delayed so far.
 func (l *Link) Harmed() int {
 	l.relay.mu.Lock()
 	defer l.relay.mu.Unlock()
 	return l.harmed
 }
 
-// Moved is how many bytes went in a direction so far.
+// Moved returns the number of bytes relayed in a direction so far.
 func (l *Link) Moved(direction Direction) int {
 	l.relay.mu.Lock()
 	defer l.relay.mu.Unlock()
 	return l.moved[direction]
 }
 
-// lateness is how much later n bytes have to arrive; they are counted.
+// lateness counts n bytes and returns the latency to add to them.
 func (l *Link) lateness(direction Direction, n int) time.Duration {
 	l.relay.mu.Lock()
 	defer l.relay.mu.Unlock()
@@ -95,7 +95,7 @@ func (l *Link) lateness(direction Direction, n int) time.Duration {
 	return late
 }
 
-// awaitSpeech waits while the direction is silent.
+// awaitSpeech blocks while the direction is stalled.
 func (l *Link) awaitSpeech(direction Direction, n int) {
 	l.relay.mu.Lock()
 	defer l.relay.mu.Unlock()

@@ -11,7 +11,8 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// StartMeasuredAs starts weir as one process, or with the word "processes" as 4 shard nodes and a proxy.
+// StartMeasuredAs starts weir as one process if topology is empty, or as 4 shard nodes and a proxy if it is
+// "processes".
 func (c *Cluster) StartMeasuredAs(ctx context.Context, topology string, mirrors []string) (*Weir, error) {
 	switch topology {
 	case "":
@@ -22,7 +23,7 @@ func (c *Cluster) StartMeasuredAs(ctx context.Context, topology string, mirrors 
 	return nil, fmt.Errorf("the topology %q is neither empty nor processes", topology)
 }
 
-// StartWithH2C starts one process that listens without TLS too, and returns where.
+// StartWithH2C starts a single-process weir with an additional h2c listener, and returns that endpoint too.
 func (c *Cluster) StartWithH2C(ctx context.Context, mirrors []string) (*Weir, client.Endpoint, error) {
 	port, err := keptPort()
 	if err != nil {
@@ -32,12 +33,12 @@ func (c *Cluster) StartWithH2C(ctx context.Context, mirrors []string) (*Weir, cl
 	return weir, client.Endpoint{URL: "http://" + address(port)}, err
 }
 
-// ServerCertificate is that of the apiservers, with its key.
+// ServerCertificate returns the apiservers' serving certificate and key.
 func (c *Cluster) ServerCertificate() (tls.Certificate, error) {
 	return tls.LoadX509KeyPair(c.pki.file("server.crt"), c.pki.file("server.key"))
 }
 
-// PIDs are those of all its processes.
+// PIDs returns the IDs of all weir processes.
 func (w *Weir) PIDs() []int {
 	if w.Fleet == nil {
 		return []int{w.process.PID()}
@@ -51,7 +52,8 @@ func (w *Weir) PIDs() []int {
 
 var reviewSeries = regexp.MustCompile(`(?m)^apiserver_request_total\{.*resource="\w*subject\w*reviews".*\} (\S+)$`)
 
-// Reviews is how many reviews the instance has answered, by its own count: to audit them would make each dearer.
+// Reviews returns the number of access reviews the instance has served. It reads the metrics, because audit
+// logging would make each review more expensive.
 func (i *Instance) Reviews(ctx context.Context) (int, error) {
 	admin := client.New(i.Direct(), AdminToken, "weir-suite/metrics")
 	defer admin.Close()

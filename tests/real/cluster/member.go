@@ -12,12 +12,12 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// Member is one process of a fleet: a node (a replica of a shard) or a proxy. It keeps its addresses and arguments over
-// all its lives.
+// Member is one process of a fleet: a node (a shard replica) or a proxy. It keeps its addresses and arguments
+// across restarts.
 type Member struct {
-	Name  string // node-SHARD-REPLICA or proxy-NUMBER; the relays know it by this name
+	Name  string // node-SHARD-REPLICA or proxy-NUMBER; also its link name in the relays
 	Proxy bool
-	Shard int // of a node
+	Shard int // nodes only
 
 	fleet  *Fleet
 	listen string
@@ -29,10 +29,10 @@ type Member struct {
 	process *Process
 }
 
-// drainLimit is how long a member that was asked to end may take: its own limit, and some more on a busy machine.
+// drainLimit is the timeout for a graceful shutdown: the member's drain period plus slack for a busy machine.
 const drainLimit = 20 * time.Second
 
-// Start runs the member with the arguments that it always has. It is not ready when Start returns.
+// Start starts the member's process without waiting for readiness.
 func (m *Member) Start() error {
 	process, err := start(command{name: m.fleet.name + "-" + m.Name, binary: WeirBinary(), args: m.args, dir: m.fleet.cluster.Dir})
 	if err != nil {
@@ -44,20 +44,20 @@ func (m *Member) Start() error {
 	return nil
 }
 
-// Restart ends the member at once if it runs, and starts it again.
+// Restart kills the member if it is running, and starts it again.
 func (m *Member) Restart() error {
 	m.Kill()
 	return m.Start()
 }
 
-// Process is the member's present life, or its last one.
+// Process returns the member's most recently started process.
 func (m *Member) Process() *Process {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.process
 }
 
-// Kill ends the member without notice (SIGKILL).
+// Kill sends SIGKILL and waits for the member to exit.
 func (m *Member) Kill() {
 	if process := m.Process(); process != nil {
 		process.Kill()
@@ -67,10 +67,11 @@ func (m *Member) Kill() {
 // Pause freezes the member (SIGSTOP).
 func (m *Member) Pause() error { return m.Process().Stop() }
 
-// Continue lets a paused member go on (SIGCONT).
+// Continue resumes a paused member (SIGCONT).
 func (m *Member) Continue() error { return m.Process().Continue() }
 
-// Terminate asks the member to end (SIGTERM) and waits until it has; one that has to be killed is an error.
+// Terminate sends SIGTERM and waits for the member to exit. After drainLimit it kills the member and returns
+// an error.
 func (m *Member) Terminate() error {
 	process := m.Process()
 	if err := process.terminate(); err != nil {
@@ -85,7 +86,7 @@ func (m *Member) Terminate() error {
 	}
 }
 
-// Ready asks once whether the member can answer.
+// Ready checks /readyz once.
 func (m *Member) Ready(ctx context.Context) error {
 	status, body, err := ask(ctx, m.admin, "/readyz")
 	if err == nil && status != http.StatusOK {
@@ -94,7 +95,7 @@ func (m *Member) Ready(ctx context.Context) error {
 	return err
 }
 
-// AwaitReady waits until the member can answer; it fails at once when the process ends.
+// AwaitReady waits until the member is ready. It fails immediately if the process exits.
 func (m *Member) AwaitReady(ctx context.Context, limit time.Duration) error {
 	process := m.Process()
 	err := poll(ctx, limit, func() error {
@@ -111,7 +112,7 @@ func (m *Member) AwaitReady(ctx context.Context, limit time.Duration) error {
 	return err
 }
 
-// Metrics reads what the member counts. Counters begin again with each life.
+// Metrics scrapes the member's metrics. Counters reset on restart.
 func (m *Member) Metrics(ctx context.Context) (Metrics, error) {
 	metrics, err := readMetrics(ctx, m.admin)
 	if err != nil {
@@ -120,13 +121,13 @@ func (m *Member) Metrics(ctx context.Context) (Metrics, error) {
 	return metrics, err
 }
 
-// Relay stands in front of a node; nil when the fleet has no relays.
+// Relay returns the relay in front of a node, or nil if the fleet has no relays.
 func (m *Member) Relay() *Relay { return m.relay }
 
 // From is the link of another member to this node.
 func (m *Member) From(observer *Member) *Link { return m.relay.Link(observer.Name) }
 
-// advertised is the address by which others know a node.
+// advertised returns the address that peers use to reach a node.
 func (m *Member) advertised() string {
 	if m.relay != nil {
 		return m.relay.Addr()

@@ -12,10 +12,10 @@ import (
 	"time"
 )
 
-// Metrics are the values of one process at one time, by the whole name of the series with its labels.
+// Metrics is one scrape of a process, keyed by series name including labels.
 type Metrics map[string]float64
 
-// Sum adds up all series of a name, whatever their labels.
+// Sum adds up all series of a metric, regardless of labels.
 func (m Metrics) Sum(name string) float64 {
 	sum := 0.0
 	for series, value := range m {
@@ -26,7 +26,7 @@ func (m Metrics) Sum(name string) float64 {
 	return sum
 }
 
-// Has says whether there is any series of a name.
+// Has reports whether the metric has any series.
 func (m Metrics) Has(name string) bool {
 	for series := range m {
 		if bare, _, _ := strings.Cut(series, "{"); bare == name {
@@ -36,12 +36,12 @@ func (m Metrics) Has(name string) bool {
 	return false
 }
 
-// parseMetrics reads the text format; time stamps and exemplars are dropped.
+// parseMetrics parses the Prometheus text format, dropping timestamps and exemplars.
 func parseMetrics(text io.Reader) (Metrics, error) {
 	m := Metrics{}
 	lines := bufio.NewScanner(text)
 	for lines.Scan() {
-		line, _, _ := strings.Cut(strings.TrimSpace(lines.Text()), " # ") // an exemplar follows
+		line, _, _ := strings.Cut(strings.TrimSpace(lines.Text()), " # ") // drop the exemplar
 		if line == "" || strings.HasPrefix(line, "#") {
 			continue
 		}
@@ -65,7 +65,7 @@ func parseMetrics(text io.Reader) (Metrics, error) {
 	return m, lines.Err()
 }
 
-// readMetrics asks an admin endpoint for what its process counts.
+// readMetrics scrapes an admin endpoint.
 func readMetrics(ctx context.Context, admin string) (Metrics, error) {
 	status, body, err := ask(ctx, admin, "/metrics")
 	if err != nil {
@@ -77,12 +77,12 @@ func readMetrics(ctx context.Context, admin string) (Metrics, error) {
 	return parseMetrics(bytes.NewReader(body))
 }
 
-// adminLimit bounds one question at an admin endpoint.
+// adminLimit is the timeout for one request to an admin endpoint.
 const adminLimit = 2 * time.Second
 
 var adminClient = &http.Client{Timeout: adminLimit, Transport: &http.Transport{DisableKeepAlives: true}}
 
-// ask reads a path of an admin endpoint.
+// ask sends a GET request to an admin endpoint.
 func ask(ctx context.Context, admin, path string) (int, []byte, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+admin+path, nil)
 	if err != nil {

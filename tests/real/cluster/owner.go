@@ -8,12 +8,12 @@ import (
 	"syscall"
 )
 
-// One relay stands in front of each server, under one address that everybody agrees on (rendezvous hashing is over
-// addresses). Who is at the other end of a connection is therefore asked of the kernel: it knows the socket between two
-// ports, and the process that has the socket open. (The table /proc/net/tcp says the same, but all of it is read for each
-// question, and a machine that tests network programs has tens of thousands of sockets.)
+// Each server has a single relay, because all clients must use the same address (rendezvous hashing is over
+// addresses). The relay therefore identifies a client through the kernel: sock_diag gives the socket's inode,
+// and /proc gives the process that has it open. /proc/net/tcp has the inode too, but each lookup would read
+// the whole table, which can hold tens of thousands of sockets on a test machine.
 
-// owner is the one of the processes that has the far end of a loopback connection; "" when none has.
+// owner returns the name of the process that holds the remote end of a loopback connection, or "".
 func owner(connection net.Conn, processes map[string]int) string {
 	far, isTCP := connection.RemoteAddr().(*net.TCPAddr)
 	near, isToo := connection.LocalAddr().(*net.TCPAddr)
@@ -33,16 +33,16 @@ func owner(connection net.Conn, processes map[string]int) string {
 	return ""
 }
 
-// The form of a question about one socket and of its answer, from linux/inet_diag.h and linux/sock_diag.h.
+// Layout of a sock_diag request and response, from linux/inet_diag.h and linux/sock_diag.h.
 const (
 	sockDiag         = 4  // the netlink family
-	sockDiagByFamily = 20 // the message
+	sockDiagByFamily = 20 // the message type
 	questionLength   = 56
 	answerInode      = 68
 	noCookie         = 0xffffffff
 )
 
-// socketBetween asks for the inode of the connected socket from one port of the loopback to another.
+// socketBetween returns the inode of the connected socket between two loopback ports.
 func socketBetween(from, to int) (uint32, error) {
 	fd, err := syscall.Socket(syscall.AF_NETLINK, syscall.SOCK_RAW|syscall.SOCK_CLOEXEC, sockDiag)
 	if err != nil {

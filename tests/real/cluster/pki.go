@@ -18,14 +18,14 @@ import (
 	"time"
 )
 
-// pki is a directory with the certificates of one cluster: ca, server, front-proxy-ca, proxy (front proxy) and the key sa.key
-// that signs service account tokens. The authorities' own keys are never written.
+// pki is a directory with one cluster's certificates: ca, server, front-proxy-ca, proxy (front proxy), and
+// sa.key, which signs service account tokens. The CA keys are never written to disk.
 type pki struct {
 	dir     string
-	ca      []byte // the authority's certificate, PEM
+	ca      []byte // CA certificate, PEM
 	clients authority
 	proxies authority
-	others  authority // nobody trusts it
+	others  authority // an untrusted CA
 }
 
 type authority struct {
@@ -89,7 +89,7 @@ func certificate(name string, serial int64) *x509.Certificate {
 	}
 }
 
-// issue writes name.crt and name.key; the names and addresses are those of every listener of the suite.
+// issue writes name.crt and name.key, valid for localhost and 127.0.0.1.
 func (p *pki) issue(root authority, name string, usage x509.ExtKeyUsage) error {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -110,30 +110,30 @@ func (p *pki) issue(root authority, name string, usage x509.ExtKeyUsage) error {
 	return p.writeKey(name+".key", key)
 }
 
-// Shown is a certificate that a client of the suite shows.
+// Shown describes a client certificate.
 type Shown struct {
 	Name   string
 	Groups []string
 	UID    string // "" for none
-	// Of is whose certificate it is: that of the clients' authority, unless it says otherwise.
+	// Of is the issuing CA. The default is the client CA.
 	Of      Authority
 	Expired bool
 }
 
-// Authority is one that signs what clients show.
+// Authority selects the CA that signs a client certificate.
 type Authority int
 
-// The authorities: clients are of the first, front proxies of the second, and nobody trusts the third.
+// The client CA, the front-proxy CA, and an untrusted CA.
 const (
 	OfClients Authority = iota
 	OfProxies
 	OfNobody
 )
 
-// uidAttribute is the attribute of a subject that upstream reads a uid from.
+// uidAttribute is the subject attribute from which kube-apiserver reads the user's UID.
 var uidAttribute = asn1.ObjectIdentifier{1, 3, 6, 1, 4, 1, 57683, 2}
 
-// Certificate makes one for a client.
+// Certificate issues a client certificate.
 func (c *Cluster) Certificate(s Shown) (tls.Certificate, error) {
 	root := []authority{c.pki.clients, c.pki.proxies, c.pki.others}[s.Of]
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -154,12 +154,12 @@ func (c *Cluster) Certificate(s Shown) (tls.Certificate, error) {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, err
 }
 
-// Reissue makes the certificate and the key of a listener, over those that are there.
+// Reissue writes a new serving certificate and key, overwriting any existing ones.
 func (c *Cluster) Reissue(name string) error {
 	return c.pki.issue(c.pki.clients, name, x509.ExtKeyUsageServerAuth)
 }
 
-// Spoil puts another key in the place of a listener's.
+// Spoil replaces a serving key with one that does not match the certificate.
 func (c *Cluster) Spoil(name string) error {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -168,7 +168,7 @@ func (c *Cluster) Spoil(name string) error {
 	return c.pki.writeKey(name+".key", key)
 }
 
-// certificateArguments let weir take clients' certificates.
+// certificateArguments returns the flags that enable client certificate authentication in weir.
 func (p *pki) certificateArguments() []string {
 	return []string{
 		"--client-ca-file", p.file("ca.crt"),

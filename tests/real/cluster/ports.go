@@ -9,8 +9,8 @@ import (
 	"sync"
 )
 
-// A process that comes back has to find its port free. The kernel hands ports of its own range to outgoing connections,
-// so ports that are kept over a restart are taken from below it.
+// A restarted process needs its port to be free. The kernel assigns ephemeral ports to outgoing connections,
+// so ports that must survive a restart come from below that range.
 const (
 	lowestKept  = 20000
 	highestKept = 32000
@@ -21,7 +21,7 @@ var keptPorts struct {
 	given map[int]bool
 }
 
-// keptPort is a free port that no outgoing connection will be given, and that nobody else of this process was given.
+// keptPort returns a free port outside the ephemeral range. It never returns the same port twice.
 func keptPort() (int, error) {
 	low, high, err := ephemeralPorts()
 	if err != nil {
@@ -51,7 +51,7 @@ func keptPort() (int, error) {
 
 func address(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }
 
-// ephemeralPorts are the first and the last port that outgoing connections get.
+// ephemeralPorts returns the kernel's ephemeral port range, inclusive.
 func ephemeralPorts() (low, high int, err error) {
 	text, err := os.ReadFile("/proc/sys/net/ipv4/ip_local_port_range")
 	if err != nil {

@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// Process is one child of the suite. It dies with the suite, however the suite ends.
+// Process is a child process of the suite. It is killed when the suite exits for any reason.
 type Process struct {
 	Name string
-	Log  string // file with what it wrote to stderr (and to stdout unless taken by the caller)
+	Log  string // path of its stderr log, which includes stdout unless the caller redirects that
 
 	command *exec.Cmd
 	done    chan struct{} // closed after the process was waited for
@@ -24,12 +24,12 @@ type command struct {
 	name   string
 	binary string
 	args   []string
-	dir    string // where the log goes
+	dir    string // log directory
 	stdout io.Writer
 }
 
-// A child asks the kernel to be killed with its parent, and the kernel means the parent's thread. So one goroutine that
-// keeps its thread for ever starts them all.
+// spawner starts all children from one goroutine locked to its OS thread, because Pdeathsig fires when the
+// parent thread exits, not the parent process.
 var spawner = make(chan func())
 
 func init() {
@@ -61,31 +61,31 @@ func start(c command) (*Process, error) {
 	}
 	p := &Process{c.name, log, cmd, make(chan struct{})}
 	go func() {
-		_ = cmd.Wait() // how it ended is read from ProcessState
+		_ = cmd.Wait() // the exit status is in ProcessState
 		close(p.done)
 	}()
 	return p, nil
 }
 
-// Done is closed when the process has ended.
+// Done returns a channel that is closed when the process has exited.
 func (p *Process) Done() <-chan struct{} { return p.done }
 
-// PID is the process's number.
+// PID returns the process ID.
 func (p *Process) PID() int { return p.command.Process.Pid }
 
-// Stop freezes the process (SIGSTOP): its connections stay up and say nothing.
+// Stop freezes the process (SIGSTOP). Its connections stay open but carry no data.
 func (p *Process) Stop() error { return p.command.Process.Signal(syscall.SIGSTOP) }
 
-// Continue lets a stopped process go on.
+// Continue resumes a stopped process (SIGCONT).
 func (p *Process) Continue() error { return p.command.Process.Signal(syscall.SIGCONT) }
 
-// Kill ends the process at once and waits for its end. One that has ended already is no error.
+// Kill sends SIGKILL and waits for the process to exit. It does nothing if the process has already exited.
 func (p *Process) Kill() {
 	_ = p.command.Process.Kill()
 	<-p.done
 }
 
-// End asks the process to end (SIGTERM) and kills it when it has not within the grace.
+// End sends SIGTERM, and SIGKILL if the process has not exited within the grace period.
 func (p *Process) End(grace time.Duration) {
 	_ = p.terminate()
 	select {

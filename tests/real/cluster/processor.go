@@ -8,18 +8,18 @@ import (
 	"time"
 )
 
-// The kernel tells processor time in hundredths of a second, whatever its own clock is.
+// tick is the unit of CPU time in /proc (USER_HZ), independent of the kernel's timer frequency.
 const tick = 10 * time.Millisecond
 
-// The fields of /proc/PID/stat that follow the name, which may itself contain spaces: user time is the 14th of all and system
-// time the 15th.
+// Indexes of utime (field 14) and stime (field 15) in /proc/PID/stat, counted from after the command name,
+// which may contain spaces.
 const (
 	afterName  = 2
 	userTime   = 14 - afterName - 1
 	systemTime = 15 - afterName - 1
 )
 
-// ProcessorTime is what a process has used so far, all its threads together.
+// ProcessorTime returns a process's user and system CPU time, summed over all threads.
 func ProcessorTime(pid int) (time.Duration, error) {
 	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -44,7 +44,7 @@ func parseProcessorTime(stat []byte) (time.Duration, error) {
 	return used, nil
 }
 
-// Resident is how many bytes of memory a process has now.
+// Resident returns a process's resident set size in bytes.
 func Resident(pid int) (int64, error) {
 	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {

@@ -6,30 +6,30 @@ import (
 	"time"
 )
 
-// Relay is a TCP relay in front of one server: what its clients take for the server's address. It can move to another
-// target, cut, refuse, silence and delay connections, of all clients or of one Link. A silenced connection stays open, as
-// when a route was lost.
+// Relay is a fault-injecting TCP proxy in front of one server. It can switch targets, and cut, refuse, stall
+// or delay the connections of all clients or of one Link. A stalled connection stays open, as after a lost
+// route.
 type Relay struct {
 	listener net.Listener
 
 	mu       sync.Mutex
 	changed  *sync.Cond
-	identify func(net.Conn) string // nil: all connections are of one link
+	identify func(net.Conn) string // if nil, all connections share one link
 	target   string
 	all      *Link
 	links    map[string]*Link
 }
 
-// relayChunk is what is read at once; relayQueue × relayChunk = 4 MiB is what a delayed direction may hold.
+// relayChunk is the read size. A delayed direction buffers up to relayQueue × relayChunk = 4 MiB.
 const (
 	relayChunk = 32 << 10
 	relayQueue = 128
 )
 
-// NewRelay listens on a free port of the loopback.
+// NewRelay listens on a free loopback port.
 func NewRelay() (*Relay, error) { return listenRelay("127.0.0.1:0", nil) }
 
-// listenRelay listens at an address; identify names who is at the other end of a connection.
+// listenRelay listens on address. identify returns the client name for a connection.
 func listenRelay(address string, identify func(net.Conn) string) (*Relay, error) {
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
@@ -45,25 +45,25 @@ func listenRelay(address string, identify func(net.Conn) string) (*Relay, error)
 // Addr is the relay's own address.
 func (r *Relay) Addr() string { return r.listener.Addr().String() }
 
-// Pin sends new connections to a target; open ones stay where they are.
+// Pin routes new connections to target. Open connections are unaffected.
 func (r *Relay) Pin(target string) { r.set(func() { r.target = target }) }
 
-// Identify says how new connections are told apart.
+// Identify sets the function that maps new connections to client names.
 func (r *Relay) Identify(identify func(net.Conn) string) { r.set(func() { r.identify = identify }) }
 
-// Refuse makes the relay close new connections at once, or take them again.
+// Refuse sets whether the relay immediately closes new connections.
 func (r *Relay) Refuse(refused bool) { r.all.Refuse(refused) }
 
-// Silence holds back every byte in both directions until it is called with false.
+// Silence stalls or resumes traffic in both directions.
 func (r *Relay) Silence(silent bool) {
 	r.all.Silence(ToServer, silent)
 	r.all.Silence(ToClient, silent)
 }
 
-// Delay makes every byte of both directions that much late.
+// Delay adds latency in both directions.
 func (r *Relay) Delay(delay time.Duration) { r.all.Delay(delay) }
 
-// Cut closes all open connections and says how many there were.
+// Cut closes all open connections and returns their number.
 func (r *Relay) Cut() int {
 	cut := 0
 	for _, link := range r.Links() {
@@ -72,7 +72,7 @@ func (r *Relay) Cut() int {
 	return cut
 }
 
-// Close ends the relay and its connections.
+// Close closes the listener and all connections.
 func (r *Relay) Close() {
 	r.listener.Close()
 	for _, link := range append(r.Links(), r.all) {
@@ -81,7 +81,7 @@ func (r *Relay) Close() {
 	r.Cut()
 }
 
-// Link is the relay's side of one client, who need not be connected now.
+// Link returns the named client's link. The client need not be connected.
 func (r *Relay) Link(client string) *Link {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -95,7 +95,7 @@ func (r *Relay) link(client string) *Link {
 	return r.links[client]
 }
 
-// Links are those of all clients so far.
+// Links returns the links of all clients seen so far.
 func (r *Relay) Links() []*Link {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -156,8 +156,8 @@ type chunk struct {
 	bytes []byte
 }
 
-// copy moves bytes until one side is gone and what it said is delivered; then it closes both, so that the other direction
-// ends too.
+// copy relays bytes until one side closes and its buffered data is delivered. It then closes both
+// connections, which also ends the other direction.
 func (l *Link) copy(direction Direction, to, from net.Conn) {
 	queue := make(chan chunk, relayQueue)
 	written := make(chan struct{})

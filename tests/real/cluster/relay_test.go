@@ -56,7 +56,7 @@ func (c caller) say() {
 	}
 }
 
-// hears says whether an answer comes within a time.
+// hears reports whether a reply arrives within the timeout.
 func (c caller) hears(within time.Duration) bool {
 	c.t.Helper()
 	if err := c.SetReadDeadline(time.Now().Add(within)); err != nil {
@@ -74,7 +74,7 @@ const (
 	aLull = 200 * time.Millisecond
 )
 
-// twoCallers connects two clients, whom the relay tells apart by the order in which they come.
+// twoCallers connects two clients, which the relay names by connection order.
 func twoCallers(t *testing.T) (*Relay, *atomic.Int64, [2]caller) {
 	t.Helper()
 	var callers atomic.Int64

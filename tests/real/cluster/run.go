@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Run brings a control plane up for a package's tests, runs them, and ends it. An interrupt ends the processes first; the tests
-// then fail by themselves.
+// Run starts a control plane, runs a package's tests, and stops it. On SIGINT or SIGTERM it stops the
+// processes, which makes the remaining tests fail.
 func Run(tests interface{ Run() int }, start func(context.Context) (*Cluster, error)) int {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()

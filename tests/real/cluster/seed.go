@@ -13,7 +13,7 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// seedObjects are what every cluster starts with: two custom resources and a few objects of each kind that the suite lists.
+// seedObjects are a cluster's initial objects: two CRDs and a few objects of each kind that the suite lists.
 //
 //go:embed seed.yaml
 var seedObjects []byte
@@ -34,8 +34,8 @@ var seedPaths = map[string]string{
 	"Depot":                    "/apis/metering.weir.test/v1/depots",
 }
 
-// Apply applies a manifest. What it defines is refused for a moment, so it is applied again until all of it is taken. Custom
-// resources of the suite's have to be in it.
+// Apply applies a manifest, retrying because custom resources are rejected briefly after their CRD is
+// created. The manifest must define the suite's CRDs.
 func (c *Cluster) Apply(ctx context.Context, manifest string) error {
 	kubeconfig, err := c.WriteKubeconfig("apply", c.A.Direct(), AdminToken)
 	if err != nil {
@@ -55,8 +55,8 @@ func (c *Cluster) Apply(ctx context.Context, manifest string) error {
 	return c.warm(ctx)
 }
 
-// seed creates the objects in order. A custom resource is refused for a moment after its definition came, so each
-// creation is repeated until it is accepted.
+// seed creates the seed objects in order, retrying because custom resources are rejected briefly after their
+// CRD is created.
 func (c *Cluster) seed(ctx context.Context) error {
 	admin := client.New(c.A.Direct(), AdminToken, "weir-suite/seed")
 	defer admin.Close()

@@ -20,36 +20,37 @@ import (
 	"weir.dev/tests/real/modes"
 )
 
-// Weir is the server that the suite judges: weir, or the apiserver that stands in for it.
+// Weir is the server under test: weir, or the apiserver substituted for it.
 type Weir struct {
-	// Endpoints are where it is reached: one, or that of each proxy.
+	// Endpoints has one entry per proxy.
 	Endpoints []client.Endpoint
-	// Fleet is set when weir is many processes.
+	// Fleet is set for a multi-process weir.
 	Fleet *Fleet
-	// Plain says that it is an apiserver: nothing can be asked of who answered.
+	// Plain is set if the server is an apiserver, in which case tests cannot assert the response source.
 	Plain bool
-	// Audit is the log of what it answered itself; "" when it has none.
+	// Audit is the path of weir's audit log of the requests it served itself, or "".
 	Audit string
 
-	process *Process // nil when Plain, and when weir is many
-	admin   string   // "" when it answers no questions about itself
+	process *Process // nil if Plain or Fleet is set
+	admin   string   // admin address, or ""
 }
 
-// serving is what one process of weir is started with.
+// serving configures one `weir serve` process.
 type serving struct {
 	name      string
 	mirrors   []string
 	upstreams []client.Endpoint
 	admin     string // "" for none
-	// kubeconfig is whose identity it has: "" for that of the token Weir.
+	// kubeconfig holds weir's own credentials. If empty, WeirToken is used.
 	kubeconfig string
-	// certificate is the name of the listener's own in the cluster's PKI, with which it listens on every address; "" for none.
+	// certificate names a serving certificate in the cluster's PKI. If set, weir listens on all addresses.
 	certificate string
-	// arguments are more of them.
+	// arguments are extra flags.
 	arguments []string
 }
 
-// smallest is the topology of a weir beside the main one: a process of each role, and more than one shard.
+// smallest is the topology of an additional weir: the fewest processes with both roles and more than one
+// shard.
 var smallest = Topology{Shards: 2, Replicas: 1, Proxies: 1}
 
 // ChosenTopology is the topology that WEIR_TOPOLOGY names: one process by default, or "processes".
@@ -64,13 +65,14 @@ func ChosenTopology() Topology {
 	}
 }
 
-// readyLine starts the one line that weir prints when it listens and its mirrors are ready.
+// readyLine is the prefix of the line that weir prints once it is listening and its mirrors are ready.
 const readyLine = "ready: "
 
-// weirLimit bounds weir's start, with mirrors of what the seed made.
+// weirLimit is weir's startup timeout, including mirroring the seed objects.
 const weirLimit = 60 * time.Second
 
-// StartWeir starts one more weir in front of the same apiservers; the caller ends it. What stands in for weir is shared.
+// StartWeir starts an additional weir in front of the same apiservers. The caller stops it. In plain mode all
+// callers share the substitute apiserver.
 func (c *Cluster) StartWeir(ctx context.Context, name string, mirrors []string) (*Weir, error) {
 	topology := c.options.Topology
 	if topology.Shards > 0 {
@@ -79,7 +81,7 @@ func (c *Cluster) StartWeir(ctx context.Context, name string, mirrors []string) 
 	return c.StartAs(ctx, name, topology, mirrors)
 }
 
-// StartAs is StartWeir with a topology of its own.
+// StartAs is like StartWeir, with an explicit topology.
 func (c *Cluster) StartAs(ctx context.Context, name string, topology Topology, mirrors []string) (*Weir, error) {
 	if c.options.Plain {
 		return c.standIn()
@@ -98,12 +100,12 @@ func (c *Cluster) StartAs(ctx context.Context, name string, topology Topology, m
 	return w, nil
 }
 
-// StartOwn starts one process of weir whose identity is what a kubeconfig shows.
+// StartOwn starts a single-process weir that uses the credentials in kubeconfig.
 func (c *Cluster) StartOwn(ctx context.Context, name, kubeconfig string, mirrors []string) (*Weir, error) {
 	return c.startServe(ctx, serving{name: name, mirrors: mirrors, upstreams: c.behindRelays(), kubeconfig: kubeconfig})
 }
 
-// behindRelays are the instances that weir reads from, as it sees them.
+// behindRelays returns the relay endpoints of the apiservers that weir reads from.
 func (c *Cluster) behindRelays() []client.Endpoint {
 	behind := []client.Endpoint{c.A.behindRelay()}
 	if c.B != c.A {
@@ -112,8 +114,8 @@ func (c *Cluster) behindRelays() []client.Endpoint {
 	return behind
 }
 
-// StartMeasured starts one process of weir that reaches the apiservers past the relays, which would be part of every figure,
-// and that tells what it counts. It may be started with more arguments.
+// StartMeasured starts a single-process weir for benchmarks, with metrics enabled and optional extra flags.
+// It bypasses the relays, which would distort the results.
 func (c *Cluster) StartMeasured(ctx context.Context, name string, mirrors []string, arguments ...string) (*Weir, error) {
 	port, err := keptPort()
 	if err != nil {
@@ -126,8 +128,8 @@ func (c *Cluster) StartMeasured(ctx context.Context, name string, mirrors []stri
 	return c.startServe(ctx, serving{name: name, mirrors: mirrors, upstreams: direct, admin: address(port), arguments: arguments})
 }
 
-// StartEverywhere starts one process of weir that listens on every address with a certificate of its own, which Reissue
-// replaces.
+// StartEverywhere starts a single-process weir that listens on all addresses with its own serving
+// certificate, which Reissue replaces.
 func (c *Cluster) StartEverywhere(ctx context.Context, name string, mirrors []string) (*Weir, error) {
 	if err := c.Reissue(name); err != nil {
 		return nil, err
@@ -190,7 +192,7 @@ func (c *Cluster) startServe(ctx context.Context, s serving) (*Weir, error) {
 	return w, nil
 }
 
-// standIn is an apiserver in weir's place, or a liar in front of one.
+// standIn returns the apiserver substituted for weir, behind a fault-injecting proxy if Options.Fault is set.
 func (c *Cluster) standIn() (*Weir, error) {
 	endpoint := c.Gated.behindRelay()
 	if c.options.Fault != "" {
@@ -202,15 +204,15 @@ func (c *Cluster) standIn() (*Weir, error) {
 	return &Weir{Endpoints: []client.Endpoint{endpoint}, Plain: true}, nil
 }
 
-// behindRelay is the instance as weir sees it.
+// behindRelay returns the endpoint of the instance's relay.
 func (i *Instance) behindRelay() client.Endpoint {
 	return client.Endpoint{Name: i.Name, URL: "https://" + i.Relay.Addr(), CA: i.cluster.pki.ca}
 }
 
-// Process is the one process of weir; nil when an apiserver stands in its place, and when weir is many.
+// Process returns the `weir serve` process, or nil for a fleet or a substitute apiserver.
 func (w *Weir) Process() *Process { return w.process }
 
-// Metrics reads what a weir counts that was started to be measured.
+// Metrics scrapes a fleet's first proxy, or a weir started by StartMeasured.
 func (w *Weir) Metrics(ctx context.Context) (Metrics, error) {
 	if w.Fleet != nil {
 		return w.Fleet.Proxies[0].Metrics(ctx)
@@ -218,10 +220,10 @@ func (w *Weir) Metrics(ctx context.Context) (Metrics, error) {
 	return readMetrics(ctx, w.admin)
 }
 
-// Endpoint is one of the endpoints, taken in turn.
+// Endpoint selects an endpoint round-robin.
 func (w *Weir) Endpoint(turn int) client.Endpoint { return w.Endpoints[turn%len(w.Endpoints)] }
 
-// Kill ends weir without notice: all of it, where it is many processes.
+// Kill sends SIGKILL to all of weir's processes.
 func (w *Weir) Kill() {
 	if w.process != nil {
 		w.process.Kill()
@@ -241,7 +243,7 @@ func (w *Weir) close() {
 	}
 }
 
-// WeirCommand is a command of weir that ends by itself.
+// WeirCommand returns a command that runs a one-shot weir subcommand.
 func (c *Cluster) WeirCommand(ctx context.Context, args ...string) *exec.Cmd {
 	return exec.CommandContext(ctx, WeirBinary(), args...)
 }
@@ -252,7 +254,7 @@ func WeirBinary() string {
 	return cmp.Or(os.Getenv("WEIR_BIN"), filepath.Join(target, "debug/weir"))
 }
 
-// awaitLine waits for the ready line, and goes on reading afterwards so that the process never blocks on its stdout.
+// awaitLine waits for the ready line, then keeps draining stdout so that the process never blocks on it.
 func awaitLine(ctx context.Context, process *Process, stdout io.Reader) error {
 	ready := make(chan struct{})
 	go func() {
@@ -277,7 +279,7 @@ func awaitLine(ctx context.Context, process *Process, stdout io.Reader) error {
 	}
 }
 
-// readEndpoint reads the server and its authority from a kubeconfig.
+// readEndpoint reads the server URL and CA from a kubeconfig.
 func readEndpoint(path string) (client.Endpoint, error) {
 	raw, err := os.ReadFile(path)
 	if err != nil {
