@@ -38,7 +38,7 @@ func token(rv int, start string) string {
 	return base64.RawURLEncoding.EncodeToString(fmt.Appendf(nil, `{"v":"meta.k8s.io/v1","rv":%d,"start":"%s\u0000"}`, rv, start))
 }
 
-// TestWhatMayDiffer has pairs that are alike.
+// TestWhatMayDiffer checks pairs of responses that are equal after normalization.
 func TestWhatMayDiffer(t *testing.T) {
 	const item = `{"metadata":{"name":"a","resourceVersion":"3"}}`
 	for name, pair := range map[string][2]Sighting{
@@ -61,7 +61,7 @@ func TestWhatMayDiffer(t *testing.T) {
 	}
 }
 
-// TestWhatMayNot has pairs that are not alike.
+// TestWhatMayNot checks pairs of responses that must still differ after normalization.
 func TestWhatMayNot(t *testing.T) {
 	list := func(text string) Sighting { return answer(jsonKind, text) }
 	for name, pair := range map[string][2]Sighting{
@@ -88,7 +88,7 @@ func TestWhatMayNot(t *testing.T) {
 	}
 }
 
-// TestPinned has lists of which the request named the revision.
+// TestPinned checks that a revision specified by the request is not masked.
 func TestPinned(t *testing.T) {
 	at := func(rv int) Normal {
 		body := fmt.Sprintf(`{"metadata":{"resourceVersion":"%d","continue":%q},"items":[]}`, rv, token(rv, "a"))
@@ -162,7 +162,7 @@ func TestWatchesAreKnown(t *testing.T) {
 	}
 }
 
-// TestKindsAreRead has answers in each form, and what their kind is.
+// TestKindsAreRead checks KindOf on JSON and protobuf responses and streams.
 func TestKindsAreRead(t *testing.T) {
 	object := func(version, kind string) string {
 		said := append(bytesField(typeMetaVersion, []byte(version)), bytesField(typeMetaKind, []byte(kind))...)

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Differences are those of an answer from the one that is wanted; none when they are alike.
+// Differences describes how got differs from want. It returns nil if they are equal.
 func Differences(want, got Normal) []string {
 	if want.Status != got.Status {
 		return []string{fmt.Sprintf("status %d, want %d\n got: %s\nwant: %s", got.Status, want.Status, cut(got.Text()), cut(want.Text()))}
@@ -49,7 +49,7 @@ func eventDifferences(want, got []string) []string {
 	return nil
 }
 
-// apart shows two texts around the first place where they differ.
+// apart formats two strings around their first difference.
 func apart(got, want string) string {
 	same := 0
 	for same < len(got) && same < len(want) && got[same] == want[same] {

@@ -7,13 +7,13 @@ import (
 	"strings"
 )
 
-// Kind is what an answer says of its content: that of an object, of a list, or of the objects in a stream.
+// Kind is the apiVersion and kind of a response's object, list or watched objects.
 type Kind struct {
 	APIVersion string `json:"apiVersion"`
 	Name       string `json:"kind"`
 }
 
-// KindOf is the kind of an answer in JSON or protobuf; false where it doesn't tell, as a stream without objects.
+// KindOf returns the kind of a JSON or protobuf response, or false if it has none, as for an empty stream.
 func KindOf(s Sighting) (Kind, bool) {
 	isProtobuf := strings.Contains(s.Header.Get("Content-Type"), "protobuf")
 	var kind Kind
@@ -28,13 +28,13 @@ func KindOf(s Sighting) (Kind, bool) {
 		members := jsonMembers(s.Body)
 		for name, to := range map[string]*string{"kind": &kind.Name, "apiVersion": &kind.APIVersion} {
 			at := members[name]
-			_ = json.Unmarshal(s.Body[at.from:at.to], to) // what is no text says nothing
+			_ = json.Unmarshal(s.Body[at.from:at.to], to) // a missing or non-string value leaves the field empty
 		}
 	}
 	return kind, kind.Name != ""
 }
 
-// firstInLines is the kind of the first object in a stream: an error is none.
+// firstInLines returns the kind of the first non-ERROR event of a JSON stream.
 func firstInLines(body []byte) Kind {
 	for line := range bytes.Lines(body) {
 		var event struct {

@@ -12,32 +12,32 @@ import (
 	"strings"
 )
 
-// Normal is an answer without what may differ between two right ones.
+// Normal is a response with the parts masked that may differ between two correct responses.
 type Normal struct {
 	Status int
-	// Headers that are compared, each with its values.
+	// Headers holds the compared headers, with multiple values joined.
 	Headers map[string]string
-	// Body of an answer that is no stream.
+	// Body is the body of a non-streaming response.
 	Body string
-	// Events of a stream, without bookmarks that come by the clock.
+	// Events are a stream's events, without periodic bookmarks.
 	Events []string
 	Ended  bool
-	// Revision is that of a list; 0 for anything else.
+	// Revision is a list's resourceVersion, or 0 for other responses.
 	Revision uint64
 }
 
-// moving are texts that say how far a server is, not what it was asked.
+// moving masks the parts of error messages that depend on the server's progress rather than the request.
 var moving = []struct {
 	pattern *regexp.Regexp
 	still   string
 }{
 	{regexp.MustCompile(`current: \d+`), "current: #"},
 	{regexp.MustCompile(`(too old resource version: \d+) \(\d+\)`), "$1 (#)"},
-	// A kind without a cache is asked again at a moment of chance.
+	// The retry delay is random for a resource without a watch cache.
 	{regexp.MustCompile(`(?s)(` + tooLarge + `.*"retryAfterSeconds": ?)[123]\b`), "${1}#"},
 }
 
-// tooLarge is what is said of a revision that has yet to come.
+// tooLarge is the error message for a future revision.
 const tooLarge = "Too large resource version"
 
 var (
@@ -46,7 +46,7 @@ var (
 	yamlRevision = regexp.MustCompile(`(?m)^(  resourceVersion: ")(\d+)(")$`)
 	yamlToken    = regexp.MustCompile(`(?m)^(  continue: )(\S+)()$`)
 	yamlList     = regexp.MustCompile(`(?m)^(?:items:|kind: Status$)`)
-	// ages are in the cells of Tables, and of their bookmarks.
+	// Ages appear in the cells of Tables, including Table bookmarks.
 	jsonAge  = regexp.MustCompile(`"(?:\d+[ydhms])+( ago)?"`)
 	yamlAge  = regexp.MustCompile(`(?m)^(\s*- )(?:\d+[ydhms])+$`)
 	isTable  = regexp.MustCompile(`"?kind"?: ?"?Table\b`)
@@ -54,11 +54,11 @@ var (
 	ownShare = []string{"Audit-Id", "Date", "Content-Length", "Transfer-Encoding", "X-Kubernetes-Pf-Flowschema-Uid", "X-Kubernetes-Pf-Prioritylevel-Uid"}
 )
 
-// endOfState marks the one bookmark that does not come by the clock.
+// endOfState is the annotation of the only bookmark that is not periodic.
 const endOfState = "k8s.io/initial-events-end"
 
-// Normalize takes out of an answer what may differ. A list's revision that is the pin stays, and in its tokens too: then
-// the request named it, and any other is wrong.
+// Normalize masks the parts of a response that may differ. A list revision equal to pin is kept, also in
+// continue tokens: the request specified it, so any other is wrong.
 func Normalize(s Sighting, pin uint64) Normal {
 	n := Normal{Status: s.Status, Headers: headers(s.Header), Ended: s.Ended}
 	kind := s.Header.Get("Content-Type")
@@ -78,7 +78,7 @@ func Normalize(s Sighting, pin uint64) Normal {
 	return n
 }
 
-// Text is the answer for rulings, and for a failed test's output.
+// Text formats the response for matching rulings and for test output.
 func (n Normal) Text() string {
 	return strconv.Itoa(n.Status) + " " + n.Body + strings.Join(n.Events, "\n")
 }
@@ -100,14 +100,15 @@ func still(text string) string {
 	return text
 }
 
-// StillList is a list's body, or a Status', without the revision and the tokens that move although nobody writes. Their
-// lengths are gone with them, also where a message counts them.
+// StillList masks the revision and continue token of a list or Status body, which change even without writes
+// to the collection. Protobuf length prefixes that depend on them are removed too.
 func StillList(contentType string, body []byte) []byte {
 	shown, _ := list(contentType, body, 0)
 	return shown
 }
 
-// list takes the moving revision and tokens out of a list's metadata, and out of a Status, which may hand out a token.
+// list masks the revision and continue token in the metadata of a list or of a Status, which may carry a
+// token. It also returns the revision.
 func list(kind string, body []byte, pin uint64) ([]byte, uint64) {
 	switch {
 	case bytes.HasPrefix(body, protobufStart):
@@ -142,7 +143,7 @@ func jsonList(body []byte, pin uint64) ([]byte, uint64) {
 
 type span struct{ from, to int }
 
-// jsonMembers says where the values of an object stand; of something else there are none.
+// jsonMembers returns the byte range of each top-level value of a JSON object. It is empty for other input.
 func jsonMembers(body []byte) map[string]span {
 	members := map[string]span{}
 	values := json.NewDecoder(bytes.NewReader(body))
@@ -174,7 +175,7 @@ func yamlBody(body []byte, pin uint64) ([]byte, uint64) {
 	return []byte(text), revision
 }
 
-// pinned is metadata with its revision and token made still, and the revision.
+// pinned masks the revision and continue token in meta, and returns the result and the revision.
 func pinned(meta string, revisions, tokens *regexp.Regexp, pin uint64) (string, uint64) {
 	revision := uint64(0)
 	if found := revisions.FindStringSubmatch(meta); found != nil {
@@ -197,8 +198,8 @@ func stillRevision(revision string, pin uint64) string {
 	return "#"
 }
 
-// StillToken is a continue token in plain text, without the slash that may or may not begin its key, and without its
-// revision unless that is pinned or says that the newest is meant.
+// StillToken decodes a continue token and strips the optional leading slash of its key. It masks the revision
+// unless that equals pin or is negative (latest).
 func StillToken(token string, pin uint64) string {
 	plain, err := base64.RawURLEncoding.DecodeString(token)
 	if err != nil {
@@ -214,8 +215,7 @@ func StillToken(token string, pin uint64) string {
 	})
 }
 
-// Events cuts a stream, and takes out of each event what may differ. What the cut leaves over is an event of its own, so that
-// it is compared.
+// Events splits a stream into normalized events. A trailing partial event is kept, so that it is compared.
 func Events(kind string, body []byte) []string {
 	if strings.Contains(kind, "protobuf") {
 		return protobufEvents(body)

@@ -9,10 +9,10 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// protobufStart begins every object in Kubernetes' envelope, and no frame of a stream.
+// protobufStart is the prefix of the Kubernetes protobuf envelope. Watch frames do not start with it.
 var protobufStart = []byte("k8s\x00")
 
-// Numbers of fields. They are all that is known of the messages here.
+// Protobuf field numbers. This package needs no other schema information.
 const (
 	envelopeType, envelopeRaw                 = 1, 2
 	listMeta                                  = 1
@@ -21,14 +21,14 @@ const (
 	typeMetaVersion, typeMetaKind             = 1, 2
 )
 
-// field is one of a message, with its bytes as they stand, its tag among them.
+// field is one protobuf field. whole is its raw encoding, including the tag.
 type field struct {
 	number protowire.Number
-	value  []byte // of a field with a length
+	value  []byte // length-delimited fields only
 	whole  []byte
 }
 
-// fields are those of a message in order; what is no message has none, and is then compared as it is.
+// fields returns a message's fields in order, or nil if it is malformed.
 func fields(message []byte) []field {
 	var all []field
 	for len(message) > 0 {
@@ -50,7 +50,7 @@ func fields(message []byte) []field {
 	return all
 }
 
-// first is the value of the first field of a number.
+// first returns the value of the first field with the given number.
 func first(message []byte, number protowire.Number) []byte {
 	for _, f := range fields(message) {
 		if f.number == number {
@@ -60,7 +60,7 @@ func first(message []byte, number protowire.Number) []byte {
 	return nil
 }
 
-// protobufList shows the metadata of a list or Status as text, before the rest as it is.
+// protobufList renders the metadata of a list or Status as masked text and keeps the other fields verbatim.
 func protobufList(body []byte, pin uint64) ([]byte, uint64) {
 	envelope := body[len(protobufStart):]
 	kind := string(first(first(envelope, envelopeType), typeMetaKind))
@@ -107,7 +107,7 @@ func protobufMeta(meta []byte, pin uint64) (string, uint64) {
 	return text, revision
 }
 
-// protobufEvent is one frame, and whether it counts: bookmarks that come by the clock do not.
+// protobufEvent normalizes one frame. It returns false for a periodic bookmark, which is not compared.
 func protobufEvent(frame []byte) (string, bool) {
 	object := first(first(frame, eventObject), extensionRaw)
 	switch string(first(frame, eventType)) {

@@ -7,13 +7,13 @@ import (
 	"strings"
 )
 
-// Ruling is a difference that is wanted.
+// Ruling is an intended difference between weir and upstream.
 type Ruling struct {
 	Name string
-	// Request, Upstream and Weir are what it is about: the request as it is printed, and both answers as texts.
+	// Request, Upstream and Weir match the printed request and the text of each response.
 	Request, Upstream, Weir *regexp.Regexp
-	// Extra is what weir's body has more, and Headers are those that it lacks or has more: without both the answers have to be
-	// alike. Where there are neither, they may differ in all.
+	// Extra matches additional text in weir's body, and Headers lists headers that may differ. Everything
+	// else must be equal. If both are nil, any difference is allowed.
 	Extra   *regexp.Regexp
 	Headers []string
 }
@@ -21,7 +21,7 @@ type Ruling struct {
 // rulingColumns are name, request, upstream, weir, extra, headers and reason.
 const rulingColumns = 7
 
-// ParseRulings reads the table: lines of tab-separated columns, "-" for what there is not. Each needs a reason.
+// ParseRulings parses a table of tab-separated columns, with "-" for an empty one. Each row needs a reason.
 func ParseRulings(table string) ([]Ruling, error) {
 	var rulings []Ruling
 	for number, line := range strings.Split(table, "\n") {
@@ -51,7 +51,7 @@ func ParseRulings(table string) ([]Ruling, error) {
 	return rulings, nil
 }
 
-// Allows says whether the ruling wants this difference.
+// Allows reports whether the ruling covers this difference.
 func (r Ruling) Allows(request string, want, got Normal) bool {
 	if !matches(r.Request, request) || !matches(r.Upstream, want.Text()) || !matches(r.Weir, got.Text()) {
 		return false

@@ -1,6 +1,5 @@
-// Package compare makes the same request to two servers and says in what the answers differ. What may differ between two
-// right answers is made equal first, and nothing else: an answer is compared byte for byte wherever it is not the clock or
-// the server's own progress that speaks.
+// Package compare sends the same request to two servers and reports how the responses differ. It masks only
+// the parts that depend on time or on a server's progress, and compares the rest byte for byte.
 package compare
 
 import (
@@ -21,41 +20,41 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// Request is what is asked of both servers.
+// Request is the request sent to both servers.
 type Request struct {
 	Method string
 	Path   string // path and query, as they go on the wire
 	Header http.Header
 }
 
-// Sighting is an answer as it came.
+// Sighting is a response before normalization.
 type Sighting struct {
 	Status int
 	Header http.Header
 	Body   []byte // decompressed
-	// IsStream says that the body is a watch's; Ended, that the server ended it.
+	// IsStream is set for a watch response. Ended is set if the server ended the response.
 	IsStream, Ended bool
 }
 
-// Patience is how long an open stream is listened to.
+// Patience holds the timeouts for reading a watch.
 type Patience struct {
-	// Quiet is how long nothing comes from a stream that is as good as over.
+	// Quiet is the idle time after which a stream is considered complete.
 	Quiet time.Duration
-	// Late is how much later than asked for a stream may end.
+	// Late is the grace period after the request's timeoutSeconds.
 	Late time.Duration
 }
 
 const (
-	// answerLimit bounds an answer that is no stream; kube-apiserver's own limit is 60 s.
+	// answerLimit is the timeout for a non-streaming response. kube-apiserver's own is 60 s.
 	answerLimit = 70 * time.Second
-	// longest is the longest stream whose end is waited for.
+	// longest is the largest timeoutSeconds for which See waits for the server to end a watch.
 	longest = 5 * time.Second
 )
 
-// resourcePath is a path behind its group and version.
+// resourcePath captures the part of a path after the group and version.
 var resourcePath = regexp.MustCompile(`^/(?:api/[^/]+|apis/[^/]+/[^/]+)/(.*)$`)
 
-// IsWatch says whether an answer of 200 is a stream: only of a collection can there be one.
+// IsWatch reports whether a 200 response would be a stream. The watch parameter applies only to collections.
 func (r Request) IsWatch() bool {
 	path, query, _ := strings.Cut(r.Path, "?")
 	inside := resourcePath.FindStringSubmatch(path)
@@ -76,7 +75,7 @@ func (r Request) IsWatch() bool {
 	return found && value != "0" && !strings.EqualFold(value, "false")
 }
 
-// Option is the value of a query parameter that counts, "" without one.
+// Option returns the first valid value of a query parameter, or "".
 func (r Request) Option(name string) string {
 	_, query, _ := strings.Cut(r.Path, "?")
 	value, _ := firstOption(query, name)
@@ -96,14 +95,14 @@ func firstOption(query, name string) (string, bool) {
 	return "", false
 }
 
-// length is for how long the request asks to be answered, if it is short enough to be waited for.
+// length returns the request's timeoutSeconds, and whether it is short enough to wait for.
 func (r Request) length() (time.Duration, bool) {
 	seconds, err := strconv.Atoi(r.Option("timeoutSeconds"))
 	length := time.Duration(seconds) * time.Second
 	return length, err == nil && seconds > 0 && length <= longest
 }
 
-// String is the request for a failed test's output.
+// String formats the request for test output.
 func (r Request) String() string {
 	text := r.Method + " " + r.Path
 	for name, values := range r.Header {
@@ -112,7 +111,7 @@ func (r Request) String() string {
 	return text
 }
 
-// See makes the request and reads the answer. A stream is read to its end where it has one, and else until it is quiet.
+// See sends the request and reads the response. It reads a stream until it ends or goes idle.
 func See(ctx context.Context, c *client.Client, r Request, patience Patience) (Sighting, error) {
 	limit := answerLimit
 	if r.IsWatch() {
@@ -143,7 +142,7 @@ func See(ctx context.Context, c *client.Client, r Request, patience Patience) (S
 	return s, err
 }
 
-// restarting puts a timer off with every read, so that a long answer is not cut short.
+// restarting resets an idle timer on every read, so that a long response is not cut short.
 type restarting struct {
 	io.Reader
 	timer *time.Timer
@@ -156,7 +155,8 @@ func (r *restarting) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// decompressed undoes gzip, of all members. A stream that was left may break off inside one.
+// decompressed decodes a gzip body with any number of members. It accepts truncation, as in a cancelled
+// watch.
 func decompressed(header http.Header, body []byte) ([]byte, error) {
 	if header.Get("Content-Encoding") != "gzip" || len(body) == 0 {
 		return body, nil
