@@ -1,5 +1,5 @@
-// Package modes says how the environment and the command ask for the tests to be run. Both modes are off unless their variable
-// has a value, whichever it is.
+// Package modes reads the test run's settings from the environment and flags. Any non-empty value enables
+// WEIR_PLAIN or WEIR_LONG.
 package modes
 
 import (
@@ -13,10 +13,10 @@ import (
 	"time"
 )
 
-// IsPlain asks for an apiserver in weir's place, which shows whether the expectations themselves are right.
+// IsPlain reports whether an apiserver is substituted for weir, to validate the tests' expectations.
 func IsPlain() bool { return os.Getenv("WEIR_PLAIN") != "" }
 
-// IsLong asks for the long modes.
+// IsLong reports whether long mode is enabled.
 func IsLong() bool { return os.Getenv("WEIR_LONG") != "" }
 
 // Pick returns the value for the ordinary run or the one for the long mode.
@@ -27,14 +27,14 @@ func Pick[T any](short, long T) T {
 	return short
 }
 
-// IsOldest asks for the oldest supported Kubernetes release behind weir.
+// IsOldest reports whether weir runs against the oldest supported Kubernetes release.
 func IsOldest() bool { return os.Getenv("WEIR_RELEASE") == "oldest" }
 
 // Detector makes client-go's reflectors compare their store with an Exact list and panic on a difference. client-go reads
 // it while it is loaded, so it has to be there before the process starts.
 const Detector = "KUBE_WATCHLIST_INCONSISTENCY_DETECTOR"
 
-// Detecting sees to it that client-go's detector of inconsistencies is on, if need be by starting the process again.
+// Detecting enables client-go's watch-list inconsistency detector, re-executing the process if necessary.
 func Detecting() {
 	if os.Getenv(Detector) != "" {
 		return
@@ -45,17 +45,17 @@ func Detecting() {
 	os.Exit(1)
 }
 
-// AtOnce has so many tests of a package run side by side unless the command says how many: most wait for clocks and streams, not
-// for processors. It is called before the tests run.
+// AtOnce sets -test.parallel unless the command line overrides it, because most tests wait on timers and
+// streams rather than the CPU. Call it before the tests run.
 func AtOnce(tests int) {
 	if flag.Parse(); flag.Lookup("test.parallel").Value.String() == strconv.Itoa(runtime.GOMAXPROCS(0)) {
 		flag.Set("test.parallel", strconv.Itoa(tests))
 	}
 }
 
-// Seed is that of everything random in the tests of a package. Ordinary runs have the same one, so that what fails in them was changed
-// and not met by chance; the long mode has a new one each time. WEIR_SEED chooses another, and repeats what failed. It is printed, and
-// the gate repeats it in the line of the job, whether or not anything failed.
+// Seed returns the random seed for a package's tests. It is fixed in ordinary runs, so that a failure points
+// to a change rather than chance, and new for each run in long mode. Set WEIR_SEED to reproduce a failure.
+// The seed is always printed, and the gate repeats it in the job's summary line.
 var Seed = sync.OnceValue(func() uint64 {
 	seed := uint64(1)
 	if IsLong() {
