@@ -8,23 +8,23 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// Rule is what a fault broke.
+// Rule names a consistency guarantee that the checker enforces.
 type Rule string
 
 // The rules of the checker.
 const (
 	Order        Rule = "order"        // revisions of one watch strictly increase
-	Repeat       Rule = "repeat"       // no change is told twice
-	Completeness Rule = "completeness" // no change is left out
-	Truth        Rule = "truth"        // an event is what the change was: type, object, bytes
-	Position     Rule = "position"     // nothing at or before the revision asked for
-	Bookmark     Rule = "bookmark"     // a bookmark promises only what was delivered
-	Exactness    Rule = "exactness"    // a list is the collection at its one revision
-	Freshness    Rule = "freshness"    // a list is not older than what was acknowledged before it was asked for
-	Progress     Rule = "progress"     // what one client is shown never goes back
+	Repeat       Rule = "repeat"       // no event is delivered twice
+	Completeness Rule = "completeness" // no event is missed
+	Truth        Rule = "truth"        // an event's type and bytes match the recorded change
+	Position     Rule = "position"     // no event at or before the requested revision
+	Bookmark     Rule = "bookmark"     // a bookmark follows all events up to its revision
+	Exactness    Rule = "exactness"    // a list equals the collection at the list's revision
+	Freshness    Rule = "freshness"    // a list includes every write acknowledged before the request
+	Progress     Rule = "progress"     // the revisions that one client sees never decrease
 )
 
-// Fault is one broken rule.
+// Fault is a violation of a Rule.
 type Fault struct {
 	Rule   Rule
 	Detail string
@@ -32,18 +32,18 @@ type Fault struct {
 
 func (f Fault) String() string { return string(f.Rule) + ": " + f.Detail }
 
-// Watched is what one watch was given.
+// Watched holds the events that one watch received.
 type Watched struct {
 	// After is the revision that the watch started from; ignored when it began with initial events.
 	After uint64
-	// Initial says that the watch began with the state, closed by the annotated bookmark.
+	// Initial is set if the watch began with initial events, ended by the annotated bookmark.
 	Initial bool
-	// UpTo is the revision up to which everything must have come; 0 means up to the last thing that came.
+	// UpTo is the revision up to which all events must have arrived. 0 means that of the last event received.
 	UpTo   uint64
 	Events []client.Event
 }
 
-// CheckWatch judges what a watch of the matching objects was given.
+// CheckWatch checks a watch of the matching objects against the history.
 func CheckWatch(h *History, match Matcher, w Watched) []Fault {
 	live := w.Events
 	after := w.After
@@ -76,14 +76,14 @@ func checkInitial(h *History, match Matcher, rv uint64, events []client.Event) [
 	return append(faults, checkState(h, match, rv, items)...)
 }
 
-// follower walks along one stream and knows what has to come next.
+// follower checks one stream against the expected events, in order.
 type follower struct {
 	wanted   []Wanted
-	at       map[uint64]int // revision to its place in wanted
+	at       map[uint64]int // index into wanted, by revision
 	given    []bool
 	after    uint64
-	position uint64 // the highest revision that an event or a bookmark named
-	marked   uint64 // the highest revision that a bookmark named
+	position uint64 // highest revision of any event or bookmark
+	marked   uint64 // highest revision of any bookmark
 }
 
 func newFollower(h *History, match Matcher, after, upTo uint64) *follower {
@@ -183,7 +183,7 @@ func describe(wanted []Wanted) string {
 	return text
 }
 
-// CheckList judges a complete list (all pages of it) of the matching objects.
+// CheckList checks a complete list (all pages) of the matching objects against the history.
 func CheckList(h *History, match Matcher, rv uint64, items [][]byte) []Fault {
 	return checkState(h, match, rv, items)
 }
@@ -208,7 +208,7 @@ func checkState(h *History, match Matcher, rv uint64, items [][]byte) []Fault {
 	return nil
 }
 
-// CheckFresh judges a list that was asked for after a write of that revision was acknowledged.
+// CheckFresh checks that a list is not older than a write acknowledged before the list was requested.
 func CheckFresh(acknowledged, rv uint64) []Fault {
 	if rv < acknowledged {
 		return []Fault{{Freshness, fmt.Sprintf("a list at %d was asked for after the write at %d", rv, acknowledged)}}
@@ -216,7 +216,7 @@ func CheckFresh(acknowledged, rv uint64) []Fault {
 	return nil
 }
 
-// CheckProgress judges the revisions that one client was shown, in the order in which it asked.
+// CheckProgress checks that the revisions one client saw, in request order, never decrease.
 func CheckProgress(revisions []uint64) []Fault {
 	for i := 1; i < len(revisions); i++ {
 		if revisions[i] < revisions[i-1] {

@@ -8,7 +8,8 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// The story: a, b and c at 10; then 11 changes a, 12 changes b's color, 13 creates d, 14 deletes a, 15 changes c.
+// story returns a history with a, b and c at revision 10. Then 11 modifies a, 12 changes b's color, 13
+// creates d, 14 deletes a and 15 modifies c.
 func story(t *testing.T) *History {
 	t.Helper()
 	list := client.List{Kind: "ConfigMapList", Metadata: client.ListMeta{ResourceVersion: "10"}}
@@ -79,7 +80,7 @@ func TestRightWatchHasNoFault(t *testing.T) {
 
 func TestSelectorTurnsChangesIntoArrivalsAndDepartures(t *testing.T) {
 	h := story(t)
-	left := event("DELETED", "b", "red", 12) // the object as it was, at the revision that took it away
+	left := event("DELETED", "b", "red", 12) // the previous object, at the revision where it stopped matching
 	right := []client.Event{told()[0], left, told()[2], told()[3], told()[4]}
 	expect(t, CheckWatch(h, red, Watched{After: 10, UpTo: 15, Events: right}))
 	wrong := slices.Clone(right)

@@ -1,6 +1,6 @@
-// Package record holds the truth about a collection, as upstream itself told it, and judges what clients were given by
-// plain functions over recorded histories. Bytes are compared without kind and apiVersion, which upstream writes in
-// watch events and leaves out of the items of built-in lists.
+// Package record records a collection's history from upstream and checks clients' lists and watches against
+// it with pure functions. Bytes are compared without kind and apiVersion, which upstream includes in watch
+// events but omits from the items of built-in lists.
 package record
 
 import (
@@ -19,11 +19,11 @@ import (
 // Item is one object at one revision.
 type Item struct {
 	client.Object
-	Bytes []byte // without type
+	Bytes []byte // without kind and apiVersion
 }
 
-// Change is one step of the log. Before is nil for a creation; for a deletion After is nil and Last the object as
-// upstream showed it, carrying the revision of the deletion.
+// Change is one entry of a History. Before is nil for a creation. For a deletion, After is nil and Last is
+// the object in upstream's DELETED event, which has the revision of the deletion.
 type Change struct {
 	RV            uint64
 	Before, After *Item
@@ -41,13 +41,13 @@ type History struct {
 	changes []Change
 }
 
-// Matcher says whether an object belongs to what a client asked for.
+// Matcher reports whether an object matches a client's request.
 type Matcher func(client.Object) bool
 
-// All takes every object.
+// All matches every object.
 func All(client.Object) bool { return true }
 
-// Wanted is one event that a client must be given.
+// Wanted is an event that a client must receive.
 type Wanted struct {
 	Type string
 	Item Item
@@ -55,7 +55,7 @@ type Wanted struct {
 
 var typeMeta = regexp.MustCompile(`^\{"kind":"[^"]*","apiVersion":"[^"]*",`)
 
-// NewItem reads an object.
+// NewItem decodes a JSON object and strips its kind and apiVersion.
 func NewItem(raw []byte) (*Item, error) {
 	object, err := client.ParseObject(raw)
 	if err != nil {
@@ -64,7 +64,8 @@ func NewItem(raw []byte) (*Item, error) {
 	return &Item{object, typeMeta.ReplaceAll(bytes.Clone(raw), []byte("{"))}, nil
 }
 
-// at is the item with another revision written into it, as upstream does when an object leaves a selector.
+// at returns the item with its resourceVersion replaced, as upstream does when an object stops matching a
+// selector.
 func (i Item) at(rv uint64) Item {
 	revision := func(rv any) []byte { return fmt.Appendf(nil, `"resourceVersion":"%v"`, rv) }
 	i.Bytes = bytes.Replace(i.Bytes, revision(i.Metadata.ResourceVersion), revision(rv), 1)
@@ -85,7 +86,7 @@ func NewHistory(list client.List) (*History, error) {
 	return h, nil
 }
 
-// Add takes the next event of upstream's own watch.
+// Add appends the next event of the upstream watch.
 func (h *History) Add(event client.Event) error {
 	item, err := NewItem(event.Object)
 	if err != nil {
@@ -136,14 +137,14 @@ func (h *History) Await(rv uint64, limit time.Duration) error {
 	}
 }
 
-// Bounds are the first and the last revision that the history can speak of.
+// Bounds returns the first and last revision that the history covers.
 func (h *History) Bounds() (from, upTo uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.from, h.upTo
 }
 
-// Changes are the steps after one revision up to another.
+// Changes returns the changes with revisions in (after, upTo].
 func (h *History) Changes(after, upTo uint64) []Change {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -160,7 +161,7 @@ func (h *History) Changes(after, upTo uint64) []Change {
 
 func byRevision(change Change, rv uint64) int { return cmp.Compare(change.RV, rv) }
 
-// Forget moves the first revision of which the history can speak up to another, and drops the changes before it.
+// Forget compacts the history so that it starts at the given revision.
 func (h *History) Forget(before uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -207,7 +208,7 @@ func (h *History) Snapshot(match Matcher, rv uint64) ([]Item, error) {
 	return items, nil
 }
 
-// Events are what a watch of the matching objects must deliver after one revision up to another.
+// Events returns the events in (after, upTo] that a watch of the matching objects must deliver.
 func (h *History) Events(match Matcher, after, upTo uint64) []Wanted {
 	var wanted []Wanted
 	for _, change := range h.Changes(after, upTo) {
@@ -218,7 +219,7 @@ func (h *History) Events(match Matcher, after, upTo uint64) []Wanted {
 	return wanted
 }
 
-// seenBy is the change as a watch sees it: what leaves the selector is deleted for it, what enters is added.
+// seenBy converts the change to a watch event: DELETED if the object stops matching, ADDED if it starts to.
 func (c Change) seenBy(match Matcher) (Wanted, bool) {
 	before := c.Before != nil && match(c.Before.Object)
 	after := c.After != nil && match(c.After.Object)

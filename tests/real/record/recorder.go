@@ -12,12 +12,12 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// Recorder keeps a history up to date from one watch straight at upstream.
+// Recorder keeps a History up to date by watching upstream directly.
 type Recorder struct {
 	*History
 
 	path   string
-	failed chan error // what ended the recording, if not the test
+	failed chan error // the error that stopped the recording early
 }
 
 // Start lists a collection at upstream and records every change from there until the test ends.
@@ -30,7 +30,7 @@ func Start(t testing.TB, upstream *client.Client, path string) *Recorder {
 	return follow(t, upstream, path, list)
 }
 
-// StartAt is Start from a revision that is known already.
+// StartAt is like Start, but begins with an Exact list at rv.
 func StartAt(t testing.TB, upstream *client.Client, path string, rv uint64) *Recorder {
 	t.Helper()
 	exact := fmt.Sprintf("%s?resourceVersion=%d&resourceVersionMatch=Exact", path, rv)
