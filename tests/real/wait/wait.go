@@ -1,6 +1,6 @@
-// Package wait is how tests let time go by: until something has succeeded, with a limit after which it has failed, or for a
-// length that is itself what is tested. An attempt that is under way is never cut off, so it needs a limit of its own; the
-// one that begins last may end after the limit, and then still counts.
+// Package wait provides polling with a timeout, and sleeps for tests in which the duration itself matters. An
+// attempt in flight is never interrupted, so it needs its own timeout. The last attempt counts even if it
+// finishes after the deadline.
 package wait
 
 import (
@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// between attempts there is at least this; one that takes longer is followed by the next.
+// between is the polling interval. An attempt that takes longer is followed immediately by the next.
 const between = 20 * time.Millisecond
 
-// Eventually repeats an attempt until it succeeds or the limit has passed, which ends the test.
+// Eventually retries attempt until it succeeds, and fails the test if the limit expires first.
 func Eventually(t testing.TB, what string, limit time.Duration, attempt func() error) {
 	t.Helper()
 	if err := Within(limit, attempt); err != nil {
@@ -20,7 +20,7 @@ func Eventually(t testing.TB, what string, limit time.Duration, attempt func() e
 	}
 }
 
-// Within is Eventually for those who go on: it gives the last failure.
+// Within is like Eventually, but returns the last error instead of failing the test.
 func Within(limit time.Duration, attempt func() error) error {
 	deadline := time.Now().Add(limit)
 	tick := time.NewTicker(between)
@@ -34,7 +34,7 @@ func Within(limit time.Duration, attempt func() error) error {
 	}
 }
 
-// Pause is the time that something is left as it is; it ends early with the context.
+// Pause sleeps for length or until ctx is done.
 func Pause(ctx context.Context, length time.Duration) {
 	timer := time.NewTimer(length)
 	defer timer.Stop()

@@ -10,7 +10,7 @@ import (
 
 var errEarly = errors.New("too early")
 
-// from succeeds once a length has passed.
+// from returns an attempt that succeeds once length has elapsed.
 func from(length time.Duration) func() error {
 	due := time.Now().Add(length)
 	return func() error {
