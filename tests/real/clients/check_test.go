@@ -5,12 +5,12 @@ import (
 	"testing"
 )
 
-// TestCheckersNotice shows to each check a tale that is right, and the same with one thing wrong.
+// TestCheckersNotice runs each check on a correct event log and on variants with one defect.
 func TestCheckersNotice(t *testing.T) {
 	log := []change{
 		{"a", 11, false, true}, {"b", 12, false, false}, {"a", 13, true, true}, {"c", 14, false, true},
-		{"c", 15, true, false}, // it went to the other side
-		{"a", 0, true, false},  // it was deleted, at 16
+		{"c", 15, true, false}, // left the selector
+		{"a", 0, true, false},  // deleted at 16
 		{"b", 17, false, true},
 	}
 	right := []shown{
@@ -44,7 +44,7 @@ func TestCheckersNotice(t *testing.T) {
 	}
 }
 
-// TestExpiryIsNoticed does the same for the ends of the chapters.
+// TestExpiryIsNoticed tests checkExpired and checkWithoutList.
 func TestExpiryIsNoticed(t *testing.T) {
 	refused, listed := shown{What: expired}, shown{What: synced}
 	if faults := checkExpired([]shown{refused, listed}, true); len(faults) > 0 {

@@ -12,20 +12,20 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// TestRF03_ClientGo has reflectors with clients as programs have them: a typed one, which reads protobuf, and a dynamic one.
+// TestRF03_ClientGo runs reflectors with a typed (protobuf) client and a dynamic client.
 func TestRF03_ClientGo(t *testing.T) { judge(t, "client-go") }
 
-// TestRF03_ClientGoMetadata has reflectors of metadata alone.
+// TestRF03_ClientGoMetadata runs metadata-only reflectors.
 func TestRF03_ClientGoMetadata(t *testing.T) { judge(t, "client-go-metadata") }
 
-// TestPG03_ClientGoPages has reflectors that know no streaming lists, and list in pages: once their revision is forgotten they ask for a
-// page at that one first, and then for pages of the newest state.
+// TestPG03_ClientGoPages runs reflectors that use paginated lists instead of streaming lists. Once their
+// revision is compacted, they first request a page at that revision and then fall back to a consistent list.
 func TestPG03_ClientGoPages(t *testing.T) { judge(t, "client-go-pages") }
 
-// TestRF03_ClientGoInformers has shared informers, which tell of what they hold.
+// TestRF03_ClientGoInformers runs shared informers and records their handler calls.
 func TestRF03_ClientGoInformers(t *testing.T) { judge(t, "client-go-informers") }
 
-// reflecting is a program of reflectors, or of informers.
+// reflecting is a client made of reflectors or informers.
 type reflecting struct {
 	refusals
 	stores map[kind]func() (map[string]uint64, error)
@@ -33,7 +33,7 @@ type reflecting struct {
 	done   sync.WaitGroup
 }
 
-// follow begins to read a kind, and tells what comes.
+// follow starts watching a resource and recording its events.
 type follow func(r *reflecting, ctx context.Context, k kind, from source)
 
 func runClientGo(of library, begin follow) func(*story, *follower) (program, error) {
@@ -77,7 +77,7 @@ func (r *reflecting) stop() {
 	r.done.Wait()
 }
 
-// reflect has a reflector write into a notebook. Lists come in pages of this size, streamed without one.
+// reflect runs a reflector that writes to a notebook. A pageSize of 0 selects streaming lists.
 func reflect(pageSize int64) follow {
 	return func(r *reflecting, ctx context.Context, k kind, from source) {
 		book := &notebook{kind: k, tale: r.tale, objects: map[string]uint64{}}
@@ -88,7 +88,7 @@ func reflect(pageSize int64) follow {
 	}
 }
 
-// inform has an informer tell of its objects.
+// inform runs an informer and records its events.
 func inform(r *reflecting, ctx context.Context, k kind, from source) {
 	informer := cache.NewSharedIndexInformer(from.listerWatcher(true), from.example, 0, cache.Indexers{})
 	tell := func(what what, object any) {
@@ -113,7 +113,7 @@ func inform(r *reflecting, ctx context.Context, k kind, from source) {
 	r.done.Go(func() { informer.RunWithContext(ctx) })
 }
 
-// shown is what a client of Go's shows with an object.
+// shown converts a client-go object to a recorded event.
 func (k kind) shown(what what, object any) shown {
 	of, err := meta.Accessor(object)
 	if err != nil {
@@ -122,7 +122,7 @@ func (k kind) shown(what what, object any) shown {
 	return shown{Kind: k.plural, What: what, Key: of.GetNamespace() + "/" + of.GetName(), RV: client.RV(of.GetResourceVersion())}
 }
 
-// notebook is a store that tells everything that is done to it.
+// notebook is a reflector store that records every operation.
 type notebook struct {
 	kind kind
 	tale *tale

@@ -27,14 +27,14 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// TestRF03_ControllerRuntime has a controller of a built-in kind, which it reads in protobuf, and one of a custom kind, both on the
-// cache of one manager.
+// TestRF03_ControllerRuntime runs controllers for a built-in resource (protobuf) and a custom resource on one
+// manager's cache.
 func TestRF03_ControllerRuntime(t *testing.T) { judge(t, "controller-runtime") }
 
-// TestRF03_ControllerRuntimeMetadata has controllers that watch nothing but metadata.
+// TestRF03_ControllerRuntimeMetadata runs metadata-only controllers.
 func TestRF03_ControllerRuntimeMetadata(t *testing.T) { judge(t, "controller-runtime-metadata") }
 
-// form is how a manager reads: the types of objects and lists.
+// form constructs the object and list types that a manager reads.
 type form struct {
 	object func(kind) runtimeclient.Object
 	list   func(kind) runtimeclient.ObjectList
@@ -60,7 +60,7 @@ var whole = form{
 	},
 }
 
-// metadata reads no more than that.
+// metadata reads PartialObjectMetadata.
 var metadata = form{
 	object: func(k kind) runtimeclient.Object {
 		object := &metav1.PartialObjectMetadata{}
@@ -74,12 +74,12 @@ var metadata = form{
 	},
 }
 
-// of is the kind's name in API machinery.
+// of returns the GroupVersionKind, with suffix appended to the kind.
 func (k kind) of(suffix string) schema.GroupVersionKind {
 	return schema.FromAPIVersionAndKind(k.apiVersion, k.name+suffix)
 }
 
-// managed is a manager that runs.
+// managed is a running controller-runtime manager.
 type managed struct {
 	controllers.Manager
 	form  form
@@ -118,7 +118,7 @@ func runControllers(f form) func(*story, *follower) (program, error) {
 	}
 }
 
-// options are those of a manager that follows one namespace, and of one kind what has the right label.
+// options restricts the manager's cache to one namespace, and its ConfigMaps to one label.
 func (m *managed) options() controllers.Options {
 	skip := true
 	return controllers.Options{
@@ -135,7 +135,7 @@ func (m *managed) options() controllers.Options {
 	}
 }
 
-// reconciler tells what the cache says of each object that it is asked about.
+// reconciler records the cached state of each object it reconciles.
 func (m *managed) reconciler(k kind) reconcile.Func {
 	return func(ctx context.Context, r reconcile.Request) (reconcile.Result, error) {
 		object := m.form.object(k)

@@ -15,27 +15,27 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// program is a client that runs.
+// program is a running client.
 type program interface {
-	// held is what the client holds now.
+	// held returns the client's current cache contents.
 	held() (state, error)
 	stop()
 }
 
-// follower is one client of the story.
+// follower is one client under test.
 type follower struct {
-	// name is also that of its user, by which upstream's log knows it.
+	// name is also the client's user name in upstream's audit log.
 	name string
-	// everything says that it shows each change, not only the newest state of each object.
+	// everything is set if the client reports every change rather than only each object's latest state.
 	everything bool
-	// relists says that it lists whenever its connection ends, and so is never told that its revision is too old.
+	// relists is set if the client relists after every disconnect, and so never gets a 410.
 	relists bool
 	run     func(*story, *follower) (program, error)
 
 	program program
 	tale    tale
-	failure error // the first
-	last    state // what it held in the end
+	failure error // the first failure
+	last    state // final cache contents
 }
 
 // followers are all clients, in no order.
@@ -64,7 +64,7 @@ func (f *follower) stop() {
 	}
 }
 
-// settle waits until the client holds what it should, and has shown it.
+// settle waits until the client's cache and its reported events both match want.
 func (f *follower) settle(want state) {
 	if f.failure != nil {
 		return
@@ -87,7 +87,7 @@ func (f *follower) settle(want state) {
 	}
 }
 
-// awaitLater waits until the client is shown something later than a revision. One that isn't has failed.
+// awaitLater waits until the client reports a revision above rv, and records a failure on timeout.
 func (f *follower) awaitLater(k kind, rv uint64) {
 	if f.failure != nil {
 		return
@@ -100,18 +100,18 @@ func (f *follower) awaitLater(k kind, rv uint64) {
 	})
 }
 
-// kubeconfig is the one for the client's own user.
+// kubeconfig writes a kubeconfig for the client's user.
 func (f *follower) kubeconfig(s *story) (string, error) {
 	return plane.WriteKubeconfig(f.name, s.endpoint(), f.name)
 }
 
-// external is a client in a process of its own: it tells what it shows on stdout, a line each, and what it holds after each empty
-// line on its stdin. It ends with its stdin, and so with the suite.
+// external is a client in a child process. It prints one line per event on stdout, and its cache contents for
+// each empty line on stdin. It exits when stdin closes, so it cannot outlive the suite.
 type external struct {
 	command *exec.Cmd
 	stdin   io.WriteCloser
-	answers chan state    // room for one: nobody may wait any more for what comes late
-	ended   chan struct{} // closed when it has said its last
+	answers chan state    // buffered, so that a reply after a timeout does not block
+	ended   chan struct{} // closed when stdout ends
 	log     string
 }
 
@@ -138,7 +138,7 @@ func runExternal(f *follower, command *exec.Cmd) (program, error) {
 	return e, nil
 }
 
-// line is what an external client says.
+// line is one line of an external client's output.
 type line struct {
 	shown
 	Held map[string]map[string]string `json:"held"`
@@ -197,5 +197,5 @@ func (e *external) stop() {
 	timer := time.AfterFunc(patience, func() { _ = e.command.Process.Kill() })
 	defer timer.Stop()
 	<-e.ended
-	_ = e.command.Wait() // how it ended doesn't matter any more
+	_ = e.command.Wait() // the exit status is irrelevant
 }

@@ -9,7 +9,7 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// judge judges one client, after the story.
+// judge runs the scenario if it has not run yet, and checks one client's results.
 func judge(t *testing.T, name string) {
 	t.Helper()
 	f := named(name)
@@ -74,7 +74,7 @@ func latest(tale *tale) string {
 	return text
 }
 
-// in is what was shown in a chapter.
+// in returns the events of one chapter.
 func in(all []shown, chapter int) []shown {
 	var some []shown
 	for _, s := range all {
@@ -85,13 +85,13 @@ func in(all []shown, chapter int) []shown {
 	return some
 }
 
-// checkOrder demands that no object goes back to an older revision. A client that shows each change shows none twice.
+// checkOrder checks that no object's revision decreases. If everything is set, it also rejects duplicates.
 func checkOrder(all []shown, everything bool) []string {
 	var faults []string
 	newest := map[string]uint64{}
 	for _, s := range all {
 		switch {
-		case s.Key == "" || s.What == dropped || s.RV == 0: // about no object, or of no revision of its own
+		case s.Key == "" || s.What == dropped || s.RV == 0: // no object, or no revision
 			continue
 		case s.RV < newest[s.Key]:
 			faults = append(faults, fmt.Sprintf("%s, after %d", s, newest[s.Key]))
@@ -103,8 +103,8 @@ func checkOrder(all []shown, everything bool) []string {
 	return faults
 }
 
-// checkChanges demands that a client was shown each change of its objects once and in upstream's order: an object that leaves
-// the selector is deleted for it.
+// checkChanges checks that the client reported each change exactly once, in upstream's order. An object that
+// leaves the selector counts as deleted.
 func checkChanges(log []change, all []shown) []string {
 	var want, got []shown
 	for _, c := range log {
@@ -134,7 +134,7 @@ func checkChanges(log []change, all []shown) []string {
 	return nil
 }
 
-// checkWithoutList demands that a client got through a chapter on its watches alone: none was refused as too old.
+// checkWithoutList checks that the client neither relisted nor got a 410 during the chapter.
 func checkWithoutList(all []shown, chapter int) []string {
 	var faults []string
 	for _, s := range in(all, chapter) {
@@ -145,8 +145,7 @@ func checkWithoutList(all []shown, chapter int) []string {
 	return faults
 }
 
-// checkExpired demands that a client was told that its revision is too old. One that shows everything shows that it listed again
-// because of that, once.
+// checkExpired checks that the client got a 410 and, if everything is set, relisted exactly once.
 func checkExpired(all []shown, everything bool) []string {
 	count := map[what]int{}
 	for _, s := range all {
@@ -158,8 +157,8 @@ func checkExpired(all []shown, everything bool) []string {
 	return nil
 }
 
-// checkUnseen demands that upstream saw nothing of a client about the kinds that weir mirrors, but the watches from where nobody remembers:
-// to those upstream itself says so.
+// checkUnseen checks that none of the client's requests for mirrored resources reached upstream, except those
+// for compacted revisions, which upstream itself must reject.
 func checkUnseen(t *testing.T, s *story, f *follower) {
 	t.Helper()
 	if plane.Weir.Plain {
@@ -178,7 +177,7 @@ func checkUnseen(t *testing.T, s *story, f *follower) {
 				t.Fatal(err)
 			}
 			from := client.RV(uri.Query().Get("resourceVersion"))
-			// A page is of exactly the revision that it names.
+			// A list with a limit and a resourceVersion is an Exact list.
 			isExact := e.Verb == "watch" || uri.Query().Has("limit")
 			if isExact && from > 0 && from <= s.forgotten {
 				continue

@@ -10,10 +10,11 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// TestRF03_KubeRsLists has kube-rs list, in pages, and watch from there.
+// TestRF03_KubeRsLists runs kube-rs with a paginated list followed by a watch.
 func TestRF03_KubeRsLists(t *testing.T) { judge(t, "kube-rs-list") }
 
-// TestBW06_KubeRsStreams has kube-rs begin with a watch that brings the state, and go on without it after each cut.
+// TestBW06_KubeRsStreams runs kube-rs with a streaming list. It resumes without initial events after a
+// disconnect.
 func TestBW06_KubeRsStreams(t *testing.T) { judge(t, "kube-rs-stream") }
 
 func runKube(start string) func(*story, *follower) (program, error) {

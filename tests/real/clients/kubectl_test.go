@@ -20,10 +20,10 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// TestRF03_KubectlWatches has `kubectl get --watch`, begun again whenever it ends: kubectl goes on with no watch by itself.
+// TestRF03_KubectlWatches runs `kubectl get --watch` in a loop, because kubectl does not resume a watch.
 func TestRF03_KubectlWatches(t *testing.T) { judge(t, "kubectl") }
 
-// watching is a kubectl for each kind.
+// watching runs one kubectl per resource.
 type watching struct {
 	space, kubeconfig string
 	tale              *tale
@@ -51,7 +51,7 @@ func runKubectl(s *story, who *follower) (program, error) {
 	return w, nil
 }
 
-// watch tells what one kubectl prints: what there is, and then each change.
+// watch runs kubectl once and records the initial objects and changes that it prints.
 func (w *watching) watch(ctx context.Context, k kind) error {
 	args := []string{"get", k.plural, "-n", w.space, "--watch", "--output-watch-events", "-o", "json"}
 	if k.side != "" {
@@ -71,7 +71,7 @@ func (w *watching) watch(ctx context.Context, k kind) error {
 	for isFirst := true; ; isFirst = false {
 		var event client.Event
 		if events.Decode(&event) != nil {
-			break // it ended, perhaps in the midst of an event
+			break // kubectl exited, possibly in the middle of an event
 		}
 		object, err := client.ParseObject(event.Object)
 		if err != nil {
@@ -89,7 +89,7 @@ func (w *watching) watch(ctx context.Context, k kind) error {
 	return nil
 }
 
-// held is what it has printed: kubectl holds nothing.
+// held replays the printed events, because kubectl has no cache.
 func (w *watching) held() (state, error) { return w.tale.sum(), nil }
 
 func (w *watching) stop() {
@@ -97,10 +97,10 @@ func (w *watching) stop() {
 	w.done.Wait()
 }
 
-// waits say from the beginning of which chapter a kubectl waits for the end of which.
+// waits maps the chapter in which a `kubectl wait` starts to the chapter whose end it waits for.
 var waits = map[int]int{restarts: restarts, partition: recovery, afterwards: afterwards}
 
-// TestRF03_KubectlWaits has `kubectl wait` live through each chapter, and through the partition.
+// TestRF03_KubectlWaits checks that `kubectl wait` survives each chapter, including the partition.
 func TestRF03_KubectlWaits(t *testing.T) {
 	s, err := told()
 	if err != nil {
@@ -116,7 +116,7 @@ func TestRF03_KubectlWaits(t *testing.T) {
 	}
 }
 
-// mark is the object on which the ends of chapters are written. No follower wants it.
+// mark is the object that is annotated at the end of a chapter. No follower's selector matches it.
 const mark = "/configmaps/mark"
 
 // waiter is a kubectl that waits for the end of a chapter.
@@ -126,7 +126,7 @@ type waiter struct {
 	ended   chan struct{}
 }
 
-// waitFor has a kubectl wait, and returns when its watch is open.
+// waitFor starts `kubectl wait` and returns once its watch is open.
 func (s *story) waitFor(ctx context.Context, chapter int) (*waiter, error) {
 	kubeconfig, err := plane.WriteKubeconfig("waiting", s.endpoint(), cluster.AdminToken)
 	if err != nil {
@@ -135,7 +135,7 @@ func (s *story) waitFor(ctx context.Context, chapter int) (*waiter, error) {
 	w := &waiter{ended: make(chan struct{})}
 	w.command = plane.Kubectl(ctx, kubeconfig, "wait", "-v=6", "-n", s.space, fmt.Sprintf("--for=jsonpath={.metadata.annotations.chapter}=%d", chapter),
 		"configmap/mark", "--timeout", storyLimit.String())
-	// It asks for the state that it checks until it gets it, though that is forgotten.
+	// Disable the inconsistency detector, which would retry its list at a compacted revision forever.
 	w.command.Env = append(w.command.Env, modes.Detector+"=")
 	out, err := w.command.StderrPipe()
 	if err != nil {
@@ -166,7 +166,7 @@ func (s *story) waitFor(ctx context.Context, chapter int) (*waiter, error) {
 	}
 }
 
-// endWait writes that a chapter has ended, and gives how the one has ended that waited for it.
+// endWait marks the chapter as ended and returns the result of the waiting kubectl.
 func (s *story) endWait(ctx context.Context, w *waiter, chapter int) error {
 	admin := plane.Upstream(cluster.AdminToken, "clients-suite")
 	defer admin.Close()

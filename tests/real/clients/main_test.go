@@ -1,7 +1,7 @@
-// Package clients puts clients behind weir that know nothing of it, each as its makers ship it: client-go, kubectl, controller-runtime,
-// kube-rs, and the Python client. They live through one story together: objects that exist, changes, proxies that restart, and
-// a partition after which the revisions that they hold are forgotten everywhere. Then each is judged: by what it holds,
-// by everything that it showed, and by who answered it.
+// Package clients runs unmodified clients against weir: client-go, kubectl, controller-runtime, kube-rs and
+// the Python client. They share one scenario (the story) in phases (chapters): initial objects, changes
+// during proxy restarts, and a network partition during which their revisions are compacted. Each client is
+// then checked on its final cache, its reported events, and the source of its responses.
 package clients
 
 import (
@@ -22,7 +22,7 @@ var plane *cluster.Cluster
 
 func TestMain(m *testing.M) {
 	modes.Detecting()
-	klog.SetLogger(klog.Logger{}) // the clients tell of every reconnect; the tests say what matters
+	klog.SetLogger(klog.Logger{}) // silence the clients' reconnect logging
 	log.SetLogger(klog.Logger{})
 	os.Exit(cluster.Run(m, start))
 }
@@ -41,7 +41,7 @@ func start(ctx context.Context) (*cluster.Cluster, error) {
 		Plain:    modes.IsPlain(),
 		Fault:    os.Getenv("WEIR_FAULT"),
 		Callers:  callers,
-		// Proofs take as long as a busy machine makes them; who answers is judged here, not how fast.
+		// A generous proof timeout keeps the response source independent of machine load.
 		Arguments: []string{"--proof-limit", "3s"},
 	})
 	return plane, err

@@ -11,8 +11,8 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// TestRF03_Python has the Python client's informer, and a loop as its documentation has it: list, watch, go on from the last
-// revision, and list again after a 410.
+// TestRF03_Python runs the Python client's informer, and the loop from its documentation: list, watch, resume
+// from the last revision, and relist after a 410.
 func TestRF03_Python(t *testing.T) { judge(t, "python") }
 
 func runPython(s *story, f *follower) (program, error) {

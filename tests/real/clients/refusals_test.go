@@ -9,7 +9,7 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// refusals tells of each watch that was refused as too old: who is built on client-go says nothing of it.
+// refusals records the watches that ended with 410 Expired, which clients built on client-go do not report.
 type refusals struct {
 	tale *tale
 	tap  *client.Tap

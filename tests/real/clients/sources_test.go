@@ -16,7 +16,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// source is where a client of client-go's gets the objects of a kind.
+// source provides client-go list and watch functions for one resource.
 type source struct {
 	example runtime.Object
 	list    cache.ListWithContextFunc
@@ -24,17 +24,17 @@ type source struct {
 	side    string
 }
 
-// library makes a client of client-go's for one kind in one namespace.
+// library creates a source for one resource in one namespace.
 type library func(config *rest.Config, space string, k kind) (source, error)
 
-// lists makes a list of any type one of objects.
+// lists adapts a typed List method to cache.ListWithContextFunc.
 func lists[L runtime.Object](list func(context.Context, metav1.ListOptions) (L, error)) cache.ListWithContextFunc {
 	return func(ctx context.Context, options metav1.ListOptions) (runtime.Object, error) {
 		return list(ctx, options)
 	}
 }
 
-// ofTypes reads config maps as their own type in protobuf, and of custom kinds everything in JSON.
+// ofTypes uses the typed protobuf client for ConfigMaps and the dynamic client for custom resources.
 func ofTypes(config *rest.Config, space string, k kind) (source, error) {
 	if k != configMaps {
 		return ofAnything(config, space, k)
@@ -71,7 +71,7 @@ func (k kind) resource() schema.GroupVersionResource {
 	return schema.FromAPIVersionAndKind(k.apiVersion, "").GroupVersion().WithResource(k.plural)
 }
 
-// inLists is a source that says that it knows no streaming lists.
+// inLists makes the reflector use list and watch instead of a streaming list.
 type inLists struct{ *cache.ListWatch }
 
 func (inLists) IsWatchListSemanticsUnSupported() bool { return true }

@@ -17,47 +17,46 @@ import (
 	"weir.dev/tests/real/modes"
 )
 
-// The chapters of the story, in order. In the ones that are watched, each change is seen; what happens in the partition, no client
-// sees happen.
+// The chapters of the scenario, in order. No client observes the changes made during the partition.
 const (
-	beginning  = iota // objects exist, clients come
-	restarts          // changes, while connections are cut and proxies restart
-	partition         // changes that no client hears of, until their revisions are forgotten
-	recovery          // the clients are back
-	afterwards        // changes
+	beginning  = iota // create the objects and start the clients
+	restarts          // write while connections are cut and proxies restart
+	partition         // write while the clients are cut off, then compact
+	recovery          // the clients reconnect
+	afterwards        // write without faults
 )
 
-// watched are the chapters in which a client that is there has to see each change, without listing again.
+// watched are the chapters in which clients must see every change without relisting.
 var watched = []int{restarts, afterwards}
 
 const (
-	// patience is far more than anything here takes that is not broken.
+	// patience is a generous timeout for any single step.
 	patience = 45 * time.Second
-	// storyLimit bounds everything together.
+	// storyLimit is the timeout for the whole scenario.
 	storyLimit = 5 * time.Minute
-	// changes are how many there are in a chapter, at least.
+	// changes is the minimum number of writes per chapter.
 	changes = 120
 )
 
-// story is what all clients live through together, once in a run.
+// story is the scenario that all clients share. It runs once per test run.
 type story struct {
 	seed  uint64
 	space string
-	// front is the address that the clients know: as a Service it leads to one proxy or the other.
+	// front is the clients' stable address. Like a Service, it routes to either proxy.
 	front  *cluster.Relay
 	writer *writer
-	// ends says how long each kind's log was at the end of each chapter.
+	// ends holds the length of each resource's write log at the end of each chapter.
 	ends []map[string]int
-	// forgotten is the revision up to which nobody can watch any more.
+	// forgotten is the compaction revision.
 	forgotten uint64
-	// last is upstream's own list of each kind at the end.
+	// last is upstream's final state.
 	last state
-	// waited says how those ended that waited for the ends of chapters.
+	// waited holds the result of each `kubectl wait`, by chapter.
 	waited  map[int]error
 	waiting *waiter
 }
 
-// told tells the story when the first test wants to judge a client.
+// told runs the scenario on first use.
 var told = sync.OnceValues(tell)
 
 func tell() (*story, error) {
@@ -86,7 +85,7 @@ func tell() (*story, error) {
 	return s, err
 }
 
-// live goes through a chapter, with who waits for its end.
+// live runs one chapter, starting and ending its `kubectl wait`.
 func (s *story) live(ctx context.Context, number int, chapter func(context.Context) error) error {
 	if end, isFirst := waits[number]; isFirst {
 		var err error
@@ -131,15 +130,15 @@ func (s *story) begin(ctx context.Context) error {
 	return nil
 }
 
-// restart writes while the clients lose their connections, and while each proxy is started again: one as in a rollout, the
-// other without notice. The clients go to the one that is there.
+// restart writes while connections are cut and each proxy restarts: one gracefully, one with SIGKILL. The
+// clients are routed to the other proxy meanwhile.
 func (s *story) restart(ctx context.Context) error {
 	group, sub := errgroup.WithContext(ctx)
 	over := make(chan struct{})
 	group.Go(func() error { return s.writer.until(sub, over, changes) })
 	group.Go(func() error {
 		defer close(over)
-		s.awaitShown() // client-go lists again behind a watch that ended before it brought anything
+		s.awaitShown() // client-go relists after a watch that ends without any event
 		if err := s.disturb(func() error { s.front.Cut(); return nil }); err != nil || plane.Weir.Plain {
 			return err
 		}
@@ -168,7 +167,7 @@ func (s *story) restart(ctx context.Context) error {
 	return nil
 }
 
-// disturb does something that costs the clients their connections, and waits until each is shown what was written since.
+// disturb injects a fault that disconnects the clients, and waits until each reports a later write.
 func (s *story) disturb(harm func() error) error {
 	if s.front.Link("").Open() == 0 {
 		return errors.New("no client is connected, so nothing can be disturbed")
@@ -180,7 +179,7 @@ func (s *story) disturb(harm func() error) error {
 	return nil
 }
 
-// awaitShown waits until each client is shown what is written from now on.
+// awaitShown waits until each client reports a write made after this call.
 func (s *story) awaitShown() {
 	for _, k := range kinds {
 		newest := s.writer.newest(k)
@@ -190,8 +189,8 @@ func (s *story) awaitShown() {
 	}
 }
 
-// part leaves the clients alone with what they have. Meanwhile etcd forgets, and everybody is started again who could
-// remember.
+// part cuts the clients off, keeps writing, compacts etcd, and restarts weir and the apiservers to clear
+// their history.
 func (s *story) part(ctx context.Context) error {
 	s.front.Silence(true)
 	done := make(chan struct{})
@@ -228,7 +227,7 @@ func (s *story) part(ctx context.Context) error {
 	return plane.Weir.Fleet.AwaitReady(ctx)
 }
 
-// recover ends the partition: what the clients were connected to is gone, and they come back with revisions of long ago.
+// recover ends the partition. The clients' connections are cut, and they resume from compacted revisions.
 func (s *story) recover(context.Context) error {
 	s.leadTo(0)
 	s.front.Cut()
@@ -237,7 +236,7 @@ func (s *story) recover(context.Context) error {
 	return nil
 }
 
-// change is more of the same, in peace.
+// change writes without injecting faults.
 func (s *story) change(ctx context.Context) error {
 	done := make(chan struct{})
 	close(done)
@@ -246,7 +245,8 @@ func (s *story) change(ctx context.Context) error {
 	return err
 }
 
-// settle waits until every client holds what it should. One that doesn't has failed, and the story goes on without it.
+// settle waits until every client has the expected state. One that times out fails and is skipped from then
+// on.
 func (s *story) settle() {
 	want := s.writer.state()
 	var group sync.WaitGroup
@@ -256,7 +256,7 @@ func (s *story) settle() {
 	group.Wait()
 }
 
-// turn ends a chapter for all.
+// turn ends the chapter for all clients.
 func (s *story) turn() {
 	ends := map[string]int{}
 	for plural, log := range s.writer.logged() {
@@ -273,7 +273,7 @@ func (s *story) written(chapter int, k kind) []change {
 	return s.writer.logged()[k.plural][s.ends[chapter-1][k.plural]:s.ends[chapter][k.plural]]
 }
 
-// leadTo has new connections go to a proxy, or to the apiserver in weir's place.
+// leadTo routes new connections to a proxy, or to the substitute apiserver.
 func (s *story) leadTo(proxy int) {
 	to, err := url.Parse(plane.Weir.Endpoint(proxy).URL)
 	if err != nil {
@@ -282,18 +282,18 @@ func (s *story) leadTo(proxy int) {
 	s.front.Pin(to.Host)
 }
 
-// endpoint is what the clients are told.
+// endpoint returns the endpoint that the clients connect to.
 func (s *story) endpoint() client.Endpoint {
 	return client.Endpoint{Name: "front", URL: "https://" + s.front.Addr(), CA: plane.Weir.Endpoint(0).CA}
 }
 
-// revision is upstream's present one.
+// revision returns upstream's current revision.
 func (s *story) revision(ctx context.Context) (uint64, error) {
 	list, err := s.ask(ctx, configMaps)
 	return list.RV(), err
 }
 
-// list is what upstream itself holds now of what the clients want.
+// list returns upstream's current state of the objects that the clients select.
 func (s *story) list(ctx context.Context) (state, error) {
 	held := state{}
 	for _, k := range kinds {

@@ -7,11 +7,12 @@ import (
 	"sync"
 )
 
-// what a client shows.
+// what is the type of an event that a client reports.
 type what string
 
-// A client that lists says so with listing, listed for each object, and synced; dropped is what it finds gone by that. Of a watch it
-// shows what was applied and what was deleted. expired is a 410 that it was given; failed is any other error, which is its own matter.
+// A list is reported as listing, then listed for each object, then synced; dropped is an object that a relist
+// found missing. Watch events are applied or deleted. expired is a 410, and failed is any other error, which
+// the client must handle itself.
 const (
 	listing what = "listing"
 	listed  what = "listed"
@@ -23,9 +24,9 @@ const (
 	failed  what = "failed"
 )
 
-// shown is one thing that a client showed.
+// shown is one event that a client reported.
 type shown struct {
-	Kind string `json:"kind"` // its plural
+	Kind string `json:"kind"` // plural resource name
 	What what   `json:"what"`
 	Key  string `json:"key"`
 	RV   uint64 `json:"rv,string"`
@@ -38,7 +39,7 @@ func (s shown) String() string {
 	return fmt.Sprintf("%s %s %s at %d %s", s.Kind, s.What, s.Key, s.RV, s.Why)
 }
 
-// tale is everything that a client showed, in order.
+// tale is a client's event log.
 type tale struct {
 	mu      sync.Mutex
 	chapter int
@@ -59,7 +60,7 @@ func (t *tale) turn() {
 	t.chapter++
 }
 
-// of is what was shown of one kind.
+// of returns the events for one resource.
 func (t *tale) of(k kind) []shown {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -72,7 +73,7 @@ func (t *tale) of(k kind) []shown {
 	return all
 }
 
-// newest is the latest revision that was shown of a kind.
+// newest returns the highest revision reported for a resource.
 func (t *tale) newest(k kind) uint64 {
 	newest := uint64(0)
 	for _, s := range t.of(k) {
@@ -81,7 +82,7 @@ func (t *tale) newest(k kind) uint64 {
 	return newest
 }
 
-// sum is what somebody would hold who did as the tale says.
+// sum replays the log and returns the resulting state.
 func (t *tale) sum() state {
 	sum := state{}
 	for _, k := range kinds {
@@ -102,7 +103,7 @@ func (t *tale) sum() state {
 	return sum
 }
 
-// difference names one thing in which two states differ.
+// difference returns an error that describes the first difference between two states, or nil.
 func difference(got, want state) error {
 	for _, k := range kinds {
 		if maps.Equal(got[k.plural], want[k.plural]) {
@@ -119,7 +120,7 @@ func difference(got, want state) error {
 	return nil
 }
 
-// count says how much of each was shown in each chapter.
+// count formats the number of events by chapter and type.
 func (t *tale) count() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -13,12 +13,12 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// kind is a namespaced kind, and which of its objects the clients follow.
+// kind is a namespaced resource and the clients' selector for it.
 type kind struct {
 	plural, root string
 	apiVersion   string
 	name         string
-	side         string // the value of the label "side" that they want; "" for all objects
+	side         string // required value of the label "side"; "" selects all objects
 }
 
 var (
@@ -27,7 +27,7 @@ var (
 	kinds      = []kind{configMaps, gauges}
 )
 
-// path is what a client asks for that wants all of a kind.
+// path returns the collection path with the clients' selector.
 func (k kind) path(space string) string {
 	path := client.CollectionPath(k.root, space, k.plural)
 	if k.side != "" {
@@ -38,25 +38,25 @@ func (k kind) path(space string) string {
 
 func (k kind) takes(side string) bool { return side != "" && (k.side == "" || k.side == side) }
 
-// state is what somebody holds: by plural and by namespace/name, the revision.
+// state holds object revisions by plural resource name and namespace/name.
 type state map[string]map[string]uint64
 
 // change is one write that upstream acknowledged.
 type change struct {
 	key string
-	// rv is 0 for a deletion: its answer doesn't tell.
+	// rv is 0 for a deletion, whose response has no revision.
 	rv uint64
-	// before and after say whether the clients' selector takes the object.
+	// before and after are set if the object matches the clients' selector before and after the write.
 	before, after bool
 }
 
-// written is an object as the writer left it.
+// written is an object's state after its last write.
 type written struct {
-	side string // "" when there is none
+	side string // "" if the object does not exist
 	rv   uint64
 }
 
-// writer writes one thing after the other, straight at upstream, and remembers everything.
+// writer writes sequentially and directly to upstream, and logs every change.
 type writer struct {
 	space    string
 	random   *rand.Rand
@@ -68,7 +68,7 @@ type writer struct {
 	log     map[string][]change           // by plural
 }
 
-// names is how many objects of a kind there can be.
+// names is the maximum number of objects per resource.
 const names = 24
 
 func newWriter(space string, seed uint64) *writer {
@@ -80,7 +80,7 @@ func newWriter(space string, seed uint64) *writer {
 	return w
 }
 
-// connect is done again when upstream was started again, which changes its address.
+// connect creates the upstream client. Call it again after upstream restarts, which changes its address.
 func (w *writer) connect() { w.upstream = plane.Upstream(cluster.AdminToken, "clients-writer") }
 
 // populate creates all objects.
@@ -95,7 +95,7 @@ func (w *writer) populate(ctx context.Context) error {
 	return nil
 }
 
-// until writes until the channel is closed, and at least so many times; the rate is far below what the machine could do.
+// until writes at a low, fixed rate until over is closed and the minimum number of writes is done.
 func (w *writer) until(ctx context.Context, over <-chan struct{}, least int) error {
 	const between = 20 * time.Millisecond
 	tick := time.NewTicker(between)
@@ -119,8 +119,8 @@ func (w *writer) until(ctx context.Context, over <-chan struct{}, least int) err
 	}
 }
 
-// change creates what doesn't exist; what exists is deleted once in five times, and else changed: in half of the cases it goes to
-// the other side.
+// change creates a missing object. It deletes an existing one 20% of the time, and otherwise updates it with
+// a random "side" label.
 func (w *writer) change(ctx context.Context, k kind, number int) error {
 	collection := client.CollectionPath(k.root, w.space, k.plural)
 	name := fmt.Sprintf("o-%d", number)
@@ -159,7 +159,7 @@ func (w *writer) change(ctx context.Context, k kind, number int) error {
 	return nil
 }
 
-// state is what a client has to hold now.
+// state returns the state that the clients must currently have.
 func (w *writer) state() state {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -175,7 +175,7 @@ func (w *writer) state() state {
 	return now
 }
 
-// newest is the latest revision of a kind that upstream has told the writer.
+// newest returns the latest acknowledged revision of a resource.
 func (w *writer) newest(k kind) uint64 {
 	newest := uint64(0)
 	for _, c := range w.logged()[k.plural] {
@@ -184,7 +184,7 @@ func (w *writer) newest(k kind) uint64 {
 	return newest
 }
 
-// logged are all changes so far; the slices are never written to again.
+// logged returns all changes so far. Existing entries are never modified.
 func (w *writer) logged() map[string][]change {
 	w.mu.Lock()
 	defer w.mu.Unlock()
