@@ -16,12 +16,12 @@ import (
 	"weir.dev/tests/real/compare"
 )
 
-// readPath is a path that every part of an apiserver reads in the same way: group and version, resource, and a name.
+// readPath matches an unambiguous resource path and captures the group, version, resource and name.
 var readPath = regexp.MustCompile(`^/(?:api|apis/([^/]+))/(v[^/]+)(?:/watch)?(?:/namespaces/[a-z0-9-]+)?/([a-z]+)(?:/([a-z0-9.-]+))?/?$`)
 
-// wrongHand says that upstream answered where the mirror has to, "" where it is right. The mirror has to wherever upstream
-// answers with objects of a mirrored kind in a form that mirrors have, to a caller whose rights can be asked for: lists and watches, and
-// gets that need not be fresh.
+// wrongHand describes a request that was forwarded although a mirror had to serve it, or returns "". A mirror
+// must serve lists, watches and gets with a resourceVersion whenever upstream returns objects of a mirrored
+// resource in a supported encoding and weir can authorize the client.
 func (p *pair) wrongHand(ctx context.Context, r row, request compare.Request, pair pairOf) string {
 	by := pair.got.Header.Get(client.AnsweredBy)
 	if p.weir.Plain || client.FromMirror(pair.got.Header) || !p.isMirrored(r, request) {
@@ -40,7 +40,7 @@ func (p *pair) wrongHand(ctx context.Context, r row, request compare.Request, pa
 			return ""
 		}
 	case "passed; not reached yet":
-		// Upstream gives one object as cheaply as it would say how far it is.
+		// Fetching one object costs upstream no more than reporting its revision.
 		if isGet(request) || !request.IsWatch() && isOneObject(request) {
 			return ""
 		}
@@ -52,7 +52,7 @@ func (p *pair) wrongHand(ctx context.Context, r row, request compare.Request, pa
 	return fmt.Sprintf("answered by %q, want the mirror", by)
 }
 
-// TestWhoAnsweredIsNoticed has answers of upstream's to requests that a mirror has to answer, and to others.
+// TestWhoAnsweredIsNoticed checks wrongHand on forwarded requests that a mirror must and need not serve.
 func TestWhoAnsweredIsNoticed(t *testing.T) {
 	if plane.Weir.Plain {
 		t.Skip("no mirror has to answer")
@@ -94,7 +94,7 @@ func (p *pair) isMirrored(r row, request compare.Request) bool {
 		return false
 	}
 	if query, err := url.QueryUnescape(r.path); err == nil && !utf8.ValidString(query) {
-		return false // no review can say what is asked for
+		return false // an access review cannot express invalid UTF-8
 	}
 	for name := range r.header {
 		if strings.HasPrefix(name, "Impersonate") || name == "Authorization" {
@@ -109,7 +109,7 @@ func (p *pair) isMirrored(r row, request compare.Request) bool {
 		return false
 	}
 	if oldByName.MatchString(path) {
-		return false // of a kind without namespaces, or of nothing
+		return false // a deprecated watch path with a name but no namespace
 	}
 	return !isGet(request) || request.Option("resourceVersion") != ""
 }
@@ -122,7 +122,7 @@ func isGet(request compare.Request) bool {
 	return parts != nil && parts[4] != "" && !request.IsWatch()
 }
 
-// isBefore says whether a request names a revision below a bound.
+// isBefore reports whether the request specifies a revision below bound.
 func isBefore(request compare.Request, bound uint64) bool {
 	revision := pinOf(request)
 	if named, err := strconv.ParseUint(request.Option("resourceVersion"), 10, 64); err == nil && revision == 0 {
@@ -131,21 +131,22 @@ func isBefore(request compare.Request, bound uint64) bool {
 	return revision != 0 && revision < bound
 }
 
-// floor is the newest revision that weir has shown of a collection before it is asked again.
+// floor returns the highest revision that the request's mirror has served so far.
 func (p *pair) floor(request compare.Request) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.shown[series(request)]
 }
 
-// series are requests of a collection that one mirror answers: each form is a mirror of its own, and they go on side by side.
+// series identifies the mirror that serves a request. Each encoding has its own, which advances
+// independently.
 func series(request compare.Request) string {
 	path, _, _ := strings.Cut(request.Path, "?")
 	return path + " as " + request.Header.Get("Accept")
 }
 
-// backwards says that a list of weir's is older than upstream's was before it where it has to be fresh, or than what the mirror
-// has shown before.
+// backwards reports stale lists: a consistent list older than upstream's preceding one, or a list older than
+// a revision that the same mirror has already served.
 func (p *pair) backwards(request compare.Request, both pairOf, floor uint64) []string {
 	revision := both.gotStill.Revision
 	if both.got.IsStream || both.got.Status != http.StatusOK || revision == 0 || pinOf(request) != 0 || request.Option("continue") != "" {
@@ -163,7 +164,7 @@ func (p *pair) backwards(request compare.Request, both pairOf, floor uint64) []s
 		faults = append(faults, fmt.Sprintf("list at %d, and one at %d was shown before", revision, floor))
 	}
 	if both.got.Header.Get(client.AnsweredBy) == "mirror; comparison" {
-		return faults // its revision is beyond the mirror's own, its content is not
+		return faults // the content is the mirror's, but the revision is ahead of it
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

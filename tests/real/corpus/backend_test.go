@@ -12,15 +12,15 @@ import (
 	"strings"
 )
 
-// backend is a program behind a service. The apiservers reach it as they reach clusters that they are no part of, by CONNECT
-// through a socket, so its address can be any that a pod may have, and no other address is reached.
+// backend is an HTTP server behind a Service. The apiservers reach it through an egress selector (HTTP
+// CONNECT over a Unix socket), so it can have any pod IP and no other address is ever dialed.
 type backend struct {
-	// Flags are those of an apiserver that uses the socket.
+	// Flags make an apiserver use the socket.
 	Flags []string
 
 	dir       string
 	gate, app http.Server
-	tunnels   chan net.Conn // to the app
+	tunnels   chan net.Conn // connections for app to accept
 	closed    chan struct{}
 }
 
@@ -52,7 +52,7 @@ func newBackend() (*backend, error) {
 	return b, nil
 }
 
-// open makes a tunnel of a connection.
+// open handles a CONNECT request and hands the connection to app.
 func (b *backend) open(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodConnect || r.URL.Host != fmt.Sprintf("%s:%d", backendIP, backendPort) {
 		http.Error(w, "nobody is there", http.StatusBadGateway)
@@ -72,7 +72,7 @@ func (b *backend) open(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// Accept, Close and Addr make it the app's listener.
+// Accept implements net.Listener for app.
 func (b *backend) Accept() (net.Conn, error) {
 	select {
 	case connection := <-b.tunnels:
@@ -82,7 +82,7 @@ func (b *backend) Accept() (net.Conn, error) {
 	}
 }
 
-// Close is called once, by the server that ends.
+// Close is called once, when app shuts down.
 func (b *backend) Close() error {
 	close(b.closed)
 	return nil
@@ -97,10 +97,10 @@ func (b *backend) End() {
 	os.RemoveAll(b.dir)
 }
 
-// ofTheWay are headers that say which way a request came.
+// ofTheWay are the headers that depend on the proxies a request passed through.
 var ofTheWay = []string{"Via", "X-Forwarded-For"}
 
-// echo tells what came, or sends a page with links or to another place.
+// echo returns the request it received. Special paths return an HTML page with links, a redirect or an error.
 func echo(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"weir.dev/tests/real/compare"
 )
 
-// TestCorpus replays the recorded requests. The objects must be as the preparation left them, so it is the first.
+// TestCorpus replays the recorded requests. It runs first, because it needs the objects as prepare left them.
 func TestCorpus(t *testing.T) {
 	p := newPair(t)
 	for _, r := range readRows(t) {
@@ -28,8 +28,8 @@ var (
 	notedItems  = regexp.MustCompile(`^\[[^\]]* n=(\d+)`)
 )
 
-// unlikeNoted says that upstream did not answer as it did when the row was recorded, "" where it did: then the preparation has
-// not made what the row is about.
+// unlikeNoted describes how upstream's response differs from the row's recorded note, or returns "". A
+// difference means that prepare did not create the state that the row tests.
 func unlikeNoted(r row, want compare.Sighting) string {
 	if noted := notedStatus.FindStringSubmatch(r.note); noted != nil && noted[1] != strconv.Itoa(want.Status) {
 		return fmt.Sprintf("upstream answers %d, noted is %s", want.Status, r.note)

@@ -25,7 +25,7 @@ const (
 	mill     = "/api/v1/namespaces/mill/configmaps"
 )
 
-// alike compares the answers to one request, and gives weir's.
+// alike compares both servers' responses to a request and returns weir's.
 func alike(t *testing.T, p *pair, path, accept string) compare.Sighting {
 	t.Helper()
 	r := row{id: t.Name(), method: http.MethodGet, path: path, auth: "admin", header: http.Header{"Accept": {accept}}}
@@ -46,7 +46,7 @@ func alike(t *testing.T, p *pair, path, accept string) compare.Sighting {
 	return seen
 }
 
-// write makes an object of the namespace mill, which it makes before the first one.
+// write creates a ConfigMap in the namespace mill, creating the namespace if necessary.
 func write(t *testing.T, name, data string) {
 	t.Helper()
 	admin := plane.Upstream(cluster.AdminToken, agent)
@@ -61,7 +61,7 @@ func write(t *testing.T, name, data string) {
 	}
 }
 
-// TestNG03_ErrorsSpeakTheLanguageOfTheirStream has a watch and a list of what is gone, in each encoding.
+// TestNG03_ErrorsSpeakTheLanguageOfTheirStream watches and lists at an expired revision in each encoding.
 func TestNG03_ErrorsSpeakTheLanguageOfTheirStream(t *testing.T) {
 	p := newPair(t)
 	for accept, kind := range map[string]string{
@@ -100,7 +100,7 @@ func judgeExpired(t *testing.T, body []byte) {
 	}
 }
 
-// framesOf cuts a stream of protobuf, and demands that it ends with a frame.
+// framesOf splits a protobuf stream into frames. A partial frame fails the test.
 func framesOf(t *testing.T, body []byte) []client.Frame {
 	t.Helper()
 	var frames []client.Frame
@@ -116,7 +116,7 @@ func framesOf(t *testing.T, body []byte) []client.Frame {
 	}
 }
 
-// TestNG04_OnlyTheFirstTableHasColumns has streams of Tables from a state and from a revision, and a second one that begins later.
+// TestNG04_OnlyTheFirstTableHasColumns watches Tables with initial events and from a revision, twice each.
 func TestNG04_OnlyTheFirstTableHasColumns(t *testing.T) {
 	p := newPair(t)
 	write(t, "grain", "1")
@@ -157,7 +157,7 @@ func judgeTables(t *testing.T, body []byte, want int) {
 	}
 }
 
-// TestNG07_FramesOfProtobuf has large frames, small ones and a bookmark.
+// TestNG07_FramesOfProtobuf covers large frames, small frames and a bookmark.
 func TestNG07_FramesOfProtobuf(t *testing.T) {
 	p := newPair(t)
 	const large = 1<<20 - 16
@@ -184,8 +184,8 @@ func TestNG07_FramesOfProtobuf(t *testing.T) {
 	}
 }
 
-// TestNG11_CBORIsUpstreams asks for it where upstream lacks it: whoever takes JSON too gets that, others upstream's refusal, and
-// writes reach upstream as they are.
+// TestNG11_CBORIsUpstreams requests CBOR from an upstream that does not support it. Clients that also accept
+// JSON get JSON, others get upstream's error, and writes are forwarded unchanged.
 func TestNG11_CBORIsUpstreams(t *testing.T) {
 	p := newPair(t)
 	const gauges = "/apis/metering.weir.test/v1/namespaces/orchard/gauges"
@@ -212,7 +212,7 @@ func TestNG11_CBORIsUpstreams(t *testing.T) {
 	}
 }
 
-// TestBW06_ResumesWithoutAState has watches that ask for bookmarks and no state: they bring what came after, and that only.
+// TestBW06_ResumesWithoutAState checks that watches with sendInitialEvents=false deliver only later changes.
 func TestBW06_ResumesWithoutAState(t *testing.T) {
 	p := newPair(t)
 	write(t, "before", "1")

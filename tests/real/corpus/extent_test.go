@@ -9,24 +9,24 @@ import (
 	"weir.dev/tests/real/compare"
 )
 
-// extent is how much of its objects an answer shows. Each has mirrors of its own, in JSON and in protobuf.
+// extent is how much of each object a response contains. Each extent has separate JSON and protobuf mirrors.
 type extent string
 
 const (
 	whole    extent = "whole objects"
 	metadata extent = "metadata"
-	// nothing that mirrors have: Tables, YAML, metadata as it was in an older version, errors.
+	// nothing is content that no mirror serves: Tables, YAML, v1beta1 metadata and errors.
 	nothing extent = "nothing"
 )
 
-// forms are what a client may take so that a mirror answers.
+// forms are the Accept headers that mirrors serve.
 var forms = []string{
 	"application/json", client.Protobuf + ",application/json",
 	partial, client.Protobuf + ";as=PartialObjectMetadata;g=meta.k8s.io;v=v1",
 }
 
-// extentOf is how much an answer of upstream's shows. A stream without objects would have shown what others do that are asked for in
-// the same form.
+// extentOf returns the extent of an upstream response. For an empty stream it uses that of another stream
+// with the same Accept header.
 func (p *pair) extentOf(ctx context.Context, r row, answer compare.Sighting) (extent, error) {
 	media, _, _ := strings.Cut(answer.Header.Get("Content-Type"), ";")
 	if answer.Status != http.StatusOK || media != "application/json" && media != client.Protobuf {
@@ -56,8 +56,8 @@ func extentOfKind(kind compare.Kind) extent {
 	}
 }
 
-// streamed is how much upstream shows of each object in a stream to a client that takes this: it is asked once, for objects that
-// there are. To a client that wants to have lists in a stream it shows nothing.
+// streamed returns the extent of upstream's watch events for an Accept header. It watches a non-empty
+// collection once and caches the result. The extent is nothing if the header requests a list kind.
 func (p *pair) streamed(ctx context.Context, accept string, isCustom bool) (extent, error) {
 	path := "/api/v1/namespaces"
 	if isCustom {
@@ -89,7 +89,7 @@ func (p *pair) streamed(ctx context.Context, accept string, isCustom bool) (exte
 	return shown, nil
 }
 
-// selectsBehindMetadata says that objects are selected by what their metadata doesn't hold.
+// selectsBehindMetadata reports whether the field selector uses a field outside metadata.
 func selectsBehindMetadata(request compare.Request) bool {
 	for _, term := range strings.Split(request.Option("fieldSelector"), ",") {
 		if term != "" && !strings.HasPrefix(term, "metadata.") {

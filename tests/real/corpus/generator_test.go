@@ -8,20 +8,20 @@ import (
 	"strings"
 )
 
-// generator makes read requests at random, right and wrong ones. The same seed makes the same.
+// generator produces random valid and invalid read requests, deterministically for a seed.
 type generator struct {
 	random *rand.Rand
-	// futures is how many more may ask for a revision that is yet to come; an apiserver lets each wait for 3 s.
+	// futures is the remaining budget of requests for a future revision, each of which blocks for 3 s.
 	futures int
 }
 
-// kind is a resource that is asked for.
+// kind is a resource to request.
 type kind struct {
 	path, resource string
 	isNamespaced   bool
 }
 
-// Kinds that are mirrored, more often those with many objects, and others.
+// The paths to request. Mirrored resources with many objects are repeated to weight them.
 var (
 	core  = "/api/v1"
 	asked = []kind{
@@ -47,7 +47,7 @@ var (
 	}
 )
 
-// Values of options. A value with braces is a placeholder, and goes on the wire as what it stands for.
+// Option values. Placeholders in braces are expanded before the request is sent.
 var (
 	namespaces = []string{"orchard", "orchard", "harbor", "harbor", "orchard-a", "empty-lot", "no-such", "default", "Orchard", "a.b"}
 	names      = []string{"web", "web-1", "crane-0", "settings", "n-1", "n-17", "barrel-a", "tank-1", "plot-1", "east", "nothing", "No!", "a%2Fb", "orchard"}
@@ -101,7 +101,7 @@ func newGenerator(seed uint64, futures int) *generator {
 	return &generator{rand.New(rand.NewPCG(seed, 0)), futures}
 }
 
-// next is one more request.
+// next returns the next random request.
 func (g *generator) next(number int) row {
 	r := row{id: fmt.Sprint("random-", number), method: http.MethodGet, header: http.Header{"Accept": nil}, auth: "admin"}
 	var query []string
@@ -132,7 +132,7 @@ func (g *generator) next(number int) row {
 	return r
 }
 
-// address says how the request comes, and from whom.
+// address randomizes the request's headers, user and method.
 func (g *generator) address(r *row) {
 	if g.oneIn(3) {
 		r.header["Accept"] = []string{one(g, accepts)}
@@ -151,7 +151,7 @@ func (g *generator) address(r *row) {
 	}
 }
 
-// collection is a path of one, behind a prefix for watches in the old way.
+// collection returns a random collection path. prefix is "/watch" for the deprecated watch paths.
 func (g *generator) collection(prefix string) string {
 	k := one(g, asked)
 	if g.oneIn(12) {
@@ -185,7 +185,7 @@ func (g *generator) listOptions() []string {
 	return query
 }
 
-// watchOptions begin with the one that makes it a watch.
+// watchOptions returns random watch options, with the watch parameter first.
 func (g *generator) watchOptions() []string {
 	query := []string{"watch=" + one(g, []string{"1", "true", "true", "", "t", "TRUE", "yes"})}
 	if !g.oneIn(4) {
@@ -230,7 +230,7 @@ func (g *generator) common(query *[]string) {
 	g.maybe(query, 40, "unknown", []string{"1", ""})
 }
 
-// version is a resourceVersion, most often one inside the window.
+// version returns a random resourceVersion parameter, most often one inside the window.
 func (g *generator) version() string {
 	switch {
 	case g.futures > 0 && g.oneIn(60):
@@ -256,7 +256,7 @@ func (g *generator) token() string {
 	}
 }
 
-// joined is the query in a random order and spelling, sometimes with a part said twice or broken.
+// joined builds the query string in random order, sometimes with a duplicate or malformed parameter.
 func (g *generator) joined(query []string) string {
 	g.random.Shuffle(len(query), func(i, j int) { query[i], query[j] = query[j], query[i] })
 	if len(query) > 0 && g.oneIn(12) {
@@ -271,7 +271,7 @@ func (g *generator) joined(query []string) string {
 	return "?" + strings.Join(query, "&")
 }
 
-// maybe adds an option to one query in n.
+// maybe adds the option with probability 1/n.
 func (g *generator) maybe(query *[]string, n int, name string, values []string) {
 	if !g.oneIn(n) {
 		return

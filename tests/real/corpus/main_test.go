@@ -1,7 +1,8 @@
-// Package corpus asks upstream and weir in front of it the same, and compares the answers: a recorded corpus of requests,
-// requests at random, watches while a writer works, and each read endpoint of the API. What may differ is what
-// compare.Normalize takes out, and what rulings.tsv allows with a reason. Who answered is part of every comparison. With
-// WEIR_PLAIN=1 another apiserver stands in weir's place, which shows that the comparison itself holds.
+// Package corpus sends the same requests to upstream and to weir and compares the responses: recorded
+// requests, random requests, watches during writes, and every read endpoint of the API. The only allowed
+// differences are those that compare.Normalize masks and those that rulings.tsv justifies. Every comparison
+// also checks the response source. WEIR_PLAIN=1 substitutes another apiserver for weir, to validate the
+// comparison.
 package corpus
 
 import (
@@ -31,17 +32,18 @@ import (
 // plane is the control plane of this run. WEIR_TOPOLOGY chooses how weir runs in front of it.
 var plane *cluster.Cluster
 
-// mirrors are the kinds that weir mirrors. Events and leases are asked for too, and passed.
+// mirrors are the resources that weir mirrors. Requests for events and leases are forwarded.
 var mirrors = []string{
 	"pods", "configmaps", "secrets", "nodes", "services", "namespaces", "endpoints", "serviceaccounts",
 	"deployments.apps", "daemonsets.apps", "replicasets.apps", "jobs.batch", "clusterroles.rbac.authorization.k8s.io",
 	"endpointslices.discovery.k8s.io", "gauges.metering.weir.test", "depots.metering.weir.test",
 }
 
-// since is the revision from which on every mirror has everything; before is the one that the history begins behind.
+// since is the revision from which every mirror has full history. before is the revision just before
+// history's writes.
 var since, before uint64
 
-// expired is a revision that upstream cannot go back to: etcd is compacted, and the apiservers start after that.
+// expired is a revision that upstream cannot serve: etcd is compacted, and the apiservers restart afterwards.
 const expired = 2
 
 func TestMain(m *testing.M) {
@@ -62,7 +64,7 @@ func run(m *testing.M) int {
 	plane, err = cluster.Start(ctx, cluster.Options{
 		Lone: true, Gated: true, Bare: true, Unseeded: true, Plain: modes.IsPlain(),
 		Flags: behind.Flags,
-		// A stranger's errors are as many as the tests ask for, and proofs take as long as a busy machine makes them.
+		// Tests send many unauthenticated requests, and proofs are slow on a busy machine.
 		Arguments: []string{"--client-limits", "off", "--proof-limit", "3s"},
 	})
 	if err != nil {
@@ -70,7 +72,7 @@ func run(m *testing.M) int {
 		return 1
 	}
 	defer plane.Close()
-	go func() { // an interrupt ends the processes first; the tests then fail by themselves
+	go func() { // on interrupt, stop the processes, which makes the remaining tests fail
 		<-ctx.Done()
 		plane.Close()
 	}()
@@ -82,8 +84,8 @@ func run(m *testing.M) int {
 	return m.Run()
 }
 
-// prepare brings the objects, makes upstream forget how they came, starts weir, and writes a history with every kind of
-// transition.
+// prepare creates the objects, discards upstream's history, starts weir, and writes a new history with every
+// type of transition.
 func prepare(ctx context.Context) error {
 	root, err := cluster.Root()
 	if err != nil {
@@ -123,7 +125,7 @@ func prepare(ctx context.Context) error {
 	return plane.Apply(ctx, manifest)
 }
 
-// restart ends an apiserver, which forgets what it could still show, and waits until it serves all kinds again.
+// restart restarts an apiserver to clear its watch cache, and waits until it serves all resources again.
 func restart(ctx context.Context, instance *cluster.Instance) error {
 	if err := instance.Restart(ctx); err != nil {
 		return err
@@ -138,7 +140,7 @@ func restart(ctx context.Context, instance *cluster.Instance) error {
 	return nil
 }
 
-// warm has the mirrors begun that no option names: those of second versions, and those in other forms than JSON.
+// warm starts the on-demand mirrors: those for other API versions and for encodings other than JSON.
 func warm(ctx context.Context) error {
 	admin := client.New(plane.Weir.Endpoint(0), cluster.AdminToken, agent)
 	defer admin.Close()
@@ -163,7 +165,7 @@ func warm(ctx context.Context) error {
 	return group.Wait()
 }
 
-// loading bounds how long it takes until a kind is there.
+// loading is the timeout for a resource to become available.
 const loading = 30 * time.Second
 
 func served(ctx context.Context, admin *client.Client, path string) error {
@@ -176,8 +178,8 @@ func served(ctx context.Context, admin *client.Client, path string) error {
 	})
 }
 
-// history gives the requests that name its beginning every kind of change: selectors that let an object in and out, a life in
-// between, deletions that the last step of the preparation makes good.
+// history writes the changes that requests from {h} replay: objects that leave and re-enter selectors, a
+// short-lived object, and deletions that the last step of prepare reverts.
 func history(ctx context.Context) error {
 	admin := plane.Upstream(cluster.AdminToken, agent)
 	defer admin.Close()
@@ -205,7 +207,7 @@ func history(ctx context.Context) error {
 	return nil
 }
 
-// revision is upstream's present one; one counter serves all kinds.
+// revision returns upstream's current revision, which all resources share.
 func revision(ctx context.Context) (uint64, error) {
 	admin := plane.Upstream(cluster.AdminToken, agent)
 	defer admin.Close()

@@ -10,7 +10,7 @@ import (
 	"weir.dev/tests/real/compare"
 )
 
-// named are kinds that a whole cluster depends on, or that are found by fields of their own; with how many objects there are.
+// named lists cluster-critical resources and resources with their own field selectors, with expected counts.
 var named = []struct {
 	name, path, query string
 	objects           int
@@ -31,7 +31,8 @@ var named = []struct {
 	{"Services", "/api/v1/namespaces/orchard/services", "", 2},
 }
 
-// askNamed reads each of these kinds in every form that mirrors have. A watch comes first, since that is what a mirror is begun for.
+// askNamed reads each of these in every mirrored encoding. It watches first, because a watch starts the
+// mirror.
 func askNamed(t *testing.T, p *pair) {
 	for _, kind := range named {
 		t.Run(kind.name, func(t *testing.T) {
@@ -59,8 +60,8 @@ func askNamed(t *testing.T, p *pair) {
 	t.Run("ComponentStatuses", func(t *testing.T) { compareComponents(t, p) })
 }
 
-// compareComponents compares the one list whose order is chance: each apiserver asks other programs how they are, and lists them as they
-// answer.
+// compareComponents compares ComponentStatuses after sorting them: an apiserver probes the components and
+// lists them in the order in which they respond.
 func compareComponents(t *testing.T, p *pair) {
 	r := row{id: t.Name(), method: http.MethodGet, path: "/api/v1/componentstatuses", auth: "admin", header: http.Header{"Accept": nil}}
 	want, got, err := p.both(t.Context(), r, compare.Request{Method: r.method, Path: r.path, Header: r.header}, attempts[0])

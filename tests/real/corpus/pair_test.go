@@ -21,27 +21,27 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// agent is the user agent of every request that has none of its own.
+// agent is the default user agent.
 const agent = "weir-diff"
 
 //go:embed rulings.tsv
 var rulingsTable string
 
-// pair asks upstream and weir the same.
+// pair sends the same requests to upstream and to weir.
 type pair struct {
 	weir     *cluster.Weir
-	mirrored []string // the kinds that it has to answer for
+	mirrored []string // resources that weir must serve from a mirror
 	rulings  []compare.Ruling
 
 	retries retries
 
 	mu      sync.Mutex
 	clients map[string]*client.Client
-	ruled   map[string]int // by ruling
-	by      map[string]int // by who answered at weir
+	ruled   map[string]int // count by ruling name
+	by      map[string]int // count by response source
 	shown   map[string]uint64
 	streams map[string]extent // see streamed
-	newest  uint64            // upstream's revision, at readAt
+	newest  uint64            // upstream's revision as of readAt
 	readAt  time.Time
 }
 
@@ -64,7 +64,7 @@ func newPair(t *testing.T) *pair {
 	return p
 }
 
-// client is one of a caller, at a server.
+// client returns the cached client for an endpoint and user.
 func (p *pair) client(endpoint client.Endpoint, auth string) (*client.Client, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -136,14 +136,14 @@ func (p *pair) look(ctx context.Context, r row, patience compare.Patience) error
 	return nil
 }
 
-// pairOf are both answers, as they came and made still.
+// pairOf holds both responses, raw and normalized.
 type pairOf struct {
 	want, got           compare.Sighting
 	wantStill, gotStill compare.Normal
 }
 
-// both asks: streams at the same time, everything else upstream first, so that an answer of weir's that has to be fresh is to
-// be as fresh as upstream's.
+// both sends the request to both servers. Watches run concurrently. Other requests go to upstream first, so
+// that a consistent read from weir must be at least as new as upstream's.
 func (p *pair) both(ctx context.Context, r row, request compare.Request, patience compare.Patience) (want, got compare.Sighting, err error) {
 	model, err := p.client(modelOf(request).Direct(), r.auth)
 	if err != nil {
@@ -172,7 +172,7 @@ func (p *pair) both(ctx context.Context, r row, request compare.Request, patienc
 	return want, got, group.Wait()
 }
 
-// askPatiently does what clients do who are told to come again.
+// askPatiently sends the request and retries after a 429, honouring Retry-After.
 func askPatiently(ctx context.Context, of *client.Client, request compare.Request, patience compare.Patience) (compare.Sighting, error) {
 	const most = 5
 	for n := 1; ; n++ {
@@ -188,7 +188,7 @@ func askPatiently(ctx context.Context, of *client.Client, request compare.Reques
 	}
 }
 
-// modelOf is the apiserver that knows what is asked for: only one of them knows shard selectors.
+// modelOf returns the reference apiserver for a request. Only the gated one supports shard selectors.
 func modelOf(request compare.Request) *cluster.Instance {
 	if strings.Contains(request.Path, "shardSelector=") {
 		return plane.Gated
@@ -196,7 +196,7 @@ func modelOf(request compare.Request) *cluster.Instance {
 	return plane.A
 }
 
-// ofInstance are paths of discovery, where two apiservers on one store say each its own address, and an order of its own.
+// ofInstance matches discovery paths, whose address and ordering differ between apiservers.
 var ofInstance = regexp.MustCompile(`^/(?:api|apis(?:/[^/?]+){0,2})/?(?:\?|$)`)
 
 func (p *pair) isRuled(r row, want, got compare.Normal) bool {
@@ -220,8 +220,8 @@ var (
 	fetched = regexp.MustCompile(`\{(continue|weir):([^{}]*)\}`)
 )
 
-// expand fills the placeholders of a path in: revisions, made-up tokens, and tokens of first pages that upstream or weir
-// gives now.
+// expand replaces a path's placeholders with revisions, forged continue tokens, and real tokens fetched from
+// upstream or weir.
 func (p *pair) expand(ctx context.Context, path string) (string, error) {
 	if !strings.Contains(path, "{") {
 		return path, nil
@@ -256,7 +256,7 @@ func (p *pair) expand(ctx context.Context, path string) (string, error) {
 	return path, nil
 }
 
-// now is upstream's revision. Nobody writes but the apiservers themselves, so that one just read is as good.
+// now returns upstream's revision. It is cached briefly, because only the apiservers themselves are writing.
 func (p *pair) now(ctx context.Context) (uint64, error) {
 	const goodFor = 500 * time.Millisecond
 	p.mu.Lock()
@@ -290,13 +290,14 @@ func (p *pair) token(ctx context.Context, isWeirs bool, page string) (string, er
 }
 
 var (
-	// lone are kinds without namespaces.
+	// lone matches cluster-scoped collections.
 	lone = regexp.MustCompile(`/(?:nodes|namespaces|clusterroles|depots)/?$`)
-	// inNamespace is a selector that names one.
+	// inNamespace matches a field selector for one namespace.
 	inNamespace = regexp.MustCompile(`metadata\.namespace==?[^,=]`)
 )
 
-// isOneObject says that a list can find no more than that: it names the object, whose namespace is known or not needed.
+// isOneObject reports whether a list can match at most one object: it selects a name, and the namespace is
+// fixed or the resource is cluster-scoped.
 func isOneObject(request compare.Request) bool {
 	path, _, _ := strings.Cut(request.Path, "?")
 	fields := request.Option("fieldSelector")
@@ -306,7 +307,7 @@ func isOneObject(request compare.Request) bool {
 
 var rvOfToken = regexp.MustCompile(`"rv":(\d+)`)
 
-// pinOf is the revision that an answer has to be of, 0 where the server chooses.
+// pinOf returns the exact revision that the response must have, or 0 if the server may choose.
 func pinOf(request compare.Request) uint64 {
 	if token := request.Option("continue"); token != "" {
 		plain, err := base64.RawURLEncoding.DecodeString(token)
@@ -324,7 +325,7 @@ func pinOf(request compare.Request) uint64 {
 		return 0
 	}
 	if match == "" && isOneObject(request) {
-		return 0 // of one object the newest state is read, wherever that is
+		return 0 // a single-object list reads the latest state
 	}
 	return pin
 }

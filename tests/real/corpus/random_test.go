@@ -16,17 +16,17 @@ import (
 )
 
 const (
-	// usually and long are how many requests are made; of each 10,000 at most 100 wait for what is yet to come.
+	// usually and long are the request counts by mode. At most one in futureShare requests a future revision.
 	usually, long = 4_000, 1_000_000
 	futureShare   = 100
-	// workers are how many are under way at once. Most wait for the end of a stream.
+	// workers is the number of concurrent requests. Most of them wait for a watch to end.
 	workers = 64
-	// enough differences end the run.
+	// enough is the number of differences that ends the run early.
 	enough = 20
 )
 
-// TestRandomRequests compares answers to requests at random, the same ones in every ordinary run: what other ones find is for
-// the long mode. WEIR_SEED chooses others, and WEIR_REQUESTS makes it shorter or longer.
+// TestRandomRequests compares the responses to random requests. Ordinary runs use a fixed seed; long mode
+// explores new ones. WEIR_SEED sets the seed and WEIR_REQUESTS the count.
 func TestRandomRequests(t *testing.T) {
 	count := usually
 	if modes.IsLong() {
@@ -56,7 +56,7 @@ func TestRandomRequests(t *testing.T) {
 	t.Logf("%d requests compared", done)
 }
 
-// judgeAll judges rows as they come, and ends early when it has found enough.
+// judgeAll compares rows concurrently and stops early after enough differences.
 func judgeAll(ctx context.Context, cancel context.CancelFunc, p *pair, rows <-chan row) (found []string, done int) {
 	var mu sync.Mutex
 	var all errgroup.Group
@@ -93,7 +93,7 @@ func number(t *testing.T, name string, fallback uint64) uint64 {
 	return value
 }
 
-// fill makes pages longer than the corpus needs them, and the history too.
+// fill adds objects, so that lists and the history are longer than the recorded corpus needs.
 func fill(t *testing.T) {
 	t.Helper()
 	admin := plane.Upstream(cluster.AdminToken, agent)

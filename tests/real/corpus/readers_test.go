@@ -17,7 +17,7 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// reader keeps what a stream brings.
+// reader buffers the body of a watch.
 type reader struct {
 	header http.Header
 	status int
@@ -66,8 +66,8 @@ func (r *reader) isQuiet() bool {
 
 func (r *reader) events() []string { return r.normal().Events }
 
-// columns are those of a Table. kube-apiserver names them in a watch's first event, and again in the next wherever it took the
-// bytes of that one from another watch.
+// columns matches a Table's column definitions. kube-apiserver sends them in a watch's first event, and again
+// in later events whose encoding it reuses from another watch.
 var columns = regexp.MustCompile(`"columnDefinitions":\[.*?\],"rows":`)
 
 func (r *reader) normal() compare.Normal {
@@ -84,7 +84,7 @@ func (r *reader) sighting() compare.Sighting {
 	return compare.Sighting{Status: r.status, Header: r.header, Body: bytes.Clone(r.body), IsStream: true, Ended: r.ended}
 }
 
-// compare waits until both streams have brought the same and nothing more, or it is too late for that.
+// compare waits up to settleLimit until both streams are idle and equal.
 func (o *stream) compare() error {
 	return wait.Within(settleLimit, func() error {
 		if !o.want.isQuiet() || !o.got.isQuiet() {
@@ -110,7 +110,7 @@ func (o *stream) compare() error {
 	})
 }
 
-// isWrongHand says that upstream showed objects that a mirror has.
+// isWrongHand reports whether weir forwarded a watch that a mirror had to serve.
 func (o *stream) isWrongHand() bool {
 	if plane.Weir.Plain || client.FromMirror(o.got.header) {
 		return false
@@ -123,8 +123,8 @@ func (o *stream) isWrongHand() bool {
 	return extentOfKind(kind) == whole || !selectsBehindMetadata(request)
 }
 
-// held is what a client has after these events, and each event is judged on the way: nothing is added twice, nothing goes that
-// is not there, and no revision falls behind the state.
+// held returns a client's final state after the events. It fails if an existing object is added, or a missing
+// one is modified or deleted.
 func held(events []string) ([]string, error) {
 	objects := map[string]string{}
 	var order []string

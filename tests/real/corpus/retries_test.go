@@ -1,5 +1,3 @@
-// When a difference is compared again, and how often that may happen.
-
 package corpus
 
 import (
@@ -13,8 +11,8 @@ import (
 	"weir.dev/tests/real/compare"
 )
 
-// attempts are the comparisons of one request, each listening to streams for longer. The two servers are asked one
-// after the other, so the apiserver's own writes and a late event can make equal servers differ once.
+// attempts holds the watch timeouts for each attempt to compare a request. The two servers are queried in
+// sequence, so the apiserver's own writes or a late event can cause a transient difference.
 var attempts = []compare.Patience{
 	{Quiet: 400 * time.Millisecond, Late: 2 * time.Second},
 	{Quiet: 1500 * time.Millisecond, Late: 3 * time.Second},

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// row is one request of a corpus, with placeholders in its path.
+// row is one corpus request. Its path may contain placeholders.
 type row struct {
 	id, method, path string
 	header           http.Header
@@ -17,7 +17,7 @@ type row struct {
 	note             string
 }
 
-// The corpus: what was recorded, and what was found since.
+// The corpus: the recorded requests, and regression cases added since.
 var (
 	//go:embed requests.tsv
 	requestsTable string
@@ -49,7 +49,7 @@ func readRows(t *testing.T) []row {
 	return rows
 }
 
-// rowHeader reads "Name: value" pairs. Without an Accept there is none, which a nil value says.
+// rowHeader parses "Name: value" pairs. Accept defaults to nil, which suppresses the header.
 func rowHeader(text string) http.Header {
 	header := http.Header{"Accept": nil}
 	if text == "-" {
@@ -63,7 +63,7 @@ func rowHeader(text string) http.Header {
 	return header
 }
 
-// String names the row and what it asks, for failures and for rulings.
+// String formats the row for failure messages and for matching rulings.
 func (r row) String() string {
 	text := fmt.Sprintf("%s %s %s auth=%s", r.id, r.method, r.path, r.auth)
 	for name, values := range r.header {

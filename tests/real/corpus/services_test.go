@@ -18,7 +18,7 @@ const (
 	throughApp = quay + "/services/app:main/proxy"
 )
 
-// TestPF05_ServicesAnswerThroughTheirProxy asks a program behind a service, which tells what came to it.
+// TestPF05_ServicesAnswerThroughTheirProxy sends requests to an echo server through the proxy subresources.
 func TestPF05_ServicesAnswerThroughTheirProxy(t *testing.T) {
 	serveApp(t)
 	p := newPair(t)
@@ -62,7 +62,7 @@ func seen(answer client.Answer) compare.Sighting {
 	return compare.Sighting{Status: answer.Status, Header: answer.Header, Body: answer.Body, Ended: true}
 }
 
-// serveApp makes a service with the backend behind it.
+// serveApp creates a Service, Pod and EndpointSlice that point to the backend.
 func serveApp(t *testing.T) {
 	t.Helper()
 	admin := plane.Upstream(cluster.AdminToken, agent)

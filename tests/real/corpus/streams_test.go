@@ -20,18 +20,19 @@ import (
 )
 
 const (
-	// rounds of writing, each with so many watches opened meanwhile.
+	// The number of write rounds, the watches opened in each, and its duration.
 	rounds, longRounds = 6, 120
 	streamsPerRound    = 60
 	writing            = 3 * time.Second
-	// settled is how long nothing comes from either server after the last write; comparing fails after settleLimit.
+	// settled is the idle time after which a stream is considered complete. A comparison times out after
+	// settleLimit.
 	settled     = 700 * time.Millisecond
 	settleLimit = 30 * time.Second
 )
 
-// TestStreamsWhileWritten compares watches as sequences of events: from resume points inside the windows and before them, and
-// from states, while writers work. A watch that begins with a state begins at a revision of the server's choice, so of those what a
-// client holds in the end is compared.
+// TestStreamsWhileWritten compares watches event by event during writes, resuming from revisions inside and
+// below the windows. A watch with initial events starts at a revision of the server's choice, so for those it
+// compares the client's final state.
 func TestStreamsWhileWritten(t *testing.T) {
 	s := &streaming{pair: newPair(t), random: rand.New(rand.NewPCG(modes.Seed(), 1))}
 	s.makeSpace(t)
@@ -45,21 +46,21 @@ func TestStreamsWhileWritten(t *testing.T) {
 	t.Logf("%d watches compared, %d events", s.compared, s.events)
 }
 
-// streaming is one run.
+// streaming is the state of one test run.
 type streaming struct {
 	pair   *pair
 	random *rand.Rand
 
 	mu     sync.Mutex
-	points []uint64 // revisions of writes of this round and the one before
-	early  int      // how many of them are of the one before
+	points []uint64 // revisions written in this round and the previous one
+	early  int      // number of points from the previous round
 
 	compared, events int
 }
 
 const space = "meadow"
 
-// written are the collections that are written to, with an object's beginning.
+// written lists the collections to write to, with JSON templates for their objects.
 var written = []struct{ path, name, object, change string }{
 	{"/api/v1/namespaces/" + space + "/configmaps", "c", `{"apiVersion":"v1","kind":"ConfigMap"`, `"data":{"at":"<%d>"}`},
 	{"/apis/metering.weir.test/v1/namespaces/" + space + "/gauges", "g", `{"apiVersion":"metering.weir.test/v1","kind":"Gauge"`, `"spec":{"level":%d}`},
@@ -68,7 +69,7 @@ var written = []struct{ path, name, object, change string }{
 	{"/api/v1/namespaces/" + space + "/services", "s", `{"apiVersion":"v1","kind":"Service"`, `"spec":{"ports":[{"port":%d}]}`},
 }
 
-// watched are what is watched, with what can be selected of it.
+// watched lists the collections to watch, with their field selectors.
 var watched = []struct {
 	path   string
 	fields []string
@@ -98,7 +99,7 @@ func (s *streaming) makeSpace(t *testing.T) {
 	s.points = []uint64{now}
 }
 
-// round writes for a while, opens watches at both servers meanwhile, and compares them when all has come.
+// round opens watches on both servers during a period of writes, and compares them once they are idle.
 func (s *streaming) round(t *testing.T) {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
@@ -137,7 +138,8 @@ func (s *streaming) round(t *testing.T) {
 	s.early = len(s.points)
 }
 
-// write changes one collection until it is told to stop. No request is broken off, so what is written at the end is written.
+// write changes one collection until the until context is done. Requests use ctx, so none is cancelled in
+// flight.
 func (s *streaming) write(until, ctx context.Context, which int, random *rand.Rand) error {
 	admin := plane.Upstream(cluster.AdminToken, agent)
 	defer admin.Close()
@@ -167,7 +169,7 @@ func (s *streaming) write(until, ctx context.Context, which int, random *rand.Ra
 	return nil
 }
 
-// note remembers where a watch may begin.
+// note records a write's revision as a resume point.
 func (s *streaming) note(answer client.Answer) {
 	object, err := client.ParseObject(answer.Body)
 	if err != nil || answer.Status >= 300 {
@@ -182,10 +184,10 @@ func (s *streaming) note(answer client.Answer) {
 	s.points = append(s.points, at)
 }
 
-// stream is a watch at both servers.
+// stream is the same watch on both servers.
 type stream struct {
 	row       row
-	isState   bool // it begins with a state
+	isState   bool // starts with initial events
 	want, got *reader
 }
 
@@ -207,7 +209,7 @@ func (s *streaming) open(ctx context.Context) (*stream, error) {
 	return one, err
 }
 
-// path is a watch at random.
+// path returns a random watch path, and whether the watch starts with initial events.
 func (s *streaming) path() (path string, isState bool) {
 	pick := func(values ...string) string { return values[s.random.IntN(len(values))] }
 	what := watched[s.random.IntN(len(watched))]

@@ -29,7 +29,7 @@ type endpoint struct {
 	parameters                                []string
 }
 
-// parameterValues are a right value and a wrong one, or what is next to it, for each documented query parameter of lists.
+// parameterValues holds a valid value and an invalid or unusual one for each documented list parameter.
 var parameterValues = map[string][2]string{
 	"allowWatchBookmarks":  {"allowWatchBookmarks=true", "allowWatchBookmarks=x"},
 	"continue":             {"limit=1&continue={token:{rv}:a}", "continue=garbage"},
@@ -45,7 +45,7 @@ var parameterValues = map[string][2]string{
 	"watch":                {"watch=true&timeoutSeconds=1", "watch=false"},
 }
 
-// selectable are all fields that some built-in resource can be selected by, which the others refuse.
+// selectable are field selectors that some built-in resources support and the others reject.
 var selectable = []string{
 	"metadata.name!=a", "metadata.namespace=orchard", "metadata.namespace!=orchard", "spec.nodeName=plot-1", "spec.restartPolicy=Always", "spec.schedulerName=default-scheduler",
 	"spec.serviceAccountName=default", "spec.hostNetwork=false", "status.phase=Pending", "status.phase=Active", "status.podIP=", "status.podIPs=", "status.nominatedNodeName=", "type=Opaque",
@@ -53,8 +53,8 @@ var selectable = []string{
 	"spec.nodeName!=plot-1", "spec.pool.name=plot-1", "involvedObject.kind=Pod", "reason=Pulled", "reportingController=a", "source=kubelet", "regarding.kind=Pod", "spec.host=a", "spec.ports=1",
 }
 
-// TestSurface asks for every documented read endpoint, with each of its parameters right and wrong and every field that can be
-// selected, and for some kinds by their names in more forms. A weir that mirrors whatever it may answers.
+// TestSurface requests every documented read endpoint with valid and invalid parameters and every selectable
+// field, and the resources in named in more encodings. It uses a weir that mirrors on demand.
 func TestSurface(t *testing.T) {
 	root, err := cluster.Root()
 	if err != nil {
@@ -111,19 +111,19 @@ func readSurface(t *testing.T) []endpoint {
 		}
 		e := endpoint{columns[0], columns[1], columns[2], columns[3], columns[4], strings.Split(columns[5], ",")}
 		if e.isTunnel() || e.resource == "componentstatuses" && e.operation == "list" {
-			continue // the package kubelet has tunnels; see compareComponents for the others
+			continue // package kubelet covers upgrades; compareComponents covers the rest
 		}
 		endpoints = append(endpoints, e)
 	}
 	return endpoints
 }
 
-// isTunnel says that a request to it asks for an upgrade.
+// isTunnel reports whether the endpoint requires a connection upgrade.
 func (e endpoint) isTunnel() bool {
 	return slices.Contains([]string{"pods/exec", "pods/attach", "pods/portforward"}, e.resource)
 }
 
-// kind is the resource and its group, as the policy names it.
+// kind returns RESOURCE.GROUP, as in weir's mirror policy.
 func (e endpoint) kind() string {
 	if e.group == "core" {
 		return e.resource
@@ -131,10 +131,10 @@ func (e endpoint) kind() string {
 	return e.resource + "." + e.group
 }
 
-// unasked are never mirrored unless they are named.
+// unasked are the resources that are mirrored only if configured explicitly.
 var unasked = []string{"events", "events.events.k8s.io", "leases.coordination.k8s.io", "secrets"}
 
-// begin has every mirror begun, and says which there are: kinds that upstream serves and lets watch.
+// begin starts a mirror for every watchable resource not in unasked, and returns their names.
 func begin(t *testing.T, p *pair, endpoints []endpoint) []string {
 	t.Helper()
 	var kinds []string
@@ -196,7 +196,7 @@ func (e endpoint) rows(ctx context.Context, p *pair) []row {
 		}
 		rows = append(rows, ask(values[0]))
 		if e.operation == "list" || modes.IsLong() {
-			rows = append(rows, ask(values[1])) // the old watch paths validate with the same words
+			rows = append(rows, ask(values[1])) // the deprecated watch paths share this validation
 		}
 	}
 	if e.operation == "list" && (modes.IsLong() || !strings.Contains(e.path, "{")) {
@@ -207,7 +207,7 @@ func (e endpoint) rows(ctx context.Context, p *pair) []row {
 	return rows
 }
 
-// example is an object of the kind that is there, or one that is not.
+// example returns an existing object of the resource, or a nonexistent name if there is none.
 func (e endpoint) example(ctx context.Context, p *pair) (namespace, name string) {
 	namespace, name = "orchard", "nothing"
 	prefix := "/apis/" + e.group + "/" + e.version
