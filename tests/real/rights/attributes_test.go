@@ -12,8 +12,8 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// TestAU05_UpstreamIsAskedAboutTheWholeRequest compares what the authorizer is asked when a caller reads at upstream with
-// what it is asked when weir has the caller judged: the same attributes, selectors among them.
+// TestAU05_UpstreamIsAskedAboutTheWholeRequest checks that weir's access reviews give the authorizer the same
+// attributes, including selectors, as a direct request to upstream.
 func TestAU05_UpstreamIsAskedAboutTheWholeRequest(t *testing.T) {
 	t.Parallel()
 	if plane.Weir.Plain {
@@ -30,7 +30,7 @@ func TestAU05_UpstreamIsAskedAboutTheWholeRequest(t *testing.T) {
 			judge.listen(name)
 			weir.Must(t, client.Request{Path: q.path})
 			for _, text := range texts(t, name) {
-				// Who the caller is may be asked besides; that says nothing of rights.
+				// weir may also send a SelfSubjectReview, which only identifies the user.
 				isName := strings.Contains(text, `"resource":"selfsubjectreviews"`)
 				if !isName && !slices.Contains(asked, text) {
 					t.Errorf("%s: the authorizer was asked about %s, and by upstream itself about %s", q.path, text, strings.Join(asked, " and "))
@@ -40,7 +40,7 @@ func TestAU05_UpstreamIsAskedAboutTheWholeRequest(t *testing.T) {
 	}
 }
 
-// texts are the attributes that the webhook was asked about.
+// texts returns the attributes that the webhook received for a user, as JSON.
 func texts(t *testing.T, name string) []string {
 	t.Helper()
 	var found []string
@@ -54,8 +54,8 @@ func texts(t *testing.T, name string) []string {
 	return found
 }
 
-// TestAU05_NodesReadByTheirSelectors has kubelets read pods: one reads those that are bound to it, and no others, whoever asked
-// before and whatever is remembered.
+// TestAU05_NodesReadByTheirSelectors checks that a kubelet can read only the pods bound to its node,
+// regardless of earlier requests and cached decisions.
 func TestAU05_NodesReadByTheirSelectors(t *testing.T) {
 	t.Parallel()
 	weir, upstream := through(t, "node"), direct(t, "node")

@@ -11,22 +11,23 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// caller is somebody who asks, with what entitles him.
+// caller is a client's credentials and permissions.
 type caller struct {
 	name string
-	// token is sent as a bearer token unless the header says otherwise.
+	// token is sent as a bearer token unless header overrides Authorization.
 	token  string
 	header http.Header
-	// certificate is shown beside the token, if there is one.
+	// certificate is an optional client certificate, presented in addition to the token.
 	certificate *cluster.Shown
-	// isJudged says that weir can have the caller judged: what he may read of a mirror, the mirror gives him.
+	// isJudged is set if weir can authorize the caller with an access review, so mirrors must serve its
+	// allowed reads.
 	isJudged bool
 
 	grants  []grant
 	rulings []ruling
 }
 
-// The caller whose only rights are those that tell whether rights have reached the authorizer.
+// The marker user, whose permissions are used only to detect that RBAC changes have reached the authorizers.
 const (
 	markerToken = "rights-marker"
 	markerName  = "marker"
@@ -61,7 +62,7 @@ var users = []struct{ token, name, groups string }{
 	{"odd", `q"ö 水 %2f/:`, "a b"},
 }
 
-// tokens are the lines of the apiserver's file of tokens.
+// tokens returns the lines for the apiserver's token file.
 func tokens() []string {
 	lines := []string{}
 	for number, u := range users {
@@ -75,7 +76,7 @@ func tokenLine(token, name, uid, groups string) string {
 	return strings.Join([]string{token, quoted(name), uid, quoted(groups)}, ",")
 }
 
-// Verbs and groups that rules are made of.
+// Verbs and API groups for RBAC rules.
 var (
 	reads     = []string{"get", "list", "watch"}
 	core      = []string{""}
@@ -83,12 +84,12 @@ var (
 	metering  = []string{"metering.weir.test"}
 )
 
-// everywhere is the right to read everything.
+// everywhere grants a user read access to all resources.
 func everywhere(name string) grant {
 	return grant{To: user(name), Rules: []rbacv1.PolicyRule{rights(reads, allGroups, []string{"*"})}}
 }
 
-// callers are all sorts of them; their grants and rulings have yet to be made.
+// callers returns every type of caller. Their grants and rulings are not installed yet.
 func callers(t testing.TB) []caller {
 	all := judgedCallers()
 	all = append(all, nodes()...)
@@ -99,7 +100,7 @@ func callers(t testing.TB) []caller {
 	return append(all, spellings()...)
 }
 
-// judgedCallers are those whom RBAC alone decides about.
+// judgedCallers returns the callers that RBAC alone authorizes.
 func judgedCallers() []caller {
 	inLock := []rbacv1.PolicyRule{
 		rights(reads, core, []string{"configmaps", "pods", "secrets", "services"}),
@@ -134,7 +135,8 @@ func judgedCallers() []caller {
 	}
 }
 
-// nodes are kubelets, true ones and others: the node authorizer lets each read what its pods need.
+// nodes returns valid and invalid kubelet identities. The Node authorizer allows a kubelet what its pods
+// need.
 func nodes() []caller {
 	names := []string{"node", "ungrouped-node", "unnamed-node", "absent-node"}
 	var all []caller
@@ -144,7 +146,7 @@ func nodes() []caller {
 	return all
 }
 
-// selectors are those about whom the webhook decides.
+// selectors returns the callers that the webhook authorizes.
 func selectors() []caller {
 	return []caller{
 		{name: "selective", token: "selective", isJudged: true, rulings: []ruling{
@@ -166,7 +168,7 @@ func selectors() []caller {
 	}
 }
 
-// strangers are known by nothing, or by something that upstream does not take.
+// strangers returns callers with missing or invalid credentials, and one valid service account.
 func strangers(t testing.TB) []caller {
 	rules := []rbacv1.PolicyRule{rights(reads, core, []string{"configmaps"})}
 	basic := http.Header{"Authorization": {"Basic YWRtaW46YWRtaW4="}}
@@ -185,7 +187,7 @@ func strangers(t testing.TB) []caller {
 	}
 }
 
-// actors ask as somebody else, with different rights to do so.
+// actors returns callers that impersonate other users, with various permissions to do so.
 func actors(t testing.TB) []caller {
 	as := func(name, token, wanted string, groups ...string) caller {
 		header := http.Header{"Impersonate-User": {wanted}}
@@ -227,7 +229,7 @@ func actors(t testing.TB) []caller {
 	}
 }
 
-// spellings are known callers who say oddly who they are.
+// spellings returns valid users with unusual authentication headers.
 func spellings() []caller {
 	reader := func(name string, judged bool, values ...string) caller {
 		return caller{name: name, header: http.Header{"Authorization": values}, isJudged: judged}

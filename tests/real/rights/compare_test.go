@@ -11,12 +11,12 @@ import (
 	"weir.dev/tests/real/compare"
 )
 
-// comparedHeaders are those that a client can act upon.
+// comparedHeaders are the response headers that can affect a client.
 var comparedHeaders = []string{
 	"Content-Type", "Content-Encoding", "Cache-Control", "Warning", "Retry-After", "Www-Authenticate", "X-Content-Type-Options", "Location", "Allow",
 }
 
-// sameAnswer says in what an answer of weir's is not upstream's.
+// sameAnswer returns an error if weir's response differs from upstream's.
 func sameAnswer(got, want client.Answer) error {
 	if got.Status != want.Status {
 		return fmt.Errorf("status %d, upstream %d\n got: %s\nwant: %s", got.Status, want.Status, client.Excerpt(got.Body), client.Excerpt(want.Body))
@@ -33,7 +33,8 @@ func sameAnswer(got, want client.Answer) error {
 }
 
 var (
-	// listRevision is where a list, or a bookmark, says of which revision it is: an object begins with its name.
+	// listRevision matches the resourceVersion of a list or bookmark. An object's metadata starts with its
+	// name.
 	listRevision = regexp.MustCompile(`("metadata":\s*\{\s*(?:"continue":\s*"[^"]*",\s*)?"resourceVersion":\s*")\d+`)
 	revision     = regexp.MustCompile(`"resourceVersion":"\d+"`)
 	longNumber   = regexp.MustCompile(`\d{3,}`)
@@ -43,15 +44,15 @@ var (
 
 const endOfState = `"k8s.io/initial-events-end":"true"`
 
-// still is the body without what moves although nobody writes: the revision of a whole answer, tokens that contain it, what
-// follows the state in a stream, and where an apiserver is. Errors are compared as they are.
+// still masks the parts of a body that change without writes: list revisions, continue tokens, events after
+// the initial ones, and the apiserver's address. Error bodies are left unchanged.
 func still(answer client.Answer) []byte {
 	kind := answer.Header.Get("Content-Type")
 	switch {
 	case answer.Status != http.StatusOK:
 		return answer.Body
 	case bytes.Contains(answer.Body, []byte("meta.k8s.io")) && bytes.Contains(answer.Body, []byte("columnDefinitions")):
-		return nil // a Table says how old things are
+		return nil // Tables contain ages
 	case strings.Contains(kind, "stream=watch"):
 		return withoutBookmarks(answer.Body)
 	case strings.Contains(kind, "protobuf"), strings.Contains(kind, "yaml"):
@@ -75,7 +76,7 @@ func still(answer client.Answer) []byte {
 	return token.ReplaceAll(body, []byte("#"))
 }
 
-// withoutBookmarks is a watch in protobuf but for its bookmarks, which each server sends at moments of its own.
+// withoutBookmarks removes the bookmarks from a protobuf watch, because their timing varies.
 func withoutBookmarks(body []byte) (kept []byte) {
 	for {
 		frame, err := client.ReadFrame(bytes.NewReader(body))

@@ -23,13 +23,13 @@ const (
 	rbacVersion = rbacGroup + "/v1"
 )
 
-// grant gives a user or a group what some rules allow.
+// grant is an RBAC role bound to a user or group.
 type grant struct {
 	To    rbacv1.Subject
 	Rules []rbacv1.PolicyRule
-	// Space is where it counts, "" for everywhere.
+	// Space is the binding's namespace, or "" for cluster-wide.
 	Space string
-	// IsBorrowed takes the rules from a ClusterRole also where they count in one namespace.
+	// IsBorrowed makes a RoleBinding refer to a ClusterRole instead of a Role.
 	IsBorrowed bool
 }
 
@@ -41,7 +41,7 @@ func group(name string) rbacv1.Subject {
 	return rbacv1.Subject{Kind: rbacv1.GroupKind, APIGroup: rbacGroup, Name: name}
 }
 
-// rights is a rule: verbs on resources of groups, and of some names only if there are any.
+// rights returns a PolicyRule, optionally restricted to resource names.
 func rights(verbs, groups, resources []string, names ...string) rbacv1.PolicyRule {
 	return rbacv1.PolicyRule{Verbs: verbs, APIGroups: groups, Resources: resources, ResourceNames: names}
 }
@@ -90,7 +90,7 @@ func create(ctx context.Context, admin *client.Client, path string, object any) 
 	return err
 }
 
-// give makes grants and waits until the authorizer knows them.
+// give creates the grants and waits until they take effect.
 func give(t testing.TB, grants ...grant) {
 	t.Helper()
 	admin := direct(t, cluster.AdminToken)
@@ -102,8 +102,8 @@ func give(t testing.TB, grants ...grant) {
 	settle(t)
 }
 
-// settle waits until the authorizers of all apiservers know all grants that were made before. Each hears of roles and of
-// bindings in their order, each kind by itself, so the last of each kind tells of all.
+// settle waits until every apiserver's authorizer has seen all earlier grants. An authorizer observes each
+// RBAC resource in order, so one marker of each kind covers all earlier objects.
 func settle(t testing.TB) {
 	t.Helper()
 	admin, marked := direct(t, cluster.AdminToken), each(t, markerToken)

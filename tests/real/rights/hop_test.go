@@ -13,8 +13,8 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// TestAU02_ConnectionRemovesNobodysIdentity names in Connection what says who asks. It is not of the connection, whatever a
-// client says: a gateway that passes the header on must not be taken for its own client.
+// TestAU02_ConnectionRemovesNobodysIdentity lists identity headers in Connection. They must not be stripped
+// as hop-by-hop headers, or a gateway that forwards Connection could be authenticated in place of its client.
 func TestAU02_ConnectionRemovesNobodysIdentity(t *testing.T) {
 	t.Parallel()
 	for _, header := range []string{
@@ -32,7 +32,7 @@ func TestAU02_ConnectionRemovesNobodysIdentity(t *testing.T) {
 	}
 }
 
-// http1 asks over HTTP/1.1 with headers as they stand, and returns the status.
+// http1 sends an HTTP/1.1 request with verbatim headers and returns the status.
 func http1(t *testing.T, endpoint client.Endpoint, path, header string) int {
 	t.Helper()
 	pool := x509.NewCertPool()

@@ -20,14 +20,14 @@ import (
 )
 
 const (
-	// forgotten bounds the time in which upstream stops to take a token that it has checked before: its memory is 10 s.
+	// forgotten is the timeout for upstream to reject a revoked token. Its token cache has a 10 s TTL.
 	forgotten = 20 * time.Second
-	// remembered bounds how long weir goes by what upstream has said: 5 s, and more on a busy machine.
+	// remembered is the timeout for weir's cached decision to expire: 5 s plus slack for a busy machine.
 	remembered = 10 * time.Second
 )
 
-// TestAU08_TokensThatWereTakenBackAreRefused lets the owner of a token ask all the time, and deletes what the token stands for:
-// a service account, or the secret that it is bound to.
+// TestAU08_TokensThatWereTakenBackAreRefused keeps using a token while its service account, or the Secret it
+// is bound to, is deleted.
 func TestAU08_TokensThatWereTakenBackAreRefused(t *testing.T) {
 	t.Parallel()
 	for _, form := range []string{"account", "secret"} {
@@ -47,7 +47,8 @@ func TestAU08_TokensThatWereTakenBackAreRefused(t *testing.T) {
 	}
 }
 
-// tokenIsRefused deletes an object that a token stands for, and demands that weir refuses the token soon after upstream does.
+// tokenIsRefused deletes the object behind a token, and asserts that weir rejects the token soon after
+// upstream.
 func tokenIsRefused(t *testing.T, token, taken string) {
 	t.Helper()
 	weir, upstream := through(t, token), direct(t, token)
@@ -60,7 +61,7 @@ func tokenIsRefused(t *testing.T, token, taken string) {
 	}
 	refused := allGet(each(t, token), request.Path, http.StatusUnauthorized)
 	wait.Eventually(t, "upstream refuses the token", forgotten, func() error {
-		_ = weir.Must(t, request) // whoever asks all the time makes weir remember
+		_ = weir.Must(t, request) // keep weir's decision cache warm
 		return refused()
 	})
 	wait.Eventually(t, "weir refuses the token", remembered, allGet([]*client.Client{weir}, request.Path, http.StatusUnauthorized))
@@ -72,7 +73,8 @@ func tokenIsRefused(t *testing.T, token, taken string) {
 	}
 }
 
-// boundToken makes a secret and a token of a service account that lasts as long as the secret; it returns the secret's path.
+// boundToken creates a Secret and a service account token bound to it. It returns the Secret's path and the
+// token.
 func boundToken(t *testing.T, account string) (path, token string) {
 	t.Helper()
 	body := []byte(`{"apiVersion":"v1","kind":"Secret","metadata":{"generateName":"bound-"}}`)
@@ -88,9 +90,9 @@ func boundToken(t *testing.T, account string) (path, token string) {
 	return secrets + "/" + secret.Metadata.Name, requestToken(t, account, &secret)
 }
 
-// TestAU10_OwnTokenIsReadAgain changes the file with weir's own token, takes the old token back and breaks all connections:
-// weir goes on with the new one, its watchers notice nothing, and nothing is listed anew. It runs alone, since it breaks
-// the connections of others too.
+// TestAU10_OwnTokenIsReadAgain rotates weir's token file, revokes the old token and cuts all connections.
+// weir must continue with the new token, without relisting or disrupting its watchers. The test runs
+// serially, because it cuts other tests' connections too.
 func TestAU10_OwnTokenIsReadAgain(t *testing.T) {
 	if plane.Weir.Plain {
 		t.Skip("an apiserver has no token of its own")
@@ -148,7 +150,7 @@ func TestAU10_OwnTokenIsReadAgain(t *testing.T) {
 	onlyWatched(t, name, since)
 }
 
-// onlyWatched demands that a weir read one collection since then by going on with its watch.
+// onlyWatched asserts that weir resumed its ConfigMap watch after since, without relisting.
 func onlyWatched(t *testing.T, name string, since time.Time) {
 	t.Helper()
 	log := audit.NewLog(plane.A, plane.B)
@@ -173,7 +175,7 @@ func onlyWatched(t *testing.T, name string, since time.Time) {
 	}
 }
 
-// replace changes a file as a kubelet does: there is never half of it.
+// replace replaces a file atomically, as the kubelet does.
 func replace(t *testing.T, file, content string) {
 	t.Helper()
 	next := file + ".next"
@@ -182,7 +184,7 @@ func replace(t *testing.T, file, content string) {
 	}
 }
 
-// tokenFileKubeconfig is a kubeconfig of a user whose token stands in a file.
+// tokenFileKubeconfig writes a kubeconfig that uses tokenFile, and returns its path.
 func tokenFileKubeconfig(t *testing.T, file string) string {
 	t.Helper()
 	authority := filepath.Join(t.TempDir(), "ca.crt")

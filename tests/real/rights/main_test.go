@@ -1,6 +1,6 @@
-// Package rights judges that weir gives nobody a byte that kube-apiserver would not have given them, and everybody what it
-// would. Two apiservers with the authorizers of real clusters and a webhook, whose rules a test sets, are asked the same as
-// weir in front of them: by callers of every sort about everything, and by callers at random with rights at random.
+// Package rights checks that weir gives each client exactly the data that kube-apiserver would. It compares
+// weir with two apiservers that use the Node and RBAC authorizers and a test-controlled webhook, for a fixed
+// matrix of callers and requests and for random callers with random permissions.
 package rights
 
 import (
@@ -18,13 +18,13 @@ import (
 // plane is the control plane of this run.
 var plane *cluster.Cluster
 
-// mirrors are the kinds that weir mirrors; services are asked for too, and passed.
+// mirrors are the resources that weir mirrors. Requests for services are forwarded.
 var mirrors = []string{
 	"pods", "configmaps", "secrets", "nodes", "gauges.metering.weir.test", "depots.metering.weir.test",
 }
 
-// authorization puts the webhook before the others, so that it can refuse what they allow. It remembers nothing: rules count
-// at once.
+// authorization puts the webhook first, so that it can deny what the others allow. Caching is disabled, so
+// rule changes apply immediately.
 const authorization = `apiVersion: apiserver.config.k8s.io/v1
 kind: AuthorizationConfiguration
 authorizers:
@@ -73,14 +73,14 @@ func start(ctx context.Context, dir string) (*cluster.Cluster, error) {
 	return plane, err
 }
 
-// direct is a client of upstream itself.
+// direct returns a client that bypasses weir.
 func direct(t testing.TB, token string) *client.Client {
 	c := plane.Upstream(token, "rights-direct/"+t.Name())
 	t.Cleanup(c.Close)
 	return c
 }
 
-// each are clients of every apiserver. Each has learnt for itself who may do what, and remembers for itself whose token is good.
+// each returns one client per apiserver. Each apiserver has its own RBAC and token caches.
 func each(t testing.TB, token string) []*client.Client {
 	var all []*client.Client
 	for _, instance := range plane.Instances {
@@ -91,7 +91,7 @@ func each(t testing.TB, token string) []*client.Client {
 	return all
 }
 
-// allGet is an attempt that succeeds once all clients get the same status for a path.
+// allGet returns an attempt that succeeds once every client gets the status for the path.
 func allGet(all []*client.Client, path string, status int) func() error {
 	return func() error {
 		for _, c := range all {

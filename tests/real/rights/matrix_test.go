@@ -16,8 +16,8 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// TestAU12_EveryCallerGetsWhatUpstreamGives lets all sorts of callers ask everything, of weir and of upstream in turns: the
-// answers are the same, and what a caller may read of a mirror comes from there.
+// TestAU12_EveryCallerGetsWhatUpstreamGives sends every request as every caller to weir and upstream. The
+// responses must match, and allowed reads of mirrored resources must come from a mirror.
 func TestAU12_EveryCallerGetsWhatUpstreamGives(t *testing.T) {
 	t.Parallel()
 	all := callers(t)
@@ -42,10 +42,10 @@ func TestAU12_EveryCallerGetsWhatUpstreamGives(t *testing.T) {
 	}
 }
 
-// tally counts what came of questions.
+// tally counts the successful responses and those served by a mirror.
 type tally struct{ answered, mirrored atomic.Int64 }
 
-// askAll asks some questions at once, half of them at weir first.
+// askAll sends the requests concurrently, half of them to weir first.
 func askAll(t *testing.T, c caller, asked []question) *tally {
 	weir, upstream := c.clients(t)
 	counted, wrong := &tally{}, faults{t: t}
@@ -65,12 +65,12 @@ func askAll(t *testing.T, c caller, asked []question) *tally {
 			return nil
 		})
 	}
-	_ = group.Wait() // faults are noted
+	_ = group.Wait() // failures are recorded in wrong
 	wrong.end()
 	return counted
 }
 
-// both sends a request to weir and to upstream, and returns their answers in this order.
+// both sends a request to weir and to upstream, and returns weir's response first.
 func both(t *testing.T, request client.Request, weir, upstream *client.Client, weirFirst bool) (got, want client.Answer, err error) {
 	ask := func(c *client.Client, answer *client.Answer) error {
 		// A watch of one second can time out amid its initial events on a busy machine, at either server.
@@ -95,7 +95,7 @@ func lacksEndOfState(request client.Request, answer client.Answer) bool {
 	return isStreamingList && answer.Status == http.StatusOK && !bytes.Contains(answer.Body, []byte("k8s.io/initial-events-end"))
 }
 
-// judge says what is wrong with an answer of weir's.
+// judge checks the content and source of weir's response.
 func (n *tally) judge(c caller, q question, got, want client.Answer) error {
 	isYes := want.Status == http.StatusOK
 	fromMirror := client.FromMirror(got.Header)
@@ -106,7 +106,7 @@ func (n *tally) judge(c caller, q question, got, want client.Answer) error {
 		n.mirrored.Add(1)
 	}
 	if plane.Weir.Plain && q.isSharded && isYes {
-		return nil // that apiserver knows the selector
+		return nil // the substitute apiserver supports the selector
 	}
 	if plane.Weir.Plain || c.isRefusedByWeir() {
 		return sameAnswer(got, want)
@@ -133,8 +133,8 @@ func isRefusal(status int) bool {
 	return status >= http.StatusBadRequest && status < http.StatusInternalServerError
 }
 
-// compareSharded judges the answer to a selector that this upstream does not know. It never sees one, so weir answers who
-// may read, and tells others to come again, whatever upstream says to the same request without it.
+// compareSharded checks the response to a shard selector, which this upstream does not support. weir never
+// forwards one: it serves the callers it can authorize and returns 429 to the others.
 func compareSharded(got client.Answer, mayRead bool) error {
 	wanted := http.StatusTooManyRequests
 	if mayRead {
@@ -146,7 +146,7 @@ func compareSharded(got client.Answer, mayRead bool) error {
 	return nil
 }
 
-// faults reports the first few faults of a test whole and counts the others.
+// faults reports a test's first few failures in full and counts the rest.
 type faults struct {
 	t     testing.TB
 	mu    sync.Mutex

@@ -7,13 +7,13 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// teller is who has to answer a question of somebody who may ask it.
+// teller is the expected response source for an authorized request.
 type teller int
 
 const (
 	upstream teller = iota
 	mirror
-	// either depends on what else goes on: a proof may come too late.
+	// either allows both sources, for example because a proof may time out.
 	either
 )
 
@@ -22,17 +22,17 @@ type question struct {
 	path   string
 	header http.Header
 	teller teller
-	// isSharded says that weir's answer is another than that of this upstream, which does not know the selector.
+	// isSharded is set if the request has a shard selector, which this upstream ignores.
 	isSharded bool
 }
 
-// collection is a kind that is asked about, with what there is of it.
+// collection is a resource under test, with sample objects and selectors.
 type collection struct {
 	root, plural string
-	space, other string // "" for a kind without namespaces
-	name         string // of an object that is there
-	field, label string // selectors that take some objects
-	kept         teller // who has it
+	space, other string // namespaces; "" if cluster-scoped
+	name         string // an existing object
+	field, label string // selectors that match some objects
+	kept         teller // expected response source
 }
 
 var collections = []collection{
@@ -45,23 +45,23 @@ var collections = []collection{
 	{root: "/api/v1", plural: "services", space: "lock", other: "lock-a", name: "pump", field: "spec.clusterIP=None", label: "app", kept: upstream},
 }
 
-// in is the collection in a namespace, or over all.
+// in returns the collection path for a namespace, or for all namespaces if it is empty.
 func (c collection) in(space string) string {
 	return client.CollectionPath(c.root, space, c.plural)
 }
 
-// old is the path of watches before there was a parameter.
+// old returns the deprecated /watch/ path.
 func (c collection) old(space string) string {
 	return client.CollectionPath(c.root+"/watch", space, c.plural)
 }
 
 const (
 	short = "&watch=1&timeoutSeconds=1"
-	// whole asks for the state as the beginning of a watch.
+	// whole requests a streaming list.
 	whole = short + "&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true"
 )
 
-// questions are what is asked about a collection.
+// questions returns the requests for a collection.
 func (c collection) questions() []question {
 	here, all := c.in(c.space), c.in("")
 	field, label := "&fieldSelector="+url.QueryEscape(c.field), "&labelSelector="+url.QueryEscape(c.label)
@@ -88,7 +88,7 @@ func (c collection) questions() []question {
 			question{path: here + "?" + whole[1:] + named, teller: either},
 			question{path: here + "?resourceVersion=0" + wholeShard, teller: mirror, isSharded: true})
 	}
-	// A miss, and what a mirror does not know, is upstream's to tell.
+	// These may be forwarded: missing objects, and requests that a mirror does not support.
 	for _, path := range []string{
 		here + "/absent?resourceVersion=0", here + "/" + c.name, here + "/" + c.name + "/status", here + "?resourceVersion=x",
 		here + "?resourceVersion=0&fieldSelector=a%3Db%3Dc", here + "?resourceVersion=0&labelSelector=%21%21", "/" + here + "?resourceVersion=0",
@@ -99,17 +99,17 @@ func (c collection) questions() []question {
 	return found
 }
 
-// wholeShard is a part of the hash space that is all of it.
+// wholeShard is a shard selector that covers the entire hash space.
 var wholeShard = "&shardSelector=" + url.QueryEscape("shardRange(object.metadata.uid,'0x0000000000000000','0x10000000000000000')")
 
-// encodings are values of Accept, each of which upstream writes errors differently for.
+// encodings are Accept headers for which upstream formats errors differently.
 var encodings = []string{
 	"application/json", "application/yaml", "application/vnd.kubernetes.protobuf", "application/vnd.kubernetes.protobuf;q=0.1,application/json",
 	"application/json;as=Table;v=v1;g=meta.k8s.io,application/json", "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io",
 	"application/cbor", "text/html", "*/*", "application/json;pretty=1", "image/png, application/*;q=0.2", "",
 }
 
-// otherQuestions are about what no mirror holds.
+// otherQuestions returns requests for unmirrored and non-canonical paths, and in other encodings.
 func otherQuestions() []question {
 	var all []question
 	for _, path := range []string{

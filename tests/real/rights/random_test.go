@@ -17,7 +17,7 @@ import (
 	"weir.dev/tests/real/modes"
 )
 
-// seed is that of everything random here; WEIR_SEED repeats a run.
+// seed returns the package's random seed. Set WEIR_SEED to reproduce a run.
 var seed = sync.OnceValue(func() uint64 {
 	if text := os.Getenv("WEIR_SEED"); text != "" {
 		if given, err := strconv.ParseUint(text, 10, 64); err == nil {
@@ -27,21 +27,21 @@ var seed = sync.OnceValue(func() uint64 {
 	return uint64(time.Now().UnixNano())
 })
 
-// perCaller is how many questions each random caller asks: rights are made once, before the first.
+// perCaller is the number of requests per random caller. Its permissions are created once, beforehand.
 const perCaller = 8
 
-// randomCallers is how many there are.
+// randomCallers returns the number of random callers.
 func randomCallers() int { return modes.Pick(1_000, 20_000) / perCaller }
 
 func randomToken(number int) string { return fmt.Sprint("random-", number) }
 
-// randomGroup is a group that only one of them is in.
+// randomGroup returns a group that contains only this caller.
 func randomGroup(number int) string { return fmt.Sprint("random-group-", number) }
 
-// sharesName tells of kubelets, who are more than there are nodes.
+// sharesName reports whether the caller is a kubelet. Several kubelets share each node name.
 func sharesName(number int) bool { return number%10 == 0 }
 
-// randomUser is the name of one.
+// randomUser returns a random caller's user name and groups.
 func randomUser(number int) (name, groups string) {
 	groups = randomGroup(number)
 	if sharesName(number) {
@@ -66,7 +66,7 @@ func randomTokens() []string {
 	return lines
 }
 
-// dice makes everything random about one caller.
+// dice is the random source for one caller.
 type dice struct{ *rand.Rand }
 
 func newDice(number int) dice { return dice{rand.New(rand.NewPCG(seed(), uint64(number)))} }
@@ -75,7 +75,7 @@ func (d dice) chance(percent int) bool { return d.IntN(100) < percent }
 
 func pick[T any](d dice, from ...T) T { return from[d.IntN(len(from))] }
 
-// some takes one or a few.
+// some picks one or more values.
 func some(d dice, from ...string) []string {
 	taken := []string{pick(d, from...)}
 	for d.chance(40) {
@@ -89,7 +89,7 @@ var (
 	resources = []string{"configmaps", "secrets", "pods", "gauges", "nodes", "depots", "services", "namespaces", "pods/log", "pods/status", "*"}
 )
 
-// caller is one with rights at random.
+// caller returns a caller with random permissions.
 func (d dice) caller(number int) caller {
 	name, _ := randomUser(number)
 	c := caller{name: name, token: randomToken(number), isJudged: true}
@@ -141,7 +141,7 @@ func (d dice) ruling() ruling {
 	}
 }
 
-// question is one at random, straight or crooked.
+// question returns a random request, which may be malformed.
 func (d dice) question() question {
 	c := pick(d, collections...)
 	space := c.space
@@ -162,7 +162,7 @@ func (d dice) question() question {
 	case 6:
 		query = "resourceVersion=0" + whole
 	}
-	// Whatever turns out to be a watch ends soon.
+	// Add a timeout in case the request is a watch.
 	query = strings.Trim(query+d.selectors(c), "&") + "&timeoutSeconds=1"
 	return question{path: d.crooked(path) + "?" + strings.TrimPrefix(query, "&"), header: d.header(), teller: either}
 }
@@ -182,7 +182,7 @@ func (d dice) selectors(c collection) string {
 	return text
 }
 
-// crooked spells a path as some clients do.
+// crooked occasionally rewrites a path into a non-canonical form.
 func (d dice) crooked(path string) string {
 	if !d.chance(12) {
 		return path

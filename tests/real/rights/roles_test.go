@@ -21,15 +21,15 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// mirroredByRole are kinds that differ in what weir has to ask before it reads them.
+// mirroredByRole are resources for which weir needs different discovery requests.
 var mirroredByRole = []string{"configmaps", "nodes", "deployments.apps", "gauges.metering.weir.test"}
 
-// identity is the one right without which weir goes on: it does not notice then that the cluster is another one.
+// identity is the only optional permission. Without it weir works but cannot detect a replaced cluster.
 var identity = roles.Right{Verb: "get", Resource: "namespaces", Name: "kube-system"}
 
-// TestRolesThatWeirPrintsAreEnoughAndNotTooMuch starts weir with exactly the rights that `weir rbac` prints, and again without
-// one of them, for each in turn: weir asks for what it may not have, and does not become ready, or does not stay so. It runs alone, since it takes from all
-// users what clusters let them read of discovery.
+// TestRolesThatWeirPrintsAreEnoughAndNotTooMuch starts weir with exactly the permissions that `weir rbac`
+// prints, and then without each one in turn. weir must then be denied a request, and fail to become or stay
+// ready. The test runs serially, because it removes all users' default access to discovery.
 func TestRolesThatWeirPrintsAreEnoughAndNotTooMuch(t *testing.T) {
 	if plane.Weir.Plain {
 		t.Skip("an apiserver needs no roles")
@@ -67,7 +67,7 @@ func shardAccount(number int) string { return fmt.Sprint("shard-", number) }
 
 func shardUser(number int) string { return "system:serviceaccount:lock:" + shardAccount(number) }
 
-// rulesWithout are all rights but that with a number.
+// rulesWithout returns rules for all permissions except the one at index left.
 func rulesWithout(all []roles.Right, left int) []rbacv1.PolicyRule {
 	var rules []rbacv1.PolicyRule
 	for number, right := range all {
@@ -78,7 +78,7 @@ func rulesWithout(all []roles.Right, left int) []rbacv1.PolicyRule {
 	return rules
 }
 
-// startShard starts weir with the identity that has a number.
+// startShard starts weir with the numbered service account.
 func startShard(ctx context.Context, t *testing.T, number int) (*cluster.Weir, error) {
 	t.Helper()
 	accountUID(t, shardAccount(number))
@@ -121,7 +121,8 @@ func failsWithout(t *testing.T, number int, right roles.Right) {
 	var starting sync.WaitGroup
 	var failed error
 	starting.Go(func() { weir, failed = startShard(ctx, t, number) })
-	// Without the watch that tells who serves a kind weir goes on; any watch is asked for again and again.
+	// weir survives losing the watch that tracks which server serves a resource. It must retry any denied
+	// watch.
 	wanted := map[bool]int{true: 2, false: 1}[right.Verb == "watch"]
 	const soon = 40 * time.Second
 	wait.Eventually(t, "weir is refused "+right.String(), soon, func() error {
@@ -148,7 +149,7 @@ func failsWithout(t *testing.T, number int, right roles.Right) {
 	}
 }
 
-// isAbout tells whether a request needs a right.
+// isAbout reports whether the audited request needs the permission.
 func isAbout(e audit.Entry, right roles.Right) bool {
 	if right.Path != "" {
 		matches, _ := path.Match(right.Path, e.URI)
@@ -160,7 +161,7 @@ func isAbout(e audit.Entry, right roles.Right) bool {
 
 var shardLog = sync.OnceValue(func() *audit.Log { return audit.NewLog(plane.A, plane.B) })
 
-// asked are the answered requests of an identity.
+// asked returns the audit entries of the numbered service account.
 func asked(t *testing.T, number int) []audit.Entry {
 	found, err := shardLog().Select(audit.Filter{User: shardUser(number)})
 	if err != nil {
@@ -169,7 +170,7 @@ func asked(t *testing.T, number int) []audit.Entry {
 	return found
 }
 
-// withoutDiscovery takes the right to read discovery from those who have it by being somebody, for the time of a test.
+// withoutDiscovery removes the system:discovery ClusterRoleBinding for the duration of the test.
 func withoutDiscovery(t *testing.T) {
 	t.Helper()
 	const bindings, name = rbacRoot + "/clusterrolebindings", "system:discovery"

@@ -7,8 +7,9 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// shown are callers with certificates, in the names of those whom others' grants are for: alone, beside a token that is somebody
-// else's or nobody's, and not to be trusted. One that is not trusted and has no token beside it is refused by weir itself.
+// shown returns callers with client certificates for users that other callers' grants cover: alone, with
+// another user's token or an invalid one, and untrusted or expired. weir itself rejects an invalid
+// certificate that comes without a token.
 func shown() []caller {
 	of := func(name string, groups ...string) *cluster.Shown { return &cluster.Shown{Name: name, Groups: groups} }
 	untrusted := &cluster.Shown{Name: "lister", Of: cluster.OfNobody}
@@ -33,10 +34,11 @@ func shown() []caller {
 	}
 }
 
-// isRefusedByWeir says that upstream cannot be asked: it would not see the certificate, and take the caller for anonymous.
+// isRefusedByWeir reports whether weir must reject the caller itself. Upstream would not see the invalid
+// certificate and would treat a forwarded request as anonymous.
 func (c caller) isRefusedByWeir() bool { return c.certificate != nil && c.token == "" && !c.isJudged }
 
-// clients are the caller at weir and at upstream.
+// clients returns the caller's clients for weir and for upstream.
 func (c caller) clients(t *testing.T) (weir, upstream *client.Client) {
 	t.Helper()
 	if c.certificate == nil {

@@ -12,8 +12,8 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// TestAU07_WatchesEndWithTheRightsOfTheirReaders takes a right, and a token, from somebody who watches: the stream ends cleanly, and
-// that of somebody else goes on.
+// TestAU07_WatchesEndWithTheRightsOfTheirReaders revokes a watcher's permission or token. Its watch must end
+// cleanly while another user's continues.
 func TestAU07_WatchesEndWithTheRightsOfTheirReaders(t *testing.T) {
 	t.Parallel()
 	if plane.Weir.Plain {

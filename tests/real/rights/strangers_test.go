@@ -12,8 +12,9 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// TestPF01_CredentialsThatNobodyKnowsCostOthersNothing has strangers show another wrong token with each request, so that weir takes
-// them for callers until upstream has ended a connection for each of them. Callers write and read meanwhile. It runs alone.
+// TestPF01_CredentialsThatNobodyKnowsCostOthersNothing sends a new invalid token with each request, so weir
+// cannot recognize it before upstream closes a connection because of it. Valid clients read and write
+// meanwhile. The test runs serially.
 func TestPF01_CredentialsThatNobodyKnowsCostOthersNothing(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

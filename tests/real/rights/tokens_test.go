@@ -20,25 +20,26 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// validity is what is wrong with a service account's token, if anything.
+// validity selects a valid or invalid variant of a service account token.
 type validity int
 
 const (
 	valid validity = iota
 	expired
 	early
-	// forged is signed by nobody whom upstream knows.
+	// forged is signed with a key that upstream does not trust.
 	forged
-	// foreign is meant for others.
+	// foreign has the wrong audience.
 	foreign
-	// onNode is valid, and says on which node its owner runs.
+	// onNode is valid and has a node claim.
 	onNode
 )
 
-// keeper is the service account of the tokens that the suite signs itself: upstream gives out none that are expired.
+// keeper is the service account for the tokens that the suite signs itself, because upstream issues no
+// expired ones.
 const keeper = "keeper"
 
-// accountToken is a token of the service account.
+// accountToken signs a token for the keeper service account.
 func accountToken(t testing.TB, form validity) string {
 	t.Helper()
 	now := time.Now()
@@ -89,7 +90,7 @@ func sign(t testing.TB, key *rsa.PrivateKey, claims any) string {
 	return signed + "." + encode(signature)
 }
 
-// accountKey is the key with which the apiserver signs.
+// accountKey returns the apiserver's service account signing key.
 func accountKey(t testing.TB) *rsa.PrivateKey {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(plane.Dir, "pki", "sa.key"))
@@ -124,7 +125,7 @@ func accountUID(t testing.TB, name string) string {
 	return account.Metadata.UID
 }
 
-// requestToken has upstream make a token of a service account; with a secret's name and uid it lasts as long as the secret.
+// requestToken creates a service account token with a TokenRequest, bound to secret if that is not nil.
 func requestToken(t testing.TB, name string, secret *client.Object) string {
 	t.Helper()
 	bound := "null"

@@ -13,8 +13,8 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// TestAU05_RandomRightsAndRequestsAgreeWithUpstream makes callers, gives each rights at random, and lets each ask a few things
-// at random. Rights are made once, before the first question, so nothing that is remembered is older than they are.
+// TestAU05_RandomRightsAndRequestsAgreeWithUpstream sends random requests as callers with random permissions.
+// All permissions are created before the first request, so no cached decision can be stale.
 func TestAU05_RandomRightsAndRequestsAgreeWithUpstream(t *testing.T) {
 	t.Parallel()
 	t.Logf("WEIR_SEED=%d", seed())
@@ -49,31 +49,33 @@ func TestAU05_RandomRightsAndRequestsAgreeWithUpstream(t *testing.T) {
 			return nil
 		})
 	}
-	_ = group.Wait() // faults are noted
+	_ = group.Wait() // failures are recorded in counted.wrong
 	counted.wrong.end()
 	counted.mustMean(t, int64(len(all)*perCaller))
 }
 
-// triples counts what came of the questions, which have to be of many sorts for the test to mean anything.
+// triples counts request outcomes. The test is meaningful only if they are varied.
 type triples struct {
 	tally
 	refused atomic.Int64
 	wrong   faults
 }
 
-// ask has one caller ask; the dice go on from where the caller came from.
+// ask sends one caller's random requests, using a separate random stream from the one that created the
+// caller.
 func (n *triples) ask(t *testing.T, number int, c caller) {
 	weir, upstream := through(t, c.token), direct(t, c.token)
 	d := newDice(number + 1<<32)
 	for turn := range perCaller {
 		q := d.question()
 		if sharesName(number) {
-			// Upstream tries first what last let somebody of this name ask as another, and refuses in the words of what it tries first.
+			// Upstream first tries the impersonation mode that last succeeded for this user name, and its
+			// denial message depends on that mode.
 			q.header.Del("Impersonate-User")
 			q.header.Del("Impersonate-Group")
 		}
 		asker := c
-		// weir has nobody judged who asks as another, or says otherwise who it is.
+		// Requests with impersonation or an overridden Authorization header need not be served by a mirror.
 		asker.isJudged = q.header["Impersonate-User"] == nil && q.header["Authorization"] == nil
 		got, want, err := both(t, client.Request{Path: q.path, Header: q.header}, weir, upstream, (number+turn)%2 == 0)
 		if err == nil {
@@ -87,7 +89,7 @@ func (n *triples) ask(t *testing.T, number int, c caller) {
 	}
 }
 
-// mustMean demands that there were enough of each sort.
+// mustMean asserts that enough requests were allowed, denied, and served by a mirror.
 func (n *triples) mustMean(t *testing.T, asked int64) {
 	answered, refused, mirrored := n.answered.Load(), n.refused.Load(), n.mirrored.Load()
 	t.Logf("%d questions: %d answered, %d refused, %d by the mirror", asked, answered, refused, mirrored)

@@ -12,37 +12,36 @@ import (
 	authorizationv1 "k8s.io/api/authorization/v1"
 )
 
-// judge is the webhook authorizer of the run. The apiserver is told its address before it starts.
+// judge is the run's authorization webhook. Its address must be known before the apiservers start.
 var judge = newWebhook()
 
-// effect is what the webhook says when a ruling takes a request.
+// effect is the webhook's decision when a ruling matches.
 type effect string
 
 const (
 	allow effect = "allow"
 	deny  effect = "deny"
-	// muddle is allowed and denied at once, which upstream takes for an error.
+	// muddle sets both allowed and denied, which upstream treats as an error.
 	muddle effect = "muddle"
 )
 
-// ruling is one rule of the webhook. An empty field takes everything.
+// ruling is one webhook rule. An empty field matches anything.
 type ruling struct {
 	Effect                             effect
 	Verb, Group, Resource, Subresource string
 	Namespace, Name                    string
-	// Field and Label are a term that has to be among those of the request's selector: "app=pump", "app!=pump"; or
-	// "any" for a request with such a selector, "none" for one without.
+	// Field and Label are a requirement that the request's selector must contain, such as "app=pump" or
+	// "app!=pump". "any" matches a request with such a selector, and "none" one without.
 	Field, Label string
 }
 
-// webhook decides by the rulings of the caller's name or of one of its groups; the first that takes the request counts, and
-// without one it has no opinion.
+// webhook applies the first matching ruling for the user or one of its groups. Otherwise it has no opinion.
 type webhook struct {
 	server *httptest.Server
 
 	mu      sync.Mutex
 	rulings map[string][]ruling
-	// asked are the questions about callers that are to be listened to.
+	// asked holds the reviews recorded for each user passed to listen.
 	asked map[string][]authorizationv1.ResourceAttributes
 }
 
@@ -62,21 +61,21 @@ current-context: webhook
 `, w.server.URL)
 }
 
-// rule sets what the webhook says to callers with this name or group.
+// rule sets the rulings for a user or group.
 func (w *webhook) rule(who string, rulings ...ruling) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.rulings[who] = rulings
 }
 
-// listen keeps the questions about a caller from now on, and forgets those so far.
+// listen starts recording a user's reviews, discarding earlier ones.
 func (w *webhook) listen(name string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.asked[name] = []authorizationv1.ResourceAttributes{}
 }
 
-// heard are the questions about a caller since listen, without those whether it may ask for reviews.
+// heard returns a user's reviews since listen, except those for selfsubjectaccessreviews.
 func (w *webhook) heard(name string) []authorizationv1.ResourceAttributes {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -91,7 +90,7 @@ func (w *webhook) answer(response http.ResponseWriter, request *http.Request) {
 	}
 	review.Status = w.decide(review.Spec)
 	response.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(response).Encode(review) // an apiserver that has left needs no answer
+	_ = json.NewEncoder(response).Encode(review) // fails only if the apiserver has disconnected
 }
 
 func (w *webhook) decide(spec authorizationv1.SubjectAccessReviewSpec) authorizationv1.SubjectAccessReviewStatus {
@@ -134,7 +133,7 @@ func (r ruling) takes(a *authorizationv1.ResourceAttributes) bool {
 		is(r.Namespace, a.Namespace) && is(r.Name, a.Name) && selects(r.Field, fields) && selects(r.Label, labels)
 }
 
-// selects tells whether the terms of a selector are what a ruling is about.
+// selects reports whether a selector's requirements match a ruling's Field or Label.
 func selects(wanted string, terms []string) bool {
 	switch wanted {
 	case "":
@@ -148,7 +147,7 @@ func selects(wanted string, terms []string) bool {
 	}
 }
 
-// written is a term as a caller would have written it, where it is a simple one.
+// written formats a requirement, using selector syntax for In and NotIn.
 func written(key, operator string, values []string) string {
 	joined := strings.Join(values, ",")
 	switch operator {
