@@ -14,11 +14,11 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// ofTheMoment are the fields of an audit event that no two requests share.
+// ofTheMoment are the audit event fields that are unique to each request.
 var ofTheMoment = []string{"auditID", "requestReceivedTimestamp", "stageTimestamp"}
 
-// TestAuditEventsOfAMirrorAreThoseOfUpstream sends the same requests to weir, which answers them from a mirror, and to an
-// apiserver, and compares what both write in their audit logs.
+// TestAuditEventsOfAMirrorAreThoseOfUpstream sends the same requests to weir, which serves them from a
+// mirror, and to an apiserver, and compares their audit events.
 func TestAuditEventsOfAMirrorAreThoseOfUpstream(t *testing.T) {
 	t.Parallel()
 	if plane.Weir.Audit == "" {
@@ -58,7 +58,7 @@ func TestAuditEventsOfAMirrorAreThoseOfUpstream(t *testing.T) {
 	}
 }
 
-// eventsOf reads the events of a user agent, without what is of the moment.
+// eventsOf returns a user agent's audit events without their per-request fields.
 func eventsOf(path, agent string) ([]map[string]any, error) {
 	file, err := os.Open(path)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// TestPG06_PagesOfProxiesThatRestart reads pages as through a balancer while there are writes: one of each proxy, and the rest after
-// both were started again, one after the other.
+// TestPG06_PagesOfProxiesThatRestart paginates during writes as if through a load balancer: one page from
+// each proxy, and the rest after a rolling restart of both.
 func TestPG06_PagesOfProxiesThatRestart(t *testing.T) {
 	if plane.Weir.Fleet == nil {
 		t.Skip("one process has nobody to go on for it")
@@ -36,7 +36,7 @@ func TestPG06_PagesOfProxiesThatRestart(t *testing.T) {
 			c.items = append(c.items, item)
 		}
 		token = list.Metadata.Continue
-		// What is still to be read changes, and there is more of it.
+		// Add an object in the key range that has not been read yet.
 		write(t, upstream, http.MethodPost, path, configMaps.object(fmt.Sprintf("z-%d", c.pages), ""))
 	}
 	if len(c.items) != objects {
@@ -45,7 +45,7 @@ func TestPG06_PagesOfProxiesThatRestart(t *testing.T) {
 	assertSnapshot(t, "pages of two proxies", upstream, path, c)
 }
 
-// restartProxies ends one proxy after the other as a rollout does.
+// restartProxies performs a rolling restart of the proxies.
 func restartProxies(t *testing.T) {
 	t.Helper()
 	for _, proxy := range plane.Weir.Fleet.Proxies {

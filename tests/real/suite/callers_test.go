@@ -14,19 +14,19 @@ import (
 
 var serial atomic.Int64
 
-// agent is a user agent that only one client of the run has.
+// agent returns a user agent that is unique within the run.
 func agent(t testing.TB, role string) string {
 	return fmt.Sprintf("suite-%s-%d/%s", role, serial.Add(1), strings.ReplaceAll(t.Name(), " ", "_"))
 }
 
-// turns are the tests that have an endpoint of weir, by name, and which.
+// turns maps each top-level test name to its weir endpoint index.
 var turns struct {
 	sync.Mutex
 	of map[string]int
 }
 
-// endpoint is weir's as this test sees it: tests take the proxies in turn, and a test keeps its own, for all its clients
-// and in its subtests. What one proxy has shown, another may have to wait for.
+// endpoint returns this test's weir endpoint. Proxies are assigned round-robin, and a test keeps the same one
+// for all its clients and subtests, because one proxy may lag behind a revision that another has served.
 func endpoint(t testing.TB) client.Endpoint {
 	name, _, _ := strings.Cut(t.Name(), "/")
 	turns.Lock()
@@ -42,7 +42,7 @@ func endpoint(t testing.TB) client.Endpoint {
 	return plane.Weir.Endpoint(turn)
 }
 
-// mirrored is a client of weir none of whose requests may reach upstream. That is judged when the test ends.
+// mirrored returns a weir client and asserts at cleanup that none of its requests reached upstream.
 func mirrored(t testing.TB, token string) *client.Client {
 	t.Helper()
 	return mirroredAt(t, endpoint(t), token)
@@ -58,21 +58,21 @@ func mirroredAt(t testing.TB, endpoint client.Endpoint, token string) *client.Cl
 	return c
 }
 
-// through is a client of weir whose requests may be passed on.
+// through returns a weir client whose requests may be forwarded upstream.
 func through(t testing.TB, token string) *client.Client {
 	c := client.New(endpoint(t), token, agent(t, "through"))
 	t.Cleanup(c.Close)
 	return c
 }
 
-// direct is a client of upstream itself.
+// direct returns a client that bypasses weir.
 func direct(t testing.TB, token string) *client.Client {
 	c := plane.Upstream(token, agent(t, "direct"))
 	t.Cleanup(c.Close)
 	return c
 }
 
-// assertMirror demands that weir says that it answered by itself.
+// assertMirror asserts that the response header names a mirror as the source.
 func assertMirror(t testing.TB, path string, header http.Header) {
 	t.Helper()
 	if plane.Weir.Plain {
@@ -83,7 +83,7 @@ func assertMirror(t testing.TB, path string, header http.Header) {
 	}
 }
 
-// assertPassed demands that weir says that upstream answered.
+// assertPassed asserts that the response header names upstream as the source.
 func assertPassed(t testing.TB, path string, header http.Header) {
 	t.Helper()
 	if plane.Weir.Plain {
@@ -94,7 +94,7 @@ func assertPassed(t testing.TB, path string, header http.Header) {
 	}
 }
 
-// getMirrored is Get for an answer that must come from the mirror.
+// getMirrored is like Get, and asserts that a mirror served the response.
 func getMirrored(t testing.TB, c *client.Client, path string) client.Answer {
 	t.Helper()
 	answer := c.Get(t, path)
@@ -102,7 +102,7 @@ func getMirrored(t testing.TB, c *client.Client, path string) client.Answer {
 	return answer
 }
 
-// watchMirrored is MustWatch for a stream that must come from the mirror.
+// watchMirrored is like MustWatch, and asserts that a mirror serves the watch.
 func watchMirrored(t testing.TB, c *client.Client, path string) *client.Stream {
 	t.Helper()
 	stream := c.MustWatch(t, path)
@@ -113,7 +113,7 @@ func watchMirrored(t testing.TB, c *client.Client, path string) *client.Stream {
 // auditLog is the log of all apiservers of the run.
 var auditLog = sync.OnceValue(func() *audit.Log { return audit.NewLog(plane.Instances...) })
 
-// assertUnseen demands that upstream never saw a user agent.
+// assertUnseen asserts that no request with the user agent reached upstream.
 func assertUnseen(t testing.TB, agent string) {
 	t.Helper()
 	if plane.Weir.Plain {
@@ -125,7 +125,7 @@ func assertUnseen(t testing.TB, agent string) {
 	}
 }
 
-// requests reads the audit logs after everything that was answered so far is in them.
+// requests fences the audit logs and returns the matching requests.
 func requests(t testing.TB, filter audit.Filter) []audit.Entry {
 	t.Helper()
 	auditLog().Fence(t, agent(t, "fence"))

@@ -16,7 +16,7 @@ import (
 
 const whoPath = "/apis/authentication.k8s.io/v1/selfsubjectreviews"
 
-// pair is one caller at weir and at upstream.
+// pair holds one user's clients for weir and for upstream.
 type pair struct{ weir, upstream *client.Client }
 
 func showing(t *testing.T, shown cluster.Shown, token string) pair {
@@ -34,7 +34,7 @@ func showing(t *testing.T, shown cluster.Shown, token string) pair {
 	return p
 }
 
-// who is the user of a review, or the code and body of a refusal.
+// who returns the user info from a SelfSubjectReview, or the status code and body if it fails.
 func who(t *testing.T, c *client.Client, header http.Header) any {
 	t.Helper()
 	all := http.Header{"Content-Type": {"application/json"}}
@@ -53,7 +53,7 @@ func who(t *testing.T, c *client.Client, header http.Header) any {
 	return review.Status.UserInfo
 }
 
-// shownByClients are the certificates of the suite, good and bad.
+// shownByClients are the valid and invalid client certificates under test.
 var shownByClients = map[string]cluster.Shown{
 	"admin":       {Name: "shown-admin", Groups: []string{"system:masters"}},
 	"developer":   {Name: "shown-dev", Groups: []string{"devs", "a,b", "system:readers"}, UID: "7-7"},
@@ -68,8 +68,8 @@ var shownByClients = map[string]cluster.Shown{
 	"of a reader": {Name: "reader", Groups: []string{"readers"}},
 }
 
-// TestAU13_CertificatesMakeTheSameUsersAsAtUpstream compares whom clients are taken for, and what they are answered, with what
-// upstream says to the same certificate: with no token beside it, with a good one, and with a bad one.
+// TestAU13_CertificatesMakeTheSameUsersAsAtUpstream compares each certificate's authenticated user and
+// responses with upstream's: without a token, with a valid one, and with an invalid one.
 func TestAU13_CertificatesMakeTheSameUsersAsAtUpstream(t *testing.T) {
 	t.Parallel()
 	space := namespace(t)
@@ -96,7 +96,8 @@ func TestAU13_CertificatesMakeTheSameUsersAsAtUpstream(t *testing.T) {
 	}
 }
 
-// TestAU13_MirrorsAnswerCallersWithCertificates has a caller read and watch what the mirror has, and write under its own name.
+// TestAU13_MirrorsAnswerCallersWithCertificates checks that a certificate user can list and watch from a
+// mirror, and that its writes reach upstream under its own name.
 func TestAU13_MirrorsAnswerCallersWithCertificates(t *testing.T) {
 	t.Parallel()
 	space := namespace(t)
@@ -129,7 +130,8 @@ func TestAU13_MirrorsAnswerCallersWithCertificates(t *testing.T) {
 	}
 }
 
-// TestAU02_ACertificateSaysAllOfItsHolder sends what only a front proxy may say, from a caller whom weir passes on as one.
+// TestAU02_ACertificateSaysAllOfItsHolder checks that a client's own X-Remote-* headers are ignored when weir
+// forwards its request as a front proxy.
 func TestAU02_ACertificateSaysAllOfItsHolder(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"developer", "as a proxy"} {

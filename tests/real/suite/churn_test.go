@@ -17,12 +17,12 @@ import (
 const (
 	writesPerSecond = 200
 	writers         = 12
-	namesPerWriter  = 8 // each writer has names of its own, so it knows which of its objects exist
-	// leastChurn is the number of writes that a slow machine goes on for.
+	namesPerWriter  = 8 // writers use disjoint names, so each knows which of its objects exist
+	// leastChurn is the minimum number of writes. A slow machine runs longer to reach it.
 	leastChurn = 1_000
 )
 
-// churn writes into the namespaces of a wave: both kinds, creations, changes, deletions, at an even rate.
+// churn creates, updates and deletes objects of both kinds in a wave's namespaces at a steady rate.
 type churn struct {
 	wave   *wave
 	seed   uint64
@@ -33,7 +33,7 @@ func newChurn(t testing.TB, w *wave) *churn {
 	return &churn{wave: w, seed: modes.Seed()}
 }
 
-// length is how long the writing goes on.
+// length returns the minimum duration of the writes.
 func (c *churn) length() time.Duration {
 	return modes.Pick(10*time.Second, 3*time.Minute)
 }
@@ -48,7 +48,7 @@ func (c *churn) prepare(t testing.TB, upstream *client.Client) map[kind]uint64 {
 	return c.everywhere(t, upstream, "first")
 }
 
-// run writes until the time is over and leastChurn writes are made. It returns the rate that was reached.
+// run writes until the duration has elapsed and leastChurn writes are done. It returns the writes per second.
 func (c *churn) run(t testing.TB, upstream *client.Client) float64 {
 	t.Helper()
 	began := time.Now()
@@ -81,7 +81,7 @@ func (c *churn) run(t testing.TB, upstream *client.Client) float64 {
 	return float64(c.writes.Load()) / time.Since(began).Seconds()
 }
 
-// writing is what one writer knows.
+// writing is the state of one writer.
 type writing struct {
 	*churn
 	upstream *client.Client
@@ -89,7 +89,7 @@ type writing struct {
 	exists   map[string]bool // by path
 }
 
-// write creates what doesn't exist; what exists is changed four times out of five, else deleted.
+// write picks a random object and creates it if it is missing. Otherwise it updates (80%) or deletes it.
 func (w writing) write(ctx context.Context, writer int, round int64) error {
 	k := bothKinds[w.random.IntN(len(bothKinds))]
 	collection := k.in(w.wave.spaces[w.random.IntN(len(w.wave.spaces))])
@@ -111,7 +111,7 @@ func (w writing) write(ctx context.Context, writer int, round int64) error {
 	return err
 }
 
-// finish writes one last object of each kind into every namespace and returns the revisions at which a kind is done.
+// finish creates a final object of each kind in every namespace and returns each kind's last revision.
 func (c *churn) finish(t testing.TB, upstream *client.Client) map[kind]uint64 {
 	t.Helper()
 	return c.everywhere(t, upstream, "last")

@@ -25,7 +25,7 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// asShipped is a client configuration with nothing decided: what programs have that are pointed at weir.
+// asShipped returns a client-go configuration for weir with default content negotiation.
 func asShipped(t testing.TB) *rest.Config {
 	weir := endpoint(t)
 	return &rest.Config{
@@ -37,8 +37,8 @@ func asShipped(t testing.TB) *rest.Config {
 	}
 }
 
-// TestBW03_InformersAsShipped runs client-go's own informers with their own defaults (newest state, protobuf where the
-// client prefers it, metadata only). Who answers is weir's choice; that they follow every change is not.
+// TestBW03_InformersAsShipped runs client-go's typed, dynamic and metadata informers with their defaults
+// (consistent initial read, protobuf where preferred). They must keep up, whichever source serves them.
 func TestBW03_InformersAsShipped(t *testing.T) {
 	t.Parallel()
 	config := asShipped(t)
@@ -90,7 +90,7 @@ func TestBW03_InformersAsShipped(t *testing.T) {
 	}
 }
 
-// TestPG06_PagerReadsEverything uses client-go's pager as programs do.
+// TestPG06_PagerReadsEverything lists a collection with client-go's pager.
 func TestPG06_PagerReadsEverything(t *testing.T) {
 	t.Parallel()
 	space := namespace(t)

@@ -17,12 +17,12 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// form is what a client accepts and nothing else.
+// form is an encoding, given as the Accept header for each type of request.
 type form struct {
 	name  string
-	list  string // of lists
-	one   string // of single objects
-	watch string // of watches
+	list  string
+	one   string // single objects
+	watch string
 }
 
 const ofMeta = ";g=meta.k8s.io;v=v1"
@@ -40,10 +40,10 @@ var (
 	forms = []form{messages, metaMessages, metaJSON}
 )
 
-// has says whether upstream writes a collection like this.
+// has reports whether upstream supports the encoding for the path.
 func (f form) has(path string) bool { return f != messages || !strings.Contains(path, gauges.root) }
 
-// getIn gets what accepts this.
+// getIn sends a GET request with the given Accept header.
 func getIn(t testing.TB, c *client.Client, accept, path string) client.Answer {
 	t.Helper()
 	answer, err := c.Send(t.Context(), client.Request{Path: path, Header: http.Header{"Accept": {accept}}})
@@ -53,7 +53,7 @@ func getIn(t testing.TB, c *client.Client, accept, path string) client.Answer {
 	return answer
 }
 
-// getMirroredIn is the same for an answer that must come from the mirror.
+// getMirroredIn is like getIn, and asserts that a mirror served the response.
 func getMirroredIn(t testing.TB, weir *client.Client, accept, path string) client.Answer {
 	t.Helper()
 	answer := getIn(t, weir, accept, path)
@@ -61,7 +61,7 @@ func getMirroredIn(t testing.TB, weir *client.Client, accept, path string) clien
 	return answer
 }
 
-// around reads what all lists have in common.
+// around returns a list's resourceVersion and continue token.
 func (f form) around(t testing.TB, body []byte) (rv, token string) {
 	t.Helper()
 	if f == metaJSON {
@@ -75,8 +75,8 @@ func (f form) around(t testing.TB, body []byte) (rv, token string) {
 	return list.ResourceVersion, list.Continue
 }
 
-// mirroredIn is a client of weir whose requests may not reach upstream, once the mirror in this form answers: nothing starts
-// it but requests.
+// mirroredIn is like mirrored, but first requests the collection until a mirror serves it in this encoding.
+// Such mirrors start only on demand.
 func mirroredIn(t testing.TB, f form, collection string) *client.Client {
 	t.Helper()
 	first := through(t, cluster.AdminToken)
@@ -90,14 +90,15 @@ func mirroredIn(t testing.TB, f form, collection string) *client.Client {
 	return mirrored(t, cluster.AdminToken)
 }
 
-// TestNG06_ListsInOtherFormsEqualUpstreamByteForByte asks weir for its state, whole and in pages, and upstream for the same.
+// TestNG06_ListsInOtherFormsEqualUpstreamByteForByte compares full and paginated lists with upstream's at the
+// same revision.
 func TestNG06_ListsInOtherFormsEqualUpstreamByteForByte(t *testing.T) {
 	t.Parallel()
 	space := namespace(t)
 	populate(t, configMaps, space, 150)
 	for _, f := range forms {
 		for _, path := range append([]string{configMaps.in(space) + "?"}, collections...) {
-			// Metadata has no fields to look at.
+			// A metadata-only mirror lacks the fields that these selectors need.
 			if !f.has(path) || (f != messages && strings.Contains(path, "fieldSelector=s")) || (f != messages && strings.Contains(path, "fieldSelector=t")) {
 				continue
 			}
@@ -126,7 +127,7 @@ func compareLists(t *testing.T, f form, path string) {
 	}
 }
 
-// TestNG06_ObjectsInOtherFormsEqualUpstream reads single objects with a revision that a cache may answer.
+// TestNG06_ObjectsInOtherFormsEqualUpstream gets single objects with resourceVersion=0.
 func TestNG06_ObjectsInOtherFormsEqualUpstream(t *testing.T) {
 	t.Parallel()
 	upstream := direct(t, cluster.AdminToken)
@@ -143,7 +144,7 @@ func TestNG06_ObjectsInOtherFormsEqualUpstream(t *testing.T) {
 	}
 }
 
-// awaitMessages waits until a list in protobuf of whatever is there shows a revision.
+// awaitMessages waits until a protobuf list with resourceVersion=0 reaches rv.
 func awaitMessages(t testing.TB, c *client.Client, f form, collection string, rv uint64) {
 	t.Helper()
 	wait.Eventually(t, fmt.Sprintf("%s shows %d", c.Endpoint.Name, rv), patience, func() error {
@@ -155,7 +156,7 @@ func awaitMessages(t testing.TB, c *client.Client, f form, collection string, rv
 	})
 }
 
-// watchFrames opens a watch in protobuf and returns its body, which ends with the test.
+// watchFrames opens a protobuf watch, which is closed when the test ends.
 func watchFrames(t testing.TB, c *client.Client, f form, path string) *http.Response {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -172,7 +173,7 @@ func watchFrames(t testing.TB, c *client.Client, f form, path string) *http.Resp
 	return response
 }
 
-// framesUpTo reads a watch up to an event of a revision; bookmarks only where they end initial events.
+// framesUpTo reads a watch up to the event at revision last. It drops all bookmarks but initial-events-end.
 func framesUpTo(t testing.TB, path string, body io.Reader, last uint64) (events [][]byte) {
 	t.Helper()
 	for {
@@ -189,7 +190,7 @@ func framesUpTo(t testing.TB, path string, body io.Reader, last uint64) (events 
 		case frame.Type != "BOOKMARK":
 			events = append(events, frame.Bytes)
 		case ends:
-			// Both are at a revision of their own.
+			// The two servers may be at different revisions.
 			shown := bytes.ReplaceAll(frame.Bytes, []byte(meta.ResourceVersion), bytes.Repeat([]byte("#"), len(meta.ResourceVersion)))
 			events = append(events, shown)
 		}
@@ -199,8 +200,8 @@ func framesUpTo(t testing.TB, path string, body io.Reader, last uint64) (events 
 	}
 }
 
-// TestNG07_WatchesInProtobufEqualUpstreamByteForByte follows a history of every kind of change, from each revision of it and
-// from its state, with and without a selector; one of the objects is larger than a MiB.
+// TestNG07_WatchesInProtobufEqualUpstreamByteForByte watches a history with every type of change, from
+// several revisions and with initial events, with and without a selector. One object is about 1 MiB.
 func TestNG07_WatchesInProtobufEqualUpstreamByteForByte(t *testing.T) {
 	t.Parallel()
 	for _, f := range []form{messages, metaMessages} {
@@ -252,8 +253,8 @@ func compareWatches(t *testing.T, f form, k kind) {
 	}
 }
 
-// TestNG03_ErrorsOfProtobufWatchesAreFrames resumes behind all of upstream's history, as after a backup was restored, which
-// weir answers by itself, and asks for what cannot be read.
+// TestNG03_ErrorsOfProtobufWatchesAreFrames resumes from a revision beyond upstream's, as after an etcd
+// restore, which weir rejects itself. It also sends malformed list options.
 func TestNG03_ErrorsOfProtobufWatchesAreFrames(t *testing.T) {
 	t.Parallel()
 	if plane.Weir.Plain {
@@ -281,7 +282,7 @@ func TestNG03_ErrorsOfProtobufWatchesAreFrames(t *testing.T) {
 	}
 }
 
-// TestNG06_ShardsInProtobuf reads a collection by hash ranges.
+// TestNG06_ShardsInProtobuf lists a collection by hash range.
 func TestNG06_ShardsInProtobuf(t *testing.T) {
 	t.Parallel()
 	if plane.Weir.Plain {

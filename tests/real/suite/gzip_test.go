@@ -16,12 +16,12 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// packed is a request that takes gzip.
+// packed returns a request that accepts gzip.
 func packed(path, accept string) client.Request {
 	return client.Request{Path: path, Header: http.Header{"Accept": {accept}, "Accept-Encoding": {"gzip"}}}
 }
 
-// unpack takes exactly one member apart, where the answer says that it is one.
+// unpack returns the decompressed body. A gzip body must consist of exactly one member.
 func unpack(t testing.TB, answer client.Answer) []byte {
 	t.Helper()
 	if answer.Header.Get("Content-Encoding") == "" {
@@ -40,7 +40,7 @@ func unpack(t testing.TB, answer client.Answer) []byte {
 	return plain
 }
 
-// stuff writes so many config maps of a size.
+// stuff creates ConfigMaps with size bytes of data each, and returns the last revision.
 func stuff(t testing.TB, space string, objects, size int) (last uint64) {
 	t.Helper()
 	for i := range objects {
@@ -74,7 +74,7 @@ func TestNG09_ListsAreCompressedWhereUpstreamCompresses(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// What is asked for again may be compressed for several clients at once.
+			// Repeated requests may share one compressed body.
 			for range 3 {
 				again, err := weir.Send(t.Context(), packed(path, f.list))
 				if err != nil || !bytes.Equal(unpack(t, again), unpack(t, ours)) || again.Header.Get("Content-Encoding") != ours.Header.Get("Content-Encoding") {
@@ -98,7 +98,7 @@ func TestNG09_ListsAreCompressedWhereUpstreamCompresses(t *testing.T) {
 	}
 }
 
-// lines reads a compressed watch, each line as soon as it is there.
+// lines opens a gzip-encoded watch and returns a streaming reader of its lines.
 func lines(t testing.TB, c *client.Client, path string) *bufio.Reader {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -118,7 +118,7 @@ func lines(t testing.TB, c *client.Client, path string) *bufio.Reader {
 	return bufio.NewReader(members)
 }
 
-// TestNG09_StreamedListsAreChainsOfMembers follows a watch from its state on, as client-go does, whose transport takes gzip.
+// TestNG09_StreamedListsAreChainsOfMembers reads a streaming list with gzip, as client-go does by default.
 func TestNG09_StreamedListsAreChainsOfMembers(t *testing.T) {
 	t.Parallel()
 	space := namespace(t)
@@ -127,7 +127,7 @@ func TestNG09_StreamedListsAreChainsOfMembers(t *testing.T) {
 	path := configMaps.in(space) + "?watch=1&allowWatchBookmarks=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&resourceVersion=" +
 		fmt.Sprint(last)
 	ours, theirs := lines(t, mirrored(t, cluster.AdminToken), path), lines(t, direct(t, cluster.AdminToken), path)
-	// Bookmarks come by chance, but for the one that ends the state.
+	// Skip bookmarks, whose timing varies, except for initial-events-end.
 	next := func(stream *bufio.Reader, what string) []byte {
 		t.Helper()
 		for {

@@ -26,15 +26,15 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// start is how an informer gets its first state.
+// start is how an informer loads its initial state.
 type start string
 
 const (
 	byList      start = "list"      // a list from resourceVersion=0, then a watch
-	byWatchList start = "watchlist" // a watch that begins with the state
+	byWatchList start = "watchlist" // a watch with initial events
 )
 
-// informer is one client-go informer behind weir and a tap on all that it was given.
+// informer is a client-go informer connected to weir, with a tap that records its responses.
 type informer struct {
 	name  string
 	kind  kind
@@ -52,12 +52,12 @@ type informer struct {
 type wave struct {
 	informers []*informer
 	spaces    []string
-	label     string // on every object of the wave
+	label     string // value of the "wave" label on all of its objects
 }
 
 const waveSize = 50
 
-// newWave mixes typed and dynamic informers, both ways to start, and three scopes.
+// newWave creates a mix of typed and dynamic informers, with both start modes and three namespace scopes.
 func newWave(t testing.TB) *wave {
 	t.Helper()
 	w := &wave{spaces: []string{namespace(t), namespace(t)}, label: fmt.Sprintf("wave-%d", serial.Add(1))}
@@ -66,11 +66,11 @@ func newWave(t testing.TB) *wave {
 			kind:  bothKinds[i/2%2],
 			start: []start{byList, byWatchList}[i%2],
 			space: append(w.spaces, "")[i%3],
-			weir:  plane.Weir.Endpoint(i / 4), // every form at every proxy
+			weir:  plane.Weir.Endpoint(i / 4), // every variant on every proxy
 			agent: agent(t, "informer"),
 			tap:   &client.Tap{},
 		}
-		if in.space == "" { // over all namespaces there are objects of other tests
+		if in.space == "" { // exclude other tests' objects
 			in.label = "wave=" + w.label
 		}
 		in.name = fmt.Sprintf("informer %d: %s of %s in %q", i, in.start, in.kind.plural, in.space)
@@ -125,7 +125,7 @@ func (in *informer) build(typed bool) error {
 	return nil
 }
 
-// listOnly tells the reflector that its server knows no initial events.
+// listOnly makes the reflector use list and watch instead of a streaming list.
 type listOnly struct{ *cache.ListWatch }
 
 func (listOnly) IsWatchListSemanticsUnSupported() bool { return true }
@@ -138,7 +138,7 @@ func (in *informer) listerWatcher(lists cache.ListWithContextFunc, watches cache
 		},
 		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
 			o.LabelSelector = in.label
-			if o.ResourceVersion == "" { // the reflector asks for the newest state; here any state will do
+			if o.ResourceVersion == "" { // replace the reflector's consistent read: any revision will do
 				o.ResourceVersion = "0"
 			}
 			return watches(ctx, o)
@@ -150,14 +150,14 @@ func (in *informer) listerWatcher(lists cache.ListWithContextFunc, watches cache
 	return both
 }
 
-// matches says which objects of its kind an informer asked for.
+// matches returns a matcher for the informer's namespace and label.
 func (in *informer) matches(label string) record.Matcher {
 	return func(o client.Object) bool {
 		return (in.space == "" || o.Metadata.Namespace == in.space) && o.Metadata.Labels["wave"] == label
 	}
 }
 
-// run starts all informers and waits until each has its first state.
+// run starts all informers and waits until they have synced.
 func (w *wave) run(t testing.TB) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -184,8 +184,8 @@ func (in *informer) lastExchange() string {
 	return fmt.Sprintf("%d of %s?%s: %s", last.Status, last.Path, last.Query.Encode(), client.Excerpt(last.Body()))
 }
 
-// TestWR04_InformersSeeEveryChangeOnce runs client-go informers against 200 writes a second while one apiserver is stopped,
-// continued and restarted, and judges every byte that they were given.
+// TestWR04_InformersSeeEveryChangeOnce runs client-go informers against 200 writes per second while one
+// apiserver is frozen, resumed and restarted, and checks every response they received.
 func TestWR04_InformersSeeEveryChangeOnce(t *testing.T) {
 	upstream := direct(t, cluster.AdminToken)
 	w := newWave(t)
@@ -219,7 +219,7 @@ func TestWR04_InformersSeeEveryChangeOnce(t *testing.T) {
 	}
 }
 
-// troubleA freezes instance A for a fifth of the time, lets it go on, and restarts it after half of the time.
+// troubleA freezes, resumes and restarts instance A, waiting length/5 before each step.
 func troubleA(ctx context.Context, length time.Duration) error {
 	steps := []func() error{
 		plane.A.Process().Stop,
@@ -240,7 +240,7 @@ func troubleA(ctx context.Context, length time.Duration) error {
 	return nil
 }
 
-// judge compares one informer's store and all that it was given with the truth.
+// judge checks the informer's store and all its responses against the recorded history.
 func (in *informer) judge(t *testing.T, truth *record.History, last uint64, label string) {
 	t.Helper()
 	want, err := truth.Snapshot(in.matches(label), last)
@@ -261,7 +261,7 @@ func (in *informer) judge(t *testing.T, truth *record.History, last uint64, labe
 			in.judgeWatch(t, truth, e, last, label)
 			continue
 		}
-		if e.Query.Get("resourceVersionMatch") != "Exact" { // those are the detector's
+		if e.Query.Get("resourceVersionMatch") != "Exact" { // Exact lists come from the inconsistency detector
 			lists++
 		}
 		list := parseList(t, e.Body())

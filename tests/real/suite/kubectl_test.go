@@ -36,7 +36,7 @@ func (k kubectl) command(ctx context.Context, args ...string) *exec.Cmd {
 	return plane.Kubectl(ctx, k.kubeconfig, args...)
 }
 
-// run gives input to kubectl and expects it to succeed.
+// run runs kubectl with input on stdin and returns its stdout. It fails the test on error.
 func (k kubectl) run(input string, args ...string) string {
 	k.t.Helper()
 	ctx, cancel := context.WithTimeout(k.t.Context(), time.Minute)
@@ -52,7 +52,7 @@ func (k kubectl) run(input string, args ...string) string {
 	return string(out)
 }
 
-// follow starts a kubectl that goes on and returns its lines.
+// follow starts a long-running kubectl and returns a reader of its stdout.
 func (k kubectl) follow(args ...string) *bufio.Reader {
 	k.t.Helper()
 	ctx, cancel := context.WithCancel(k.t.Context())
@@ -71,7 +71,7 @@ func (k kubectl) follow(args ...string) *bufio.Reader {
 	return bufio.NewReader(out)
 }
 
-// TestKubectlReadsTheSameThroughWeir compares what kubectl prints with what it prints at upstream.
+// TestKubectlReadsTheSameThroughWeir compares kubectl's output through weir with its output against upstream.
 func TestKubectlReadsTheSameThroughWeir(t *testing.T) {
 	t.Parallel()
 	weir, upstream := kubectlFor(t, endpoint(t)), kubectlFor(t, plane.B.Direct())
@@ -102,7 +102,7 @@ func TestKubectlReadsTheSameThroughWeir(t *testing.T) {
 
 var duration = regexp.MustCompile(`^(\d+[dhms])+$`)
 
-// ageless takes the columns out that go on counting.
+// ageless removes durations, such as the AGE column, from kubectl's output.
 func ageless(text string) string {
 	var lines []string
 	for line := range strings.Lines(text) {
@@ -117,7 +117,7 @@ func ageless(text string) string {
 	return strings.Join(lines, "\n")
 }
 
-// TestKubectlWritesThroughWeir applies, changes, waits, follows and deletes.
+// TestKubectlWritesThroughWeir runs kubectl apply, label, wait, get --watch and delete.
 func TestKubectlWritesThroughWeir(t *testing.T) {
 	t.Parallel()
 	space := namespace(t)
@@ -138,7 +138,8 @@ func TestKubectlWritesThroughWeir(t *testing.T) {
 	if err := <-waited; err != nil {
 		t.Errorf("kubectl wait --for=delete: %v", err)
 	}
-	// kubectl decides how many writes an apply is, so only the ends and the least number are known.
+	// The number of writes per apply is up to kubectl, so check only the first and last events and a minimum
+	// count.
 	const fewest = 5
 	for i, event := 0, "ADDED"; event != "DELETED"; i++ {
 		line, err := readLine(lines)
@@ -152,8 +153,8 @@ func TestKubectlWritesThroughWeir(t *testing.T) {
 	}
 }
 
-// TestSE02_KubectlFollowsASelector has kubectl print a watch by itself, without the server's table: what leaves the selector is
-// deleted for it, what comes back is added.
+// TestSE02_KubectlFollowsASelector watches with client-side printing. An object that stops matching the
+// selector must appear as DELETED, and one that starts matching as ADDED.
 func TestSE02_KubectlFollowsASelector(t *testing.T) {
 	t.Parallel()
 	space := namespace(t)
@@ -168,7 +169,7 @@ func TestSE02_KubectlFollowsASelector(t *testing.T) {
 			t.Fatalf("kubectl prints %q (%v), want %s", line, err, want)
 		}
 	}
-	expect("ADDED first") // so its watch is there, or will begin with this list
+	expect("ADDED first") // kubectl has listed, so its watch will see the following writes
 	write(t, upstream, http.MethodPost, gauges.in(space), gauges.object("other", `"side":"right"`))
 	k.run("", "label", "gauge", "other", "-n", space, "side=left", "--overwrite")
 	expect("ADDED other")
@@ -180,12 +181,12 @@ func TestSE02_KubectlFollowsASelector(t *testing.T) {
 	expect("DELETED first")
 }
 
-// TestKubectlWaitsThroughWeir waits for an object that is not there, for its condition, and for its end.
+// TestKubectlWaitsThroughWeir waits for an object's creation, a condition, and its deletion.
 func TestKubectlWaitsThroughWeir(t *testing.T) {
 	t.Parallel()
 	space := namespace(t)
 	k := kubectlFor(t, endpoint(t))
-	// whileWaiting starts to wait and does what is waited for; kubectl may begin with either.
+	// whileWaiting starts kubectl wait and then triggers the condition. Either may take effect first.
 	whileWaiting := func(what string, then func()) {
 		t.Helper()
 		waiting := k.command(t.Context(), "wait", "-n", space, "--for="+what, "pod/late", "--timeout=30s")
@@ -206,7 +207,7 @@ func TestKubectlWaitsThroughWeir(t *testing.T) {
 	whileWaiting("delete", func() { k.run("", "delete", "pod", "late", "-n", space, "--grace-period=0", "--force") })
 }
 
-// readLine waits for a line, but not for ever.
+// readLine reads a line with a timeout.
 func readLine(lines *bufio.Reader) (string, error) {
 	type result struct {
 		line string
@@ -225,7 +226,7 @@ func readLine(lines *bufio.Reader) (string, error) {
 	}
 }
 
-// TestKubectlRawFromTheMirror sends a path as it stands.
+// TestKubectlRawFromTheMirror compares the output of kubectl get --raw with upstream's response.
 func TestKubectlRawFromTheMirror(t *testing.T) {
 	t.Parallel()
 	k := kubectlFor(t, endpoint(t))

@@ -14,7 +14,7 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// serialOf is the number of the certificate that a new connection is shown.
+// serialOf returns the serial number of the certificate served on a new connection.
 func serialOf(t *testing.T, at client.Endpoint) string {
 	t.Helper()
 	pool := x509.NewCertPool()
@@ -27,8 +27,8 @@ func serialOf(t *testing.T, at client.Endpoint) string {
 	return connection.ConnectionState().PeerCertificates[0].SerialNumber.String()
 }
 
-// TestANewCertificateIsForNewConnectionsAndOpenWatchesGoOn replaces the files of a listener's certificate while a client
-// watches: first with a key that does not fit, then with a pair.
+// TestANewCertificateIsForNewConnectionsAndOpenWatchesGoOn replaces the serving certificate files during a
+// watch: first with a mismatched key, then with a valid pair.
 func TestANewCertificateIsForNewConnectionsAndOpenWatchesGoOn(t *testing.T) {
 	t.Parallel()
 	if plane.Weir.Plain {

@@ -49,10 +49,11 @@ var collections = []string{
 	"/apis/metering.weir.test/v1/depots?fieldSelector=metadata.name%3Deast",
 }
 
-// comparedHeaders are those that a client can act upon.
+// comparedHeaders are the response headers that can affect a client.
 var comparedHeaders = []string{"Content-Type", "Content-Encoding", "Cache-Control", "Warning", "Retry-After"}
 
-// TestEN01_ListsEqualUpstreamByteForByte asks weir for its state, and then both for exactly that revision.
+// TestEN01_ListsEqualUpstreamByteForByte lists from weir with resourceVersion=0, and compares the result with
+// Exact lists from both servers at that revision.
 func TestEN01_ListsEqualUpstreamByteForByte(t *testing.T) {
 	t.Parallel()
 	for _, pretty := range []string{"", "&pretty=true"} {
@@ -71,7 +72,7 @@ func TestEN01_ListsEqualUpstreamByteForByte(t *testing.T) {
 	}
 }
 
-// TestPG04_LimitWithResourceVersionZeroGivesTheWholeList also asks for a list that is not older than the one before.
+// TestPG04_LimitWithResourceVersionZeroGivesTheWholeList also covers NotOlderThan lists.
 func TestPG04_LimitWithResourceVersionZeroGivesTheWholeList(t *testing.T) {
 	t.Parallel()
 	for _, path := range collections {
@@ -96,7 +97,7 @@ func TestPG04_LimitWithResourceVersionZeroGivesTheWholeList(t *testing.T) {
 	}
 }
 
-// TestListsFollowWritesAndNeverGoBack has readers ask again and again while there are writes.
+// TestListsFollowWritesAndNeverGoBack lists repeatedly from concurrent readers during writes.
 func TestListsFollowWritesAndNeverGoBack(t *testing.T) {
 	t.Parallel()
 	const readers, rounds = 4, 25
@@ -144,7 +145,7 @@ func TestListsFollowWritesAndNeverGoBack(t *testing.T) {
 	}
 }
 
-// TestCS08_GetFromTheMirrorEqualsUpstream reads single objects with revisions that a cache may answer.
+// TestCS08_GetFromTheMirrorEqualsUpstream gets single objects with resourceVersions that a cache may serve.
 func TestCS08_GetFromTheMirrorEqualsUpstream(t *testing.T) {
 	t.Parallel()
 	weir, upstream := mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken)
@@ -165,7 +166,7 @@ func TestCS08_GetFromTheMirrorEqualsUpstream(t *testing.T) {
 	}
 }
 
-// assertSameAnswer compares status, the headers that matter, and every byte.
+// assertSameAnswer compares the status, comparedHeaders and body bytes of two responses.
 func assertSameAnswer(t testing.TB, what string, got, want client.Answer) {
 	t.Helper()
 	if got.Status != want.Status {
@@ -183,7 +184,7 @@ func assertSameAnswer(t testing.TB, what string, got, want client.Answer) {
 	}
 }
 
-// fromDifference cuts what two bodies share at their beginning, but for a little context.
+// fromDifference returns an excerpt of each body around their first difference.
 func fromDifference(a, b []byte) (string, string) {
 	same := 0
 	for same < min(len(a), len(b)) && a[same] == b[same] {

@@ -1,7 +1,9 @@
-// Package suite judges weir with the real etcd, kube-apiserver, kubectl and client-go. One control plane serves all tests
-// of a run; tests that disturb its apiservers come first and one by one, the others run side by side in namespaces of
-// their own. With WEIR_PLAIN=1 an apiserver stands in weir's place, which shows that the expectations themselves hold. With
-// WEIR_TOPOLOGY=processes weir is shard nodes and proxies instead of one process; each test then keeps to one proxy.
+// Package suite tests weir against the real etcd, kube-apiserver, kubectl and client-go. All tests of a run
+// share one control plane. Tests that disrupt its apiservers run first and serially; the others run in
+// parallel, each in its own namespace.
+//
+// WEIR_PLAIN=1 substitutes an apiserver for weir, to validate the expectations. WEIR_TOPOLOGY=processes runs
+// weir as shard nodes and proxies; each test then uses a single proxy.
 package suite
 
 import (
@@ -18,7 +20,7 @@ import (
 // plane is the control plane of this run.
 var plane *cluster.Cluster
 
-// mirrors are the kinds that weir mirrors from the start.
+// mirrors are the resources that weir mirrors from startup.
 var mirrors = []string{
 	"pods", "configmaps", "secrets", "nodes", "services", "namespaces", "deployments.apps",
 	"gauges.metering.weir.test", "depots.metering.weir.test",
@@ -27,7 +29,7 @@ var mirrors = []string{
 func TestMain(m *testing.M) {
 	modes.Detecting()
 	modes.AtOnce(32)
-	klog.SetLogger(klog.Logger{}) // client-go tells of every reconnect; the tests say what matters
+	klog.SetLogger(klog.Logger{}) // silence client-go's reconnect logging
 	os.Exit(cluster.Run(m, startPlane))
 }
 
@@ -35,7 +37,7 @@ func startPlane(ctx context.Context) (*cluster.Cluster, error) {
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
 		Mirrors: mirrors, Topology: cluster.ChosenTopology(), Gated: true, Plain: modes.IsPlain(), Fault: os.Getenv("WEIR_FAULT"),
-		// Who answers is not to depend on how busy the machine is.
+		// A generous proof timeout keeps the response source independent of machine load.
 		Arguments: []string{"--proof-limit", "3s"},
 	})
 	return plane, err

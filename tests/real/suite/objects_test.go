@@ -12,11 +12,11 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// kind is a namespaced kind that tests write: one that is built in and one that is not behave differently.
+// kind is a namespaced resource that tests write. Built-in and custom resources behave differently.
 type kind struct {
 	name       string
 	apiVersion string
-	root       string // of the API
+	root       string // API path prefix
 	plural     string
 }
 
@@ -26,17 +26,17 @@ var (
 	bothKinds  = []kind{configMaps, gauges}
 )
 
-// in is the collection in a namespace, or over all of them.
+// in returns the collection path for a namespace, or for all namespaces if it is empty.
 func (k kind) in(namespace string) string {
 	return client.CollectionPath(k.root, namespace, k.plural)
 }
 
-// object is a new object; its labels are given as JSON pairs.
+// object returns a manifest. labels is a comma-separated list of JSON members.
 func (k kind) object(name, labels string) []byte {
 	return fmt.Appendf(nil, `{"apiVersion":%q,"kind":%q,"metadata":{"name":%q,"labels":{%s}}}`, k.apiVersion, k.name, name, labels)
 }
 
-// namespace makes a namespace for one test. It is left behind: without controllers none is ever taken away.
+// namespace creates a namespace for one test. It is never deleted, because no namespace controller runs.
 func namespace(t testing.TB) string {
 	t.Helper()
 	name := fmt.Sprintf("t%d-%s", serial.Add(1), strings.ToLower(strings.NewReplacer("/", "-", "_", "-", "#", "-").Replace(t.Name())))
@@ -46,7 +46,7 @@ func namespace(t testing.TB) string {
 	return name
 }
 
-// write changes something and returns the revision that upstream acknowledged.
+// write sends a write request and returns the resourceVersion in the response.
 func write(t testing.TB, c *client.Client, method, path string, body []byte) uint64 {
 	t.Helper()
 	answer, err := c.Write(t.Context(), method, path, body)
@@ -60,7 +60,7 @@ func write(t testing.TB, c *client.Client, method, path string, body []byte) uin
 	return object.RV()
 }
 
-// awaitMirror waits until weir's mirror of a collection has reached a revision, and returns the list it then gives.
+// awaitMirror waits until the collection's mirror reaches rv, and returns its list.
 func awaitMirror(t testing.TB, c *client.Client, path string, rv uint64) client.List {
 	t.Helper()
 	var list client.List
@@ -79,8 +79,9 @@ func awaitMirror(t testing.TB, c *client.Client, path string, rv uint64) client.
 	return list
 }
 
-// beginning writes a first object into a namespace and returns its revision as soon as weir's mirror has it. A watch from
-// there is the mirror's to answer; one from a list's revision, which may be ahead of every object, needs not be.
+// beginning creates a first object in the namespace and returns its revision once the mirror has it. The
+// mirror must serve a watch from that revision, but not from a list's revision, which may be ahead of every
+// object.
 func beginning(t testing.TB, k kind, space string) uint64 {
 	t.Helper()
 	rv := write(t, direct(t, cluster.AdminToken), http.MethodPost, k.in(space), k.object("beginning", ""))

@@ -17,25 +17,26 @@ import (
 	"weir.dev/tests/real/modes"
 )
 
-// A chain has this many pages. The short mode's 1,200 objects are still more than weir compares for a proof.
+// The size of a paginated list. Even the short mode's 1,200 objects exceed the limit for a proof by
+// comparison.
 var (
 	pages    = modes.Pick(6, 20)
 	pageSize = modes.Pick(200, 500)
 )
 
-// leastWrites must happen while chains are read.
+// leastWrites is the minimum number of writes during pagination.
 const leastWrites = 100
 
-// chain is what a pager got: all items of all pages, and the revision that every page has to name.
+// chain is the result of a paginated list: all items, and the revision that every page must report.
 type chain struct {
 	rv    uint64
 	items [][]byte
 	pages int
-	left  []int64 // what each page but the last said of the items after it
+	left  []int64 // remainingItemCount of each page but the last
 }
 
-// TestPG07_PG10_PagesUnderWritesAreOneSnapshot reads chains of pages while the collection changes under them: from weir alone,
-// begun at upstream, and going to and fro between both.
+// TestPG07_PG10_PagesUnderWritesAreOneSnapshot paginates while the collection changes: from weir alone,
+// starting at upstream, and alternating between the two.
 func TestPG07_PG10_PagesUnderWritesAreOneSnapshot(t *testing.T) {
 	upstream := direct(t, cluster.AdminToken)
 	space := namespace(t)
@@ -65,7 +66,7 @@ func TestPG07_PG10_PagesUnderWritesAreOneSnapshot(t *testing.T) {
 	}
 }
 
-// follow reads a chain to its end, the first page from the first client and so on; the last client reads the rest.
+// follow reads all pages, page i from clients[i]. The last client reads the remaining pages.
 func follow(t testing.TB, path string, clients ...*client.Client) chain {
 	t.Helper()
 	var c chain
@@ -94,7 +95,7 @@ func follow(t testing.TB, path string, clients ...*client.Client) chain {
 	}
 }
 
-// assertPage checks what a page says of what is left.
+// assertPage checks a page's size, continue token and remainingItemCount.
 func assertPage(t testing.TB, who string, list client.List, c chain) {
 	t.Helper()
 	left := list.Metadata.RemainingItemCount
@@ -120,7 +121,7 @@ func assertPage(t testing.TB, who string, list client.List, c chain) {
 	}
 }
 
-// assertSnapshot compares a chain with one list of everything at the chain's revision.
+// assertSnapshot compares the pages with upstream's unpaginated list at the same revision.
 func assertSnapshot(t testing.TB, what string, upstream *client.Client, path string, c chain) {
 	t.Helper()
 	whole := parseList(t, upstream.Get(t, fmt.Sprintf("%s?resourceVersion=%d&resourceVersionMatch=Exact", path, c.rv)).Body)
@@ -175,7 +176,7 @@ func disturb(t testing.TB, c *client.Client, space string, seed uint64) (writes 
 			case 1:
 				method, path = http.MethodPost, configMaps.in(space)
 			}
-			// Refusals are part of it: half of the names exist at any time.
+			// Ignore errors: a random name may already exist, or may not.
 			_, _ = c.Write(ctx, method, path, object)
 		}
 	}()
@@ -185,7 +186,7 @@ func disturb(t testing.TB, c *client.Client, space string, seed uint64) (writes 
 	}
 }
 
-// TestPG09_OrderedPagesEqualUpstream compares single pages of small collections, whole but for the spelling of the token.
+// TestPG09_OrderedPagesEqualUpstream compares each page byte for byte, except for the token's encoding.
 func TestPG09_OrderedPagesEqualUpstream(t *testing.T) {
 	t.Parallel()
 	for _, path := range collections {
@@ -205,11 +206,11 @@ func TestPG09_OrderedPagesEqualUpstream(t *testing.T) {
 	}
 }
 
-// narrowed is the selector that narrows a list to a namespace. Upstream makes the token of such a page relative to that
-// namespace, and takes it for one of all namespaces when it comes back.
+// narrowed is a field selector for one namespace. Upstream writes the continue token of such a page relative
+// to that namespace, but reads it as relative to all namespaces.
 const narrowed = "fieldSelector=metadata.namespace%3D"
 
-// TestPagesOfOneNamespaceBySelector reads such pages from weir, which must find its place again.
+// TestPagesOfOneNamespaceBySelector checks that weir resumes such pages at the right key.
 func TestPagesOfOneNamespaceBySelector(t *testing.T) {
 	t.Parallel()
 	if plane.Weir.Plain {
@@ -239,7 +240,7 @@ func TestPagesOfOneNamespaceBySelector(t *testing.T) {
 	}
 }
 
-// comparePages walks both servers along weir's tokens.
+// comparePages pages through both servers using weir's continue tokens.
 func comparePages(t *testing.T, weir, upstream *client.Client, path string, rv uint64) {
 	t.Helper()
 	query := fmt.Sprintf("%s&resourceVersion=%d&resourceVersionMatch=Exact", path, rv)

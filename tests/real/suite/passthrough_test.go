@@ -14,8 +14,8 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// TestPF04_WritesReachUpstreamAsTheyAre sends every kind of write through weir and compares the answer with what upstream
-// holds afterwards.
+// TestPF04_WritesReachUpstreamAsTheyAre sends each type of write through weir and compares the response with
+// the object that upstream stored.
 func TestPF04_WritesReachUpstreamAsTheyAre(t *testing.T) {
 	t.Parallel()
 	space := namespace(t)
@@ -61,7 +61,8 @@ func TestPF04_WritesReachUpstreamAsTheyAre(t *testing.T) {
 	assertSameAnswer(t, "HEAD", weir.Must(t, head), upstream.Must(t, head))
 }
 
-// TestPF04_BodiesThatAreTooLargeAreUpstreamsToRefuse sends one beyond upstream's 3 MiB, and one just below what an object may have.
+// TestPF04_BodiesThatAreTooLargeAreUpstreamsToRefuse sends one body above upstream's 3 MiB limit and one just
+// below the ConfigMap size limit.
 func TestPF04_BodiesThatAreTooLargeAreUpstreamsToRefuse(t *testing.T) {
 	t.Parallel()
 	space := namespace(t)
@@ -85,7 +86,7 @@ func TestPF04_BodiesThatAreTooLargeAreUpstreamsToRefuse(t *testing.T) {
 	}
 }
 
-// TestAuditIDReachesUpstream also shows whose name stands in the log: the caller's, with the caller's user agent.
+// TestAuditIDReachesUpstream also checks that upstream logs the client's own user name and user agent.
 func TestAuditIDReachesUpstream(t *testing.T) {
 	t.Parallel()
 	weir := through(t, cluster.ReaderToken)
@@ -102,7 +103,7 @@ func TestAuditIDReachesUpstream(t *testing.T) {
 	}
 }
 
-// passed are requests that only upstream can answer; weir must not add or lose a byte.
+// passed are requests that only upstream can serve. weir must forward the responses unchanged.
 var passed = []string{
 	"/apis", "/apis/apps", "/apis/apps/v1", "/api/v1", "/version", "/nothing", "/apis/none.test/v1/things",
 	"/api/v1/namespaces/lock/pods/pump", "/api/v1/namespaces/lock/pods/absent", "/apis/apps/v1/namespaces/lock/deployments/pump/scale",
@@ -111,7 +112,7 @@ var passed = []string{
 	"/apis/metering.weir.test/v1/namespaces/lock/gauges/absent", "/api/v1/namespaces/lock/services/http:pump:80/proxy/a%2Fb?x=1&x=2&limit=5",
 }
 
-// TestPF05_PassedAnswersAreUpstreams compares answers that never come from a mirror.
+// TestPF05_PassedAnswersAreUpstreams compares responses that never come from a mirror.
 func TestPF05_PassedAnswersAreUpstreams(t *testing.T) {
 	t.Parallel()
 	for _, path := range passed {
@@ -125,7 +126,7 @@ func TestPF05_PassedAnswersAreUpstreams(t *testing.T) {
 	}
 }
 
-// movingParts blanks the revision of a list, which two requests may find at different places.
+// movingParts masks a list's resourceVersions and continue token, which may differ between two requests.
 func movingParts(a client.Answer) client.Answer {
 	if strings.HasPrefix(string(a.Body), `{"kind":"PodList"`) || strings.Contains(string(a.Body[:min(len(a.Body), 40)]), "List") {
 		a.Body = withoutToken(revision.ReplaceAll(a.Body, []byte(`"resourceVersion":"…"`)))
@@ -133,7 +134,7 @@ func movingParts(a client.Answer) client.Answer {
 	return a
 }
 
-// TestNG12_BrowsersGetIndentedLists asks with user agents that upstream takes for people.
+// TestNG12_BrowsersGetIndentedLists uses the user agents for which upstream pretty-prints by default.
 func TestNG12_BrowsersGetIndentedLists(t *testing.T) {
 	t.Parallel()
 	weir, upstream := mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken)
@@ -149,7 +150,7 @@ func TestNG12_BrowsersGetIndentedLists(t *testing.T) {
 	}
 }
 
-// forbidden are requests that Bob may not make; most would be answered by a mirror if he might.
+// forbidden are requests that Bob is not authorized to make. A mirror would otherwise serve most of them.
 var forbidden = []string{
 	"/api/v1/configmaps?resourceVersion=0", "/api/v1/namespaces/lock/configmaps?resourceVersion=0", "/api/v1/namespaces/lock/configmaps",
 	"/api/v1/namespaces/lock/configmaps?watch=1&resourceVersion=0", "/api/v1/watch/namespaces/lock/configmaps?resourceVersion=0",
@@ -160,7 +161,8 @@ var forbidden = []string{
 	"/api/v1/namespaces/x/../lock/secrets?resourceVersion=0", "/api/v1//namespaces/lock/secrets?resourceVersion=0", "/api/v1/namespaces/lock/secrets/?resourceVersion=0",
 }
 
-// TestAU12_NoRightNoData lets callers without rights ask, by straight paths and by crooked ones.
+// TestAU12_NoRightNoData sends unauthorized and unauthenticated requests, with canonical and non-canonical
+// paths.
 func TestAU12_NoRightNoData(t *testing.T) {
 	upstream, mirror := direct(t, cluster.BobToken), through(t, cluster.BobToken)
 	for _, path := range forbidden {
@@ -184,7 +186,8 @@ func TestAU12_NoRightNoData(t *testing.T) {
 	}
 }
 
-// TestReaderReadsTheMirrorAsHimself is the other side: who may read is answered, and was asked about by his own name.
+// TestReaderReadsTheMirrorAsHimself checks that an authorized user is served from the mirror, after an access
+// review under that user's own name.
 func TestReaderReadsTheMirrorAsHimself(t *testing.T) {
 	t.Parallel()
 	since := time.Now()
@@ -200,7 +203,8 @@ func TestReaderReadsTheMirrorAsHimself(t *testing.T) {
 	}
 }
 
-// TestAU01_AU02_IdentityHeadersChangeNothing sends the headers by which others act for a user, with and without the right to.
+// TestAU01_AU02_IdentityHeadersChangeNothing sends impersonation and front-proxy headers, with and without
+// permission to use them.
 func TestAU01_AU02_IdentityHeadersChangeNothing(t *testing.T) {
 	t.Parallel()
 	for _, token := range []string{cluster.BobToken, cluster.AdminToken, cluster.ReaderToken} {
@@ -221,7 +225,7 @@ func TestAU01_AU02_IdentityHeadersChangeNothing(t *testing.T) {
 	}
 }
 
-// TestCS03_ListWithoutRevisionIsFresh writes and asks, again and again.
+// TestCS03_ListWithoutRevisionIsFresh checks that consistent lists and gets observe the preceding write.
 func TestCS03_ListWithoutRevisionIsFresh(t *testing.T) {
 	t.Parallel()
 	for _, k := range bothKinds {
@@ -244,7 +248,7 @@ func TestCS03_ListWithoutRevisionIsFresh(t *testing.T) {
 	}
 }
 
-// TestRL04_NewKindIsServedAtOnce defines a kind while weir runs.
+// TestRL04_NewKindIsServedAtOnce creates a CRD while weir is running.
 func TestRL04_NewKindIsServedAtOnce(t *testing.T) {
 	t.Parallel()
 	weir, upstream := through(t, cluster.AdminToken), direct(t, cluster.AdminToken)
@@ -262,7 +266,7 @@ func TestRL04_NewKindIsServedAtOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	write(t, upstream, http.MethodPost, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", body)
-	for _, c := range []*client.Client{upstream, weir} { // weir second: then it has two seconds
+	for _, c := range []*client.Client{upstream, weir} { // wait for upstream first, so that its delay does not count against weir
 		wait.Eventually(t, c.Endpoint.Name+" serves the new kind", 10*time.Second, func() error {
 			answer, err := c.Send(t.Context(), client.Request{Path: "/apis/metering.weir.test/v1/fresh"})
 			if err == nil && answer.Status != http.StatusOK {

@@ -15,13 +15,14 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// lostWrites is how many changes the disaster forgets; the new history needs as many to reach the old revisions again.
+// lostWrites is the number of writes per kind that the restore discards. The new history needs as many to
+// reach the old revisions again.
 const lostWrites = 150
 
-// detection bounds how long weir may take to see that upstream's history went back. It asks when its feeds reconnect.
+// detection is the timeout for weir to detect the restore. It checks when its feeds reconnect.
 const detection = time.Minute
 
-// disaster is a control plane of its own whose etcd is put back to an older copy.
+// disaster is a dedicated control plane whose etcd is restored from a backup.
 type disaster struct {
 	t        *testing.T
 	plane    *cluster.Cluster
@@ -29,8 +30,8 @@ type disaster struct {
 	upstream *client.Client
 }
 
-// TestCS05_RestoredBackupEndsTheOldHistory writes, puts an older copy of the data back, and demands that weir ends every
-// watch with 410 and serves the new history only, even after that has passed the old one's revisions.
+// TestCS05_RestoredBackupEndsTheOldHistory restores etcd from a backup. weir must end every watch with 410
+// and serve only the new history, even after that passes the old one's revisions.
 func TestCS05_RestoredBackupEndsTheOldHistory(t *testing.T) {
 	plain := modes.IsPlain()
 	own, err := cluster.Start(t.Context(), cluster.Options{
@@ -81,7 +82,7 @@ func (d *disaster) write(name string, n int) map[kind]uint64 {
 	return last
 }
 
-// assertEnded reads what is left of a stream: it has to end, and by 410 if it is weir's.
+// assertEnded drains a watch and asserts that it ends. weir must end it with a 410.
 func (d *disaster) assertEnded(stream *client.Stream) {
 	d.t.Helper()
 	var last client.Event
@@ -101,7 +102,7 @@ func (d *disaster) assertEnded(stream *client.Stream) {
 	}
 }
 
-// assertNewHistory compares weir's own state with upstream's: nothing of the lost objects, everything of the new.
+// assertNewHistory asserts that weir's lists match upstream's and contain none of the lost objects.
 func (d *disaster) assertNewHistory() {
 	d.t.Helper()
 	for _, k := range bothKinds {
@@ -129,11 +130,12 @@ func (d *disaster) assertNewHistory() {
 	}
 }
 
-// assertOldRevisionRefused resumes at a revision that upstream has not reached: a clear error, or upstream's own silence.
+// assertOldRevisionRefused asserts that weir returns 410 for a watch from a revision of the old history that
+// upstream has not reached again.
 func (d *disaster) assertOldRevisionRefused(old uint64) {
 	d.t.Helper()
 	if d.plane.Weir.Plain {
-		return // upstream waits for the revision and skips what comes before
+		return // upstream waits for the revision and skips earlier events
 	}
 	stream := d.weir.MustWatch(d.t, fmt.Sprintf("%s?watch=1&resourceVersion=%d", configMaps.in("lock"), old))
 	if event := stream.Must(d.t, patience); event.Type != "ERROR" || event.Status().Code != http.StatusGone {
@@ -141,7 +143,7 @@ func (d *disaster) assertOldRevisionRefused(old uint64) {
 	}
 }
 
-// awaitMirrorOf is awaitMirror for a server that is not the run's own.
+// awaitMirrorOf is like awaitMirror, for a weir other than the shared one.
 func awaitMirrorOf(t testing.TB, plain bool, c *client.Client, path string, rv uint64) client.List {
 	t.Helper()
 	var list client.List

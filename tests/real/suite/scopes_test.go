@@ -13,7 +13,7 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// TestSE03_FieldSelectorOfACustomResource follows a field that a definition made selectable.
+// TestSE03_FieldSelectorOfACustomResource watches by a CRD's selectable field.
 func TestSE03_FieldSelectorOfACustomResource(t *testing.T) {
 	t.Parallel()
 	space := namespace(t)
@@ -58,7 +58,7 @@ func TestSE05_NamespacesWithACommonPrefix(t *testing.T) {
 	}
 }
 
-// TestSE10_NamespacesAreObjectsToo reads namespaces by name in every way there is.
+// TestSE10_NamespacesAreObjectsToo gets and watches a Namespace object by name.
 func TestSE10_NamespacesAreObjectsToo(t *testing.T) {
 	t.Parallel()
 	weir, upstream := mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken)
@@ -75,7 +75,7 @@ func TestSE10_NamespacesAreObjectsToo(t *testing.T) {
 	}
 }
 
-// TestEN04_NumbersStayAsTheyAre puts numbers that no float can hold into a custom resource.
+// TestEN04_NumbersStayAsTheyAre stores numbers in a custom resource that a float64 cannot represent.
 func TestEN04_NumbersStayAsTheyAre(t *testing.T) {
 	t.Parallel()
 	weir, upstream := mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken)
@@ -90,7 +90,7 @@ func TestEN04_NumbersStayAsTheyAre(t *testing.T) {
 	assertSameStream(t, fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=1&labelSelector=numbers", path, from), weir, upstream)
 }
 
-// TestPG12_CraftedTokenReadsNothingElse hands tokens in that were never given out.
+// TestPG12_CraftedTokenReadsNothingElse sends continue tokens that no server issued.
 func TestPG12_CraftedTokenReadsNothingElse(t *testing.T) {
 	t.Parallel()
 	weir, upstream := through(t, cluster.AdminToken), direct(t, cluster.AdminToken)
@@ -99,7 +99,7 @@ func TestPG12_CraftedTokenReadsNothingElse(t *testing.T) {
 		for _, revision := range []int64{int64(rv), -1, -7, 0} {
 			path := fmt.Sprintf("%s?continue=%s", configMaps.in("lock"), writeToken(revision, start))
 			got, want := weir.Must(t, client.Request{Path: path}), upstream.Must(t, client.Request{Path: path})
-			if revision < 0 { // a token of the newest state names a revision of the moment
+			if revision < 0 { // a negative revision means the latest, which varies
 				got, want = movingParts(got), movingParts(want)
 			}
 			assertSameAnswer(t, fmt.Sprintf("start %q at %d", start, revision), got, want)
@@ -107,7 +107,7 @@ func TestPG12_CraftedTokenReadsNothingElse(t *testing.T) {
 	}
 }
 
-// TestRL06_KindsThatCannotBeWatched asks for what upstream refuses.
+// TestRL06_KindsThatCannotBeWatched compares the errors for resources that do not support list or watch.
 func TestRL06_KindsThatCannotBeWatched(t *testing.T) {
 	t.Parallel()
 	weir, upstream := through(t, cluster.AdminToken), direct(t, cluster.AdminToken)
@@ -120,7 +120,7 @@ func TestRL06_KindsThatCannotBeWatched(t *testing.T) {
 	}
 }
 
-// TestRL08_DiscoveryKeepsItsTags asks for discovery and OpenAPI in their forms, and again with the tag that came.
+// TestRL08_DiscoveryKeepsItsTags checks that discovery and OpenAPI requests with a matching ETag return 304.
 func TestRL08_DiscoveryKeepsItsTags(t *testing.T) {
 	t.Parallel()
 	const aggregated = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
@@ -129,7 +129,7 @@ func TestRL08_DiscoveryKeepsItsTags(t *testing.T) {
 		{Path: "/apis", Header: http.Header{"Accept": {aggregated}}}, {Path: "/api", Header: http.Header{"Accept": {aggregated}}},
 		{Path: "/openapi/v2"}, {Path: "/openapi/v3/api/v1"},
 	} {
-		// What it describes may change meanwhile, and two apiservers may describe it differently for a moment.
+		// Retry: the document may change in between, and two apiservers may briefly disagree.
 		wait.Eventually(t, r.Path+" is not sent twice", 20*time.Second, func() error {
 			first := weir.Must(t, r)
 			again := client.Request{Path: r.Path, Header: http.Header{"If-None-Match": {first.Header.Get("Etag")}}}
@@ -144,7 +144,8 @@ func TestRL08_DiscoveryKeepsItsTags(t *testing.T) {
 	}
 }
 
-// TestSH07_NamespaceRangesOfClusterScopedObjects falls into one range: the hash of nothing.
+// TestSH07_NamespaceRangesOfClusterScopedObjects checks that cluster-scoped objects all fall into the range
+// that contains the hash of the empty namespace.
 func TestSH07_NamespaceRangesOfClusterScopedObjects(t *testing.T) {
 	t.Parallel()
 	weir := mirrored(t, cluster.AdminToken)
@@ -156,7 +157,7 @@ func TestSH07_NamespaceRangesOfClusterScopedObjects(t *testing.T) {
 	}
 }
 
-// TestSH10_SpellingsOfTheSelectorInTheQuery are all one selector.
+// TestSH10_SpellingsOfTheSelectorInTheQuery sends equivalent spellings of one shard selector.
 func TestSH10_SpellingsOfTheSelectorInTheQuery(t *testing.T) {
 	t.Parallel()
 	weir, reference := mirrored(t, cluster.AdminToken), gated(t)
@@ -174,7 +175,7 @@ func TestSH10_SpellingsOfTheSelectorInTheQuery(t *testing.T) {
 	}
 }
 
-// TestCL08_ManyWatchesOfOneClient opens more streams than one connection of an apiserver takes.
+// TestCL08_ManyWatchesOfOneClient opens more streams than an apiserver allows on one connection.
 func TestCL08_ManyWatchesOfOneClient(t *testing.T) {
 	t.Parallel()
 	const watches = 300

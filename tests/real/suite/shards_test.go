@@ -14,10 +14,10 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// shardCounts are the partitions that are tried.
+// shardCounts are the partition sizes under test.
 var shardCounts = []int{1, 2, 3, 4, 7, 16}
 
-// shardHeader is where weir says which selector it applied.
+// shardHeader is the header in which weir reports the shard selector it applied.
 const shardHeader = "Weir-Shard-Selector"
 
 // shardRange is one half-open part of the 64-bit hash space. The end may be 2^64, which no uint64 can hold.
@@ -47,7 +47,7 @@ func (r shardRange) String() string {
 
 func (r shardRange) query() string { return "&shardSelector=" + url.QueryEscape(r.String()) }
 
-// takes is the reference: FNV-1a of the field's bytes.
+// takes is the reference implementation of the selector: FNV-1a of the field's bytes.
 func (r shardRange) takes(o client.Object) bool {
 	field := o.Metadata.UID
 	if r.field == "namespace" {
@@ -59,14 +59,14 @@ func (r shardRange) takes(o client.Object) bool {
 	return at.Cmp(r.from) >= 0 && at.Cmp(r.to) < 0
 }
 
-// gated is a client of the apiserver that has the shard feature.
+// gated returns a client of the apiserver with ShardedListAndWatch enabled.
 func gated(t testing.TB) *client.Client {
 	c := client.New(plane.Gated.Direct(), cluster.AdminToken, agent(t, "gated"))
 	t.Cleanup(c.Close)
 	return c
 }
 
-// TestSH01_ShardedListsPartitionTheList asks for every range of every partition at one revision.
+// TestSH01_ShardedListsPartitionTheList lists every range of every partition at one revision.
 func TestSH01_ShardedListsPartitionTheList(t *testing.T) {
 	t.Parallel()
 	for _, k := range bothKinds {
@@ -87,7 +87,7 @@ func TestSH01_ShardedListsPartitionTheList(t *testing.T) {
 	}
 }
 
-// populate makes objects with uids of upstream's choice, so that they are spread over the space.
+// populate creates objects, whose random UIDs spread them over the hash space, and returns the last revision.
 func populate(t testing.TB, k kind, space string, objects int) uint64 {
 	t.Helper()
 	upstream := direct(t, cluster.AdminToken)
@@ -116,7 +116,8 @@ func assertPartition(t *testing.T, path string, ranges []shardRange) {
 			union = append(union, string(item))
 		}
 	}
-	// Upstream without the feature gives everything; both sides are put in the same order, for ranges are not keys.
+	// Upstream without the feature returns the full list. Sort both sides, because hash order is not key
+	// order.
 	var whole []string
 	for _, item := range parseList(t, upstream.Get(t, path).Body).Items {
 		whole = append(whole, string(item))
@@ -130,10 +131,10 @@ func assertPartition(t *testing.T, path string, ranges []shardRange) {
 
 var shardInfo = regexp.MustCompile(`,?"shardInfo":\{"selector":"[^"]*"\}`)
 
-// withoutShardInfo takes out what upstream leaves out for custom resources.
+// withoutShardInfo removes shardInfo, which upstream omits for custom resources.
 func withoutShardInfo(body []byte) []byte { return shardInfo.ReplaceAll(body, nil) }
 
-// assertShardInfo demands that weir says what it applied, for custom resources too.
+// assertShardInfo asserts that weir reports the applied selector, also for custom resources.
 func assertShardInfo(t testing.TB, answer client.Answer, r shardRange) {
 	t.Helper()
 	if plane.Weir.Plain {
@@ -178,7 +179,8 @@ func TestSH01_ShardedPages(t *testing.T) {
 	}
 }
 
-// TestSH03_BrokenShardSelectorIsABadRequest is a ruling of weir's own: upstream with the feature answers 500.
+// TestSH03_BrokenShardSelectorIsABadRequest covers an intended difference: upstream with the feature returns
+// 500.
 func TestSH03_BrokenShardSelectorIsABadRequest(t *testing.T) {
 	t.Parallel()
 	want := http.StatusBadRequest
@@ -202,7 +204,7 @@ func TestSH03_BrokenShardSelectorIsABadRequest(t *testing.T) {
 	}
 }
 
-// TestSH03_ShortBoundsAreAccepted is another: upstream takes sixteen digits only.
+// TestSH03_ShortBoundsAreAccepted covers an intended difference: upstream requires 16 hex digits.
 func TestSH03_ShortBoundsAreAccepted(t *testing.T) {
 	t.Parallel()
 	if plane.Weir.Plain {
@@ -220,7 +222,8 @@ func TestSH03_ShortBoundsAreAccepted(t *testing.T) {
 	}
 }
 
-// TestSH02_ShardSelectorIsNeverIgnored asks in forms that weir can't serve, and for a deletion.
+// TestSH02_ShardSelectorIsNeverIgnored sends a shard selector with encodings and a resource that no mirror
+// serves, and an undecodable selector.
 func TestSH02_ShardSelectorIsNeverIgnored(t *testing.T) {
 	t.Parallel()
 	if plane.Weir.Plain {
@@ -247,7 +250,8 @@ func TestSH02_ShardSelectorIsNeverIgnored(t *testing.T) {
 	}
 }
 
-// TestSH09_ShardedDeletionDeletesNothingElse must never reach an upstream that would delete everything.
+// TestSH09_ShardedDeletionDeletesNothingElse checks that a sharded deletecollection is not forwarded to an
+// upstream that would ignore the selector and delete everything.
 func TestSH09_ShardedDeletionDeletesNothingElse(t *testing.T) {
 	t.Parallel()
 	space := namespace(t)

@@ -65,7 +65,7 @@ func shuffle(t testing.TB, upstream *client.Client, k kind, space string) uint64
 	return write(t, upstream, http.MethodPost, k.in(space), k.object("z", `"step":"4"`))
 }
 
-// replayShard resumes in the middle of the history, and opens a stream of the state.
+// replayShard resumes a watch from the middle of the history, and then checks a streaming list.
 func replayShard(t *testing.T, recorder *record.Recorder, k kind, space string, r shardRange, last uint64) {
 	t.Helper()
 	weir := mirrored(t, cluster.AdminToken)
@@ -83,7 +83,7 @@ func replayShard(t *testing.T, recorder *record.Recorder, k kind, space string, 
 	for len(events) == 0 || !events[len(events)-1].Meta().EndsInitialEvents() {
 		events = append(events, state.Must(t, patience))
 	}
-	// The bookmark may be past the record, which ends with this namespace's last change; the state is the same.
+	// The bookmark may be later than this namespace's last recorded change; the state is the same.
 	items, err := recorder.Snapshot(r.takes, last)
 	if err != nil {
 		t.Fatal(err)

@@ -12,10 +12,10 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// TestPF01_StrangersCostOthersNothing has callers without a valid credential ask while others write and read. Upstream
-// answers a stranger and then closes the whole connection (it sends GOAWAY), on which others may have requests under way:
-// those it never looked at have to be sent again, and none may be carried out twice. It runs alone, as do all tests with
-// strangers: what it finds would fail the others too.
+// TestPF01_StrangersCostOthersNothing sends unauthenticated requests while other clients read and write.
+// After responding to an unauthenticated client, upstream sends GOAWAY on a connection that may have other
+// requests in flight. The unprocessed ones must be retried, and none may execute twice. Like all tests with
+// unauthenticated clients it runs serially, because a bug here would fail other tests too.
 func TestPF01_StrangersCostOthersNothing(t *testing.T) {
 	const writes, limit = 150, 20 * time.Second
 	space := namespace(t)
@@ -27,7 +27,7 @@ func TestPF01_StrangersCostOthersNothing(t *testing.T) {
 		c := through(t, token)
 		strangers.Go(func() {
 			for ctx.Err() == nil {
-				_, _ = c.Send(ctx, client.Request{Path: "/api/v1/namespaces/lock/pods/pump"}) // its answer is another test's
+				_, _ = c.Send(ctx, client.Request{Path: "/api/v1/namespaces/lock/pods/pump"}) // other tests check this response
 			}
 		})
 	}
@@ -52,7 +52,7 @@ func TestPF01_StrangersCostOthersNothing(t *testing.T) {
 	}
 }
 
-// once sends a request that has to be answered within a limit.
+// once sends a request and expects status want within the limit.
 func once(t *testing.T, c *client.Client, limit time.Duration, r client.Request, want int) {
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()

@@ -13,7 +13,7 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// frame is one line of a stream as far as two servers must agree on it: bookmarks may name other revisions.
+// frame is a watch event with any bookmark revision masked, since that may differ between servers.
 type frame string
 
 var revision = regexp.MustCompile(`"resourceVersion":"\d+"`)
@@ -30,8 +30,8 @@ func frames(events []client.Event) []frame {
 	return all
 }
 
-// assertSameStream opens a watch that ends by itself at both servers and compares every frame. Bookmarks that are not
-// the end of the initial events depend on the moment and are left out.
+// assertSameStream opens a watch with a timeout on both servers and compares every event. It ignores all
+// bookmarks but initial-events-end, because their timing varies.
 func assertSameStream(t testing.TB, query string, weir, upstream *client.Client) {
 	t.Helper()
 	var got, want []client.Event
@@ -80,7 +80,7 @@ func compareFrames(t testing.TB, query string, got, want []frame) {
 	}
 }
 
-// TestBW01_InitialEventsAsUpstream goes through the combinations of what a watch may ask of the initial state.
+// TestBW01_InitialEventsAsUpstream covers the combinations of resourceVersion and sendInitialEvents.
 func TestBW01_InitialEventsAsUpstream(t *testing.T) {
 	t.Parallel()
 	for _, k := range bothKinds {
@@ -107,7 +107,7 @@ func TestBW01_InitialEventsAsUpstream(t *testing.T) {
 	}
 }
 
-// TestSE06_OldWatchPaths uses the paths that put "watch" in front of the collection.
+// TestSE06_OldWatchPaths uses the deprecated /watch/ paths.
 func TestSE06_OldWatchPaths(t *testing.T) {
 	t.Parallel()
 	for _, path := range []string{
@@ -127,13 +127,13 @@ func TestSE06_OldWatchPaths(t *testing.T) {
 	}
 }
 
-// TestSE08_WatchObeysTheSelectorOfTheList opens the initial events of every collection that is also listed.
+// TestSE08_WatchObeysTheSelectorOfTheList compares the initial events for the paths in collections.
 func TestSE08_WatchObeysTheSelectorOfTheList(t *testing.T) {
 	t.Parallel()
 	const named = "fieldSelector=metadata.name"
 	for _, path := range collections {
 		if path == "/api/v1/configmaps?" || path == "/apis/metering.weir.test/v1/gauges?" || bytes.Contains([]byte(path), []byte(named)) {
-			continue // other tests write to these meanwhile, or the name is a test of its own
+			continue // other tests write to these concurrently, or cover selection by name
 		}
 		t.Run(path, func(t *testing.T) {
 			t.Parallel()
@@ -143,7 +143,7 @@ func TestSE08_WatchObeysTheSelectorOfTheList(t *testing.T) {
 	}
 }
 
-// badQueries are refused before anything is read; upstream's body is the expectation.
+// badQueries fail validation. weir's response must equal upstream's.
 var badQueries = []string{
 	"limit=abc", "limit=", "timeoutSeconds=abc", "timeoutSeconds=1.5", "resourceVersion=abc", "resourceVersion=-1",
 	"resourceVersionMatch=Exact", "resourceVersionMatch=exact&resourceVersion=5", "resourceVersionMatch=Exact&resourceVersion=0",
@@ -159,7 +159,7 @@ var badQueries = []string{
 	"watch=1&limit=x", "watch=1&labelSelector=%3D", "timeout=abc&resourceVersion=0",
 }
 
-// TestBadRequestsAreRefusedAsUpstreamDoes compares whole answers.
+// TestBadRequestsAreRefusedAsUpstreamDoes compares the complete error responses.
 func TestBadRequestsAreRefusedAsUpstreamDoes(t *testing.T) {
 	t.Parallel()
 	weir, upstream := through(t, cluster.AdminToken), direct(t, cluster.AdminToken)
@@ -177,7 +177,7 @@ func TestBadRequestsAreRefusedAsUpstreamDoes(t *testing.T) {
 	}
 }
 
-// TestWatchWithABadRevisionIsABadRequest is one of weir's own rulings: upstream answers 500.
+// TestWatchWithABadRevisionIsABadRequest covers an intended difference: upstream returns 500.
 func TestWatchWithABadRevisionIsABadRequest(t *testing.T) {
 	t.Parallel()
 	want := 400

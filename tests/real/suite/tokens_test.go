@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// token is what a continue token says. Upstream writes the start key with a slash in front when its cache made the token
-// and without when etcd did; both mean the same place, and one chain may mix them.
+// token is a decoded continue token. Upstream's start key has a leading slash if the watch cache served the
+// page, and none if etcd did. The two are equivalent, and one paginated list may mix them.
 type token struct {
 	Version string `json:"v"`
 	RV      int64  `json:"rv"`
@@ -38,7 +38,7 @@ func withoutToken(body []byte) []byte {
 	return tokenField.ReplaceAll(body, []byte(`"continue":"…"`))
 }
 
-// writeToken makes a token that no server gave out; the start is written as JSON text.
+// writeToken forges a continue token. start must already be JSON-escaped.
 func writeToken(rv int64, start string) string {
 	return base64.RawURLEncoding.EncodeToString(fmt.Appendf(nil, `{"v":"meta.k8s.io/v1","rv":%d,"start":"%s"}`, rv, start))
 }

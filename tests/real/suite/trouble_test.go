@@ -17,7 +17,7 @@ import (
 	"weir.dev/tests/real/record"
 )
 
-// followed is one watch through weir beside the truth about it.
+// followed is a watch through weir together with the recorded upstream history.
 type followed struct {
 	kind   kind
 	space  string
@@ -27,7 +27,7 @@ type followed struct {
 	client *client.Client
 }
 
-// followBoth opens a watch of each kind that trouble must not end.
+// followBoth opens one watch per kind. The watches must survive the injected faults.
 func followBoth(t testing.TB) []*followed {
 	t.Helper()
 	var all []*followed
@@ -41,7 +41,7 @@ func followBoth(t testing.TB) []*followed {
 	return all
 }
 
-// judge waits for everything that was written, within the limit, on the stream that was open all the time.
+// judge reads the open watch up to revision last, within the limit, and checks the events.
 func (f *followed) judge(t testing.TB, last uint64, limit time.Duration) {
 	t.Helper()
 	if err := f.truth.Await(last, limit); err != nil {
@@ -82,7 +82,7 @@ func judgeAll(t testing.TB, all []*followed, last []uint64, limit time.Duration)
 	}
 }
 
-// feedFromA moves every feed to instance A, and then opens the way to B again.
+// feedFromA forces every feed onto instance A, and then makes B reachable again.
 func feedFromA(t testing.TB, all []*followed) {
 	t.Helper()
 	plane.B.Relay.Refuse(true)
@@ -91,7 +91,8 @@ func feedFromA(t testing.TB, all []*followed) {
 	plane.B.Relay.Refuse(false)
 }
 
-// TestRF03_RestartOfOneApiserverCausesNoList restarts the instance that all feeds read from. The other still has the log.
+// TestRF03_RestartOfOneApiserverCausesNoList restarts the instance that all feeds read from. The other
+// instance still has the watch history.
 func TestRF03_RestartOfOneApiserverCausesNoList(t *testing.T) {
 	all := followBoth(t)
 	feedFromA(t, all)
@@ -102,14 +103,15 @@ func TestRF03_RestartOfOneApiserverCausesNoList(t *testing.T) {
 	judgeAll(t, all, touch(t, all, 20), time.Minute)
 	for _, f := range all {
 		for _, e := range audit.From(requests(t, audit.Filter{Since: since, Resource: f.kind.plural, Verb: "list"}), audit.Feed) {
-			if !e.IsComparison() && !strings.Contains(e.URI, "fieldSelector=metadata.name") { // those are questions about one name
+			if !e.IsComparison() && !strings.Contains(e.URI, "fieldSelector=metadata.name") { // single-name lists are probes, not relists
 				t.Errorf("weir listed again: %s", e)
 			}
 		}
 	}
 }
 
-// TestCL04_CutConnectionsCostNoClientAnything cuts all of weir's connections again and again while there are writes.
+// TestCL04_CutConnectionsCostNoClientAnything repeatedly cuts all of weir's upstream connections during
+// writes.
 func TestCL04_CutConnectionsCostNoClientAnything(t *testing.T) {
 	all := followBoth(t)
 	const rounds = 6
@@ -123,7 +125,7 @@ func TestCL04_CutConnectionsCostNoClientAnything(t *testing.T) {
 	judgeAll(t, all, last, time.Minute)
 }
 
-// TestRF07_ChangesDuringAnOutageAreTold takes both apiservers away from weir, and brings them back.
+// TestRF07_ChangesDuringAnOutageAreTold writes while weir can reach neither apiserver.
 func TestRF07_ChangesDuringAnOutageAreTold(t *testing.T) {
 	all := followBoth(t)
 	upstream := direct(t, cluster.AdminToken)
@@ -144,7 +146,8 @@ func TestRF07_ChangesDuringAnOutageAreTold(t *testing.T) {
 	judgeAll(t, all, last, time.Minute)
 }
 
-// TestCS07_RevisionAheadOfWeirIsWaitedFor lets weir's view lag and asks for what it has not seen yet.
+// TestCS07_RevisionAheadOfWeirIsWaitedFor delays weir's upstream traffic and requests a revision it has not
+// seen yet.
 func TestCS07_RevisionAheadOfWeirIsWaitedFor(t *testing.T) {
 	const lag = 700 * time.Millisecond
 	upstream := direct(t, cluster.AdminToken)
@@ -175,8 +178,8 @@ func TestCS07_RevisionAheadOfWeirIsWaitedFor(t *testing.T) {
 	}
 }
 
-// TestCT04_SilentApiserverIsLeft freezes the instance that all feeds read from: nothing is cut, nothing is said. The
-// bound is that of a client that pings a silent connection after 30 s and waits 15 s for the answer.
+// TestCT04_SilentApiserverIsLeft freezes the instance that all feeds read from, so connections stay open but
+// idle. The bound allows for a client that pings after 30 s of silence and waits 15 s for the reply.
 func TestCT04_SilentApiserverIsLeft(t *testing.T) {
 	if !modes.IsLong() {
 		t.Skip("takes a minute; WEIR_LONG=1 runs it")
@@ -195,8 +198,9 @@ func TestCT04_SilentApiserverIsLeft(t *testing.T) {
 	judgeAll(t, all, touch(t, all, 5), time.Minute)
 }
 
-// TestCT04_ASilentApiserverMakesNoAnswerWrong freezes the instance that all feeds read from while weir is asked: the mirror answers as
-// before, what has to be fresh holds what was written meanwhile, whoever gives it, and the watches go on with the instance.
+// TestCT04_ASilentApiserverMakesNoAnswerWrong freezes the instance that all feeds read from. The mirror must
+// keep serving resourceVersion=0, consistent lists from any source must include the latest writes, and
+// watches must continue once the instance resumes.
 func TestCT04_ASilentApiserverMakesNoAnswerWrong(t *testing.T) {
 	all := followBoth(t)
 	feedFromA(t, all)
@@ -231,7 +235,8 @@ func TestCT04_ASilentApiserverMakesNoAnswerWrong(t *testing.T) {
 	judgeAll(t, all, last, patience)
 }
 
-// TestWR08_RF08_RevisionFromBeforeWeirsRestart kills a weir of its own, and asks the next one for what it missed. What one weir showed, another knows or waits for.
+// TestWR08_RF08_RevisionFromBeforeWeirsRestart kills a dedicated weir and resumes a watch on its replacement.
+// The replacement must know, or wait for, any revision that the first one served.
 func TestWR08_RF08_RevisionFromBeforeWeirsRestart(t *testing.T) {
 	upstream := direct(t, cluster.AdminToken)
 	space := namespace(t)
@@ -283,7 +288,8 @@ func startWeir(t testing.TB, name string) *cluster.Weir {
 	return w
 }
 
-// assertAllOrExpired takes either all changes or the one error that makes a client list again. Silence is neither.
+// assertAllOrExpired asserts that the watch delivers either all changes or a 410 that makes the client
+// relist. A silent watch fails.
 func assertAllOrExpired(t testing.TB, recorder *record.Recorder, stream *client.Stream, after, last uint64) {
 	t.Helper()
 	first := stream.Must(t, patience)

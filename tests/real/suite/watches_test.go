@@ -15,10 +15,11 @@ import (
 	"weir.dev/tests/real/record"
 )
 
-// patience is how long an event may take that has to come.
+// patience is the timeout for an expected event.
 const patience = 15 * time.Second
 
-// story writes a history of every kind of change into a namespace, recorded, and returns its last revision.
+// story writes and records every type of change in a new namespace. It returns the recorder, the namespace
+// and the last revision.
 func story(t testing.TB, k kind) (*record.Recorder, string, uint64) {
 	t.Helper()
 	space := namespace(t)
@@ -41,7 +42,7 @@ func story(t testing.TB, k kind) (*record.Recorder, string, uint64) {
 	patch("second", `"color":"red"`) // enters it
 	remove("second")
 	post("second", `"color":"blue"`) // another object of the same name
-	remove("second")                 // never matched as a whole
+	remove("second")                 // never matched color=red
 	post("second", `"color":"red"`)
 	patch("second", `"color":null`)
 	patch("first", `"color":"red"`)
@@ -90,7 +91,8 @@ func resume(t *testing.T, weir *client.Client, recorder *record.Recorder, path, 
 	}
 }
 
-// TestSE02_SelectorTransitions follows a selector live, and by replay compares every frame with upstream's own.
+// TestSE02_SelectorTransitions replays a history through several selectors and compares every event with
+// upstream's.
 func TestSE02_SelectorTransitions(t *testing.T) {
 	t.Parallel()
 	for _, k := range bothKinds {
@@ -127,7 +129,7 @@ func TestSE01_DeletionsCarryTheRevisionOfTheDeletion(t *testing.T) {
 	}
 }
 
-// TestWR13_RecreatedObjectIsAnotherObject deletes and recreates one name again and again under an open watch.
+// TestWR13_RecreatedObjectIsAnotherObject repeatedly deletes and recreates one name during a watch.
 func TestWR13_RecreatedObjectIsAnotherObject(t *testing.T) {
 	t.Parallel()
 	const rounds = 40
@@ -159,7 +161,7 @@ func TestWR13_RecreatedObjectIsAnotherObject(t *testing.T) {
 	}
 }
 
-// TestWR07_TooOldRevisionIsExpiredInTheStream asks for what no history reaches back to.
+// TestWR07_TooOldRevisionIsExpiredInTheStream watches from a revision older than any retained history.
 func TestWR07_TooOldRevisionIsExpiredInTheStream(t *testing.T) {
 	t.Parallel()
 	weir := through(t, cluster.AdminToken)
@@ -193,7 +195,8 @@ func TestCT02_WatchEndsWhenItsTimeIsUp(t *testing.T) {
 	}
 }
 
-// TestBW08_BW09_BookmarksComeBeforeTheEnd gives a watch a reason for bookmarks in another namespace.
+// TestBW08_BW09_BookmarksComeBeforeTheEnd advances the revision with a write in another namespace, and
+// expects a bookmark before the watch times out.
 func TestBW08_BW09_BookmarksComeBeforeTheEnd(t *testing.T) {
 	t.Parallel()
 	for _, k := range bothKinds {

@@ -18,7 +18,7 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// webSocket opens one; an answer other than 101 comes back with the error.
+// webSocket opens a WebSocket. If the status is not 101, it returns the response along with the error.
 func webSocket(t testing.TB, endpoint client.Endpoint, path string, header http.Header, protocols ...string) (*websocket.Conn, *http.Response, error) {
 	t.Helper()
 	roots := x509.NewCertPool()
@@ -35,12 +35,12 @@ func webSocket(t testing.TB, endpoint client.Endpoint, path string, header http.
 	return socket, answer, err
 }
 
-// page is the header of a page that asks with the admin's token.
+// page returns the headers of a browser request with the admin's token.
 func page() http.Header {
 	return http.Header{"Origin": {"https://weir.test"}, "Authorization": {"Bearer " + cluster.AdminToken}}
 }
 
-// readFrames reads text frames until there are as many as wanted, or the socket is closed.
+// readFrames reads the given number of text frames, or until the socket closes.
 func readFrames(t testing.TB, socket *websocket.Conn, most int) ([]string, error) {
 	t.Helper()
 	var read []string
@@ -60,8 +60,8 @@ func readFrames(t testing.TB, socket *websocket.Conn, most int) ([]string, error
 	return read, nil
 }
 
-// TestUG01_WatchesOverWebSocket watches a mirrored kind and one that is not, at weir and at upstream: one frame for each event,
-// the same at both, and pings are answered.
+// TestUG01_WatchesOverWebSocket watches mirrored and unmirrored resources on weir and upstream. Both must
+// send the same frame for each event and reply to pings.
 func TestUG01_WatchesOverWebSocket(t *testing.T) {
 	t.Parallel()
 	upstream := direct(t, cluster.AdminToken)
@@ -84,7 +84,7 @@ func TestUG01_WatchesOverWebSocket(t *testing.T) {
 			}
 			sockets = append(sockets, socket)
 		}
-		// A pong is noticed while a frame is read, so there are frames until both have come.
+		// Pongs are handled only during reads, so keep producing events until both have arrived.
 		for number := 0; number < 2 || len(pongs) < 2; number++ {
 			if number == 20 {
 				t.Fatalf("%s: %d of 2 pings were answered", k.plural, len(pongs))
@@ -109,7 +109,7 @@ func TestUG01_WatchesOverWebSocket(t *testing.T) {
 	}
 }
 
-// TestUG01_ErrorsOfWatchesOverWebSocket asks for what is refused before the upgrade.
+// TestUG01_ErrorsOfWatchesOverWebSocket sends requests that are rejected before the upgrade.
 func TestUG01_ErrorsOfWatchesOverWebSocket(t *testing.T) {
 	t.Parallel()
 	path := configMaps.in("lock") + "?watch=1&resourceVersion=0"
@@ -137,7 +137,8 @@ func TestUG01_ErrorsOfWatchesOverWebSocket(t *testing.T) {
 	}
 }
 
-// TestAU15_TokensAmongTheProtocols gives the token as pages have to: it is taken, is not said back, and is in no log of weir's.
+// TestAU15_TokensAmongTheProtocols sends the token as a WebSocket subprotocol, as browsers must. It must be
+// accepted, and appear in neither the response nor weir's log.
 func TestAU15_TokensAmongTheProtocols(t *testing.T) {
 	t.Parallel()
 	bearer := func(token string) string {
