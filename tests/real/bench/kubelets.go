@@ -18,32 +18,32 @@ import (
 )
 
 const (
-	// markLimit is when a WatchList that has not come to the end of its initial events counts as failed.
+	// markLimit is the timeout for a WatchList to finish its initial events.
 	markLimit = 30 * time.Second
-	// streamsEach is how many streams share a connection: what an apiserver allows.
+	// streamsEach is the number of streams per connection, the apiserver's limit.
 	streamsEach = 100
-	// held is how long all streams stay open after the last of them has come to its mark.
+	// held is how long all streams stay open after the last one has synced.
 	held = 2 * time.Second
-	// settling is how long everything rests after the streams of a run were closed.
+	// settling is the idle time after a run's streams are closed.
 	settling = 3 * time.Second
 )
 
-// endMark is what the bookmark at the end of the initial events contains, and no other event.
+// endMark identifies the initial-events-end bookmark.
 var endMark = []byte(`"k8s.io/initial-events-end":"true"`)
 
-// kubelets is one run: WatchLists by name, begun at an even rate and held.
+// kubelets is one run: single-object WatchLists that are opened at a steady rate and kept open.
 type kubelets struct {
 	settings
 	atWeir bool
 	agent  string
 
 	mu       sync.Mutex
-	marks    []time.Duration // from the moment at which it was to be begun
+	marks    []time.Duration // time to sync, from the scheduled start
 	answered map[string]int
 	failed   map[string]int
-	early    int // streams that ended before they were closed
+	early    int // streams that the server ended early
 
-	began, ended time.Time // from the first request to the last mark
+	began, ended time.Time // first request and last sync
 	used         spent
 	asked        asked
 }
@@ -57,10 +57,10 @@ func newKubelets(s settings, atWeir bool) *kubelets {
 	return &kubelets{settings: s, atWeir: atWeir, agent: agent, answered: map[string]int{}, failed: map[string]int{}}
 }
 
-// measureKubelets runs the scenario at two rates, each at weir and straight at upstream, while another kind is written. The
-// first result is what breaks a bound in counts.
+// measureKubelets runs the scenario at two rates, each against weir and directly against upstream, while
+// another resource is being written. The first result lists the violated count-based bounds.
 func measureKubelets(ctx context.Context, p *plane) ([]error, error) {
-	// The load shares the processors: its collector, and its idle threads that spin, would be part of every latency.
+	// The load generator shares the CPUs, so its GC and spinning idle threads would add to every latency.
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	runs := []*kubelets{
@@ -85,10 +85,10 @@ func measureKubelets(ctx context.Context, p *plane) ([]error, error) {
 	return printKubelets(runs, rate), p.printProofs(ctx)
 }
 
-// watchList is the query of a kubelet that follows one object, but for its name.
+// watchList is a kubelet's query for one object. The caller appends the name.
 const watchList = "?watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&fieldSelector=metadata.name%3D"
 
-// wanted is the path of a run's n-th WatchList: both kinds, then all namespaces, then all names in turn.
+// wanted returns the path of the n-th WatchList, cycling through kinds, then namespaces, then names.
 func (p *plane) wanted(n int) string {
 	k := []kind{secrets, configMaps}[n%2]
 	near := p.stock[k.plural]
@@ -99,11 +99,11 @@ func (p *plane) wanted(n int) string {
 	return strings.TrimSuffix(collection, "/") + watchList + name
 }
 
-// run begins the WatchLists, waits until each has come to its mark or failed, holds them for a while and closes them.
+// run opens the WatchLists, waits until each has synced or failed, holds them open briefly and closes them.
 func (k *kubelets) run(ctx context.Context, p *plane) error {
 	clients := p.clients(k.atWeir, k.agent, 1+k.watches/streamsEach)
 	defer clients.Close()
-	for _, c := range clients { // a kubelet's connection is there already
+	for _, c := range clients { // connect first, as a kubelet would have
 		if _, err := c.Send(ctx, client.Request{Path: "/version"}); err != nil {
 			return err
 		}
@@ -141,14 +141,15 @@ func (k *kubelets) run(ctx context.Context, p *plane) error {
 	return pause(ctx, settling)
 }
 
-// due is a WatchList that is to be begun at a moment.
+// due is a WatchList and its scheduled start time.
 type due struct {
 	client *client.Client
 	uri    string
 	at     time.Time
 }
 
-// follow reads one stream until it is closed. It says when the initial events are over, or will never be.
+// follow reads one stream until it is closed. It calls marked once the initial events end or the stream
+// fails.
 func (k *kubelets) follow(ctx context.Context, d due, marked func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -172,7 +173,7 @@ func (k *kubelets) follow(ctx context.Context, d due, marked func()) {
 
 var errNoMark = errors.New("no mark in time")
 
-// open begins a stream and returns its lines and where they come from. The body is closed with the context.
+// open opens a stream and returns its reader and response source. The body is closed when ctx is done.
 func open(ctx context.Context, d due) (*bufio.Reader, string, error) {
 	response, err := d.client.Open(ctx, client.Request{Path: d.uri})
 	if err != nil {
@@ -185,7 +186,7 @@ func open(ctx context.Context, d due) (*bufio.Reader, string, error) {
 	return bufio.NewReaderSize(response.Body, longestLine), source(response.Header), nil
 }
 
-// longestLine is room for an event of a small object.
+// longestLine is a buffer size that fits one event of a small object.
 const longestLine = 8 << 10
 
 func (k *kubelets) mark(after time.Duration, by string) {

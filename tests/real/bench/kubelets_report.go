@@ -8,11 +8,11 @@ import (
 // The bounds of the kubelet scenario.
 const (
 	markTail      = 300 * time.Millisecond
-	mostEachSpace = 10 // requests a second and namespace
+	mostEachSpace = 10 // requests per second and namespace
 )
 
-// printKubelets prints what the runs came to, and returns what breaks a bound in counts. Runs come in pairs, at weir and
-// straight at upstream.
+// printKubelets prints the results and returns the violated count-based bounds. Runs come in pairs: against
+// weir, then directly against upstream.
 func printKubelets(runs []*kubelets, writes float64) []error {
 	printMarks(runs, writes)
 	printParties(runs)
@@ -92,7 +92,7 @@ func printAsked(runs []*kubelets) {
 	t.print()
 }
 
-// asksLittle judges the counts of a run at weir by those of the same run straight at upstream.
+// asksLittle checks a weir run's upstream request counts against the per-namespace limit and the direct run.
 func (k *kubelets) asksLittle(straight *kubelets) bool {
 	total, _ := k.asked.busiest()
 	rate := float64(total) / k.ended.Sub(k.began).Seconds()

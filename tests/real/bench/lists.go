@@ -7,17 +7,18 @@ import (
 )
 
 const (
-	// turnLength is how long one way of asking is measured before the next one is.
+	// turnLength is how long one variant is measured before the next.
 	turnLength = 2 * time.Second
-	// listClients is how many connections the lists of one way of asking are spread over.
+	// listClients is the number of connections per variant.
 	listClients = 4
 	pageSize    = 500
-	// pageShare is the part of the rate at which pages of the large collection are asked for: each costs an apiserver tens of
-	// milliseconds of processor time.
+	// pageShare divides the rate for pages of the large collection, each of which costs an apiserver tens of
+	// milliseconds of CPU time.
 	pageShare = 4
 )
 
-// The ways of asking, in the order of their turns. "Any" is an answer that need not be fresh, which tells what freshness costs.
+// The request variants (ways), in measurement order. Fresh is a consistent list. Any allows a stale response,
+// as the baseline for the cost of freshness.
 const (
 	weirFresh = iota
 	upstreamFresh
@@ -26,21 +27,21 @@ const (
 	ways
 )
 
-// form is what is asked of a collection.
+// form is the shape of a list request.
 type form struct {
 	kind    kind
 	objects int
 	paged   bool // the first page only
-	whole   bool // one after the other, since each takes long
+	whole   bool // sent sequentially, because each is slow
 }
 
-// cell is one form of list at one pace, asked for in all ways.
+// cell is one form of list on a busy or quiet resource, measured in all variants.
 type cell struct {
 	form
 	busy    bool
 	ways    [ways]*figures
-	control *figures // nobody asks
-	writes  float64  // a second, to this kind or to another
+	control *figures // baseline without requests
+	writes  float64  // per second, to this resource or another
 }
 
 func (f form) title() string {
@@ -61,8 +62,8 @@ func (c *cell) pace() string {
 	return "quiet"
 }
 
-// path is what a way asks for. A page from a cache is asked for with a revision that every mirror has long passed: with
-// resourceVersion=0 the limit would be ignored.
+// path returns a variant's request path. A cached page uses resourceVersion=1, which every mirror has passed,
+// because resourceVersion=0 would ignore the limit.
 func (f form) path(way int) string {
 	isAny := way == weirAny || way == upstreamAny
 	switch {
@@ -77,7 +78,7 @@ func (f form) path(way int) string {
 	}
 }
 
-// rate is how many are asked for a second.
+// rate returns the requests per second for this form.
 func (f form) rate(lists int) int {
 	if f.paged {
 		return max(1, lists/pageShare)
@@ -85,7 +86,8 @@ func (f form) rate(lists int) int {
 	return lists
 }
 
-// measureLists measures every form at both paces and prints the tables; the first result is what was not answered.
+// measureLists measures every form, busy and quiet, and prints the tables. The first result lists failed
+// requests.
 func measureLists(ctx context.Context, p *plane) ([]error, error) {
 	forms := []form{
 		{kind: gauges, objects: fewObjects},
@@ -134,7 +136,7 @@ func newCell(f form, busy bool) *cell {
 	return c
 }
 
-// measureCell lets the ways take turns while somebody writes: to the kind, or to another one.
+// measureCell alternates between the variants while this resource (busy) or another (quiet) is being written.
 func (p *plane) measureCell(ctx context.Context, c *cell, clients [ways]pool) error {
 	written := leases
 	if c.busy {
@@ -151,7 +153,7 @@ func (p *plane) measureCell(ctx context.Context, c *cell, clients [ways]pool) er
 }
 
 func (p *plane) takeTurns(ctx context.Context, c *cell, clients [ways]pool) error {
-	for way := range c.ways { // opens connections, and asks who may read
+	for way := range c.ways { // warm up connections and authorization
 		newFigures().list(ctx, clients[way].turn(0), c.path(way), time.Now())
 	}
 	if err := pause(ctx, time.Second); err != nil {
@@ -174,7 +176,7 @@ func (p *plane) takeTurns(ctx context.Context, c *cell, clients [ways]pool) erro
 	return nil
 }
 
-// turn is one turn of one way.
+// turn measures one variant for one turn.
 func (c *cell) turn(ctx context.Context, f *figures, how asking) {
 	if c.whole {
 		f.list(ctx, how.clients.turn(0), how.path, time.Now())
@@ -183,7 +185,7 @@ func (c *cell) turn(ctx context.Context, f *figures, how asking) {
 	f.pace(ctx, how, turnLength)
 }
 
-// failures is an error for each way of which requests failed.
+// failures returns an error for each variant that had failed requests.
 func (c *cell) failures() []error {
 	var all []error
 	for way, f := range c.ways {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// The bounds of fresh lists.
+// The latency bounds for consistent lists.
 const (
 	aboveUpstream = 5 * time.Millisecond
 	aboveAny      = 5 * time.Millisecond
@@ -18,10 +18,10 @@ const (
 	passedAfter   = 500 * time.Millisecond
 )
 
-// isSmall says whether a collection can be compared as a whole.
+// isSmall reports whether the collection is small enough for a proof by comparison.
 func (f form) isSmall() bool { return f.objects <= someObjects }
 
-// bound judges a cell: what is demanded of it, in words, and whether that holds.
+// bound returns a description of the cell's latency bound, and whether it holds.
 func (c *cell) bound() (string, bool) {
 	at := func(way int, share float64) time.Duration { return quantile(c.ways[way].ends, share) }
 	p50, p99 := at(weirFresh, median), at(weirFresh, tail)
@@ -98,12 +98,12 @@ func printCost(cells []*cell) {
 func (c *cell) cost(f *figures, by party) string {
 	mean, off := f.cost(c.control, by)
 	if len(f.turns) < 2 {
-		return bare(mean) // one turn says nothing of the next
+		return bare(mean) // a single turn has no standard error
 	}
 	return fmt.Sprintf("%s ± %s", bare(mean), bare(off))
 }
 
-// anyway is what a party used while nobody asked.
+// anyway formats a party's CPU use during the control turns.
 func (c *cell) anyway(by party) string {
 	var used, took time.Duration
 	for _, t := range c.control.turns {
@@ -112,7 +112,7 @@ func (c *cell) anyway(by party) string {
 	return fmt.Sprintf("%.0f %% of a core", 100*float64(used)/float64(max(took, 1)))
 }
 
-// printProofs shows what weir itself has counted so far.
+// printProofs prints weir's proof metrics.
 func (p *plane) printProofs(ctx context.Context) error {
 	metrics, err := p.weir.Metrics(ctx)
 	if err != nil {

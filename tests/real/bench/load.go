@@ -13,22 +13,22 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// answerLimit bounds one list.
+// answerLimit is the timeout for one list.
 const answerLimit = 30 * time.Second
 
-// figures are what one way of asking came to, over all its turns.
+// figures are one variant's results over all its turns.
 type figures struct {
 	mu       sync.Mutex
 	firsts   []time.Duration // to the first byte
-	ends     []time.Duration // to the end of the answer
-	bytes    int64           // of the last answer
-	answered map[string]int  // by what weir says of where it came from
+	ends     []time.Duration // to the end of the response
+	bytes    int64           // size of the last response
+	answered map[string]int  // count by response source
 	failed   map[string]int
 
 	turns []turn
 }
 
-// turn is what everybody used in one turn, the background included.
+// turn is the CPU time of all parties in one turn, including background work.
 type turn struct {
 	used     spent
 	took     time.Duration
@@ -37,11 +37,11 @@ type turn struct {
 
 func newFigures() *figures { return &figures{answered: map[string]int{}, failed: map[string]int{}} }
 
-// requests is how many were answered.
+// requests returns the number of successful requests.
 func (f *figures) requests() int { return len(f.ends) }
 
-// list asks for a list that was to be asked for at a moment, from which all is counted: a client that comes late because the
-// machine was busy has waited all the same.
+// list sends one list request. It measures latency from the intended send time, to avoid coordinated
+// omission.
 func (f *figures) list(ctx context.Context, c *client.Client, path string, intended time.Time) {
 	ctx, cancel := context.WithTimeout(ctx, answerLimit)
 	defer cancel()
@@ -79,7 +79,7 @@ func (f *figures) fail(why string) {
 	f.failed[why]++
 }
 
-// source is where an answer came from, in a word: the proof, or that it was passed through.
+// source returns a short label for the response source: the proof used, or the passthrough reason.
 func source(header http.Header) string {
 	by := header.Get(client.AnsweredBy)
 	if by == "" {
@@ -96,16 +96,16 @@ func source(header http.Header) string {
 	}
 }
 
-// asking is how requests are made.
+// asking configures one turn's requests.
 type asking struct {
 	clients pool
 	path    string
-	rate    int    // a second, on average
-	seed    uint64 // of the moments; the same for all ways of asking in a round
+	rate    int    // mean requests per second
+	seed    uint64 // for the send times; shared by all variants in a round
 }
 
-// pace asks at random moments, as many independent clients do, whether or not the answers keep up, and waits for all answers.
-// Even gaps would fall into step with what upstream does ten times a second.
+// pace sends open-loop requests with Poisson arrivals and waits for all responses. A fixed interval would
+// synchronize with upstream's 100 ms timer.
 func (f *figures) pace(ctx context.Context, a asking, length time.Duration) {
 	every := float64(time.Second) / float64(a.rate)
 	random := rand.New(rand.NewPCG(a.seed, 0))
@@ -123,7 +123,7 @@ func (f *figures) pace(ctx context.Context, a asking, length time.Duration) {
 	group.Wait()
 }
 
-// measured does something as one turn of these figures.
+// measured runs do and records its CPU time as one turn.
 func (p *plane) measured(f *figures, do func()) error {
 	before, err := p.spentSoFar()
 	if err != nil {
@@ -137,11 +137,11 @@ func (p *plane) measured(f *figures, do func()) error {
 	return err
 }
 
-// party picks the processor time of one of those that take part.
+// party selects one participant's CPU time.
 type party func(spent) time.Duration
 
-// cost is the processor time that a request cost a party beyond what it used in the control's turn of the same round, and
-// how far the mean of all rounds may be off (its standard error).
+// cost returns the mean and standard error of a party's CPU time per request, net of its use in the same
+// round's control turn.
 func (f *figures) cost(control *figures, by party) (mean, off time.Duration) {
 	var each []float64
 	for n, t := range f.turns {
@@ -168,7 +168,7 @@ func (f *figures) cost(control *figures, by party) (mean, off time.Duration) {
 	return time.Duration(average), off
 }
 
-// failures is how many requests were not answered as they should be.
+// failures returns the number of failed requests.
 func (f *figures) failures() int {
 	sum := 0
 	for _, n := range f.failed {

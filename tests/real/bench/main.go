@@ -1,10 +1,10 @@
-// Command bench measures answers that have to be fresh: lists without resourceVersion, and the WatchLists of kubelets. It
-// starts etcd, an apiserver and weir, all real, and asks weir and the apiserver itself in turns of two seconds, so
-// that whatever else the machine does is done to both. It prints Markdown.
+// Command bench measures consistent reads: lists without a resourceVersion, and kubelets' WatchLists. It
+// starts a real etcd, apiserver and weir, and alternates between weir and the apiserver every two seconds, so
+// that background load affects both equally. It prints Markdown.
 //
-// A bound in time that is broken is called missed, for it tells of the machine too; one in counts ends the program with an error.
-// The load, weir and upstream share the processors, so at high rates all three wait for one another: the seconds of processor
-// time of each are part of the result.
+// A violated latency bound is only reported as missed, because it depends on the machine. A violated
+// count-based bound is an error. The load generator, weir and upstream share the CPUs and contend at high
+// rates, so the results include each one's CPU time.
 package main
 
 import (
@@ -21,16 +21,16 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// plane is what is measured, and by whom.
+// plane is the cluster and weir under test.
 type plane struct {
 	*cluster.Cluster
 	settings settings
 	stock    stock
-	near     []string // the config maps in the namespaces of kubelets
+	near     []string // paths of the ConfigMaps in the kubelets' namespaces
 	weir     *cluster.Weir
 }
 
-// errBroken ends a run in which a bound in counts was broken.
+// errBroken marks a violated count-based bound.
 var errBroken = errors.New("a bound in counts is broken")
 
 func main() {
@@ -73,7 +73,7 @@ func measure(ctx context.Context, s settings, part func(context.Context, *plane)
 	return errors.Join(append(broken, err)...)
 }
 
-// introduce says what was measured where.
+// introduce prints the date, the machine's load and the weir binary.
 func (p *plane) introduce(ready time.Duration) {
 	program, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", p.weir.PIDs()[0]))
 	if err != nil {
@@ -83,7 +83,8 @@ func (p *plane) introduce(ready time.Duration) {
 		runtime.NumCPU(), loadAverage(), program, ready.Round(time.Second))
 }
 
-// start brings up the control plane, fills it, and then starts weir, which so begins with a list and an empty window.
+// start starts and populates the control plane before weir, so that weir begins with a list and an empty
+// window.
 func start(ctx context.Context, s settings) (*plane, error) {
 	const reads = `{"level":"Metadata","verbs":["get","list","watch"]}`
 	c, err := cluster.Start(ctx, cluster.Options{Bare: true, DefaultHistory: true, Lone: s.servers == 1, AuditRules: reads})
@@ -114,7 +115,7 @@ func (p *plane) fill(ctx context.Context) error {
 	return err
 }
 
-// Close ends weir and then what it reads from.
+// Close stops weir and then the control plane.
 func (p *plane) Close() {
 	if p.weir != nil {
 		p.weir.Kill()
@@ -134,7 +135,7 @@ func (p *plane) endpoints(atWeir bool) []client.Endpoint {
 	return all
 }
 
-// clients are callers with a connection each, spread over the endpoints.
+// clients returns count clients, each with its own connection, spread over the endpoints.
 func (p *plane) clients(atWeir bool, agent string, count int) pool {
 	endpoints := p.endpoints(atWeir)
 	made := make(pool, count)
@@ -144,7 +145,7 @@ func (p *plane) clients(atWeir bool, agent string, count int) pool {
 	return made
 }
 
-// pool is several clients that take turns.
+// pool is a set of clients used round-robin.
 type pool []*client.Client
 
 func (p pool) turn(n int) *client.Client { return p[n%len(p)] }
@@ -156,7 +157,7 @@ func (p pool) Close() {
 	}
 }
 
-// loadAverage is the kernel's own figure, over one, five and fifteen minutes.
+// loadAverage returns the 1, 5 and 15 minute load averages.
 func loadAverage() string {
 	raw, err := os.ReadFile("/proc/loadavg")
 	if err != nil || len(raw) < len("0.00 0.00 0.00") {
@@ -169,7 +170,7 @@ func loadAverage() string {
 	return one + " " + five + " " + fifteen
 }
 
-// pause waits, unless the run is ended.
+// pause sleeps for length or until ctx is done.
 func pause(ctx context.Context, length time.Duration) error {
 	select {
 	case <-ctx.Done():

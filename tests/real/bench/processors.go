@@ -8,12 +8,12 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// spent is the processor time of each party since it began, or between two moments.
+// spent is each party's CPU time, either cumulative or over an interval.
 type spent struct {
 	load, weir, apiservers, etcd time.Duration
 }
 
-// spentSoFar reads the processor time of all processes; that of the load is this process's own.
+// spentSoFar reads the CPU time of all processes. The load generator is this process.
 func (p *plane) spentSoFar() (spent, error) {
 	var s spent
 	var err error
@@ -46,7 +46,7 @@ func (s spent) plus(o spent) spent {
 	return spent{s.load + o.load, s.weir + o.weir, s.apiservers + o.apiservers, s.etcd + o.etcd}
 }
 
-// share is the part of all processors that was used over a time.
+// share returns the fraction of all CPUs used over an interval.
 func share(used, over time.Duration) float64 {
 	return float64(used) / float64(over) / float64(runtime.NumCPU())
 }

@@ -9,22 +9,22 @@ import (
 	"weir.dev/tests/real/audit"
 )
 
-// asked is what reached upstream during a run, about the kinds that kubelets want.
+// asked counts a run's upstream requests for Secrets and ConfigMaps.
 type asked struct {
-	reviews int // whether a caller may; about any kind
-	points  int // consistent lists of nothing, for the revision
-	scopes  int // lists of one namespace without content
-	wholes  int // lists of a whole collection without content
-	catchUp int // second watches
-	clients int // requests of the clients themselves: passed through, or straight
+	reviews int // access reviews, for any resource
+	points  int // empty consistent lists that fetch the revision
+	scopes  int // metadata-only lists of one namespace
+	wholes  int // metadata-only lists of a whole collection
+	catchUp int // catch-up watches
+	clients int // the clients' own requests, forwarded or direct
 
-	spaces map[string]map[int64]int // by namespace and second, of all but reviews
+	spaces map[string]map[int64]int // count by namespace and second, without reviews
 }
 
-// total is all but reviews.
+// total returns the number of requests, without reviews.
 func (a asked) total() int { return a.points + a.scopes + a.wholes + a.catchUp + a.clients }
 
-// busiest is how much the most asked namespace was asked about: in all, and within one second of the clock.
+// busiest returns the highest request count of any namespace, in total and within one wall-clock second.
 func (a asked) busiest() (total, second int) {
 	for _, seconds := range a.spaces {
 		sum := 0
@@ -37,7 +37,7 @@ func (a asked) busiest() (total, second int) {
 	return total, second
 }
 
-// countRequests reads the audit logs once, after all runs, and gives each run what fell into its time.
+// countRequests reads the audit logs once, after all runs, and attributes the entries to runs by time.
 func (p *plane) countRequests(runs []*kubelets) error {
 	entries, err := audit.NewLog(p.Instances...).Requests(audit.Filter{Since: runs[0].began})
 	if err != nil {
@@ -57,7 +57,7 @@ func (p *plane) countRequests(runs []*kubelets) error {
 	return nil
 }
 
-// reviewsDuring is how many reviews the apiservers answer while something runs.
+// reviewsDuring returns the number of access reviews that the apiservers serve during run.
 func (p *plane) reviewsDuring(ctx context.Context, run func() error) (int, error) {
 	before, err := p.reviews(ctx)
 	if err != nil {
@@ -82,7 +82,8 @@ func (p *plane) reviews(ctx context.Context) (int, error) {
 	return sum, nil
 }
 
-// isComplete fails where the logs lack requests that were certainly made: then nothing that was counted means anything.
+// isComplete returns an error if known requests are missing from the audit logs, which invalidates all
+// counts.
 func (k *kubelets) isComplete() error {
 	if answered := len(k.marks); !k.atWeir && k.asked.clients < answered {
 		return fmt.Errorf("%s: the audit logs have %d requests of %d", k.agent, k.asked.clients, answered)

@@ -12,24 +12,24 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// kind is a collection of one of the sizes. Each size is a kind of its own, since weir mirrors kinds.
+// kind is a benchmark collection. Each size uses a different resource, because weir mirrors whole resources.
 type kind struct {
-	resource string // as weir is told to mirror it
+	resource string // name for --mirror
 	group    string // path of the group and version
 	plural   string
-	body     string // what an object has besides its metadata
+	body     string // JSON members other than metadata
 }
 
 var (
-	// gauges are a custom resource, of which there are ten.
+	// gauges is a custom resource with 10 objects.
 	gauges = kind{"gauges.metering.weir.test", "/apis/metering.weir.test/v1", "gauges",
 		`"apiVersion":"metering.weir.test/v1","kind":"Gauge","spec":{"color":"green","level":3}`}
-	// secrets are a thousand.
+	// secrets has 1,000 objects.
 	secrets = kind{"secrets", "/api/v1", "secrets", `"apiVersion":"v1","kind":"Secret","stringData":{"token":"` + filler + `"}`}
 	// configMaps are the large collection.
 	configMaps = kind{"configmaps", "/api/v1", "configmaps", `"apiVersion":"v1","kind":"ConfigMap","data":{"text":"` + filler + `"}`}
 	kinds      = []kind{gauges, secrets, configMaps}
-	// leases are written while nothing else is: they are not mirrored, and move upstream's revision on.
+	// leases is not mirrored. Writes to it advance upstream's revision while the other resources are quiet.
 	leases = kind{"", "/apis/coordination.k8s.io/v1", "leases", `"apiVersion":"coordination.k8s.io/v1","kind":"Lease"`}
 )
 
@@ -41,11 +41,11 @@ const (
 	someObjects   = 1_000
 	heartbeats    = 50
 	seeders       = 32
-	wideSpaces    = 200 // the large collection; at 100,000 objects 500 in each, few enough to be compared
-	kubeletSpaces = 50  // the secrets, and what kubelets ask for
+	wideSpaces    = 200 // namespaces of the large collection: 500 each at 100,000 objects, few enough to compare
+	kubeletSpaces = 50  // namespaces of the Secrets, which kubelets read
 )
 
-// stock is the paths of what was made, by kind, in the order in which namespaces take turns.
+// stock holds the created objects' paths by resource, round-robin over namespaces.
 type stock map[string][]string
 
 func (k kind) collection(space string) string {
@@ -59,12 +59,12 @@ func (k kind) object(name string) []byte {
 	return fmt.Appendf(nil, `{"metadata":{"name":%q},%s}`, name, k.body)
 }
 
-// spacePrefix begins the name of every namespace that was made here.
+// spacePrefix is the prefix of the benchmark's namespaces.
 const spacePrefix = "bench-"
 
 func space(n int) string { return fmt.Sprintf("%s%03d", spacePrefix, n) }
 
-// seed fills the collections, what the cluster began with included.
+// seed fills each collection to its target size, counting existing objects.
 func seed(ctx context.Context, c *cluster.Cluster, objects int) (stock, error) {
 	admin := client.New(c.A.Direct(), cluster.AdminToken, "weir-bench/seed")
 	defer admin.Close()
@@ -94,7 +94,7 @@ func seed(ctx context.Context, c *cluster.Cluster, objects int) (stock, error) {
 	return made, nil
 }
 
-// count is how many objects a collection has.
+// count returns the number of objects in a collection.
 func count(ctx context.Context, admin *client.Client, k kind) (int, error) {
 	answer, err := admin.Send(ctx, client.Request{Path: k.everywhere()})
 	if err != nil {
@@ -120,7 +120,7 @@ func create(ctx context.Context, admin *client.Client, k kind, number, spaces in
 	return paths, group.Wait()
 }
 
-// near keeps the paths in the namespaces that kubelets ask about.
+// near returns the paths in the namespaces that kubelets read.
 func near(paths []string) []string {
 	var kept []string
 	for n, path := range paths {

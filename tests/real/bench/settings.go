@@ -8,22 +8,22 @@ import (
 	"time"
 )
 
-// settings are what a run can be told by its environment.
+// settings are read from the environment.
 type settings struct {
-	cell      time.Duration  // BENCH_SECONDS: how long each way of asking is measured in each cell
+	cell      time.Duration  // BENCH_SECONDS: measurement time per variant and cell
 	objects   int            // BENCH_OBJECTS: the size of the large collection
-	lists     int            // BENCH_LISTS: lists a second; of pages a quarter
-	watches   int            // BENCH_WATCHES: named WatchLists of the kubelet scenario
-	rate      int            // BENCH_RATE: how many of them are begun a second
-	names     int            // BENCH_NAMES: how many objects of each kind they are about; each is an access review every 5 s
-	servers   int            // BENCH_SERVERS: over how many apiservers the clients of upstream are spread; weir's feed reads one
+	lists     int            // BENCH_LISTS: lists per second; a quarter of that for pages
+	watches   int            // BENCH_WATCHES: WatchLists in the kubelet scenario
+	rate      int            // BENCH_RATE: WatchLists opened per second
+	names     int            // BENCH_NAMES: distinct objects watched per kind; each costs an access review every 5 s
+	servers   int            // BENCH_SERVERS: apiservers for the direct clients; weir's feed reads one
 	mountable int            // BENCH_MOUNTABLE: config maps in the cluster of the kubelet scenario
 	topology  string         // BENCH_TOPOLOGY: "processes" for 4 shards and a proxy
-	parts     *regexp.Regexp // BENCH_PARTS: which of "kubelets" and the cells of lists, such as "1,000, quiet"
+	parts     *regexp.Regexp // BENCH_PARTS: selects "kubelets" or list cells, such as "1,000, quiet"
 }
 
-// slowShare is the part of the rate at which the kubelet scenario is run a second time: what is no longer missed then was
-// missed for want of processors.
+// slowShare divides the rate for the second run of the kubelet scenario. A bound that holds only then was
+// missed for lack of CPU.
 const slowShare = 5
 
 func readSettings() (settings, error) {
@@ -60,7 +60,7 @@ func readSettings() (settings, error) {
 	}, nil
 }
 
-// slow is the run of the kubelet scenario at a part of the rate, over the same time.
+// slow returns the settings for the kubelet scenario at the reduced rate and the same duration.
 func (s settings) slow() settings {
 	s.rate = max(1, s.rate/slowShare)
 	s.watches = max(1, s.watches/slowShare)

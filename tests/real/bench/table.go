@@ -24,7 +24,7 @@ func (t *table) print() {
 	}
 }
 
-// quantile is the smallest of the values that at least this share of them does not exceed; 0 when there are none.
+// quantile returns the nearest-rank quantile, or 0 if there are no values.
 func quantile(values []time.Duration, share float64) time.Duration {
 	if len(values) == 0 {
 		return 0
@@ -39,7 +39,7 @@ const (
 	tail   = 0.99
 )
 
-// pair is the median and the tail of values, as a cell of a table.
+// pair formats the p50 and p99 of values as a table cell.
 func pair(values []time.Duration) string {
 	if len(values) == 0 {
 		return "-"
@@ -49,7 +49,7 @@ func pair(values []time.Duration) string {
 
 func millis(d time.Duration) string { return bare(d) + " ms" }
 
-// bare is a number of milliseconds with as many digits as mean something.
+// bare formats a duration in milliseconds, without a unit, to about three significant digits.
 func bare(d time.Duration) string {
 	switch ms := float64(d) / float64(time.Millisecond); {
 	case ms < 10 && ms > -10:
@@ -61,7 +61,7 @@ func bare(d time.Duration) string {
 	}
 }
 
-// thousands is a count with a comma where a person wants one; counts here are below a million.
+// thousands formats a count below one million with a thousands separator.
 func thousands(n int) string {
 	if n < 1_000 {
 		return fmt.Sprint(n)
@@ -71,7 +71,7 @@ func thousands(n int) string {
 
 func seconds(d time.Duration) string { return fmt.Sprintf("%.2f s", d.Seconds()) }
 
-// shares says how many of each there were, the most frequent first.
+// shares formats the counts as percentages, the most frequent first.
 func shares(counts map[string]int) string {
 	total := 0
 	for _, n := range counts {
@@ -96,7 +96,7 @@ func shares(counts map[string]int) string {
 	return strings.Join(parts, ", ")
 }
 
-// verdict says whether a bound holds.
+// verdict formats whether a bound holds.
 func verdict(holds bool) string {
 	if holds {
 		return "holds"

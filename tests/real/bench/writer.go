@@ -17,10 +17,10 @@ const (
 	writers         = 8
 )
 
-// written numbers all writes of a run. A label that an object has already would be no change at all, so no number comes twice.
+// written gives each write a unique label value, because an unchanged label would make the write a no-op.
 var written atomic.Int64
 
-// writer changes one object after the other at an even rate, so that upstream's revision never stands still.
+// writer patches objects round-robin at a steady rate, so that upstream's revision keeps advancing.
 type writer struct {
 	stop   context.CancelFunc
 	group  sync.WaitGroup
@@ -29,7 +29,7 @@ type writer struct {
 	failed atomic.Int64
 }
 
-// write begins to write; end ends it.
+// write starts a writer. Call end to stop it.
 func (p *plane) write(ctx context.Context, k kind) *writer {
 	ctx, stop := context.WithCancel(ctx)
 	w := &writer{stop: stop, began: time.Now()}
@@ -70,7 +70,7 @@ func (p *plane) write(ctx context.Context, k kind) *writer {
 	return w
 }
 
-// end ends the writing and returns the rate that was reached.
+// end stops the writer and returns the achieved writes per second.
 func (w *writer) end() (float64, error) {
 	w.stop()
 	w.group.Wait()
