@@ -1,7 +1,6 @@
-// Package bounds measures what rights, passthrough and the limits of clients cost; each benchmark names the bound that it is
-// about. Nothing here runs without -test.bench. All of it is one control plane on one machine, whose processors the load,
-// weir and the apiservers share: so what is compared is asked in turns, or at the same moments, of weirs that differ in one
-// thing.
+// Package bounds benchmarks the cost of authorization, passthrough and per-client limits. Each benchmark
+// names its target. Nothing runs without -test.bench. The load, weir and the apiservers share one machine's
+// CPUs, so comparisons send alternating or simultaneous requests to weirs that differ in one respect.
 package bounds
 
 import (
@@ -45,7 +44,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// start brings up what benchmarks need.
+// start starts the control plane and the fake kubelet.
 func start(ctx context.Context) (*cluster.Cluster, error) {
 	var err error
 	if plane, err = cluster.Start(ctx, cluster.Options{Bare: true, DefaultHistory: true}); err != nil {
@@ -58,7 +57,7 @@ func start(ctx context.Context) (*cluster.Cluster, error) {
 	return plane, err
 }
 
-// weir starts one that reaches the apiservers directly and mirrors config maps; it ends with the benchmark.
+// weir starts a weir that bypasses the relays and mirrors ConfigMaps. It is killed when the benchmark ends.
 func weir(b *testing.B, name string, arguments ...string) *cluster.Weir {
 	b.Helper()
 	w, err := plane.StartMeasured(b.Context(), fmt.Sprintf("%s-%s", name, path.Base(b.Name())), []string{"configmaps"}, arguments...)
@@ -69,14 +68,14 @@ func weir(b *testing.B, name string, arguments ...string) *cluster.Weir {
 	return w
 }
 
-// caller has connections of its own to an endpoint.
+// caller returns a client with its own connections.
 func caller(b *testing.B, endpoint client.Endpoint, token string) *client.Client {
 	c := client.New(endpoint, token, "bounds/"+b.Name())
 	b.Cleanup(c.Close)
 	return c
 }
 
-// flood makes a pod that writes a line without end, and returns its log and the path of that.
+// flood creates a pod whose log repeats line forever, and returns the log and its request path.
 func flood(b *testing.B, line string) (*kubelet.Log, string) {
 	b.Helper()
 	const all = "/api/v1/namespaces/" + space + "/pods"
@@ -94,7 +93,7 @@ func flood(b *testing.B, line string) (*kubelet.Log, string) {
 	return log, all + "/" + name + "/log?follow=true"
 }
 
-// times are how long requests took.
+// times are request latencies.
 type times []time.Duration
 
 func (t times) quantile(share float64) time.Duration {
@@ -105,7 +104,7 @@ func (t times) quantile(share float64) time.Duration {
 	return t[min(len(t)-1, int(share*float64(len(t))))]
 }
 
-// ask makes a request and notes how long it took.
+// ask runs a request and records its latency.
 func (t *times) ask(request func() error) error {
 	began := time.Now()
 	err := request()
@@ -113,7 +112,7 @@ func (t *times) ask(request func() error) error {
 	return err
 }
 
-// get reads a whole answer, which has to be a success.
+// get reads a whole response and returns an error unless the status is 200.
 func get(ctx context.Context, c *client.Client, path string) error {
 	answer, err := c.Send(ctx, client.Request{Path: path})
 	if err == nil && answer.Status != http.StatusOK {
@@ -122,16 +121,16 @@ func get(ctx context.Context, c *client.Client, path string) error {
 	return err
 }
 
-// report shows the median and the 99th percentile of some requests.
+// report reports the p50 and p99 latencies and the request count.
 func report(b *testing.B, what string, t times) {
 	for _, share := range []float64{0.5, 0.99} {
 		b.ReportMetric(float64(t.quantile(share).Microseconds())/1000, fmt.Sprintf("ms-p%g-%s", 100*share, what))
 	}
 	b.ReportMetric(float64(len(t)), "requests-"+what)
-	b.ReportMetric(0, "ns/op") // it is the whole measurement's
+	b.ReportMetric(0, "ns/op") // suppress it: it would cover the whole benchmark
 }
 
-// reportMore shows by how much the 99th percentile of some is above that of others.
+// reportMore reports the percentage by which the p99 of some exceeds that of others.
 func reportMore(b *testing.B, some, others times) {
 	b.ReportMetric(100*(float64(some.quantile(0.99))/float64(others.quantile(0.99))-1), "%-more-at-p99")
 }

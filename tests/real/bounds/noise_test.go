@@ -21,8 +21,8 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// noisy is the variable that makes this program a noisy identity, which asks the server that it names; its CA comes in noisyCA,
-// and one of the noises in noisyKind.
+// Environment variables that turn this binary into a noisy client: the server's URL, its CA, and a key of
+// noises.
 const (
 	noisy     = "BOUNDS_NOISY"
 	noisyCA   = "BOUNDS_NOISY_CA"
@@ -31,8 +31,8 @@ const (
 
 const everything = "/api/v1/configmaps?resourceVersion=0"
 
-// noises are what is asked for on each connection, again and again. No limit refuses these lists, and no two are compressed
-// together.
+// noises are the requests that a noisy client repeats on each connection. No limit rejects these lists, and
+// no two share a compressed body.
 var noises = map[string]func() client.Request{
 	"lists": func() client.Request { return client.Request{Path: everything} },
 	"gzip": func() client.Request {
@@ -45,15 +45,15 @@ var noises = map[string]func() client.Request{
 
 const (
 	rounds = 8
-	// round is how long each way is measured in one.
+	// round is the duration of one measurement under noise.
 	round = 3 * time.Second
-	// pause is between two requests of somebody whose times are taken.
+	// pause is the gap between a measured client's requests.
 	pause = 3 * time.Millisecond
 )
 
-// BenchmarkOthersBesideANoisyIdentity is about the bound of 10 % by which one noisy identity may move the p99 of others. Two weirs are
-// asked the same at the same moments, and the noise is at one of them, in turns: the difference is what this one adds to
-// processors that are busy for all.
+// BenchmarkOthersBesideANoisyIdentity measures how much one noisy client raises other clients' p99 (target:
+// 10%). Two weirs get the same requests simultaneously while the noise alternates between them, so the
+// difference excludes general CPU contention.
 func BenchmarkOthersBesideANoisyIdentity(b *testing.B) {
 	fillConfigMaps(b, 3_000)
 	for _, kind := range slices.Sorted(maps.Keys(noises)) {
@@ -88,7 +88,7 @@ func othersBeside(b *testing.B, kind string) {
 	b.ReportMetric(float64(refusals)/seconds, "noisy-refusals/s")
 }
 
-// askFor asks two servers side by side.
+// askFor measures request latencies against two servers concurrently.
 func askFor(b *testing.B, length time.Duration, askers [2]*client.Client) [2]times {
 	var took [2]times
 	var asking sync.WaitGroup
@@ -111,7 +111,7 @@ func askFor(b *testing.B, length time.Duration, askers [2]*client.Client) [2]tim
 	return took
 }
 
-// noise is a noisy identity in a process of its own, so that the times are not those of a busy Go runtime.
+// noise is a noisy client. It runs in its own process, so that it does not load the measuring Go runtime.
 type noise struct {
 	command *exec.Cmd
 	stdin   io.Closer
@@ -141,7 +141,7 @@ func startNoise(b *testing.B, at client.Endpoint, kind string) noise {
 	return n
 }
 
-// end returns how many lists the noise was given, and how many refusals.
+// end stops the noisy client and returns its counts of successful and rejected requests.
 func (n noise) end(b *testing.B) (lists, refusals int) {
 	b.Helper()
 	n.stdin.Close()
@@ -154,7 +154,7 @@ func (n noise) end(b *testing.B) (lists, refusals int) {
 	return lists, refusals
 }
 
-// beNoisy asks on many connections without a pause, whatever it is told, until stdin ends.
+// beNoisy sends requests on many connections without any backoff until stdin closes.
 func beNoisy(url string) int {
 	const connections = 64
 	endpoint := client.Endpoint{URL: url, CA: []byte(os.Getenv(noisyCA))}
@@ -199,7 +199,7 @@ func count(ctx context.Context, c *client.Client, request client.Request, lists,
 	}
 }
 
-// fillConfigMaps makes so many of 1 KiB.
+// fillConfigMaps creates count ConfigMaps of 1 KiB each.
 func fillConfigMaps(b *testing.B, count int) {
 	b.Helper()
 	admin := caller(b, plane.B.Direct(), cluster.AdminToken)

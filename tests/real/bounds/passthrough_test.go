@@ -11,8 +11,8 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// BenchmarkPassedReads is about the 0.3 ms that passthrough may add at p50. The same is asked of an apiserver and of weir, one
-// after the other: something that costs upstream nothing, and an object that comes from etcd.
+// BenchmarkPassedReads measures the latency that passthrough adds (target: 0.3 ms at p50). It alternates
+// between an apiserver and weir, with a trivial request and with a get from etcd.
 func BenchmarkPassedReads(b *testing.B) {
 	through := caller(b, weir(b, "reads").Endpoint(0), cluster.AdminToken)
 	straight := caller(b, plane.A.Direct(), cluster.AdminToken)
@@ -40,7 +40,7 @@ func BenchmarkPassedReads(b *testing.B) {
 	}
 }
 
-// BenchmarkPassedLogs is about the 1 MB that weir may hold while 1 GB goes through it.
+// BenchmarkPassedLogs measures weir's memory growth while it forwards 1 GB (target: 1 MB).
 func BenchmarkPassedLogs(b *testing.B) {
 	w := weir(b, "logs")
 	_, path := flood(b, "a line of a log that has no end\n")
@@ -80,7 +80,8 @@ func BenchmarkPassedLogs(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// held is what weir has allocated; what is resident has what the allocator keeps for a second besides.
+// held returns weir's allocated heap bytes. Resident memory would include pages that the allocator keeps for
+// a second.
 func held(b *testing.B, w *cluster.Weir) int64 {
 	metrics, err := w.Metrics(b.Context())
 	if err != nil {
@@ -90,10 +91,10 @@ func held(b *testing.B, w *cluster.Weir) int64 {
 	return int64(metrics.Sum("weir_heap_bytes"))
 }
 
-// BenchmarkCreatesBesideStalledReaders is about the bound of 10 % by which 100 readers of logs who stop reading may change the p99 of a
-// create. They are at one of two weirs, through which objects are made one after the other.
+// BenchmarkCreatesBesideStalledReaders measures how much 100 stalled log readers raise the p99 of a create
+// (target: 10%). It alternates creates between a weir with the readers and one without.
 func BenchmarkCreatesBesideStalledReaders(b *testing.B) {
-	// So many that it takes less than the 60 s after which an answer that nobody reads is given up.
+	// Few enough creates to finish within weir's 60 s write timeout for the stalled readers.
 	const readers, warm, creates = 100, 300, 5_000
 	log, path := flood(b, "a line that nobody reads\n")
 	stalled, free := weir(b, "stalled").Endpoint(0), weir(b, "free").Endpoint(0)
@@ -104,7 +105,7 @@ func BenchmarkCreatesBesideStalledReaders(b *testing.B) {
 		}
 		b.Cleanup(func() { connection.Close() })
 	}
-	// Until all that takes bytes is full.
+	// Wait for all buffers to fill.
 	time.Sleep(3 * time.Second)
 	var beside, alone times
 	ways := [2]struct {
@@ -115,7 +116,7 @@ func BenchmarkCreatesBesideStalledReaders(b *testing.B) {
 		if number == 2*warm {
 			beside, alone = nil, nil
 		}
-		// Who comes first changes too: what one leaves to etcd the next one finds.
+		// Alternate the order too, because each create affects the next one's etcd latency.
 		way := ways[(number+number/2)%2]
 		body := fmt.Appendf(nil, `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"created-%d"}}`, number)
 		err := way.took.ask(func() error {

@@ -11,17 +11,18 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// spent is what the apiservers have used of the processors, and how many questions weir has asked again.
+// spent is a sample of the apiservers' CPU time and weir's reauthorization count.
 type spent struct {
 	at        time.Time
 	processor time.Duration
 	questions float64
 }
 
-// BenchmarkRechecks is about the 2 % of a core that the questions for open watches may cost upstream. 2,000 watches are open, each of
-// another selector; they are asked about at the default rate, and at one that shows above the noise what one question costs.
+// BenchmarkRechecks measures the upstream CPU cost of reauthorizing open watches (target: 2% of a core). It
+// opens 2,000 watches with distinct selectors, and measures at the default rate and at one high enough to
+// show the cost per review.
 func BenchmarkRechecks(b *testing.B) {
-	// So long that collections of garbage, which take half a second each two minutes, count for little.
+	// Long enough to amortize garbage collections, which take 0.5 s every two minutes.
 	const watches, length = 2_000, 40 * time.Second
 	measure := func(w *cluster.Weir) (cores, questions float64) {
 		before := spending(b, w)
@@ -31,7 +32,7 @@ func BenchmarkRechecks(b *testing.B) {
 		return (after.processor - before.processor).Seconds() / seconds, (after.questions - before.questions) / seconds
 	}
 	usual, fast := weir(b, "usual"), weir(b, "fast", "--recheck-rate", "400")
-	time.Sleep(5 * time.Second) // what a start costs is no part of it
+	time.Sleep(5 * time.Second) // exclude the startup cost
 	idle, _ := measure(usual)
 	b.ReportMetric(100*idle, "%-of-a-core-without")
 	for _, way := range []struct {
@@ -70,7 +71,7 @@ func spending(b *testing.B, w *cluster.Weir) spent {
 	return s
 }
 
-// watch opens so many watches, each with another selector, until it is told to end them.
+// watch opens count watches with distinct selectors and returns a function that closes them.
 func watch(b *testing.B, w *cluster.Weir, count int) (end func()) {
 	b.Helper()
 	c := client.New(w.Endpoint(0), cluster.ReaderToken, "bounds/watches")
