@@ -1,4 +1,4 @@
-// Package cases keeps cases.txt true: a case is covered if, and only if, a test that names it passed in this run.
+// Package cases verifies cases.txt: a case is covered if and only if a test that names it passed in this run.
 package cases
 
 import (
@@ -14,7 +14,7 @@ import (
 
 const (
 	listFile = "../cases.txt"
-	// known is how many cases there are; the list must not get shorter by losing some.
+	// known is the expected number of cases. It guards against accidental removals.
 	known = 118
 )
 
@@ -24,7 +24,7 @@ type entry struct {
 
 type list struct {
 	entries []entry
-	open    int // as the file says
+	open    int // the count stated in the file
 }
 
 func readList(t *testing.T) list {
@@ -70,7 +70,7 @@ func idsIn(name string) []string {
 	return ids
 }
 
-// results are the tests of a run that name a case, by the case's id.
+// results maps case IDs to the tests that name them.
 type results struct {
 	passed  map[string]string
 	skipped map[string]string
@@ -95,7 +95,7 @@ func parseResults(text string) results {
 	return r
 }
 
-// check returns what is untrue in the list.
+// check returns the list's discrepancies with the test results.
 func (l list) check(r results) (faults []string) {
 	fault := func(format string, args ...any) { faults = append(faults, fmt.Sprintf(format, args...)) }
 	open := 0
@@ -168,7 +168,7 @@ func TestOnlyAPassedTestCoversACase(t *testing.T) {
 	}
 }
 
-// knownKind tells an id from a word that looks like one.
+// knownKind reports whether any listed case has the ID's prefix. Other matches are ordinary words.
 func knownKind(l list, id string) bool {
 	for _, e := range l.entries {
 		if e.id[:2] == id[:2] {
