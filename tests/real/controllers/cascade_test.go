@@ -14,18 +14,18 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// pairs are kinds of which the first owns the second: built-in and custom, with and without namespaces.
+// pairs are the owner and dependent kinds under test: built-in and custom, namespaced and cluster-scoped.
 var pairs = [][2]kind{
 	{configMaps, secrets}, {deployments, replicaSets}, {replicaSets, pods}, {services, roles},
 	{configMaps, gauges}, {gauges, configMaps}, {gauges, gauges}, {depots, gauges}, {depots, depots},
 }
 
-// family is an owner that will be deleted, and whom that concerns or does not.
+// family is an owner to be deleted, its dependents, and objects that must survive.
 type family struct {
 	owner, other object
-	children     [2]object // of the owner alone
-	grandchild   object    // of the first child
-	shared, kept object    // of both, and of the other alone
+	children     [2]object // owned by owner only
+	grandchild   object    // owned by the first child
+	shared, kept object    // owned by both, and by other only
 }
 
 func (s *space) newFamily(number int, owner, child kind) family {
@@ -44,7 +44,8 @@ func (s *space) newFamily(number int, owner, child kind) family {
 	return f
 }
 
-// cascade makes a family of each pair, lets the garbage collector see them, deletes the owners, and judges the rest.
+// cascade creates a family per pair, waits until the garbage collector has seen them, deletes the owners, and
+// checks the outcome.
 func cascade(t *testing.T, how metav1.DeletionPropagation, expect func(*space, family)) (*space, []family) {
 	s := newSpace(t)
 	var families []family
@@ -62,7 +63,7 @@ func cascade(t *testing.T, how metav1.DeletionPropagation, expect func(*space, f
 	return s, families
 }
 
-// TestBackgroundDeletion: what an owner had alone goes with it, and what another owns as well loses one owner.
+// TestBackgroundDeletion checks that sole dependents are deleted and shared ones lose an owner reference.
 func TestBackgroundDeletion(t *testing.T) {
 	t.Parallel()
 	cascade(t, metav1.DeletePropagationBackground, func(s *space, f family) {
@@ -70,7 +71,7 @@ func TestBackgroundDeletion(t *testing.T) {
 	})
 }
 
-// TestOrphanDeletion: the owner goes alone.
+// TestOrphanDeletion checks that only the owner is deleted.
 func TestOrphanDeletion(t *testing.T) {
 	t.Parallel()
 	cascade(t, metav1.DeletePropagationOrphan, func(s *space, f family) {
@@ -79,7 +80,7 @@ func TestOrphanDeletion(t *testing.T) {
 	})
 }
 
-// TestForegroundDeletion: as in the background, but each owner goes after what it owned.
+// TestForegroundDeletion also checks that each owner is deleted after its dependents.
 func TestForegroundDeletion(t *testing.T) {
 	t.Parallel()
 	upstream := plane.Upstream(cluster.AdminToken, "weir-suite/"+t.Name())

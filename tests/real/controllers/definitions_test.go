@@ -16,14 +16,14 @@ import (
 
 var definitions = schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"}
 
-// floats are a kind that comes and goes.
+// floats is a custom resource whose CRD is repeatedly created and deleted.
 var floats = kind{
 	GroupVersionKind: schema.GroupVersionKind{Group: "passing.weir.test", Version: "v1", Kind: "Float"}, plural: "floats",
 }
 
-// TestDefinitionsComeAndGo makes a custom kind while the garbage collector runs, has it collect there, takes the kind away with
-// all its objects, and makes it again under the same name, with other selectable fields. The collector's informers, and the mirrors
-// that serve them, begin and end with it; what lives has to survive each turn.
+// TestDefinitionsComeAndGo creates a CRD while the garbage collector runs, collects some of its objects,
+// deletes it, and recreates it with other selectable fields. The collector's informers and their mirrors
+// start and stop with the CRD. Objects with a live owner must survive each round.
 func TestDefinitionsComeAndGo(t *testing.T) {
 	t.Parallel()
 	s := newSpace(t)
@@ -46,7 +46,7 @@ func TestDefinitionsComeAndGo(t *testing.T) {
 	}
 }
 
-// define makes a custom resource, and waits until both instances serve it.
+// define creates a CRD and waits until both instances serve it.
 func (s *space) define(k kind, turn int) {
 	s.Helper()
 	field := fmt.Sprint("side", turn)
@@ -80,8 +80,8 @@ func (s *space) define(k kind, turn int) {
 	}
 }
 
-// undefine takes a custom resource away. Upstream deletes its objects; what they owned may go or stay, for upstream does not say
-// which: the collector may look for the owner of a kind that is already unknown. Such objects are deleted here before.
+// undefine deletes a CRD, and upstream deletes its objects. Their dependents may or may not be collected,
+// because the collector may look up an owner whose kind is already gone, so undefine deletes those first.
 func (s *space) undefine(k kind, families ...family) {
 	s.Helper()
 	for _, f := range families {

@@ -4,17 +4,17 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// kind is one whose objects own others, or are owned.
+// kind is a resource whose objects are used as owners or dependents.
 type kind struct {
 	schema.GroupVersionKind
 	plural  string
-	cluster bool           // without namespaces
-	content map[string]any // what an object of it must have
+	cluster bool           // cluster-scoped
+	content map[string]any // required fields
 }
 
 func (k kind) resource() schema.GroupVersionResource { return k.GroupVersion().WithResource(k.plural) }
 
-// path is that of the collection over all namespaces.
+// path returns the collection path for all namespaces.
 func (k kind) path() string {
 	if k.Group == "" {
 		return "/api/v1/" + k.plural
@@ -22,7 +22,7 @@ func (k kind) path() string {
 	return "/apis/" + k.GroupVersion().String() + "/" + k.plural
 }
 
-// template is that of pods which no node runs: they are gone as soon as they are deleted.
+// template is a pod template. No node runs the pods, so they are deleted immediately.
 var template = map[string]any{
 	"metadata": map[string]any{"labels": map[string]any{"app": "paper"}},
 	"spec":     containers,
@@ -58,7 +58,7 @@ var (
 	depots      = metering("Depot", "depots", true)
 )
 
-// inNamespaces are the kinds of which a namespace has contents here.
+// inNamespaces are the namespaced kinds that the tests create.
 var inNamespaces = []kind{configMaps, secrets, services, pods, deployments, replicaSets, roles, gauges}
 
 var namespaces = schema.GroupVersionResource{Version: "v1", Resource: "namespaces"}

@@ -15,7 +15,7 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// lineage is who owns whom at one moment of a history: dead owners, and what only they owned, are no part of it.
+// lineage is the current ownership graph. Deleted owners and their sole dependents are removed from it.
 type lineage struct {
 	*space
 	*rand.Rand
@@ -29,8 +29,8 @@ type dependent struct {
 	owners []object
 }
 
-// birth makes an owner and at once what it owns, of other kinds: the collector hears of each kind on another stream, and so
-// often of a dependent first. It then asks whether the owner is there.
+// birth creates an owner and, immediately after, dependents of other kinds. The collector watches each kind
+// separately, so it often sees a dependent first and then checks whether the owner exists.
 func (l *lineage) birth(k kind, name string) {
 	owner := l.create(k, name)
 	for range 1 + l.IntN(3) {
@@ -46,7 +46,7 @@ func (l *lineage) birth(k kind, name string) {
 	l.owners = append(l.owners, owner)
 }
 
-// death deletes an owner, and with it in the end what nobody else owns.
+// death deletes an owner and expects its sole dependents to be collected.
 func (l *lineage) death(number int, how metav1.DeletionPropagation) object {
 	dead := l.owners[number]
 	l.owners = slices.Delete(l.owners, number, number+1)
@@ -68,7 +68,7 @@ func (l *lineage) death(number int, how metav1.DeletionPropagation) object {
 	return dead
 }
 
-// step is the next event of the history. Who is born again has its old name, and owns nothing of what it owned.
+// step performs one random operation. A recreated owner has the same name but none of its old dependents.
 func (l *lineage) step() {
 	number := l.IntN(len(l.owners) + 1)
 	switch chance := l.IntN(10); {
@@ -86,9 +86,9 @@ func (l *lineage) step() {
 	}
 }
 
-// TestWhatLivesIsNotCollected lets owners and what they own come and go by the dozen while one apiserver, from which weir reads
-// kinds, lags behind the other and stands still now and then. A mirror that said of an owner that it is not there, though it was
-// acknowledged, would cost what it owns. WEIR_SEED repeats a history.
+// TestWhatLivesIsNotCollected creates and deletes many owners and dependents while an apiserver that weir
+// reads from lags and occasionally freezes. If a mirror reported an acknowledged owner as missing, its
+// dependents would be deleted. WEIR_SEED reproduces a run.
 func TestWhatLivesIsNotCollected(t *testing.T) {
 	t.Parallel()
 	seed := modes.Seed()
@@ -115,7 +115,7 @@ func TestWhatLivesIsNotCollected(t *testing.T) {
 	s.judge()
 }
 
-// lag makes instance A late by another time every half second, and lets it stand still in between.
+// lag alternates between a random etcd delay for instance A, held for 500 ms, and freezing it briefly.
 func lag(ctx context.Context, t testing.TB, random *rand.Rand) {
 	defer plane.A.Store.Delay(0)
 	for ctx.Err() == nil {

@@ -1,7 +1,6 @@
-// Package controllers judges weir as the apiserver of kube-controller-manager: its garbage collector and its namespace
-// controller read everything through weir, and delete what upstream then no longer has. A collector that is told of too little
-// leaves garbage; one that is told something false deletes what lives. Upstream itself is asked what became of every object,
-// and its audit logs which deletions were asked for.
+// Package controllers runs kube-controller-manager's garbage collector and namespace controller through weir.
+// A collector that misses events leaves garbage, and one that reads wrong data deletes live objects. The
+// tests check each object's fate directly at upstream, and the requested deletions in the audit logs.
 package controllers
 
 import (
@@ -14,8 +13,8 @@ import (
 	"weir.dev/tests/real/modes"
 )
 
-// plane is the control plane of this run, with the controllers in front of weir. Weir is told of no kind: it mirrors what the
-// garbage collector watches, which is nearly everything, in protobuf as well as in JSON.
+// plane is the control plane of this run, with the controllers connected to weir. weir mirrors on demand
+// whatever the garbage collector watches, which is nearly everything, in both protobuf and JSON.
 var plane *cluster.Cluster
 
 func TestMain(m *testing.M) {

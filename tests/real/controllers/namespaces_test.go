@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	contents  = 8 // of each kind in a namespace that is deleted
+	contents  = 8 // objects per kind in a namespace
 	crowd     = 12
 	finalizer = "weir.test/held"
 )
 
-// TestNamespacesGoWithTheirContents deletes namespaces that hold objects of every kind, while a writer goes on for as long as
-// upstream lets it. A namespace whose contents were reported gone too early would leave objects that nobody can reach any more.
+// TestNamespacesGoWithTheirContents deletes namespaces with objects of every kind while a writer keeps
+// creating more. Reporting a namespace as empty too early would leave unreachable objects.
 func TestNamespacesGoWithTheirContents(t *testing.T) {
 	t.Parallel()
 	neighbour := newSpace(t)
@@ -47,7 +47,8 @@ func TestNamespacesGoWithTheirContents(t *testing.T) {
 	neighbour.judgeLife()
 }
 
-// TestNamespaceWaitsForFinalizers: a namespace stays for as long as one object in it does, built-in or custom.
+// TestNamespaceWaitsForFinalizers checks that a finalizer on a built-in or custom object blocks namespace
+// deletion.
 func TestNamespaceWaitsForFinalizers(t *testing.T) {
 	t.Parallel()
 	for _, k := range []kind{configMaps, gauges} {
@@ -82,7 +83,7 @@ func (s *space) fill() {
 	}
 }
 
-// writeOn makes objects until upstream refuses, which it does because the namespace ends.
+// writeOn creates objects until upstream rejects one because the namespace is terminating.
 func (s *space) writeOn() {
 	for i := 0; ; i++ {
 		k := inNamespaces[i%len(inNamespaces)]
@@ -127,7 +128,7 @@ func (s *space) namespace() (*unstructured.Unstructured, error) {
 	return s.truth.Resource(namespaces).Get(s.Context(), s.name, metav1.GetOptions{})
 }
 
-// waitsForFinalizer says whether the namespace's conditions name the finalizer that holds it.
+// waitsForFinalizer returns nil if the namespace has the NamespaceFinalizersRemaining condition.
 func (s *space) waitsForFinalizer() error {
 	now, err := s.namespace()
 	if err != nil {
@@ -143,7 +144,7 @@ func (s *space) waitsForFinalizer() error {
 	return fmt.Errorf("conditions %v: %v", conditions, err)
 }
 
-// remains is what upstream has in the namespace, of all kinds.
+// remains lists the namespace's objects of all kinds at upstream.
 func (s *space) remains() []object {
 	var all []object
 	for _, k := range inNamespaces {
@@ -159,7 +160,7 @@ func (s *space) remains() []object {
 	return all
 }
 
-// judgeLife demands that all of a space is as it was made.
+// judgeLife asserts that all of the namespace's objects are intact.
 func (s *space) judgeLife() {
 	s.Helper()
 	if err := s.compare(); err != nil {

@@ -24,14 +24,14 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// patience bounds what controllers do with objects of kinds that they know. A kind that is new to the garbage collector waits
-// for its next look at discovery, 30 s at most, and only then for this.
+// patience is the timeout for a controller to act on a known kind. For a new kind, add looks, the garbage
+// collector's discovery interval.
 const (
 	patience = time.Minute
 	looks    = 30 * time.Second
 )
 
-// spaceLabel has the namespace's name on objects that are in none.
+// spaceLabel holds the test's namespace name, to identify its cluster-scoped objects.
 const spaceLabel = "weir.test/space"
 
 var serial atomic.Int64
@@ -42,21 +42,21 @@ type object struct {
 	*unstructured.Unstructured
 }
 
-// key names an object among those of one test. No test gives a name of one kind twice, except to owners.
+// key identifies an object within a test. Only owners' names are ever reused.
 func (o object) key() string { return o.plural + "/" + o.GetName() }
 
-// fate is what has to become of an object.
+// fate is an object's expected final state.
 type fate struct {
 	object
 	stays  bool
-	owners []object // in the end, if it stays
+	owners []object // expected owners, if it stays
 }
 
-// space is a namespace of one test, with what the test knows of it.
+// space is one test's namespace and the expected fates of its objects.
 type space struct {
 	*testing.T
 	name  string
-	weir  dynamic.Interface // writes go where other users' do
+	weir  dynamic.Interface // client for writes, through weir like any other user's
 	truth dynamic.Interface
 	kinds []kind
 	fates map[string]fate
@@ -101,7 +101,7 @@ func (s *space) of(c dynamic.Interface, k kind) dynamic.ResourceInterface {
 	return c.Resource(k.resource()).Namespace(s.name)
 }
 
-// create makes an object that blocks the foreground deletion of its owners. It has to stay, until the test says otherwise.
+// create creates an object with blockOwnerDeletion references to owners. By default it is expected to stay.
 func (s *space) create(k kind, name string, owners ...object) object {
 	s.Helper()
 	o, err := s.attempt(k, name, owners...)
@@ -143,7 +143,7 @@ func references(owners []object) []metav1.OwnerReference {
 	return all
 }
 
-// delete asks for a deletion, which the garbage collector may have to complete.
+// delete requests a deletion, which the garbage collector may have to complete.
 func (s *space) delete(o object, how metav1.DeletionPropagation) {
 	s.Helper()
 	uid := o.GetUID()
@@ -160,8 +160,8 @@ func (s *space) goes(all ...object) {
 	}
 }
 
-// seen waits until the garbage collector has seen all that was made of some kinds: it works on each kind in the order in which
-// things happened, so when an object without an owner is gone, everything before it is known.
+// seen waits until the garbage collector has observed all existing objects of the kinds. It processes each
+// kind in order, so once it deletes a probe object with a nonexistent owner it has seen everything earlier.
 func (s *space) seen(limit time.Duration, kinds ...kind) {
 	s.Helper()
 	var probes []object
@@ -183,7 +183,7 @@ func (s *space) seen(limit time.Duration, kinds ...kind) {
 	}
 }
 
-// absent asks upstream whether an object is gone, whatever has its name now.
+// absent returns nil if the object no longer exists at upstream, even if its name was reused.
 func (s *space) absent(o object) error {
 	now, err := s.of(s.truth, o.kind).Get(s.Context(), o.GetName(), metav1.GetOptions{})
 	switch {
@@ -195,7 +195,7 @@ func (s *space) absent(o object) error {
 	return fmt.Errorf("%s is there: deleted at %v, finalizers %v", o.key(), now.GetDeletionTimestamp(), now.GetFinalizers())
 }
 
-// judge waits until upstream holds what it has to and nothing else, and judges which deletions were asked for on the way.
+// judge waits until upstream has exactly the expected objects, and checks the deletions that were requested.
 func (s *space) judge() {
 	s.Helper()
 	if err := wait.Within(patience, s.compare); err != nil {
@@ -210,7 +210,7 @@ func (s *space) judge() {
 	assertMirrored(s)
 }
 
-// compare is the difference between what upstream holds and what has to be there.
+// compare returns an error if upstream's objects differ from the expected ones.
 func (s *space) compare() error {
 	held := map[types.UID]bool{}
 	var wrong []string
@@ -237,7 +237,7 @@ func (s *space) compare() error {
 	return nil
 }
 
-// fault is what is wrong with an object that is there.
+// fault describes how an existing object differs from its expected fate, or returns "".
 func (s *space) fault(o object) string {
 	f := s.fates[o.key()]
 	if !f.stays || f.GetUID() != o.GetUID() {

@@ -10,7 +10,7 @@ import (
 	"weir.dev/tests/real/audit"
 )
 
-// Who the garbage collector is to upstream, and who the informers are.
+// The user names of the garbage collector and of the shared informers.
 const (
 	collector = "system:serviceaccount:kube-system:generic-garbage-collector"
 	manager   = "system:kube-controller-manager"
@@ -18,7 +18,7 @@ const (
 
 var auditLog = sync.OnceValue(func() *audit.Log { return audit.NewLog(plane.Instances...) })
 
-// asked are the requests of the controllers at upstream, after everything that was answered so far is in the logs.
+// asked fences the audit logs and returns the matching requests.
 func asked(t testing.TB, filter audit.Filter) []audit.Entry {
 	t.Helper()
 	auditLog().Fence(t, fmt.Sprintf("weir-fence-%d", serial.Add(1)))
@@ -29,8 +29,8 @@ func asked(t testing.TB, filter audit.Filter) []audit.Entry {
 	return found
 }
 
-// judgeDeletions demands that the garbage collector never asked for the deletion of what has to stay. Upstream would have
-// refused some of these, for the sake of their preconditions; they are wrong all the same.
+// judgeDeletions asserts that the garbage collector never tried to delete an object that must stay. Such a
+// request is wrong even if upstream rejected it because of a precondition.
 func (s *space) judgeDeletions() {
 	s.Helper()
 	deleted := 0
@@ -50,9 +50,9 @@ func (s *space) judgeDeletions() {
 	}
 }
 
-// assertMirrored demands that upstream saw no watch of the informers, and no list of theirs, for the kinds that weir mirrors. A
-// watch whose proof is late begins with a list that weir reads with its caller's rights: that one names no resourceVersion, which
-// those of informers do. (Lists of the namespace controller are lone ones, which weir passes through; they are its account's.)
+// assertMirrored asserts that no informer list or watch of a mirrored resource reached upstream. When a
+// watch's proof is late, weir lists with the client's credentials; unlike an informer's list, that one has no
+// resourceVersion. The namespace controller's one-off lists are forwarded, but use its own service account.
 func assertMirrored(t testing.TB) {
 	t.Helper()
 	if plane.Weir.Plain {
@@ -66,5 +66,5 @@ func assertMirrored(t testing.TB) {
 	}
 }
 
-// unmirrored are the kinds that weir mirrors only if it is told to, and the one that is not there all the time.
+// unmirrored are the resources that weir mirrors only if configured to, and the temporary CRD.
 var unmirrored = []string{"secrets", "leases", "events", floats.plural}
