@@ -17,7 +17,7 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// dryRun has the apiserver do everything but write, refuse fields that it doesn't know, and makes its warnings errors.
+// dryRun is a server-side dry-run apply that rejects unknown fields and treats warnings as errors.
 var dryRun = []string{"apply", "--server-side", "--dry-run=server", "--validate=strict", "--warnings-as-errors", "--filename"}
 
 func TestManifestsAreAcceptedWithoutWarnings(t *testing.T) {
@@ -35,7 +35,7 @@ func TestManifestsAreAcceptedWithoutWarnings(t *testing.T) {
 	}
 }
 
-// The judge has to be able to say no: each of these is a slip that nobody here would see.
+// TestTheJudgeRefusesSlips checks that the dry run can fail, using mistakes that are easy to miss in review.
 func TestTheJudgeRefusesSlips(t *testing.T) {
 	m, p := theManifests(t), reached(t, named)
 	slips := []struct{ from, to, complaint string }{
@@ -56,7 +56,7 @@ func TestTheJudgeRefusesSlips(t *testing.T) {
 	}
 }
 
-// A set is accepted whatever pods it would make; they are refused one by one, later. So each is tried here.
+// TestPodsAreAdmitted dry-runs each pod template, because a StatefulSet is accepted even if its pods are not.
 func TestPodsAreAdmitted(t *testing.T) {
 	m, p := theManifests(t), reached(t, named)
 	admin := p.Upstream(cluster.AdminToken, "weir-deploy/pods")
@@ -81,7 +81,8 @@ func TestPodsAreAdmitted(t *testing.T) {
 	}
 }
 
-// RBAC accepts names of resources that don't exist, so a slip there shows only as a mirror that never comes.
+// TestWhatMayBeMirroredExists checks the roles against discovery. RBAC accepts unknown resource names, so a
+// typo would only show as a mirror that never loads.
 func TestWhatMayBeMirroredExists(t *testing.T) {
 	m, p := theManifests(t), reached(t, named)
 	admin := p.Upstream(cluster.AdminToken, "weir-deploy/discovery")
@@ -127,7 +128,7 @@ func decode(t *testing.T, answer client.Answer, into any) {
 	}
 }
 
-// The rights as the cluster understands them, asked for with the shards' own token.
+// TestTheIdentityMayReadMirrorsAndNotSecrets checks the effective permissions with the shards' own token.
 func TestTheIdentityMayReadMirrorsAndNotSecrets(t *testing.T) {
 	p := reached(t, installed)
 	shard := p.Upstream(accountToken(t, p), "weir-deploy/rights")
@@ -171,7 +172,7 @@ func TestSecretsOfTheReadmeAreThoseOfThePods(t *testing.T) {
 	}
 }
 
-// secret is what a Secret of weir's namespace holds.
+// secret returns the data of a Secret in weir's namespace.
 func secret(t *testing.T, p *plane, name string) map[string][]byte {
 	t.Helper()
 	admin := p.Upstream(cluster.AdminToken, "weir-deploy/secrets")
@@ -181,7 +182,7 @@ func secret(t *testing.T, p *plane, name string) map[string][]byte {
 	return found.Data
 }
 
-// accountToken is a token as a kubelet would ask for, for the pods of the shards.
+// accountToken requests a token for the shards' service account, as a kubelet would.
 func accountToken(t *testing.T, p *plane) string {
 	t.Helper()
 	return tokenOf(t, p, theManifests(t).accounts[0])

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// find is the first group of an expression in a file of the checkout.
+// find returns the first capture group of a regular expression in a repository file.
 func find(t *testing.T, file, expression string) string {
 	t.Helper()
 	root, err := checkout()

@@ -1,6 +1,6 @@
-// Package deploy judges what deploy/ says: the manifests by reading them and by a real kube-apiserver, which would admit
-// them; the README by following it; and the arguments by running `weir shard` with them. A kubelet's part is played here,
-// so what a container adds (its user, its file system) is judged by reading only.
+// Package deploy tests the deploy/ directory. It inspects the manifests, dry-runs them on a real
+// kube-apiserver, follows the README, and runs weir with the manifests' arguments. The tests stand in for the
+// kubelet, so container settings (user, file system) are only checked statically.
 package deploy
 
 import (
@@ -18,21 +18,22 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// plane is the one control plane of this run, and a checkout's root with kubectl and weir at hand.
+// plane is the run's control plane, and a directory that looks like a checkout with kubectl and weir
+// installed.
 type plane struct {
 	*cluster.Cluster
 	root string // the working directory of the README's commands
 }
 
-// Each step of the installation is made once, by the first test that needs it; a step needs the ones before.
+// Each installation step runs once, after the preceding steps, in the first test that needs it.
 var (
 	started   = sync.OnceValues(startPlane)
-	named     = after(started, 0) // the namespace is there
-	certified = after(named, 1)   // and the certificates
+	named     = after(started, 0) // the namespace exists
+	certified = after(named, 1)   // the certificates exist
 	installed = after(certified, 2)
 )
 
-// running is the control plane that the end of the run has to end.
+// running is the control plane for TestMain to stop.
 var running *cluster.Cluster
 
 func TestMain(m *testing.M) {
@@ -43,7 +44,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// startPlane starts the apiservers without weir, and lays out what the README's commands expect.
+// startPlane starts the apiservers without weir and creates the files that the README's commands expect.
 func startPlane() (*plane, error) {
 	ctx := context.Background()
 	c, err := cluster.Start(ctx, cluster.Options{Plain: true})
@@ -72,7 +73,7 @@ func startPlane() (*plane, error) {
 	)
 }
 
-// after follows one step of the README on top of the ones before.
+// after returns a function that runs one README step, once, after the preceding ones.
 func after(before func() (*plane, error), step int) func() (*plane, error) {
 	return sync.OnceValues(func() (*plane, error) {
 		p, err := before()
@@ -110,7 +111,7 @@ func readSteps() ([]string, error) {
 	return steps, nil
 }
 
-// command is a command as somebody who installs weir would give it.
+// command returns a command with the working directory and environment of a user who follows the README.
 func (p *plane) command(name string, args ...string) *exec.Cmd {
 	command := exec.Command(filepath.Join(p.root, "bin", name), args...)
 	if name == "sh" {
@@ -128,7 +129,7 @@ func (p *plane) command(name string, args ...string) *exec.Cmd {
 // certs is where the README's commands write the certificates.
 func (p *plane) certs() string { return filepath.Join(p.root, "certs") }
 
-// kubectl runs the real kubectl with some input and returns what it said.
+// kubectl runs the real kubectl with input on stdin and returns its combined output.
 func (p *plane) kubectl(input string, args ...string) (string, error) {
 	command := p.command("kubectl", args...)
 	command.Stdin = strings.NewReader(input)
@@ -136,7 +137,7 @@ func (p *plane) kubectl(input string, args ...string) (string, error) {
 	return string(out), err
 }
 
-// reached is the control plane after a step of the installation.
+// reached returns the control plane once the installation step has run.
 func reached(t *testing.T, step func() (*plane, error)) *plane {
 	t.Helper()
 	p, err := step()

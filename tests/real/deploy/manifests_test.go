@@ -30,13 +30,13 @@ type manifests struct {
 	sets       []appsv1.StatefulSet
 	budgets    []policyv1.PodDisruptionBudget
 
-	files map[string]string // as they are written, by name
+	files map[string]string // raw text, by file name
 }
 
-// manifestsOnce reads them once; nobody changes what it returns.
+// manifestsOnce caches the manifests. Callers must not modify the result.
 var manifestsOnce = sync.OnceValues(readManifests)
 
-// checkout is the directory that this module is in.
+// checkout returns the repository root.
 func checkout() (string, error) {
 	root, err := cluster.Root()
 	return filepath.Join(root, "../.."), err
@@ -68,7 +68,7 @@ func readManifests() (*manifests, error) {
 	return m, nil
 }
 
-// add reads one object; a field that its kind doesn't have is an error, and so is a kind that nobody here looks at.
+// add decodes one object. Unknown fields and unexpected kinds are errors.
 func (m *manifests) add(document []byte) error {
 	var is metav1.TypeMeta
 	if err := yaml.Unmarshal(document, &is); err != nil {
@@ -104,7 +104,7 @@ func appended[T any](list *[]T, document []byte) error {
 	return nil
 }
 
-// flag is the value of one argument `--name=value` of a container; it has to be there once.
+// flag returns the value of a container's `--name=value` argument, which must occur exactly once.
 func flag(container corev1.Container, name string) (string, error) {
 	var values []string
 	for _, argument := range container.Args {
@@ -118,7 +118,7 @@ func flag(container corev1.Container, name string) (string, error) {
 	return values[0], nil
 }
 
-// place is the shard of a set, and of how many, as its arguments say.
+// place parses the shard index and count from a StatefulSet's --shard argument.
 func place(set *appsv1.StatefulSet) (index, count int, err error) {
 	text, err := flag(set.Spec.Template.Spec.Containers[0], "shard")
 	if err != nil {
@@ -128,7 +128,7 @@ func place(set *appsv1.StatefulSet) (index, count int, err error) {
 	return index, count, err
 }
 
-// numbered is the port of a container that a probe or a policy names, by name or number; 0 if there is none.
+// numbered resolves a container port by name or number. It returns 0 if there is none.
 func numbered(container corev1.Container, named string) int32 {
 	for _, port := range container.Ports {
 		if port.Name == named || fmt.Sprint(port.ContainerPort) == named {

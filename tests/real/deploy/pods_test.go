@@ -26,8 +26,8 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// pod is a process with the arguments of a manifest. It has a loopback address of its own, as a pod has one in its cluster;
-// the ports are the same for all pods, and stand for those of the manifests.
+// pod is a process that runs with a manifest's arguments. Like a real pod it has its own IP, on loopback. All
+// pods use the same ports, which stand in for the manifests' ports.
 type pod struct {
 	name      string
 	place     string // as in --shard
@@ -41,13 +41,13 @@ type pod struct {
 	done    chan struct{} // closed after the process was waited for
 
 	mu    sync.Mutex
-	lines []string // of its stdout
+	lines []string // stdout
 }
 
-// startLimit bounds the start of a pod, all of them at once and on a busy machine.
+// startLimit is a pod's startup timeout when all pods start together on a busy machine.
 const startLimit = 60 * time.Second
 
-// newPods are the pods of all sets.
+// newPods returns a pod for each replica of each StatefulSet.
 func newPods(t *testing.T, m *manifests) []*pod {
 	t.Helper()
 	var pods []*pod
@@ -80,13 +80,12 @@ func newPod(t *testing.T, set *appsv1.StatefulSet, name string) *pod {
 	}
 }
 
-// loopback is an address at random. Any that begins with 127 is loopback, and this one is nobody else's, whatever ports they use
-// on theirs.
+// loopback returns a random address in 127.0.0.0/8, which avoids port conflicts with other processes.
 func loopback() string {
 	return fmt.Sprintf("127.%d.%d.%d", 1+rand.IntN(254), rand.IntN(255), 1+rand.IntN(254))
 }
 
-// freePorts gives each port of the manifests one that is free on a pod's address.
+// freePorts maps each container port to a free port on the pod's address.
 func freePorts(t *testing.T, p *pod) map[int32]int {
 	t.Helper()
 	ports := map[int32]int{}
@@ -101,12 +100,12 @@ func freePorts(t *testing.T, p *pod) map[int32]int {
 	return ports
 }
 
-// at is where a port of the container is, by its name.
+// at returns the host:port of a named container port.
 func (p *pod) at(port string) string {
 	return fmt.Sprintf("%s:%d", p.address, p.ports[numbered(p.container, port)])
 }
 
-// mount writes what a Secret holds, as a kubelet does.
+// mount writes a Secret's data to files, as a kubelet does.
 func (p *pod) mount(t *testing.T, data map[string][]byte) {
 	t.Helper()
 	for name, content := range data {
@@ -116,8 +115,8 @@ func (p *pod) mount(t *testing.T, data map[string][]byte) {
 	}
 }
 
-// substitute puts others in the place of some arguments. One that was not there is an error: the table is then about other
-// manifests.
+// substitute replaces arguments according to table. An unused entry is an error, because it means that the
+// table is out of date with the manifests.
 func substitute(args []string, table map[string][]string) ([]string, error) {
 	var out []string
 	used := 0
@@ -135,7 +134,8 @@ func substitute(args []string, table map[string][]string) ([]string, error) {
 	return out, nil
 }
 
-// A child dies with the thread that started it, so one goroutine that keeps its thread starts them all.
+// spawner starts all children from one goroutine locked to its OS thread, because Pdeathsig fires when the
+// parent thread exits.
 var spawner = sync.OnceValue(func() chan func() {
 	work := make(chan func())
 	go func() {
@@ -168,7 +168,7 @@ func (p *pod) start(t *testing.T, args []string) {
 	}
 	p.done = make(chan struct{})
 	go func() {
-		_ = p.command.Wait() // how it ended is read from ProcessState
+		_ = p.command.Wait() // the exit status is in ProcessState
 		writer.Close()
 		close(p.done)
 	}()
@@ -188,14 +188,14 @@ func (p *pod) read(stdout io.Reader) {
 	}
 }
 
-// said is what the process has printed so far.
+// said returns the process's stdout lines so far.
 func (p *pod) said() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Clone(p.lines)
 }
 
-// probe does what a kubelet does.
+// probe runs an HTTP probe as a kubelet does.
 func (p *pod) probe(probe *corev1.Probe) error {
 	return p.ask(probe.HTTPGet.Port.String(), probe.HTTPGet.Path, func(response *http.Response, _ []byte) error {
 		if response.StatusCode < 200 || response.StatusCode >= 400 {
@@ -205,12 +205,12 @@ func (p *pod) probe(probe *corev1.Probe) error {
 	})
 }
 
-// statusError is an answer that a probe takes for a no.
+// statusError is the status code of a failed probe.
 type statusError int
 
 func (e statusError) Error() string { return fmt.Sprintf("answered %d", int(e)) }
 
-// ask sends one request on a connection of its own, as a kubelet does, and judges the answer.
+// ask sends one request on a new connection, as a kubelet does, and passes the response to judge.
 func (p *pod) ask(port, path string, judge func(*http.Response, []byte) error) error {
 	const limit = 5 * time.Second
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
@@ -232,7 +232,7 @@ func (p *pod) ask(port, path string, judge func(*http.Response, []byte) error) e
 	return judge(response, body)
 }
 
-// await repeats an attempt until it succeeds or the process ends.
+// await retries attempt until it succeeds. It fails the test if the process exits or startLimit expires.
 func (p *pod) await(t *testing.T, what string, attempt func() error) {
 	t.Helper()
 	deadline := time.After(startLimit)
@@ -253,7 +253,7 @@ func (p *pod) await(t *testing.T, what string, attempt func() error) {
 	}
 }
 
-// line waits for a line of stdout and returns what follows a prefix there.
+// line waits for a stdout line with the prefix and returns the rest of it.
 func (p *pod) line(t *testing.T, prefix string) string {
 	t.Helper()
 	var found string

@@ -30,7 +30,7 @@ func theManifests(t *testing.T) *manifests {
 	return m
 }
 
-// must is for what cannot be missing in a manifest.
+// must returns a function that yields value, or fails the test if err is set.
 func must[T any](value T, err error) func(*testing.T) T {
 	return func(t *testing.T) T {
 		t.Helper()
@@ -72,7 +72,7 @@ func TestEveryShardHasOneSet(t *testing.T) {
 	}
 }
 
-// What is mended in one file has to be mended in all.
+// TestFilesOfShardsDifferInTheirNumberAlone catches a change made to only some of the shard manifests.
 func TestFilesOfShardsDifferInTheirNumberAlone(t *testing.T) {
 	m := theManifests(t)
 	number := regexp.MustCompile(`(Shard |shard-|"|--shard=)(\d+)`)
@@ -96,7 +96,7 @@ func TestFilesOfShardsDifferInTheirNumberAlone(t *testing.T) {
 	}
 }
 
-// takes tells which sets' pods a selector takes.
+// takes returns the names of the StatefulSets whose pods match the selector.
 func takes(t *testing.T, m *manifests, selector *metav1.LabelSelector) []string {
 	t.Helper()
 	parsed, err := metav1.LabelSelectorAsSelector(selector)
@@ -246,7 +246,7 @@ func TestEachShardHasItsOwnCertificate(t *testing.T) {
 	}
 }
 
-// The profile itself is judged by kube-apiserver; this is what it doesn't ask for.
+// TestPodsAreConfined covers what kube-apiserver's restricted Pod Security profile does not enforce.
 func TestPodsAreConfined(t *testing.T) {
 	m := theManifests(t)
 	for _, set := range m.sets {
@@ -261,7 +261,7 @@ func TestPodsAreConfined(t *testing.T) {
 		if !container.Resources.Limits.Cpu().IsZero() {
 			t.Errorf("%s is throttled: it would fall silent", set.Name)
 		}
-		// weir gives its connections 10 s to end.
+		// weir drains its connections for up to 10 s.
 		if grace := spec.TerminationGracePeriodSeconds; grace == nil || *grace < 20 {
 			t.Errorf("%s is killed while it ends", set.Name)
 		}

@@ -25,8 +25,8 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// arguments are those of the manifest but for what cannot be the same here: addresses, files, the way to the apiserver. The
-// name in DNS becomes the list of what it would resolve to, where each node is given with its shard.
+// arguments returns the manifest's arguments with local addresses, files and credentials substituted. The DNS
+// name is replaced by an explicit list of nodes and their shards.
 func (p *pod) arguments(t *testing.T, kubeconfig string, nodes []string) []string {
 	t.Helper()
 	table := map[string][]string{
@@ -34,7 +34,7 @@ func (p *pod) arguments(t *testing.T, kubeconfig string, nodes []string) []strin
 		"--advertise=$(POD_IP):7443":            {"--advertise=" + p.at("peer")},
 		"--admin=0.0.0.0:9090":                  {"--admin=" + p.at("admin")},
 		"--nodes-dns=weir-shards.weir.svc:7443": nodes,
-		"--shards=4":                            nil, // said by each of the nodes
+		"--shards=4":                            nil, // implied by the --node flags
 		"--peer-ca=/etc/weir/peer/ca.crt":       {"--peer-ca=" + filepath.Join(p.dir, "ca.crt")},
 		"--peer-cert=/etc/weir/peer/tls.crt":    {"--peer-cert=" + filepath.Join(p.dir, "tls.crt")},
 		"--peer-key=/etc/weir/peer/tls.key":     {"--peer-key=" + filepath.Join(p.dir, "tls.key")},
@@ -87,7 +87,7 @@ func nodeFlags(pods []*pod) []string {
 	return flags
 }
 
-// One test for what follows from another on the same processes: they start, answer, and end.
+// TestShardsRunWithTheArgumentsOfTheManifests covers startup, serving and shutdown with one set of processes.
 func TestShardsRunWithTheArgumentsOfTheManifests(t *testing.T) {
 	m, p := theManifests(t), reached(t, installed)
 	pods := startPods(t, p, m)
@@ -109,7 +109,7 @@ func TestShardsRunWithTheArgumentsOfTheManifests(t *testing.T) {
 	judgeRights(t, p)
 	judgeUnmirrored(t, proxy)
 
-	// The second replica of each shard goes; the first ones answer as before.
+	// Stop the second replica of each shard. The first ones must keep serving.
 	var group sync.WaitGroup
 	stay := []*pod{}
 	for number, pod := range pods {
@@ -126,7 +126,7 @@ func TestShardsRunWithTheArgumentsOfTheManifests(t *testing.T) {
 	}
 	group.Wait()
 
-	// Without any replica reads pass through, and what isn't mirrored goes on.
+	// With no replicas left, reads are forwarded upstream, and unmirrored resources are unaffected.
 	for _, path := range mirrored {
 		if answer := proxy.Must(t, client.Request{Path: path}); answer.Status != http.StatusOK || client.FromMirror(answer.Header) {
 			t.Errorf("%s without shards: %d\n%s", path, answer.Status, client.Excerpt(answer.Body))
@@ -135,8 +135,8 @@ func TestShardsRunWithTheArgumentsOfTheManifests(t *testing.T) {
 	judgeUnmirrored(t, proxy)
 }
 
-// Without a list of nodes: as close to the manifest as one machine allows. All interfaces are listened on, and the name is
-// resolved, to this node alone.
+// TestANodeIsFoundByName stays as close to the manifest as one machine allows: the node listens on all
+// interfaces and uses --nodes-dns, which resolves to this node alone.
 func TestANodeIsFoundByName(t *testing.T) {
 	m, p := theManifests(t), reached(t, installed)
 	kubeconfig, err := p.WriteKubeconfig("shard", p.B.Direct(), accountToken(t, p))
@@ -163,7 +163,7 @@ func TestANodeIsFoundByName(t *testing.T) {
 	lone.end(t, m, p.certs())
 }
 
-// judgeMetrics wants the text format, with something about weir in it.
+// judgeMetrics checks that the response is in the Prometheus text format and has a weir metric.
 func judgeMetrics(response *http.Response, body []byte) error {
 	kind := response.Header.Get("Content-Type")
 	if response.StatusCode != http.StatusOK || !strings.HasPrefix(kind, "application/openmetrics-text") && !strings.HasPrefix(kind, "text/plain") {
@@ -175,13 +175,13 @@ func judgeMetrics(response *http.Response, body []byte) error {
 	return nil
 }
 
-// endLimit is the time that the manifests give a pod to end.
+// endLimit returns the manifests' termination grace period.
 func endLimit(m *manifests) time.Duration {
 	return time.Duration(*m.sets[0].Spec.Template.Spec.TerminationGracePeriodSeconds) * time.Second
 }
 
-// end asks the process to end as a kubelet does. It says that it isn't ready while a peer is still connected, and once the
-// peer has gone it ends with 0. Without a peer that stays it may be gone before it could be asked.
+// end sends SIGTERM as a kubelet does. The process must report not ready while a peer is connected, and exit
+// with 0 once the peer disconnects. Without that peer it could exit before being probed.
 func (p *pod) end(t *testing.T, m *manifests, certs string) {
 	peer, err := p.connect(certs)
 	if err != nil {
@@ -219,7 +219,7 @@ func (p *pod) end(t *testing.T, m *manifests, certs string) {
 	}
 }
 
-// connect is a proxy that greets the node and then says nothing more: it doesn't even confirm that it was told to go.
+// connect opens an HTTP/2 connection as a proxy and then goes silent, ignoring even the node's GOAWAY.
 func (p *pod) connect(certs string) (net.Conn, error) {
 	own, err := tls.LoadX509KeyPair(filepath.Join(certs, "proxy.crt"), filepath.Join(certs, "proxy.key"))
 	if err != nil {
@@ -237,11 +237,11 @@ func (p *pod) connect(certs string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	settings := "\x00\x00\x00\x04\x00\x00\x00\x00\x00" // a frame of none
+	settings := "\x00\x00\x00\x04\x00\x00\x00\x00\x00" // an empty SETTINGS frame
 	if _, err := io.WriteString(peer, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"+settings); err != nil {
 		return nil, err
 	}
-	const confirmed = 4 // the type of a frame, and then its flags: the node has read our settings
+	const confirmed = 4 // frame type SETTINGS; with flag 1 (ACK), the node has read ours
 	header := make([]byte, 9)
 	for {
 		if _, err := io.ReadFull(peer, header); err != nil {
@@ -257,8 +257,8 @@ func (p *pod) connect(certs string) (net.Conn, error) {
 	}
 }
 
-// mirrored is what the proxy has the shards mirror, and where it is: of the core group, of a built-in group, and of one whose
-// name a custom resource could have.
+// mirrored maps the mirrored resources to their paths: one from the core group, one from a built-in group,
+// and one from a group whose name could belong to a CRD.
 var mirrored = map[string]string{
 	"configmaps":                        "/api/v1/configmaps",
 	"deployments.apps":                  "/apis/apps/v1/deployments",
@@ -292,7 +292,7 @@ func startProxy(t *testing.T, p *plane, pods []*pod) *client.Client {
 	return clientOf(t, written)
 }
 
-// clientOf is a client of the weir that wrote a kubeconfig.
+// clientOf returns a client for the kubeconfig that weir wrote.
 func clientOf(t *testing.T, written string) *client.Client {
 	t.Helper()
 	config, err := clientcmd.LoadFromFile(written)
@@ -307,8 +307,8 @@ func clientOf(t *testing.T, written string) *client.Client {
 	return nil
 }
 
-// awaitMirrored asks the proxy until the shards answer, and compares with upstream: so their token lets them read, and their
-// certificates let the proxy ask.
+// awaitMirrored polls the proxy until mirrors serve the lists, and compares them with upstream. This shows
+// that the shards' token and the peer certificates work.
 func awaitMirrored(t *testing.T, p *plane, proxy *client.Client) {
 	t.Helper()
 	upstream := p.Upstream(cluster.AdminToken, "weir-deploy/truth")
@@ -330,8 +330,8 @@ func awaitMirrored(t *testing.T, p *plane, proxy *client.Client) {
 	}
 }
 
-// judgeRights wants that the shards read upstream with their own token, and that nothing was refused to it: weir goes on
-// without some answers, so a right that is missing need not show. The other way round, each right was used.
+// judgeRights asserts that the shards used their own token, were never denied, and used each permission. weir
+// tolerates some denials, so a missing permission might otherwise go unnoticed.
 func judgeRights(t *testing.T, p *plane) {
 	t.Helper()
 	log := audit.NewLog(p.B)
@@ -357,8 +357,8 @@ func judgeRights(t *testing.T, p *plane) {
 	}
 }
 
-// judgeUnmirrored reads what the shards have no right to: it is passed through, also after a first watch, with which a kind's
-// mirror would start.
+// judgeUnmirrored asserts that a resource the shards cannot read is forwarded, even after a watch that would
+// normally start its mirror.
 func judgeUnmirrored(t *testing.T, proxy *client.Client) {
 	t.Helper()
 	for _, query := range []string{"?watch=1&timeoutSeconds=1", ""} {

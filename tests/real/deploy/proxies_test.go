@@ -49,7 +49,7 @@ type proxyManifests struct {
 	budget     policyv1.PodDisruptionBudget
 }
 
-// readProxies reads them; a field that a kind doesn't have is an error, and so is a second object of a kind.
+// readProxies reads the proxy manifests. Unknown fields and a second object of a kind are errors.
 func readProxies(t *testing.T) *proxyManifests {
 	t.Helper()
 	root, err := checkout()
@@ -111,7 +111,7 @@ func TestManifestsOfProxiesAreAcceptedAndTheirPodsAdmitted(t *testing.T) {
 	}
 	admin := p.Upstream(cluster.AdminToken, "weir-deploy/pods")
 	defer admin.Close()
-	// A kubelet's part, without which there is no pod of this account.
+	// Pods need their service account to exist.
 	account, err := json.Marshal(m.account)
 	if err != nil {
 		t.Fatal(err)
@@ -173,7 +173,7 @@ func TestWhatBelongsToProxiesSelectsThemAndNoShards(t *testing.T) {
 			t.Errorf("%s selects %v", name, got)
 		}
 	}
-	// The shards let the proxies in by the label that both have.
+	// The shards' NetworkPolicy allows the proxies by their shared label.
 	if pods["app.kubernetes.io/name"] != "weir" || m.deployment.Namespace != namespace {
 		t.Errorf("the shards keep %v out", pods)
 	}
@@ -200,7 +200,7 @@ func TestWhatBelongsToProxiesSelectsThemAndNoShards(t *testing.T) {
 	}
 }
 
-// proxyArguments are those of the manifest but for what cannot be the same here.
+// proxyArguments returns the manifest's arguments with local addresses, files and credentials substituted.
 func (p *pod) proxyArguments(t *testing.T, kubeconfig string, nodes []string) []string {
 	t.Helper()
 	at := func(name string) string { return filepath.Join(p.dir, name) }
@@ -223,7 +223,7 @@ func (p *pod) proxyArguments(t *testing.T, kubeconfig string, nodes []string) []
 	return args
 }
 
-// servingPair writes what an issuer would make for the proxies of an address, serving.crt and serving.key, and returns the former.
+// servingPair writes serving.crt and serving.key for the address, and returns the certificate.
 func servingPair(t *testing.T, dir, address string) []byte {
 	t.Helper()
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
@@ -249,8 +249,8 @@ func servingPair(t *testing.T, dir, address string) []byte {
 	return certificate
 }
 
-// judgeRights wants that nothing was refused to the proxies, and that each of their rights was used that needs no certificate of a
-// client's.
+// judgeRights asserts that the proxies were never denied, and used each permission that does not depend on
+// client certificates.
 func (m *proxyManifests) judgeRights(t *testing.T, p *plane) {
 	t.Helper()
 	user := fmt.Sprintf("system:serviceaccount:%s:%s", m.account.Namespace, m.account.Name)
@@ -272,8 +272,8 @@ func (m *proxyManifests) judgeRights(t *testing.T, p *plane) {
 	}
 }
 
-// TestProxiesRunWithTheArgumentsOfTheManifest follows the README of the proxies, runs one in front of shards, with the token and
-// the Secrets that a pod of the Deployment would have, and ends it as a kubelet does.
+// TestProxiesRunWithTheArgumentsOfTheManifest follows the proxy README, runs a proxy in front of the shards
+// with the Deployment's token and Secrets, and stops it as a kubelet does.
 func TestProxiesRunWithTheArgumentsOfTheManifest(t *testing.T) {
 	m, p := readProxies(t), reached(t, installed)
 	address := loopback()

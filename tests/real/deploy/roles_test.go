@@ -11,7 +11,7 @@ import (
 	"weir.dev/tests/real/roles"
 )
 
-// The roles of the manifests are what `weir rbac` prints: the one that serves whatever is mirrored, and the one for what is.
+// TestRolesAreThoseThatWeirPrints compares the base role and the mirrored-resources role with `weir rbac`.
 func TestRolesAreThoseThatWeirPrints(t *testing.T) {
 	m := theManifests(t)
 	written := map[string]rbacv1.ClusterRole{}

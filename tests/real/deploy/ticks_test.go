@@ -16,17 +16,18 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// ticksFile has objects for ticks and the right to write them.
+// ticksFile contains the tick objects and the permission to patch them.
 const ticksFile = "deploy/kubernetes/optional/ticks.yaml"
 
-// ticked are the kinds of the file, and where their collections are.
+// ticked maps the resources in ticksFile to their collection paths.
 var ticked = map[string]string{
 	"configmaps":                      "/api/v1/configmaps",
 	"services":                        "/api/v1/services",
 	"endpointslices.discovery.k8s.io": "/apis/discovery.k8s.io/v1/endpointslices",
 }
 
-// TestTicksNeedNoMoreThanTheRightsOfTheFile runs weir as the shards, and has it prove kinds fresh in which nothing happens.
+// TestTicksNeedNoMoreThanTheRightsOfTheFile runs weir with the shards' identity and has it prove the
+// freshness of idle resources.
 func TestTicksNeedNoMoreThanTheRightsOfTheFile(t *testing.T) {
 	p := reached(t, installed)
 	if out, err := p.kubectl("", "apply", "--server-side", "--validate=strict", "--warnings-as-errors", "--filename", ticksFile); err != nil {
@@ -44,7 +45,7 @@ func TestTicksNeedNoMoreThanTheRightsOfTheFile(t *testing.T) {
 		const rounds = 10
 		byTick := 0
 		for range rounds {
-			// Upstream's revision goes on, and nothing happens to the kind.
+			// Advance upstream's revision without writing to the resource.
 			secret := []byte(`{"metadata":{"generateName":"elsewhere-"}}`)
 			if _, err := admin.Write(t.Context(), http.MethodPost, "/api/v1/namespaces/"+namespace+"/secrets", secret); err != nil {
 				t.Fatal(err)
@@ -61,18 +62,18 @@ func TestTicksNeedNoMoreThanTheRightsOfTheFile(t *testing.T) {
 	judgeTicks(t, p, began)
 }
 
-// account is the shards' identity.
+// account returns the shards' user name.
 func account(t *testing.T) string {
 	found := theManifests(t).accounts[0]
 	return fmt.Sprintf("system:serviceaccount:%s:%s", found.Namespace, found.Name)
 }
 
-// awaitRight waits until the apiserver knows of the right to tick: weir is content with no for a minute. The right to write
-// anything else must not come with it.
+// awaitRight waits until the permission to tick takes effect, because weir caches a denial for a minute. It
+// also asserts that no other write is allowed.
 func awaitRight(t *testing.T, p *plane, kind string) {
 	t.Helper()
 	may := func(verb, what string) bool {
-		// An exit code that is not 0 is a no.
+		// A non-zero exit code means denied.
 		out, _ := p.kubectl("", "auth", "can-i", verb, what, "--namespace", namespace, "--as", account(t))
 		return strings.TrimSpace(out) == "yes"
 	}
@@ -113,8 +114,8 @@ func startTicking(t *testing.T, p *plane) *client.Client {
 	return clientOf(t, written)
 }
 
-// judgeTicks wants that the shards' identity wrote the tick objects and nothing else, at most five times a second, and that
-// nothing was refused to it.
+// judgeTicks asserts that the shards' identity wrote only the tick objects, at most five times per second
+// each, and was never denied.
 func judgeTicks(t *testing.T, p *plane, since time.Time) {
 	t.Helper()
 	log := audit.NewLog(p.B)
@@ -143,7 +144,7 @@ func judgeTicks(t *testing.T, p *plane, since time.Time) {
 	for kind, received := range times {
 		slices.SortFunc(received, time.Time.Compare)
 		for i := range received[min(5, len(received)):] {
-			// What was sent 200 ms apart may come a little closer.
+			// Allow for jitter in requests sent 200 ms apart.
 			if apart := received[i+5].Sub(received[i]); apart < 900*time.Millisecond {
 				t.Errorf("%s: six ticks within %s", kind, apart)
 			}
