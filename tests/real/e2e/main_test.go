@@ -1,6 +1,6 @@
-// Package e2e runs Kubernetes' own tests of sig-api-machinery through weir: specs.txt names those that pass on a plain
-// kube-apiserver with a kube-controller-manager and without a kubelet. Each of them has to pass here; one that was skipped, or
-// that the tests do not have any more, has failed. What a spec asks of the cluster it asks of weir, and so do the controllers.
+// Package e2e runs Kubernetes' sig-api-machinery e2e tests through weir. specs.txt lists the specs that pass
+// on a plain kube-apiserver with kube-controller-manager and no kubelet. Each must pass here; a skipped or
+// missing spec is a failure. The specs and the controllers send all their requests through weir.
 package e2e
 
 import (
@@ -21,7 +21,7 @@ import (
 // plane is the control plane of this run.
 var plane *cluster.Cluster
 
-// compaction is how often upstream forgets: a spec of the long mode waits until it has.
+// compaction is upstream's etcd compaction interval. One long-mode spec waits for a compaction.
 const compaction = time.Minute
 
 func TestMain(m *testing.M) { os.Exit(cluster.Run(behindWeir{m}, start)) }
@@ -47,13 +47,13 @@ func (b behindWeir) Run() int {
 	return b.tests.Run()
 }
 
-// paper is a node that is ready by its own word. Specs want one, though none runs a pod.
+// paper is a fake Ready node. The specs require one, although none runs a pod.
 const paper = `{"apiVersion":"v1","kind":"Node","metadata":{"name":"paper"},"status":{
 "conditions":[{"type":"Ready","status":"True"}],
 "capacity":{"cpu":"8","memory":"16Gi","pods":"110"},"allocatable":{"cpu":"8","memory":"16Gi","pods":"110"}}}`
 
-// startControllers makes the node, starts controllers, and waits until they work. In the long mode it is all of
-// kube-controller-manager, but what would find the node dead; else those that the specs can't do without.
+// startControllers creates the node, starts the controllers and waits until they are working. Long mode runs
+// all of kube-controller-manager except the node lifecycle controller; otherwise only the required ones run.
 func startControllers(ctx context.Context) (*cluster.Process, error) {
 	upstream := plane.Upstream(cluster.AdminToken, "weir-suite/start")
 	defer upstream.Close()
@@ -81,7 +81,7 @@ func startControllers(ctx context.Context) (*cluster.Process, error) {
 	return manager, nil
 }
 
-// awaitAccount waits until the controllers have given the default namespace its account, as they do in each that specs make.
+// awaitAccount waits until the controllers have created the default namespace's service account.
 func awaitAccount(ctx context.Context, upstream *client.Client, manager *cluster.Process) error {
 	return wait.Within(time.Minute, func() error {
 		select {

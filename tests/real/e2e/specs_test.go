@@ -18,18 +18,18 @@ import (
 	"weir.dev/tests/real/modes"
 )
 
-// listed is one line for each spec: when it is run (always, or in the long mode), a tab, and its whole name.
+// listed has one line per spec: "always" or "long", a tab, and the spec's full name.
 //
 //go:embed specs.txt
 var listed string
 
-// lanes are how many programs run specs side by side; those that disturb others run in one after them.
+// lanes is the number of concurrent e2e processes. [Serial] specs run afterwards in a single process.
 const lanes = 4
 
-// programLimit bounds what one program takes for its specs.
+// programLimit is the timeout for one e2e process.
 const programLimit = 20 * time.Minute
 
-// specs are the names that this run has to see pass: those that run beside others, and those that do not.
+// specs returns the names of this run's parallel and serial specs.
 func specs(t testing.TB) (beside, alone []string) {
 	t.Helper()
 	for _, line := range strings.Split(listed, "\n") {
@@ -51,7 +51,7 @@ func specs(t testing.TB) (beside, alone []string) {
 	return beside, alone
 }
 
-// result is what ginkgo reports of a spec.
+// result is one spec's entry in ginkgo's JSON report.
 type result struct {
 	Containers []string `json:"ContainerHierarchyTexts"`
 	Leaf       string   `json:"LeafNodeText"`
@@ -63,7 +63,7 @@ type result struct {
 
 func (r result) name() string { return strings.Join(append(r.Containers, r.Leaf), " ") }
 
-// TestSpecs runs all specs, and then has a test for each.
+// TestSpecs runs all specs and then reports each as a subtest.
 func TestSpecs(t *testing.T) {
 	beside, alone := specs(t)
 	results := map[string]result{}
@@ -87,8 +87,8 @@ func TestSpecs(t *testing.T) {
 	}
 }
 
-// dealt is who runs what. The first spec of all takes a minute, which is as long as the others take together in a lane; in the long
-// mode it waits for upstream to forget, for more than five.
+// dealt distributes the specs over the lanes. The first spec gets its own, because it takes a minute, as long
+// as a full lane of others. In long mode it waits more than five minutes for a compaction.
 func dealt(names []string) [lanes][]string {
 	of := [lanes][]string{names[:1]}
 	for i, name := range names[1:] {
@@ -98,7 +98,7 @@ func dealt(names []string) [lanes][]string {
 	return of
 }
 
-// judge fails a test whose spec did not pass, for whatever reason.
+// judge fails the test unless the spec passed.
 func (r result) judge(t *testing.T) {
 	if r.State == "" {
 		t.Fatal("there is no such spec")
@@ -108,7 +108,7 @@ func (r result) judge(t *testing.T) {
 	}
 }
 
-// runSpecs runs specs by their names and reads ginkgo's report of them. A program that fails says so there.
+// runSpecs runs the named specs and returns their results from ginkgo's report, which also records failures.
 func runSpecs(t testing.TB, lane string, names []string) []result {
 	t.Helper()
 	if len(names) == 0 {
@@ -140,7 +140,7 @@ func runSpecs(t testing.TB, lane string, names []string) []result {
 	}
 	var results []result
 	for _, suite := range suites {
-		for _, r := range suite.SpecReports { // those that this program was not asked for are in it too, as skipped
+		for _, r := range suite.SpecReports { // the report also lists unselected specs, as skipped
 			if slices.Contains(names, r.name()) {
 				results = append(results, r)
 			}
@@ -149,7 +149,7 @@ func runSpecs(t testing.TB, lane string, names []string) []result {
 	return results
 }
 
-// focus is an expression for these specs and no others.
+// focus returns a regular expression that matches exactly these specs.
 func focus(names []string) string {
 	var all []string
 	for _, name := range names {
