@@ -12,7 +12,7 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// brokenKind is a kind that no apiserver can read as v2: what converts its objects answers nowhere.
+// brokenKind is a CRD that cannot be read as v2, because its conversion webhook is unreachable.
 const brokenKind = `{"apiVersion":"apiextensions.k8s.io/v1","kind":"CustomResourceDefinition","metadata":{"name":"wrecks.faults.weir.test"},
 "spec":{"group":"faults.weir.test","scope":"Namespaced","names":{"plural":"wrecks","singular":"wreck","kind":"Wreck","listKind":"WreckList"},
 "versions":[
@@ -25,8 +25,9 @@ const (
 	wrecks      = "/apis/faults.weir.test/v2/wrecks"
 )
 
-// TestRF05_OneBrokenKindStopsNoOther asks for a kind that can't be read, and restarts processes that know it. The others
-// are served as ever; the broken one fails as it does at upstream, until it is repaired.
+// TestRF05_OneBrokenKindStopsNoOther requests an unreadable resource and restarts processes that know of it.
+// Other resources must be served normally. The broken one must fail as it does at upstream until it is
+// repaired.
 func TestRF05_OneBrokenKindStopsNoOther(t *testing.T) {
 	awaitWhole(t, fleet)
 	upstream := plane.Upstream(cluster.AdminToken, "faults-direct/"+t.Name())
@@ -40,7 +41,7 @@ func TestRF05_OneBrokenKindStopsNoOther(t *testing.T) {
 		assertBrokenAsUpstream(t, endpoint)
 		c := client.New(endpoint, cluster.AdminToken, "faults-broken/"+t.Name())
 		defer c.Close()
-		// A watch asks for a mirror of it, which can't be; what comes of the watch is upstream's to say.
+		// The watch triggers a mirror that cannot load. Its outcome is up to upstream.
 		go func() {
 			if stream, err := c.Watch(watching, wrecks+"?watch=1&resourceVersion=0"); err == nil {
 				stream.Close()
@@ -81,7 +82,7 @@ func TestRF05_OneBrokenKindStopsNoOther(t *testing.T) {
 	}
 }
 
-// makeBrokenKind defines the kind and makes an object of it, which is stored without being converted.
+// makeBrokenKind creates the CRD and one v1 object, which is stored without conversion.
 func makeBrokenKind(t *testing.T, upstream *client.Client) {
 	t.Helper()
 	if _, err := upstream.Write(t.Context(), http.MethodPost, definitions, []byte(brokenKind)); err != nil {
@@ -94,8 +95,8 @@ func makeBrokenKind(t *testing.T, upstream *client.Client) {
 	})
 }
 
-// assertBrokenAsUpstream demands an answer that one of the apiservers gives too. They differ: one may have the kind in its
-// cache and can't read it from the store, the other can't fill its cache.
+// assertBrokenAsUpstream asserts that weir returns the same status as one of the apiservers. They can differ:
+// one may have a watch cache but fail to read from etcd, while the other cannot fill its cache.
 func assertBrokenAsUpstream(t *testing.T, endpoint client.Endpoint) {
 	t.Helper()
 	c := client.New(endpoint, cluster.AdminToken, "faults-broken/"+t.Name())

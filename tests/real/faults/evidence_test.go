@@ -10,7 +10,7 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// The names under which weir counts what a fault causes.
+// The metrics that show a fault's effects.
 const (
 	failovers    = "weir_failovers_total"
 	sessionsLost = "weir_sessions_lost_total"
@@ -20,16 +20,16 @@ const (
 	warmStarts   = "weir_warm_starts_total"
 )
 
-// life is one life of one member: counters begin again with the next.
+// life identifies one process of a member. Counters reset on restart.
 type life struct {
 	member string
 	pid    int
 }
 
-// reading is the metrics of every member that answered at one time.
+// reading is one scrape of every responsive member.
 type reading map[life]cluster.Metrics
 
-// read asks all members at once. One that is down or frozen is left out.
+// read scrapes all members concurrently, omitting those that are down or frozen.
 func read(ctx context.Context, f *cluster.Fleet) reading {
 	var mu sync.Mutex
 	var group sync.WaitGroup
@@ -50,7 +50,7 @@ func read(ctx context.Context, f *cluster.Fleet) reading {
 	return r
 }
 
-// since is how much a counter grew over all members; a new life counts from nothing.
+// since returns a counter's increase over all members. A restarted member counts from zero.
 func (r reading) since(before reading, name string) float64 {
 	sum := 0.0
 	for id, metrics := range r {
@@ -59,7 +59,7 @@ func (r reading) since(before reading, name string) float64 {
 	return sum
 }
 
-// growth are all counters of faults that grew.
+// growth returns the increase of each fault counter that grew.
 func (r reading) growth(before reading) map[string]float64 {
 	grown := map[string]float64{}
 	for _, name := range []string{failovers, sessionsLost, feedLost, warmStarts} {
@@ -70,7 +70,7 @@ func (r reading) growth(before reading) map[string]float64 {
 	return grown
 }
 
-// counted is the evidence that one of the counters grew.
+// counted returns a check that succeeds once any of the counters has increased.
 func counted(f *cluster.Fleet, before reading, names ...string) func(context.Context) error {
 	return func(ctx context.Context) error {
 		now := read(ctx, f)
@@ -83,7 +83,8 @@ func counted(f *cluster.Fleet, before reading, names ...string) func(context.Con
 	}
 }
 
-// whole says whether every proxy has a session with every node, and no shard is without one.
+// whole returns nil if all members are ready, every proxy has a session with every node, and no shard is
+// unavailable.
 func whole(ctx context.Context, f *cluster.Fleet) error {
 	for _, member := range f.Members() {
 		if err := member.Ready(ctx); err != nil {
@@ -110,7 +111,7 @@ func whole(ctx context.Context, f *cluster.Fleet) error {
 	return nil
 }
 
-// awaitWhole waits until a fleet has recovered from whatever it was.
+// awaitWhole waits until the fleet has fully recovered.
 func awaitWhole(t testing.TB, f *cluster.Fleet) {
 	t.Helper()
 	wait.Eventually(t, "the fleet is whole", patience, func() error { return whole(t.Context(), f) })

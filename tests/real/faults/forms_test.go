@@ -9,14 +9,14 @@ import (
 	"weir.dev/tests/real/record"
 )
 
-// form is what one watcher asks for, and which objects that means.
+// form is a watcher's request and the matcher for its expected objects.
 type form struct {
 	name      string
 	kind      kind
 	space     string
 	selector  string // query, without a leading &
 	match     record.Matcher
-	watchList bool // begins with a stream of the state instead of a list
+	watchList bool // use a streaming list instead of a list
 	slow      bool // reads in bursts
 }
 
@@ -29,7 +29,7 @@ func (f form) path(format string, args ...any) string {
 	return f.kind.in(f.space) + "?" + query
 }
 
-// forms are all ways to watch that differ in how weir serves them.
+// forms returns one watch for each distinct way that weir serves them.
 func (w *world) forms() []form {
 	var all []form
 	for _, k := range kinds {
@@ -77,7 +77,7 @@ func not(match record.Matcher) record.Matcher {
 	return func(o client.Object) bool { return !match(o) }
 }
 
-// middle parts the space of uid hashes into halves.
+// middle is the midpoint of the UID hash space.
 const middle = uint64(1) << 63
 
 const (

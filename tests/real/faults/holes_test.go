@@ -13,14 +13,14 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// tables and partials are the Accept headers of two other forms of a list.
+// tables and partials are the Accept headers for Table and metadata-only lists.
 const (
 	tables   = "application/json;as=Table;v=v1;g=meta.k8s.io"
 	partials = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io"
 )
 
-// TestDS05_NoAnswerIsShortOfAShard takes every copy of one shard away from one proxy. The proxy stays ready and passes
-// reads through; it never answers with the other shards alone.
+// TestDS05_NoAnswerIsShortOfAShard cuts one proxy off from all replicas of a shard. The proxy must stay ready
+// and forward reads upstream, and never serve a partial result from the other shards.
 func TestDS05_NoAnswerIsShortOfAShard(t *testing.T) {
 	awaitWhole(t, fleet)
 	proxy := fleet.Proxies[0]
@@ -81,7 +81,8 @@ func servedByMirror(t *testing.T, c *client.Client, k kind) bool {
 	return client.FromMirror(c.Must(t, client.Request{Path: k.in("") + "?resourceVersion=0"}).Header)
 }
 
-// assertWholeOrRefused asks for a collection in every form and counts the refusals.
+// assertWholeOrRefused reads a collection in every form, checks that the results are complete, and returns
+// the number of rejections.
 func (l *load) assertWholeOrRefused(t *testing.T, c *client.Client, k kind) int {
 	t.Helper()
 	refused := 0
@@ -101,14 +102,14 @@ func (l *load) assertWholeOrRefused(t *testing.T, c *client.Client, k kind) int 
 	return refused + l.assertStateOrRefused(t, c, k)
 }
 
-// isRefusal accepts a Status that says that it can't be answered now.
+// isRefusal reports whether the response is a 429 or 504 Status.
 func isRefusal(answer client.Answer) bool {
 	var status client.Status
 	return (answer.Status == http.StatusTooManyRequests || answer.Status == http.StatusGatewayTimeout) &&
 		json.Unmarshal(answer.Body, &status) == nil && status.Kind == "Status" && status.Code == answer.Status
 }
 
-// assertCount compares how many objects any form of a list holds with the truth at its revision.
+// assertCount compares the object count of a list in any form with the recorded history at its revision.
 func (l *load) assertCount(t *testing.T, k kind, query string, answer client.Answer) {
 	t.Helper()
 	var list struct {
@@ -138,7 +139,8 @@ func (l *load) assertCount(t *testing.T, k kind, query string, answer client.Ans
 	}
 }
 
-// assertStateOrRefused opens a stream of the state: it is refused, ended, or whole when it says so.
+// assertStateOrRefused opens a streaming list and checks its initial events. It returns 1 if the request is
+// rejected or the stream ends early, and 0 otherwise.
 func (l *load) assertStateOrRefused(t *testing.T, c *client.Client, k kind) int {
 	t.Helper()
 	path := k.in("") + "?watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&resourceVersion=0&timeoutSeconds=5"
@@ -168,8 +170,8 @@ func (l *load) assertStateOrRefused(t *testing.T, c *client.Client, k kind) int 
 	return 0
 }
 
-// TestDS01_TwoNodesThatSeeOnlyEachOther gives two replicas views in which each is told of the other alone. Neither may wait
-// for the other to read from upstream.
+// TestDS01_TwoNodesThatSeeOnlyEachOther configures each of two replicas with only the other's address.
+// Neither may wait for the other to read from upstream.
 func TestDS01_TwoNodesThatSeeOnlyEachOther(t *testing.T) {
 	own, err := plane.StartFleet(t.Context(), "pair", cluster.Topology{
 		Shards: 1, Replicas: 2, Proxies: 1,

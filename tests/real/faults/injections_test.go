@@ -11,15 +11,15 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// injection is one kind of fault: it harms, waits until the harm was seen, and heals. The evidence is gathered while the
-// harm lasts. What it says is for the log.
+// injection is one type of fault. inject applies it, waits for evidence of its effect, and reverts it. It
+// returns a description for the log.
 type injection struct {
 	name   string
-	weight int // how often it comes among others
+	weight int // relative frequency
 	inject func(*incident) (string, error)
 }
 
-// incident is one fault that is injected.
+// incident is the state of one fault injection.
 type incident struct {
 	ctx    context.Context
 	load   *load
@@ -27,18 +27,18 @@ type incident struct {
 	before reading
 }
 
-// errMissed says that a fault was injected and nothing showed that it had hit.
+// errMissed means that an injected fault had no observable effect.
 var errMissed = errors.New("missed")
 
 const (
-	// frozen is how long processes stand still and links say nothing.
+	// frozen is the duration of process freezes and link stalls.
 	frozen = 3 * time.Second
-	// late is how much delayed links are late, and slow how long.
+	// late is the latency added to a delayed link, and slow is the duration of the delay.
 	late = 200 * time.Millisecond
 	slow = 1500 * time.Millisecond
-	// glance is how long links are looked at to see which are used.
+	// glance is the sampling period for finding busy links.
 	glance = 500 * time.Millisecond
-	// notice is how long the evidence of a fault may take to show.
+	// notice is the timeout for a fault's evidence to appear.
 	notice = 6 * time.Second
 )
 
@@ -64,10 +64,10 @@ var injections = []injection{
 	{"compaction", 3, (*incident).compact},
 }
 
-// node is any node.
+// node returns a random node.
 func (i *incident) node() *cluster.Member { return fleet.Nodes[i.random.IntN(len(fleet.Nodes))] }
 
-// proxy is any proxy that has clients, by its number.
+// proxy returns the index of a random proxy that has clients.
 func (i *incident) proxy() int {
 	number := i.random.IntN(len(fleet.Proxies))
 	for range fleet.Proxies {
@@ -79,13 +79,13 @@ func (i *incident) proxy() int {
 	return number
 }
 
-// feed is a node to which an apiserver is telling something.
+// feed returns a node that is receiving data from an apiserver.
 func (i *incident) feed() *cluster.Member {
 	node, _ := i.reading()
 	return node
 }
 
-// reading is a node and the apiserver that is telling it something.
+// reading returns such a node and its apiserver.
 func (i *incident) reading() (*cluster.Member, *cluster.Instance) {
 	var links []*cluster.Link
 	nodes, instances := map[*cluster.Link]*cluster.Member{}, map[*cluster.Link]*cluster.Instance{}
@@ -99,7 +99,7 @@ func (i *incident) reading() (*cluster.Member, *cluster.Instance) {
 	return nodes[link], instances[link]
 }
 
-// session is the link of a proxy to a node, subscription that of a node to another that feeds it.
+// session returns a busy link from a proxy to a node, and subscription one from a node to its feeding node.
 func (i *incident) session() *cluster.Link { return i.link(fleet.Proxies) }
 
 func (i *incident) subscription() *cluster.Link { return i.link(fleet.Nodes) }
@@ -116,8 +116,8 @@ func (i *incident) link(observers []*cluster.Member) *cluster.Link {
 	return i.busy(links)
 }
 
-// busy is one of the links on which the server tells much now; nil if it says nothing on any. What is said to keep a
-// connection alive is little beside what a session, a subscription or a watch brings.
+// busy returns a random link with significant server-to-client traffic, or nil. Keepalive traffic is small
+// compared with that of a session, subscription or watch.
 func (i *incident) busy(links []*cluster.Link) *cluster.Link {
 	moved := map[*cluster.Link]int{}
 	for _, link := range links {
@@ -141,7 +141,7 @@ func (i *incident) busy(links []*cluster.Link) *cluster.Link {
 	return busy[i.random.IntN(len(busy))]
 }
 
-// seen waits for the evidence.
+// seen waits for the evidence, and returns errMissed on timeout.
 func (i *incident) seen(evidence func(context.Context) error) error {
 	if err := wait.Within(notice, func() error { return evidence(i.ctx) }); err != nil {
 		return fmt.Errorf("%w: %w", errMissed, err)
@@ -184,7 +184,7 @@ func (i *incident) freeze(node *cluster.Member, counters ...string) (string, err
 	return node.Name, errors.Join(err, i.seen(counted(fleet, i.before, counters...)))
 }
 
-// freezeProxy looks at what the proxy's clients see of it: nothing.
+// freezeProxy freezes a proxy. The evidence is that its clients receive nothing.
 func (i *incident) freezeProxy() (string, error) {
 	number := i.proxy()
 	proxy := fleet.Proxies[number]
@@ -229,7 +229,8 @@ func (i *incident) harmed(link *cluster.Link, before int) error {
 	})
 }
 
-// silence has its effect in what is counted; where nothing has to be counted, in the bytes that were held.
+// silence stalls one direction of a link. The evidence is a counter increase or, without counters, stalled
+// bytes.
 func (i *incident) silence(link *cluster.Link, direction cluster.Direction, counters ...string) (string, error) {
 	if link == nil {
 		return "", fmt.Errorf("%w: no open link", errMissed)

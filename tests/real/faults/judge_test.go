@@ -8,11 +8,11 @@ import (
 	"weir.dev/tests/real/record"
 )
 
-// mostFaults is how many broken rules of one watcher are kept; the first ones tell the story.
+// mostFaults is the number of violations kept per watcher. The first ones are the most informative.
 const mostFaults = 5
 
-// judge compares what came with the truth, as far as the truth is known, piece after piece: each piece begins where the one
-// before it ended, so what is lost, repeated or out of order between two of them shows as well.
+// judge checks the pending data against the history recorded so far, part by part. Each part starts where the
+// previous one ended, so losses, duplicates and reordering between parts are detected too.
 func (w *watcher) judge() {
 	for {
 		_, known := w.truth.Bounds()
@@ -32,7 +32,7 @@ func (w *watcher) judge() {
 	}
 }
 
-// ripe takes the next part that the truth can speak of. The lock is held.
+// ripe removes and returns the next part that the recorded history covers. The caller holds w.mu.
 func (w *watcher) ripe(known uint64) (part, bool) {
 	if len(w.pending) == 0 {
 		return part{}, false
@@ -61,7 +61,7 @@ func (w *watcher) ripe(known uint64) (part, bool) {
 	return next, true
 }
 
-// judgePart gives the broken rules and the position after the part.
+// judgePart returns a part's violations and the revision after it.
 func (w *watcher) judgePart(p part) ([]record.Fault, uint64) {
 	switch {
 	case p.list != nil:
@@ -78,7 +78,7 @@ func (w *watcher) judgePart(p part) ([]record.Fault, uint64) {
 	}
 }
 
-// backwards finds a state that is older than what the client had been given.
+// backwards reports a state that is older than a revision the client has already received.
 func (w *watcher) backwards(rv uint64) []record.Fault {
 	if rv >= w.position {
 		return nil
@@ -94,7 +94,7 @@ func checkItems(truth *record.History, match record.Matcher, rv uint64, list cli
 	return record.CheckList(truth, match, rv, items)
 }
 
-// owed is how much of the truth up to a revision the watcher has not been given.
+// owed returns the number of expected events up to a revision that the watcher has not received.
 func (w *watcher) owed(upTo uint64) int {
 	w.mu.Lock()
 	at := w.seen.At
@@ -102,12 +102,12 @@ func (w *watcher) owed(upTo uint64) int {
 	return len(w.truth.Events(w.match, at, upTo))
 }
 
-// complaints are the broken rules so far.
+// complaints returns the violations so far.
 func (w *watcher) complaints() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return append([]string(nil), w.faults...)
 }
 
-// quiet is how long nothing has come.
+// quiet returns the time since the watcher last received anything.
 func (w *watcher) quiet() time.Duration { return time.Since(w.snapshot().Last) }

@@ -14,8 +14,8 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// lister reads whole collections again and again: the newest state, any state, and in pages whose tokens it takes to
-// another proxy each time.
+// lister repeatedly lists a collection: consistently, with resourceVersion=0, and in pages, sending each
+// continue token to a different proxy.
 type lister struct {
 	form
 	number  int
@@ -29,14 +29,14 @@ type lister struct {
 	faults []string
 }
 
-// tally counts what a lister was given.
+// tally counts a lister's results.
 type tally struct {
 	Lists, Pages, Passed, Failed, Expired int
 	Refused                               map[int]int   // by status
-	Longest                               time.Duration // of a request that was answered
+	Longest                               time.Duration // slowest successful request
 }
 
-// errAnswer is an answer that is no list.
+// errAnswer is a response whose status is not 200.
 type errAnswer struct {
 	status int
 	body   string
@@ -52,7 +52,7 @@ func (f form) lister(number int, endpoints []client.Endpoint, w *world, truth *r
 	return l
 }
 
-// interval is between two lists of one lister.
+// interval is the gap between one lister's lists.
 const interval = 150 * time.Millisecond
 
 func (l *lister) run(ctx context.Context) {
@@ -65,7 +65,7 @@ func (l *lister) run(ctx context.Context) {
 	}
 }
 
-// list reads the collection once. Pages are asked of one proxy after the other.
+// list reads the collection once, requesting its pages from the proxies round-robin.
 func (l *lister) list(ctx context.Context, turn int) {
 	query := l.queries[turn%len(l.queries)]
 	isNewest := query != "resourceVersion=0"
@@ -111,7 +111,7 @@ func (l *lister) judge(isNewest bool, known, rv uint64, items [][]byte) {
 	l.tally.Lists++
 }
 
-// lists is how many came to their end so far.
+// lists returns the number of completed lists.
 func (l *lister) lists() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -138,7 +138,7 @@ func (l *lister) ask(ctx context.Context, c *client.Client, path string) (client
 	return client.ParseList(answer.Body)
 }
 
-// count takes down why a list failed.
+// count records why a list failed.
 func (l *lister) count(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

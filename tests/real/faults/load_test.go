@@ -14,7 +14,7 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// load is writers at upstream, watchers and listers at the proxies, and the truth.
+// load is a workload: writers at upstream, watchers and listers at the proxies, and the recorded history.
 type load struct {
 	*world
 	watchers []*watcher
@@ -28,31 +28,31 @@ type load struct {
 	endLists context.CancelFunc
 	writes   sync.WaitGroup
 	reads    sync.WaitGroup
-	failed   atomic.Pointer[error] // of a writer
+	failed   atomic.Pointer[error] // a writer's error
 }
 
-// pace says how much a load does.
+// pace configures a load.
 type pace struct {
 	writesPerSecond int
-	watchersOfEach  int // of each form, at each proxy in turn
+	watchersOfEach  int // per form, spread round-robin over the proxies
 	listers         int
-	queries         []string                     // what listers ask for
-	returns         bool                         // watchers go back to their own proxies
+	queries         []string                     // the listers' queries
+	returns         bool                         // watchers return to their home proxy after a failover
 	told            func(*watcher, client.Event) // if set: called for each live event
 }
 
 var gentle = pace{writesPerSecond: 40, watchersOfEach: 1, listers: 4, queries: everyQuery}
 
-// anyState are lists about whose freshness nobody has to ask upstream.
+// anyState is a list query that needs no freshness proof.
 var anyState = []string{"resourceVersion=0"}
 
-// everyQuery are all ways to list.
+// everyQuery covers paginated, resourceVersion=0 and consistent lists.
 var everyQuery = []string{"limit=5", "resourceVersion=0", "", "limit=9"}
 
-// patience is how long something may take that has to come, on a machine where everything runs at once.
+// patience is the timeout for an expected outcome on a heavily loaded machine.
 const patience = 60 * time.Second
 
-// startLoad returns when every watcher has its state and every object was written once.
+// startLoad starts a load. It returns once every object has been written and every watcher has synced.
 func startLoad(t *testing.T, endpoints []client.Endpoint, seed uint64, p pace) *load {
 	t.Helper()
 	upstream := plane.Upstream(cluster.AdminToken, "faults-direct/"+t.Name())
@@ -109,7 +109,7 @@ func (l *load) startReaders(t *testing.T, endpoints []client.Endpoint, p pace) {
 	}
 }
 
-// keepJudging judges while the load runs, and forgets what nobody can be given any more.
+// keepJudging checks the watchers while the load runs, and trims history that no client still needs.
 func (l *load) keepJudging(ctx context.Context) {
 	const kept = 2 * time.Minute // longer than any list takes
 	type mark struct {
@@ -166,10 +166,10 @@ func (l *load) stop() {
 	l.reads.Wait()
 }
 
-// finish ends the writing, waits until every watcher has all of it, and reports every broken rule.
+// finish stops the writers, waits until every watcher has caught up, and reports all violations.
 func (l *load) finish(t *testing.T) {
 	t.Helper()
-	l.endLists() // a list may be ahead of what is known; what is written below moves the truth past it
+	l.endLists() // a list may be ahead of the recorded history; the writes below advance it
 	l.endWrite()
 	l.writes.Wait()
 	if err := l.failed.Load(); err != nil {
@@ -198,7 +198,7 @@ func (l *load) finish(t *testing.T) {
 	l.report(t)
 }
 
-// report judges what is left and says all that was wrong.
+// report checks the remaining data and reports all violations.
 func (l *load) report(t *testing.T) {
 	t.Helper()
 	delivered, streams := 0, 0
@@ -220,7 +220,7 @@ func (l *load) report(t *testing.T) {
 	l.assertAcknowledged(t)
 }
 
-// assertAcknowledged demands that the truth has every write that upstream acknowledged, as far as it still remembers.
+// assertAcknowledged asserts that the retained history contains every write that upstream acknowledged.
 func (l *load) assertAcknowledged(t *testing.T) {
 	t.Helper()
 	told := map[uint64]bool{}
@@ -241,7 +241,7 @@ func (l *load) assertAcknowledged(t *testing.T) {
 	}
 }
 
-// delivered is how many events watchers were given.
+// delivered returns the total number of events that the watchers received.
 func (l *load) delivered() int {
 	sum := 0
 	for _, w := range l.watchers {
@@ -250,7 +250,7 @@ func (l *load) delivered() int {
 	return sum
 }
 
-// relists is how often clients were told to list again.
+// relists returns the total number of 410s that made watchers relist.
 func (l *load) relists() int {
 	sum := 0
 	for _, w := range l.watchers {
@@ -259,7 +259,7 @@ func (l *load) relists() int {
 	return sum
 }
 
-// assertNoRelist demands that no client had to list again.
+// assertNoRelist asserts that no watcher had to relist.
 func (l *load) assertNoRelist(t *testing.T) {
 	t.Helper()
 	for _, w := range l.watchers {
@@ -269,7 +269,7 @@ func (l *load) assertNoRelist(t *testing.T) {
 	}
 }
 
-// at are the watchers whose stream is at a proxy.
+// at returns the watchers connected to a proxy.
 func (l *load) at(proxy int) []*watcher {
 	var all []*watcher
 	for _, w := range l.watchers {
@@ -280,7 +280,7 @@ func (l *load) at(proxy int) []*watcher {
 	return all
 }
 
-// brokenStreams counts the streams of watchers that broke so far.
+// brokenStreams returns the watchers' total number of broken streams.
 func brokenStreams(watchers []*watcher) int {
 	sum := 0
 	for _, w := range watchers {
@@ -289,11 +289,11 @@ func brokenStreams(watchers []*watcher) int {
 	return sum
 }
 
-// leastQuiet is how long none of a proxy's watchers was given anything.
+// leastQuiet returns the time since any of a proxy's watchers last received anything.
 func (l *load) leastQuiet(proxy int) time.Duration {
 	least := time.Hour
 	for _, w := range l.at(proxy) {
-		if !w.slow { // that one reads what came long before
+		if !w.slow { // a slow reader is still draining old events
 			least = min(least, w.quiet())
 		}
 	}

@@ -1,6 +1,6 @@
-// Package faults breaks weir while it is used: processes are killed and frozen, links are cut, delayed and silenced,
-// apiservers lag and restart. Watchers and listers go on meanwhile, and everything they were given is judged against the
-// truth at upstream. Each fault has to be seen to have hit, or it proves nothing.
+// Package faults injects faults into weir under load: it kills and freezes processes, cuts, delays and stalls
+// links, and delays and restarts apiservers. Everything that the watchers and listers receive is checked
+// against upstream's history. Each fault must have an observable effect, or it proves nothing.
 package faults
 
 import (
@@ -17,7 +17,7 @@ import (
 	"weir.dev/tests/real/modes"
 )
 
-// The processes of the fleet that all tests share.
+// The size of the fleet that all tests share.
 var shards = modes.Pick(2, 4)
 
 const (
@@ -26,15 +26,16 @@ const (
 )
 
 var (
-	// plane is the control plane of this run; no weir stands beside the fleet.
+	// plane is the control plane of this run. Its only weir is the fleet.
 	plane *cluster.Cluster
-	// fleet is weir in front of it. A test leaves it whole and ready.
+	// fleet is the weir under test. Each test must leave it fully recovered.
 	fleet *cluster.Fleet
 
 	serial atomic.Int64
 )
 
-// mirrors are one kind that is built in and one that is not; what is asked of upstream differs. The others are for upgrades.
+// mirrors has a built-in and a custom resource, which need different upstream requests, and two more for the
+// upgrade test.
 var mirrors = []string{"pods", "gauges.metering.weir.test", "configmaps", "csidrivers.storage.k8s.io"}
 
 func TestMain(m *testing.M) { os.Exit(run(m)) }
@@ -46,7 +47,7 @@ func run(m *testing.M) int {
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
 		Mirrors:  mirrors,
-		Witness:  modes.IsLong(), // both of the others are restarted then
+		Witness:  modes.IsLong(), // long mode restarts both other apiservers
 		Topology: cluster.Topology{Shards: shards, Replicas: replicas, Proxies: proxies, Relays: true},
 	})
 	if err != nil {
@@ -56,7 +57,7 @@ func run(m *testing.M) int {
 	defer plane.Close()
 	fleet = plane.Weir.Fleet
 	fmt.Fprintf(os.Stderr, "control plane and fleet ready in %.1f s, logs in %s\n", time.Since(began).Seconds(), plane.Dir)
-	go func() { // an interrupt ends the processes first; the tests then fail by themselves
+	go func() { // on interrupt, stop the processes, which makes the remaining tests fail
 		<-ctx.Done()
 		plane.Close()
 	}()

@@ -15,7 +15,7 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// deliveries are when watchers were given which revision.
+// deliveries records when each watcher received each revision.
 type deliveries struct {
 	mu  sync.Mutex
 	all map[*watcher][]delivery
@@ -40,8 +40,8 @@ func (d *deliveries) told(w *watcher, event client.Event) {
 	d.all[w] = append(d.all[w], delivery{meta.RV(), shardOf(meta), event.At})
 }
 
-// latest is, for each watcher, how late the latest of its events came that were acknowledged in a time; shard is of which
-// they are, or -1 for any.
+// latest returns each watcher's worst delivery delay, sorted, for a shard's events acknowledged between from
+// and to. A shard of -1 selects all shards.
 func (d *deliveries) latest(l *load, shard int, from, to time.Time) []time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -62,13 +62,13 @@ func (d *deliveries) latest(l *load, shard int, from, to time.Time) []time.Durat
 	return worst
 }
 
-// percentile of sorted values.
+// percentile returns the p-th percentile of sorted values.
 func percentile(sorted []time.Duration, p int) time.Duration {
 	return sorted[min(len(sorted)*p/100, len(sorted)-1)]
 }
 
-// TestKilledShardGap kills replicas of shards and measures how long the events of those shards are late: for each watcher
-// and kill the latest one.
+// TestKilledShardGap kills shard replicas and measures the worst delay of that shard's events, per watcher
+// and kill.
 func TestKilledShardGap(t *testing.T) {
 	const (
 		kills     = 4
@@ -110,11 +110,11 @@ func TestKilledShardGap(t *testing.T) {
 	}
 }
 
-// TestDS04_HungReplicaIsLeft freezes each replica of a shard in turn. Delivery goes on while it is frozen, and what it says
-// when it goes on is not taken for new.
+// TestDS04_HungReplicaIsLeft freezes each replica of a shard in turn. Delivery must continue meanwhile, and
+// the replica's stale messages after it resumes must not be treated as fresh.
 func TestDS04_HungReplicaIsLeft(t *testing.T) {
 	const (
-		moment = 1500 * time.Millisecond // longer than what was on its way
+		moment = 1500 * time.Millisecond // long enough for in-flight events to arrive
 		soon   = 5 * time.Second
 	)
 	awaitWhole(t, fleet)
@@ -153,7 +153,8 @@ func TestDS04_HungReplicaIsLeft(t *testing.T) {
 	l.assertNoRelist(t)
 }
 
-// assertFreshAtOnce asks every proxy for the newest state of each kind, now.
+// assertFreshAtOnce immediately sends a consistent list of each resource to every proxy, and checks its
+// revision.
 func (l *load) assertFreshAtOnce(t *testing.T) {
 	t.Helper()
 	var group sync.WaitGroup
@@ -178,7 +179,7 @@ func (l *load) assertFreshAtOnce(t *testing.T) {
 	group.Wait()
 }
 
-// TestLoadAloneCausesNoFailOver keeps every core busy with something else. A machine that is slow is no replica that hangs.
+// TestLoadAloneCausesNoFailOver saturates every core. A slow machine must not be mistaken for a hung replica.
 func TestLoadAloneCausesNoFailOver(t *testing.T) {
 	length := modes.Pick(10*time.Second, 20*time.Second)
 	awaitWhole(t, fleet)

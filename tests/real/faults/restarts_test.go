@@ -15,13 +15,13 @@ import (
 
 var auditLog = sync.OnceValue(func() *audit.Log { return audit.NewLog(plane.Instances...) })
 
-// unasking is a load that gives weir no reason to ask upstream how new something is.
+// unasking is a load that needs no freshness probes.
 var unasking = pace{writesPerSecond: gentle.writesPerSecond, watchersOfEach: 1, listers: 2, queries: anyState}
 
-// upstreamLists are the lists of whole collections that feeds asked of the apiservers, by resource.
+// upstreamLists returns the feeds' full lists since the given time, by resource.
 func upstreamLists(t *testing.T, since time.Time) map[string][]audit.Entry {
 	t.Helper()
-	// What an answer of now follows in the log was there before.
+	// Fence the audit logs: once this request is logged, earlier ones are too.
 	mark := "faults-fence/" + t.Name() + time.Now().Format(time.RFC3339Nano)
 	for _, instance := range plane.Instances {
 		c := client.New(instance.Direct(), cluster.AdminToken, mark)
@@ -42,7 +42,8 @@ func upstreamLists(t *testing.T, since time.Time) map[string][]audit.Entry {
 			t.Fatal(err)
 		}
 		for _, e := range audit.From(entries, audit.Feed) {
-			// What is about one name or one namespace asks how new something is; further pages belong to their list.
+			// Single-name and single-namespace requests are freshness probes. Later pages belong to their
+			// list.
 			isPart := strings.Contains(e.URI, "fieldSelector=metadata.name") || e.ObjectRef.Namespace != "" || strings.Contains(e.URI, "continue=")
 			if !isPart && !e.IsComparison() && (e.Verb == "list" || strings.Contains(e.URI, "sendInitialEvents=true")) {
 				lists[k.plural] = append(lists[k.plural], e)
@@ -52,7 +53,7 @@ func upstreamLists(t *testing.T, since time.Time) map[string][]audit.Entry {
 	return lists
 }
 
-// TestRF03_RollingRestartCostsNoList ends every process in turn, politely, and starts it again, while there are writes.
+// TestRF03_RollingRestartCostsNoList gracefully restarts every process in turn during writes.
 func TestRF03_RollingRestartCostsNoList(t *testing.T) {
 	awaitWhole(t, fleet)
 	l := startLoad(t, plane.Weir.Endpoints, 4, unasking)
@@ -87,7 +88,7 @@ func TestRF03_RollingRestartCostsNoList(t *testing.T) {
 	}
 }
 
-// TestKilledProxyCostsOneReconnect kills a proxy: each of its clients goes on at the other from where it was.
+// TestKilledProxyCostsOneReconnect kills a proxy. Each of its clients must resume on the other proxy.
 func TestKilledProxyCostsOneReconnect(t *testing.T) {
 	awaitWhole(t, fleet)
 	l := startLoad(t, plane.Weir.Endpoints, 5, gentle)
@@ -128,7 +129,7 @@ func TestKilledProxyCostsOneReconnect(t *testing.T) {
 	l.assertNoRelist(t)
 }
 
-// TestOneReplicaOfEveryShardKilledAtOnce takes half of the nodes away, one of each shard, among them whatever fed the others.
+// TestOneReplicaOfEveryShardKilledAtOnce kills half of the nodes, one per shard, including the feeding nodes.
 func TestOneReplicaOfEveryShardKilledAtOnce(t *testing.T) {
 	const rounds = 2
 	awaitWhole(t, fleet)
@@ -152,7 +153,7 @@ func TestOneReplicaOfEveryShardKilledAtOnce(t *testing.T) {
 	l.assertNoRelist(t)
 }
 
-// TestAllNodesKilled takes every copy away. Upstream sees one list of each mirror, not one for each node.
+// TestAllNodesKilled kills every replica. Upstream must see one list per mirror, not one per node.
 func TestAllNodesKilled(t *testing.T) {
 	awaitWhole(t, fleet)
 	l := startLoad(t, plane.Weir.Endpoints, 6, unasking)

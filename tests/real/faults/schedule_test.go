@@ -14,8 +14,8 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// schedule is which faults come, one after the other: never two at once, so that a copy always covers the gap.
-// It begins with every kind of fault once; after that, kinds come by their weights.
+// schedule returns a sequence of n faults: every type once, and then types by weight. They run one at a time,
+// so that a replica is always available.
 func schedule(random *rand.Rand, n int) []injection {
 	var all []injection
 	deck := slices.Clone(injections)
@@ -34,10 +34,10 @@ func schedule(random *rand.Rand, n int) []injection {
 	return all
 }
 
-// manyEvents are delivered in the long mode: a loss that is rarer than a fault shows only among many.
+// manyEvents is the minimum number of deliveries in long mode, enough to expose rare losses.
 const manyEvents = 10_000_000
 
-// number reads a setting of the environment.
+// number reads an integer from the environment, with a default.
 func number(t testing.TB, name string, otherwise uint64) uint64 {
 	t.Helper()
 	text := os.Getenv(name)
@@ -51,9 +51,9 @@ func number(t testing.TB, name string, otherwise uint64) uint64 {
 	return value
 }
 
-// TestRF03_FaultsCostNoClientAnything injects one fault after the other while there are writes, and demands that nobody
-// lost, repeated or mixed anything, and that no watcher had to list again. WEIR_SEED repeats a schedule, WEIR_FAULTS says
-// how long it is.
+// TestRF03_FaultsCostNoClientAnything injects a sequence of faults during writes. No client may see lost,
+// duplicated or inconsistent data, and no watcher may have to relist. WEIR_SEED reproduces a schedule, and
+// WEIR_FAULTS sets its length.
 func TestRF03_FaultsCostNoClientAnything(t *testing.T) {
 	seed := number(t, "WEIR_SEED", uint64(time.Now().UnixNano()))
 	ordinary, p := uint64(len(injections)), gentle

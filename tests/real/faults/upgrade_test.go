@@ -16,15 +16,15 @@ import (
 )
 
 var (
-	// idle is a kind that nobody writes while apiservers are upgraded.
+	// idle is a resource that gets no writes during the upgrade.
 	idle = kind{plural: "configmaps", root: "/api/v1"}
-	// defaulted is one of whose objects the newer release shows a field that the older one knows nothing of, so that an upgrade
-	// changes their bytes, and neither tells of it nor gives them another revision.
+	// defaulted is a resource to which the newer release adds a defaulted field. An upgrade changes its
+	// objects' bytes without a watch event or a new revision.
 	defaulted = kind{plural: "csidrivers", root: "/apis/storage.k8s.io/v1"}
 )
 
-// TestUpgradeAndBack has the apiservers that weir reads from become the release before, one after the other, and then the present one
-// again. Both releases serve meanwhile, kinds are written or idle, and nobody may lose anything, nor have to begin again.
+// TestUpgradeAndBack rolls weir's apiservers to the previous release and back, with both busy and idle
+// resources. No client may lose an event or have to relist while the releases are mixed.
 func TestUpgradeAndBack(t *testing.T) {
 	if !modes.IsLong() {
 		t.Skip("the release before is built by WEIR_LONG=1")
@@ -34,8 +34,8 @@ func TestUpgradeAndBack(t *testing.T) {
 	quiet := l.watchIdle(t)
 	for _, program := range []string{cluster.Older, cluster.Newer} {
 		for _, instance := range []*cluster.Instance{plane.A, plane.B} {
-			// Nobody upgrades in seconds. An apiserver that has just started knows nothing older, and a mirror in which nothing
-			// happens is moved on within this time.
+			// Real upgrades take longer than this. A restarted apiserver has no earlier history, and weir
+			// advances an idle mirror within this time.
 			wait.Pause(t.Context(), 45*time.Second)
 			if err := instance.RestartAs(t.Context(), program); err != nil {
 				t.Fatal(err)
@@ -64,7 +64,8 @@ func writeDefaulted(t *testing.T, older client.Endpoint) {
 	}
 }
 
-// watchIdle has one object of the idle kind watched in both ways to begin.
+// watchIdle watches one object of the idle resource, starting once with a list and once with a streaming
+// list.
 func (l *load) watchIdle(t *testing.T) []*watcher {
 	t.Helper()
 	space := l.spaces[0]
@@ -101,7 +102,8 @@ func (l *load) writeIdle(t *testing.T, path, body string) {
 	}
 }
 
-// endIdle writes the idle kind once, of which everybody has to be told who watched it all the time.
+// endIdle writes to the idle resource once, and asserts that its watchers receive the event without
+// relisting.
 func (l *load) endIdle(t *testing.T, watchers []*watcher) {
 	t.Helper()
 	l.writeIdle(t, idle.in(l.spaces[0])+"/idle", `{"data":{"is":"over"}}`)
@@ -126,7 +128,7 @@ func (l *load) endIdle(t *testing.T, watchers []*watcher) {
 	}
 }
 
-// awaitNews waits until everybody has been given what is written by now.
+// awaitNews waits until all but the slow watchers have received the writes acknowledged so far.
 func (l *load) awaitNews(t *testing.T, since string) {
 	t.Helper()
 	known := map[string]uint64{pods.plural: l.acknowledged(pods), gauges.plural: l.acknowledged(gauges)}
@@ -143,7 +145,8 @@ func (l *load) awaitNews(t *testing.T, since string) {
 	}
 }
 
-// assertUpstreams demands that lists from the mirrors become, byte for byte, those of the apiservers, which are all of one release.
+// assertUpstreams waits until the mirrors' lists equal upstream's byte for byte. All apiservers must run the
+// same release.
 func assertUpstreams(t *testing.T, endpoint client.Endpoint, program string) {
 	t.Helper()
 	weir := client.New(endpoint, cluster.AdminToken, "faults-upgraded/"+t.Name())

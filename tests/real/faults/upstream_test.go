@@ -10,7 +10,7 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// readers are a fleet's connections to one apiserver.
+// readers returns the number of connections from the fleet's nodes to an apiserver.
 func readers(instance *cluster.Instance) int {
 	open := 0
 	for _, node := range fleet.Nodes {
@@ -19,7 +19,7 @@ func readers(instance *cluster.Instance) int {
 	return open
 }
 
-// delayUpstream lets one apiserver lag behind the other, as weir sees it.
+// delayUpstream adds latency between weir and one apiserver.
 func (i *incident) delayUpstream() (string, error) {
 	_, instance := i.reading()
 	if instance == nil {
@@ -60,7 +60,8 @@ func (i *incident) cutUpstream() (string, error) {
 	return fmt.Sprintf("%s, %d connections", instance.Name, cut), nil
 }
 
-// restartUpstream ends instance A, which the truth is not read from, after nodes have come to read from it.
+// restartUpstream restarts instance A, after making sure that nodes read from it. The history is recorded
+// from another instance.
 func (i *incident) restartUpstream() (string, error) {
 	if readers(plane.A) == 0 {
 		plane.B.Relay.Refuse(true)
@@ -80,9 +81,9 @@ func (i *incident) restartUpstream() (string, error) {
 	return fmt.Sprintf("a, %d connections", open), plane.A.Restart(i.ctx)
 }
 
-// compact makes etcd forget everything before its present revision.
+// compact compacts etcd up to the latest acknowledged revision.
 func (i *incident) compact() (string, error) {
-	const young = 50 // revisions back, which etcd must still have before and no longer after
+	const young = 50 // the revision this far back must be gone after the compaction
 	now := max(i.load.acknowledged(pods), i.load.acknowledged(gauges))
 	if err := plane.Compact(i.ctx, now); err != nil {
 		return "", err
@@ -94,5 +95,5 @@ func (i *incident) compact() (string, error) {
 	return fmt.Sprintf("at %d", now), err
 }
 
-// settle is how long a fault's healing may take.
+// settle is the timeout for recovery from a fault.
 const settle = 60 * time.Second

@@ -14,35 +14,35 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// watcher is a client that holds one watch for ever: when its stream breaks it goes on from the last revision that it was
-// given, at its own proxy or, if that can't be reached, at another. It lists again only when it is told to (410).
+// watcher is a client that keeps one watch open. When the stream breaks it resumes from the last revision
+// received, on its home proxy or, if that is unreachable, on another. It relists only after a 410.
 type watcher struct {
 	form
 	home    int
 	clients []*client.Client // one for each proxy
 	truth   *record.History
 	told    func(client.Event) // if set: called for each live event
-	returns bool               // goes back to its own proxy after a while at another
+	returns bool               // returns to its home proxy after a while on another
 
 	mu       sync.Mutex
 	pending  []part
 	seen     seen
-	position uint64 // what has been judged so far
+	position uint64 // revision checked so far
 	faults   []string
 }
 
-// part is what came and is not judged yet: one list, one initial state, or some events.
+// part is received data that has not been checked yet: a list, a set of initial events, or live events.
 type part struct {
 	list    *client.List
 	initial bool
 	events  []client.Event
 }
 
-// seen is what happened to a watcher. Gaps are between two things that came.
+// seen holds a watcher's statistics.
 type seen struct {
 	Streams, Broken, Relists, Refused, Delivered int
-	Proxy                                        int    // where the stream is
-	At                                           uint64 // the last revision given
+	Proxy                                        int    // proxy of the current stream
+	At                                           uint64 // last revision received
 	Last                                         time.Time
 	Latest                                       error // why the last stream ended, or an attempt failed
 }
@@ -59,22 +59,22 @@ func (w *watcher) String() string {
 	return fmt.Sprintf("%s of %s in %q at proxy %d, watchList=%v", w.name, w.kind.plural, w.space, w.home, w.watchList)
 }
 
-// errExpired is the answer after which a client has to list again.
+// errExpired marks a 410, after which the client must relist.
 var errExpired = errors.New("expired")
 
 const (
-	// retry is how long a client waits after a failed attempt.
+	// retry is the backoff after a failed attempt.
 	retry = 50 * time.Millisecond
-	// reach bounds the wait for the head of an answer.
+	// reach is the timeout for the response headers.
 	reach = 15 * time.Second
-	// visit is how long a watcher that returns stays at another proxy than its own.
+	// visit is how long a returning watcher stays on a proxy other than its home.
 	visit = 5 * time.Second
-	// burst and rest are the two halves of a slow reader's time.
+	// A slow reader alternates between reading for burst and pausing for rest.
 	burst = time.Second
 	rest  = 2 * time.Second
 )
 
-// run follows the collection until the context ends.
+// run watches the collection until ctx is done.
 func (w *watcher) run(ctx context.Context) {
 	defer func() {
 		for _, c := range w.clients {
@@ -104,15 +104,15 @@ func (w *watcher) run(ctx context.Context) {
 	}
 }
 
-// unreachable tells an attempt that brought no stream from a stream that broke.
+// unreachable reports whether an attempt failed before a stream opened, other than with a 410.
 func unreachable(err error) bool {
 	return err != nil && !errors.As(err, new(broken)) && !errors.Is(err, errExpired)
 }
 
-// broken is the end of a stream that had begun.
+// broken wraps the error that ended an open stream.
 type broken struct{ error }
 
-// begin gets the state: by a list, after which follow comes, or by a stream that is followed here.
+// begin loads the initial state. After a list it returns; with a streaming list it keeps reading the watch.
 func (w *watcher) begin(ctx context.Context, proxy int) (bool, error) {
 	at := w.snapshot().At
 	if w.watchList {
@@ -139,8 +139,8 @@ func (w *watcher) follow(ctx context.Context, proxy int) error {
 	return err
 }
 
-// stream reads one stream to its end and says whether the state is complete. An initial state counts as soon as its end
-// was marked; before that it promised nothing.
+// stream reads one watch to its end and reports whether the client has a complete state. Initial events count
+// only once their end bookmark has arrived.
 func (w *watcher) stream(ctx context.Context, proxy int, path string, initial bool) (bool, error) {
 	ahead := 1 << 12
 	if w.slow {
@@ -199,7 +199,7 @@ func (w *watcher) read(ctx context.Context, stream *client.Stream, initial bool)
 	}
 }
 
-// ended judges the last event of a stream that ended with a reason.
+// ended converts a stream's final ERROR event to an error.
 func (w *watcher) ended(event client.Event) error {
 	status := event.Status()
 	if status.Code == http.StatusGone {

@@ -16,8 +16,8 @@ import (
 // kind is a namespaced kind that is written and watched.
 type kind struct {
 	plural string
-	root   string // of the API
-	object string // a format: name, tier, node, count
+	root   string // API path prefix
+	object string // format string: name, tier, node, count
 }
 
 var (
@@ -28,18 +28,18 @@ var (
 	kinds = []kind{pods, gauges}
 )
 
-// in is the collection in a namespace, or over all of them.
+// in returns the collection path for a namespace, or for all namespaces if it is empty.
 func (k kind) in(namespace string) string {
 	return client.CollectionPath(k.root, namespace, k.plural)
 }
 
-// world is the namespaces of one load and what is written into them.
+// world holds one load's namespaces and its acknowledged writes.
 type world struct {
 	spaces []string
-	names  int // of each writer
+	names  int // per writer
 
 	mu    sync.Mutex
-	acks  map[uint64]time.Time // by revision, when upstream had acknowledged it
+	acks  map[uint64]time.Time // acknowledgement time by revision
 	last  map[string]uint64    // by plural, the newest acknowledged revision
 	count int
 }
@@ -92,12 +92,12 @@ func (w *world) acknowledge(k kind, answer client.Answer) error {
 	return nil
 }
 
-// name is one of the objects of a writer; it decides the namespace and the node, which never change.
+// name returns the name of a writer's object, and its fixed namespace and node.
 func (w *world) name(writer, number int) (name, space, node string) {
 	return fmt.Sprintf("o-%d-%d", writer, number), w.spaces[(writer+number)%len(w.spaces)], fmt.Sprintf("n%d", number%nodeNames)
 }
 
-// writing is one writer: it alone writes its objects, so it knows which of them exist.
+// writing is one writer. No other writer touches its objects, so it knows which of them exist.
 type writing struct {
 	*world
 	number   int
@@ -116,7 +116,7 @@ func (w *world) writer(number int, seed uint64) *writing {
 	}
 }
 
-// write creates what doesn't exist; what exists is changed four times out of five, else deleted.
+// write picks a random object and creates it if it is missing. Otherwise it updates (80%) or deletes it.
 func (w *writing) write(ctx context.Context) error {
 	k := kinds[w.random.IntN(len(kinds))]
 	number := w.random.IntN(w.names)
@@ -131,7 +131,7 @@ func (w *writing) change(ctx context.Context, k kind, number int, remove bool) e
 	tier := string(rune('a' + w.random.IntN(2)))
 	if w.exists[path] && remove {
 		w.exists[path] = false
-		// Without a node's agent nobody would ever end a pod's grace.
+		// No kubelet runs, so a graceful pod deletion would never finish.
 		_, err := w.upstream.Write(ctx, http.MethodDelete, path+"?gracePeriodSeconds=0", nil)
 		return err
 	}
