@@ -19,15 +19,17 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// What each proxy passes through at once for want of a mirror, and the one list of a kind that would be no use to mirror.
+// Each proxy's limits on concurrent fallback lists and watches, and the first list of a resource, which is
+// forwarded without starting a mirror.
 const (
 	gateLists   = 8
 	gateWatches = 50
 	loneLists   = 1
 )
 
-// What weir itself asks at once of each kind: what fills the mirror, what feeds it, and what is compared, with the newest
-// revision, with one namespace and by the self-check. A second watch is opened before the one that it follows is left.
+// weir's own concurrent upstream requests per resource: the initial list, the feed's watch, catch-up watches
+// (a new one opens before the previous one closes), and probes (for the latest revision, one namespace, and
+// the consistency check).
 const (
 	ownFillings   = 1
 	ownWatches    = 1
@@ -42,10 +44,10 @@ const (
 	coldLimit     = 5 * time.Minute
 )
 
-// coldKinds are what the newcomers read.
+// coldKinds are the resources that the clients read.
 var coldKinds = []kind{configMaps, serviceAccounts, gauges}
 
-// newcomers is how many come: WEIR_NEWCOMERS, else what the mode says.
+// newcomers returns the number of clients: WEIR_NEWCOMERS, or the mode's default.
 func newcomers(t testing.TB) int {
 	t.Helper()
 	if text := os.Getenv("WEIR_NEWCOMERS"); text != "" {
@@ -61,7 +63,7 @@ func newcomers(t testing.TB) int {
 	return fewNewcomers
 }
 
-// TestOV05_AColdStartIsNoHerd lets clients come to a weir that has just started and mirrors nothing yet.
+// TestOV05_AColdStartIsNoHerd starts many clients against a weir that has no mirrors yet.
 func TestOV05_AColdStartIsNoHerd(t *testing.T) {
 	judgesWeirItself(t)
 	for name, topology := range topologies {
@@ -99,7 +101,7 @@ func coldStart(t *testing.T, topology cluster.Topology) {
 	}
 }
 
-// rush starts all newcomers at once, and marks the end when all have an open watch.
+// rush starts all clients concurrently, and calls end once each has an open watch.
 func rush(t *testing.T, weir *cluster.Weir, number int, role, mark string, end func()) *crush {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), coldLimit)
@@ -108,7 +110,7 @@ func rush(t *testing.T, weir *cluster.Weir, number int, role, mark string, end f
 	failed := make(chan error, number)
 	var group sync.WaitGroup
 	queries := []string{"", "resourceVersion=0"}
-	// Connected before: else each newcomer dials, and on a busy machine weir drops handshakes that take long.
+	// Connect first. Otherwise every client dials, and on a busy machine weir times out slow handshakes.
 	connections := make([]*client.Client, (number+perConnection-1)/perConnection)
 	for i := range connections {
 		connections[i] = caller(t, weir.Endpoint(i), role)
@@ -140,7 +142,7 @@ func rush(t *testing.T, weir *cluster.Weir, number int, role, mark string, end f
 	return c
 }
 
-// assertNoHerd counts what went on at once at upstream. Reviews of rights are no lists and no watches.
+// assertNoHerd bounds the concurrent lists and watches at upstream. Access reviews are not counted.
 func assertNoHerd(t *testing.T, weir *cluster.Weir, role string, since time.Time) {
 	t.Helper()
 	proxies := len(weir.Endpoints)

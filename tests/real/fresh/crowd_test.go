@@ -11,7 +11,7 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// crowd are other clients that write to a kind, at an even rate, into a namespace of their own.
+// crowd is a background writer that updates one resource at a steady rate in its own namespace.
 type crowd struct {
 	kind   kind
 	space  string
@@ -25,13 +25,13 @@ type crowd struct {
 }
 
 const (
-	crowdRate    = 100 // writes a second
+	crowdRate    = 100 // writes per second
 	leastBusy    = crowdRate / 2
 	crowdWriters = 6
-	crowdNames   = 5 // of each writer
+	crowdNames   = 5 // per writer
 )
 
-// gather starts a crowd, which goes home with the test.
+// gather starts a crowd, which stops when the test ends.
 func gather(t testing.TB, k kind) *crowd {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -62,7 +62,7 @@ func gather(t testing.TB, k kind) *crowd {
 	return c
 }
 
-// write changes an object, or makes it where it is not there yet.
+// write patches an object, or creates it if it is missing.
 func (c *crowd) write(ctx context.Context, upstream *client.Client, name string, turn int) {
 	object := c.kind.object(name, turn)
 	path := c.kind.in(c.space)
@@ -82,14 +82,14 @@ func (c *crowd) write(ctx context.Context, upstream *client.Client, name string,
 	}
 }
 
-// rate is how much was written a second so far.
+// rate returns the writes per second so far.
 func (c *crowd) rate() float64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return float64(c.writes) / time.Since(c.began).Seconds()
 }
 
-// assertBusy demands that the kind was as busy as a test needs it.
+// assertBusy asserts that the write rate was at least leastBusy.
 func (c *crowd) assertBusy(t testing.TB) {
 	t.Helper()
 	rate := c.rate()
@@ -99,7 +99,7 @@ func (c *crowd) assertBusy(t testing.TB) {
 	}
 }
 
-// leave ends the writing.
+// leave stops the writers.
 func (c *crowd) leave(t testing.TB) {
 	c.cancel()
 	c.done.Wait()

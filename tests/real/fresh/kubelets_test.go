@@ -19,7 +19,7 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// What a kubelet follows, and the proxy on its node.
+// The resources that a kubelet and kube-proxy watch.
 var (
 	secrets        = kind{"Secret", "v1", "/api/v1", "secrets"}
 	pods           = kind{"Pod", "v1", "/api/v1", "pods"}
@@ -39,27 +39,28 @@ var (
 const (
 	kubeletCount  = 20
 	kubeletSpaces = 4
-	kubeletEvery  = 50 * time.Millisecond // a node comes
-	// kubeletGivesUp is when a pod is started without what it mounts, and tried again later.
+	kubeletEvery  = 50 * time.Millisecond // interval between node starts
+	// kubeletGivesUp is the kubelet's timeout for a mounted object to sync, after which it retries the pod
+	// later.
 	kubeletGivesUp = time.Second
-	// mostLate of the objects that pods mount may come later than that: the machine has other things to do.
+	// mostLate is the fraction of mounted objects that may miss that timeout, to tolerate a busy machine.
 	mostLate = 0.05
 )
 
-// following is one stream of a node and what it has shown.
+// following is one of a node's watches and the state it has delivered.
 type following struct {
 	kind     kind
 	space    string
 	selector string
-	isMount  bool // a secret or config map of a pod
+	isMount  bool // a Secret or ConfigMap that a pod mounts
 
 	stream *client.Stream
-	took   time.Duration // until its initial events were over
+	took   time.Duration // time to the end of the initial events
 	held   map[string]uint64
 }
 
-// TestKubeletsOfAFleetCostUpstreamProofsOnly starts nodes, each of which follows what a kubelet and a kube-proxy do, in a
-// cluster that is busy with other things. All come in time and stay in sync, and upstream sees none of it.
+// TestKubeletsOfAFleetCostUpstreamProofsOnly opens the watches of many kubelets and kube-proxies while
+// another resource is busy. They must sync in time, stay in sync, and be served by mirrors.
 func TestKubeletsOfAFleetCostUpstreamProofsOnly(t *testing.T) {
 	judgesWeirItself(t)
 	if !modes.IsLong() {
@@ -85,7 +86,7 @@ func TestKubeletsOfAFleetCostUpstreamProofsOnly(t *testing.T) {
 	others.assertBusy(t)
 }
 
-// furnish makes what nodes follow, and returns the namespaces of the pods.
+// furnish creates the objects that nodes watch, and returns the pods' namespaces.
 func furnish(t testing.TB) []string {
 	t.Helper()
 	create := func(k kind, space, name, more string) {
@@ -114,7 +115,7 @@ func furnish(t testing.TB) []string {
 
 func nodeName(n int) string { return fmt.Sprintf("kubelet-%d", n) }
 
-// followed is what the n-th node follows.
+// followed returns the n-th node's watches.
 func followed(n int, spaces []string) []*following {
 	field := func(name, value string) string { return "fieldSelector=" + url.QueryEscape(name+"="+value) }
 	ofNode := field("spec.nodeName", nodeName(n))
@@ -132,7 +133,7 @@ func followed(n int, spaces []string) []*following {
 	return all
 }
 
-// startNodes starts one node after the other, and waits until each has what it follows.
+// startNodes starts the nodes at intervals and waits until all their watches have synced.
 func startNodes(t *testing.T, weir *cluster.Weir, role string, spaces []string) []*following {
 	t.Helper()
 	var all []*following
@@ -160,7 +161,7 @@ func startNodes(t *testing.T, weir *cluster.Weir, role string, spaces []string) 
 
 func (f *following) path(query string) string { return f.kind.in(f.space) + "?" + query + f.selector }
 
-// begin opens the stream, again where it is told to, and reads it to the end of its initial events.
+// begin opens the watch, retrying after a 429, and reads its initial events.
 func (f *following) begin(ctx context.Context, c *client.Client) error {
 	began := time.Now()
 	for {
@@ -190,7 +191,7 @@ func (f *following) begin(ctx context.Context, c *client.Client) error {
 	return nil
 }
 
-// take notes an event; whether it marks the end of the initial ones.
+// take applies an event and reports whether it ends the initial events.
 func (f *following) take(event client.Event) (bool, error) {
 	object := event.Meta()
 	switch event.Type {
@@ -225,8 +226,8 @@ func assertInTime(t *testing.T, all []*following) {
 	}
 }
 
-// assertProofsOnly reads in upstream's audit logs that what nodes follow came from the mirrors. What weir asks to prove that it
-// is fresh is never more than the nodes would have asked themselves.
+// assertProofsOnly checks in the audit logs that mirrors served the nodes' watches, and that weir sent no
+// more freshness probes than the nodes would have sent requests.
 func assertProofsOnly(t *testing.T, role string, since time.Time, made int) {
 	t.Helper()
 	passed := spans(t, audit.Filter{AgentPrefix: "fresh-" + role + "/"})
@@ -247,7 +248,7 @@ func assertProofsOnly(t *testing.T, role string, since time.Time, made int) {
 	}
 }
 
-// change writes to all that nodes follow: most is changed, some is made anew under its old name.
+// change updates most of the watched objects and recreates the rest under the same name.
 func change(t *testing.T, spaces []string) {
 	t.Helper()
 	version := int(serial.Add(1))
@@ -271,7 +272,7 @@ func change(t *testing.T, spaces []string) {
 	}
 }
 
-// assertInSync waits until each stream has shown what upstream holds.
+// assertInSync waits until each watch's state matches upstream.
 func assertInSync(t *testing.T, all []*following) {
 	t.Helper()
 	upstream, truths := direct(t), map[string]map[string]uint64{}

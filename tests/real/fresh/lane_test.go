@@ -12,8 +12,7 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// lane is a namespace that one writer alone writes to, one acknowledged write after the other. So what must be in it is
-// known for certain.
+// lane is a namespace with a single sequential writer, so its expected contents are always known.
 type lane struct {
 	kind     kind
 	space    string
@@ -21,12 +20,12 @@ type lane struct {
 	random   *rand.Rand
 
 	held   map[string]uint64 // name to revision
-	last   string            // the name written last: made, changed or deleted
-	newest uint64            // no answer may be older; a deletion may have told no revision, then one above the write before
+	last   string            // the name last created, updated or deleted
+	newest uint64            // lower bound for responses; the previous value plus one if a deletion returned no revision
 	writes int
 }
 
-// mostNames bounds a lane, so that answers stay small: what is judged is their age.
+// mostNames limits a lane's objects. The tests check freshness, so responses can be small.
 const mostNames = 12
 
 func newLane(t testing.TB, k kind, random *rand.Rand) *lane {
@@ -65,10 +64,10 @@ func (l *lane) take(ctx context.Context) error {
 	return err
 }
 
-// state is what an answer about the whole lane must hold.
+// state returns the expected contents of the lane.
 func (l *lane) state() map[string]uint64 { return l.held }
 
-// lastOnly is what an answer about the name written last must hold.
+// lastOnly returns the expected result of selecting the name written last.
 func (l *lane) lastOnly() map[string]uint64 {
 	if rv, held := l.held[l.last]; held {
 		return map[string]uint64{l.last: rv}
@@ -76,7 +75,7 @@ func (l *lane) lastOnly() map[string]uint64 {
 	return nil
 }
 
-// judge compares an answer with what must be in it.
+// judge checks a response's revision and contents.
 func (l *lane) judge(got shown, want map[string]uint64) error {
 	if got.rv != 0 && got.rv < l.newest {
 		return fmt.Errorf("it is at %d, and %d was acknowledged", got.rv, l.newest)

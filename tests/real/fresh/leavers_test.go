@@ -11,13 +11,13 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// TestDS04_NodesThatStoodStillAreAskedAgain stops all nodes of the fleet for a moment, in which many lists are asked for that
-// need a proof. What the proxies ask the nodes is given up before the nodes have seen it; when the nodes go on, everything
-// has to be as it was.
+// TestDS04_NodesThatStoodStillAreAskedAgain freezes all shard nodes briefly during many consistent lists. The
+// proxies' proof requests are cancelled before the nodes see them. Mirrors must serve again once the nodes
+// resume.
 func TestDS04_NodesThatStoodStillAreAskedAgain(t *testing.T) {
 	judgesWeirItself(t)
 	const (
-		lists      = 60 // at each proxy
+		lists      = 60 // per proxy
 		stoodStill = 1500 * time.Millisecond
 	)
 	topology := topologies["processes"]
@@ -38,7 +38,7 @@ func TestDS04_NodesThatStoodStillAreAskedAgain(t *testing.T) {
 	for _, endpoint := range weir.Endpoints {
 		c := caller(t, endpoint, "meanwhile")
 		for range lists {
-			group.Go(func() { _, _ = c.Send(ctx, client.Request{Path: configMaps.in("")}) }) // whatever it brings
+			group.Go(func() { _, _ = c.Send(ctx, client.Request{Path: configMaps.in("")}) }) // the result is irrelevant
 		}
 	}
 	group.Wait()
@@ -51,13 +51,13 @@ func TestDS04_NodesThatStoodStillAreAskedAgain(t *testing.T) {
 	assertAtHome(t, weir, configMaps)
 }
 
-// TestThoseWhoLeaveCostOthersNothing sends many consistent lists whose clients do not wait for the answer. What weir
-// asks for them, of its own processes and of upstream, is given up in the middle; afterwards everything goes on as before.
+// TestThoseWhoLeaveCostOthersNothing cancels many consistent lists in flight, which also cancels weir's
+// requests to its shards and to upstream. Mirrors must keep serving afterwards.
 func TestThoseWhoLeaveCostOthersNothing(t *testing.T) {
 	judgesWeirItself(t)
 	const (
 		connections = 20
-		leavers     = 50 // of each connection
+		leavers     = 50 // per connection
 		patience    = 20 * time.Millisecond
 	)
 	mirrorEverywhere(t, configMaps, 0)
@@ -67,13 +67,13 @@ func TestThoseWhoLeaveCostOthersNothing(t *testing.T) {
 		var group sync.WaitGroup
 		for i := range connections {
 			c, random := caller(t, f.weir.Endpoint(i), "leaver"), rand.New(rand.NewPCG(seed, uint64(i)))
-			c.Get(t, "/version") // it is connected
+			c.Get(t, "/version") // establish the connection
 			for range leavers {
 				stay := time.Duration(random.Int64N(int64(patience)))
 				group.Go(func() {
 					ctx, leave := context.WithTimeout(t.Context(), stay)
 					defer leave()
-					_, _ = c.Send(ctx, client.Request{Path: configMaps.in("")}) // whatever it brings
+					_, _ = c.Send(ctx, client.Request{Path: configMaps.in("")}) // the result is irrelevant
 				})
 			}
 		}

@@ -1,7 +1,7 @@
-// Package fresh judges answers that must hold everything that upstream acknowledged before they were asked for, and what
-// they cost upstream. Weir reads from an apiserver that lags behind the one that is written to: its way to etcd is slow, or
-// it stands still now and then. Weir is one process and a fleet, side by side, and is told no kind beforehand. With
-// WEIR_PLAIN=1 an apiserver stands in its place.
+// Package fresh tests consistent reads, which must include every write acknowledged before the request, and
+// their cost to upstream. weir reads from an apiserver that lags behind the one being written to, because its
+// etcd connection is delayed or it is occasionally frozen. A single-process weir and a fleet run side by side
+// and mirror on demand. WEIR_PLAIN=1 substitutes an apiserver for weir.
 package fresh
 
 import (
@@ -19,7 +19,7 @@ import (
 	"weir.dev/tests/real/modes"
 )
 
-// form is one way to run weir.
+// form is a running weir with one topology.
 type form struct {
 	name     string
 	topology cluster.Topology
@@ -29,13 +29,13 @@ type form struct {
 var (
 	// plane is the control plane of this run.
 	plane *cluster.Cluster
-	// forms are those that run in front of it all the time.
+	// forms are the weirs that run for the whole package.
 	forms []*form
 
 	serial atomic.Int64
 )
 
-// topologies are the forms of weir; the zero one is a single process.
+// topologies are the topologies under test. The zero value is a single process.
 var topologies = map[string]cluster.Topology{
 	"one process": {},
 	"processes":   {Shards: 2, Replicas: 1, Proxies: 2},
@@ -64,14 +64,14 @@ func run(m *testing.M) int {
 		forms = append(forms, &form{"processes", topologies["processes"], fleet})
 	}
 	fmt.Fprintf(os.Stderr, "control plane ready in %.1f s, plain=%v, logs in %s\n", time.Since(began).Seconds(), modes.IsPlain(), plane.Dir)
-	go func() { // an interrupt ends the processes first; the tests then fail by themselves
+	go func() { // on interrupt, stop the processes, which makes the remaining tests fail
 		<-ctx.Done()
 		plane.Close()
 	}()
 	return m.Run()
 }
 
-// judgesWeirItself leaves a test out that asks what only weir can be asked.
+// judgesWeirItself skips a weir-specific test in plain mode.
 func judgesWeirItself(t testing.TB) {
 	t.Helper()
 	if modes.IsPlain() {
@@ -79,7 +79,7 @@ func judgesWeirItself(t testing.TB) {
 	}
 }
 
-// endpoints are all places where weir is reached, of all forms.
+// endpoints returns the endpoints of all forms.
 func endpoints() []client.Endpoint {
 	var all []client.Endpoint
 	for _, f := range forms {

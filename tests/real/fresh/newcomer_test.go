@@ -16,29 +16,29 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// newcomer is a client as controllers are: it reads the state, as a list or as a stream, and watches on from there. Told to
-// come again it does so when it was told to. It ends when it has seen the object that it waits for.
+// newcomer behaves like a reflector: it loads the state with a list or a streaming list, then watches, and
+// honours Retry-After. It stops once it has seen the awaited object.
 type newcomer struct {
 	client  *client.Client
 	kind    kind
-	streams bool   // reads the state as a stream
-	query   string // of its list
-	await   string // name of the object
+	streams bool   // use a streaming list
+	query   string // for the list
+	await   string // name of the awaited object
 
 	crush *crush
-	rv    uint64 // where its watch goes on; 0 when it has to read the state
+	rv    uint64 // resume revision; 0 if it must relist
 	found bool
 	isIn  bool // its watch was open at least once
 }
 
-// crush is what all newcomers of one test have in common.
+// crush holds the counters that a test's newcomers share.
 type crush struct {
 	in, done  atomic.Int64
-	toldLater atomic.Int64 // answers that told one to come again
-	relists   atomic.Int64 // times that one had to read the state again
+	toldLater atomic.Int64 // 429 responses
+	relists   atomic.Int64 // relists after a 410
 
 	mu sync.Mutex
-	by map[string]int // who answered, for lists and for watches
+	by map[string]int // count by verb and response source
 }
 
 func (c *crush) answered(what string, header http.Header) {
@@ -47,7 +47,7 @@ func (c *crush) answered(what string, header http.Header) {
 	c.by[what+" by "+header.Get(client.AnsweredBy)]++
 }
 
-// live goes on until the object was seen.
+// live runs until the awaited object is seen.
 func (n *newcomer) live(ctx context.Context) error {
 	for !n.found {
 		var err error
@@ -67,7 +67,7 @@ func (n *newcomer) live(ctx context.Context) error {
 	return nil
 }
 
-// open sends a request; nil when it was told to come again, and has waited.
+// open sends a request. After a 429 it waits for Retry-After and returns a nil response.
 func (n *newcomer) open(ctx context.Context, query, what string) (*http.Response, error) {
 	response, err := n.client.Open(ctx, client.Request{Path: n.kind.in("") + "?" + query})
 	if err != nil {
@@ -106,7 +106,7 @@ func (n *newcomer) list(ctx context.Context) error {
 	return err
 }
 
-// watch reads a stream to its end, which is none of the newcomer's.
+// watch reads a stream until the server ends it or the awaited object arrives.
 func (n *newcomer) watch(ctx context.Context, query string) error {
 	response, err := n.open(ctx, query, "watch")
 	if response == nil {
@@ -117,7 +117,7 @@ func (n *newcomer) watch(ctx context.Context, query string) error {
 		n.isIn = true
 		n.crush.in.Add(1)
 	}
-	const mostRead = 2 << 10 // there are thousands of newcomers
+	const mostRead = 2 << 10 // small, because there are thousands of newcomers
 	lines := bufio.NewReaderSize(response.Body, mostRead)
 	for !n.found {
 		line, err := lines.ReadBytes('\n')
@@ -134,8 +134,8 @@ func (n *newcomer) watch(ctx context.Context, query string) error {
 	return nil
 }
 
-// take reads an event. A newcomer that reads the state as a stream has it at the mark of its end; a stream that ends before
-// is begun again.
+// take handles an event. A streaming list has no resume revision until initial-events-end, so one that ends
+// earlier starts over.
 func (n *newcomer) take(line []byte) error {
 	var event client.Event
 	if err := json.Unmarshal(line, &event); err != nil {

@@ -14,7 +14,7 @@ import (
 type kind struct {
 	name       string
 	apiVersion string
-	root       string // of the API
+	root       string // API path prefix
 	plural     string
 }
 
@@ -25,12 +25,12 @@ var (
 	gauges          = kind{"Gauge", "metering.weir.test/v1", "/apis/metering.weir.test/v1", "gauges"}
 )
 
-// in is the collection in a namespace, or over all of them.
+// in returns the collection path for a namespace, or for all namespaces if it is empty.
 func (k kind) in(namespace string) string {
 	return client.CollectionPath(k.root, namespace, k.plural)
 }
 
-// object is a new object, or a patch of one, with a label whose value tells versions apart.
+// object returns a manifest, also usable as a merge patch, with a "version" label.
 func (k kind) object(name string, version int) []byte {
 	return fmt.Appendf(nil, `{"apiVersion":%q,"kind":%q,"metadata":{"name":%q,"labels":{"version":"v%d"}}}`,
 		k.apiVersion, k.name, name, version)
@@ -47,8 +47,8 @@ func namespace(t testing.TB, role string) string {
 	return name
 }
 
-// write changes something and returns the revision that upstream acknowledged; 0 for a deletion that was answered with a
-// status.
+// write sends a write request and returns the response's revision, or 0 for a deletion that returned a
+// Status.
 func write(ctx context.Context, c *client.Client, method, path string, body []byte) (uint64, error) {
 	answer, err := c.Write(ctx, method, path, body)
 	if err != nil {
@@ -58,7 +58,7 @@ func write(ctx context.Context, c *client.Client, method, path string, body []by
 	return object.RV(), err
 }
 
-// mustWrite is write for tests.
+// mustWrite writes directly to upstream and fails the test on error.
 func mustWrite(t testing.TB, method, path string, body []byte) uint64 {
 	t.Helper()
 	rv, err := write(t.Context(), direct(t), method, path, body)
@@ -68,7 +68,7 @@ func mustWrite(t testing.TB, method, path string, body []byte) uint64 {
 	return rv
 }
 
-// direct is a client of the apiserver that is never disturbed.
+// direct returns a client of the apiserver that has no injected faults.
 func direct(t testing.TB) *client.Client {
 	c := plane.Upstream(cluster.AdminToken, agent("direct"))
 	t.Cleanup(c.Close)
@@ -82,5 +82,5 @@ func caller(t testing.TB, endpoint client.Endpoint, role string) *client.Client 
 	return c
 }
 
-// agent is a user agent that only one client of the run has.
+// agent returns a user agent that is unique within the run.
 func agent(role string) string { return fmt.Sprintf("fresh-%s/%d", role, serial.Add(1)) }

@@ -15,7 +15,7 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// pairs is a namespace in which objects are made and deleted while weir's streams are held back.
+// pairs is a namespace in which objects are created and deleted while weir's upstream watches are stalled.
 type pairs struct {
 	form     *form
 	kind     kind
@@ -28,17 +28,17 @@ type pairs struct {
 	rounds   int
 }
 
-// opened is a watch through weir, and how it began.
+// opened is a watch through weir and its starting point.
 type opened struct {
 	name   string
 	stream *client.Stream
 	asked  record.Watched
 }
 
-// byComparison is how weir says that it compared what it holds with what upstream holds.
+// byComparison is the response source of a list that weir proved fresh by comparing its mirror with upstream.
 const byComparison = "mirror; comparison"
 
-// pair creates objects and deletes all of them again: what is there is the same as before, and its history is not.
+// pair creates objects and deletes them again, which changes the history but not the state.
 func (p *pairs) pair(t testing.TB) uint64 {
 	t.Helper()
 	const objects = 3
@@ -63,8 +63,8 @@ func (p *pairs) watch(t testing.TB, name string, w record.Watched, format string
 	return o
 }
 
-// readBehindTheStreams holds the streams back, makes pairs, and asks: as a list, as a watch from that list's revision, and
-// as a stream. It returns who answered the list.
+// readBehindTheStreams stalls weir's upstream watches and creates and deletes objects. It then opens a list,
+// a watch from the list's revision, and a streaming list. It returns the list's response source.
 func (p *pairs) readBehindTheStreams(t testing.TB) string {
 	t.Helper()
 	p.holder.Silence(true)
@@ -95,7 +95,7 @@ func (p *pairs) readBehindTheStreams(t testing.TB) string {
 	return by
 }
 
-// judge reads every stream up to a revision and compares it with the truth.
+// judge reads every watch up to revision last and checks it against the recorded history.
 func (p *pairs) judge(t testing.TB, last uint64) {
 	t.Helper()
 	if err := p.truth.Await(last, time.Minute); err != nil {
@@ -120,7 +120,8 @@ func (p *pairs) judge(t testing.TB, last uint64) {
 	}
 }
 
-// TestWR10_PairsBehindHeldStreamsAreTold makes pairs that a comparison can't see, and demands that streams show them.
+// TestWR10_PairsBehindHeldStreamsAreTold checks that watches deliver create-delete pairs, which a proof by
+// comparison cannot detect.
 func TestWR10_PairsBehindHeldStreamsAreTold(t *testing.T) {
 	judgesWeirItself(t)
 	for _, k := range []kind{configMaps, gauges} {
@@ -157,7 +158,7 @@ func tellPairs(t *testing.T, f *form, k kind) {
 	}
 }
 
-// feedMoves waits until what was held back has come through, so that each round begins with a mirror at the present.
+// feedMoves waits until the mirror has caught up, so that each round starts from the current revision.
 func feedMoves(t testing.TB, p *pairs) {
 	t.Helper()
 	rv := mustWrite(t, http.MethodPatch, p.kind.in(p.space)+"/stays", p.kind.object("stays", p.rounds))

@@ -11,7 +11,8 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// protobufReadings are how kubelets and the controllers of Kubernetes ask. Another mirror answers them, with proofs of its own.
+// protobufReadings are the reads of kubelets and built-in controllers. A separate mirror serves them, with
+// its own proofs.
 var protobufReadings = []reading{
 	{"list in protobuf", listedInProtobuf, (*lane).state},
 	{"stream of one name in protobuf", streamedInProtobuf, (*lane).lastOnly},

@@ -13,7 +13,8 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// The times of a quiet kind: how long nothing is written to it, and how often weir moves its mirror and tells its watches.
+// How long the quiet resource gets no writes, how often weir advances its mirror, and how often it sends
+// bookmarks.
 const (
 	quietFor     = 75 * time.Second
 	movedEvery   = 30 * time.Second
@@ -21,12 +22,12 @@ const (
 	someSlowness = 15 * time.Second
 )
 
-// idler is a watch of a kind that nobody writes to.
+// idler is a watch of a resource that gets no writes.
 type idler struct {
 	form     *form
 	endpoint client.Endpoint
 	stream   *client.Stream
-	mark     uint64 // of the last bookmark
+	mark     uint64 // revision of the last bookmark
 }
 
 // written is when a revision was acknowledged.
@@ -35,16 +36,17 @@ type written struct {
 	at time.Time
 }
 
-// TestBW09_QuietKindsStayYoung leaves a kind alone while others are written to. Its watches stay open and are told
-// where upstream is; from there they can go on after upstream has forgotten everything before, over other connections, and
-// nothing of it is asked of upstream.
+// TestBW09_QuietKindsStayYoung leaves one resource idle while others are written. Its watches must stay open
+// and receive recent bookmarks. After a compaction they must resume from those on new connections, without
+// reaching upstream.
 func TestBW09_QuietKindsStayYoung(t *testing.T) {
 	judgesWeirItself(t)
 	t.Parallel()
 	staysYoung(t, nil)
 }
 
-// TestQuietKindsStayYoungWhateverIsBehindTheAddress does the same in each weather, which takes minutes.
+// TestQuietKindsStayYoungWhateverIsBehindTheAddress repeats that test under each fault profile, which takes
+// minutes.
 func TestQuietKindsStayYoungWhateverIsBehindTheAddress(t *testing.T) {
 	judgesWeirItself(t)
 	if !modes.IsLong() {
@@ -85,7 +87,7 @@ func staysYoung(t *testing.T, w weather) {
 	}
 }
 
-// idle opens a watch of the kind at every place.
+// idle opens a watch of the resource on every endpoint.
 func idle(t testing.TB, k kind, space string, from uint64) []*idler {
 	t.Helper()
 	var all []*idler
@@ -99,8 +101,8 @@ func idle(t testing.TB, k kind, space string, from uint64) []*idler {
 	return all
 }
 
-// writeElsewhere changes an object of another kind every second until the time has come, and returns the revision of
-// movedEvery before: no bookmark of then may be older, however rarely its mirror is moved.
+// writeElsewhere updates another resource every second until the deadline. It returns the revision from
+// movedEvery (plus slack) before the deadline, which is a lower bound for later bookmarks.
 func writeElsewhere(t testing.TB, until time.Time) uint64 {
 	t.Helper()
 	space := namespace(t, "elsewhere")
@@ -120,7 +122,7 @@ func writeElsewhere(t testing.TB, until time.Time) uint64 {
 	return young.rv
 }
 
-// awaitMark reads bookmarks, and nothing else may come, until one is at the revision or later.
+// awaitMark reads bookmarks until one reaches rv. Any other event fails the test.
 func (i *idler) awaitMark(t testing.TB, rv uint64) {
 	t.Helper()
 	for deadline := time.Now().Add(toldEvery + someSlowness); i.mark < rv; {
@@ -135,7 +137,7 @@ func (i *idler) awaitMark(t testing.TB, rv uint64) {
 	}
 }
 
-// forget lets upstream's store forget everything before now.
+// forget compacts etcd up to the current revision.
 func forget(t testing.TB, space string) {
 	t.Helper()
 	now := mustWrite(t, http.MethodPost, configMaps.in(space), configMaps.object("now", 0))
@@ -151,7 +153,7 @@ func forget(t testing.TB, space string) {
 	}
 }
 
-// goOn ends every watch and opens it again where it was told to be, as clients do, and expects the next change there.
+// goOn closes each watch, resumes it from its last bookmark, and expects the next change.
 func goOn(t testing.TB, k kind, space string, idlers []*idler) {
 	t.Helper()
 	for _, i := range idlers {

@@ -13,21 +13,21 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// shown is what a client was given of a lane.
+// shown is the result of reading a lane.
 type shown struct {
-	rv   uint64 // of the answer; 0 where it names none
+	rv   uint64 // the response's revision, or 0
 	held map[string]uint64
-	by   string // who answered
+	by   string // response source
 }
 
-// reading is one way to ask what is in a lane.
+// reading is one way to read a lane.
 type reading struct {
 	name string
 	read func(context.Context, *client.Client, *lane) (shown, error)
 	want func(*lane) map[string]uint64
 }
 
-// readings are the ways to ask without a resourceVersion. Each must show what was acknowledged before.
+// readings are the consistent reads (no resourceVersion). Each must reflect all acknowledged writes.
 var readings = []reading{
 	{"list of the namespace", listed(inLane, ""), (*lane).state},
 	{"list of all namespaces", listed(everywhere, ""), (*lane).state},
@@ -39,10 +39,10 @@ var readings = []reading{
 	{"watch without a revision", watched, (*lane).state},
 }
 
-// staleReadings are what the others must not be like.
+// staleReadings may return stale data. They show that the checks can fail.
 var staleReadings = []reading{{"list at any revision", listed(inLane, "resourceVersion=0"), (*lane).state}}
 
-// again reads as clients do, who come again when they are told that weir has no place for them now; and how often they were.
+// again performs the read, retrying after a 429, and also returns the number of 429s.
 func (r reading) again(ctx context.Context, c *client.Client, l *lane) (got shown, refusals int, err error) {
 	for refusals < 5 {
 		got, err = r.read(ctx, c, l)
@@ -85,17 +85,17 @@ func listed(path func(*lane) string, query string) func(context.Context, *client
 	}
 }
 
-// take notes an object if it is the lane's.
+// take records an object if it belongs to the lane.
 func (s *shown) take(l *lane, object client.Object) {
 	if object.Metadata.Namespace == l.space {
 		s.held[object.Metadata.Name] = object.RV()
 	}
 }
 
-// streamLimit bounds the wait for one event that is due.
+// streamLimit is the timeout for an expected event.
 const streamLimit = 30 * time.Second
 
-// ahead is how many events of a stream are read before they are asked for: more than a lane has.
+// ahead is the event buffer size of a stream. It exceeds a lane's object count.
 const ahead = 64
 
 // initialEvents is the query of a WatchList.
@@ -132,7 +132,7 @@ func streamed(path func(*lane) string, selector func(*lane) string) func(context
 	}
 }
 
-// watched begins a watch that marks no end of its initial events; as many as there are objects are waited for.
+// watched opens a watch without an initial-events-end bookmark, and reads one event per expected object.
 func watched(ctx context.Context, c *client.Client, l *lane) (shown, error) {
 	stream, err := c.WatchAhead(ctx, l.collection()+"?watch=1", ahead)
 	if err != nil {

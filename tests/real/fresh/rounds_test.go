@@ -14,13 +14,12 @@ import (
 	"weir.dev/tests/real/modes"
 )
 
-// rounds writes and asks, again and again: one write at upstream, and as soon as it is acknowledged readings at all places
-// where weir is reached, at once.
+// rounds repeats one upstream write followed immediately by concurrent reads on all weir endpoints.
 type rounds struct {
 	lane     *lane
 	number   int
 	readings []reading
-	atOnce   int // readings at each place
+	atOnce   int // concurrent reads per endpoint
 	clients  []*client.Client
 
 	mu      sync.Mutex
@@ -38,7 +37,7 @@ func newRounds(t testing.TB, l *lane, number int, all []reading) *rounds {
 	return r
 }
 
-// run makes all rounds.
+// run runs all rounds.
 func (r *rounds) run(t testing.TB) {
 	t.Helper()
 	began := time.Now()
@@ -74,7 +73,7 @@ func (r *rounds) ask(t testing.TB, c *client.Client, how reading, round int) {
 	}
 }
 
-// assertFresh demands that no answer was wrong, and that hardly any had to be asked for again.
+// assertFresh asserts that no response was wrong and that at most 2% needed a retry.
 func (r *rounds) assertFresh(t testing.TB) {
 	t.Helper()
 	const most, oneIn = 5, 50
@@ -89,7 +88,8 @@ func (r *rounds) assertFresh(t testing.TB) {
 	}
 }
 
-// assertProved demands that a tenth of the answers were a mirror's, however late upstream is: its own are fresh anyway.
+// assertProved asserts that mirrors served at least a tenth of the responses despite upstream's lag.
+// Forwarded responses are trivially fresh.
 func (r *rounds) assertProved(t testing.TB) {
 	t.Helper()
 	proved := r.by["mirror; revision"] + r.by["mirror; comparison"] + r.by["mirror; catch-up"]
@@ -98,7 +98,7 @@ func (r *rounds) assertProved(t testing.TB) {
 	}
 }
 
-// length is how many rounds a test makes that has n in an ordinary run.
+// length returns n, or ten times n in long mode.
 func length(n int) int {
 	if modes.IsLong() {
 		return 10 * n
@@ -122,7 +122,7 @@ func lanes(t testing.TB, seed uint64, kinds ...kind) []*lane {
 	return all
 }
 
-// runAll makes the rounds of several lanes side by side.
+// runAll runs the rounds of several lanes concurrently.
 func runAll(t testing.TB, all []*rounds) {
 	var group sync.WaitGroup
 	for _, r := range all {
@@ -134,7 +134,8 @@ func runAll(t testing.TB, all []*rounds) {
 	}
 }
 
-// assertAskedOfA demands that the feeds did read from the instance that was late. Their questions come from where they read.
+// assertAskedOfA asserts that the feeds read from the lagging instance. A feed sends its probes to the
+// instance that it watches.
 func assertAskedOfA(t testing.TB, since time.Time, kinds ...kind) {
 	t.Helper()
 	for _, k := range kinds {
@@ -151,13 +152,13 @@ func assertAskedOfA(t testing.TB, since time.Time, kinds ...kind) {
 
 func newSeed() uint64 { return uint64(time.Now().UnixNano()) }
 
-// TestCS01_BW03_AnswersHoldWhatWasAcknowledged writes to a busy kind and to two quiet ones while the instance behind the
-// feeds lags.
+// TestCS01_BW03_AnswersHoldWhatWasAcknowledged writes to one busy and two quiet resources while the feeds'
+// apiserver lags.
 func TestCS01_BW03_AnswersHoldWhatWasAcknowledged(t *testing.T) {
-	if !modes.IsLong() { // the longer one would not be over when connections are cut for the quiet kind
+	if !modes.IsLong() { // in long mode it would still be running when the quiet test cuts connections
 		t.Parallel()
 	}
-	quietRounds, busyRounds := 50, 100 // the quiet ones on each of two kinds
+	quietRounds, busyRounds := 50, 100 // quietRounds is per resource
 	if modes.IsLong() {
 		quietRounds, busyRounds = 200, 200
 	}
@@ -182,8 +183,8 @@ func TestCS01_BW03_AnswersHoldWhatWasAcknowledged(t *testing.T) {
 	}
 }
 
-// TestCS01_AnswersAreFreshWhateverIsBehindTheAddress does the same for a while with connections that are moved from one
-// instance to the other, and with an instance that stands still half of the time.
+// TestCS01_AnswersAreFreshWhateverIsBehindTheAddress repeats that test with connections moving between
+// instances, and with an instance that is frozen half of the time.
 func TestCS01_AnswersAreFreshWhateverIsBehindTheAddress(t *testing.T) {
 	for name, w := range map[string]weather{"balanced": balanced, "frozen": frozen} {
 		t.Run(name, func(t *testing.T) {
@@ -202,7 +203,8 @@ func TestCS01_AnswersAreFreshWhateverIsBehindTheAddress(t *testing.T) {
 	}
 }
 
-// TestStaleAnswersAreNoticed asks for what may be stale, and must find that it is: else the other tests prove nothing.
+// TestStaleAnswersAreNoticed checks that resourceVersion=0 reads do come back stale. Otherwise the other
+// tests would prove nothing.
 func TestStaleAnswersAreNoticed(t *testing.T) {
 	judgesWeirItself(t)
 	all := lanes(t, newSeed(), configMaps)

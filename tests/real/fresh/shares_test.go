@@ -12,23 +12,24 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// share is how often one way to ask may reach upstream.
+// share is a type of request and the fraction of it that mirrors must serve.
 type share struct {
 	name     string
-	turns    int     // at each place where weir is reached
-	requests int     // of one turn
-	atLeast  float64 // of the requests must be answered from the mirror
+	turns    int     // per endpoint
+	requests int     // per turn
+	atLeast  float64 // minimum fraction served by a mirror
 	ask      func(context.Context, *client.Client, *shelf) error
 }
 
-// Of what a busy and a quiet kind can prove to be fresh. Whatever names a revision that the mirror has needs no proof.
+// The minimum mirror hit rates: for consistent reads of a busy and of a quiet resource, and for reads at a
+// revision that the mirror has, which need no proof.
 const (
 	busyShare  = 0.95
 	quietShare = 0.80
 	everything = 1.0
 )
 
-// shelf is some objects of a kind in a namespace of their own, made after the kind was mirrored.
+// shelf is a set of objects in their own namespace, created after the resource was mirrored.
 type shelf struct {
 	kind     kind
 	space    string
@@ -51,7 +52,7 @@ func newShelf(t testing.TB, k kind) *shelf {
 	return s
 }
 
-// shares are all ways to ask, for a kind of which consistent answers have to reach a share.
+// shares returns all request types. consistent is the minimum hit rate for consistent reads.
 func shares(consistent float64) []share {
 	exact := "&resourceVersionMatch=Exact"
 	return []share{
@@ -64,7 +65,7 @@ func shares(consistent float64) []share {
 	}
 }
 
-// list reads the namespace; a list that holds another number of objects is wrong.
+// list returns a function that lists the namespace and checks the object count.
 func list(query func(*shelf) string) func(context.Context, *client.Client, *shelf) error {
 	return func(ctx context.Context, c *client.Client, s *shelf) error {
 		got, err := readList(ctx, c, s.kind.in(s.space)+"?"+query(s))
@@ -88,7 +89,7 @@ func readList(ctx context.Context, c *client.Client, path string) (client.List, 
 
 const pageSize = 8
 
-// pages reads the namespace at one revision, page by page: several requests.
+// pages reads the namespace at one revision with a paginated list.
 func pages(ctx context.Context, c *client.Client, s *shelf) error {
 	first := fmt.Sprintf("?limit=%d&resourceVersion=%d&resourceVersionMatch=Exact", pageSize, s.to)
 	query, found := first, 0
@@ -109,7 +110,7 @@ func pages(ctx context.Context, c *client.Client, s *shelf) error {
 	return nil
 }
 
-// resume watches on from the first object.
+// resume watches from the first object's revision.
 func resume(ctx context.Context, c *client.Client, s *shelf) error {
 	watch, err := c.WatchAhead(ctx, fmt.Sprintf("%s?watch=1&resourceVersion=%d", s.kind.in(s.space), s.from), shelved)
 	if err != nil {
@@ -124,7 +125,7 @@ func resume(ctx context.Context, c *client.Client, s *shelf) error {
 	return nil
 }
 
-// stream reads the state as a stream.
+// stream reads the namespace with a streaming list.
 func stream(ctx context.Context, c *client.Client, s *shelf) error {
 	query := "?watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true"
 	watch, err := c.WatchAhead(ctx, s.kind.in(s.space)+query, shelved)
@@ -146,7 +147,7 @@ func stream(ctx context.Context, c *client.Client, s *shelf) error {
 	}
 }
 
-// measure takes a share's turns at one place, several at once.
+// measure runs the share's turns concurrently against one endpoint.
 func (s share) measure(t testing.TB, c *client.Client, on *shelf) error {
 	const atOnce = 6
 	left := make(chan struct{}, s.turns)
@@ -173,8 +174,8 @@ func (s share) measure(t testing.TB, c *client.Client, on *shelf) error {
 	return nil
 }
 
-// TestCS03_MostAnswersCostUpstreamNothing counts in the audit logs of upstream how many of the requests of weir's clients
-// came through. Nothing lags here; what is quiet is so beside a kind that is busy.
+// TestCS03_MostAnswersCostUpstreamNothing counts in the audit logs how many client requests reached upstream.
+// No apiserver lags, and the quiet resource runs alongside a busy one.
 func TestCS03_MostAnswersCostUpstreamNothing(t *testing.T) {
 	judgesWeirItself(t)
 	quiet, busy := newShelf(t, configMaps), newShelf(t, gauges)

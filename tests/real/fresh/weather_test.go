@@ -11,11 +11,11 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// weather is what goes wrong with the apiserver that the feeds read from, again and again until the context ends.
+// weather is a fault profile for the feeds' apiserver. It runs until ctx is done.
 type weather func(ctx context.Context, t testing.TB, random *rand.Rand)
 
-// The bounds of how late an instance is in each direction from etcd, and of how long it stands still. A question about a
-// quiet kind takes four such ways and upstream's own 100 ms, and two of them must be answered before weir passes on.
+// The ranges of the one-way etcd delay and of a freeze. A probe of a quiet resource takes four one-way trips
+// plus upstream's own 100 ms, and two probes must finish before weir falls back to forwarding.
 const (
 	leastLag, mostLag   = 2 * time.Millisecond, 20 * time.Millisecond
 	leastStop, mostStop = 50 * time.Millisecond, 300 * time.Millisecond
@@ -25,7 +25,7 @@ func between(random *rand.Rand, least, most time.Duration) time.Duration {
 	return least + time.Duration(random.Int64N(int64(most-least)))
 }
 
-// lagging makes instance A late by another time every half second, and every fourth time lets it stand still.
+// lagging changes instance A's etcd delay every 500 ms, and freezes the instance every fourth time.
 func lagging(ctx context.Context, t testing.TB, random *rand.Rand) {
 	defer plane.A.Store.Delay(0)
 	for turn := 0; ctx.Err() == nil; turn++ {
@@ -37,7 +37,7 @@ func lagging(ctx context.Context, t testing.TB, random *rand.Rand) {
 	}
 }
 
-// frozen lets instance A stand still about half of the time.
+// frozen freezes instance A about half of the time.
 func frozen(ctx context.Context, t testing.TB, random *rand.Rand) {
 	for ctx.Err() == nil {
 		standStill(ctx, t, random)
@@ -55,14 +55,14 @@ func standStill(ctx context.Context, t testing.TB, random *rand.Rand) {
 	}
 }
 
-// balanced is a load balancer: one address, behind which each new connection comes to the other instance, and connections
-// are cut now and then. One of the instances is late.
+// balanced simulates a load balancer: it periodically cuts connections and routes new ones to the other
+// instance. One of the instances lags.
 func balanced(ctx context.Context, t testing.TB, random *rand.Rand) {
 	balance(ctx, t, func() time.Duration { return between(random, 300*time.Millisecond, time.Second) })
 }
 
-// slowlyBalanced leaves a connection the time that upstream takes for a bookmark, up to 1.3 s behind its lag. Where none lives as
-// long, nothing can move the frontier of a quiet kind.
+// slowlyBalanced keeps each connection long enough for an upstream bookmark, which takes up to 1.3 s plus the
+// lag. With shorter connections nothing could advance a quiet resource's frontier.
 func slowlyBalanced(ctx context.Context, t testing.TB, random *rand.Rand) {
 	balance(ctx, t, func() time.Duration { return between(random, 5*time.Second, 10*time.Second) })
 }
@@ -92,7 +92,7 @@ func balance(ctx context.Context, t testing.TB, stay func() time.Duration) {
 	}
 }
 
-// under runs something in a weather.
+// under runs work under a fault profile.
 func under(t testing.TB, w weather, seed uint64, work func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var group sync.WaitGroup

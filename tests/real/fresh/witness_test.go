@@ -17,7 +17,7 @@ import (
 // auditLog is the log of all apiservers of the run.
 var auditLog = sync.OnceValue(func() *audit.Log { return audit.NewLog(plane.Instances...) })
 
-// spans reads the audit logs after everything that was answered so far is in them.
+// spans fences the audit logs and returns the matching spans.
 func spans(t testing.TB, filter audit.Filter) []audit.Span {
 	t.Helper()
 	auditLog().Fence(t, agent("fence"))
@@ -28,7 +28,7 @@ func spans(t testing.TB, filter audit.Filter) []audit.Span {
 	return found
 }
 
-// of keeps the spans of one source.
+// of returns the spans with the given source.
 func of(all []audit.Span, source audit.Source) []audit.Span {
 	var kept []audit.Span
 	for _, s := range all {
@@ -39,7 +39,7 @@ func of(all []audit.Span, source audit.Source) []audit.Span {
 	return kept
 }
 
-// mirrorEverywhere makes weir mirror a kind, in all its forms, and waits until the mirrors have come to a revision.
+// mirrorEverywhere starts the resource's mirror on every endpoint and waits until each reaches rv.
 func mirrorEverywhere(t testing.TB, k kind, rv uint64) {
 	t.Helper()
 	if modes.IsPlain() {
@@ -50,7 +50,7 @@ func mirrorEverywhere(t testing.TB, k kind, rv uint64) {
 	}
 }
 
-// mirrorAt does the same at one place. The first list of a kind is a lone one and passed on.
+// mirrorAt does so on one endpoint. The first list of a resource is forwarded and starts no mirror.
 func mirrorAt(t testing.TB, endpoint client.Endpoint, k kind, rv uint64) {
 	t.Helper()
 	c := caller(t, endpoint, "first")
@@ -68,7 +68,7 @@ func mirrorAt(t testing.TB, endpoint client.Endpoint, k kind, rv uint64) {
 	})
 }
 
-// assertAtHome demands that every place of weir answers by itself, soon, what needs no proof and what needs one.
+// assertAtHome asserts that mirrors soon serve both resourceVersion=0 and consistent lists on every endpoint.
 func assertAtHome(t testing.TB, weir *cluster.Weir, k kind) {
 	t.Helper()
 	const limit = 20 * time.Second
@@ -89,7 +89,7 @@ func assertAtHome(t testing.TB, weir *cluster.Weir, k kind) {
 	}
 }
 
-// feedFromA brings all feeds of a kind to instance A, and then opens the way to B again.
+// feedFromA forces the resources' feeds onto instance A, and then makes B reachable again.
 func feedFromA(t testing.TB, kinds ...kind) {
 	t.Helper()
 	plane.B.Relay.Refuse(true)
@@ -101,13 +101,13 @@ func feedFromA(t testing.TB, kinds ...kind) {
 	}
 }
 
-// fillsMirror tells a list that a mirror is made of from a question. They differ in how much they ask for at once.
+// fillsMirror reports whether the entry is a list that loads a mirror. Probes use a different limit.
 func fillsMirror(e audit.Entry) bool {
 	asked, err := url.Parse(e.URI)
 	return err == nil && e.Verb == "list" && asked.Query().Get("limit") == "500"
 }
 
-// catchesUp tells a second watch of a feed, which ends soon, from the one that feeds the mirror.
+// catchesUp reports whether the entry is a short catch-up watch rather than the feed's main watch.
 func catchesUp(e audit.Entry) bool {
 	asked, err := url.Parse(e.URI)
 	return err == nil && e.Verb == "watch" && asked.Query().Get("timeoutSeconds") == "3"
