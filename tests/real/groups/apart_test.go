@@ -11,8 +11,8 @@ import (
 	"weir.dev/tests/real/compare"
 )
 
-// TestAKindInAnEtcdOfItsOwn reads config maps, whose revisions are not those of any other kind, and service accounts, turn and turn
-// about: lists, pages and watches are upstream's, and hold what was just written.
+// TestAKindInAnEtcdOfItsOwn alternates between ServiceAccounts and ConfigMaps, which have a separate etcd
+// with independent revisions. Lists, pages and watches must match upstream's and include the latest write.
 func TestAKindInAnEtcdOfItsOwn(t *testing.T) {
 	t.Parallel()
 	p := both(t)

@@ -14,10 +14,10 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// patience is how long one answer may take. An apiserver gives a group up after five seconds.
+// patience is the timeout for one request. An apiserver times out an unresponsive group after 5 s.
 const patience = 30 * time.Second
 
-// silent accepts connections and says nothing, as an address does whose machine is gone.
+// silent starts a listener that accepts connections but never responds, like a dead backend.
 func silent(t *testing.T) (port int) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -37,7 +37,7 @@ func silent(t *testing.T) (port int) {
 	return listener.Addr().(*net.TCPAddr).Port
 }
 
-// register says that a group is served at a port of this machine.
+// register creates an APIService that routes the group to a local port.
 func register(t *testing.T, admin *client.Client, group string, port int) {
 	t.Helper()
 	for path, object := range map[string]string{
@@ -53,7 +53,7 @@ func register(t *testing.T, admin *client.Client, group string, port int) {
 	}
 }
 
-// soon gets an answer before patience ends.
+// soon sends a GET request with the patience timeout.
 func soon(t *testing.T, c *client.Client, path string) (client.Answer, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -61,8 +61,8 @@ func soon(t *testing.T, c *client.Client, path string) (client.Answer, error) {
 	return c.Send(ctx, client.Request{Path: path})
 }
 
-// TestRL09_ADeadGroupHoldsUpNobody has an extension whose address says nothing, from before weir starts: weir starts and
-// answers for all other groups as if it were not there, and for this one as upstream does.
+// TestRL09_ADeadGroupHoldsUpNobody registers an unresponsive aggregated API before weir starts. weir must
+// start, serve the other groups normally, and return the same status as upstream for this one.
 func TestRL09_ADeadGroupHoldsUpNobody(t *testing.T) {
 	const group = "dead.weir.test"
 	plane, err := cluster.Start(t.Context(), cluster.Options{Lone: true, Unseeded: true, Bare: true, Plain: modes.IsPlain()})
@@ -95,7 +95,7 @@ func TestRL09_ADeadGroupHoldsUpNobody(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s at upstream: %v", path, err)
 		}
-		// Twice: a second list of a kind is what a mirror is begun for.
+		// Send it twice, because the second list of a resource starts its mirror.
 		for range 2 {
 			ours, err := soon(t, weir, path)
 			if err != nil {

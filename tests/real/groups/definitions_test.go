@@ -32,14 +32,14 @@ const (
 	tables      = "application/json;as=Table;v=v1;g=meta.k8s.io"
 )
 
-// definition is what changes about lamps. Their versions are all alike.
+// definition holds the mutable parts of the Lamp CRD. All versions have the same schema.
 type definition struct {
 	scope    string
 	versions []string
 	stored   string
-	field    string // by which they are selected
-	column   string // in which Tables show their place
-	glow     string // the default of a field
+	field    string // selectable field
+	column   string // name of the printer column for spec.place
+	glow     string // default value of spec.glow
 }
 
 func (d definition) String() string {
@@ -58,14 +58,14 @@ func (d definition) String() string {
 		"names":{"plural":"lamps","singular":"lamp","kind":"Lamp","listKind":"LampList"},"versions":[%s]}}`, d.scope, strings.Join(versions, ","))
 }
 
-// watched is a watch that goes on, or is begun again when it has ended.
+// watched is a watch that is reopened when it ends.
 type watched struct {
 	client *client.Client
 	path   string
 	stream *client.Stream
 }
 
-// watch begins one as soon as it is let: upstream refuses while it makes the cache of a new version.
+// watch opens a watch, retrying while upstream initializes the cache for a new version.
 func watch(t *testing.T, c *client.Client, path string) *watched {
 	t.Helper()
 	w := &watched{client: c, path: path}
@@ -77,7 +77,7 @@ func watch(t *testing.T, c *client.Client, path string) *watched {
 	return w
 }
 
-// hears waits until the watch says something of an object, or ends: nobody waits for what does not come.
+// hears waits for an event about the named object. If the watch ends instead, it reopens it and returns.
 func (w *watched) hears(t *testing.T, name string) {
 	t.Helper()
 	for deadline := time.Now().Add(patience); ; {
@@ -95,7 +95,7 @@ func (w *watched) hears(t *testing.T, name string) {
 	}
 }
 
-// alike asks both until the answers are the same; what upstream says has to hold a text first.
+// alike polls both servers until upstream's response contains holds and weir's response equals it.
 func (p pair) alike(t *testing.T, path, holds string) {
 	t.Helper()
 	wait.Eventually(t, path+" is as at upstream", patience, func() error {
@@ -112,7 +112,7 @@ func (p pair) alike(t *testing.T, path, holds string) {
 	})
 }
 
-// create makes a lamp as soon as upstream takes it.
+// create creates a Lamp, retrying until upstream accepts it.
 func (p pair) create(t *testing.T, path, name, color string) {
 	t.Helper()
 	lamp := fmt.Sprintf(`{"kind":"Lamp","apiVersion":%q,"metadata":{"name":%q},"spec":{"color":%q,"place":"hall"}}`,
@@ -123,7 +123,7 @@ func (p pair) create(t *testing.T, path, name, color string) {
 	})
 }
 
-// inform starts an informer, and returns what waits until it holds what upstream has.
+// inform starts an informer and returns a function that waits until its store matches upstream.
 func (p pair) inform(t *testing.T) (holdsAll func()) {
 	t.Helper()
 	endpoint := p.weir.Endpoint
@@ -139,7 +139,7 @@ func (p pair) inform(t *testing.T) (holdsAll func()) {
 	}
 	return func() {
 		t.Helper()
-		// An informer waits for up to half a minute after it has failed some times.
+		// After repeated failures an informer backs off for up to 30 s.
 		wait.Eventually(t, "the informer holds what upstream has", 3*patience, func() error {
 			list := &unstructured.UnstructuredList{}
 			if err := list.UnmarshalJSON(p.upstream.Get(t, first+"/lamps").Body); err != nil {
@@ -161,8 +161,8 @@ func (p pair) inform(t *testing.T) (holdsAll func()) {
 	}
 }
 
-// TestRL01_RL02_ACustomKindLives defines a kind while weir runs, changes all that can be changed about it, deletes it and defines
-// it anew with another scope, under watches and an informer that are there all the time.
+// TestRL01_RL02_ACustomKindLives creates a CRD while weir runs, changes each mutable part, deletes it, and
+// recreates it with another scope. Watches and an informer run throughout.
 func TestRL01_RL02_ACustomKindLives(t *testing.T) {
 	t.Parallel()
 	p := both(t)
@@ -175,7 +175,7 @@ func TestRL01_RL02_ACustomKindLives(t *testing.T) {
 	watches := []*watched{watch(t, p.weir, first+here), watch(t, asTables.weir, first+"/lamps")}
 	holdsAll := p.inform(t)
 
-	// change defines lamps as they are now, and makes one; everybody has to hear of it, and see its like.
+	// change applies the current definition and creates a Lamp, which every watch and list must reflect.
 	change := func(name string) {
 		t.Helper()
 		write(t, p.upstream, http.MethodPatch, definitions+"/lamps.life.weir.test", now.String())

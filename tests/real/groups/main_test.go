@@ -1,4 +1,4 @@
-// Package groups judges weir where a kind of the API does not stay as it was, or is served or kept by others than the rest.
+// Package groups tests weir with resources whose definition changes, or that have their own server or etcd.
 package groups
 
 import (
@@ -13,8 +13,8 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// shared is the control plane of the tests that leave the apiservers' groups as they are. Config maps have an etcd of their own,
-// and weir is told of no kind, so it mirrors what is watched.
+// shared is the control plane for tests that register no aggregated APIs. ConfigMaps have a separate etcd,
+// and weir mirrors on demand.
 var shared *cluster.Cluster
 
 func TestMain(m *testing.M) { os.Exit(cluster.Run(m, start)) }
@@ -27,7 +27,7 @@ func start(ctx context.Context) (*cluster.Cluster, error) {
 	return shared, err
 }
 
-// pair is upstream and what is in front of it.
+// pair holds clients for upstream and for weir.
 type pair struct{ upstream, weir *client.Client }
 
 func both(t *testing.T) pair {
@@ -37,12 +37,12 @@ func both(t *testing.T) pair {
 	return p
 }
 
-// isMirrored says whether weir answered by itself, where it is there.
+// isMirrored reports whether a mirror served the response. It is always true in plain mode.
 func isMirrored(answer client.Answer) bool {
 	return shared.Weir.Plain || client.FromMirror(answer.Header)
 }
 
-// mirrored waits until a list comes from a mirror, which a watch begins.
+// mirrored starts a mirror with a watch and waits until it serves a list.
 func (p pair) mirrored(t *testing.T, path string) {
 	t.Helper()
 	wait.Eventually(t, path+" is mirrored", patience, func() error {

@@ -25,7 +25,7 @@ const definitionOfThings = `{"metadata":{"name":"things.moved.weir.test"},"spec"
 	"names":{"plural":"things","singular":"thing","kind":"Thing","listKind":"ThingList"},
 	"versions":[{"name":"v1","served":true,"storage":true,"schema":{"openAPIV3Schema":{"type":"object"}}}]}}`
 
-// extension serves the group as another server would: it has an object of its own, at a revision of its own.
+// extension starts an aggregated API server for the group, with its own object and revision.
 func extension(t *testing.T) (server *httptest.Server, port int) {
 	t.Helper()
 	answers := map[string]string{
@@ -62,7 +62,7 @@ func write(t *testing.T, admin *client.Client, method, path, body string) {
 	}
 }
 
-// until asks one server for things until its answer is the one that is waited for.
+// until lists things until the response has the status and contains holds.
 func until(t *testing.T, what string, c *client.Client, status int, holds string) client.Answer {
 	t.Helper()
 	var last client.Answer
@@ -77,9 +77,9 @@ func until(t *testing.T, what string, c *client.Client, status int, holds string
 	return last
 }
 
-// TestRL05_AGroupMovesBetweenServers has a group version that is defined, is then served by another server while its
-// definition stays, loses that server, and comes back: what weir holds of it goes as soon as it is not upstream's any more, and
-// the watches on it end.
+// TestRL05_AGroupMovesBetweenServers moves a group version from a CRD to an aggregated server while the CRD
+// remains, stops that server, and moves the group back. weir must drop its mirror and end its watches as soon
+// as upstream stops serving the CRD.
 func TestRL05_AGroupMovesBetweenServers(t *testing.T) {
 	plane, err := cluster.Start(t.Context(), cluster.Options{Lone: true, Unseeded: true, Bare: true, Plain: modes.IsPlain()})
 	if err != nil {
@@ -117,7 +117,7 @@ func TestRL05_AGroupMovesBetweenServers(t *testing.T) {
 			t.Errorf("things%s: by %q\n%s\nupstream\n%s", query, ours.Header.Get(client.AnsweredBy), ours.Body, theirs.Body)
 		}
 	}
-	if !plane.Weir.Plain { // upstream leaves it open, and says nothing more
+	if !plane.Weir.Plain { // upstream leaves the watch open but idle
 		if events, err := watch.Rest(patience); err != nil || len(events) > 1 {
 			t.Errorf("the watch: %v after %v", err, events)
 		}
