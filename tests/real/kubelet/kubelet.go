@@ -1,6 +1,6 @@
-// Package kubelet plays a kubelet's part towards a kube-apiserver: the HTTP API to which it passes exec, attach, port-forward
-// and logs. A container is this machine: its commands are run here, its ports are those of the loopback, and its log is
-// written by the test. The tests of the package stream all of it through weir with the real kubectl.
+// Package kubelet is a fake kubelet that serves the exec, attach, port-forward and log requests of a
+// kube-apiserver. Commands run on the local machine, ports are loopback ports, and tests write the logs. The
+// package's tests stream all of these through weir with the real kubectl.
 package kubelet
 
 import (
@@ -11,7 +11,7 @@ import (
 	"sync"
 )
 
-// Kubelet is one that listens, on a free port of the loopback.
+// Kubelet is a fake kubelet on a free loopback port.
 type Kubelet struct {
 	// Dir is the working directory of commands.
 	Dir string
@@ -23,14 +23,14 @@ type Kubelet struct {
 	requests []Request
 }
 
-// Request is what an apiserver asked for.
+// Request is a request received from an apiserver.
 type Request struct {
 	Method string
 	URI    string
 	Header http.Header
 }
 
-// New makes one whose commands run in a directory.
+// New starts a kubelet that runs commands in dir.
 func New(dir string) *Kubelet {
 	k := &Kubelet{Dir: dir, logs: map[string]*Log{}}
 	mux := http.NewServeMux()
@@ -47,20 +47,20 @@ func New(dir string) *Kubelet {
 	return k
 }
 
-// Close ends it and everything that streams.
+// Close stops the server and closes its client connections.
 func (k *Kubelet) Close() {
 	k.server.CloseClientConnections()
 	k.server.Close()
 }
 
-// Requests are all that were made so far.
+// Requests returns all requests received so far.
 func (k *Kubelet) Requests() []Request {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return append([]Request(nil), k.requests...)
 }
 
-// Node is the Node object by which apiservers find it.
+// Node returns a Node manifest that points apiservers at this kubelet.
 func (k *Kubelet) Node(name string) string {
 	address := k.server.Listener.Addr().(*net.TCPAddr)
 	return fmt.Sprintf(`{"apiVersion":"v1","kind":"Node","metadata":{"name":%q},"status":{
@@ -68,7 +68,7 @@ func (k *Kubelet) Node(name string) string {
 		name, address.IP, address.Port)
 }
 
-// Log is what the container of a pod has written.
+// Log returns the log of a pod's container, creating it if necessary.
 func (k *Kubelet) Log(namespace, pod string) *Log {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -10,25 +10,25 @@ import (
 // Log is the output of one container. It can be followed by any number of readers, each at its own pace.
 type Log struct {
 	mu        sync.Mutex
-	changed   chan struct{} // closed and made anew at every change
+	changed   chan struct{} // closed and replaced on every change
 	text      []byte
-	filler    []byte // comes without end once it is set
+	filler    []byte // if set, repeated forever after text
 	ended     bool
 	followers int
 }
 
 func newLog() *Log { return &Log{changed: make(chan struct{})} }
 
-// Write adds to it.
+// Write appends to the log.
 func (l *Log) Write(text string) { l.change(func() { l.text = append(l.text, text...) }) }
 
-// End is the end of the container.
+// End marks the container as exited, which ends followed logs.
 func (l *Log) End() { l.change(func() { l.ended = true }) }
 
-// Flood makes the container write without end from here on.
+// Flood makes the log repeat filler forever.
 func (l *Log) Flood(filler []byte) { l.change(func() { l.filler = filler }) }
 
-// Followers says how many readers are connected.
+// Followers returns the number of connected readers.
 func (l *Log) Followers() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -43,7 +43,8 @@ func (l *Log) change(change func()) {
 	l.changed = make(chan struct{})
 }
 
-// follow copies the log to a reader, each piece as soon as it is there, until the container has ended or the reader has gone.
+// follow streams the log to a writer until the container exits or the client disconnects. Unless goesOn is
+// set, it stops at the current end of the log.
 func (l *Log) follow(ctx context.Context, to io.Writer, flush func(), goesOn bool) {
 	l.change(func() { l.followers++ })
 	defer l.change(func() { l.followers-- })

@@ -15,8 +15,8 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// TestUG06_FollowedLogs follows a log with kubectl: each line has come before the next is written, and the end of the
-// container is the end of the command.
+// TestUG06_FollowedLogs runs kubectl logs -f. Each line must arrive before the next is written, and kubectl
+// must exit when the container does.
 func TestUG06_FollowedLogs(t *testing.T) {
 	k := kubectlWith(t, nil)
 	name, _ := pod(t)
@@ -57,8 +57,8 @@ func TestUG06_FollowedLogs(t *testing.T) {
 	}
 }
 
-// TestUG06_AReaderWhoLeavesIsGoneUpstream ends the client; the kubelet has no follower left a second later. On a busy machine one of
-// a few tries may take longer, not all.
+// TestUG06_AReaderWhoLeavesIsGoneUpstream checks that a client's disconnect reaches the kubelet within a
+// second. It takes the best of a few attempts, to tolerate a busy machine.
 func TestUG06_AReaderWhoLeavesIsGoneUpstream(t *testing.T) {
 	const limit, tries = time.Second, 3
 	for _, last := range []string{"half a line", "a line\n"} {
@@ -72,7 +72,7 @@ func TestUG06_AReaderWhoLeavesIsGoneUpstream(t *testing.T) {
 	}
 }
 
-// leaves follows a log until this has come, and says how long the kubelet still has a follower then.
+// leaves follows a log until last arrives, disconnects, and returns how long the kubelet took to notice.
 func leaves(t *testing.T, last string) time.Duration {
 	t.Helper()
 	name, path := pod(t)
@@ -101,7 +101,8 @@ func leaves(t *testing.T, last string) time.Duration {
 	return time.Since(since)
 }
 
-// TestUG06_OptionsOfLogsArriveAsTheyAre compares what the kubelet is asked for, and the answer, with those past weir.
+// TestUG06_OptionsOfLogsArriveAsTheyAre compares the kubelet's request and the response with and without
+// weir.
 func TestUG06_OptionsOfLogsArriveAsTheyAre(t *testing.T) {
 	name, path := pod(t)
 	backend.Log(space, name).Write(strings.Repeat("all of this could be packed\n", 10_000))
@@ -131,8 +132,8 @@ func TestUG06_OptionsOfLogsArriveAsTheyAre(t *testing.T) {
 	}
 }
 
-// TestUG07_StalledReadersHoldUpNoWrite has a hundred readers of logs that stop reading, on connections of their own and on one:
-// objects are made, read and listed beside them as if they were not there.
+// TestUG07_StalledReadersHoldUpNoWrite checks that creates and gets succeed while 100 log readers, each on
+// its own connection, have stopped reading.
 func TestUG07_StalledReadersHoldUpNoWrite(t *testing.T) {
 	const readers = 100
 	name, path := pod(t)
@@ -164,7 +165,7 @@ func TestUG07_StalledReadersHoldUpNoWrite(t *testing.T) {
 	}
 }
 
-// stall reads the head of an answer and nothing behind it, until the test ends.
+// stall sends a request and leaves the response body unread until the test ends.
 func stall(t testing.TB, path string) {
 	t.Helper()
 	connection, err := client.Stall(plane.Weir.Endpoint(0), cluster.AdminToken, path)

@@ -33,7 +33,7 @@ var (
 const (
 	node  = "backend"
 	space = "default"
-	// patience is far more than anything here takes that is not broken.
+	// patience is a generous timeout for any single step.
 	patience = 30 * time.Second
 )
 
@@ -62,14 +62,14 @@ func run(m *testing.M) int {
 	return m.Run()
 }
 
-// caller is a client of weir with the admin's rights.
+// caller returns an admin client of weir.
 func caller(t testing.TB) *client.Client {
 	c := client.New(plane.Weir.Endpoint(0), cluster.AdminToken, fmt.Sprintf("kubelet-suite-%d/%s", serial.Add(1), t.Name()))
 	t.Cleanup(c.Close)
 	return c
 }
 
-// direct is a client of upstream itself.
+// direct returns a client that bypasses weir.
 func direct(t testing.TB) *client.Client {
 	c := plane.Upstream(cluster.AdminToken, fmt.Sprintf("kubelet-suite-direct-%d/%s", serial.Add(1), t.Name()))
 	t.Cleanup(c.Close)
@@ -100,7 +100,7 @@ type kubectl struct {
 	env        []string
 }
 
-// transports are the two ways in which kubectl streams, and the verb by which upstream's log tells them apart.
+// transports are kubectl's two streaming protocols, with the verb that identifies each in the audit log.
 var transports = []struct {
 	name, verb string
 	env        []string
@@ -118,7 +118,7 @@ func kubectlWith(t testing.TB, env []string) kubectl {
 	return kubectl{t, path, env}
 }
 
-// kubectlShowing is kubectl of somebody with a certificate.
+// kubectlShowing returns a kubectl that authenticates with a client certificate.
 func kubectlShowing(t testing.TB, env []string, shown cluster.Shown) kubectl {
 	t.Helper()
 	path, err := plane.WriteShowing(fmt.Sprintf("kubectl-%d", serial.Add(1)), plane.Weir.Endpoint(0), shown)
@@ -128,14 +128,14 @@ func kubectlShowing(t testing.TB, env []string, shown cluster.Shown) kubectl {
 	return kubectl{t, path, env}
 }
 
-// command is one whose end the caller waits for.
+// command returns a kubectl command for the caller to run.
 func (k kubectl) command(ctx context.Context, words ...string) *exec.Cmd {
 	command := plane.Kubectl(ctx, k.kubeconfig, append([]string{"-n", space}, words...)...)
 	command.Env = append(command.Env, k.env...)
 	return command
 }
 
-// run gives input to kubectl; what it printed, what it complained of, and how it ended.
+// run runs kubectl with input on stdin, and returns its stdout, stderr and error.
 func (k kubectl) run(input string, words ...string) (string, string, error) {
 	ctx, cancel := context.WithTimeout(k.t.Context(), 4*patience)
 	defer cancel()
@@ -147,7 +147,7 @@ func (k kubectl) run(input string, words ...string) (string, string, error) {
 	return stdout.String(), stderr.String(), err
 }
 
-// must is run for a command that has to succeed.
+// must is like run, but fails the test on error.
 func (k kubectl) must(input string, words ...string) string {
 	k.t.Helper()
 	out, complaints, err := k.run(input, words...)

@@ -14,7 +14,7 @@ import (
 	"k8s.io/streaming/pkg/httpstream/spdy"
 )
 
-// Protocols and headers of the streams of a connection, as apiservers and kubectl use them.
+// The stream protocols, headers and stream types that apiservers and kubectl use.
 const (
 	remoteCommand = "v4.channel.k8s.io"
 	portForward   = "portforward.k8s.io"
@@ -29,10 +29,10 @@ const (
 	pairHeader = "requestID"
 )
 
-// streamsLimit bounds the wait for the streams that a request announces.
+// streamsLimit is the timeout for the client to open the streams that its request announced.
 const streamsLimit = 20 * time.Second
 
-// remote is one execution: its streams by type.
+// remote is one exec or attach session, with its streams by type.
 type remote struct {
 	ctx     context.Context
 	streams map[string]httpstream.Stream
@@ -48,7 +48,7 @@ func (k *Kubelet) exec(w http.ResponseWriter, r *http.Request) {
 	k.serveRemote(w, r, words)
 }
 
-// attach is to a process that says what it hears.
+// attach attaches to a process that echoes its input.
 func (k *Kubelet) attach(w http.ResponseWriter, r *http.Request) {
 	k.serveRemote(w, r, []string{"cat"})
 }
@@ -112,7 +112,7 @@ func (k *Kubelet) run(execution remote, words []string) error {
 	return command.Run()
 }
 
-// status is how an execution ended, in the words of the protocol.
+// status formats a command's result as the Status for the error stream.
 func status(err error) string {
 	var exit *exec.ExitError
 	switch {
@@ -126,14 +126,14 @@ func status(err error) string {
 	}
 }
 
-// portForward joins pairs of streams with ports of the loopback.
+// portForward connects each pair of data and error streams to a loopback port.
 func (k *Kubelet) portForward(w http.ResponseWriter, r *http.Request) {
 	opened, connection := upgrade(w, r, portForward)
 	if connection == nil {
 		return
 	}
 	defer connection.Close()
-	waiting := map[string]httpstream.Stream{} // for the other one of its pair
+	waiting := map[string]httpstream.Stream{} // streams whose partner has not arrived yet
 	for {
 		select {
 		case <-connection.CloseChan():
@@ -155,7 +155,7 @@ func (k *Kubelet) portForward(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// forward joins a stream with the port that it names, each direction until its own end; what is wrong is told on the other one.
+// forward copies between a data stream and its port, with half-close. It reports a dial error on refusal.
 func forward(stream, refusal httpstream.Stream) {
 	defer stream.Close()
 	defer refusal.Close()
@@ -172,10 +172,10 @@ func forward(stream, refusal httpstream.Stream) {
 	_, _ = io.Copy(stream, connection)
 }
 
-// upgrade turns a request's connection into streams, which come by the channel in the order in which they are opened.
+// upgrade upgrades the connection to SPDY and returns a channel of the streams that the client opens.
 func upgrade(w http.ResponseWriter, r *http.Request, protocol string) (<-chan httpstream.Stream, httpstream.Connection) {
 	if _, err := httpstream.Handshake(r, w, []string{protocol}); err != nil {
-		return nil, nil // it has answered
+		return nil, nil // Handshake has written the error response
 	}
 	opened := make(chan httpstream.Stream, 64)
 	connection := spdy.NewResponseUpgrader().UpgradeResponse(w, r, func(stream httpstream.Stream, replied <-chan struct{}) error {

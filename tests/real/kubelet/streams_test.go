@@ -23,14 +23,14 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// upstreamSaw demands that an apiserver has seen a subresource of a pod asked for with a verb: kubectl falls back from one way
-// of streaming to the other without a word.
+// upstreamSaw asserts that an apiserver logged the admin's request for a pod subresource with this verb,
+// because kubectl silently falls back from one streaming protocol to the other.
 func upstreamSaw(t *testing.T, verb, path string) {
 	t.Helper()
 	upstreamSawOf(t, "admin", verb, path)
 }
 
-// upstreamSawOf is the same for another user than the admin.
+// upstreamSawOf is like upstreamSaw, for any user.
 func upstreamSawOf(t *testing.T, user, verb, path string) {
 	t.Helper()
 	log := audit.NewLog(plane.A, plane.B)
@@ -45,8 +45,8 @@ func upstreamSawOf(t *testing.T, user, verb, path string) {
 	})
 }
 
-// TestUG03_ExecAttachAndPortForward runs the three over both kinds of upgrade: words go in and come out, the end of the input
-// arrives, and so does the code with which the command ended.
+// TestUG03_ExecAttachAndPortForward checks input, output, end of input and the exit code over WebSocket and
+// SPDY.
 func TestUG03_ExecAttachAndPortForward(t *testing.T) {
 	for _, transport := range transports {
 		t.Run(transport.name, func(t *testing.T) {
@@ -75,8 +75,8 @@ func TestUG03_ExecAttachAndPortForward(t *testing.T) {
 	}
 }
 
-// TestAU13_StreamsOfSomebodyWithACertificate has a command run and a log read by somebody who shows a certificate: upstream's
-// audit log names him.
+// TestAU13_StreamsOfSomebodyWithACertificate runs exec and logs with a client certificate. Upstream's audit
+// log must name the certificate's user.
 func TestAU13_StreamsOfSomebodyWithACertificate(t *testing.T) {
 	for _, transport := range transports {
 		t.Run(transport.name, func(t *testing.T) {
@@ -98,7 +98,7 @@ func TestAU13_StreamsOfSomebodyWithACertificate(t *testing.T) {
 
 var listens = regexp.MustCompile(`Forwarding from 127\.0\.0\.1:(\d+) ->`)
 
-// forwards sends words through a forwarded port, closes one direction and reads the answer.
+// forwards sends data through a forwarded port, half-closes the connection and reads the reply.
 func forwards(t *testing.T, k kubectl, name string) {
 	t.Helper()
 	server, err := net.Listen("tcp", "127.0.0.1:0")
@@ -114,7 +114,7 @@ func forwards(t *testing.T, k kubectl, name string) {
 			}
 			go func() {
 				defer connection.Close()
-				heard, _ := io.ReadAll(connection) // until the other side has closed its half
+				heard, _ := io.ReadAll(connection) // until the client half-closes
 				fmt.Fprintf(connection, "heard %s", heard)
 			}()
 		}
@@ -152,7 +152,7 @@ func forwards(t *testing.T, k kubectl, name string) {
 	}
 }
 
-// large is how many bytes are copied: more than all buffers on the way hold together.
+// large returns the number of bytes to copy. It exceeds all buffers on the path combined.
 func large() int64 {
 	if modes.IsLong() {
 		return 2 << 30
@@ -160,7 +160,7 @@ func large() int64 {
 	return 64 << 20
 }
 
-// TestUG07_LargeCopies copies a file into a container and out of it, by both kinds of upgrade.
+// TestUG07_LargeCopies copies a file into a container and back, over WebSocket and SPDY.
 func TestUG07_LargeCopies(t *testing.T) {
 	source := filepath.Join(t.TempDir(), "source")
 	sum := fill(t, source, large())
@@ -168,7 +168,7 @@ func TestUG07_LargeCopies(t *testing.T) {
 		t.Run(transport.name, func(t *testing.T) {
 			k := kubectlWith(t, transport.env)
 			name, _ := pod(t)
-			inside := t.TempDir() // a container is this machine
+			inside := t.TempDir() // the container shares the local file system
 			k.must("", "cp", source, name+":"+inside+"/copy")
 			if got := digest(t, inside+"/copy"); got != sum {
 				t.Errorf("copied in: digest %s, want %s", got, sum)
@@ -182,8 +182,8 @@ func TestUG07_LargeCopies(t *testing.T) {
 	}
 }
 
-// TestUG07_CopiesThatNobodyReads holds many streams open whose clients read nothing: weir keeps next to nothing for each, other
-// sessions go on, and what was held back comes whole once it is read.
+// TestUG07_CopiesThatNobodyReads opens many exec sessions whose clients stop reading. weir must buffer little
+// for each, other sessions must keep working, and the data must arrive intact once it is read.
 func TestUG07_CopiesThatNobodyReads(t *testing.T) {
 	const sessions, each = 20, 16 << 20
 	source := filepath.Join(t.TempDir(), "source")
@@ -192,12 +192,12 @@ func TestUG07_CopiesThatNobodyReads(t *testing.T) {
 		t.Run(transport.name, func(t *testing.T) {
 			k := kubectlWith(t, transport.env)
 			name, _ := pod(t)
-			k.must("", "exec", name, "--", "true") // what the first session needs for good is there
+			k.must("", "exec", name, "--", "true") // warm up one-time allocations
 			before := resident(t)
 			var outputs []io.Reader
 			var inputs []io.Closer
 			for range sessions {
-				// The command goes on behind the file: kube-apiserver itself loses what is unread some seconds after a command's end.
+				// Keep the command running: kube-apiserver drops unread output a few seconds after it exits.
 				command := k.command(t.Context(), "exec", "--stdin", name, "--", "cat", source, "-")
 				in, err := command.StdinPipe()
 				if err != nil {
@@ -213,7 +213,7 @@ func TestUG07_CopiesThatNobodyReads(t *testing.T) {
 				}
 				t.Cleanup(func() { _ = command.Wait() })
 				reader := bufio.NewReader(out)
-				if _, err := reader.Peek(1); err != nil { // it streams, and then nobody reads
+				if _, err := reader.Peek(1); err != nil { // wait for the first byte, then stop reading
 					t.Fatal(err)
 				}
 				outputs = append(outputs, reader)
@@ -240,7 +240,7 @@ func TestUG07_CopiesThatNobodyReads(t *testing.T) {
 	}
 }
 
-// resident is how much memory weir has now; 0 when an apiserver stands in its place.
+// resident returns weir's resident memory in bytes, or 0 in plain mode.
 func resident(t *testing.T) int64 {
 	t.Helper()
 	if plane.Weir.Process() == nil {
@@ -253,7 +253,7 @@ func resident(t *testing.T) int64 {
 	return bytes
 }
 
-// fill writes a file whose bytes repeat nowhere soon, and returns its digest.
+// fill writes a file with non-repeating content and returns its digest.
 func fill(t *testing.T, path string, size int64) string {
 	t.Helper()
 	file, err := os.Create(path)
@@ -289,7 +289,7 @@ func digest(t *testing.T, path string) string {
 	return fmt.Sprintf("%x", hash.Sum(nil))
 }
 
-// TestAU03_ARefusedUpgradeIsAnAnswer asks for streams of a pod that is not there, and for ones without the right to.
+// TestAU03_ARefusedUpgradeIsAnAnswer runs exec on a nonexistent pod, and without permission.
 func TestAU03_ARefusedUpgradeIsAnAnswer(t *testing.T) {
 	k := kubectlWith(t, nil)
 	_, complaints, err := k.run("", "exec", "absent", "--", "true")
