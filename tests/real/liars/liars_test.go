@@ -1,4 +1,5 @@
-// Package liars shows that the suite can fail: it runs scenarios against an apiserver that tells one lie at a time.
+// Package liars shows that the suite can fail, by running its tests against a server with one injected fault
+// at a time.
 package liars
 
 import (
@@ -11,7 +12,7 @@ import (
 	"weir.dev/tests/real/modes"
 )
 
-// noticedBy are the scenarios that must notice a lie.
+// noticedBy maps each fault to the test that must detect it.
 var noticedBy = map[string]string{
 	"drop":           "TestWR13",
 	"repeat":         "TestWR13",
@@ -23,7 +24,7 @@ var noticedBy = map[string]string{
 	"late end":       "TestBW01",
 }
 
-// TestEachLieIsNoticed starts a control plane for each lie, so it belongs to the long modes.
+// TestEachLieIsNoticed starts a control plane per fault, so it runs only in long mode.
 func TestEachLieIsNoticed(t *testing.T) {
 	if !modes.IsLong() {
 		t.Skip("takes minutes; WEIR_LONG=1 runs it")
@@ -39,7 +40,7 @@ func TestEachLieIsNoticed(t *testing.T) {
 	}
 }
 
-// TestLostChangeIsNoticedByClients has the clients as they are shipped live with one of the lies.
+// TestLostChangeIsNoticedByClients checks that package clients detects dropped events.
 func TestLostChangeIsNoticedByClients(t *testing.T) {
 	if !modes.IsLong() {
 		t.Skip("takes minutes; WEIR_LONG=1 runs it")
