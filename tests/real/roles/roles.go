@@ -1,4 +1,5 @@
-// Package roles takes roles apart into single rights, so that two of them can be compared, or be had without one.
+// Package roles splits RBAC roles into individual permissions, so that tests can compare roles or omit one
+// permission.
 package roles
 
 import (
@@ -10,12 +11,12 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Right is one verb on one path, or on one resource, or on one object of a resource.
+// Right is a single permission: one verb on a non-resource URL, a resource, or a named object.
 type Right struct {
 	Verb, Path, Group, Resource, Name string
 }
 
-// Printed runs a command that prints manifests, `weir rbac`, and reads the roles among them.
+// Printed runs a `weir rbac` command and returns the ClusterRoles it prints, by name.
 func Printed(command *exec.Cmd) (map[string]rbacv1.ClusterRole, error) {
 	out, err := command.Output()
 	if err != nil {
@@ -34,7 +35,7 @@ func Printed(command *exec.Cmd) (map[string]rbacv1.ClusterRole, error) {
 	return found, nil
 }
 
-// Apart takes rules apart.
+// Apart splits rules into individual permissions.
 func Apart(rules []rbacv1.PolicyRule) []Right {
 	var all []Right
 	for _, rule := range rules {
@@ -58,7 +59,7 @@ func Apart(rules []rbacv1.PolicyRule) []Right {
 	return all
 }
 
-// Rule is the right as a rule.
+// Rule converts the permission to a PolicyRule.
 func (r Right) Rule() rbacv1.PolicyRule {
 	if r.Path != "" {
 		return rbacv1.PolicyRule{Verbs: []string{r.Verb}, NonResourceURLs: []string{r.Path}}
@@ -70,7 +71,7 @@ func (r Right) Rule() rbacv1.PolicyRule {
 	return rule
 }
 
-// String is the right as a test's name.
+// String formats the permission for use as a test name.
 func (r Right) String() string {
 	if r.Path != "" {
 		return r.Verb + " " + r.Path
