@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// endMark closes what a run replaces in a document; a comment with its command opens it.
+// endMark ends a generated section of a document. The section starts with a comment that holds its command.
 const endMark = "<!-- end -->"
 
-// command is what repeats a run.
+// command returns the command that reproduces the run.
 func (s settings) command() string {
 	switch {
 	case s.more:
@@ -22,7 +22,7 @@ func (s settings) command() string {
 	return "make bench"
 }
 
-// machine is what Linux tells of it.
+// machine describes the CPU and kernel.
 func machine() string {
 	find := func(file, pattern string) string {
 		text, _ := os.ReadFile(file)
@@ -35,7 +35,7 @@ func machine() string {
 		find("/proc/cpuinfo", `model name\s*: (.+)`), find("/proc/sys/kernel/osrelease", `^(\d+\.\d+)`))
 }
 
-// publish puts tables in place of those that the same command wrote last time.
+// publish replaces the command's generated section of the file with tables.
 func publish(file, command, tables string) error {
 	text, err := os.ReadFile(file)
 	if err != nil {

@@ -14,10 +14,10 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// Half of the writes a second that the apiserver takes on two processors, and how many there are.
+// The write rate, half of what the apiserver sustains on two cores, and the number of writes.
 const halfRate, timedWrites = 80, 2_000
 
-// latency has one watch at the apiserver and one at weir, and takes the time between the arrivals of each event.
+// latency watches both the apiserver and weir, and measures the difference in each event's arrival time.
 func (p *plane) latency(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
 	defer cancel()
@@ -45,20 +45,21 @@ func (p *plane) latency(ctx context.Context) error {
 	return nil
 }
 
-// write changes one pod after the other at the apiserver. Whether the rate was not held.
+// write updates pods at the apiserver. void is set if the rate was not sustained.
 func (p *plane) write(ctx context.Context, rate, count int) (void bool, err error) {
 	words := fmt.Sprintf("watches --watchers 1 --rate %d --count %d --duration 1h", rate, count)
 	said, err := p.report(ctx, words, "--kubeconfig", p.upstream.kubeconfig)
 	return err == nil && said.Rows[0].Void, err
 }
 
-// arrival is an event and when it came. It is read later, or the other stream's would wait for that.
+// arrival is a raw event and its arrival time. Decoding it on arrival would delay the other stream.
 type arrival struct {
 	line string
 	at   time.Time
 }
 
-// arrivals opens a watch. What it returns waits for the events of all timed writes, or for the end of the stream.
+// arrivals opens a watch. The returned function waits for the events of all timed writes or the end of the
+// stream.
 func arrivals(ctx context.Context, endpoint client.Endpoint) (func() []arrival, error) {
 	const path = "/api/v1/pods?watch=1&sendInitialEvents=false&resourceVersionMatch=NotOlderThan&resourceVersion=0"
 	response, err := client.New(endpoint, cluster.AdminToken, "weir-bench/latency").Open(ctx, client.Request{Path: path})
@@ -79,7 +80,7 @@ func arrivals(ctx context.Context, endpoint client.Endpoint) (func() []arrival, 
 	return func() []arrival { reading.Wait(); return came }, nil
 }
 
-// between is how much later each event came in the second stream, sorted.
+// between returns each event's delay in the second stream relative to the first, sorted.
 func between(first, second []arrival) ([]time.Duration, error) {
 	if len(first) != timedWrites || !slices.EqualFunc(first, second, func(a, b arrival) bool { return a.line == b.line }) {
 		return nil, fmt.Errorf("the streams differ: %d and %d events of %d", len(first), len(second), timedWrites)

@@ -1,7 +1,9 @@
-// Command versus measures weir beside the kube-apiserver that it reads from, both real and with the same objects: the rows of
-// `weir bench`, each asked of both in turn, so that whatever else the machine does is done to both. What counts is the
-// processor time that the servers' processes use for an answer; writes go to the apiserver whoever is read, and what they cost
-// each while the other is read is taken off. It prints Markdown. A wrong answer of either ends it with an error, a goal that is missed does not.
+// Command versus benchmarks weir against the real kube-apiserver that it reads from, with the same objects.
+// It runs each `weir bench` scenario against both alternately, so that background load affects both equally.
+// The metric is server CPU time per response. Writes always go to the apiserver, and their cost to each
+// server, measured while the other is being read, is subtracted.
+//
+// It prints Markdown. An incorrect response from either server is an error; a missed goal is not.
 package main
 
 import (
@@ -20,16 +22,16 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// settings are what a run can be told by its environment.
+// settings are read from the environment.
 type settings struct {
 	pods     int            // VERSUS_PODS
 	topology string         // VERSUS_TOPOLOGY: "processes" for 4 shards and a proxy
-	rows     *regexp.Regexp // VERSUS_ROWS: which of them
-	more     bool           // VERSUS_MORE: not the main rows but the rest, on a cluster of 5,000 nodes
+	rows     *regexp.Regexp // VERSUS_ROWS: selects rows by title
+	more     bool           // VERSUS_MORE: run the additional rows instead, with 5,000 nodes
 	document string         // VERSUS_DOCUMENT: the Markdown file whose tables a run of all rows replaces
 }
 
-// plane is the control plane, filled.
+// plane is the populated control plane.
 type plane struct {
 	*cluster.Cluster
 	settings
@@ -37,7 +39,7 @@ type plane struct {
 	out      io.Writer // for the tables
 }
 
-// server is an endpoint as `weir bench` is told of it.
+// server is a target for `weir bench`.
 type server struct {
 	kubeconfig string
 	pids       []int
@@ -109,7 +111,8 @@ func (p *plane) measureAll(ctx context.Context, began time.Time) error {
 	return nil
 }
 
-// options leave the generator's own user out of the audit log: a line for each answer would be put down to the apiserver.
+// options excludes the load generator's user from the audit log, whose cost would count against the
+// apiserver.
 func (s settings) options() cluster.Options {
 	return cluster.Options{
 		Lone: true, Bare: true, Unseeded: true, Gated: s.more, DefaultHistory: true,
@@ -133,7 +136,7 @@ func (s settings) title() string {
 	return "4 shard nodes and a proxy"
 }
 
-// fill makes the pods, before weir starts, which so begins with a list and an empty window.
+// fill creates the pods before weir starts, so that weir begins with a list and an empty window.
 func (p *plane) fill(ctx context.Context) (err error) {
 	if p.upstream, err = p.server("upstream", p.A.Direct(), p.A.Process().PID()); err != nil {
 		return err
@@ -146,12 +149,12 @@ func (p *plane) server(name string, endpoint client.Endpoint, pids ...int) (serv
 	return server{kubeconfig, pids}, err
 }
 
-// at runs `weir bench` with these words at one server.
+// at runs `weir bench` with the space-separated arguments against one server.
 func (p *plane) at(ctx context.Context, s server, words string) error {
 	return p.bench(ctx, append([]string{"--kubeconfig", s.kubeconfig}, strings.Fields(words)...)...)
 }
 
-// bench runs `weir bench`, and returns what it said if it failed.
+// bench runs `weir bench`. The error includes its output.
 func (p *plane) bench(ctx context.Context, args ...string) error {
 	command := p.WeirCommand(ctx, append([]string{"bench"}, args...)...)
 	if out, err := command.CombinedOutput(); err != nil {

@@ -10,17 +10,17 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// Longer than the 75 s that a window is never under, so that it is full.
+// The writes last longer than the window's minimum age of 75 s, so that the window fills.
 const memoryRate, memoryWrites = 100, 10_000
 
-// holder is a weir with the pods in one encoding, and what it had resident before them.
+// holder is a weir that mirrors pods in one encoding, and its resident memory before loading them.
 type holder struct {
 	*cluster.Weir
 	encoding string
 	before   int64
 }
 
-// memory measures by how much the resident bytes of a process grow with its mirror.
+// memory measures the growth of resident memory per mirrored pod.
 func (p *plane) memory(ctx context.Context) error {
 	var holders []holder
 	for n, encoding := range []string{"application/json", client.Protobuf} {
@@ -35,7 +35,7 @@ func (p *plane) memory(ctx context.Context) error {
 		}
 		holders = append(holders, h)
 	}
-	// The allocator gives back within a second what loading took.
+	// The allocator releases the temporary memory from loading within a second.
 	wait.Pause(ctx, 4*time.Second)
 	if err := p.printResident(holders, "at rest", 9, false); err != nil {
 		return err
@@ -47,7 +47,7 @@ func (p *plane) memory(ctx context.Context) error {
 	return p.printResident(holders, "at 100 updates/s", 14, void)
 }
 
-// load begins the mirror. One of a small kind comes first, so that the code that runs for any is resident before.
+// load starts the pod mirror. It mirrors a small resource first, so that shared code is already resident.
 func (h *holder) load(ctx context.Context) (err error) {
 	admin := client.New(h.Endpoint(0), cluster.AdminToken, "weir-bench/memory").Accepting(h.encoding)
 	defer admin.Close()
@@ -55,7 +55,7 @@ func (h *holder) load(ctx context.Context) (err error) {
 		if h.before, err = cluster.Resident(h.Process().PID()); err != nil {
 			return err
 		}
-		// A watch waits for its mirror, and one by node has the index made that kubelets need.
+		// A watch waits for its mirror to load. Selecting by node also builds the index that kubelets need.
 		field := map[string]string{"namespaces": "status.phase", "pods": "spec.nodeName"}[kind]
 		path := "/api/v1/" + kind + "?watch=1&resourceVersion=0&timeoutSeconds=1&fieldSelector=" + field + "%3Dnone"
 		answer, err := admin.Send(ctx, client.Request{Path: path})

@@ -16,7 +16,7 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// recording answers each path with the bytes that its source gave the first time, and judges nobody.
+// recording is a server that replays its source's first response for each path, without authorization.
 type recording struct {
 	source *client.Client
 	bodies sync.Map // by path, func() ([]byte, error)
@@ -47,7 +47,7 @@ func (r *recording) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_, _ = w.Write(body) // who misses it says so
+	_, _ = w.Write(body) // the client reports a failed response
 }
 
 // read reads a list to its end, or a WatchList to the end of its initial events.

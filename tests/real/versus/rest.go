@@ -6,10 +6,11 @@ import (
 	"fmt"
 )
 
-// manyNodes is how many nodes the pods are on for the rest, and so how many watch by node or come in a storm.
+// manyNodes is the node count for the additional rows, and so the number of per-node watchers and storm
+// clients.
 const manyNodes = 5_000
 
-// rest measures what the main rows leave out. Each part starts a weir of its own.
+// rest runs the additional measurements. Each part starts its own weir.
 func (p *plane) rest(ctx context.Context) error {
 	if err := p.moreRows(ctx); err != nil {
 		return err
@@ -41,8 +42,8 @@ func (p *plane) moreRows(ctx context.Context) error {
 	if err := errors.Join(errSecure, errPlain, errReplica); err != nil {
 		return err
 	}
-	// Next to the write itself one delivery cannot be seen. So this row is against a second apiserver that, like weir, takes no
-	// writes; both pay for all that they do.
+	// One delivery is too cheap to measure next to the write itself. This row therefore compares against a
+	// second apiserver that, like weir, handles no writes, and nothing is subtracted from either.
 	err = p.print(ctx, pair{secure, replica, []string{"--writes-to", p.upstream.kubeconfig}},
 		row{"5,000 watchers of a node each", fmt.Sprintf("watches --of node --watchers %d --rate 120 --duration 20s", manyNodes), 10})
 	p.Gated.Process().Kill()

@@ -11,18 +11,18 @@ import (
 	"strings"
 )
 
-// row is one measurement: the words of `weir bench`, and how many times less processor time weir is to use.
+// row is one measurement: the `weir bench` arguments, and the target ratio of apiserver to weir CPU time.
 type row struct {
 	title string
 	words string
 	goal  float64
 }
 
-// podsEachNode is what the goal for the pods of one node was set with.
+// podsEachNode is the pod density that the per-node list goal assumes.
 const podsEachNode = 20
 
-// Rates are such that both sustain them on two processors, which the generator and its checks share. A write comes before each
-// list, so that no answer is of use for the next one.
+// The rates are sustainable for both servers on two cores shared with the load generator. A write precedes
+// each list, so that no response can be reused.
 var rows = []row{
 	{"LIST, JSON", "lists --freshness any --write-between --rate 0.6 --duration 20s", 12},
 	{"LIST in pages of 500", "lists --shape paged:500 --write-between --rate 0.4 --duration 20s", 10},
@@ -42,16 +42,16 @@ const (
 	bursts       = "watches --watchers 500 --rate 32 --burst 16 --duration 14s"
 )
 
-// pair is two servers that are compared, and the words that say who takes the writes.
+// pair is the two servers to compare, and the arguments that select the target of the writes.
 type pair struct {
 	weir, apiserver server
 	writes          []string
 }
 
-// rounds are how often both are asked in turn.
+// rounds is the number of times the benchmark alternates between the servers.
 const rounds = "2"
 
-// report is what is read of the file that `weir bench --json` writes.
+// report is the subset of the `weir bench --json` output that versus reads.
 type report struct {
 	Rows []struct {
 		Count, Bytes, Seconds float64
@@ -91,7 +91,7 @@ func (p *plane) besideUpstream(weir server) pair {
 	return pair{weir, p.upstream, []string{"--writes", "b"}}
 }
 
-// print measures those of the rows that are wanted.
+// print measures and prints the rows selected by VERSUS_ROWS.
 func (p *plane) print(ctx context.Context, both pair, rows ...row) error {
 	for _, r := range rows {
 		if !p.rows.MatchString(r.title) {
@@ -106,8 +106,8 @@ func (p *plane) print(ctx context.Context, both pair, rows ...row) error {
 	return nil
 }
 
-// measure asks both and returns a line of the table. Weir loads the mirror of an encoding when it is first wanted, as
-// kube-apiserver has its cache at its start: that does not count.
+// measure runs a row against both servers and returns a table line. It warms up non-default encodings first,
+// because weir loads those mirrors on demand while kube-apiserver fills its cache at startup.
 func (p *plane) measure(ctx context.Context, both pair, r row) (string, error) {
 	if words, _, _ := strings.Cut(r.words, " --rate"); strings.Contains(words, "--form") {
 		if err := p.at(ctx, both.weir, words+" --rate 0.5 --duration 8s"); err != nil {
@@ -127,7 +127,7 @@ func (p *plane) measure(ctx context.Context, both pair, r row) (string, error) {
 	return r.line(said)
 }
 
-// report runs `weir bench` and reads its rows, of which there is one at least.
+// report runs `weir bench` and parses its report, which must have at least one row.
 func (p *plane) report(ctx context.Context, words string, args ...string) (said report, err error) {
 	file := filepath.Join(p.Dir, "row.json")
 	if err := p.bench(ctx, slices.Concat(strings.Fields(words), args, []string{"--json", file})...); err != nil {
@@ -143,7 +143,7 @@ func (p *plane) report(ctx context.Context, words string, args ...string) (said 
 	return said, err
 }
 
-// gross is weir's milliseconds for each, with nothing taken off.
+// gross returns weir's CPU milliseconds per response, without subtracting the cost of writes.
 func (said report) gross() float64 {
 	var seconds, count float64
 	for _, row := range said.Rows {

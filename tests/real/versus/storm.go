@@ -10,12 +10,12 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// storm is what all informers read.
+// storm describes what all informers read when they start at once.
 type storm struct{ title, kind, words string }
 
 func stormToken(n int) string { return fmt.Sprint("storm-", n) }
 
-// stormCallers are an identity for each informer.
+// stormCallers returns token file lines with one identity per informer.
 func stormCallers() []string {
 	callers := make([]string, manyNodes)
 	for n := range callers {
@@ -40,8 +40,8 @@ func (p *plane) storms(ctx context.Context) error {
 	return errors.Join(p.storm(ctx, storm{"200 services", "services", ""}), p.storm(ctx, storm{"the pods of a node", "pods", "--by-node"}))
 }
 
-// storm sends all informers to a weir that has just filled its mirror, and then to a server that only sends the same bytes.
-// Reviews are not in the audit log, where they would cost the apiserver more.
+// storm runs all informers against a weir that has just loaded its mirror, and then against a server that
+// only replays the same bytes. Access reviews are not audited, which would add to the apiserver's load.
 func (p *plane) storm(ctx context.Context, s storm) error {
 	weir, err := p.StartMeasured(ctx, "weir", []string{s.kind})
 	if err != nil {
@@ -64,7 +64,7 @@ func (p *plane) storm(ctx context.Context, s storm) error {
 	return nil
 }
 
-// inSync is the figure of the seconds until the last informer is in sync.
+// inSync names the figure for the seconds until the last informer has synced.
 const inSync = "all in sync after s"
 
 // rush runs one storm and returns its figures.
@@ -85,7 +85,8 @@ func (p *plane) rush(ctx context.Context, endpoint client.Endpoint, s storm) (ma
 	return figures, nil
 }
 
-// pureTransfer is the time to be in sync at a recording of the endpoint, which a first storm makes.
+// pureTransfer returns the seconds to sync against a recording of the endpoint. A first storm fills the
+// recording.
 func (p *plane) pureTransfer(ctx context.Context, endpoint client.Endpoint, s storm) (float64, error) {
 	recording, end, err := p.record(endpoint)
 	if err != nil {
