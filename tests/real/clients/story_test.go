@@ -277,7 +277,7 @@ func (s *story) written(chapter int, k kind) []change {
 func (s *story) leadTo(proxy int) {
 	to, err := url.Parse(plane.Weir.Endpoint(proxy).URL)
 	if err != nil {
-		panic(err) // it is the cluster's own
+		panic(err) // the harness built this URL
 	}
 	s.front.Pin(to.Host)
 }
