@@ -81,7 +81,7 @@ func hasOpen(pid int, socket string) bool {
 	dir := fmt.Sprintf("/proc/%d/fd", pid)
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return false // it has ended
+		return false // the process has exited
 	}
 	for _, entry := range entries {
 		if target, err := os.Readlink(dir + "/" + entry.Name()); err == nil && target == socket {
