@@ -1,3 +1,5 @@
+// Retries of a failed comparison, and the limit on their number.
+
 package corpus
 
 import (
