@@ -14,7 +14,7 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// auditLog is the log of all apiservers of the run.
+// auditLog reads the audit logs of all apiservers.
 var auditLog = sync.OnceValue(func() *audit.Log { return audit.NewLog(plane.Instances...) })
 
 // spans fences the audit logs and returns the matching spans.
