@@ -100,7 +100,7 @@ func (k *Kubelet) run(execution remote, words []string) error {
 		}
 	}
 	if stdin := execution.streams[stdinType]; stdin != nil {
-		pipe, err := command.StdinPipe() // os/exec would wait for the end of a stream that it copies itself
+		pipe, err := command.StdinPipe() // with Stdin set directly, os/exec would wait for the stream to end
 		if err != nil {
 			return err
 		}
