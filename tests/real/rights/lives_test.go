@@ -159,7 +159,7 @@ func onlyWatched(t *testing.T, name string, since time.Time) {
 		clear(counts)
 		found, err := log.Requests(audit.Filter{User: name, Resource: "configmaps", Since: since})
 		for _, e := range audit.From(found, audit.Feed) {
-			// Requests for one object and comparisons serve proofs.
+			// Single-object requests and comparisons are freshness probes, not relists.
 			if !e.IsComparison() && !strings.Contains(e.URI, "fieldSelector") {
 				counts[e.Verb]++
 			}
