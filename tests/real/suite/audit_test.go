@@ -69,7 +69,7 @@ func eventsOf(path, agent string) ([]map[string]any, error) {
 	for lines := bufio.NewReader(file); ; {
 		line, err := lines.ReadBytes('\n')
 		if err != nil {
-			return events, nil // a line without its end is not written yet
+			return events, nil // the last line is still incomplete
 		}
 		var event map[string]any
 		if err := json.Unmarshal(line, &event); err != nil {

@@ -110,7 +110,7 @@ func watchMirrored(t testing.TB, c *client.Client, path string) *client.Stream {
 	return stream
 }
 
-// auditLog is the log of all apiservers of the run.
+// auditLog reads the audit logs of all apiservers.
 var auditLog = sync.OnceValue(func() *audit.Log { return audit.NewLog(plane.Instances...) })
 
 // assertUnseen asserts that no request with the user agent reached upstream.

@@ -17,7 +17,7 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// kubectl runs the real kubectl against an endpoint and returns what it printed.
+// kubectl runs the real kubectl against one endpoint.
 type kubectl struct {
 	t          *testing.T
 	kubeconfig string

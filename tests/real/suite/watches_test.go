@@ -190,7 +190,7 @@ func TestCT02_WatchEndsWhenItsTimeIsUp(t *testing.T) {
 	if took := time.Since(began); err != nil || took < 1900*time.Millisecond || took > 4*time.Second {
 		t.Errorf("ended after %s with %v, want a clean end after 2 s", took, err)
 	}
-	if len(events) != 0 { // a bookmark would have been due before the start
+	if len(events) != 0 { // with a 2 s timeout, the final bookmark would be due before the watch starts
 		t.Errorf("%d events on a watch of nothing, first %s", len(events), events[0].Line)
 	}
 }
