@@ -1,3 +1,5 @@
+// Waiting for the audit logs to catch up.
+
 package audit
 
 import (

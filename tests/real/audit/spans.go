@@ -1,3 +1,5 @@
+// Request durations and concurrency.
+
 package audit
 
 import (

@@ -1,3 +1,5 @@
+// Tests of the concurrency count.
+
 package audit
 
 import (

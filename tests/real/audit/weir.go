@@ -1,3 +1,5 @@
+// Classifying weir's own requests.
+
 package audit
 
 import (

@@ -1,3 +1,5 @@
+// Tests of the bounds and request counts.
+
 package main
 
 import (

@@ -1,3 +1,5 @@
+// The kubelet scenario.
+
 package main
 
 import (

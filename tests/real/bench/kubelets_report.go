@@ -1,3 +1,5 @@
+// The kubelet scenario's report.
+
 package main
 
 import (

@@ -1,3 +1,5 @@
+// The list scenario.
+
 package main
 
 import (

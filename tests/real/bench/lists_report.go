@@ -1,3 +1,5 @@
+// The list scenario's report.
+
 package main
 
 import (

@@ -1,3 +1,5 @@
+// Generating and measuring list requests.
+
 package main
 
 import (

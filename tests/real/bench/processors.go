@@ -1,3 +1,5 @@
+// CPU time accounting.
+
 package main
 
 import (

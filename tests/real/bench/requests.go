@@ -1,3 +1,5 @@
+// Counting upstream requests.
+
 package main
 
 import (

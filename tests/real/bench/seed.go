@@ -1,3 +1,5 @@
+// The benchmark's objects.
+
 package main
 
 import (

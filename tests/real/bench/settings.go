@@ -1,3 +1,5 @@
+// Benchmark settings.
+
 package main
 
 import (

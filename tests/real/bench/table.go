@@ -1,3 +1,5 @@
+// Formatting Markdown tables.
+
 package main
 
 import (

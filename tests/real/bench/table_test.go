@@ -1,3 +1,5 @@
+// Tests of quantiles and formatting.
+
 package main
 
 import (

@@ -1,3 +1,5 @@
+// The background write workload.
+
 package main
 
 import (

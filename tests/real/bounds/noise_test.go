@@ -1,3 +1,5 @@
+// The noisy client benchmark.
+
 package bounds
 
 import (

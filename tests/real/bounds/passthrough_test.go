@@ -1,3 +1,5 @@
+// The passthrough benchmarks.
+
 package bounds
 
 import (

@@ -1,3 +1,5 @@
+// The watch reauthorization benchmark.
+
 package bounds
 
 import (

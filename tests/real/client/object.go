@@ -1,3 +1,5 @@
+// Decoding JSON objects, lists and events.
+
 package client
 
 import (

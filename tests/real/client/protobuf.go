@@ -1,3 +1,5 @@
+// Decoding Kubernetes protobuf.
+
 package client
 
 import (

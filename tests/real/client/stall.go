@@ -1,3 +1,5 @@
+// A client that stops reading.
+
 package client
 
 import (

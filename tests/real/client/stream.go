@@ -1,3 +1,5 @@
+// Reading JSON watches.
+
 package client
 
 import (

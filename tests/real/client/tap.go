@@ -1,3 +1,5 @@
+// Recording client-go's traffic.
+
 package client
 
 import (

@@ -1,3 +1,5 @@
+// Tests of the event checks.
+
 package clients
 
 import (

@@ -1,3 +1,5 @@
+// client-go reflectors and informers.
+
 package clients
 
 import (

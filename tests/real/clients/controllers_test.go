@@ -1,3 +1,5 @@
+// controller-runtime managers.
+
 package clients
 
 import (

@@ -1,3 +1,5 @@
+// Running the clients under test.
+
 package clients
 
 import (

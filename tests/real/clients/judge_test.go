@@ -1,3 +1,5 @@
+// Checks of a client's results.
+
 package clients
 
 import (

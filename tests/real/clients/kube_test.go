@@ -1,3 +1,5 @@
+// The kube-rs client.
+
 package clients
 
 import (

@@ -1,3 +1,5 @@
+// kubectl get --watch and kubectl wait.
+
 package clients
 
 import (

@@ -1,3 +1,5 @@
+// The Python client.
+
 package clients
 
 import (

@@ -1,3 +1,5 @@
+// Detecting 410s in client-go's traffic.
+
 package clients
 
 import (

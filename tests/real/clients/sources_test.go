@@ -1,3 +1,5 @@
+// List and watch functions for client-go.
+
 package clients
 
 import (

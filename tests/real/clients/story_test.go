@@ -1,3 +1,5 @@
+// The scenario that all clients share.
+
 package clients
 
 import (

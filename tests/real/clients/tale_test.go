@@ -1,3 +1,5 @@
+// A client's event log.
+
 package clients
 
 import (

@@ -1,3 +1,5 @@
+// The scenario's write workload.
+
 package clients
 
 import (

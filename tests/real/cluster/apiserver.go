@@ -1,3 +1,5 @@
+// Starting and restarting kube-apiserver instances.
+
 package cluster
 
 import (

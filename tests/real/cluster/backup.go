@@ -1,3 +1,5 @@
+// On-demand etcd backups.
+
 package cluster
 
 import "context"

@@ -1,3 +1,5 @@
+// etcd compaction.
+
 package cluster
 
 import (

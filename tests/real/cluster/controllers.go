@@ -1,3 +1,5 @@
+// Starting kube-controller-manager and its controllers.
+
 package cluster
 
 import (

@@ -1,3 +1,5 @@
+// weir deployments with stable addresses.
+
 package cluster
 
 import (

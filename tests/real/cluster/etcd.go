@@ -1,3 +1,5 @@
+// Starting, backing up and restoring etcd.
+
 package cluster
 
 import (

@@ -1,3 +1,5 @@
+// Client certificates that expire and can be renewed.
+
 package cluster
 
 import (

@@ -1,3 +1,5 @@
+// A reverse proxy that corrupts responses.
+
 package cluster
 
 import (

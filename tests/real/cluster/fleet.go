@@ -1,3 +1,5 @@
+// Multi-process weir deployments.
+
 package cluster
 
 import (

@@ -1,3 +1,5 @@
+// Tests that the apiservers retain their watch history.
+
 package cluster
 
 import (

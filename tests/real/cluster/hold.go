@@ -1,3 +1,5 @@
+// A reverse proxy that stalls selected watches.
+
 package cluster
 
 import (

@@ -1,3 +1,5 @@
+// HTTP middleware in front of an apiserver.
+
 package cluster
 
 import (

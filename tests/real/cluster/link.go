@@ -1,3 +1,5 @@
+// Per-client fault injection in a relay.
+
 package cluster
 
 import (

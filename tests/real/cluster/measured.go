@@ -1,3 +1,5 @@
+// Starting and inspecting weir for benchmarks.
+
 package cluster
 
 import (

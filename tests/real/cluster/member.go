@@ -1,3 +1,5 @@
+// The lifecycle of one fleet process.
+
 package cluster
 
 import (

@@ -1,3 +1,5 @@
+// Scraping Prometheus metrics.
+
 package cluster
 
 import (

@@ -1,3 +1,5 @@
+// Tests of the metrics parser.
+
 package cluster
 
 import (

@@ -1,3 +1,5 @@
+// Finding the process behind a loopback connection.
+
 package cluster
 
 import (

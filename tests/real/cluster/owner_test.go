@@ -1,3 +1,5 @@
+// Tests of the connection owner lookup.
+
 package cluster
 
 import (

@@ -1,3 +1,5 @@
+// The cluster's CAs and certificates.
+
 package cluster
 
 import (

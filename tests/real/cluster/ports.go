@@ -1,3 +1,5 @@
+// Ports that stay free across restarts.
+
 package cluster
 
 import (

@@ -1,3 +1,5 @@
+// Child processes.
+
 package cluster
 
 import (

@@ -1,3 +1,5 @@
+// CPU time and resident memory from /proc.
+
 package cluster
 
 import (

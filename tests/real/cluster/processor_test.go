@@ -1,3 +1,5 @@
+// Tests of the /proc/PID/stat parser.
+
 package cluster
 
 import (

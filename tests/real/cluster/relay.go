@@ -1,3 +1,5 @@
+// A fault-injecting TCP relay.
+
 package cluster
 
 import (

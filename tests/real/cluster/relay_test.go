@@ -1,3 +1,5 @@
+// Tests of the relay's faults.
+
 package cluster
 
 import (

@@ -1,3 +1,5 @@
+// The TestMain helper.
+
 package cluster
 
 import (

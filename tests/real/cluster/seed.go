@@ -1,3 +1,5 @@
+// The cluster's initial objects.
+
 package cluster
 
 import (

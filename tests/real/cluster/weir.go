@@ -1,3 +1,5 @@
+// Starting the server under test.
+
 package cluster
 
 import (

@@ -1,3 +1,5 @@
+// Tests of normalization and rulings.
+
 package compare
 
 import (

@@ -1,3 +1,5 @@
+// Describing the differences between responses.
+
 package compare
 
 import (

@@ -1,3 +1,5 @@
+// Detecting the kind of a response.
+
 package compare
 
 import (

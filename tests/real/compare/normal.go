@@ -1,3 +1,5 @@
+// Masking the variable parts of a response.
+
 package compare
 
 import (

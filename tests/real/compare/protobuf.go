@@ -1,3 +1,5 @@
+// Normalizing protobuf responses.
+
 package compare
 
 import (

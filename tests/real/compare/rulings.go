@@ -1,3 +1,5 @@
+// Intended differences between weir and upstream.
+
 package compare
 
 import (

@@ -1,3 +1,5 @@
+// Tests of cascading deletion.
+
 package controllers
 
 import (

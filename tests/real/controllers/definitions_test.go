@@ -1,3 +1,5 @@
+// Tests of garbage collection while CRDs change.
+
 package controllers
 
 import (

@@ -1,3 +1,5 @@
+// The resources under test.
+
 package controllers
 
 import (

@@ -1,3 +1,5 @@
+// Tests of garbage collection with a lagging apiserver.
+
 package controllers
 
 import (

@@ -1,3 +1,5 @@
+// Tests of namespace deletion.
+
 package controllers
 
 import (

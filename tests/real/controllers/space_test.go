@@ -1,3 +1,5 @@
+// Tracking the expected state of a test's objects.
+
 package controllers
 
 import (

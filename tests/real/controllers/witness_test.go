@@ -1,3 +1,5 @@
+// Assertions on the audit logs.
+
 package controllers
 
 import (

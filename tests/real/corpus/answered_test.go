@@ -1,3 +1,5 @@
+// Checks of the response source and of list freshness.
+
 package corpus
 
 import (

@@ -1,3 +1,5 @@
+// An echo server behind a Service.
+
 package corpus
 
 import (

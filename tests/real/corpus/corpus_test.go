@@ -1,3 +1,5 @@
+// Replay of the recorded requests.
+
 package corpus
 
 import (

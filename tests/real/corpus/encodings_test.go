@@ -1,3 +1,5 @@
+// Tests of watch and error encodings.
+
 package corpus
 
 import (

@@ -1,3 +1,5 @@
+// Classifying responses as whole objects, metadata or neither.
+
 package corpus
 
 import (

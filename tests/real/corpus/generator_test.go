@@ -1,3 +1,5 @@
+// The random request generator.
+
 package corpus
 
 import (

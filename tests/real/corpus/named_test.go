@@ -1,3 +1,5 @@
+// Comparisons of cluster-critical resources.
+
 package corpus
 
 import (

@@ -1,3 +1,5 @@
+// Comparing one request on both servers.
+
 package corpus
 
 import (

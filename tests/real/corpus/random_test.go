@@ -1,3 +1,5 @@
+// Comparisons of random requests.
+
 package corpus
 
 import (

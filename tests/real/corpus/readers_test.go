@@ -1,3 +1,5 @@
+// Buffering and comparing open watches.
+
 package corpus
 
 import (

@@ -1,3 +1,5 @@
+// Parsing the request corpus.
+
 package corpus
 
 import (

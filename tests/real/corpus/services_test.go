@@ -1,3 +1,5 @@
+// Tests of the Service and Pod proxy subresources.
+
 package corpus
 
 import (

@@ -1,3 +1,5 @@
+// Comparisons of watches during writes.
+
 package corpus
 
 import (

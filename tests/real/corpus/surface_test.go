@@ -1,3 +1,5 @@
+// Comparisons of every documented read endpoint.
+
 package corpus
 
 import (

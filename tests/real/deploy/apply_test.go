@@ -1,3 +1,5 @@
+// Tests of the manifests on a real apiserver.
+
 package deploy
 
 import (

@@ -1,3 +1,5 @@
+// Checks of the Dockerfile against the manifests.
+
 package deploy
 
 import (

@@ -1,3 +1,5 @@
+// Parsing the manifests.
+
 package deploy
 
 import (

@@ -1,3 +1,5 @@
+// Running a manifest's container as a local process.
+
 package deploy
 
 import (

@@ -1,3 +1,5 @@
+// Static checks of the manifests.
+
 package deploy
 
 import (

@@ -1,3 +1,5 @@
+// Tests that run shards with the manifests' arguments.
+
 package deploy
 
 import (

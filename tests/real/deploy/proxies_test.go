@@ -1,3 +1,5 @@
+// Tests of the proxy manifests.
+
 package deploy
 
 import (

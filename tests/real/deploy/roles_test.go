@@ -1,3 +1,5 @@
+// Checks of the manifests' roles.
+
 package deploy
 
 import (

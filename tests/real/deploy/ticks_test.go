@@ -1,3 +1,5 @@
+// Tests of the optional tick manifest.
+
 package deploy
 
 import (

@@ -1,3 +1,5 @@
+// Running the specs and reporting their results.
+
 package e2e
 
 import (

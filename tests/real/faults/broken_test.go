@@ -1,3 +1,5 @@
+// Tests of an unreadable resource.
+
 package faults
 
 import (

@@ -1,3 +1,5 @@
+// Metrics as evidence of faults and recovery.
+
 package faults
 
 import (

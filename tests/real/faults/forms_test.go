@@ -1,3 +1,5 @@
+// The types of watch under test.
+
 package faults
 
 import (

@@ -1,3 +1,5 @@
+// Tests of unavailable shards and partial membership views.
+
 package faults
 
 import (

@@ -1,3 +1,5 @@
+// Process and link faults.
+
 package faults
 
 import (

@@ -1,3 +1,5 @@
+// Checking a watcher's events.
+
 package faults
 
 import (

@@ -1,3 +1,5 @@
+// A client that lists repeatedly.
+
 package faults
 
 import (

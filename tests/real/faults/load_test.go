@@ -1,3 +1,5 @@
+// The shared workload.
+
 package faults
 
 import (

@@ -1,3 +1,5 @@
+// Tests of shard failover.
+
 package faults
 
 import (

@@ -1,3 +1,5 @@
+// Tests of process restarts.
+
 package faults
 
 import (

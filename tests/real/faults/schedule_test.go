@@ -1,3 +1,5 @@
+// Tests with a random fault schedule.
+
 package faults
 
 import (

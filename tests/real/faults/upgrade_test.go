@@ -1,3 +1,5 @@
+// Tests of apiserver upgrades.
+
 package faults
 
 import (

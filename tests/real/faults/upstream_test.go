@@ -1,3 +1,5 @@
+// Apiserver and etcd faults.
+
 package faults
 
 import (

@@ -1,3 +1,5 @@
+// A client that keeps a watch open.
+
 package faults
 
 import (

@@ -1,3 +1,5 @@
+// The workload's objects and writers.
+
 package faults
 
 import (

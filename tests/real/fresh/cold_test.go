@@ -1,3 +1,5 @@
+// Tests of a cold start with many clients.
+
 package fresh
 
 import (

@@ -1,3 +1,5 @@
+// Tests of kubelet and kube-proxy watches.
+
 package fresh
 
 import (

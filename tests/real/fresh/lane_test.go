@@ -1,3 +1,5 @@
+// A namespace with known contents.
+
 package fresh
 
 import (

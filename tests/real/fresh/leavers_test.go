@@ -1,3 +1,5 @@
+// Tests of cancelled requests.
+
 package fresh
 
 import (

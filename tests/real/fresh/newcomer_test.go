@@ -1,3 +1,5 @@
+// A reflector-like client.
+
 package fresh
 
 import (

@@ -1,3 +1,5 @@
+// Helpers for objects and clients.
+
 package fresh
 
 import (

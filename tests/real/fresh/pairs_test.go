@@ -1,3 +1,5 @@
+// Tests of create-delete pairs during stalled watches.
+
 package fresh
 
 import (

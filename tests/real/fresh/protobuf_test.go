@@ -1,3 +1,5 @@
+// Consistent reads in protobuf.
+
 package fresh
 
 import (

@@ -1,3 +1,5 @@
+// Tests of bookmarks for idle resources.
+
 package fresh
 
 import (

@@ -1,3 +1,5 @@
+// The types of consistent read.
+
 package fresh
 
 import (

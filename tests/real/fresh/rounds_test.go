@@ -1,3 +1,5 @@
+// Tests of read-after-write consistency.
+
 package fresh
 
 import (

@@ -1,3 +1,5 @@
+// Tests of mirror hit rates.
+
 package fresh
 
 import (

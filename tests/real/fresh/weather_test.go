@@ -1,3 +1,5 @@
+// Fault profiles for the apiserver.
+
 package fresh
 
 import (

@@ -1,3 +1,5 @@
+// Helpers for audit logs and mirror state.
+
 package fresh
 
 import (

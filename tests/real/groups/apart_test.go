@@ -1,3 +1,5 @@
+// Tests of a resource in a separate etcd.
+
 package groups
 
 import (

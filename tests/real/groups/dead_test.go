@@ -1,3 +1,5 @@
+// Tests of an unresponsive aggregated API.
+
 package groups
 
 import (

@@ -1,3 +1,5 @@
+// Tests of a CRD's lifecycle.
+
 package groups
 
 import (

@@ -1,3 +1,5 @@
+// Tests of a group that moves between servers.
+
 package groups
 
 import (

@@ -1,3 +1,5 @@
+// Serving container logs.
+
 package kubelet
 
 import (

@@ -1,3 +1,5 @@
+// Tests of log streaming.
+
 package kubelet
 
 import (

@@ -1,3 +1,5 @@
+// Test setup and kubectl helpers.
+
 package kubelet
 
 import (

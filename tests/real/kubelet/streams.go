@@ -1,3 +1,5 @@
+// Serving exec, attach and port-forward.
+
 package kubelet
 
 import (

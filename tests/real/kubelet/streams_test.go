@@ -1,3 +1,5 @@
+// Tests of exec, attach, port-forward and cp.
+
 package kubelet
 
 import (

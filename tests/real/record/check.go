@@ -1,3 +1,5 @@
+// Consistency checks for lists and watches.
+
 package record
 
 import (

@@ -1,3 +1,5 @@
+// Tests that the checks detect each violation.
+
 package record
 
 import (

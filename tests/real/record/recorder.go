@@ -1,3 +1,5 @@
+// Recording a history from an upstream watch.
+
 package record
 
 import (

@@ -1,3 +1,5 @@
+// Tests of the attributes in access reviews.
+
 package rights
 
 import (

@@ -1,3 +1,5 @@
+// The fixed set of callers.
+
 package rights
 
 import (

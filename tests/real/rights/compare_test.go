@@ -1,3 +1,5 @@
+// Comparing responses.
+
 package rights
 
 import (

@@ -1,3 +1,5 @@
+// Creating RBAC roles and bindings.
+
 package rights
 
 import (

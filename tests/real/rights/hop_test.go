@@ -1,3 +1,5 @@
+// Tests of hop-by-hop header handling.
+
 package rights
 
 import (

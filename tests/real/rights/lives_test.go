@@ -1,3 +1,5 @@
+// Tests of token revocation and rotation.
+
 package rights
 
 import (

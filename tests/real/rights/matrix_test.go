@@ -1,3 +1,5 @@
+// Tests of every caller with every request.
+
 package rights
 
 import (

@@ -1,3 +1,5 @@
+// The fixed set of requests.
+
 package rights
 
 import (

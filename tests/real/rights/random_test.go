@@ -1,3 +1,5 @@
+// Generators of random callers and requests.
+
 package rights
 
 import (

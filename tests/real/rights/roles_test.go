@@ -1,3 +1,5 @@
+// Tests of the roles that `weir rbac` prints.
+
 package rights
 
 import (

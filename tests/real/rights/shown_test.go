@@ -1,3 +1,5 @@
+// Callers with client certificates.
+
 package rights
 
 import (

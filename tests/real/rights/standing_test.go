@@ -1,3 +1,5 @@
+// Tests of watch reauthorization.
+
 package rights
 
 import (

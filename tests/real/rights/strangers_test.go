@@ -1,3 +1,5 @@
+// Tests of isolation from invalid tokens.
+
 package rights
 
 import (

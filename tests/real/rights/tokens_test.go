@@ -1,3 +1,5 @@
+// Service account tokens.
+
 package rights
 
 import (

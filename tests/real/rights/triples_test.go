@@ -1,3 +1,5 @@
+// Tests with random permissions and requests.
+
 package rights
 
 import (

@@ -1,3 +1,5 @@
+// A scripted authorization webhook.
+
 package rights
 
 import (

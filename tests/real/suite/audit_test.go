@@ -1,3 +1,5 @@
+// Tests of weir's audit events.
+
 package suite
 
 import (

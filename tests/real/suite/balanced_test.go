@@ -1,3 +1,5 @@
+// Tests of pagination across proxies.
+
 package suite
 
 import (

@@ -1,3 +1,5 @@
+// Test clients and assertions on the response source.
+
 package suite
 
 import (

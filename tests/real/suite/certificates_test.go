@@ -1,3 +1,5 @@
+// Tests of client certificate authentication.
+
 package suite
 
 import (

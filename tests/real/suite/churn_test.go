@@ -1,3 +1,5 @@
+// A background write workload.
+
 package suite
 
 import (

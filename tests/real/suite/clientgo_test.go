@@ -1,3 +1,5 @@
+// Tests with client-go's default settings.
+
 package suite
 
 import (

@@ -1,3 +1,5 @@
+// Tests of protobuf and metadata-only encodings.
+
 package suite
 
 import (

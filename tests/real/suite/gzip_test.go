@@ -1,3 +1,5 @@
+// Tests of response compression.
+
 package suite
 
 import (

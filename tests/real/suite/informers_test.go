@@ -1,3 +1,5 @@
+// Tests of informers under churn and apiserver faults.
+
 package suite
 
 import (

@@ -1,3 +1,5 @@
+// Tests with the real kubectl.
+
 package suite
 
 import (

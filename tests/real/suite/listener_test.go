@@ -1,3 +1,5 @@
+// Tests of serving certificate rotation.
+
 package suite
 
 import (

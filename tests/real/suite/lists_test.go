@@ -1,3 +1,5 @@
+// Tests of lists and gets.
+
 package suite
 
 import (

@@ -1,3 +1,5 @@
+// Helpers that create test objects.
+
 package suite
 
 import (

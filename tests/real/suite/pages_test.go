@@ -1,3 +1,5 @@
+// Tests of pagination.
+
 package suite
 
 import (

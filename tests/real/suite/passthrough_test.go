@@ -1,3 +1,5 @@
+// Tests of forwarded requests and authorization.
+
 package suite
 
 import (

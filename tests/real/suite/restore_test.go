@@ -1,3 +1,5 @@
+// Tests of an etcd restore.
+
 package suite
 
 import (

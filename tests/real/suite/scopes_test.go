@@ -1,3 +1,5 @@
+// Tests of selector, namespace and discovery edge cases.
+
 package suite
 
 import (

@@ -1,3 +1,5 @@
+// Tests of sharded lists.
+
 package suite
 
 import (

@@ -1,3 +1,5 @@
+// Tests of sharded watches.
+
 package suite
 
 import (

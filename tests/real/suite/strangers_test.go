@@ -1,3 +1,5 @@
+// Tests of isolation from unauthenticated clients.
+
 package suite
 
 import (

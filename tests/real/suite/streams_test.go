@@ -1,3 +1,5 @@
+// Tests that compare watches and errors with upstream's.
+
 package suite
 
 import (

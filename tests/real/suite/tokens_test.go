@@ -1,3 +1,5 @@
+// Continue token helpers.
+
 package suite
 
 import (

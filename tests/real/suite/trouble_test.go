@@ -1,3 +1,5 @@
+// Tests of upstream faults and weir restarts.
+
 package suite
 
 import (

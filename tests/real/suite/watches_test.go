@@ -1,3 +1,5 @@
+// Tests of watch resumption, timeouts and bookmarks.
+
 package suite
 
 import (

@@ -1,3 +1,5 @@
+// Tests of watches over WebSocket.
+
 package suite
 
 import (

@@ -1,3 +1,5 @@
+// Publishing results to a Markdown file.
+
 package main
 
 import (

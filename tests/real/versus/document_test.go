@@ -1,3 +1,5 @@
+// Tests of publishing.
+
 package main
 
 import (

@@ -1,3 +1,5 @@
+// The delivery latency benchmark.
+
 package main
 
 import (

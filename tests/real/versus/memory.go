@@ -1,3 +1,5 @@
+// The memory benchmark.
+
 package main
 
 import (

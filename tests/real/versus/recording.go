@@ -1,3 +1,5 @@
+// A replay server, the baseline for storms.
+
 package main
 
 import (

@@ -1,3 +1,5 @@
+// The additional benchmarks.
+
 package main
 
 import (

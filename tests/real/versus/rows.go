@@ -1,3 +1,5 @@
+// The CPU time comparisons.
+
 package main
 
 import (

@@ -1,3 +1,5 @@
+// Tests of the table rows.
+
 package main
 
 import (

@@ -1,3 +1,5 @@
+// The informer storm benchmark.
+
 package main
 
 import (

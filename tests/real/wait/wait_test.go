@@ -1,3 +1,5 @@
+// Tests of polling and pausing.
+
 package wait
 
 import (
