@@ -145,7 +145,7 @@ async fn se06_the_old_paths_of_watches_are_upstreams_own() {
     }
     for (path, (ours, theirs)) in paths.iter().zip(both(&world, &paths).await) {
         assert_eq!(ours.code, theirs.code, "{path}");
-        assert_eq!(without_floor(&ours.text()), without_floor(&theirs.text()), "{path}");
+        assert_eq!(without_floor(ours.text()), without_floor(theirs.text()), "{path}");
     }
 }
 
