@@ -5,7 +5,7 @@
 //! at a known moment; between them and the proxy everything is as between processes.
 
 #[cfg(test)]
-use scenarios::{client, faults, plans, relay, stream, truth, upgrades, watcher, world};
+use scenarios::{client, faults, plans, relay, scale, stream, truth, upgrades, watcher, world};
 
 #[cfg(test)]
 mod deaths;
@@ -51,6 +51,7 @@ mod scenarios {
     pub(crate) mod relay;
     pub(crate) mod restores;
     pub(crate) mod rights;
+    pub(crate) mod scale;
     pub(crate) mod shards;
     pub(crate) mod slow;
     pub(crate) mod stream;

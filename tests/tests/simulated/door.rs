@@ -6,6 +6,7 @@ use weir_proxy::http::clients::{AtOnce, ClientLimits};
 use weir_sim::{Right, User};
 
 use crate::client::{Answer, Client, Protocol, header};
+use crate::scale::pick;
 use crate::stream::Watching;
 use crate::truth::Choice;
 use crate::watcher::{Resumes, Start, Watcher};
@@ -110,7 +111,7 @@ async fn ov09_lists_that_are_not_read_are_as_many_as_one_identity_may_have() {
     }
     assert_eq!((held.len(), refused), (6, 24));
     assert_eq!(counted(&world, "lists at once"), 24);
-    for _ in 0..30 {
+    for _ in 0..pick(8, 30) {
         world.client.get(&list).await.mirrored();
     }
     let read = join_all(held.into_iter().map(Answer::whole)).await;

@@ -8,6 +8,7 @@ use weir_core::ResourceVersion;
 use weir_sim::{Fits, RequestLine};
 use weir_tests::checker::Listing;
 
+use crate::scale::pick;
 use crate::stream::Event;
 use crate::truth::Choice;
 use crate::world::{BOB, World};
@@ -23,7 +24,7 @@ async fn cs01_what_was_acknowledged_is_in_the_next_list() {
     // The other instance acknowledges a write before the feed's has it.
     let writer = world.upstream(1 - feed);
     let mut lists = Vec::new();
-    let (mut mirrored, rounds) = (0, 200);
+    let (mut mirrored, rounds) = (0, pick(80, 200));
     for round in 0..rounds {
         let body = format!(r#"{{"data":{{"round":"{round}"}}}}"#);
         let writer = writer.with_header("content-type", "application/merge-patch+json");

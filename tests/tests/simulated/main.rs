@@ -65,6 +65,8 @@ mod restores;
 #[cfg(test)]
 mod rights;
 #[cfg(test)]
+mod scale;
+#[cfg(test)]
 mod shards;
 #[cfg(test)]
 mod slow;

@@ -11,6 +11,7 @@ use weir_sim::{Right, User};
 use weir_tests::checker::{Listing, Watch};
 
 use crate::client::{Client, LIMIT, Whole, header};
+use crate::scale::pick;
 use crate::stream::{Event, Watching};
 use crate::truth::{Choice, Collection};
 use crate::watcher::{Resumes, Start, Watcher};
@@ -34,7 +35,9 @@ async fn burst(world: &World, settings: (usize, usize), updates: std::ops::Range
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ov02_a_burst_of_updates_ends_no_watch_and_makes_nobody_list() {
-    let (namespaces, objects) = (48, 8_000);
+    let (namespaces, objects) = (48, pick(2_000, 8_000));
+    // More than the 4,096 events that a hub holds.
+    let updates = pick(5_000, 10_000);
     let world = World::with(151, |settings| {
         (settings.shape.namespaces, settings.shape.config_maps) = (namespaces, objects);
         // The simulation is not what is tested: it keeps the whole burst.
@@ -52,7 +55,7 @@ async fn ov02_a_burst_of_updates_ends_no_watch_and_makes_nobody_list() {
         watchers.push(Watcher::start(&world, choice, (start, Resumes::WhenEnded), number as u64).await);
     }
     let mark = world.mark();
-    burst(&world, (namespaces, objects), 0..10_000).await;
+    burst(&world, (namespaces, objects), 0..updates).await;
     let head = world.head();
     world
         .until("everything arrives", || watchers[..3].iter().all(|watcher| watcher.position() >= head))
@@ -60,10 +63,10 @@ async fn ov02_a_burst_of_updates_ends_no_watch_and_makes_nobody_list() {
     let cut = watchers.iter().filter(|watcher| watcher.saw().resumes > 0).count();
     assert_eq!(cut, 0, "streams were cut");
     // Now all of them are, in the middle of another one.
-    let half = 10_500;
-    burst(&world, (namespaces, objects), 10_000..half).await;
+    let half = updates + 500;
+    burst(&world, (namespaces, objects), updates..half).await;
     world.client.vanish();
-    burst(&world, (namespaces, objects), half..11_000).await;
+    burst(&world, (namespaces, objects), half..half + 500).await;
     let truth = maps.truth(&world.sim);
     for watcher in watchers {
         let saw = watcher.finish(&world, &truth).await;
@@ -115,7 +118,7 @@ async fn ov12_many_states_of_a_large_collection_hold_up_neither_writes_nor_fresh
     let maps = world.collection("configmaps");
     let choice = Choice::all(&maps);
     let mut streams = Vec::new();
-    for _ in 0..20 {
+    for _ in 0..pick(6, 20) {
         streams.push(world.client.narrow().watch(&choice.path(WATCH_LIST)).await.mirrored());
     }
     let mark = world.mark();

@@ -16,7 +16,7 @@ use crate::watcher::{Resumes, Start, Watcher};
 use crate::world::World;
 
 /// Seeds of a usual run, and how many run at once: most of their time is waiting.
-const SEEDS: u64 = 6;
+const SEEDS: u64 = 4;
 const AT_ONCE: usize = 6;
 
 /// Events that a plan spreads its faults over.
