@@ -4,7 +4,6 @@
 CARGO ?= cargo
 export VERSUS_DOCUMENT ?= $(CURDIR)/docs/performance.md
 
-TEST_CARGO = tests/with-build-cache.sh $(CARGO)
 # Most Rust tests wait for timers, so more of them run at a time than there are cores.
 export RUST_TEST_THREADS ?= 8
 
@@ -17,14 +16,14 @@ build:
 
 check: ## formatting, lints and licences
 	$(CARGO) fmt --all --check
-	$(TEST_CARGO) clippy --workspace --all-targets --quiet -- -D warnings
+	tests/with-build-cache.sh $(CARGO) clippy --workspace --all-targets --quiet -- -D warnings
 	tests/deny.sh
 
 test: ## everything that CI runs
 	@tests/run.sh
 
-test-fast: ## the Rust tests: no Go, no real apiserver
-	$(TEST_CARGO) test --workspace --quiet --no-fail-fast
+test-fast: ## most Rust tests: no Go, no real apiserver
+	@tests/with-build-cache.sh tests/fast.sh
 
 test-real: ## the tests against the real etcd, kube-apiserver, kubectl and client-go
 	@tests/run.sh -job real -test '$(value TEST)'
