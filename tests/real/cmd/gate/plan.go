@@ -26,25 +26,28 @@ const (
 
 // configured are the Go packages that need more than the defaults. Every other package with tests is a job as well.
 var configured = []goPackage{
-	{name: "suite", dir: "suite", seconds: 200},
-	{name: "suite-processes", dir: "suite", seconds: 220, env: []string{processes}, needsWeir: true},
+	{name: "suite", dir: "suite", seconds: 250},
+	{name: "suite-processes", dir: "suite", seconds: 260, env: []string{processes}, needsWeir: true},
 	{name: oldestJob, dir: "suite", seconds: 200, env: []string{"WEIR_RELEASE=oldest"}, longOnly: true},
-	{name: "corpus", dir: "corpus", seconds: 150},
-	{name: "corpus-processes", dir: "corpus", seconds: 60, env: []string{processes}, only: "^TestCorpus$", needsWeir: true},
-	{name: "faults", dir: "faults", seconds: 200, skip: exclusiveFaults, needsWeir: true},
+	{name: "corpus", dir: "corpus", seconds: 220},
+	{name: "corpus-processes", dir: "corpus", seconds: 40, env: []string{processes}, only: "^TestCorpus$", needsWeir: true},
+	{name: "faults", dir: "faults", seconds: 170, skip: exclusiveFaults, needsWeir: true},
 	{name: "faults-exclusive", dir: "faults", only: exclusiveFaults, exclusive: true, needsWeir: true},
-	{name: "fresh", dir: "fresh", seconds: 200},
-	{name: "rights", dir: "rights", seconds: 150},
+	{name: "fresh", dir: "fresh", seconds: 245},
+	{name: "rights", dir: "rights", seconds: 200},
 	{name: "e2e", dir: "e2e", seconds: 100},
-	{name: "clients", dir: "clients", seconds: 80},
-	{name: "controllers", dir: "controllers", seconds: 60},
-	{name: "groups", dir: "groups", seconds: 60},
-	{name: "kubelet", dir: "kubelet", seconds: 40},
+	{name: "clients", dir: "clients", seconds: 50},
+	{name: "controllers", dir: "controllers", seconds: 45},
+	{name: "groups", dir: "groups", seconds: 65},
+	{name: "kubelet", dir: "kubelet", seconds: 55},
 	{name: "deploy", dir: "deploy", seconds: 40},
 }
 
 // rustSeconds are the rough wall times of the Rust test binaries that take more than a few seconds.
-var rustSeconds = map[string]int{}
+var rustSeconds = map[string]int{
+	"rust/tests/nodes": 180, "rust/tests/simulated": 130, "rust/shard-node": 40, "rust/shard-node/nodes": 25,
+	"rust/cli/command": 20, "rust/tests/explorer": 15, "rust/proxy": 15, "rust/upstream": 10,
+}
 
 // exclusiveRust names, by job, the tests that depend on an idle machine.
 var exclusiveRust = map[string][]string{

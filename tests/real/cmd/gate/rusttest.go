@@ -52,7 +52,7 @@ func rustJobs(s settings, binaries []rustBinary) []job {
 		if s.long {
 			env = append(env, "WEIR_SEEDS="+cmp.Or(os.Getenv("WEIR_SEEDS"), "20000"))
 		}
-		args := []string{binary.path, s.test}
+		args := []string{binary.path, "--test-threads", cmp.Or(os.Getenv("RUST_TEST_THREADS"), "8"), s.test}
 		if exclusive := exclusiveRust[binary.name]; len(exclusive) > 0 && s.test == "" {
 			alone := append([]string{binary.path, "--test-threads", "1"}, exclusive...)
 			j := rustJob(s, binary.name+"-exclusive", command{dir: binary.dir, args: alone, env: env})
