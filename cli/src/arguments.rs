@@ -89,8 +89,8 @@ pub(crate) struct CommonArguments {
     /// Stop a mirror that has been unused for this long, unless --mirror started it.
     #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = duration::parse)]
     pub(crate) idle: Duration,
-    /// Memory limit for mirrors, such as 2Gi. Above it weir trims history, stops mirrors and finally rejects
-    /// new lists and watches. Defaults to 80 % of the cgroup limit, if there is one.
+    /// Memory limit for mirrors, such as 2Gi. Above it weir trims history and stops unused mirrors. A
+    /// mirror that still does not fit is abandoned, and its reads pass through. Defaults to 80 % of the cgroup limit, if there is one.
     #[arg(long, value_name = "BYTES", value_parser = memory::parse)]
     pub(crate) memory_limit: Option<u64>,
     /// Serve /livez, /readyz and /metrics on this address, over plain HTTP.
