@@ -162,8 +162,14 @@ impl Connection {
         if !self.instance.access.reload(ReloadCause::Unauthorized, generation).await {
             return Ok(response);
         }
-        drop(response);
-        Ok(self.send_once(&request).await?.0)
+        // The apiserver closes an HTTP/2 connection after a 401, and then the 401 is the cause to report. On
+        // HTTP/1.1 the response is dropped, because it occupies its connection.
+        let unauthorized = (response.version() == http::Version::HTTP_2).then_some(response);
+        match self.send_once(&request).await {
+            Ok((response, _)) => Ok(response),
+            Err(error @ SendError::Broken(_)) => unauthorized.ok_or(error),
+            Err(error) => Err(error),
+        }
     }
 
     async fn send_once(&self, request: &Request<Bytes>) -> Result<(Response<Incoming>, u64), SendError> {

@@ -198,7 +198,7 @@ pub(super) async fn release(
 ) -> Result<Option<Release>, RequestError> {
     let VersionInfo { git_version } = match request::get_json(connection, "/version").await {
         Ok(version) => version,
-        Err(error) if matches!(error.code(), Some(401 | 403 | 404)) => return Ok(None),
+        Err(error) if matches!(error.code(), Some(403 | 404)) => return Ok(None),
         Err(error) => return Err(error),
     };
     let definition = match spec.form {
