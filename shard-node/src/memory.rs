@@ -30,20 +30,15 @@ use weir_core::MirrorId;
 pub use self::abandoned::AbandonedMirrors;
 pub use self::admission::{Admission, Refused};
 pub use self::footprint::Footprint;
-pub(crate) use self::footprint::accounted_size;
 pub use self::metrics::MemoryMetrics;
 use crate::node::cell::NodeCell;
-use crate::store::Holdings;
+use crate::store::{Holdings, TREE_BYTES};
 
 /// The interval at which memory use is checked.
 pub const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// How often the limit is checked while a list is loading, which can take hundreds of megabytes in a second.
 const CHECK_LOADING_EVERY: Duration = Duration::from_millis(50);
-
-/// The overhead of one object in a store's trees, on top of the object's own size. Measured by the node
-/// memory benchmark.
-const TREE_BYTES: usize = 530;
 
 /// The apiserver serves revisions of the last 75 s. Windows are cut below that only when no unused or loading
 /// mirror is left to stop.

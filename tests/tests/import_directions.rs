@@ -64,7 +64,7 @@ const FLOWS: [(&str, Flow); 2] = [
             ("subscriber", &["feed", "node"]),
             ("warm", &["store", "node", "nodes"]),
             ("remote", &["feed", "feeds", "liveness", "refusal", "node", "nodes", "subscriber", "warm"]),
-            ("host", &["feed", "feeds", "memory", "node", "nodes", "remote"]),
+            ("host", &["feed", "feeds", "memory", "node", "nodes", "remote", "subscriber"]),
             ("rpc", &["feed", "feeds", "refusal", "node", "host"]),
         ],
     ),

@@ -1,8 +1,7 @@
 //! The memory that one mirror takes in this process.
 
-use weir_core::{MirrorId, Object};
+use weir_core::MirrorId;
 
-use super::TREE_BYTES;
 use crate::node::cell::NodeCell;
 
 /// The accounted bytes of one mirror.
@@ -35,9 +34,4 @@ impl Footprint {
     pub(super) fn total(&self) -> usize {
         self.stored + self.loading
     }
-}
-
-/// The bytes that an object counts for once it is in a store.
-pub(crate) fn accounted_size(object: &Object) -> usize {
-    object.size() + TREE_BYTES
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use weir_core::message::{ListChunk, ListId};
 use weir_core::{Object, ResourceVersion};
 
-use crate::memory::accounted_size;
+use super::TREE_BYTES;
 
 /// The most lists staged at once; the oldest is evicted. A mirror has one or two feeds, with one list each.
 const MAX_LISTS: usize = 4;
@@ -47,7 +47,7 @@ impl Staging {
             return Added::OutOfTurn;
         }
         staged.next_seq += 1;
-        staged.bytes += chunk.objects.iter().map(|object| accounted_size(object)).sum::<usize>();
+        staged.bytes += chunk.objects.iter().map(|object| object.size() + TREE_BYTES).sum::<usize>();
         staged.objects.extend(chunk.objects);
         if !chunk.is_last {
             return Added::Part;
