@@ -8,10 +8,12 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use serde::Deserialize;
 use weir_core::{GroupVersionResource, RequestTarget};
+use weir_proto::limits::MAX_OBJECT_BYTES;
 use weir_upstream::{Connection, SendError};
 
-/// The size limit of small responses: discovery, single objects and errors.
-const MAX_SMALL_BODY: usize = 8 << 20;
+/// The size limit of responses that are read whole: discovery, single objects and errors. After a reconnect a feed
+/// reads its newest object in a list, so this is the largest object and 1 MiB for the list around it.
+const MAX_SMALL_BODY: usize = MAX_OBJECT_BYTES + (1 << 20);
 
 /// The `Accept` value for one object's metadata, in JSON.
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
