@@ -29,11 +29,11 @@ use index::Indexes;
 use log::{Entry, Log};
 use staging::{Added, Staging};
 
+pub(crate) use log::gone;
+
 /// The overhead of one object in a store's trees, on top of the object's own size. Measured by the node
 /// memory benchmark.
 pub(crate) const TREE_BYTES: usize = 530;
-
-pub(crate) use log::gone;
 
 /// A time since an arbitrary fixed epoch. The store never reads a clock.
 pub type Now = Duration;
