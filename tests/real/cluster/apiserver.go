@@ -163,7 +163,7 @@ func (i *Instance) arguments(port int) []string {
 		"--service-cluster-ip-range", "10.0.0.0/16",
 		"--requestheader-client-ca-file", file("front-proxy-ca.crt"), "--requestheader-allowed-names", "proxy",
 		"--requestheader-username-headers", "X-Remote-User", "--requestheader-group-headers", "X-Remote-Group",
-		"--requestheader-extra-headers-prefix", "X-Remote-Extra-", "--requestheader-uid-headers", "X-Remote-Uid",
+		"--requestheader-extra-headers-prefix", "X-Remote-Extra-",
 		// No controller creates default service accounts here, so this plugin would reject pods.
 		"--disable-admission-plugins", "ServiceAccount",
 		"--endpoint-reconciler-type", "none",
@@ -171,6 +171,12 @@ func (i *Instance) arguments(port int) []string {
 	}
 	if apart := i.cluster.apart; apart != nil {
 		args = append(args, "--etcd-servers-overrides", i.cluster.options.Apart+"#"+apart.url)
+	}
+	if i.program == Oldest {
+		// weir serves streaming lists before every release. This one needs the gate to have something to compare with.
+		args = append(args, "--feature-gates", "WatchList=true")
+	} else {
+		args = append(args, "--requestheader-uid-headers", "X-Remote-Uid")
 	}
 	if !i.cluster.options.DefaultHistory {
 		args = append(args, keepHistory...)

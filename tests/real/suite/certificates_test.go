@@ -13,6 +13,7 @@ import (
 	"weir.dev/tests/real/audit"
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/modes"
 	"weir.dev/tests/real/wait"
 )
 
@@ -51,6 +52,12 @@ func who(t *testing.T, c *client.Client, header http.Header) any {
 	}
 	if err := json.Unmarshal(answer.Body, &review); answer.Status != http.StatusCreated || err != nil {
 		return fmt.Sprint(answer.Status, string(answer.Body))
+	}
+	if extra, _ := review.Status.UserInfo["extra"].(map[string]any); modes.IsOldest() {
+		// Kubernetes 1.31 does not record a certificate's credential id. weir always does.
+		if delete(extra, "authentication.kubernetes.io/credential-id"); len(extra) == 0 {
+			delete(review.Status.UserInfo, "extra")
+		}
 	}
 	return review.Status.UserInfo
 }

@@ -16,6 +16,8 @@ import (
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/compare"
+	"weir.dev/tests/real/modes"
 	"weir.dev/tests/real/wait"
 )
 
@@ -123,8 +125,13 @@ func compareLists(t *testing.T, f form, path string) {
 	assertSameAnswer(t, "Exact", getMirroredIn(t, weir, f.list, exact), truth)
 	for page, token := exact+"&limit=7", "first"; token != ""; {
 		ours, theirs := getMirroredIn(t, weir, f.list, page), getIn(t, upstream, f.list, page)
-		assertSameAnswer(t, page, ours, theirs)
 		_, token = f.around(t, theirs.Body)
+		if modes.IsOldest() {
+			// Kubernetes 1.31 serves these pages from etcd, whose continue tokens have no leading slash.
+			ours.Body = compare.StillList(ours.Header.Get("Content-Type"), ours.Body)
+			theirs.Body = compare.StillList(theirs.Header.Get("Content-Type"), theirs.Body)
+		}
+		assertSameAnswer(t, page, ours, theirs)
 		page = path + "&limit=7&continue=" + url.QueryEscape(token)
 	}
 }
@@ -280,7 +287,7 @@ func TestNG03_ErrorsOfProtobufWatchesAreFrames(t *testing.T) {
 	}
 	for _, path := range []string{"/api/v1/configmaps?resourceVersion=x", "/api/v1/configmaps?continue=x"} {
 		ours, theirs := getIn(t, through(t, cluster.AdminToken), client.Protobuf, path), getIn(t, direct(t, cluster.AdminToken), client.Protobuf, path)
-		assertSameAnswer(t, path, ours, theirs)
+		assertSameRefusal(t, path, ours, theirs)
 	}
 }
 

@@ -110,7 +110,7 @@ func ageless(text string) string {
 	for line := range strings.Lines(text) {
 		var words []string
 		for _, word := range strings.Fields(line) {
-			if !duration.MatchString(word) {
+			if !duration.MatchString(strings.TrimSuffix(word, ")")) {
 				words = append(words, word)
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"net/http"
 	"regexp"
 	"testing"
 
@@ -13,6 +14,7 @@ import (
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/modes"
 )
 
 // frame is a watch event with any bookmark revision masked, since that may differ between servers.
@@ -173,9 +175,19 @@ func TestBadRequestsAreRefusedAsUpstreamDoes(t *testing.T) {
 				if want.Status < 400 {
 					t.Fatalf("upstream took %s: %d", request.Path, want.Status)
 				}
-				assertSameAnswer(t, request.Path, weir.Must(t, request), want)
+				assertSameRefusal(t, request.Path, weir.Must(t, request), want)
 			}
 		}
+	}
+}
+
+// assertSameRefusal compares two error responses. Kubernetes 1.31 responds to a malformed resourceVersion with 500, where
+// later releases and weir respond with 400.
+func assertSameRefusal(t testing.TB, what string, got, want client.Answer) {
+	t.Helper()
+	isMalformedRevision := want.Status == http.StatusInternalServerError && bytes.Contains(want.Body, []byte("strconv.ParseUint"))
+	if !modes.IsOldest() || !isMalformedRevision || got.Status != http.StatusBadRequest {
+		assertSameAnswer(t, what, got, want)
 	}
 }
 
