@@ -16,6 +16,7 @@ import (
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/modes"
 )
 
 // packed returns a request that accepts gzip.
@@ -110,6 +111,9 @@ func lines(t testing.TB, c *client.Client, path string) *bufio.Reader {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { response.Body.Close() })
+	if modes.IsOldest() && response.StatusCode == http.StatusOK && !client.FromMirror(response.Header) {
+		return bufio.NewReader(response.Body) // Kubernetes 1.31 compresses no watch
+	}
 	if response.StatusCode != http.StatusOK || response.Header.Get("Content-Encoding") != "gzip" {
 		t.Fatalf("%s: %d, %v", c.Endpoint.Name, response.StatusCode, response.Header)
 	}

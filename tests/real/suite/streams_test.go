@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"regexp"
+	"strings"
 	"testing"
 
 	"golang.org/x/sync/errgroup"
@@ -34,10 +35,16 @@ func frames(events []client.Event) []frame {
 	return all
 }
 
+var shortTimeout = regexp.MustCompile(`timeoutSeconds=[12]\b`)
+
 // assertSameStream opens a watch with a timeout on both servers and compares every event. It ignores all
 // bookmarks but initial-events-end, because their timing varies.
 func assertSameStream(t testing.TB, query string, weir, upstream *client.Client) {
 	t.Helper()
+	if modes.IsOldest() {
+		// Kubernetes 1.31 sends the bookmark after the initial events up to a second late.
+		query = shortTimeout.ReplaceAllString(query, "timeoutSeconds=4")
+	}
 	var got, want []client.Event
 	var group errgroup.Group
 	stream := watchMirrored(t, weir, query)
@@ -56,6 +63,14 @@ func assertSameStream(t testing.TB, query string, weir, upstream *client.Client)
 	}
 	if g, w := stream.Header.Get("Content-Type"), reference.Header.Get("Content-Type"); g != w {
 		t.Errorf("%s: content type %q, upstream %q", query, g, w)
+	}
+	if modes.IsOldest() && strings.Contains(query, "shardSelector=") {
+		// Only the newest release can be the reference here, while weir writes bookmarks as the one behind it does.
+		for i, event := range got {
+			if event.Type == "BOOKMARK" {
+				got[i].Line = bytes.Replace(event.Line, []byte(`"creationTimestamp":null,`), nil, 1)
+			}
+		}
 	}
 	compareFrames(t, query, frames(settled(got)), frames(settled(want)))
 }
