@@ -105,8 +105,10 @@ fn usage_errors_are_explained() {
 
 #[test]
 fn unreachable_server_exits_with_code_1() {
-    // Nothing listens on a port that was just released.
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    // The socket does not listen, and keeps other tests from taking the port.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let free = socket.local_addr().unwrap();
     let output = bench(&["--server", &format!("http://{free}"), "lists"]).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(said(&output.stderr).contains("cannot connect"), "{}", said(&output.stderr));

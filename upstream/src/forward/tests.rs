@@ -50,9 +50,11 @@ async fn breaking(life: &Lifecycle) -> (TestServer, Arc<AtomicUsize>) {
     (server, seen)
 }
 
-async fn closed_url() -> http::Uri {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    format!("http://{}", listener.local_addr().unwrap()).parse().unwrap()
+/// A URL that refuses connections. Its socket does not listen, and is never closed, so no other test can take the port.
+fn closed_url() -> http::Uri {
+    let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().unwrap()));
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    format!("http://{}", socket.local_addr().unwrap()).parse().unwrap()
 }
 
 async fn upstream_of(life: &Lifecycle, servers: &[&TestServer]) -> Upstream {
@@ -63,7 +65,7 @@ async fn upstream_of(life: &Lifecycle, servers: &[&TestServer]) -> Upstream {
 async fn an_unreachable_instance_is_skipped_even_by_writes() {
     let life = Lifecycle::new();
     let good = named(&life, "good").await;
-    let upstream = bare(&life, vec![closed_url().await, good.url()]).await;
+    let upstream = bare(&life, vec![closed_url(), good.url()]).await;
     for method in [Method::POST, Method::GET, Method::DELETE] {
         let answer = upstream.forward(request(method, "/"), ANY).await.unwrap();
         assert_eq!(read(answer).await, "good");
@@ -94,7 +96,7 @@ async fn a_connection_attempt_that_a_balancer_cuts_is_retried() {
     let life = Lifecycle::new();
     for (name, is_first) in [("first", true), ("last", false)] {
         let good = TestServer::start(&life, Speaks::Http2, move |_| async move { Ok(text(name)) }).await;
-        let (relay, closed) = (dropping_one(&life, &good).await, closed_url().await);
+        let (relay, closed) = (dropping_one(&life, &good).await, closed_url());
         let closed = format!("https://{}", closed.authority().unwrap()).parse().unwrap();
         let urls = if is_first { vec![relay, closed] } else { vec![closed, relay] };
         let file = TestFile::new(&good.kubeconfig(&serde_json::json!({})));
@@ -108,7 +110,7 @@ async fn a_connection_attempt_that_a_balancer_cuts_is_retried() {
 #[tokio::test]
 async fn without_a_reachable_instance_the_error_is_unreachable() {
     let life = Lifecycle::new();
-    let upstream = bare(&life, vec![closed_url().await, closed_url().await]).await;
+    let upstream = bare(&life, vec![closed_url(), closed_url()]).await;
     let error = upstream.forward(request(Method::POST, "/"), ANY).await.unwrap_err();
     assert!(matches!(error, ForwardError::Unreachable(_)));
     assert_eq!(error.kind(), FailureKind::Connect);

@@ -44,11 +44,18 @@ async fn no_request_that_names_a_shard_selector_reaches_upstream() {
     assert_eq!(upstream.requests(), 1);
 }
 
+/// A port that refuses connections. The socket does not listen, and keeps other tests from taking the port.
+fn closed_port() -> (tokio::net::TcpSocket, std::net::SocketAddr) {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap();
+    (socket, address)
+}
+
 #[tokio::test]
 async fn an_unreachable_upstream_returns_503_with_retry_after() {
     let life = Lifecycle::new();
-    let (listener, closed) = bind().await;
-    drop(listener);
+    let (_reserved, closed) = closed_port();
     let address = front(&life, vec![format!("http://{closed}").parse().unwrap()]).await;
     for method in ["GET", "POST"] {
         let (head, body) = ask(address, &format!("{method} /api/v1/pods")).await;
@@ -64,8 +71,7 @@ async fn an_unreachable_upstream_returns_503_with_retry_after() {
 #[tokio::test]
 async fn errors_use_the_negotiated_encoding() {
     let life = Lifecycle::new();
-    let (listener, closed) = bind().await;
-    drop(listener);
+    let (_reserved, closed) = closed_port();
     let address = front(&life, vec![format!("http://{closed}").parse().unwrap()]).await;
     let refused = async |accept: &str| {
         let mut client = RawClient::connect(address).await;
