@@ -19,11 +19,12 @@ async fn watched(world: &World) -> (Collection, Watching) {
 /// One event is as large as upstream takes at most, and each has what a cut could tear apart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn en_05_events_are_whole_however_upstream_sends_them() {
-    let world = World::start(151).await;
-    let (maps, mut stream) = watched(&world).await;
-    world.create("team-0", "torn");
-    stream.change().await;
     for (bytes, length) in [(1, 9), (7, 1_460), (1_460, 100_000), (65_537, 3 << 20)] {
+        // A new world each time: an instance keeps its piece size until a watch takes it.
+        let world = World::start(151).await;
+        let (maps, mut stream) = watched(&world).await;
+        world.create("team-0", "torn");
+        stream.change().await;
         for instance in [0, 1].map(|number| world.sim.instance(number)) {
             instance.in_pieces(maps.id, bytes);
             instance.cut_streams();
