@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"weir.dev/tests/real/audit"
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/wait"
 )
 
 // rounds repeats one upstream write followed immediately by concurrent reads on all weir endpoints.
@@ -23,6 +25,8 @@ type rounds struct {
 	readings []reading
 	atOnce   int // concurrent reads per endpoint
 	clients  []*client.Client
+	// isCut is set while upstream connections are being cut. A read that is passed through may then get 503.
+	isCut bool
 
 	mu      sync.Mutex
 	faults  []string
@@ -62,6 +66,11 @@ func (r *rounds) run(t testing.TB) {
 
 func (r *rounds) ask(t testing.TB, c *client.Client, how reading, round int) {
 	got, refused, err := how.again(t.Context(), c, r.lane)
+	if r.isCut && err != nil && strings.Contains(err.Error(), "kube-apiserver cannot be reached") {
+		wait.Pause(t.Context(), time.Second) // its Retry-After
+		got, _, err = how.again(t.Context(), c, r.lane)
+		refused++
+	}
 	if err == nil {
 		err = r.lane.judge(got, how.want(r.lane))
 	}
@@ -75,10 +84,14 @@ func (r *rounds) ask(t testing.TB, c *client.Client, how reading, round int) {
 	}
 }
 
-// assertFresh asserts that no response was wrong and that at most 2% needed a retry.
+// assertFresh asserts that no response was wrong and that at most 2% needed a retry, or 20% amid cuts.
 func (r *rounds) assertFresh(t testing.TB) {
 	t.Helper()
-	const most, oneIn = 5, 50
+	const most = 5
+	oneIn := 50
+	if r.isCut {
+		oneIn = 5 // one cut hits every read in flight
+	}
 	if r.refused*oneIn > r.asked {
 		t.Errorf("%s: %d of %d answers were refusals first", r.lane.kind.plural, r.refused, r.asked)
 	}
@@ -196,6 +209,9 @@ func TestCS01_AnswersAreFreshWhateverIsBehindTheAddress(t *testing.T) {
 			gather(t, gauges)
 			under(t, w, seed, func() {
 				made := []*rounds{newRounds(t, all[0], length(few), readings), newRounds(t, all[1], length(few), readings)}
+				for _, r := range made {
+					r.isCut = name == "balanced"
+				}
 				runAll(t, made)
 				for _, r := range made {
 					r.assertProved(t)
