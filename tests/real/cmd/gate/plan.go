@@ -45,7 +45,7 @@ var configured = []goPackage{
 
 // rustSeconds are the rough wall times of the Rust test binaries that take more than a few seconds.
 var rustSeconds = map[string]int{
-	"rust/tests/nodes": 180, "rust/tests/simulated": 130, "rust/shard-node": 40, "rust/shard-node/nodes": 25,
+	"rust/tests/nodes": 160, "rust/tests/simulated": 90, "rust/shard-node": 40, "rust/shard-node/nodes": 25,
 	"rust/cli/command": 20, "rust/tests/explorer": 15, "rust/proxy": 15, "rust/upstream": 10,
 }
 
