@@ -28,7 +28,7 @@ type crowd struct {
 
 const (
 	crowdRate    = 100 // writes per second
-	leastBusy    = crowdRate / 2
+	leastBusy    = 15  // three times the rate at which weir calls a mirror busy
 	crowdWriters = 6
 	crowdNames   = 5 // per writer
 )

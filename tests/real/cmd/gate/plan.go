@@ -22,6 +22,8 @@ const (
 	processes = "WEIR_TOPOLOGY=processes"
 	// exclusiveFaults measure a gap, or load every core on purpose.
 	exclusiveFaults = "^(TestKilledShardGap|TestLoadAloneCausesNoFailOver)$"
+	// exclusiveFresh counts the proofs that arrive within the default time limit.
+	exclusiveFresh = "^TestCS03_MostAnswersCostUpstreamNothing$"
 )
 
 // configured are the Go packages that need more than the defaults. Every other package with tests is a job as well.
@@ -33,7 +35,8 @@ var configured = []goPackage{
 	{name: "corpus-processes", dir: "corpus", seconds: 40, env: []string{processes}, only: "^TestCorpus$", needsWeir: true},
 	{name: "faults", dir: "faults", seconds: 170, skip: exclusiveFaults, needsWeir: true},
 	{name: "faults-exclusive", dir: "faults", only: exclusiveFaults, exclusive: true, needsWeir: true},
-	{name: "fresh", dir: "fresh", seconds: 245},
+	{name: "fresh", dir: "fresh", seconds: 210, skip: exclusiveFresh},
+	{name: "fresh-exclusive", dir: "fresh", only: exclusiveFresh, exclusive: true},
 	{name: "rights", dir: "rights", seconds: 200},
 	{name: "e2e", dir: "e2e", seconds: 100},
 	{name: "clients", dir: "clients", seconds: 50},
