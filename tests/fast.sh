@@ -13,7 +13,8 @@ run() {
   name=$(basename "$1")/$(basename "${2%-*}")
   log=$logs/$(basename "$2")
   SECONDS=0
-  if ! (cd "$1" && "$2" --skip scenarios:: --skip overload::ov02_ --skip drain::) > "$log" 2>&1; then
+  local skipped=(--skip scenarios:: --skip overload::ov02_ --skip checks::a_large_cluster_scoped_ --skip drain::)
+  if ! (cd "$1" && "$2" "${skipped[@]}") > "$log" 2>&1; then
     verdict=FAIL
     grep -av '^test .* ok$' "$log"
     sed -n 's/^test \(.*\) \.\.\. FAILED$/repeat: tests\/with-build-cache.sh cargo test --workspace \1/p' "$log"

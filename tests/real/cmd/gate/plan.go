@@ -52,11 +52,15 @@ var rustSeconds = map[string]int{
 	"rust/cli/command": 20, "rust/tests/explorer": 15, "rust/proxy": 15, "rust/upstream": 10,
 }
 
-// exclusiveRust names, by job, the tests that depend on an idle machine.
+// exclusiveRust names, by job, the tests that depend on an idle machine. tests/fast.sh skips them.
 var exclusiveRust = map[string][]string{
-	"rust/tests/simulated": {"overload::ov02_"},
+	"rust/tests/simulated": {"overload::ov02_", checksumScenario},
+	"rust/tests/nodes":     {checksumScenario},
 	"rust/cli/command":     {"drain::"},
 }
+
+// checksumScenario waits for a second comparison, and weir reuses the first for 100 times as long as it took.
+const checksumScenario = "checks::a_large_cluster_scoped_"
 
 // realJobs has a job for every Go package with tests, so that a new package cannot be forgotten.
 func realJobs(ctx context.Context, s settings) ([]job, error) {
