@@ -146,13 +146,13 @@ func TestSE06_OldWatchPaths(t *testing.T) {
 	}
 }
 
-// TestSE08_WatchObeysTheSelectorOfTheList compares the initial events for the paths in collections.
+// TestSE08_WatchObeysTheSelectorOfTheList compares the initial events for the paths in collections. It runs
+// alone, because a watch over all namespaces would show another test's writes.
 func TestSE08_WatchObeysTheSelectorOfTheList(t *testing.T) {
-	t.Parallel()
 	const named = "fieldSelector=metadata.name"
 	for _, path := range collections {
 		if path == "/api/v1/configmaps?" || path == "/apis/metering.weir.test/v1/gauges?" || bytes.Contains([]byte(path), []byte(named)) {
-			continue // other tests write to these concurrently, or cover selection by name
+			continue // these are large and may still be settling, or other tests cover selection by name
 		}
 		t.Run(path, func(t *testing.T) {
 			t.Parallel()
