@@ -20,6 +20,7 @@ import (
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/wait"
 )
 
 //go:embed surface.tsv
@@ -136,7 +137,10 @@ func (e endpoint) kind() string {
 // unasked are the resources that are mirrored only if configured explicitly.
 var unasked = []string{"events", "events.events.k8s.io", "leases.coordination.k8s.io", "secrets"}
 
-// begin starts a mirror for every watchable resource not in unasked, and returns their names.
+// mirrorsAtOnce is how many mirrors load at a time.
+const mirrorsAtOnce = 16
+
+// begin starts a mirror for every watchable resource not in unasked, waits until each serves, and returns their names.
 func begin(t *testing.T, p *pair, endpoints []endpoint) []string {
 	t.Helper()
 	var kinds []string
@@ -150,7 +154,7 @@ func begin(t *testing.T, p *pair, endpoints []endpoint) []string {
 	}
 	var mu sync.Mutex
 	var all errgroup.Group
-	all.SetLimit(workers)
+	all.SetLimit(mirrorsAtOnce)
 	for _, e := range endpoints {
 		if e.operation != "list" || strings.Contains(e.path, "{") || slices.Contains(unasked, e.kind()) {
 			continue
@@ -164,7 +168,13 @@ func begin(t *testing.T, p *pair, endpoints []endpoint) []string {
 			mu.Lock()
 			kinds = append(kinds, e.kind())
 			mu.Unlock()
-			return served(t.Context(), judged, path)
+			return wait.Within(loading, func() error {
+				answer, err := judged.Send(t.Context(), client.Request{Path: path})
+				if err == nil && (answer.Status != http.StatusOK || !p.weir.Plain && !client.FromMirror(answer.Header)) {
+					err = fmt.Errorf("%s: %d, answered by %q", path, answer.Status, answer.Header.Get(client.AnsweredBy))
+				}
+				return err
+			})
 		})
 	}
 	if err := all.Wait(); err != nil {
