@@ -19,8 +19,8 @@ check: ## formatting, lints and licences
 	tests/with-build-cache.sh $(CARGO) clippy --workspace --all-targets --quiet -- -D warnings
 	tests/deny.sh
 
-test: ## everything that CI runs
-	@tests/run.sh
+test: ## everything that CI runs; LANES sets how many jobs run at a time
+	@tests/run.sh $(if $(LANES),-lanes $(LANES))
 
 test-fast: ## most Rust tests: no Go, no real apiserver
 	@tests/with-build-cache.sh tests/fast.sh
