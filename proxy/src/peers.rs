@@ -100,7 +100,7 @@ impl Peers {
         (0..self.shards).filter(is_hole).collect()
     }
 
-    /// What the nodes last reported about their feeds of a mirror.
+    /// The nodes' latest reports on their feeds of a mirror.
     pub(crate) fn feed_reports(&self, mirror: &MirrorId) -> Vec<FeedReport> {
         self.all().iter().filter_map(|peer| peer.reports.lock().of(mirror)).collect()
     }

@@ -25,7 +25,7 @@ pub enum Measure {
     Controllers(ControllerSettings),
     /// Kubelets' reads and writes.
     Kubelets(KubeletSettings),
-    /// The same load over many iterations, which replace rounds.
+    /// A soak test: one load repeated over many iterations, which replace rounds.
     Soak(SoakSettings),
 }
 

@@ -141,7 +141,7 @@ impl Target {
         Ok(Self { addresses, authority, prefix, tls, authorization })
     }
 
-    /// The same endpoint with another bearer token.
+    /// Returns this endpoint with another bearer token.
     pub fn as_token(&self, token: &str) -> Result<Self, TargetError> {
         Ok(Self { authorization: Some(bearer(token)?), ..self.clone() })
     }

@@ -129,7 +129,7 @@ pub(super) fn judge(answer: &ReviewAnswer) -> Reviewed {
     if is_plain_yes { Reviewed::Allowed } else { Reviewed::Denied }
 }
 
-/// What the response to a re-check means for an open watch. A failure to decide is no refusal, since the
+/// Interprets the response to a re-check of an open watch. A failure to decide is no refusal, since the
 /// apiserver keeps its own watches through an outage of an authorizer. After an RBAC change has named the
 /// watch, that change explains a missing "allowed" better than the failure does.
 pub(super) fn judge_recheck(answer: &ReviewAnswer, is_named_by_change: bool) -> Reviewed {

@@ -295,7 +295,7 @@ impl Mirrors {
         self.mirrors.get(id).map(|entry| entry.state.subscribe())
     }
 
-    /// What the liveness rule says about a mirror. One that has not begun counts as live.
+    /// A mirror's health by the liveness rule. A mirror that has not started counts as live.
     pub(crate) fn health(&self, id: &MirrorId) -> Health {
         self.mirrors.get(id).map(|entry| *entry.health.borrow()).unwrap_or_default()
     }

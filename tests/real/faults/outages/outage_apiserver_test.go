@@ -81,7 +81,7 @@ func TestOutageApiserverIsDown(t *testing.T) {
 	expectCachedReadsWithoutApiserver(t, kill, start)
 }
 
-// The same holds for an apiserver that accepts connections and says nothing.
+// Cached lists are served while the apiserver accepts connections but never responds.
 func TestOutageApiserverHangs(t *testing.T) {
 	pause := func(instance *cluster.Instance) error { return instance.Process().Stop() }
 	resume := func(instance *cluster.Instance) error { return instance.Process().Continue() }

@@ -16,7 +16,7 @@ func TestOutageServeRestarts(t *testing.T) {
 	})
 }
 
-// The same holds for a proxy that moves to a new set of shards.
+// Informers watch a mirror again after their proxy moves to a new set of shards.
 func TestOutageProxyMovesToNewShards(t *testing.T) {
 	expectNoWatcherStranded(t, processes, func(r *rig, w *weir) {
 		wider := processes

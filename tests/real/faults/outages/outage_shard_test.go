@@ -23,7 +23,7 @@ func TestOutageShardIsKilled(t *testing.T) {
 	expectServiceWithoutShard(t, kill, revive)
 }
 
-// The same holds for replicas that keep their connections open and say nothing.
+// Reads pass through while a shard's replicas keep their connections open but never respond.
 func TestOutageShardHangs(t *testing.T) {
 	pause := func(replicas []*cluster.Member) error { return errors.Join(replicas[0].Pause(), replicas[1].Pause()) }
 	resume := func(replicas []*cluster.Member) error {

@@ -1,4 +1,4 @@
-//! What a feed does when its connection ends: after a break, a GOAWAY, or the restart of an apiserver.
+//! Tests of how a feed reconnects after a break, a GOAWAY, or the restart of an apiserver.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
