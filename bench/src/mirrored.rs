@@ -10,13 +10,13 @@ use weir_core::mirror::MirrorSpec;
 use weir_core::{Object, ResourceVersion, SlotSet, SourceId, Statement, WindowBounds};
 use weir_daemon::Lifecycle;
 use weir_proxy::drain::Drain;
-use weir_proxy::http::body::ProxyBody;
-use weir_proxy::http::watch_body::{self, Frames, WatchPlan};
 use weir_proxy::hub::fanout::Fanout;
 use weir_proxy::hub::follow::Follower;
+use weir_proxy::response::body::ProxyBody;
+use weir_proxy::response::watch::{self, Frames, WatchPlan};
 use weir_proxy::shards::Shards;
 use weir_proxy::shards::snapshot::Snapshot;
-use weir_shard_node::node::cell::NodeCell;
+use weir_shard_node::shard::cell::NodeCell;
 
 use crate::pods::PodMirror;
 
@@ -108,7 +108,7 @@ pub fn watch_of(
     (interest, after): (&Arc<Interest>, ResourceVersion),
     initial: Option<Snapshot>,
 ) -> ProxyBody {
-    watch_body::watch(WatchPlan {
+    watch::watch(WatchPlan {
         frames: Frames::new(spec),
         initial: initial.map(Into::into),
         has_end_bookmark: false,

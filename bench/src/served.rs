@@ -14,11 +14,11 @@ use weir_daemon::Lifecycle;
 use weir_daemon::clients::{ClientPort, ClientTls, ListenerCertificate};
 use weir_proxy::auth::Authorizer;
 use weir_proxy::drain::Drain;
-use weir_proxy::http::answer::Proxy;
-use weir_proxy::http::server::Server;
+use weir_proxy::handler::Proxy;
 use weir_proxy::mirror::Mirror;
 use weir_proxy::mirror::registry::{Backing, Mirrors, State};
 use weir_proxy::passthrough::Passthrough;
+use weir_proxy::server::Server;
 use weir_sim::Sim;
 
 pub use crate::simulated::{Collection, TOKEN};

@@ -13,7 +13,7 @@ use weir_daemon::Lifecycle;
 use weir_daemon::members::{Members, NodeAddress, StaticNode, SystemResolver};
 use weir_daemon::peer::{PeerFiles, PeerTls};
 use weir_daemon::telemetry::{self, LogFormat};
-use weir_shard_node::feed::tick::TickNamespace;
+use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
 use crate::duration;

@@ -1,8 +1,8 @@
 //! Flow control options: per-client limits, and GOAWAY for rebalancing clients onto new proxies.
 
 use clap::{Args, ValueEnum};
-use weir_proxy::http::clients::{ClientLimits, Clients};
-use weir_proxy::http::entrance::EntranceLimits;
+use weir_proxy::flow_control::{ClientLimits, Clients};
+use weir_proxy::server::accept::EntranceLimits;
 
 /// Maximum `--goaway-chance`, as in kube-apiserver. Above it, handshakes would dominate.
 const MOST_LIKELY: f64 = 0.02;

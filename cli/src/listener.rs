@@ -6,7 +6,7 @@ use clap::Args;
 use http::HeaderName;
 use tracing::info;
 use weir_daemon::clients::{ClientTls, ListenerCertificate};
-use weir_proxy::http::entrance::EntranceLimits;
+use weir_proxy::server::accept::EntranceLimits;
 use weir_upstream::{FrontProxyFiles, RequestHeaders, Upstream};
 
 use crate::fault::Fault;

@@ -14,11 +14,11 @@ use weir_daemon::followed::Reloads;
 use weir_daemon::readiness::Readiness;
 use weir_daemon::{Lifecycle, Signals, StopCause};
 use weir_proxy::drain::Drain;
-use weir_proxy::http::answer::Proxy;
-use weir_proxy::http::server::Server;
+use weir_proxy::handler::Proxy;
 use weir_proxy::metrics::MirrorMetrics;
 use weir_proxy::mirror::registry::{Backing, Mirrors};
 use weir_proxy::passthrough::Passthrough;
+use weir_proxy::server::Server;
 use weir_shard_node::memory::Admission;
 use weir_upstream::Upstream;
 

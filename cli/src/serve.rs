@@ -3,7 +3,7 @@
 use clap::Args;
 use weir_core::WindowBounds;
 use weir_proxy::mirror::registry::Backing;
-use weir_shard_node::feed::tick::TickNamespace;
+use weir_shard_node::feed::freshness::tick::TickNamespace;
 
 use crate::arguments::{FeedArguments, UpstreamArguments};
 use crate::fault::Fault;

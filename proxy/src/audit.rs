@@ -3,6 +3,7 @@
 //!
 //! While a sink is down, audited requests are passed through, so that upstream logs them.
 
+pub mod context;
 mod event;
 pub mod file;
 mod sink;

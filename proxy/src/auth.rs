@@ -6,13 +6,13 @@
 mod caller;
 pub mod certificate;
 pub mod decisions;
+mod grants;
 mod identity;
 mod metrics;
-mod pending;
 mod rbac;
 mod recheck;
 mod review;
-mod standings;
+mod review_limit;
 #[cfg(test)]
 mod tests;
 
@@ -35,16 +35,16 @@ use crate::audited::Audited;
 use self::caller::{Caller, CallerKey};
 pub use self::decisions::DecisionLimits;
 use self::decisions::{Decisions, Question, Reviewed, Said};
+use self::grants::{Lost, Standings};
+pub use self::grants::{Standing, StandingLimits};
 pub use self::identity::Identity;
 use self::identity::{Identities, Unsaid};
 pub use self::metrics::DecisionMetrics;
 use self::metrics::{How, RecheckMetrics};
-use self::pending::{Asker, Pending, Place};
 pub use self::rbac::RbacReader;
 pub use self::recheck::Rechecks;
 use self::review::ResourceAttributes;
-use self::standings::{Lost, Standings};
-pub use self::standings::{Standing, StandingLimits};
+use self::review_limit::{Asker, Pending, Place};
 
 /// The minimum interval between warnings that weir may not create SubjectAccessReviews. Every request with a
 /// client certificate would trigger one.

@@ -4,12 +4,12 @@
 //! A hub starts at the revision at which its interest was opened. A watch behind the hub's floor first
 //! replays the shards' logs up to the floor, so that it misses no events.
 
+pub mod activity;
 pub mod fanout;
 pub mod follow;
 mod hubs;
 pub mod lag;
 pub mod lease;
-pub mod pace;
 
 use std::collections::{VecDeque, vec_deque};
 use std::ops::RangeInclusive;
@@ -180,3 +180,6 @@ impl Hub {
 
 #[cfg(test)]
 pub(crate) mod tests;
+
+#[doc(hidden)]
+pub use self::activity as pace;

@@ -12,8 +12,11 @@ pub mod audit;
 pub mod audited;
 pub mod auth;
 mod bucket;
+mod compat;
 pub mod drain;
-pub mod http;
+pub mod flow_control;
+pub mod freshness;
+pub mod handler;
 pub mod hub;
 mod known;
 pub mod link;
@@ -22,4 +25,10 @@ pub mod metrics;
 pub mod mirror;
 pub mod passthrough;
 pub mod peers;
+pub mod request;
+pub mod response;
+pub mod server;
 pub mod shards;
+
+#[doc(hidden)]
+pub use compat::*;

@@ -14,8 +14,8 @@ use weir_core::message::{
 use weir_core::selector::LabelSelector;
 use weir_core::statement::Statement;
 use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet};
-use weir_shard_node::node::SessionId;
-use weir_shard_node::node::cell::{NodeCell, Outbox};
+use weir_shard_node::shard::SessionId;
+use weir_shard_node::shard::cell::{NodeCell, Outbox};
 
 use crate::peers::remote::{RemoteMirror, Said, Standing};
 

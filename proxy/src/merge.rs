@@ -8,15 +8,15 @@
 //! A node's frontier is stored once for all its registrations, so advancing it costs nothing for interests
 //! without events.
 
-mod check;
-mod housing;
+mod assignment;
+mod interest;
+mod invariants;
 mod nodes;
-mod one;
 mod progress;
 mod range;
 #[cfg(test)]
 mod tests;
-mod words;
+mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,11 +28,11 @@ use weir_core::message::{
 use weir_core::statement::Statement;
 use weir_core::{History, ResourceVersion, SlotSet};
 
+use interest::{Buffered, Merge};
 use nodes::Nodes;
-use one::{Buffered, Merge};
 use range::Range;
 
-pub use words::{Asked, CREDIT, End, InterestId, NodeIndex, Output, ShardIndex};
+pub use types::{Asked, CREDIT, End, InterestId, NodeIndex, Output, ShardIndex};
 
 /// All open interests of one mirror.
 #[derive(Debug)]

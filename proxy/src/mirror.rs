@@ -4,15 +4,15 @@
 //! work. It can serve once every shard has loaded a list. It ends when it has been idle for long or upstream
 //! no longer serves its resource.
 
-pub mod bodies;
-pub mod check;
+pub mod body_cache;
+pub mod compaction;
+pub mod consistency;
 mod demand;
 pub mod feed;
-mod holding;
-mod life;
+mod lifecycle;
+mod memory;
 mod nodes;
-pub mod past;
-pub mod points;
+pub mod point_reads;
 pub mod proofs;
 pub mod registry;
 pub mod remaining;
@@ -30,10 +30,10 @@ use weir_core::ResourceVersion;
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_core::window::Window;
 
-use self::check::Suspicion;
+use self::compaction::Past;
+use self::consistency::Suspicion;
 use self::feed::Feed;
-use self::past::Past;
-use self::points::Points;
+use self::point_reads::Points;
 use self::proofs::Proofs;
 use self::remaining::Remaining;
 use crate::hub::fanout::Fanout;
@@ -239,3 +239,6 @@ impl Mirror {
         }
     }
 }
+
+#[doc(hidden)]
+pub use self::{body_cache as bodies, compaction as past, consistency as check, point_reads as points};

@@ -3,8 +3,8 @@
 //! Membership changes at run time. A live session is kept even after its node leaves the member list, because
 //! its responses are still valid.
 
+pub mod liveness;
 mod names;
-pub mod pace;
 pub mod peer;
 pub mod remote;
 
@@ -24,7 +24,7 @@ use weir_daemon::readiness::{Condition, Readiness};
 use weir_proto::liveness::FeedReport;
 use weir_shard_node::liveness::reports::NodeReports;
 
-use self::pace::Pace;
+use self::liveness::Pace;
 use self::peer::Peer;
 
 /// The number of steps between retries of mirrors that nodes rejected.
@@ -207,3 +207,6 @@ impl Peers {
 
 #[cfg(test)]
 mod tests;
+
+#[doc(hidden)]
+pub use self::liveness as pace;

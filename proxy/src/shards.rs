@@ -40,7 +40,7 @@ impl Shards {
     }
 
     /// Creates one shard per local node.
-    pub fn local(cells: Vec<Arc<weir_shard_node::node::cell::NodeCell>>) -> Self {
+    pub fn local(cells: Vec<Arc<weir_shard_node::shard::cell::NodeCell>>) -> Self {
         let shards = Self::new(cells.iter().map(|cell| cell.slots()).collect());
         for (index, cell) in cells.into_iter().enumerate() {
             shards.add(NodeIndex(index), &Link::local(cell));

@@ -5,31 +5,30 @@
 //! * [`reader`] carries that out with [`list`] and [`watch`], and makes side requests for late subscribers.
 //! * [`verify`] checks on every new connection that upstream's history is unchanged.
 
-mod beside;
+mod api_service;
 pub mod consistency;
-pub mod describe;
-mod events;
+mod decode;
+pub mod discovery;
+mod error;
 mod facts;
-mod failure;
+pub mod freshness;
 pub mod handle;
 pub(crate) mod health;
 pub mod list;
 mod list_memory;
 pub mod metrics;
-mod pacing;
 mod page_retry;
 pub mod plan;
-pub mod prove;
-mod question;
-pub mod reader;
-mod recent;
-mod registration;
+pub mod reflector;
 pub mod request;
 mod restarts;
 pub mod ring;
-pub mod scope;
+mod side_requests;
 pub mod subscription;
-pub mod tick;
 pub mod verify;
-mod waiting;
 pub mod watch;
+
+#[doc(hidden)]
+pub use self::{
+    discovery as describe, freshness as prove, freshness::scope, freshness::tick, reflector as reader,
+};

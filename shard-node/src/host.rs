@@ -6,8 +6,8 @@
 //!
 //! When a mirror's task exits, only that mirror stops. Only a panic stops the process.
 
-mod holding;
 pub mod hosted;
+mod memory;
 pub mod metrics;
 mod replicas;
 mod starting;
@@ -34,12 +34,12 @@ pub use hosted::Hosted;
 pub use metrics::HostMetrics;
 
 use self::replicas::NodeReplicas;
-use crate::feed::tick::TickNamespace;
-use crate::feeds::Feeds;
+use crate::feed::freshness::tick::TickNamespace;
+use crate::feed_registry::Feeds;
+use crate::follower::{FollowLimits, Follower, Told};
 use crate::memory::{AbandonedMirrors, Admission, Refused};
-use crate::node::cell::NodeCell;
-use crate::nodes::Nodes;
-use crate::remote::{FollowLimits, Follower, Told};
+use crate::peers::Nodes;
+use crate::shard::cell::NodeCell;
 
 /// How long the refusal of a mirror is cached.
 const REFUSED_FOR: Duration = Duration::from_secs(5);

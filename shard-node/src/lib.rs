@@ -12,18 +12,21 @@
 //! * `rpc` serves proxies and other nodes.
 //! * `memory` enforces the memory limit, and `liveness` decides when a mirror is stale.
 
+mod compat;
 pub mod feed;
-pub mod feeds;
+pub mod feed_registry;
+pub mod follower;
 pub mod host;
 pub mod liveness;
 pub mod memory;
-pub mod node;
-pub mod nodes;
+pub mod peers;
 mod refusal;
-pub mod remote;
 pub mod rpc;
+pub mod shard;
 pub mod store;
-pub mod subscriber;
 #[cfg(test)]
 mod testing;
 pub mod warm;
+
+#[doc(hidden)]
+pub use compat::*;

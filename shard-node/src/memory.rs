@@ -31,7 +31,7 @@ pub use self::abandoned::AbandonedMirrors;
 pub use self::admission::{Admission, Refused};
 pub use self::footprint::Footprint;
 pub use self::metrics::MemoryMetrics;
-use crate::node::cell::NodeCell;
+use crate::shard::cell::NodeCell;
 use crate::store::{Holdings, TREE_BYTES};
 
 /// The interval at which memory use is checked.

@@ -13,7 +13,7 @@ pub mod liveness;
 mod log;
 pub mod metrics;
 pub mod mirrors;
-mod out;
+mod sender;
 mod session;
 #[cfg(test)]
 mod testing;
@@ -39,10 +39,10 @@ use self::access::Method;
 use self::bulk::Bulk;
 use self::metrics::Metrics;
 use self::mirrors::Mirrors;
-use self::out::Answers;
+use self::sender::Answers;
 use crate::host::Hosted;
-use crate::node::SessionId;
-use crate::node::cell::Outline;
+use crate::shard::SessionId;
+use crate::shard::cell::Outline;
 
 /// Serves the mirrors of this process. Clones share the same state.
 #[derive(Clone, Debug)]
@@ -79,7 +79,7 @@ impl Shard for ShardService {
         request: Request<Streaming<wire::ToNode>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         access::check(request.extensions(), Method::Session)?;
-        let (out, answers) = out::channel(&self.0.lifecycle);
+        let (out, answers) = sender::channel(&self.0.lifecycle);
         let session = session::run(self.0.clone(), request.into_inner(), out);
         self.0.lifecycle.spawn("session", session);
         Ok(Response::new(answers))
@@ -88,7 +88,7 @@ impl Shard for ShardService {
     async fn list(&self, request: Request<wire::List>) -> Result<Response<Self::ListStream>, Status> {
         let caller = access::check(request.extensions(), Method::Read)?;
         let list = List::try_from(request.into_inner())?;
-        let (out, answers) = out::channel(&self.0.lifecycle);
+        let (out, answers) = sender::channel(&self.0.lifecycle);
         self.0.metrics.lists.inc();
         match self.0.find(&list.range.mirror, &list.range.slots) {
             Err(unanswered) => out.answer((&ListAnswer::Unanswered(unanswered)).into()),
@@ -104,7 +104,7 @@ impl Shard for ShardService {
     async fn log(&self, request: Request<wire::Log>) -> Result<Response<Self::LogStream>, Status> {
         let caller = access::check(request.extensions(), Method::Read)?;
         let log = Log::try_from(request.into_inner())?;
-        let (out, answers) = out::channel(&self.0.lifecycle);
+        let (out, answers) = sender::channel(&self.0.lifecycle);
         self.0.metrics.logs.inc();
         match self.0.find(&log.range.mirror, &log.range.slots) {
             Err(unanswered) => out.answer((&LogAnswer::Unanswered(unanswered)).into()),

@@ -5,9 +5,9 @@
 //! checked for every chunk, because the window moves while a list is read.
 
 mod chain;
-mod check;
 mod count;
 mod index;
+mod invariants;
 mod log;
 mod snapshot;
 mod staging;

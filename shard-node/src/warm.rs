@@ -17,8 +17,8 @@ use weir_core::window::Window;
 use weir_core::{History, MirrorId, SlotSet};
 use weir_daemon::members::NodeAddress;
 
-use crate::node::cell::{NodeCell, Outline};
-use crate::nodes::Nodes;
+use crate::peers::Nodes;
+use crate::shard::cell::{NodeCell, Outline};
 pub use copy::CopyError;
 
 /// A replica that has content.

@@ -98,23 +98,23 @@ const SYNCHRONOUS: [&str; 16] = [
     "core/src",
     "shard-node/src/store.rs",
     "shard-node/src/store",
-    "shard-node/src/node.rs",
+    "shard-node/src/shard.rs",
     "shard-node/src/node",
     "shard-node/src/feed/ring.rs",
     "shard-node/src/feed/ring",
     "shard-node/src/feed/plan.rs",
     "shard-node/src/liveness/rule.rs",
-    "shard-node/src/nodes/pulse.rs",
+    "shard-node/src/peers/liveness.rs",
     "proxy/src/merge.rs",
     "proxy/src/merge",
     "proxy/src/hub/lag.rs",
-    "proxy/src/peers/pace.rs",
+    "proxy/src/peers/liveness.rs",
     "proxy/src/peers/names.rs",
     "proxy/src/peers/names/set.rs",
 ];
 
 /// Beside them, under the same roof: the task side, which may wait.
-const TASK_SIDE: [&str; 2] = ["shard-node/src/node/cell.rs", "shard-node/src/node/cell/written.rs"];
+const TASK_SIDE: [&str; 2] = ["shard-node/src/shard/cell.rs", "shard-node/src/shard/cell/digest.rs"];
 
 /// What no synchronous type may name.
 const IMPURE: [&str; 9] = [

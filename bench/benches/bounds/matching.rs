@@ -12,7 +12,7 @@ use weir_bench::report::{Ranks, Table, Verdict};
 use weir_core::message::{Credit, FeedMessage, FromNode, Open, OpenId, ToNode};
 use weir_core::{Object, ResourceVersion, SlotSet, WindowBounds};
 use weir_daemon::Lifecycle;
-use weir_shard_node::node::{Node, SessionId};
+use weir_shard_node::shard::{Node, SessionId};
 
 const INTERESTS: usize = 10_000;
 const PODS: usize = 20_000;

@@ -16,7 +16,7 @@ use weir_core::interest::Interest;
 use weir_core::message::FeedMessage;
 use weir_core::{Object, ResourceVersion, WindowBounds};
 use weir_daemon::Lifecycle;
-use weir_proxy::http::body::ProxyBody;
+use weir_proxy::response::body::ProxyBody;
 
 const PODS: usize = 1_000;
 const SIZE: PodBytes = PodBytes::about(2_000);

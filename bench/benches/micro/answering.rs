@@ -14,10 +14,10 @@ use weir_core::options::{ListOptions, WatchListGate};
 use weir_core::query::Query;
 use weir_core::request_info::RequestInfo;
 use weir_core::{ResourceVersion, WindowBounds};
-use weir_proxy::http::body::ProxyBody;
-use weir_proxy::http::gzip;
-use weir_proxy::http::list_body::{self, Items, ListMeta};
-use weir_proxy::http::request::Form;
+use weir_proxy::request::Form;
+use weir_proxy::response::body::ProxyBody;
+use weir_proxy::response::gzip;
+use weir_proxy::response::list::{self, Items, ListMeta};
 use weir_proxy::shards::snapshot::Snapshot;
 
 const PODS: usize = 10_000;
@@ -107,7 +107,7 @@ fn whole(pods: &PodMirror, mirror: &Mirrored) -> ProxyBody {
         }
     };
     let form = Form { encoding: pods.spec.id.encoding, is_pretty: false };
-    list_body::list((&pods.spec, &pods.facts), &meta, items, form)
+    list::list((&pods.spec, &pods.facts), &meta, items, form)
 }
 
 fn filled(encoding: MirrorEncoding, shards: usize) -> (PodMirror, Mirrored) {

@@ -9,7 +9,7 @@ use weir_bench::mirrored::{list, puts};
 use weir_bench::pods::{PodBytes, PodMirror, PodNumber};
 use weir_core::message::{Credit, FeedMessage, Open, OpenId, ToNode};
 use weir_core::{Object, ResourceVersion, SlotSet, WindowBounds};
-use weir_shard_node::node::{Node, SessionId};
+use weir_shard_node::shard::{Node, SessionId};
 
 const PODS: usize = 10_000;
 const SIZE: PodBytes = PodBytes::about(1_000);

@@ -5,7 +5,7 @@
 //! not a decision. While upstream is unreachable, decisions stay valid for a few minutes, so that an
 //! apiserver outage does not stop reads.
 
-mod forgotten;
+mod revoked;
 
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::caller::CallerKey;
 use super::metrics::{DecisionMetrics, How};
-use forgotten::Forgotten;
+use revoked::Forgotten;
 
 /// The cache's capacity: 100,000 × 368 bytes (measured) = 36.8 MB, plus any audit reasons.
 pub const DECISIONS: u64 = 100_000;

@@ -15,7 +15,7 @@ use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 
 use super::decisions::Reviewed;
-use super::standings::{Lost, Standings};
+use super::grants::{Lost, Standings};
 
 /// The source of a request's decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 pub use self::reader::RbacReader;
-use super::standings::{Named, Subject};
+use super::grants::{Named, Subject};
 
 /// The maximum indexed objects: 100,000 × ~300 bytes ≈ 30 MB; typical clusters have thousands. Beyond it a
 /// resource is not indexed, and its revocations wait for the periodic reauthorization.

@@ -19,8 +19,8 @@ use self::budget::Budget;
 use super::Authorizer;
 use super::caller::{Caller, CallerKey};
 use super::decisions::{Question, Reviewed, Said};
+use super::grants::{Asking, Lost, Standings, Step};
 use super::metrics::RecheckMetrics;
-use super::standings::{Asking, Lost, Standings, Step};
 
 /// The maximum reviews in flight. More would only queue at a slow upstream.
 const MAX_UNDER_WAY: usize = 32;

@@ -17,7 +17,7 @@ use weir_core::query::Query;
 use weir_daemon::Lifecycle;
 use weir_upstream::{Origin, UpstreamOptions};
 
-use super::standings::{Named, Subject};
+use super::grants::{Named, Subject};
 use super::*;
 
 const ALLOWED: Script = Script::Respond(201, r#"{"status":{"allowed":true,"userInfo":{"username":"bob"}}}"#);

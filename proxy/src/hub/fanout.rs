@@ -18,10 +18,10 @@ use weir_core::message::{InterestEvent, LogRequest, Unanswered};
 use weir_core::statement::Statement;
 
 use super::End;
+use super::activity::{Moves, Pace};
 use super::hubs::Hubs;
 use super::lag::Lag;
 use super::lease::{HubCell, Lease, Listener};
-use super::pace::{Moves, Pace};
 use crate::link::Link;
 use crate::merge::{Asked, CREDIT, InterestId, Merges, NodeIndex, Output, ShardIndex};
 use crate::peers::remote::Said;

@@ -17,8 +17,8 @@ use weir_core::{History, MirrorId, ResourceVersion, rendezvous};
 use weir_proto::feed::{Entry, Proof, Prove};
 use weir_proto::{extensions, wire};
 use weir_shard_node::feed::consistency::Comparison;
+use weir_shard_node::feed::freshness::scope::{self, Detail, ScopeContent};
 use weir_shard_node::feed::handle::FeedHandle;
-use weir_shard_node::feed::scope::{self, Detail, ScopeContent};
 
 use crate::peers::Peers;
 use crate::peers::peer::Peer;

@@ -8,7 +8,7 @@ use prometheus_client::metrics::{counter::Counter, family::Family, histogram::Hi
 use prometheus_client::registry::Registry;
 use weir_core::GroupResource;
 
-use crate::hub::pace::Pace;
+use crate::hub::activity::Pace;
 
 /// Latency histogram buckets in seconds. The last is upstream's own timeout for reaching a revision.
 const SECONDS: [f64; 12] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 3.0];

@@ -20,7 +20,7 @@ use weir_core::{History, ResourceVersion};
 use weir_upstream::Instance;
 
 pub(crate) use self::replicas::{ChecksumQuery, REPLICA_POLL_INTERVAL, ReplicaChecksum, Replicas};
-use super::failure::ReadError;
+use super::error::ReadError;
 use super::handle::FeedHandle;
 
 /// How long a proof waits for a pending comparison; no caller waits longer for a proof.

@@ -14,13 +14,13 @@ use weir_core::{History, ResourceVersion, SourceId};
 use weir_proto::liveness::FeedReport;
 
 use super::consistency::{Comparison, Consistency};
+use super::freshness::Questions;
+use super::freshness::scope::{Detail, ScopeContent};
 use super::health::FeedHealth;
 use super::list::PageSize;
 use super::list_memory::PageBytes;
 use super::metrics::FeedCounters;
-use super::prove::Questions;
 use super::ring::{self, Next, Ring, RingBounds, Standing, SubscriberId, Wanted};
-use super::scope::{Detail, ScopeContent};
 use super::subscription::Subscription;
 
 /// The capacity of a feed's ring.

@@ -17,8 +17,8 @@ use weir_core::object::list_reader::{ListEnvelope, ListError, ListReader};
 use weir_core::{Object, RequestTarget, ResourceVersion};
 use weir_upstream::Connection;
 
+use super::error::{ReadError, within};
 use super::facts;
-use super::failure::{ReadError, within};
 use super::handle::FeedHandle;
 use super::list_memory::PageBytes;
 use super::page_retry::PageRetry;

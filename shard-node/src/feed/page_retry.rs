@@ -10,8 +10,8 @@ use weir_core::mirror::MirrorSpec;
 use weir_core::release::Release;
 use weir_upstream::{Connection, Role};
 
-use super::describe;
-use super::failure::{ReadError, within};
+use super::discovery;
+use super::error::{ReadError, within};
 use super::list::ListingError;
 
 /// How often one page is repeated before the list fails; client-go has the same limit.
@@ -79,7 +79,7 @@ impl<'a> PageRetry<'a> {
     async fn reconnect(&mut self) -> Result<bool, ReadError> {
         let connection = self.original.instance().connect(Role::Feed).await?;
         if let Some(expected) = self.release {
-            match within(RELEASE_TIMEOUT, describe::release(&connection, self.spec)).await? {
+            match within(RELEASE_TIMEOUT, discovery::release(&connection, self.spec)).await? {
                 Ok(Some(release)) if release != expected => return Ok(false),
                 Ok(_) => {}
                 // The next attempt fails on the old connection, and reconnects again.

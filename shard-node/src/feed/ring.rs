@@ -8,12 +8,12 @@
 //! Demand is derived from the subscribers' positions ([`Ring::wanted`]) and never stored, so a failed
 //! backfill or a departed subscriber needs no bookkeeping.
 
-mod leading;
+mod delivery;
+mod demand;
 mod lists;
 mod log;
+mod release;
 mod subscriber;
-mod wanted;
-mod writing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,14 +23,14 @@ use weir_core::message::{Change, FeedMessage, ListChunk, ListId};
 use weir_core::statement::{Event, Statement};
 use weir_core::{History, ResourceVersion};
 
+pub use demand::Wanted;
 pub use lists::KEEP_LIST;
 use lists::Lists;
 use log::Log;
+pub use release::Lacking;
+use release::Writing;
 use subscriber::{Stage, Subscriber};
 pub use subscriber::{Standing, SubscriberId};
-pub use wanted::Wanted;
-pub use writing::Lacking;
-use writing::Writing;
 
 /// How long a subscriber may leave a list chunk or backfill statement unread before it is dropped. Other
 /// subscribers may be waiting for it to make room.

@@ -16,7 +16,7 @@ use weir_core::{Object, RequestTarget, ResourceVersion};
 use weir_proto::limits::MAX_OBJECT_BYTES;
 use weir_upstream::Connection;
 
-use super::events::{Unread, UnreadableEvent};
+use super::decode::{Unread, UnreadableEvent};
 use super::request::{self, RequestError};
 use super::ring::statement_of;
 use super::verify::NOBODY;

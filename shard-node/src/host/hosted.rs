@@ -10,7 +10,7 @@ use weir_core::MirrorId;
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_proto::session::MirrorNumber;
 
-use crate::node::cell::NodeCell;
+use crate::shard::cell::NodeCell;
 
 /// One mirror of this process.
 #[derive(Clone, Debug)]

@@ -3,8 +3,8 @@
 use prometheus_client::registry::Registry;
 
 use crate::feed::metrics::FeedMetrics;
-use crate::feeds::FeedsMetrics;
-use crate::remote::FollowMetrics;
+use crate::feed_registry::FeedsMetrics;
+use crate::follower::FollowMetrics;
 
 /// The metrics of a shard node's mirrors and feeds. Clones share the same values.
 #[derive(Clone, Debug, Default)]

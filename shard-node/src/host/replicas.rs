@@ -13,8 +13,8 @@ use weir_proto::{MirrorRange, NamedInterest, extensions, wire};
 
 use super::Host;
 use crate::feed::consistency::{ChecksumQuery, REPLICA_POLL_INTERVAL, ReplicaChecksum, Replicas};
-use crate::nodes::Nodes;
-use crate::subscriber::LocalReplica;
+use crate::follower::local::LocalReplica;
+use crate::peers::Nodes;
 
 /// The replicas on all nodes.
 #[derive(Debug)]

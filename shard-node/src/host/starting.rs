@@ -13,7 +13,7 @@ use weir_core::mirror::MirrorEncoding;
 use weir_core::{GroupResource, GroupVersionResource};
 
 use super::Host;
-use crate::feeds::starting;
+use crate::feed_registry::starting;
 
 /// How long startup waits for the replicas' mirrors.
 const REPLICAS_LIMIT: Duration = Duration::from_secs(10);

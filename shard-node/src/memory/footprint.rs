@@ -2,7 +2,7 @@
 
 use weir_core::MirrorId;
 
-use crate::node::cell::NodeCell;
+use crate::shard::cell::NodeCell;
 
 /// The accounted bytes of one mirror.
 #[derive(Clone, Debug)]

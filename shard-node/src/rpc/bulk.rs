@@ -5,7 +5,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use weir_core::message::{CountRequest, Counted, SnapshotStart, Unanswered};
 use weir_daemon::peer::Caller;
 
-use crate::node::cell::NodeCell;
+use crate::shard::cell::NodeCell;
 
 /// The most reads in flight for proxies; further ones wait. Each references a chunk of up to 2,000 objects
 /// and holds one or two messages of `BATCH_BYTES`: 64 × 2 × 256 KiB = 32 MiB.

@@ -22,12 +22,12 @@ use weir_proto::{Encoded, MirrorRange, Spoken, extensions, wire};
 
 use self::encode::Encodings;
 use self::subscribe::Heard;
-use super::out::{self, Answers};
+use super::sender::{self, Answers};
 use crate::feed::consistency::Comparison;
+use crate::feed::freshness::scope::{self, Detail};
 use crate::feed::handle::FeedHandle;
 use crate::feed::ring::Standing;
-use crate::feed::scope::{self, Detail};
-use crate::feeds::{Feeds, NoFeed};
+use crate::feed_registry::{Feeds, NoFeed};
 use crate::refusal;
 
 /// Serves the feeds of this process. Clones share the same state.
@@ -66,7 +66,7 @@ impl wire::feed_server::Feed for FeedService {
         let standing = Standing { history, after, writer: writer.unwrap_or_default() };
         let subscribed = feeds.subscribe(&range.mirror, standing).await;
         let subscription = subscribed.map_err(|why| refused(why, &range))?;
-        let (out, answers) = out::channel(lifecycle);
+        let (out, answers) = sender::channel(lifecycle);
         let knows_releases = writer.is_some();
         let heard = Heard { range, protocol, knows_releases };
         let task = subscribe::run(subscription, heard, encodings.clone(), out);

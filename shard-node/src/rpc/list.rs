@@ -13,9 +13,9 @@ use weir_proto::read::ListAnswer;
 use weir_proto::wire;
 
 use super::Serving;
-use super::out::{Lost, Out};
+use super::sender::{Lost, Out};
 use crate::host::Hosted;
-use crate::node::cell::NodeCell;
+use crate::shard::cell::NodeCell;
 
 /// A snapshot read in progress.
 struct Listing {

@@ -7,7 +7,7 @@ use weir_proto::liveness::ReportRequest;
 use weir_proto::wire;
 
 use super::access::{self, Method};
-use crate::feeds::Feeds;
+use crate::feed_registry::Feeds;
 
 /// Reports on the feeds of this process.
 #[derive(Debug)]

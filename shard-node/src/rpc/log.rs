@@ -13,9 +13,9 @@ use weir_proto::read::LogAnswer;
 use weir_proto::{MirrorRange, wire};
 
 use super::Serving;
-use super::out::{Lost, Out};
+use super::sender::{Lost, Out};
 use crate::host::Hosted;
-use crate::node::cell::NodeCell;
+use crate::shard::cell::NodeCell;
 
 /// A log read in progress.
 struct Replay {

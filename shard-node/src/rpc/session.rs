@@ -27,10 +27,10 @@ use weir_proto::{Encoded, ProtocolError, Spoken, wire};
 use self::carried::{Carried, OpenError};
 use self::pace::{News, Pace};
 use super::Serving;
-use super::out::{Lost, Out};
+use super::sender::{Lost, Out};
 use crate::host::Hosted;
-use crate::node::SessionId;
-use crate::node::cell::Wake;
+use crate::shard::SessionId;
+use crate::shard::cell::Wake;
 
 /// The timeout for the peer's `Hello`.
 const HELLO_LIMIT: Duration = Duration::from_secs(5);

@@ -26,7 +26,7 @@ use super::ShardService;
 use super::metrics::Metrics;
 use super::mirrors::Mirrors;
 use crate::host::Hosted;
-use crate::node::cell::NodeCell;
+use crate::shard::cell::NodeCell;
 use crate::testing::{rv, table};
 use fixed::Fixed;
 

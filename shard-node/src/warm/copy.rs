@@ -19,8 +19,8 @@ use weir_proto::ProtocolError;
 use weir_proto::read::{List, ListAnswer, Log, LogAnswer};
 
 use super::Donor;
-use crate::node::cell::NodeCell;
-use crate::nodes::{AskError, Nodes};
+use crate::peers::{AskError, Nodes};
+use crate::shard::cell::NodeCell;
 use crate::store::Now;
 
 /// For each attempt, the copy starts at the floor plus the window's length divided by this number. The floor

@@ -8,8 +8,8 @@ use tokio::time::timeout;
 use weir_core::{MirrorId, SlotSet};
 use weir_proto::session::Unmirrored;
 use weir_shard_node::memory::{Admission, Keeper, MemoryMetrics};
-use weir_shard_node::node::SessionId;
-use weir_shard_node::node::cell::Wake;
+use weir_shard_node::shard::SessionId;
+use weir_shard_node::shard::cell::Wake;
 
 use crate::world::{LIMIT, Plan, World, pods, until};
 

@@ -9,9 +9,9 @@ use weir_core::message::{InterestEvent, LogRequest};
 use weir_core::release::Writer;
 use weir_core::{ResourceVersion, SlotSet, WindowBounds};
 use weir_daemon::peer::PeerPort;
+use weir_shard_node::follower::{FollowMetrics, Follower};
 use weir_shard_node::host::Hosted;
-use weir_shard_node::node::cell::NodeCell;
-use weir_shard_node::remote::{FollowMetrics, Follower};
+use weir_shard_node::shard::cell::NodeCell;
 use weir_shard_node::warm::{self, Donor};
 use weir_sim::Churn;
 

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use weir_core::message::{FromNode, ToNode};
 use weir_core::{History, ResourceVersion};
 use weir_proxy::merge::NodeIndex;
-use weir_shard_node::node::SessionId;
+use weir_shard_node::shard::SessionId;
 
 use crate::shard::Shard;
 

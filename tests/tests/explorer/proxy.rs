@@ -14,7 +14,7 @@ use weir_core::statement::Statement;
 use weir_core::{ResourceVersion, SlotSet};
 use weir_proxy::hub::{Hub, HubBounds};
 use weir_proxy::merge::{Asked, InterestId, Merges, NodeIndex, Output};
-use weir_shard_node::node::SessionId;
+use weir_shard_node::shard::SessionId;
 
 use crate::line::{Line, State};
 use crate::reached::Reached;

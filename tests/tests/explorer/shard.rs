@@ -5,7 +5,7 @@ use weir_core::message::FeedMessage;
 use weir_core::release::Writer;
 use weir_proxy::merge::NodeIndex;
 use weir_shard_node::feed::ring::{Next, Standing, SubscriberId};
-use weir_shard_node::node::{Node, Outgoing};
+use weir_shard_node::shard::{Node, Outgoing};
 use weir_shard_node::store::Now;
 
 use crate::feed::Feed;

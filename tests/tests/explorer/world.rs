@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use weir_core::message::FromNode;
 use weir_core::{History, ResourceVersion, SlotSet};
-use weir_shard_node::node::Outgoing;
+use weir_shard_node::shard::Outgoing;
 use weir_tests::model::{Pod, Upstream, Wanted};
 
 use crate::client::{Around, Client};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use weir_shard_node::remote::FollowLimits;
+use weir_shard_node::follower::FollowLimits;
 use weir_tests::checker::Listing;
 
 use crate::faults::{finish, watchers};

@@ -62,7 +62,7 @@ fn f15_a_copy_answers_from_where_it_began_and_what_lies_before_is_the_donors() {
     script.feed(0, 5);
     let log = copied_log(&script, 2).unwrap();
     script.tell(1, &log).unwrap();
-    let windows: Vec<_> = script.nodes.iter().filter_map(weir_shard_node::node::Node::window).collect();
+    let windows: Vec<_> = script.nodes.iter().filter_map(weir_shard_node::shard::Node::window).collect();
     assert_eq!((windows[0].floor, windows[1].floor), (rv(1), rv(2)));
     assert_eq!((windows[0].frontier, windows[1].frontier), (rv(5), rv(5)));
     assert_eq!(

@@ -6,7 +6,7 @@ use weir_core::message::{
 };
 use weir_core::{History, SlotSet};
 use weir_proxy::merge::ShardIndex;
-use weir_shard_node::node::SessionId;
+use weir_shard_node::shard::SessionId;
 use weir_tests::model::Wanted;
 
 use crate::script::{Script, pod_in, rv, wide};

@@ -42,7 +42,7 @@ fn f11_no_node_answers_as_near_as_possible() {
         behind.snapshot(&request(slots(1), 2, None)).unwrap_err(),
         Unanswered::NotReached { frontier: rv(1) }
     );
-    let windows = script.nodes.iter().filter_map(weir_shard_node::node::Node::window);
+    let windows = script.nodes.iter().filter_map(weir_shard_node::shard::Node::window);
     assert_eq!(Window::highest_common(windows), None);
 }
 

@@ -10,7 +10,7 @@ use weir_core::message::{
 use weir_core::statement::{Gap, Statement};
 use weir_core::{ResourceVersion, Slot, SlotSet, SourceId, WindowBounds};
 use weir_proxy::merge::{Asked, InterestId, Merges, NodeIndex, Output};
-use weir_shard_node::node::{Node, SessionId};
+use weir_shard_node::shard::{Node, SessionId};
 use weir_tests::model::{Pod, Upstream, Wanted};
 
 const SESSION: SessionId = SessionId(0);

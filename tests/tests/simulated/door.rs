@@ -2,7 +2,7 @@
 //! judged, of what was let in and of what came to others.
 
 use futures_util::future::join_all;
-use weir_proxy::http::clients::{AtOnce, ClientLimits};
+use weir_proxy::flow_control::{AtOnce, ClientLimits};
 use weir_sim::{Right, User};
 
 use crate::client::{Answer, Client, Protocol, header};

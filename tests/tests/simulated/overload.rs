@@ -6,7 +6,7 @@
 use futures_util::future::join_all;
 use tokio::time::timeout;
 use weir_core::message::EventKind;
-use weir_proxy::http::clients::Allowance;
+use weir_proxy::flow_control::Allowance;
 use weir_sim::{Right, User};
 use weir_tests::checker::{Listing, Watch};
 

@@ -22,7 +22,7 @@ use weir_upstream::{BoxError, ConnectError, Connection, Role, SendError, Upstrea
 
 use super::{Kind, Metadata, Rbac, RbacObject};
 use crate::auth::Authorizer;
-use crate::auth::standings::Named;
+use crate::auth::grants::Named;
 
 /// Objects per list page.
 const PAGE: usize = 500;

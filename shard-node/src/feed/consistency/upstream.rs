@@ -10,11 +10,11 @@ use weir_core::object::list_reader::ListReader;
 use weir_core::{Checksum, RequestTarget, ResourceVersion, Slot, SlotSet};
 use weir_upstream::{Connection, Instance, Role};
 
-use crate::feed::failure::{ReadError, within};
+use crate::feed::error::{ReadError, within};
+use crate::feed::freshness::scope::{self, Detail, Entry};
 use crate::feed::list::ListingError;
 use crate::feed::page_retry::PageRetry;
 use crate::feed::request::{self, RequestError};
-use crate::feed::scope::{self, Detail, Entry};
 
 /// The apiserver's own timeout for a list.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);

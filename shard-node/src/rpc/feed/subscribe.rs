@@ -10,8 +10,8 @@ use weir_proto::feed::{FeedAnswer, Subscribed};
 use weir_proto::{Encoded, MirrorRange, Protocol, wire};
 
 use super::encode::Encodings;
-use crate::feeds::{FeedLost, LocalSubscription, Said};
-use crate::rpc::out::{Lost, Out};
+use crate::feed_registry::{FeedLost, LocalSubscription, Said};
+use crate::rpc::sender::{Lost, Out};
 
 /// A subscriber's slots and capabilities.
 pub(super) struct Heard {

@@ -12,8 +12,8 @@ use weir_proto::ProtocolError;
 use weir_proto::session::{Attached, MirrorNumber, Names, Open, Said};
 
 use crate::host::Hosted;
-use crate::node::SessionId;
-use crate::node::cell::{Outbox, Wake};
+use crate::shard::SessionId;
+use crate::shard::cell::{Outbox, Wake};
 
 /// The most registrations plus names for one session on one mirror. An event that matches all of them takes
 /// about 9 bytes per registration: 1.2 MB, which with two objects of 3 MiB is within the message size limit.

@@ -22,7 +22,7 @@ use weir_proto::{Encoded, Spoken, wire};
 use super::super::testing::{Mirror, Node, Peer, brief, mirror_id, open, schema};
 use super::listing::question;
 use super::pods;
-use crate::node::SessionId;
+use crate::shard::SessionId;
 use crate::testing::Pod;
 use weir_core::interest::Interest;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use weir_proxy::mirror::registry::Mirrors;
 use weir_shard_node::memory::{Admission, Holder, Keeper, MemoryMetrics};
-use weir_shard_node::node::cell::NodeCell;
+use weir_shard_node::shard::cell::NodeCell;
 use weir_sim::Fits;
 
 use super::World;

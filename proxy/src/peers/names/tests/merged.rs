@@ -7,7 +7,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use weir_core::WindowBounds;
 use weir_core::message::FeedMessage;
-use weir_shard_node::node::{Node, SessionId};
+use weir_shard_node::shard::{Node, SessionId};
 
 use super::line::{KEYS, World, by_name};
 use super::*;

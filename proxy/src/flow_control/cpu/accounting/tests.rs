@@ -1,0 +1,210 @@
+//! Tests of how the connections of several clients are scheduled.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use futures_util::FutureExt;
+use http::header::AUTHORIZATION;
+use http::request::Parts;
+use http::{Request, StatusCode};
+use tokio::task::JoinSet;
+
+use super::*;
+use crate::flow_control::cpu::scheduler::{HEAVY, SEVERAL};
+use crate::flow_control::{Allowance, ClientLimits};
+
+const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+/// More CPU time than any test uses.
+const PLENTY: Duration = Duration::from_secs(3_600);
+
+impl Owner {
+    /// Runs a future in the time slices of a client that stays light.
+    fn work<'a, T: Send + 'a>(&self, future: impl Future<Output = T> + Send + 'a) -> BoxFuture<'a, T> {
+        let mut work = Work { future: Box::pin(future), owner: self.clone(), takes_turns: true };
+        Box::pin(async move { work.run_while(Weight::Light).await.expect("it is light") })
+    }
+
+    fn spend(&self, time: Duration) {
+        self.turns().expect("limits").spend(time);
+    }
+}
+
+/// The headers of a request on `connection`.
+fn request(token: &str, connection: &Owner) -> Parts {
+    let request =
+        Request::builder().header(AUTHORIZATION, format!("Bearer {token}")).extension(connection.clone());
+    request.body(()).unwrap().into_parts().0
+}
+
+fn clients(turns: usize) -> Clients {
+    let micros = PLENTY.as_micros() as u64;
+    let processor = Allowance { a_second: micros, at_once: micros };
+    Clients::new(ClientLimits { turns, processor, ..ClientLimits::default() })
+}
+
+/// Simulates a successful request by the client with `token`.
+fn ask(clients: &Clients, token: &str, connection: &Owner) {
+    let mut request = request(token, connection);
+    clients.asks(&mut request);
+    clients.claim(&request).settle(Voucher::Mirror, StatusCode::OK);
+}
+
+/// A new connection that is attributed to the client with `token`.
+fn connection(clients: &Clients, token: &str) -> Owner {
+    let connection = clients.connected(ADDRESS);
+    ask(clients, token, &connection);
+    connection
+}
+
+/// Whether `other` gets a time slice while `one` holds one.
+fn is_worked_on_beside(one: &Owner, other: &Owner) -> bool {
+    one.work(async { other.work(async {}).now_or_never().is_some() })
+        .now_or_never()
+        .expect("a time slice is free")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clients_connections_share_time_slices_while_others_are_active() {
+    let clients = clients(1);
+    let [one, two] = [(); 2].map(|()| connection(&clients, "noisy"));
+    tokio::time::advance(SEVERAL).await;
+    ask(&clients, "noisy", &one);
+    assert!(is_worked_on_beside(&one, &two), "a lone client is not limited");
+    let other = connection(&clients, "other");
+    assert!(!is_worked_on_beside(&one, &two));
+    assert!(is_worked_on_beside(&one, &other) && is_worked_on_beside(&other, &one));
+    ask(&clients, "other", &two);
+    assert!(is_worked_on_beside(&one, &two), "the connection changed clients");
+    tokio::time::advance(SEVERAL).await;
+    ask(&clients, "other", &two);
+    assert!(is_worked_on_beside(&two, &other), "it is alone again");
+    assert!(!is_worked_on_beside(&one, &one.clone()), "an inactive client is still limited");
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_limits_no_connection_waits() {
+    let clients = Clients::unlimited();
+    let [one, two, _other] = ["noisy", "noisy", "other"].map(|token| connection(&clients, token));
+    assert!(is_worked_on_beside(&one, &two));
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiters_are_woken_in_order_and_a_dropped_one_wakes_the_next() {
+    let clients = clients(1);
+    let [one, two, three, four] = [(); 4].map(|()| connection(&clients, "noisy"));
+    let _other = connection(&clients, "other");
+    let (called, work) = (AtomicUsize::new(0), |connection: &Owner| connection.work(async {}));
+    let (mut second, mut third, mut fourth) = (work(&two), work(&three), work(&four));
+    one.work(async {
+        assert!((&mut second).now_or_never().is_none());
+        assert!((&mut third).now_or_never().is_none() && (&mut fourth).now_or_never().is_none());
+    })
+    .now_or_never()
+    .expect("a time slice is free");
+    assert!((&mut third).now_or_never().is_none(), "the second is ahead in the queue");
+    let last = async {
+        fourth.await;
+        called.fetch_add(1, Ordering::Relaxed);
+    };
+    let first = async {
+        tokio::task::yield_now().await;
+        assert_eq!(called.load(Ordering::Relaxed), 0, "two waiters are ahead");
+        drop(second);
+        third.await;
+    };
+    tokio::join!(last, first);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn concurrency_stays_within_the_limit_and_all_work_completes() {
+    const TURNS: usize = 2;
+    let clients = clients(TURNS);
+    let _other = connection(&clients, "other");
+    let (now, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let mut tasks = JoinSet::new();
+    for number in 0..200 {
+        let (connection, other) = (connection(&clients, "noisy"), clients.connected(ADDRESS));
+        let (clients, now, most) = (clients.clone(), now.clone(), most.clone());
+        let mut left = 100;
+        let work = poll_fn(move |context| {
+            most.fetch_max(now.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+            ask(&clients, "other", &other);
+            ask(&clients, "noisy", &other);
+            left -= 1;
+            context.waker().wake_by_ref();
+            now.fetch_sub(1, Ordering::SeqCst);
+            if left == 0 { Poll::Ready(()) } else { Poll::Pending }
+        });
+        let work = connection.work(work);
+        tasks.spawn(async move {
+            if number % 10 == 0 {
+                // A connection that closes while it waits.
+                let _ = futures_util::future::select(work, Box::pin(tokio::task::yield_now())).await;
+            } else {
+                work.await;
+            }
+        });
+    }
+    let all = tasks.join_all();
+    tokio::time::timeout(Duration::from_secs(60), all).await.expect("all tasks complete");
+    assert!((1..=TURNS).contains(&most.load(Ordering::SeqCst)), "{most:?}");
+}
+
+fn is_in_background() -> bool {
+    std::thread::current().name() == Some("background")
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_heavy_clients_connections_run_in_the_background() {
+    let clients = clients(1);
+    let [one, two, other] = ["noisy", "noisy", "other"].map(|token| connection(&clients, token));
+    one.spend(2 * PLENTY);
+    assert!(!other.serve(Box::pin(async { is_in_background() })).await, "another client");
+    let work = async {
+        let mut begun = JoinSet::new();
+        begun.spawn(async { is_in_background() });
+        assert_eq!(begun.join_all().await, [false], "spawned tasks use the main runtime");
+        assert!(is_in_background(), "another connection of the same client");
+        tokio::time::sleep(HEAVY).await;
+        tokio::task::yield_now().await;
+        assert!(!is_in_background(), "the client is light again");
+    };
+    two.serve(Box::pin(work)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn made_up_tokens_get_no_time_slices() {
+    let clients = clients(1);
+    let tries = |token, connection: &Owner, status| {
+        let mut request = request(token, connection);
+        clients.asks(&mut request);
+        clients.claim(&request).settle(Voucher::Upstream, status);
+    };
+    let [one, two] = [(); 2].map(|()| clients.connected(ADDRESS));
+    tries("made", &one, StatusCode::UNAUTHORIZED);
+    tries("up", &two, StatusCode::UNAUTHORIZED);
+    assert!(!is_worked_on_beside(&one, &two), "both connections belong to the address");
+    tries("noisy", &one, StatusCode::OK);
+    tries("overlooked", &one, StatusCode::OK);
+    assert!(is_worked_on_beside(&one, &two) && !is_worked_on_beside(&one, &connection(&clients, "noisy")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn heaviness_applies_to_new_connections_and_pending_requests_unless_alone() {
+    let clients = clients(1);
+    connection(&clients, "noisy").spend(2 * PLENTY);
+    let waiting = || tokio::task::yield_now().map(|()| is_in_background()).boxed();
+    assert!(!connection(&clients, "noisy").decide(waiting()).await);
+    connection(&clients, "other");
+    assert!(connection(&clients, "noisy").decide(waiting()).await);
+}
+
+#[tokio::test]
+async fn background_work_is_aborted_with_its_caller() {
+    let clients = clients(1);
+    let (noisy, (held, gone)) = (connection(&clients, "noisy"), tokio::sync::oneshot::channel::<()>());
+    connection(&clients, "other");
+    noisy.spend(2 * PLENTY);
+    let endless = std::future::pending().map(move |()| drop(held));
+    assert!(noisy.serve(Box::pin(endless)).now_or_never().is_none());
+    tokio::time::timeout(Duration::from_secs(60), gone).await.expect("it is dropped").unwrap_err();
+}

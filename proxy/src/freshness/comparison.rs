@@ -1,0 +1,105 @@
+//! Freshness proofs by comparison: chooses the scope to probe and checks the mirror against upstream's
+//! response.
+
+use std::sync::Arc;
+
+use weir_core::interest::{Interest, Scope};
+use weir_core::{ResourceVersion, Slot};
+use weir_shard_node::feed::freshness::scope::{MAX_OBJECTS, MAX_SHARED};
+
+use super::Fresh;
+use crate::mirror::Mirror;
+use crate::mirror::consistency::{self, Suspicion};
+use crate::mirror::proofs::Proof;
+
+/// Probes `asked` and waits until the mirror matches upstream's response or reaches its revision.
+///
+/// A single-object read compares only that object; other reads compare the whole probed scope. A difference
+/// proves nothing, because the missing events are normally in flight; if not, the consistency check detects
+/// it. Returns `None` if the probe fails or its revision is below `wanted`.
+pub(super) async fn by_comparison(
+    mirror: &Mirror,
+    (scope, asked): (&Scope, &Scope),
+    wanted: ResourceVersion,
+) -> Option<Fresh> {
+    let is_one = scope.is_one_object(mirror.spec().is_namespaced);
+    let scope = if is_one { scope } else { asked };
+    let history = mirror.shards().history();
+    let held = mirror.feed().part(asked.clone(), scope).await.filter(|held| held.revision() >= wanted)?;
+    let part = consistency::everything_in(scope.clone());
+    // A key has one UID at a time: if that UID's shard has the object, no other shard does.
+    let slot = held.entries().first().filter(|_| is_one).map(|entry| Slot::of_uid(&entry.uid));
+    let within = (asked != scope).then(|| asked.clone());
+    let mut suspicion =
+        history.map(|history| Suspicion { history, scope: scope.clone(), held: held.clone(), within });
+    let mut frontier = mirror.fanout().frontier();
+    let mut by_revision = Proof::Revision;
+    loop {
+        let fresh = match mirror.newest() {
+            Some(at) if at >= held.revision() => Some(Fresh::at(at).proved_by(by_revision)),
+            Some(at) => match consistency::differing(mirror, (&part, slot), at, &held).await {
+                Some(0) => {
+                    Some(Fresh { label: held.revision(), slot, ..Fresh::at(at).proved_by(Proof::Comparison) })
+                }
+                Some(_) => {
+                    suspicion.take().into_iter().for_each(|suspicion| mirror.suspect(suspicion));
+                    None
+                }
+                None => None,
+            },
+            None => None,
+        };
+        if let Some(fresh) = fresh {
+            mirror.proved(fresh.label);
+            return Some(fresh);
+        }
+        // From here on, a catch-up may be what advances the mirror.
+        by_revision = Proof::CatchUp;
+        // The sender lives in the fan-out that the mirror holds, so the channel cannot close.
+        let _ = frontier.changed().await;
+    }
+}
+
+/// Chooses the scope to probe: a single object by name, or its namespace if there are too many such probes.
+/// Widens to the whole resource if that is cheaper than all callers' probes together.
+pub(super) async fn asked(mirror: &Mirror, scope: &Scope) -> Scope {
+    let namespace = Scope { namespace: scope.namespace.clone(), name: None };
+    if !scope.is_one_object(mirror.spec().is_namespaced) {
+        return namespace;
+    }
+    let may_be_named = mirror.points().take(scope.namespace.as_ref());
+    let worth = mirror.points().crowd(scope.namespace.as_ref()).max((!may_be_named).then_some(MAX_OBJECTS));
+    if let Some(worth) = worth
+        && mirror
+            .points()
+            .size(count(mirror, &Scope::default(), MAX_SHARED))
+            .await
+            .is_some_and(|objects| objects <= worth)
+    {
+        return Scope::default();
+    }
+    if may_be_named { scope.clone() } else { namespace }
+}
+
+/// The scope to compare, or `None` if `asked` is too large. A single-object read in a large namespace
+/// compares just that object, which costs upstream no more than serving the read.
+pub(super) async fn comparable(mirror: &Mirror, scope: &Scope, asked: &Scope) -> Option<Scope> {
+    // A scope wider than the namespace was already counted when it was chosen.
+    let is_shared = asked.namespace != scope.namespace;
+    if asked.name.is_some() || is_shared || count(mirror, asked, MAX_OBJECTS).await.is_some() {
+        return Some(asked.clone());
+    }
+    scope.is_one_object(mirror.spec().is_namespaced).then(|| scope.clone())
+}
+
+/// Whether a scope is small enough to compare.
+pub(super) async fn is_small(mirror: &Mirror, scope: &Scope) -> bool {
+    comparable(mirror, scope, &Scope { name: None, ..scope.clone() }).await.is_some()
+}
+
+/// Counts the objects in a scope. `None` if there are more than `most` or the count fails.
+async fn count(mirror: &Mirror, scope: &Scope, most: usize) -> Option<usize> {
+    let everything = Arc::new(Interest::all_of(scope.clone()));
+    let counted = mirror.shards().count(&everything, (mirror.newest()?, None), most + 1).await.ok()?;
+    (counted.objects <= most).then_some(counted.objects)
+}

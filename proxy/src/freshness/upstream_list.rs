@@ -1,0 +1,129 @@
+//! Reads a watch's initial events from upstream when the mirror cannot prove freshness.
+//!
+//! The list is paginated, comes from one snapshot and uses the client's credentials. The watch then continues
+//! in the mirror from the list's revision, so no watch stays open at upstream.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use http::StatusCode;
+use http::request::Parts;
+use http_body_util::BodyExt;
+use weir_core::interest::Interest;
+use weir_core::mirror::MirrorSpec;
+use weir_core::object::list_reader::{ListEnvelope, ListReader};
+use weir_core::{Object, RequestTarget, ResourceVersion, Status};
+use weir_upstream::BoxError;
+
+use crate::flow_control::fallback::Place;
+use crate::passthrough::{PassedBody, Passthrough};
+use crate::shards::snapshot::batch_of;
+
+/// Objects per page.
+const PAGE: usize = 500;
+
+/// The parameters of an upstream list.
+#[derive(Clone, Debug)]
+pub struct PageSource {
+    /// The upstream client.
+    pub passthrough: Passthrough,
+    /// The client's request, which supplies the credentials.
+    pub client: Parts,
+    /// The resource to list.
+    pub spec: Arc<MirrorSpec>,
+    /// The scope and filter.
+    pub interest: Arc<Interest>,
+    /// The selector query parameters to send upstream.
+    pub selectors: Vec<(&'static str, String)>,
+}
+
+/// An upstream list in progress, with its fallback limiter permit.
+pub struct Pages {
+    source: PageSource,
+    at: ResourceVersion,
+    ready: VecDeque<Arc<Object>>,
+    next: Option<String>,
+    _place: Place,
+}
+
+/// A failure to read a page.
+#[derive(Debug, thiserror::Error)]
+enum PageError {
+    #[error("upstream refused a page with {0}")]
+    Refused(StatusCode),
+    #[error("upstream did not answer: {}", .0.message)]
+    Unanswered(Box<Status>),
+    #[error("a page at {got} in a list at {expected}")]
+    Mixed { expected: ResourceVersion, got: ResourceVersion },
+}
+
+// === impl PageSource ===
+
+impl PageSource {
+    /// Reads the first page. With a `limit`, reads at most that many objects and no further pages.
+    pub async fn open(self, limit: Option<usize>, place: Place) -> Result<Pages, BoxError> {
+        let (objects, envelope) = self.page(limit.unwrap_or(PAGE), None).await?;
+        let next = envelope.continue_token.filter(|_| limit.is_none());
+        Ok(Pages { source: self, at: envelope.resource_version, ready: objects, next, _place: place })
+    }
+
+    async fn page(
+        &self,
+        limit: usize,
+        token: Option<&str>,
+    ) -> Result<(VecDeque<Arc<Object>>, ListEnvelope), BoxError> {
+        let namespace = self.interest.scope.namespace.as_deref();
+        let mut target =
+            RequestTarget::collection(&self.spec.id.resource, namespace).with_param("limit", limit);
+        for (name, value) in &self.selectors {
+            target = target.with_param(name, value);
+        }
+        let path = target.with_optional_param("continue", token).to_string();
+        let accept = self.spec.id.encoding.accept_list();
+        let answer = self.passthrough.read_for(&self.client, (&path, &accept)).await;
+        let answer = answer.map_err(|status| PageError::Unanswered(Box::new(status)))?;
+        if answer.status() != StatusCode::OK {
+            return Err(PageError::Refused(answer.status()).into());
+        }
+        self.read(answer.into_body()).await
+    }
+
+    async fn read(&self, mut body: PassedBody) -> Result<(VecDeque<Arc<Object>>, ListEnvelope), BoxError> {
+        let (mut reader, mut objects) = (ListReader::new(self.spec.id.encoding.format), VecDeque::new());
+        while let Some(frame) = body.frame().await {
+            let Ok(data) = frame?.into_data() else { continue };
+            reader.push(&data);
+            while let Some(item) = reader.next_item()? {
+                let object = Object::parse(item, &self.spec.schema)?;
+                // Upstream does not apply the shard selector.
+                if self.interest.matches(&object) {
+                    objects.push_back(Arc::new(object));
+                }
+            }
+        }
+        Ok((objects, reader.finish()?))
+    }
+}
+
+// === impl Pages ===
+
+impl Pages {
+    /// The list's revision.
+    pub fn at(&self) -> ResourceVersion {
+        self.at
+    }
+
+    /// The next batch of objects in key order. Empty at the end.
+    pub async fn next(&mut self) -> Result<Vec<Arc<Object>>, BoxError> {
+        while self.ready.is_empty() {
+            let Some(token) = self.next.take() else { return Ok(Vec::new()) };
+            let (objects, envelope) = self.source.page(PAGE, Some(&token)).await?;
+            let (expected, got) = (self.at, envelope.resource_version);
+            if got != expected {
+                return Err(PageError::Mixed { expected, got }.into());
+            }
+            (self.ready, self.next) = (objects, envelope.continue_token);
+        }
+        Ok(self.ready.drain(..batch_of(self.ready.iter())).collect())
+    }
+}

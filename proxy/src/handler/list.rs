@@ -1,0 +1,253 @@
+//! Serves lists from a mirror: chooses the revision, reads the objects and paginates. A list that cannot be
+//! served exactly is passed through.
+
+use std::sync::Arc;
+
+use weir_core::continue_token::{ContinueToken, KeySpelling, TokenVersion};
+use weir_core::interest::{Interest, Scope};
+use weir_core::message::{SnapshotStart, Unanswered};
+use weir_core::mirror::Format;
+use weir_core::options::{Freshness, ListAt, ListIntent, PageLimit, Reach};
+use weir_core::{ObjectKey, ResourceVersion, Status};
+
+use crate::freshness::prefetch::Ahead;
+use crate::freshness::{self, Fresh, NotFresh, Otherwise};
+use crate::mirror::Mirror;
+use crate::mirror::proofs::Proof;
+use crate::mirror::remaining::Place;
+use crate::passthrough::Passed;
+use crate::response::list::{Items, ListMeta};
+
+/// A protobuf list with fewer objects is read up front instead of being counted first.
+const AT_ONCE: usize = 64;
+
+/// The outcome of a list.
+#[derive(Debug)]
+pub enum Listed {
+    /// The list from the mirror, with its freshness proof if one was required.
+    Answer(ListMeta, Items, Option<Proof>),
+    /// Pass the request through.
+    Pass(Passed),
+    /// Respond with this error.
+    Refuse(Status),
+}
+
+/// A list request against a mirror.
+#[derive(Debug)]
+pub struct Listing<'a> {
+    /// The mirror to read.
+    pub mirror: &'a Mirror,
+    /// The scope and selectors.
+    pub interest: Arc<Interest>,
+    /// The namespace that continue tokens are relative to.
+    pub namespace: Option<&'a str>,
+    /// Whether the list can match more than one object.
+    pub reach: Reach,
+    /// The prefetched freshness proof, if any.
+    pub ahead: &'a Ahead,
+    /// The fallback if the mirror cannot prove freshness in time.
+    pub otherwise: Otherwise,
+}
+
+/// The exact revision that a list requests, by `resourceVersionMatch=Exact` or a continue token.
+pub fn exactly(at: &ListAt) -> Option<ResourceVersion> {
+    match at {
+        ListAt::Exact(at) => Some(*at),
+        ListAt::Continue(continuation) => match continuation.decode(ContinueToken::decode).ok()?.rv {
+            TokenVersion::At(at) => Some(at),
+            TokenVersion::Latest => None,
+        },
+        ListAt::Latest(_) | ListAt::Stored(_) => None,
+    }
+}
+
+// === impl Listing ===
+
+impl Listing<'_> {
+    /// Serves the list.
+    pub async fn answer(&self, intent: &ListIntent) -> Listed {
+        let (at, start) = match self.place(&intent.at).await {
+            Ok(place) => place,
+            Err(other) => return other,
+        };
+        let read = match intent.limit {
+            None => self.whole(at, start).await,
+            Some(limit) => self.page(at, start, limit).await,
+        };
+        read.map_or_else(
+            |unanswered| self.unanswered(unanswered, at.content),
+            |(meta, items)| Listed::Answer(meta, items, at.proof),
+        )
+    }
+
+    /// Resolves the revision and start key.
+    async fn place(&self, at: &ListAt) -> Result<(Fresh, Option<SnapshotStart>), Listed> {
+        match at {
+            ListAt::Latest(freshness) => Ok((self.newest(*freshness).await?, None)),
+            ListAt::Exact(at) => Ok((self.exactly(*at).await?, None)),
+            ListAt::Stored(at) if self.is_yet_to_come(*at) => Err(Listed::Pass(Passed::NotReached)),
+            ListAt::Stored(at) => Ok((self.newest(Freshness::NotOlderThan(*at)).await?, None)),
+            ListAt::Continue(continuation) => {
+                let token = continuation.decode(ContinueToken::decode).map_err(Listed::Refuse)?;
+                let start = Some(self.start(&token));
+                match token.rv {
+                    TokenVersion::At(at) => Ok((self.exactly(at).await?, start)),
+                    TokenVersion::Latest => Ok((self.newest(Freshness::Consistent).await?, start)),
+                }
+            }
+        }
+    }
+
+    /// The newest state, once it is fresh enough.
+    async fn newest(&self, freshness: Freshness) -> Result<Fresh, Listed> {
+        let what = (self.mirror, &self.interest.scope);
+        self.ahead.reach(what, freshness, self.otherwise).await.map_err(|not_fresh| match not_fresh {
+            NotFresh::Pass(why) => Listed::Pass(why),
+            NotFresh::Refuse(status) => Listed::Refuse(*status),
+        })
+    }
+
+    /// Waits for the mirror to reach `at`. A single-object list at a future revision is passed through,
+    /// because upstream reads it from storage and returns a different error.
+    async fn exactly(&self, at: ResourceVersion) -> Result<Fresh, Listed> {
+        if self.reach == Reach::Object && self.is_yet_to_come(at) {
+            return Err(Listed::Pass(Passed::NotReached));
+        }
+        match freshness::come_to(self.mirror, at).await {
+            Ok(()) => Ok(Fresh::at(at)),
+            Err(NotFresh::Pass(why)) => Err(Listed::Pass(why)),
+            Err(NotFresh::Refuse(status)) => Err(Listed::Refuse(*status)),
+        }
+    }
+
+    fn is_yet_to_come(&self, at: ResourceVersion) -> bool {
+        self.mirror.newest().is_none_or(|newest| newest < at)
+    }
+
+    fn start(&self, token: &ContinueToken) -> SnapshotStart {
+        SnapshotStart::At(match self.namespace {
+            Some(namespace) => format!("{namespace}/{}", token.start).into(),
+            None => token.start.as_str().into(),
+        })
+    }
+
+    /// An unpaginated list from `start`, streamed from a snapshot.
+    async fn whole(&self, at: Fresh, start: Option<SnapshotStart>) -> Result<(ListMeta, Items), Unanswered> {
+        let (meta, shards) = (self.meta(at.label), self.mirror.shards());
+        let mut snapshot = shards.snapshot(&self.interest, at.content, start.clone()).await?;
+        if self.mirror.spec().id.encoding.format == Format::Json {
+            return Ok((meta, Items::Rest(snapshot)));
+        }
+        let first = snapshot.next(AT_ONCE).await?;
+        if first.len() < AT_ONCE {
+            return Ok((meta, Items::Page(first)));
+        }
+        // A protobuf message is prefixed with its length.
+        let counted = shards.count(&self.interest, (at.content, start.as_ref()), usize::MAX).await?;
+        Ok((meta, Items::Counted { first, rest: snapshot, bytes: counted.list_bytes }))
+    }
+
+    /// A page of at most `limit` objects. It has a continue token if the scope contains further objects, even
+    /// if none matches the selectors.
+    async fn page(
+        &self,
+        at: Fresh,
+        start: Option<SnapshotStart>,
+        limit: PageLimit,
+    ) -> Result<(ListMeta, Items), Unanswered> {
+        let limit = usize::try_from(limit.get()).unwrap_or(usize::MAX);
+        let mut page = self.mirror.shards().snapshot(&self.interest, at.content, start.clone()).await?;
+        let objects = page.next(limit).await?;
+        let mut meta = self.meta(at.label);
+        let Some(last) = objects.get(limit - 1).map(|object| object.key().clone()) else {
+            return Ok((meta, Items::Page(objects)));
+        };
+        if self.reach == Reach::Object {
+            // Upstream looks up a single key here, so it returns no continue token.
+            return Ok((meta, Items::Page(objects)));
+        }
+        let left = match self.interest.has_no_selector() {
+            true => self.remaining(at, (start.as_ref(), limit), &last).await?,
+            false => self.behind(at.content, &last, 1).await?,
+        };
+        if left > 0 {
+            meta.continue_token = self.token(&last, at.label).encode(KeySpelling::Slash);
+            meta.remaining = self.interest.has_no_selector().then_some(left);
+        }
+        Ok((meta, Items::Page(objects)))
+    }
+
+    /// Computes `remainingItemCount` for a list without selectors: the count from the page's start, minus the
+    /// page.
+    async fn remaining(
+        &self,
+        at: Fresh,
+        (start, limit): (Option<&SnapshotStart>, usize),
+        last: &ObjectKey,
+    ) -> Result<usize, Unanswered> {
+        let known = match start {
+            None => Some(self.count(at.content, None, usize::MAX).await?),
+            Some(start) => self.place_of(at, start).and_then(|place| self.mirror.remaining().from(&place)),
+        };
+        let left = match known.map(|known| known.saturating_sub(limit)) {
+            Some(left) if left > 0 => left,
+            // Never infer the end of a list from a subtraction.
+            Some(_) | None => self.behind(at.content, last, usize::MAX).await?,
+        };
+        let next = SnapshotStart::At(format!("{last}\0").into());
+        if let Some(place) = self.place_of(at, &next).filter(|_| left > 0) {
+            self.mirror.remaining().remember(place, left);
+        }
+        Ok(left)
+    }
+
+    /// The remaining-count cache key of a page that starts at a continue token.
+    fn place_of(&self, at: Fresh, start: &SnapshotStart) -> Option<Place> {
+        let SnapshotStart::At(from) = start else { return None };
+        Some(Place { at: at.label, namespace: self.interest.scope.namespace.clone(), from: from.clone() })
+    }
+
+    /// Counts the scope's objects after `last`, ignoring selectors. Counting may stop at `at_most`.
+    async fn behind(
+        &self,
+        at: ResourceVersion,
+        last: &ObjectKey,
+        at_most: usize,
+    ) -> Result<usize, Unanswered> {
+        self.count(at, Some(&SnapshotStart::Behind(last.clone())), at_most).await
+    }
+
+    async fn count(
+        &self,
+        at: ResourceVersion,
+        from: Option<&SnapshotStart>,
+        at_most: usize,
+    ) -> Result<usize, Unanswered> {
+        let scope = Scope { namespace: self.interest.scope.namespace.clone(), name: None };
+        let everything = Arc::new(Interest::all_of(scope));
+        Ok(self.mirror.shards().count(&everything, (at, from), at_most).await?.objects)
+    }
+
+    fn token(&self, last: &ObjectKey, at: ResourceVersion) -> ContinueToken {
+        let key = match self.namespace {
+            Some(_) => last.name(),
+            None => last.as_str(),
+        };
+        ContinueToken::after(key, at)
+    }
+
+    fn meta(&self, at: ResourceVersion) -> ListMeta {
+        let shard = self.interest.shard.as_ref().map(ToString::to_string);
+        ListMeta { at, continue_token: String::new(), remaining: None, shard }
+    }
+
+    /// Passes through a list that is outside the mirror's window, since upstream may be able to serve it.
+    fn unanswered(&self, unanswered: Unanswered, at: ResourceVersion) -> Listed {
+        tracing::debug!(%unanswered, %at, resource = %self.mirror.spec().id.resource, "list not in the window");
+        match unanswered {
+            Unanswered::TooOld { .. } => Listed::Pass(Passed::TooOld),
+            Unanswered::NotReached { .. } => Listed::Pass(Passed::NotReached),
+            Unanswered::NotMine | Unanswered::Empty => Listed::Pass(Passed::Loading),
+        }
+    }
+}

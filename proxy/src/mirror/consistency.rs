@@ -1,0 +1,222 @@
+//! The consistency check: compares a mirror with an upstream list at the same revision.
+//!
+//! Nothing else reveals a lost event, or a changed custom resource default, which alters bytes but not the
+//! resourceVersion. A difference counts only at the list's own revision; before that, the missing events may
+//! be in flight. An inconsistent mirror is dropped entirely, as after a restore, because clients hold
+//! revisions past events that they never received and must not resume from them.
+
+pub mod counts;
+mod draw;
+mod rebuilds;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout};
+use tracing::{error, warn};
+use weir_core::interest::{Interest, Scope};
+use weir_core::{History, ResourceVersion, Slot};
+use weir_shard_node::feed::freshness::scope::{Detail, MAX_OBJECTS, ScopeContent};
+
+use self::counts::CheckCounts;
+use self::rebuilds::Rebuilds;
+use super::Mirror;
+
+/// The interval of periodic checks. Listing the metadata of 1,000 objects costs upstream about 2 ms.
+pub const CHECK_EVERY: Duration = Duration::from_secs(300);
+/// The minimum delay before a check that a mismatch triggers. On a busy mirror, every other comparison
+/// reports one.
+const APART: Duration = Duration::from_secs(10);
+/// The timeout for the mirror to reach the list's revision.
+const COME_LIMIT: Duration = Duration::from_secs(30);
+/// The polling interval while nodes drop an invalidated history.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// Upstream's content of a scope, which the mirror may not match.
+#[derive(Clone, Debug)]
+pub struct Suspicion {
+    /// The mirror's history before the probe was sent.
+    pub history: History,
+    /// The compared scope.
+    pub scope: Scope,
+    /// Upstream's response.
+    pub held: Arc<ScopeContent>,
+    /// The wider scope that was probed, if any. It is checked too, because this mismatch replaced those of
+    /// other reads that shared the probe.
+    pub within: Option<Scope>,
+}
+
+/// The consistency checker of one mirror.
+pub(crate) struct SelfCheck {
+    mirror: Arc<Mirror>,
+    suspected: watch::Receiver<Option<Suspicion>>,
+    every: Duration,
+    counts: CheckCounts,
+    rebuilds: Rebuilds,
+}
+
+/// The result of a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Found {
+    Equal,
+    /// This many objects differ.
+    Differs(usize),
+    /// Inconclusive: the revision is outside the mirror's window, or its history changed.
+    Nothing,
+}
+
+/// Counts the objects in `part` that differ between upstream's `held` and the mirror at `at`. `None` if the
+/// mirror cannot serve that revision. With a `slot`, only that slot is read.
+pub async fn differing(
+    mirror: &Mirror,
+    (part, slot): (&Arc<Interest>, Option<Slot>),
+    at: ResourceVersion,
+    held: &ScopeContent,
+) -> Option<usize> {
+    let mut snapshot = mirror.shards().snapshot_in(part, at, slot).await.ok()?;
+    let objects = snapshot.next(MAX_OBJECTS.max(held.entries().len()) + 1).await.ok()?;
+    held.differing(objects.iter().map(|object| &**object))
+}
+
+/// An interest in all objects of a scope.
+pub fn everything_in(scope: Scope) -> Arc<Interest> {
+    Arc::new(Interest::new(scope, Default::default(), Vec::new(), None))
+}
+
+// === impl SelfCheck ===
+
+impl SelfCheck {
+    pub(crate) fn new(mirror: Arc<Mirror>, every: Duration, counts: CheckCounts) -> Self {
+        Self { suspected: mirror.suspicions(), mirror, every, counts, rebuilds: Rebuilds::new() }
+    }
+
+    /// Checks periodically and on reported mismatches. Runs until dropped.
+    pub(crate) async fn run(mut self) {
+        let mut reasons_from = Instant::now();
+        let mut next_round = self.next_round();
+        loop {
+            let suspicion = tokio::select! {
+                biased;
+                () = sleep_until(next_round) => {
+                    next_round = self.next_round();
+                    self.lead_on().await;
+                    let sample = self.ask().await;
+                    if !sample.as_ref().is_some_and(|sample| sample.scope == Scope::default()) {
+                        self.compare_whole_mirror().await;
+                    }
+                    sample
+                }
+                suspicion = next_of(&mut self.suspected, reasons_from) => suspicion,
+            };
+            if let Some(suspicion) = suspicion {
+                self.judge(&suspicion).await;
+                if let Some(wider) = self.widened(suspicion).await {
+                    self.judge(&wider).await;
+                }
+                reasons_from = Instant::now() + APART;
+            }
+        }
+    }
+
+    async fn widened(&self, Suspicion { history, within, .. }: Suspicion) -> Option<Suspicion> {
+        let scope = within.filter(|_| self.mirror.shards().history() == Some(history))?;
+        let held = self.mirror.feed().scope(scope.clone(), Detail::Metadata).await?;
+        Some(Suspicion { history, scope, held, within: None })
+    }
+
+    /// The time of the next periodic check, jittered to spread mirrors and proxies.
+    fn next_round(&self) -> Instant {
+        Instant::now() + self.every.mul_f64(rand::random_range(0.75..1.25))
+    }
+
+    async fn judge(&mut self, suspicion: &Suspicion) {
+        let differing = match self.check(suspicion).await {
+            Found::Nothing => return,
+            Found::Equal => 0,
+            Found::Differs(count) => count,
+        };
+        self.record(suspicion.history, suspicion.held.revision(), differing).await;
+    }
+
+    /// Checks a mirror that is too large for one response. The feed compares checksums, so the count that is
+    /// logged is of replicas.
+    async fn compare_whole_mirror(&mut self) {
+        let Some(comparison) = self.mirror.feed().compare().await else { return };
+        if self.mirror.shards().history() == Some(comparison.history) {
+            self.record(comparison.history, comparison.revision, comparison.differing_replicas).await;
+        }
+    }
+
+    /// Counts a result, and rebuilds a mirror that differs.
+    async fn record(&mut self, history: History, at: ResourceVersion, differing: usize) {
+        let resource = &self.mirror.spec().id.resource;
+        self.counts.checks.inc();
+        if differing == 0 {
+            return;
+        }
+        self.counts.failures.inc();
+        if !self.rebuilds.take() {
+            error!(%resource, %at, differing, "mirror differs from upstream again, leaving it for a while");
+            return;
+        }
+        warn!(%resource, %at, differing, "mirror differs from upstream, building it anew");
+        self.rebuild(history).await;
+    }
+
+    /// Compares at the mirror's current revision, where equality suffices, and otherwise at upstream's.
+    async fn check(&self, suspicion: &Suspicion) -> Found {
+        let Suspicion { history, scope, held, within: _ } = suspicion;
+        let (mirror, at) = (&*self.mirror, held.revision());
+        let part = everything_in(scope.clone());
+        if let Some(newest) = mirror.newest().filter(|newest| *newest < at)
+            && differing(mirror, (&part, None), newest, held).await == Some(0)
+        {
+            return Found::Equal;
+        }
+        let come = async {
+            // Ignore a failed probe: the mirror may still reach the revision.
+            let _ = mirror.feed().newest(true).await;
+            mirror.reached(at).await;
+        };
+        if timeout(COME_LIMIT, come).await.is_err() {
+            return Found::Nothing;
+        }
+        let differing = differing(mirror, (&part, None), at, held).await;
+        match differing.filter(|_| mirror.shards().history() == Some(*history)) {
+            Some(0) => Found::Equal,
+            Some(count) => Found::Differs(count),
+            None => Found::Nothing,
+        }
+    }
+
+    /// Invalidates `history` on all feeds until no node holds it. Retries because a node's feed may be
+    /// missing or unreachable.
+    async fn rebuild(&self, history: History) {
+        let mut looks = tokio::time::interval(LOOK_EVERY);
+        loop {
+            looks.tick().await;
+            if self.mirror.shards().oldest_history() > Some(history) {
+                return;
+            }
+            self.mirror.feed().doubt(history).await;
+        }
+    }
+
+    /// Repeats the invalidation if some nodes still hold an old history, since they cannot serve.
+    async fn lead_on(&self) {
+        let shards = self.mirror.shards();
+        let (Some(history), Some(oldest)) = (shards.history(), shards.oldest_history()) else { return };
+        if oldest < history {
+            self.mirror.feed().doubt(History::new(history.get().saturating_sub(1))).await;
+        }
+    }
+}
+
+/// Waits until `from`, then for the next mismatch. A newer mismatch supersedes a pending one.
+async fn next_of(suspected: &mut watch::Receiver<Option<Suspicion>>, from: Instant) -> Option<Suspicion> {
+    sleep_until(from).await;
+    // The sender lives in the mirror that is checked, so the channel cannot close.
+    let _ = suspected.changed().await;
+    suspected.borrow_and_update().clone()
+}

@@ -1,0 +1,145 @@
+//! Chooses the scope of freshness probes for single-object reads.
+//!
+//! A probe by name is the cheapest. But a namespace with many readers is better listed once for all of them,
+//! and with readers in many namespaces one list of the whole resource is cheaper still.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
+use tokio::time::Instant;
+use weir_shard_node::feed::freshness::scope::MAX_SHARED;
+
+use crate::bucket::{Allowance, Bucket};
+use crate::known::Known;
+
+/// The rate and burst of probes by name, per namespace. A spike gets up to twice the burst through before it
+/// is detected, per resource and in addition to the namespace's list.
+const ALLOWED: Allowance = Allowance { a_second: 5, at_once: 2 };
+/// The time to refill one token. The bucket's debt is capped near this, so probes by name resume soon after a
+/// spike.
+const ONE: Duration = Duration::from_millis(200);
+/// The maximum number of tracked namespaces.
+const KEPT: usize = 1_024;
+/// The number of objects whose metadata costs upstream about as much as one extra request.
+const OBJECTS_A_REQUEST: usize = 100;
+/// How long a namespace counts as active after a read, which equals the interval between lists. With `CROWD`
+/// active namespaces, a list of the whole resource is considered.
+const LATELY: Duration = Duration::from_millis(100);
+const CROWD: usize = 8;
+
+/// Recent single-object reads, by namespace.
+#[derive(Debug)]
+pub struct Points {
+    left: Mutex<Known<Option<Arc<str>>, Bucket>>,
+    /// When each namespace stops being active. Capped at the size beyond which the result no longer changes.
+    lately: Mutex<HashMap<Option<Arc<str>>, Instant>>,
+    /// The in-flight or latest count of the mirror's objects.
+    size: Mutex<Arc<OnceCell<Counted>>>,
+}
+
+#[derive(Debug)]
+struct Counted {
+    objects: Option<usize>,
+    at: Instant,
+}
+
+// === impl Points ===
+
+impl Points {
+    /// Whether a read may probe its object by name. Rejected reads consume tokens too, so a namespace that
+    /// stays above the rate gets no probes by name.
+    pub fn take(&self, namespace: Option<&Arc<str>>) -> bool {
+        let now = Instant::now();
+        let mut known = self.left.lock();
+        let left = known.get_or_insert(namespace.cloned(), || Bucket::full(ALLOWED, now));
+        let wait = left.wait(now);
+        if wait.is_none_or(|wait| wait <= ONE) {
+            left.take(1, now);
+        }
+        wait.is_none()
+    }
+
+    /// Records a read. If many namespaces are active, returns the object count up to which one list of the
+    /// resource is cheaper than one probe per namespace.
+    pub fn crowd(&self, namespace: Option<&Arc<str>>) -> Option<usize> {
+        let now = Instant::now();
+        let mut lately = self.lately.lock();
+        lately.retain(|known, until| *until > now && known.as_ref() != namespace);
+        if lately.len() < MAX_SHARED / OBJECTS_A_REQUEST {
+            lately.insert(namespace.cloned(), now + LATELY);
+        }
+        (lately.len() >= CROWD).then(|| lately.len() * OBJECTS_A_REQUEST)
+    }
+
+    /// Counts the mirror's objects with `count`. That queries every shard, so reads that share a list share
+    /// the count.
+    pub async fn size(&self, count: impl Future<Output = Option<usize>>) -> Option<usize> {
+        let shared = {
+            let mut size = self.size.lock();
+            if size.get().is_some_and(|counted| counted.at.elapsed() >= LATELY) {
+                *size = Arc::default();
+            }
+            size.clone()
+        };
+        shared.get_or_init(|| async { Counted { objects: count.await, at: Instant::now() } }).await.objects
+    }
+}
+
+impl Default for Points {
+    fn default() -> Self {
+        Self { left: Mutex::new(Known::new(KEPT)), lately: Mutex::default(), size: Mutex::default() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn more_active_namespaces_justify_a_longer_list() {
+        let points = Points::default();
+        for (namespaces, worth) in [(500, Some(MAX_SHARED)), (30, Some(3_000)), (CROWD - 1, None)] {
+            let crowd = |caller: usize| points.crowd(Some(&(caller % namespaces).to_string().into()));
+            assert_eq!((0..1_000).filter_map(crowd).max(), worth, "{namespaces}");
+            advance(LATELY).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn concurrent_callers_share_a_briefly_cached_count() {
+        let points = Points::default();
+        let size = |objects| {
+            points.size(async move {
+                tokio::time::sleep(LATELY).await;
+                Some(objects)
+            })
+        };
+        tokio::time::timeout(LATELY / 2, size(0)).await.expect_err("the first caller leaves");
+        assert_eq!(tokio::join!(biased; size(1), size(2)), (Some(1), Some(1)));
+        advance(LATELY).await;
+        assert_eq!(size(3).await, Some(3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn probes_by_name_are_rate_limited_per_namespace() {
+        let points = Points::default();
+        let (one, two) = (Arc::from("one"), Arc::from("two"));
+        let taken = async |namespace, callers, apart| {
+            let mut taken = 0;
+            for _ in 0..callers {
+                taken += usize::from(points.take(Some(namespace)));
+                advance(apart).await;
+            }
+            taken
+        };
+        assert_eq!((taken(&one, 20, Duration::ZERO).await, taken(&two, 20, Duration::ZERO).await), (2, 2));
+        assert_eq!(taken(&one, 100, Duration::from_millis(50)).await, 0, "reads above the rate");
+        let fewer = taken(&one, 100, Duration::from_millis(250)).await;
+        assert!(fewer >= 90, "{fewer} of 100 when there are fewer again");
+    }
+}

@@ -1,0 +1,11 @@
+//! Response bodies for lists, watches and errors, in each encoding.
+
+pub mod body;
+pub(crate) mod cache;
+pub mod gzip;
+pub mod initial;
+pub mod list;
+pub(crate) mod prefixed;
+pub mod pretty;
+pub mod status;
+pub mod watch;

@@ -1,0 +1,201 @@
+//! Compresses a list once for all clients that request it at the same revision, as after a proxy restart.
+//!
+//! The first client gets its own body, since there may be no second. Later clients wait for a shared body,
+//! which is built at full speed rather than at a client's reading pace.
+
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+use futures_util::stream;
+use http_body_util::BodyExt;
+use moka::future::Cache;
+
+use super::body::{ProxyBody, Segments};
+use super::gzip;
+use crate::mirror::body_cache::{Bodies, BodyKey, IDLE};
+
+/// The maximum compressed size of a shared body. A larger list is compressed per client while it is sent.
+const MAX_BODY: usize = 16 << 20;
+/// The number of recently requested lists that are tracked.
+const MAX_SEEN: u64 = 1_024;
+
+/// The cache of compressed list bodies.
+#[derive(Debug)]
+pub(crate) struct SharedBodies {
+    bodies: Bodies,
+    seen: Cache<BodyKey, ()>,
+    max_body: usize,
+}
+
+/// Why a body is not shared.
+pub(crate) enum Unshared<F> {
+    /// The body was already known to be unshareable. Returns the unused builder.
+    Unmade(F),
+    /// Building the body showed that it is unshareable, which consumed the builder.
+    Made,
+}
+
+// === impl SharedBodies ===
+
+impl SharedBodies {
+    /// Creates a cache that stores its bodies in `bodies`.
+    pub(crate) fn of(bodies: Bodies) -> Self {
+        let seen = Cache::builder().max_capacity(MAX_SEEN).time_to_live(IDLE).build();
+        Self { bodies, seen, max_body: MAX_BODY }
+    }
+
+    /// Records a request for a list, and returns whether it was requested recently.
+    pub(crate) async fn is_asked_again(&self, key: &BodyKey) -> bool {
+        let is_known = self.seen.contains_key(key);
+        // Always refresh the entry, so that it does not expire while the body is still cached.
+        self.seen.insert(key.clone(), ()).await;
+        is_known
+    }
+
+    /// Returns the shared compressed body, calling `make` for the uncompressed one on a cache miss. Fails if
+    /// the body is too small to compress, too large to cache, or returns an error.
+    pub(crate) async fn body<F: FnOnce() -> ProxyBody>(
+        &self,
+        key: BodyKey,
+        make: F,
+    ) -> Result<ProxyBody, Unshared<F>> {
+        let mut make = Some(make);
+        let making = async {
+            match make.take() {
+                Some(make) => packed(make(), self.max_body).await,
+                // Unreachable: this block runs at most once.
+                None => None,
+            }
+        };
+        let Some(chunks) = self.bodies.get_or_make(key, making).await else {
+            return Err(make.map_or(Unshared::Made, Unshared::Unmade));
+        };
+        let mut next = 0;
+        let chunks = std::iter::from_fn(move || {
+            next += 1;
+            chunks.get(next - 1).cloned()
+        });
+        Ok(ProxyBody::stream(stream::iter(chunks.map(|chunk| Ok(Segments::from(chunk))))))
+    }
+}
+
+/// Compresses and collects a body. `None` if it is too small, too large or fails.
+async fn packed(body: ProxyBody, max_body: usize) -> Option<Arc<[Bytes]>> {
+    let (mut body, is_packed) = gzip::body(body).await;
+    if !is_packed {
+        return None;
+    }
+    let (mut chunks, mut length) = (Vec::new(), 0);
+    while let Some(frame) = body.frame().await {
+        let Ok(mut data) = frame.ok()?.into_data() else { continue };
+        length += data.remaining();
+        if length > max_body {
+            return None;
+        }
+        chunks.push(data.copy_to_bytes(data.remaining()));
+    }
+    Some(chunks.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use futures_util::future::join_all;
+    use weir_core::interest::Interest;
+    use weir_core::mirror::{BookmarkTemplate, JsonForm, MirrorFacts, MirrorSpec};
+    use weir_core::object::ObjectSchema;
+    use weir_core::{MirrorId, ResourceVersion};
+
+    use super::*;
+
+    fn key(at: u64) -> BodyKey {
+        let spec = MirrorSpec {
+            id: MirrorId::json("", "v1", "configmaps"),
+            kind: "ConfigMap".into(),
+            is_namespaced: true,
+            form: JsonForm::BuiltIn,
+            schema: Arc::new(ObjectSchema::bare()),
+        };
+        let bookmark = BookmarkTemplate::composed(&spec);
+        BodyKey {
+            facts: Arc::new(MirrorFacts {
+                list_kind: "ConfigMapList".into(),
+                warnings: Vec::new(),
+                lists_say_more: false,
+                bookmark,
+            }),
+            interest: Arc::new(Interest::everything()),
+            at: ResourceVersion::new(at),
+            is_pretty: false,
+        }
+    }
+
+    fn list(made: &AtomicUsize, length: usize) -> ProxyBody {
+        made.fetch_add(1, Ordering::Relaxed);
+        let pieces =
+            (0..length / 1_000).map(|number| Ok(Bytes::from(number.to_string().repeat(1_000)).into()));
+        ProxyBody::stream(stream::iter(pieces.collect::<Vec<_>>()))
+    }
+
+    async fn read<F>(body: Result<ProxyBody, Unshared<F>>) -> Bytes {
+        body.unwrap_or_else(|_| panic!("not shared")).collect().await.unwrap().to_bytes()
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn concurrent_and_later_requests_share_one_body() {
+        let (shared, made, key) = (SharedBodies::of(Bodies::default()), AtomicUsize::new(0), key(7));
+        let bodies = join_all((0..20).map(|_| shared.body(key.clone(), || list(&made, 300_000)))).await;
+        let bodies = join_all(bodies.into_iter().map(read)).await;
+        assert_eq!(made.load(Ordering::Relaxed), 1);
+        let (alone, is_packed) = gzip::body(list(&made, 300_000)).await;
+        assert!(is_packed);
+        let alone = alone.collect().await.unwrap().to_bytes();
+        assert!(bodies.iter().all(|body| *body == alone));
+        assert_eq!(read(shared.body(key, || unreachable!("it is kept")).await).await, alone);
+    }
+
+    #[tokio::test]
+    async fn an_evicted_body_is_rebuilt_and_stays_readable() {
+        let (bodies, made, key) = (Bodies::default(), AtomicUsize::new(0), key(7));
+        let shared = SharedBodies::of(bodies.clone());
+        let reader = shared.body(key.clone(), || list(&made, 300_000)).await;
+        let held = bodies.bytes();
+        assert!(held > 0);
+        assert_eq!((bodies.drop_all(), bodies.bytes(), bodies.drop_all()), (held, 0, 0));
+        assert_eq!(read(reader).await.len(), held);
+        read(shared.body(key, || list(&made, 300_000)).await).await;
+        assert_eq!((made.load(Ordering::Relaxed), bodies.bytes()), (2, held));
+    }
+
+    #[tokio::test]
+    async fn different_keys_get_different_bodies() {
+        let (shared, made, first) = (SharedBodies::of(Bodies::default()), AtomicUsize::new(0), key(7));
+        let later = BodyKey { at: ResourceVersion::new(8), ..first.clone() };
+        let pretty = BodyKey { is_pretty: true, ..first.clone() };
+        let learned_again = BodyKey { facts: key(7).facts, ..first.clone() };
+        for (count, key) in [first, later, pretty, learned_again].into_iter().enumerate() {
+            assert!(!shared.is_asked_again(&key).await && shared.is_asked_again(&key).await);
+            read(shared.body(key, || list(&made, 200_000)).await).await;
+            assert_eq!(made.load(Ordering::Relaxed), count + 1);
+        }
+    }
+
+    #[tokio::test]
+    async fn an_unshareable_body_is_not_built_twice() {
+        let (shared, made) =
+            (SharedBodies { max_body: 1 << 18, ..SharedBodies::of(Bodies::default()) }, AtomicUsize::new(0));
+        let noise = || {
+            let random = || rand::random_iter::<u8>().take(1 << 17).collect::<Vec<_>>();
+            let pieces = (0..3).map(|_| Ok(Bytes::from(random()).into()));
+            ProxyBody::stream(stream::iter(pieces.collect::<Vec<_>>()))
+        };
+        let broken = || ProxyBody::stream(stream::iter([Err("cut".into())]));
+        for (at, make) in [(1, &noise as &dyn Fn() -> ProxyBody), (2, &broken), (3, &|| list(&made, 9_000))] {
+            let key = key(at);
+            assert!(matches!(shared.body(key.clone(), make).await, Err(Unshared::Made)), "{at}");
+            let again = shared.body(key, || unreachable!("it is known")).await;
+            assert!(matches!(again, Err(Unshared::Unmade(_))), "{at}");
+        }
+    }
+}

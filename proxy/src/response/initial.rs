@@ -1,0 +1,35 @@
+//! The source of a watch's initial events.
+
+use std::sync::Arc;
+
+use weir_core::Object;
+use weir_upstream::BoxError;
+
+use crate::freshness::upstream_list::Pages;
+use crate::shards::snapshot::Snapshot;
+
+/// The objects for a watch's initial events, in key order.
+pub enum Initial {
+    /// A snapshot of the mirror.
+    Mirror(Box<Snapshot>),
+    /// An upstream list, used when the mirror could not prove freshness in time.
+    Upstream(Box<Pages>),
+}
+
+// === impl Initial ===
+
+impl Initial {
+    /// The next batch of objects. Empty at the end.
+    pub async fn next(&mut self) -> Result<Vec<Arc<Object>>, BoxError> {
+        match self {
+            Self::Mirror(snapshot) => Ok(snapshot.next_batch().await?),
+            Self::Upstream(pages) => pages.next().await,
+        }
+    }
+}
+
+impl From<Snapshot> for Initial {
+    fn from(snapshot: Snapshot) -> Self {
+        Self::Mirror(Box::new(snapshot))
+    }
+}

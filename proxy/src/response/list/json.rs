@@ -1,0 +1,115 @@
+//! JSON envelopes for lists and objects.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use weir_core::Object;
+use weir_core::mirror::{JsonLayout, MirrorFacts, MirrorSpec};
+
+use super::{Around, ListMeta};
+use crate::request::Form;
+use crate::response::body::Segments;
+use crate::response::pretty::Indenter;
+
+/// The JSON item encoder.
+pub(super) struct Items {
+    has_any: bool,
+    /// Replaces each item's opening brace, if items carry `kind` and `apiVersion`.
+    type_meta: Option<Bytes>,
+    /// The encoding of an empty item list.
+    none: &'static str,
+    indenter: Option<Indenter>,
+}
+
+pub(super) fn around((spec, facts): (&MirrorSpec, &MirrorFacts), meta: &ListMeta) -> Around {
+    let (kind, api_version) = (&facts.list_kind, spec.api_version());
+    let meta = metadata(meta, spec.layout());
+    let (head, tail) = match spec.layout() {
+        JsonLayout::Struct | JsonLayout::Metadata => (
+            format!(r#"{{"kind":"{kind}","apiVersion":"{api_version}","metadata":{meta},"items":"#),
+            "}\n".to_owned(),
+        ),
+        JsonLayout::Alphabetical => (
+            format!(r#"{{"apiVersion":"{api_version}","items":"#),
+            format!(r#","kind":"{kind}","metadata":{meta}}}"#) + "\n",
+        ),
+    };
+    Around { head: head.into(), tail: tail.into(), promised: None }
+}
+
+pub(super) fn object(spec: &MirrorSpec, object: &Object) -> Segments {
+    let mut segments = Segments::default();
+    match spec.layout() {
+        JsonLayout::Struct | JsonLayout::Metadata => {
+            segments.push(type_meta(spec));
+            segments.push(object.bytes().slice(1..));
+        }
+        JsonLayout::Alphabetical => segments.push(object.bytes().clone()),
+    }
+    segments.push(Bytes::from_static(b"\n"));
+    segments
+}
+
+/// An object's opening brace, followed by its `kind` and `apiVersion`.
+fn type_meta(spec: &MirrorSpec) -> Bytes {
+    format!(r#"{{"kind":"{}","apiVersion":"{}","#, spec.kind, spec.api_version()).into()
+}
+
+/// Encodes `metadata` in upstream's key order.
+fn metadata(meta: &ListMeta, layout: JsonLayout) -> String {
+    let ListMeta { at, continue_token, remaining, shard } = meta;
+    let version = format!(r#""resourceVersion":"{at}""#);
+    let token = format!(r#""continue":"{continue_token}""#);
+    let remaining = remaining.map(|count| format!(r#""remainingItemCount":{count}"#));
+    let shard = shard.as_ref().map(|selector| format!(r#""shardInfo":{{"selector":"{selector}"}}"#));
+    let parts: Vec<String> = match layout {
+        JsonLayout::Struct | JsonLayout::Metadata => {
+            let token = (!continue_token.is_empty()).then_some(token);
+            [Some(version), token, remaining, shard].into_iter().flatten().collect()
+        }
+        JsonLayout::Alphabetical => {
+            [Some(token), remaining, Some(version), shard].into_iter().flatten().collect()
+        }
+    };
+    format!("{{{}}}", parts.join(","))
+}
+
+// === impl Items ===
+
+impl Items {
+    pub(super) fn new(spec: &MirrorSpec, form: Form) -> Self {
+        let (type_meta, none) = match spec.layout() {
+            JsonLayout::Struct | JsonLayout::Alphabetical => (None, "[]"),
+            JsonLayout::Metadata => (Some(type_meta(spec)), "null"),
+        };
+        let indenter = form.is_pretty.then(Indenter::default);
+        Self { has_any: false, type_meta, none, indenter }
+    }
+
+    pub(super) fn push(&mut self, objects: &[Arc<Object>], piece: &mut Segments) {
+        for object in objects {
+            let has_any = std::mem::replace(&mut self.has_any, true);
+            piece.push(Bytes::from_static(if has_any { b"," } else { b"[" }));
+            match &self.type_meta {
+                Some(type_meta) => {
+                    piece.push(type_meta.clone());
+                    piece.push(object.bytes().slice(1..));
+                }
+                None => piece.push(object.bytes().clone()),
+            }
+        }
+    }
+
+    /// Closes the item array.
+    pub(super) fn end(&self, piece: &mut Segments) {
+        let end = if self.has_any { "]" } else { self.none };
+        piece.push(Bytes::from_static(end.as_bytes()));
+    }
+
+    pub(super) fn finish(&mut self, piece: Segments) -> Segments {
+        match &mut self.indenter {
+            Some(indenter) => indenter.indent(&piece).into(),
+            None => piece,
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! Watch event framing: one line in JSON, a length-prefixed message in protobuf.
+
+use bytes::Bytes;
+use weir_core::message::{EventKind, InterestEvent};
+use weir_core::mirror::{BookmarkTemplate, Format, JsonLayout, MirrorSpec};
+use weir_core::protobuf::{Message, UNKNOWN_TAIL, push_open, varint_len};
+use weir_core::{Object, ResourceVersion, Status};
+
+use crate::response::body::Segments;
+use crate::response::prefixed::Headed;
+
+/// The maximum event header size without the envelope: the length, the longest event type and four field
+/// headers.
+const EVENT_HEAD: usize = 4 + 8 + 4 * 6;
+
+/// The watch event encoder for one mirror.
+#[derive(Clone, Debug)]
+pub struct Frames(Layout);
+
+#[derive(Clone, Debug)]
+enum Layout {
+    Json {
+        /// `kind` and `apiVersion`, if objects are stored without them.
+        type_meta: Bytes,
+        /// The number of leading object bytes that `type_meta` replaces.
+        skip: usize,
+    },
+    Protobuf {
+        /// The `runtime.Unknown` envelope, up to the object's message.
+        envelope: Vec<u8>,
+    },
+}
+
+// === impl Frames ===
+
+impl Frames {
+    /// Creates the encoder for a mirror.
+    pub fn new(spec: &MirrorSpec) -> Self {
+        Self(match spec.id.encoding.format {
+            Format::Json => Layout::json(spec),
+            Format::Protobuf => {
+                let type_meta = Message::type_meta(&spec.api_version(), &spec.kind);
+                Layout::Protobuf { envelope: Message::typed_envelope(&type_meta).into_bytes() }
+            }
+        })
+    }
+
+    /// Encodes a batch of events.
+    pub(super) fn events(&self, events: &[InterestEvent]) -> Segments {
+        let mut piece = Segments::default();
+        self.push(events.iter().map(|event| (event.kind, &*event.object)), &mut piece);
+        piece
+    }
+
+    /// Appends encoded events to `to`.
+    pub(super) fn push<'a>(
+        &self,
+        events: impl ExactSizeIterator<Item = (EventKind, &'a Object)>,
+        to: &mut Segments,
+    ) {
+        match &self.0 {
+            Layout::Json { type_meta, skip } => {
+                for (kind, object) in events {
+                    to.push(Bytes::from_static(match kind {
+                        EventKind::Added => br#"{"type":"ADDED","object":"#,
+                        EventKind::Modified => br#"{"type":"MODIFIED","object":"#,
+                        EventKind::Deleted => br#"{"type":"DELETED","object":"#,
+                    }));
+                    to.push(type_meta.clone());
+                    to.push(object.bytes().slice(*skip..));
+                    to.push(Bytes::from_static(b"}\n"));
+                }
+            }
+            Layout::Protobuf { envelope } => {
+                let mut frames = Headed::with_capacity(events.len(), envelope.len() + EVENT_HEAD);
+                for (kind, object) in events {
+                    let kind = match kind {
+                        EventKind::Added => "ADDED",
+                        EventKind::Modified => "MODIFIED",
+                        EventKind::Deleted => "DELETED",
+                    };
+                    push_head(frames.head(), (kind, envelope), object.bytes().len());
+                    frames.part(object.bytes().clone());
+                }
+                frames.push(UNKNOWN_TAIL, to);
+            }
+        }
+    }
+
+    /// An ordinary bookmark.
+    pub(super) fn bookmark(&self, template: &BookmarkTemplate, at: ResourceVersion) -> Segments {
+        self.of_bookmark(template.plain(at))
+    }
+
+    /// The bookmark that ends the initial events.
+    pub(super) fn end_bookmark(&self, template: &BookmarkTemplate, at: ResourceVersion) -> Segments {
+        self.of_bookmark(template.end(at))
+    }
+
+    fn of_bookmark(&self, object: Vec<u8>) -> Segments {
+        let mut segments = Segments::default();
+        match &self.0 {
+            Layout::Json { .. } => {
+                segments.push(Bytes::from_static(br#"{"type":"BOOKMARK","object":"#));
+                segments.push(object.into());
+                segments.push(Bytes::from_static(b"}\n"));
+            }
+            Layout::Protobuf { envelope } => {
+                let mut frame = Headed::with_capacity(1, envelope.len() + EVENT_HEAD);
+                push_head(frame.head(), ("BOOKMARK", envelope), object.len());
+                frame.part(object.into());
+                frame.push(UNKNOWN_TAIL, &mut segments);
+            }
+        }
+        segments
+    }
+
+    /// Encodes the ERROR event that ends a watch.
+    pub(super) fn error(&self, status: &Status) -> Bytes {
+        match &self.0 {
+            Layout::Json { .. } => status.to_watch_line().into(),
+            Layout::Protobuf { .. } => status.to_watch_frame().into(),
+        }
+    }
+}
+
+// === impl Layout ===
+
+impl Layout {
+    fn json(spec: &MirrorSpec) -> Self {
+        match spec.layout() {
+            JsonLayout::Struct | JsonLayout::Metadata => {
+                let type_meta = format!(r#"{{"kind":"{}","apiVersion":"{}","#, spec.kind, spec.api_version());
+                Self::Json { type_meta: type_meta.into(), skip: 1 }
+            }
+            JsonLayout::Alphabetical => Self::Json { type_meta: Bytes::new(), skip: 0 },
+        }
+    }
+}
+
+/// Writes the bytes before an object of `object` bytes: the frame length, and the `WatchEvent` and envelope
+/// up to the object's message.
+fn push_head(head: &mut Vec<u8>, (kind, envelope): (&str, &[u8]), object: usize) {
+    let raw = envelope.len() + field_bytes(object) + UNKNOWN_TAIL.len();
+    let event = field_bytes(kind.len()) + field_bytes(field_bytes(raw));
+    // Objects are far smaller than 4 GiB: their spans use 32-bit offsets.
+    let length = u32::try_from(event).unwrap_or(u32::MAX);
+    head.extend_from_slice(&length.to_be_bytes());
+    push_open(head, 1, kind.len());
+    head.extend_from_slice(kind.as_bytes());
+    push_open(head, 2, field_bytes(raw));
+    push_open(head, 1, raw);
+    head.extend_from_slice(envelope);
+    push_open(head, 2, object);
+}
+
+/// The encoded size of a field with a number below 16 and a value of `length` bytes.
+fn field_bytes(length: usize) -> usize {
+    1 + varint_len(length as u64) + length
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Buf;
+    use weir_core::GroupVersionResource;
+    use weir_core::mirror::{JsonForm, MirrorEncoding};
+    use weir_core::object::ObjectSchema;
+    use weir_core::object::watch_frame::WatchFrame;
+
+    use super::*;
+
+    fn frames() -> Frames {
+        let id = GroupVersionResource::new("", "v1", "configmaps").mirrored_as(MirrorEncoding::PROTOBUF);
+        let schema = ObjectSchema::bare().into();
+        Frames::new(&MirrorSpec {
+            id,
+            kind: "ConfigMap".into(),
+            is_namespaced: true,
+            form: JsonForm::BuiltIn,
+            schema,
+        })
+    }
+
+    fn bytes(mut segments: Segments) -> Bytes {
+        segments.copy_to_bytes(segments.remaining())
+    }
+
+    /// The expected bytes are kube-apiserver's.
+    #[test]
+    fn a_protobuf_bookmark_matches_upstream() {
+        let object = b"\x0a\x15\x0a\0\x12\0\x1a\0\"\0*\0\x32\x0512345\x38\0\x42\0";
+        let expected = b"\0\0\0\x40\x0a\x08BOOKMARK\x12\x34\x0a\x32k8s\0\x0a\x0f\x0a\x02v1\x12\x09ConfigMap\
+            \x12\x17\x0a\x15\x0a\0\x12\0\x1a\0\"\0*\0\x32\x0512345\x38\0\x42\0\x1a\0\"\0";
+        assert_eq!(bytes(frames().of_bookmark(object.to_vec())), &expected[..]);
+    }
+
+    #[test]
+    fn frames_of_all_sizes_round_trip() {
+        for size in [1, 100, 127, 128, 16_000, 17_000, 3 << 20] {
+            let metadata = Message::default().text(1, "a").text(5, "u").text(6, "7");
+            let object = Message::default().nested(1, &metadata).text(2, &"x".repeat(size)).into_bytes();
+            let object = Object::parse(&object, &ObjectSchema::bare()).unwrap();
+            let mut segments = Segments::default();
+            let kinds = [EventKind::Added, EventKind::Modified, EventKind::Deleted];
+            frames().push(kinds.into_iter().map(|kind| (kind, &object)), &mut segments);
+            let mut rest = &bytes(segments)[..];
+            for kind in ["ADDED", "MODIFIED", "DELETED"] {
+                let (frame, behind) = rest.split_at(WatchFrame::length(rest).unwrap());
+                let read = WatchFrame::parse(frame).unwrap();
+                assert_eq!(
+                    (read.kind.as_str(), read.object_of(frame)),
+                    (kind, &object.bytes()[..]),
+                    "{size}"
+                );
+                rest = behind;
+            }
+            assert!(rest.is_empty());
+        }
+    }
+}

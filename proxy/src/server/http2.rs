@@ -1,0 +1,172 @@
+//! Drives an HTTP/2 connection and all its streams in one task.
+//!
+//! With a task per stream, as hyper suggests, every chunk crosses threads under a contended lock and the end
+//! of a burst is unknown. Here an event for a hundred watches is one wake-up, and their frames are written
+//! together. In exchange, a connection uses at most one core.
+
+mod streams;
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker, ready};
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use futures_util::task::AtomicWaker;
+use parking_lot::Mutex;
+use tokio::io::AsyncWrite;
+use tokio::task::coop;
+use weir_upstream::BoxError;
+
+use self::streams::Streams;
+use super::write_buffer::Gathered;
+
+/// The maximum concurrent streams per connection. client-go puts all its watches on one connection.
+pub(crate) const STREAMS: u32 = 1_000;
+/// The maximum streams including reset ones that have not finished yet. A client that resets faster loses its
+/// connection, as with upstream.
+const MAX_HELD: usize = 4 * STREAMS as usize;
+/// The number of [`Part`] variants.
+const PARTS: usize = 2;
+
+/// The hyper executor that collects a connection's streams. Clones share the state.
+#[derive(Clone, Default)]
+pub(crate) struct StreamExecutor(Arc<Shared>);
+
+/// A connection and its streams, which are dropped with it.
+pub(crate) struct Multiplexed<C, S> {
+    connection: C,
+    wire: Gathered<S>,
+    streams: Streams,
+    shared: Arc<Shared>,
+    /// The part to poll next. Kept across polls because either part can exhaust the budget.
+    next: Part,
+}
+
+/// The waker of both parts. They wake each other constantly, and tokio notifies another worker when a task
+/// wakes itself, so the task is woken only while it is not running.
+#[derive(Default)]
+struct Shared {
+    is_woken: AtomicBool,
+    /// Empty while the task runs.
+    task: AtomicWaker,
+    /// The streams that the last poll of the connection has accepted.
+    accepted: Mutex<Vec<BoxFuture<'static, ()>>>,
+}
+
+#[derive(Clone, Copy)]
+enum Part {
+    Streams,
+    Connection,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the client opens and resets streams faster than they end")]
+struct RapidReset;
+
+// === impl StreamExecutor ===
+
+impl StreamExecutor {
+    /// Combines a connection built with this executor and its wire into one future.
+    pub(crate) fn drive<C, S>(self, connection: C, wire: Gathered<S>) -> Multiplexed<C, S> {
+        Multiplexed {
+            connection,
+            wire,
+            streams: Streams::new(self.0.clone().into()),
+            shared: self.0,
+            next: Part::Streams,
+        }
+    }
+}
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
+    fn execute(&self, stream: F) {
+        self.0.accepted.lock().push(stream.boxed());
+    }
+}
+
+// === impl Multiplexed ===
+
+impl<C: Future<Output = hyper::Result<()>> + Unpin, S> Multiplexed<C, S> {
+    pub(crate) fn connection(&mut self) -> Pin<&mut C> {
+        Pin::new(&mut self.connection)
+    }
+
+    /// Polls both parts alternately until both are idle or the task's budget is exhausted.
+    fn poll_parts(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        let mut idle_parts = 0;
+        loop {
+            if self.shared.is_woken.swap(false, Ordering::AcqRel) {
+                idle_parts = 0;
+            }
+            if idle_parts == PARTS {
+                return Poll::Pending;
+            }
+            ready!(coop::poll_proceed(context)).made_progress();
+            if let Poll::Ready(ended) = self.poll_next_part(context) {
+                return Poll::Ready(ended);
+            }
+            idle_parts += 1;
+        }
+    }
+
+    fn poll_next_part(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        match self.next {
+            Part::Streams => {
+                self.next = Part::Connection;
+                self.streams.poll_woken();
+                Poll::Pending
+            }
+            Part::Connection => {
+                self.next = Part::Streams;
+                let ended = self.connection.poll_unpin(context);
+                self.shared.accepted.lock().drain(..).for_each(|stream| self.streams.push(stream));
+                if self.streams.len() > MAX_HELD {
+                    return Poll::Ready(Err(RapidReset.into()));
+                }
+                ended.map_err(Into::into)
+            }
+        }
+    }
+}
+
+impl<C: Future<Output = hyper::Result<()>> + Unpin, S: AsyncWrite + Unpin> Future for Multiplexed<C, S> {
+    type Output = Result<(), BoxError>;
+
+    fn poll(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Self::Output> {
+        self.shared.task.take();
+        let waker = Waker::from(self.shared.clone());
+        let context = &mut Context::from_waker(&waker);
+        if let Poll::Ready(ended) = self.poll_parts(context) {
+            return Poll::Ready(ended);
+        }
+        // Flush even without budget, so that a list that exhausts every poll does not delay watch events.
+        let sending = coop::unconstrained(poll_fn(|context| self.wire.poll_send(context)));
+        if let Poll::Ready(Err(error)) = pin!(sending).poll(context) {
+            return Poll::Ready(Err(error.into()));
+        }
+        self.shared.task.register(task.waker());
+        if self.shared.is_woken.load(Ordering::Acquire) {
+            self.shared.task.wake();
+        }
+        Poll::Pending
+    }
+}
+
+// === impl Shared ===
+
+impl Wake for Shared {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.is_woken.swap(true, Ordering::AcqRel);
+        self.task.wake();
+    }
+}
+
+#[cfg(test)]
+mod tests;

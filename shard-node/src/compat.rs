@@ -1,0 +1,19 @@
+//! The paths and names of release 0.1. Nothing else in the workspace may use them.
+
+#![expect(missing_docs, reason = "the items are documented under their current names")]
+
+pub mod feeds {
+    pub use crate::feed_registry::*;
+}
+pub mod node {
+    pub use crate::shard::*;
+}
+pub mod nodes {
+    pub use crate::peers::*;
+}
+pub mod remote {
+    pub use crate::follower::*;
+}
+pub mod subscriber {
+    pub use crate::follower::local::*;
+}

@@ -1,0 +1,274 @@
+//! Reads the current upstream content of a scope: one name, one namespace or a small collection.
+//!
+//! A metadata-only list gives the keys, uids and resourceVersions; a list of whole objects also gives
+//! digests. A mirror that holds exactly these objects is at that revision for the scope, even if its frontier
+//! is behind.
+//!
+//! Equal content does not imply an equal log: an object that was created and deleted in between leaves no
+//! trace here, and its two events are still to come. So a comparison never advances a frontier.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, Response};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use weir_core::ResourceVersion;
+use weir_core::interest::Scope;
+use weir_core::mirror::{Format, MirrorSpec};
+use weir_core::object::ObjectSchema;
+use weir_core::object::list_reader::ListReader;
+use weir_core::{Object, ObjectKey, RequestTarget, fnv1a64};
+use weir_upstream::Connection;
+
+use crate::feed::request::{self, RequestError};
+
+/// The most objects in a scope that can be compared: about 1 MB of metadata.
+pub const MAX_OBJECTS: usize = 1_000;
+
+/// The most objects in a whole collection, whose list replaces those of many namespaces.
+pub const MAX_SHARED: usize = 5_000;
+
+/// The most objects in a scope that is read with digests. Whole objects can be a thousand times larger.
+pub const MAX_DIGESTED: usize = 200;
+
+/// The `Accept` value for metadata only. Protobuf costs upstream a third of JSON, which is the fallback.
+pub(crate) const METADATA: &str = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1, \
+                        application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
+
+/// The timeout for the body. Scopes are small, so a slower body has stalled, possibly with its connection.
+const BODY_LIMIT: Duration = Duration::from_secs(30);
+
+/// The level of detail that is read for each object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Detail {
+    /// Key, uid and resourceVersion.
+    Metadata,
+    /// Also a digest of its bytes, which a new CRD default changes without a new resourceVersion.
+    Bytes,
+}
+
+/// The content of a scope at one revision.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScopeContent {
+    revision: ResourceVersion,
+    entries: Vec<Entry>,
+    is_whole: bool,
+}
+
+/// One object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// Its key.
+    pub key: ObjectKey,
+    /// `metadata.uid`.
+    pub uid: Arc<str>,
+    /// `metadata.resourceVersion`.
+    pub rv: ResourceVersion,
+    /// The digest of its bytes, if they were read.
+    pub digest: Option<u64>,
+}
+
+/// An error in reading a body.
+type Fault = Box<dyn std::error::Error + Send + Sync>;
+
+/// Reads a scope. If it exceeds the object limit, the result is incomplete.
+pub async fn read(
+    connection: &Connection,
+    spec: &MirrorSpec,
+    (scope, detail): (&Scope, Detail),
+) -> Result<ScopeContent, RequestError> {
+    let may_be_shared = detail == Detail::Metadata && *scope == Scope::default();
+    let mut target = RequestTarget::collection(&spec.id.resource, scope.namespace.as_deref())
+        .with_param("limit", if may_be_shared { MAX_SHARED } else { detail.max_objects() });
+    if let Some(name) = &scope.name {
+        target = target.with_name_selector(name);
+    }
+    let path = target.to_string();
+    let fault = |source| RequestError::Body { path: path.clone(), source };
+    let response = request::get_as(connection, &path, detail.accept()).await?;
+    // The scope cannot be probed again until this read ends.
+    let read = tokio::time::timeout(BODY_LIMIT, content(response, detail)).await;
+    read.unwrap_or_else(|_| Err("it took too long".into())).map_err(fault)
+}
+
+/// The format of a list, by its `Content-Type`.
+pub(crate) fn format_of(headers: &HeaderMap) -> Format {
+    let media = headers.get(CONTENT_TYPE).map_or(&[][..], |value| value.as_bytes());
+    match media.starts_with(Format::Protobuf.media_type().as_bytes()) {
+        true => Format::Protobuf,
+        false => Format::Json,
+    }
+}
+
+async fn content(response: Response<Incoming>, detail: Detail) -> Result<ScopeContent, Fault> {
+    let format = format_of(response.headers());
+    let (mut body, schema) = (response.into_body(), ObjectSchema::bare());
+    let (mut reader, mut entries) = (ListReader::new(format), Vec::new());
+    while let Some(frame) = body.frame().await {
+        let Ok(data) = frame?.into_data() else { continue };
+        reader.push(&data);
+        while let Some(item) = reader.next_item()? {
+            entries.push(Entry::read(item, &schema, detail)?);
+        }
+    }
+    let envelope = reader.finish()?;
+    let is_whole = envelope.continue_token.is_none();
+    Ok(ScopeContent { is_whole, ..ScopeContent::whole(envelope.resource_version, entries) })
+}
+
+// === impl Detail ===
+
+impl Detail {
+    /// The most objects in a scope whose list is not shared between namespaces.
+    pub fn max_objects(self) -> usize {
+        match self {
+            Self::Metadata => MAX_OBJECTS,
+            Self::Bytes => MAX_DIGESTED,
+        }
+    }
+
+    fn accept(self) -> &'static str {
+        match self {
+            Self::Metadata => METADATA,
+            Self::Bytes => "application/json",
+        }
+    }
+}
+
+// === impl ScopeContent ===
+
+impl ScopeContent {
+    /// Creates the complete content of a scope at a revision.
+    pub fn whole(revision: ResourceVersion, mut entries: Vec<Entry>) -> Self {
+        // Upstream lists in key order, but the comparison should not depend on that.
+        entries.sort_by(|one, other| one.key.cmp(&other.key));
+        Self { revision, entries, is_whole: true }
+    }
+
+    /// Its objects, in key order.
+    pub fn entries(&self) -> &[Entry] {
+        &self.entries
+    }
+
+    /// The revision of upstream's response.
+    pub fn revision(&self) -> ResourceVersion {
+        self.revision
+    }
+
+    /// Whether everything in the scope was read.
+    pub fn is_whole(&self) -> bool {
+        self.is_whole
+    }
+
+    /// The part of the content that lies in `scope`.
+    pub fn within(&self, scope: &Scope) -> Self {
+        let prefix = scope.prefix();
+        let first = self.entries.partition_point(|entry| entry.key.as_str() < prefix.as_str());
+        let near = self.entries[first..].iter().take_while(|entry| entry.key.as_str().starts_with(&prefix));
+        let entries = near.filter(|entry| scope.contains_key(&entry.key)).cloned();
+        Self { entries: entries.collect(), ..*self }
+    }
+
+    /// Counts the objects that differ or exist on one side only; `None` if the content is incomplete.
+    /// `objects` must be in key order.
+    pub fn differing<'a>(&self, objects: impl Iterator<Item = &'a Object>) -> Option<usize> {
+        if !self.is_whole {
+            return None;
+        }
+        let (mut entries, mut differing) = (self.entries.iter().peekable(), 0);
+        for object in objects {
+            while entries.next_if(|entry| entry.key < *object.key()).is_some() {
+                differing += 1;
+            }
+            let entry = entries.next_if(|entry| entry.key == *object.key());
+            differing += usize::from(!entry.is_some_and(|entry| entry.is(object)));
+        }
+        Some(differing + entries.count())
+    }
+}
+
+// === impl Entry ===
+
+impl Entry {
+    pub(crate) fn read(item: &[u8], schema: &ObjectSchema, detail: Detail) -> Result<Self, Fault> {
+        let scanned = schema.scan(item)?;
+        Ok(Self {
+            key: ObjectKey::new(&scanned.namespace.value, &scanned.name.value),
+            uid: scanned.uid.value.into(),
+            rv: scanned.resource_version.value.parse()?,
+            digest: (detail == Detail::Bytes).then(|| fnv1a64(item)),
+        })
+    }
+
+    fn is(&self, object: &Object) -> bool {
+        self.rv == object.rv()
+            && *self.uid == *object.uid()
+            && self.digest.is_none_or(|digest| digest == fnv1a64(object.bytes()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use weir_core::GroupVersionResource;
+    use weir_core::protobuf::Message;
+    use weir_core::selector::FieldTable;
+
+    use super::*;
+
+    fn object(name: &str, uid: &str, rv: u64) -> Object {
+        let table = FieldTable::of(&GroupVersionResource::new("", "v1", "configmaps"), None).unwrap();
+        let raw = format!(
+            r#"{{"metadata":{{"name":"{name}","namespace":"n","uid":"{uid}","resourceVersion":"{rv}"}}}}"#
+        );
+        Object::parse(&Bytes::from(raw), &ObjectSchema::new(table).unwrap()).unwrap()
+    }
+
+    fn entry(object: &Object, digest: Option<u64>) -> Entry {
+        Entry { key: object.key().clone(), uid: object.uid().into(), rv: object.rv(), digest }
+    }
+
+    #[test]
+    fn only_the_same_keys_uids_and_versions_are_equal() {
+        let held = [object("a", "1", 5), object("b", "2", 6)];
+        let entries = held.iter().map(|object| entry(object, None)).collect();
+        let content = ScopeContent::whole(ResourceVersion::new(9), entries);
+        let differing = |objects: &[Object]| content.differing(objects.iter());
+        assert_eq!(differing(&held), Some(0));
+        assert_eq!(differing(&held[..1]), Some(1), "one is missing");
+        assert_eq!(differing(&[]), Some(2), "both are missing");
+        let third = object("c", "3", 7);
+        assert_eq!(differing(&[held[0].clone(), held[1].clone(), third.clone()]), Some(1), "one too many");
+        assert_eq!(differing(&[held[0].clone(), object("b", "2", 7)]), Some(1), "another version");
+        assert_eq!(differing(&[held[0].clone(), object("b", "3", 6)]), Some(1), "recreated");
+        assert_eq!(differing(&[held[0].clone(), third]), Some(2), "one missing and one extra");
+        let named = Scope { namespace: Some("n".into()), name: Some("b".into()) };
+        assert_eq!(content.within(&named).differing(held[1..].iter()), Some(0), "a narrower scope");
+        let unread = ScopeContent { is_whole: false, ..content.clone() };
+        assert_eq!(unread.differing(held.iter()), None, "incomplete content");
+    }
+
+    #[test]
+    fn an_entry_is_the_same_in_either_format() {
+        let json = object("a", "1", 5);
+        let metadata = Message::default().text(1, "a").text(3, "n").text(5, "1").text(6, "5");
+        let message = Message::default().nested(1, &metadata).into_bytes();
+        for item in [&json.bytes()[..], &message] {
+            let read = |detail| Entry::read(item, &ObjectSchema::bare(), detail).unwrap();
+            assert_eq!(read(Detail::Metadata), entry(&json, None));
+            assert_eq!(read(Detail::Bytes), entry(&json, Some(fnv1a64(item))));
+        }
+        assert!(Entry::read(b"{}", &ObjectSchema::bare(), Detail::Metadata).is_err(), "no resourceVersion");
+    }
+
+    #[test]
+    fn digests_detect_different_bytes_at_the_same_version() {
+        let (held, other) = (object("a", "1", 5), fnv1a64(b"other"));
+        for (digest, differing) in [(None, 0), (Some(fnv1a64(held.bytes())), 0), (Some(other), 1)] {
+            let content = ScopeContent::whole(ResourceVersion::new(9), vec![entry(&held, digest)]);
+            assert_eq!(content.differing([&held].into_iter()), Some(differing), "{digest:?}");
+        }
+    }
+}

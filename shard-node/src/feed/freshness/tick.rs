@@ -1,0 +1,190 @@
+//! Ticks: writes to a designated object, which produce an event in a quiet collection when a client needs
+//! one. Once the feed has reached a tick, it has every write that was acknowledged before the tick was sent.
+//!
+//! A no-op write returns the revision of an older write, which proves nothing. So each tick writes a unique
+//! value, and counts only if the response contains it.
+
+use std::collections::HashMap;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::Deserialize;
+use tokio::time::{Instant, timeout};
+use tracing::{debug, info};
+use weir_core::mirror::MirrorSpec;
+use weir_core::{RequestTarget, ResourceVersion};
+use weir_upstream::Connection;
+
+use crate::feed::metrics::FeedCounters;
+use crate::feed::request::{self, RequestError};
+
+/// The name of every tick object.
+pub const NAME: &str = "weir-tick";
+/// The annotation that is written.
+const ANNOTATION: &str = "weir.dev/tick";
+/// The minimum interval between a feed's ticks: at most five a second, as each can reach every watcher.
+const APART: Duration = Duration::from_millis(200);
+/// The backoff after a failed tick.
+const REST: Duration = Duration::from_secs(60);
+/// The timeout for the write. By then its callers have been served another way.
+const ANSWER: Duration = Duration::from_secs(1);
+/// The maximum length of a namespace name.
+const MAX_NAMESPACE: usize = 63;
+
+/// The namespace of the tick objects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TickNamespace(Arc<str>);
+
+/// The input is not a valid namespace name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "a namespace has small letters, digits and '-', begins and ends with one of the former, and is at most 63 long"
+)]
+pub struct NotANamespace;
+
+/// Writes the ticks of one mirror.
+#[derive(Debug)]
+pub struct Tick {
+    path: String,
+    counters: FeedCounters,
+    pace: Mutex<Pace>,
+}
+
+/// The earliest time for the next tick.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pace {
+    /// No tick has failed recently.
+    Works { next: Instant },
+    /// The last one failed.
+    Rests { until: Instant },
+}
+
+/// The reason why a tick failed.
+#[derive(Debug, thiserror::Error)]
+enum TickError {
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error("no answer within {0:?}")]
+    Silent(#[from] tokio::time::error::Elapsed),
+    #[error("the answer does not show what was written")]
+    Unwritten,
+}
+
+#[derive(Deserialize)]
+struct Answer {
+    metadata: Metadata,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Metadata {
+    resource_version: String,
+    #[serde(default)]
+    annotations: HashMap<String, String>,
+}
+
+// === impl TickNamespace ===
+
+impl FromStr for TickNamespace {
+    type Err = NotANamespace;
+
+    fn from_str(text: &str) -> Result<Self, NotANamespace> {
+        let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+        let bytes = text.as_bytes();
+        let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else { return Err(NotANamespace) };
+        let is_name = bytes.iter().all(|byte| is_plain(*byte) || *byte == b'-')
+            && is_plain(*first)
+            && is_plain(*last)
+            && bytes.len() <= MAX_NAMESPACE;
+        is_name.then(|| Self(text.into())).ok_or(NotANamespace)
+    }
+}
+
+impl std::fmt::Display for TickNamespace {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+// === impl Tick ===
+
+impl Tick {
+    /// Creates the tick of a mirror; `None` for a cluster-scoped resource.
+    pub fn of(spec: &MirrorSpec, namespace: &TickNamespace, counters: &FeedCounters) -> Option<Self> {
+        let object = RequestTarget::collection(&spec.id.resource, Some(&namespace.0)).with_segment(NAME);
+        let pace = Mutex::new(Pace::Works { next: Instant::now() });
+        // Use a fixed field manager, independent of the User-Agent.
+        let path = object.with_param("fieldManager", "weir").to_string();
+        spec.is_namespaced.then(|| Self { path, counters: counters.clone(), pace })
+    }
+
+    /// Whether no tick has failed recently.
+    pub(crate) fn works(&self) -> bool {
+        match *self.pace.lock() {
+            Pace::Works { .. } => true,
+            Pace::Rests { until } => until <= Instant::now(),
+        }
+    }
+
+    /// The earliest time for the next tick.
+    pub(crate) fn due(&self) -> Instant {
+        match *self.pace.lock() {
+            Pace::Works { next } => next,
+            Pace::Rests { until } => until,
+        }
+    }
+
+    /// Writes a tick and returns its revision. On failure, returns `None` and starts the backoff.
+    pub(crate) async fn write(&self, connection: &Connection) -> Option<ResourceVersion> {
+        self.begin();
+        let written = match timeout(ANSWER, self.patch(connection)).await {
+            Ok(written) => written,
+            Err(elapsed) => Err(elapsed.into()),
+        };
+        match written {
+            Ok(revision) => {
+                debug!(path = self.path, %revision, "ticked");
+                Some(revision)
+            }
+            Err(error) => {
+                let error: &dyn std::error::Error = &error;
+                info!(path = self.path, error, rest = ?REST, "no tick");
+                self.fail();
+                None
+            }
+        }
+    }
+
+    async fn patch(&self, connection: &Connection) -> Result<ResourceVersion, TickError> {
+        let value = format!("{:016x}", rand::random::<u64>());
+        let patch = format!(r#"{{"metadata":{{"annotations":{{"{ANNOTATION}":"{value}"}}}}}}"#);
+        let answer: Answer = request::patch_metadata(connection, &self.path, patch).await?;
+        answer.written(&value)
+    }
+
+    fn begin(&self) {
+        self.counters.ticks.inc();
+        *self.pace.lock() = Pace::Works { next: Instant::now() + APART };
+    }
+
+    fn fail(&self) {
+        self.counters.failed_ticks.inc();
+        *self.pace.lock() = Pace::Rests { until: Instant::now() + REST };
+    }
+}
+
+// === impl Answer ===
+
+impl Answer {
+    fn written(&self, value: &str) -> Result<ResourceVersion, TickError> {
+        let Metadata { resource_version, annotations } = &self.metadata;
+        let is_written = annotations.get(ANNOTATION).is_some_and(|found| found == value);
+        let revision = resource_version.parse().ok().filter(|_| is_written);
+        revision.ok_or(TickError::Unwritten)
+    }
+}
+
+#[cfg(test)]
+mod tests;

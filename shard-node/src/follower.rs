@@ -1,0 +1,62 @@
+//! Follows a feed for one mirror of this node: chooses the feed, fails over to another, and applies its
+//! messages. The feed can run on any node; a local one is read without a socket.
+//!
+//! The subscription's position comes only from the store's content, and each message is validated on its own.
+//! So a feed can be left at any time, and two can be read concurrently.
+
+mod backoff;
+mod handover;
+pub mod local;
+mod metrics;
+mod stream;
+mod task;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use weir_core::mirror::{MirrorFacts, MirrorSpec};
+use weir_proto::session::Unmirrored;
+
+pub use metrics::FollowMetrics;
+pub use stream::FollowError;
+pub use task::Follower;
+
+/// The timeouts of a subscription.
+#[derive(Clone, Copy, Debug)]
+pub struct FollowLimits {
+    /// How long an empty node waits for its preferred feed before trying the next. This covers the spread
+    /// between nodes that all restart empty, so that they share one upstream list.
+    pub first_choice: Duration,
+    /// How long a preferred feed must have been reachable before the node switches to it.
+    pub back_for: Duration,
+    /// How long a feed may be silent before its position is compared with those of other nodes.
+    pub silent: Duration,
+    /// How long a silent feed may lag behind other nodes before it is left.
+    pub behind: Duration,
+    /// How long a feed that was left is ranked last.
+    pub suspended: Duration,
+}
+
+/// The state that a subscription publishes.
+#[derive(Debug, Default)]
+pub struct Told {
+    /// The mirror's spec, or the reason why it was refused.
+    pub spec: watch::Sender<Option<Result<Arc<MirrorSpec>, Unmirrored>>>,
+    /// Details of upstream's responses that weir reproduces.
+    pub facts: watch::Sender<Option<Arc<MirrorFacts>>>,
+    /// Whether the node has ever held content.
+    pub has_content: watch::Sender<bool>,
+}
+
+impl Default for FollowLimits {
+    fn default() -> Self {
+        Self {
+            first_choice: Duration::from_secs(10),
+            back_for: Duration::from_secs(10),
+            silent: Duration::from_secs(1),
+            behind: Duration::from_secs(1),
+            suspended: Duration::from_secs(60),
+        }
+    }
+}
