@@ -4,10 +4,12 @@
 //! This crate has no Kubernetes API logic. Client requests are handled in the proxy crate.
 
 pub mod admin;
+pub mod backoff;
 pub mod clients;
 mod executor;
 pub mod followed;
 pub mod lifecycle;
+pub mod limiter;
 pub mod limits;
 pub mod listener;
 pub mod members;
