@@ -28,7 +28,7 @@ use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 use weir_core::request_info::RequestInfo;
-use weir_upstream::{Client, ReviewAnswer, Upstream};
+use weir_upstream::{ClientIdentity, ReviewAnswer, Upstream};
 
 use crate::audited::Audited;
 
@@ -249,7 +249,7 @@ impl Authorizer {
             return Ok(None);
         }
         let is_accepted = matches!(caller, Caller::User(_)) || self.upstream.has_accepted(&parts.headers);
-        let asker = match parts.extensions.get::<Client>() {
+        let asker = match parts.extensions.get::<ClientIdentity>() {
             None => Asker::Anybody,
             Some(client) if is_accepted => Asker::Accepted(client.credential),
             Some(client) => Asker::Newcomer(client.address),

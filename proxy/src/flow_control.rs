@@ -18,18 +18,17 @@ mod rate;
 mod tests;
 
 use std::collections::HashMap;
-use std::hash::{BuildHasher, RandomState};
+use std::hash::RandomState;
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use http::header::AUTHORIZATION;
 use http::request::Parts;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 use weir_core::Status;
-use weir_upstream::Client as Shares;
+use weir_upstream::ClientIdentity;
 
 pub use self::config::ClientLimits;
 pub(crate) use self::cpu::accounting::{Owner, Voucher};
@@ -56,10 +55,6 @@ use crate::response::body::ProxyBody;
 const CLIENTS: usize = 10_000;
 /// The minimum size of `State::open` at which its dead entries are swept.
 const SWEEP_AT: usize = 1_000;
-
-/// The client's key, stored as a request extension.
-#[derive(Clone, Copy)]
-struct ClientKey(u64);
 
 /// The flow-control state of all recently active clients. Clones share the state.
 #[derive(Clone, Debug)]
@@ -138,12 +133,9 @@ impl Clients {
     /// authentication.
     pub(crate) fn asks(&self, parts: &mut Parts) {
         if self.0.limits.is_some() {
-            let client = self.client(parts);
-            self.0.several.note(client);
-            parts.extensions.insert(ClientKey(client));
-        }
-        if let Some(shares) = self.shares(parts) {
-            parts.extensions.insert(shares);
+            let identity = identify(parts);
+            self.0.several.note(identity.credential);
+            parts.extensions.insert(identity);
         }
     }
 
@@ -196,38 +188,13 @@ impl Clients {
         }
     }
 
-    /// The client's key: a hash of its certificate user or token, or else of its address.
+    /// The key of the request's client.
     fn client(&self, parts: &Parts) -> u64 {
-        if let Some(ClientKey(client)) = parts.extensions.get() {
-            return *client;
-        }
-        if let Some(user) = parts.extensions.get::<Arc<CertificateUser>>() {
-            return self.0.keys.hash_one(user);
-        }
-        // Like upstream, take the second word and ignore the scheme's spelling and any trailing text.
-        let token = parts
-            .headers
-            .get(AUTHORIZATION)
-            .and_then(|shown| shown.as_bytes().trim_ascii().split(|byte| *byte == b' ').nth(1));
-        match token {
-            Some(token) => self.0.keys.hash_one((true, token)),
-            None => self.address(parts),
-        }
-    }
-
-    fn address(&self, parts: &Parts) -> u64 {
-        let address = parts.extensions.get::<PeerAddress>().map(|PeerAddress(address)| *address);
-        self.at(address)
+        parts.extensions.get().copied().unwrap_or_else(|| identify(parts)).credential
     }
 
     fn at(&self, address: Option<IpAddr>) -> u64 {
-        self.0.keys.hash_one((false, address))
-    }
-
-    /// The client's keys for the upstream concurrency limiter. `None` if limits are disabled.
-    fn shares(&self, parts: &Parts) -> Option<Shares> {
-        let of = |_| Shares { credential: self.client(parts), address: self.address(parts) };
-        self.0.limits.as_ref().map(of)
+        ClientIdentity::address_key(address)
     }
 
     /// The client's in-flight state.
@@ -280,6 +247,11 @@ impl State {
         self.open.insert(client, Arc::downgrade(&open));
         open
     }
+}
+
+fn identify(parts: &Parts) -> ClientIdentity {
+    let address = parts.extensions.get::<PeerAddress>().map(|PeerAddress(address)| *address);
+    ClientIdentity::new(parts.extensions.get::<Arc<CertificateUser>>(), &parts.headers, address)
 }
 
 /// Whether a watch gets an error event instead of its events, or starts below the floor and is passed

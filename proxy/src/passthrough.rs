@@ -27,7 +27,9 @@ use hyper::body::Incoming;
 use tracing::debug;
 use weir_core::{Status, accept::Encoding, query::Query};
 use weir_daemon::Lifecycle;
-use weir_upstream::{Affinity, Client, ConnectError, ForwardError, RemoteUser, RequestBody, Upstream};
+use weir_upstream::{
+    Affinity, ClientIdentity, ConnectError, ForwardError, RemoteUser, RequestBody, Upstream,
+};
 
 use self::headers::Via;
 pub(crate) use self::headers::asks_for_upgrade;
@@ -146,7 +148,7 @@ impl Passthrough {
         if let Some(user) = client.extensions.get::<Arc<RemoteUser>>() {
             parts.extensions.insert(user.clone());
         }
-        if let Some(client) = client.extensions.get::<Client>() {
+        if let Some(client) = client.extensions.get::<ClientIdentity>() {
             parts.extensions.insert(*client);
         }
         if let Some(peer) = client.extensions.get::<PeerAddress>() {
@@ -240,7 +242,8 @@ impl Passthrough {
         if let Some(PeerAddress(address)) = request.extensions_mut().remove() {
             headers::append_forwarded_for(request.headers_mut(), address);
         }
-        let (user, client) = (request.extensions_mut().remove(), request.extensions_mut().remove::<Client>());
+        let (user, client) =
+            (request.extensions_mut().remove(), request.extensions_mut().remove::<ClientIdentity>());
         request.extensions_mut().clear();
         if let Some(client) = client {
             request.extensions_mut().insert(client);

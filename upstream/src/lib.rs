@@ -16,6 +16,7 @@ mod dial;
 mod error;
 mod forward;
 mod front;
+mod identity;
 mod instance;
 mod kubeconfig;
 mod passing;
@@ -32,11 +33,14 @@ pub use connection::{Connection, Protocol, Role};
 pub use error::{BoxError, ConnectError, FailureKind, ForwardError, LoadError, SendError};
 pub use forward::{Affinity, ForwardedBody, RequestBody, ReviewAnswer};
 pub use front::{FrontProxyFiles, NotCarried, RemoteUser, RequestHeaders};
+pub use identity::ClientIdentity;
 pub use instance::Instance;
 pub use kubeconfig::{ExportError, Origin};
-pub use strangers::Client;
 pub use upstream::{Upstream, UpstreamOptions};
 pub use weir_daemon::TaskExecutor;
+
+#[doc(hidden)]
+pub use identity::ClientIdentity as Client;
 
 #[cfg(test)]
 mod testing;

@@ -11,10 +11,11 @@ use crate::{
     error::{ConnectError, FailureKind, ForwardError},
     forward::{ForwardedBody, RequestBody, note},
     front::{FrontProxy, Whose},
+    identity::ClientIdentity,
     instance::Instance,
     pool::{Ticket, Way},
     rewind::{ReplayBudget, Rewind},
-    strangers::{Client, Credentials},
+    strangers::Credentials,
     traffic::Traffic,
     wire::{Course, Lost, Wire},
 };
@@ -59,7 +60,7 @@ pub(crate) struct Passing<'a> {
     refusals: usize,
     credentials: &'a Credentials,
     whose: Whose,
-    client: Option<Client>,
+    client: Option<ClientIdentity>,
 }
 
 /// The reason why an attempt, or all attempts at one instance, failed.

@@ -19,8 +19,9 @@ use crate::{
     error::ConnectError,
     forward::RequestBody,
     front,
+    identity::ClientIdentity,
     instance::Instance,
-    strangers::{Client, Party},
+    strangers::Party,
     traffic::Traffic,
     wire::{self, Purpose, Windows, Wire},
 };
@@ -77,7 +78,7 @@ pub(crate) struct Way {
     pub(crate) party: Party,
     pub(crate) traffic: Traffic,
     /// The client, if a per-client limit applies.
-    pub(crate) client: Option<Client>,
+    pub(crate) client: Option<ClientIdentity>,
 }
 
 /// A sub-pool: the connections for one class of requests.
@@ -154,7 +155,7 @@ impl Pool {
     pub(crate) async fn single(
         &self,
         instance: &Instance,
-        (party, client): (Party, Option<Client>),
+        (party, client): (Party, Option<ClientIdentity>),
     ) -> Result<Ticket, ConnectError> {
         self.alone(instance, Way { party, traffic: Traffic::Relayed, client }).await
     }

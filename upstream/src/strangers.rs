@@ -6,13 +6,14 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    hash::{BuildHasher, RandomState},
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use http::{HeaderMap, Method, StatusCode};
 use tokio::time::Instant;
+
+use crate::identity::ClientIdentity;
 
 /// How long a rejection is cached. A response that proves the credential valid clears it earlier.
 const REFUSED_FOR: Duration = Duration::from_secs(60);
@@ -34,20 +35,9 @@ pub(crate) enum Party {
     Strangers,
 }
 
-/// A client's identity for per-client limits, as keyed hashes. It travels in the request's extensions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Client {
-    /// The hash of its credential.
-    pub credential: u64,
-    /// The hash of its source address, used for unauthenticated clients, which can invent any number of
-    /// credentials.
-    pub address: u64,
-}
-
 /// Caches whether upstream accepted or rejected each credential, by keyed hash.
 #[derive(Debug, Default)]
 pub(crate) struct Credentials {
-    hasher: RandomState,
     heard: Mutex<Heard>,
 }
 
@@ -59,9 +49,9 @@ struct Heard {
     accepted_before: HashSet<u64>,
 }
 
-// === impl Client ===
+// === impl ClientIdentity ===
 
-impl Client {
+impl ClientIdentity {
     pub(crate) fn among(self, party: Party) -> u64 {
         match party {
             Party::Known | Party::Newcomers => self.credential,
@@ -74,23 +64,17 @@ impl Client {
 
 impl Credentials {
     pub(crate) fn party(&self, headers: &HeaderMap) -> Party {
-        let Some(credential) = headers.get(header::AUTHORIZATION) else { return Party::Strangers };
-        self.lock().party(self.hash(credential))
+        ClientIdentity::token_key(headers).map_or(Party::Strangers, |key| self.lock().party(key))
     }
 
     /// Updates the credential's state from a response.
     pub(crate) fn note(&self, (method, headers): (&Method, &HeaderMap), status: StatusCode) {
-        let Some(credential) = headers.get(header::AUTHORIZATION) else { return };
-        let hash = self.hash(credential);
+        let Some(hash) = ClientIdentity::token_key(headers) else { return };
         if status == StatusCode::UNAUTHORIZED {
             self.lock().refuse(hash);
         } else if proves_acceptance(method, status) {
             self.lock().accept(hash);
         }
-    }
-
-    fn hash(&self, credential: &HeaderValue) -> u64 {
-        self.hasher.hash_one(credential.as_bytes())
     }
 
     fn lock(&self) -> MutexGuard<'_, Heard> {
@@ -142,6 +126,8 @@ fn proves_acceptance(method: &Method, status: StatusCode) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use http::{HeaderValue, header};
+
     use super::*;
 
     fn bearer(token: impl std::fmt::Display) -> HeaderMap {

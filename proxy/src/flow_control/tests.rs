@@ -8,6 +8,8 @@ use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::BodyExt;
 
+use http::header::AUTHORIZATION;
+
 use super::*;
 use crate::response::body::Segments;
 use crate::response::status;

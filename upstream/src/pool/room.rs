@@ -6,11 +6,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use crate::{
-    error::ConnectError,
-    instance::Instance,
-    strangers::{Client, Party},
-};
+use crate::{error::ConnectError, identity::ClientIdentity, instance::Instance, strangers::Party};
 
 /// The per-client limit is the total divided by this.
 const SHARES: usize = 4;
@@ -48,7 +44,7 @@ impl Room {
     /// limit.
     pub(super) fn enter(
         self: &Arc<Self>,
-        (client, party): (Option<Client>, Party),
+        (client, party): (Option<ClientIdentity>, Party),
         instance: &Instance,
     ) -> Result<Held, ConnectError> {
         let name = || instance.name().to_owned();

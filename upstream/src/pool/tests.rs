@@ -51,7 +51,7 @@ async fn an_instance_at_its_limit_is_skipped_but_not_suspected() {
 }
 
 /// Attributes a request to a client.
-fn of(client: Client, mut request: Request<RequestBody>) -> Request<RequestBody> {
+fn of(client: ClientIdentity, mut request: Request<RequestBody>) -> Request<RequestBody> {
     request.extensions_mut().insert(client);
     request
 }
@@ -62,7 +62,8 @@ async fn no_client_gets_more_than_a_quarter_of_a_class() {
     let server = TestServer::start(&life, Speaks::Plain, |_| async { Ok(text("x")) }).await;
     let upstream = bare(&life, vec![server.url()]).await;
     let instance = Arc::clone(&upstream.instances()[0]);
-    let (greedy, other) = (Client { credential: 1, address: 9 }, Client { credential: 2, address: 9 });
+    let (greedy, other) =
+        (ClientIdentity { credential: 1, address: 9 }, ClientIdentity { credential: 2, address: 9 });
     let ask =
         async |client, method, path| upstream.forward(of(client, request(method, path)), Affinity(0)).await;
     let unread = |side: &Side, client| {
@@ -91,7 +92,7 @@ async fn unauthenticated_clients_are_limited_by_source_address() {
     let upstream = bare(&life, vec![server.url()]).await;
     let instance = Arc::clone(&upstream.instances()[0]);
     let room = &instance.pool.strangers.room;
-    let client = |credential, address| Some(Client { credential, address });
+    let client = |credential, address| Some(ClientIdentity { credential, address });
     let enter = |client| room.enter((client, Party::Strangers), &instance);
     let held: Vec<_> = (0..).map_while(|number| enter(client(number, 1)).ok()).collect();
     assert_eq!(held.len(), MAX_STRANGERS / 4);

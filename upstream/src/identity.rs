@@ -1,0 +1,78 @@
+//! The identity that every per-client limit is keyed by.
+
+use std::hash::{BuildHasher, Hash, RandomState};
+use std::net::IpAddr;
+use std::sync::LazyLock;
+
+use http::{HeaderMap, header};
+
+/// Keyed at random for each process, so that no client can aim at another's hash.
+static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+
+/// A client's identity as keyed hashes, so that no token is stored. It is computed once per request and
+/// travels in the request's extensions. A request without it has no per-client limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientIdentity {
+    /// The hash of its certificate user or token, or else of its address.
+    pub credential: u64,
+    /// The hash of its source address, used for unauthenticated clients, which can invent any number of
+    /// credentials.
+    pub address: u64,
+}
+
+impl ClientIdentity {
+    /// Identifies the client of a request. `user` is the subject of a verified client certificate.
+    pub fn new(user: Option<impl Hash>, headers: &HeaderMap, address: Option<IpAddr>) -> Self {
+        let address = Self::address_key(address);
+        let user = user.map(|user| HASHER.hash_one(("user", user)));
+        Self { credential: user.or_else(|| Self::token_key(headers)).unwrap_or(address), address }
+    }
+
+    /// The hash of a source address. An IPv6 client usually controls a whole /64, so that counts as one.
+    pub fn address_key(address: Option<IpAddr>) -> u64 {
+        let network = address.map(|address| match address.to_canonical() {
+            IpAddr::V6(address) => IpAddr::V6((address.to_bits() & (u128::MAX << 64)).into()),
+            v4 @ IpAddr::V4(_) => v4,
+        });
+        HASHER.hash_one(("address", network))
+    }
+
+    /// The hash of the token. Like the apiserver, it ignores the scheme's case and any third word, so headers
+    /// with equal hashes authenticate alike.
+    pub(crate) fn token_key(headers: &HeaderMap) -> Option<u64> {
+        let value = headers.get(header::AUTHORIZATION)?.as_bytes().trim_ascii();
+        let mut words = value.split(|byte| *byte == b' ');
+        let is_bearer = words.next()?.eq_ignore_ascii_case(b"bearer");
+        Some(HASHER.hash_one(("token", is_bearer, words.next()?)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(address: &str) -> u64 {
+        ClientIdentity::address_key(address.parse().ok())
+    }
+
+    #[test]
+    fn a_token_under_another_scheme_is_another_credential() {
+        let key = |value: &str| {
+            ClientIdentity::token_key(&HeaderMap::from_iter([(
+                header::AUTHORIZATION,
+                value.parse().unwrap(),
+            )]))
+        };
+        assert_eq!(key("Bearer t"), key("bEARER t more"));
+        assert_ne!(key("Bearer t"), key("Basic t"));
+        assert_ne!(key("Bearer t"), key("Bearer u"));
+    }
+
+    #[test]
+    fn an_ipv6_prefix_and_a_mapped_ipv4_address_count_as_one_address() {
+        assert_eq!(key("2001:db8:0:1::1"), key("2001:db8:0:1:ffff::2"));
+        assert_ne!(key("2001:db8:0:1::1"), key("2001:db8:0:2::1"));
+        assert_eq!(key("10.0.0.1"), key("::ffff:10.0.0.1"));
+        assert_ne!(key("::ffff:10.0.0.1"), key("::ffff:10.0.0.2"));
+    }
+}
