@@ -116,9 +116,7 @@ impl UpstreamArguments {
         let origin =
             if in_cluster { Origin::InCluster } else { Origin::Kubeconfig { path: kubeconfig, context } };
         let loaded = Upstream::load(UpstreamOptions { origin, urls: upstream }, lifecycle).await;
-        let upstream = loaded.map_err(|error| Fault::usage("--kubeconfig, --upstream", error))?;
-        crate::version_check::spawn(&upstream, lifecycle);
-        Ok(upstream)
+        loaded.map_err(|error| Fault::usage("--kubeconfig, --upstream", error))
     }
 }
 

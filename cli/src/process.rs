@@ -127,6 +127,8 @@ impl ListenArguments {
         let passthrough = Passthrough::new(upstream.clone(), lifecycle.clone());
         let (drain, _) = process.clients.get_or_init(|| (Drain::new(), self.drain));
         let audit = self.audit.start(process).await?;
+        // After the last usage error, so that no connection warning precedes its message.
+        crate::version_check::spawn(&upstream, lifecycle);
         let authorizer = self.rights.authorizer(process, &upstream, self.audit.audited());
         let proxy = Proxy::new(mirrors, authorizer, passthrough, drain.clone());
         let proxy = Arc::new(proxy.admitting(admission).limiting(clients).audited(audit));

@@ -67,6 +67,7 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), Fault> {
     let port = PeerPort::bind(listen, tls.clone()).map_err(|error| Fault::usage("--listen", error))?;
     let address = port.local_address();
     let upstream = upstream.load(&lifecycle).await?;
+    crate::version_check::spawn(&upstream, &lifecycle);
     let metrics = (HostMetrics::default(), Metrics::default());
     process.metrics.with_registry(|registry| {
         metrics.0.register(registry);
