@@ -1,23 +1,10 @@
 //! Entry point of the `weir` binary. Usage errors print one sentence and exit with code 2; runtime failures
 //! exit with code 1.
 
-mod arguments;
-mod audit;
-mod bench;
-mod certs;
-mod dev;
-mod door;
-mod duration;
-mod fault;
-mod heap;
-mod listener;
-mod memory;
+mod args;
+mod commands;
+mod error;
 mod process;
-mod proxy;
-mod rbac;
-mod rights;
-mod serve;
-mod shard;
 mod version_check;
 
 use std::process::ExitCode;
@@ -46,41 +33,41 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Serve lists and watches from memory, and pass all other requests through to the apiserver.
-    Serve(Box<serve::ServeArguments>),
+    Serve(Box<commands::serve::ServeArguments>),
     /// Run a shard node, which holds one shard of every mirror for `weir proxy`.
-    Shard(Box<shard::ShardArguments>),
+    Shard(Box<commands::shard::ShardArguments>),
     /// Run a proxy, which serves clients from shard nodes.
-    Proxy(Box<proxy::ProxyArguments>),
+    Proxy(Box<commands::proxy::ProxyArguments>),
     /// Create a CA and the certificates for mutual TLS between shard nodes and proxies.
-    Certs(certs::CertsArguments),
+    Certs(commands::certs::CertsArguments),
     /// Print the ClusterRoles that weir's own identity needs.
-    Rbac(rbac::RbacArguments),
+    Rbac(commands::rbac::RbacArguments),
     /// Run weir in front of a small simulated cluster that keeps changing.
-    Dev(Box<dev::DevArguments>),
+    Dev(Box<commands::dev::DevArguments>),
     /// Load any Kubernetes API endpoint, and measure and check its responses.
-    Bench(Box<bench::BenchArguments>),
+    Bench(Box<commands::bench::BenchArguments>),
 }
 
 fn main() -> ExitCode {
     let Arguments { command } = Arguments::parse();
     let ended = process::block_on(async move {
         match command {
-            Command::Serve(arguments) => serve::serve(*arguments).await,
-            Command::Shard(arguments) => shard::shard(*arguments).await,
-            Command::Proxy(arguments) => proxy::proxy(*arguments).await,
-            Command::Certs(arguments) => certs::certs(&arguments),
+            Command::Serve(arguments) => commands::serve::serve(*arguments).await,
+            Command::Shard(arguments) => commands::shard::shard(*arguments).await,
+            Command::Proxy(arguments) => commands::proxy::proxy(*arguments).await,
+            Command::Certs(arguments) => commands::certs::certs(&arguments),
             Command::Rbac(arguments) => {
-                rbac::rbac(&arguments);
+                commands::rbac::rbac(&arguments);
                 Ok(())
             }
-            Command::Dev(arguments) => dev::dev(*arguments).await,
-            Command::Bench(arguments) => bench::bench(*arguments).await,
+            Command::Dev(arguments) => commands::dev::dev(*arguments).await,
+            Command::Bench(arguments) => commands::bench::bench(*arguments).await,
         }
     });
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(fault) => {
-            fault::say(&fault);
+            error::say(&fault);
             fault.exit_code()
         }
     }

@@ -1,5 +1,8 @@
 //! Process setup shared by the commands: the runtime, assembly of the client-facing server, and shutdown.
 
+pub(crate) mod heap;
+pub(crate) mod memory;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -22,15 +25,14 @@ use weir_proxy::server::Server;
 use weir_shard_node::memory::Admission;
 use weir_upstream::Upstream;
 
-use crate::arguments::CommonArguments;
-use crate::audit::AuditArguments;
-use crate::door::DoorArguments;
-use crate::duration;
-use crate::fault::Fault;
-use crate::heap::HeapMetric;
-use crate::listener::TlsArguments;
-use crate::memory;
-use crate::rights::RightsArguments;
+use self::heap::HeapMetric;
+use crate::args::audit::AuditArguments;
+use crate::args::authorization::RightsArguments;
+use crate::args::common::CommonArguments;
+use crate::args::limits::DoorArguments;
+use crate::args::parse;
+use crate::args::tls::TlsArguments;
+use crate::error::Fault;
 
 /// Grace period for tasks to exit at shutdown.
 const GRACE: Duration = Duration::from_secs(10);
@@ -54,7 +56,7 @@ pub(crate) struct ListenArguments {
     pub(crate) tls: TlsArguments,
     /// Time over which watches are ended on shutdown, while weir reports not ready. A second signal stops it
     /// at once.
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse::parse)]
     pub(crate) drain: Duration,
     /// Time to wait for a freshness proof before a consistent read is passed through; at most 3s. Large quiet
     /// resources need 0.3 to 1.3 s.
@@ -258,7 +260,7 @@ impl Process {
 
 /// Parses `--proof-limit`. The maximum is 3 s, which is how long kube-apiserver waits for a revision.
 fn proof_limit(text: &str) -> Result<Duration, String> {
-    let limit = duration::parse(text)?;
+    let limit = parse::parse(text)?;
     if limit > Duration::from_secs(3) { Err("it is 3s at most".to_owned()) } else { Ok(limit) }
 }
 

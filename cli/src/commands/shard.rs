@@ -15,9 +15,9 @@ use weir_shard_node::rpc::liveness::LivenessService;
 use weir_shard_node::rpc::metrics::Metrics;
 use weir_shard_node::rpc::mirrors::Mirrors;
 
-use crate::arguments::{CommonArguments, FeedArguments, NodesArguments, PeerArguments, UpstreamArguments};
-use crate::fault::Fault;
-use crate::memory;
+use crate::args::common::{CommonArguments, FeedArguments, NodesArguments, PeerArguments, UpstreamArguments};
+use crate::error::Fault;
+use crate::process::memory;
 use crate::process::{Process, say};
 
 /// Arguments of `weir shard`.

@@ -16,10 +16,10 @@ use weir_daemon::telemetry::{self, LogFormat};
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
-use crate::duration;
-use crate::fault::Fault;
-use crate::memory;
+use crate::args::parse;
+use crate::error::Fault;
 use crate::process::Process;
+use crate::process::memory;
 
 /// How upstream is reached.
 #[derive(Debug, Args)]
@@ -87,7 +87,7 @@ pub(crate) struct CommonArguments {
     #[arg(long, value_name = "RESOURCE,…", value_delimiter = ',')]
     pub(crate) mirror: Vec<String>,
     /// Stop a mirror that has been unused for this long, unless --mirror started it.
-    #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = duration::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = parse::parse)]
     pub(crate) idle: Duration,
     /// Memory limit for mirrors, such as 2Gi. Above it weir trims history and stops unused mirrors. A
     /// mirror that still does not fit is abandoned, and its reads pass through. Defaults to 80 % of the cgroup limit, if there is one.

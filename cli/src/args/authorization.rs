@@ -8,7 +8,7 @@ use weir_proxy::audited::Audited;
 use weir_proxy::auth::{Authorizer, RbacReader, Rechecks, StandingLimits};
 use weir_upstream::Upstream;
 
-use crate::duration;
+use crate::args::parse;
 use crate::process::Process;
 
 /// How the rights of clients are looked after.
@@ -19,7 +19,7 @@ pub(crate) struct RightsArguments {
     #[arg(long, value_name = "N", default_value = "12")]
     pub(crate) recheck_rate: NonZeroU32,
     /// End an open watch after its reauthorization has failed to get a decision for this long.
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse::parse)]
     pub(crate) recheck_limit: Duration,
 }
 

@@ -5,8 +5,8 @@ use weir_core::WindowBounds;
 use weir_proxy::mirror::registry::Backing;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 
-use crate::arguments::{FeedArguments, UpstreamArguments};
-use crate::fault::Fault;
+use crate::args::common::{FeedArguments, UpstreamArguments};
+use crate::error::Fault;
 use crate::process::{ListenArguments, Process, say_ready};
 
 /// Arguments of `weir serve`.

@@ -23,7 +23,7 @@ use weir_daemon::{Lifecycle, Signals, StopCause};
 
 use self::arguments::TargetArguments;
 use self::progress::Progress;
-use crate::fault::Fault;
+use crate::error::Fault;
 use crate::process::{say, write_atomically};
 
 /// Arguments of `weir bench`.

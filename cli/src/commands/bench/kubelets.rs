@@ -10,7 +10,7 @@ use weir_bench::load::measure::Measure;
 use weir_bench::load::schedule::{Plan, Rate};
 
 use super::arguments::{PlanArguments, TokenArguments, period};
-use crate::fault::Fault;
+use crate::error::Fault;
 
 /// Arguments of `weir bench kubelets`.
 #[derive(Debug, Args)]

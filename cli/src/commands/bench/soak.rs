@@ -9,7 +9,7 @@ use weir_bench::load::soak::SoakSettings;
 
 use super::arguments::period;
 use super::controllers::ControllerArguments;
-use crate::fault::Fault;
+use crate::error::Fault;
 
 /// Arguments of `weir bench soak`.
 #[derive(Debug, Args)]

@@ -16,10 +16,10 @@ use weir_sim::{Churn, ChurnHandle, ChurnShape, ClusterConfig, Sim, SimConfig};
 
 use self::children::{Children, Shape, Told};
 use self::simulated::{Cluster, TOKEN, define_gauges};
-use crate::arguments::FeedArguments;
-use crate::fault::Fault;
+use crate::args::common::FeedArguments;
+use crate::commands::serve::here;
+use crate::error::Fault;
 use crate::process::{ListenArguments, Process, say_ready};
-use crate::serve::here;
 
 /// Events that the simulated cluster retains: at least several minutes at the default rate.
 const KEPT_EVENTS: usize = 50_000;

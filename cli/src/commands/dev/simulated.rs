@@ -11,7 +11,7 @@ use weir_daemon::tls::ServerTls;
 use weir_sim::{Handle, Listen, Node, Op, ResourceInfo, Scope, Sim, object};
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
-use crate::fault::Fault;
+use crate::error::Fault;
 
 /// Bearer token of the simulated apiserver's admin user.
 pub(super) const TOKEN: &str = "admin";

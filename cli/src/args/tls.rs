@@ -9,7 +9,7 @@ use weir_daemon::clients::{ClientTls, ListenerCertificate};
 use weir_proxy::server::accept::EntranceLimits;
 use weir_upstream::{FrontProxyFiles, RequestHeaders, Upstream};
 
-use crate::fault::Fault;
+use crate::error::Fault;
 use crate::process::Process;
 
 /// Percentage of the open-file limit available to client connections. The rest is for upstream.

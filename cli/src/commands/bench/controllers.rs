@@ -8,7 +8,7 @@ use weir_bench::load::measure::Measure;
 use weir_bench::load::schedule::Plan;
 
 use super::arguments::{PlanArguments, TokenArguments};
-use crate::fault::Fault;
+use crate::error::Fault;
 
 /// Arguments of `weir bench controllers`.
 #[derive(Debug, Args)]

@@ -6,7 +6,7 @@ use weir_bench::load::fill::{FillSettings, fill};
 use weir_bench::load::run::Endpoint;
 
 use super::fault;
-use crate::fault::Fault;
+use crate::error::Fault;
 use crate::process::say;
 
 /// Arguments of `weir bench fill`.

@@ -9,8 +9,8 @@ use weir_proxy::metrics::PeerMetrics;
 use weir_proxy::mirror::registry::Backing;
 use weir_proxy::peers::Peers;
 
-use crate::arguments::{NodesArguments, PeerArguments, UpstreamArguments};
-use crate::fault::Fault;
+use crate::args::common::{NodesArguments, PeerArguments, UpstreamArguments};
+use crate::error::Fault;
 use crate::process::{ListenArguments, Process, say_ready};
 
 /// Arguments of `weir proxy`.

@@ -11,7 +11,7 @@ use weir_proxy::audit::{Audit, Sink};
 use weir_proxy::audited::Audited;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
-use crate::fault::Fault;
+use crate::error::Fault;
 use crate::process::Process;
 
 /// Where audit events go, and of which answers.

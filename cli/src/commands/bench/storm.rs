@@ -11,8 +11,8 @@ use weir_bench::load::schedule::{Plan, Rate};
 use weir_bench::load::storm::StormSettings;
 
 use super::arguments::TokenArguments;
-use crate::duration;
-use crate::fault::Fault;
+use crate::args::parse;
+use crate::error::Fault;
 
 /// Arguments of `weir bench storm`.
 #[derive(Debug, Args)]
@@ -29,7 +29,7 @@ pub(super) struct StormArguments {
     #[command(flatten)]
     tokens: TokenArguments,
     /// How long the slowest may take.
-    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse::parse)]
     limit: Duration,
     /// The audit log of the apiserver behind the endpoint: counts the lists, watches, proofs and reviews that reach it.
     #[arg(long, value_name = "FILE")]

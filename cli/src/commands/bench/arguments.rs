@@ -16,8 +16,8 @@ use weir_bench::load::servers::ServerPid;
 use weir_bench::load::target::{Reach, Source, Target};
 use weir_daemon::Lifecycle;
 
-use crate::duration;
-use crate::fault::Fault;
+use crate::args::parse;
+use crate::error::Fault;
 
 /// Whom, and how.
 #[derive(Debug, Args)]
@@ -97,7 +97,7 @@ pub(super) struct PlanArguments {
     #[arg(long, value_name = "N", default_value = "10")]
     pub(super) rate: Rate,
     /// How long each row is measured.
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse::parse)]
     pub(super) duration: Duration,
     /// How many at most.
     #[arg(long, value_name = "N")]
@@ -221,6 +221,6 @@ impl TokenArguments {
 
 /// Parses a non-zero interval.
 pub(super) fn period(text: &str) -> Result<Duration, String> {
-    let period = duration::parse(text)?;
+    let period = parse::parse(text)?;
     if period.is_zero() { Err("a period is longer than zero".to_owned()) } else { Ok(period) }
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use weir_daemon::peer::certs;
 
-use crate::fault::Fault;
+use crate::error::Fault;
 
 /// Arguments of `weir certs`.
 #[derive(Debug, Args)]

@@ -1,0 +1,9 @@
+//! The subcommands of `weir`, one module each.
+
+pub(crate) mod bench;
+pub(crate) mod certs;
+pub(crate) mod dev;
+pub(crate) mod proxy;
+pub(crate) mod rbac;
+pub(crate) mod serve;
+pub(crate) mod shard;
