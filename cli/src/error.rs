@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 /// A fatal error.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Fault {
+pub(crate) enum CliError {
     /// An invalid command line, or an invalid file named on it.
     #[error("{0}")]
     Usage(String),
@@ -22,9 +22,9 @@ pub(crate) enum Fault {
     Stopped(String),
 }
 
-// === impl Fault ===
+// === impl CliError ===
 
-impl Fault {
+impl CliError {
     /// A usage error with its causes on one line. Further lines, such as a parser's source excerpt, are
     /// dropped.
     pub(crate) fn usage(what: &str, error: impl Into<anyhow::Error>) -> Self {
@@ -47,9 +47,9 @@ impl Fault {
 
 /// Prints the error to stderr.
 #[expect(clippy::print_stderr, reason = "the last word of the process to its user")]
-pub(crate) fn say(fault: &Fault) {
+pub(crate) fn report(fault: &CliError) {
     match fault {
-        Fault::Usage(_) | Fault::Stopped(_) => eprintln!("weir: {fault}"),
-        Fault::Failed { what, source } => eprintln!("weir: {what}: {source:#}"),
+        CliError::Usage(_) | CliError::Stopped(_) => eprintln!("weir: {fault}"),
+        CliError::Failed { what, source } => eprintln!("weir: {what}: {source:#}"),
     }
 }

@@ -67,7 +67,7 @@ fn main() -> ExitCode {
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(fault) => {
-            error::say(&fault);
+            error::report(&fault);
             fault.exit_code()
         }
     }

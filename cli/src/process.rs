@@ -32,7 +32,7 @@ use crate::args::common::CommonArguments;
 use crate::args::limits::DoorArguments;
 use crate::args::parse;
 use crate::args::tls::TlsArguments;
-use crate::error::Fault;
+use crate::error::CliError;
 
 /// Grace period for tasks to exit at shutdown.
 const GRACE: Duration = Duration::from_secs(10);
@@ -56,7 +56,7 @@ pub(crate) struct ListenArguments {
     pub(crate) tls: TlsArguments,
     /// Time over which watches are ended on shutdown, while weir reports not ready. A second signal stops it
     /// at once.
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse::duration)]
     pub(crate) drain: Duration,
     /// Time to wait for a freshness proof before a consistent read is passed through; at most 3s. Large quiet
     /// resources need 0.3 to 1.3 s.
@@ -88,9 +88,9 @@ pub(crate) struct Process {
 
 /// Runs a command on a runtime with one thread per core. Blocking tasks are not awaited at exit, because a
 /// read of stdin may never return.
-pub(crate) fn block_on(command: impl Future<Output = Result<(), Fault>>) -> Result<(), Fault> {
+pub(crate) fn block_on(command: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| Fault::failed("start the runtime", error))?;
+    let runtime = runtime.map_err(|error| CliError::failed("start the runtime", error))?;
     let result = runtime.block_on(command);
     runtime.shutdown_background();
     result
@@ -105,7 +105,7 @@ impl ListenArguments {
         &self,
         process: &Process,
         (upstream, backing): (Upstream, Backing),
-    ) -> Result<SocketAddr, Fault> {
+    ) -> Result<SocketAddr, CliError> {
         let lifecycle = &process.lifecycle;
         let (port, plain) = (self.bind(process, &upstream)?, self.bind_plain()?);
         let address = port.local_address();
@@ -125,7 +125,7 @@ impl ListenArguments {
         let held = (mirrors.clone(), mirrors.started());
         memory::keep(process, held, self.common.memory_limit, &admission);
         let started = mirrors.start_named().await;
-        started.map_err(|error| Fault::usage("start the mirrors", error))?;
+        started.map_err(|error| CliError::usage("start the mirrors", error))?;
         let passthrough = Passthrough::new(upstream.clone(), lifecycle.clone());
         let (drain, _) = process.clients.get_or_init(|| (Drain::new(), self.drain));
         let audit = self.audit.start(process).await?;
@@ -145,23 +145,23 @@ impl ListenArguments {
     }
 
     /// Binds the client listener and writes the `--write-kubeconfig` file.
-    fn bind(&self, process: &Process, upstream: &Upstream) -> Result<ClientPort, Fault> {
+    fn bind(&self, process: &Process, upstream: &Upstream) -> Result<ClientPort, CliError> {
         let tls = self.tls.tls(process, upstream)?;
         let port = ClientPort::bind(self.listen, tls.clone());
-        let port = port.map_err(|error| Fault::usage("--listen", error))?;
+        let port = port.map_err(|error| CliError::usage("--listen", error))?;
         let address = port.local_address();
         if let Some(path) = &self.write_kubeconfig {
             let server = format!("https://{address}");
             let written = upstream.export_kubeconfig(&server, tls.ca_pem());
-            let text = written.map_err(|error| Fault::usage("--write-kubeconfig", error))?;
-            write_atomically(path, &text).map_err(|error| Fault::usage("--write-kubeconfig", error))?;
+            let text = written.map_err(|error| CliError::usage("--write-kubeconfig", error))?;
+            write_atomically(path, &text).map_err(|error| CliError::usage("--write-kubeconfig", error))?;
         }
         Ok(port)
     }
 
-    fn bind_plain(&self) -> Result<Option<ClientPort>, Fault> {
+    fn bind_plain(&self) -> Result<Option<ClientPort>, CliError> {
         let Some(address) = self.listen_h2c else { return Ok(None) };
-        let port = ClientPort::bind_plain(address).map_err(|error| Fault::usage("--listen-h2c", error))?;
+        let port = ClientPort::bind_plain(address).map_err(|error| CliError::usage("--listen-h2c", error))?;
         tracing::warn!(address = %port.local_address(), "listening without TLS");
         Ok(Some(port))
     }
@@ -171,7 +171,7 @@ impl ListenArguments {
 
 impl Process {
     /// Initializes the process: logging, resource limits, signal handlers, metrics and the admin server.
-    pub(crate) fn begin(role: &'static str, common: &CommonArguments) -> Result<Self, Fault> {
+    pub(crate) fn begin(role: &'static str, common: &CommonArguments) -> Result<Self, CliError> {
         common.start_logging()?;
         if let Err(error) = weir_daemon::limits::raise_open_files() {
             tracing::warn!(%error, "the limit of open files stays as it is");
@@ -179,9 +179,10 @@ impl Process {
         if !common.core_dumps {
             let forbidden = weir_daemon::limits::forbid_core_dumps();
             forbidden
-                .map_err(|error| Fault::failed("forbid core dumps (--core-dumps allows them)", error))?;
+                .map_err(|error| CliError::failed("forbid core dumps (--core-dumps allows them)", error))?;
         }
-        let signals = Signals::install().map_err(|error| Fault::failed("install signal handlers", error))?;
+        let signals =
+            Signals::install().map_err(|error| CliError::failed("install signal handlers", error))?;
         let lifecycle = Lifecycle::new();
         if common.until_stdin_ends {
             lifecycle.spawn("standard input", until_stdin_ends(lifecycle.clone()));
@@ -190,9 +191,9 @@ impl Process {
         let admin = match common.admin {
             Some(address) => {
                 let port = AdminPort::bind_anywhere(address);
-                let port = port.map_err(|error| Fault::usage("--admin", error))?;
+                let port = port.map_err(|error| CliError::usage("--admin", error))?;
                 let admin = Admin::start(port, readiness.clone(), metrics.clone(), &lifecycle);
-                say(&format!("admin: http://{}", admin.local_address()));
+                print_line(&format!("admin: http://{}", admin.local_address()));
                 Some(admin)
             }
             None => None,
@@ -209,8 +210,8 @@ impl Process {
     /// Runs the startup future. Returns `None` if shutdown begins first.
     pub(crate) async fn start<T>(
         &self,
-        start: impl Future<Output = Result<T, Fault>>,
-    ) -> Result<Option<T>, Fault> {
+        start: impl Future<Output = Result<T, CliError>>,
+    ) -> Result<Option<T>, CliError> {
         let mut signals = self.signals.lock().take();
         let started = {
             let signal = async {
@@ -235,7 +236,7 @@ impl Process {
     }
 
     /// Runs until a signal arrives and clients are drained, or until a critical task exits.
-    pub(crate) async fn run(self) -> Result<(), Fault> {
+    pub(crate) async fn run(self) -> Result<(), CliError> {
         let Self { lifecycle, signals, readiness, metrics: _metrics, reloads: _reloads, admin, clients } =
             self;
         let Some(signals) = signals.into_inner() else { return Ok(()) };
@@ -254,13 +255,13 @@ impl Process {
         if !stopped.left.is_empty() {
             tracing::info!(tasks = stopped.left.len(), "ended without waiting for the rest");
         }
-        if stopped.cause.is_fault() { Err(Fault::Stopped(format!("{:?}", stopped.cause))) } else { Ok(()) }
+        if stopped.cause.is_fault() { Err(CliError::Stopped(format!("{:?}", stopped.cause))) } else { Ok(()) }
     }
 }
 
 /// Parses `--proof-limit`. The maximum is 3 s, which is how long kube-apiserver waits for a revision.
 fn proof_limit(text: &str) -> Result<Duration, String> {
-    let limit = parse::parse(text)?;
+    let limit = parse::duration(text)?;
     if limit > Duration::from_secs(3) { Err("it is 3s at most".to_owned()) } else { Ok(limit) }
 }
 
@@ -277,13 +278,13 @@ async fn until_stdin_ends(lifecycle: Lifecycle) {
 
 /// Prints a line that scripts wait for.
 #[expect(clippy::print_stdout, reason = "the answer of the command to its caller")]
-pub(crate) fn say(line: &str) {
+pub(crate) fn print_line(line: &str) {
     println!("{line}");
 }
 
 /// Prints the `ready:` line.
-pub(crate) fn say_ready(address: SocketAddr) {
-    say(&format!("ready: https://{address}"));
+pub(crate) fn print_ready(address: SocketAddr) {
+    print_line(&format!("ready: https://{address}"));
 }
 
 /// Atomically writes a file that only its owner can read.

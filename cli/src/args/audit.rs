@@ -11,7 +11,7 @@ use weir_proxy::audit::{Audit, Sink};
 use weir_proxy::audited::Audited;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
-use crate::error::Fault;
+use crate::error::CliError;
 use crate::process::Process;
 
 /// Where audit events go, and of which answers.
@@ -57,7 +57,7 @@ impl AuditArguments {
     }
 
     /// Opens the file, loads the webhook's kubeconfig and spawns their writer tasks.
-    pub(crate) async fn start(&self, process: &Process) -> Result<Audit, Fault> {
+    pub(crate) async fn start(&self, process: &Process) -> Result<Audit, CliError> {
         let (lifecycle, mut sinks) = (&process.lifecycle, Vec::new());
         if let Some(path) = &self.audit_log_path {
             let options = FileOptions {
@@ -65,7 +65,7 @@ impl AuditArguments {
                 max_bytes: u64::from(self.audit_log_maxsize) << 20,
                 max_backups: self.audit_log_maxbackup,
             };
-            let file = LogFile::open(options).map_err(|error| Fault::usage("--audit-log-path", error))?;
+            let file = LogFile::open(options).map_err(|error| CliError::usage("--audit-log-path", error))?;
             let (sink, source) = Sink::new("file");
             sinks.push(sink);
             lifecycle.spawn("audit file", file.run(source, lifecycle.token().clone()));
@@ -73,7 +73,7 @@ impl AuditArguments {
         if let Some(path) = &self.audit_webhook_config_file {
             let origin = Origin::Kubeconfig { path: Some(path.clone()), context: None };
             let to = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, lifecycle).await;
-            let to = to.map_err(|error| Fault::usage("--audit-webhook-config-file", error))?;
+            let to = to.map_err(|error| CliError::usage("--audit-webhook-config-file", error))?;
             let (sink, source) = Sink::new("webhook");
             sinks.push(sink);
             lifecycle.spawn("audit webhook", Webhook::new(to).run(source, lifecycle.token().clone()));

@@ -19,7 +19,7 @@ pub(crate) struct RightsArguments {
     #[arg(long, value_name = "N", default_value = "12")]
     pub(crate) recheck_rate: NonZeroU32,
     /// End an open watch after its reauthorization has failed to get a decision for this long.
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse::duration)]
     pub(crate) recheck_limit: Duration,
 }
 

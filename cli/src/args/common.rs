@@ -17,7 +17,7 @@ use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
 use crate::args::parse;
-use crate::error::Fault;
+use crate::error::CliError;
 use crate::process::Process;
 use crate::process::memory;
 
@@ -87,7 +87,7 @@ pub(crate) struct CommonArguments {
     #[arg(long, value_name = "RESOURCE,…", value_delimiter = ',')]
     pub(crate) mirror: Vec<String>,
     /// Stop a mirror that has been unused for this long, unless --mirror started it.
-    #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = parse::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = parse::duration)]
     pub(crate) idle: Duration,
     /// Memory limit for mirrors, such as 2Gi. Above it weir trims history and stops unused mirrors. A
     /// mirror that still does not fit is abandoned, and its reads pass through. Defaults to 80 % of the cgroup limit, if there is one.
@@ -111,12 +111,12 @@ pub(crate) struct CommonArguments {
 
 impl UpstreamArguments {
     /// Loads the upstream configuration and starts the version check.
-    pub(crate) async fn load(self, lifecycle: &Lifecycle) -> Result<Upstream, Fault> {
+    pub(crate) async fn load(self, lifecycle: &Lifecycle) -> Result<Upstream, CliError> {
         let Self { kubeconfig, context, in_cluster, upstream } = self;
         let origin =
             if in_cluster { Origin::InCluster } else { Origin::Kubeconfig { path: kubeconfig, context } };
         let loaded = Upstream::load(UpstreamOptions { origin, urls: upstream }, lifecycle).await;
-        loaded.map_err(|error| Fault::usage("--kubeconfig, --upstream", error))
+        loaded.map_err(|error| CliError::usage("--kubeconfig, --upstream", error))
     }
 }
 
@@ -124,13 +124,13 @@ impl UpstreamArguments {
 
 impl NodesArguments {
     /// The shard node membership, static or from DNS.
-    pub(crate) fn members(self, lifecycle: &Lifecycle) -> Result<Members, Fault> {
+    pub(crate) fn members(self, lifecycle: &Lifecycle) -> Result<Members, CliError> {
         let Self { node, nodes_dns, shards } = self;
         match (nodes_dns, shards) {
             (Some(name), Some(shards)) => {
                 Ok(Members::dns(name, usize::from(shards), SystemResolver, lifecycle))
             }
-            _ => Members::fixed(node).map_err(|error| Fault::usage("--node", error)),
+            _ => Members::fixed(node).map_err(|error| CliError::usage("--node", error)),
         }
     }
 }
@@ -139,12 +139,12 @@ impl NodesArguments {
 
 impl PeerArguments {
     /// The peer TLS configuration, reloaded when its files change; `None` if not configured.
-    pub(crate) fn tls(self, process: &Process) -> Result<Option<PeerTls>, Fault> {
+    pub(crate) fn tls(self, process: &Process) -> Result<Option<PeerTls>, CliError> {
         let Self { peer_ca: Some(ca), peer_cert: Some(certificate), peer_key: Some(key) } = self else {
             return Ok(None);
         };
         let tls = PeerTls::from_files(PeerFiles { ca, certificate, key });
-        let tls = tls.map_err(|error| Fault::usage("--peer-ca, --peer-cert, --peer-key", error))?;
+        let tls = tls.map_err(|error| CliError::usage("--peer-ca, --peer-cert, --peer-key", error))?;
         tls.follow(&process.lifecycle, &process.reloads);
         Ok(Some(tls))
     }
@@ -154,9 +154,9 @@ impl PeerArguments {
 
 impl CommonArguments {
     /// Starts logging.
-    pub(crate) fn start_logging(&self) -> Result<(), Fault> {
+    pub(crate) fn start_logging(&self) -> Result<(), CliError> {
         let format = if self.log_json { LogFormat::Json } else { LogFormat::Text };
-        telemetry::start(format, None).map_err(|error| Fault::usage("logging", error))
+        telemetry::start(format, None).map_err(|error| CliError::usage("logging", error))
     }
 
     /// The mirror policy from `--mirror`.

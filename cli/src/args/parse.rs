@@ -6,7 +6,7 @@ use std::time::Duration;
 const LONGEST: Duration = Duration::from_secs(86_400);
 
 /// Parses `500ms`, `30s`, `5m` or `1h`.
-pub(crate) fn parse(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(end);
     let milliseconds = match unit {
@@ -30,14 +30,14 @@ mod tests {
     fn parses_a_number_with_a_unit() {
         for (text, seconds) in [("30s", 30.0), ("0s", 0.0), ("250ms", 0.25), ("5m", 300.0), ("24h", 86_400.0)]
         {
-            assert_eq!(parse(text), Ok(Duration::from_secs_f64(seconds)), "{text}");
+            assert_eq!(duration(text), Ok(Duration::from_secs_f64(seconds)), "{text}");
         }
     }
 
     #[test]
     fn rejects_invalid_durations() {
         for text in ["", "30", "s", "1.5s", "-1s", " 1s", "1s ", "1d", "25h", "99999999999999999999s"] {
-            assert!(parse(text).is_err(), "{text:?}");
+            assert!(duration(text).is_err(), "{text:?}");
         }
     }
 }

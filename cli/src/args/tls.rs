@@ -9,7 +9,7 @@ use weir_daemon::clients::{ClientTls, ListenerCertificate};
 use weir_proxy::server::accept::EntranceLimits;
 use weir_upstream::{FrontProxyFiles, RequestHeaders, Upstream};
 
-use crate::error::Fault;
+use crate::error::CliError;
 use crate::process::Process;
 
 /// Percentage of the open-file limit available to client connections. The rest is for upstream.
@@ -63,15 +63,17 @@ pub(crate) struct TlsArguments {
 
 impl TlsArguments {
     /// Builds the TLS configuration, which is reloaded when its files change.
-    pub(crate) fn tls(&self, process: &Process, upstream: &Upstream) -> Result<ClientTls, Fault> {
+    pub(crate) fn tls(&self, process: &Process, upstream: &Upstream) -> Result<ClientTls, CliError> {
         let tls = ClientTls::new(self.certificate(), self.client_ca_file.clone());
         let tls = tls.map_err(|error| {
-            Fault::usage("--tls-cert-file, --tls-private-key-file, --client-ca-file", error)
+            CliError::usage("--tls-cert-file, --tls-private-key-file, --client-ca-file", error)
         })?;
         match self.front_proxy() {
-            Some(files) => upstream
-                .be_front_proxy(files, &process.lifecycle, &process.reloads)
-                .map_err(|error| Fault::usage("--proxy-client-cert-file, --proxy-client-key-file", error))?,
+            Some(files) => {
+                upstream.be_front_proxy(files, &process.lifecycle, &process.reloads).map_err(|error| {;
+                    CliError::usage("--proxy-client-cert-file, --proxy-client-key-file", error)
+                })?
+            }
             None => info!("clients are not asked for certificates: there is no front-proxy pair"),
         }
         tls.follow(&process.lifecycle, &process.reloads);

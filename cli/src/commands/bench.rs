@@ -23,8 +23,8 @@ use weir_daemon::{Lifecycle, Signals, StopCause};
 
 use self::arguments::TargetArguments;
 use self::progress::Progress;
-use crate::error::Fault;
-use crate::process::{say, write_atomically};
+use crate::error::CliError;
+use crate::process::{print_line, write_atomically};
 
 /// Arguments of `weir bench`.
 #[derive(Debug, Args)]
@@ -60,13 +60,14 @@ enum BenchCommand {
 }
 
 /// Runs the benchmark and prints its results. Fails on an incorrect response.
-pub(crate) async fn bench(arguments: BenchArguments) -> Result<(), Fault> {
-    telemetry::start(LogFormat::Text, None).map_err(|error| Fault::usage("logging", error))?;
+pub(crate) async fn bench(arguments: BenchArguments) -> Result<(), CliError> {
+    telemetry::start(LogFormat::Text, None).map_err(|error| CliError::usage("logging", error))?;
     if let Err(error) = weir_daemon::limits::raise_open_files() {
         tracing::warn!(%error, "the limit of open files stays as it is");
     }
     let lifecycle = Lifecycle::new();
-    let mut signals = Signals::install().map_err(|error| Fault::failed("install signal handlers", error))?;
+    let mut signals =
+        Signals::install().map_err(|error| CliError::failed("install signal handlers", error))?;
     let stop = lifecycle.clone();
     lifecycle.spawn("signals", async move {
         tokio::select! {
@@ -80,20 +81,20 @@ pub(crate) async fn bench(arguments: BenchArguments) -> Result<(), Fault> {
     measured
 }
 
-async fn measure(arguments: BenchArguments, lifecycle: &Lifecycle) -> Result<(), Fault> {
+async fn measure(arguments: BenchArguments, lifecycle: &Lifecycle) -> Result<(), CliError> {
     let BenchArguments { target, json, html: page, command } = arguments;
     let endpoints = target.endpoints(lifecycle).await?;
     let mut report = Report::begin(std::env::args().collect());
     let measured = command.run(&endpoints, &mut report).await;
     if !report.rows.is_empty() {
-        say(&table(&report.rows));
+        print_line(&table(&report.rows));
     }
     if !report.comparisons.is_empty() {
-        say(&comparisons(&report.comparisons));
+        print_line(&comparisons(&report.comparisons));
     }
     if let Some(path) = json {
         let text = serde_json::to_string_pretty(&report);
-        let text = text.map_err(|error| Fault::failed("write the rows", error))?;
+        let text = text.map_err(|error| CliError::failed("write the rows", error))?;
         write("--json", &path, &text)?;
     }
     if let Some(path) = page {
@@ -102,14 +103,14 @@ async fn measure(arguments: BenchArguments, lifecycle: &Lifecycle) -> Result<(),
     measured
 }
 
-fn write(option: &str, path: &Path, text: &str) -> Result<(), Fault> {
-    write_atomically(path, text).map_err(|error| Fault::usage(option, error))
+fn write(option: &str, path: &Path, text: &str) -> Result<(), CliError> {
+    write_atomically(path, text).map_err(|error| CliError::usage(option, error))
 }
 
 // === impl BenchCommand ===
 
 impl BenchCommand {
-    async fn run(self, endpoints: &Endpoints, report: &mut Report) -> Result<(), Fault> {
+    async fn run(self, endpoints: &Endpoints, report: &mut Report) -> Result<(), CliError> {
         let (measures, plan) = match self {
             Self::Fill(arguments) => {
                 // Compared endpoints serve the same objects, so filling one is enough.
@@ -132,7 +133,7 @@ async fn run(
     plan: Plan,
     endpoints: &Endpoints,
     report: &mut Report,
-) -> Result<(), Fault> {
+) -> Result<(), CliError> {
     let sides = if matches!(endpoints, Endpoints::One(_)) { 1 } else { 2 };
     for (done, measure) in measures.iter().enumerate() {
         let progress = Progress { done, all: measures.len(), each: plan.duration * sides };
@@ -142,9 +143,11 @@ async fn run(
 }
 
 /// Classifies a run error as a usage error or a failure.
-fn fault(error: RunError) -> Fault {
+fn fault(error: RunError) -> CliError {
     match error {
-        RunError::Unfit(_) | RunError::Process(_) | RunError::Target(_) => Fault::usage("weir bench", error),
-        _ => Fault::failed("bench", error),
+        RunError::Unfit(_) | RunError::Process(_) | RunError::Target(_) => {
+            CliError::usage("weir bench", error)
+        }
+        _ => CliError::failed("bench", error),
     }
 }

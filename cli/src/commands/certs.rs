@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use weir_daemon::peer::certs;
 
-use crate::error::Fault;
+use crate::error::CliError;
 
 /// Arguments of `weir certs`.
 #[derive(Debug, Args)]
@@ -20,7 +20,7 @@ pub(crate) struct CertsArguments {
 }
 
 /// Writes the files.
-pub(crate) fn certs(arguments: &CertsArguments) -> Result<(), Fault> {
+pub(crate) fn certs(arguments: &CertsArguments) -> Result<(), CliError> {
     let CertsArguments { out, shards } = arguments;
-    certs::write_trial(out, usize::from(*shards)).map_err(|error| Fault::usage("--out", error))
+    certs::write_trial(out, usize::from(*shards)).map_err(|error| CliError::usage("--out", error))
 }

@@ -18,8 +18,8 @@ use self::children::{Children, Shape, Told};
 use self::simulated::{Cluster, TOKEN, define_gauges};
 use crate::args::common::FeedArguments;
 use crate::commands::serve::here;
-use crate::error::Fault;
-use crate::process::{ListenArguments, Process, say_ready};
+use crate::error::CliError;
+use crate::process::{ListenArguments, Process, print_ready};
 
 /// Events that the simulated cluster retains: at least several minutes at the default rate.
 const KEPT_EVENTS: usize = 50_000;
@@ -72,7 +72,7 @@ enum Front {
 }
 
 /// Serves until shutdown.
-pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), Fault> {
+pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
     arguments.mirror_the_simulated();
     let process = Process::begin("dev", &arguments.listen.common)?;
     let front = match &arguments.kubeconfig {
@@ -86,15 +86,15 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), Fault> {
     };
     let address = match (&front, arguments.processes()) {
         (_, Some(_)) if arguments.listen.listen_h2c.is_some() => {
-            return Err(Fault::Usage("--listen-h2c: not with --proxies".to_owned()));
+            return Err(CliError::Usage("--listen-h2c: not with --proxies".to_owned()));
         }
         (_, Some(_)) if arguments.listen.audit.has_sink() => {
-            return Err(Fault::Usage("--audit-…: not with --proxies, which would share one".to_owned()));
+            return Err(CliError::Usage("--audit-…: not with --proxies, which would share one".to_owned()));
         }
         (_, Some(shape)) => {
             let told = arguments.told((&directory, &written), &front);
             let children = Children::start(shape, &told, &process.lifecycle);
-            let children = children.map_err(|error| Fault::failed("start the processes", error))?;
+            let children = children.map_err(|error| CliError::failed("start the processes", error))?;
             let ready = async {
                 children.ready().await;
                 Ok(())
@@ -112,11 +112,11 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), Fault> {
             process.start(serve).await?.unwrap_or(listen.listen)
         }
         (Front::Real, None) => {
-            return Err(Fault::Usage("--kubeconfig: needs --replicas and --proxies".to_owned()));
+            return Err(CliError::Usage("--kubeconfig: needs --replicas and --proxies".to_owned()));
         }
     };
     if !process.lifecycle.is_stopping() {
-        say_ready(address);
+        print_ready(address);
         say_commands(address, &written, &front);
     }
     let ended = process.run().await;
@@ -143,10 +143,10 @@ impl DevArguments {
     }
 
     /// Starts a simulated cluster.
-    async fn simulate(&self) -> Result<Front, Fault> {
+    async fn simulate(&self) -> Result<Front, CliError> {
         let sim = self.simulation();
         sim.with(define_gauges)
-            .map_err(|status| Fault::failed("define the custom resource", anyhow!(status.message)))?;
+            .map_err(|status| CliError::failed("define the custom resource", anyhow!(status.message)))?;
         let churn = sim.with(|cluster| Churn::fill(cluster, self.seed, self.shape()));
         let cluster = Cluster::start(&sim, self.instances).await?;
         let changes = sim.run_churn(churn, Duration::from_secs(1) / self.changes);

@@ -10,8 +10,8 @@ use weir_proxy::mirror::registry::Backing;
 use weir_proxy::peers::Peers;
 
 use crate::args::common::{NodesArguments, PeerArguments, UpstreamArguments};
-use crate::error::Fault;
-use crate::process::{ListenArguments, Process, say_ready};
+use crate::error::CliError;
+use crate::process::{ListenArguments, Process, print_ready};
 
 /// Arguments of `weir proxy`.
 #[derive(Debug, Args)]
@@ -27,14 +27,16 @@ pub(crate) struct ProxyArguments {
 }
 
 /// Serves until shutdown.
-pub(crate) async fn proxy(arguments: ProxyArguments) -> Result<(), Fault> {
+pub(crate) async fn proxy(arguments: ProxyArguments) -> Result<(), CliError> {
     let ProxyArguments { nodes, peers, upstream, listen } = arguments;
     let process = Process::begin("proxy", &listen.common)?;
     let tls = peers.tls(&process)?;
     if let Some(role) = tls.as_ref().map(PeerTls::role)
         && role != Caller::Proxy
     {
-        return Err(Fault::Usage(format!("--peer-cert: the certificate is that of {role}, not of a proxy")));
+        return Err(CliError::Usage(format!(
+            "--peer-cert: the certificate is that of {role}, not of a proxy"
+        )));
     }
     let members = nodes.members(&process.lifecycle)?;
     let upstream = upstream.load(&process.lifecycle).await?;
@@ -50,7 +52,7 @@ pub(crate) async fn proxy(arguments: ProxyArguments) -> Result<(), Fault> {
     });
     let backing = Backing::Nodes(peers);
     if let Some(address) = process.start(listen.serve(&process, (upstream, backing))).await? {
-        say_ready(address);
+        print_ready(address);
     }
     process.run().await
 }

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use clap::Args;
 use weir_core::GroupResource;
 
-use crate::process::say;
+use crate::process::print_line;
 
 /// Arguments of `weir rbac`.
 #[derive(Debug, Args)]
@@ -70,7 +70,7 @@ pub(crate) fn rbac(arguments: &RbacArguments) {
         let binding = account.as_ref().map(|account| binding(&role, account));
         std::iter::once(role.to_string()).chain(binding)
     });
-    say(manifests.collect::<Vec<_>>().join("---\n").trim_end());
+    print_line(manifests.collect::<Vec<_>>().join("---\n").trim_end());
 }
 
 // === impl ServiceAccount ===

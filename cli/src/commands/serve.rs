@@ -6,8 +6,8 @@ use weir_proxy::mirror::registry::Backing;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 
 use crate::args::common::{FeedArguments, UpstreamArguments};
-use crate::error::Fault;
-use crate::process::{ListenArguments, Process, say_ready};
+use crate::error::CliError;
+use crate::process::{ListenArguments, Process, print_ready};
 
 /// Arguments of `weir serve`.
 #[derive(Debug, Args)]
@@ -24,13 +24,13 @@ pub(crate) struct ServeArguments {
 }
 
 /// Serves until shutdown.
-pub(crate) async fn serve(arguments: ServeArguments) -> Result<(), Fault> {
+pub(crate) async fn serve(arguments: ServeArguments) -> Result<(), CliError> {
     let ServeArguments { upstream, shards, feeds, listen } = arguments;
     let process = Process::begin("serve", &listen.common)?;
     let upstream = upstream.load(&process.lifecycle).await?;
     let backing = here(shards, feeds.tick);
     if let Some(address) = process.start(listen.serve(&process, (upstream, backing))).await? {
-        say_ready(address);
+        print_ready(address);
     }
     process.run().await
 }

@@ -16,9 +16,9 @@ use weir_shard_node::rpc::metrics::Metrics;
 use weir_shard_node::rpc::mirrors::Mirrors;
 
 use crate::args::common::{CommonArguments, FeedArguments, NodesArguments, PeerArguments, UpstreamArguments};
-use crate::error::Fault;
+use crate::error::CliError;
 use crate::process::memory;
-use crate::process::{Process, say};
+use crate::process::{Process, print_line};
 
 /// Arguments of `weir shard`.
 #[derive(Debug, Args)]
@@ -46,7 +46,7 @@ pub(crate) struct ShardArguments {
 }
 
 /// Serves until shutdown.
-pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), Fault> {
+pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
     let ShardArguments { shard: (index, count), listen, advertise, nodes, peers, .. } = arguments;
     let ShardArguments { upstream, feeds, common, .. } = arguments;
     let process = Process::begin("shard", &common)?;
@@ -55,16 +55,16 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), Fault> {
     if let Some(role) = tls.as_ref().map(weir_daemon::peer::PeerTls::role)
         && role != (Caller::Shard { index, count })
     {
-        return Err(Fault::Usage(format!(
+        return Err(CliError::Usage(format!(
             "--peer-cert: the certificate is that of {role}, not of shard {index}/{count}"
         )));
     }
     let members = nodes.members(&lifecycle)?;
     if members.shards() != count {
         let shards = members.shards();
-        return Err(Fault::Usage(format!("--shard: {index}/{count}, but the nodes hold {shards} shards")));
+        return Err(CliError::Usage(format!("--shard: {index}/{count}, but the nodes hold {shards} shards")));
     }
-    let port = PeerPort::bind(listen, tls.clone()).map_err(|error| Fault::usage("--listen", error))?;
+    let port = PeerPort::bind(listen, tls.clone()).map_err(|error| CliError::usage("--listen", error))?;
     let address = port.local_address();
     let upstream = upstream.load(&lifecycle).await?;
     crate::version_check::spawn(&upstream, &lifecycle);
@@ -99,7 +99,7 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), Fault> {
     };
     if process.start(start).await?.is_some() {
         process.readiness.started();
-        say(&format!("ready: {address}"));
+        print_line(&format!("ready: {address}"));
     }
     process.run().await
 }

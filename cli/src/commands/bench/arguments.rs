@@ -17,7 +17,7 @@ use weir_bench::load::target::{Reach, Source, Target};
 use weir_daemon::Lifecycle;
 
 use crate::args::parse;
-use crate::error::Fault;
+use crate::error::CliError;
 
 /// Whom, and how.
 #[derive(Debug, Args)]
@@ -97,7 +97,7 @@ pub(super) struct PlanArguments {
     #[arg(long, value_name = "N", default_value = "10")]
     pub(super) rate: Rate,
     /// How long each row is measured.
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse::duration)]
     pub(super) duration: Duration,
     /// How many at most.
     #[arg(long, value_name = "N")]
@@ -116,10 +116,10 @@ pub(super) struct TokenArguments {
 
 impl TargetArguments {
     /// Loads the endpoint, or both compared endpoints, with their server processes.
-    pub(super) async fn endpoints(self, lifecycle: &Lifecycle) -> Result<Endpoints, Fault> {
+    pub(super) async fn endpoints(self, lifecycle: &Lifecycle) -> Result<Endpoints, CliError> {
         let is_compared = !self.compare.is_empty();
         if self.pid.iter().any(|pid| (pid.side == Side::Only) == is_compared) {
-            return Err(Fault::Usage("--pid: a:PID and b:PID with --compare, PID without".to_owned()));
+            return Err(CliError::Usage("--pid: a:PID and b:PID with --compare, PID without".to_owned()));
         }
         if let [a, b] = &*self.compare {
             return self.compared((a, b), lifecycle).await;
@@ -137,7 +137,7 @@ impl TargetArguments {
         Ok(Endpoints::One(self.endpoint(source, Side::Only, lifecycle).await?))
     }
 
-    async fn compared(&self, (a, b): (&Path, &Path), lifecycle: &Lifecycle) -> Result<Endpoints, Fault> {
+    async fn compared(&self, (a, b): (&Path, &Path), lifecycle: &Lifecycle) -> Result<Endpoints, CliError> {
         let source = |path: &Path| Source::Kubeconfig { path: Some(path.to_owned()), context: None };
         let mut a = self.endpoint(("--compare", source(a)), Side::A, lifecycle).await?;
         let mut b = self.endpoint(("--compare", source(b)), Side::B, lifecycle).await?;
@@ -161,7 +161,7 @@ impl TargetArguments {
         (option, source): (&str, Source),
         side: Side,
         lifecycle: &Lifecycle,
-    ) -> Result<Endpoint, Fault> {
+    ) -> Result<Endpoint, CliError> {
         let reach = if self.i_own_this_cluster { Reach::Anywhere } else { Reach::Loopback };
         let manner = Manner {
             wire: if self.http1 { Wire::Http1 } else { Wire::Http2 },
@@ -171,9 +171,9 @@ impl TargetArguments {
         let own = self.pid.iter().filter(|pid| pid.side == side);
         let pids: Vec<_> = own.map(|sided| sided.pid).collect();
         for pid in &pids {
-            pid.used().map_err(|error| Fault::usage("--pid", error))?;
+            pid.used().map_err(|error| CliError::usage("--pid", error))?;
         }
-        let target = Target::load(&source, reach).await.map_err(|error| Fault::usage(option, error))?;
+        let target = Target::load(&source, reach).await.map_err(|error| CliError::usage(option, error))?;
         let name = target.authority().to_owned();
         Ok(Endpoint { name, target, pids, writes: None, manner, lifecycle: lifecycle.clone() })
     }
@@ -208,12 +208,12 @@ impl PlanArguments {
 
 impl TokenArguments {
     /// Reads the tokens file. Returns no tokens without `--tokens`.
-    pub(super) fn read(&self) -> Result<Vec<String>, Fault> {
+    pub(super) fn read(&self) -> Result<Vec<String>, CliError> {
         let Some(path) = &self.tokens else { return Ok(Vec::new()) };
-        let text = std::fs::read_to_string(path).map_err(|error| Fault::usage("--tokens", error))?;
+        let text = std::fs::read_to_string(path).map_err(|error| CliError::usage("--tokens", error))?;
         let tokens: Vec<_> = text.lines().map(str::trim).filter(|token| !token.is_empty()).collect();
         if tokens.is_empty() {
-            return Err(Fault::Usage(format!("--tokens: there is none in {}", path.display())));
+            return Err(CliError::Usage(format!("--tokens: there is none in {}", path.display())));
         }
         Ok(tokens.into_iter().map(str::to_owned).collect())
     }
@@ -221,6 +221,6 @@ impl TokenArguments {
 
 /// Parses a non-zero interval.
 pub(super) fn period(text: &str) -> Result<Duration, String> {
-    let period = parse::parse(text)?;
+    let period = parse::duration(text)?;
     if period.is_zero() { Err("a period is longer than zero".to_owned()) } else { Ok(period) }
 }

@@ -8,7 +8,7 @@ use weir_bench::load::measure::Measure;
 use weir_bench::load::schedule::Plan;
 
 use super::arguments::{PlanArguments, TokenArguments};
-use crate::error::Fault;
+use crate::error::CliError;
 
 /// Arguments of `weir bench controllers`.
 #[derive(Debug, Args)]
@@ -37,7 +37,7 @@ pub(super) struct ControllerArguments {
 
 impl ControllerArguments {
     /// One measurement per `--begin` mode.
-    pub(super) fn measures(&self) -> Result<(Vec<Measure>, Plan), Fault> {
+    pub(super) fn measures(&self) -> Result<(Vec<Measure>, Plan), CliError> {
         self.measures_as(Measure::Controllers)
     }
 
@@ -45,10 +45,10 @@ impl ControllerArguments {
     pub(super) fn measures_as(
         &self,
         measure: impl Fn(ControllerSettings) -> Measure,
-    ) -> Result<(Vec<Measure>, Plan), Fault> {
+    ) -> Result<(Vec<Measure>, Plan), CliError> {
         let kinds = &self.kind;
         if let Some(twice) = (0..kinds.len()).find(|index| kinds[..*index].contains(&kinds[*index])) {
-            return Err(Fault::Usage(format!("--kind: {} is named twice", kinds[twice])));
+            return Err(CliError::Usage(format!("--kind: {} is named twice", kinds[twice])));
         }
         let (count, tokens) = (self.controllers as usize, self.tokens.read()?);
         let settings =

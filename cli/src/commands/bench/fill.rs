@@ -6,8 +6,8 @@ use weir_bench::load::fill::{FillSettings, fill};
 use weir_bench::load::run::Endpoint;
 
 use super::fault;
-use crate::error::Fault;
-use crate::process::say;
+use crate::error::CliError;
+use crate::process::print_line;
 
 /// Arguments of `weir bench fill`.
 #[derive(Debug, Args)]
@@ -36,7 +36,7 @@ pub(super) struct FillArguments {
 
 impl FillArguments {
     /// Creates the missing objects and prints the counts.
-    pub(super) async fn run(self, endpoint: &Endpoint) -> Result<(), Fault> {
+    pub(super) async fn run(self, endpoint: &Endpoint) -> Result<(), CliError> {
         for kind in self.kind {
             let settings = FillSettings {
                 kind,
@@ -48,7 +48,7 @@ impl FillArguments {
             };
             let filled = fill(endpoint, settings).await.map_err(fault)?;
             let (created, existed, took) = (filled.created, filled.existed, filled.took.as_secs_f64());
-            say(&format!("{kind}: {created} created in {took:.1} s, {existed} were there"));
+            print_line(&format!("{kind}: {created} created in {took:.1} s, {existed} were there"));
         }
         Ok(())
     }

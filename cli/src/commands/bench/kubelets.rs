@@ -10,7 +10,7 @@ use weir_bench::load::measure::Measure;
 use weir_bench::load::schedule::{Plan, Rate};
 
 use super::arguments::{PlanArguments, TokenArguments, period};
-use crate::error::Fault;
+use crate::error::CliError;
 
 /// Arguments of `weir bench kubelets`.
 #[derive(Debug, Args)]
@@ -44,7 +44,7 @@ pub(super) struct KubeletArguments {
 
 impl KubeletArguments {
     /// One measurement per `--begin` mode.
-    pub(super) fn measures(&self) -> Result<(Vec<Measure>, Plan), Fault> {
+    pub(super) fn measures(&self) -> Result<(Vec<Measure>, Plan), CliError> {
         let tokens = self.tokens.read()?;
         let settings = |begin| KubeletSettings {
             count: self.nodes as usize,

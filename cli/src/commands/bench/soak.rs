@@ -9,7 +9,7 @@ use weir_bench::load::soak::SoakSettings;
 
 use super::arguments::period;
 use super::controllers::ControllerArguments;
-use crate::error::Fault;
+use crate::error::CliError;
 
 /// Arguments of `weir bench soak`.
 #[derive(Debug, Args)]
@@ -29,7 +29,7 @@ pub(super) struct SoakArguments {
 
 impl SoakArguments {
     /// One soak test per `--begin` mode.
-    pub(super) fn measures(&self) -> Result<(Vec<Measure>, Plan), Fault> {
+    pub(super) fn measures(&self) -> Result<(Vec<Measure>, Plan), CliError> {
         let (lists, lap) = (self.list_rate, self.lap);
         self.controllers.measures_as(|controllers| Measure::Soak(SoakSettings { controllers, lists, lap }))
     }

@@ -12,7 +12,7 @@ use weir_bench::load::storm::StormSettings;
 
 use super::arguments::TokenArguments;
 use crate::args::parse;
-use crate::error::Fault;
+use crate::error::CliError;
 
 /// Arguments of `weir bench storm`.
 #[derive(Debug, Args)]
@@ -29,7 +29,7 @@ pub(super) struct StormArguments {
     #[command(flatten)]
     tokens: TokenArguments,
     /// How long the slowest may take.
-    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse::duration)]
     limit: Duration,
     /// The audit log of the apiserver behind the endpoint: counts the lists, watches, proofs and reviews that reach it.
     #[arg(long, value_name = "FILE")]
@@ -40,11 +40,11 @@ pub(super) struct StormArguments {
 
 impl StormArguments {
     /// The one measurement; a storm has no schedule.
-    pub(super) fn measures(self) -> Result<(Vec<Measure>, Plan), Fault> {
+    pub(super) fn measures(self) -> Result<(Vec<Measure>, Plan), CliError> {
         let tokens = self.tokens.read()?;
         let Self { kind, clients, by_node, limit, audit_log, .. } = self;
         let settings = StormSettings { kind, clients: clients as usize, by_node, tokens, limit, audit_log };
-        let rate = Rate::new(f64::from(clients)).map_err(|error| Fault::usage("--clients", error))?;
+        let rate = Rate::new(f64::from(clients)).map_err(|error| CliError::usage("--clients", error))?;
         let plan = Plan { rate, duration: limit, most: None, burst: NonZeroU32::MIN };
         Ok((vec![Measure::Storm(settings)], plan))
     }

@@ -16,7 +16,7 @@ use tracing::{info, warn};
 use weir_daemon::Lifecycle;
 use weir_daemon::peer::certs;
 
-use crate::process::say;
+use crate::process::print_line;
 
 /// Below the ephemeral port range, so that a restarted child finds its port free.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
@@ -171,7 +171,10 @@ impl Spec {
     /// Monitors one run of the child, until it exits or shutdown stops it.
     async fn attend(&self, mut child: Child, lifecycle: &Lifecycle) {
         let Self { name, listen, admin, .. } = self;
-        say(&format!("child: {name} pid {} listen {listen} admin {admin}", child.id().unwrap_or_default()));
+        print_line(&format!(
+            "child: {name} pid {} listen {listen} admin {admin}",
+            child.id().unwrap_or_default()
+        ));
         // Closing this pipe makes the child exit.
         let stdin = child.stdin.take();
         let lines = child.stdout.take().map(|stdout| BufReader::new(stdout).lines());

@@ -11,7 +11,7 @@ use weir_daemon::tls::ServerTls;
 use weir_sim::{Handle, Listen, Node, Op, ResourceInfo, Scope, Sim, object};
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
-use crate::error::Fault;
+use crate::error::CliError;
 
 /// Bearer token of the simulated apiserver's admin user.
 pub(super) const TOKEN: &str = "admin";
@@ -26,28 +26,28 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// Starts the instances and writes their kubeconfig and CA.
-    pub(super) async fn start(sim: &Sim, instances: u8) -> Result<Self, Fault> {
-        let tls = ServerTls::self_made().map_err(|error| Fault::failed("make a certificate", error))?;
+    pub(super) async fn start(sim: &Sim, instances: u8) -> Result<Self, CliError> {
+        let tls = ServerTls::self_made().map_err(|error| CliError::failed("make a certificate", error))?;
         let mut handles = Vec::new();
         for index in 0..usize::from(instances) {
             let listen = Listen { listener: None, tls: Some(tls.config.clone()) };
             let handle = sim.serve(index, listen).await;
-            handles.push(handle.map_err(|error| Fault::failed("start the simulated apiserver", error))?);
+            handles.push(handle.map_err(|error| CliError::failed("start the simulated apiserver", error))?);
         }
         let directory = std::env::temp_dir().join(format!("weir-dev-{}", std::process::id()));
         let address = handles[0].addr();
         let files = write_files(&directory, address, tls.ca_pem.as_deref().unwrap_or_default());
-        files.map_err(|error| Fault::failed("write the kubeconfig of the simulated cluster", error))?;
+        files.map_err(|error| CliError::failed("write the kubeconfig of the simulated cluster", error))?;
         Ok(Self { handles, directory })
     }
 
-    pub(super) async fn upstream(&self, lifecycle: &Lifecycle) -> Result<Upstream, Fault> {
+    pub(super) async fn upstream(&self, lifecycle: &Lifecycle) -> Result<Upstream, CliError> {
         let origin = Origin::Kubeconfig { path: Some(self.directory.join("kubeconfig")), context: None };
         let urls = self.urls().into_iter().map(|url| url.parse::<Uri>());
         let urls = urls.collect::<Result<_, _>>();
-        let urls = urls.map_err(|error| Fault::failed("name the simulated apiservers", error))?;
+        let urls = urls.map_err(|error| CliError::failed("name the simulated apiservers", error))?;
         let loaded = Upstream::load(UpstreamOptions { origin, urls }, lifecycle).await;
-        loaded.map_err(|error| Fault::failed("reach the simulated apiserver", error))
+        loaded.map_err(|error| CliError::failed("reach the simulated apiserver", error))
     }
 
     /// The instances' URLs.
