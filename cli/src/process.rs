@@ -14,6 +14,7 @@ use weir_daemon::admin::metrics::Metrics;
 use weir_daemon::admin::{Admin, AdminPort};
 use weir_daemon::clients::ClientPort;
 use weir_daemon::followed::Reloads;
+use weir_daemon::memory_pressure::MemoryPressure;
 use weir_daemon::readiness::Readiness;
 use weir_daemon::{Lifecycle, Signals, StopCause};
 use weir_proxy::drain::Drain;
@@ -22,7 +23,6 @@ use weir_proxy::metrics::MirrorMetrics;
 use weir_proxy::mirror::registry::{Backing, Mirrors};
 use weir_proxy::passthrough::Passthrough;
 use weir_proxy::server::Server;
-use weir_shard_node::memory::Admission;
 use weir_upstream::Upstream;
 
 use self::heap::HeapMetric;
@@ -121,7 +121,7 @@ impl ListenArguments {
             mirrors.register(registry);
             clients.register(registry);
         });
-        let admission = Admission::default();
+        let admission = MemoryPressure::default();
         let held = (mirrors.clone(), mirrors.started());
         memory::keep(process, held, self.common.memory_limit, &admission);
         let started = mirrors.start_named().await;

@@ -13,6 +13,13 @@ use crate::selector::LabelSelector;
 use crate::shard_selector::{ShardField, ShardSelector};
 use crate::slot::SlotSet;
 
+/// The most objects in a scope that is compared with upstream's: about 1 MB of metadata.
+pub const MAX_COMPARED_SCOPE: usize = 1_000;
+
+/// The most objects in a whole collection that is compared with upstream's. Its list replaces those of many
+/// namespaces.
+pub const MAX_COMPARED_COLLECTION: usize = 5_000;
+
 /// Restricts a collection to a namespace, a name or both. Both are matched exactly, not as prefixes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Scope {

@@ -2,11 +2,13 @@
 //! information, and the data other than objects that responses need.
 
 mod bookmark;
+mod health;
 mod id;
 
 use std::sync::Arc;
 
 pub use bookmark::BookmarkTemplate;
+pub use health::Health;
 pub use id::{Extent, Format, MirrorEncoding, MirrorId};
 
 use crate::accept::Family;

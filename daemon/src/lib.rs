@@ -13,6 +13,7 @@ pub mod limiter;
 pub mod limits;
 pub mod listener;
 pub mod members;
+pub mod memory_pressure;
 pub mod peer;
 pub mod readiness;
 pub mod signals;

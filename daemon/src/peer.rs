@@ -9,6 +9,7 @@ mod caller;
 pub mod certs;
 mod dialer;
 mod preface;
+pub mod reports;
 mod server;
 mod tls;
 

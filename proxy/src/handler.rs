@@ -16,10 +16,10 @@ use std::time::{Duration, SystemTime};
 use http::request::Parts;
 use http::{Request, Response};
 use hyper::body::Incoming;
+use weir_core::mirror::Health;
 use weir_core::options::request_timeout;
 use weir_core::{MirrorId, Status};
-use weir_shard_node::liveness::Health;
-use weir_shard_node::memory::{Admission, Refused};
+use weir_daemon::memory_pressure::{MemoryPressure, RequestClass};
 
 use self::read::{Others, Outcome, Reading};
 use super::request::{ReadRequest, Target};
@@ -56,7 +56,7 @@ pub struct Proxy {
     /// so they must not take the permits of authorized callers.
     undecided: Gate,
     drain: Drain,
-    admission: Admission,
+    admission: MemoryPressure,
     clients: Clients,
     audit: Audit,
     bodies: SharedBodies,
@@ -74,14 +74,14 @@ impl Proxy {
     ) -> Self {
         let passthrough = passthrough.drained_by(drain.clone());
         let (gate, undecided) = (Gate::new(), Gate::new());
-        let (admission, clients) = (Admission::default(), Clients::default());
+        let (admission, clients) = (MemoryPressure::default(), Clients::default());
         let (audit, bodies) = (Audit::none(), SharedBodies::of(mirrors.bodies().clone()));
         Self { mirrors, authorizer, passthrough, gate, undecided, drain, admission, clients, audit, bodies }
     }
 
     /// Sets the memory limiter, which rejects new lists and watches at the memory limit.
     #[must_use]
-    pub fn admitting(self, admission: Admission) -> Self {
+    pub fn admitting(self, admission: MemoryPressure) -> Self {
         Self { admission, ..self }
     }
 
@@ -259,8 +259,8 @@ impl Proxy {
     fn admit(&self, request: &ReadRequest) -> Result<(), Status> {
         let kind = match request.target {
             Target::Object { .. } => return Ok(()),
-            Target::Collection { .. } if request.is_watch() => Refused::Watches,
-            Target::Collection { .. } => Refused::Lists,
+            Target::Collection { .. } if request.is_watch() => RequestClass::Watches,
+            Target::Collection { .. } => RequestClass::Lists,
         };
         if self.admission.refuses(kind) {
             return Err(Status::too_many_requests("weir has reached its memory limit", OUT_OF_MEMORY_RETRY));

@@ -20,9 +20,9 @@ use weir_core::{MirrorId, SlotSet};
 use weir_daemon::Lifecycle;
 use weir_daemon::members::{Members, NodeAddress};
 use weir_daemon::peer::Dialer;
+use weir_daemon::peer::reports::NodeReports;
 use weir_daemon::readiness::{Condition, Readiness};
 use weir_proto::liveness::FeedReport;
-use weir_shard_node::liveness::reports::NodeReports;
 
 use self::liveness::Pace;
 use self::peer::Peer;

@@ -26,6 +26,7 @@ use weir_core::policy::MirrorPolicy;
 use weir_core::{MirrorId, SlotSet, WindowBounds};
 use weir_daemon::Lifecycle;
 use weir_daemon::members::{Members, NodeAddress};
+use weir_daemon::memory_pressure::{MemoryPressure, RequestClass};
 use weir_daemon::peer::Dialer;
 use weir_proto::session::{MirrorNumber, Unmirrored};
 use weir_upstream::Upstream;
@@ -37,7 +38,7 @@ use self::replicas::NodeReplicas;
 use crate::feed::freshness::tick::TickNamespace;
 use crate::feed_registry::Feeds;
 use crate::follower::{FollowLimits, Follower, Told};
-use crate::memory::{AbandonedMirrors, Admission, Refused};
+use crate::memory::AbandonedMirrors;
 use crate::peers::Nodes;
 use crate::shard::cell::NodeCell;
 
@@ -94,7 +95,7 @@ pub struct Host {
     /// The epoch of the stores' clock.
     started: Instant,
     mirrors: Mutex<Mirrors>,
-    admission: Admission,
+    admission: MemoryPressure,
     abandoned: AbandonedMirrors,
 }
 
@@ -138,7 +139,7 @@ impl Host {
             nodes,
             started,
             mirrors,
-            admission: Admission::default(),
+            admission: MemoryPressure::default(),
             abandoned: AbandonedMirrors::default(),
         })
     }
@@ -160,7 +161,7 @@ impl Host {
 
     /// The load-shedding state that the memory limiter sets. While it rejects lists, only configured mirrors
     /// can start.
-    pub fn admission(&self) -> &Admission {
+    pub fn admission(&self) -> &MemoryPressure {
         &self.admission
     }
 
@@ -175,7 +176,7 @@ impl Host {
         if !self.policy.allows(&id.resource) {
             return Err(Unmirrored::Forbidden);
         }
-        if self.admission.refuses(Refused::Lists) && !self.is_begun(id) && !self.is_kept(id) {
+        if self.admission.refuses(RequestClass::Lists) && !self.is_begun(id) && !self.is_kept(id) {
             warn!(resource = %id, "memory limit reached, not mirrored");
             return Err(Unmirrored::Forbidden);
         }

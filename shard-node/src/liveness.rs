@@ -4,12 +4,11 @@
 //! Once the mirror has reached that position, it is confirmed as of that time. Without confirmations it ages, so a fault
 //! anywhere between the apiserver and the mirror makes it stale, and no retry loop has to cooperate.
 //!
-//! [`Liveness`] is synchronous and is given the time. [`probe`] finds out whether the apiserver answers, and [`reports`] fetches
-//! the reports of feeds in other processes.
+//! [`Liveness`] is synchronous and is given the time. [`probe`] finds out whether the apiserver responds, and
+//! [`weir_daemon::peer::reports`] fetches the reports of feeds in other processes.
 
 pub mod probe;
-pub mod reports;
 mod rule;
 
-pub use rule::{Content, Health, Liveness, Observation};
+pub use rule::{Content, Liveness, Observation};
 pub use weir_proto::liveness::{FeedPhase, FeedReport};

@@ -13,7 +13,6 @@
 //! The limit applies to accounted bytes, which fall as soon as something is freed, and not to the allocator's.
 
 mod abandoned;
-pub mod admission;
 mod footprint;
 mod metrics;
 #[cfg(test)]
@@ -26,9 +25,9 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::{error, info, warn};
 use weir_core::MirrorId;
+use weir_daemon::memory_pressure::MemoryPressure;
 
 pub use self::abandoned::AbandonedMirrors;
-pub use self::admission::{Admission, Refused};
 pub use self::footprint::Footprint;
 pub use self::metrics::MemoryMetrics;
 use crate::shard::cell::NodeCell;
@@ -96,7 +95,7 @@ const STEPS: [Step; 6] = [
 pub struct Keeper<H> {
     limit: usize,
     holder: Arc<H>,
-    admission: Admission,
+    admission: MemoryPressure,
     metrics: MemoryMetrics,
     /// The epoch of the stores' clock.
     started: Instant,
@@ -119,7 +118,7 @@ impl<H: Holder> Keeper<H> {
     pub fn new(
         limit: usize,
         (holder, started): (Arc<H>, Instant),
-        admission: Admission,
+        admission: MemoryPressure,
         metrics: MemoryMetrics,
     ) -> Self {
         metrics.limit.set(i64::try_from(limit).unwrap_or(i64::MAX));
@@ -244,3 +243,10 @@ fn cut(cell: &NodeCell, (age, now): (Duration, Duration), wanted: usize) -> usiz
 }
 
 const _: () = assert!(AGES[AGES.len() - 1] == PROMISED.as_secs() && YOUNG_AGES[0] < PROMISED.as_secs());
+
+#[doc(hidden)]
+pub mod admission {
+    pub use weir_daemon::memory_pressure::{MemoryPressure as Admission, RequestClass as Refused};
+}
+#[doc(hidden)]
+pub use self::admission::{Admission, Refused};

@@ -21,6 +21,7 @@ use tonic::transport::Channel;
 use tracing::warn;
 use weir_core::{History, MirrorId, ResourceVersion, rendezvous};
 use weir_daemon::members::{Members, NodeAddress};
+use weir_daemon::peer::reports::{NodeReports, REPORT_INTERVAL};
 use weir_daemon::peer::{DialError, Dialer};
 use weir_proto::limits::MAX_RESPONSE_BYTES;
 use weir_proto::liveness::FeedReport;
@@ -30,7 +31,6 @@ use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::{ProtocolError, wire};
 
 use self::liveness::Pulse;
-use crate::liveness::reports::{NodeReports, REPORT_INTERVAL};
 
 /// The interval at which every node is polled for its windows.
 const ROUND: Duration = Duration::from_millis(350);

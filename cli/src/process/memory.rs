@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
+use weir_daemon::memory_pressure::MemoryPressure;
 use weir_daemon::{Lifecycle, limits};
-use weir_shard_node::memory::{Admission, CHECK_EVERY, Holder, Keeper, MemoryMetrics};
+use weir_shard_node::memory::{CHECK_EVERY, Holder, Keeper, MemoryMetrics};
 
 use crate::process::Process;
 
@@ -50,7 +51,7 @@ pub(crate) fn keep<H: Holder + Send + Sync + 'static>(
     process: &Process,
     (holder, started): (Arc<H>, Instant),
     given: Option<u64>,
-    admission: &Admission,
+    admission: &MemoryPressure,
 ) {
     let Some(limit) = effective_limit(given) else { return };
     let metrics = MemoryMetrics::default();

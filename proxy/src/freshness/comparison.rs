@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use weir_core::interest::{Interest, Scope};
+use weir_core::interest::{MAX_COMPARED_COLLECTION, MAX_COMPARED_SCOPE};
 use weir_core::{ResourceVersion, Slot};
-use weir_shard_node::feed::freshness::scope::{MAX_OBJECTS, MAX_SHARED};
 
 use super::Fresh;
 use crate::mirror::Mirror;
@@ -68,11 +68,12 @@ pub(super) async fn asked(mirror: &Mirror, scope: &Scope) -> Scope {
         return namespace;
     }
     let may_be_named = mirror.points().take(scope.namespace.as_ref());
-    let worth = mirror.points().crowd(scope.namespace.as_ref()).max((!may_be_named).then_some(MAX_OBJECTS));
+    let worth =
+        mirror.points().crowd(scope.namespace.as_ref()).max((!may_be_named).then_some(MAX_COMPARED_SCOPE));
     if let Some(worth) = worth
         && mirror
             .points()
-            .size(count(mirror, &Scope::default(), MAX_SHARED))
+            .size(count(mirror, &Scope::default(), MAX_COMPARED_COLLECTION))
             .await
             .is_some_and(|objects| objects <= worth)
     {
@@ -86,7 +87,7 @@ pub(super) async fn asked(mirror: &Mirror, scope: &Scope) -> Scope {
 pub(super) async fn comparable(mirror: &Mirror, scope: &Scope, asked: &Scope) -> Option<Scope> {
     // A scope wider than the namespace was already counted when it was chosen.
     let is_shared = asked.namespace != scope.namespace;
-    if asked.name.is_some() || is_shared || count(mirror, asked, MAX_OBJECTS).await.is_some() {
+    if asked.name.is_some() || is_shared || count(mirror, asked, MAX_COMPARED_SCOPE).await.is_some() {
         return Some(asked.clone());
     }
     scope.is_one_object(mirror.spec().is_namespaced).then(|| scope.clone())

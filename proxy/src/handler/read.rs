@@ -10,10 +10,10 @@ use http::request::Parts;
 use http::{HeaderValue, Response};
 use tokio::time::Instant;
 use weir_core::mirror::Extent;
+use weir_core::mirror::Health;
 use weir_core::options::{Freshness, GetIntent, ListAt, ListIntent, ListOptions, PathForm, WatchListGate};
 use weir_core::selector::FieldSelector;
 use weir_core::{ObjectKey, Status};
-use weir_shard_node::liveness::Health;
 
 use super::LOADING_LIMIT;
 use super::get;

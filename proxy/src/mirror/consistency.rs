@@ -15,9 +15,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{error, warn};
+use weir_core::interest::MAX_COMPARED_SCOPE;
 use weir_core::interest::{Interest, Scope};
 use weir_core::{History, ResourceVersion, Slot};
-use weir_shard_node::feed::freshness::scope::{Detail, MAX_OBJECTS, ScopeContent};
+use weir_shard_node::feed::freshness::scope::{Detail, ScopeContent};
 
 use self::counts::CheckCounts;
 use self::rebuilds::Rebuilds;
@@ -75,7 +76,7 @@ pub async fn differing(
     held: &ScopeContent,
 ) -> Option<usize> {
     let mut snapshot = mirror.shards().snapshot_in(part, at, slot).await.ok()?;
-    let objects = snapshot.next(MAX_OBJECTS.max(held.entries().len()) + 1).await.ok()?;
+    let objects = snapshot.next(MAX_COMPARED_SCOPE.max(held.entries().len()) + 1).await.ok()?;
     held.differing(objects.iter().map(|object| &**object))
 }
 

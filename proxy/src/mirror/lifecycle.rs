@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
+use weir_core::mirror::Health;
 use weir_core::{MirrorId, SlotSet, WindowBounds};
 use weir_proto::session::Unmirrored;
 use weir_shard_node::feed::freshness;
@@ -24,7 +25,6 @@ use weir_shard_node::feed::reflector::Reader;
 use weir_shard_node::feed::ring::SubscriberId;
 use weir_shard_node::feed_registry::starting;
 use weir_shard_node::follower::local;
-use weir_shard_node::liveness::Health;
 use weir_shard_node::shard::cell::NodeCell;
 
 use super::consistency::SelfCheck;

@@ -4,25 +4,27 @@
 //! and with readers in many namespaces one list of the whole resource is cheaper still.
 
 use std::collections::HashMap;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
-use weir_shard_node::feed::freshness::scope::MAX_SHARED;
+use weir_core::interest::MAX_COMPARED_COLLECTION;
+use weir_daemon::limiter::TokenBucket;
 
-use crate::bucket::{Allowance, Bucket};
-use crate::known::Known;
-
-/// The rate and burst of probes by name, per namespace. A spike gets up to twice the burst through before it
-/// is detected, per resource and in addition to the namespace's list.
-const ALLOWED: Allowance = Allowance { a_second: 5, at_once: 2 };
+/// The rate of probes by name, per namespace.
+const PROBES_PER_SECOND: u64 = 5;
+/// The burst of probes by name. A spike gets up to twice the burst through before it is detected, per
+/// resource and in addition to the namespace's list.
+const PROBE_BURST: u64 = 2;
 /// The time to refill one token. The bucket's debt is capped near this, so probes by name resume soon after a
 /// spike.
 const ONE: Duration = Duration::from_millis(200);
 /// The maximum number of tracked namespaces.
-const KEPT: usize = 1_024;
+const KEPT: NonZeroUsize = NonZeroUsize::new(1_024).expect("1,024 is not zero");
 /// The number of objects whose metadata costs upstream about as much as one extra request.
 const OBJECTS_A_REQUEST: usize = 100;
 /// How long a namespace counts as active after a read, which equals the interval between lists. With `CROWD`
@@ -33,7 +35,7 @@ const CROWD: usize = 8;
 /// Recent single-object reads, by namespace.
 #[derive(Debug)]
 pub struct Points {
-    left: Mutex<Known<Option<Arc<str>>, Bucket>>,
+    left: Mutex<LruCache<Option<Arc<str>>, TokenBucket>>,
     /// When each namespace stops being active. Capped at the size beyond which the result no longer changes.
     lately: Mutex<HashMap<Option<Arc<str>>, Instant>>,
     /// The in-flight or latest count of the mirror's objects.
@@ -54,8 +56,9 @@ impl Points {
     pub fn take(&self, namespace: Option<&Arc<str>>) -> bool {
         let now = Instant::now();
         let mut known = self.left.lock();
-        let left = known.get_or_insert(namespace.cloned(), || Bucket::full(ALLOWED, now));
-        let wait = left.wait(now);
+        let left = known
+            .get_or_insert_mut(namespace.cloned(), || TokenBucket::new(PROBES_PER_SECOND, PROBE_BURST, now));
+        let wait = left.delay(now);
         if wait.is_none_or(|wait| wait <= ONE) {
             left.take(1, now);
         }
@@ -68,7 +71,7 @@ impl Points {
         let now = Instant::now();
         let mut lately = self.lately.lock();
         lately.retain(|known, until| *until > now && known.as_ref() != namespace);
-        if lately.len() < MAX_SHARED / OBJECTS_A_REQUEST {
+        if lately.len() < MAX_COMPARED_COLLECTION / OBJECTS_A_REQUEST {
             lately.insert(namespace.cloned(), now + LATELY);
         }
         (lately.len() >= CROWD).then(|| lately.len() * OBJECTS_A_REQUEST)
@@ -90,7 +93,7 @@ impl Points {
 
 impl Default for Points {
     fn default() -> Self {
-        Self { left: Mutex::new(Known::new(KEPT)), lately: Mutex::default(), size: Mutex::default() }
+        Self { left: Mutex::new(LruCache::sparse(KEPT)), lately: Mutex::default(), size: Mutex::default() }
     }
 }
 
@@ -103,7 +106,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn more_active_namespaces_justify_a_longer_list() {
         let points = Points::default();
-        for (namespaces, worth) in [(500, Some(MAX_SHARED)), (30, Some(3_000)), (CROWD - 1, None)] {
+        for (namespaces, worth) in
+            [(500, Some(MAX_COMPARED_COLLECTION)), (30, Some(3_000)), (CROWD - 1, None)]
+        {
             let crowd = |caller: usize| points.crowd(Some(&(caller % namespaces).to_string().into()));
             assert_eq!((0..1_000).filter_map(crowd).max(), worth, "{namespaces}");
             advance(LATELY).await;

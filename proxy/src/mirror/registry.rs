@@ -9,6 +9,7 @@ use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::warn;
+use weir_core::mirror::Health;
 use weir_core::mirror::MirrorEncoding;
 use weir_core::policy::MirrorPolicy;
 use weir_core::{GroupResource, GroupVersionResource, MirrorId, WindowBounds};
@@ -17,7 +18,6 @@ use weir_proto::session::Unmirrored;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_shard_node::feed::metrics::FeedMetrics;
 use weir_shard_node::feed_registry::starting::{self, NotDescribed};
-use weir_shard_node::liveness::Health;
 use weir_shard_node::liveness::probe::UpstreamProbe;
 use weir_upstream::Upstream;
 

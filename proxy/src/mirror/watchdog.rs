@@ -7,10 +7,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info};
 use weir_core::MirrorId;
+use weir_core::mirror::Health;
 use weir_proto::liveness::FeedReport;
 use weir_shard_node::feed::handle::FeedHandle;
 use weir_shard_node::liveness::probe::UpstreamProbe;
-use weir_shard_node::liveness::{Content, Health, Liveness, Observation};
+use weir_shard_node::liveness::{Content, Liveness, Observation};
 
 use crate::hub::fanout::Fanout;
 use crate::peers::Peers;

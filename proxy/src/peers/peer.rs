@@ -18,13 +18,13 @@ use tonic::transport::Channel;
 use weir_core::object::ObjectSchema;
 use weir_core::{MirrorId, SlotSet};
 use weir_daemon::members::NodeAddress;
+use weir_daemon::peer::reports::NodeReports;
 use weir_daemon::peer::{DialError, Dialer};
 use weir_proto::limits::MAX_RESPONSE_BYTES;
 use weir_proto::session::{FromNode, MirrorNumber, ToNode};
 use weir_proto::wire::feed_client::FeedClient;
 use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::{Encoded, ProtocolError, wire};
-use weir_shard_node::liveness::reports::NodeReports;
 
 use self::outgoing::Outgoing;
 pub use self::session::SessionError;

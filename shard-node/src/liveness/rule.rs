@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use weir_core::mirror::Health;
 use weir_core::{History, ResourceVersion};
 use weir_proto::liveness::{FeedPhase, FeedReport};
 
@@ -22,23 +23,6 @@ const NORMAL_AGE: Duration = Duration::from_secs(2);
 const RENEWAL_AGE: Duration = Duration::from_secs(7);
 /// The most that one observation counts toward staleness. A process that was paused has to observe before it decides.
 const LONGEST_STEP: Duration = Duration::from_secs(1);
-
-/// Whether a mirror may serve.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Health {
-    /// It serves.
-    #[default]
-    Live,
-    /// It is not being updated, but the apiserver has nothing better to offer yet. It serves with a warning.
-    Outdated {
-        /// The time since it was last known to be current, or last advanced.
-        age: Duration,
-        /// The position that has this age. A response from a later one needs no warning.
-        position: (History, ResourceVersion),
-    },
-    /// It does not serve: its watches end and its reads pass through.
-    Stale,
-}
 
 /// The state of a mirror's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,9 +2,9 @@
 
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use prometheus_client::registry::Registry;
+use weir_daemon::memory_pressure::RequestClass;
 
 use super::Step;
-use super::admission::Refused;
 
 /// The limit, the accounted bytes, and how often each step was taken. Clones share the same values.
 #[derive(Clone, Debug, Default)]
@@ -71,10 +71,10 @@ impl MemoryMetrics {
         }
     }
 
-    pub(super) fn refusing(&self, refused: Refused) -> &Counter {
+    pub(super) fn refusing(&self, refused: RequestClass) -> &Counter {
         match refused {
-            Refused::Lists => &self.lists,
-            Refused::Watches => &self.watches,
+            RequestClass::Lists => &self.lists,
+            RequestClass::Watches => &self.watches,
         }
     }
 }

@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use weir_core::message::{FeedMessage, ListChunk, ListId};
 use weir_core::statement::Statement;
 use weir_core::{SlotSet, SourceId, WindowBounds};
+use weir_daemon::memory_pressure::RequestClass;
 
 use super::*;
 use crate::testing::{Pod, rv};
@@ -50,7 +51,7 @@ fn cell(seconds: &[u64]) -> Arc<NodeCell> {
     Arc::new(cell)
 }
 
-fn keeper(limit: usize, mirrors: &Arc<Mirrors>, admission: &Admission) -> Keeper<Mirrors> {
+fn keeper(limit: usize, mirrors: &Arc<Mirrors>, admission: &MemoryPressure) -> Keeper<Mirrors> {
     let started = Instant::now();
     Keeper::new(limit, (mirrors.clone(), started), admission.clone(), MemoryMetrics::default())
 }
@@ -77,7 +78,7 @@ async fn mirrors() -> (Arc<Mirrors>, Instant) {
 #[tokio::test(start_paused = true)]
 async fn memory_is_freed_in_order_and_requests_are_refused_last() {
     let (mirrors, started) = mirrors().await;
-    let admission = Admission::default();
+    let admission = MemoryPressure::default();
     let metrics = MemoryMetrics::default();
     let keep = |limit: usize| {
         let keeper = Keeper::new(limit, (mirrors.clone(), started), admission.clone(), metrics.clone());
@@ -111,9 +112,9 @@ async fn memory_is_freed_in_order_and_requests_are_refused_last() {
     keep(1);
     let left = mirrors.used.holdings();
     assert_eq!((left.log_events, left.live_objects, taken()), (0, 1, [3, 1, 2, 1, 0]));
-    assert!(admission.refuses(Refused::Lists) && !admission.refuses(Refused::Watches));
+    assert!(admission.refuses(RequestClass::Lists) && !admission.refuses(RequestClass::Watches));
     keep(1);
-    assert!(admission.refuses(Refused::Watches) && taken()[4] == 1);
+    assert!(admission.refuses(RequestClass::Watches) && taken()[4] == 1);
     keep(1);
     assert_eq!(taken(), [3, 1, 2, 1, 1], "there is no further class to reject");
     assert_eq!(mirrors.used.holdings().live_objects, 1);
@@ -126,7 +127,7 @@ async fn cached_responses_are_dropped_first() {
     let whole = held(&mirrors);
     mirrors.answers.store(1_000, Ordering::Relaxed);
     let keep = |limit| {
-        Keeper::new(limit, (mirrors.clone(), started), Admission::default(), metrics.clone()).check();
+        Keeper::new(limit, (mirrors.clone(), started), MemoryPressure::default(), metrics.clone()).check();
         (held(&mirrors), metrics.answers.get(), metrics.windows.get())
     };
     assert_eq!(keep(whole + 1_000), (whole, 0, 0), "within the limit");
@@ -139,26 +140,26 @@ async fn cached_responses_are_dropped_first() {
 #[tokio::test(start_paused = true)]
 async fn load_shedding_ends_step_by_step_well_below_the_limit() {
     let (mirrors, _) = mirrors().await;
-    let admission = Admission::default();
+    let admission = MemoryPressure::default();
     for _ in 0..3 {
         keeper(0, &mirrors, &admission).check();
     }
     let left = held(&mirrors);
     keeper(left, &mirrors, &admission).check();
-    assert!(admission.refuses(Refused::Watches), "at the limit nothing changes");
+    assert!(admission.refuses(RequestClass::Watches), "at the limit nothing changes");
     keeper(2 * left, &mirrors, &admission).check();
-    assert!(!admission.refuses(Refused::Watches) && admission.refuses(Refused::Lists));
+    assert!(!admission.refuses(RequestClass::Watches) && admission.refuses(RequestClass::Lists));
     keeper(2 * left, &mirrors, &admission).check();
-    assert!(!admission.refuses(Refused::Lists));
+    assert!(!admission.refuses(RequestClass::Lists));
 }
 
 #[tokio::test(start_paused = true)]
 async fn memory_outside_the_shards_counts() {
-    let admission = Admission::default();
+    let admission = MemoryPressure::default();
     let mirrors =
         Mirrors { used: cell(&[0]), unused: Mutex::default(), others: 1 << 30, answers: AtomicUsize::new(0) };
     keeper(1 << 29, &Arc::new(mirrors), &admission).check();
-    assert!(admission.refuses(Refused::Lists));
+    assert!(admission.refuses(RequestClass::Lists));
 }
 
 /// Mirrors that are all in use, by resource name.
@@ -219,7 +220,7 @@ async fn a_loading_mirror_is_abandoned_between_two_checks_and_costs_the_others_n
     list_into(&large, 60_000, true);
     let mirrors = vec![("busy", busy.clone()), ("large", large), ("loading", loading.clone())];
     let mirrors = Arc::new(UsedMirrors(Mutex::new(mirrors)));
-    let (admission, metrics) = (Admission::default(), MemoryMetrics::default());
+    let (admission, metrics) = (MemoryPressure::default(), MemoryMetrics::default());
     let keeper = Keeper::new(100_000, (mirrors.clone(), Instant::now()), admission.clone(), metrics.clone());
     let load = async {
         tokio::time::sleep(CHECK_EVERY / 10).await;
@@ -232,7 +233,7 @@ async fn a_loading_mirror_is_abandoned_between_two_checks_and_costs_the_others_n
     }
     assert_eq!(mirrors.names(), ["busy", "large"]);
     assert_eq!((events(&busy), metrics.abandoned.get()), (1, 1));
-    assert!(!admission.refuses(Refused::Lists));
+    assert!(!admission.refuses(RequestClass::Lists));
 }
 
 #[tokio::test(start_paused = true)]
@@ -240,9 +241,9 @@ async fn the_largest_loaded_mirror_is_abandoned_before_any_request_is_refused() 
     let large = empty_cell();
     list_into(&large, 60_000, true);
     let mirrors = Arc::new(UsedMirrors(Mutex::new(vec![("small", cell(&[])), ("large", large)])));
-    let admission = Admission::default();
+    let admission = MemoryPressure::default();
     Keeper::new(65_000, (mirrors.clone(), Instant::now()), admission.clone(), MemoryMetrics::default())
         .check();
     assert_eq!(mirrors.names(), ["small"]);
-    assert!(!admission.refuses(Refused::Lists));
+    assert!(!admission.refuses(RequestClass::Lists));
 }

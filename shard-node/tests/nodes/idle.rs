@@ -6,8 +6,9 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use weir_core::{MirrorId, SlotSet};
+use weir_daemon::memory_pressure::MemoryPressure;
 use weir_proto::session::Unmirrored;
-use weir_shard_node::memory::{Admission, Keeper, MemoryMetrics};
+use weir_shard_node::memory::{Keeper, MemoryMetrics};
 use weir_shard_node::shard::SessionId;
 use weir_shard_node::shard::cell::Wake;
 
@@ -75,7 +76,7 @@ async fn at_the_memory_limit_mirrors_without_sessions_stop_first() {
     let held = carried.cell.holdings().accounted() + unused.cell.holdings().accounted();
     let check = |limit: usize| {
         let holder = (node.host.clone(), node.host.started());
-        Keeper::new(limit, holder, Admission::default(), MemoryMetrics::default()).check();
+        Keeper::new(limit, holder, MemoryPressure::default(), MemoryMetrics::default()).check();
     };
     check(held);
     assert!(node.host.hosted(&nodes()).is_some(), "within the limit");

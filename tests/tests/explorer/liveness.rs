@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use weir_core::History;
-use weir_shard_node::liveness::{Content, FeedPhase, FeedReport, Health, Liveness, Observation};
+use weir_core::mirror::Health;
+use weir_shard_node::liveness::{Content, FeedPhase, FeedReport, Liveness, Observation};
 
 use crate::feed::Feed;
 use crate::world::World;

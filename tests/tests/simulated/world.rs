@@ -21,6 +21,7 @@ use weir_core::{GroupResource, ResourceVersion, WindowBounds};
 use weir_daemon::admin::metrics::Metrics;
 use weir_daemon::clients::{ClientPort, ClientTls, ListenerCertificate};
 use weir_daemon::followed::Reloads;
+use weir_daemon::memory_pressure::MemoryPressure;
 use weir_daemon::{Lifecycle, StopCause};
 use weir_proxy::auth::{Authorizer, RbacReader, Rechecks, StandingLimits};
 use weir_proxy::drain::Drain;
@@ -35,7 +36,6 @@ use weir_proxy::passthrough::Passthrough;
 use weir_proxy::server::accept::EntranceLimits;
 use weir_proxy::server::{HEAD_LIMIT, Server as ProxyServer, UNREAD_LIMIT};
 use weir_shard_node::feed::freshness::tick::TickNamespace;
-use weir_shard_node::memory::Admission;
 use weir_sim::{Churn, ChurnShape, ClusterConfig, RequestLine, Right, Sim, SimConfig, User};
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
@@ -102,7 +102,7 @@ pub(crate) struct World {
     pub(crate) clients: Clients,
     metrics: Metrics,
     /// What is refused for want of memory.
-    admission: Admission,
+    admission: MemoryPressure,
     churn: Arc<Mutex<Churn>>,
     is_stopped: bool,
     pki: Pki,
@@ -171,7 +171,7 @@ impl Settings {
     /// The proxy with all that it judges and tells by, and what operators see of it.
     fn serve(
         &self,
-        (mirrors, admission, clients): (&Arc<Mirrors>, &Admission, &Clients),
+        (mirrors, admission, clients): (&Arc<Mirrors>, &MemoryPressure, &Clients),
         (upstream, directory, pki): (Upstream, &Directory, &Pki),
         lifecycle: &Lifecycle,
     ) -> (Server, Metrics) {
@@ -262,7 +262,7 @@ impl World {
         let mirrors = mirrors.checked_every(settings.check_every).proved_within(settings.proof_limit);
         let mirrors = Arc::new(mirrors.remembered_for(settings.remembered));
         timeout(LIMIT, mirrors.start_named()).await.expect("mirrors ready in time").unwrap();
-        let (admission, clients) = (Admission::default(), Clients::new(settings.limits));
+        let (admission, clients) = (MemoryPressure::default(), Clients::new(settings.limits));
         let proxied = (&mirrors, &admission, &clients);
         let (server, metrics) = settings.serve(proxied, (upstream, &directory, &pki), &lifecycle);
         let client = Client::new(server, ADMIN, tasks.clone());

@@ -14,11 +14,11 @@ use tracing::{debug, info, warn};
 use weir_core::SlotSet;
 use weir_core::object::ObjectSchema;
 use weir_daemon::peer::DialError;
+use weir_daemon::peer::reports::{NodeReports, REPORT_INTERVAL};
 use weir_proto::limits::MAX_RESPONSE_BYTES;
 use weir_proto::session::{FromNode, ToNode};
 use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::{Encoded, ProtocolError, Spoken, wire};
-use weir_shard_node::liveness::reports::{NodeReports, REPORT_INTERVAL};
 
 use super::Peer;
 use super::outgoing::Outgoing;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::BodyExt;
+use weir_core::interest::MAX_COMPARED_SCOPE;
 use weir_core::mirror::MirrorSpec;
 use weir_core::object::ObjectSchema;
 use weir_core::object::list_reader::ListReader;
@@ -36,7 +37,7 @@ pub(super) async fn checksums(
 ) -> Result<SlotChecksums, ReadError> {
     let connection = instance.connect(Role::Feed).await?;
     let mut retry = PageRetry::new(&connection, spec, None);
-    let list = RequestTarget::collection(&spec.id.resource, None).with_param("limit", scope::MAX_OBJECTS);
+    let list = RequestTarget::collection(&spec.id.resource, None).with_param("limit", MAX_COMPARED_SCOPE);
     let mut path = list.clone().with_exact_revision(revision).to_string();
     let mut checksums = vec![Checksum::default(); Slot::COUNT];
     loop {

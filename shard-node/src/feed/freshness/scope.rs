@@ -15,7 +15,7 @@ use http::{HeaderMap, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use weir_core::ResourceVersion;
-use weir_core::interest::Scope;
+use weir_core::interest::{MAX_COMPARED_COLLECTION, MAX_COMPARED_SCOPE, Scope};
 use weir_core::mirror::{Format, MirrorSpec};
 use weir_core::object::ObjectSchema;
 use weir_core::object::list_reader::ListReader;
@@ -23,12 +23,6 @@ use weir_core::{Object, ObjectKey, RequestTarget, fnv1a64};
 use weir_upstream::Connection;
 
 use crate::feed::request::{self, RequestError};
-
-/// The most objects in a scope that can be compared: about 1 MB of metadata.
-pub const MAX_OBJECTS: usize = 1_000;
-
-/// The most objects in a whole collection, whose list replaces those of many namespaces.
-pub const MAX_SHARED: usize = 5_000;
 
 /// The most objects in a scope that is read with digests. Whole objects can be a thousand times larger.
 pub const MAX_DIGESTED: usize = 200;
@@ -81,7 +75,7 @@ pub async fn read(
 ) -> Result<ScopeContent, RequestError> {
     let may_be_shared = detail == Detail::Metadata && *scope == Scope::default();
     let mut target = RequestTarget::collection(&spec.id.resource, scope.namespace.as_deref())
-        .with_param("limit", if may_be_shared { MAX_SHARED } else { detail.max_objects() });
+        .with_param("limit", if may_be_shared { MAX_COMPARED_COLLECTION } else { detail.max_objects() });
     if let Some(name) = &scope.name {
         target = target.with_name_selector(name);
     }
@@ -124,7 +118,7 @@ impl Detail {
     /// The most objects in a scope whose list is not shared between namespaces.
     pub fn max_objects(self) -> usize {
         match self {
-            Self::Metadata => MAX_OBJECTS,
+            Self::Metadata => MAX_COMPARED_SCOPE,
             Self::Bytes => MAX_DIGESTED,
         }
     }
@@ -208,6 +202,9 @@ impl Entry {
             && self.digest.is_none_or(|digest| digest == fnv1a64(object.bytes()))
     }
 }
+
+#[doc(hidden)]
+pub use weir_core::interest::{MAX_COMPARED_COLLECTION as MAX_SHARED, MAX_COMPARED_SCOPE as MAX_OBJECTS};
 
 #[cfg(test)]
 mod tests {

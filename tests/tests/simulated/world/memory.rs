@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weir_daemon::memory_pressure::MemoryPressure;
 use weir_proxy::mirror::registry::Mirrors;
-use weir_shard_node::memory::{Admission, Holder, Keeper, MemoryMetrics};
+use weir_shard_node::memory::{Holder, Keeper, MemoryMetrics};
 use weir_shard_node::shard::cell::NodeCell;
 use weir_sim::Fits;
 
@@ -95,7 +96,7 @@ impl World {
     }
 
     /// One check that finds a process over its limit with nothing to free. Without `admission`, the process is the proxy.
-    pub(crate) fn exhaust_memory(&self, admission: Option<&Admission>) {
+    pub(crate) fn exhaust_memory(&self, admission: Option<&MemoryPressure>) {
         let admission = admission.unwrap_or(&self.admission).clone();
         Keeper::new(0, (Arc::new(Unfreeable), Instant::now()), admission, MemoryMetrics::default()).check();
     }

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 /// The classes of requests that are currently rejected. Clones share the same state.
 #[derive(Clone, Debug, Default)]
-pub struct Admission(Arc<AtomicU8>);
+pub struct MemoryPressure(Arc<AtomicU8>);
 
 /// A class of requests, in the order in which they are rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Refused {
+pub enum RequestClass {
     /// New lists.
     Lists,
     /// New watches.
@@ -20,33 +20,33 @@ pub enum Refused {
 /// The level at which all classes are rejected.
 const ALL: u8 = 2;
 
-// === impl Admission ===
+// === impl MemoryPressure ===
 
-impl Admission {
+impl MemoryPressure {
     /// Whether new requests of a class are rejected.
-    pub fn refuses(&self, kind: Refused) -> bool {
-        self.0.load(Ordering::Relaxed) >= kind.level()
+    pub fn refuses(&self, class: RequestClass) -> bool {
+        self.0.load(Ordering::Relaxed) >= class.level()
     }
 
     /// Starts rejecting the next class and returns it; `None` if all are rejected already.
-    pub(super) fn tighten(&self) -> Option<Refused> {
+    pub fn tighten(&self) -> Option<RequestClass> {
         let level = self.0.load(Ordering::Relaxed);
-        // No compare-and-swap is needed: `Keeper` is the only writer.
+        // No compare-and-swap is needed: the memory limiter is the only writer.
         self.0.store((level + 1).min(ALL), Ordering::Relaxed);
-        Refused::of(level + 1)
+        RequestClass::at_level(level + 1)
     }
 
     /// Stops rejecting the last class and returns it; `None` if none is rejected.
-    pub(super) fn relax(&self) -> Option<Refused> {
+    pub fn relax(&self) -> Option<RequestClass> {
         let level = self.0.load(Ordering::Relaxed);
         self.0.store(level.saturating_sub(1), Ordering::Relaxed);
-        Refused::of(level)
+        RequestClass::at_level(level)
     }
 }
 
-// === impl Refused ===
+// === impl RequestClass ===
 
-impl Refused {
+impl RequestClass {
     fn level(self) -> u8 {
         match self {
             Self::Lists => 1,
@@ -54,7 +54,7 @@ impl Refused {
         }
     }
 
-    fn of(level: u8) -> Option<Self> {
-        [Self::Lists, Self::Watches].into_iter().find(|kind| kind.level() == level)
+    fn at_level(level: u8) -> Option<Self> {
+        [Self::Lists, Self::Watches].into_iter().find(|class| class.level() == level)
     }
 }
