@@ -2,6 +2,8 @@
 
 #![expect(missing_docs, reason = "the items are documented under their current names")]
 
+mod feed;
+
 pub mod feeds {
     pub use crate::feed_registry::*;
 }

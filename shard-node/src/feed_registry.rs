@@ -25,23 +25,23 @@ use weir_proto::liveness::{FeedPhase, FeedReport, FeedReports};
 use weir_proto::session::Unmirrored;
 use weir_upstream::Upstream;
 
-pub use metrics::FeedsMetrics;
-pub use subscription::{FeedLost, LocalSubscription, Said};
+pub use metrics::FeedRegistryMetrics;
+pub use subscription::{FeedUpdate, LocalSubscription, SubscriberLagged};
 
 use crate::feed::consistency::Replicas;
 use crate::feed::freshness::tick::{Tick, TickNamespace};
-use crate::feed::freshness::{self, Asking};
+use crate::feed::freshness::{self, Prober};
 use crate::feed::handle::FeedHandle;
 use crate::feed::health::error_chain;
 use crate::feed::metrics::FeedMetrics;
-use crate::feed::reflector::Reader;
-use crate::feed::ring::Standing;
+use crate::feed::reflector::Reflector;
+use crate::feed::ring::ResumePosition;
 use crate::liveness::probe::UpstreamProbe;
 use memory::AbandonedFeeds;
-use starting::NotDescribed;
+use starting::DiscoveryError;
 
 /// How long a feed keeps running without subscribers: long enough for a rolling restart of all of them.
-pub const IDLE_LIMIT: Duration = Duration::from_secs(60);
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often subscribers are counted.
 const IDLE_CHECK: Duration = Duration::from_secs(1);
@@ -57,7 +57,7 @@ pub struct RunningFeed {
 
 /// The reason why a feed could not start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoFeed {
+pub enum FeedStartError {
     /// The resource cannot be mirrored.
     #[error("not mirrored: {0:?}")]
     Unmirrored(Unmirrored),
@@ -74,23 +74,24 @@ pub enum NoFeed {
 enum State {
     Starting,
     Running(Arc<RunningFeed>),
-    Refused { why: NoFeed, error: String },
+    Refused { why: FeedStartError, error: String },
 }
 
 /// The result of looking up a feed for a subscriber.
 enum Found {
     Subscribed(LocalSubscription),
-    Refused(NoFeed),
+    Refused(FeedStartError),
     Starting(watch::Receiver<State>),
 }
 
 /// The feeds of this process.
 #[derive(Debug)]
-pub struct Feeds {
+pub struct FeedRegistry {
     upstream: Upstream,
     probe: Arc<UpstreamProbe>,
     lifecycle: Lifecycle,
-    metrics: (FeedMetrics, FeedsMetrics),
+    feed_metrics: FeedMetrics,
+    metrics: FeedRegistryMetrics,
     idle_limit: Duration,
     tick: Option<TickNamespace>,
     replicas: Option<Arc<dyn Replicas>>,
@@ -98,18 +99,24 @@ pub struct Feeds {
     abandoned: AbandonedFeeds,
 }
 
-// === impl Feeds ===
+// === impl FeedRegistry ===
 
-impl Feeds {
+impl FeedRegistry {
     /// Creates an empty registry.
-    pub fn new(upstream: Upstream, lifecycle: Lifecycle, metrics: (FeedMetrics, FeedsMetrics)) -> Self {
+    pub fn with_metrics(
+        upstream: Upstream,
+        lifecycle: Lifecycle,
+        feed_metrics: FeedMetrics,
+        metrics: FeedRegistryMetrics,
+    ) -> Self {
         let probe = UpstreamProbe::new(upstream.clone(), lifecycle.clone());
         Self {
             upstream,
             probe,
             lifecycle,
+            feed_metrics,
             metrics,
-            idle_limit: IDLE_LIMIT,
+            idle_limit: IDLE_TIMEOUT,
             tick: None,
             replicas: None,
             abandoned: AbandonedFeeds::default(),
@@ -119,13 +126,13 @@ impl Feeds {
 
     /// Sets how long a feed keeps running without subscribers.
     #[must_use]
-    pub fn idle_for(self, idle_limit: Duration) -> Self {
+    pub fn with_idle_timeout(self, idle_limit: Duration) -> Self {
         Self { idle_limit, ..self }
     }
 
     /// Sets the namespace in which feeds look for tick objects.
     #[must_use]
-    pub fn ticking_in(self, tick: Option<TickNamespace>) -> Self {
+    pub fn with_tick_namespace(self, tick: Option<TickNamespace>) -> Self {
         Self { tick, ..self }
     }
 
@@ -144,8 +151,8 @@ impl Feeds {
     pub async fn subscribe(
         self: &Arc<Self>,
         id: &MirrorId,
-        standing: Standing,
-    ) -> Result<LocalSubscription, NoFeed> {
+        standing: ResumePosition,
+    ) -> Result<LocalSubscription, FeedStartError> {
         loop {
             match self.find(id, standing) {
                 Found::Subscribed(subscription) => return Ok(subscription),
@@ -154,7 +161,7 @@ impl Feeds {
                     let started = state.wait_for(|state| !matches!(state, State::Starting));
                     // An inner error means that the feed is already gone; the next lookup starts another.
                     let stop = self.lifecycle.token();
-                    stop.run_until_cancelled(started).await.ok_or(NoFeed::Stopping)?.ok();
+                    stop.run_until_cancelled(started).await.ok_or(FeedStartError::Stopping)?.ok();
                 }
             }
         }
@@ -196,9 +203,9 @@ impl Feeds {
     }
 
     /// Subscribes under the lock, so that a feed about to stop either sees the subscriber or is not found.
-    fn find(self: &Arc<Self>, id: &MirrorId, standing: Standing) -> Found {
+    fn find(self: &Arc<Self>, id: &MirrorId, standing: ResumePosition) -> Found {
         if self.abandoned.contains(id) {
-            return Found::Refused(NoFeed::Unmirrored(Unmirrored::Forbidden));
+            return Found::Refused(FeedStartError::Unmirrored(Unmirrored::Forbidden));
         }
         let mut feeds = self.feeds.lock();
         if let Some(sender) = feeds.get(id) {
@@ -206,7 +213,7 @@ impl Feeds {
             return match state {
                 State::Starting => Found::Starting(sender.subscribe()),
                 State::Running(running) => {
-                    self.metrics.1.subscriptions.inc();
+                    self.metrics.subscriptions.inc();
                     Found::Subscribed(LocalSubscription::new(running, standing))
                 }
                 State::Refused { why, .. } => Found::Refused(why),
@@ -232,24 +239,24 @@ impl Feeds {
             Ok(spec) => Arc::new(spec),
             Err(refused) => return self.refuse(id, refused).await,
         };
-        let counters = self.metrics.0.of(&id.resource);
+        let counters = self.feed_metrics.of(&id.resource);
         let tick = self.tick.as_ref().and_then(|namespace| Tick::of(&spec, namespace, &counters));
-        let (questions, asking) = freshness::questions(tick);
-        let handle = Arc::new(FeedHandle::new(questions).counted_by(counters));
+        let (questions, asking) = freshness::probe_channel(tick);
+        let handle = Arc::new(FeedHandle::new(questions).with_counters(counters));
         if let Some(replicas) = &self.replicas {
             handle.consistency().add_replicas(replicas.clone());
         }
         let running = Arc::new(RunningFeed { spec, handle });
         self.set(id, State::Running(running.clone()));
         info!(resource = %id, "feed started");
-        let _one = counted(&self.metrics.1.running);
+        let _one = counted(&self.metrics.running);
         self.read(id, &running, (asking, first)).await;
         info!(resource = %id, "feed ended");
     }
 
-    async fn read(&self, id: &MirrorId, running: &RunningFeed, (asking, first): (Asking, usize)) {
+    async fn read(&self, id: &MirrorId, running: &RunningFeed, (asking, first): (Prober, usize)) {
         let RunningFeed { spec, handle } = running;
-        let reader = Reader::new(self.upstream.clone(), spec.clone(), (handle.clone(), asking), first);
+        let reader = Reflector::for_feed(self.upstream.clone(), spec.clone(), handle.clone(), asking, first);
         tokio::select! {
             biased;
             () = self.idle(id, handle) => {}
@@ -277,7 +284,7 @@ impl Feeds {
     }
 
     /// Caches a failure to start, and evicts it when it expires.
-    async fn refuse(&self, id: &MirrorId, refused: NotDescribed) {
+    async fn refuse(&self, id: &MirrorId, refused: DiscoveryError) {
         warn!(resource = %id, error = &refused as &dyn std::error::Error, "no feed");
         self.set(id, State::Refused { why: refused.why(), error: error_chain(&refused) });
         tokio::time::sleep(refused.lasts()).await;
@@ -323,3 +330,9 @@ fn counted(gauge: &Gauge) -> impl Drop + use<> {
     gauge.inc();
     Counted(gauge.clone())
 }
+
+#[doc(hidden)]
+pub use self::{
+    FeedRegistry as Feeds, FeedRegistryMetrics as FeedsMetrics, FeedStartError as NoFeed, FeedUpdate as Said,
+    IDLE_TIMEOUT as IDLE_LIMIT, SubscriberLagged as FeedLost,
+};

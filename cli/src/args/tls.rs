@@ -70,7 +70,7 @@ impl TlsArguments {
         })?;
         match self.front_proxy() {
             Some(files) => {
-                upstream.be_front_proxy(files, &process.lifecycle, &process.reloads).map_err(|error| {;
+                upstream.be_front_proxy(files, &process.lifecycle, &process.reloads).map_err(|error| {
                     CliError::usage("--proxy-client-cert-file, --proxy-client-key-file", error)
                 })?
             }

@@ -222,7 +222,7 @@ impl Consistency {
                 }
                 Ok(_) => {
                     warn!(%resource, %revision, "mirror differs from upstream after a break in contact");
-                    return feed.doubt(history);
+                    return feed.invalidate(history);
                 }
                 Err(error) => error,
             };

@@ -57,7 +57,7 @@ impl ReadError {
     /// Whether upstream no longer has the events after the requested revision, or they cannot be decoded.
     pub(super) fn is_expired(&self) -> bool {
         match self {
-            Self::Watch(error) => error.is_expired() || error.is_beyond(),
+            Self::Watch(error) => error.is_expired() || error.requires_relist(),
             Self::Connect(_) | Self::Request(_) | Self::List(_) | Self::Silent(_) => false,
             Self::WentBack { .. } | Self::Changed | Self::Unserved => false,
         }

@@ -31,7 +31,7 @@ use weir_upstream::Connection;
 
 use self::cache::Recent;
 use self::pacing::Pacing;
-pub use self::probe::Answered;
+pub use self::probe::ProbeResponse;
 use self::probe::Question;
 use self::scope::{Detail, ScopeContent};
 use self::tick::Tick;
@@ -54,13 +54,13 @@ const LONG_LIST: usize = 500;
 
 /// The callers' half of the probe channel.
 #[derive(Clone, Debug)]
-pub struct Questions {
+pub struct ProbeClient {
     asks: mpsc::Sender<Ask>,
     tick: Option<Arc<Tick>>,
 }
 
 /// The feed's half of the probe channel, which batches callers and sends the probes.
-pub struct Asking {
+pub struct Prober {
     asks: mpsc::Receiver<Ask>,
     waiting: Waiting,
     under_way: FuturesUnordered<UnderWay>,
@@ -73,20 +73,20 @@ pub struct Asking {
     failing: Option<Instant>,
 }
 
-type UnderWay = Pin<Box<dyn Future<Output = Result<Answered, WatchError>> + Send>>;
+type UnderWay = Pin<Box<dyn Future<Output = Result<ProbeResponse, WatchError>> + Send>>;
 
 /// Creates both halves of the probe channel, for a mirror with or without a tick.
-pub fn questions(tick: Option<Tick>) -> (Questions, Asking) {
+pub fn probe_channel(tick: Option<Tick>) -> (ProbeClient, Prober) {
     let (sender, asks) = mpsc::channel(MAX_WAITING);
     let tick = tick.map(Arc::new);
-    let questions = Questions { asks: sender, tick: tick.clone() };
+    let questions = ProbeClient { asks: sender, tick: tick.clone() };
     let (waiting, under_way, topics, pacing, recent) = Default::default();
-    (questions, Asking { asks, waiting, under_way, topics, pacing, recent, tick, failing: None })
+    (questions, Prober { asks, waiting, under_way, topics, pacing, recent, tick, failing: None })
 }
 
-// === impl Questions ===
+// === impl ProbeClient ===
 
-impl Questions {
+impl ProbeClient {
     /// Returns upstream's newest revision, from a probe sent after this call started. `None` if the feed has
     /// no connection, loses it, or has too many callers. With `catch_up`, the feed also advances to that
     /// revision.
@@ -97,7 +97,7 @@ impl Questions {
     }
 
     /// Returns the content of a scope at upstream's newest revision, from a probe sent after this call
-    /// started. `None` as for [`Questions::newest`], or if the scope is too large to compare.
+    /// started. `None` as for [`ProbeClient::newest`], or if the scope is too large to compare.
     pub async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
         let (answer, answered) = oneshot::channel();
         self.asks.try_send(Ask::Scope { answer, scope, detail }).ok()?;
@@ -105,7 +105,7 @@ impl Questions {
     }
 
     /// Returns the revision of a tick sent after this call started. Once the feed reaches it, the feed has
-    /// every write that was acknowledged before the call. `None` as for [`Questions::newest`], or if ticks
+    /// every write that was acknowledged before the call. `None` as for [`ProbeClient::newest`], or if ticks
     /// are unavailable.
     pub async fn tick(&self) -> Option<ResourceVersion> {
         let (answer, answered) = oneshot::channel();
@@ -120,16 +120,16 @@ impl Questions {
     }
 }
 
-// === impl Asking ===
+// === impl Prober ===
 
-impl Asking {
+impl Prober {
     /// Accepts callers and sends their probes, until one completes. Cancel safe.
     pub async fn next(
         &mut self,
         connection: &Arc<Connection>,
         spec: &Arc<MirrorSpec>,
         frontier: ResourceVersion,
-    ) -> Result<Answered, WatchError> {
+    ) -> Result<ProbeResponse, WatchError> {
         self.pacing.reached(frontier);
         loop {
             while let Some((topic, asks)) = self.due().or_else(|| self.confirmation()) {
@@ -211,7 +211,7 @@ impl Asking {
 
     /// Updates the cache, and serves confirmed scopes to the callers that arrived before the confirmation was
     /// sent.
-    fn remember(&mut self, answered: &Answered) {
+    fn remember(&mut self, answered: &ProbeResponse) {
         if answered.topic == Topic::Confirmation {
             let revision = answered.revision.filter(|revision| *revision >= answered.frontier);
             for (topic, content) in self.recent.confirm(revision) {
@@ -250,7 +250,7 @@ impl Asking {
     }
 
     /// Records a probe's latency for pacing. Ticks are writes, which never wait for a progress notification.
-    fn note(&mut self, answered: &Answered, since: Instant) {
+    fn note(&mut self, answered: &ProbeResponse, since: Instant) {
         if let Some(refusal) = &answered.refusal {
             self.pacing.left(answered.topic.clone(), since);
             self.pacing.rest(&answered.topic, refusal.retry_after.min(LONGEST_REST));
@@ -270,7 +270,7 @@ impl Asking {
 
     /// Fails the connection if its probes have failed for `FAILING_FOR`. A single failure affects only its
     /// callers.
-    fn judge(&mut self, answered: &Answered) -> Result<(), WatchError> {
+    fn judge(&mut self, answered: &ProbeResponse) -> Result<(), WatchError> {
         let is_failure = answered.refusal.as_ref().is_some_and(|refusal| refusal.is_failure);
         if !is_failure {
             self.failing = self.failing.filter(|_| answered.revision.is_none());
@@ -305,7 +305,7 @@ async fn until(moment: Option<Instant>) {
     }
 }
 
-impl std::fmt::Debug for Asking {
+impl std::fmt::Debug for Prober {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { asks: _, waiting, under_way, topics, pacing: _, recent: _, tick, failing } = self;
         f.debug_struct("Asking")
@@ -317,3 +317,8 @@ impl std::fmt::Debug for Asking {
             .finish()
     }
 }
+
+#[doc(hidden)]
+pub use self::{
+    ProbeClient as Questions, ProbeResponse as Answered, Prober as Asking, probe_channel as questions,
+};

@@ -14,13 +14,13 @@ use weir_core::{History, ResourceVersion, SourceId};
 use weir_proto::liveness::FeedReport;
 
 use super::consistency::{Comparison, Consistency};
-use super::freshness::Questions;
+use super::freshness::ProbeClient;
 use super::freshness::scope::{Detail, ScopeContent};
 use super::health::FeedHealth;
 use super::list::PageSize;
 use super::list_memory::PageBytes;
 use super::metrics::FeedCounters;
-use super::ring::{self, Next, Ring, RingBounds, Standing, SubscriberId, Wanted};
+use super::ring::{self, ResumePosition, Ring, RingBounds, RingPoll, SubscriberDemand, SubscriberId};
 use super::subscription::Subscription;
 
 /// The capacity of a feed's ring.
@@ -53,7 +53,7 @@ pub struct FeedHandle {
     wants_more: Notify,
     source: watch::Sender<Option<SourceId>>,
     facts: watch::Sender<Option<Arc<MirrorFacts>>>,
-    questions: Questions,
+    questions: ProbeClient,
     counters: FeedCounters,
     health: FeedHealth,
     consistency: Consistency,
@@ -68,12 +68,12 @@ pub struct FeedHandle {
 
 impl FeedHandle {
     /// Creates an empty feed. Its reader serves the probes sent through `questions`.
-    pub fn new(questions: Questions) -> Self {
+    pub fn new(questions: ProbeClient) -> Self {
         Self::bounded(questions, BOUNDS)
     }
 
     /// Like [`FeedHandle::new`], with custom ring bounds.
-    pub fn bounded(questions: Questions, bounds: RingBounds) -> Self {
+    pub fn bounded(questions: ProbeClient, bounds: RingBounds) -> Self {
         Self {
             questions,
             ring: Mutex::new(Ring::new(bounds)),
@@ -94,7 +94,7 @@ impl FeedHandle {
 
     /// Sets the counters, which the mirror's earlier feeds may have used too.
     #[must_use]
-    pub fn counted_by(self, counters: FeedCounters) -> Self {
+    pub fn with_counters(self, counters: FeedCounters) -> Self {
         Self { counters, ..self }
     }
 
@@ -149,7 +149,7 @@ impl FeedHandle {
     // --- subscribers
 
     /// Opens a subscription, which unsubscribes on drop.
-    pub fn open(self: &Arc<Self>, standing: Standing) -> Subscription {
+    pub fn open(self: &Arc<Self>, standing: ResumePosition) -> Subscription {
         let id = SubscriberId(self.next_id.fetch_add(1, Ordering::Relaxed));
         Subscription::new(self.clone(), id, standing)
     }
@@ -160,7 +160,7 @@ impl FeedHandle {
     }
 
     /// Subscribes or resubscribes from a position. The reader fetches whatever the ring no longer holds.
-    pub fn subscribe(&self, id: SubscriberId, standing: Standing) {
+    pub fn subscribe(&self, id: SubscriberId, standing: ResumePosition) {
         self.change(|ring| ring.subscribe(id, standing));
         // The subscriber may have stopped reading a list or backfill, which makes room.
         self.read.notify_waiters();
@@ -173,12 +173,12 @@ impl FeedHandle {
     }
 
     /// Waits for a subscriber's next message. Cancel safe.
-    pub async fn next(&self, id: SubscriberId) -> Next {
+    pub async fn next(&self, id: SubscriberId) -> RingPoll {
         let mut changed = self.changed.subscribe();
         loop {
             changed.mark_unchanged();
             let next = self.take(id);
-            if let Next::Nothing = next {
+            if let RingPoll::Nothing = next {
                 // The sender lives in self, so the channel cannot close.
                 let _ = changed.changed().await;
                 continue;
@@ -191,22 +191,22 @@ impl FeedHandle {
     // --- proofs of freshness; after a break in contact they wait until the shards have been compared with upstream
 
     /// Probes the feed's own instance for its newest revision, after this call starts; see
-    /// [`Questions::newest`].
+    /// [`ProbeClient::newest`].
     pub async fn newest(&self, catch_up: bool) -> Option<ResourceVersion> {
         self.consistency.when_verified(|| self.questions.newest(catch_up)).await
     }
 
-    /// Lists the current content of a scope upstream; see [`Questions::scope`].
+    /// Lists the current content of a scope upstream; see [`ProbeClient::scope`].
     pub async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
         self.consistency.when_verified(|| self.questions.scope(scope.clone(), detail)).await
     }
 
-    /// The revision of a tick that was sent after this call started; see [`Questions::tick`].
+    /// The revision of a tick that was sent after this call started; see [`ProbeClient::tick`].
     pub async fn tick(&self) -> Option<ResourceVersion> {
         self.consistency.when_verified(|| self.questions.tick()).await
     }
 
-    /// Whether a tick is likely to succeed; see [`Questions::can_tick`].
+    /// Whether a tick is likely to succeed; see [`ProbeClient::can_tick`].
     pub fn can_tick(&self) -> bool {
         self.questions.can_tick()
     }
@@ -223,8 +223,8 @@ impl FeedHandle {
     }
 
     /// Invalidates a history: the reader drops it and starts the next one, unless it already has.
-    pub fn doubt(&self, history: History) {
-        self.change(|ring| ring.doubt(history));
+    pub fn invalidate(&self, history: History) {
+        self.change(|ring| ring.invalidate(history));
     }
 
     // --- shutdown
@@ -240,7 +240,7 @@ impl FeedHandle {
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut Ring) -> T) -> T {
         let mut ring = self.ring.lock();
         let result = change(&mut ring);
-        let wants_more = ring.take_wants_more();
+        let wants_more = ring.take_new_demand();
         drop(ring);
         self.changed.send_modify(|count| *count = count.wrapping_add(1));
         if wants_more {
@@ -255,10 +255,10 @@ impl FeedHandle {
     }
 
     /// Waits until the subscribers have demand that `can_start` accepts.
-    pub(super) async fn wanted(&self, can_start: impl Fn(&Wanted) -> bool) -> Wanted {
+    pub(super) async fn wanted(&self, can_start: impl Fn(&SubscriberDemand) -> bool) -> SubscriberDemand {
         loop {
             let more = self.wants_more.notified();
-            let wanted = self.look(Ring::wanted);
+            let wanted = self.look(Ring::demand);
             if can_start(&wanted) {
                 return wanted;
             }
@@ -332,10 +332,10 @@ impl FeedHandle {
         }
     }
 
-    fn take(&self, id: SubscriberId) -> Next {
+    fn take(&self, id: SubscriberId) -> RingPoll {
         let mut ring = self.ring.lock();
         let next = ring.next(id);
-        let wants_more = ring.take_wants_more();
+        let wants_more = ring.take_new_demand();
         drop(ring);
         if wants_more {
             self.wants_more.notify_one();

@@ -26,7 +26,7 @@ use super::request::{self, RequestError};
 use super::ring::Ring;
 
 /// The initial number of objects per page, and the size of the chunks passed to subscribers.
-pub const PAGE: usize = 500;
+pub const PAGE_SIZE: usize = 500;
 /// The factor by which the page size grows after a list has expired, and the largest page size.
 const LONGER: usize = 10;
 const LONGEST: usize = 500_000;
@@ -63,7 +63,7 @@ pub(super) struct PageSize(AtomicUsize);
 /// One decoded page.
 #[derive(Debug)]
 pub struct Page {
-    /// The objects, in one or more chunks of at most [`PAGE`].
+    /// The objects, in one or more chunks of at most [`PAGE_SIZE`].
     pub chunks: Vec<ListChunk>,
     /// The list's fields other than its items.
     pub envelope: ListEnvelope,
@@ -73,7 +73,7 @@ pub struct Page {
 
 /// A list in progress.
 #[derive(Debug)]
-pub struct Listing<'a> {
+pub struct ListPager<'a> {
     connection: &'a Connection,
     spec: &'a MirrorSpec,
     list: ListId,
@@ -113,10 +113,10 @@ impl WholeList {
     pub(super) async fn read(self, list: ListId, mut seen: impl FnMut(&Object)) -> Result<Listed, ReadError> {
         let Self { connection, spec, feed, answer } = self;
         let size = feed.page_size().get();
-        let mut listing = Listing::new(&connection, &spec, (list, size));
+        let mut listing = ListPager::start(&connection, &spec, list, size);
         listing.page_bytes = Some(feed.page_bytes());
         // Scale the timeout with the page size.
-        let patience = answer * u32::try_from(size / PAGE).unwrap_or(1);
+        let patience = answer * u32::try_from(size / PAGE_SIZE).unwrap_or(1);
         let mut retry = PageRetry::new(&connection, &spec, feed.look(Ring::release));
         let mut objects = 0;
         loop {
@@ -153,7 +153,7 @@ impl WholeList {
 
 impl Default for PageSize {
     fn default() -> Self {
-        Self(AtomicUsize::new(PAGE))
+        Self(AtomicUsize::new(PAGE_SIZE))
     }
 }
 
@@ -179,11 +179,11 @@ impl ListingError {
     }
 }
 
-// === impl Listing ===
+// === impl ListPager ===
 
-impl<'a> Listing<'a> {
+impl<'a> ListPager<'a> {
     /// Starts a list. Its resourceVersion is unset, so upstream returns its most recent state.
-    pub fn new(connection: &'a Connection, spec: &'a MirrorSpec, (list, size): (ListId, usize)) -> Self {
+    pub fn start(connection: &'a Connection, spec: &'a MirrorSpec, list: ListId, size: usize) -> Self {
         Self { connection, spec, list, size, seq: 0, is_exact: false, at: None, next: None, page_bytes: None }
     }
 
@@ -224,7 +224,7 @@ impl<'a> Listing<'a> {
         let mut objects = objects.into_iter().peekable();
         let mut chunks = Vec::new();
         while chunks.is_empty() || objects.peek().is_some() {
-            let part = objects.by_ref().take(PAGE).collect();
+            let part = objects.by_ref().take(PAGE_SIZE).collect();
             let is_last = self.next.is_none() && objects.peek().is_none();
             chunks.push(ListChunk { list: self.list, at, seq: self.seq, is_last, objects: part });
             self.seq += 1;
@@ -253,3 +253,6 @@ impl<'a> Listing<'a> {
         Ok((objects, reader.finish()?))
     }
 }
+
+#[doc(hidden)]
+pub use self::{ListPager as Listing, PAGE_SIZE as PAGE};

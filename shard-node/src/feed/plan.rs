@@ -31,7 +31,7 @@ pub struct InstanceIndex(pub usize);
 
 /// A feed's next action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum FeedStep {
     /// Watch from this position.
     Watch {
         /// The instance to watch.
@@ -48,7 +48,7 @@ pub enum Step {
 
 /// A feed's position and the failure state of each upstream instance.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct FeedPlan {
     instances: usize,
     current: InstanceIndex,
     aim: Aim,
@@ -86,9 +86,9 @@ enum Aim {
     Log(ResourceVersion),
 }
 
-// === impl Plan ===
+// === impl FeedPlan ===
 
-impl Plan {
+impl FeedPlan {
     /// Creates the plan of an empty feed. It starts at instance `first`, so that feeds spread over the
     /// instances.
     pub fn new(instances: usize, first: usize) -> Self {
@@ -108,16 +108,16 @@ impl Plan {
     }
 
     /// The next step; `None` until the starting point is known.
-    pub fn next(&self) -> Option<Step> {
+    pub fn next(&self) -> Option<FeedStep> {
         let after = match self.aim {
             Aim::Undecided => return None,
-            Aim::List => return Some(Step::List { instance: self.current }),
+            Aim::List => return Some(FeedStep::List { instance: self.current }),
             Aim::Log(after) => after,
         };
         let mut order = (0..self.instances).map(|i| InstanceIndex((self.current.0 + i) % self.instances));
         Some(match order.find(|instance| !self.expired.contains(&(*instance, after))) {
-            Some(instance) => Step::Watch { instance, after },
-            None => Step::List { instance: self.current },
+            Some(instance) => FeedStep::Watch { instance, after },
+            None => FeedStep::List { instance: self.current },
         })
     }
 
@@ -217,7 +217,7 @@ impl Plan {
         FIRST_WAIT.saturating_mul(1 << rounds.min(12)).min(LONGEST_WAIT)
     }
 
-    /// The cap on the wait that [`Plan::on_failed`] returned, for an attempt that spent this long on a list.
+    /// The cap on the wait that [`FeedPlan::on_failed`] returned, for an attempt that spent this long on a list.
     pub(super) fn max_backoff(&self, listing: Duration) -> Duration {
         let reconnect = RECONNECT_ROUND / u32::try_from(self.instances).unwrap_or(u32::MAX);
         reconnect.max(listing.saturating_mul(LIST_BACKOFF_FACTOR))
@@ -250,9 +250,9 @@ impl Plan {
     }
 }
 
-// === impl Step ===
+// === impl FeedStep ===
 
-impl Step {
+impl FeedStep {
     /// The instance to read from.
     pub fn instance(self) -> InstanceIndex {
         match self {
@@ -260,6 +260,9 @@ impl Step {
         }
     }
 }
+
+#[doc(hidden)]
+pub use self::{FeedPlan as Plan, FeedStep as Step};
 
 #[cfg(test)]
 mod tests;

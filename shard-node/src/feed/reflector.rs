@@ -24,18 +24,18 @@ use weir_core::{History, ResourceVersion};
 use weir_upstream::{Connection, Role, Upstream};
 
 use self::continuity::{Contact, Continuity};
-pub use self::limits::ReaderLimits;
+pub use self::limits::ReflectorTimeouts;
 use super::discovery::{self, DescribeError};
 use super::error::{ReadError, Served, within};
 use super::facts;
-use super::freshness::Asking;
+use super::freshness::Prober;
 use super::handle::FeedHandle;
 use super::list::{Listed, WholeList};
-use super::plan::{InstanceIndex, Plan, Step};
-use super::ring::{Ring, Wanted};
+use super::plan::{FeedPlan, FeedStep, InstanceIndex};
+use super::ring::{Ring, SubscriberDemand};
 use super::side_requests::{Beside, Turn};
-use super::verify::{Known, Memory, Verdict};
-use super::watch::{WatchError, Watching};
+use super::verify::{HistoryEvidence, HistoryVerdict, KnownRevisions};
+use super::watch::{FeedWatch, WatchError};
 use super::{api_service, restarts};
 
 /// While retries fail at the shortest interval, one failure in this time is logged as a warning.
@@ -43,18 +43,18 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Lists and watches one mirror's resource.
 #[derive(Debug)]
-pub struct Reader {
+pub struct Reflector {
     upstream: Upstream,
     spec: Arc<MirrorSpec>,
     feed: Arc<FeedHandle>,
-    limits: ReaderLimits,
-    plan: Plan,
-    memory: Memory,
+    limits: ReflectorTimeouts,
+    plan: FeedPlan,
+    memory: HistoryEvidence,
     continuity: Continuity,
     /// How long the current connection spent on a list that failed.
     failed_list: Duration,
     next_warning: Instant,
-    asking: Asking,
+    asking: Prober,
     /// Whether discovery has just run, so that the next watch can skip it. A later one may find another
     /// resource.
     is_described: bool,
@@ -74,24 +74,25 @@ enum Ended {
     Reconnect,
 }
 
-// === impl Reader ===
+// === impl Reflector ===
 
-impl Reader {
+impl Reflector {
     /// Creates a reader that starts at instance `first`, which spreads mirrors over the instances.
-    pub fn new(
+    pub fn for_feed(
         upstream: Upstream,
         spec: Arc<MirrorSpec>,
-        (feed, asking): (Arc<FeedHandle>, Asking),
+        feed: Arc<FeedHandle>,
+        asking: Prober,
         first: usize,
     ) -> Self {
-        let plan = Plan::new(upstream.instances().len(), first);
+        let plan = FeedPlan::new(upstream.instances().len(), first);
         Self {
             upstream,
             spec,
             feed,
-            limits: ReaderLimits::default(),
+            limits: ReflectorTimeouts::default(),
             plan,
-            memory: Memory::default(),
+            memory: HistoryEvidence::default(),
             continuity: Continuity::default(),
             failed_list: Duration::ZERO,
             next_warning: Instant::now(),
@@ -105,7 +106,7 @@ impl Reader {
 
     /// Sets the timeouts.
     #[must_use]
-    pub fn limited(self, limits: ReaderLimits) -> Self {
+    pub fn with_timeouts(self, limits: ReflectorTimeouts) -> Self {
         Self { limits, ..self }
     }
 
@@ -163,7 +164,7 @@ impl Reader {
 
     /// The next step. An empty feed waits for subscribers and starts at their position, or lists if they are
     /// empty.
-    async fn begin(&mut self) -> Step {
+    async fn begin(&mut self) -> FeedStep {
         loop {
             if let Some(step) = self.plan.next() {
                 return step;
@@ -174,9 +175,9 @@ impl Reader {
                 () = self.asking.refuse_for_now() => continue,
             };
             match wanted {
-                Wanted { history: Some(history), .. } => self.restored(history),
-                Wanted { log: Some(after), .. } => self.plan.begin_at(after),
-                Wanted { .. } => self.plan.begin_with_list(),
+                SubscriberDemand { history: Some(history), .. } => self.start_history(history),
+                SubscriberDemand { log: Some(after), .. } => self.plan.begin_at(after),
+                SubscriberDemand { .. } => self.plan.begin_with_list(),
             }
         }
     }
@@ -224,14 +225,16 @@ impl Reader {
         if !self.meets_release(&connection, instance).await? {
             return Ok(());
         }
-        let known =
-            Known { read: self.plan.position(), by_subscribers: self.feed.look(Ring::highest_standing) };
+        let known = KnownRevisions {
+            read: self.plan.position(),
+            by_subscribers: self.feed.look(Ring::highest_subscriber_position),
+        };
         let verdict = self.memory.verify(&connection, &self.spec, known);
         match within(self.limits.answer, verdict).await?? {
-            Verdict::SameHistory => {}
-            Verdict::Restored => {
+            HistoryVerdict::SameHistory => {}
+            HistoryVerdict::Restored => {
                 let history = self.feed.history().next();
-                self.restored(history);
+                self.start_history(history);
             }
         }
         let (spec, feed, answer) = (self.spec.clone(), self.feed.clone(), self.limits.answer);
@@ -253,7 +256,7 @@ impl Reader {
     ) -> Result<(), ReadError> {
         loop {
             match self.begin().await {
-                Step::List { .. } => {
+                FeedStep::List { .. } => {
                     if self.plan.retry_behind_balancer() {
                         return Ok(());
                     }
@@ -262,8 +265,8 @@ impl Reader {
                     let listed = self.list(connection, instance).await;
                     listed.inspect_err(|_| self.failed_list = started.elapsed())?;
                 }
-                Step::Watch { instance: other, .. } if other != instance => return Ok(()),
-                Step::Watch { after, .. } => {
+                FeedStep::Watch { instance: other, .. } if other != instance => return Ok(()),
+                FeedStep::Watch { after, .. } => {
                     self.is_as_described(connection).await?;
                     let learned = facts::learn(&self.feed, connection, &self.spec);
                     within(self.limits.answer, learned).await??;
@@ -279,10 +282,10 @@ impl Reader {
     }
 
     /// Starts a new history and discards everything read so far.
-    fn restored(&mut self, history: History) {
+    fn start_history(&mut self, history: History) {
         info!(resource = %self.spec.id.resource, %history, "another history of upstream began");
         self.feed.counters().restores.inc();
-        self.feed.change(|ring| ring.restored(history));
+        self.feed.change(|ring| ring.start_history(history));
         self.plan.on_restored();
         self.memory.clear();
         self.continuity = Continuity::default();
@@ -297,10 +300,10 @@ impl Reader {
         let (lost, serves) = (self.plan.position(), self.serves);
         self.feed.change(|ring| {
             if let Some(release) = serves {
-                ring.written_by(release, None);
+                ring.set_release(release, None);
             }
             if let Some(lost) = lost {
-                ring.lost(lost);
+                ring.mark_expired(lost);
             }
             ring.begin_list(id);
         });
@@ -311,9 +314,9 @@ impl Reader {
             answer: self.limits.answer,
         };
         // Collect separately, so that a failed list leaves no trace.
-        let mut seen = Memory::default();
+        let mut seen = HistoryEvidence::default();
         let Listed { at, objects } = list.read(id, |object| seen.on_listed(object)).await?;
-        self.memory.take_over(seen);
+        self.memory.merge(seen);
         self.feed.consistency().on_listed(at);
         info!(resource = %self.spec.id.resource, instance = instance.0, %at, objects, "listed");
         self.feed.change(|ring| ring.begin(at));
@@ -330,7 +333,7 @@ impl Reader {
         let spec = self.spec.clone();
         let bounds = self.limits.watch_at_least.as_secs()..self.limits.watch_at_most.as_secs();
         let seconds = u32::try_from(rand::rng().random_range(bounds)).unwrap_or(u32::MAX);
-        let opening = Watching::open(connection, &spec, after, seconds);
+        let opening = FeedWatch::open(connection, &spec, after, seconds);
         let mut main = match within(self.limits.answer, opening).await? {
             Ok(watching) => watching,
             Err(error) => return self.ended(instance, after, error),
@@ -355,7 +358,7 @@ impl Reader {
                 turn = beside.next() => match turn {
                     Ok(Turn::Said(statement)) => self.state(instance, statement),
                     Ok(Turn::History(history)) => {
-                        self.restored(history);
+                        self.start_history(history);
                         return Ok(Ended::Reconnect);
                     }
                     Ok(Turn::Rewritten) => return Ok(Ended::Again),
@@ -382,7 +385,8 @@ impl Reader {
             Contact::Broken => {
                 self.feed.change(Ring::give_up_list);
                 // A subscriber may have come further with another feed.
-                let revision = self.feed.look(Ring::highest_standing).unwrap_or_default().max(after);
+                let revision =
+                    self.feed.look(Ring::highest_subscriber_position).unwrap_or_default().max(after);
                 self.feed.consistency().require_comparison(revision);
             }
         }
@@ -408,7 +412,7 @@ impl Reader {
         after: ResourceVersion,
         error: WatchError,
     ) -> Result<Ended, ReadError> {
-        if !error.is_expired() && !error.is_beyond() {
+        if !error.is_expired() && !error.requires_relist() {
             return Err(error.into());
         }
         let why: &dyn std::error::Error = &error;
@@ -417,6 +421,9 @@ impl Reader {
         Ok(Ended::Again)
     }
 }
+
+#[doc(hidden)]
+pub use self::{Reflector as Reader, ReflectorTimeouts as ReaderLimits};
 
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@
 //! reaches only those that need it, and the main watch never waits: a subscriber that falls behind
 //! resubscribes from its own position.
 //!
-//! Demand is derived from the subscribers' positions ([`Ring::wanted`]) and never stored, so a failed
+//! Demand is derived from the subscribers' positions ([`Ring::demand`]) and never stored, so a failed
 //! backfill or a departed subscriber needs no bookkeeping.
 
 mod delivery;
@@ -23,18 +23,18 @@ use weir_core::message::{Change, FeedMessage, ListChunk, ListId};
 use weir_core::statement::{Event, Statement};
 use weir_core::{History, ResourceVersion};
 
-pub use demand::Wanted;
-pub use lists::KEEP_LIST;
+pub use demand::SubscriberDemand;
+pub use lists::LIST_RETENTION;
 use lists::Lists;
 use log::Log;
-pub use release::Lacking;
+pub use release::ReleasePrerequisite;
 use release::Writing;
+pub use subscriber::{ResumePosition, SubscriberId};
 use subscriber::{Stage, Subscriber};
-pub use subscriber::{Standing, SubscriberId};
 
 /// How long a subscriber may leave a list chunk or backfill statement unread before it is dropped. Other
 /// subscribers may be waiting for it to make room.
-pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The capacity of a ring, in object bytes.
 #[derive(Clone, Copy, Debug)]
@@ -70,7 +70,7 @@ pub struct Ring {
 
 /// The result of polling the ring for a subscriber.
 #[derive(Clone, Debug)]
-pub enum Next {
+pub enum RingPoll {
     /// The next message, shared by all subscribers that receive it.
     Message(Arc<FeedMessage>),
     /// Nothing yet.
@@ -117,7 +117,7 @@ impl Ring {
     }
 
     /// The highest position of any subscriber in the current history.
-    pub fn highest_standing(&self) -> Option<ResourceVersion> {
+    pub fn highest_subscriber_position(&self) -> Option<ResourceVersion> {
         self.present().filter_map(|subscriber| subscriber.reached).max()
     }
 
@@ -142,7 +142,7 @@ impl Ring {
 
     /// Switches to a new history and discards all content, after a rollback that the feed or a subscriber
     /// detected.
-    pub fn restored(&mut self, history: History) {
+    pub fn start_history(&mut self, history: History) {
         self.log.clear();
         self.backfill.clear();
         self.backfilled = None;
@@ -159,20 +159,20 @@ impl Ring {
     }
 
     /// Invalidates a history, which requests the next one from the reader. Has no effect for a past history.
-    pub fn doubt(&mut self, history: History) {
+    pub fn invalidate(&mut self, history: History) {
         self.doubted = self.doubted.max(Some(history));
         self.wants_more = true;
     }
 
     /// Records that no instance can serve a watch from `after`. Subscribers at or before it need a list,
     /// unless the ring still covers their position.
-    pub fn lost(&mut self, after: ResourceVersion) {
+    pub fn mark_expired(&mut self, after: ResourceVersion) {
         self.lost = self.lost.max(Some(after));
         self.place_where(|_, subscriber| subscriber.is_backfilled(), Self::place);
     }
 
     /// Records that upstream has reached `revision`.
-    pub fn vouch(&mut self, revision: ResourceVersion) {
+    pub fn confirm_revision(&mut self, revision: ResourceVersion) {
         self.vouched = self.vouched.max(revision);
     }
 
@@ -244,7 +244,7 @@ impl Ring {
 
     /// Appends a chunk of the current list.
     pub fn push_list(&mut self, chunk: ListChunk) {
-        self.vouch(chunk.at);
+        self.confirm_revision(chunk.at);
         self.lists.push(chunk);
     }
 
@@ -322,6 +322,12 @@ pub fn bytes_of_statement(statement: &Statement<Change>) -> usize {
     let objects = statement.events().iter().map(|change| change.object.bytes().len());
     size_of::<FeedMessage>() + objects.sum::<usize>()
 }
+
+#[doc(hidden)]
+pub use self::{
+    LIST_RETENTION as KEEP_LIST, ReleasePrerequisite as Lacking, ResumePosition as Standing,
+    RingPoll as Next, STALL_TIMEOUT as PATIENCE, SubscriberDemand as Wanted,
+};
 
 #[cfg(test)]
 mod tests;

@@ -21,12 +21,12 @@ use weir_upstream::Connection;
 
 use self::wanted::{Busy, wanted};
 use super::error::{ReadError, within};
-use super::freshness::{Answered, CATCH_UP_SECONDS};
+use super::freshness::{CATCH_UP_SECONDS, ProbeResponse};
 use super::handle::FeedHandle;
 use super::list::{Listed, WholeList};
-use super::ring::{self, Ring, Wanted};
+use super::ring::{self, Ring, SubscriberDemand};
 use super::verify::{REVISION_RECHECK, newest_revision};
-use super::watch::Watching;
+use super::watch::FeedWatch;
 
 /// The backoff after a failed side request.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -54,8 +54,8 @@ pub(super) struct Beside {
 /// A watch that brings late subscribers up to the main watch. Its timeout is short, because on a quiet
 /// resource only the end of a watch produces a prompt bookmark. If a gap remains, another backfill starts.
 struct Backfill {
-    opening: Option<Answer<Watching>>,
-    open: Option<Watching>,
+    opening: Option<Answer<FeedWatch>>,
+    open: Option<FeedWatch>,
     /// A statement that is waiting for room in the ring.
     waiting: Option<Statement<Change>>,
     has_said: bool,
@@ -63,8 +63,8 @@ struct Backfill {
 
 /// A short watch that advances the feed to upstream's current revision. Its bookmark arrives after about 1 s.
 struct CatchUp {
-    opening: Option<Answer<Watching>>,
-    open: Option<Watching>,
+    opening: Option<Answer<FeedWatch>>,
+    open: Option<FeedWatch>,
     /// Whether its bookmark has arrived; a later revision then needs another watch.
     has_bookmark: bool,
     /// The highest revision that a caller is waiting for.
@@ -139,18 +139,18 @@ impl Beside {
         }
         let (connection, spec, answer) = (self.connection.clone(), self.spec.clone(), self.answer);
         let opening = Box::pin(async move {
-            let opening = Watching::open(&connection, &spec, after, CATCH_UP_SECONDS);
+            let opening = FeedWatch::open(&connection, &spec, after, CATCH_UP_SECONDS);
             Ok(within(answer, opening).await??)
         });
         self.catch_up = Some(CatchUp { opening: Some(opening), open: None, has_bookmark: false, wanted });
     }
 
     /// Handles a probe's result: rechecks a revision below the frontier, and starts a requested catch-up.
-    pub(super) fn on_answered(&mut self, answered: &Answered) {
+    pub(super) fn on_answered(&mut self, answered: &ProbeResponse) {
         if answered.is_refusal() {
             self.feed.counters().refused_questions.inc();
         }
-        let Answered { revision: Some(revision), frontier, catches_up, .. } = *answered else { return };
+        let ProbeResponse { revision: Some(revision), frontier, catches_up, .. } = *answered else { return };
         if revision < frontier {
             self.check_revision(frontier, REVISION_RECHECK);
         }
@@ -204,8 +204,8 @@ impl Beside {
         }
     }
 
-    fn start(&mut self, wanted: Wanted) {
-        let Wanted { history: _, log, list, ahead, rewritten: _ } = wanted;
+    fn start(&mut self, wanted: SubscriberDemand) {
+        let SubscriberDemand { history: _, log, list, ahead, rewritten: _ } = wanted;
         if let (Some(after), None) = (log, &self.backfill) {
             self.start_backfill(after);
         }
@@ -237,7 +237,7 @@ impl Beside {
         self.feed.consistency().on_backfill(after, self.feed.position().unwrap_or(after));
         let (connection, spec, answer) = (self.connection.clone(), self.spec.clone(), self.answer);
         let opening = Box::pin(async move {
-            let opening = Watching::open(&connection, &spec, after, CATCH_UP_SECONDS);
+            let opening = FeedWatch::open(&connection, &spec, after, CATCH_UP_SECONDS);
             Ok(within(answer, opening).await??)
         });
         self.backfill = Some(Backfill { opening: Some(opening), open: None, waiting: None, has_said: false });
@@ -308,7 +308,7 @@ impl Beside {
             // The next connection's checks decide whether this is a restore.
             return Err(ReadError::WentBack { revision, frontier: expected });
         }
-        self.feed.change(|ring| ring.vouch(revision));
+        self.feed.change(|ring| ring.confirm_revision(revision));
         Ok(())
     }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::handle::FeedHandle;
-use super::ring::{Next, Standing, SubscriberId};
+use super::ring::{ResumePosition, RingPoll, SubscriberId};
 
 /// One subscriber.
 #[derive(Debug)]
@@ -17,18 +17,18 @@ pub struct Subscription {
 
 impl Subscription {
     /// Subscribes with an id that must be unique within the feed.
-    pub fn new(feed: Arc<FeedHandle>, id: SubscriberId, standing: Standing) -> Self {
+    pub fn new(feed: Arc<FeedHandle>, id: SubscriberId, standing: ResumePosition) -> Self {
         feed.subscribe(id, standing);
         Self { feed, id }
     }
 
     /// Waits for the next message. Cancel safe.
-    pub async fn next(&self) -> Next {
+    pub async fn next(&self) -> RingPoll {
         self.feed.next(self.id).await
     }
 
-    /// Resubscribes from the subscriber's current position, after [`Next::Behind`] or a gap.
-    pub fn again(&self, standing: Standing) {
+    /// Resubscribes from the subscriber's current position, after [`RingPoll::Behind`] or a gap.
+    pub fn resubscribe(&self, standing: ResumePosition) {
         self.feed.subscribe(self.id, standing);
     }
 

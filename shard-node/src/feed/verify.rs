@@ -25,7 +25,7 @@ pub(super) const REVISION_RECHECK: Duration = Duration::from_secs(2);
 
 /// The evidence that a feed keeps about the history it has read.
 #[derive(Clone, Debug, Default)]
-pub struct Memory {
+pub struct HistoryEvidence {
     cluster: Option<String>,
     newest: Option<Newest>,
 }
@@ -41,7 +41,7 @@ struct Newest {
 
 /// The revisions known to exist when a new connection is verified.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Known {
+pub struct KnownRevisions {
     /// The feed's position; `None` before it has started.
     pub read: Option<ResourceVersion>,
     /// The highest position of a subscriber, which may come from another feed.
@@ -50,7 +50,7 @@ pub struct Known {
 
 /// The result of verifying a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum HistoryVerdict {
     /// Nothing indicates a different history.
     SameHistory,
     /// Upstream was restored from a backup or replaced.
@@ -76,9 +76,9 @@ struct Metadata {
     uid: String,
 }
 
-// === impl Memory ===
+// === impl HistoryEvidence ===
 
-impl Memory {
+impl HistoryEvidence {
     /// Records a change.
     pub fn on_change(&mut self, change: &Change) {
         self.remember(change.rv(), change.kind, &change.object);
@@ -91,7 +91,7 @@ impl Memory {
 
     /// Merges the evidence from a list once it is complete. The newest change is compared at exactly the
     /// feed's position, so a change beyond that would look like a different history.
-    pub fn take_over(&mut self, seen: Self) {
+    pub fn merge(&mut self, seen: Self) {
         let Self { cluster, newest } = seen;
         self.cluster = self.cluster.take().or(cluster);
         self.newest = newest.or(self.newest.take());
@@ -113,15 +113,17 @@ impl Memory {
         &mut self,
         connection: &Connection,
         spec: &MirrorSpec,
-        known: Known,
-    ) -> Result<Verdict, RequestError> {
+        known: KnownRevisions,
+    ) -> Result<HistoryVerdict, RequestError> {
         let cluster = cluster_identity(connection).await?;
         let is_other = matches!((&self.cluster, &cluster), (Some(known), Some(found)) if known != found);
         self.cluster = cluster.or(self.cluster.take());
-        let Some(highest) = known.read.max(known.by_subscribers) else { return Ok(Verdict::SameHistory) };
+        let Some(highest) = known.read.max(known.by_subscribers) else {
+            return Ok(HistoryVerdict::SameHistory);
+        };
         if is_other {
             warn!(resource = %spec.id.resource, "upstream is another cluster than before");
-            return Ok(Verdict::Restored);
+            return Ok(HistoryVerdict::Restored);
         }
         let mut now = newest_revision(connection, spec).await?;
         if now < highest {
@@ -130,14 +132,14 @@ impl Memory {
         }
         if now < highest {
             warn!(resource = %spec.id.resource, %now, known = %highest, "upstream's revision went back");
-            return Ok(Verdict::Restored);
+            return Ok(HistoryVerdict::Restored);
         }
-        let Some(frontier) = known.read else { return Ok(Verdict::SameHistory) };
+        let Some(frontier) = known.read else { return Ok(HistoryVerdict::SameHistory) };
         if self.newest_differs(connection, spec, frontier).await? {
             warn!(resource = %spec.id.resource, %frontier, "upstream has other content at the frontier");
-            return Ok(Verdict::Restored);
+            return Ok(HistoryVerdict::Restored);
         }
-        Ok(Verdict::SameHistory)
+        Ok(HistoryVerdict::SameHistory)
     }
 
     /// Reads the most recently changed object at exactly the frontier. A compacted revision proves nothing.
@@ -193,3 +195,6 @@ pub(super) fn empty_list(spec: &MirrorSpec) -> RequestTarget {
         .with_param("limit", 1)
         .with_name_selector(NOBODY)
 }
+
+#[doc(hidden)]
+pub use self::{HistoryEvidence as Memory, HistoryVerdict as Verdict, KnownRevisions as Known};

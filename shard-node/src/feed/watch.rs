@@ -68,7 +68,7 @@ pub enum WatchError {
 
 /// An open watch.
 #[derive(Debug)]
-pub struct Watching {
+pub struct FeedWatch {
     body: Incoming,
     spec: Arc<MirrorSpec>,
     source: SourceId,
@@ -76,9 +76,9 @@ pub struct Watching {
     unread: Unread,
 }
 
-// === impl Watching ===
+// === impl FeedWatch ===
 
-impl Watching {
+impl FeedWatch {
     /// Opens a watch after `after` that upstream ends after `seconds`.
     pub async fn open(
         connection: &Connection,
@@ -156,7 +156,7 @@ impl Watching {
 
 impl WatchError {
     /// Whether an event can be neither kept nor skipped. A new watch would repeat it, so only a list gets past it.
-    pub fn is_beyond(&self) -> bool {
+    pub fn requires_relist(&self) -> bool {
         matches!(
             self,
             Self::Line(WatchLineError::UnknownType)
@@ -236,3 +236,6 @@ pub async fn end_bookmark(
     }
     Ok(None)
 }
+
+#[doc(hidden)]
+pub use self::FeedWatch as Watching;

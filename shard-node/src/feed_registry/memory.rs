@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use weir_core::MirrorId;
 
-use super::{Feeds, RunningFeed};
+use super::{FeedRegistry, RunningFeed};
 use crate::memory::AbandonedMirrors;
 
 /// The feeds that were abandoned at the memory limit.
@@ -31,9 +31,9 @@ impl AbandonedFeeds {
     }
 }
 
-// === impl Feeds ===
+// === impl FeedRegistry ===
 
-impl Feeds {
+impl FeedRegistry {
     /// The running feeds that hold part of a list.
     pub(crate) fn listing(&self) -> Vec<Arc<RunningFeed>> {
         let ids: Vec<_> = self.feeds.lock().keys().cloned().collect();

@@ -5,16 +5,16 @@ use prometheus_client::registry::Registry;
 
 /// Counts feeds and their subscribers. Clones share the same values.
 #[derive(Clone, Debug, Default)]
-pub struct FeedsMetrics {
+pub struct FeedRegistryMetrics {
     /// Running feeds.
     pub running: Gauge,
     /// Accepted subscriptions.
     pub subscriptions: Counter,
 }
 
-// === impl FeedsMetrics ===
+// === impl FeedRegistryMetrics ===
 
-impl FeedsMetrics {
+impl FeedRegistryMetrics {
     /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
         let Self { running, subscriptions } = self;

@@ -12,7 +12,7 @@ use weir_core::{GroupResource, GroupVersionResource, MirrorId};
 use weir_proto::session::Unmirrored;
 use weir_upstream::{ConnectError, Connection, Role, Upstream};
 
-use super::NoFeed;
+use super::FeedStartError;
 use crate::feed::discovery::{self, DescribeError};
 
 /// The timeout for one instance. Remote subscribers wait meanwhile; see `FIRST_ANSWER_LIMIT` in `remote`.
@@ -28,7 +28,7 @@ type Asked<'a, T> = BoxFuture<'a, Result<T, DescribeError>>;
 
 /// The reason why discovery failed.
 #[derive(Debug, thiserror::Error)]
-pub enum NotDescribed {
+pub enum DiscoveryError {
     /// An instance cannot be reached.
     #[error("connect to upstream")]
     Connect(#[from] ConnectError),
@@ -44,7 +44,7 @@ pub enum NotDescribed {
 }
 
 /// Discovers the resource of a mirror.
-pub async fn describe(upstream: &Upstream, id: &MirrorId) -> Result<MirrorSpec, NotDescribed> {
+pub async fn describe(upstream: &Upstream, id: &MirrorId) -> Result<MirrorSpec, DiscoveryError> {
     let ask = |connection: Connection| -> Asked<'_, MirrorSpec> {
         Box::pin(async move { discovery::describe(&connection, id).await })
     };
@@ -52,7 +52,11 @@ pub async fn describe(upstream: &Upstream, id: &MirrorId) -> Result<MirrorSpec, 
 }
 
 /// Discovers the resource and checks that weir can read it, starting at the instance with index `first`.
-pub async fn readable(upstream: &Upstream, id: &MirrorId, first: usize) -> Result<MirrorSpec, NotDescribed> {
+pub async fn readable(
+    upstream: &Upstream,
+    id: &MirrorId,
+    first: usize,
+) -> Result<MirrorSpec, DiscoveryError> {
     let ask = |connection: Connection| -> Asked<'_, MirrorSpec> {
         Box::pin(async move {
             let spec = discovery::describe(&connection, id).await?;
@@ -67,7 +71,7 @@ pub async fn readable(upstream: &Upstream, id: &MirrorId, first: usize) -> Resul
 pub async fn preferred(
     upstream: &Upstream,
     resource: &GroupResource,
-) -> Result<GroupVersionResource, NotDescribed> {
+) -> Result<GroupVersionResource, DiscoveryError> {
     let ask = |connection: Connection| -> Asked<'_, GroupVersionResource> {
         Box::pin(async move { discovery::preferred(&connection, resource).await })
     };
@@ -80,15 +84,15 @@ async fn anywhere<'a, T>(
     upstream: &Upstream,
     first: usize,
     (resource, ask): (&GroupResource, impl Fn(Connection) -> Asked<'a, T>),
-) -> Result<T, NotDescribed> {
+) -> Result<T, DiscoveryError> {
     let instances = upstream.instances();
-    let mut failed = NotDescribed::NoInstance;
+    let mut failed = DiscoveryError::NoInstance;
     for turn in 0..instances.len() {
         let instance = &instances[(first + turn) % instances.len()];
         let asked = async { Ok(ask(instance.connect(Role::Feed).await?).await?) };
-        let error = match timeout(ANSWER_LIMIT, asked).await.unwrap_or(Err(NotDescribed::Silent)) {
+        let error = match timeout(ANSWER_LIMIT, asked).await.unwrap_or(Err(DiscoveryError::Silent)) {
             Ok(answer) => return Ok(answer),
-            Err(error) if error.is_answer() => return Err(error),
+            Err(error) if error.is_definitive() => return Err(error),
             Err(error) => error,
         };
         debug!(%resource, instance = instance.name(), error = &error as &dyn std::error::Error, "not described");
@@ -99,50 +103,53 @@ async fn anywhere<'a, T>(
     Err(failed)
 }
 
-// === impl NotDescribed ===
+// === impl DiscoveryError ===
 
-impl NotDescribed {
+impl DiscoveryError {
     /// Whether this is a definitive response from upstream, as opposed to a failure that a retry may clear.
-    pub fn is_answer(&self) -> bool {
-        matches!(self.why(), NoFeed::Unmirrored(_)) && !self.is_forbidden()
+    pub fn is_definitive(&self) -> bool {
+        matches!(self.why(), FeedStartError::Unmirrored(_)) && !self.is_forbidden()
     }
 
     /// Whether discovery or the read was forbidden. It may be allowed later.
     fn is_forbidden(&self) -> bool {
-        self.why() == NoFeed::Unmirrored(Unmirrored::Forbidden)
+        self.why() == FeedStartError::Unmirrored(Unmirrored::Forbidden)
     }
 
     /// The reason reported to subscribers.
-    pub(super) fn why(&self) -> NoFeed {
+    pub(super) fn why(&self) -> FeedStartError {
         match self {
             Self::Describe(error) => of_description(error),
-            Self::Connect(_) | Self::Silent | Self::NoInstance => NoFeed::Unreachable,
+            Self::Connect(_) | Self::Silent | Self::NoInstance => FeedStartError::Unreachable,
         }
     }
 
     /// How long this failure is cached.
     pub(super) fn lasts(&self) -> Duration {
         match self.why() {
-            NoFeed::Unmirrored(_) => REFUSED_FOR,
-            NoFeed::Unreachable | NoFeed::Stopping => UNREACHABLE_FOR,
+            FeedStartError::Unmirrored(_) => REFUSED_FOR,
+            FeedStartError::Unreachable | FeedStartError::Stopping => UNREACHABLE_FOR,
         }
     }
 }
 
-fn of_description(error: &DescribeError) -> NoFeed {
+fn of_description(error: &DescribeError) -> FeedStartError {
     match error {
         DescribeError::Request(error) if error.code() == Some(403) => {
-            NoFeed::Unmirrored(Unmirrored::Forbidden)
+            FeedStartError::Unmirrored(Unmirrored::Forbidden)
         }
-        DescribeError::Request(_) => NoFeed::Unreachable,
-        DescribeError::Unknown(_) => NoFeed::Unmirrored(Unmirrored::NotServed),
-        DescribeError::NoWatch(_) => NoFeed::Unmirrored(Unmirrored::NotWatchable),
-        DescribeError::Aggregated(_) => NoFeed::Unmirrored(Unmirrored::Aggregated),
+        DescribeError::Request(_) => FeedStartError::Unreachable,
+        DescribeError::Unknown(_) => FeedStartError::Unmirrored(Unmirrored::NotServed),
+        DescribeError::NoWatch(_) => FeedStartError::Unmirrored(Unmirrored::NotWatchable),
+        DescribeError::Aggregated(_) => FeedStartError::Unmirrored(Unmirrored::Aggregated),
         DescribeError::Schema { source: SchemaError::NoProtobuf, .. } => {
-            NoFeed::Unmirrored(Unmirrored::NotEncoded)
+            FeedStartError::Unmirrored(Unmirrored::NotEncoded)
         }
         DescribeError::Fields(_) | DescribeError::Schema { .. } => {
-            NoFeed::Unmirrored(Unmirrored::Unselectable)
+            FeedStartError::Unmirrored(Unmirrored::Unselectable)
         }
     }
 }
+
+#[doc(hidden)]
+pub use self::DiscoveryError as NotDescribed;

@@ -7,12 +7,12 @@ use weir_core::message::FeedMessage;
 use weir_core::mirror::MirrorFacts;
 
 use super::RunningFeed;
-use crate::feed::ring::{Next, Standing};
+use crate::feed::ring::{ResumePosition, RingPoll};
 use crate::feed::subscription::Subscription;
 
 /// A message from a feed to a subscriber.
 #[derive(Clone, Debug)]
-pub enum Said {
+pub enum FeedUpdate {
     /// A log statement, list chunk or control message, for all slots.
     Message(Arc<FeedMessage>),
     /// Updated facts about the mirror.
@@ -22,7 +22,7 @@ pub enum Said {
 /// The subscriber fell behind the feed's ring, and has to resubscribe from its own position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the feed went past the subscriber")]
-pub struct FeedLost;
+pub struct SubscriberLagged;
 
 /// A subscription held by a local subscriber or by the stream to a remote one. Unsubscribes on drop.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub struct LocalSubscription {
 // === impl LocalSubscription ===
 
 impl LocalSubscription {
-    pub(super) fn new(feed: Arc<RunningFeed>, standing: Standing) -> Self {
+    pub(super) fn new(feed: Arc<RunningFeed>, standing: ResumePosition) -> Self {
         let mut facts = feed.handle.facts();
         // Deliver the current facts as the first update.
         facts.mark_changed();
@@ -48,19 +48,19 @@ impl LocalSubscription {
     }
 
     /// Waits for the next message. Cancel safe.
-    pub async fn next(&mut self) -> Result<Said, FeedLost> {
+    pub async fn next(&mut self) -> Result<FeedUpdate, SubscriberLagged> {
         loop {
             tokio::select! {
                 biased;
                 Ok(()) = self.facts.changed() => {
                     if let Some(facts) = self.facts.borrow_and_update().clone() {
-                        return Ok(Said::Facts(facts));
+                        return Ok(FeedUpdate::Facts(facts));
                     }
                 }
                 next = self.subscription.next() => match next {
-                    Next::Message(message) => return Ok(Said::Message(message)),
-                    Next::Nothing => {}
-                    Next::Behind => return Err(FeedLost),
+                    RingPoll::Message(message) => return Ok(FeedUpdate::Message(message)),
+                    RingPoll::Nothing => {}
+                    RingPoll::Behind => return Err(SubscriberLagged),
                 }
             }
         }

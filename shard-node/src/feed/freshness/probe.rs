@@ -16,7 +16,7 @@ use crate::feed::verify::newest_revision;
 use crate::feed::watch::WatchError;
 
 /// The result of a probe, for the feed's own use.
-pub struct Answered {
+pub struct ProbeResponse {
     pub(crate) topic: Topic,
     /// Upstream's revision in the response; `None` if it rejected the probe or the tick failed.
     pub revision: Option<ResourceVersion>,
@@ -45,9 +45,9 @@ pub(crate) struct Question {
     pub(crate) tick: Option<Arc<Tick>>,
 }
 
-// === impl Answered ===
+// === impl ProbeResponse ===
 
-impl Answered {
+impl ProbeResponse {
     /// Whether upstream rejected the probe.
     pub fn is_refusal(&self) -> bool {
         self.refusal.is_some()
@@ -58,7 +58,7 @@ impl Answered {
 
 impl Question {
     /// Sends the probe and responds to its callers.
-    pub(crate) async fn send(self, asks: Vec<Ask>) -> Result<Answered, WatchError> {
+    pub(crate) async fn send(self, asks: Vec<Ask>) -> Result<ProbeResponse, WatchError> {
         let unanswered = self.answered(None);
         let is_of_scope = matches!(self.topic, Topic::Scope(..));
         let answered = match self.topic {
@@ -72,13 +72,13 @@ impl Question {
                 let refusal = Some(Refusal { is_failure, retry_after: error.retry_after() });
                 let error: &dyn std::error::Error = &error;
                 debug!(error, "a question was refused");
-                Ok(Answered { refusal, ..unanswered })
+                Ok(ProbeResponse { refusal, ..unanswered })
             }
             answered => Ok(answered?),
         }
     }
 
-    async fn scope(self, asks: Vec<Ask>) -> Result<Answered, RequestError> {
+    async fn scope(self, asks: Vec<Ask>) -> Result<ProbeResponse, RequestError> {
         let Topic::Scope(scope, detail) = &self.topic else { return Ok(self.answered(None)) };
         let content = scope::read(&self.connection, &self.spec, (scope, *detail)).await?;
         let answered = self.answered(Some(content.revision()));
@@ -87,11 +87,11 @@ impl Question {
         }
         let content = Arc::new(content);
         asks.into_iter().for_each(|ask| ask.tell(&content));
-        Ok(Answered { content: Some(content), ..answered })
+        Ok(ProbeResponse { content: Some(content), ..answered })
     }
 
     /// Writes a tick. A failure affects only its callers, not the connection.
-    async fn tick(self, asks: Vec<Ask>) -> Answered {
+    async fn tick(self, asks: Vec<Ask>) -> ProbeResponse {
         let Some(tick) = &self.tick else { return self.answered(None) };
         let revision = tick.write(&self.connection).await;
         for ask in asks {
@@ -102,7 +102,7 @@ impl Question {
         self.answered(revision)
     }
 
-    async fn newest(self, asks: Vec<Ask>) -> Result<Answered, RequestError> {
+    async fn newest(self, asks: Vec<Ask>) -> Result<ProbeResponse, RequestError> {
         let revision = newest_revision(&self.connection, &self.spec).await?;
         if revision < self.frontier {
             // A stale response or a restored etcd; neither proves freshness.
@@ -116,11 +116,11 @@ impl Question {
             }
         }
         let catches_up = catches_up && revision > self.frontier;
-        Ok(Answered { catches_up, ..self.answered(Some(revision)) })
+        Ok(ProbeResponse { catches_up, ..self.answered(Some(revision)) })
     }
 
-    fn answered(&self, revision: Option<ResourceVersion>) -> Answered {
-        Answered {
+    fn answered(&self, revision: Option<ResourceVersion>) -> ProbeResponse {
+        ProbeResponse {
             topic: self.topic.clone(),
             revision,
             frontier: self.frontier,

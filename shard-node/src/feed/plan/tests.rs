@@ -6,22 +6,22 @@ fn rv(n: u64) -> ResourceVersion {
     ResourceVersion::new(n)
 }
 
-fn watch(instance: usize, after: u64) -> Option<Step> {
-    Some(Step::Watch { instance: InstanceIndex(instance), after: rv(after) })
+fn watch(instance: usize, after: u64) -> Option<FeedStep> {
+    Some(FeedStep::Watch { instance: InstanceIndex(instance), after: rv(after) })
 }
 
-fn list(instance: usize) -> Option<Step> {
-    Some(Step::List { instance: InstanceIndex(instance) })
+fn list(instance: usize) -> Option<FeedStep> {
+    Some(FeedStep::List { instance: InstanceIndex(instance) })
 }
 
 #[test]
 fn an_expired_position_is_tried_on_every_instance_before_a_relist() {
-    let mut plan = Plan::new(3, 1);
+    let mut plan = FeedPlan::new(3, 1);
     plan.begin_with_list();
     assert_eq!(plan.next(), list(1));
     plan.on_progress(InstanceIndex(1), rv(7));
     let mut asked = Vec::new();
-    while let Some(Step::Watch { instance, after }) = plan.next() {
+    while let Some(FeedStep::Watch { instance, after }) = plan.next() {
         assert_eq!(after, rv(7));
         asked.push(instance.0);
         plan.on_expired(instance, after);
@@ -34,7 +34,7 @@ fn an_expired_position_is_tried_on_every_instance_before_a_relist() {
 
 #[test]
 fn a_feed_begins_where_its_subscribers_stand_and_lists_only_if_no_instance_has_the_log() {
-    let mut plan = Plan::new(2, 0);
+    let mut plan = FeedPlan::new(2, 0);
     assert_eq!(plan.next(), None, "no subscriber has reported a position");
     plan.begin_at(rv(4));
     assert_eq!(plan.next(), watch(0, 4));
@@ -48,11 +48,11 @@ fn a_feed_begins_where_its_subscribers_stand_and_lists_only_if_no_instance_has_t
 
 #[test]
 fn a_failed_instance_is_left_and_the_backoff_grows_to_a_cap() {
-    let mut plan = Plan::new(2, 0);
+    let mut plan = FeedPlan::new(2, 0);
     plan.on_progress(InstanceIndex(0), rv(3));
     let mut waits = Vec::new();
     for _ in 0..40 {
-        let Some(Step::Watch { instance, .. }) = plan.next() else {
+        let Some(FeedStep::Watch { instance, .. }) = plan.next() else {
             panic!("a failure is no reason to list")
         };
         waits.push(plan.on_failed(instance));
@@ -65,7 +65,7 @@ fn a_failed_instance_is_left_and_the_backoff_grows_to_a_cap() {
 
 #[test]
 fn a_release_is_left_when_no_instance_serves_it_any_more() {
-    let mut plan = Plan::new(3, 0);
+    let mut plan = FeedPlan::new(3, 0);
     plan.on_progress(InstanceIndex(0), rv(3));
     plan.on_failed(InstanceIndex(0));
     assert_eq!(plan.next(), watch(1, 3));
@@ -84,7 +84,7 @@ fn a_release_is_left_when_no_instance_serves_it_any_more() {
 
 #[test]
 fn an_instance_that_responds_with_errors_does_not_keep_a_release() {
-    let mut plan = Plan::new(2, 0);
+    let mut plan = FeedPlan::new(2, 0);
     plan.on_progress(InstanceIndex(0), rv(3));
     plan.on_failed(InstanceIndex(0));
     plan.on_known();
@@ -97,7 +97,7 @@ fn an_instance_that_responds_with_errors_does_not_keep_a_release() {
 
 #[test]
 fn an_instance_without_the_log_does_not_keep_a_release() {
-    let mut plan = Plan::new(2, 0);
+    let mut plan = FeedPlan::new(2, 0);
     plan.on_progress(InstanceIndex(0), rv(3));
     plan.on_expired(InstanceIndex(0), rv(3));
     assert_eq!(plan.next(), watch(1, 3));
@@ -107,9 +107,9 @@ fn an_instance_without_the_log_does_not_keep_a_release() {
 
 #[test]
 fn a_resource_is_gone_when_every_responding_instance_returns_404() {
-    let mut plan = Plan::new(2, 0);
+    let mut plan = FeedPlan::new(2, 0);
     plan.on_progress(InstanceIndex(0), rv(3));
-    let fail = |plan: &mut Plan, instance: usize, is_answer: bool| {
+    let fail = |plan: &mut FeedPlan, instance: usize, is_answer: bool| {
         if is_answer {
             plan.on_unserved(InstanceIndex(instance));
         }
@@ -128,9 +128,9 @@ fn a_resource_is_gone_when_every_responding_instance_returns_404() {
 
 #[test]
 fn a_resource_is_gone_when_every_instance_has_forbidden_it_for_a_while() {
-    let mut plan = Plan::new(2, 0);
+    let mut plan = FeedPlan::new(2, 0);
     plan.on_progress(InstanceIndex(0), rv(3));
-    let forbid = |plan: &mut Plan, instance: usize, after: Duration| {
+    let forbid = |plan: &mut FeedPlan, instance: usize, after: Duration| {
         plan.on_failed(InstanceIndex(instance));
         plan.on_forbidden(after);
         plan.is_gone()
@@ -150,13 +150,13 @@ fn a_resource_is_gone_when_every_instance_has_forbidden_it_for_a_while() {
 #[test]
 fn a_single_address_is_tried_on_several_connections_before_a_list() {
     for (instances, expected) in [(1, 1 + BALANCER_RETRIES), (2, 2)] {
-        let mut plan = Plan::new(instances, 0);
+        let mut plan = FeedPlan::new(instances, 0);
         plan.begin_with_list();
         assert!(!plan.retry_behind_balancer(), "there is no position to resume from");
         for position in [7, 9] {
             plan.on_progress(InstanceIndex(0), rv(position));
             let mut watches = 0;
-            while let Some(Step::Watch { instance, after }) = plan.next() {
+            while let Some(FeedStep::Watch { instance, after }) = plan.next() {
                 watches += 1;
                 plan.on_expired(instance, after);
                 if plan.next() == list(0) {
@@ -171,7 +171,7 @@ fn a_single_address_is_tried_on_several_connections_before_a_list() {
 #[test]
 fn only_a_failed_list_lets_the_backoff_grow_beyond_two_seconds_a_round() {
     for instances in [1, 2, 5] {
-        let plan = Plan::new(instances as usize, 0);
+        let plan = FeedPlan::new(instances as usize, 0);
         assert_eq!(plan.max_backoff(Duration::ZERO) * instances, Duration::from_secs(2));
         assert_eq!(plan.max_backoff(Duration::from_secs(3)), LONGEST_WAIT);
     }

@@ -11,7 +11,7 @@ use weir_upstream::Connection;
 
 use crate::feed::error::ReadError;
 use crate::feed::side_requests::LateList;
-use crate::feed::watch::Watching;
+use crate::feed::watch::FeedWatch;
 
 /// How long the old watch vouches for a new connection. An open stream alone does not show that its peer lives.
 const MAX_HANDOVER: Duration = Duration::from_secs(5);
@@ -36,7 +36,7 @@ pub(super) enum Contact {
 }
 
 struct Handover {
-    watch: Watching,
+    watch: FeedWatch,
     late_list: Option<LateList>,
     expires: Instant,
 }
@@ -50,7 +50,7 @@ impl Continuity {
     }
 
     /// Keeps the streams of a connection that takes no more requests.
-    pub(super) fn hand_over(&mut self, watch: Watching, late_list: Option<LateList>) {
+    pub(super) fn hand_over(&mut self, watch: FeedWatch, late_list: Option<LateList>) {
         self.previous = Some(Handover { watch, late_list, expires: Instant::now() + MAX_HANDOVER });
     }
 

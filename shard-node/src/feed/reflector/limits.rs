@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The timeouts of a feed's upstream requests.
 #[derive(Clone, Copy, Debug)]
-pub struct ReaderLimits {
+pub struct ReflectorTimeouts {
     /// The minimum `timeoutSeconds` of a main watch.
     pub watch_at_least: Duration,
     /// The maximum `timeoutSeconds` of a main watch.
@@ -15,9 +15,9 @@ pub struct ReaderLimits {
     pub look_every: Duration,
 }
 
-// === impl ReaderLimits ===
+// === impl ReflectorTimeouts ===
 
-impl Default for ReaderLimits {
+impl Default for ReflectorTimeouts {
     fn default() -> Self {
         Self {
             watch_at_least: Duration::from_secs(300),

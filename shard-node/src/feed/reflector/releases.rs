@@ -18,16 +18,16 @@ use weir_core::mirror::{JsonForm, MirrorSpec};
 use weir_core::release::{Imprint, Release};
 use weir_upstream::Connection;
 
-use super::Reader;
+use super::Reflector;
 use crate::feed::discovery;
 use crate::feed::error::{ReadError, within};
 use crate::feed::freshness::CATCH_UP_SECONDS;
-use crate::feed::list::{Listing, ListingError, PAGE};
+use crate::feed::list::{ListPager, ListingError, PAGE_SIZE};
 use crate::feed::page_retry::PageRetry;
 use crate::feed::plan::InstanceIndex;
-use crate::feed::ring::{Lacking, Ring};
+use crate::feed::ring::{ReleasePrerequisite, Ring};
 use crate::feed::verify::newest_revision;
-use crate::feed::watch::Watching;
+use crate::feed::watch::FeedWatch;
 
 /// How long to wait for a 410. An instance that accepts the watch sends nothing while the resource is quiet.
 const SAID_AT_ONCE: Duration = Duration::from_millis(500);
@@ -35,9 +35,9 @@ const SAID_AT_ONCE: Duration = Duration::from_millis(500);
 /// The interval at which upstream is polled for a newer revision.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-// === impl Reader ===
+// === impl Reflector ===
 
-impl Reader {
+impl Reflector {
     /// Learns the release behind a new connection. Returns false if another instance may still run the
     /// mirror's.
     pub(super) async fn meets_release(
@@ -47,7 +47,8 @@ impl Reader {
     ) -> Result<bool, ReadError> {
         self.learn_release(connection).await?;
         let Some(release) = self.serves else { return Ok(true) };
-        let is_another = self.feed.look(|ring| ring.lacks_before(release)) == Lacking::Imprint;
+        let is_another =
+            self.feed.look(|ring| ring.prerequisite_for(release)) == ReleasePrerequisite::Imprint;
         Ok(!is_another || !self.plan.on_another_release(instance))
     }
 
@@ -63,23 +64,25 @@ impl Reader {
             self.learn_release(connection).await?;
         }
         let Some(release) = self.serves else { return Ok(true) };
-        let lacking = self.feed.look(|ring| ring.lacks_before(release));
-        if lacking == Lacking::Imprint && !has_log(connection, &self.spec, after).await? {
+        let lacking = self.feed.look(|ring| ring.prerequisite_for(release));
+        if lacking == ReleasePrerequisite::Imprint && !has_log(connection, &self.spec, after).await? {
             // The plan will try another instance or relist anyway.
             self.plan.on_expired(instance, after);
             return Ok(false);
         }
-        let held = self.feed.look(Ring::highest_standing).unwrap_or_default().max(after);
+        let held = self.feed.look(Ring::highest_subscriber_position).unwrap_or_default().max(after);
         let imprint = match lacking {
-            Lacking::Nothing => None,
-            Lacking::Imprint => imprint(connection, &self.spec, release, (held, self.limits.answer)).await?,
-            Lacking::List => None,
+            ReleasePrerequisite::Nothing => None,
+            ReleasePrerequisite::Imprint => {
+                imprint(connection, &self.spec, release, (held, self.limits.answer)).await?
+            }
+            ReleasePrerequisite::List => None,
         };
-        if lacking != Lacking::Nothing && imprint.is_none() {
+        if lacking != ReleasePrerequisite::Nothing && imprint.is_none() {
             self.relist_behind(connection, held).await?;
             return Ok(false);
         }
-        self.feed.change(|ring| ring.written_by(release, imprint));
+        self.feed.change(|ring| ring.set_release(release, imprint));
         Ok(true)
     }
 
@@ -110,7 +113,7 @@ impl Reader {
             () = self.asking.refuse_for_now() => {}
             written = written => written?,
         }
-        self.feed.change(|ring| ring.lost(held));
+        self.feed.change(|ring| ring.mark_expired(held));
         self.plan.begin_with_list();
         Ok(())
     }
@@ -122,7 +125,7 @@ async fn has_log(
     spec: &Arc<MirrorSpec>,
     after: ResourceVersion,
 ) -> Result<bool, ReadError> {
-    let said = async { Watching::open(connection, spec, after, CATCH_UP_SECONDS).await?.next().await };
+    let said = async { FeedWatch::open(connection, spec, after, CATCH_UP_SECONDS).await?.next().await };
     match timeout(SAID_AT_ONCE, said).await {
         Ok(Err(error)) if error.is_expired() => Ok(false),
         Ok(Err(error)) => Err(error.into()),
@@ -138,7 +141,7 @@ async fn imprint(
     release: Release,
     (at, answer): (ResourceVersion, Duration),
 ) -> Result<Option<Imprint>, ReadError> {
-    let mut listing = Listing::new(connection, spec, (ListId(0), PAGE)).exactly(at);
+    let mut listing = ListPager::start(connection, spec, ListId(0), PAGE_SIZE).exactly(at);
     let mut retry = PageRetry::new(connection, spec, Some(release));
     let mut imprint = Imprint::new(at);
     let mut is_whole = false;

@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use weir_core::History;
 
-use super::super::ring::{Next, Standing};
+use super::super::ring::{ResumePosition, RingPoll};
 use super::super::subscription::Subscription;
-use super::ReaderLimits;
+use super::ReflectorTimeouts;
 use fed::{Fed, Got, LIMIT, got, read_to};
 
 const FIRST: History = History::FIRST;
-const NOTHING: Standing = Standing::nothing(FIRST);
+const NOTHING: ResumePosition = ResumePosition::nothing(FIRST);
 
 #[tokio::test]
 async fn subscribers_without_content_need_one_list() {
@@ -66,7 +66,7 @@ async fn a_feed_begins_where_its_subscribers_are_and_lists_nothing() {
     let fed = Fed::start(2).await;
     let at = fed.written();
     fed.write(50);
-    let one = fed.feed.open(Standing::at(FIRST, at));
+    let one = fed.feed.open(ResumePosition::at(FIRST, at));
     let read = read_to(&one, fed.written()).await;
     assert_eq!((read.lists, read.first_after), (0, Some(at)));
     assert_eq!(fed.lists(), 0);
@@ -78,7 +78,7 @@ async fn a_feed_begins_where_its_subscribers_are_and_lists_nothing() {
 #[tokio::test]
 async fn a_late_subscriber_gets_a_list_alongside_the_main_watch() {
     let fed = Fed::start(3).await;
-    let one = fed.feed.open(Standing::at(FIRST, fed.written()));
+    let one = fed.feed.open(ResumePosition::at(FIRST, fed.written()));
     fed.write(10);
     read_to(&one, fed.written()).await;
     let late = fed.feed.open(NOTHING);
@@ -97,10 +97,10 @@ async fn f2_a_subscriber_behind_the_ring_is_backfilled_beside_the_main_watch() {
     let fed = Fed::start(4).await;
     let behind = fed.written();
     fed.write(50);
-    let one = fed.feed.open(Standing::at(FIRST, fed.written()));
+    let one = fed.feed.open(ResumePosition::at(FIRST, fed.written()));
     fed.write(10);
     read_to(&one, fed.written()).await;
-    let late = fed.feed.open(Standing::at(FIRST, behind));
+    let late = fed.feed.open(ResumePosition::at(FIRST, behind));
     fed.write(10);
     let at = fed.written();
     let read = read_to(&late, at).await;
@@ -115,16 +115,16 @@ async fn f2_a_subscriber_behind_a_quiet_mirror_comes_to_the_main_watch_too() {
     let fed = Fed::start(5).await;
     fed.write(50);
     let at = fed.written();
-    let one = fed.feed.open(Standing::at(FIRST, at));
+    let one = fed.feed.open(ResumePosition::at(FIRST, at));
     // Writes to other resources advance the main watch by a bookmark, while pods are unchanged.
     fed.write_others(50);
-    let behind = fed.feed.open(Standing::at(FIRST, at));
+    let behind = fed.feed.open(ResumePosition::at(FIRST, at));
     fed.catch_up().await;
     let position = fed.feed.position().unwrap();
     assert!(position > at);
     assert_eq!(read_to(&one, position).await.lists, 0);
     assert_eq!(read_to(&behind, position).await.lists, 0);
-    let late = fed.feed.open(Standing::at(FIRST, fed.first()));
+    let late = fed.feed.open(ResumePosition::at(FIRST, fed.first()));
     let read = read_to(&late, position).await;
     assert_eq!((read.lists, read.first_after), (0, Some(fed.first())));
 }
@@ -134,11 +134,11 @@ async fn an_expired_backfill_causes_a_list_for_the_late_subscriber_only() {
     let fed = Fed::start(6).await;
     let behind = fed.written();
     fed.write(20);
-    let one = fed.feed.open(Standing::at(FIRST, fed.written()));
+    let one = fed.feed.open(ResumePosition::at(FIRST, fed.written()));
     fed.write(5);
     read_to(&one, fed.written()).await;
     fed.forget_history();
-    let late = fed.feed.open(Standing::at(FIRST, behind));
+    let late = fed.feed.open(ResumePosition::at(FIRST, behind));
     fed.write(5);
     let at = fed.written();
     assert_eq!(read_to(&late, at).await.lists, 1);
@@ -150,7 +150,7 @@ async fn an_expired_backfill_causes_a_list_for_the_late_subscriber_only() {
 #[tokio::test]
 async fn a_relist_after_410_goes_to_all_subscribers() {
     let fed = Fed::start(7).await;
-    let standing = Standing::at(FIRST, fed.written());
+    let standing = ResumePosition::at(FIRST, fed.written());
     let [one, other] = [standing, standing].map(|standing| fed.feed.open(standing));
     fed.write(5);
     let at = fed.written();
@@ -167,7 +167,7 @@ async fn a_relist_after_410_goes_to_all_subscribers() {
 #[tokio::test]
 async fn a_subscriber_that_does_not_read_slows_no_other() {
     let fed = Fed::bounded(8, 300_000).await;
-    let standing = Standing::at(FIRST, fed.written());
+    let standing = ResumePosition::at(FIRST, fed.written());
     let [slow, one] = [standing, standing].map(|standing| fed.feed.open(standing));
     fed.write(1);
     let stopped = fed.written();
@@ -178,7 +178,7 @@ async fn a_subscriber_that_does_not_read_slows_no_other() {
         assert_eq!(read_to(&one, fed.written()).await.lists, 0);
     }
     assert!(matches!(got(&slow).await, Got::Behind), "it fell behind the ring");
-    slow.again(Standing::at(FIRST, stopped));
+    slow.resubscribe(ResumePosition::at(FIRST, stopped));
     let read = read_to(&slow, fed.written()).await;
     assert_eq!((read.lists, read.first_after), (0, Some(stopped)), "it resumes from its own position");
     assert_eq!(fed.counted()[2], 1, "the main watch was not restarted");
@@ -206,7 +206,7 @@ async fn a_feed_learns_of_a_new_history_from_a_subscriber() {
     fed.write(5);
     let at = fed.written();
     read_to(&one, at).await;
-    let told = fed.feed.open(Standing::at(FIRST.next(), at));
+    let told = fed.feed.open(ResumePosition::at(FIRST.next(), at));
     assert!(matches!(got(&one).await, Got::Restored(history) if history == FIRST.next()));
     fed.write(5);
     assert_eq!(read_to(&told, fed.written()).await.lists, 0, "its content stays valid");
@@ -223,7 +223,7 @@ async fn a_subscriber_ahead_of_upstream_shows_that_its_history_is_over() {
             read_to(one, fed.written()).await;
         }
         let ahead = weir_core::ResourceVersion::new(fed.written().get() + 1_000);
-        let subscription = fed.feed.open(Standing::at(FIRST, ahead));
+        let subscription = fed.feed.open(ResumePosition::at(FIRST, ahead));
         assert!(matches!(got(&subscription).await, Got::Restored(_)), "late: {is_late}");
         fed.write(5);
         assert_eq!(read_to(&subscription, fed.written()).await.lists, 1);
@@ -238,7 +238,7 @@ async fn a_subscriber_ahead_of_a_lagging_instance_only_waits() {
     read_to(&one, fed.written()).await;
     fed.sim.instance(0).hold();
     fed.write(20);
-    let ahead = fed.feed.open(Standing::at(FIRST, fed.written()));
+    let ahead = fed.feed.open(ResumePosition::at(FIRST, fed.written()));
     let silent = tokio::time::timeout(LIMIT / 20, got(&ahead)).await;
     assert!(silent.is_err(), "the feed has nothing newer yet");
     fed.sim.instance(0).catch_up();
@@ -248,15 +248,15 @@ async fn a_subscriber_ahead_of_a_lagging_instance_only_waits() {
 }
 
 /// A subscriber's next message, with a timeout.
-async fn next(subscription: &Subscription) -> Next {
+async fn next(subscription: &Subscription) -> RingPoll {
     tokio::time::timeout(LIMIT, subscription.next()).await.expect("in time")
 }
 
 #[tokio::test]
 async fn an_idle_frontier_is_advanced_periodically() {
-    let limits = ReaderLimits { look_every: Duration::from_millis(20), ..ReaderLimits::default() };
-    let fed = Fed::limited(30, 1 << 20, limits).await;
-    let one = fed.feed.open(Standing::at(FIRST, fed.written()));
+    let limits = ReflectorTimeouts { look_every: Duration::from_millis(20), ..ReflectorTimeouts::default() };
+    let fed = Fed::with_timeouts(30, 1 << 20, limits).await;
+    let one = fed.feed.open(ResumePosition::at(FIRST, fed.written()));
     fed.connected().await;
     fed.write_others(50);
     let head = fed.sim.read(|cluster| cluster.log().head());

@@ -7,8 +7,8 @@ use weir_core::release::Writer;
 
 use super::lists::Place;
 use super::log::Lead;
-use super::subscriber::{Stage, Standing, Subscriber, SubscriberId};
-use super::{Next, PATIENCE, Ring};
+use super::subscriber::{ResumePosition, Stage, Subscriber, SubscriberId};
+use super::{Ring, RingPoll, STALL_TIMEOUT};
 
 // === impl Ring ===
 
@@ -18,8 +18,8 @@ impl Ring {
     ///
     /// Revisions of different histories are not comparable. A subscriber with an older history is sent
     /// `Restored` first, and then counts as empty.
-    pub fn subscribe(&mut self, id: SubscriberId, standing: Standing) {
-        let Standing { history, after, writer } = standing;
+    pub fn subscribe(&mut self, id: SubscriberId, standing: ResumePosition) {
+        let ResumePosition { history, after, writer } = standing;
         let mut subscriber =
             Subscriber { history, reached: after, writer, stage: Stage::Log, is_told: true, idle: None };
         self.place_anew(&mut subscriber);
@@ -38,11 +38,11 @@ impl Ring {
     }
 
     /// Returns a subscriber's next message and advances its position.
-    pub fn next(&mut self, id: SubscriberId) -> Next {
-        let Some(mut subscriber) = self.subscribers.get(&id).copied() else { return Next::Behind };
+    pub fn next(&mut self, id: SubscriberId) -> RingPoll {
+        let Some(mut subscriber) = self.subscribers.get(&id).copied() else { return RingPoll::Behind };
         let before = subscriber.stage;
         let next = self.step(&mut subscriber);
-        if let Next::Message(_) = next {
+        if let RingPoll::Message(_) = next {
             subscriber.idle = None;
         }
         self.wants_more |= subscriber.stage != before;
@@ -50,32 +50,34 @@ impl Ring {
         next
     }
 
-    fn step(&self, subscriber: &mut Subscriber) -> Next {
+    fn step(&self, subscriber: &mut Subscriber) -> RingPoll {
         if subscriber.history > self.history {
-            return Next::Nothing;
+            return RingPoll::Nothing;
         }
         if !std::mem::replace(&mut subscriber.is_told, true) {
-            return Next::Message(Arc::new(FeedMessage::Restored(self.history)));
+            return RingPoll::Message(Arc::new(FeedMessage::Restored(self.history)));
         }
         if let Some(message) = self.step_in_writing(subscriber) {
-            return Next::Message(message);
+            return RingPoll::Message(message);
         }
         if let Some(message) = self.step_in_log(subscriber) {
-            return Next::Message(message);
+            return RingPoll::Message(message);
         }
         match subscriber.stage {
-            Stage::Passed => Next::Behind,
-            Stage::Backfill | Stage::NextList => Next::Nothing,
+            Stage::Passed => RingPoll::Behind,
+            Stage::Backfill | Stage::NextList => RingPoll::Nothing,
             Stage::List(place) => self.step_in_list(subscriber, place),
-            Stage::Log if subscriber.reached.is_some_and(|reached| self.is_level(reached)) => Next::Nothing,
+            Stage::Log if subscriber.reached.is_some_and(|reached| self.is_level(reached)) => {
+                RingPoll::Nothing
+            }
             Stage::Log if subscriber.reached <= self.lost => {
                 self.lead_to_list(subscriber);
                 match subscriber.stage {
                     Stage::List(place) => self.step_in_list(subscriber, place),
-                    Stage::Log | Stage::Backfill | Stage::NextList | Stage::Passed => Next::Nothing,
+                    Stage::Log | Stage::Backfill | Stage::NextList | Stage::Passed => RingPoll::Nothing,
                 }
             }
-            Stage::Log => Next::Behind,
+            Stage::Log => RingPoll::Behind,
         }
     }
 
@@ -97,11 +99,11 @@ impl Ring {
         Some(message)
     }
 
-    fn step_in_list(&self, subscriber: &mut Subscriber, place: Place) -> Next {
-        let Some(message) = self.lists.chunk(place) else { return Next::Nothing };
+    fn step_in_list(&self, subscriber: &mut Subscriber, place: Place) -> RingPoll {
+        let Some(message) = self.lists.chunk(place) else { return RingPoll::Nothing };
         if place.seq == 0 && !self.lists.is_news(place.list, subscriber.reached) {
             self.place_in_log(subscriber);
-            return Next::Nothing;
+            return RingPoll::Nothing;
         }
         subscriber.stage = Stage::List(Place { seq: place.seq + 1, ..place });
         if let FeedMessage::List(chunk) = &**message
@@ -112,7 +114,7 @@ impl Ring {
             subscriber.writer = Writer::Unknown;
             self.place_in_log(subscriber);
         }
-        Next::Message(message.clone())
+        RingPoll::Message(message.clone())
     }
 
     /// Chooses the stage of a subscriber in the current history.
@@ -172,7 +174,7 @@ impl Ring {
         }
     }
 
-    /// Drops the subscribers that have left a list chunk or backfill statement unread for `PATIENCE`.
+    /// Drops the subscribers that have left a list chunk or backfill statement unread for `STALL_TIMEOUT`.
     pub(super) fn pass_idle(&mut self) {
         let (now, lists, backfill) = (self.now, &self.lists, &self.backfill);
         for subscriber in self.subscribers.values_mut() {
@@ -182,7 +184,7 @@ impl Ring {
                 Stage::Log | Stage::NextList | Stage::Passed => false,
             };
             subscriber.idle = has_more.then(|| subscriber.idle.unwrap_or(now));
-            if subscriber.idle.is_some_and(|since| now.saturating_sub(since) >= PATIENCE) {
+            if subscriber.idle.is_some_and(|since| now.saturating_sub(since) >= STALL_TIMEOUT) {
                 subscriber.stage = Stage::Passed;
                 subscriber.idle = None;
             }

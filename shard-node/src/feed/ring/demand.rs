@@ -8,7 +8,7 @@ use super::subscriber::{Stage, Subscriber};
 
 /// The combined demand of all subscribers, excluding what a read in flight will supply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct SubscriberDemand {
     /// A history to switch to, because the feed missed a restore or its own history was invalidated.
     pub history: Option<History>,
     /// A backfill from this revision up to the main watch. If there is no main watch yet, it can start here.
@@ -25,10 +25,13 @@ pub struct Wanted {
 
 impl Ring {
     /// The demand that no read in flight will satisfy.
-    pub fn wanted(&self) -> Wanted {
+    pub fn demand(&self) -> SubscriberDemand {
         let after_doubts = self.doubted.map(History::next).filter(|next| *next > self.history);
-        let mut wanted =
-            Wanted { history: after_doubts, rewritten: self.is_rewritten(), ..Wanted::default() };
+        let mut wanted = SubscriberDemand {
+            history: after_doubts,
+            rewritten: self.is_rewritten(),
+            ..SubscriberDemand::default()
+        };
         let known = self.vouched.max(self.position.unwrap_or(ResourceVersion::MAX));
         for subscriber in self.subscribers.values() {
             if subscriber.history != self.history {
@@ -49,7 +52,7 @@ impl Ring {
     }
 
     /// Whether there has been new demand since the last call.
-    pub fn take_wants_more(&mut self) -> bool {
+    pub fn take_new_demand(&mut self) -> bool {
         std::mem::take(&mut self.wants_more)
     }
 
@@ -90,9 +93,9 @@ impl Ring {
     }
 }
 
-// === impl Wanted ===
+// === impl SubscriberDemand ===
 
-impl Wanted {
+impl SubscriberDemand {
     /// Whether there is no demand.
     pub fn is_nothing(&self) -> bool {
         *self == Self::default()

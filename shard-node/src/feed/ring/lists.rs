@@ -14,7 +14,7 @@ use weir_core::message::{FeedMessage, ListChunk, ListId};
 
 /// How long a complete list is kept for further empty subscribers, so that nodes that restart together share
 /// it.
-pub const KEEP_LIST: Duration = Duration::from_secs(10);
+pub const LIST_RETENTION: Duration = Duration::from_secs(10);
 
 /// The buffered lists.
 #[derive(Debug)]
@@ -121,12 +121,12 @@ impl Lists {
         true
     }
 
-    /// Closes lists after `KEEP_LIST`, and drops the chunks of closed lists that have been read.
+    /// Closes lists after `LIST_RETENTION`, and drops the chunks of closed lists that have been read.
     pub(super) fn pass_time(&mut self, now: Duration, readers: &[Place]) {
         for list in &mut self.staged {
             if list.is_whole {
                 let ended = *list.ended.get_or_insert(now);
-                list.is_open &= now.saturating_sub(ended) < KEEP_LIST;
+                list.is_open &= now.saturating_sub(ended) < LIST_RETENTION;
             }
             while !list.is_open && list.is_front_read(readers) {
                 self.bytes -= list.pop();

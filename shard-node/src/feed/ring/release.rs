@@ -23,7 +23,7 @@ pub(super) struct Writing {
 
 /// The prerequisite for delivering a release's events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lacking {
+pub enum ReleasePrerequisite {
     /// Nothing.
     Nothing,
     /// A digest: a subscriber holds objects that another release serialized.
@@ -37,7 +37,7 @@ pub enum Lacking {
 impl Ring {
     /// Records the release that serializes all further events, with its digest of the earlier content.
     /// Without a digest, either no subscriber holds another release's objects or a list follows.
-    pub fn written_by(&mut self, release: Release, imprint: Option<Imprint>) {
+    pub fn set_release(&mut self, release: Release, imprint: Option<Imprint>) {
         let before = self.writing.release.replace(release);
         let is_another = before.is_some_and(|before| before != release);
         if imprint.is_some() || is_another {
@@ -63,21 +63,23 @@ impl Ring {
     }
 
     /// The prerequisite for delivering this release's events to the current subscribers.
-    pub fn lacks_before(&self, release: Release) -> Lacking {
+    pub fn prerequisite_for(&self, release: Release) -> ReleasePrerequisite {
         let stay = self.present().filter(|subscriber| subscriber.reached > self.lost);
         stay.map(|subscriber| self.lacks(subscriber, release))
             .max_by_key(|lacking| *lacking as u8)
-            .unwrap_or(Lacking::Nothing)
+            .unwrap_or(ReleasePrerequisite::Nothing)
     }
 
     /// Whether a subscriber needs a digest or a list for the current release.
     pub(super) fn is_rewritten(&self) -> bool {
-        self.writing.release.is_some_and(|release| self.lacks_before(release) != Lacking::Nothing)
+        self.writing
+            .release
+            .is_some_and(|release| self.prerequisite_for(release) != ReleasePrerequisite::Nothing)
     }
 
-    fn lacks(&self, subscriber: &Subscriber, release: Release) -> Lacking {
+    fn lacks(&self, subscriber: &Subscriber, release: Release) -> ReleasePrerequisite {
         let writer = match subscriber.writer {
-            Writer::Others => return Lacking::List,
+            Writer::Others => return ReleasePrerequisite::List,
             Writer::Release(writer) => Some(writer),
             Writer::Unknown => self.writing.release,
         };
@@ -86,9 +88,9 @@ impl Ring {
             imprint.is_some_and(|imprint| subscriber.reached <= Some(imprint.at()))
         };
         if writer.is_none_or(|writer| writer == release) || is_led_there() {
-            Lacking::Nothing
+            ReleasePrerequisite::Nothing
         } else {
-            Lacking::Imprint
+            ReleasePrerequisite::Imprint
         }
     }
 

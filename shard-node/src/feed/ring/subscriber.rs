@@ -13,7 +13,7 @@ pub struct SubscriberId(pub u64);
 
 /// The position from which a subscriber subscribes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct ResumePosition {
     /// The newest history that it knows of.
     pub history: History,
     /// It has everything of that history up to here; `None` if it has nothing.
@@ -52,9 +52,9 @@ pub(super) enum Stage {
     Passed,
 }
 
-// === impl Standing ===
+// === impl ResumePosition ===
 
-impl Standing {
+impl ResumePosition {
     /// A subscriber without content.
     pub const fn nothing(history: History) -> Self {
         Self { history, after: None, writer: Writer::Unknown }

@@ -28,11 +28,11 @@ fn chunk((list, at): (u64, u64), seq: u32, is_last: bool) -> ListChunk {
     ListChunk { list: ListId(list), at: rv(at), seq, is_last, objects: Vec::new() }
 }
 
-fn at(after: u64) -> Standing {
-    Standing::at(FIRST, rv(after))
+fn at(after: u64) -> ResumePosition {
+    ResumePosition::at(FIRST, rv(after))
 }
 
-const NOTHING: Standing = Standing::nothing(FIRST);
+const NOTHING: ResumePosition = ResumePosition::nothing(FIRST);
 
 fn bounded(log_bytes: usize, list_bytes: usize) -> Ring {
     Ring::new(RingBounds { log_bytes, list_bytes })
@@ -59,12 +59,12 @@ fn read(ring: &mut Ring, id: SubscriberId) -> Vec<String> {
     let mut found = Vec::new();
     loop {
         match ring.next(id) {
-            Next::Nothing => return found,
-            Next::Behind => {
+            RingPoll::Nothing => return found,
+            RingPoll::Behind => {
                 found.push("behind".to_owned());
                 return found;
             }
-            Next::Message(message) => found.push(match &*message {
+            RingPoll::Message(message) => found.push(match &*message {
                 FeedMessage::Statement(said) => format!("({}, {}]", said.after(), said.to()),
                 FeedMessage::List(chunk) => format!("list {} part {}", chunk.list.0, chunk.seq),
                 FeedMessage::Restored(history) => format!("restored {history}"),
@@ -77,11 +77,12 @@ fn read(ring: &mut Ring, id: SubscriberId) -> Vec<String> {
     }
 }
 
-fn wants_log(after: u64) -> Wanted {
-    Wanted { log: Some(rv(after)), ..Wanted::default() }
+fn wants_log(after: u64) -> SubscriberDemand {
+    SubscriberDemand { log: Some(rv(after)), ..SubscriberDemand::default() }
 }
 
-const WANTS_LIST: Wanted = Wanted { history: None, log: None, list: true, ahead: None, rewritten: false };
+const WANTS_LIST: SubscriberDemand =
+    SubscriberDemand { history: None, log: None, list: true, ahead: None, rewritten: false };
 
 #[test]
 fn a_subscriber_resumes_from_its_own_position() {
@@ -92,16 +93,16 @@ fn a_subscriber_resumes_from_its_own_position() {
     assert_eq!(read(&mut ring, ME), ["(7, 8]"]);
     ring.subscribe(ME, at(8));
     assert_eq!(read(&mut ring, ME), [""; 0], "level with the feed");
-    assert!(ring.wanted().is_nothing());
+    assert!(ring.demand().is_nothing());
 }
 
 #[test]
 fn a_subscriber_ahead_of_the_feed_waits_and_causes_a_revision_probe() {
     let mut ring = ring([(4, 7)]);
     ring.subscribe(ME, at(9));
-    assert_eq!(ring.wanted(), Wanted { ahead: Some(rv(9)), ..Wanted::default() });
-    ring.vouch(rv(9));
-    assert!(ring.wanted().is_nothing(), "another instance was faster");
+    assert_eq!(ring.demand(), SubscriberDemand { ahead: Some(rv(9)), ..SubscriberDemand::default() });
+    ring.confirm_revision(rv(9));
+    assert!(ring.demand().is_nothing(), "another instance was faster");
     ring.push(said(7, 8));
     assert_eq!(read(&mut ring, ME), [""; 0]);
     ring.push(said(8, 10));
@@ -113,9 +114,9 @@ fn f2_a_gap_in_the_ring_is_backfilled_alongside_the_main_watch() {
     let mut ring = ring([(4, 7)]);
     ring.subscribe(ME, at(3));
     ring.subscribe(OTHER, at(2));
-    assert_eq!(ring.wanted(), wants_log(2), "one backfill serves all, from the lowest position");
+    assert_eq!(ring.demand(), wants_log(2), "one backfill serves all, from the lowest position");
     ring.begin_backfill(rv(2));
-    assert!(ring.wanted().is_nothing(), "the backfill is in flight");
+    assert!(ring.demand().is_nothing(), "the backfill is in flight");
     ring.push(said(7, 9));
     assert_eq!(read(&mut ring, ME), [""; 0], "the main watch does not continue from its position");
     assert!(!ring.push_backfill(said(2, 5)));
@@ -126,7 +127,7 @@ fn f2_a_gap_in_the_ring_is_backfilled_alongside_the_main_watch() {
     );
     assert!(ring.push_backfill(said(5, 9)), "it has met the main watch");
     assert_eq!(read(&mut ring, OTHER), ["(2, 5]", "(4, 7]", "(7, 9]"]);
-    assert!(ring.wanted().is_nothing());
+    assert!(ring.demand().is_nothing());
 }
 
 #[test]
@@ -146,9 +147,9 @@ fn a_failed_backfill_restarts_from_its_readers_position() {
     ring.begin_backfill(rv(2));
     ring.push_backfill(said(2, 5));
     ring.disconnect();
-    assert!(ring.wanted().is_nothing(), "it has unread statements");
+    assert!(ring.demand().is_nothing(), "it has unread statements");
     assert_eq!(read(&mut ring, ME), ["(2, 5]"]);
-    assert_eq!(ring.wanted(), wants_log(5));
+    assert_eq!(ring.demand(), wants_log(5));
     ring.subscribe(OTHER, at(1));
     ring.begin_backfill(rv(1));
     ring.push_backfill(said(1, 8));
@@ -181,11 +182,11 @@ fn a_backfill_waits_only_for_its_fastest_reader_and_drops_a_stalled_one() {
     }
     assert_eq!(read(&mut ring, ME), [""; 0], "evicted statements are fetched again without a resubscription");
     ring.end_backfill();
-    assert_eq!(ring.wanted(), wants_log(1));
+    assert_eq!(ring.demand(), wants_log(1));
     ring.begin_backfill(rv(1));
     ring.push_backfill(large(1));
     ring.pass_time(Duration::ZERO);
-    ring.pass_time(PATIENCE);
+    ring.pass_time(STALL_TIMEOUT);
     assert_eq!(read(&mut ring, ME), ["behind"], "a stalled reader must not block other backfills");
 }
 
@@ -208,7 +209,7 @@ fn an_expired_backfill_causes_a_list_only_for_its_readers() {
     ring.subscribe(OTHER, at(9));
     ring.begin_backfill(rv(2));
     ring.expire_backfill();
-    assert_eq!(ring.wanted(), WANTS_LIST);
+    assert_eq!(ring.demand(), WANTS_LIST);
     list(&mut ring, (1, 12));
     assert_eq!(read(&mut ring, ME), ["list 1 part 0"]);
     assert_eq!(read(&mut ring, OTHER), [""; 0]);
@@ -220,16 +221,16 @@ fn an_expired_backfill_causes_a_list_only_for_its_readers() {
 #[test]
 fn a_feed_without_content_begins_where_its_subscribers_are() {
     let mut ring = ring([]);
-    assert!(ring.wanted().is_nothing());
+    assert!(ring.demand().is_nothing());
     ring.subscribe(ME, at(8));
     ring.subscribe(OTHER, at(6));
-    assert_eq!(ring.wanted(), wants_log(6));
+    assert_eq!(ring.demand(), wants_log(6));
     ring.begin(rv(6));
-    assert!(ring.wanted().ahead.is_some() && ring.wanted().log.is_none());
+    assert!(ring.demand().ahead.is_some() && ring.demand().log.is_none());
     ring.push(said(6, 9));
     assert_eq!([read(&mut ring, ME), read(&mut ring, OTHER)], [["(6, 9]"], ["(6, 9]"]]);
     ring.subscribe(ME, NOTHING);
-    assert_eq!(ring.wanted(), WANTS_LIST, "an empty subscriber needs a list");
+    assert_eq!(ring.demand(), WANTS_LIST, "an empty subscriber needs a list");
 }
 
 #[test]
@@ -245,9 +246,9 @@ fn the_main_watch_never_waits_for_a_subscriber() {
     }
     assert_eq!(read(&mut ring, ME), ["behind"]);
     assert_eq!(read(&mut ring, ME), ["behind"], "until it subscribes again");
-    assert!(ring.wanted().is_nothing(), "a replica may have what it lacks");
+    assert!(ring.demand().is_nothing(), "a replica may have what it lacks");
     ring.subscribe(ME, at(1));
-    assert_eq!(ring.wanted(), wants_log(1));
+    assert_eq!(ring.demand(), wants_log(1));
     assert_eq!(read(&mut ring, ME), [""; 0], "it waits, and subscribes no more");
 }
 
@@ -270,9 +271,9 @@ fn read_statements_are_kept_for_late_subscribers_up_to_half_the_bound() {
 fn a_new_history_is_announced_first_and_once() {
     let mut ring = ring([(3, 9)]);
     ring.subscribe(ME, at(9));
-    ring.restored(SECOND);
+    ring.start_history(SECOND);
     assert_eq!(ring.position(), None);
-    assert_eq!(ring.wanted(), WANTS_LIST, "subscribers of the old history count as empty");
+    assert_eq!(ring.demand(), WANTS_LIST, "subscribers of the old history count as empty");
     list(&mut ring, (2, 5));
     ring.begin(rv(5));
     ring.push(said(5, 12));
@@ -280,23 +281,26 @@ fn a_new_history_is_announced_first_and_once() {
     // By revision alone it could continue with (5, 12], which would mix two histories.
     ring.subscribe(OTHER, at(9));
     assert_eq!(read(&mut ring, OTHER), ["restored 1", "list 2 part 0", "(5, 12]"]);
-    ring.subscribe(OTHER, Standing::at(SECOND, rv(9)));
+    ring.subscribe(OTHER, ResumePosition::at(SECOND, rv(9)));
     assert_eq!(read(&mut ring, OTHER), ["(5, 12]"]);
-    ring.subscribe(OTHER, Standing::nothing(SECOND));
+    ring.subscribe(OTHER, ResumePosition::nothing(SECOND));
     assert_eq!(read(&mut ring, OTHER), ["list 2 part 0", "(5, 12]"]);
 }
 
 #[test]
 fn a_feed_learns_of_a_history_that_it_has_missed() {
     let mut ring = ring([(3, 9)]);
-    ring.subscribe(ME, Standing::at(SECOND, rv(5)));
+    ring.subscribe(ME, ResumePosition::at(SECOND, rv(5)));
     ring.subscribe(OTHER, at(9));
-    assert_eq!(ring.wanted(), Wanted { history: Some(SECOND), ..Wanted::default() });
+    assert_eq!(ring.demand(), SubscriberDemand { history: Some(SECOND), ..SubscriberDemand::default() });
     ring.push(said(9, 11));
     assert_eq!(read(&mut ring, ME), [""; 0], "the feed's statements belong to an old history");
     assert_eq!(read(&mut ring, OTHER), ["(9, 11]"]);
-    ring.restored(SECOND);
-    assert_eq!(ring.wanted(), Wanted { log: Some(rv(5)), list: true, ..Wanted::default() });
+    ring.start_history(SECOND);
+    assert_eq!(
+        ring.demand(),
+        SubscriberDemand { log: Some(rv(5)), list: true, ..SubscriberDemand::default() }
+    );
     ring.begin(rv(5));
     ring.push(said(5, 6));
     assert_eq!(read(&mut ring, ME), ["(5, 6]"], "its content stays valid");
@@ -307,13 +311,13 @@ fn a_feed_learns_of_a_history_that_it_has_missed() {
 fn an_invalidated_history_ends_once() {
     let mut ring = ring([(3, 9)]);
     ring.subscribe(ME, at(9));
-    ring.doubt(FIRST);
-    assert!(ring.take_wants_more());
-    assert_eq!(ring.wanted(), Wanted { history: Some(SECOND), ..Wanted::default() });
-    ring.restored(SECOND);
-    assert_eq!(ring.wanted(), WANTS_LIST, "the old content is discarded");
-    ring.doubt(FIRST);
-    assert_eq!(ring.wanted(), WANTS_LIST, "a later invalidation of the same history has no effect");
-    ring.doubt(SECOND);
-    assert_eq!(ring.wanted().history, Some(SECOND.next()));
+    ring.invalidate(FIRST);
+    assert!(ring.take_new_demand());
+    assert_eq!(ring.demand(), SubscriberDemand { history: Some(SECOND), ..SubscriberDemand::default() });
+    ring.start_history(SECOND);
+    assert_eq!(ring.demand(), WANTS_LIST, "the old content is discarded");
+    ring.invalidate(FIRST);
+    assert_eq!(ring.demand(), WANTS_LIST, "a later invalidation of the same history has no effect");
+    ring.invalidate(SECOND);
+    assert_eq!(ring.demand().history, Some(SECOND.next()));
 }

@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 
 use crate::feed::handle::FeedHandle;
-use crate::feed::ring::Wanted;
+use crate::feed::ring::SubscriberDemand;
 
 /// The side requests that are in flight.
 #[derive(Clone, Copy, Debug)]
@@ -16,8 +16,8 @@ pub(super) struct Busy {
 // === impl Busy ===
 
 impl Busy {
-    fn leaves_something(self, wanted: &Wanted) -> bool {
-        let Wanted { history, log, list, ahead, rewritten } = *wanted;
+    fn leaves_something(self, wanted: &SubscriberDemand) -> bool {
+        let SubscriberDemand { history, log, list, ahead, rewritten } = *wanted;
         history.is_some()
             || rewritten
             || (log.is_some() && !self.backfill)
@@ -27,7 +27,7 @@ impl Busy {
 }
 
 /// Waits until `not_before`, and then for demand that is not already being served.
-pub(super) async fn wanted(feed: &FeedHandle, busy: Busy, not_before: Instant) -> Wanted {
+pub(super) async fn wanted(feed: &FeedHandle, busy: Busy, not_before: Instant) -> SubscriberDemand {
     tokio::time::sleep_until(not_before).await;
     feed.wanted(|wanted| busy.leaves_something(wanted)).await
 }

@@ -7,7 +7,7 @@ use super::super::super::metrics::FeedCounters;
 use super::super::super::ring::RingBounds;
 use super::super::*;
 use super::servers::{Servers, Topology};
-use super::{Next, Subscription, next};
+use super::{RingPoll, Subscription, next};
 use crate::feed::discovery;
 use crate::feed::freshness;
 use crate::feed::freshness::tick::Tick;
@@ -58,9 +58,9 @@ fn pods() -> MirrorId {
 pub(super) async fn got(subscription: &Subscription) -> Got {
     loop {
         return match next(subscription).await {
-            Next::Behind => Got::Behind,
-            Next::Nothing => panic!("a subscription waits for something"),
-            Next::Message(message) => match &*message {
+            RingPoll::Behind => Got::Behind,
+            RingPoll::Nothing => panic!("a subscription waits for something"),
+            RingPoll::Message(message) => match &*message {
                 FeedMessage::Written(_) => continue,
                 FeedMessage::Statement(said) => Got::Said(said.clone()),
                 FeedMessage::List(part) => {
@@ -105,20 +105,20 @@ impl Fed {
 
     /// Starts a feed whose ring holds `log_bytes` of log.
     pub(super) async fn bounded(seed: u64, log_bytes: usize) -> Self {
-        Self::limited(seed, log_bytes, ReaderLimits::default()).await
+        Self::with_timeouts(seed, log_bytes, ReflectorTimeouts::default()).await
     }
 
     /// Starts a feed with custom reader timeouts.
-    pub(super) async fn limited(seed: u64, log_bytes: usize, limits: ReaderLimits) -> Self {
+    pub(super) async fn with_timeouts(seed: u64, log_bytes: usize, limits: ReflectorTimeouts) -> Self {
         Self::new(seed, log_bytes, limits, Topology::Http1).await
     }
 
     /// With this way to upstream.
     pub(super) async fn on(seed: u64, topology: Topology) -> Self {
-        Self::new(seed, 1 << 20, ReaderLimits::default(), topology).await
+        Self::new(seed, 1 << 20, ReflectorTimeouts::default(), topology).await
     }
 
-    async fn new(seed: u64, log_bytes: usize, limits: ReaderLimits, topology: Topology) -> Self {
+    async fn new(seed: u64, log_bytes: usize, limits: ReflectorTimeouts, topology: Topology) -> Self {
         println!("seed {seed}");
         let cluster = ClusterConfig { seed, instances: topology.instances(), ..ClusterConfig::default() };
         let mut config = SimConfig { cluster, ..SimConfig::default() };
@@ -134,10 +134,10 @@ impl Fed {
         let spec = Arc::new(discovery::describe(&connection, &pods()).await.unwrap());
         let counters = FeedCounters::default();
         let tick = Tick::of(&spec, &"team-0".parse().unwrap(), &counters);
-        let (questions, asking) = freshness::questions(tick);
+        let (questions, asking) = freshness::probe_channel(tick);
         let bounds = RingBounds { log_bytes, list_bytes: 1 << 20 };
-        let feed = Arc::new(FeedHandle::bounded(questions, bounds).counted_by(counters));
-        let reader = Reader::new(upstream, spec, (feed.clone(), asking), 0).limited(limits);
+        let feed = Arc::new(FeedHandle::bounded(questions, bounds).with_counters(counters));
+        let reader = Reflector::for_feed(upstream, spec, feed.clone(), asking, 0).with_timeouts(limits);
         let stop = lifecycle.token().clone();
         lifecycle.spawn("feed", async move {
             let _ = stop.run_until_cancelled(reader.run()).await;

@@ -7,14 +7,14 @@ use weir_core::interest::Scope;
 use weir_sim::Fits;
 
 use super::fed::{Fed, LIMIT};
-use super::{FIRST, Standing};
+use super::{FIRST, ResumePosition};
 use crate::feed::freshness::scope::Detail;
 
 #[tokio::test]
 async fn a_rejected_probe_affects_only_its_callers() {
     for code in [400, 429, 500] {
         let fed = Fed::start(40).await;
-        let _one = fed.feed.open(Standing::at(FIRST, fed.written()));
+        let _one = fed.feed.open(ResumePosition::at(FIRST, fed.written()));
         fed.connected().await;
         fed.sim.instance(0).refuse(Fits::verb("list"), 1, code);
         let scope = Scope { namespace: Some("team-0".into()), name: None };
@@ -32,7 +32,7 @@ async fn a_rejected_probe_affects_only_its_callers() {
 #[tokio::test]
 async fn a_rejected_probe_is_not_retried_immediately() {
     let fed = Fed::start(41).await;
-    let _one = fed.feed.open(Standing::at(FIRST, fed.written()));
+    let _one = fed.feed.open(ResumePosition::at(FIRST, fed.written()));
     fed.connected().await;
     fed.sim.instance(0).refuse(Fits::verb("list"), u32::MAX, 429);
     let began = Instant::now();
@@ -46,7 +46,7 @@ async fn a_rejected_probe_is_not_retried_immediately() {
 #[tokio::test]
 async fn an_instance_that_fails_every_probe_is_left() {
     let fed = Fed::start(42).await;
-    let _one = fed.feed.open(Standing::at(FIRST, fed.written()));
+    let _one = fed.feed.open(ResumePosition::at(FIRST, fed.written()));
     fed.connected().await;
     fed.sim.instance(0).refuse(Fits::verb("list"), u32::MAX, 500);
     tokio::time::pause();
@@ -61,7 +61,7 @@ async fn an_instance_that_fails_every_probe_is_left() {
 #[tokio::test]
 async fn cs01_a_cached_scope_is_reused_only_while_nothing_is_written() {
     let fed = Fed::start(43).await;
-    let _one = fed.feed.open(Standing::at(FIRST, fed.written()));
+    let _one = fed.feed.open(ResumePosition::at(FIRST, fed.written()));
     fed.connected().await;
     let ask = async || fed.feed.scope(Scope::default(), Detail::Metadata).await.expect("a small collection");
     let confirmed = async { while !Arc::ptr_eq(&ask().await, &ask().await) {} };

@@ -13,7 +13,7 @@ use weir_sim::{Fits, RequestLine};
 
 use super::fed::{Fed, LIMIT, read_to};
 use super::servers::Topology;
-use super::{FIRST, NOTHING, Standing};
+use super::{FIRST, NOTHING, ResumePosition};
 use crate::feed::consistency::{ChecksumQuery, ReplicaChecksum, Replicas};
 use crate::feed::freshness::scope::Detail;
 
@@ -96,7 +96,7 @@ async fn content_from_another_feed_is_compared() {
         if let Some(empty) = &empty {
             read_to(empty, fed.written()).await;
         }
-        assert_eq!(read_to(&fed.feed.open(Standing::at(FIRST, behind)), fed.written()).await.lists, 0);
+        assert_eq!(read_to(&fed.feed.open(ResumePosition::at(FIRST, behind)), fed.written()).await.lists, 0);
         fed.connected().await;
         assert_eq!(replica.comparisons(), 1, "begins with a list: {begins_with_list}");
     }
@@ -122,13 +122,13 @@ async fn a_goaway_needs_no_comparison() {
 #[tokio::test]
 async fn a_late_subscriber_is_served_after_a_goaway() {
     let fed = Fed::on(52, Topology::Http2).await;
-    let _subscriber = fed.feed.open(Standing::at(FIRST, fed.written()));
+    let _subscriber = fed.feed.open(ResumePosition::at(FIRST, fed.written()));
     fed.connected().await;
     fed.servers.go_away(0);
     // The first one may be listed for before the GOAWAY arrives; the second one needs a backfill after it.
     assert_eq!(read_to(&fed.feed.open(NOTHING), fed.written()).await.lists, 1);
     let behind = ResourceVersion::new(fed.first().get() - 5);
-    let read = read_to(&fed.feed.open(Standing::at(FIRST, behind)), fed.written()).await;
+    let read = read_to(&fed.feed.open(ResumePosition::at(FIRST, behind)), fed.written()).await;
     assert_eq!((read.lists, read.first_after), (0, Some(behind)));
 }
 
@@ -176,7 +176,7 @@ async fn a_page_that_breaks_off_is_repeated_with_its_token() {
 #[tokio::test]
 async fn behind_a_balancer_other_connections_are_tried_before_a_list() {
     let fed = Fed::on(54, Topology::Balanced).await;
-    let subscriber = fed.feed.open(Standing::at(FIRST, fed.written()));
+    let subscriber = fed.feed.open(ResumePosition::at(FIRST, fed.written()));
     fed.connected().await;
     fed.servers.balance_to_first(3);
     fed.hold(|| fed.write(5));
@@ -187,7 +187,7 @@ async fn behind_a_balancer_other_connections_are_tried_before_a_list() {
 #[tokio::test]
 async fn a_quiet_feed_survives_a_rolling_restart_without_a_list() {
     let fed = Fed::on(55, Topology::TwoInstances).await;
-    let subscriber = fed.feed.open(Standing::at(FIRST, fed.written()));
+    let subscriber = fed.feed.open(ResumePosition::at(FIRST, fed.written()));
     fed.connected().await;
     let write_others_and_wait = async || {
         fed.write_others(1);
@@ -211,7 +211,7 @@ async fn one_lower_revision_is_no_restore() {
     fed.sim.take_requests();
     let head = fed.sim.read(|cluster| cluster.log().head());
     // To the feed, upstream's revision lags behind one that a subscriber has seen.
-    let subscriber = fed.feed.open(Standing::at(FIRST, head.next()));
+    let subscriber = fed.feed.open(ResumePosition::at(FIRST, head.next()));
     until(|| fed.sim.take_requests().iter().any(|line| line.verb == "list")).await;
     fed.write(5);
     assert_eq!(read_to(&subscriber, fed.written()).await.lists, 0);

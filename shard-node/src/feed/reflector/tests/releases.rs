@@ -7,7 +7,7 @@ use weir_core::{ResourceVersion, SlotSet};
 use weir_sim::Release as Version;
 
 use super::fed::{Fed, read_to};
-use super::{FIRST, NOTHING, Next, Standing, Subscription, next};
+use super::{FIRST, NOTHING, ResumePosition, RingPoll, Subscription, next};
 
 const OLDER: &str = "v1.36.3+weir-sim";
 const NEWER: &str = "v1.37.2+weir-sim";
@@ -16,7 +16,7 @@ const NEWER: &str = "v1.37.2+weir-sim";
 async fn listed(subscription: &Subscription) -> (ResourceVersion, Imprint) {
     let mut objects = Vec::new();
     loop {
-        let Next::Message(message) = next(subscription).await else { panic!("the ring has room") };
+        let RingPoll::Message(message) = next(subscription).await else { panic!("the ring has room") };
         let FeedMessage::List(chunk) = &*message else { panic!("{message:?} instead of a list") };
         objects.extend(chunk.objects.iter().cloned());
         if chunk.is_last {
@@ -29,7 +29,7 @@ async fn listed(subscription: &Subscription) -> (ResourceVersion, Imprint) {
 
 /// The next message, which must announce a release.
 async fn written(subscription: &Subscription) -> Written {
-    let Next::Message(message) = next(subscription).await else { panic!("the ring has room") };
+    let RingPoll::Message(message) = next(subscription).await else { panic!("the ring has room") };
     let FeedMessage::Written(written) = &*message else { panic!("{message:?} instead of a release") };
     written.clone()
 }
@@ -57,7 +57,7 @@ async fn a_new_release_is_compared_first_and_relisted_if_it_differs() {
         assert_eq!(fed.lists(), 1);
     }
     // Nothing was written since, so a list would have the revision that the subscriber has.
-    one.again(Standing { writer: Writer::Others, ..Standing::at(FIRST, at) });
+    one.resubscribe(ResumePosition { writer: Writer::Others, ..ResumePosition::at(FIRST, at) });
     fed.write_others(1);
     let (later, held) = listed(&one).await;
     assert!(later > at);

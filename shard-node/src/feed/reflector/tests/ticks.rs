@@ -5,13 +5,13 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::fed::{APART, Fed, read_to};
-use super::{FIRST, Standing};
+use super::{FIRST, ResumePosition};
 
 #[tokio::test]
 async fn a_tick_advances_a_quiet_feed_to_the_current_revision() {
     let fed = Fed::start(20).await;
     fed.create_tick();
-    let one = fed.feed.open(Standing::at(FIRST, fed.written()));
+    let one = fed.feed.open(ResumePosition::at(FIRST, fed.written()));
     fed.connected().await;
     fed.write_others(50);
     assert!(fed.feed.can_tick());
@@ -28,7 +28,7 @@ async fn a_tick_advances_a_quiet_feed_to_the_current_revision() {
 async fn callers_that_arrive_during_a_tick_share_the_next_one() {
     let fed = Fed::start(21).await;
     fed.create_tick();
-    let _one = fed.feed.open(Standing::at(FIRST, fed.written()));
+    let _one = fed.feed.open(ResumePosition::at(FIRST, fed.written()));
     fed.connected().await;
     fed.ticks();
     let began = Instant::now();
@@ -48,7 +48,7 @@ async fn callers_that_arrive_during_a_tick_share_the_next_one() {
 async fn no_tick_is_written_for_a_departed_caller() {
     let fed = Fed::start(22).await;
     fed.create_tick();
-    let _one = fed.feed.open(Standing::at(FIRST, fed.written()));
+    let _one = fed.feed.open(ResumePosition::at(FIRST, fed.written()));
     fed.connected().await;
     loop {
         let began = Instant::now();
@@ -76,7 +76,7 @@ async fn a_failed_tick_keeps_the_connection_and_backs_off() {
             fed.create_tick();
             fed.sim.instance(0).refuse(weir_sim::Fits::verb("patch"), 1, code);
         }
-        let _one = fed.feed.open(Standing::at(FIRST, fed.written()));
+        let _one = fed.feed.open(ResumePosition::at(FIRST, fed.written()));
         fed.connected().await;
         let all = join_all((0..5).map(|_| fed.feed.tick())).await;
         assert_eq!(all, [None; 5], "{code}");
@@ -92,7 +92,7 @@ async fn a_failed_tick_keeps_the_connection_and_backs_off() {
 async fn a_tick_without_a_response_times_out() {
     let fed = Fed::start(24).await;
     fed.create_tick();
-    let _one = fed.feed.open(Standing::at(FIRST, fed.written()));
+    let _one = fed.feed.open(ResumePosition::at(FIRST, fed.written()));
     fed.connected().await;
     fed.sim.instance(0).freeze();
     assert_eq!(fed.feed.tick().await, None);

@@ -18,7 +18,7 @@ fn a_late_list_reaches_no_subscriber_that_has_content() {
     let mut ring = ring([(2, 4)]);
     ring.subscribe(ME, at(4));
     ring.subscribe(OTHER, NOTHING);
-    assert_eq!(ring.wanted(), WANTS_LIST);
+    assert_eq!(ring.demand(), WANTS_LIST);
     list(&mut ring, (1, 9));
     assert_eq!(read(&mut ring, ME), [""; 0], "it would end all its interests");
     assert_eq!(read(&mut ring, OTHER), ["list 1 part 0"]);
@@ -36,7 +36,7 @@ fn a_late_list_is_followed_by_a_backfill_if_the_ring_is_past_it() {
     ring.push(said(4, 9));
     ring.push(said(9, 12));
     assert_eq!(read(&mut ring, ME), ["list 1 part 0"]);
-    assert_eq!(ring.wanted(), wants_log(5));
+    assert_eq!(ring.demand(), wants_log(5));
     ring.begin_backfill(rv(5));
     ring.push_backfill(said(5, 12));
     assert_eq!(read(&mut ring, ME), ["(5, 12]"]);
@@ -56,11 +56,11 @@ fn a_new_subscriber_shares_a_list_while_its_first_chunk_is_buffered() {
     assert!(ring.has_list_room(1_000), "both have read");
     ring.push_list(objects(((1, 9), 2, false)));
     ring.subscribe(THIRD, NOTHING);
-    assert!(!ring.wanted().list, "one list at a time");
+    assert!(!ring.demand().list, "one list at a time");
     ring.push_list(objects(((1, 9), 3, true)));
     assert_eq!(read(&mut ring, OTHER), ["list 1 part 2", "list 1 part 3"]);
     assert_eq!(read(&mut ring, THIRD), [""; 0]);
-    assert_eq!(ring.wanted(), WANTS_LIST, "a subscriber that missed the start needs the next list");
+    assert_eq!(ring.demand(), WANTS_LIST, "a subscriber that missed the start needs the next list");
     list(&mut ring, (2, 11));
     assert_eq!(read(&mut ring, THIRD), ["list 2 part 0"]);
     assert_eq!(
@@ -78,14 +78,14 @@ fn subscribers_that_restart_together_share_one_list() {
     ring.begin(rv(9));
     read(&mut ring, ME);
     ring.pass_time(seconds(100));
-    ring.pass_time(seconds(100) + KEEP_LIST / 2);
+    ring.pass_time(seconds(100) + LIST_RETENTION / 2);
     ring.subscribe(OTHER, NOTHING);
-    assert!(ring.wanted().is_nothing());
+    assert!(ring.demand().is_nothing());
     assert_eq!(read(&mut ring, OTHER), ["list 1 part 0"]);
-    ring.pass_time(seconds(100) + KEEP_LIST);
+    ring.pass_time(seconds(100) + LIST_RETENTION);
     assert_eq!(ring.lists.bytes(), 0, "the expired list is dropped");
     ring.subscribe(THIRD, NOTHING);
-    assert_eq!(ring.wanted(), WANTS_LIST, "a later wave needs another");
+    assert_eq!(ring.demand(), WANTS_LIST, "a later wave needs another");
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn a_list_larger_than_the_ring_waits_for_slow_readers() {
             assert!(!ring.has_list_room(bytes), "of {bytes} bytes, with one unread");
             assert_eq!(read(&mut ring, ME), expected);
             assert!(!ring.has_list_room(bytes), "the other has not read it");
-            now += PATIENCE / 2;
+            now += STALL_TIMEOUT / 2;
             ring.pass_time(now);
             assert_eq!(read(&mut ring, OTHER), expected);
         }
@@ -126,13 +126,13 @@ fn a_stalled_subscriber_blocks_a_list_only_until_its_timeout() {
     read(&mut ring, ME);
     ring.pass_time(seconds(50));
     assert!(!ring.has_list_room(1));
-    ring.pass_time(seconds(50) + PATIENCE);
+    ring.pass_time(seconds(50) + STALL_TIMEOUT);
     assert!(ring.has_list_room(1));
     assert_eq!(read(&mut ring, OTHER), ["behind"]);
     ring.push_list(objects(((1, 9), 1, true)));
     assert_eq!(read(&mut ring, ME), ["list 1 part 1"], "a subscriber that waits for a chunk is not stalled");
     ring.subscribe(OTHER, NOTHING);
-    assert_eq!(ring.wanted(), WANTS_LIST);
+    assert_eq!(ring.demand(), WANTS_LIST);
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn an_abandoned_list_is_requested_again() {
     ring.push_list(chunk((1, 9), 0, false));
     assert_eq!(read(&mut ring, ME), ["list 1 part 0"]);
     ring.disconnect();
-    assert_eq!(ring.wanted(), WANTS_LIST);
+    assert_eq!(ring.demand(), WANTS_LIST);
     list(&mut ring, (2, 10));
     assert_eq!(read(&mut ring, ME), ["list 2 part 0"]);
 }
@@ -153,7 +153,7 @@ fn a_relist_goes_to_all_subscribers_after_the_remaining_log() {
     let mut ring = ring([(2, 4), (4, 6)]);
     ring.subscribe(ME, at(4));
     ring.subscribe(OTHER, at(6));
-    ring.lost(rv(6));
+    ring.mark_expired(rv(6));
     ring.begin_list(ListId(1));
     ring.subscribe(THIRD, at(6));
     ring.push_list(chunk((1, 9), 0, true));
@@ -167,5 +167,5 @@ fn a_relist_goes_to_all_subscribers_after_the_remaining_log() {
     ring.subscribe(THIRD, at(1));
     assert_eq!(read(&mut ring, THIRD), ["list 1 part 0", "(9, 10]"], "no backfill can cover its position");
     ring.subscribe(THIRD, at(7));
-    assert_eq!(ring.wanted(), wants_log(7), "another feed advanced it past the lost revision");
+    assert_eq!(ring.demand(), wants_log(7), "another feed advanced it past the lost revision");
 }

@@ -44,7 +44,7 @@ struct List {
 
 #[derive(Clone, Copy, Debug)]
 struct Taker {
-    standing: Standing,
+    standing: ResumePosition,
     list: Option<(ListId, u32)>,
     is_subscribed: bool,
 }
@@ -142,7 +142,7 @@ impl Play {
             Step::SubscribeAgain(who) => self.subscribe(who),
             Step::Empty(who) => {
                 let history = self.takers[who as usize].standing.history;
-                self.takers[who as usize].standing = Standing::nothing(history);
+                self.takers[who as usize].standing = ResumePosition::nothing(history);
                 self.subscribe(who);
             }
             Step::LeadElsewhere(who) => self.lead_elsewhere(who),
@@ -160,17 +160,17 @@ impl Play {
         self.backfill = None;
     }
 
-    fn restored(&mut self) {
+    fn start_history(&mut self) {
         self.disconnect();
         self.epoch = self.newest();
         self.must_list = false;
-        self.ring.restored(History::new(self.epoch as u64));
+        self.ring.start_history(History::new(self.epoch as u64));
     }
 
     fn read_main(&mut self, length: u64) -> bool {
-        let wanted = self.ring.wanted();
+        let wanted = self.ring.demand();
         if self.epoch != self.newest() || wanted.history.is_some() {
-            self.restored();
+            self.start_history();
             return true;
         }
         if self.list.is_some_and(|list| list.is_main) {
@@ -179,7 +179,7 @@ impl Play {
         match (self.ring.position(), wanted.log) {
             (Some(position), _) if self.must_list => {
                 self.disconnect();
-                self.ring.lost(position);
+                self.ring.mark_expired(position);
                 self.begin_list(true);
             }
             (Some(position), _) if position.get() < self.revision() => {
@@ -196,7 +196,7 @@ impl Play {
         if self.ring.position().is_none() || self.epoch != self.newest() {
             return false;
         }
-        match (self.backfill, self.ring.wanted().log) {
+        match (self.backfill, self.ring.demand().log) {
             (Some(after), _) => {
                 let statement = self.said(after, length);
                 if !self.ring.has_backfill_room(bytes_of_statement(&statement)) {
@@ -218,7 +218,7 @@ impl Play {
         match self.list {
             Some(list) if list.is_main => false,
             Some(_) => self.read_page(),
-            None if self.ring.position().is_some() && self.ring.wanted().list => {
+            None if self.ring.position().is_some() && self.ring.demand().list => {
                 self.begin_list(false);
                 true
             }
@@ -268,7 +268,7 @@ impl Play {
         let known = taker.standing.after.filter(|_| taker.standing.history == history);
         let end = self.revisions[newest];
         let reached = known.map_or(end / 2, |at| (at.get() + end).div_ceil(2)).max(1);
-        taker.standing = Standing::at(history, rv(reached));
+        taker.standing = ResumePosition::at(history, rv(reached));
         self.subscribe(who);
     }
 
@@ -279,14 +279,14 @@ impl Play {
         }
         let next = self.ring.next(SubscriberId(who));
         let taker = &mut self.takers[who as usize];
-        let Standing { history, after, writer: _ } = &mut taker.standing;
+        let ResumePosition { history, after, writer: _ } = &mut taker.standing;
         match next {
-            Next::Nothing => return false,
-            Next::Behind => self.subscribe(who),
-            Next::Message(message) => match &*message {
+            RingPoll::Nothing => return false,
+            RingPoll::Behind => self.subscribe(who),
+            RingPoll::Message(message) => match &*message {
                 FeedMessage::Restored(newer) => {
                     assert!(*newer > *history, "only a newer history is announced");
-                    taker.standing = Standing::nothing(*newer);
+                    taker.standing = ResumePosition::nothing(*newer);
                     taker.list = None;
                 }
                 FeedMessage::Statement(said) => {
@@ -326,7 +326,7 @@ impl Play {
             for who in 0..SUBSCRIBERS {
                 is_news |= self.take(who);
             }
-            is_news |= self.ring.take_wants_more();
+            is_news |= self.ring.take_new_demand();
             if !is_news {
                 return;
             }
@@ -335,9 +335,9 @@ impl Play {
     }
 
     fn judge(&mut self) {
-        assert!(self.ring.wanted().is_nothing(), "{:?}", self.ring.wanted());
+        assert!(self.ring.demand().is_nothing(), "{:?}", self.ring.demand());
         for taker in &self.takers {
-            let everything = Standing::at(History::new(self.newest() as u64), rv(self.revision()));
+            let everything = ResumePosition::at(History::new(self.newest() as u64), rv(self.revision()));
             assert_eq!(taker.standing, everything, "{self:#?}");
         }
         for _ in 0..2 {

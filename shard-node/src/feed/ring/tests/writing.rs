@@ -6,29 +6,29 @@ fn release(minor: u64) -> Release {
     Release::new(minor).unwrap()
 }
 
-fn written_by(after: u64, writer: Writer) -> Standing {
-    Standing { writer, ..at(after) }
+fn set_release(after: u64, writer: Writer) -> ResumePosition {
+    ResumePosition { writer, ..at(after) }
 }
 
 #[test]
 fn a_subscriber_gets_the_digest_where_the_new_release_took_over() {
     let mut ring = ring([(2, 4)]);
-    ring.written_by(release(36), None);
+    ring.set_release(release(36), None);
     ring.subscribe(ME, at(4));
     ring.subscribe(OTHER, at(2));
     assert_eq!(read(&mut ring, ME), ["release 36"]);
-    assert_eq!(ring.lacks_before(release(36)), Lacking::Nothing);
-    assert_eq!(ring.lacks_before(release(37)), Lacking::Imprint);
-    ring.written_by(release(37), Some(Imprint::new(rv(4))));
+    assert_eq!(ring.prerequisite_for(release(36)), ReleasePrerequisite::Nothing);
+    assert_eq!(ring.prerequisite_for(release(37)), ReleasePrerequisite::Imprint);
+    ring.set_release(release(37), Some(Imprint::new(rv(4))));
     ring.push(said(4, 9));
-    assert!(ring.wanted().is_nothing());
+    assert!(ring.demand().is_nothing());
     assert_eq!(read(&mut ring, ME), ["release 37 at 4", "(4, 9]"]);
     assert_eq!(
         read(&mut ring, OTHER),
         ["(2, 4]", "release 37 at 4", "(4, 9]"],
         "it is brought to the digest's revision first"
     );
-    ring.written_by(release(37), None);
+    ring.set_release(release(37), None);
     assert_eq!(
         [read(&mut ring, ME), read(&mut ring, OTHER)],
         [[""; 0]; 2],
@@ -39,15 +39,15 @@ fn a_subscriber_gets_the_digest_where_the_new_release_took_over() {
 #[test]
 fn a_subscriber_with_another_releases_objects_needs_a_current_digest() {
     let mut ring = ring([(2, 9)]);
-    ring.written_by(release(36), None);
-    ring.written_by(release(37), Some(Imprint::new(rv(4))));
-    ring.subscribe(ME, written_by(9, Writer::Release(release(37))));
-    assert!(ring.wanted().is_nothing());
-    ring.subscribe(OTHER, written_by(9, Writer::Release(release(36))));
-    assert_eq!(ring.wanted(), Wanted { rewritten: true, ..Wanted::default() });
+    ring.set_release(release(36), None);
+    ring.set_release(release(37), Some(Imprint::new(rv(4))));
+    ring.subscribe(ME, set_release(9, Writer::Release(release(37))));
+    assert!(ring.demand().is_nothing());
+    ring.subscribe(OTHER, set_release(9, Writer::Release(release(36))));
+    assert_eq!(ring.demand(), SubscriberDemand { rewritten: true, ..SubscriberDemand::default() });
     assert_eq!(read(&mut ring, OTHER), [""; 0]);
-    ring.written_by(release(37), Some(Imprint::new(rv(9))));
-    assert!(ring.wanted().is_nothing());
+    ring.set_release(release(37), Some(Imprint::new(rv(9))));
+    assert!(ring.demand().is_nothing());
     assert_eq!(read(&mut ring, OTHER), ["release 37 at 9"]);
     assert_eq!(read(&mut ring, ME), [""; 0]);
 }
@@ -55,27 +55,30 @@ fn a_subscriber_with_another_releases_objects_needs_a_current_digest() {
 #[test]
 fn a_subscriber_with_different_bytes_causes_one_list_for_all() {
     let mut ring = ring([(2, 9)]);
-    ring.written_by(release(37), None);
-    ring.subscribe(ME, written_by(9, Writer::Others));
-    ring.subscribe(OTHER, written_by(9, Writer::Release(release(37))));
-    assert_eq!((ring.wanted().rewritten, ring.lacks_before(release(37))), (true, Lacking::List));
-    ring.lost(rv(9));
+    ring.set_release(release(37), None);
+    ring.subscribe(ME, set_release(9, Writer::Others));
+    ring.subscribe(OTHER, set_release(9, Writer::Release(release(37))));
+    assert_eq!(
+        (ring.demand().rewritten, ring.prerequisite_for(release(37))),
+        (true, ReleasePrerequisite::List)
+    );
+    ring.mark_expired(rv(9));
     list(&mut ring, (1, 12));
     ring.begin(rv(12));
-    assert!(ring.wanted().is_nothing(), "the list is being delivered");
+    assert!(ring.demand().is_nothing(), "the list is being delivered");
     assert_eq!(read(&mut ring, ME), ["list 1 part 0", "release 37"]);
     assert_eq!(read(&mut ring, OTHER), ["list 1 part 0", "release 37"]);
-    assert!(ring.wanted().is_nothing());
+    assert!(ring.demand().is_nothing());
 }
 
 #[test]
 fn a_list_of_the_previous_release_is_discarded() {
     let mut ring = ring([(2, 4)]);
-    ring.written_by(release(36), None);
+    ring.set_release(release(36), None);
     ring.subscribe(ME, NOTHING);
     list(&mut ring, (1, 9));
-    ring.written_by(release(37), None);
+    ring.set_release(release(37), None);
     ring.subscribe(OTHER, NOTHING);
     assert_eq!([read(&mut ring, ME), read(&mut ring, OTHER)], [[""; 0]; 2]);
-    assert_eq!(ring.wanted(), WANTS_LIST);
+    assert_eq!(ring.demand(), WANTS_LIST);
 }

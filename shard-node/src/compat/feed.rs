@@ -1,0 +1,160 @@
+//! The methods of `feed` and `feed_registry` under their names of release 0.1.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use weir_core::message::ListId;
+use weir_core::mirror::MirrorSpec;
+use weir_core::release::{Imprint, Release};
+use weir_core::{History, ResourceVersion};
+use weir_daemon::Lifecycle;
+use weir_upstream::{Connection, Upstream};
+
+use crate::feed::freshness::Prober;
+use crate::feed::freshness::tick::TickNamespace;
+use crate::feed::handle::FeedHandle;
+use crate::feed::list::ListPager;
+use crate::feed::metrics::{FeedCounters, FeedMetrics};
+use crate::feed::reflector::{Reflector, ReflectorTimeouts};
+use crate::feed::ring::{ReleasePrerequisite, ResumePosition, Ring, SubscriberDemand};
+use crate::feed::subscription::Subscription;
+use crate::feed::verify::HistoryEvidence;
+use crate::feed::watch::WatchError;
+use crate::feed_registry::starting::DiscoveryError;
+use crate::feed_registry::{FeedRegistry, FeedRegistryMetrics};
+
+impl Reflector {
+    #[doc(hidden)]
+    pub fn new(
+        upstream: Upstream,
+        spec: Arc<MirrorSpec>,
+        (feed, prober): (Arc<FeedHandle>, Prober),
+        first: usize,
+    ) -> Self {
+        Self::for_feed(upstream, spec, feed, prober, first)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn limited(self, timeouts: ReflectorTimeouts) -> Self {
+        self.with_timeouts(timeouts)
+    }
+}
+
+impl FeedHandle {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn counted_by(self, counters: FeedCounters) -> Self {
+        self.with_counters(counters)
+    }
+
+    #[doc(hidden)]
+    pub fn doubt(&self, history: History) {
+        self.invalidate(history);
+    }
+}
+
+impl Subscription {
+    #[doc(hidden)]
+    pub fn again(&self, position: ResumePosition) {
+        self.resubscribe(position);
+    }
+}
+
+impl<'a> ListPager<'a> {
+    #[doc(hidden)]
+    pub fn new(connection: &'a Connection, spec: &'a MirrorSpec, (list, size): (ListId, usize)) -> Self {
+        Self::start(connection, spec, list, size)
+    }
+}
+
+impl WatchError {
+    #[doc(hidden)]
+    pub fn is_beyond(&self) -> bool {
+        self.requires_relist()
+    }
+}
+
+impl HistoryEvidence {
+    #[doc(hidden)]
+    pub fn take_over(&mut self, listed: Self) {
+        self.merge(listed);
+    }
+}
+
+impl Ring {
+    #[doc(hidden)]
+    pub fn highest_standing(&self) -> Option<ResourceVersion> {
+        self.highest_subscriber_position()
+    }
+
+    #[doc(hidden)]
+    pub fn restored(&mut self, history: History) {
+        self.start_history(history);
+    }
+
+    #[doc(hidden)]
+    pub fn doubt(&mut self, history: History) {
+        self.invalidate(history);
+    }
+
+    #[doc(hidden)]
+    pub fn lost(&mut self, after: ResourceVersion) {
+        self.mark_expired(after);
+    }
+
+    #[doc(hidden)]
+    pub fn vouch(&mut self, revision: ResourceVersion) {
+        self.confirm_revision(revision);
+    }
+
+    #[doc(hidden)]
+    pub fn wanted(&self) -> SubscriberDemand {
+        self.demand()
+    }
+
+    #[doc(hidden)]
+    pub fn take_wants_more(&mut self) -> bool {
+        self.take_new_demand()
+    }
+
+    #[doc(hidden)]
+    pub fn written_by(&mut self, release: Release, digest: Option<Imprint>) {
+        self.set_release(release, digest);
+    }
+
+    #[doc(hidden)]
+    pub fn lacks_before(&self, release: Release) -> ReleasePrerequisite {
+        self.prerequisite_for(release)
+    }
+}
+
+impl FeedRegistry {
+    #[doc(hidden)]
+    pub fn new(
+        upstream: Upstream,
+        lifecycle: Lifecycle,
+        metrics: (FeedMetrics, FeedRegistryMetrics),
+    ) -> Self {
+        Self::with_metrics(upstream, lifecycle, metrics.0, metrics.1)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn idle_for(self, timeout: Duration) -> Self {
+        self.with_idle_timeout(timeout)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn ticking_in(self, namespace: Option<TickNamespace>) -> Self {
+        self.with_tick_namespace(namespace)
+    }
+}
+
+impl DiscoveryError {
+    #[doc(hidden)]
+    pub fn is_answer(&self) -> bool {
+        self.is_definitive()
+    }
+}
