@@ -72,7 +72,7 @@ impl TlsArguments {
             Some(files) => {
                 upstream.be_front_proxy(files, &process.lifecycle, &process.reloads).map_err(|error| {
                     CliError::usage("--proxy-client-cert-file, --proxy-client-key-file", error)
-                })?
+                })?;
             }
             None => info!("clients are not asked for certificates: there is no front-proxy pair"),
         }
