@@ -7,9 +7,7 @@
 pub mod activity;
 pub mod fanout;
 pub mod follow;
-mod hubs;
 pub mod lag;
-pub mod lease;
 
 use std::collections::{VecDeque, vec_deque};
 use std::ops::RangeInclusive;
@@ -183,3 +181,5 @@ pub(crate) mod tests;
 
 #[doc(hidden)]
 pub use self::activity as pace;
+#[doc(hidden)]
+pub use self::fanout::lease;

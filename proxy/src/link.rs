@@ -17,7 +17,7 @@ use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet};
 use weir_shard_node::shard::SessionId;
 use weir_shard_node::shard::cell::{NodeCell, Outbox};
 
-use crate::peers::remote::{RemoteMirror, Said, Standing};
+use crate::peers::peer::remote::{RemoteMirror, Said, Standing};
 
 /// The proxy's session ID on a local node.
 const SESSION: SessionId = SessionId(0);

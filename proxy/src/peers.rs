@@ -6,7 +6,6 @@
 pub mod liveness;
 mod names;
 pub mod peer;
-pub mod remote;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -210,3 +209,5 @@ mod tests;
 
 #[doc(hidden)]
 pub use self::liveness as pace;
+#[doc(hidden)]
+pub use self::peer::remote;

@@ -18,7 +18,7 @@ use weir_core::{History, Object, ObjectKey, ResourceVersion, Slot, SlotSet};
 
 use crate::link::Link;
 use crate::merge::{NodeIndex, ShardIndex};
-use crate::peers::remote::Standing;
+use crate::peers::peer::remote::Standing;
 use snapshot::Snapshot;
 
 /// The shards of one mirror, which partition the slot space, and the nodes that hold them.

@@ -1,6 +1,9 @@
 //! The fan-out task of a mirror: routes messages between shard nodes and the merges, pushes released events
 //! into hubs and wakes their watches. All state is under one briefly held lock.
 
+mod hubs;
+pub mod lease;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -17,14 +20,14 @@ use weir_core::interest::Interest;
 use weir_core::message::{InterestEvent, LogRequest, Unanswered};
 use weir_core::statement::Statement;
 
+use self::hubs::Hubs;
+use self::lease::{HubCell, Lease, Listener};
 use super::End;
 use super::activity::{Moves, Pace};
-use super::hubs::Hubs;
 use super::lag::Lag;
-use super::lease::{HubCell, Lease, Listener};
 use crate::link::Link;
 use crate::merge::{Asked, CREDIT, InterestId, Merges, NodeIndex, Output, ShardIndex};
-use crate::peers::remote::Said;
+use crate::peers::peer::remote::Said;
 use crate::shards::Shards;
 
 /// The interval for sweeping hubs, detecting lagging nodes and retrying failed log requests.

@@ -14,7 +14,7 @@ use weir_core::message::{InterestEvent, LogRequest, Unanswered};
 use weir_core::statement::Progress;
 use weir_core::{History, ResourceVersion, SlotSet};
 
-use super::lease::Lease;
+use super::fanout::lease::Lease;
 use super::{Coding, End, Read, Run};
 use crate::merge::ShardIndex;
 

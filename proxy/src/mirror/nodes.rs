@@ -17,7 +17,7 @@ use crate::link::Link;
 use crate::merge::NodeIndex;
 use crate::peers::Peers;
 use crate::peers::peer::Peer;
-use crate::peers::remote::RemoteMirror;
+use crate::peers::peer::remote::RemoteMirror;
 
 /// A mirror's spec, once a node has sent it.
 pub(super) type Spec = Option<Arc<MirrorSpec>>;

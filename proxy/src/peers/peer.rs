@@ -5,6 +5,7 @@
 //! replicas.
 
 mod outgoing;
+pub mod remote;
 mod session;
 
 use std::collections::HashMap;
@@ -27,8 +28,8 @@ use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::{Encoded, ProtocolError, wire};
 
 use self::outgoing::Outgoing;
+use self::remote::RemoteMirror;
 pub use self::session::SessionError;
-use super::remote::RemoteMirror;
 
 /// A remote shard node.
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use weir_core::{ObjectKey, ResourceVersion};
 use weir_daemon::Lifecycle;
 use weir_proto::session::{Attached, Names, Said};
 
-use super::super::remote::Said as Heard;
+use super::remote::Said as Heard;
 use super::*;
 
 fn pods() -> MirrorId {

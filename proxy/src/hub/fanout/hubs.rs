@@ -11,9 +11,8 @@ use tokio::time::Instant;
 use weir_core::interest::Interest;
 use weir_core::message::InterestEvent;
 
-use super::End;
 use super::lease::{HubCell, Listener};
-use crate::merge::InterestId;
+use crate::merge::{End, InterestId};
 
 /// The time since its last wake-up after which a hub is quiet.
 const QUIET: Duration = Duration::from_millis(2);

@@ -13,8 +13,8 @@ use weir_core::window::Window;
 use weir_core::{History, MirrorId, ResourceVersion, SlotSet};
 use weir_proto::session::{self, Attached, MirrorNumber, Names, Open, Registration, Unmirrored};
 
-use super::names::{NameSets, Translated};
-use super::peer::Peer;
+use super::Peer;
+use crate::peers::names::{NameSets, Translated};
 
 /// A node's message or a change of its session, delivered in order.
 #[derive(Clone, Debug)]
@@ -76,7 +76,7 @@ struct Awaited {
 // === impl RemoteMirror ===
 
 impl RemoteMirror {
-    pub(super) fn new(id: MirrorId, peer: Weak<Peer>, wake: Arc<Notify>) -> Self {
+    pub(crate) fn new(id: MirrorId, peer: Weak<Peer>, wake: Arc<Notify>) -> Self {
         Self {
             id,
             peer,
@@ -184,7 +184,7 @@ impl RemoteMirror {
     }
 
     /// Handles the node attaching the mirror.
-    pub(super) fn up(&self, slots: SlotSet, attached: Attached) {
+    pub(crate) fn up(&self, slots: SlotSet, attached: Attached) {
         let Attached { mirror, spec, facts, history } = attached;
         let is_namespaced = spec.is_namespaced;
         self.spec.send_replace(Some(Arc::new(spec)));
@@ -204,7 +204,7 @@ impl RemoteMirror {
     }
 
     /// Handles the loss of the session.
-    pub(super) fn down(&self) {
+    pub(crate) fn down(&self) {
         let mut state = self.state.lock();
         if state.number.take().is_none() {
             return;
@@ -216,7 +216,7 @@ impl RemoteMirror {
     }
 
     /// Handles the node rejecting or dropping the mirror.
-    pub(super) fn unmirrored(&self, reason: Unmirrored) {
+    pub(crate) fn unmirrored(&self, reason: Unmirrored) {
         self.refused.send_replace(Some(reason));
         self.down();
     }
@@ -225,13 +225,13 @@ impl RemoteMirror {
         self.refused.borrow().is_some()
     }
 
-    pub(super) fn learned(&self, facts: MirrorFacts) {
+    pub(crate) fn learned(&self, facts: MirrorFacts) {
         self.facts.send_replace(Some(Arc::new(facts)));
     }
 
     /// Handles one part of a flush and returns the replies for the node. The caller wakes the fan-out after
     /// the last part.
-    pub(super) fn hear(&self, said: session::Said) -> Vec<session::ToNode> {
+    pub(crate) fn hear(&self, said: session::Said) -> Vec<session::ToNode> {
         let mut state = self.state.lock();
         let message = match said {
             session::Said::Floor(floor) => {
@@ -269,7 +269,7 @@ impl RemoteMirror {
         });
     }
 
-    pub(super) fn wake(&self) {
+    pub(crate) fn wake(&self) {
         self.wake.notify_one();
     }
 }

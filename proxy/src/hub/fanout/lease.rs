@@ -9,23 +9,23 @@ use parking_lot::Mutex;
 use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
 
-use super::fanout::Fanout;
-use super::{Hub, HubBounds, Run};
+use super::Fanout;
+use crate::hub::{Hub, HubBounds, Run};
 use crate::merge::InterestId;
 use crate::shards::Shards;
 
 /// A hub shared by its watches.
 #[derive(Debug)]
-pub(super) struct HubCell {
-    pub(super) id: InterestId,
-    pub(super) interest: Arc<Interest>,
-    pub(super) hub: Mutex<Hub>,
+pub(crate) struct HubCell {
+    pub(crate) id: InterestId,
+    pub(crate) interest: Arc<Interest>,
+    pub(crate) hub: Mutex<Hub>,
 }
 
 /// The waker of one watch. It stays registered with the hub, so waiting takes no lock.
 #[derive(Debug)]
-pub(super) struct Listener {
-    pub(super) number: u64,
+pub(crate) struct Listener {
+    pub(crate) number: u64,
     has_news: AtomicBool,
     waker: AtomicWaker,
 }
@@ -41,7 +41,7 @@ pub struct Lease {
 // === impl HubCell ===
 
 impl HubCell {
-    pub(super) fn new(id: InterestId, interest: Arc<Interest>, after: ResourceVersion) -> Self {
+    pub(crate) fn new(id: InterestId, interest: Arc<Interest>, after: ResourceVersion) -> Self {
         Self { id, interest, hub: Mutex::new(Hub::new(after, HubBounds::default())) }
     }
 }
@@ -49,16 +49,16 @@ impl HubCell {
 // === impl Listener ===
 
 impl Listener {
-    pub(super) fn new(number: u64) -> Self {
+    pub(crate) fn new(number: u64) -> Self {
         Self { number, has_news: AtomicBool::new(false), waker: AtomicWaker::new() }
     }
 
-    pub(super) fn wake(&self) {
+    pub(crate) fn wake(&self) {
         self.has_news.store(true, Ordering::Release);
         self.waker.wake();
     }
 
-    pub(super) fn has_news(&self) -> bool {
+    pub(crate) fn has_news(&self) -> bool {
         self.has_news.load(Ordering::Acquire)
     }
 
@@ -70,7 +70,7 @@ impl Listener {
 // === impl Lease ===
 
 impl Lease {
-    pub(super) fn new(fanout: &Arc<Fanout>, cell: Arc<HubCell>, listener: Arc<Listener>) -> Self {
+    pub(crate) fn new(fanout: &Arc<Fanout>, cell: Arc<HubCell>, listener: Arc<Listener>) -> Self {
         Self { fanout: fanout.clone(), cell, listener }
     }
 
@@ -81,18 +81,18 @@ impl Lease {
     }
 
     /// Reads the hub, under its lock.
-    pub(super) fn read<T>(&mut self, read: impl FnOnce(&Hub) -> T) -> T {
+    pub(crate) fn read<T>(&mut self, read: impl FnOnce(&Hub) -> T) -> T {
         self.listener.take_news();
         read(&self.cell.hub.lock())
     }
 
     /// Caches an encoded run for the hub's other watches.
-    pub(super) fn share(&self, run: Run) {
+    pub(crate) fn share(&self, run: Run) {
         self.cell.hub.lock().keep(run);
     }
 
     /// Ready when something may have been added since the last read.
-    pub(super) fn poll_changed(&mut self, context: &Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_changed(&mut self, context: &Context<'_>) -> Poll<()> {
         if self.listener.take_news() {
             return Poll::Ready(());
         }
@@ -107,7 +107,7 @@ impl Lease {
     }
 
     /// Whether the mirror is stale.
-    pub(super) fn is_stale(&self) -> bool {
+    pub(crate) fn is_stale(&self) -> bool {
         self.fanout.is_stale()
     }
 
