@@ -44,7 +44,7 @@ use self::metrics::{How, RecheckMetrics};
 pub use self::rbac::RbacReader;
 pub use self::recheck::Rechecks;
 use self::review::ResourceAttributes;
-use self::review_limit::{Asker, Pending, Place};
+use self::review_limit::{ReviewLimiter, ReviewPermit};
 
 /// The minimum interval between warnings that weir may not create SubjectAccessReviews. Every request with a
 /// client certificate would trigger one.
@@ -94,7 +94,7 @@ pub struct Authorizer {
     decisions: Decisions,
     counted: DecisionMetrics,
     identities: Identities,
-    pending: Arc<Pending>,
+    limiter: ReviewLimiter,
     /// The resources for which review reasons are kept.
     audited: Option<Audited>,
     standings: Arc<Standings>,
@@ -144,7 +144,7 @@ impl Authorizer {
             decisions: Decisions::new(DecisionLimits::default(), counted.clone()),
             counted,
             identities: Identities::new(),
-            pending: Arc::new(Pending::new()),
+            limiter: ReviewLimiter::new(),
             audited: None,
             standings: Arc::new(Standings::new(StandingLimits::default())),
             rechecks: RecheckMetrics::default(),
@@ -243,20 +243,16 @@ impl Authorizer {
         question: Question,
         caller: &Caller,
         parts: &Parts,
-    ) -> Result<Option<Place<'_>>, NoPermit> {
+    ) -> Result<Option<ReviewPermit>, NoPermit> {
         let has_grace = || self.upstream.is_suspect() && self.decisions.has(question);
         if has_grace() {
             return Ok(None);
         }
-        let is_accepted = matches!(caller, Caller::User(_)) || self.upstream.has_accepted(&parts.headers);
-        let asker = match parts.extensions.get::<ClientIdentity>() {
-            None => Asker::Anybody,
-            Some(client) if is_accepted => Asker::Accepted(client.credential),
-            Some(client) => Asker::Newcomer(client.address),
-        };
+        let is_verified = matches!(caller, Caller::User(_)) || self.upstream.has_accepted(&parts.headers);
+        let client = parts.extensions.get::<ClientIdentity>();
         let place = tokio::select! {
             biased;
-            place = self.pending.enter(asker) => place,
+            place = self.limiter.acquire(client, is_verified) => place,
             () = self.upstream.unresponsive(), if self.decisions.has(question) => None,
         };
         match place {

@@ -4,11 +4,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use http::HeaderMap;
 use http::header::USER_AGENT;
+use jiff::Timestamp;
 use serde::{Serialize, Serializer};
 use weir_core::Status;
 use weir_core::request_info::RequestInfo;
@@ -173,27 +174,13 @@ fn agent(headers: &HeaderMap) -> String {
 
 /// Formats a time as RFC 3339 with microseconds.
 pub(crate) fn timestamp(at: SystemTime) -> String {
-    let since = at.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-    let (seconds, micros) = (since.as_secs(), since.subsec_micros());
-    let (year, month, day) = date(seconds / 86_400);
-    let (hour, minute, second) = (seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z")
-}
-
-/// Converts days since 1970 to year, month and day. Uses 400-year eras that start in March, so that a leap
-/// day ends its year.
-fn date(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468;
-    let (era, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let (month_of_year, day_of_month) = ((month + 2) % 12 + 1, day - (153 * month + 2) / 5 + 1);
-    (era * 400 + year + u64::from(month_of_year <= 2), month_of_year, day_of_month)
+    format!("{:.6}", Timestamp::try_from(at.max(UNIX_EPOCH)).unwrap_or(Timestamp::MAX))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use http::HeaderValue;
     use weir_core::query::Query;
 

@@ -4,18 +4,15 @@
 //! [`Standings`] acts on the results; nothing here decides access. A review that fails, or that upstream
 //! cannot decide, is retried on schedule and ends no watch before the re-check limit.
 
-mod budget;
-
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-
 use tokio::time::{Instant, sleep_until};
+use weir_daemon::limiter::TokenBucket;
 
-use self::budget::Budget;
 use super::Authorizer;
 use super::caller::{Caller, CallerKey};
 use super::decisions::{Question, Reviewed, Said};
@@ -53,13 +50,13 @@ impl Rechecks {
 
     /// Runs until dropped.
     pub async fn run(self) {
-        let mut budget = Budget::new(self.rate, Instant::now());
+        let mut bucket = rate_limiter(self.rate, Instant::now());
         let mut under_way = FuturesUnordered::new();
         let look_every = (self.standings().limits().unanswered / LOOKS).max(Duration::from_millis(100));
         let mut look = tokio::time::interval(look_every);
         loop {
             let wake = if under_way.len() < MAX_UNDER_WAY {
-                match self.next(&mut budget) {
+                match self.next(&mut bucket) {
                     Ok(work) => {
                         under_way.push(self.work(work));
                         continue;
@@ -94,10 +91,10 @@ impl Rechecks {
     }
 
     /// The next request, or the time to wait until. `Err(None)` means that nothing is scheduled.
-    fn next(&self, budget: &mut Budget) -> Result<Work, Option<Instant>> {
+    fn next(&self, bucket: &mut TokenBucket) -> Result<Work, Option<Instant>> {
         let now = Instant::now();
-        if let Some(until) = budget.exhausted(now) {
-            return Err(Some(until));
+        if let Some(delay) = bucket.delay(now) {
+            return Err(Some(now + delay));
         }
         let (work, questions) = match self.standings().step(now) {
             // Identifying the caller costs a second request.
@@ -107,7 +104,7 @@ impl Rechecks {
             Step::Wait(until) => return Err(Some(until)),
             Step::Idle => return Err(None),
         };
-        budget.spend(questions, now);
+        bucket.take(questions, now);
         Ok(work)
     }
 
@@ -155,5 +152,48 @@ impl Rechecks {
 
     fn expire(&self) {
         self.authorizer.ended(self.standings().expire(Instant::now()), Lost::Unanswered);
+    }
+}
+
+/// The burst is one second's worth, so an RBAC change that affects a few watches is reviewed immediately,
+/// and a stream of changes costs no more than the rate.
+fn rate_limiter(rate: NonZeroU32, now: Instant) -> TokenBucket {
+    TokenBucket::new(rate.get().into(), rate.get().into(), now)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The number of requests allowed in the first `period` at 20 per second.
+    fn requests_within(period: Duration) -> u32 {
+        let start = Instant::now();
+        let mut bucket = rate_limiter(NonZeroU32::new(20).unwrap(), start);
+        let mut now = start;
+        let mut count = 0;
+        while now < start + period {
+            match bucket.delay(now) {
+                Some(delay) => now += delay,
+                None => {
+                    bucket.take(1, now);
+                    count += 1;
+                }
+            }
+        }
+        count
+    }
+
+    #[test]
+    fn the_burst_is_one_second_and_the_rate_holds() {
+        assert_eq!(requests_within(Duration::from_millis(1)), 20);
+        assert_eq!(requests_within(Duration::from_secs(10)), 20 + 200 - 1);
+    }
+
+    #[test]
+    fn debt_delays_the_next_request() {
+        let start = Instant::now();
+        let mut bucket = rate_limiter(NonZeroU32::MIN, start);
+        bucket.take(2, start);
+        assert_eq!(bucket.delay(start), Some(Duration::from_secs(2)));
     }
 }

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use weir_core::message::{InterestEvent, LogRequest, Unanswered};
 use weir_core::statement::Progress;
 use weir_core::{History, ResourceVersion, SlotSet};
+use weir_daemon::backoff::Backoff;
 
 use super::fanout::lease::Lease;
 use super::{Coding, End, Read, Run};
@@ -22,9 +23,9 @@ use crate::merge::ShardIndex;
 mod tests;
 
 /// The initial retry delay when a shard's log or window is unavailable.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const MIN_BACKOFF: Duration = Duration::from_millis(20);
 /// The maximum backoff while waiting for all shards to become available.
-const LOOK_LIMIT: Duration = Duration::from_millis(320);
+const MAX_BACKOFF: Duration = Duration::from_millis(320);
 /// How long to wait for all shards to become available after a hub has ended.
 const JUDGE_LIMIT: Duration = Duration::from_secs(10);
 /// The maximum number of events per read from the hub.
@@ -160,7 +161,7 @@ impl Follower {
                     Err(Unanswered::TooOld { .. } | Unanswered::NotMine) => return Next::Ended(End::TooOld),
                     // Retry until a replica catches up, the shard gets a node, or the interest ends.
                     Ok(_) | Err(Unanswered::NotReached { .. } | Unanswered::Empty) => {
-                        tokio::time::sleep(LOOK_AGAIN).await;
+                        tokio::time::sleep(MIN_BACKOFF).await;
                     }
                 },
             }
@@ -171,11 +172,10 @@ impl Follower {
     /// another watch's position, while this one has listed since. Shards reload one by one, so this waits
     /// until they have a common window.
     async fn goes_on_after(&mut self, end: End, deadline: Instant) -> bool {
-        let mut pause = LOOK_AGAIN;
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         while end == End::TooOld && Instant::now() < deadline && self.history.is_some() {
             // Sleep first: a slightly outdated floor would otherwise cause a busy loop.
-            tokio::time::sleep(pause).await;
-            pause = LOOK_LIMIT.min(pause * 2);
+            tokio::time::sleep(backoff.next_delay()).await;
             let shards = self.lease.shards();
             let (history, window) = (shards.history(), shards.window());
             if history.is_some() && history != self.history {

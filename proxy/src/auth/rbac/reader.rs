@@ -3,6 +3,9 @@
 //!
 //! Read access is optional. Without it, revocations wait for the periodic reauthorization, which is slower
 //! but equally correct.
+//!
+//! `kube::runtime::watcher` is not used: it has no size limit on a page or event, and adapting the pinned
+//! connection and the delay after 403 to it would take as much code as the list and watch loops here.
 
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -18,6 +21,7 @@ use serde_json::value::RawValue;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use weir_core::RequestTarget;
+use weir_daemon::backoff::Backoff;
 use weir_upstream::{BoxError, ConnectError, Connection, Role, SendError, Upstream};
 
 use super::{Kind, Metadata, Rbac, RbacObject};
@@ -33,7 +37,8 @@ const WATCH_SECONDS: u64 = 300;
 /// The timeout for one page.
 const PAGE_LIMIT: Duration = Duration::from_secs(60);
 /// The initial and maximum backoff after a failure.
-const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// The retry delay after 403, 404 or a full index.
 const REFUSED_PAUSE: Duration = Duration::from_secs(300);
 
@@ -96,13 +101,17 @@ impl RbacReader {
 
     /// Runs until dropped.
     pub async fn run(self) {
-        let mut pause = PAUSES.0;
+        let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
+        // The shortest delay is only for a connection that has worked for a while.
+        backoff.next_delay();
         for turn in 0_usize.. {
             let began = Instant::now();
             let Err(error) = self.read(turn).await;
             debug!(error = &error as &dyn std::error::Error, "reading of rights broke off");
-            pause = if began.elapsed() > PAUSES.1 { PAUSES.0 } else { (pause * 2).min(PAUSES.1) };
-            tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
+            if began.elapsed() > MAX_BACKOFF {
+                backoff.reset();
+            }
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
@@ -128,7 +137,7 @@ impl RbacReader {
                     self.rbac.lock().forget(kind);
                     REFUSED_PAUSE
                 }
-                Ok(()) => PAUSES.0,
+                Ok(()) => MIN_BACKOFF,
                 Err(ReadError::Answer(StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)) => {
                     info!(
                         resource = kind.resource(),

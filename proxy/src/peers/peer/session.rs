@@ -13,6 +13,7 @@ use tonic::transport::Channel;
 use tracing::{debug, info, warn};
 use weir_core::SlotSet;
 use weir_core::object::ObjectSchema;
+use weir_daemon::backoff::Backoff;
 use weir_daemon::peer::DialError;
 use weir_daemon::peer::reports::{NodeReports, REPORT_INTERVAL};
 use weir_proto::limits::MAX_RESPONSE_BYTES;
@@ -24,8 +25,8 @@ use super::Peer;
 use super::outgoing::Outgoing;
 
 /// The initial and maximum reconnect backoff.
-const FIRST_WAIT: Duration = Duration::from_millis(50);
-const LONGEST_WAIT: Duration = Duration::from_secs(1);
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// The timeout for connecting and receiving the node's welcome.
 const WELCOME_LIMIT: Duration = Duration::from_secs(5);
 
@@ -61,14 +62,14 @@ type Speaking = oneshot::Sender<()>;
 impl Peer {
     /// Maintains a session until dropped, or until the node is disconnected and has left the member list.
     pub(in crate::peers) async fn run(self: Arc<Self>) {
-        let mut wait = FIRST_WAIT;
+        let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
         loop {
             let was_up = AtomicBool::new(false);
             let ended = self.session(&was_up).await;
             self.down();
             if was_up.load(Ordering::Relaxed) {
                 self.lost.fetch_add(1, Ordering::Relaxed);
-                wait = FIRST_WAIT;
+                backoff.reset();
                 warn!(node = %self.address, error = &ended as &dyn std::error::Error, "session lost");
             } else {
                 debug!(node = %self.address, error = &ended as &dyn std::error::Error, "no session");
@@ -76,9 +77,7 @@ impl Peer {
             if self.is_gone() {
                 return;
             }
-            let part = rand::random_range(0.5..1.0);
-            tokio::time::sleep(wait.mul_f64(part)).await;
-            wait = (wait * 2).min(LONGEST_WAIT);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
