@@ -17,7 +17,7 @@ use weir_core::GroupVersionResource;
 
 pub(crate) use self::event::{Event, Stage};
 pub use self::sink::{Sink, Source};
-use crate::audited::Audited;
+use crate::audited::AuditPolicy;
 
 /// The audit policy and its sinks. Clones share them.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ pub struct Audit(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    audited: Audited,
+    audited: AuditPolicy,
     sinks: Vec<Sink>,
 }
 
@@ -33,13 +33,13 @@ struct Shared {
 
 impl Audit {
     /// Sends events for the `audited` resources to all `sinks`. Without a sink, nothing is audited.
-    pub fn new(audited: Audited, sinks: Vec<Sink>) -> Self {
+    pub fn new(audited: AuditPolicy, sinks: Vec<Sink>) -> Self {
         Self(Arc::new(Shared { audited, sinks }))
     }
 
     /// Disables auditing.
     pub fn none() -> Self {
-        Self::new(Audited::Only(BTreeSet::new()), Vec::new())
+        Self::new(AuditPolicy::Only(BTreeSet::new()), Vec::new())
     }
 
     /// Registers the sinks' metrics.

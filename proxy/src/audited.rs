@@ -6,16 +6,16 @@ use weir_core::{GroupResource, GroupVersionResource};
 
 /// The set of audited resources.
 #[derive(Clone, Debug)]
-pub enum Audited {
+pub enum AuditPolicy {
     /// All resources.
     All,
     /// Only these resources.
     Only(BTreeSet<GroupResource>),
 }
 
-// === impl Audited ===
+// === impl AuditPolicy ===
 
-impl Audited {
+impl AuditPolicy {
     /// Parses resource names from the command line. `*` means all.
     pub fn of(names: &[String]) -> Self {
         if names.iter().any(|name| name == "*") {
@@ -27,14 +27,17 @@ impl Audited {
 
     /// Whether a resource is audited.
     pub fn covers(&self, resource: &GroupVersionResource) -> bool {
-        self.names(&resource.group_resource())
+        self.covers_group_resource(&resource.group_resource())
     }
 
     /// Whether a resource is audited, given without a version.
-    pub fn names(&self, resource: &GroupResource) -> bool {
+    pub fn covers_group_resource(&self, resource: &GroupResource) -> bool {
         match self {
             Self::All => true,
             Self::Only(names) => names.contains(resource),
         }
     }
 }
+
+#[doc(hidden)]
+pub use self::AuditPolicy as Audited;

@@ -30,13 +30,13 @@ use tracing::{debug, warn};
 use weir_core::request_info::RequestInfo;
 use weir_upstream::{ClientIdentity, ReviewAnswer, Upstream};
 
-use crate::audited::Audited;
+use crate::audited::AuditPolicy;
 
-use self::caller::{Caller, CallerKey};
+use self::caller::Caller;
 pub use self::decisions::DecisionLimits;
-use self::decisions::{Decisions, Question, Reviewed, Said};
+use self::decisions::{CallerKey, DecisionCache, DecisionKey, ReviewOutcome, ReviewResult};
 use self::grants::{Lost, Standings};
-pub use self::grants::{Standing, StandingLimits};
+pub use self::grants::{RecheckLimits, WatchGrant};
 pub use self::identity::Identity;
 use self::identity::{Identities, Unsaid};
 pub use self::metrics::DecisionMetrics;
@@ -53,7 +53,7 @@ const UNJUDGED_SAID_EVERY: Duration = Duration::from_secs(60);
 /// Proof that upstream allows the caller's read. Only [`Authorizer::authorize`] creates one.
 #[derive(Debug)]
 pub struct Permit {
-    question: Question,
+    question: DecisionKey,
     /// When upstream made the decision.
     answered: Instant,
     caller: Caller,
@@ -91,12 +91,12 @@ pub enum NoPermit {
 #[derive(Clone, Debug)]
 pub struct Authorizer {
     upstream: Upstream,
-    decisions: Decisions,
+    decisions: DecisionCache,
     counted: DecisionMetrics,
     identities: Identities,
     limiter: ReviewLimiter,
     /// The resources for which review reasons are kept.
-    audited: Option<Audited>,
+    audited: Option<AuditPolicy>,
     standings: Arc<Standings>,
     rechecks: RecheckMetrics,
     unjudged: Arc<Unjudged>,
@@ -141,12 +141,12 @@ impl Authorizer {
         let counted = DecisionMetrics::default();
         Self {
             upstream,
-            decisions: Decisions::new(DecisionLimits::default(), counted.clone()),
+            decisions: DecisionCache::new(DecisionLimits::default(), counted.clone()),
             counted,
             identities: Identities::new(),
             limiter: ReviewLimiter::new(),
             audited: None,
-            standings: Arc::new(Standings::new(StandingLimits::default())),
+            standings: Arc::new(Standings::new(RecheckLimits::default())),
             rechecks: RecheckMetrics::default(),
             unjudged: Arc::default(),
         }
@@ -154,19 +154,19 @@ impl Authorizer {
 
     /// Sets the lifetimes of cached decisions.
     #[must_use]
-    pub fn remembering(self, limits: DecisionLimits) -> Self {
-        Self { decisions: Decisions::new(limits, self.counted.clone()), ..self }
+    pub fn with_decision_limits(self, limits: DecisionLimits) -> Self {
+        Self { decisions: DecisionCache::new(limits, self.counted.clone()), ..self }
     }
 
     /// Keeps review reasons for the audited resources.
     #[must_use]
-    pub fn explaining(self, audited: Audited) -> Self {
+    pub fn with_audit_policy(self, audited: AuditPolicy) -> Self {
         Self { audited: Some(audited), ..self }
     }
 
     /// Sets the limits for reauthorizing watches.
     #[must_use]
-    pub fn rechecked(self, limits: StandingLimits) -> Self {
+    pub fn with_recheck_limits(self, limits: RecheckLimits) -> Self {
         Self { standings: Arc::new(Standings::new(limits)), ..self }
     }
 
@@ -179,8 +179,8 @@ impl Authorizer {
     /// Authorizes a request from the cache or by an access review. Only an explicit allow yields a permit.
     pub async fn authorize(&self, parts: &Parts, info: &RequestInfo) -> Result<Permit, NoPermit> {
         let caller = Caller::of(parts)?;
-        let question = self.decisions.question(&(&caller, ResourceAttributes::of(info)));
-        let whose = || self.decisions.caller(&caller);
+        let question = self.decisions.key(&(&caller, ResourceAttributes::of(info)));
+        let whose = || self.decisions.caller_key(&caller);
         let verdict = match self.decisions.remembered(question, whose).await {
             Some(verdict) => verdict,
             None => {
@@ -188,30 +188,30 @@ impl Authorizer {
                 // behind the review queue.
                 let _place = self.place(question, &caller, parts).boxed().await?;
                 self.decisions
-                    .decide((question, whose), || self.review(question, &caller, info).boxed())
+                    .get_or_review(question, whose, || self.review(question, &caller, info).boxed())
                     .await
             }
         };
         match verdict.reviewed {
-            Reviewed::Allowed => {
+            ReviewOutcome::Allowed => {
                 Ok(Permit { question, answered: verdict.at, caller, reason: verdict.reason })
             }
-            Reviewed::Denied | Reviewed::DeniedNow => Err(NoPermit::Denied),
-            Reviewed::Undecided if !self.unjudged.covers(&caller) => Err(NoPermit::Undecided),
-            Reviewed::Undecided | Reviewed::Unreachable => Err(NoPermit::Unasked),
+            ReviewOutcome::Denied | ReviewOutcome::DeniedNow => Err(NoPermit::Denied),
+            ReviewOutcome::Undecided if !self.unjudged.covers(&caller) => Err(NoPermit::Undecided),
+            ReviewOutcome::Undecided | ReviewOutcome::Unreachable => Err(NoPermit::Unasked),
         }
     }
 
     /// Whether the caller has a watch grant, and so is known to be authenticated.
-    pub fn has_standing(&self, parts: &Parts) -> bool {
-        Caller::of(parts).is_ok_and(|caller| self.standings.has(self.decisions.caller(&caller)))
+    pub fn has_watch_grant(&self, parts: &Parts) -> bool {
+        Caller::of(parts).is_ok_and(|caller| self.standings.has(self.decisions.caller_key(&caller)))
     }
 
     /// Reauthorizes a permit for as long as its response goes on. If the caller got a 401 after the permit
     /// was given, the grant is lost from the start.
-    pub fn standing(&self, permit: &Permit, info: &RequestInfo) -> Standing {
+    pub fn watch_grant(&self, permit: &Permit, info: &RequestInfo) -> WatchGrant {
         let Permit { question, answered, caller, .. } = permit;
-        let key = self.decisions.caller(caller);
+        let key = self.decisions.caller_key(caller);
         let review = || caller.review(info);
         let mut standing =
             self.standings.add((*question, *answered), (key, caller), (review, &info.namespace));
@@ -224,8 +224,8 @@ impl Authorizer {
 
     /// The identity of a permit's holder. `None` if upstream does not identify it. During an outage, returns
     /// the last known identity, so that a cached decision also serves audited resources.
-    pub async fn holder(&self, permit: &Permit) -> Option<Arc<Identity>> {
-        let key = self.decisions.caller(&permit.caller);
+    pub async fn identity(&self, permit: &Permit) -> Option<Arc<Identity>> {
+        let key = self.decisions.caller_key(&permit.caller);
         let last_known = self.identities.last_known(key).await;
         tokio::select! {
             biased;
@@ -240,7 +240,7 @@ impl Authorizer {
     /// be down, since it can fall back on that decision.
     async fn place(
         &self,
-        question: Question,
+        question: DecisionKey,
         caller: &Caller,
         parts: &Parts,
     ) -> Result<Option<ReviewPermit>, NoPermit> {
@@ -265,44 +265,44 @@ impl Authorizer {
     }
 
     /// Sends an access review. A kubelet's permissions change with its pods, so its denials are not cached.
-    async fn review(&self, question: Question, caller: &Caller, info: &RequestInfo) -> Said {
+    async fn review(&self, question: DecisionKey, caller: &Caller, info: &RequestInfo) -> ReviewResult {
         let answer = match self.decisions.has(question) {
             true => self.ask_unless_hung(caller, caller.review(info)).await,
             false => self.ask(caller, caller.review(info)).await,
         };
         let answer = match answer {
             Ok(answer) => answer,
-            Err(reviewed) => return Said { reviewed, reason: None },
+            Err(reviewed) => return ReviewResult { reviewed, reason: None },
         };
         let reviewed = review::judge(&answer);
-        if reviewed != Reviewed::Denied || !answer.status.is_success() {
-            let is_audited = |audited: &Audited| audited.covers(&info.group_version_resource());
+        if reviewed != ReviewOutcome::Denied || !answer.status.is_success() {
+            let is_audited = |audited: &AuditPolicy| audited.covers(&info.group_version_resource());
             let reason = self.audited.as_ref().filter(|audited| is_audited(audited));
-            return Said { reviewed, reason: reason.and_then(|_| review::reason(&answer)) };
+            return ReviewResult { reviewed, reason: reason.and_then(|_| review::reason(&answer)) };
         }
-        let identity = self.who(self.decisions.caller(caller), caller).await;
+        let identity = self.who(self.decisions.caller_key(caller), caller).await;
         let is_node = identity.is_some_and(|identity| identity.is_node());
-        Said { reviewed: if is_node { Reviewed::DeniedNow } else { reviewed }, reason: None }
+        ReviewResult { reviewed: if is_node { ReviewOutcome::DeniedNow } else { reviewed }, reason: None }
     }
 
-    async fn ask(&self, caller: &Caller, review: Bytes) -> Result<ReviewAnswer, Reviewed> {
+    async fn ask(&self, caller: &Caller, review: Bytes) -> Result<ReviewAnswer, ReviewOutcome> {
         let answer = match caller {
             Caller::Token(token) => self.upstream.review(token, review, caller.affinity()).await,
             // Upstream sees only the user name, and would keep allowing an invalid certificate.
-            Caller::User(user) if !user.is_verified() => return Err(Reviewed::Denied),
+            Caller::User(user) if !user.is_verified() => return Err(ReviewOutcome::Denied),
             Caller::User(user) => self.upstream.review_subject(review, user.affinity()).await,
         };
         let answer = answer.map_err(|error| {
             debug!(error = &error as &dyn std::error::Error, "no answer to an access review");
-            if self.upstream.is_away(&error) { Reviewed::Unreachable } else { Reviewed::Undecided }
+            if self.upstream.is_away(&error) { ReviewOutcome::Unreachable } else { ReviewOutcome::Undecided }
         })?;
         let is_weirs_own = matches!(caller, Caller::User(_));
         if is_weirs_own && [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&answer.status) {
             self.unjudged.say(answer.status);
-            return Err(Reviewed::Undecided);
+            return Err(ReviewOutcome::Undecided);
         }
         if review::is_from_gateway(&answer) {
-            return Err(Reviewed::Unreachable);
+            return Err(ReviewOutcome::Unreachable);
         }
         self.heed(caller, answer.status);
         Ok(answer)
@@ -310,11 +310,11 @@ impl Authorizer {
 
     /// Sends a review whose caller has an earlier decision to fall back on, and gives up early if upstream
     /// hangs.
-    async fn ask_unless_hung(&self, caller: &Caller, review: Bytes) -> Result<ReviewAnswer, Reviewed> {
+    async fn ask_unless_hung(&self, caller: &Caller, review: Bytes) -> Result<ReviewAnswer, ReviewOutcome> {
         tokio::select! {
             biased;
             answer = self.ask(caller, review) => answer,
-            () = self.upstream.unresponsive() => Err(Reviewed::Unreachable),
+            () = self.upstream.unresponsive() => Err(ReviewOutcome::Unreachable),
         }
     }
 
@@ -322,7 +322,7 @@ impl Authorizer {
     /// grants.
     fn heed(&self, caller: &Caller, status: StatusCode) {
         if status == StatusCode::UNAUTHORIZED {
-            let key = self.decisions.caller(caller);
+            let key = self.decisions.caller_key(caller);
             // Evict before ending watches, so that a client that reconnects immediately gets no cached allow.
             self.decisions.forget(key);
             self.ended(self.standings.unknown(key), Lost::Denied);
@@ -354,3 +354,6 @@ impl Authorizer {
         self.identities.who(key, || ask.boxed()).await
     }
 }
+
+#[doc(hidden)]
+pub use self::{RecheckLimits as StandingLimits, WatchGrant as Standing};

@@ -2,6 +2,13 @@
 
 #![expect(missing_docs, reason = "the items are documented under their current names")]
 
+mod auth;
+mod drain;
+mod hub;
+mod merge;
+mod passthrough;
+mod peers;
+
 pub mod http {
     pub mod ahead {
         pub use crate::freshness::prefetch::*;

@@ -54,13 +54,13 @@ struct Period {
 
 /// A guard that makes the drain wait for a client until it is dropped.
 #[derive(Debug)]
-pub struct Client {
+pub struct DrainGuard {
     _counted: TaskTrackerToken,
 }
 
 /// The drain deadline of one watch.
 #[derive(Debug)]
-pub struct Turn {
+pub struct DrainDeadline {
     drain: Drain,
     number: u64,
     call: oneshot::Receiver<()>,
@@ -116,7 +116,7 @@ impl Drain {
     }
 
     /// Waits until accepting has stopped and all clients have left, or the period ends.
-    pub async fn out(&self) {
+    pub async fn finished(&self) {
         let all = async {
             self.closed().await;
             self.0.clients.close();
@@ -129,14 +129,14 @@ impl Drain {
     }
 
     /// Registers a client that the drain waits for.
-    pub fn client(&self) -> Client {
-        Client { _counted: self.0.clients.token() }
+    pub fn client(&self) -> DrainGuard {
+        DrainGuard { _counted: self.0.clients.token() }
     }
 
     /// Registers a watch for a drain deadline.
-    pub fn turn(&self) -> Turn {
+    pub fn deadline(&self) -> DrainDeadline {
         let (call, number, period) = self.enter();
-        Turn { drain: self.clone(), number, call, moment: period.map(Period::draw).map(Box::new) }
+        DrainDeadline { drain: self.clone(), number, call, moment: period.map(Period::draw).map(Box::new) }
     }
 
     fn enter(&self) -> (oneshot::Receiver<()>, u64, Option<Period>) {
@@ -150,7 +150,7 @@ impl Drain {
 
     /// Waits until `share` of the period has elapsed, even if the period is shortened meanwhile.
     async fn reached(&self, share: f64) {
-        let mut turn = self.turn();
+        let mut turn = self.deadline();
         loop {
             let period = self.0.state.lock().period;
             let Some(period) = period else {
@@ -180,22 +180,22 @@ impl Period {
     }
 }
 
-// === impl Turn ===
+// === impl DrainDeadline ===
 
-impl Turn {
+impl DrainDeadline {
     /// Whether the watch's deadline has passed.
-    pub fn has_come(&mut self) -> bool {
+    pub fn has_passed(&mut self) -> bool {
         self.look();
         self.moment.as_ref().is_some_and(|moment| Instant::now() >= moment.at)
     }
 
     /// Waits for the watch's deadline.
-    pub async fn come(&mut self) {
+    pub async fn wait(&mut self) {
         self.until(|moment| moment.at).await;
     }
 
     /// Waits for the final deadline, which also ends initial events.
-    pub async fn latest(&mut self) {
+    pub async fn wait_final(&mut self) {
         self.until(|moment| moment.latest).await;
     }
 
@@ -216,17 +216,17 @@ impl Turn {
 
     /// Waits until the period is set or shortened.
     async fn called(&mut self) {
-        poll_fn(|context| self.poll_called(context)).await;
+        poll_fn(|context| self.poll_changed(context)).await;
     }
 
-    /// Ready when [`Turn::moment`] has changed.
-    pub fn poll_called(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    /// Ready when [`DrainDeadline::instant`] has changed.
+    pub fn poll_changed(&mut self, context: &mut Context<'_>) -> Poll<()> {
         // The drain notifies by dropping the sender; nothing is ever sent.
         Pin::new(&mut self.call).poll(context).map(|_| self.draw())
     }
 
     /// The watch's deadline, if set, for callers with their own timer.
-    pub fn moment(&self) -> Option<Instant> {
+    pub fn instant(&self) -> Option<Instant> {
         self.moment.as_ref().map(|moment| moment.at)
     }
 
@@ -245,7 +245,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for DrainDeadline {
     fn drop(&mut self) {
         self.drain.0.state.lock().waiting.remove(&self.number);
     }
@@ -253,3 +253,6 @@ impl Drop for Turn {
 
 #[cfg(test)]
 mod tests;
+
+#[doc(hidden)]
+pub use self::{DrainDeadline as Turn, DrainGuard as Client};

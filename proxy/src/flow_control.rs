@@ -46,7 +46,7 @@ use crate::auth::certificate::CertificateUser;
 pub use crate::bucket::Allowance;
 use crate::handler::read::Outcome;
 use crate::known::Known;
-use crate::passthrough::Passed;
+use crate::passthrough::PassReason;
 pub use crate::passthrough::PeerAddress;
 use crate::response::body::ProxyBody;
 
@@ -261,7 +261,7 @@ fn is_expired_watch(request: &ReadRequest, outcome: &Outcome) -> bool {
         Outcome::Answer(response) => {
             response.status().is_success() && matches!(response.body(), ProxyBody::Full(Some(_)))
         }
-        Outcome::Pass(why, _) => *why == Passed::TooOld,
+        Outcome::Pass(why, _) => *why == PassReason::TooOld,
         Outcome::Refusal => false,
     };
     is_expired && request.is_watch()

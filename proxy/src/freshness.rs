@@ -25,10 +25,10 @@ use weir_core::{ResourceVersion, Slot, Status};
 
 use self::comparison::{asked, by_comparison, comparable, is_small};
 use self::tick::Ticking;
-use crate::hub::activity::Pace;
+use crate::hub::activity::Activity;
 use crate::mirror::Mirror;
 use crate::mirror::proofs::{Outcome, Proof};
-use crate::passthrough::Passed;
+use crate::passthrough::PassReason;
 
 /// How long a mirror may take to reach the revision unaided before weir sends further upstream requests. A
 /// busy mirror waits for its next events; a quiet one for a probe that upstream answers without waiting for
@@ -62,7 +62,7 @@ pub enum Otherwise {
 #[derive(Debug)]
 pub enum NotFresh {
     /// Pass the request through.
-    Pass(Passed),
+    Pass(PassReason),
     /// Respond with this error.
     Refuse(Box<Status>),
 }
@@ -100,7 +100,7 @@ pub async fn reach(
     freshness: Freshness,
     otherwise: Otherwise,
 ) -> Result<Fresh, NotFresh> {
-    let (began, pace) = (Instant::now(), mirror.fanout().pace());
+    let (began, pace) = (Instant::now(), mirror.fanout().activity());
     let reached = match freshness {
         Freshness::Any => return newest(mirror).await,
         Freshness::NotOlderThan(wanted) if mirror.newest().is_some_and(|newest| newest >= wanted) => {
@@ -195,15 +195,15 @@ async fn prove(mirror: &Mirror, scope: &Scope) -> Option<Fresh> {
 /// storage, and after any write in between, a second probe waits 100 ms for the next request.
 async fn by_question(mirror: &Mirror, scope: &Scope, ticking: &Ticking<'_>) -> Option<Fresh> {
     let asked = asked(mirror, scope).await;
-    let head_start = match mirror.fanout().pace() {
+    let head_start = match mirror.fanout().activity() {
         // The response for a single object includes upstream's revision.
         _ if asked.name.is_some() => Duration::ZERO,
-        Pace::Busy => BUSY_BY_ITSELF,
-        Pace::Quiet if mirror.newest().is_some_and(|newest| newest < mirror.highest_proved()) => {
+        Activity::Busy => BUSY_BY_ITSELF,
+        Activity::Quiet if mirror.newest().is_some_and(|newest| newest < mirror.highest_proved()) => {
             Duration::ZERO
         }
-        Pace::Quiet if scope.name.is_some() => Duration::ZERO,
-        Pace::Quiet => QUIET_BY_ITSELF,
+        Activity::Quiet if scope.name.is_some() => Duration::ZERO,
+        Activity::Quiet => QUIET_BY_ITSELF,
     };
     let (known, uncompared) = (OnceCell::new(), Notify::new());
     let comparable = async || known.get_or_init(|| comparable(mirror, scope, &asked)).await.as_ref();
@@ -280,7 +280,7 @@ async fn bring_to(mirror: &Mirror, revision: ResourceVersion, ticking: &Ticking<
 }
 
 async fn newest(mirror: &Mirror) -> Result<Fresh, NotFresh> {
-    let at = mirror.newest_or_behind().await.ok_or(NotFresh::Pass(Passed::Loading))?;
+    let at = mirror.newest_or_behind().await.ok_or(NotFresh::Pass(PassReason::Loading))?;
     Ok(Fresh::at(at))
 }
 
@@ -317,7 +317,7 @@ async fn come_by(mirror: &Mirror, wanted: ResourceVersion) -> Result<Proof, NotF
     }
     if mirror.highest_proved() >= wanted {
         // Upstream has reached the revision, so it can serve the request.
-        return Err(NotFresh::Pass(Passed::Freshness));
+        return Err(NotFresh::Pass(PassReason::Freshness));
     }
     let current = mirror.newest().unwrap_or_default();
     Err(NotFresh::Refuse(Box::new(Status::too_large_resource_version(wanted, current))))
@@ -325,7 +325,7 @@ async fn come_by(mirror: &Mirror, wanted: ResourceVersion) -> Result<Proof, NotF
 
 fn unproved(otherwise: Otherwise) -> NotFresh {
     match otherwise {
-        Otherwise::Upstream | Otherwise::UpstreamIfSmall => NotFresh::Pass(Passed::Freshness),
+        Otherwise::Upstream | Otherwise::UpstreamIfSmall => NotFresh::Pass(PassReason::Freshness),
         Otherwise::Nobody => {
             let message = "the mirror could not prove in time that it is fresh";
             NotFresh::Refuse(Box::new(Status::timeout(message, 1)))

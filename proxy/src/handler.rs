@@ -33,7 +33,7 @@ use crate::freshness::prefetch::{self, Ahead};
 use crate::mirror::Mirror;
 use crate::mirror::registry::{Mirrors, State};
 use crate::mirror::usage::InUse;
-use crate::passthrough::{Passed, Passthrough};
+use crate::passthrough::{PassReason, Passthrough};
 use crate::response::body::ProxyBody;
 use crate::response::cache::SharedBodies;
 use crate::response::status;
@@ -72,7 +72,7 @@ impl Proxy {
         passthrough: Passthrough,
         drain: Drain,
     ) -> Self {
-        let passthrough = passthrough.drained_by(drain.clone());
+        let passthrough = passthrough.with_drain(drain.clone());
         let (gate, undecided) = (Gate::new(), Gate::new());
         let (admission, clients) = (MemoryPressure::default(), Clients::default());
         let (audit, bodies) = (Audit::none(), SharedBodies::of(mirrors.bodies().clone()));
@@ -152,8 +152,8 @@ impl Proxy {
         let outcome = self.read(parts, (&request, &guest)).await;
         let outcome = match outcome {
             Ok(Outcome::Pass(why, _)) if request.names_shards() => match why {
-                Passed::NoPermit => Outcome::Refusal,
-                Passed::TooOld => refused(parts, &request.too_old()),
+                PassReason::NoPermit => Outcome::Refusal,
+                PassReason::TooOld => refused(parts, &request.too_old()),
                 why => refused(parts, &status::shards_unpassed(why)),
             },
             Ok(outcome) => outcome,
@@ -164,18 +164,18 @@ impl Proxy {
     }
 
     /// The reason why a get must go to upstream regardless of the mirror's state, if any.
-    fn passes(&self, request: &ReadRequest) -> Option<Passed> {
+    fn passes(&self, request: &ReadRequest) -> Option<PassReason> {
         let Target::Object { .. } = request.target else { return None };
         if !self.mirrors.allows(&request.resource) {
-            return Some(Passed::NotMirrored);
+            return Some(PassReason::NotMirrored);
         }
-        request.needs_proof().then_some(Passed::Freshness)
+        request.needs_proof().then_some(PassReason::Freshness)
     }
 
     /// Authorizes, serves and audits a read that a mirror may be able to serve.
     async fn read(&self, parts: &Parts, (request, guest): (&ReadRequest, &Guest)) -> Result<Outcome, Status> {
         if !self.mirrors.allows(&request.resource) || self.is_refused(parts, request) {
-            return Ok(Outcome::Pass(Passed::NotMirrored, None));
+            return Ok(Outcome::Pass(PassReason::NotMirrored, None));
         }
         let received = self.audit.covers(&request.resource).then(SystemTime::now);
         let (permit, ahead) = prefetch::judge((&self.authorizer, &self.mirrors), (parts, request)).await;
@@ -185,7 +185,7 @@ impl Proxy {
         };
         let Some(received) = received else { return self.permitted((parts, request, guest), permit).await };
         let Some(trail) = Box::pin(self.trail((parts, request), &permit.0, received)).await else {
-            return Ok(Outcome::Pass(Passed::Audit, None));
+            return Ok(Outcome::Pass(PassReason::Audit, None));
         };
         Ok(match self.permitted((parts, request, guest), permit).await {
             Ok(Outcome::Answer(response)) => Outcome::Answer(Box::new(trail.of(*response))),
@@ -211,7 +211,7 @@ impl Proxy {
         if !self.audit.is_up() {
             return None;
         }
-        let user = self.authorizer.holder(permit).await?;
+        let user = self.authorizer.identity(permit).await?;
         let reason = permit.reason();
         let peer = parts.extensions.get::<PeerAddress>().map(|PeerAddress(address)| *address);
         let asked = Asked { parts, request, user, reason, peer, received, id: audit_id(parts) };
@@ -227,11 +227,11 @@ impl Proxy {
         self.admit(request)?;
         let family = request.resource.likely_family();
         let Some(mut form) = request.form(parts, family) else {
-            return Ok(Outcome::Pass(Passed::Encoding, None));
+            return Ok(Outcome::Pass(PassReason::Encoding, None));
         };
         let id = request.mirror(form);
         if !self.is_worth_a_mirror(request, &id) {
-            return Ok(Outcome::Pass(Passed::Lone, None));
+            return Ok(Outcome::Pass(PassReason::Lone, None));
         }
         let (mirror, in_use) = match self.mirror((request, guest), &id).await {
             Ok(found) => found,
@@ -240,7 +240,7 @@ impl Proxy {
         if mirror.spec().form.family() != family {
             form = match request.form(parts, mirror.spec().form.family()) {
                 Some(form) if form.encoding == id.encoding => form,
-                Some(_) | None => return Ok(Outcome::Pass(Passed::Encoding, None)),
+                Some(_) | None => return Ok(Outcome::Pass(PassReason::Encoding, None)),
             };
         }
         let Self { gate, authorizer, drain, passthrough, bodies, mirrors, .. } = self;
@@ -290,7 +290,7 @@ impl Proxy {
         id: &MirrorId,
     ) -> Result<(Arc<Mirror>, InUse), Result<Outcome, Status>> {
         if self.mirrors.has_hole() {
-            return Err(self.fall_back(request, guest, Passed::Loading));
+            return Err(self.fall_back(request, guest, PassReason::Loading));
         }
         let (mut state, in_use) = self.mirrors.begin(id).await;
         if request.is_watch() || request.names_shards() {
@@ -304,20 +304,20 @@ impl Proxy {
         let state = state.borrow().clone();
         match state {
             State::Ready(_) if self.mirrors.health(id) == Health::Stale => {
-                Err(self.fall_back(request, guest, Passed::Freshness))
+                Err(self.fall_back(request, guest, PassReason::Freshness))
             }
             State::Ready(mirror) => Ok((mirror, in_use)),
             State::Refused if request.names_shards() && self.mirrors.may_start_later(id) => {
-                Err(Ok(Outcome::Pass(Passed::Loading, None)))
+                Err(Ok(Outcome::Pass(PassReason::Loading, None)))
             }
-            State::Refused => Err(Ok(Outcome::Pass(Passed::NotMirrored, None))),
-            State::Loading | State::Over => Err(self.fall_back(request, guest, Passed::Loading)),
+            State::Refused => Err(Ok(Outcome::Pass(PassReason::NotMirrored, None))),
+            State::Loading | State::Over => Err(self.fall_back(request, guest, PassReason::Loading)),
         }
     }
 
     /// Passes a read that its mirror cannot serve through, under the fallback limiter. [`Self::decide`] turns
     /// that into 429 for a read with a shard selector.
-    fn fall_back(&self, request: &ReadRequest, guest: &Guest, why: Passed) -> Result<Outcome, Status> {
+    fn fall_back(&self, request: &ReadRequest, guest: &Guest, why: PassReason) -> Result<Outcome, Status> {
         let size = if request.info.name.is_empty() { Size::Small } else { Size::Object };
         let place = match request.is_watch() {
             true => self.gate.watch(guest.client())?,

@@ -141,7 +141,7 @@ impl Hub {
     }
 
     /// Caches the encoding of events returned by [`Hub::read`].
-    pub fn keep(&mut self, run: Run) {
+    pub fn cache_run(&mut self, run: Run) {
         self.runs.truncate(RUNS - 1);
         self.runs.push_front(run);
     }

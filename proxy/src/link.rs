@@ -17,7 +17,7 @@ use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet};
 use weir_shard_node::shard::SessionId;
 use weir_shard_node::shard::cell::{NodeCell, Outbox};
 
-use crate::peers::peer::remote::{RemoteMirror, Said, Standing};
+use crate::peers::peer::remote::{RemoteMirror, ReplicaStatus, SessionEvent};
 
 /// The proxy's session ID on a local node.
 const SESSION: SessionId = SessionId(0);
@@ -47,18 +47,18 @@ impl Link {
     }
 
     /// The slots and revisions that the node can serve. `None` while it is empty or disconnected.
-    pub fn standing(&self) -> Option<Standing> {
+    pub fn standing(&self) -> Option<ReplicaStatus> {
         match self {
             Self::Local(LocalLink { cell, .. }) => {
                 let (history, window) = cell.standing()?;
-                Some(Standing { slots: cell.slots(), history, window })
+                Some(ReplicaStatus { slots: cell.slots(), history, window })
             }
             Self::Remote(mirror) => mirror.standing(),
         }
     }
 
     /// Takes the node's pending messages. `wake` is notified when there are more.
-    pub fn take(&self, wake: &Arc<Notify>) -> Vec<Said> {
+    pub fn take(&self, wake: &Arc<Notify>) -> Vec<SessionEvent> {
         match self {
             Self::Local(link) => link.take(wake),
             Self::Remote(mirror) => mirror.take(),
@@ -139,13 +139,13 @@ impl LocalLink {
         &self.cell
     }
 
-    fn take(&self, wake: &Arc<Notify>) -> Vec<Said> {
+    fn take(&self, wake: &Arc<Notify>) -> Vec<SessionEvent> {
         let mut said = Vec::new();
         let outbox = self.outbox.get_or_init(|| {
-            said.push(Said::Up(self.cell.slots()));
+            said.push(SessionEvent::Up(self.cell.slots()));
             self.cell.attach(SESSION, wake.clone().into())
         });
-        said.extend(outbox.take().into_iter().map(Said::Node));
+        said.extend(outbox.take().into_iter().map(SessionEvent::Node));
         said
     }
 }

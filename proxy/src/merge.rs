@@ -32,7 +32,7 @@ use interest::{Buffered, Merge};
 use nodes::Nodes;
 use range::Range;
 
-pub use types::{Asked, CREDIT, End, InterestId, NodeIndex, Output, ShardIndex};
+pub use types::{CREDIT, End, InterestId, LogRequestId, NodeIndex, Output, ShardIndex};
 
 /// All open interests of one mirror.
 #[derive(Debug)]
@@ -170,10 +170,10 @@ impl Merges {
     /// Handles the response to [`Output::AskLog`].
     pub fn on_log(
         &mut self,
-        asked: Asked,
+        asked: LogRequestId,
         answer: Result<Statement<InterestEvent>, Unanswered>,
     ) -> Vec<Output> {
-        let Asked { node, interest: id, shard } = asked;
+        let LogRequestId { node, interest: id, shard } = asked;
         let Some(range) = self.merges.get_mut(&id).and_then(|merge| merge.ranges.get_mut(&shard)) else {
             return Vec::new();
         };
@@ -206,7 +206,7 @@ impl Merges {
     }
 
     /// Retries the log requests that failed because a node was disconnected or had no content.
-    pub fn ask_again(&mut self) -> Vec<Output> {
+    pub fn retry_logs(&mut self) -> Vec<Output> {
         let nodes: Vec<NodeIndex> = self.nodes.iter().map(|(node, _)| node).collect();
         let mut outputs = Vec::new();
         for node in nodes {
@@ -314,7 +314,7 @@ impl Merges {
             }
             if let Some((after, to)) = range.next_log(self.credit) {
                 let (interest, slots) = (merge.interest.clone(), range.slots());
-                let asked = Asked { node, interest: id, shard: *shard };
+                let asked = LogRequestId { node, interest: id, shard: *shard };
                 outputs.push(Output::AskLog(asked, LogRequest { history, interest, slots, after, to }));
             }
             if range.wants_registration(self.credit) {
@@ -339,3 +339,6 @@ impl Merges {
         outputs
     }
 }
+
+#[doc(hidden)]
+pub use self::LogRequestId as Asked;

@@ -25,7 +25,11 @@ impl Collector for PeerMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let Self(peers) = self;
         gauge(&mut encoder, ("sessions_up", "Open sessions with shard nodes"), peers.sessions_up())?;
-        gauge(&mut encoder, ("holes", "Shards that no connected node holds"), peers.holes().len())?;
+        gauge(
+            &mut encoder,
+            ("holes", "Shards that no connected node holds"),
+            peers.unavailable_shards().len(),
+        )?;
         let lost = ("sessions_lost", "Sessions with shard nodes that broke or were abandoned");
         counter(&mut encoder, lost, peers.sessions_lost())
     }
@@ -44,7 +48,7 @@ impl Collector for MirrorMetrics {
         gauge(&mut encoder, stale, self.0.stale())?;
         let interests = ready.iter().map(|mirror| mirror.fanout().interests()).sum();
         gauge(&mut encoder, ("interests", "Distinct interests that clients watch"), interests)?;
-        let moves = ready.iter().map(|mirror| mirror.fanout().moves()).sum();
+        let moves = ready.iter().map(|mirror| mirror.fanout().failovers()).sum();
         counter(&mut encoder, ("failovers", "Failovers of a mirror's shard to another replica"), moves)
     }
 }

@@ -123,7 +123,7 @@ impl Mirror {
 
     /// Whether the mirror has ended permanently.
     pub fn is_over(&self) -> bool {
-        self.fanout.is_over()
+        self.fanout.has_ended()
     }
 
     /// Merges and hubs.

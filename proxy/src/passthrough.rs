@@ -33,7 +33,7 @@ use weir_upstream::{
 
 use self::headers::Via;
 pub(crate) use self::headers::asks_for_upgrade;
-pub use self::{body::PassedBody, passed::Passed, tunnel::Seat};
+pub use self::{body::PassedBody, passed::PassReason, tunnel::ConnectionPermits};
 use crate::drain::Drain;
 
 /// The maximum number of request headers. `HeaderMap` panics beyond three times as many, and weir adds a few.
@@ -88,13 +88,13 @@ impl Passthrough {
 
     /// Sets the drain that waits for tunnels.
     #[must_use]
-    pub fn drained_by(self, drain: Drain) -> Self {
+    pub fn with_drain(self, drain: Drain) -> Self {
         Self { drain, ..self }
     }
 
     /// Forwards a request and returns upstream's response, or an error Status. The error has Retry-After only
     /// if repeating the request is safe.
-    pub async fn forward(&self, request: Request<Incoming>, why: Passed) -> Response<PassedBody> {
+    pub async fn forward(&self, request: Request<Incoming>, why: PassReason) -> Response<PassedBody> {
         let encoding = refusal::encoding(&request);
         let refusal = self.refuse(&request);
         let (parts, body) = request.into_parts();
@@ -110,7 +110,7 @@ impl Passthrough {
 
     /// Like [`Self::forward`], for a get or list. Buffers the first MiB and retries if the response fails
     /// before that, because a mirror would have served the read despite a broken connection.
-    pub async fn forward_read(&self, request: Request<Incoming>, why: Passed) -> Response<PassedBody> {
+    pub async fn forward_read(&self, request: Request<Incoming>, why: PassReason) -> Response<PassedBody> {
         let (encoding, refusal) = (refusal::encoding(&request), self.refuse(&request));
         let (parts, body) = request.into_parts();
         if !body.is_end_stream() || asks_for_upgrade(&parts) {
@@ -138,10 +138,11 @@ impl Passthrough {
     }
 
     /// Sends a GET for `path` on a client's behalf, with its credentials.
-    pub async fn read_for(
+    pub async fn get_as_client(
         &self,
         client: &Parts,
-        (path, accept): (&str, &str),
+        path: &str,
+        accept: &str,
     ) -> Result<Response<PassedBody>, Status> {
         let mut parts = Request::new(()).into_parts().0;
         parts.uri = path.parse().map_err(|_| Status::bad_request("the request has no path"))?;
@@ -271,7 +272,7 @@ fn nothing() -> RequestBody {
 /// Builds the client's response and sets `Weir-Answered-By`.
 fn passed(
     answer: Result<Response<PassedBody>, Status>,
-    (encoding, why): (Encoding, Passed),
+    (encoding, why): (Encoding, PassReason),
 ) -> Response<PassedBody> {
     let mut response = answer.unwrap_or_else(|status| refusal::response(&status, encoding));
     debug!(reason = why.reason(), status = response.status().as_u16(), "passed through");
@@ -303,3 +304,6 @@ fn unanswered(error: &ForwardError, is_read: bool) -> Status {
 
 #[cfg(test)]
 mod tests;
+
+#[doc(hidden)]
+pub use self::{ConnectionPermits as Seat, PassReason as Passed};

@@ -23,7 +23,7 @@ use weir_daemon::peer::reports::NodeReports;
 use weir_daemon::readiness::{Condition, Readiness};
 use weir_proto::liveness::FeedReport;
 
-use self::liveness::Pace;
+use self::liveness::LivenessCheck;
 use self::peer::Peer;
 
 /// The number of steps between retries of mirrors that nodes rejected.
@@ -90,7 +90,7 @@ impl Peers {
     }
 
     /// The unavailable shards: those that no connected node holds.
-    pub fn holes(&self) -> Vec<usize> {
+    pub fn unavailable_shards(&self) -> Vec<usize> {
         let held: Vec<SlotSet> = self.all().iter().filter_map(|peer| peer.slots()).collect();
         let is_hole = |shard: &usize| {
             let slots = SlotSet::of_shard(*shard, self.shards);
@@ -124,7 +124,7 @@ impl Peers {
     /// Follows the member list and disconnects hung nodes. Runs until dropped.
     pub async fn run(self: Arc<Self>, members: Members) {
         let mut addresses = members.addresses();
-        let mut pace = Pace::default();
+        let mut liveness = LivenessCheck::default();
         let mut count = 0_u32;
         let mut steps = tokio::time::interval(STEP);
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -135,7 +135,7 @@ impl Peers {
                 Ok(()) = addresses.changed() => self.follow(&addresses.borrow_and_update().clone()),
                 _ = steps.tick() => {
                     count = count.wrapping_add(1);
-                    self.compare(&mut pace);
+                    self.compare(&mut liveness);
                     if count.is_multiple_of(ATTACH_EVERY) {
                         self.all().iter().for_each(|peer| peer.attach_again());
                     }
@@ -169,7 +169,7 @@ impl Peers {
 
     /// Logs unavailable shards. No mirror serves while there is one.
     fn look_for_holes(&self) {
-        let holes = self.holes();
+        let holes = self.unavailable_shards();
         if let Some(condition) = self.condition.lock().as_ref().filter(|_| holes.is_empty()) {
             condition.set(true);
         }
@@ -181,11 +181,11 @@ impl Peers {
         }
     }
 
-    fn compare(&self, pace: &mut Pace) {
+    fn compare(&self, liveness: &mut LivenessCheck) {
         self.look_for_holes();
         let peers = self.all();
         let up = peers.iter().filter(|peer| peer.is_up());
-        for hanging in pace.step(up.map(|peer| (peer.index(), peer.beats()))) {
+        for hanging in liveness.step(up.map(|peer| (peer.index(), peer.messages_received()))) {
             if let Some(peer) = peers.iter().find(|peer| peer.index() == hanging) {
                 warn!(node = %peer.address(), "node says nothing while others go on, leaving it");
                 peer.leave();

@@ -10,7 +10,7 @@ use weir_core::query::Query;
 use weir_core::request_info::{RequestInfo, RequestInfoError, Shape, Verb};
 use weir_core::{GroupVersionResource, MirrorId, Status};
 
-use crate::passthrough::{self, Passed};
+use crate::passthrough::{self, PassReason};
 
 /// A request that a mirror may be able to serve.
 #[derive(Debug)]
@@ -59,15 +59,15 @@ pub struct Form {
 
 impl ReadRequest {
     /// Parses a request. `Err` is the reason to pass it through if no mirror could serve it.
-    pub fn read(parts: &Parts) -> Result<Self, Passed> {
+    pub fn read(parts: &Parts) -> Result<Self, PassReason> {
         if passthrough::asks_for_upgrade(parts) {
-            return Err(Passed::Upgrade);
+            return Err(PassReason::Upgrade);
         }
         let query = Query::parse(parts.uri.query().unwrap_or_default());
         let info = RequestInfo::parse(parts.method.as_str(), parts.uri.path(), &query);
         let info = info.map_err(|error: RequestInfoError| {
             tracing::debug!(%error, "request cannot be read");
-            Passed::NotARead
+            PassReason::NotARead
         })?;
         let target = match info.shape.clone() {
             Shape::Collection { namespace } => {
@@ -77,7 +77,7 @@ impl ReadRequest {
                 Target::Collection { namespace, name, path: PathForm::Watch }
             }
             Shape::Object { namespace, name } => Target::Object { namespace, name },
-            Shape::Other(_) => return Err(Passed::NotARead),
+            Shape::Other(_) => return Err(PassReason::NotARead),
         };
         Ok(Self { resource: info.group_version_resource(), info, query, target })
     }

@@ -43,7 +43,7 @@ use crate::drain::Drain;
 use crate::flow_control::cpu::coop;
 use crate::flow_control::{Owner, PeerAddress};
 use crate::handler::Proxy;
-use crate::passthrough::Seat;
+use crate::passthrough::ConnectionPermits;
 use crate::response::body::ProxyBody;
 
 /// The timeout for request headers, including the wait for the first request. Equal to kube-apiserver's.
@@ -81,7 +81,7 @@ struct Asker {
     proxy: Arc<Proxy>,
     from: IpAddr,
     presented: Option<Arc<Presented>>,
-    seat: Seat,
+    seat: ConnectionPermits,
     owner: Owner,
 }
 
@@ -179,7 +179,7 @@ impl Server {
             Ok(opened) => opened,
             Err(error) => return debug!(error = &error as &dyn std::error::Error, "client refused"),
         };
-        let (seat, owner) = (Seat::new(connected), self.proxy.clients().connected(from));
+        let (seat, owner) = (ConnectionPermits::new(connected), self.proxy.clients().connected(from));
         let asker = Asker { proxy: self.proxy.clone(), from, presented, seat, owner: owner.clone() };
         let stream = |transport| Lingering::new(coop::count_writes(Socket::new(transport)));
         let serving = match transport {

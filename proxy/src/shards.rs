@@ -18,7 +18,7 @@ use weir_core::{History, Object, ObjectKey, ResourceVersion, Slot, SlotSet};
 
 use crate::link::Link;
 use crate::merge::{NodeIndex, ShardIndex};
-use crate::peers::peer::remote::Standing;
+use crate::peers::peer::remote::ReplicaStatus;
 use snapshot::Snapshot;
 
 /// The shards of one mirror, which partition the slot space, and the nodes that hold them.
@@ -95,9 +95,9 @@ impl Shards {
     pub fn window(&self) -> Option<Window> {
         let (_, shards) = self.standing()?;
         let furthest =
-            |replicas: &Vec<Standing>| replicas.iter().map(|standing| standing.window.frontier).max();
+            |replicas: &Vec<ReplicaStatus>| replicas.iter().map(|standing| standing.window.frontier).max();
         let frontier = shards.iter().map(furthest).min().flatten()?;
-        let lowest = |replicas: &Vec<Standing>| {
+        let lowest = |replicas: &Vec<ReplicaStatus>| {
             let there = replicas.iter().filter(|standing| standing.window.frontier >= frontier);
             there.map(|standing| standing.window.floor).min()
         };
@@ -106,11 +106,12 @@ impl Shards {
     }
 
     /// The latest history, and the windows of each shard's replicas in it.
-    fn standing(&self) -> Option<(History, Vec<Vec<Standing>>)> {
-        let standing: Vec<Standing> = self.0.links.load().values().filter_map(Link::standing).collect();
+    fn standing(&self) -> Option<(History, Vec<Vec<ReplicaStatus>>)> {
+        let standing: Vec<ReplicaStatus> = self.0.links.load().values().filter_map(Link::standing).collect();
         let history = standing.iter().map(|standing| standing.history).max()?;
         let shards = self.0.slots.iter().map(|slots| {
-            let serves = |standing: &&Standing| standing.history == history && standing.slots.covers(slots);
+            let serves =
+                |standing: &&ReplicaStatus| standing.history == history && standing.slots.covers(slots);
             standing.iter().filter(serves).copied().collect::<Vec<_>>()
         });
         let shards: Vec<_> = shards.collect();
@@ -127,7 +128,7 @@ impl Shards {
             replicas.rotate_left(turn);
             let can_answer = |link: &Link| {
                 link.standing()
-                    .is_some_and(|Standing { window, .. }| window.floor <= at && at <= window.frontier)
+                    .is_some_and(|ReplicaStatus { window, .. }| window.floor <= at && at <= window.frontier)
             };
             replicas.sort_by_key(|link| !can_answer(link));
         }

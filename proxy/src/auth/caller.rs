@@ -34,10 +34,6 @@ pub(super) fn shows_token(authorization: &HeaderValue) -> bool {
     scheme.eq_ignore_ascii_case(b"bearer ") && token.first().is_some_and(|first| *first != b' ')
 }
 
-/// A keyed hash of a caller.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct CallerKey(pub(super) [u64; 2]);
-
 // === impl Caller ===
 
 impl Caller {

@@ -43,7 +43,7 @@ pub struct CertificateUser {
 
 /// The reason why a certificate does not authenticate a user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NobodyError {
+pub enum CertificateUserError {
     /// It is untrusted or malformed.
     #[error("the certificate is not trusted")]
     Unknown,
@@ -66,7 +66,7 @@ pub fn identify(parts: &mut Parts) -> Result<(), Status> {
     let Some(presented) = parts.extensions.remove::<Arc<Presented>>() else { return Ok(()) };
     let user = match presented.holder() {
         Holder::Verified(certificate) => CertificateUser::of(certificate),
-        Holder::Unknown => Err(NobodyError::Unknown),
+        Holder::Unknown => Err(CertificateUserError::Unknown),
     };
     match user {
         Ok(user) => {
@@ -101,16 +101,16 @@ fn shows_token(headers: &HeaderMap) -> bool {
 impl CertificateUser {
     /// The user that a certificate names. An unusable certificate is an error rather than anonymous, as
     /// upstream, where its failure as a front proxy certificate counts as an error.
-    fn of(certificate: Arc<ClientCertificate>) -> Result<Self, NobodyError> {
+    fn of(certificate: Arc<ClientCertificate>) -> Result<Self, CertificateUserError> {
         let subject = &certificate.subject;
         // Go's parser keeps the last common name.
         let name = subject.values(COMMON_NAME).next_back().filter(|name| !name.is_empty());
-        let name = name.ok_or(NobodyError::Nameless)?;
+        let name = name.ok_or(CertificateUserError::Nameless)?;
         let organizations: Vec<&str> = subject.values(ORGANIZATION).filter(|name| !name.is_empty()).collect();
         let uid = match subject.values(UID).collect::<Vec<_>>()[..] {
             [] => None,
             [uid] if !uid.is_empty() => Some(uid),
-            _ => return Err(NobodyError::Uid),
+            _ => return Err(CertificateUserError::Uid),
         };
         let credential = format!("X509SHA256={}", certificate.sha256);
         let remote = RemoteUser::new(name)?.in_groups(organizations.iter().copied())?;
@@ -180,13 +180,16 @@ impl Hash for CertificateUser {
     }
 }
 
+#[doc(hidden)]
+pub use self::CertificateUserError as NobodyError;
+
 #[cfg(test)]
 mod tests {
     use weir_daemon::clients::Subject;
 
     use super::*;
 
-    fn user(attributes: &[(&[u8], &str)]) -> Result<CertificateUser, NobodyError> {
+    fn user(attributes: &[(&[u8], &str)]) -> Result<CertificateUser, CertificateUserError> {
         let attributes = attributes.iter().map(|(name, value)| (name.to_vec(), (*value).to_owned()));
         let subject = Subject::from_iter(attributes);
         CertificateUser::of(Arc::new(ClientCertificate { sha256: "ff".to_owned(), subject }))
@@ -229,14 +232,14 @@ mod tests {
     #[test]
     fn a_missing_name_bad_uid_or_unsafe_value_is_rejected() {
         for nobody in [&[][..], &[(COMMON_NAME, "")], &[(ORGANIZATION, "devs")]] {
-            assert_eq!(user(nobody), Err(NobodyError::Nameless));
+            assert_eq!(user(nobody), Err(CertificateUserError::Nameless));
         }
         for attributes in [&[(UID, "1"), (UID, "2")][..], &[(UID, "")]] {
             let attributes = [&[(COMMON_NAME, "bob")][..], attributes].concat();
-            assert_eq!(user(&attributes), Err(NobodyError::Uid));
+            assert_eq!(user(&attributes), Err(CertificateUserError::Uid));
         }
         for attributes in [&[(COMMON_NAME, "bob ")][..], &[(COMMON_NAME, "bob"), (ORGANIZATION, "a\r\nb")]] {
-            assert_eq!(user(attributes), Err(NobodyError::NotCarried(NotCarried)));
+            assert_eq!(user(attributes), Err(CertificateUserError::NotCarried(NotCarried)));
         }
     }
 

@@ -16,12 +16,11 @@ use moka::future::Cache;
 use moka::ops::compute::{CompResult, Op};
 use tokio::time::Instant;
 
-use super::caller::CallerKey;
 use super::metrics::{DecisionMetrics, How};
 use revoked::Forgotten;
 
 /// The cache's capacity: 100,000 × 368 bytes (measured) = 36.8 MB, plus any audit reasons.
-pub const DECISIONS: u64 = 100_000;
+pub const MAX_DECISIONS: u64 = 100_000;
 
 /// The lifetimes of cached decisions.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +37,7 @@ pub struct DecisionLimits {
 
 /// The outcome of an access review.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reviewed {
+pub enum ReviewOutcome {
     /// Explicitly allowed.
     Allowed,
     /// Denied, or any other decision than an explicit allow.
@@ -54,13 +53,17 @@ pub enum Reviewed {
 
 /// The cache key: a keyed hash of a caller and its request's attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Question([u64; 2]);
+pub struct DecisionKey([u64; 2]);
+
+/// A keyed hash of a caller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct CallerKey(pub(super) [u64; 2]);
 
 /// The result of one access review.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Said {
+pub struct ReviewResult {
     /// The outcome.
-    pub reviewed: Reviewed,
+    pub reviewed: ReviewOutcome,
     /// Upstream's reason, if it is needed for auditing.
     pub reason: Option<Arc<str>>,
 }
@@ -69,7 +72,7 @@ pub struct Said {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
     /// The outcome.
-    pub reviewed: Reviewed,
+    pub reviewed: ReviewOutcome,
     /// When upstream made the decision.
     pub at: Instant,
     /// Upstream's reason, if it was kept.
@@ -78,8 +81,8 @@ pub struct Verdict {
 
 /// The decision cache. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Decisions {
-    cache: Cache<Question, Known>,
+pub struct DecisionCache {
+    cache: Cache<DecisionKey, Known>,
     keys: [RandomState; 2],
     limits: DecisionLimits,
     metrics: DecisionMetrics,
@@ -96,7 +99,7 @@ struct Known {
     /// Upstream's reason, if it is needed for auditing.
     reason: Option<Arc<str>>,
     /// The outcome and time of the last review.
-    asked: (Reviewed, Instant),
+    asked: (ReviewOutcome, Instant),
 }
 
 // === impl DecisionLimits ===
@@ -108,23 +111,23 @@ impl Default for DecisionLimits {
     }
 }
 
-// === impl Decisions ===
+// === impl DecisionCache ===
 
-impl Decisions {
+impl DecisionCache {
     /// Creates an empty cache.
     pub fn new(limits: DecisionLimits, metrics: DecisionMetrics) -> Self {
-        let cache = Cache::builder().max_capacity(DECISIONS).time_to_live(limits.outage).build();
+        let cache = Cache::builder().max_capacity(MAX_DECISIONS).time_to_live(limits.outage).build();
         let forgotten = Forgotten::new();
         Self { cache, keys: [RandomState::new(), RandomState::new()], limits, metrics, forgotten }
     }
 
     /// Hashes a caller and request attributes into a cache key.
-    pub fn question(&self, asked: &impl Hash) -> Question {
-        Question(self.hash(asked))
+    pub fn key(&self, asked: &impl Hash) -> DecisionKey {
+        DecisionKey(self.hash(asked))
     }
 
     /// Hashes a credential into a caller key.
-    pub fn caller(&self, shown: &impl Hash) -> CallerKey {
+    pub fn caller_key(&self, shown: &impl Hash) -> CallerKey {
         CallerKey(self.hash(shown))
     }
 
@@ -142,24 +145,25 @@ impl Decisions {
         self.forgotten.since(|| caller).is_some_and(|forgotten| forgotten >= time)
     }
 
-    /// Returns the cached decision, or runs `review`. Returns [`Reviewed::Unreachable`] only if there is no
+    /// Returns the cached decision, or runs `review`. Returns [`ReviewOutcome::Unreachable`] only if there is no
     /// earlier decision to fall back on.
-    pub async fn decide<'a>(
+    pub async fn get_or_review<'a>(
         &self,
-        (question, caller): (Question, impl Fn() -> CallerKey + Send + Sync),
-        review: impl FnOnce() -> BoxFuture<'a, Said> + Send,
+        question: DecisionKey,
+        caller: impl Fn() -> CallerKey + Send + Sync,
+        review: impl FnOnce() -> BoxFuture<'a, ReviewResult> + Send,
     ) -> Verdict {
         match self.remembered(question, &caller).await {
             Some(verdict) => verdict,
             // Boxed to keep this rare, large future out of every request's future.
-            None => Box::pin(self.ask((question, caller), review())).await,
+            None => Box::pin(self.ask(question, caller, review())).await,
         }
     }
 
     /// The cached decision, if it is still valid.
     pub(super) async fn remembered(
         &self,
-        question: Question,
+        question: DecisionKey,
         caller: impl FnOnce() -> CallerKey + Send,
     ) -> Option<Verdict> {
         let forgotten = self.forgotten.since(caller);
@@ -168,18 +172,18 @@ impl Decisions {
     }
 
     /// Whether the key was reviewed within the outage grace period.
-    pub(super) fn has(&self, question: Question) -> bool {
+    pub(super) fn has(&self, question: DecisionKey) -> bool {
         self.cache.contains_key(&question)
     }
 
     /// Caches the result of a reauthorization. Its reason is kept only if the entry is new or already had
     /// one.
-    pub(super) async fn learn(&self, question: Question, said: Said, sent: Instant) {
+    pub(super) async fn learn(&self, question: DecisionKey, said: ReviewResult, sent: Instant) {
         let learnt = self.cache.entry(question).and_compute_with(async |entry| {
             let before = entry.map(moka::Entry::into_value);
             let is_wanted = before.as_ref().is_none_or(|known| known.reason.is_some());
             let reason = said.reason.filter(|_| is_wanted);
-            Op::Put(Known::after(before, Said { reason, ..said }, sent))
+            Op::Put(Known::after(before, ReviewResult { reason, ..said }, sent))
         });
         learnt.await;
     }
@@ -187,8 +191,9 @@ impl Decisions {
     /// Runs the review, unless a concurrent one completes while this caller waits for the entry's lock.
     async fn ask(
         &self,
-        (question, caller): (Question, impl Fn() -> CallerKey + Send + Sync),
-        review: BoxFuture<'_, Said>,
+        question: DecisionKey,
+        caller: impl Fn() -> CallerKey + Send + Sync,
+        review: BoxFuture<'_, ReviewResult>,
     ) -> Verdict {
         let came = Instant::now();
         let asked = self.cache.entry(question).and_compute_with(async |entry| {
@@ -204,12 +209,12 @@ impl Decisions {
             CompResult::Inserted(entry) | CompResult::ReplacedWith(entry) => (entry.into_value(), false),
             CompResult::Unchanged(entry) | CompResult::Removed(entry) => (entry.into_value(), true),
             // Unreachable: a missing entry is always inserted.
-            CompResult::StillNone(_) => return Verdict::without_reason(Reviewed::Undecided, came),
+            CompResult::StillNone(_) => return Verdict::without_reason(ReviewOutcome::Undecided, came),
         };
         self.metrics.count(if is_shared { How::Shared } else { How::Asked });
         let (reviewed, at) = known.asked;
         if known.is_revoked(self.forgotten.since(&caller)) {
-            return Verdict::without_reason(Reviewed::DeniedNow, at);
+            return Verdict::without_reason(ReviewOutcome::DeniedNow, at);
         }
         let verdict = known.counts(&self.limits).unwrap_or_else(|| known.verdict(reviewed, at));
         match known.how(verdict.reviewed) {
@@ -224,7 +229,7 @@ impl Decisions {
 // === impl Verdict ===
 
 impl Verdict {
-    fn without_reason(reviewed: Reviewed, at: Instant) -> Self {
+    fn without_reason(reviewed: ReviewOutcome, at: Instant) -> Self {
         Self { reviewed, at, reason: None }
     }
 }
@@ -232,18 +237,20 @@ impl Verdict {
 // === impl Known ===
 
 impl Known {
-    fn after(before: Option<Self>, Said { reviewed, reason }: Said, sent: Instant) -> Self {
+    fn after(before: Option<Self>, ReviewResult { reviewed, reason }: ReviewResult, sent: Instant) -> Self {
         let now = Instant::now();
         let yes_asked = match reviewed {
-            Reviewed::Allowed => Some(sent),
-            Reviewed::Denied | Reviewed::DeniedNow => None,
-            Reviewed::Undecided | Reviewed::Unreachable => before.as_ref().and_then(|known| known.yes_asked),
+            ReviewOutcome::Allowed => Some(sent),
+            ReviewOutcome::Denied | ReviewOutcome::DeniedNow => None,
+            ReviewOutcome::Undecided | ReviewOutcome::Unreachable => {
+                before.as_ref().and_then(|known| known.yes_asked)
+            }
         };
         let (decided, reason) = match reviewed {
             // Keep the previous reason if this review did not record one.
-            Reviewed::Allowed => (Some((true, now)), reason.or(before.and_then(|known| known.reason))),
-            Reviewed::Denied | Reviewed::DeniedNow => (Some((false, now)), None),
-            Reviewed::Undecided | Reviewed::Unreachable => {
+            ReviewOutcome::Allowed => (Some((true, now)), reason.or(before.and_then(|known| known.reason))),
+            ReviewOutcome::Denied | ReviewOutcome::DeniedNow => (Some((false, now)), None),
+            ReviewOutcome::Undecided | ReviewOutcome::Unreachable => {
                 before.map_or((None, None), |known| (known.decided, known.reason))
             }
         };
@@ -257,8 +264,8 @@ impl Known {
     }
 
     /// Builds a verdict, with the reason only for an allow.
-    fn verdict(&self, reviewed: Reviewed, at: Instant) -> Verdict {
-        let reason = self.reason.clone().filter(|_| reviewed == Reviewed::Allowed);
+    fn verdict(&self, reviewed: ReviewOutcome, at: Instant) -> Verdict {
+        let reason = self.reason.clone().filter(|_| reviewed == ReviewOutcome::Allowed);
         Verdict { reviewed, at, reason }
     }
 
@@ -266,36 +273,42 @@ impl Known {
     fn counts(&self, limits: &DecisionLimits) -> Option<Verdict> {
         let decision = |(is_allowed, at): (bool, Instant), within: [Duration; 2]| {
             let (reviewed, within) = match is_allowed {
-                true => (Reviewed::Allowed, within[0]),
-                false => (Reviewed::Denied, within[1]),
+                true => (ReviewOutcome::Allowed, within[0]),
+                false => (ReviewOutcome::Denied, within[1]),
             };
             (at.elapsed() < within).then(|| self.verdict(reviewed, at))
         };
         let (last, at) = self.asked;
         match last {
-            Reviewed::Allowed | Reviewed::Denied => {
+            ReviewOutcome::Allowed | ReviewOutcome::Denied => {
                 self.decided.and_then(|decided| decision(decided, [limits.allowed, limits.denied]))
             }
-            Reviewed::DeniedNow => None,
+            ReviewOutcome::DeniedNow => None,
             _ if at.elapsed() >= limits.unanswered => None,
-            Reviewed::Undecided => Some(Verdict::without_reason(Reviewed::Undecided, at)),
-            Reviewed::Unreachable => {
+            ReviewOutcome::Undecided => Some(Verdict::without_reason(ReviewOutcome::Undecided, at)),
+            ReviewOutcome::Unreachable => {
                 let old = self.decided.and_then(|decided| decision(decided, [limits.outage; 2]));
-                Some(old.unwrap_or_else(|| Verdict::without_reason(Reviewed::Unreachable, at)))
+                Some(old.unwrap_or_else(|| Verdict::without_reason(ReviewOutcome::Unreachable, at)))
             }
         }
     }
 
     /// The metric label for a verdict served from this entry.
-    fn how(&self, reviewed: Reviewed) -> How {
+    fn how(&self, reviewed: ReviewOutcome) -> How {
         match (self.asked.0, reviewed) {
-            (Reviewed::Unreachable, Reviewed::Unreachable) => How::Unreachable,
-            (Reviewed::Unreachable, _) => How::Grace,
-            (Reviewed::Undecided, _) => How::Undecided,
-            (Reviewed::Allowed | Reviewed::Denied | Reviewed::DeniedNow, _) => How::Remembered,
+            (ReviewOutcome::Unreachable, ReviewOutcome::Unreachable) => How::Unreachable,
+            (ReviewOutcome::Unreachable, _) => How::Grace,
+            (ReviewOutcome::Undecided, _) => How::Undecided,
+            (ReviewOutcome::Allowed | ReviewOutcome::Denied | ReviewOutcome::DeniedNow, _) => How::Remembered,
         }
     }
 }
 
 #[cfg(test)]
 mod tests;
+
+#[doc(hidden)]
+pub use self::{
+    DecisionCache as Decisions, DecisionKey as Question, MAX_DECISIONS as DECISIONS,
+    ReviewOutcome as Reviewed, ReviewResult as Said,
+};

@@ -23,8 +23,8 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use self::state::{Asked, Due, Known, State};
-use super::caller::{Caller, CallerKey};
-use super::decisions::{Question, Reviewed};
+use super::caller::Caller;
+use super::decisions::{CallerKey, DecisionKey, ReviewOutcome};
 use super::identity::Identity;
 pub(super) use named::{Named, Subject};
 
@@ -33,7 +33,7 @@ const SETTLED: Duration = Duration::from_secs(3);
 
 /// The timing of reauthorization.
 #[derive(Clone, Copy, Debug)]
-pub struct StandingLimits {
+pub struct RecheckLimits {
     /// The minimum interval between periodic reviews of a grant.
     pub soonest: Duration,
     /// How long a watch continues while its reviews fail.
@@ -46,13 +46,13 @@ pub(super) struct Standings {
     state: Mutex<State>,
     /// Notified when a review becomes due earlier than scheduled.
     sooner: Notify,
-    limits: StandingLimits,
+    limits: RecheckLimits,
 }
 
 /// An access review to repeat.
 #[derive(Debug)]
 pub(super) struct Asking {
-    pub(super) question: Question,
+    pub(super) question: DecisionKey,
     pub(super) key: CallerKey,
     pub(super) caller: Caller,
     /// The review's request body.
@@ -95,17 +95,17 @@ pub(super) enum Lost {
 
 /// The grant of one watch. Signals revocation, and is unregistered on drop.
 #[derive(Debug)]
-pub struct Standing {
+pub struct WatchGrant {
     standings: Arc<Standings>,
-    question: Question,
+    question: DecisionKey,
     number: u64,
     lost: oneshot::Receiver<()>,
     is_lost: bool,
 }
 
-// === impl StandingLimits ===
+// === impl RecheckLimits ===
 
-impl Default for StandingLimits {
+impl Default for RecheckLimits {
     fn default() -> Self {
         Self { soonest: Duration::from_secs(5), unanswered: Duration::from_secs(3_600) }
     }
@@ -115,17 +115,17 @@ impl Default for StandingLimits {
 
 impl Standings {
     /// Creates an empty set.
-    pub(super) fn new(limits: StandingLimits) -> Self {
+    pub(super) fn new(limits: RecheckLimits) -> Self {
         Self { state: Mutex::default(), sooner: Notify::new(), limits }
     }
 
     /// Registers a grant for a review that upstream allowed at `answered`.
     pub(super) fn add(
         self: &Arc<Self>,
-        (question, answered): (Question, Instant),
+        (question, answered): (DecisionKey, Instant),
         (key, caller): (CallerKey, &Caller),
         (review, namespace): (impl FnOnce() -> Bytes, &str),
-    ) -> Standing {
+    ) -> WatchGrant {
         let (sender, lost) = oneshot::channel();
         let mut state = self.state.lock();
         let number = state.next;
@@ -156,7 +156,7 @@ impl Standings {
             drop(state);
             self.sooner.notify_one();
         }
-        Standing { standings: self.clone(), question, number, lost, is_lost: false }
+        WatchGrant { standings: self.clone(), question, number, lost, is_lost: false }
     }
 
     /// Whether the caller has a grant.
@@ -165,7 +165,7 @@ impl Standings {
     }
 
     /// Whether an RBAC change may have revoked this access, and upstream has not confirmed it since.
-    pub(super) fn is_named_by_change(&self, question: Question) -> bool {
+    pub(super) fn is_named_by_change(&self, question: DecisionKey) -> bool {
         self.state.lock().asked.get(&question).is_some_and(|asked| asked.is_named_by_change)
     }
 
@@ -180,17 +180,22 @@ impl Standings {
     }
 
     /// Applies a review's outcome. Returns the number of watches ended, and the reason.
-    pub(super) fn answered(&self, question: Question, reviewed: Reviewed, now: Instant) -> (usize, Lost) {
+    pub(super) fn answered(
+        &self,
+        question: DecisionKey,
+        reviewed: ReviewOutcome,
+        now: Instant,
+    ) -> (usize, Lost) {
         let mut state = self.state.lock();
         let Some(asked) = state.asked.get_mut(&question) else { return (0, Lost::Denied) };
         let lost = match reviewed {
-            Reviewed::Allowed => {
+            ReviewOutcome::Allowed => {
                 asked.answered = now;
                 asked.is_named_by_change &= asked.due.has_urgent_repeat();
                 None
             }
-            Reviewed::Denied | Reviewed::DeniedNow => Some(Lost::Denied),
-            Reviewed::Undecided | Reviewed::Unreachable => {
+            ReviewOutcome::Denied | ReviewOutcome::DeniedNow => Some(Lost::Denied),
+            ReviewOutcome::Undecided | ReviewOutcome::Unreachable => {
                 (now.duration_since(asked.answered) >= self.limits.unanswered).then_some(Lost::Unanswered)
             }
         };
@@ -254,12 +259,12 @@ impl Standings {
     }
 
     /// The limits.
-    pub(super) fn limits(&self) -> StandingLimits {
+    pub(super) fn limits(&self) -> RecheckLimits {
         self.limits
     }
 
     /// Returns whether the grant was still registered.
-    fn leave(&self, question: Question, number: u64) -> bool {
+    fn leave(&self, question: DecisionKey, number: u64) -> bool {
         let mut state = self.state.lock();
         let Some(asked) = state.asked.get_mut(&question) else { return false };
         if asked.streams.remove(&number).is_none() {
@@ -274,16 +279,16 @@ impl Standings {
     }
 }
 
-// === impl Standing ===
+// === impl WatchGrant ===
 
-impl Standing {
+impl WatchGrant {
     /// Ends this grant alone. Returns false if it had ended already.
     pub(super) fn revoke(&mut self) -> bool {
         self.standings.leave(self.question, self.number)
     }
 
     /// Ready once the grant has been revoked, and from then on.
-    pub fn poll_lost(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    pub fn poll_revoked(&mut self, context: &mut Context<'_>) -> Poll<()> {
         // Revocation drops the sender; nothing is ever sent.
         if !self.is_lost {
             let _ = ready!(Pin::new(&mut self.lost).poll(context));
@@ -293,7 +298,7 @@ impl Standing {
     }
 }
 
-impl Drop for Standing {
+impl Drop for WatchGrant {
     fn drop(&mut self) {
         self.standings.leave(self.question, self.number);
     }

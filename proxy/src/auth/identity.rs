@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use moka::future::Cache;
 use serde::{Deserialize, Serialize};
 
-use super::caller::CallerKey;
+use super::decisions::CallerKey;
 
 /// The capacity of each of the two caches, which share their identities: 10,000 × ~600 bytes ≈ 6 MB, at worst
 /// twice that.

@@ -14,7 +14,7 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 
-use super::decisions::Reviewed;
+use super::decisions::ReviewOutcome;
 use super::grants::{Lost, Standings};
 
 /// The source of a request's decision.
@@ -137,12 +137,12 @@ impl RecheckMetrics {
         self.rate.store(rate.get(), Ordering::Relaxed);
     }
 
-    pub(super) fn asked(&self, reviewed: Reviewed) {
+    pub(super) fn asked(&self, reviewed: ReviewOutcome) {
         let word = match reviewed {
-            Reviewed::Allowed => "allowed",
-            Reviewed::Denied | Reviewed::DeniedNow => "denied",
-            Reviewed::Undecided => "undecided",
-            Reviewed::Unreachable => "unreachable",
+            ReviewOutcome::Allowed => "allowed",
+            ReviewOutcome::Denied | ReviewOutcome::DeniedNow => "denied",
+            ReviewOutcome::Undecided => "undecided",
+            ReviewOutcome::Unreachable => "unreachable",
         };
         self.asked.get_or_create(&[("answer", word)]).inc();
     }

@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep_until};
 use weir_daemon::limiter::TokenBucket;
 
 use super::Authorizer;
-use super::caller::{Caller, CallerKey};
-use super::decisions::{Question, Reviewed, Said};
+use super::caller::Caller;
+use super::decisions::{CallerKey, DecisionKey, ReviewOutcome, ReviewResult};
 use super::grants::{Asking, Lost, Standings, Step};
 use super::metrics::RecheckMetrics;
 
@@ -132,22 +132,22 @@ impl Rechecks {
         self.metrics().asked(reviewed);
         let audits = self.authorizer.audited.is_some();
         let reason = answer.ok().filter(|_| audits).and_then(|answer| super::review::reason(&answer));
-        self.learn(question, Said { reviewed, reason }, sent).await;
+        self.learn(question, ReviewResult { reviewed, reason }, sent).await;
         let (ended, lost) = self.standings().answered(question, reviewed, Instant::now());
         self.authorizer.ended(ended, lost);
-        if is_nameless && reviewed == Reviewed::Allowed {
+        if is_nameless && reviewed == ReviewOutcome::Allowed {
             self.name(key, &caller).await;
         }
     }
 
     /// Caches the result for new requests. A denial only invalidates the entry, so that they get their own
     /// review.
-    async fn learn(&self, question: Question, said: Said, sent: Instant) {
+    async fn learn(&self, question: DecisionKey, said: ReviewResult, sent: Instant) {
         let reviewed = match said.reviewed {
-            Reviewed::Denied => Reviewed::DeniedNow,
+            ReviewOutcome::Denied => ReviewOutcome::DeniedNow,
             other => other,
         };
-        self.authorizer.decisions.learn(question, Said { reviewed, ..said }, sent).await;
+        self.authorizer.decisions.learn(question, ReviewResult { reviewed, ..said }, sent).await;
     }
 
     fn expire(&self) {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use weir_core::request_info::RequestInfo;
 use weir_upstream::ReviewAnswer;
 
-use super::decisions::Reviewed;
+use super::decisions::ReviewOutcome;
 
 /// The maximum length in bytes of a kept reason. RBAC's reasons name only a binding, a role and a subject.
 const MAX_REASON: usize = 2_048;
@@ -117,37 +117,37 @@ impl<'a> Selector<'a> {
 }
 
 /// Interprets a review response. Any decision but an explicit allow is a denial, as is a 4xx other than 429.
-pub(super) fn judge(answer: &ReviewAnswer) -> Reviewed {
+pub(super) fn judge(answer: &ReviewAnswer) -> ReviewOutcome {
     if answer.status.is_client_error() && answer.status != StatusCode::TOO_MANY_REQUESTS {
-        return Reviewed::Denied;
+        return ReviewOutcome::Denied;
     }
     if !answer.status.is_success() {
-        return Reviewed::Undecided;
+        return ReviewOutcome::Undecided;
     }
-    let Ok(Answer { status }) = serde_json::from_slice(&answer.body) else { return Reviewed::Undecided };
+    let Ok(Answer { status }) = serde_json::from_slice(&answer.body) else { return ReviewOutcome::Undecided };
     let is_plain_yes = status.allowed && !status.denied && status.evaluation_error.is_empty();
-    if is_plain_yes { Reviewed::Allowed } else { Reviewed::Denied }
+    if is_plain_yes { ReviewOutcome::Allowed } else { ReviewOutcome::Denied }
 }
 
 /// Interprets the response to a re-check of an open watch. A failure to decide is no refusal, since the
 /// apiserver keeps its own watches through an outage of an authorizer. After an RBAC change has named the
 /// watch, that change explains a missing "allowed" better than the failure does.
-pub(super) fn judge_recheck(answer: &ReviewAnswer, is_named_by_change: bool) -> Reviewed {
+pub(super) fn judge_recheck(answer: &ReviewAnswer, is_named_by_change: bool) -> ReviewOutcome {
     if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&answer.status) {
-        return Reviewed::Denied;
+        return ReviewOutcome::Denied;
     }
     if !answer.status.is_success() {
-        return Reviewed::Undecided;
+        return ReviewOutcome::Undecided;
     }
-    let Ok(Answer { status }) = serde_json::from_slice(&answer.body) else { return Reviewed::Undecided };
+    let Ok(Answer { status }) = serde_json::from_slice(&answer.body) else { return ReviewOutcome::Undecided };
     let has_failed = !status.evaluation_error.is_empty();
     match status {
-        Decision { denied: true, .. } => Reviewed::Denied,
+        Decision { denied: true, .. } => ReviewOutcome::Denied,
         // Enough to keep a watch, but not to be cached for new requests.
-        Decision { allowed: true, .. } if has_failed => Reviewed::Undecided,
-        Decision { allowed: true, .. } => Reviewed::Allowed,
-        _ if has_failed && !is_named_by_change => Reviewed::Undecided,
-        _ => Reviewed::Denied,
+        Decision { allowed: true, .. } if has_failed => ReviewOutcome::Undecided,
+        Decision { allowed: true, .. } => ReviewOutcome::Allowed,
+        _ if has_failed && !is_named_by_change => ReviewOutcome::Undecided,
+        _ => ReviewOutcome::Denied,
     }
 }
 
@@ -217,29 +217,29 @@ mod tests {
             let status = StatusCode::from_u16(code).unwrap();
             judge(&ReviewAnswer { status, body: body.to_owned().into() })
         };
-        assert_eq!(judged(201, r#"{"status":{"allowed":true,"reason":"RBAC"}}"#), Reviewed::Allowed);
+        assert_eq!(judged(201, r#"{"status":{"allowed":true,"reason":"RBAC"}}"#), ReviewOutcome::Allowed);
         for body in [
             r#"{"status":{"allowed":false}}"#,
             r#"{"status":{"allowed":true,"denied":true}}"#,
             r#"{"status":{"allowed":true,"evaluationError":"spec.x ignored"}}"#,
             r#"{"status":{}}"#,
         ] {
-            assert_eq!(judged(201, body), Reviewed::Denied, "{body}");
+            assert_eq!(judged(201, body), ReviewOutcome::Denied, "{body}");
         }
         for (code, reviewed) in [
-            (401, Reviewed::Denied),
-            (403, Reviewed::Denied),
-            (429, Reviewed::Undecided),
-            (500, Reviewed::Undecided),
+            (401, ReviewOutcome::Denied),
+            (403, ReviewOutcome::Denied),
+            (429, ReviewOutcome::Undecided),
+            (500, ReviewOutcome::Undecided),
         ] {
             assert_eq!(judged(code, "{}"), reviewed, "{code}");
         }
-        assert_eq!(judged(200, "<html>"), Reviewed::Undecided);
+        assert_eq!(judged(200, "<html>"), ReviewOutcome::Undecided);
     }
 
     #[test]
     fn a_failure_to_decide_ends_a_watch_only_after_an_rbac_change_has_named_it() {
-        use Reviewed::{Allowed, Denied, Undecided};
+        use ReviewOutcome::{Allowed, Denied, Undecided};
         for (code, status, usually, when_named) in [
             (201, json!({"allowed": true}), Allowed, Allowed),
             (201, json!({"allowed": false}), Denied, Denied),

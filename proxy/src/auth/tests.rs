@@ -55,8 +55,8 @@ impl Apiserver {
         life.spawn("apiserver", server.clone().accept(listener, life.clone()));
         let upstream = Upstream::load(UpstreamOptions { origin: Origin::Nothing, urls }, life).await.unwrap();
         let authorizer = Authorizer::new(upstream)
-            .remembering(DecisionLimits { allowed: Duration::ZERO, ..DecisionLimits::default() })
-            .rechecked(StandingLimits { soonest: Duration::ZERO, ..StandingLimits::default() });
+            .with_decision_limits(DecisionLimits { allowed: Duration::ZERO, ..DecisionLimits::default() })
+            .with_recheck_limits(RecheckLimits { soonest: Duration::ZERO, ..RecheckLimits::default() });
         (server, authorizer)
     }
 
@@ -106,8 +106,8 @@ async fn authorize(authorizer: &Authorizer) -> Result<Permit, NoPermit> {
     authorizer.authorize(&request.into_parts().0, &watch_pods()).await
 }
 
-async fn lost(standing: &mut Standing) {
-    poll_fn(|context| standing.poll_lost(context)).await;
+async fn lost(standing: &mut WatchGrant) {
+    poll_fn(|context| standing.poll_revoked(context)).await;
 }
 
 #[tokio::test]
@@ -117,19 +117,19 @@ async fn a_permit_from_before_a_401_opens_no_watch() {
     let before = authorize(&authorizer).await.unwrap();
     server.script.send_replace(Script::Respond(401, "{}"));
     assert_eq!(authorize(&authorizer).await.unwrap_err(), NoPermit::Denied);
-    let mut revoked = authorizer.standing(&before, &watch_pods());
+    let mut revoked = authorizer.watch_grant(&before, &watch_pods());
     assert!(lost(&mut revoked).now_or_never().is_some());
     assert_eq!(authorizer.standings.counts().streams, 0);
 
     let after = Permit { answered: Instant::now() + Duration::from_millis(1), ..before };
-    assert!(lost(&mut authorizer.standing(&after, &watch_pods())).now_or_never().is_none());
+    assert!(lost(&mut authorizer.watch_grant(&after, &watch_pods())).now_or_never().is_none());
 }
 
 #[tokio::test]
 async fn a_watch_outlives_a_failing_webhook_until_an_rbac_change_names_it() {
     let life = Lifecycle::new();
     let (server, authorizer) = Apiserver::start(&life).await;
-    let mut standing = authorizer.standing(&authorize(&authorizer).await.unwrap(), &watch_pods());
+    let mut standing = authorizer.watch_grant(&authorize(&authorizer).await.unwrap(), &watch_pods());
     server.script.send_replace(Script::Respond(201, r#"{"status":{"evaluationError":"webhook: 503"}}"#));
     life.spawn("rechecks", Rechecks::new(authorizer.clone(), NonZeroU32::new(1_000).unwrap()).run());
     count_more(&server.reviews, 5).await;
@@ -144,10 +144,10 @@ async fn a_cached_decision_and_identity_are_used_when_the_apiserver_hangs() {
     let life = Lifecycle::new();
     let (server, authorizer) = Apiserver::start(&life).await;
     let permit = authorize(&authorizer).await.unwrap();
-    authorizer.holder(&permit).await.unwrap();
-    authorizer.identities.expire(authorizer.decisions.caller(&permit.caller)).await;
+    authorizer.identity(&permit).await.unwrap();
+    authorizer.identities.expire(authorizer.decisions.caller_key(&permit.caller)).await;
     server.script.send_replace(Script::Hang);
-    let (cached, holder) = tokio::join!(authorize(&authorizer), authorizer.holder(&permit));
+    let (cached, holder) = tokio::join!(authorize(&authorizer), authorizer.identity(&permit));
     cached.unwrap();
     assert_eq!(holder.unwrap().username, "bob");
     assert_eq!(authorizer.counted.get(How::Grace), 1);

@@ -13,10 +13,10 @@ const LENGTH: Duration = Duration::from_secs(30);
 async fn ends(drain: &Drain) -> Vec<u128> {
     let mut watches = JoinSet::new();
     for _ in 0..1_000 {
-        let mut turn = drain.turn();
+        let mut turn = drain.deadline();
         watches.spawn(async move {
-            turn.come().await;
-            assert!(turn.has_come());
+            turn.wait().await;
+            assert!(turn.has_passed());
         });
     }
     tokio::time::sleep(LENGTH).await;
@@ -52,42 +52,42 @@ async fn a_watch_opened_during_the_drain_ends_in_the_remaining_period() {
     tokio::time::sleep(LENGTH / 2).await;
     for _ in 0..100 {
         let start = Instant::now();
-        let mut turn = drain.turn();
-        turn.come().await;
+        let mut turn = drain.deadline();
+        turn.wait().await;
         assert!(start.elapsed() <= LENGTH, "{:?}", start.elapsed());
     }
     tokio::time::sleep(LENGTH).await;
-    assert!(drain.turn().has_come(), "the period has ended");
+    assert!(drain.deadline().has_passed(), "the period has ended");
 }
 
 #[tokio::test(start_paused = true)]
 async fn initial_events_get_nearly_the_whole_period() {
     let drain = Drain::new();
-    let mut turn = drain.turn();
+    let mut turn = drain.deadline();
     let start = Instant::now();
     drain.begin(LENGTH);
-    turn.latest().await;
+    turn.wait_final().await;
     assert_eq!(start.elapsed().as_millis(), 28_500);
-    assert!(turn.has_come());
+    assert!(turn.has_passed());
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_period_can_only_be_shortened() {
     let drain = Drain::new();
-    let mut turn = drain.turn();
+    let mut turn = drain.deadline();
     let start = Instant::now();
     drain.begin(LENGTH);
     drain.begin(10 * LENGTH);
-    let (mut other, waiting) = (drain.turn(), drain.clone());
+    let (mut other, waiting) = (drain.deadline(), drain.clone());
     let mut out = JoinSet::new();
     out.spawn(async move {
         let _client = waiting.client();
-        waiting.out().await;
+        waiting.finished().await;
     });
     tokio::task::yield_now().await;
     drain.begin(Duration::ZERO);
-    assert!(turn.has_come() && other.has_come());
-    other.latest().await;
+    assert!(turn.has_passed() && other.has_passed());
+    other.wait_final().await;
     out.join_next().await.unwrap().unwrap();
     assert_eq!(start.elapsed(), Duration::ZERO);
 }
@@ -104,7 +104,7 @@ async fn the_drain_ends_with_the_last_client_or_the_period() {
             drop(client);
         });
         drain.begin(LENGTH);
-        drain.out().await;
+        drain.finished().await;
         // Connections are accepted for a tenth of the period, so the drain never ends sooner.
         assert_eq!(start.elapsed().as_secs(), over, "a client that stays {stays} s");
     }
@@ -113,13 +113,13 @@ async fn the_drain_ends_with_the_last_client_or_the_period() {
 #[tokio::test(start_paused = true)]
 async fn a_dropped_watch_is_unregistered() {
     let drain = Drain::new();
-    let turns: Vec<_> = (0..10).map(|_| drain.turn()).collect();
+    let turns: Vec<_> = (0..10).map(|_| drain.deadline()).collect();
     assert_eq!(drain.0.state.lock().waiting.len(), 10);
     drop(turns);
     assert!(drain.0.state.lock().waiting.is_empty());
-    let mut turn = drain.turn();
+    let mut turn = drain.deadline();
     drain.begin(Duration::ZERO);
-    turn.come().await;
+    turn.wait().await;
     drop(turn);
     assert!(drain.0.state.lock().waiting.is_empty());
 }

@@ -138,12 +138,12 @@ async fn server_side_failures_do_not_count_against_a_client() {
     for status in busy {
         assert_eq!(asked.bears(&clients, |asked| asked.error(&status)), None, "{status:?}");
     }
-    let passed = [Passed::Loading, Passed::Freshness, Passed::NoPermit, Passed::Encoding];
+    let passed = [PassReason::Loading, PassReason::Freshness, PassReason::NoPermit, PassReason::Encoding];
     for why in passed {
         assert_eq!(asked.bears(&clients, |_| Outcome::Pass(why, None)), None, "{why:?}");
     }
     let old = Asked::by("patient", "/api/v1/pods?resourceVersion=1&resourceVersionMatch=Exact");
-    assert_eq!(old.bears(&clients, |_| Outcome::Pass(Passed::TooOld, None)), None);
+    assert_eq!(old.bears(&clients, |_| Outcome::Pass(PassReason::TooOld, None)), None);
     assert_eq!(
         clients.0.state.lock().known.find(&clients.client(&asked.0)).map(|_| ()),
         None,
@@ -155,7 +155,7 @@ async fn server_side_failures_do_not_count_against_a_client() {
 async fn all_watches_of_a_client_may_expire_once_before_they_count_as_refusals() {
     let expired: [fn(&Asked) -> Outcome; 2] = [
         |_| Outcome::Answer(Box::new(Response::new(ProxyBody::full("an error")))),
-        |_| Outcome::Pass(Passed::TooOld, None),
+        |_| Outcome::Pass(PassReason::TooOld, None),
     ];
     for (index, expired) in expired.into_iter().enumerate() {
         let clients = Clients::new(LIMITS);

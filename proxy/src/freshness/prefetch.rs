@@ -47,7 +47,7 @@ pub(crate) async fn judge(
     if let Some(judged) = judged.as_mut().now_or_never() {
         return (judged, Ahead::default());
     }
-    let begun = authorizer.has_standing(parts).then(|| Begun::of(mirrors, parts, request)).flatten();
+    let begun = authorizer.has_watch_grant(parts).then(|| Begun::of(mirrors, parts, request)).flatten();
     let Some(mut begun) = begun else { return (judged.await, Ahead::default()) };
     let judged = tokio::select! {
         biased;

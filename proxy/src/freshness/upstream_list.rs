@@ -80,7 +80,7 @@ impl PageSource {
         }
         let path = target.with_optional_param("continue", token).to_string();
         let accept = self.spec.id.encoding.accept_list();
-        let answer = self.passthrough.read_for(&self.client, (&path, &accept)).await;
+        let answer = self.passthrough.get_as_client(&self.client, &path, &accept).await;
         let answer = answer.map_err(|status| PageError::Unanswered(Box::new(status)))?;
         if answer.status() != StatusCode::OK {
             return Err(PageError::Refused(answer.status()).into());

@@ -12,7 +12,7 @@ use crate::flow_control::Guest;
 use crate::flow_control::fallback::{Place, Size};
 use crate::handler::read::Outcome;
 use crate::handler::upstream_watch::{self, Framing};
-use crate::passthrough::Passed;
+use crate::passthrough::PassReason;
 use crate::request::{ReadRequest, drop_shards};
 use crate::response::body::ProxyBody;
 use crate::response::status;
@@ -39,13 +39,13 @@ impl Proxy {
             NoPermit::Undecided => Some(self.undecided.list(size, guest.client())?),
             NoPermit::NoToken | NoPermit::Impersonation | NoPermit::Denied | NoPermit::Unasked => None,
         };
-        Ok(Outcome::Pass(Passed::NoPermit, place))
+        Ok(Outcome::Pass(PassReason::NoPermit, place))
     }
 
     pub(super) async fn pass(
         &self,
         (mut parts, body): (Parts, Incoming),
-        (why, place): (Passed, Option<Place>),
+        (why, place): (PassReason, Option<Place>),
     ) -> Response<ProxyBody> {
         let read = ReadRequest::read(&parts);
         if read.as_ref().is_ok_and(|request| !request.names_shards()) && !drop_shards(&mut parts) {
@@ -65,7 +65,7 @@ impl Proxy {
         let (parts, body) = answer.into_parts();
         let framing = Framing::of(&parts).filter(|_| is_watch);
         let body = match framing {
-            Some(framing) => upstream_watch::watch((body, why), framing, (self.drain.turn(), place)),
+            Some(framing) => upstream_watch::watch((body, why), framing, (self.drain.deadline(), place)),
             None => ProxyBody::Passed(Box::new((body, place))),
         };
         Response::from_parts(parts, body)
@@ -81,7 +81,7 @@ impl Proxy {
         if !drop_shards(&mut parts) {
             return busy;
         }
-        let answer = self.passthrough.forward(Request::from_parts(parts, body), Passed::NoPermit).await;
+        let answer = self.passthrough.forward(Request::from_parts(parts, body), PassReason::NoPermit).await;
         if answer.status().is_client_error() {
             answer.map(|body| ProxyBody::Passed(Box::new((body, None))))
         } else {

@@ -7,18 +7,18 @@ use weir_core::options::{Freshness, GetIntent};
 use weir_core::{Object, ObjectKey};
 
 use crate::mirror::Mirror;
-use crate::passthrough::Passed;
+use crate::passthrough::PassReason;
 
 /// Returns the object, or the reason to pass the request through.
-pub async fn get(mirror: &Mirror, key: &ObjectKey, intent: GetIntent) -> Result<Arc<Object>, Passed> {
-    let newest = mirror.newest_or_behind().await.ok_or(Passed::Loading)?;
+pub async fn get(mirror: &Mirror, key: &ObjectKey, intent: GetIntent) -> Result<Arc<Object>, PassReason> {
+    let newest = mirror.newest_or_behind().await.ok_or(PassReason::Loading)?;
     match intent {
-        GetIntent::Refused => return Err(Passed::NotARead),
-        GetIntent::Point(Freshness::Consistent) => return Err(Passed::Freshness),
+        GetIntent::Refused => return Err(PassReason::NotARead),
+        GetIntent::Point(Freshness::Consistent) => return Err(PassReason::Freshness),
         GetIntent::Point(Freshness::NotOlderThan(wanted)) if wanted > newest => {
-            return Err(Passed::NotReached);
+            return Err(PassReason::NotReached);
         }
         GetIntent::Point(Freshness::NotOlderThan(_) | Freshness::Any) => {}
     }
-    mirror.shards().get(key, newest).await.ok().flatten().ok_or(Passed::NotFound)
+    mirror.shards().get(key, newest).await.ok().flatten().ok_or(PassReason::NotFound)
 }

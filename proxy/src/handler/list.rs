@@ -15,7 +15,7 @@ use crate::freshness::{self, Fresh, NotFresh, Otherwise};
 use crate::mirror::Mirror;
 use crate::mirror::proofs::Proof;
 use crate::mirror::remaining::Place;
-use crate::passthrough::Passed;
+use crate::passthrough::PassReason;
 use crate::response::list::{Items, ListMeta};
 
 /// A protobuf list with fewer objects is read up front instead of being counted first.
@@ -27,7 +27,7 @@ pub enum Listed {
     /// The list from the mirror, with its freshness proof if one was required.
     Answer(ListMeta, Items, Option<Proof>),
     /// Pass the request through.
-    Pass(Passed),
+    Pass(PassReason),
     /// Respond with this error.
     Refuse(Status),
 }
@@ -85,7 +85,7 @@ impl Listing<'_> {
         match at {
             ListAt::Latest(freshness) => Ok((self.newest(*freshness).await?, None)),
             ListAt::Exact(at) => Ok((self.exactly(*at).await?, None)),
-            ListAt::Stored(at) if self.is_yet_to_come(*at) => Err(Listed::Pass(Passed::NotReached)),
+            ListAt::Stored(at) if self.is_yet_to_come(*at) => Err(Listed::Pass(PassReason::NotReached)),
             ListAt::Stored(at) => Ok((self.newest(Freshness::NotOlderThan(*at)).await?, None)),
             ListAt::Continue(continuation) => {
                 let token = continuation.decode(ContinueToken::decode).map_err(Listed::Refuse)?;
@@ -111,7 +111,7 @@ impl Listing<'_> {
     /// because upstream reads it from storage and returns a different error.
     async fn exactly(&self, at: ResourceVersion) -> Result<Fresh, Listed> {
         if self.reach == Reach::Object && self.is_yet_to_come(at) {
-            return Err(Listed::Pass(Passed::NotReached));
+            return Err(Listed::Pass(PassReason::NotReached));
         }
         match freshness::come_to(self.mirror, at).await {
             Ok(()) => Ok(Fresh::at(at)),
@@ -245,9 +245,9 @@ impl Listing<'_> {
     fn unanswered(&self, unanswered: Unanswered, at: ResourceVersion) -> Listed {
         tracing::debug!(%unanswered, %at, resource = %self.mirror.spec().id.resource, "list not in the window");
         match unanswered {
-            Unanswered::TooOld { .. } => Listed::Pass(Passed::TooOld),
-            Unanswered::NotReached { .. } => Listed::Pass(Passed::NotReached),
-            Unanswered::NotMine | Unanswered::Empty => Listed::Pass(Passed::Loading),
+            Unanswered::TooOld { .. } => Listed::Pass(PassReason::TooOld),
+            Unanswered::NotReached { .. } => Listed::Pass(PassReason::NotReached),
+            Unanswered::NotMine | Unanswered::Empty => Listed::Pass(PassReason::Loading),
         }
     }
 }

@@ -30,7 +30,7 @@ use crate::mirror::Mirror;
 use crate::mirror::proofs::Proof;
 use crate::mirror::registry::Mirrors;
 use crate::mirror::usage::InUse;
-use crate::passthrough::{Passed, Passthrough};
+use crate::passthrough::{PassReason, Passthrough};
 use crate::request::{Form, ReadRequest, Target};
 use crate::response::body::{Held, ProxyBody};
 use crate::response::cache::SharedBodies;
@@ -44,7 +44,7 @@ pub(crate) enum Outcome {
     /// Send this response.
     Answer(Box<Response<ProxyBody>>),
     /// Pass the request through, with a fallback limiter permit if one is required.
-    Pass(Passed, Option<Place>),
+    Pass(PassReason, Option<Place>),
     /// Forward the request without its shard selector, and relay only a 4xx response.
     Refusal,
 }
@@ -97,18 +97,18 @@ impl Reading<'_> {
         let is_namespaced = self.mirror.spec().is_namespaced;
         match &self.request.target {
             Target::Object { namespace, .. } if is_namespaced != namespace.is_some() => {
-                self.passed(Passed::NotARead)
+                self.passed(PassReason::NotARead)
             }
             Target::Object { namespace, name } => {
                 self.get(&ObjectKey::new(namespace.as_deref().unwrap_or_default(), name)).await
             }
             Target::Collection { namespace, .. } if namespace.is_some() && !is_namespaced => {
-                self.passed(Passed::NotARead)
+                self.passed(PassReason::NotARead)
             }
             // Upstream serves a legacy watch of one namespaced object only if the path includes the
             // namespace.
             Target::Collection { namespace: None, name: Some(_), .. } if is_namespaced => {
-                self.passed(Passed::NotARead)
+                self.passed(PassReason::NotARead)
             }
             Target::Collection { namespace, name, path } => {
                 self.collection(namespace.as_deref(), name.as_deref(), *path).await
@@ -127,7 +127,7 @@ impl Reading<'_> {
         let narrowed = narrow(self.mirror, &options, namespace, name)?;
         // A metadata-only mirror lacks the selected fields.
         if self.form.encoding.extent == Extent::Metadata && narrowed.interest.looks_at_fields() {
-            return self.passed(Passed::Encoding);
+            return self.passed(PassReason::Encoding);
         }
         if options.is_watch(path) {
             self.watch(&narrowed, &options).await
@@ -162,7 +162,7 @@ impl Reading<'_> {
             }
             Watched::Over => (ProxyBody::Full(None), None),
             Watched::Failed(status) => (watch::error(self.mirror.spec(), &status), None),
-            Watched::Pass(Passed::TooOld) => return Ok(self.below_floor(interest, options)),
+            Watched::Pass(PassReason::TooOld) => return Ok(self.below_floor(interest, options)),
             Watched::Pass(why) if interest.shard.is_some() => return Ok(Outcome::Pass(why, None)),
             Watched::Pass(why) => {
                 return Ok(Outcome::Pass(why, Some(self.others.gate.watch(self.guest.client())?)));
@@ -177,7 +177,7 @@ impl Reading<'_> {
         let deadline = Instant::now() + LOADING_LIMIT;
         loop {
             let watched = self.watched(narrowed, watching).await?;
-            let is_loading = matches!(watched, Watched::Pass(Passed::Loading)) && !self.mirror.is_over();
+            let is_loading = matches!(watched, Watched::Pass(PassReason::Loading)) && !self.mirror.is_over();
             if !is_loading || Instant::now() >= deadline {
                 return Ok(watched);
             }
@@ -189,7 +189,7 @@ impl Reading<'_> {
 
     async fn watched(&self, narrowed: &Narrowed, watching: &Watching<'_>) -> Result<Watched, Status> {
         let refusal = match watching.answer(Otherwise::UpstreamIfSmall).await? {
-            Watched::Pass(Passed::Freshness) => {
+            Watched::Pass(PassReason::Freshness) => {
                 let list = ListIntent { at: ListAt::Latest(Freshness::Consistent), limit: None };
                 match self.place(self.size(narrowed, &list).await) {
                     Ok(place) => match Box::pin(watching.answer_after(self.pages(narrowed), place)).await? {
@@ -226,9 +226,9 @@ impl Reading<'_> {
     }
 
     /// Passes the read through, under the fallback limiter if the mirror is loading.
-    fn passed(&self, why: Passed) -> Result<Outcome, Status> {
+    fn passed(&self, why: PassReason) -> Result<Outcome, Status> {
         let place = match why {
-            Passed::Loading => Some(self.place(Size::Small)?),
+            PassReason::Loading => Some(self.place(Size::Small)?),
             _ => None,
         };
         Ok(Outcome::Pass(why, place))
@@ -288,7 +288,7 @@ impl Reading<'_> {
     /// The guards for a streamed body. A list is authorized once, at its start; a watch lasts for hours and
     /// is reauthorized.
     fn held(&self) -> Held {
-        let standing = || self.others.authorizer.standing(&self.permit, &self.request.info);
+        let standing = || self.others.authorizer.watch_grant(&self.permit, &self.request.info);
         let standing = self.request.is_watch().then(standing);
         Held { mirror: Some(self.in_use.clone()), standing, audit: None }
     }

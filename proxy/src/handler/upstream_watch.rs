@@ -18,9 +18,9 @@ use tokio::time::{Instant, sleep_until};
 use weir_core::Status;
 use weir_upstream::BoxError;
 
-use crate::drain::Turn;
+use crate::drain::DrainDeadline;
 use crate::flow_control::fallback::Place;
-use crate::passthrough::{Passed, PassedBody};
+use crate::passthrough::{PassReason, PassedBody};
 use crate::response::body::{ProxyBody, Segments};
 
 /// The minimum and maximum lifetime of a fallback watch. Upstream sends a bookmark every minute.
@@ -50,7 +50,7 @@ pub(crate) enum Framing {
 struct Passing<B> {
     body: B,
     framing: Framing,
-    turn: Turn,
+    turn: DrainDeadline,
     /// The fallback limiter permit, if any, and the deadline for ending the watch.
     place: Option<(Place, Instant)>,
     expired: Option<Expired>,
@@ -64,11 +64,11 @@ struct Expired {
 
 /// Builds the response body for an upstream watch with known framing.
 pub(crate) fn watch(
-    (body, why): (PassedBody, Passed),
+    (body, why): (PassedBody, PassReason),
     framing: Framing,
-    (turn, place): (Turn, Option<Place>),
+    (turn, place): (DrainDeadline, Option<Place>),
 ) -> ProxyBody {
-    let expired = (why == Passed::TooOld).then(|| Expired::of(framing));
+    let expired = (why == PassReason::TooOld).then(|| Expired::of(framing));
     let passing = Passing::new((body, framing), turn, place).or_expired(expired);
     ProxyBody::stream(futures_util::stream::try_unfold(passing, |mut passing| async move {
         Ok::<_, BoxError>(passing.next().await?.map(|data| (Segments::from(data), passing)))
@@ -141,7 +141,7 @@ impl<B> Passing<B>
 where
     B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
 {
-    fn new((body, framing): (B, Framing), turn: Turn, place: Option<Place>) -> Self {
+    fn new((body, framing): (B, Framing), turn: DrainDeadline, place: Option<Place>) -> Self {
         let place = place.map(|place| (place, Instant::now() + rand::random_range(STAY.0..STAY.1)));
         Self { body, framing, turn, place, expired: None }
     }
@@ -156,7 +156,7 @@ where
         loop {
             let is_between = self.framing.is_between();
             let is_over = end.is_some_and(|end| Instant::now() >= end);
-            if is_between && (is_over || self.turn.has_come()) {
+            if is_between && (is_over || self.turn.has_passed()) {
                 return Ok(None);
             }
             let over = async {
@@ -168,7 +168,7 @@ where
             let frame = tokio::select! {
                 biased;
                 frame = self.body.frame() => frame,
-                () = self.turn.come(), if is_between => return Ok(None),
+                () = self.turn.wait(), if is_between => return Ok(None),
                 () = over, if is_between => return Ok(None),
             };
             let Some(frame) = frame.transpose().map_err(Into::into)? else {
@@ -230,7 +230,7 @@ mod tests {
         let silence = futures_util::stream::pending::<Result<_, BoxError>>();
         let body = StreamBody::new(futures_util::stream::iter(pieces).chain(silence));
         let framing = Framing::Lines { is_between: true };
-        let mut passing = Passing::new((body, framing), Drain::new().turn(), place);
+        let mut passing = Passing::new((body, framing), Drain::new().deadline(), place);
         let ended = async { while passing.next().await.unwrap().is_some() {} };
         let _ = tokio::time::timeout(Duration::from_secs(3_600), ended).await;
         began.elapsed()
@@ -262,7 +262,7 @@ mod tests {
         );
         let end = futures_util::stream::once(tokio::time::sleep(after)).filter_map(async |()| None);
         let body = StreamBody::new(Box::pin(pieces.chain(end)));
-        let passing = Passing::<_>::new((body, framing), Drain::new().turn(), None);
+        let passing = Passing::<_>::new((body, framing), Drain::new().deadline(), None);
         let mut passing = passing.or_expired(Some(Expired::of(framing)));
         let mut told = Vec::new();
         while let Some(data) = passing.next().await.map_err(|error: BoxError| error).unwrap() {

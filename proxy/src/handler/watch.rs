@@ -14,10 +14,10 @@ use crate::flow_control::fallback::Place;
 use crate::freshness::prefetch::Ahead;
 use crate::freshness::upstream_list::PageSource;
 use crate::freshness::{self, Fresh, NotFresh, Otherwise};
-use crate::hub::follow::Follower;
+use crate::hub::follow::HubFollower;
 use crate::mirror::Mirror;
 use crate::mirror::proofs::Proof;
-use crate::passthrough::Passed;
+use crate::passthrough::PassReason;
 use crate::response::initial::Initial;
 use crate::response::watch::{Frames, WatchPlan};
 
@@ -31,7 +31,7 @@ pub enum Watched {
     /// The timeout has already expired.
     Over,
     /// Pass the request through.
-    Pass(Passed),
+    Pass(PassReason),
     /// Send this error as a watch event, where clients expect it, and end the stream.
     Failed(Status),
 }
@@ -74,16 +74,16 @@ impl Watching<'_> {
         // Open the hub before reading the snapshot, so that later events are already being delivered.
         let lease = self.mirror.fanout().follow(self.interest);
         if history.is_none() || self.mirror.shards().history() != history {
-            return Ok(Watched::Pass(Passed::Loading));
+            return Ok(Watched::Pass(PassReason::Loading));
         }
         let initial = match shows_state {
             true => match self.mirror.shards().snapshot_in(self.interest, at.content, at.slot).await {
                 Ok(snapshot) => Some(snapshot.into()),
-                Err(_) => return Ok(Watched::Pass(Passed::Loading)),
+                Err(_) => return Ok(Watched::Pass(PassReason::Loading)),
             },
             false => None,
         };
-        let follower = Follower::new(lease, at.label, history);
+        let follower = HubFollower::new(lease, at.label, history);
         let plan = self.plan((initial, has_end_bookmark), follower, length);
         Ok(Watched::Answer(Box::new(plan), at.proof))
     }
@@ -126,7 +126,7 @@ impl Watching<'_> {
             return Ok(None);
         }
         self.mirror.proved(pages.at());
-        let follower = Follower::new(lease, pages.at(), history);
+        let follower = HubFollower::new(lease, pages.at(), history);
         let initial = limit.is_none().then(|| Initial::Upstream(Box::new(pages)));
         let plan = self.plan((initial, has_end_bookmark), follower, length);
         Ok(Some(Watched::Answer(Box::new(plan), Some(Proof::List))))
@@ -144,7 +144,7 @@ impl Watching<'_> {
     fn plan(
         &self,
         (initial, has_end_bookmark): (Option<Initial>, bool),
-        follower: Follower,
+        follower: HubFollower,
         length: Duration,
     ) -> WatchPlan {
         let facts = self.mirror.facts();
@@ -159,7 +159,7 @@ impl Watching<'_> {
                 .map(|facts| facts.bookmark.clone()),
             // Treat a timeout that overflows the clock as unset.
             deadline: now.checked_add(length).unwrap_or(now + 2 * SHORTEST),
-            turn: self.drain.turn(),
+            turn: self.drain.deadline(),
         }
     }
 }
@@ -167,19 +167,19 @@ impl Watching<'_> {
 /// Resumes a watch from a revision. A revision beyond the mirror's is valid if upstream has reached it, since
 /// it may come from a list of another resource. If upstream has not, its history was rolled back.
 async fn resume(mirror: &Mirror, after: ResourceVersion) -> Result<Beginning, Watched> {
-    let window = mirror.window().ok_or(Watched::Pass(Passed::Loading))?;
+    let window = mirror.window().ok_or(Watched::Pass(PassReason::Loading))?;
     if !mirror.may_resume(after) {
         // Upstream would accept this revision and skip events that the client never received.
         return Err(Watched::Failed(Status::watch_too_old(after, window.floor)));
     }
     if after < window.floor {
-        return Err(Watched::Pass(Passed::TooOld));
+        return Err(Watched::Pass(PassReason::TooOld));
     }
     if after > window.frontier {
         match freshness::is_reached_upstream(mirror, after).await {
             Some(true) => {}
             Some(false) => return Err(Watched::Failed(Status::watch_too_old(after, window.floor))),
-            None => return Err(Watched::Pass(Passed::NotReached)),
+            None => return Err(Watched::Pass(PassReason::NotReached)),
         }
     }
     Ok(Beginning { at: Fresh::at(after), shows_state: false, has_end_bookmark: false })

@@ -13,7 +13,7 @@ const LATELY: Duration = Duration::from_secs(1);
 
 /// Whether a mirror's frontier advances without probes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Pace {
+pub enum Activity {
     /// Its frontier has moved at least five times within the last second.
     Busy,
     /// Its frontier has moved less often.
@@ -22,7 +22,7 @@ pub enum Pace {
 
 /// The times of a frontier's latest advances.
 #[derive(Debug, Default)]
-pub struct Moves(Mutex<Last>);
+pub struct ActivityTracker(Mutex<Last>);
 
 #[derive(Debug, Default)]
 struct Last {
@@ -31,11 +31,11 @@ struct Last {
     oldest: usize,
 }
 
-// === impl Pace ===
+// === impl Activity ===
 
-impl Pace {
+impl Activity {
     /// The metric label value.
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             Self::Busy => "busy",
             Self::Quiet => "quiet",
@@ -43,11 +43,11 @@ impl Pace {
     }
 }
 
-// === impl Moves ===
+// === impl ActivityTracker ===
 
-impl Moves {
+impl ActivityTracker {
     /// Records an advance of the frontier.
-    pub fn note(&self) {
+    pub fn record(&self) {
         let mut last = self.0.lock();
         let oldest = last.oldest;
         last.moves[oldest] = Some(Instant::now());
@@ -55,14 +55,17 @@ impl Moves {
     }
 
     /// The current classification.
-    pub fn pace(&self) -> Pace {
+    pub fn activity(&self) -> Activity {
         let last = self.0.lock();
         match last.moves[last.oldest] {
-            Some(oldest) if oldest.elapsed() < LATELY => Pace::Busy,
-            Some(_) | None => Pace::Quiet,
+            Some(oldest) if oldest.elapsed() < LATELY => Activity::Busy,
+            Some(_) | None => Activity::Quiet,
         }
     }
 }
+
+#[doc(hidden)]
+pub use self::{Activity as Pace, ActivityTracker as Moves};
 
 #[cfg(test)]
 mod tests {
@@ -70,17 +73,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_mirror_is_busy_while_its_frontier_moves_five_times_a_second() {
-        let moves = Moves::default();
+        let moves = ActivityTracker::default();
         for _ in 0..BUSY_MOVES - 1 {
-            moves.note();
+            moves.record();
         }
-        assert_eq!(moves.pace(), Pace::Quiet, "too few");
-        moves.note();
-        assert_eq!(moves.pace(), Pace::Busy);
+        assert_eq!(moves.activity(), Activity::Quiet, "too few");
+        moves.record();
+        assert_eq!(moves.activity(), Activity::Busy);
         tokio::time::advance(LATELY / 2).await;
-        moves.note();
-        assert_eq!(moves.pace(), Pace::Busy);
+        moves.record();
+        assert_eq!(moves.activity(), Activity::Busy);
         tokio::time::advance(LATELY / 2).await;
-        assert_eq!(moves.pace(), Pace::Quiet, "only one of the last five was within the second");
+        assert_eq!(moves.activity(), Activity::Quiet, "only one of the last five was within the second");
     }
 }

@@ -23,11 +23,11 @@ use weir_core::statement::Statement;
 use self::hubs::Hubs;
 use self::lease::{HubCell, Lease, Listener};
 use super::End;
-use super::activity::{Moves, Pace};
-use super::lag::Lag;
+use super::activity::{Activity, ActivityTracker};
+use super::lag::LagDetector;
 use crate::link::Link;
-use crate::merge::{Asked, CREDIT, InterestId, Merges, NodeIndex, Output, ShardIndex};
-use crate::peers::peer::remote::Said;
+use crate::merge::{CREDIT, InterestId, LogRequestId, Merges, NodeIndex, Output, ShardIndex};
+use crate::peers::peer::remote::SessionEvent;
 use crate::shards::Shards;
 
 /// The interval for sweeping hubs, detecting lagging nodes and retrying failed log requests.
@@ -40,10 +40,10 @@ pub struct Fanout {
     state: Mutex<State>,
     wake: Arc<Notify>,
     /// Pending log requests for remote nodes, at most one per range.
-    asks: Mutex<Vec<(Asked, LogRequest)>>,
+    asks: Mutex<Vec<(LogRequestId, LogRequest)>>,
     /// The revision that all shards have reached.
     frontier: watch::Sender<ResourceVersion>,
-    moves: Moves,
+    moves: ActivityTracker,
     restored: watch::Sender<Restore>,
     is_stale: AtomicBool,
 }
@@ -62,7 +62,7 @@ struct State {
     merges: Merges,
     hubs: Hubs,
     /// Whether the mirror has ended, so that new interests end immediately.
-    is_over: bool,
+    has_ended: bool,
 }
 
 // === impl Fanout ===
@@ -71,14 +71,14 @@ impl Fanout {
     /// Creates the fan-out for a mirror's shards. It makes no progress until [`Fanout::run`] is polled.
     pub fn new(shards: Shards) -> Self {
         let merges = Merges::new(shards.slots().to_vec(), CREDIT);
-        let state = State { merges, hubs: Hubs::default(), is_over: false };
+        let state = State { merges, hubs: Hubs::default(), has_ended: false };
         Self {
             shards,
             state: Mutex::new(state),
             wake: Arc::new(Notify::new()),
             asks: Mutex::default(),
             frontier: watch::Sender::new(ResourceVersion::ZERO),
-            moves: Moves::default(),
+            moves: ActivityTracker::default(),
             restored: watch::Sender::new(Restore::default()),
             is_stale: AtomicBool::new(false),
         }
@@ -102,7 +102,7 @@ impl Fanout {
         let mut answers = FuturesUnordered::new();
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut lag = Lag::default();
+        let mut lag = LagDetector::default();
         loop {
             self.hear();
             let due = self.state.lock().hubs.wake_due();
@@ -132,9 +132,9 @@ impl Fanout {
             let mut state = self.state.lock();
             for said in said {
                 let outputs = match said {
-                    Said::Up(slots) => state.merges.on_session(*node, slots),
-                    Said::Node(message) => state.merges.on_node(*node, message),
-                    Said::Down => state.merges.on_session_lost(*node),
+                    SessionEvent::Up(slots) => state.merges.on_session(*node, slots),
+                    SessionEvent::Node(message) => state.merges.on_node(*node, message),
+                    SessionEvent::Down => state.merges.on_session_lost(*node),
                 };
                 self.carry(&mut state, outputs);
             }
@@ -148,15 +148,15 @@ impl Fanout {
             }
         }
         if self.frontier.send_if_modified(|known| std::mem::replace(known, frontier) != frontier) {
-            self.moves.note();
+            self.moves.record();
         }
     }
 
     async fn answer(
         &self,
-        asked: Asked,
+        asked: LogRequestId,
         request: LogRequest,
-    ) -> (Asked, Result<Statement<InterestEvent>, Unanswered>) {
+    ) -> (LogRequestId, Result<Statement<InterestEvent>, Unanswered>) {
         let answer = match self.shards.link(asked.node) {
             Some(link) => link.log(&request).await,
             None => Err(Unanswered::Empty),
@@ -165,7 +165,7 @@ impl Fanout {
     }
 
     /// Sweeps hubs, fails over from nodes that lag behind a replica, and retries failed log requests.
-    fn tick(&self, lag: &mut Lag) {
+    fn tick(&self, lag: &mut LagDetector) {
         let mut state = self.state.lock();
         state.hubs.sweep();
         let followed = state.merges.followed();
@@ -174,7 +174,7 @@ impl Fanout {
             let outputs = state.merges.avoid(node);
             self.carry(&mut state, outputs);
         }
-        let outputs = state.merges.ask_again();
+        let outputs = state.merges.retry_logs();
         self.carry(&mut state, outputs);
     }
 
@@ -200,7 +200,7 @@ impl Fanout {
         let cell = Arc::new(HubCell::new(id, interest.clone(), after));
         let listener = state.hubs.join(&cell);
         self.carry(&mut state, outputs);
-        if state.is_over {
+        if state.has_ended {
             self.end_all(&mut state);
         }
         Lease::new(self, cell, listener)
@@ -214,13 +214,13 @@ impl Fanout {
     /// Ends all current and future interests.
     pub fn end(&self) {
         let mut state = self.state.lock();
-        state.is_over = true;
+        state.has_ended = true;
         self.end_all(&mut state);
     }
 
     /// Whether [`Fanout::end`] was called.
-    pub fn is_over(&self) -> bool {
-        self.state.lock().is_over
+    pub fn has_ended(&self) -> bool {
+        self.state.lock().has_ended
     }
 
     /// Marks the mirror as stale, or as live again, and wakes its watches. They end cleanly while it is
@@ -249,13 +249,13 @@ impl Fanout {
     }
 
     /// The number of times that a shard failed over to another node.
-    pub fn moves(&self) -> u64 {
-        self.state.lock().merges.moves()
+    pub fn failovers(&self) -> u64 {
+        self.state.lock().merges.failovers()
     }
 
     /// The shards that are currently unavailable.
-    pub fn holes(&self) -> Vec<ShardIndex> {
-        self.state.lock().merges.holes()
+    pub fn unavailable_shards(&self) -> Vec<ShardIndex> {
+        self.state.lock().merges.unavailable_shards()
     }
 
     /// The number of distinct open interests.
@@ -274,8 +274,8 @@ impl Fanout {
     }
 
     /// Whether the mirror is busy or quiet.
-    pub fn pace(&self) -> Pace {
-        self.moves.pace()
+    pub fn activity(&self) -> Activity {
+        self.moves.activity()
     }
 
     /// Subscribes to restores. The value changes on a new restore and when its highest revision rises.

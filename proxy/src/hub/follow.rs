@@ -33,7 +33,7 @@ const MAX_EVENTS: usize = 256;
 
 /// A watch's cursor over the events of an interest.
 #[derive(Debug)]
-pub struct Follower {
+pub struct HubFollower {
     lease: Lease,
     cursor: ResourceVersion,
     /// The history that the cursor belongs to.
@@ -60,7 +60,7 @@ pub enum FromHub {
     Encoded(Arc<[Bytes]>),
     /// No new events.
     Nothing,
-    /// The hub cannot serve this cursor. Call [`Follower::advance`].
+    /// The hub cannot serve this cursor. Call [`HubFollower::advance`].
     Unknown,
 }
 
@@ -71,9 +71,9 @@ struct Replay {
     buffer: BTreeMap<ResourceVersion, InterestEvent>,
 }
 
-// === impl Follower ===
+// === impl HubFollower ===
 
-impl Follower {
+impl HubFollower {
     /// Creates a follower for the events after `after`, a revision of `history`.
     pub fn new(lease: Lease, after: ResourceVersion, history: Option<History>) -> Self {
         Self { lease, cursor: after, history, replay: None }
@@ -90,11 +90,11 @@ impl Follower {
     }
 
     /// Whether the watch is lagging, and so replays the shards' logs.
-    pub fn is_late(&self) -> bool {
+    pub fn is_lagging(&self) -> bool {
         self.replay.is_some()
     }
 
-    /// Whether the mirror is stale, so that the client has to resume elsewhere. [`Follower::changed`]
+    /// Whether the mirror is stale, so that the client has to resume elsewhere. [`HubFollower::changed`]
     /// resolves when it becomes so.
     pub(crate) fn is_stale(&self) -> bool {
         self.lease.is_stale()
@@ -102,7 +102,7 @@ impl Follower {
 
     /// Reads the next events from the hub, calling `encode` unless another watch has already encoded them.
     ///
-    /// The cursor advances only by events, which avoids the mirror-wide lock. Call [`Follower::advance`] to
+    /// The cursor advances only by events, which avoids the mirror-wide lock. Call [`HubFollower::advance`] to
     /// advance it to the frontier.
     pub fn read_hub(
         &mut self,
@@ -121,7 +121,7 @@ impl Follower {
                 self.lease.share(run.clone());
                 run
             }
-            Err(Read::Nothing) if !self.is_late() => return FromHub::Nothing,
+            Err(Read::Nothing) if !self.is_lagging() => return FromHub::Nothing,
             Err(Read::Nothing | Read::Behind(_) | Read::Ended(_)) => return FromHub::Unknown,
         };
         (self.cursor, self.replay) = (*run.events.end(), None);
@@ -185,7 +185,7 @@ impl Follower {
             if self.cursor < window.floor {
                 return false;
             }
-            (self.lease, self.replay) = (self.lease.again(), None);
+            (self.lease, self.replay) = (self.lease.renew(), None);
             return true;
         }
         false
@@ -242,3 +242,6 @@ impl Follower {
         Ok(events)
     }
 }
+
+#[doc(hidden)]
+pub use self::HubFollower as Follower;

@@ -14,7 +14,7 @@ const MAX_STEPS: u32 = 10;
 
 /// The lag of each followed node.
 #[derive(Debug, Default)]
-pub struct Lag(BTreeMap<NodeIndex, Behind>);
+pub struct LagDetector(BTreeMap<NodeIndex, Behind>);
 
 /// A node's lag behind a replica.
 #[derive(Clone, Copy, Debug)]
@@ -26,9 +26,9 @@ struct Behind {
     steps: u32,
 }
 
-// === impl Lag ===
+// === impl LagDetector ===
 
-impl Lag {
+impl LagDetector {
     /// Takes each followed node with its revision and that of its shard's furthest replica. Returns the nodes
     /// to fail over from.
     pub fn step(&mut self, followed: Vec<(NodeIndex, ResourceVersion, ResourceVersion)>) -> Vec<NodeIndex> {
@@ -53,6 +53,9 @@ impl Lag {
     }
 }
 
+#[doc(hidden)]
+pub use self::LagDetector as Lag;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -63,7 +66,7 @@ mod tests {
 
     #[test]
     fn a_node_that_stalls_while_a_replica_advances_lags() {
-        let mut lag = Lag::default();
+        let mut lag = LagDetector::default();
         let left = (1..40).map(|at| (at, lag.step(vec![(NodeIndex(0), rv(at.min(5)), rv(at))])));
         let first = left.filter(|(_, left)| !left.is_empty()).map(|(at, _)| at).next();
         assert_eq!(first, Some(5 + 1 + u64::from(MAX_STEPS)));
@@ -71,7 +74,7 @@ mod tests {
 
     #[test]
     fn a_node_that_is_always_a_little_behind_is_kept() {
-        let mut lag = Lag::default();
+        let mut lag = LagDetector::default();
         for at in 10..500 {
             assert!(lag.step(vec![(NodeIndex(0), rv(at - 7), rv(at))]).is_empty(), "{at}");
         }
@@ -79,7 +82,7 @@ mod tests {
 
     #[test]
     fn no_node_lags_in_an_idle_cluster() {
-        let mut lag = Lag::default();
+        let mut lag = LagDetector::default();
         for _ in 0..500 {
             assert!(lag.step(vec![(NodeIndex(0), rv(3), rv(9))]).is_empty());
         }

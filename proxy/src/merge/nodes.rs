@@ -51,7 +51,7 @@ impl Nodes {
         self.shards.iter().enumerate().map(|(index, slots)| (ShardIndex(index), *slots))
     }
 
-    pub(super) fn moves(&self) -> u64 {
+    pub(super) fn failovers(&self) -> u64 {
         self.moves
     }
 

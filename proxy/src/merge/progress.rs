@@ -11,12 +11,12 @@ use super::{Merges, NodeIndex, ShardIndex};
 
 impl Merges {
     /// The number of times that a shard failed over to another node.
-    pub fn moves(&self) -> u64 {
-        self.nodes.moves()
+    pub fn failovers(&self) -> u64 {
+        self.nodes.failovers()
     }
 
     /// The shards that are currently unavailable.
-    pub fn holes(&self) -> Vec<ShardIndex> {
+    pub fn unavailable_shards(&self) -> Vec<ShardIndex> {
         let shards = self.nodes.shards().map(|(shard, _)| shard);
         shards.filter(|shard| self.nodes.serving(*shard).next().is_none()).collect()
     }

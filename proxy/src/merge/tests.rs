@@ -64,8 +64,8 @@ fn released(outputs: &[Output]) -> Vec<u64> {
     events.flatten().collect()
 }
 
-fn asked(node: usize, interest: InterestId, shard: usize) -> Asked {
-    Asked { node: NodeIndex(node), interest, shard: ShardIndex(shard) }
+fn asked(node: usize, interest: InterestId, shard: usize) -> LogRequestId {
+    LogRequestId { node: NodeIndex(node), interest, shard: ShardIndex(shard) }
 }
 
 fn everything() -> Arc<Interest> {
@@ -190,7 +190,7 @@ fn a_node_that_lacks_its_announced_slots_is_not_a_replica() {
     let mut merges = merges(2, 9);
     let (_, open) = live(&mut merges, 1);
     merges.on_node(NodeIndex(1), FromNode::NotMine(open[1]));
-    assert_eq!((merges.holes(), merges.len()), (vec![ShardIndex(1)], 1), "the interest waits");
+    assert_eq!((merges.unavailable_shards(), merges.len()), (vec![ShardIndex(1)], 1), "the interest waits");
     merges.check(0);
 }
 
@@ -201,10 +201,10 @@ fn the_frontier_decreases_only_on_a_restore() {
     assert_eq!(merges.frontier(), rv(0));
     merges.on_session(NodeIndex(0), shards[0]);
     merges.on_node(NodeIndex(0), said(0, 50, &[]));
-    assert_eq!((merges.frontier(), merges.holes()), (rv(0), vec![ShardIndex(1)]));
+    assert_eq!((merges.frontier(), merges.unavailable_shards()), (rv(0), vec![ShardIndex(1)]));
     merges.on_session(NodeIndex(1), shards[1]);
     merges.on_node(NodeIndex(1), said(0, 40, &[]));
-    assert_eq!((merges.frontier(), merges.holes()), (rv(40), Vec::new()));
+    assert_eq!((merges.frontier(), merges.unavailable_shards()), (rv(40), Vec::new()));
     let (id, _) = live(&mut merges, 40);
     merges.on_session(NodeIndex(1), shards[1]);
     merges.on_node(NodeIndex(1), said(0, 30, &[]));
@@ -225,7 +225,7 @@ fn the_frontier_decreases_only_on_a_restore() {
     // A node that has missed the restore cannot serve. A repeated report of it has no effect.
     merges.on_node(NodeIndex(1), said(30, 60, &[]));
     merges.on_node(NodeIndex(0), said(0, 7, &[]));
-    assert_eq!((merges.frontier(), merges.holes()), (rv(0), vec![ShardIndex(1)]));
+    assert_eq!((merges.frontier(), merges.unavailable_shards()), (rv(0), vec![ShardIndex(1)]));
     let outputs =
         merges.on_node(NodeIndex(1), FromNode::Restored { highest: rv(60), history: History::new(1) });
     let why = "clients may have seen this node's frontier";
@@ -237,7 +237,7 @@ fn the_frontier_decreases_only_on_a_restore() {
         merges.on_node(NodeIndex(1), FromNode::Restored { highest: rv(60), history: History::new(1) });
     assert!(outputs.is_empty(), "{outputs:?}");
     merges.on_node(NodeIndex(1), said(0, 8, &[]));
-    assert_eq!((merges.frontier(), merges.holes()), (rv(7), Vec::new()));
+    assert_eq!((merges.frontier(), merges.unavailable_shards()), (rv(7), Vec::new()));
 }
 
 #[test]
@@ -261,7 +261,7 @@ fn a_range_fails_over_to_a_replica_from_its_own_position() {
     let outputs = merges.on_session_lost(NodeIndex(0));
     let moved = opens(&outputs);
     assert_eq!(moved.len(), 1, "one range has moved: {outputs:?}");
-    assert_eq!((moved[0].0, merges.moves()), (NodeIndex(2), 1));
+    assert_eq!((moved[0].0, merges.failovers()), (NodeIndex(2), 1));
     // The replica is behind. Its events up to 9 are duplicates, and the buffered event is released once.
     merges.on_node(NodeIndex(2), FromNode::Live { id: moved[0].1.id, at: rv(3) });
     assert_eq!(released(&merges.on_node(NodeIndex(2), said(3, 8, &[(5, moved[0].1.id)]))), [0; 0]);
@@ -327,7 +327,7 @@ fn an_interest_waits_for_a_shard_without_a_node() {
     let mut merges = merges(2, 9);
     let (id, _) = live(&mut merges, 1);
     assert!(merges.on_session_lost(NodeIndex(1)).is_empty());
-    assert_eq!((merges.holes(), merges.frontier_of(id)), (vec![ShardIndex(1)], Some(rv(1))));
+    assert_eq!((merges.unavailable_shards(), merges.frontier_of(id)), (vec![ShardIndex(1)], Some(rv(1))));
     let outputs = merges.on_session(NodeIndex(7), SlotSet::of_shard(1, 2));
     assert!(outputs.is_empty(), "it may hold nothing: {outputs:?}");
     assert_eq!(opens(&merges.on_node(NodeIndex(7), said(0, 5, &[])))[0].0, NodeIndex(7));

@@ -22,7 +22,7 @@ pub struct InterestId(pub u64);
 
 /// Identifies a log request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Asked {
+pub struct LogRequestId {
     /// The node to send it to.
     pub node: NodeIndex,
     /// The interest.
@@ -48,7 +48,7 @@ pub enum Output {
     /// Send a message on the session of a node.
     Send(NodeIndex, ToNode),
     /// Request a node's log and pass the response to [`Merges::on_log`].
-    AskLog(Asked, LogRequest),
+    AskLog(LogRequestId, LogRequest),
     /// Deliver these events to an interest's watches.
     Release(InterestId, Vec<InterestEvent>),
     /// The interest has ended.

@@ -97,7 +97,7 @@ impl Mirrors {
         stop.cancel();
         entry.health.send_replace(Health::Live);
         if let Backing::Nodes(peers) = &self.backing {
-            peers.all().iter().for_each(|peer| peer.forget(id));
+            peers.all().iter().for_each(|peer| peer.detach(id));
         }
         let why = ended?;
         info!(resource = %id, ?why, "mirror ended");

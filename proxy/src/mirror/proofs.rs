@@ -8,7 +8,7 @@ use prometheus_client::metrics::{counter::Counter, family::Family, histogram::Hi
 use prometheus_client::registry::Registry;
 use weir_core::GroupResource;
 
-use crate::hub::activity::Pace;
+use crate::hub::activity::Activity;
 
 /// Latency histogram buckets in seconds. The last is upstream's own timeout for reaching a revision.
 const SECONDS: [f64; 12] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 3.0];
@@ -144,11 +144,11 @@ impl Proofs {
     }
 
     /// Records a request's outcome and how long it waited for a proof.
-    pub fn count(&self, outcome: Outcome, pace: Pace, waited: Duration) {
+    pub fn count(&self, outcome: Outcome, pace: Activity, waited: Duration) {
         let label = [
             ("resource", self.resource.clone()),
             ("proof", outcome.word().to_owned()),
-            ("pace", pace.word().to_owned()),
+            ("pace", pace.label().to_owned()),
         ];
         self.metrics.proofs.get_or_create(&label).inc();
         self.metrics.seconds.get_or_create(&label).observe(waited.as_secs_f64());
@@ -165,8 +165,8 @@ mod tests {
         let mut registry = Registry::default();
         metrics.register(&mut registry);
         let maps = metrics.of(&GroupResource::parse("gauges.metering.test"));
-        maps.count(Outcome::Proved(Proof::CatchUp), Pace::Quiet, Duration::from_millis(300));
-        maps.count(Outcome::Passed, Pace::Busy, Duration::from_millis(500));
+        maps.count(Outcome::Proved(Proof::CatchUp), Activity::Quiet, Duration::from_millis(300));
+        maps.count(Outcome::Passed, Activity::Busy, Duration::from_millis(500));
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
         let caught_up = r#"{resource="gauges.metering.test",proof="catch-up",pace="quiet"}"#;

@@ -258,7 +258,7 @@ impl Mirrors {
     pub fn has_hole(&self) -> bool {
         match &self.backing {
             Backing::Local { .. } => false,
-            Backing::Nodes(peers) => !peers.holes().is_empty(),
+            Backing::Nodes(peers) => !peers.unavailable_shards().is_empty(),
         }
     }
 

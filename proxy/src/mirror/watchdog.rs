@@ -60,7 +60,7 @@ impl Watchdog {
     }
 
     fn content(&self) -> Content {
-        if matches!(&self.feeds, Feeds::Nodes(peers) if !peers.holes().is_empty()) {
+        if matches!(&self.feeds, Feeds::Nodes(peers) if !peers.unavailable_shards().is_empty()) {
             return Content::MissingShard;
         }
         let frontier = *self.fanout.frontier().borrow();

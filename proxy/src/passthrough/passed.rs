@@ -3,7 +3,7 @@
 
 /// The reason why a request is passed through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Passed {
+pub enum PassReason {
     /// The request is not a get, list or watch of a resource.
     NotARead,
     /// The request is a protocol upgrade.
@@ -34,9 +34,9 @@ pub enum Passed {
     Audit,
 }
 
-// === impl Passed ===
+// === impl PassReason ===
 
-impl Passed {
+impl PassReason {
     /// The reason in a few words.
     pub fn reason(self) -> &'static str {
         self.answered_by().strip_prefix("passed; ").unwrap_or_default()

@@ -215,7 +215,7 @@ async fn read_from(life: &Lifecycle, first: RequestBody) -> (Scripted, PassedBod
     let passthrough = Passthrough::new(scripted::upstream(life, urls).await, life.clone());
     let client = Request::get("/").body(()).unwrap().into_parts().0;
     let answer =
-        within(passthrough.read_for(&client, ("/api/v1/configmaps", "application/json"))).await.unwrap();
+        within(passthrough.get_as_client(&client, "/api/v1/configmaps", "application/json")).await.unwrap();
     (upstream, answer.into_body())
 }
 

@@ -13,26 +13,26 @@ use tracing::debug;
 use weir_daemon::Lifecycle;
 use weir_upstream::ForwardedBody;
 
-use crate::drain::Client;
+use crate::drain::DrainGuard;
 
 /// The two ends of a tunnel.
 pub(super) struct Ends {
     pub(super) client: OnUpgrade,
     pub(super) upstream: OnUpgrade,
     /// The upstream permit, the drain guard and the client connection's permits.
-    pub(super) held: (ForwardedBody, Client, Option<Seat>),
+    pub(super) held: (ForwardedBody, DrainGuard, Option<ConnectionPermits>),
 }
 
 /// The permits of a client connection. Each request carries a clone, because an upgrade turns the connection
 /// into a tunnel that must keep them.
 #[derive(Clone, Debug)]
-pub struct Seat {
+pub struct ConnectionPermits {
     _held: Arc<dyn Any + Send + Sync>,
 }
 
-// === impl Seat ===
+// === impl ConnectionPermits ===
 
-impl Seat {
+impl ConnectionPermits {
     /// Keeps `held` alive until the last clone is dropped.
     pub fn new(held: impl Any + Send + Sync) -> Self {
         Self { _held: Arc::new(held) }

@@ -12,7 +12,7 @@ const MAX_SILENT: u32 = 4;
 
 /// The message count and silent steps of each node.
 #[derive(Debug, Default)]
-pub struct Pace {
+pub struct LivenessCheck {
     nodes: BTreeMap<usize, Heard>,
 }
 
@@ -22,9 +22,9 @@ struct Heard {
     silent: u32,
 }
 
-// === impl Pace ===
+// === impl LivenessCheck ===
 
-impl Pace {
+impl LivenessCheck {
     /// Takes each connected node's total message count and returns the hung nodes.
     pub fn step(&mut self, beats: impl IntoIterator<Item = (usize, u64)>) -> Vec<usize> {
         let beats: BTreeMap<usize, u64> = beats.into_iter().collect();
@@ -49,15 +49,18 @@ impl Pace {
     }
 }
 
+#[doc(hidden)]
+pub use self::LivenessCheck as Pace;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_node_that_is_silent_while_others_send_is_hung_after_some_steps() {
-        let mut pace = Pace::default();
+        let mut liveness = LivenessCheck::default();
         for step in 0..20 {
-            let hanging = pace.step([(0, step), (1, step.min(5)), (2, step)]);
+            let hanging = liveness.step([(0, step), (1, step.min(5)), (2, step)]);
             let expected = step >= 5 + u64::from(MAX_SILENT);
             assert_eq!(hanging.contains(&1), expected, "step {step}");
             assert!(!hanging.contains(&0) && !hanging.contains(&2));
@@ -66,22 +69,22 @@ mod tests {
 
     #[test]
     fn no_node_is_hung_when_all_are_silent() {
-        let mut pace = Pace::default();
+        let mut liveness = LivenessCheck::default();
         for _ in 0..50 {
-            assert!(pace.step([(0, 7), (1, 7), (2, 7)]).is_empty());
+            assert!(liveness.step([(0, 7), (1, 7), (2, 7)]).is_empty());
         }
-        assert!(pace.step([(0, 8), (1, 7), (2, 7)]).is_empty(), "one of two others is too few");
+        assert!(liveness.step([(0, 8), (1, 7), (2, 7)]).is_empty(), "one of two others is too few");
     }
 
     #[test]
     fn a_lone_node_is_never_hung_and_a_new_one_gets_a_grace_period() {
-        let mut pace = Pace::default();
+        let mut liveness = LivenessCheck::default();
         for _ in 0..50 {
-            assert!(pace.step([(0, 7)]).is_empty());
+            assert!(liveness.step([(0, 7)]).is_empty());
         }
         for step in 0..u64::from(MAX_SILENT) {
-            assert!(pace.step([(0, 8 + step), (1, 0)]).is_empty(), "step {step}");
+            assert!(liveness.step([(0, 8 + step), (1, 0)]).is_empty(), "step {step}");
         }
-        assert_eq!(pace.step([(0, 100), (1, 0)]), [1]);
+        assert_eq!(liveness.step([(0, 100), (1, 0)]), [1]);
     }
 }

@@ -98,7 +98,7 @@ impl Peer {
     }
 
     /// The number of messages received.
-    pub fn beats(&self) -> u64 {
+    pub fn messages_received(&self) -> u64 {
         self.beats.load(Ordering::Relaxed)
     }
 
@@ -140,7 +140,7 @@ impl Peer {
     }
 
     /// Detaches a mirror that the proxy no longer needs.
-    pub fn forget(&self, id: &MirrorId) {
+    pub fn detach(&self, id: &MirrorId) {
         let mut state = self.state.lock();
         state.mirrors.remove(id);
         let number = state.numbers.iter().find(|(_, mirror)| mirror.id() == id);

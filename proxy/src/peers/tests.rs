@@ -25,30 +25,34 @@ const UNKNOWN: [u8; 3] = [0xc0, 0x3e, 0x01];
 async fn a_session_outlives_its_nodes_membership() {
     let (peers, lifecycle) = peers(2);
     let (first, second) = (Node::start(), Node::start());
-    let mut pace = Pace::default();
-    assert_eq!(peers.holes(), [0, 1]);
+    let mut liveness = LivenessCheck::default();
+    assert_eq!(peers.unavailable_shards(), [0, 1]);
     peers.follow(std::slice::from_ref(&first.address));
     let session = first.welcome(shard(0)).await;
     until("the first is there", || peers.sessions_up() == 1).await;
-    assert_eq!(peers.holes(), [1]);
+    assert_eq!(peers.unavailable_shards(), [1]);
     let mut changed = peers.changed();
     peers.follow(&[first.address.clone(), second.address.clone()]);
     assert!(changed.has_changed().unwrap());
     changed.mark_unchanged();
     let _other = second.welcome(shard(1)).await;
-    until("the second is there", || peers.holes().is_empty()).await;
+    until("the second is there", || peers.unavailable_shards().is_empty()).await;
     peers.follow(std::slice::from_ref(&second.address));
     changed.mark_unchanged();
-    peers.compare(&mut pace);
-    assert_eq!((peers.all().len(), peers.holes()), (2, Vec::new()), "the connected node is kept");
+    peers.compare(&mut liveness);
+    assert_eq!(
+        (peers.all().len(), peers.unavailable_shards()),
+        (2, Vec::new()),
+        "the connected node is kept"
+    );
     drop(session);
     until("the first is gone", || peers.sessions_up() == 1).await;
-    peers.compare(&mut pace);
+    peers.compare(&mut liveness);
     assert!(changed.has_changed().unwrap());
-    assert_eq!((peers.all().len(), peers.holes(), peers.sessions_lost()), (1, vec![0], 1));
+    assert_eq!((peers.all().len(), peers.unavailable_shards(), peers.sessions_lost()), (1, vec![0], 1));
     peers.follow(&[first.address.clone(), second.address.clone()]);
     let _again = first.welcome(shard(0)).await;
-    until("the first is back", || peers.holes().is_empty()).await;
+    until("the first is back", || peers.unavailable_shards().is_empty()).await;
     let indices: Vec<_> = peers.all().iter().map(|peer| peer.index()).collect();
     assert!(indices.contains(&1) && indices.contains(&2), "a number is not used again: {indices:?}");
     lifecycle.stop(StopCause::Asked);
@@ -63,10 +67,10 @@ async fn ds01_a_node_that_reconnects_with_other_slots_no_longer_serves_the_old_o
         let session = node.welcome(slots).await;
         until("a session", || peers.all()[0].slots() == Some(slots)).await;
         let holes: Vec<_> = (0..2).filter(|index| !slots.covers(&shard(*index))).collect();
-        assert_eq!(peers.holes(), holes);
+        assert_eq!(peers.unavailable_shards(), holes);
         drop(session);
         until("no session", || peers.sessions_up() == 0).await;
-        assert_eq!(peers.holes(), [0, 1]);
+        assert_eq!(peers.unavailable_shards(), [0, 1]);
     }
     lifecycle.stop(StopCause::Asked);
 }
@@ -114,14 +118,14 @@ async fn ds09_unknown_fields_from_a_newer_node_are_ignored() {
         said += 1;
     }
     assert!(said > 3, "golden messages of the previous release");
-    until("all is heard", || peers.all()[0].beats() == said).await;
+    until("all is heard", || peers.all()[0].messages_received() == said).await;
     assert_eq!((peers.sessions_up(), peers.sessions_lost()), (1, 0));
     lifecycle.stop(StopCause::Asked);
 }
 
 /// Sends one heartbeat on each session and waits until all are received.
 async fn beat(peers: &Peers, sessions: &[&Session]) {
-    let heard = |peers: &Peers| peers.all().iter().map(|peer| peer.beats()).sum::<u64>();
+    let heard = |peers: &Peers| peers.all().iter().map(|peer| peer.messages_received()).sum::<u64>();
     let goal = heard(peers) + sessions.len() as u64;
     for session in sessions {
         session.beat().await;
@@ -133,7 +137,7 @@ async fn beat(peers: &Peers, sessions: &[&Session]) {
 async fn a_silent_node_is_disconnected_only_while_others_send_heartbeats() {
     let (peers, lifecycle) = peers(1);
     let nodes = [Node::start(), Node::start(), Node::start()];
-    let mut pace = Pace::default();
+    let mut liveness = LivenessCheck::default();
     let addresses: Vec<_> = nodes.iter().map(|node| node.address.clone()).collect();
     peers.follow(&addresses);
     let mut sessions = Vec::new();
@@ -142,7 +146,7 @@ async fn a_silent_node_is_disconnected_only_while_others_send_heartbeats() {
     }
     until("three sessions", || peers.sessions_up() == 3).await;
     for _ in 0..30 {
-        peers.compare(&mut pace);
+        peers.compare(&mut liveness);
     }
     beat(&peers, &sessions.iter().collect::<Vec<_>>()).await;
     assert_eq!((peers.sessions_up(), peers.sessions_lost()), (3, 0), "all nodes were silent");
@@ -151,7 +155,7 @@ async fn a_silent_node_is_disconnected_only_while_others_send_heartbeats() {
         assert!(steps < 40, "the silent node is disconnected eventually");
         steps += 1;
         beat(&peers, &[&sessions[0], &sessions[1]]).await;
-        peers.compare(&mut pace);
+        peers.compare(&mut liveness);
         tokio::task::yield_now().await;
     }
     assert!(steps >= 4, "not at the first silence: {steps}");

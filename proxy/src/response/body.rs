@@ -13,7 +13,7 @@ use weir_upstream::BoxError;
 
 pub use self::segments::Segments;
 use crate::audit::context::Trail;
-use crate::auth::Standing;
+use crate::auth::WatchGrant;
 use crate::flow_control::Served;
 use crate::flow_control::fallback::Place;
 use crate::mirror::usage::InUse;
@@ -40,7 +40,7 @@ pub struct Held {
     /// Marks the mirror as in use.
     pub mirror: Option<InUse>,
     /// The watch grant. Losing it ends the body between two chunks.
-    pub standing: Option<Standing>,
+    pub standing: Option<WatchGrant>,
     /// The audit context, which logs the end of the response when dropped.
     pub audit: Option<Box<Trail>>,
 }
@@ -140,6 +140,6 @@ impl Body for ProxyBody {
 impl Held {
     /// Whether the watch grant was revoked. If not, registers the waker for revocation.
     fn is_lost(&mut self, context: &mut Context<'_>) -> bool {
-        self.standing.as_mut().is_some_and(|standing| standing.poll_lost(context).is_ready())
+        self.standing.as_mut().is_some_and(|standing| standing.poll_revoked(context).is_ready())
     }
 }

@@ -12,7 +12,7 @@ use weir_core::status::DEADLINE_BODY;
 use super::body::ProxyBody;
 use crate::auth::Permit;
 use crate::mirror::proofs::Proof;
-use crate::passthrough::Passed;
+use crate::passthrough::PassReason;
 use crate::request;
 
 /// The header that names the source of a response.
@@ -68,9 +68,9 @@ pub fn over_deadline() -> Response<ProxyBody> {
 }
 
 /// The error for a request with a shard selector that would otherwise be passed through.
-pub(crate) fn shards_unpassed(why: Passed) -> Status {
+pub(crate) fn shards_unpassed(why: PassReason) -> Status {
     match why {
-        Passed::Loading | Passed::Freshness | Passed::NotReached => busy(
+        PassReason::Loading | PassReason::Freshness | PassReason::NotReached => busy(
             "shardSelector is answered from a mirror only, which cannot answer this yet; resourceVersion=0 takes what it has",
         ),
         why => request::shards_unserved(why.reason()),

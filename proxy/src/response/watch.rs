@@ -19,11 +19,11 @@ use weir_upstream::BoxError;
 use super::body::{ProxyBody, Segments};
 use super::gzip::Members;
 use super::initial::Initial;
-use crate::drain::Turn;
+use crate::drain::DrainDeadline;
 use crate::flow_control::cpu::coop;
 use crate::flow_control::{Bill, Guest};
 use crate::hub::Coding;
-use crate::hub::follow::{Follower, FromHub, Next};
+use crate::hub::follow::{FromHub, HubFollower, Next};
 pub use frames::Frames;
 
 /// The contents and deadline of a watch.
@@ -35,13 +35,13 @@ pub struct WatchPlan {
     /// Whether a bookmark marks the end of the initial events.
     pub has_end_bookmark: bool,
     /// The source of subsequent events.
-    pub follower: Follower,
+    pub follower: HubFollower,
     /// The bookmark template, if the client allows bookmarks.
     pub bookmarks: Option<BookmarkTemplate>,
     /// The time at which the watch ends.
     pub deadline: Instant,
     /// The drain deadline, which ends the watch at shutdown.
-    pub turn: Turn,
+    pub turn: DrainDeadline,
 }
 
 /// A watch that is being sent.
@@ -127,7 +127,7 @@ impl Sending {
             if self.plan.initial.is_some() {
                 return Box::pin(self.state()).await;
             }
-            if self.plan.turn.has_come() || self.plan.follower.is_stale() {
+            if self.plan.turn.has_passed() || self.plan.follower.is_stale() {
                 return Ok(self.leave());
             }
             let owes_bookmark = self.next_bookmark.is_some_and(|due| due <= now);
@@ -178,7 +178,7 @@ impl Sending {
     /// lagging watch first waits for a replay permit.
     async fn advance(&mut self) -> Option<Next> {
         let WatchPlan { follower, turn, deadline, .. } = &mut self.plan;
-        let guest = self.guest.as_ref().filter(|_| follower.is_late());
+        let guest = self.guest.as_ref().filter(|_| follower.is_lagging());
         let next = async {
             let _late = OptionFuture::from(guest.map(Guest::late)).await;
             follower.advance().await
@@ -186,7 +186,7 @@ impl Sending {
         tokio::select! {
             biased;
             next = next => Some(next),
-            () = turn.come() => None,
+            () = turn.wait() => None,
             () = sleep_until(*deadline) => None,
         }
     }
@@ -196,11 +196,11 @@ impl Sending {
         let WatchPlan { follower, turn, deadline, .. } = &mut self.plan;
         if follower.poll_changed(context).is_ready()
             || follower.is_stale()
-            || turn.poll_called(context).is_ready()
+            || turn.poll_changed(context).is_ready()
         {
             return Poll::Ready(());
         }
-        let wake = [self.next_bookmark, turn.moment()].into_iter().flatten().fold(*deadline, Instant::min);
+        let wake = [self.next_bookmark, turn.instant()].into_iter().flatten().fold(*deadline, Instant::min);
         if self.alarm.deadline() != wake {
             self.alarm.as_mut().reset(wake);
         }
@@ -223,7 +223,7 @@ impl Sending {
         let Some(initial) = &mut self.plan.initial else { return Ok(Some(piece)) };
         let objects = tokio::select! {
             biased;
-            () = self.plan.turn.latest() => return Ok(None),
+            () = self.plan.turn.wait_final() => return Ok(None),
             objects = initial.next() => objects?,
         };
         let is_end = objects.is_empty();

@@ -8,7 +8,7 @@ use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::auth::caller::CallerKey;
+use super::CallerKey;
 
 /// 20,000 × ~80 bytes = 1.6 MB. The least recently used caller is evicted.
 const MAX_CALLERS: NonZeroUsize = NonZeroUsize::new(20_000).expect("it is not zero");

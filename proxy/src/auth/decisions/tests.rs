@@ -11,33 +11,33 @@ use super::*;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A cache that is queried for one key, and the number of reviews sent.
-struct Asking(Decisions, AtomicUsize);
+struct Asking(DecisionCache, AtomicUsize);
 
 impl Asking {
     fn new() -> Self {
-        Self(Decisions::new(DecisionLimits::default(), DecisionMetrics::default()), AtomicUsize::new(0))
+        Self(DecisionCache::new(DecisionLimits::default(), DecisionMetrics::default()), AtomicUsize::new(0))
     }
 
-    async fn decide(&self, answer: Reviewed) -> Reviewed {
+    async fn decide(&self, answer: ReviewOutcome) -> ReviewOutcome {
         self.said(answer, None).await.reviewed
     }
 
-    async fn said(&self, answer: Reviewed, reason: Option<&str>) -> Verdict {
+    async fn said(&self, answer: ReviewOutcome, reason: Option<&str>) -> Verdict {
         let said = said(answer, reason);
         let review = async move {
             self.1.fetch_add(1, Ordering::Relaxed);
             tokio::task::yield_now().await;
             said
         };
-        self.0.decide((self.question(), || self.caller()), || review.boxed()).await
+        self.0.get_or_review(self.question(), || self.caller(), || review.boxed()).await
     }
 
     fn caller(&self) -> CallerKey {
-        self.0.caller(&"token")
+        self.0.caller_key(&"token")
     }
 
-    fn question(&self) -> Question {
-        self.0.question(&("token", "list", "pods"))
+    fn question(&self) -> DecisionKey {
+        self.0.key(&("token", "list", "pods"))
     }
 
     /// The number of decisions from this source.
@@ -50,63 +50,69 @@ impl Asking {
     }
 }
 
-fn said(reviewed: Reviewed, reason: Option<&str>) -> Said {
-    Said { reviewed, reason: reason.map(Into::into) }
+fn said(reviewed: ReviewOutcome, reason: Option<&str>) -> ReviewResult {
+    ReviewResult { reviewed, reason: reason.map(Into::into) }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_reason_lasts_as_long_as_its_decision() {
     let asking = Asking::new();
-    let reason = async || asking.said(Reviewed::Denied, None).await.reason;
+    let reason = async || asking.said(ReviewOutcome::Denied, None).await.reason;
     assert_eq!(
-        asking.said(Reviewed::Allowed, Some("bound by a")).await.reason.as_deref(),
+        asking.said(ReviewOutcome::Allowed, Some("bound by a")).await.reason.as_deref(),
         Some("bound by a")
     );
     // Periodic reauthorization keeps the entry alive for over an hour.
     for _ in 0..1_000 {
         advance(4 * SECOND).await;
-        asking.0.learn(asking.question(), said(Reviewed::Allowed, Some("bound by b")), Instant::now()).await;
+        asking
+            .0
+            .learn(asking.question(), said(ReviewOutcome::Allowed, Some("bound by b")), Instant::now())
+            .await;
     }
     assert_eq!(reason().await.as_deref(), Some("bound by b"));
     for _ in 0..299 {
         advance(SECOND).await;
-        let verdict = asking.said(Reviewed::Unreachable, None).await;
-        assert_eq!((verdict.reviewed, verdict.reason.as_deref()), (Reviewed::Allowed, Some("bound by b")));
+        let verdict = asking.said(ReviewOutcome::Unreachable, None).await;
+        assert_eq!(
+            (verdict.reviewed, verdict.reason.as_deref()),
+            (ReviewOutcome::Allowed, Some("bound by b"))
+        );
     }
     advance(5 * SECOND).await;
     assert_eq!(reason().await, None, "a denial has no reason");
-    asking.0.learn(asking.question(), said(Reviewed::Allowed, None), Instant::now()).await;
+    asking.0.learn(asking.question(), said(ReviewOutcome::Allowed, None), Instant::now()).await;
     assert_eq!(reason().await, None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_unneeded_reason_is_not_kept() {
     let asking = Asking::new();
-    asking.decide(Reviewed::Allowed).await;
-    asking.0.learn(asking.question(), said(Reviewed::Allowed, Some("bound by a")), Instant::now()).await;
-    assert_eq!(asking.said(Reviewed::Denied, None).await.reason, None);
+    asking.decide(ReviewOutcome::Allowed).await;
+    asking.0.learn(asking.question(), said(ReviewOutcome::Allowed, Some("bound by a")), Instant::now()).await;
+    assert_eq!(asking.said(ReviewOutcome::Denied, None).await.reason, None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_allow_is_cached_for_five_seconds_and_a_denial_for_one() {
     let asking = Asking::new();
-    assert_eq!(asking.decide(Reviewed::Allowed).await, Reviewed::Allowed);
+    assert_eq!(asking.decide(ReviewOutcome::Allowed).await, ReviewOutcome::Allowed);
     advance(4 * SECOND).await;
-    assert_eq!(asking.decide(Reviewed::Denied).await, Reviewed::Allowed);
+    assert_eq!(asking.decide(ReviewOutcome::Denied).await, ReviewOutcome::Allowed);
     advance(SECOND).await;
-    assert_eq!(asking.decide(Reviewed::Denied).await, Reviewed::Denied);
-    assert_eq!(asking.decide(Reviewed::Allowed).await, Reviewed::Denied);
+    assert_eq!(asking.decide(ReviewOutcome::Denied).await, ReviewOutcome::Denied);
+    assert_eq!(asking.decide(ReviewOutcome::Allowed).await, ReviewOutcome::Denied);
     assert_eq!(asking.times(), 2);
     advance(SECOND).await;
-    assert_eq!((asking.decide(Reviewed::Allowed).await, asking.times()), (Reviewed::Allowed, 3));
+    assert_eq!((asking.decide(ReviewOutcome::Allowed).await, asking.times()), (ReviewOutcome::Allowed, 3));
     assert_eq!((asking.counted(How::Asked), asking.counted(How::Remembered)), (3, 2));
 }
 
 #[tokio::test]
 async fn concurrent_requests_share_one_review() {
     let asking = Asking::new();
-    let decided = join_all((0..100).map(|_| asking.decide(Reviewed::Allowed))).await;
-    assert!(decided.iter().all(|decided| *decided == Reviewed::Allowed));
+    let decided = join_all((0..100).map(|_| asking.decide(ReviewOutcome::Allowed))).await;
+    assert!(decided.iter().all(|decided| *decided == ReviewOutcome::Allowed));
     assert_eq!(asking.times(), 1);
     assert_eq!((asking.counted(How::Asked), asking.counted(How::Shared)), (1, 99));
 }
@@ -114,113 +120,122 @@ async fn concurrent_requests_share_one_review() {
 #[tokio::test]
 async fn a_kubelets_denial_is_shared_but_not_cached() {
     let asking = Asking::new();
-    let decided = join_all((0..10).map(|_| asking.decide(Reviewed::DeniedNow))).await;
-    assert!(decided.iter().all(|decided| *decided == Reviewed::DeniedNow));
+    let decided = join_all((0..10).map(|_| asking.decide(ReviewOutcome::DeniedNow))).await;
+    assert!(decided.iter().all(|decided| *decided == ReviewOutcome::DeniedNow));
     assert_eq!(asking.times(), 1);
-    assert_eq!((asking.decide(Reviewed::Allowed).await, asking.times()), (Reviewed::Allowed, 2));
+    assert_eq!((asking.decide(ReviewOutcome::Allowed).await, asking.times()), (ReviewOutcome::Allowed, 2));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_reauthorization_updates_the_cache() {
     let asking = Asking::new();
-    assert_eq!(asking.decide(Reviewed::Allowed).await, Reviewed::Allowed);
-    let question = asking.0.question(&("token", "list", "pods"));
-    asking.0.learn(question, said(Reviewed::DeniedNow, None), Instant::now()).await;
-    assert_eq!((asking.decide(Reviewed::Denied).await, asking.times()), (Reviewed::Denied, 2));
-    asking.0.learn(question, said(Reviewed::Allowed, None), Instant::now()).await;
-    assert_eq!((asking.decide(Reviewed::Denied).await, asking.times()), (Reviewed::Allowed, 2));
+    assert_eq!(asking.decide(ReviewOutcome::Allowed).await, ReviewOutcome::Allowed);
+    let question = asking.0.key(&("token", "list", "pods"));
+    asking.0.learn(question, said(ReviewOutcome::DeniedNow, None), Instant::now()).await;
+    assert_eq!((asking.decide(ReviewOutcome::Denied).await, asking.times()), (ReviewOutcome::Denied, 2));
+    asking.0.learn(question, said(ReviewOutcome::Allowed, None), Instant::now()).await;
+    assert_eq!((asking.decide(ReviewOutcome::Denied).await, asking.times()), (ReviewOutcome::Allowed, 2));
 }
 
 #[tokio::test]
 async fn a_cancelled_review_is_retried_by_the_next_request() {
     let asking = Asking::new();
-    assert!(asking.decide(Reviewed::Allowed).now_or_never().is_none());
-    assert_eq!((asking.decide(Reviewed::Denied).await, asking.times()), (Reviewed::Denied, 2));
+    assert!(asking.decide(ReviewOutcome::Allowed).now_or_never().is_none());
+    assert_eq!((asking.decide(ReviewOutcome::Denied).await, asking.times()), (ReviewOutcome::Denied, 2));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_decision_stays_valid_for_minutes_while_upstream_is_unreachable() {
     let asking = Asking::new();
-    asking.decide(Reviewed::Allowed).await;
+    asking.decide(ReviewOutcome::Allowed).await;
     advance(30 * SECOND).await;
     for _ in 0..3 {
-        assert_eq!(asking.decide(Reviewed::Unreachable).await, Reviewed::Allowed);
+        assert_eq!(asking.decide(ReviewOutcome::Unreachable).await, ReviewOutcome::Allowed);
     }
     assert_eq!(asking.times(), 2, "the failure is cached");
     assert_eq!((asking.counted(How::Grace), asking.counted(How::Unreachable)), (3, 0));
     advance(270 * SECOND).await;
-    assert_eq!(asking.decide(Reviewed::Unreachable).await, Reviewed::Unreachable);
+    assert_eq!(asking.decide(ReviewOutcome::Unreachable).await, ReviewOutcome::Unreachable);
     assert_eq!(asking.times(), 3);
     advance(SECOND).await;
-    assert_eq!(asking.decide(Reviewed::Denied).await, Reviewed::Denied);
+    assert_eq!(asking.decide(ReviewOutcome::Denied).await, ReviewOutcome::Denied);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_inconclusive_review_does_not_extend_an_allow() {
     let asking = Asking::new();
-    asking.decide(Reviewed::Allowed).await;
+    asking.decide(ReviewOutcome::Allowed).await;
     advance(5 * SECOND).await;
-    assert_eq!(asking.decide(Reviewed::Undecided).await, Reviewed::Undecided);
-    assert_eq!((asking.decide(Reviewed::Allowed).await, asking.times()), (Reviewed::Undecided, 2));
+    assert_eq!(asking.decide(ReviewOutcome::Undecided).await, ReviewOutcome::Undecided);
+    assert_eq!((asking.decide(ReviewOutcome::Allowed).await, asking.times()), (ReviewOutcome::Undecided, 2));
 }
 
 #[test]
 fn cache_keys_differ_by_any_attribute_and_per_cache() {
-    let decisions = Decisions::new(DecisionLimits::default(), DecisionMetrics::default());
-    let one = decisions.question(&("token", "list", "pods"));
-    assert_eq!(one, decisions.question(&("token", "list", "pods")));
+    let decisions = DecisionCache::new(DecisionLimits::default(), DecisionMetrics::default());
+    let one = decisions.key(&("token", "list", "pods"));
+    assert_eq!(one, decisions.key(&("token", "list", "pods")));
     for other in [("tokem", "list", "pods"), ("token", "watch", "pods"), ("token", "lis", "tpods")] {
-        assert_ne!(one, decisions.question(&other), "{other:?}");
+        assert_ne!(one, decisions.key(&other), "{other:?}");
     }
     assert_ne!(
         one,
-        Decisions::new(DecisionLimits::default(), DecisionMetrics::default())
-            .question(&("token", "list", "pods"))
+        DecisionCache::new(DecisionLimits::default(), DecisionMetrics::default())
+            .key(&("token", "list", "pods"))
     );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_401_evicts_the_callers_decisions() {
     let asking = Asking::new();
-    asking.decide(Reviewed::Allowed).await;
-    asking.0.forget(asking.0.caller(&"another"));
+    asking.decide(ReviewOutcome::Allowed).await;
+    asking.0.forget(asking.0.caller_key(&"another"));
     advance(SECOND).await;
     assert_eq!(
-        (asking.decide(Reviewed::Denied).await, asking.times()),
-        (Reviewed::Allowed, 1),
+        (asking.decide(ReviewOutcome::Denied).await, asking.times()),
+        (ReviewOutcome::Allowed, 1),
         "another caller's 401"
     );
     asking.0.forget(asking.caller());
-    assert_eq!(asking.decide(Reviewed::Unreachable).await, Reviewed::Unreachable, "no grace either");
+    assert_eq!(
+        asking.decide(ReviewOutcome::Unreachable).await,
+        ReviewOutcome::Unreachable,
+        "no grace either"
+    );
     advance(2 * SECOND).await;
-    assert_eq!(asking.decide(Reviewed::Allowed).await, Reviewed::Allowed, "known again");
+    assert_eq!(asking.decide(ReviewOutcome::Allowed).await, ReviewOutcome::Allowed, "known again");
     advance(SECOND).await;
-    assert_eq!((asking.decide(Reviewed::Denied).await, asking.times()), (Reviewed::Allowed, 3), "and cached");
+    assert_eq!(
+        (asking.decide(ReviewOutcome::Denied).await, asking.times()),
+        (ReviewOutcome::Allowed, 3),
+        "and cached"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_recheck_does_not_restore_an_allow_from_before_a_401() {
     let asking = Asking::new();
-    asking.decide(Reviewed::Allowed).await;
+    asking.decide(ReviewOutcome::Allowed).await;
     asking.0.forget(asking.caller());
     advance(SECOND).await;
-    asking.0.learn(asking.question(), said(Reviewed::Unreachable, None), Instant::now()).await;
-    assert_eq!(asking.decide(Reviewed::Unreachable).await, Reviewed::Unreachable);
+    asking.0.learn(asking.question(), said(ReviewOutcome::Unreachable, None), Instant::now()).await;
+    assert_eq!(asking.decide(ReviewOutcome::Unreachable).await, ReviewOutcome::Unreachable);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_review_in_flight_during_a_401_allows_nothing() {
-    for answer in [Reviewed::Allowed, Reviewed::Unreachable] {
+    for answer in [ReviewOutcome::Allowed, ReviewOutcome::Unreachable] {
         let asking = Asking::new();
-        asking.decide(Reviewed::Allowed).await;
+        asking.decide(ReviewOutcome::Allowed).await;
         advance(10 * SECOND).await;
         let overtaken = async {
             asking.0.forget(asking.caller());
             advance(SECOND).await;
             said(answer, None)
         };
-        let verdict = asking.0.decide((asking.question(), || asking.caller()), || overtaken.boxed()).await;
-        assert_eq!(verdict.reviewed, Reviewed::DeniedNow, "{answer:?}");
-        assert_eq!(asking.decide(Reviewed::Unreachable).await, Reviewed::Unreachable, "{answer:?}");
+        let verdict =
+            asking.0.get_or_review(asking.question(), || asking.caller(), || overtaken.boxed()).await;
+        assert_eq!(verdict.reviewed, ReviewOutcome::DeniedNow, "{answer:?}");
+        assert_eq!(asking.decide(ReviewOutcome::Unreachable).await, ReviewOutcome::Unreachable, "{answer:?}");
     }
 }

@@ -5,8 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use tokio::time::Instant;
 
-use crate::auth::caller::CallerKey;
-use crate::auth::decisions::Question;
+use crate::auth::decisions::{CallerKey, DecisionKey};
 
 /// The scheduled reviews, each at most once.
 #[derive(Debug, Default)]
@@ -23,7 +22,7 @@ pub(super) struct Queue {
 /// One caller's reviews.
 #[derive(Debug)]
 struct Line {
-    due: BTreeSet<(Instant, Question)>,
+    due: BTreeSet<(Instant, DecisionKey)>,
     /// The sequence number of the caller's last turn. A new caller starts at the current one.
     turn: u64,
     place: Place,
@@ -40,7 +39,7 @@ enum Place {
 
 impl Queue {
     /// Schedules a review.
-    pub(super) fn insert(&mut self, key: CallerKey, (at, question): (Instant, Question)) {
+    pub(super) fn insert(&mut self, key: CallerKey, (at, question): (Instant, DecisionKey)) {
         let mut line = self.lift(key).unwrap_or_else(|| Line {
             due: BTreeSet::new(),
             turn: self.turns,
@@ -51,14 +50,14 @@ impl Queue {
     }
 
     /// Removes a review, if it is scheduled.
-    pub(super) fn remove(&mut self, key: CallerKey, (at, question): (Instant, Question)) {
+    pub(super) fn remove(&mut self, key: CallerKey, (at, question): (Instant, DecisionKey)) {
         let Some(mut line) = self.lift(key) else { return };
         self.questions -= usize::from(line.due.remove(&(at, question)));
         self.put(key, line);
     }
 
     /// The next review that is due at `now`.
-    pub(super) fn first(&mut self, now: Instant) -> Option<(CallerKey, Question)> {
+    pub(super) fn first(&mut self, now: Instant) -> Option<(CallerKey, DecisionKey)> {
         while let Some(&(at, key)) = self.waiting.first()
             && at <= now
         {

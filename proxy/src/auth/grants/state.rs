@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use super::queue::Queue;
 use super::{Asking, Named, Step};
-use crate::auth::caller::{Caller, CallerKey};
-use crate::auth::decisions::Question;
+use crate::auth::caller::Caller;
+use crate::auth::decisions::{CallerKey, DecisionKey};
 use crate::auth::identity::Identity;
 
 /// The delays before each urgent review after an RBAC change. It is repeated because each apiserver's
@@ -23,7 +23,7 @@ const TURNS: u32 = 4;
 /// The grants and their schedule.
 #[derive(Debug, Default)]
 pub(super) struct State {
-    pub(super) asked: HashMap<Question, Asked>,
+    pub(super) asked: HashMap<DecisionKey, Asked>,
     pub(super) callers: HashMap<CallerKey, Known>,
     /// Callers whose identity has not been requested yet.
     pub(super) nameless: BTreeSet<CallerKey>,
@@ -68,7 +68,7 @@ pub(super) enum Due {
 pub(super) struct Known {
     pub(super) caller: Caller,
     pub(super) identity: Option<Arc<Identity>>,
-    pub(super) questions: HashSet<Question>,
+    pub(super) questions: HashSet<DecisionKey>,
 }
 
 // === impl Due ===
@@ -111,7 +111,7 @@ impl State {
         next.map_or(Step::Idle, Step::Wait)
     }
 
-    fn give_out(&mut self, key: CallerKey, question: Question) -> Option<Asking> {
+    fn give_out(&mut self, key: CallerKey, question: DecisionKey) -> Option<Asking> {
         self.queues().for_each(|queue| queue.took_turn(key));
         self.unschedule(question);
         let asked = self.asked.get_mut(&question)?;
@@ -126,7 +126,7 @@ impl State {
     }
 
     /// Schedules the next review after one that did not revoke the grant.
-    pub(super) fn schedule(&mut self, question: Question, round: Instant, now: Instant) {
+    pub(super) fn schedule(&mut self, question: DecisionKey, round: Instant, now: Instant) {
         self.unschedule(question);
         let Some(asked) = self.asked.get_mut(&question) else { return };
         let times = match asked.due {
@@ -139,7 +139,7 @@ impl State {
     }
 
     /// Inserts a review into the queue for its schedule.
-    pub(super) fn queue(&mut self, question: Question) {
+    pub(super) fn queue(&mut self, question: DecisionKey) {
         let Some(Asked { key, due, .. }) = self.asked.get(&question) else { return };
         let is_named = self.callers.get(key).is_some_and(|known| known.identity.is_some());
         match *due {
@@ -149,7 +149,7 @@ impl State {
         }
     }
 
-    fn unschedule(&mut self, question: Question) {
+    fn unschedule(&mut self, question: DecisionKey) {
         let Some(Asked { key, due, .. }) = self.asked.get(&question) else { return };
         match *due {
             Due::Round(at) => self.round.remove(*key, (at, question)),
@@ -174,7 +174,7 @@ impl State {
 
     pub(super) fn hurry(&mut self, named: &Named, now: Instant) -> usize {
         self.changed = Some(now);
-        let is_in = |question: &Question| {
+        let is_in = |question: &DecisionKey| {
             self.asked.get(question).is_some_and(|asked| named.reaches(&asked.namespace))
         };
         let mut questions = Vec::new();
@@ -204,7 +204,7 @@ impl State {
         ended.map(|asked| asked.streams.len()).sum()
     }
 
-    pub(super) fn remove(&mut self, question: Question) -> Option<Asked> {
+    pub(super) fn remove(&mut self, question: DecisionKey) -> Option<Asked> {
         self.unschedule(question);
         let asked = self.asked.remove(&question)?;
         self.streams -= asked.streams.len();

@@ -5,7 +5,7 @@ use std::task::Waker;
 use http::HeaderValue;
 
 use super::*;
-use crate::auth::decisions::{DecisionLimits, Decisions};
+use crate::auth::decisions::{DecisionCache, DecisionLimits};
 use crate::auth::metrics::DecisionMetrics;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -13,7 +13,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Watch grants, a clock, and the cache that computes their keys.
 struct Play {
     standings: Arc<Standings>,
-    decisions: Decisions,
+    decisions: DecisionCache,
     now: Instant,
 }
 
@@ -26,22 +26,22 @@ fn caller(token: &str) -> Caller {
 
 impl Play {
     fn new() -> Self {
-        let decisions = Decisions::new(DecisionLimits::default(), DecisionMetrics::default());
-        let standings = Arc::new(Standings::new(StandingLimits::default()));
+        let decisions = DecisionCache::new(DecisionLimits::default(), DecisionMetrics::default());
+        let standings = Arc::new(Standings::new(RecheckLimits::default()));
         Self { standings, decisions, now: Instant::now() }
     }
 
     /// Registers a just-allowed watch in a namespace.
-    fn watch(&self, token: &str, namespace: &str) -> Standing {
+    fn watch(&self, token: &str, namespace: &str) -> WatchGrant {
         let caller = caller(token);
-        let question = self.decisions.question(&(token, namespace));
+        let question = self.decisions.key(&(token, namespace));
         let review = Bytes::from(format!("{token} {namespace}"));
-        let key = self.decisions.caller(&caller);
+        let key = self.decisions.caller_key(&caller);
         self.standings.add((question, self.now), (key, &caller), (|| review, namespace))
     }
 
     fn is(&self, token: &str, name: &str, group: &str) {
-        let key = self.decisions.caller(&caller(token));
+        let key = self.decisions.caller_key(&caller(token));
         let identity =
             Identity { username: name.to_owned(), groups: vec![group.to_owned()], ..Identity::default() };
         self.standings.identified(key, Arc::new(identity));
@@ -63,7 +63,7 @@ impl Play {
     }
 
     /// Completes all due reviews with `reviewed` and returns their bodies.
-    fn answers(&self, reviewed: Reviewed) -> Vec<String> {
+    fn answers(&self, reviewed: ReviewOutcome) -> Vec<String> {
         let mut asked = Vec::new();
         while let Some(asking) = self.asks() {
             asked.push(String::from_utf8(asking.review.to_vec()).unwrap());
@@ -78,8 +78,8 @@ impl Play {
     }
 }
 
-fn is_lost(standing: &mut Standing) -> bool {
-    standing.poll_lost(&mut Context::from_waker(Waker::noop())).is_ready()
+fn is_lost(standing: &mut WatchGrant) -> bool {
+    standing.poll_revoked(&mut Context::from_waker(Waker::noop())).is_ready()
 }
 
 fn named(user: &str, namespace: Option<&str>) -> Named {
@@ -93,12 +93,12 @@ fn identical_watches_share_one_review_per_round() {
     assert_eq!(play.counts(), (100, 1, 1, 0));
     assert!(play.asks().is_none(), "the grant was just allowed");
     play.pass(5 * SECOND);
-    assert_eq!(play.answers(Reviewed::Allowed), ["bob harbor"]);
+    assert_eq!(play.answers(ReviewOutcome::Allowed), ["bob harbor"]);
     assert!(!watches.iter_mut().any(is_lost));
     play.pass(4 * SECOND);
     assert!(play.asks().is_none());
     play.pass(SECOND);
-    assert_eq!(play.answers(Reviewed::Denied), ["bob harbor"]);
+    assert_eq!(play.answers(ReviewOutcome::Denied), ["bob harbor"]);
     assert!(watches.iter_mut().all(is_lost));
     assert_eq!(play.counts(), (0, 0, 0, 0));
 }
@@ -108,7 +108,7 @@ fn a_401_revokes_all_of_a_callers_grants() {
     let play = Play::new();
     let mut bobs = [play.watch("bob", "a"), play.watch("bob", "a"), play.watch("bob", "b")];
     let mut other = play.watch("eve", "a");
-    assert_eq!(play.standings.unknown(play.decisions.caller(&caller("bob"))), 3);
+    assert_eq!(play.standings.unknown(play.decisions.caller_key(&caller("bob"))), 3);
     assert!(bobs.iter_mut().all(is_lost) && !is_lost(&mut other));
     assert_eq!(play.counts(), (1, 1, 1, 0));
 }
@@ -120,11 +120,11 @@ fn an_allow_from_before_a_change_is_reviewed_immediately() {
     let _before = play.watch("bob", "a");
     for wait in [Duration::ZERO, SECOND / 2, 3 * SECOND] {
         play.pass(wait);
-        assert_eq!(play.answers(Reviewed::Allowed), ["bob a"], "{wait:?}");
+        assert_eq!(play.answers(ReviewOutcome::Allowed), ["bob a"], "{wait:?}");
     }
     play.pass(5 * SECOND);
     let _after = play.watch("bob", "b");
-    assert_eq!(play.answers(Reviewed::Allowed), ["bob a"], "the round only");
+    assert_eq!(play.answers(ReviewOutcome::Allowed), ["bob a"], "the round only");
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn a_dropped_grant_is_no_longer_reviewed() {
     let asking = play.asks().unwrap();
     assert_eq!(&*asking.review, b"bob b");
     drop(other);
-    assert_eq!(play.standings.answered(asking.question, Reviewed::Denied, play.now).0, 0);
+    assert_eq!(play.standings.answered(asking.question, ReviewOutcome::Denied, play.now).0, 0);
     assert_eq!(play.counts(), (0, 0, 0, 0));
     assert!(matches!(play.standings.step(play.now), Step::Idle));
 }
@@ -153,9 +153,9 @@ fn the_round_reviews_the_oldest_grant_first() {
         play.pass(SECOND);
     }
     play.pass(2 * SECOND);
-    assert_eq!(play.answers(Reviewed::Allowed), ["a "]);
+    assert_eq!(play.answers(ReviewOutcome::Allowed), ["a "]);
     play.pass(5 * SECOND);
-    assert_eq!(play.answers(Reviewed::Allowed), ["b ", "c ", "a "]);
+    assert_eq!(play.answers(ReviewOutcome::Allowed), ["b ", "c ", "a "]);
 }
 
 #[test]
@@ -167,11 +167,11 @@ fn grants_affected_by_a_change_are_reviewed_first_and_three_times() {
     play.is("bob", "bob", "devs");
     play.pass(SECOND);
     assert_eq!(play.standings.changed(&named("bob", Some("harbor")), play.now), 1);
-    assert_eq!(play.answers(Reviewed::Allowed), ["bob harbor"]);
+    assert_eq!(play.answers(ReviewOutcome::Allowed), ["bob harbor"]);
     play.pass(SECOND / 2);
-    assert_eq!(play.answers(Reviewed::Allowed), ["bob harbor"], "upstream may not have known yet");
+    assert_eq!(play.answers(ReviewOutcome::Allowed), ["bob harbor"], "upstream may not have known yet");
     play.pass(3 * SECOND);
-    assert_eq!(play.answers(Reviewed::Unreachable), ["bob harbor"]);
+    assert_eq!(play.answers(ReviewOutcome::Unreachable), ["bob harbor"]);
     let group = Named { subjects: HashSet::from([Subject::Group("others".into())]), namespace: None };
     assert_eq!(play.standings.changed(&group, play.now), 50);
 }
@@ -208,8 +208,8 @@ fn a_change_during_a_review_repeats_it() {
     let asking = play.asks().unwrap();
     assert_eq!(play.standings.changed(&named("bob", None), play.now), 1);
     assert!(play.asks().is_none(), "one at a time");
-    play.standings.answered(asking.question, Reviewed::Allowed, play.now);
-    assert_eq!(play.answers(Reviewed::Allowed), ["bob harbor"]);
+    play.standings.answered(asking.question, ReviewOutcome::Allowed, play.now);
+    assert_eq!(play.answers(ReviewOutcome::Allowed), ["bob harbor"]);
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn turns_until(play: &Play, review: &str) -> usize {
     let mut turns = 0;
     while let Some(asking) = play.asks() {
         turns += 1;
-        play.standings.answered(asking.question, Reviewed::Allowed, play.now);
+        play.standings.answered(asking.question, ReviewOutcome::Allowed, play.now);
         if asking.review == review {
             return turns;
         }
@@ -266,7 +266,7 @@ fn urgent_reviews_are_fair_between_callers() {
     }
     assert_eq!(play.standings.changed(&named("bob", None), play.now), 5_003);
     assert!(turns_until(&play, "other-2 ") <= 8);
-    assert_eq!(play.standings.unknown(play.decisions.caller(&caller("greedy"))), 5_000);
+    assert_eq!(play.standings.unknown(play.decisions.caller_key(&caller("greedy"))), 5_000);
     play.pass(SECOND / 2);
     assert_eq!(play.counts(), (3, 3, 3, 3), "the revoked caller's reviews are gone");
     assert!(play.asks().is_some_and(|asking| asking.review.starts_with(b"other")));
@@ -278,13 +278,13 @@ fn grants_survive_failing_reviews_for_an_hour() {
     let mut bob = play.watch("bob", "harbor");
     for _ in 0..719 {
         play.pass(5 * SECOND);
-        assert_eq!(play.answers(Reviewed::Unreachable).len(), 1);
+        assert_eq!(play.answers(ReviewOutcome::Unreachable).len(), 1);
         assert!(!is_lost(&mut bob));
         assert_eq!(play.standings.expire(play.now), 0);
     }
     play.pass(5 * SECOND);
     let asking = play.asks().unwrap();
-    let answered = play.standings.answered(asking.question, Reviewed::Undecided, play.now);
+    let answered = play.standings.answered(asking.question, ReviewOutcome::Undecided, play.now);
     assert_eq!((answered, is_lost(&mut bob)), ((1, Lost::Unanswered), true));
     // A grant that is never reviewed expires too.
     let mut bob = play.watch("bob", "harbor");
@@ -294,7 +294,7 @@ fn grants_survive_failing_reviews_for_an_hour() {
 
 #[test]
 fn a_change_names_a_watch_until_upstream_allows_it_after_the_change_has_settled() {
-    for urgent_response in [Reviewed::Allowed, Reviewed::Undecided] {
+    for urgent_response in [ReviewOutcome::Allowed, ReviewOutcome::Undecided] {
         let mut play = Play::new();
         let bob = play.watch("bob", "harbor");
         play.is("bob", "bob", "");
@@ -306,9 +306,12 @@ fn a_change_names_a_watch_until_upstream_allows_it_after_the_change_has_settled(
             play.pass(wait);
             assert_eq!(play.answers(urgent_response).len(), 1);
         }
-        assert_eq!(play.standings.is_named_by_change(bob.question), urgent_response == Reviewed::Undecided);
+        assert_eq!(
+            play.standings.is_named_by_change(bob.question),
+            urgent_response == ReviewOutcome::Undecided
+        );
         play.pass(5 * SECOND);
-        assert_eq!(play.answers(Reviewed::Allowed).len(), 1);
+        assert_eq!(play.answers(ReviewOutcome::Allowed).len(), 1);
         assert!(!play.standings.is_named_by_change(bob.question));
     }
 }

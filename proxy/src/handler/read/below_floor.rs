@@ -11,7 +11,7 @@ use weir_core::interest::Interest;
 use weir_core::options::ListOptions;
 
 use super::{Outcome, Reading};
-use crate::passthrough::Passed;
+use crate::passthrough::PassReason;
 use crate::response::watch;
 
 impl Reading<'_> {
@@ -21,7 +21,7 @@ impl Reading<'_> {
             && interest.shard.is_none()
             && let Some(place) = self.others.gate.spare_watch(self.guest.client())
         {
-            return Outcome::Pass(Passed::TooOld, Some(place));
+            return Outcome::Pass(PassReason::TooOld, Some(place));
         }
         let from = options.resource_version.parse().unwrap_or_default();
         let floor = self.mirror.window().map(|window| window.floor).unwrap_or_default();

@@ -15,7 +15,7 @@ use crate::freshness::Otherwise;
 use crate::freshness::scope::Narrowed;
 use crate::handler::list::{Listed, Listing, exactly};
 use crate::mirror::body_cache::BodyKey;
-use crate::passthrough::Passed;
+use crate::passthrough::PassReason;
 use crate::response::body::ProxyBody;
 use crate::response::cache::Unshared;
 use crate::response::list::ListMeta;
@@ -36,15 +36,15 @@ impl Reading<'_> {
         if otherwise == Otherwise::Upstream
             && let Some(place) = self.forgotten(&intent).await
         {
-            return Ok(Outcome::Pass(Passed::TooOld, Some(place)));
+            return Ok(Outcome::Pass(PassReason::TooOld, Some(place)));
         }
         match self.listed(narrowed, &intent, otherwise).await? {
             Outcome::Pass(why, _) if narrowed.interest.shard.is_some() => Ok(Outcome::Pass(why, None)),
             // No limiter: upstream would get this list without weir too.
-            Outcome::Pass(why @ Passed::SaysMore, _) => Ok(Outcome::Pass(why, None)),
+            Outcome::Pass(why @ PassReason::SaysMore, _) => Ok(Outcome::Pass(why, None)),
             Outcome::Pass(why, _) => match self.place(self.size(narrowed, &intent).await) {
                 Ok(place) => Ok(Outcome::Pass(why, Some(place))),
-                Err(refusal) if why != Passed::Freshness => Err(refusal),
+                Err(refusal) if why != PassReason::Freshness => Err(refusal),
                 Err(refusal) => match self.listed(narrowed, &intent, Otherwise::Nobody).await {
                     Ok(answer @ Outcome::Answer(_)) => Ok(answer),
                     _ => Err(refusal),
@@ -65,7 +65,7 @@ impl Reading<'_> {
             .to_string();
         let accept = MirrorEncoding { extent: Extent::Metadata, ..self.mirror.spec().id.encoding };
         let accept = accept.accept_list();
-        let asked = Box::pin(self.others.passthrough.read_for(self.parts, (&path, &accept)));
+        let asked = Box::pin(self.others.passthrough.get_as_client(self.parts, &path, &accept));
         let answer = timeout(self.mirror.proofs().limit(), asked).await.ok()?.ok()?;
         (answer.status() == StatusCode::GONE).then_some(place)
     }
@@ -88,10 +88,12 @@ impl Reading<'_> {
         let mut may_share = intent.is_whole() && gzip::is_taken(&self.parts.headers);
         loop {
             // Read the facts first: facts learned during the read belong to a later state.
-            let Some(facts) = self.mirror.facts() else { return Ok(Outcome::Pass(Passed::Loading, None)) };
+            let Some(facts) = self.mirror.facts() else {
+                return Ok(Outcome::Pass(PassReason::Loading, None));
+            };
             // A list with a shard selector cannot be passed through.
             if facts.lists_say_more && narrowed.interest.shard.is_none() {
-                return Ok(Outcome::Pass(Passed::SaysMore, None));
+                return Ok(Outcome::Pass(PassReason::SaysMore, None));
             }
             let (meta, items, proof) = match listing.answer(intent).await {
                 Listed::Answer(meta, items, proof) => (meta, items, proof),

@@ -88,7 +88,7 @@ impl Lease {
 
     /// Caches an encoded run for the hub's other watches.
     pub(crate) fn share(&self, run: Run) {
-        self.cell.hub.lock().keep(run);
+        self.cell.hub.lock().cache_run(run);
     }
 
     /// Ready when something may have been added since the last read.
@@ -102,7 +102,7 @@ impl Lease {
 
     /// Takes a new lease on the same interest, which opens a new hub if this one has ended.
     #[must_use]
-    pub fn again(&self) -> Self {
+    pub fn renew(&self) -> Self {
         self.fanout.follow(&self.cell.interest)
     }
 

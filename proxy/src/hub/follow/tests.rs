@@ -64,14 +64,14 @@ impl Mirrored {
         self.node.on_feed(message, Default::default()).unwrap();
     }
 
-    fn follower(&self, after: u64) -> Follower {
+    fn follower(&self, after: u64) -> HubFollower {
         let lease = self.fanout.follow(&Arc::new(Interest::everything()));
-        Follower::new(lease, rv(after), self.fanout.shards().history())
+        HubFollower::new(lease, rv(after), self.fanout.shards().history())
     }
 }
 
 /// Waits for the next events or the end of the watch.
-async fn next(follower: &mut Follower) -> Result<Vec<u64>, End> {
+async fn next(follower: &mut HubFollower) -> Result<Vec<u64>, End> {
     loop {
         match follower.advance().await {
             Next::Events(events) => return Ok(events.iter().map(|event| event.rv.get()).collect()),

@@ -28,8 +28,8 @@ fn not_mine_for_a_log_is_retried_without_ending_the_interest() {
     let (node, open) = opens(&outputs).remove(0);
     merges.on_node(node, FromNode::Live { id: open.id, at: rv(5) });
     assert!(merges.on_log(asked(0, id, 0), Err(Unanswered::NotMine)).is_empty());
-    assert!(matches!(merges.ask_again().as_slice(), [Output::AskLog(..)]));
-    assert_eq!(merges.holes(), Vec::new());
+    assert!(matches!(merges.retry_logs().as_slice(), [Output::AskLog(..)]));
+    assert_eq!(merges.unavailable_shards(), Vec::new());
     merges.check(0);
 }
 

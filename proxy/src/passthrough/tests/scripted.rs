@@ -34,7 +34,7 @@ use tokio_rustls::TlsAcceptor;
 use weir_daemon::{Lifecycle, tls::ServerTls};
 use weir_upstream::{BoxError, Origin, RequestBody, TaskExecutor, Upstream, UpstreamOptions};
 
-use crate::passthrough::{Passed, Passthrough, Seat};
+use crate::passthrough::{ConnectionPermits, PassReason, Passthrough};
 
 /// A timeout that only a hung test reaches.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -241,7 +241,7 @@ pub(super) fn serve_seated(
     life.spawn("front", async move {
         loop {
             let (stream, peer) = listener.accept().await.unwrap();
-            let (passthrough, seat) = (passthrough.clone(), Seat::new(seats.clone()));
+            let (passthrough, seat) = (passthrough.clone(), ConnectionPermits::new(seats.clone()));
             let executor = TaskExecutor::new(spawner.clone(), "front stream");
             spawner.spawn("front connection", async move {
                 let mut preface = [0; 3];
@@ -250,7 +250,7 @@ pub(super) fn serve_seated(
                     let passthrough = passthrough.clone();
                     request.extensions_mut().insert(seat.clone());
                     request.extensions_mut().insert(crate::passthrough::PeerAddress(peer.ip()));
-                    async move { Ok::<_, Infallible>(passthrough.forward(request, Passed::NotMirrored).await) }
+                    async move { Ok::<_, Infallible>(passthrough.forward(request, PassReason::NotMirrored).await) }
                 });
                 let stream = TokioIo::new(stream);
                 if &preface == b"PRI" {

@@ -18,7 +18,7 @@ use crate::peers::names::{NameSets, Translated};
 
 /// A node's message or a change of its session, delivered in order.
 #[derive(Clone, Debug)]
-pub enum Said {
+pub enum SessionEvent {
     /// A session started with a node that holds these slots.
     Up(SlotSet),
     /// A message from the node.
@@ -29,7 +29,7 @@ pub enum Said {
 
 /// The slots and revisions that a node can serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct ReplicaStatus {
     /// The node's slots.
     pub slots: SlotSet,
     /// The node's history.
@@ -52,7 +52,7 @@ pub struct RemoteMirror {
 
 #[derive(Debug)]
 struct State {
-    inbox: VecDeque<Said>,
+    inbox: VecDeque<SessionEvent>,
     /// The node's number for the mirror in this session, once attached.
     number: Option<MirrorNumber>,
     slots: SlotSet,
@@ -117,18 +117,18 @@ impl RemoteMirror {
         self.refused.subscribe()
     }
 
-    pub(crate) fn standing(&self) -> Option<Standing> {
+    pub(crate) fn standing(&self) -> Option<ReplicaStatus> {
         let state = self.state.lock();
         let State { number, slots, history, floor, frontier, .. } = &*state;
         let window = Window { floor: *floor, frontier: *frontier };
-        (number.is_some() && !frontier.is_zero()).then_some(Standing {
+        (number.is_some() && !frontier.is_zero()).then_some(ReplicaStatus {
             slots: *slots,
             history: *history,
             window,
         })
     }
 
-    pub(crate) fn take(&self) -> Vec<Said> {
+    pub(crate) fn take(&self) -> Vec<SessionEvent> {
         std::mem::take(&mut self.state.lock().inbox).into()
     }
 
@@ -153,7 +153,7 @@ impl RemoteMirror {
     /// Queues the messages for the fan-out, and returns those for the node as session messages.
     fn carry(&self, state: &mut State, translated: Translated) -> Vec<session::ToNode> {
         let Translated { to_node, said } = translated;
-        state.inbox.extend(said.into_iter().map(Said::Node));
+        state.inbox.extend(said.into_iter().map(SessionEvent::Node));
         let Some(number) = state.number else { return Vec::new() };
         to_node.into_iter().filter_map(|message| self.worded(number, message)).collect()
     }
@@ -197,8 +197,8 @@ impl RemoteMirror {
         state.names.begin(is_namespaced);
         (state.slots, state.history) = (slots, history);
         state.begin_anew();
-        state.inbox.push_back(Said::Up(slots));
-        state.inbox.push_back(Said::Node(FromNode::History(history)));
+        state.inbox.push_back(SessionEvent::Up(slots));
+        state.inbox.push_back(SessionEvent::Node(FromNode::History(history)));
         drop(state);
         self.wake.notify_one();
     }
@@ -210,7 +210,7 @@ impl RemoteMirror {
             return;
         }
         // Keep queued messages: they are still valid, and the fan-out handles them first.
-        state.inbox.push_back(Said::Down);
+        state.inbox.push_back(SessionEvent::Down);
         drop(state);
         self.wake.notify_one();
     }
@@ -294,3 +294,6 @@ impl State {
         Some(session::ToNode::Reach(number, upmost))
     }
 }
+
+#[doc(hidden)]
+pub use self::{ReplicaStatus as Standing, SessionEvent as Said};

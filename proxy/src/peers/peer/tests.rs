@@ -10,7 +10,7 @@ use weir_core::{ObjectKey, ResourceVersion};
 use weir_daemon::Lifecycle;
 use weir_proto::session::{Attached, Names, Said};
 
-use super::remote::Said as Heard;
+use super::remote::SessionEvent;
 use super::*;
 
 fn pods() -> MirrorId {
@@ -63,8 +63,8 @@ fn said(peer: &Peer) -> Vec<ToNode> {
 /// The registrations that became live, with their start revisions.
 fn live(mirror: &RemoteMirror) -> Vec<(u64, u64)> {
     let live = mirror.take().into_iter().filter_map(|heard| match heard {
-        Heard::Node(NodeSaid::Live { id, at }) => Some((id.0, at.get())),
-        Heard::Node(_) | Heard::Up(_) | Heard::Down => None,
+        SessionEvent::Node(NodeSaid::Live { id, at }) => Some((id.0, at.get())),
+        SessionEvent::Node(_) | SessionEvent::Up(_) | SessionEvent::Down => None,
     });
     live.collect()
 }
@@ -168,7 +168,7 @@ fn a_node_is_told_of_one_awaited_position_at_a_time() {
 #[test]
 fn a_mirror_dropped_before_it_is_attached_is_detached() {
     let (peer, mirror) = peer();
-    peer.forget(&pods());
+    peer.detach(&pods());
     assert!(matches!(said(&peer).as_slice(), [ToNode::Detach(told)] if *told == number()));
     hear(&peer, &FromNode::Attached(attached()));
     assert!(matches!(said(&peer).as_slice(), [ToNode::Detach(told)] if *told == number()));

@@ -133,10 +133,10 @@ impl Mirrored {
             frames: Frames::new(&self.spec),
             initial: initial.map(Into::into),
             has_end_bookmark: asked == Asked::State,
-            follower: Follower::new(lease, rv(self.listed), shards.history()),
+            follower: HubFollower::new(lease, rv(self.listed), shards.history()),
             bookmarks: takes_bookmarks.then(|| BookmarkTemplate::composed(&self.spec)),
             deadline: Instant::now() + Duration::from_secs(300),
-            turn: self.drain.turn(),
+            turn: self.drain.deadline(),
         })
     }
 }

@@ -165,7 +165,7 @@ proptest! {
         proxy.feed(world.changed(&[]));
         for _ in 0..3 {
             while proxy.reach_merges() || proxy.reach_node() {}
-            let outputs = proxy.merges.ask_again();
+            let outputs = proxy.merges.retry_logs();
             proxy.carry(outputs);
         }
         open.retain(|(id, _, _)| !proxy.ended.contains(id));
