@@ -23,6 +23,7 @@ pub mod request_info;
 pub mod request_target;
 pub mod resource;
 pub mod resource_version;
+pub mod scan;
 pub mod selector;
 pub mod shard_selector;
 pub mod slot;

@@ -1,7 +1,7 @@
 //! Messages between feeds, shard nodes and proxies. They are passed by value within a process and over gRPC
 //! between processes. Events always travel in a [`Statement`].
 
-mod question;
+mod read;
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::resource_version::ResourceVersion;
 use crate::slot::SlotSet;
 use crate::statement::{Event, SourceId, Statement};
 
-pub use question::{
+pub use read::{
     CountRequest, Counted, LogRequest, SnapshotChunk, SnapshotRequest, SnapshotStart, Unanswered,
     list_item_bytes,
 };

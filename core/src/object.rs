@@ -6,7 +6,6 @@
 
 pub mod list_reader;
 pub(crate) mod message;
-pub mod scan;
 mod schema;
 pub mod watch_frame;
 pub mod watch_line;
@@ -19,9 +18,9 @@ use bytes::Bytes;
 
 use crate::hash::fnv1a64;
 use crate::resource_version::{NotAResourceVersion, ResourceVersion};
+use crate::scan::{ScanError, Span, Text};
 use crate::slot::Slot;
 use message::Rewritten;
-use scan::{ScanError, Span, Text};
 pub use schema::{ObjectSchema, SchemaError};
 
 /// `namespace/name`, or `name` for cluster-scoped objects. Ordered bytewise, like kube-apiserver's storage
@@ -306,6 +305,9 @@ impl Shift {
         Span { start: moved(span.start), end: moved(span.end) }
     }
 }
+
+#[doc(hidden)]
+pub use crate::scan;
 
 #[cfg(test)]
 mod tests {

@@ -7,8 +7,8 @@ use weir_bench::pods::{PodBytes, PodMirror, PodNumber};
 use weir_core::message::FeedMessage;
 use weir_core::mirror::MirrorEncoding;
 use weir_core::object::ObjectSchema;
-use weir_core::object::scan::{FieldPaths, scan};
 use weir_core::object::watch_line::WatchLine;
+use weir_core::scan::{FieldPaths, scan};
 use weir_core::{Object, ResourceVersion, SlotSet};
 
 const AT: ResourceVersion = ResourceVersion::new(1_000);

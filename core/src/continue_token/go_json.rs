@@ -6,7 +6,7 @@
 
 mod syntax;
 
-use crate::object::scan::{Cursor, ScanError};
+use crate::scan::{Cursor, ScanError};
 pub(super) use syntax::check;
 
 /// An error that Go's `encoding/json` would return.

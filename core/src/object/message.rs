@@ -1,4 +1,4 @@
-//! Scans a protobuf object for the values that [`scan`](super::scan) extracts from JSON.
+//! Scans a protobuf object for the values that [`scan`](crate::scan) extracts from JSON.
 //!
 //! No schema is needed: every object has its metadata in field 1, and the table of selectable fields gives
 //! the field numbers of the rest. Other fields are skipped by length.
@@ -13,8 +13,8 @@ use std::borrow::Cow;
 pub(crate) use number_paths::NumberPaths;
 pub(crate) use rewrite::{Rewritten, with_resource_version, without_annotation};
 
-use super::scan::{Part, ScanError, Scanned, Span, Text};
 use crate::protobuf::{Fields, Value};
+use crate::scan::{Part, ScanError, Scanned, Span, Text};
 use crate::selector::FieldValue;
 use number_paths::Node;
 

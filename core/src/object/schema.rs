@@ -1,8 +1,8 @@
 //! Chooses the scanner and the fields to extract for a mirror's objects.
 
 use super::message::{self, NumberPaths};
-use super::scan::{self, FieldPathError, FieldPaths, ScanError, Scanned};
 use crate::mirror::{Extent, Format, MirrorEncoding};
+use crate::scan::{self, FieldPathError, FieldPaths, ScanError, Scanned};
 use crate::selector::FieldTable;
 
 /// The fields to extract from each object of a mirror, and their paths in the mirror's encoding.

@@ -1,9 +1,9 @@
 //! Parses a protobuf watch event: a four-byte length, then a bare `WatchEvent` whose object has its own
 //! `runtime.Unknown` envelope.
 
-use super::scan::{ScanError, Span};
 use super::watch_line::WatchKind;
 use crate::protobuf::{Field, Fields, MAGIC, Value};
+use crate::scan::{ScanError, Span};
 
 /// The size of the big-endian length prefix.
 const LENGTH_BYTES: usize = 4;

@@ -3,7 +3,7 @@
 //! The fast path recognizes kube-apiserver's exact layout by its prefix and suffix and does not look inside
 //! the object, which is validated when it is scanned.
 
-use super::scan::{Cursor, ScanError, Span};
+use crate::scan::{Cursor, ScanError, Span};
 
 /// A parsed JSON watch event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

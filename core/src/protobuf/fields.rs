@@ -1,6 +1,6 @@
 //! Iterates over the fields of a protobuf message in wire order.
 
-use crate::object::scan::{ScanError, Span};
+use crate::scan::{ScanError, Span};
 
 /// One field of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,9 @@
 //! Maps the field labels of a resource version to locations in its objects. kube-apiserver accepts some
 //! labels that it never sets; their value is empty in every object.
 
-use super::builtin_fields::{self, BuiltIn};
+pub(crate) mod builtin;
+
+use self::builtin::BuiltIn;
 use super::field::{FieldOperator, FieldRequirement, FieldSelector};
 use crate::go_text::quote;
 use crate::interest::{FieldTarget, FieldTerm};
@@ -100,10 +102,10 @@ impl FieldTable {
         if let Some(custom) = custom {
             return Some(Self::of_custom(resource, custom));
         }
-        if builtin_fields::is_beyond_paths(&resource.group, &resource.resource) {
+        if builtin::is_beyond_paths(&resource.group, &resource.resource) {
             return None;
         }
-        let built_in = builtin_fields::find(&resource.group, &resource.resource);
+        let built_in = builtin::find(&resource.group, &resource.resource);
         Some(built_in.map_or_else(
             || Self::new(resource, Refusal::Unknown, true),
             |entry| Self::of_built_in(resource, entry),

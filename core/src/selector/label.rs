@@ -3,9 +3,12 @@
 //! `=`, `==` and `in` become one operator, as do `!=` and `notin`, so that equivalent spellings compare equal
 //! and their watchers share an interest. A missing label satisfies `notin`.
 
+pub(crate) mod parser;
+pub(crate) mod syntax;
+
 use std::fmt;
 
-use super::label_parser::{self, LabelSelectorError};
+use self::parser::LabelSelectorError;
 
 /// A label selector. All requirements must match; an empty selector matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -48,7 +51,7 @@ impl LabelSelector {
 
     /// Parses the `labelSelector` parameter.
     pub fn parse(text: &str) -> Result<Self, LabelSelectorError> {
-        let mut requirements = label_parser::parse(text)?;
+        let mut requirements = parser::parse(text)?;
         requirements.sort();
         requirements.dedup();
         Ok(Self { requirements })

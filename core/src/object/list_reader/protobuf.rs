@@ -2,9 +2,9 @@
 //! the metadata and then the length-prefixed items.
 
 use super::{ListEnvelope, ListError, MAX_VALUE_BYTES};
-use crate::object::scan::{ScanError, Span};
 use crate::protobuf::{Field, Fields, MAGIC, Value, varint};
 use crate::resource_version::NotAResourceVersion;
+use crate::scan::{ScanError, Span};
 
 /// The maximum size of a field header: two varints, the tag and the length.
 const MAX_HEAD: usize = 20;

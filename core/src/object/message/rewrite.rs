@@ -2,8 +2,8 @@
 //! rewrite the length prefix of the metadata.
 
 use super::METADATA;
-use crate::object::scan::{ScanError, Span};
 use crate::protobuf::{Field, Fields, Message, Value};
+use crate::scan::{ScanError, Span};
 
 /// The field number of `resourceVersion` in `ObjectMeta`.
 const RESOURCE_VERSION: u32 = 6;

@@ -3,7 +3,7 @@
 //! Braces and brackets share one depth counter. A value that mismatches them ends at the wrong offset and is
 //! rejected when it is parsed.
 
-use crate::object::scan::find_special;
+use crate::scan::find_special;
 
 /// The scan state of a partially read value.
 #[derive(Default)]

@@ -3,33 +3,33 @@
 //! The paths refer to the serialized object, not to kube-apiserver's internal types, so a path can differ
 //! from its label: `status.successful` is read from `status.succeeded`.
 
-use super::field_table::{FieldValue, Refusal};
+use super::{FieldValue, Refusal};
 
 /// The selectable fields of one built-in resource. They are the same in all served versions.
-pub(super) struct BuiltIn {
-    pub(super) group: &'static str,
-    pub(super) resource: &'static str,
-    pub(super) has_namespace: bool,
-    pub(super) fields: &'static [BuiltInField],
-    pub(super) refusal: Refusal,
+pub(crate) struct BuiltIn {
+    pub(crate) group: &'static str,
+    pub(crate) resource: &'static str,
+    pub(crate) has_namespace: bool,
+    pub(crate) fields: &'static [BuiltInField],
+    pub(crate) refusal: Refusal,
 }
 
 /// A field label and the JSON path of its value. The path is `None` if kube-apiserver never sets the field.
-pub(super) struct BuiltInField {
-    pub(super) label: &'static str,
-    pub(super) path: Option<&'static [&'static str]>,
+pub(crate) struct BuiltInField {
+    pub(crate) label: &'static str,
+    pub(crate) path: Option<&'static [&'static str]>,
     /// The path as protobuf field numbers.
-    pub(super) numbers: &'static [u32],
-    pub(super) value: FieldValue,
+    pub(crate) numbers: &'static [u32],
+    pub(crate) value: FieldValue,
 }
 
 /// Looks up a resource. Returns `None` if it supports only name and namespace.
-pub(super) fn find(group: &str, resource: &str) -> Option<&'static BuiltIn> {
+pub(crate) fn find(group: &str, resource: &str) -> Option<&'static BuiltIn> {
     BUILT_IN.iter().find(|entry| entry.group == group && entry.resource == resource)
 }
 
 /// Whether a field of the resource has no single path. An Event's `source` comes from one of two fields.
-pub(super) fn is_beyond_paths(group: &str, resource: &str) -> bool {
+pub(crate) fn is_beyond_paths(group: &str, resource: &str) -> bool {
     resource == "events" && matches!(group, "" | "events.k8s.io")
 }
 

@@ -16,7 +16,7 @@ const VALUE: &str = "a valid label must be an empty string or consist of alphanu
      validation is '(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?')";
 
 /// Validates a label key. The error is all messages, joined by `; `.
-pub(super) fn check_key(key: &str) -> Result<(), String> {
+pub(crate) fn check_key(key: &str) -> Result<(), String> {
     let mut parts = key.split('/');
     let faults = match (parts.next(), parts.next(), parts.next()) {
         (Some(name), None, None) => name_faults(name),
@@ -35,7 +35,7 @@ pub(super) fn check_key(key: &str) -> Result<(), String> {
 }
 
 /// Validates a label value. The error is all messages, joined by `; `.
-pub(super) fn check_value(value: &str) -> Result<(), String> {
+pub(crate) fn check_value(value: &str) -> Result<(), String> {
     let mut faults = Vec::new();
     if value.len() > MAX_VALUE_BYTES {
         faults.push(too_long(MAX_VALUE_BYTES));

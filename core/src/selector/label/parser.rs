@@ -3,8 +3,8 @@
 //! Whitespace only separates tokens. `in` and `notin` are operators only in operator position. A NUL byte
 //! ends the current token, or ends the selector if it is at the start of a token.
 
-use super::label::{LabelOperator, LabelRequirement};
-use super::label_syntax;
+use super::syntax;
+use super::{LabelOperator, LabelRequirement};
 use crate::go_text::{self, quote};
 
 /// An invalid `labelSelector`. The messages match kube-apiserver's.
@@ -140,7 +140,7 @@ struct Parser<'a> {
 }
 
 /// Parses all requirements, in input order.
-pub(super) fn parse(text: &str) -> Result<Vec<LabelRequirement>, LabelSelectorError> {
+pub(crate) fn parse(text: &str) -> Result<Vec<LabelRequirement>, LabelSelectorError> {
     let mut parser = Parser { rest: text, next: (Token::End, "") };
     parser.advance();
     let mut requirements = Vec::new();
@@ -167,7 +167,7 @@ impl<'a> Parser<'a> {
             self.advance();
         }
         let key = self.word()?.to_owned();
-        label_syntax::check_key(&key).map_err(|faults| RequirementError::Key { key: key.clone(), faults })?;
+        syntax::check_key(&key).map_err(|faults| RequirementError::Key { key: key.clone(), faults })?;
         if is_negated {
             return Ok(LabelRequirement::new(key, LabelOperator::DoesNotExist));
         }
@@ -329,7 +329,7 @@ fn complete(key: &str, operator: Operator, values: Vec<String>) -> Result<LabelO
         }
     }
     for (index, value) in values.iter().enumerate() {
-        if let Err(words) = label_syntax::check_value(value) {
+        if let Err(words) = syntax::check_value(value) {
             let (key, value) = (key.to_owned(), value.clone());
             faults.push(RequirementFault::Value { index, key, value, faults: words });
         }
