@@ -43,15 +43,6 @@ pub enum Want {
     Watch,
 }
 
-/// Whether a resource is built in or custom.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Family {
-    /// Compiled into kube-apiserver.
-    BuiltIn,
-    /// Defined by a CustomResourceDefinition. Full objects are not available in protobuf.
-    Custom,
-}
-
 /// The serialization of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Encoding {
@@ -250,3 +241,20 @@ impl Media {
         }
     }
 }
+
+// === impl Status ===
+
+impl Status {
+    /// Encodes the status as a response body.
+    pub fn encode(&self, encoding: Encoding) -> Vec<u8> {
+        match encoding {
+            Encoding::Json => self.to_json().into_bytes(),
+            Encoding::PrettyJson => self.to_pretty_json().into_bytes(),
+            Encoding::Yaml => self.to_yaml().into_bytes(),
+            Encoding::Protobuf => self.to_protobuf(),
+        }
+    }
+}
+
+#[doc(hidden)]
+pub use crate::resource::Family;

@@ -14,6 +14,11 @@ use crate::status::{Status, push_json_string};
 
 const FORMAT: &str = "meta.k8s.io/v1";
 
+const EXPIRED_TOKEN: &str = "The provided continue parameter is too old to display a consistent list result. You can \
+    start a new list without the continue parameter, or use the continue token in this response to retrieve the \
+    remainder of the results. Continuing with the provided token results in an inconsistent list - objects that were \
+    created, modified, or deleted between the time the first chunk was returned and now may show up in the list.";
+
 /// The position at which a paginated list continues.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ContinueToken {
@@ -139,5 +144,17 @@ fn is_clean(start: &str) -> bool {
 impl From<TokenError> for Status {
     fn from(error: TokenError) -> Self {
         Self::bad_request(format!("invalid continue token: continue key is not valid: {error}"))
+    }
+}
+
+// === impl Status ===
+
+impl Status {
+    /// 410: a continue token has expired. The status carries a new token that continues in the latest state
+    /// at `start`, the old token's start key.
+    pub fn expired_token(start: &str) -> Self {
+        let token = ContinueToken { rv: TokenVersion::Latest, start: start.to_owned() };
+        let continue_token = Some(token.encode(KeySpelling::Bare));
+        Self { continue_token, ..Self::new(410, "Expired", EXPIRED_TOKEN) }
     }
 }

@@ -7,8 +7,6 @@
 use std::fmt;
 use std::hash::Hasher;
 
-use crate::slot::{Slot, SlotSet};
-
 /// The 64-bit FNV-1a hash of `bytes`, without case folding or a terminator.
 pub fn fnv1a64(bytes: &[u8]) -> u64 {
     let mut hasher = fnv::FnvHasher::default();
@@ -56,14 +54,14 @@ impl HashRange {
         self.last as u128 + 1
     }
 
+    /// The inclusive end.
+    pub(crate) const fn last(self) -> u64 {
+        self.last
+    }
+
     /// Whether `hash` lies in the range.
     pub const fn contains(self, hash: u64) -> bool {
         self.first <= hash && hash <= self.last
-    }
-
-    /// The slots that overlap the range.
-    pub fn slots(self) -> SlotSet {
-        SlotSet::run(Slot::of(self.first), Slot::of(self.last))
     }
 }
 
@@ -96,7 +94,7 @@ mod tests {
     fn bounds_are_half_open_up_to_two_to_the_64() {
         let upper = HashRange::new(1 << 63, HashRange::END).unwrap();
         assert!(upper.contains(u64::MAX) && upper.contains(1 << 63) && !upper.contains((1 << 63) - 1));
-        assert_eq!(upper.slots(), SlotSet::run(Slot::new(128), Slot::new(255)));
+
         assert_eq!(HashRange::new(5, 5), Err(EmptyRange));
         assert_eq!(HashRange::new(HashRange::END, HashRange::END + 1), Err(EmptyRange));
     }

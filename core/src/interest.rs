@@ -7,7 +7,6 @@ use std::fmt::Write as _;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use crate::message::EventKind;
 use crate::object::{Object, ObjectKey};
 use crate::selector::LabelSelector;
 use crate::shard_selector::{ShardField, ShardSelector};
@@ -27,30 +26,6 @@ pub struct Scope {
     pub namespace: Option<Arc<str>>,
     /// The object name, or `None` for all names.
     pub name: Option<Arc<str>>,
-}
-
-/// A field selector term, resolved against the resource's selectable fields.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct FieldTerm {
-    /// The field to compare.
-    pub target: FieldTarget,
-    /// True for `!=`, false for `=`.
-    pub is_negated: bool,
-    /// The value to compare with.
-    pub value: Arc<str>,
-}
-
-/// The field that a field selector label refers to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum FieldTarget {
-    /// `metadata.name`.
-    Name,
-    /// `metadata.namespace`.
-    Namespace,
-    /// The selectable field with this index in the resource's table.
-    Field(usize),
-    /// A label that kube-apiserver accepts but never sets. Its value is always empty.
-    NeverSet,
 }
 
 /// The set of objects that a list or watch selects.
@@ -104,18 +79,6 @@ impl Interest {
             && self.shard.as_ref().is_none_or(|shard| shard_contains(shard, object))
             && self.fields.iter().all(|term| term.matches(object))
             && self.labels.matches(|key| object.label(key))
-    }
-
-    /// The watch event type for a change from `previous` to `current`, or `None` if neither matches.
-    pub fn event_kind(&self, previous: Option<&Object>, current: Option<&Object>) -> Option<EventKind> {
-        let matched = previous.is_some_and(|object| self.matches(object));
-        let matches = current.is_some_and(|object| self.matches(object));
-        match (matched, matches) {
-            (false, true) => Some(EventKind::Added),
-            (true, true) => Some(EventKind::Modified),
-            (true, false) => Some(EventKind::Deleted),
-            (false, false) => None,
-        }
     }
 
     /// The slots that can contain matching objects.
@@ -220,3 +183,6 @@ fn shard_contains(shard: &ShardSelector, object: &Object) -> bool {
         ShardField::Namespace => object.namespace_hash(),
     })
 }
+
+#[doc(hidden)]
+pub use crate::selector::{FieldTarget, FieldTerm};

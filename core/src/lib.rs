@@ -5,7 +5,9 @@
 
 pub mod accept;
 pub mod checksum;
+mod compat;
 pub mod continue_token;
+mod encoding;
 mod go_text;
 pub mod hash;
 pub mod history;

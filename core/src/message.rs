@@ -226,6 +226,22 @@ impl Event for Delivery {
     }
 }
 
+// === impl Interest ===
+
+impl Interest {
+    /// The watch event type for a change from `previous` to `current`, or `None` if neither matches.
+    pub fn event_kind(&self, previous: Option<&Object>, current: Option<&Object>) -> Option<EventKind> {
+        let matched = previous.is_some_and(|object| self.matches(object));
+        let matches = current.is_some_and(|object| self.matches(object));
+        match (matched, matches) {
+            (false, true) => Some(EventKind::Added),
+            (true, true) => Some(EventKind::Modified),
+            (true, false) => Some(EventKind::Deleted),
+            (false, false) => None,
+        }
+    }
+}
+
 // === impl Delivery ===
 
 impl Delivery {

@@ -9,10 +9,11 @@ use std::sync::Arc;
 
 pub use bookmark::BookmarkTemplate;
 pub use health::Health;
-pub use id::{Extent, Format, MirrorEncoding, MirrorId};
+pub use id::MirrorId;
 
-use crate::accept::Family;
+pub use crate::encoding::{Extent, Format, MirrorEncoding};
 use crate::object::ObjectSchema;
+use crate::resource::Family;
 
 /// The `apiVersion` of `PartialObjectMetadata`.
 const META_API_VERSION: &str = "meta.k8s.io/v1";

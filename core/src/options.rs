@@ -3,15 +3,15 @@
 //! `resourceVersion` stays a string because kube-apiserver's special cases compare with the string `0`, and
 //! `00` does not match them although it is the number 0.
 
-mod defaults;
 mod intent;
 mod time;
 mod validation;
 
 use crate::go_text::{NumberError, parse_i64};
-use crate::interest::FieldTerm;
 use crate::query::Query;
-use crate::selector::{FieldSelector, FieldSelectorError, FieldTable, LabelSelector, LabelSelectorError};
+use crate::selector::{
+    FieldSelector, FieldSelectorError, FieldTable, FieldTerm, LabelSelector, LabelSelectorError,
+};
 use crate::shard_selector::{ShardSelector, ShardSelectorError};
 use crate::status::Status;
 

@@ -3,8 +3,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::accept::Family;
-
 /// The dotted API groups built into kube-apiserver. Other dotted groups come from CRDs or aggregated API
 /// servers.
 const BUILT_IN_GROUPS: [&str; 18] = [
@@ -46,6 +44,15 @@ pub struct GroupVersionResource {
     pub version: Arc<str>,
     /// The lowercase plural name.
     pub resource: Arc<str>,
+}
+
+/// Whether a resource is built in or custom.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Family {
+    /// Compiled into kube-apiserver.
+    BuiltIn,
+    /// Defined by a CustomResourceDefinition. Full objects are not available in protobuf.
+    Custom,
 }
 
 // === impl GroupResource ===

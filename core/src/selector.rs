@@ -8,6 +8,8 @@ mod field_table;
 mod label;
 
 pub use field::{FieldOperator, FieldRequirement, FieldSelector, FieldSelectorError};
-pub use field_table::{CustomFields, FieldLabelError, FieldTable, FieldValue, SelectableField};
+pub use field_table::{
+    CustomFields, FieldLabelError, FieldTable, FieldTarget, FieldTerm, FieldValue, SelectableField,
+};
 pub use label::parser::{LabelSelectorError, RequirementError, RequirementFault};
 pub use label::{LabelOperator, LabelRequirement, LabelSelector};

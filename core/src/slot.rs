@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use crate::hash::fnv1a64;
+use crate::hash::{HashRange, fnv1a64};
 
 /// One 256th of the hash space, identified by the top eight bits of a hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -129,6 +129,15 @@ impl fmt::Debug for SlotSet {
     }
 }
 
+// === impl HashRange ===
+
+impl HashRange {
+    /// The slots that overlap the range.
+    pub fn slots(self) -> SlotSet {
+        SlotSet::run(Slot::of(self.start()), Slot::of(self.last()))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -155,6 +164,12 @@ mod tests {
             assert_eq!(set.to_bits()[byte], bit, "{slot}");
         }
         assert_eq!(SlotSet::from_bits(&set.to_bits()), set);
+    }
+
+    #[test]
+    fn hash_range_maps_to_overlapping_slots() {
+        let upper = HashRange::new(1 << 63, HashRange::END).unwrap();
+        assert_eq!(upper.slots(), SlotSet::run(Slot::new(128), Slot::new(255)));
     }
 
     #[test]

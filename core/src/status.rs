@@ -13,7 +13,6 @@ mod yaml;
 
 use std::borrow::Cow;
 
-use crate::accept::Encoding;
 pub use errors::DEADLINE_BODY;
 pub(crate) use json::push_json_string;
 
@@ -77,16 +76,6 @@ impl Status {
     /// The value of the `Retry-After` header, or `None` if it should not be sent.
     pub fn retry_after_seconds(&self) -> Option<u32> {
         self.details.as_ref().map(|details| details.retry_after_seconds).filter(|&seconds| seconds > 0)
-    }
-
-    /// Encodes the status as a response body.
-    pub fn encode(&self, encoding: Encoding) -> Vec<u8> {
-        match encoding {
-            Encoding::Json => self.to_json().into_bytes(),
-            Encoding::PrettyJson => self.to_pretty_json().into_bytes(),
-            Encoding::Yaml => self.to_yaml().into_bytes(),
-            Encoding::Protobuf => self.to_protobuf(),
-        }
     }
 
     /// Encodes as compact JSON with a trailing newline.

@@ -4,10 +4,9 @@
 use proptest::prelude::*;
 use weir_core::GroupVersionResource;
 use weir_core::Status;
-use weir_core::interest::{FieldTarget, FieldTerm};
 use weir_core::options::ListOptions;
 use weir_core::query::Query;
-use weir_core::selector::{CustomFields, FieldSelector, FieldTable};
+use weir_core::selector::{CustomFields, FieldSelector, FieldTable, FieldTarget, FieldTerm};
 
 fn table(group: &str, version: &str, resource: &str) -> FieldTable {
     let resource = GroupVersionResource::new(group, version, resource);

@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use weir_core::interest::{FieldTarget, FieldTerm, Interest, Scope};
-use weir_core::selector::{FieldTable, LabelSelector};
+use weir_core::interest::{Interest, Scope};
+use weir_core::selector::{FieldTable, FieldTarget, FieldTerm, LabelSelector};
 use weir_core::shard_selector::ShardSelector;
 
 use crate::error::ProtocolError;

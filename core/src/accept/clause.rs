@@ -3,7 +3,8 @@
 //! This differs from RFC 9110: `q=0` excludes nothing, a malformed `q` counts as 0, and wildcards sort last
 //! even with a higher `q`.
 
-use super::{ALL_MEDIA, Family, Media, MetaVersion, Transform};
+use super::{ALL_MEDIA, Media, MetaVersion, Transform};
+use crate::resource::Family;
 
 /// One media range with its parameters.
 #[derive(Clone, Debug, PartialEq)]

@@ -4,7 +4,7 @@
 mod json;
 mod protobuf;
 
-use crate::mirror::Format;
+use crate::encoding::Format;
 use crate::resource_version::ResourceVersion;
 use json::JsonReader;
 use protobuf::ProtobufReader;

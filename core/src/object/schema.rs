@@ -1,7 +1,7 @@
 //! Chooses the scanner and the fields to extract for a mirror's objects.
 
 use super::message::{self, NumberPaths};
-use crate::mirror::{Extent, Format, MirrorEncoding};
+use crate::encoding::{Extent, Format, MirrorEncoding};
 use crate::scan::{self, FieldPathError, FieldPaths, ScanError, Scanned};
 use crate::selector::FieldTable;
 

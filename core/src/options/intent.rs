@@ -6,7 +6,7 @@
 use std::num::NonZeroU64;
 
 use super::ListOptions;
-use super::defaults::{EXACT, NOT_OLDER_THAN};
+use super::validation::{EXACT, NOT_OLDER_THAN};
 use crate::go_text::{NumberError, parse_u64, quote};
 use crate::query::Query;
 use crate::resource_version::ResourceVersion;

@@ -1,79 +1,98 @@
-//! Validates combinations of list options in kube-apiserver's order and reports all errors in one 422. A
-//! `/watch/` path without a `watch` parameter is validated as a list.
+//! Applies kube-apiserver's defaults to list options, then validates them in its order and reports all errors
+//! in one 422. A `/watch/` path without a `watch` parameter gets no defaults and is validated as a list.
 
-use super::defaults::{EXACT, NOT_OLDER_THAN};
 use super::{ListOptions, WatchListGate};
 use crate::go_text::quote;
 use crate::status::{Cause, Details, Status};
+
+pub(super) const NOT_OLDER_THAN: &str = "NotOlderThan";
+pub(super) const EXACT: &str = "Exact";
 
 const MATCH: &str = "resourceVersionMatch";
 const INITIAL: &str = "sendInitialEvents";
 
 /// The validation errors found so far.
 #[derive(Default)]
-struct Faults(Vec<Cause>);
+struct ErrorList(Vec<Cause>);
 
-pub(super) fn check(options: &ListOptions, gate: WatchListGate) -> Result<(), Status> {
-    let faults = if options.watch { watch_faults(options, gate) } else { list_faults(options) };
-    faults.into_result()
+// === impl ListOptions ===
+
+impl ListOptions {
+    /// Applies the defaults and validates the options. Returns 422 for an invalid combination.
+    pub fn validate(&mut self, gate: WatchListGate) -> Result<(), Status> {
+        if gate == WatchListGate::On && self.is_legacy_watch() {
+            self.send_initial_events = Some(true);
+            NOT_OLDER_THAN.clone_into(&mut self.resource_version_match);
+        }
+        let errors = if self.watch { validate_watch(self, gate) } else { validate_list(self) };
+        errors.into_result()
+    }
+
+    /// Whether the defaults turn this watch into one with `sendInitialEvents=true`.
+    fn is_legacy_watch(&self) -> bool {
+        self.watch
+            && self.send_initial_events.is_none()
+            && self.resource_version_match.is_empty()
+            && matches!(self.resource_version.as_str(), "" | "0")
+    }
 }
 
-fn list_faults(options: &ListOptions) -> Faults {
-    let mut faults = Faults::default();
-    let wanted = options.resource_version_match.as_str();
-    if !wanted.is_empty() {
+fn validate_list(options: &ListOptions) -> ErrorList {
+    let mut errors = ErrorList::default();
+    let version_match = options.resource_version_match.as_str();
+    if !version_match.is_empty() {
         if options.resource_version.is_empty() {
-            faults.forbid(MATCH, "resourceVersionMatch is forbidden unless resourceVersion is provided");
+            errors.forbid(MATCH, "resourceVersionMatch is forbidden unless resourceVersion is provided");
         }
         if !options.continue_token.is_empty() {
-            faults.forbid(MATCH, "resourceVersionMatch is forbidden when continue is provided");
+            errors.forbid(MATCH, "resourceVersionMatch is forbidden when continue is provided");
         }
-        if wanted != EXACT && wanted != NOT_OLDER_THAN {
-            faults.unsupported(MATCH, wanted, &[EXACT, NOT_OLDER_THAN, ""]);
+        if version_match != EXACT && version_match != NOT_OLDER_THAN {
+            errors.unsupported(MATCH, version_match, &[EXACT, NOT_OLDER_THAN, ""]);
         }
-        if wanted == EXACT && options.resource_version == "0" {
-            faults.forbid(MATCH, "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"");
+        if version_match == EXACT && options.resource_version == "0" {
+            errors.forbid(MATCH, "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"");
         }
     }
     if options.send_initial_events.is_some() {
-        faults.forbid(INITIAL, "sendInitialEvents is forbidden for list");
+        errors.forbid(INITIAL, "sendInitialEvents is forbidden for list");
     }
-    faults
+    errors
 }
 
-fn watch_faults(options: &ListOptions, gate: WatchListGate) -> Faults {
-    let mut faults = Faults::default();
-    let wanted = options.resource_version_match.as_str();
+fn validate_watch(options: &ListOptions, gate: WatchListGate) -> ErrorList {
+    let mut errors = ErrorList::default();
+    let version_match = options.resource_version_match.as_str();
     if options.send_initial_events.is_some() {
-        if wanted != NOT_OLDER_THAN {
-            faults.forbid(MATCH, "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan");
+        if version_match != NOT_OLDER_THAN {
+            errors.forbid(MATCH, "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan");
         }
         if gate == WatchListGate::Off {
             let text =
                 "sendInitialEvents is forbidden for watch unless the WatchList feature gate is enabled";
-            faults.forbid(INITIAL, text);
+            errors.forbid(INITIAL, text);
         }
     }
-    if !wanted.is_empty() {
+    if !version_match.is_empty() {
         if options.send_initial_events.is_none() {
-            faults.forbid(
+            errors.forbid(
                 MATCH,
                 "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided",
             );
         }
-        if wanted != NOT_OLDER_THAN {
-            faults.unsupported(MATCH, wanted, &[NOT_OLDER_THAN]);
+        if version_match != NOT_OLDER_THAN {
+            errors.unsupported(MATCH, version_match, &[NOT_OLDER_THAN]);
         }
         if !options.continue_token.is_empty() {
-            faults.forbid(MATCH, "resourceVersionMatch is forbidden when continue is provided");
+            errors.forbid(MATCH, "resourceVersionMatch is forbidden when continue is provided");
         }
     }
-    faults
+    errors
 }
 
-// === impl Faults ===
+// === impl ErrorList ===
 
-impl Faults {
+impl ErrorList {
     fn forbid(&mut self, field: &'static str, text: &str) {
         self.push("FieldValueForbidden", format!("Forbidden: {text}"), field);
     }

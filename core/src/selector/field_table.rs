@@ -3,10 +3,11 @@
 
 pub(crate) mod builtin;
 
+use std::sync::Arc;
+
 use self::builtin::BuiltIn;
 use super::field::{FieldOperator, FieldRequirement, FieldSelector};
 use crate::go_text::quote;
-use crate::interest::{FieldTarget, FieldTerm};
 use crate::resource::GroupVersionResource;
 use crate::status::Status;
 
@@ -20,6 +21,30 @@ pub struct FieldTable {
     fields: Vec<SelectableField>,
     refusal: Refusal,
     group_version: String,
+}
+
+/// A field selector term, resolved against the resource's selectable fields.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct FieldTerm {
+    /// The field to compare.
+    pub target: FieldTarget,
+    /// True for `!=`, false for `=`.
+    pub is_negated: bool,
+    /// The value to compare with.
+    pub value: Arc<str>,
+}
+
+/// The field that a field selector label refers to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum FieldTarget {
+    /// `metadata.name`.
+    Name,
+    /// `metadata.namespace`.
+    Namespace,
+    /// The selectable field with this index in the resource's table.
+    Field(usize),
+    /// A label that kube-apiserver accepts but never sets. Its value is always empty.
+    NeverSet,
 }
 
 /// A field that selectors can match on.

@@ -3,19 +3,12 @@
 use std::borrow::Cow;
 
 use super::{Cause, Details, Status};
-use crate::continue_token::{ContinueToken, KeySpelling, TokenVersion};
-use crate::request_info::RequestInfo;
 use crate::resource::GroupResource;
 use crate::resource_version::ResourceVersion;
 
 /// kube-apiserver's response body for a request timeout. It is always JSON and has no `kind` or `apiVersion`.
 pub const DEADLINE_BODY: &str = "{\"metadata\":{},\"status\":\"Failure\",\"message\":\"Timeout: request did not complete \
     within the allotted timeout\",\"reason\":\"Timeout\",\"details\":{},\"code\":504}\n";
-
-const EXPIRED_TOKEN: &str = "The provided continue parameter is too old to display a consistent list result. You can \
-    start a new list without the continue parameter, or use the continue token in this response to retrieve the \
-    remainder of the results. Continuing with the provided token results in an inconsistent list - objects that were \
-    created, modified, or deleted between the time the first chunk was returned and now may show up in the list.";
 
 // === impl Status ===
 
@@ -29,31 +22,6 @@ impl Status {
     /// 401: the credential is not recognized.
     pub fn unauthorized() -> Self {
         Self::new(401, "Unauthorized", "Unauthorized")
-    }
-
-    /// 403: `user` is not authorized for the request.
-    pub fn forbidden(info: &RequestInfo, user: &str) -> Self {
-        let user = crate::go_text::quote(user);
-        let verb = &info.verb;
-        if !info.is_resource_request {
-            let path = crate::go_text::quote(&info.path);
-            let message = format!("forbidden: User {user} cannot {verb} path {path}");
-            return Self::new(403, "Forbidden", message).with_details(Details::default());
-        }
-        let resource =
-            GroupResource { group: info.group.as_str().into(), resource: info.resource.as_str().into() };
-        let slash = if info.subresource.is_empty() { "" } else { "/" };
-        let scope = if info.namespace.is_empty() {
-            "at the cluster scope".to_owned()
-        } else {
-            format!("in the namespace {}", crate::go_text::quote(&info.namespace))
-        };
-        let name = if info.name.is_empty() { String::new() } else { format!(" \"{}\"", info.name) };
-        let message = format!(
-            "{resource}{name} is forbidden: User {user} cannot {verb} resource \"{}{slash}{}\" in API group \"{}\" {scope}",
-            info.resource, info.subresource, info.group
-        );
-        Self::new(403, "Forbidden", message).with_details(Details::of(&resource, &info.name))
     }
 
     /// 404: the object does not exist.
@@ -90,14 +58,6 @@ impl Status {
     /// 410: a watch's resourceVersion has been compacted.
     pub fn watch_compacted() -> Self {
         Self::new(410, "Expired", "The resourceVersion for the provided watch is too old.")
-    }
-
-    /// 410: a continue token has expired. The status carries a new token that continues in the latest state
-    /// at `start`, the old token's start key.
-    pub fn expired_token(start: &str) -> Self {
-        let token = ContinueToken { rv: TokenVersion::Latest, start: start.to_owned() };
-        let continue_token = Some(token.encode(KeySpelling::Bare));
-        Self { continue_token, ..Self::new(410, "Expired", EXPIRED_TOKEN) }
     }
 
     /// 410: a watch's resourceVersion is below the floor. Send it as an `ERROR` event in a 200 response,

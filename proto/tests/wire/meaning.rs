@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use prost::Message;
-use weir_core::interest::{FieldTarget, FieldTerm, Interest, Scope};
+use weir_core::interest::{Interest, Scope};
 use weir_core::message::{Credit, Open as CoreOpen, OpenId, ToNode as NodeMessage};
 use weir_core::object::ObjectSchema;
-use weir_core::selector::{CustomFields, FieldTable, LabelSelector};
+use weir_core::selector::{CustomFields, FieldTable, FieldTarget, FieldTerm, LabelSelector};
 use weir_core::{Object, ObjectKey, Slot, SlotSet};
 use weir_proto::feed::FeedAnswer;
 use weir_proto::session::{FromNode, MirrorNumber, Open, ToNode};

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use proptest::collection::{btree_set, vec};
 use proptest::option;
 use proptest::prelude::*;
-use weir_core::interest::{FieldTarget, FieldTerm, Interest, Scope};
+use weir_core::interest::{Interest, Scope};
 use weir_core::message::{Change, ChangeKind, Delivery, EventKind, InterestEvent, OpenId, Unanswered};
 use weir_core::mirror::MirrorEncoding;
 use weir_core::mirror::{BookmarkTemplate, MirrorFacts, MirrorSpec};
-use weir_core::selector::{CustomFields, LabelSelector};
+use weir_core::selector::{CustomFields, FieldTarget, FieldTerm, LabelSelector};
 use weir_core::shard_selector::ShardSelector;
 use weir_core::statement::Event;
 use weir_core::{

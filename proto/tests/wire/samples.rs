@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use weir_core::interest::{FieldTarget, FieldTerm, Interest, Scope};
+use weir_core::interest::{Interest, Scope};
 use weir_core::message::{
     Change, ChangeKind, CountRequest, Counted, Credit, Delivery, EventKind, FromNode as NodeMessage,
     InterestEvent, ListChunk, ListId, LogRequest, NamesEdit, Open as CoreOpen, OpenId, SnapshotChunk,
@@ -12,7 +12,7 @@ use weir_core::message::{
 use weir_core::mirror::{BookmarkTemplate, JsonForm, MirrorFacts, MirrorSpec};
 use weir_core::object::ObjectSchema;
 use weir_core::release::{Imprint, Release, Writer, Written};
-use weir_core::selector::{CustomFields, FieldTable, LabelSelector};
+use weir_core::selector::{CustomFields, FieldTable, FieldTarget, FieldTerm, LabelSelector};
 use weir_core::shard_selector::ShardSelector;
 use weir_core::window::Window;
 use weir_core::{History, MirrorId, Object, ObjectKey, ResourceVersion, Slot, SlotSet, SourceId, Statement};

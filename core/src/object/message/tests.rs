@@ -1,7 +1,7 @@
 //! Tests that scanning and rewriting protobuf objects agrees with JSON.
 
 use super::*;
-use crate::mirror::MirrorEncoding;
+use crate::encoding::MirrorEncoding;
 use crate::object::{Object, ObjectSchema};
 use crate::protobuf::Message;
 use crate::resource::GroupVersionResource;
