@@ -21,7 +21,7 @@ const STREAM_MEDIA: &str = "application/json;stream=watch, application/vnd.kuber
 
 /// The parts of a request that content negotiation reads.
 #[derive(Clone, Copy, Debug)]
-pub struct Asked<'a> {
+pub struct NegotiationRequest<'a> {
     /// The first `Accept` header. A missing header is treated as empty.
     pub accept: Option<&'a str>,
     /// The `User-Agent` header.
@@ -34,7 +34,7 @@ pub struct Asked<'a> {
 
 /// The verb of a read request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Want {
+pub enum ReadVerb {
     /// List a collection.
     List,
     /// Get one object.
@@ -80,7 +80,7 @@ pub enum MetaVersion {
 
 /// The result of content negotiation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Negotiated {
+pub struct NegotiatedFormat {
     /// The serialization.
     pub encoding: Encoding,
     /// The conversion applied before serialization.
@@ -89,20 +89,30 @@ pub struct Negotiated {
 
 /// Negotiates the format of a response. Returns kube-apiserver's 406 if no media type is acceptable. Call it
 /// before decoding the list options, to keep kube-apiserver's order of errors.
-pub fn negotiate(asked: &Asked<'_>, want: Want, family: Family) -> Result<Negotiated, Status> {
+pub fn negotiate(
+    asked: &NegotiationRequest<'_>,
+    want: ReadVerb,
+    family: Family,
+) -> Result<NegotiatedFormat, Status> {
     let accept = asked.accept.unwrap_or_default();
     if family == Family::BuiltIn && !is_routed(accept) {
-        let streams = if want == Want::Get { String::new() } else { format!(", {STREAM_MEDIA}") };
+        let streams = if want == ReadVerb::Get { String::new() } else { format!(", {STREAM_MEDIA}") };
         let message = format!("406: Not Acceptable\n\nAvailable representations: {MEDIA}{streams}");
         return Err(Status::not_acceptable(message).with_details(crate::status::Details::default()));
     }
     if accept.is_empty() {
-        return Ok(Negotiated { encoding: asked.encoding(Media::Json, false), transform: Transform::None });
+        return Ok(NegotiatedFormat {
+            encoding: asked.encoding(Media::Json, false),
+            transform: Transform::None,
+        });
     }
     for clause in clauses(accept) {
         for media in clause.matching_media() {
             if let Some(transform) = clause.transform_of(media, family) {
-                return Ok(Negotiated { encoding: asked.encoding(media, clause.is_pretty()), transform });
+                return Ok(NegotiatedFormat {
+                    encoding: asked.encoding(media, clause.is_pretty()),
+                    transform,
+                });
             }
         }
     }
@@ -110,7 +120,7 @@ pub fn negotiate(asked: &Asked<'_>, want: Want, family: Family) -> Result<Negoti
 }
 
 /// Negotiates the encoding of an error response. Falls back to indented JSON.
-pub fn negotiate_error(asked: &Asked<'_>) -> Encoding {
+pub fn negotiate_error(asked: &NegotiationRequest<'_>) -> Encoding {
     let accept = asked.accept.unwrap_or_default();
     if accept.is_empty() {
         return asked.encoding(Media::Json, false);
@@ -128,7 +138,7 @@ pub fn negotiate_error(asked: &Asked<'_>) -> Encoding {
 }
 
 /// Whether the client accepts gzip. As in kube-apiserver, only the bare token counts: `gzip;q=1.0` does not.
-pub fn takes_gzip(accept_encoding: Option<&str>) -> bool {
+pub fn accepts_gzip(accept_encoding: Option<&str>) -> bool {
     accept_encoding.unwrap_or_default().split(',').any(|token| token.trim() == "gzip")
 }
 
@@ -152,9 +162,9 @@ fn is_routed(accept: &str) -> bool {
         })
 }
 
-// === impl Asked ===
+// === impl NegotiationRequest ===
 
-impl Asked<'_> {
+impl NegotiationRequest<'_> {
     fn encoding(&self, media: Media, asks_pretty: bool) -> Encoding {
         match media {
             Media::Json if asks_pretty || self.is_pretty() => Encoding::PrettyJson,
@@ -179,9 +189,9 @@ impl Asked<'_> {
     }
 }
 
-// === impl Negotiated ===
+// === impl NegotiatedFormat ===
 
-impl Negotiated {
+impl NegotiatedFormat {
     /// Returns the format of watch events, or 406 for YAML. Call it after validating the options and setting
     /// up the watch, to keep kube-apiserver's order of errors.
     pub fn for_watch(self) -> Result<Self, Status> {
@@ -258,3 +268,12 @@ impl Status {
 
 #[doc(hidden)]
 pub use crate::resource::Family;
+
+#[doc(hidden)]
+pub use NegotiatedFormat as Negotiated;
+#[doc(hidden)]
+pub use NegotiationRequest as Asked;
+#[doc(hidden)]
+pub use ReadVerb as Want;
+#[doc(hidden)]
+pub use accepts_gzip as takes_gzip;

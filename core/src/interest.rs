@@ -102,7 +102,7 @@ impl Interest {
     }
 
     /// Whether a term uses a selectable field other than the name and namespace.
-    pub fn looks_at_fields(&self) -> bool {
+    pub fn uses_selectable_fields(&self) -> bool {
         self.fields.iter().any(|term| matches!(term.target, FieldTarget::Field(_)))
     }
 

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use crate::history::History;
 use crate::interest::Interest;
 use crate::object::{Object, ObjectKey};
-use crate::release::Written;
+use crate::release::ReleaseAnnouncement;
 use crate::resource_version::ResourceVersion;
 use crate::slot::SlotSet;
 use crate::statement::{Event, SourceId, Statement};
 
 pub use read::{
-    CountRequest, Counted, LogRequest, SnapshotChunk, SnapshotRequest, SnapshotStart, Unanswered,
+    CountRequest, LogRequest, ObjectCount, ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart,
     list_item_bytes,
 };
 
@@ -69,7 +69,7 @@ pub enum FeedMessage {
     Restored(History),
     /// Announces the kube-apiserver release that serializes the following objects. A receiver that holds data
     /// compares it with the digest.
-    Written(Written),
+    Written(ReleaseAnnouncement),
 }
 
 /// The type of a watch event, relative to one interest.
@@ -306,3 +306,8 @@ impl FeedMessage {
         }
     }
 }
+
+#[doc(hidden)]
+pub use ObjectCount as Counted;
+#[doc(hidden)]
+pub use ShardReadError as Unanswered;

@@ -7,7 +7,7 @@ mod id;
 
 use std::sync::Arc;
 
-pub use bookmark::BookmarkTemplate;
+pub use bookmark::{BookmarkTemplate, SplitObject};
 pub use health::Health;
 pub use id::MirrorId;
 

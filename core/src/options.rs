@@ -16,7 +16,7 @@ use crate::shard_selector::{ShardSelector, ShardSelectorError};
 use crate::status::Status;
 
 pub use intent::{
-    Continuation, Freshness, GetIntent, ListAt, ListIntent, PageLimit, PathForm, Reach, WatchIntent,
+    Continuation, Freshness, GetIntent, ListAt, ListIntent, ListScope, PageLimit, PathForm, WatchIntent,
 };
 pub use time::{DurationError, WatchTimeout, request_timeout};
 
@@ -155,3 +155,6 @@ impl ShardText {
 fn is_true(value: &str) -> bool {
     value != "0" && !value.eq_ignore_ascii_case("false")
 }
+
+#[doc(hidden)]
+pub use ListScope as Reach;

@@ -2,7 +2,7 @@
 //!
 //! Two releases can serialize a built-in object differently at the same resourceVersion, because the newer
 //! one adds a default. Most kinds are unaffected, so the version alone proves nothing. Instead, weir compares
-//! a digest of the whole mirror, an [`Imprint`].
+//! a digest of the whole mirror, a [`MirrorDigest`].
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -18,7 +18,7 @@ pub struct Release(NonZeroU64);
 
 /// The release that serialized a node's cached objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Writer {
+pub enum ContentRelease {
     /// Not known. Assumed to be the release that serializes the next messages.
     #[default]
     Unknown,
@@ -31,19 +31,19 @@ pub enum Writer {
 /// A digest of a mirror's objects at one resourceVersion, as one release serializes them. It has one sum per
 /// slot, so that each shard can compare its own part.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Imprint {
+pub struct MirrorDigest {
     at: ResourceVersion,
     sums: Box<[u64; Slot::COUNT]>,
 }
 
 /// Tells a shard node which release serializes the objects that follow.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Written {
+pub struct ReleaseAnnouncement {
     /// The release.
     pub release: Release,
     /// The new release's digest of everything sent so far. `None` if the receiver holds no objects from
     /// another release.
-    pub imprint: Option<Imprint>,
+    pub imprint: Option<MirrorDigest>,
 }
 
 // === impl Release ===
@@ -65,18 +65,18 @@ impl Release {
     }
 }
 
-// === impl Writer ===
+// === impl ContentRelease ===
 
-impl Writer {
+impl ContentRelease {
     /// Whether both are equal or either is unknown.
-    pub fn is_like(self, other: Self) -> bool {
+    pub fn is_compatible_with(self, other: Self) -> bool {
         self == other || [self, other].contains(&Self::Unknown)
     }
 }
 
-// === impl Imprint ===
+// === impl MirrorDigest ===
 
-impl Imprint {
+impl MirrorDigest {
     /// The digest of an empty mirror at `at`.
     pub fn new(at: ResourceVersion) -> Self {
         Self::of_sums(at, Box::new([0; Slot::COUNT]))
@@ -110,10 +110,10 @@ impl Imprint {
     }
 }
 
-impl fmt::Debug for Imprint {
+impl fmt::Debug for MirrorDigest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let all = self.sums.iter().fold(0, |all: u64, sum| all.rotate_left(1) ^ sum);
-        write!(f, "Imprint({all:016x} at {})", self.at)
+        write!(f, "MirrorDigest({all:016x} at {})", self.at)
     }
 }
 
@@ -130,6 +130,13 @@ fn digest(bytes: &[u8]) -> u64 {
     rest.iter().fold(digest, |digest, byte| mix(digest, u64::from(*byte)))
 }
 
+#[doc(hidden)]
+pub use ContentRelease as Writer;
+#[doc(hidden)]
+pub use MirrorDigest as Imprint;
+#[doc(hidden)]
+pub use ReleaseAnnouncement as Written;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -142,8 +149,8 @@ mod tests {
         Object::parse(json.as_bytes(), &ObjectSchema::bare()).unwrap()
     }
 
-    fn imprint(objects: &[&Object]) -> Imprint {
-        let mut imprint = Imprint::new(ResourceVersion::new(9));
+    fn imprint(objects: &[&Object]) -> MirrorDigest {
+        let mut imprint = MirrorDigest::new(ResourceVersion::new(9));
         objects.iter().for_each(|object| imprint.add(object));
         imprint
     }

@@ -14,7 +14,7 @@ use std::fmt;
 use crate::options::ListOptions;
 use crate::query::Query;
 use crate::resource::GroupVersionResource;
-pub use shape::{Shape, Unserved};
+pub use shape::{Shape, UnservedReason};
 
 /// The request attributes that kube-apiserver's authorizers see. Absent attributes are empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,7 +101,7 @@ impl RequestInfo {
         }
         info.shape = shape::judge(&info, method, query);
         if path.matches('/').count() != raw_path.matches('/').count() {
-            info.shape = Shape::Other(Unserved::EscapedSlash);
+            info.shape = Shape::Other(UnservedReason::EscapedSlash);
         }
         info.path = path;
         Ok(info)
@@ -151,7 +151,7 @@ impl RequestInfo {
             name: String::new(),
             field_selector: None,
             label_selector: None,
-            shape: Shape::Other(Unserved::NoResource),
+            shape: Shape::Other(UnservedReason::NoResource),
         }
     }
 
@@ -285,3 +285,6 @@ impl fmt::Display for Verb {
         f.write_str(self.as_str())
     }
 }
+
+#[doc(hidden)]
+pub use UnservedReason as Unserved;

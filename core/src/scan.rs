@@ -41,7 +41,7 @@ pub struct Text<'a> {
 
 /// The result of a scan. A missing or `null` string has an empty value and an empty span.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Scanned<'a> {
+pub struct ScannedObject<'a> {
     /// `kind`.
     pub kind: Text<'a>,
     /// `apiVersion`.
@@ -127,13 +127,13 @@ pub enum Part {
 }
 
 /// Scans and validates one JSON object. Only whitespace may surround it.
-pub fn scan<'a>(bytes: &'a [u8], fields: &FieldPaths) -> Result<Scanned<'a>, ScanError> {
+pub fn scan<'a>(bytes: &'a [u8], fields: &FieldPaths) -> Result<ScannedObject<'a>, ScanError> {
     walk::Walk::new(Cursor::new(bytes)?, fields).run()
 }
 
 /// Extracts only the name, namespace, UID and resourceVersion, then stops. The bytes must already have passed
 /// [`scan`] and must not repeat those keys, which kube-apiserver never does.
-pub fn identify(bytes: &[u8]) -> Result<Scanned<'_>, ScanError> {
+pub fn identify(bytes: &[u8]) -> Result<ScannedObject<'_>, ScanError> {
     walk::Walk::new(Cursor::new(bytes)?, &FieldPaths::default()).identify()
 }
 
@@ -197,12 +197,15 @@ impl fmt::Display for Part {
     }
 }
 
-// === impl Scanned ===
+// === impl ScannedObject ===
 
-impl Scanned<'_> {
+impl ScannedObject<'_> {
     /// The value of a label.
     pub fn label(&self, key: &str) -> Option<&str> {
         let at = self.labels.binary_search_by(|(found, _)| found.value.as_ref().cmp(key)).ok()?;
         self.labels.get(at).map(|(_, value)| value.value.as_ref())
     }
 }
+
+#[doc(hidden)]
+pub use ScannedObject as Scanned;

@@ -28,7 +28,7 @@ pub struct Statement<E> {
 /// An invalid statement: its interval is reversed, or its events are not strictly increasing within it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("statement ({after}, {to}] has an event at {at} out of order or out of its interval")]
-pub struct Malformed {
+pub struct MalformedStatement {
     after: ResourceVersion,
     to: ResourceVersion,
     at: ResourceVersion,
@@ -58,17 +58,17 @@ impl<E: Event> Statement<E> {
         after: ResourceVersion,
         to: ResourceVersion,
         events: Vec<E>,
-    ) -> Result<Self, Malformed> {
+    ) -> Result<Self, MalformedStatement> {
         let mut last = after;
         for event in &events {
             let at = event.rv();
             if at <= last || at > to {
-                return Err(Malformed { after, to, at });
+                return Err(MalformedStatement { after, to, at });
             }
             last = at;
         }
         if after > to {
-            return Err(Malformed { after, to, at: to });
+            return Err(MalformedStatement { after, to, at: to });
         }
         Ok(Self { source, after, to, events })
     }
@@ -136,6 +136,9 @@ impl Progress {
         Ok(statement.events.into_iter().skip_while(move |event| event.rv() <= position))
     }
 }
+
+#[doc(hidden)]
+pub use MalformedStatement as Malformed;
 
 #[cfg(test)]
 mod tests {

@@ -34,7 +34,7 @@ pub struct Window {
 
 impl WindowBounds {
     /// The default limits for one of `shards` shards, which split `free_bytes` between them.
-    pub fn of_one_in(shards: usize) -> Self {
+    pub fn per_shard(shards: usize) -> Self {
         let whole = Self::default();
         Self { free_bytes: whole.free_bytes / shards.max(1), ..whole }
     }

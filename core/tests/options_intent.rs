@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use weir_core::options::{
-    Freshness, GetIntent, ListAt, ListIntent, ListOptions, PageLimit, PathForm, Reach, WatchIntent,
+    Freshness, GetIntent, ListAt, ListIntent, ListOptions, ListScope, PageLimit, PathForm, WatchIntent,
     WatchListGate, WatchTimeout, request_timeout,
 };
 use weir_core::query::Query;
@@ -20,7 +20,7 @@ fn options(query: &str) -> ListOptions {
 }
 
 fn list(query: &str) -> ListIntent {
-    options(query).list_intent(Reach::Collection).expect("the resourceVersion is valid")
+    options(query).list_intent(ListScope::Collection).expect("the resourceVersion is valid")
 }
 
 fn since(number: u64) -> Freshness {
@@ -61,7 +61,7 @@ fn limit_does_not_make_a_single_object_list_exact() {
         ("resourceVersion=00&limit=5", ANY),
         ("resourceVersion=7&limit=5&resourceVersionMatch=Exact", ListAt::Exact(ResourceVersion::new(7))),
     ] {
-        assert_eq!(options(query).list_intent(Reach::Object).unwrap().at, at, "{query}");
+        assert_eq!(options(query).list_intent(ListScope::Object).unwrap().at, at, "{query}");
     }
 }
 
@@ -116,7 +116,7 @@ fn watch_options_map_to_intents() {
 #[test]
 fn invalid_resource_version_messages_match_apiserver() {
     let text = "resourceVersion: Invalid value: \"-1\": strconv.ParseUint: parsing \"-1\": invalid syntax";
-    let list = options("resourceVersion=-1").list_intent(Reach::Collection).unwrap_err();
+    let list = options("resourceVersion=-1").list_intent(ListScope::Collection).unwrap_err();
     assert_eq!(
         (list.code, list.message.as_ref()),
         (400, format!("invalid resource version: {text}").as_str())

@@ -39,7 +39,7 @@ pub struct WireCodec<E, D>(PhantomData<fn(E) -> D>);
 
 /// One direction of [`WireCodec`].
 #[derive(Clone, Copy, Debug)]
-pub struct OneWay<T>(PhantomData<fn(T) -> T>);
+pub struct MessageCoder<T>(PhantomData<fn(T) -> T>);
 
 // === impl Encoded ===
 
@@ -113,21 +113,21 @@ impl<E, D> Default for WireCodec<E, D> {
 impl<E: Frame, D: Frame> Codec for WireCodec<E, D> {
     type Encode = E;
     type Decode = D;
-    type Encoder = OneWay<E>;
-    type Decoder = OneWay<D>;
+    type Encoder = MessageCoder<E>;
+    type Decoder = MessageCoder<D>;
 
-    fn encoder(&mut self) -> OneWay<E> {
-        OneWay(PhantomData)
+    fn encoder(&mut self) -> MessageCoder<E> {
+        MessageCoder(PhantomData)
     }
 
-    fn decoder(&mut self) -> OneWay<D> {
-        OneWay(PhantomData)
+    fn decoder(&mut self) -> MessageCoder<D> {
+        MessageCoder(PhantomData)
     }
 }
 
-// === impl OneWay ===
+// === impl MessageCoder ===
 
-impl<T: Frame> Encoder for OneWay<T> {
+impl<T: Frame> Encoder for MessageCoder<T> {
     type Item = T;
     type Error = Status;
 
@@ -138,7 +138,7 @@ impl<T: Frame> Encoder for OneWay<T> {
     }
 }
 
-impl<T: Frame> Decoder for OneWay<T> {
+impl<T: Frame> Decoder for MessageCoder<T> {
     type Item = T;
     type Error = Status;
 
@@ -146,3 +146,6 @@ impl<T: Frame> Decoder for OneWay<T> {
         Ok(Some(T::read(from)?))
     }
 }
+
+#[doc(hidden)]
+pub use MessageCoder as OneWay;

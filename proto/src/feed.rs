@@ -7,14 +7,14 @@ mod written;
 use weir_core::message::{Change, ChangeKind, FeedMessage, ListChunk, ListId};
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_core::object::ObjectSchema;
-use weir_core::release::{Writer, Written};
+use weir_core::release::{ContentRelease, ReleaseAnnouncement};
 use weir_core::statement::{SourceId, Statement};
 use weir_core::{History, ResourceVersion};
 
 pub use prove::{Entry, Proof, Prove};
 
 use crate::error::ProtocolError;
-use crate::hello::{Protocol, Spoken};
+use crate::hello::{Protocol, ProtocolRange};
 use crate::parts::{
     Interval, MirrorRange, all, mirror, object, objects, required, slots, statement, wire_objects,
 };
@@ -24,7 +24,7 @@ use crate::wire;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subscribe {
     /// The subscriber's protocol versions.
-    pub spoken: Spoken,
+    pub spoken: ProtocolRange,
     /// The mirror and slots to subscribe to.
     pub range: MirrorRange,
     /// The revision up to which the subscriber has everything; `None` if it is empty.
@@ -33,12 +33,12 @@ pub struct Subscribe {
     pub history: History,
     /// The apiserver release that serialized its content; `None` from a subscriber that does not track
     /// releases.
-    pub writer: Option<Writer>,
+    pub writer: Option<ContentRelease>,
 }
 
 /// A message in the ordered stream from a feed to a subscriber.
 #[derive(Clone, Debug)]
-pub enum FeedAnswer {
+pub enum FeedResponse {
     /// The first message, sent once.
     Subscribed(Subscribed),
     /// A part of the log.
@@ -61,7 +61,7 @@ pub enum FeedAnswer {
     /// Updated facts about the mirror.
     Facts(MirrorFacts),
     /// The apiserver release that serializes the following events.
-    Written(Written),
+    Written(ReleaseAnnouncement),
 }
 
 /// Confirms a subscription.
@@ -106,14 +106,14 @@ impl TryFrom<wire::Subscribe> for Subscribe {
             range: MirrorRange { mirror: mirror(subscribe.mirror)?, slots: slots(subscribe.slots)? },
             after: subscribe.after.map(ResourceVersion::new),
             history: History::new(subscribe.history),
-            writer: subscribe.writer.map(Writer::from),
+            writer: subscribe.writer.map(ContentRelease::from),
         })
     }
 }
 
-// === impl FeedAnswer ===
+// === impl FeedResponse ===
 
-impl FeedAnswer {
+impl FeedResponse {
     /// Wraps a feed message for a subscriber of `range`. `source` is the feed's upstream connection.
     pub fn of(message: FeedMessage, range: MirrorRange, source: SourceId) -> Self {
         match message {
@@ -153,12 +153,12 @@ impl FeedAnswer {
     }
 }
 
-impl From<&FeedAnswer> for wire::FeedAnswer {
-    fn from(answer: &FeedAnswer) -> Self {
+impl From<&FeedResponse> for wire::FeedAnswer {
+    fn from(answer: &FeedResponse) -> Self {
         use wire::feed_answer::Message;
         let message = match answer {
-            FeedAnswer::Subscribed(subscribed) => Message::Subscribed(subscribed.into()),
-            FeedAnswer::Statement { range: MirrorRange { mirror, slots }, statement } => {
+            FeedResponse::Subscribed(subscribed) => Message::Subscribed(subscribed.into()),
+            FeedResponse::Statement { range: MirrorRange { mirror, slots }, statement } => {
                 Message::Statement(wire::FeedStatement {
                     mirror: Some(mirror.into()),
                     source: statement.source().0,
@@ -168,7 +168,7 @@ impl From<&FeedAnswer> for wire::FeedAnswer {
                     events: statement.events().iter().map(wire::Change::from).collect(),
                 })
             }
-            FeedAnswer::List { source, chunk: ListChunk { list, at, seq, is_last, objects } } => {
+            FeedResponse::List { source, chunk: ListChunk { list, at, seq, is_last, objects } } => {
                 Message::List(wire::ListChunk {
                     list: list.0,
                     source: source.0,
@@ -178,9 +178,9 @@ impl From<&FeedAnswer> for wire::FeedAnswer {
                     objects: wire_objects(objects),
                 })
             }
-            FeedAnswer::Restored(history) => Message::Restored(history.get()),
-            FeedAnswer::Facts(facts) => Message::Facts(facts.into()),
-            FeedAnswer::Written(written) => Message::Written(written.into()),
+            FeedResponse::Restored(history) => Message::Restored(history.get()),
+            FeedResponse::Facts(facts) => Message::Facts(facts.into()),
+            FeedResponse::Written(written) => Message::Written(written.into()),
         };
         Self { message: Some(message) }
     }
@@ -229,7 +229,7 @@ impl TryFrom<wire::Subscribed> for Subscribed {
 
     fn try_from(subscribed: wire::Subscribed) -> Result<Self, ProtocolError> {
         Ok(Self {
-            protocol: Spoken::OURS.chosen(subscribed.protocol)?,
+            protocol: ProtocolRange::OURS.chosen(subscribed.protocol)?,
             source: SourceId(subscribed.source),
             at: ResourceVersion::new(subscribed.at),
             spec: required(subscribed.spec, "spec")?.try_into()?,
@@ -238,3 +238,6 @@ impl TryFrom<wire::Subscribed> for Subscribed {
         })
     }
 }
+
+#[doc(hidden)]
+pub use FeedResponse as FeedAnswer;

@@ -11,7 +11,7 @@ pub struct Protocol(u32);
 
 /// The inclusive range of protocol versions that a process supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Spoken {
+pub struct ProtocolRange {
     oldest: Protocol,
     newest: Protocol,
 }
@@ -28,9 +28,9 @@ impl Protocol {
     }
 }
 
-// === impl Spoken ===
+// === impl ProtocolRange ===
 
-impl Spoken {
+impl ProtocolRange {
     /// The versions that this process supports.
     pub const OURS: Self = Self { oldest: Protocol::V1, newest: Protocol::V1 };
 
@@ -66,7 +66,7 @@ impl Spoken {
     }
 }
 
-impl TryFrom<wire::Hello> for Spoken {
+impl TryFrom<wire::Hello> for ProtocolRange {
     type Error = ProtocolError;
 
     fn try_from(hello: wire::Hello) -> Result<Self, ProtocolError> {
@@ -77,15 +77,15 @@ impl TryFrom<wire::Hello> for Spoken {
 /// Validates the `Hello` of a request whose response is the same in every version.
 pub(crate) fn greeted(hello: Option<wire::Hello>) -> Result<Protocol, ProtocolError> {
     let theirs = hello.ok_or(ProtocolError::Missing("hello"))?;
-    Spoken::OURS.agree(theirs.try_into()?)
+    ProtocolRange::OURS.agree(theirs.try_into()?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn spoken(oldest: u32, newest: u32) -> Spoken {
-        Spoken::new(oldest, newest).unwrap()
+    fn spoken(oldest: u32, newest: u32) -> ProtocolRange {
+        ProtocolRange::new(oldest, newest).unwrap()
     }
 
     #[test]
@@ -107,7 +107,7 @@ mod tests {
     fn a_hello_must_name_a_valid_range() {
         for (oldest, newest) in [(0, 0), (0, 1), (2, 1)] {
             let hello = wire::Hello { oldest, newest };
-            assert_eq!(Spoken::try_from(hello), Err(ProtocolError::Invalid("hello")));
+            assert_eq!(ProtocolRange::try_from(hello), Err(ProtocolError::Invalid("hello")));
         }
         assert_eq!(greeted(None), Err(ProtocolError::Missing("hello")));
         assert_eq!(greeted(Some(wire::Hello { oldest: 1, newest: 9 })), Ok(Protocol::V1));
@@ -119,8 +119,8 @@ mod tests {
 
     #[test]
     fn a_version_outside_the_range_is_rejected() {
-        assert_eq!(Spoken::OURS.chosen(1), Ok(Protocol::V1));
-        assert_eq!(Spoken::OURS.chosen(0), Err(ProtocolError::Missing("protocol")));
-        assert!(matches!(Spoken::OURS.chosen(2), Err(ProtocolError::Version { .. })));
+        assert_eq!(ProtocolRange::OURS.chosen(1), Ok(Protocol::V1));
+        assert_eq!(ProtocolRange::OURS.chosen(0), Err(ProtocolError::Missing("protocol")));
+        assert!(matches!(ProtocolRange::OURS.chosen(2), Err(ProtocolError::Version { .. })));
     }
 }

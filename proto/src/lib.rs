@@ -24,6 +24,9 @@ pub mod wire;
 
 pub use encoded::Encoded;
 pub use error::ProtocolError;
-pub use hello::{Protocol, Spoken};
+pub use hello::{Protocol, ProtocolRange};
 pub use interest::{NamedInterest, NamedTarget, NamedTerm};
 pub use parts::MirrorRange;
+
+#[doc(hidden)]
+pub use ProtocolRange as Spoken;

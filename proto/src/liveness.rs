@@ -5,7 +5,7 @@ use std::time::Duration;
 use weir_core::{History, MirrorId, ResourceVersion};
 
 use crate::error::ProtocolError;
-use crate::hello::{Spoken, greeted};
+use crate::hello::{ProtocolRange, greeted};
 use crate::parts::{all, mirror};
 use crate::wire;
 pub use crate::wire::FeedPhase;
@@ -37,7 +37,7 @@ pub struct FeedReport {
 
 impl From<ReportRequest> for wire::ReportRequest {
     fn from(ReportRequest: ReportRequest) -> Self {
-        Self { hello: Some(Spoken::OURS.hello()) }
+        Self { hello: Some(ProtocolRange::OURS.hello()) }
     }
 }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use weir_core::mirror::{BookmarkTemplate, JsonForm, MirrorFacts, MirrorSpec};
+use weir_core::mirror::{BookmarkTemplate, JsonForm, MirrorFacts, MirrorSpec, SplitObject};
 use weir_core::object::{ObjectSchema, SchemaError};
 use weir_core::selector::{CustomFields, FieldTable};
 
@@ -61,12 +61,12 @@ impl TryFrom<wire::MirrorSpec> for MirrorSpec {
 impl From<&MirrorFacts> for wire::MirrorFacts {
     fn from(facts: &MirrorFacts) -> Self {
         let MirrorFacts { list_kind, warnings, lists_say_more, bookmark } = facts;
-        let cut = |(head, tail)| Some(wire::Cut { head, tail });
+        let cut = |SplitObject { head, tail }| Some(wire::Cut { head, tail });
         Self {
             list_kind: list_kind.to_string(),
             warnings: warnings.iter().map(ToString::to_string).collect(),
-            bookmark: cut(bookmark.plain_pieces()),
-            end_bookmark: cut(bookmark.end_pieces()),
+            bookmark: cut(bookmark.plain_parts().clone()),
+            end_bookmark: cut(bookmark.end_parts().clone()),
             lists_say_more: *lists_say_more,
         }
     }
@@ -77,22 +77,22 @@ impl TryFrom<wire::MirrorFacts> for MirrorFacts {
 
     fn try_from(facts: wire::MirrorFacts) -> Result<Self, ProtocolError> {
         let wire::MirrorFacts { list_kind, warnings, bookmark, end_bookmark, lists_say_more } = facts;
-        let plain = pieces(bookmark, "facts.bookmark")?;
-        let end = pieces(end_bookmark, "facts.end_bookmark")?;
+        let plain = split_object(bookmark, "facts.bookmark")?;
+        let end = split_object(end_bookmark, "facts.end_bookmark")?;
         Ok(Self {
             list_kind: text(&list_kind, "facts.list_kind")?,
             warnings: warnings.into_iter().map(Arc::from).collect(),
             lists_say_more,
-            bookmark: BookmarkTemplate::from_pieces(plain, end),
+            bookmark: BookmarkTemplate::from_parts(plain, end),
         })
     }
 }
 
 /// Copies both parts of a template, so that they do not pin the message's buffer.
-fn pieces(cut: Option<wire::Cut>, field: &'static str) -> Result<(Bytes, Bytes), ProtocolError> {
+fn split_object(cut: Option<wire::Cut>, field: &'static str) -> Result<SplitObject, ProtocolError> {
     let wire::Cut { head, tail } = required(cut, field)?;
     if head.is_empty() || tail.is_empty() {
         return Err(ProtocolError::Missing(field));
     }
-    Ok((Bytes::copy_from_slice(&head), Bytes::copy_from_slice(&tail)))
+    Ok(SplitObject { head: Bytes::copy_from_slice(&head), tail: Bytes::copy_from_slice(&tail) })
 }

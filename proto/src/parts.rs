@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use weir_core::interest::Scope;
-use weir_core::message::{EventKind, SnapshotStart, Unanswered};
+use weir_core::message::{EventKind, ShardReadError, SnapshotStart};
 use weir_core::mirror::{Extent, Format, MirrorEncoding};
 use weir_core::object::ObjectSchema;
 use weir_core::statement::{Event, SourceId, Statement};
@@ -256,20 +256,20 @@ impl TryFrom<wire::Window> for Window {
     }
 }
 
-impl From<&Unanswered> for wire::Unanswered {
-    fn from(unanswered: &Unanswered) -> Self {
+impl From<&ShardReadError> for wire::Unanswered {
+    fn from(unanswered: &ShardReadError) -> Self {
         use wire::unanswered::Why;
         let why = match unanswered {
-            Unanswered::TooOld { floor } => Why::TooOld(floor.get()),
-            Unanswered::NotReached { frontier } => Why::NotReached(frontier.get()),
-            Unanswered::NotMine => Why::NotMine(wire::Nothing {}),
-            Unanswered::Empty => Why::Empty(wire::Nothing {}),
+            ShardReadError::TooOld { floor } => Why::TooOld(floor.get()),
+            ShardReadError::NotReached { frontier } => Why::NotReached(frontier.get()),
+            ShardReadError::NotMine => Why::NotMine(wire::Nothing {}),
+            ShardReadError::Empty => Why::Empty(wire::Nothing {}),
         };
         Self { why: Some(why) }
     }
 }
 
-impl TryFrom<wire::Unanswered> for Unanswered {
+impl TryFrom<wire::Unanswered> for ShardReadError {
     type Error = ProtocolError;
 
     fn try_from(unanswered: wire::Unanswered) -> Result<Self, ProtocolError> {

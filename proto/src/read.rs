@@ -6,7 +6,14 @@ mod list;
 mod log;
 mod window;
 
-pub use count::{Count, CountAnswer};
-pub use list::{List, ListAnswer};
-pub use log::{Log, LogAnswer};
+pub use count::{Count, CountResponse};
+pub use list::{List, ListResponse};
+pub use log::{Log, LogResponse};
 pub use window::{MirrorWindow, WindowRequest, Windows};
+
+#[doc(hidden)]
+pub use CountResponse as CountAnswer;
+#[doc(hidden)]
+pub use ListResponse as ListAnswer;
+#[doc(hidden)]
+pub use LogResponse as LogAnswer;

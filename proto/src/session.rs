@@ -12,7 +12,7 @@ use weir_core::fnv1a64;
 use weir_core::message::{NamesEdit, OpenId};
 use weir_core::{Object, ResourceVersion};
 
-pub use from_node::{Attached, FromNode, Said, Unmirrored};
+pub use from_node::{Attached, FlushEntry, FromNode, UnmirroredReason};
 pub use to_node::{Names, Open, ToNode};
 
 use crate::error::ProtocolError;
@@ -100,3 +100,8 @@ impl TryFrom<wire::Witness> for Witness {
         Ok(Self { rv: ResourceVersion::new(rv), uid: uid.into(), hash })
     }
 }
+
+#[doc(hidden)]
+pub use FlushEntry as Said;
+#[doc(hidden)]
+pub use UnmirroredReason as Unmirrored;

@@ -5,11 +5,11 @@ use serde_json::Value;
 
 use super::*;
 
-fn asked<'a>(accept: &'a str, raw_query: &'a str, query: &'a Query) -> Asked<'a> {
-    Asked { accept: Some(accept), user_agent: None, raw_query, query }
+fn asked<'a>(accept: &'a str, raw_query: &'a str, query: &'a Query) -> NegotiationRequest<'a> {
+    NegotiationRequest { accept: Some(accept), user_agent: None, raw_query, query }
 }
 
-fn negotiated(accept: &str, want: Want, family: Family) -> Result<Negotiated, Status> {
+fn negotiated(accept: &str, want: ReadVerb, family: Family) -> Result<NegotiatedFormat, Status> {
     negotiate(&asked(accept, "", &Query::default()), want, family)
 }
 
@@ -18,8 +18,8 @@ fn error_form(accept: &str) -> Encoding {
 }
 
 /// Formats a result as the recording does: media type, conversion, `pretty`.
-fn shown(found: Option<Negotiated>) -> String {
-    let Some(Negotiated { encoding, transform }) = found else { return "none".to_owned() };
+fn shown(found: Option<NegotiatedFormat>) -> String {
+    let Some(NegotiatedFormat { encoding, transform }) = found else { return "none".to_owned() };
     let version = |version: MetaVersion| version.api_version().trim_start_matches("meta.k8s.io/");
     let transform = match transform {
         Transform::None => String::new(),
@@ -48,15 +48,19 @@ fn negotiation_matches_apiserver() {
         let recorded: Value = serde_json::from_str(line).unwrap();
         let text = |key: &str| without_idle_pretty(recorded[key].as_str().unwrap());
         let accept = recorded["in"].as_str().unwrap();
-        assert_eq!(shown(negotiated(accept, Want::List, Family::Custom).ok()), text("custom"), "{accept}");
+        assert_eq!(
+            shown(negotiated(accept, ReadVerb::List, Family::Custom).ok()),
+            text("custom"),
+            "{accept}"
+        );
         let expected = if is_routed(accept) { text("builtin") } else { "none".to_owned() };
-        assert_eq!(shown(negotiated(accept, Want::List, Family::BuiltIn).ok()), expected, "{accept}");
+        assert_eq!(shown(negotiated(accept, ReadVerb::List, Family::BuiltIn).ok()), expected, "{accept}");
         let error = error_form(accept);
         match text("error").as_str() {
             "none" => assert_eq!(error, Encoding::PrettyJson, "{accept}"),
             expected => {
                 assert_eq!(
-                    shown(Some(Negotiated { encoding: error, transform: Transform::None })),
+                    shown(Some(NegotiatedFormat { encoding: error, transform: Transform::None })),
                     expected,
                     "{accept}"
                 );
@@ -70,7 +74,7 @@ fn negotiation_matches_apiserver() {
 #[test]
 fn router_rejects_before_handler() {
     let refusal = |accept, want| negotiated(accept, want, Family::BuiltIn).unwrap_err();
-    let status = refusal("application/*", Want::List);
+    let status = refusal("application/*", ReadVerb::List);
     assert_eq!(
         status.message,
         "406: Not Acceptable\n\nAvailable representations: application/json, application/yaml, \
@@ -78,27 +82,29 @@ fn router_rejects_before_handler() {
          application/vnd.kubernetes.protobuf;stream=watch"
     );
     assert_eq!((status.code, status.details.is_some()), (406, true));
-    assert!(refusal("APPLICATION/JSON", Want::Get).message.ends_with("application/vnd.kubernetes.protobuf"));
-    let status = refusal("application/json;as=Foo;g=meta.k8s.io;v=v1", Want::List);
+    assert!(
+        refusal("APPLICATION/JSON", ReadVerb::Get).message.ends_with("application/vnd.kubernetes.protobuf")
+    );
+    let status = refusal("application/json;as=Foo;g=meta.k8s.io;v=v1", ReadVerb::List);
     assert_eq!(
         status.message,
         "only the following media types are accepted: application/json, application/yaml, \
          application/vnd.kubernetes.protobuf"
     );
     assert_eq!(status.details, None);
-    assert!(negotiated("application/*", Want::List, Family::Custom).is_ok());
+    assert!(negotiated("application/*", ReadVerb::List, Family::Custom).is_ok());
 }
 
 #[test]
 fn watches_reject_yaml_and_ignore_pretty() {
-    let yaml = negotiated("application/yaml,application/json", Want::Watch, Family::BuiltIn).unwrap();
+    let yaml = negotiated("application/yaml,application/json", ReadVerb::Watch, Family::BuiltIn).unwrap();
     let status = yaml.for_watch().unwrap_err();
     assert_eq!(
         status.message,
         "only the following media types are accepted: application/json;stream=watch, \
          application/vnd.kubernetes.protobuf;stream=watch"
     );
-    let pretty = negotiated("application/json;pretty=1", Want::Watch, Family::BuiltIn).unwrap();
+    let pretty = negotiated("application/json;pretty=1", ReadVerb::Watch, Family::BuiltIn).unwrap();
     assert_eq!(pretty.encoding, Encoding::PrettyJson);
     assert_eq!(pretty.for_watch().unwrap().encoding, Encoding::Json);
     assert_eq!(Encoding::Json.watch_content_type(), "application/json");
@@ -125,8 +131,9 @@ fn errors_are_negotiated_separately() {
 fn pretty_follows_query_and_user_agent() {
     let encoding = |raw: &str, user_agent: &str| {
         let query = Query::parse(raw);
-        let asked = Asked { accept: None, user_agent: Some(user_agent), raw_query: raw, query: &query };
-        let found = negotiate(&asked, Want::List, Family::BuiltIn).unwrap().encoding;
+        let asked =
+            NegotiationRequest { accept: None, user_agent: Some(user_agent), raw_query: raw, query: &query };
+        let found = negotiate(&asked, ReadVerb::List, Family::BuiltIn).unwrap().encoding;
         assert_eq!(negotiate_error(&asked), found);
         found == Encoding::PrettyJson
     };
@@ -163,14 +170,14 @@ fn gzip_requires_exact_token() {
         (Some("*"), false),
         (Some(""), false),
     ] {
-        assert_eq!(takes_gzip(header), takes, "{header:?}");
+        assert_eq!(accepts_gzip(header), takes, "{header:?}");
     }
 }
 
 proptest! {
     #[test]
     fn never_panics(accept in "[a-z*/;=,. 0-9]{0,60}") {
-        let _ = negotiated(&accept, Want::List, Family::Custom);
+        let _ = negotiated(&accept, ReadVerb::List, Family::Custom);
         let _ = error_form(&accept);
     }
 }

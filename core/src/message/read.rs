@@ -70,7 +70,7 @@ pub struct CountRequest {
 
 /// The response to a [`CountRequest`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counted {
+pub struct ObjectCount {
     /// The number of objects.
     pub objects: usize,
     /// Their size in bytes as items of a protobuf list, including tags and lengths.
@@ -86,9 +86,9 @@ pub struct SnapshotChunk {
     pub next: Option<ObjectKey>,
 }
 
-// === impl Counted ===
+// === impl ObjectCount ===
 
-impl Counted {
+impl ObjectCount {
     /// Counts one object.
     pub fn add(&mut self, object: &Object) {
         self.objects += 1;
@@ -96,7 +96,7 @@ impl Counted {
     }
 }
 
-impl std::iter::Sum for Counted {
+impl std::iter::Sum for ObjectCount {
     fn sum<I: Iterator<Item = Self>>(counts: I) -> Self {
         counts.fold(Self::default(), |a, b| Self {
             objects: a.objects.saturating_add(b.objects),
@@ -113,7 +113,7 @@ pub fn list_item_bytes(object: &Object) -> u64 {
 
 /// The reason a node cannot serve a log, snapshot or count request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unanswered {
+pub enum ShardReadError {
     /// The requested resourceVersion is below the node's window.
     #[error("too old: the log begins after {floor}")]
     TooOld {

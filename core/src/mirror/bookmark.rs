@@ -14,16 +14,18 @@ use crate::resource_version::ResourceVersion;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BookmarkTemplate {
     /// In an `Arc` because every watch clones the template.
-    plain: Arc<Cut>,
-    end: Arc<Cut>,
+    plain: Arc<SplitObject>,
+    end: Arc<SplitObject>,
 }
 
-/// The bytes before and after a resourceVersion. In protobuf, `head` also contains the lengths of the
+/// An encoded object, split at its resourceVersion. In protobuf, `head` also contains the lengths of the
 /// enclosing messages and ends with the length of the resourceVersion.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Cut {
-    head: Bytes,
-    tail: Bytes,
+pub struct SplitObject {
+    /// The bytes before the resourceVersion.
+    pub head: Bytes,
+    /// The bytes after the resourceVersion.
+    pub tail: Bytes,
 }
 
 /// The annotation on the bookmark that ends the initial events.
@@ -34,30 +36,28 @@ const END_ENTRY: &str = r#""k8s.io/initial-events-end":"true""#;
 // === impl BookmarkTemplate ===
 
 impl BookmarkTemplate {
-    fn new(plain: Cut, end: Cut) -> Self {
-        Self { plain: Arc::new(plain), end: Arc::new(end) }
-    }
-
     /// Builds a template from the object of an initial-events-end bookmark. Returns `None` for any other
     /// object.
     pub fn of_end_bookmark(object: &[u8], format: Format) -> Option<Self> {
         match format {
             Format::Json => {
                 let object = std::str::from_utf8(object).ok()?;
-                let plain = without_end_mark(object)?;
-                Some(Self::new(Cut::at_version(&plain)?, Cut::at_version(object)?))
+                let plain = without_end_annotation(object)?;
+                Some(Self::from_parts(SplitObject::from_json(&plain)?, SplitObject::from_json(object)?))
             }
             Format::Protobuf => {
                 let plain = message::without_annotation(object, END_ANNOTATION).ok()??;
-                Some(Self::new(Cut::at_digits(&plain)?, Cut::at_digits(object)?))
+                Some(Self::from_parts(
+                    SplitObject::from_protobuf(&plain)?,
+                    SplitObject::from_protobuf(object)?,
+                ))
             }
         }
     }
 
-    /// Rebuilds a template from [`Self::plain_pieces`] and [`Self::end_pieces`].
-    pub fn from_pieces(plain: (Bytes, Bytes), end: (Bytes, Bytes)) -> Self {
-        let cut = |(head, tail)| Cut { head, tail };
-        Self::new(cut(plain), cut(end))
+    /// Rebuilds a template from [`Self::plain_parts`] and [`Self::end_parts`].
+    pub fn from_parts(plain: SplitObject, end: SplitObject) -> Self {
+        Self { plain: Arc::new(plain), end: Arc::new(end) }
     }
 
     /// Generates a metadata-only template, for when upstream has sent no bookmark. All clients accept it.
@@ -67,13 +67,13 @@ impl BookmarkTemplate {
             Format::Protobuf => {
                 let metadata = (1..=5).fold(Message::default(), |metadata, field| metadata.text(field, ""));
                 let plain = metadata.text(6, "0").number(7, 0).text(8, "");
-                let mark = Message::default().text(1, END_ANNOTATION).text(2, "true");
-                let end = plain.clone().nested(12, &mark);
+                let annotation = Message::default().text(1, END_ANNOTATION).text(2, "true");
+                let end = plain.clone().nested(12, &annotation);
                 let [plain, end] =
                     [plain, end].map(|metadata| Message::default().nested(1, &metadata).into_bytes());
                 // Cannot fail: both objects have metadata.
-                let cut = |object: &[u8]| Cut::at_digits(object).unwrap_or_default();
-                Self::new(cut(&plain), cut(&end))
+                let split = |object: &[u8]| SplitObject::from_protobuf(object).unwrap_or_default();
+                Self::from_parts(split(&plain), split(&end))
             }
         }
     }
@@ -86,48 +86,50 @@ impl BookmarkTemplate {
             }
             JsonLayout::Alphabetical => format!(r#""apiVersion":"{api_version}","kind":"{kind}""#),
         };
-        let (version, mark) = (r#""resourceVersion":""#, format!(r#""annotations":{{{END_ENTRY}}}"#));
-        let plain = Cut::new(format!(r#"{{{type_meta},"metadata":{{{version}"#), r#""}}"#.to_owned());
+        let (version, annotation) = (r#""resourceVersion":""#, format!(r#""annotations":{{{END_ENTRY}}}"#));
+        let plain = SplitObject::new(format!(r#"{{{type_meta},"metadata":{{{version}"#), r#""}}"#.to_owned());
         let end = match spec.layout() {
-            JsonLayout::Struct | JsonLayout::Metadata => {
-                Cut::new(format!(r#"{{{type_meta},"metadata":{{{version}"#), format!(r#"",{mark}}}}}"#))
-            }
-            JsonLayout::Alphabetical => {
-                Cut::new(format!(r#"{{{type_meta},"metadata":{{{mark},{version}"#), r#""}}"#.to_owned())
-            }
+            JsonLayout::Struct | JsonLayout::Metadata => SplitObject::new(
+                format!(r#"{{{type_meta},"metadata":{{{version}"#),
+                format!(r#"",{annotation}}}}}"#),
+            ),
+            JsonLayout::Alphabetical => SplitObject::new(
+                format!(r#"{{{type_meta},"metadata":{{{annotation},{version}"#),
+                r#""}}"#.to_owned(),
+            ),
         };
-        Self::new(plain, end)
+        Self::from_parts(plain, end)
     }
 
     /// The object of a regular bookmark at `at`.
     pub fn plain(&self, at: ResourceVersion) -> Vec<u8> {
-        self.plain.around(at)
+        self.plain.with_version(at)
     }
 
     /// The object of the initial-events-end bookmark at `at`.
     pub fn end(&self, at: ResourceVersion) -> Vec<u8> {
-        self.end.around(at)
+        self.end.with_version(at)
     }
 
     /// The bytes before and after the resourceVersion of a regular bookmark.
-    pub fn plain_pieces(&self) -> (Bytes, Bytes) {
-        (self.plain.head.clone(), self.plain.tail.clone())
+    pub fn plain_parts(&self) -> &SplitObject {
+        &self.plain
     }
 
     /// The bytes before and after the resourceVersion of the initial-events-end bookmark.
-    pub fn end_pieces(&self) -> (Bytes, Bytes) {
-        (self.end.head.clone(), self.end.tail.clone())
+    pub fn end_parts(&self) -> &SplitObject {
+        &self.end
     }
 }
 
-// === impl Cut ===
+// === impl SplitObject ===
 
-impl Cut {
+impl SplitObject {
     fn new(head: String, tail: String) -> Self {
         Self { head: head.into(), tail: tail.into() }
     }
 
-    fn at_version(object: &str) -> Option<Self> {
+    fn from_json(object: &str) -> Option<Self> {
         let label = r#""resourceVersion":""#;
         let start = object.find(label)? + label.len();
         let digits = object[start..].find('"')?;
@@ -135,28 +137,28 @@ impl Cut {
     }
 
     /// Splits a protobuf object at its resourceVersion.
-    fn at_digits(object: &[u8]) -> Option<Self> {
-        let one = message::with_resource_version(object, "0")?;
-        let (start, end) = (one.digits.start as usize, one.digits.end as usize);
-        let piece = |bytes: &[u8]| Bytes::copy_from_slice(bytes);
-        Some(Self { head: piece(&one.bytes[..start]), tail: piece(&one.bytes[end..]) })
+    fn from_protobuf(object: &[u8]) -> Option<Self> {
+        let placeholder = message::with_resource_version(object, "0")?;
+        let (start, end) = (placeholder.digits.start as usize, placeholder.digits.end as usize);
+        let copy = |bytes: &[u8]| Bytes::copy_from_slice(bytes);
+        Some(Self { head: copy(&placeholder.bytes[..start]), tail: copy(&placeholder.bytes[end..]) })
     }
 
-    fn around(&self, at: ResourceVersion) -> Vec<u8> {
+    fn with_version(&self, at: ResourceVersion) -> Vec<u8> {
         let Self { head, tail } = self;
         let digits = at.to_string();
         if head.first() == Some(&b'{') {
             return [head, digits.as_bytes(), tail].concat();
         }
-        let one = [head, &b"0"[..], tail].concat();
+        let placeholder = [head, &b"0"[..], tail].concat();
         // Cannot fail: the template came from an object with metadata.
-        message::with_resource_version(&one, &digits).unwrap_or_default().bytes
+        message::with_resource_version(&placeholder, &digits).unwrap_or_default().bytes
     }
 }
 
 /// Removes the initial-events-end annotation from a JSON bookmark. A text search is safe because upstream
 /// writes compact JSON and a bookmark contains no user data.
-fn without_end_mark(object: &str) -> Option<String> {
+fn without_end_annotation(object: &str) -> Option<String> {
     let at = object.find(END_ENTRY)?;
     let (head, tail) = (&object[..at], &object[at + END_ENTRY.len()..]);
     let (head, tail) = match (head.strip_suffix(','), tail.strip_prefix(',')) {
@@ -214,11 +216,11 @@ mod tests {
     /// Uses a ConfigMap bookmark with every metadata field that kube-apiserver writes.
     #[test]
     fn protobuf_lengths_follow_the_resource_version() {
-        let object = |version: &str, has_mark: bool| {
+        let object = |version: &str, has_annotation: bool| {
             let empty = |metadata: Message, field| metadata.text(field, "");
             let metadata = (1..=5).fold(Message::default(), empty).text(6, version).number(7, 0).text(8, "");
-            let mark = Message::default().text(1, END_ANNOTATION).text(2, "true");
-            let metadata = if has_mark { metadata.nested(12, &mark) } else { metadata };
+            let annotation = Message::default().text(1, END_ANNOTATION).text(2, "true");
+            let metadata = if has_annotation { metadata.nested(12, &annotation) } else { metadata };
             Message::default().nested(1, &metadata).text(2, "").into_bytes()
         };
         let template = BookmarkTemplate::of_end_bookmark(&object("12345", true), Format::Protobuf).unwrap();
@@ -227,8 +229,9 @@ mod tests {
             assert_eq!(template.plain(at), object(&text, false));
             assert_eq!(template.end(at), object(&text, true));
         }
-        let again = BookmarkTemplate::from_pieces(template.plain_pieces(), template.end_pieces());
-        assert_eq!(again, template);
+        let rebuilt =
+            BookmarkTemplate::from_parts(template.plain_parts().clone(), template.end_parts().clone());
+        assert_eq!(rebuilt, template);
         assert_eq!(BookmarkTemplate::of_end_bookmark(&object("5", false), Format::Protobuf), None);
     }
 

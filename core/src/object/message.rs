@@ -14,7 +14,7 @@ pub(crate) use number_paths::NumberPaths;
 pub(crate) use rewrite::{Rewritten, with_resource_version, without_annotation};
 
 use crate::protobuf::{Fields, Value};
-use crate::scan::{Part, ScanError, Scanned, Span, Text};
+use crate::scan::{Part, ScanError, ScannedObject, Span, Text};
 use crate::selector::FieldValue;
 use number_paths::Node;
 
@@ -22,8 +22,8 @@ use number_paths::Node;
 const METADATA: u32 = 1;
 
 /// Scans one object. `bytes` is the bare message, without an envelope.
-pub(crate) fn scan<'a>(bytes: &'a [u8], paths: &NumberPaths) -> Result<Scanned<'a>, ScanError> {
-    let found = Scanned { fields: vec![None; paths.len()], ..Scanned::default() };
+pub(crate) fn scan<'a>(bytes: &'a [u8], paths: &NumberPaths) -> Result<ScannedObject<'a>, ScanError> {
+    let found = ScannedObject { fields: vec![None; paths.len()], ..ScannedObject::default() };
     let mut walk = Walk { bytes, found };
     walk.object(Fields::new(bytes)?, paths.root())?;
     walk.found.labels.sort_by(|(a, _), (b, _)| a.value.cmp(&b.value));
@@ -40,7 +40,7 @@ pub(crate) fn scan<'a>(bytes: &'a [u8], paths: &NumberPaths) -> Result<Scanned<'
 /// The state of one scan.
 struct Walk<'a> {
     bytes: &'a [u8],
-    found: Scanned<'a>,
+    found: ScannedObject<'a>,
 }
 
 // === impl Walk ===

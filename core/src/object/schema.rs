@@ -2,7 +2,7 @@
 
 use super::message::{self, NumberPaths};
 use crate::encoding::{Extent, Format, MirrorEncoding};
-use crate::scan::{self, FieldPathError, FieldPaths, ScanError, Scanned};
+use crate::scan::{self, FieldPathError, FieldPaths, ScanError, ScannedObject};
 use crate::selector::FieldTable;
 
 /// The fields to extract from each object of a mirror, and their paths in the mirror's encoding.
@@ -74,7 +74,7 @@ impl ObjectSchema {
     }
 
     /// Scans one object as upstream sent it.
-    pub fn scan<'a>(&self, raw: &'a [u8]) -> Result<Scanned<'a>, ScanError> {
+    pub fn scan<'a>(&self, raw: &'a [u8]) -> Result<ScannedObject<'a>, ScanError> {
         match &self.paths {
             Paths::Json(paths) => scan::scan(raw, paths),
             Paths::Protobuf(paths) => message::scan(raw, paths),

@@ -60,7 +60,7 @@ pub struct PageLimit(NonZeroU64);
 
 /// Whether a list can return more than one object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub enum ListScope {
     /// A whole collection, or one namespace of it.
     Collection,
     /// A single object: the selector gives its name, and the namespace is known or the resource is
@@ -132,7 +132,7 @@ impl ListOptions {
 
     /// Returns the intent of a list, or 400 for an invalid `resourceVersion`. Call it after
     /// [`ListOptions::validate`].
-    pub fn list_intent(&self, reach: Reach) -> Result<ListIntent, Status> {
+    pub fn list_intent(&self, reach: ListScope) -> Result<ListIntent, Status> {
         let limit = PageLimit::new(self.limit);
         if !self.continue_token.is_empty() {
             return Ok(self.continued(limit));
@@ -147,10 +147,10 @@ impl ListOptions {
         let is_exact = match self.resource_version_match.as_str() {
             EXACT => true,
             NOT_OLDER_THAN => false,
-            _ if is_page && reach == Reach::Object && !version.is_zero() => {
+            _ if is_page && reach == ListScope::Object && !version.is_zero() => {
                 return Ok(ListIntent { at: ListAt::Stored(version), limit });
             }
-            _ => is_page && reach == Reach::Collection,
+            _ => is_page && reach == ListScope::Collection,
         };
         let at = match (is_exact, version.is_zero()) {
             (true, false) => ListAt::Exact(version),

@@ -35,12 +35,12 @@ pub enum Shape {
         name: Option<String>,
     },
     /// A request that must be delegated upstream.
-    Other(Unserved),
+    Other(UnservedReason),
 }
 
 /// The reason a mirror cannot serve a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Unserved {
+pub enum UnservedReason {
     /// A non-resource request, such as discovery, health or version.
     NoResource,
     /// The method is not GET.
@@ -58,21 +58,21 @@ pub enum Unserved {
 /// Classifies a parsed request.
 pub(super) fn judge(info: &RequestInfo, method: &str, query: &Query) -> Shape {
     if !info.is_resource_request {
-        return Shape::Other(Unserved::NoResource);
+        return Shape::Other(UnservedReason::NoResource);
     }
     if method != "GET" {
-        return Shape::Other(Unserved::Method);
+        return Shape::Other(UnservedReason::Method);
     }
     if !info.subresource.is_empty() || info.verb == Verb::Proxy {
-        return Shape::Other(Unserved::Subresource);
+        return Shape::Other(UnservedReason::Subresource);
     }
     if !query.is_utf8() {
-        return Shape::Other(Unserved::UnreadableQuery);
+        return Shape::Other(UnservedReason::UnreadableQuery);
     }
     of_segments(&split(&info.path)).filter(|_| !info.path.starts_with("//")).unwrap_or(UNCLEAN)
 }
 
-const UNCLEAN: Shape = Shape::Other(Unserved::UncleanPath);
+const UNCLEAN: Shape = Shape::Other(UnservedReason::UncleanPath);
 
 fn of_segments(segments: &[&str]) -> Option<Shape> {
     let (is_core, rest) = match segments {
@@ -121,9 +121,9 @@ fn is_clean(segment: &str) -> bool {
     !matches!(segment, "" | "." | "..") && segment.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'%')
 }
 
-// === impl Unserved ===
+// === impl UnservedReason ===
 
-impl Unserved {
+impl UnservedReason {
     /// A short description for headers, logs and metric labels.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -137,7 +137,7 @@ impl Unserved {
     }
 }
 
-impl fmt::Display for Unserved {
+impl fmt::Display for UnservedReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
     }

@@ -109,30 +109,30 @@ fn parses_paths_that_a_mirror_can_serve() {
 #[test]
 fn parses_paths_that_are_delegated() {
     for (path, expected, reason) in [
-        ("/api/v1/namespaces/a/pods/b/log", "get /v1 a:pods/log b", Unserved::Subresource),
-        ("/api/v1/namespaces/a/status", "get /v1 a:namespaces/status a", Unserved::Subresource),
-        ("/api/v1/namespaces/a/finalize/x", "get /v1 a:namespaces/finalize a", Unserved::Subresource),
-        ("/api/v1/namespaces/a/pods/b/proxy/x/y", "get /v1 a:pods/proxy b", Unserved::Subresource),
-        ("/api/v1/proxy/namespaces/a/pods/b/x", "proxy /v1 a:pods b", Unserved::Subresource),
-        ("/api/v1/watch/namespaces/a/pods/b/log", "watch /v1 a:pods/log b", Unserved::Subresource),
-        ("/api/v1/namespaces/orchard%2Fpods", "list /v1 orchard:pods ", Unserved::EscapedSlash),
-        ("/api/v1/namespaces/a/pods/b%2Flog", "get /v1 a:pods/log b", Unserved::EscapedSlash),
-        ("/api/v1/namespaces/a/pods/%2e%2e", "get /v1 a:pods ..", Unserved::UncleanPath),
-        ("/api/v1/namespaces/%2e%2e/pods", "list /v1 ..:pods ", Unserved::UncleanPath),
-        ("/api/v1/../v1/pods", "get /v1 :../pods v1", Unserved::Subresource),
-        ("//api/v1/pods", "list /v1 :pods ", Unserved::UncleanPath),
-        ("/api//v1/pods", "get / :v1 pods", Unserved::UncleanPath),
-        ("/api/v1//pods", "get /v1 : pods", Unserved::UncleanPath),
-        ("/api/v1/namespaces//pods", "list /v1 :pods ", Unserved::UncleanPath),
-        ("/apis/g/v1/namespaces//foos?watch=1", "watch g/v1 :foos ", Unserved::UncleanPath),
-        ("/api/v1/namespaces//pods/x", "get /v1 :pods x", Unserved::UncleanPath),
-        ("/api/v1/namespaces///pods", "get /v1 : pods", Unserved::UncleanPath),
-        ("/api/v1/namespaces/a//pods", "get /v1 a: pods", Unserved::UncleanPath),
-        ("/api/v1/watch/namespaces//pods", "watch /v1 :pods ", Unserved::UncleanPath),
-        ("/api/v1/namespaces/a%20b/pods", "list /v1 a b:pods ", Unserved::UncleanPath),
-        ("/api/v1/pods/a%25b", "get /v1 :pods a%b", Unserved::UncleanPath),
-        ("/apis/g/v1/namespaces/x", "get g/v1 x:namespaces x", Unserved::UncleanPath),
-        ("/api/v1/pods?x=%ff", "list /v1 :pods ", Unserved::UnreadableQuery),
+        ("/api/v1/namespaces/a/pods/b/log", "get /v1 a:pods/log b", UnservedReason::Subresource),
+        ("/api/v1/namespaces/a/status", "get /v1 a:namespaces/status a", UnservedReason::Subresource),
+        ("/api/v1/namespaces/a/finalize/x", "get /v1 a:namespaces/finalize a", UnservedReason::Subresource),
+        ("/api/v1/namespaces/a/pods/b/proxy/x/y", "get /v1 a:pods/proxy b", UnservedReason::Subresource),
+        ("/api/v1/proxy/namespaces/a/pods/b/x", "proxy /v1 a:pods b", UnservedReason::Subresource),
+        ("/api/v1/watch/namespaces/a/pods/b/log", "watch /v1 a:pods/log b", UnservedReason::Subresource),
+        ("/api/v1/namespaces/orchard%2Fpods", "list /v1 orchard:pods ", UnservedReason::EscapedSlash),
+        ("/api/v1/namespaces/a/pods/b%2Flog", "get /v1 a:pods/log b", UnservedReason::EscapedSlash),
+        ("/api/v1/namespaces/a/pods/%2e%2e", "get /v1 a:pods ..", UnservedReason::UncleanPath),
+        ("/api/v1/namespaces/%2e%2e/pods", "list /v1 ..:pods ", UnservedReason::UncleanPath),
+        ("/api/v1/../v1/pods", "get /v1 :../pods v1", UnservedReason::Subresource),
+        ("//api/v1/pods", "list /v1 :pods ", UnservedReason::UncleanPath),
+        ("/api//v1/pods", "get / :v1 pods", UnservedReason::UncleanPath),
+        ("/api/v1//pods", "get /v1 : pods", UnservedReason::UncleanPath),
+        ("/api/v1/namespaces//pods", "list /v1 :pods ", UnservedReason::UncleanPath),
+        ("/apis/g/v1/namespaces//foos?watch=1", "watch g/v1 :foos ", UnservedReason::UncleanPath),
+        ("/api/v1/namespaces//pods/x", "get /v1 :pods x", UnservedReason::UncleanPath),
+        ("/api/v1/namespaces///pods", "get /v1 : pods", UnservedReason::UncleanPath),
+        ("/api/v1/namespaces/a//pods", "get /v1 a: pods", UnservedReason::UncleanPath),
+        ("/api/v1/watch/namespaces//pods", "watch /v1 :pods ", UnservedReason::UncleanPath),
+        ("/api/v1/namespaces/a%20b/pods", "list /v1 a b:pods ", UnservedReason::UncleanPath),
+        ("/api/v1/pods/a%25b", "get /v1 :pods a%b", UnservedReason::UncleanPath),
+        ("/apis/g/v1/namespaces/x", "get g/v1 x:namespaces x", UnservedReason::UncleanPath),
+        ("/api/v1/pods?x=%ff", "list /v1 :pods ", UnservedReason::UnreadableQuery),
     ] {
         let info = get(path);
         assert_eq!((judged(&info).as_str(), &info.shape), (expected, &Shape::Other(reason)), "{path}");
@@ -156,7 +156,7 @@ fn non_resource_paths_use_the_method_as_verb() {
     ] {
         let info = get(path);
         assert_eq!((info.is_resource_request, info.verb.as_str()), (false, "get"), "{path}");
-        assert_eq!(info.shape, Shape::Other(Unserved::NoResource));
+        assert_eq!(info.shape, Shape::Other(UnservedReason::NoResource));
         assert_eq!(info.path, path);
     }
     assert_eq!(parse("DELETE", "/x").unwrap().verb.as_str(), "delete");
@@ -180,7 +180,7 @@ fn methods_map_to_verbs() {
             (object.to_owned(), collection.to_owned())
         );
         let shape = parse(method, "/api/v1/nodes").unwrap().shape;
-        assert_eq!(shape == Shape::Other(Unserved::Method), method != "GET", "{method}");
+        assert_eq!(shape == Shape::Other(UnservedReason::Method), method != "GET", "{method}");
     }
 }
 

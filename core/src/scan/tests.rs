@@ -11,7 +11,7 @@ fn paths(paths: &[&[&str]]) -> FieldPaths {
     FieldPaths::new(paths).unwrap()
 }
 
-fn scan_bare(json: &str) -> Result<Scanned<'_>, ScanError> {
+fn scan_bare(json: &str) -> Result<ScannedObject<'_>, ScanError> {
     scan(json.as_bytes(), &FieldPaths::default())
 }
 
@@ -326,8 +326,10 @@ fn identify_agrees_with_scan_in_any_key_order() {
         r#"{"metadata":{"name":"a","uid":"u","resourceVersion":"1"},"spec":{"namespace":"no"}}"#,
         r#"{"data":{"metadata":{"name":"no"}},"metadata":{"name":"a","namespace":"n","ownerReferences":[{"uid":"no"}],"resourceVersion":"1","uid":"u"}}"#,
     ] {
-        let Scanned { type_meta, name, namespace, uid, resource_version, .. } = scan_bare(json).unwrap();
-        let whole = Scanned { type_meta, name, namespace, uid, resource_version, ..Scanned::default() };
+        let ScannedObject { type_meta, name, namespace, uid, resource_version, .. } =
+            scan_bare(json).unwrap();
+        let whole =
+            ScannedObject { type_meta, name, namespace, uid, resource_version, ..ScannedObject::default() };
         assert_eq!(identify(json.as_bytes()), Ok(whole), "{json}");
     }
     let (head, _) = POD.split_once(r#","labels""#).unwrap();

@@ -3,13 +3,13 @@
 
 use super::cursor::Quoted;
 use super::field_paths::Node;
-use super::{Cursor, FieldPaths, Part, ScanError, Scanned, Span, Text};
+use super::{Cursor, FieldPaths, Part, ScanError, ScannedObject, Span, Text};
 
 /// The state of one scan.
 pub(super) struct Walk<'a, 'p> {
     cursor: Cursor<'a>,
     paths: &'p FieldPaths,
-    found: Scanned<'a>,
+    found: ScannedObject<'a>,
     has_unsorted_labels: bool,
     stops_at_identity: bool,
 }
@@ -26,11 +26,11 @@ enum Place {
 
 impl<'a, 'p> Walk<'a, 'p> {
     pub(super) fn new(cursor: Cursor<'a>, paths: &'p FieldPaths) -> Self {
-        let found = Scanned { fields: vec![None; paths.len()], ..Scanned::default() };
+        let found = ScannedObject { fields: vec![None; paths.len()], ..ScannedObject::default() };
         Self { cursor, paths, found, has_unsorted_labels: false, stops_at_identity: false }
     }
 
-    pub(super) fn run(mut self) -> Result<Scanned<'a>, ScanError> {
+    pub(super) fn run(mut self) -> Result<ScannedObject<'a>, ScanError> {
         if self.cursor.peek()? != b'{' {
             return Err(self.cursor.unexpected());
         }
@@ -43,17 +43,17 @@ impl<'a, 'p> Walk<'a, 'p> {
     }
 
     /// Scans only until the name, namespace, UID and resourceVersion are known.
-    pub(super) fn identify(mut self) -> Result<Scanned<'a>, ScanError> {
+    pub(super) fn identify(mut self) -> Result<ScannedObject<'a>, ScanError> {
         self.stops_at_identity = true;
         self.object(Place::Root, None)?;
-        let Scanned { type_meta, name, namespace, uid, resource_version, .. } = self.found;
-        Ok(Scanned { type_meta, name, namespace, uid, resource_version, ..Scanned::default() })
+        let ScannedObject { type_meta, name, namespace, uid, resource_version, .. } = self.found;
+        Ok(ScannedObject { type_meta, name, namespace, uid, resource_version, ..ScannedObject::default() })
     }
 
     /// True once all four values are found or `metadata` has ended, since a cluster-scoped object has no
     /// namespace.
     fn is_identified(&self) -> bool {
-        let Scanned { metadata, name, namespace, uid, resource_version, .. } = &self.found;
+        let ScannedObject { metadata, name, namespace, uid, resource_version, .. } = &self.found;
         !metadata.is_empty() || [name, namespace, uid, resource_version].iter().all(|text| !text.is_empty())
     }
 

@@ -8,7 +8,7 @@ use weir_core::statement::SourceId;
 use weir_core::{History, MirrorId, ObjectKey, ResourceVersion};
 
 use crate::error::ProtocolError;
-use crate::hello::{Spoken, greeted};
+use crate::hello::{ProtocolRange, greeted};
 use crate::parts::{all, key, mirror, required, text};
 use crate::wire;
 
@@ -84,7 +84,7 @@ impl From<&Prove> for wire::Prove {
         let Prove { mirror, scope, wants_entries, wants_catch_up, wants_digests, doubted, wants_tick, part } =
             prove;
         Self {
-            hello: Some(Spoken::OURS.hello()),
+            hello: Some(ProtocolRange::OURS.hello()),
             mirror: Some(mirror.into()),
             scope: Some(scope.into()),
             wants_entries: *wants_entries,

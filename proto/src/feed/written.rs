@@ -2,23 +2,23 @@
 //! releases reports its writer; one that does not is never sent `Written`.
 
 use weir_core::ResourceVersion;
-use weir_core::release::{Imprint, Release, Writer, Written};
+use weir_core::release::{ContentRelease, MirrorDigest, Release, ReleaseAnnouncement};
 
 use crate::error::ProtocolError;
 use crate::parts::required;
 use crate::wire;
 
-impl From<Writer> for wire::Writer {
-    fn from(writer: Writer) -> Self {
+impl From<ContentRelease> for wire::Writer {
+    fn from(writer: ContentRelease) -> Self {
         match writer {
-            Writer::Unknown => Self::default(),
-            Writer::Release(release) => Self { release: release.get(), is_another: false },
-            Writer::Others => Self { release: 0, is_another: true },
+            ContentRelease::Unknown => Self::default(),
+            ContentRelease::Release(release) => Self { release: release.get(), is_another: false },
+            ContentRelease::Others => Self { release: 0, is_another: true },
         }
     }
 }
 
-impl From<wire::Writer> for Writer {
+impl From<wire::Writer> for ContentRelease {
     fn from(wire::Writer { release, is_another }: wire::Writer) -> Self {
         match Release::new(release) {
             _ if is_another => Self::Others,
@@ -28,8 +28,8 @@ impl From<wire::Writer> for Writer {
     }
 }
 
-impl From<&Written> for wire::Written {
-    fn from(Written { release, imprint }: &Written) -> Self {
+impl From<&ReleaseAnnouncement> for wire::Written {
+    fn from(ReleaseAnnouncement { release, imprint }: &ReleaseAnnouncement) -> Self {
         Self {
             release: release.get(),
             at: imprint.as_ref().map_or(0, |imprint| imprint.at().get()),
@@ -38,7 +38,7 @@ impl From<&Written> for wire::Written {
     }
 }
 
-impl TryFrom<wire::Written> for Written {
+impl TryFrom<wire::Written> for ReleaseAnnouncement {
     type Error = ProtocolError;
 
     fn try_from(wire::Written { release, at, sums }: wire::Written) -> Result<Self, ProtocolError> {
@@ -47,6 +47,6 @@ impl TryFrom<wire::Written> for Written {
             return Ok(Self { release, imprint: None });
         }
         let sums = sums.into_boxed_slice().try_into().map_err(|_| ProtocolError::Invalid("written.sums"))?;
-        Ok(Self { release, imprint: Some(Imprint::of_sums(ResourceVersion::new(at), sums)) })
+        Ok(Self { release, imprint: Some(MirrorDigest::of_sums(ResourceVersion::new(at), sums)) })
     }
 }

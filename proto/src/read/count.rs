@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use weir_core::message::{CountRequest, Counted, SnapshotStart, Unanswered};
+use weir_core::message::{CountRequest, ObjectCount, ShardReadError, SnapshotStart};
 use weir_core::selector::FieldTable;
 use weir_core::{History, MirrorId, ResourceVersion};
 
 use crate::error::ProtocolError;
-use crate::hello::{Spoken, greeted};
+use crate::hello::{ProtocolRange, greeted};
 use crate::interest::NamedInterest;
 use crate::parts::{MirrorRange, mirror, required, slots};
 use crate::wire;
@@ -32,11 +32,11 @@ pub struct Count {
 
 /// The response to [`Count`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CountAnswer {
+pub enum CountResponse {
     /// The count.
-    Counted(Counted),
+    Counted(ObjectCount),
     /// The node cannot serve the request.
-    Unanswered(Unanswered),
+    Unanswered(ShardReadError),
 }
 
 // === impl Count ===
@@ -67,7 +67,7 @@ impl From<&Count> for wire::Count {
     fn from(count: &Count) -> Self {
         let Count { range: MirrorRange { mirror, slots }, interest, at, from, at_most, history } = count;
         Self {
-            hello: Some(Spoken::OURS.hello()),
+            hello: Some(ProtocolRange::OURS.hello()),
             mirror: Some(mirror.into()),
             scope: Some(interest.scope().into()),
             interest: (!interest.is_all()).then(|| interest.into()),
@@ -100,20 +100,20 @@ impl TryFrom<wire::Count> for Count {
     }
 }
 
-impl From<&CountAnswer> for wire::CountAnswer {
-    fn from(answer: &CountAnswer) -> Self {
+impl From<&CountResponse> for wire::CountAnswer {
+    fn from(answer: &CountResponse) -> Self {
         use wire::count_answer::Message;
         let (message, list_bytes) = match answer {
-            CountAnswer::Counted(Counted { objects, list_bytes }) => {
+            CountResponse::Counted(ObjectCount { objects, list_bytes }) => {
                 (Message::Count(*objects as u64), *list_bytes)
             }
-            CountAnswer::Unanswered(unanswered) => (Message::Unanswered(unanswered.into()), 0),
+            CountResponse::Unanswered(unanswered) => (Message::Unanswered(unanswered.into()), 0),
         };
         Self { message: Some(message), list_bytes }
     }
 }
 
-impl TryFrom<wire::CountAnswer> for CountAnswer {
+impl TryFrom<wire::CountAnswer> for CountResponse {
     type Error = ProtocolError;
 
     fn try_from(answer: wire::CountAnswer) -> Result<Self, ProtocolError> {
@@ -121,7 +121,7 @@ impl TryFrom<wire::CountAnswer> for CountAnswer {
         Ok(match required(answer.message, "count_answer.message")? {
             Message::Count(count) => {
                 let objects = usize::try_from(count).unwrap_or(usize::MAX);
-                Self::Counted(Counted { objects, list_bytes: answer.list_bytes })
+                Self::Counted(ObjectCount { objects, list_bytes: answer.list_bytes })
             }
             Message::Unanswered(unanswered) => Self::Unanswered(unanswered.try_into()?),
         })

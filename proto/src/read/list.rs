@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use weir_core::message::{SnapshotChunk, SnapshotRequest, SnapshotStart, Unanswered};
+use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
 use weir_core::object::ObjectSchema;
 use weir_core::selector::FieldTable;
 use weir_core::{History, MirrorId, ResourceVersion};
 
 use crate::error::ProtocolError;
-use crate::hello::{Spoken, greeted};
+use crate::hello::{ProtocolRange, greeted};
 use crate::interest::{NamedInterest, interest};
 use crate::parts::{MirrorRange, key, mirror, objects, required, slots, wire_objects};
 use crate::wire;
@@ -33,11 +33,11 @@ pub struct List {
 
 /// A message in the response to [`List`].
 #[derive(Clone, Debug)]
-pub enum ListAnswer {
+pub enum ListResponse {
     /// A chunk. The last one is marked.
     Chunk(SnapshotChunk),
     /// The node cannot serve the rest; no more chunks follow.
-    Unanswered(Unanswered),
+    Unanswered(ShardReadError),
 }
 
 // === impl List ===
@@ -72,7 +72,7 @@ impl From<&List> for wire::List {
     fn from(list: &List) -> Self {
         let List { range: MirrorRange { mirror, slots }, interest, at, from, max_objects, history } = list;
         Self {
-            hello: Some(Spoken::OURS.hello()),
+            hello: Some(ProtocolRange::OURS.hello()),
             mirror: Some(mirror.into()),
             interest: Some(interest.into()),
             slots: Some(slots.into()),
@@ -105,9 +105,9 @@ impl TryFrom<wire::List> for List {
     }
 }
 
-// === impl ListAnswer ===
+// === impl ListResponse ===
 
-impl ListAnswer {
+impl ListResponse {
     /// Validates a message against the mirror's schema.
     pub fn read(answer: wire::ListAnswer, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
         use wire::list_answer::Message;
@@ -125,17 +125,17 @@ impl ListAnswer {
     }
 }
 
-impl From<&ListAnswer> for wire::ListAnswer {
-    fn from(answer: &ListAnswer) -> Self {
+impl From<&ListResponse> for wire::ListAnswer {
+    fn from(answer: &ListResponse) -> Self {
         use wire::list_answer::Message;
         use wire::snapshot_chunk::Rest;
         let message = match answer {
-            ListAnswer::Chunk(SnapshotChunk { objects, next }) => {
+            ListResponse::Chunk(SnapshotChunk { objects, next }) => {
                 let end = Rest::End(wire::Nothing {});
                 let rest = next.as_ref().map_or(end, |next| Rest::Next(next.to_string()));
                 Message::Chunk(wire::SnapshotChunk { objects: wire_objects(objects), rest: Some(rest) })
             }
-            ListAnswer::Unanswered(unanswered) => Message::Unanswered(unanswered.into()),
+            ListResponse::Unanswered(unanswered) => Message::Unanswered(unanswered.into()),
         };
         Self { message: Some(message) }
     }

@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use weir_core::message::{InterestEvent, LogRequest, Unanswered};
+use weir_core::message::{InterestEvent, LogRequest, ShardReadError};
 use weir_core::object::ObjectSchema;
 use weir_core::selector::FieldTable;
 use weir_core::statement::Statement;
 use weir_core::{History, MirrorId, ResourceVersion};
 
 use crate::error::ProtocolError;
-use crate::hello::{Spoken, greeted};
+use crate::hello::{ProtocolRange, greeted};
 use crate::interest::{NamedInterest, interest};
 use crate::parts::{Interval, MirrorRange, all, event_kind, mirror, object, required, slots, statement};
 use crate::wire;
@@ -32,7 +32,7 @@ pub struct Log {
 
 /// A message in the response to [`Log`].
 #[derive(Clone, Debug)]
-pub enum LogAnswer {
+pub enum LogResponse {
     /// A part of the log.
     Statement {
         /// The mirror and slots that the statement covers.
@@ -41,7 +41,7 @@ pub enum LogAnswer {
         statement: Statement<InterestEvent>,
     },
     /// The node cannot serve the rest; no more statements follow.
-    Unanswered(Unanswered),
+    Unanswered(ShardReadError),
 }
 
 // === impl Log ===
@@ -71,7 +71,7 @@ impl From<&Log> for wire::Log {
     fn from(log: &Log) -> Self {
         let Log { range: MirrorRange { mirror, slots }, interest, after, to, history } = log;
         Self {
-            hello: Some(Spoken::OURS.hello()),
+            hello: Some(ProtocolRange::OURS.hello()),
             mirror: Some(mirror.into()),
             interest: Some(interest.into()),
             slots: Some(slots.into()),
@@ -100,9 +100,9 @@ impl TryFrom<wire::Log> for Log {
     }
 }
 
-// === impl LogAnswer ===
+// === impl LogResponse ===
 
-impl LogAnswer {
+impl LogResponse {
     /// Validates a message against the mirror's schema.
     pub fn read(answer: wire::LogAnswer, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
         use wire::log_answer::Message;
@@ -122,11 +122,11 @@ impl LogAnswer {
     }
 }
 
-impl From<&LogAnswer> for wire::LogAnswer {
-    fn from(answer: &LogAnswer) -> Self {
+impl From<&LogResponse> for wire::LogAnswer {
+    fn from(answer: &LogResponse) -> Self {
         use wire::log_answer::Message;
         let message = match answer {
-            LogAnswer::Statement { range: MirrorRange { mirror, slots }, statement } => {
+            LogResponse::Statement { range: MirrorRange { mirror, slots }, statement } => {
                 let event = |InterestEvent { rv: _, kind, object }: &InterestEvent| wire::InterestEvent {
                     kind: wire::EventKind::from(*kind).into(),
                     object: Some((&**object).into()),
@@ -140,7 +140,7 @@ impl From<&LogAnswer> for wire::LogAnswer {
                     events: statement.events().iter().map(event).collect(),
                 })
             }
-            LogAnswer::Unanswered(unanswered) => Message::Unanswered(unanswered.into()),
+            LogResponse::Unanswered(unanswered) => Message::Unanswered(unanswered.into()),
         };
         Self { message: Some(message) }
     }

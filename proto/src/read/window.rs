@@ -1,13 +1,13 @@
 //! The revisions that a node can serve. A window may have moved by the time it is received, so it is only a
 //! hint for choosing a node.
 
-use weir_core::release::Writer;
+use weir_core::release::ContentRelease;
 use weir_core::statement::SourceId;
 use weir_core::window::Window;
 use weir_core::{History, MirrorId, SlotSet};
 
 use crate::error::ProtocolError;
-use crate::hello::{Spoken, greeted};
+use crate::hello::{ProtocolRange, greeted};
 use crate::parts::{all, mirror, slots};
 use crate::wire;
 
@@ -36,14 +36,17 @@ pub struct MirrorWindow {
     /// The history of the content.
     pub history: History,
     /// The apiserver release that serialized the content.
-    pub writer: Writer,
+    pub writer: ContentRelease,
 }
 
 // === impl WindowRequest, Windows ===
 
 impl From<&WindowRequest> for wire::WindowRequest {
     fn from(WindowRequest(mirrors): &WindowRequest) -> Self {
-        Self { hello: Some(Spoken::OURS.hello()), mirrors: mirrors.iter().map(wire::Mirror::from).collect() }
+        Self {
+            hello: Some(ProtocolRange::OURS.hello()),
+            mirrors: mirrors.iter().map(wire::Mirror::from).collect(),
+        }
     }
 }
 
@@ -65,7 +68,7 @@ impl From<&Windows> for wire::Windows {
                 source: source.0,
                 window: window.as_ref().map(wire::Window::from),
                 history: history.get(),
-                writer: (*writer != Writer::Unknown).then(|| (*writer).into()),
+                writer: (*writer != ContentRelease::Unknown).then(|| (*writer).into()),
             }
         };
         Self { slots: Some(slots.into()), mirrors: mirrors.iter().map(mirror).collect() }
@@ -82,7 +85,7 @@ impl TryFrom<wire::Windows> for Windows {
                 source: SourceId(of.source),
                 window: of.window.map(Window::try_from).transpose()?,
                 history: History::new(of.history),
-                writer: of.writer.map(Writer::from).unwrap_or_default(),
+                writer: of.writer.map(ContentRelease::from).unwrap_or_default(),
             })
         };
         Ok(Self { slots: slots(windows.slots)?, mirrors: all(windows.mirrors, of)? })

@@ -10,7 +10,7 @@ use weir_core::{History, MirrorId, ResourceVersion, SlotSet};
 
 use super::{MirrorNumber, edit};
 use crate::error::ProtocolError;
-use crate::hello::{Protocol, Spoken};
+use crate::hello::{Protocol, ProtocolRange};
 use crate::parts::{Interval, all, event_kind, mirror, object, required, slots, statement};
 use crate::wire;
 
@@ -31,12 +31,12 @@ pub enum FromNode {
         /// The mirror.
         mirror: MirrorId,
         /// The reason.
-        reason: Unmirrored,
+        reason: UnmirroredReason,
     },
     /// Updated facts about a mirror.
     Learned(MirrorNumber, MirrorFacts),
     /// A batch of messages from the attached mirrors.
-    Flush(Vec<(MirrorNumber, Said)>),
+    Flush(Vec<(MirrorNumber, FlushEntry)>),
 }
 
 /// A mirror that has been attached to a session.
@@ -54,7 +54,7 @@ pub struct Attached {
 
 /// The reason why a resource is not mirrored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Unmirrored {
+pub enum UnmirroredReason {
     /// Upstream has no such resource.
     NotServed,
     /// It does not support list or watch.
@@ -71,7 +71,7 @@ pub enum Unmirrored {
 
 /// A part of a flush.
 #[derive(Clone, Debug)]
-pub enum Said {
+pub enum FlushEntry {
     /// A message from the mirror's shard.
     Node(NodeMessage),
     /// The store's new floor, which is only a hint for choosing a node.
@@ -86,7 +86,7 @@ impl FromNode {
         use wire::from_node::Message;
         Ok(match required(message.message, "from_node.message")? {
             Message::Welcome(welcome) => Self::Welcome {
-                protocol: Spoken::OURS.chosen(welcome.protocol)?,
+                protocol: ProtocolRange::OURS.chosen(welcome.protocol)?,
                 slots: slots(welcome.slots)?,
             },
             Message::Attached(attached) => Self::Attached(Attached {
@@ -97,7 +97,7 @@ impl FromNode {
             }),
             Message::Unmirrored(unmirrored) => Self::Unmirrored {
                 mirror: mirror(unmirrored.mirror)?,
-                reason: Unmirrored::read(unmirrored.reason)?,
+                reason: UnmirroredReason::read(unmirrored.reason)?,
             },
             Message::Learned(learned) => Self::Learned(
                 MirrorNumber::read(learned.mirror)?,
@@ -106,7 +106,7 @@ impl FromNode {
             Message::Flush(flush) => {
                 let part = |said: wire::Said| {
                     let mirror = MirrorNumber::read(said.mirror)?;
-                    Ok((mirror, Said::read(required(said.what, "said.what")?, schema)?))
+                    Ok((mirror, FlushEntry::read(required(said.what, "said.what")?, schema)?))
                 };
                 Self::Flush(all(flush.said, part)?)
             }
@@ -147,9 +147,9 @@ impl From<&FromNode> for wire::FromNode {
     }
 }
 
-// === impl Said ===
+// === impl FlushEntry ===
 
-impl Said {
+impl FlushEntry {
     fn read(what: wire::said::What, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
         use wire::said::What;
         let at = ResourceVersion::new;
@@ -175,22 +175,26 @@ impl Said {
     }
 }
 
-impl From<&Said> for wire::said::What {
-    fn from(said: &Said) -> Self {
+impl From<&FlushEntry> for wire::said::What {
+    fn from(said: &FlushEntry) -> Self {
         match said {
-            Said::Node(NodeMessage::Said(statement)) => Self::Statement(statement.into()),
-            Said::Node(NodeMessage::Live { id, at }) => Self::Live(wire::Live { id: id.0, at: at.get() }),
-            Said::Node(NodeMessage::NotMine(id)) => Self::NotMine(id.0),
-            Said::Node(NodeMessage::Left { id, at }) => Self::Left(wire::Left { id: id.0, at: at.get() }),
-            Said::Node(NodeMessage::TooOld(id)) => Self::TooOld(id.0),
-            Said::Node(NodeMessage::Restored { highest, history }) => {
+            FlushEntry::Node(NodeMessage::Said(statement)) => Self::Statement(statement.into()),
+            FlushEntry::Node(NodeMessage::Live { id, at }) => {
+                Self::Live(wire::Live { id: id.0, at: at.get() })
+            }
+            FlushEntry::Node(NodeMessage::NotMine(id)) => Self::NotMine(id.0),
+            FlushEntry::Node(NodeMessage::Left { id, at }) => {
+                Self::Left(wire::Left { id: id.0, at: at.get() })
+            }
+            FlushEntry::Node(NodeMessage::TooOld(id)) => Self::TooOld(id.0),
+            FlushEntry::Node(NodeMessage::Restored { highest, history }) => {
                 Self::Restored(wire::Restored { highest: highest.get(), history: history.get() })
             }
-            Said::Node(NodeMessage::History(history)) => Self::History(history.get()),
-            Said::Node(NodeMessage::Named { id, edit, at }) => {
+            FlushEntry::Node(NodeMessage::History(history)) => Self::History(history.get()),
+            FlushEntry::Node(NodeMessage::Named { id, edit, at }) => {
                 Self::Named(wire::Named { id: id.0, edit: edit.get(), at: at.get() })
             }
-            Said::Floor(floor) => Self::Floor(floor.get()),
+            FlushEntry::Floor(floor) => Self::Floor(floor.get()),
         }
     }
 }
@@ -250,9 +254,9 @@ fn delivery(delivery: wire::Delivery, schema: &ObjectSchema) -> Result<Delivery,
     Ok(Delivery { rv: ResourceVersion::new(rv), present, gone, tags })
 }
 
-// === impl Unmirrored ===
+// === impl UnmirroredReason ===
 
-impl Unmirrored {
+impl UnmirroredReason {
     fn read(reason: i32) -> Result<Self, ProtocolError> {
         use wire::UnmirroredReason as Wire;
         match Wire::try_from(reason) {
@@ -268,15 +272,15 @@ impl Unmirrored {
     }
 }
 
-impl From<Unmirrored> for wire::UnmirroredReason {
-    fn from(reason: Unmirrored) -> Self {
+impl From<UnmirroredReason> for wire::UnmirroredReason {
+    fn from(reason: UnmirroredReason) -> Self {
         match reason {
-            Unmirrored::NotServed => Self::NotServed,
-            Unmirrored::NotWatchable => Self::NotWatchable,
-            Unmirrored::Aggregated => Self::Aggregated,
-            Unmirrored::Unselectable => Self::Unselectable,
-            Unmirrored::NotEncoded => Self::NotEncoded,
-            Unmirrored::Forbidden => Self::Forbidden,
+            UnmirroredReason::NotServed => Self::NotServed,
+            UnmirroredReason::NotWatchable => Self::NotWatchable,
+            UnmirroredReason::Aggregated => Self::Aggregated,
+            UnmirroredReason::Unselectable => Self::Unselectable,
+            UnmirroredReason::NotEncoded => Self::NotEncoded,
+            UnmirroredReason::Forbidden => Self::Forbidden,
         }
     }
 }

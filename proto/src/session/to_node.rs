@@ -10,7 +10,7 @@ use weir_core::{MirrorId, ObjectKey, ResourceVersion, SlotSet};
 
 use super::{MirrorNumber, Registration, Witness, edit};
 use crate::error::ProtocolError;
-use crate::hello::Spoken;
+use crate::hello::ProtocolRange;
 use crate::interest::{NamedInterest, interest};
 use crate::parts::{key_texts, keys, required, slots};
 use crate::wire;
@@ -19,7 +19,7 @@ use crate::wire;
 #[derive(Clone, Debug)]
 pub enum ToNode {
     /// The first message, sent once.
-    Hello(Spoken),
+    Hello(ProtocolRange),
     /// Attach a mirror to the session.
     Attach(MirrorId),
     /// Detach a mirror, ending its registrations.

@@ -2,8 +2,8 @@
 
 use prost::Message;
 use weir_core::object::ObjectSchema;
-use weir_proto::feed::{FeedAnswer, Proof, Prove, Subscribe};
-use weir_proto::read::{Count, CountAnswer, List, ListAnswer, Log, LogAnswer, WindowRequest, Windows};
+use weir_proto::feed::{FeedResponse, Proof, Prove, Subscribe};
+use weir_proto::read::{Count, CountResponse, List, ListResponse, Log, LogResponse, WindowRequest, Windows};
 use weir_proto::session::{FromNode, ToNode};
 use weir_proto::{ProtocolError, wire};
 
@@ -11,17 +11,17 @@ use weir_proto::{ProtocolError, wire};
 #[derive(Clone, Debug)]
 pub(crate) enum Any {
     Subscribe(Subscribe),
-    FeedAnswer(FeedAnswer),
+    FeedAnswer(FeedResponse),
     Prove(Prove),
     Proof(Proof),
     ToNode(ToNode),
     FromNode(FromNode),
     List(List),
-    ListAnswer(ListAnswer),
+    ListAnswer(ListResponse),
     Log(Log),
-    LogAnswer(LogAnswer),
+    LogAnswer(LogResponse),
     Count(Count),
-    CountAnswer(CountAnswer),
+    CountAnswer(CountResponse),
     WindowRequest(WindowRequest),
     Windows(Windows),
 }
@@ -87,15 +87,15 @@ impl Any {
         let bare = ObjectSchema::bare();
         Ok(match kind {
             "Subscribe" => Self::Subscribe(wire::Subscribe::decode(bytes)?.try_into()?),
-            "FeedAnswer" => Self::FeedAnswer(FeedAnswer::read(wire::FeedAnswer::decode(bytes)?, &bare)?),
+            "FeedAnswer" => Self::FeedAnswer(FeedResponse::read(wire::FeedAnswer::decode(bytes)?, &bare)?),
             "Prove" => Self::Prove(wire::Prove::decode(bytes)?.try_into()?),
             "Proof" => Self::Proof(wire::Proof::decode(bytes)?.try_into()?),
             "ToNode" => Self::ToNode(wire::ToNode::decode(bytes)?.try_into()?),
             "FromNode" => Self::FromNode(FromNode::read(wire::FromNode::decode(bytes)?, &bare)?),
             "List" => Self::List(wire::List::decode(bytes)?.try_into()?),
-            "ListAnswer" => Self::ListAnswer(ListAnswer::read(wire::ListAnswer::decode(bytes)?, &bare)?),
+            "ListAnswer" => Self::ListAnswer(ListResponse::read(wire::ListAnswer::decode(bytes)?, &bare)?),
             "Log" => Self::Log(wire::Log::decode(bytes)?.try_into()?),
-            "LogAnswer" => Self::LogAnswer(LogAnswer::read(wire::LogAnswer::decode(bytes)?, &bare)?),
+            "LogAnswer" => Self::LogAnswer(LogResponse::read(wire::LogAnswer::decode(bytes)?, &bare)?),
             "Count" => Self::Count(wire::Count::decode(bytes)?.try_into()?),
             "CountAnswer" => Self::CountAnswer(wire::CountAnswer::decode(bytes)?.try_into()?),
             "WindowRequest" => Self::WindowRequest(wire::WindowRequest::decode(bytes)?.try_into()?),

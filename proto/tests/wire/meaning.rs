@@ -8,7 +8,7 @@ use weir_core::message::{Credit, Open as CoreOpen, OpenId, ToNode as NodeMessage
 use weir_core::object::ObjectSchema;
 use weir_core::selector::{CustomFields, FieldTable, FieldTarget, FieldTerm, LabelSelector};
 use weir_core::{Object, ObjectKey, Slot, SlotSet};
-use weir_proto::feed::FeedAnswer;
+use weir_proto::feed::FeedResponse;
 use weir_proto::session::{FromNode, MirrorNumber, Open, ToNode};
 use weir_proto::{NamedInterest, ProtocolError, wire};
 
@@ -26,9 +26,9 @@ fn feed_statement() -> wire::FeedStatement {
     })
 }
 
-fn read_feed(said: wire::FeedStatement) -> Result<FeedAnswer, ProtocolError> {
+fn read_feed(said: wire::FeedStatement) -> Result<FeedResponse, ProtocolError> {
     let message = Some(wire::feed_answer::Message::Statement(said));
-    FeedAnswer::read(wire::FeedAnswer { message }, &ObjectSchema::bare())
+    FeedResponse::read(wire::FeedAnswer { message }, &ObjectSchema::bare())
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn a_received_object_does_not_pin_the_message() {
     let mut said = feed_statement();
     said.events.truncate(1);
     said.events[0].object.as_mut().unwrap().content = content.clone();
-    let FeedAnswer::Statement { statement, .. } = read_feed(said).unwrap() else { panic!("a statement") };
+    let FeedResponse::Statement { statement, .. } = read_feed(said).unwrap() else { panic!("a statement") };
     let kept = statement.events()[0].object.bytes();
     assert_eq!(*kept, content);
     assert_ne!(kept.as_ptr(), content.as_ptr());

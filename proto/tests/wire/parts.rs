@@ -7,7 +7,7 @@ use proptest::collection::{btree_set, vec};
 use proptest::option;
 use proptest::prelude::*;
 use weir_core::interest::{Interest, Scope};
-use weir_core::message::{Change, ChangeKind, Delivery, EventKind, InterestEvent, OpenId, Unanswered};
+use weir_core::message::{Change, ChangeKind, Delivery, EventKind, InterestEvent, OpenId, ShardReadError};
 use weir_core::mirror::MirrorEncoding;
 use weir_core::mirror::{BookmarkTemplate, MirrorFacts, MirrorSpec};
 use weir_core::selector::{CustomFields, FieldTarget, FieldTerm, LabelSelector};
@@ -174,12 +174,12 @@ pub(crate) fn facts() -> Made<MirrorFacts> {
         .boxed()
 }
 
-pub(crate) fn unanswered() -> Made<Unanswered> {
+pub(crate) fn unanswered() -> Made<ShardReadError> {
     prop_oneof![
-        version().prop_map(|floor| Unanswered::TooOld { floor }),
-        version().prop_map(|frontier| Unanswered::NotReached { frontier }),
-        Just(Unanswered::NotMine),
-        Just(Unanswered::Empty)
+        version().prop_map(|floor| ShardReadError::TooOld { floor }),
+        version().prop_map(|frontier| ShardReadError::NotReached { frontier }),
+        Just(ShardReadError::NotMine),
+        Just(ShardReadError::Empty)
     ]
     .boxed()
 }

@@ -5,20 +5,21 @@ use proptest::collection::{btree_set, vec};
 use proptest::option;
 use proptest::prelude::*;
 use weir_core::message::{
-    Counted, Credit, FromNode as NodeMessage, ListChunk, ListId, NamesEdit, OpenId, SnapshotChunk,
+    Credit, FromNode as NodeMessage, ListChunk, ListId, NamesEdit, ObjectCount, OpenId, SnapshotChunk,
     SnapshotStart,
 };
-use weir_core::release::{Imprint, Release, Writer, Written};
+use weir_core::release::{ContentRelease, MirrorDigest, Release, ReleaseAnnouncement};
 use weir_core::window::Window;
 use weir_core::{History, ObjectKey};
-use weir_proto::feed::{Entry, FeedAnswer, Proof, Prove, Subscribe, Subscribed};
+use weir_proto::feed::{Entry, FeedResponse, Proof, Prove, Subscribe, Subscribed};
 use weir_proto::read::{
-    Count, CountAnswer, List, ListAnswer, Log, LogAnswer, MirrorWindow, WindowRequest, Windows,
+    Count, CountResponse, List, ListResponse, Log, LogResponse, MirrorWindow, WindowRequest, Windows,
 };
 use weir_proto::session::{
-    Attached, FromNode, MirrorNumber, Names, Open, Registration, Said, ToNode, Unmirrored, Witness,
+    Attached, FlushEntry, FromNode, MirrorNumber, Names, Open, Registration, ToNode, UnmirroredReason,
+    Witness,
 };
-use weir_proto::{Protocol, Spoken};
+use weir_proto::{Protocol, ProtocolRange};
 
 use crate::kinds::Any;
 use crate::parts::{
@@ -30,24 +31,27 @@ fn history() -> Made<History> {
     any::<u32>().prop_map(|number| History::new(number.into())).boxed()
 }
 
-fn writer() -> Made<Writer> {
-    let release =
-        any::<u64>().prop_map(|number| Release::new(number).map_or(Writer::Unknown, Writer::Release));
-    prop_oneof![release, Just(Writer::Others)].boxed()
+fn writer() -> Made<ContentRelease> {
+    let release = any::<u64>()
+        .prop_map(|number| Release::new(number).map_or(ContentRelease::Unknown, ContentRelease::Release));
+    prop_oneof![release, Just(ContentRelease::Others)].boxed()
 }
 
-fn written() -> Made<Written> {
+fn written() -> Made<ReleaseAnnouncement> {
     let imprint = (version(), vec(any::<u64>(), 256))
-        .prop_map(|(at, sums)| Imprint::of_sums(at, sums.into_boxed_slice().try_into().unwrap()));
+        .prop_map(|(at, sums)| MirrorDigest::of_sums(at, sums.into_boxed_slice().try_into().unwrap()));
     (1u64.., option::of(imprint))
-        .prop_map(|(release, imprint)| Written { release: Release::new(release).unwrap(), imprint })
+        .prop_map(|(release, imprint)| ReleaseAnnouncement {
+            release: Release::new(release).unwrap(),
+            imprint,
+        })
         .boxed()
 }
 
-fn feed_answer() -> Made<FeedAnswer> {
+fn feed_answer() -> Made<FeedResponse> {
     let subscribed = (source(), version(), spec(), option::of(facts()), history()).prop_map(|said| {
         let (source, at, spec, facts, history) = said;
-        FeedAnswer::Subscribed(Subscribed { protocol: Protocol::V1, source, at, spec, facts, history })
+        FeedResponse::Subscribed(Subscribed { protocol: Protocol::V1, source, at, spec, facts, history })
     });
     let chunk =
         (any::<(u64, u32, bool)>(), version(), objects()).prop_map(|((list, seq, is_last), at, objects)| {
@@ -56,18 +60,18 @@ fn feed_answer() -> Made<FeedAnswer> {
     prop_oneof![
         subscribed,
         (range(), statement(change))
-            .prop_map(|(range, statement)| FeedAnswer::Statement { range, statement }),
-        (source(), chunk).prop_map(|(source, chunk)| FeedAnswer::List { source, chunk }),
-        history().prop_map(FeedAnswer::Restored),
-        facts().prop_map(FeedAnswer::Facts),
-        written().prop_map(FeedAnswer::Written)
+            .prop_map(|(range, statement)| FeedResponse::Statement { range, statement }),
+        (source(), chunk).prop_map(|(source, chunk)| FeedResponse::List { source, chunk }),
+        history().prop_map(FeedResponse::Restored),
+        facts().prop_map(FeedResponse::Facts),
+        written().prop_map(FeedResponse::Written)
     ]
     .boxed()
 }
 
 fn feed() -> Made<Any> {
     let spoken = (1u32.., 0u32..3)
-        .prop_map(|(oldest, more)| Spoken::new(oldest, oldest.saturating_add(more)).unwrap());
+        .prop_map(|(oldest, more)| ProtocolRange::new(oldest, oldest.saturating_add(more)).unwrap());
     let subscribe = (spoken, range(), option::of(version()), history(), option::of(writer())).prop_map(
         |(spoken, range, after, history, writer)| Subscribe { spoken, range, after, history, writer },
     );
@@ -142,7 +146,7 @@ fn to_node() -> Made<ToNode> {
         },
     );
     prop_oneof![
-        Just(ToNode::Hello(Spoken::OURS)),
+        Just(ToNode::Hello(ProtocolRange::OURS)),
         mirror().prop_map(ToNode::Attach),
         number().prop_map(ToNode::Detach),
         open().prop_map(ToNode::Open),
@@ -154,33 +158,37 @@ fn to_node() -> Made<ToNode> {
     .boxed()
 }
 
-fn said() -> Made<Said> {
+fn said() -> Made<FlushEntry> {
     let id = || any::<u64>().prop_map(OpenId);
     prop_oneof![
-        statement(delivery).prop_map(NodeMessage::Said).prop_map(Said::Node),
-        (id(), version()).prop_map(|(id, at)| Said::Node(NodeMessage::Live { id, at })),
-        id().prop_map(NodeMessage::NotMine).prop_map(Said::Node),
-        (id(), version()).prop_map(|(id, at)| Said::Node(NodeMessage::Left { id, at })),
-        id().prop_map(NodeMessage::TooOld).prop_map(Said::Node),
-        (version(), history()).prop_map(|(highest, history)| Said::Node(NodeMessage::Restored {
+        statement(delivery).prop_map(NodeMessage::Said).prop_map(FlushEntry::Node),
+        (id(), version()).prop_map(|(id, at)| FlushEntry::Node(NodeMessage::Live { id, at })),
+        id().prop_map(NodeMessage::NotMine).prop_map(FlushEntry::Node),
+        (id(), version()).prop_map(|(id, at)| FlushEntry::Node(NodeMessage::Left { id, at })),
+        id().prop_map(NodeMessage::TooOld).prop_map(FlushEntry::Node),
+        (version(), history()).prop_map(|(highest, history)| FlushEntry::Node(NodeMessage::Restored {
             highest,
             history: history.next()
         })),
-        history().prop_map(|history| Said::Node(NodeMessage::History(history))),
-        version().prop_map(Said::Floor),
-        (id(), edit(), version()).prop_map(|(id, edit, at)| Said::Node(NodeMessage::Named { id, edit, at }))
+        history().prop_map(|history| FlushEntry::Node(NodeMessage::History(history))),
+        version().prop_map(FlushEntry::Floor),
+        (id(), edit(), version()).prop_map(|(id, edit, at)| FlushEntry::Node(NodeMessage::Named {
+            id,
+            edit,
+            at
+        }))
     ]
     .boxed()
 }
 
 fn from_node() -> Made<FromNode> {
     let reason = prop::sample::select(vec![
-        Unmirrored::NotServed,
-        Unmirrored::NotWatchable,
-        Unmirrored::Aggregated,
-        Unmirrored::Unselectable,
-        Unmirrored::NotEncoded,
-        Unmirrored::Forbidden,
+        UnmirroredReason::NotServed,
+        UnmirroredReason::NotWatchable,
+        UnmirroredReason::Aggregated,
+        UnmirroredReason::Unselectable,
+        UnmirroredReason::NotEncoded,
+        UnmirroredReason::Forbidden,
     ]);
     prop_oneof![
         slots().prop_map(|slots| FromNode::Welcome { protocol: Protocol::V1, slots }),
@@ -238,16 +246,17 @@ fn answer() -> Made<Any> {
         |(mirror, source, window, history, writer)| MirrorWindow { mirror, source, window, history, writer },
     );
     prop_oneof![
-        (objects(), option::of(key()))
-            .prop_map(|(objects, next)| Any::ListAnswer(ListAnswer::Chunk(SnapshotChunk { objects, next }))),
-        unanswered().prop_map(|why| Any::ListAnswer(ListAnswer::Unanswered(why))),
+        (objects(), option::of(key())).prop_map(|(objects, next)| Any::ListAnswer(ListResponse::Chunk(
+            SnapshotChunk { objects, next }
+        ))),
+        unanswered().prop_map(|why| Any::ListAnswer(ListResponse::Unanswered(why))),
         (range(), statement(interest_event))
-            .prop_map(|(range, statement)| Any::LogAnswer(LogAnswer::Statement { range, statement })),
-        unanswered().prop_map(|why| Any::LogAnswer(LogAnswer::Unanswered(why))),
+            .prop_map(|(range, statement)| Any::LogAnswer(LogResponse::Statement { range, statement })),
+        unanswered().prop_map(|why| Any::LogAnswer(LogResponse::Unanswered(why))),
         (any::<usize>(), any::<u64>()).prop_map(|(objects, list_bytes)| {
-            Any::CountAnswer(CountAnswer::Counted(Counted { objects, list_bytes }))
+            Any::CountAnswer(CountResponse::Counted(ObjectCount { objects, list_bytes }))
         }),
-        unanswered().prop_map(|why| Any::CountAnswer(CountAnswer::Unanswered(why))),
+        unanswered().prop_map(|why| Any::CountAnswer(CountResponse::Unanswered(why))),
         (slots(), vec(of, 0..3)).prop_map(|(slots, mirrors)| Any::Windows(Windows { slots, mirrors }))
     ]
     .boxed()

@@ -5,25 +5,26 @@ use std::sync::Arc;
 
 use weir_core::interest::{Interest, Scope};
 use weir_core::message::{
-    Change, ChangeKind, CountRequest, Counted, Credit, Delivery, EventKind, FromNode as NodeMessage,
-    InterestEvent, ListChunk, ListId, LogRequest, NamesEdit, Open as CoreOpen, OpenId, SnapshotChunk,
-    SnapshotRequest, SnapshotStart, Unanswered,
+    Change, ChangeKind, CountRequest, Credit, Delivery, EventKind, FromNode as NodeMessage, InterestEvent,
+    ListChunk, ListId, LogRequest, NamesEdit, ObjectCount, Open as CoreOpen, OpenId, ShardReadError,
+    SnapshotChunk, SnapshotRequest, SnapshotStart,
 };
 use weir_core::mirror::{BookmarkTemplate, JsonForm, MirrorFacts, MirrorSpec};
 use weir_core::object::ObjectSchema;
-use weir_core::release::{Imprint, Release, Writer, Written};
+use weir_core::release::{ContentRelease, MirrorDigest, Release, ReleaseAnnouncement};
 use weir_core::selector::{CustomFields, FieldTable, FieldTarget, FieldTerm, LabelSelector};
 use weir_core::shard_selector::ShardSelector;
 use weir_core::window::Window;
 use weir_core::{History, MirrorId, Object, ObjectKey, ResourceVersion, Slot, SlotSet, SourceId, Statement};
-use weir_proto::feed::{Entry, FeedAnswer, Proof, Prove, Subscribe, Subscribed};
+use weir_proto::feed::{Entry, FeedResponse, Proof, Prove, Subscribe, Subscribed};
 use weir_proto::read::{
-    Count, CountAnswer, List, ListAnswer, Log, LogAnswer, MirrorWindow, WindowRequest, Windows,
+    Count, CountResponse, List, ListResponse, Log, LogResponse, MirrorWindow, WindowRequest, Windows,
 };
 use weir_proto::session::{
-    Attached, FromNode, MirrorNumber, Names, Open, Registration, Said, ToNode, Unmirrored, Witness,
+    Attached, FlushEntry, FromNode, MirrorNumber, Names, Open, Registration, ToNode, UnmirroredReason,
+    Witness,
 };
-use weir_proto::{MirrorRange, Protocol, Spoken};
+use weir_proto::{MirrorRange, Protocol, ProtocolRange};
 
 use crate::kinds::Any;
 
@@ -107,14 +108,22 @@ fn feed_answers() -> Vec<Any> {
         CustomFields { is_namespaced: true, json_paths: vec![".spec.color".into(), ".spec.size".into()] };
     let subscribed = |spec, facts| {
         let (protocol, source) = (Protocol::V1, SourceId(0x0102_0304_0506_0708));
-        FeedAnswer::Subscribed(Subscribed { protocol, source, at: rv(1_000), spec, facts, history: HISTORY })
+        FeedResponse::Subscribed(Subscribed {
+            protocol,
+            source,
+            at: rv(1_000),
+            spec,
+            facts,
+            history: HISTORY,
+        })
     };
     let changes = vec![
         Change { rv: rv(11), kind: ChangeKind::Put, object: object("default", "web-0", 11) },
         Change { rv: rv(12), kind: ChangeKind::Delete, object: object("", "web-1", 12) },
     ];
     let statement = Statement::new(SourceId(7), rv(10), rv(12), changes).unwrap();
-    let imprint = Imprint::of_sums(rv(12), Box::new(std::array::from_fn(|slot| 1_000_003 * slot as u64)));
+    let imprint =
+        MirrorDigest::of_sums(rv(12), Box::new(std::array::from_fn(|slot| 1_000_003 * slot as u64)));
     let chunk = ListChunk {
         list: ListId(9),
         at: rv(500),
@@ -125,21 +134,26 @@ fn feed_answers() -> Vec<Any> {
     [
         subscribed(spec_of(pods(), None), None),
         subscribed(spec_of(gauges(), Some(&custom)), Some(facts())),
-        FeedAnswer::Statement { range: range(), statement },
-        FeedAnswer::List { source: SourceId(8), chunk },
-        FeedAnswer::Restored(HISTORY),
-        FeedAnswer::Facts(facts()),
-        FeedAnswer::Facts(MirrorFacts { lists_say_more: true, ..facts() }),
-        FeedAnswer::Written(Written { release: release(), imprint: None }),
-        FeedAnswer::Written(Written { release: release(), imprint: Some(imprint) }),
+        FeedResponse::Statement { range: range(), statement },
+        FeedResponse::List { source: SourceId(8), chunk },
+        FeedResponse::Restored(HISTORY),
+        FeedResponse::Facts(facts()),
+        FeedResponse::Facts(MirrorFacts { lists_say_more: true, ..facts() }),
+        FeedResponse::Written(ReleaseAnnouncement { release: release(), imprint: None }),
+        FeedResponse::Written(ReleaseAnnouncement { release: release(), imprint: Some(imprint) }),
     ]
     .map(Any::FeedAnswer)
     .into()
 }
 
 fn feed() -> Vec<Any> {
-    let subscribed =
-        |after, writer| Subscribe { spoken: Spoken::OURS, range: range(), after, history: HISTORY, writer };
+    let subscribed = |after, writer| Subscribe {
+        spoken: ProtocolRange::OURS,
+        range: range(),
+        after,
+        history: HISTORY,
+        writer,
+    };
     let subscribe = |after| Any::Subscribe(subscribed(after, None));
     let written = |writer| Any::Subscribe(subscribed(Some(rv(10)), Some(writer)));
     let scope = Scope { namespace: Some("default".into()), name: None };
@@ -161,8 +175,8 @@ fn feed() -> Vec<Any> {
     let mut samples = vec![
         subscribe(None),
         subscribe(Some(rv(10))),
-        written(Writer::Release(release())),
-        written(Writer::Others),
+        written(ContentRelease::Release(release())),
+        written(ContentRelease::Others),
         Any::Prove(prove),
         Any::Prove(doubting),
         Any::Prove(ticking),
@@ -192,7 +206,7 @@ fn to_node() -> Vec<Any> {
         removed: vec![ObjectKey::new("default", "web-0")],
     };
     [
-        ToNode::Hello(Spoken::OURS),
+        ToNode::Hello(ProtocolRange::OURS),
         ToNode::Attach(pods()),
         ToNode::Detach(registration().mirror),
         ToNode::Open(open),
@@ -221,16 +235,16 @@ fn flush() -> FromNode {
     let frontier = Statement::nothing(SourceId(7), rv(25), rv(30));
     let id = OpenId(70);
     let said = [
-        Said::Node(NodeMessage::Live { id, at: rv(20) }),
-        Said::Node(NodeMessage::Said(statement)),
-        Said::Node(NodeMessage::NotMine(id)),
-        Said::Node(NodeMessage::Left { id, at: rv(25) }),
-        Said::Node(NodeMessage::TooOld(id)),
-        Said::Node(NodeMessage::Restored { highest: rv(25), history: HISTORY }),
-        Said::Node(NodeMessage::History(HISTORY)),
-        Said::Floor(rv(12)),
-        Said::Node(NodeMessage::Named { id, edit: NamesEdit::FIRST, at: rv(25) }),
-        Said::Node(NodeMessage::Said(frontier)),
+        FlushEntry::Node(NodeMessage::Live { id, at: rv(20) }),
+        FlushEntry::Node(NodeMessage::Said(statement)),
+        FlushEntry::Node(NodeMessage::NotMine(id)),
+        FlushEntry::Node(NodeMessage::Left { id, at: rv(25) }),
+        FlushEntry::Node(NodeMessage::TooOld(id)),
+        FlushEntry::Node(NodeMessage::Restored { highest: rv(25), history: HISTORY }),
+        FlushEntry::Node(NodeMessage::History(HISTORY)),
+        FlushEntry::Floor(rv(12)),
+        FlushEntry::Node(NodeMessage::Named { id, edit: NamesEdit::FIRST, at: rv(25) }),
+        FlushEntry::Node(NodeMessage::Said(frontier)),
     ];
     FromNode::Flush(said.map(|said| (registration().mirror, said)).into())
 }
@@ -248,7 +262,7 @@ fn from_node() -> Vec<Any> {
         FromNode::Welcome { protocol: Protocol::V1, slots: range().slots },
         attached(None),
         attached(Some(facts())),
-        FromNode::Unmirrored { mirror: pods(), reason: Unmirrored::Aggregated },
+        FromNode::Unmirrored { mirror: pods(), reason: UnmirroredReason::Aggregated },
         FromNode::Learned(registration().mirror, facts()),
         flush(),
     ]
@@ -305,7 +319,7 @@ fn questions() -> Vec<Any> {
 fn answers() -> Vec<Any> {
     let chunk = |next| {
         let objects = vec![object("default", "web-0", 11), object("default", "web-1", 12)];
-        Any::ListAnswer(ListAnswer::Chunk(SnapshotChunk { objects, next }))
+        Any::ListAnswer(ListResponse::Chunk(SnapshotChunk { objects, next }))
     };
     let event = |kind, at| InterestEvent { rv: rv(at), kind, object: object("default", "web-0", at) };
     let events =
@@ -313,29 +327,29 @@ fn answers() -> Vec<Any> {
     let statement = Statement::new(SourceId(7), rv(20), rv(30), events).unwrap();
     let window = Window { floor: rv(20), frontier: rv(30) };
     let of = |mirror, window| {
-        let writer = Writer::Unknown;
+        let writer = ContentRelease::Unknown;
         MirrorWindow { mirror, source: SourceId(7), window, history: HISTORY, writer }
     };
     let mirrors = vec![of(pods(), Some(window)), of(gauges(), None)];
-    let written = MirrorWindow { writer: Writer::Release(release()), ..mirrors[0].clone() };
+    let written = MirrorWindow { writer: ContentRelease::Release(release()), ..mirrors[0].clone() };
     let mut samples = vec![
         chunk(Some(ObjectKey::new("default", "web-1"))),
         chunk(None),
-        Any::LogAnswer(LogAnswer::Statement { range: range(), statement }),
-        Any::LogAnswer(LogAnswer::Unanswered(Unanswered::TooOld { floor: rv(20) })),
-        Any::CountAnswer(CountAnswer::Counted(Counted { objects: 1_234, list_bytes: 0 })),
-        Any::CountAnswer(CountAnswer::Unanswered(Unanswered::Empty)),
-        Any::CountAnswer(CountAnswer::Counted(Counted { objects: 1_234, list_bytes: 9_876_543 })),
+        Any::LogAnswer(LogResponse::Statement { range: range(), statement }),
+        Any::LogAnswer(LogResponse::Unanswered(ShardReadError::TooOld { floor: rv(20) })),
+        Any::CountAnswer(CountResponse::Counted(ObjectCount { objects: 1_234, list_bytes: 0 })),
+        Any::CountAnswer(CountResponse::Unanswered(ShardReadError::Empty)),
+        Any::CountAnswer(CountResponse::Counted(ObjectCount { objects: 1_234, list_bytes: 9_876_543 })),
         Any::Windows(Windows { slots: range().slots, mirrors }),
         Any::Windows(Windows { slots: range().slots, mirrors: vec![written] }),
     ];
     let refusals = [
-        Unanswered::TooOld { floor: rv(20) },
-        Unanswered::NotReached { frontier: rv(30) },
-        Unanswered::NotMine,
-        Unanswered::Empty,
+        ShardReadError::TooOld { floor: rv(20) },
+        ShardReadError::NotReached { frontier: rv(30) },
+        ShardReadError::NotMine,
+        ShardReadError::Empty,
     ];
-    samples.extend(refusals.map(ListAnswer::Unanswered).map(Any::ListAnswer));
+    samples.extend(refusals.map(ListResponse::Unanswered).map(Any::ListAnswer));
     samples
 }
 

@@ -9,7 +9,7 @@ use weir_core::statement::SourceId;
 use weir_proto::feed::{Proof, Prove, Subscribe};
 use weir_proto::wire::feed_client::FeedClient;
 use weir_proto::wire::feed_server::{Feed, FeedServer};
-use weir_proto::{Encoded, MirrorRange, Spoken, wire};
+use weir_proto::{Encoded, MirrorRange, ProtocolRange, wire};
 
 use crate::kinds::Any;
 use crate::samples::{pods, rv, samples};
@@ -26,7 +26,7 @@ impl Feed for Repeater {
         request: Request<wire::Subscribe>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
         let Subscribe { spoken, .. } = request.into_inner().try_into()?;
-        Spoken::OURS.agree(spoken)?;
+        ProtocolRange::OURS.agree(spoken)?;
         Ok(Response::new(Box::pin(stream::iter(self.0.clone().into_iter().map(Ok)))))
     }
 
@@ -46,7 +46,7 @@ fn answers() -> Vec<wire::FeedAnswer> {
     samples().iter().filter_map(answer).collect()
 }
 
-fn subscribe(spoken: Spoken) -> wire::Subscribe {
+fn subscribe(spoken: ProtocolRange) -> wire::Subscribe {
     let range = MirrorRange { mirror: pods(), slots: weir_core::SlotSet::ALL };
     (&Subscribe { spoken, range, after: None, history: weir_core::History::FIRST, writer: None }).into()
 }
@@ -60,7 +60,7 @@ async fn a_message_encoded_once_reaches_every_subscriber_intact() {
     });
     let client = FeedClient::new(FeedServer::new(Repeater(mixed.collect())));
     for _ in 0..3 {
-        let request = subscribe(Spoken::OURS);
+        let request = subscribe(ProtocolRange::OURS);
         let received = client.clone().subscribe(request).await.unwrap().into_inner();
         let received: Vec<_> = received.map(|answer| answer.unwrap().open().unwrap()).collect().await;
         assert_eq!(received, answers);
@@ -70,9 +70,9 @@ async fn a_message_encoded_once_reaches_every_subscriber_intact() {
 #[tokio::test]
 async fn a_peer_without_a_common_version_is_rejected() {
     let mut client = FeedClient::new(FeedServer::new(Repeater(Vec::new())));
-    let refusal = client.subscribe(subscribe(Spoken::new(2, 3).unwrap())).await.unwrap_err();
+    let refusal = client.subscribe(subscribe(ProtocolRange::new(2, 3).unwrap())).await.unwrap_err();
     assert_eq!(refusal.code(), Code::FailedPrecondition, "{refusal:?}");
-    assert!(client.subscribe(subscribe(Spoken::new(1, 3).unwrap())).await.is_ok());
+    assert!(client.subscribe(subscribe(ProtocolRange::new(1, 3).unwrap())).await.is_ok());
 
     let refusal = client.prove(wire::Prove::default()).await.unwrap_err();
     assert_eq!(refusal.code(), Code::InvalidArgument, "{refusal:?}");
