@@ -90,19 +90,19 @@ pub struct NegotiatedFormat {
 /// Negotiates the format of a response. Returns kube-apiserver's 406 if no media type is acceptable. Call it
 /// before decoding the list options, to keep kube-apiserver's order of errors.
 pub fn negotiate(
-    asked: &NegotiationRequest<'_>,
-    want: ReadVerb,
+    request: &NegotiationRequest<'_>,
+    verb: ReadVerb,
     family: Family,
 ) -> Result<NegotiatedFormat, Status> {
-    let accept = asked.accept.unwrap_or_default();
+    let accept = request.accept.unwrap_or_default();
     if family == Family::BuiltIn && !is_routed(accept) {
-        let streams = if want == ReadVerb::Get { String::new() } else { format!(", {STREAM_MEDIA}") };
+        let streams = if verb == ReadVerb::Get { String::new() } else { format!(", {STREAM_MEDIA}") };
         let message = format!("406: Not Acceptable\n\nAvailable representations: {MEDIA}{streams}");
         return Err(Status::not_acceptable(message).with_details(crate::status::Details::default()));
     }
     if accept.is_empty() {
         return Ok(NegotiatedFormat {
-            encoding: asked.encoding(Media::Json, false),
+            encoding: request.encoding(Media::Json, false),
             transform: Transform::None,
         });
     }
@@ -110,7 +110,7 @@ pub fn negotiate(
         for media in clause.matching_media() {
             if let Some(transform) = clause.transform_of(media, family) {
                 return Ok(NegotiatedFormat {
-                    encoding: asked.encoding(media, clause.is_pretty()),
+                    encoding: request.encoding(media, clause.is_pretty()),
                     transform,
                 });
             }
@@ -120,19 +120,19 @@ pub fn negotiate(
 }
 
 /// Negotiates the encoding of an error response. Falls back to indented JSON.
-pub fn negotiate_error(asked: &NegotiationRequest<'_>) -> Encoding {
-    let accept = asked.accept.unwrap_or_default();
+pub fn negotiate_error(request: &NegotiationRequest<'_>) -> Encoding {
+    let accept = request.accept.unwrap_or_default();
     if accept.is_empty() {
-        return asked.encoding(Media::Json, false);
+        return request.encoding(Media::Json, false);
     }
     let clauses = clauses(accept);
-    let fits = |clause: &&Clause<'_>| clause.is_plain();
+
     clauses
         .iter()
-        .filter(fits)
+        .filter(|clause| clause.is_plain())
         .find_map(|clause| {
             let media = clause.matching_media().find(|&media| clause.may_stream(media))?;
-            Some(asked.encoding(media, clause.is_pretty()))
+            Some(request.encoding(media, clause.is_pretty()))
         })
         .unwrap_or(Encoding::PrettyJson)
 }
@@ -165,9 +165,9 @@ fn is_routed(accept: &str) -> bool {
 // === impl NegotiationRequest ===
 
 impl NegotiationRequest<'_> {
-    fn encoding(&self, media: Media, asks_pretty: bool) -> Encoding {
+    fn encoding(&self, media: Media, has_pretty_parameter: bool) -> Encoding {
         match media {
-            Media::Json if asks_pretty || self.is_pretty() => Encoding::PrettyJson,
+            Media::Json if has_pretty_parameter || self.is_pretty() => Encoding::PrettyJson,
             Media::Json => Encoding::Json,
             Media::Yaml => Encoding::Yaml,
             Media::Protobuf => Encoding::Protobuf,
@@ -177,9 +177,9 @@ impl NegotiationRequest<'_> {
     /// Whether to indent JSON. kube-apiserver reads the `pretty` parameter only if the raw query contains
     /// that word somewhere, and otherwise decides by `User-Agent`.
     fn is_pretty(&self) -> bool {
-        let given =
+        let parameter =
             self.query.get("pretty").filter(|value| !value.is_empty() && self.raw_query.contains("pretty"));
-        match given {
+        match parameter {
             Some(value) => matches!(value, "1" | "t" | "T" | "TRUE" | "true" | "True"),
             None => {
                 let agent = self.user_agent.unwrap_or_default();

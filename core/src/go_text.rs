@@ -5,15 +5,15 @@ use std::fmt::Write;
 
 /// Go's `strconv.NumError`, with the same message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("strconv.{function}: parsing {}: {fault}", quote(text))]
+#[error("strconv.{function}: parsing {}: {kind}", quote(text))]
 pub(crate) struct NumberError {
     function: &'static str,
     text: String,
-    fault: NumberFault,
+    kind: NumberErrorKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-enum NumberFault {
+enum NumberErrorKind {
     #[error("invalid syntax")]
     Syntax,
     #[error("value out of range")]
@@ -63,8 +63,8 @@ pub(crate) fn quote_in_time(text: &str) -> String {
 impl NumberError {
     fn new(function: &'static str, text: &str, digits: &str) -> Self {
         let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-        let fault = if is_number { NumberFault::Range } else { NumberFault::Syntax };
-        Self { function, text: text.to_owned(), fault }
+        let kind = if is_number { NumberErrorKind::Range } else { NumberErrorKind::Syntax };
+        Self { function, text: text.to_owned(), kind }
     }
 }
 
@@ -91,12 +91,12 @@ fn push_byte(quoted: &mut String, byte: u8) {
 
 fn push_code(quoted: &mut String, character: char) {
     let code = u32::from(character);
-    let written = match code {
+    let result = match code {
         0..=0x7f => write!(quoted, "\\x{code:02x}"),
         0x80..=0xffff => write!(quoted, "\\u{code:04x}"),
         _ => write!(quoted, "\\U{code:08x}"),
     };
-    written.expect("writing to a String cannot fail");
+    result.expect("writing to a String cannot fail");
 }
 
 /// Go's `strconv.IsPrint`. Rust escapes a combining mark at the start of a string and Go does not, so the
@@ -145,6 +145,6 @@ mod tests {
             message("18446744073709551616").unwrap_err().rsplit_once(": ").unwrap().1,
             "value out of range"
         );
-        assert_eq!(parse_i64("-").unwrap_err().fault, NumberFault::Syntax);
+        assert_eq!(parse_i64("-").unwrap_err().kind, NumberErrorKind::Syntax);
     }
 }

@@ -284,17 +284,17 @@ impl FeedMessage {
     /// A copy without the events and objects outside `slots`. A statement keeps its interval.
     #[must_use]
     pub fn narrowed(&self, slots: &SlotSet) -> Self {
-        let mine = |object: &Object| slots.contains(object.slot());
+        let is_in_slots = |object: &Object| slots.contains(object.slot());
         match self {
-            Self::Statement(statement) => {
-                Self::Statement(statement.filter_map(|change| mine(&change.object).then(|| change.clone())))
-            }
+            Self::Statement(statement) => Self::Statement(
+                statement.filter_map(|change| is_in_slots(&change.object).then(|| change.clone())),
+            ),
             Self::List(chunk) => Self::List(ListChunk {
-                objects: chunk.objects.iter().filter(|object| mine(object)).cloned().collect(),
+                objects: chunk.objects.iter().filter(|object| is_in_slots(object)).cloned().collect(),
                 ..chunk.clone()
             }),
             Self::Restored(history) => Self::Restored(*history),
-            Self::Written(written) => Self::Written(written.clone()),
+            Self::Written(announcement) => Self::Written(announcement.clone()),
         }
     }
 

@@ -103,7 +103,7 @@ impl MirrorSpec {
     /// other.
     pub fn is_same(&self, other: &Self) -> bool {
         let Self { id, kind, is_namespaced, form, schema } = self;
-        let is_alike = *id == other.id && *kind == other.kind && *form == other.form;
-        is_alike && *is_namespaced == other.is_namespaced && schema.table() == other.schema.table()
+        let has_same_identity = *id == other.id && *kind == other.kind && *form == other.form;
+        has_same_identity && *is_namespaced == other.is_namespaced && schema.table() == other.schema.table()
     }
 }

@@ -39,20 +39,20 @@ pub struct Object {
     uid: Span,
     rv_digits: Span,
     labels: Box<[(Span, Span)]>,
-    fields: Box<[Field]>,
+    fields: Box<[FieldContent]>,
 }
 
 /// An error from [`Object::parse`].
 #[derive(Debug, thiserror::Error)]
 pub enum ObjectError {
     /// The bytes are not a well-formed object.
-    #[error("scan object")]
+    #[error("malformed object")]
     Scan(#[from] ScanError),
     /// `metadata.name` is missing or empty.
-    #[error("object without a name")]
+    #[error("the object has no name")]
     NoName,
     /// `metadata.resourceVersion` is not a number.
-    #[error("object {key} has the resourceVersion {text:?}")]
+    #[error("object {key} has the invalid resourceVersion {text:?}")]
     Version {
         /// The object's key.
         key: ObjectKey,
@@ -67,7 +67,7 @@ pub enum ObjectError {
 /// The value of a selectable field: a span of the object's bytes, or a decoded copy if the bytes differ from
 /// the value.
 #[derive(Clone, Debug)]
-enum Field {
+enum FieldContent {
     Absent,
     At(Span),
     Decoded(Box<str>),
@@ -154,7 +154,7 @@ impl Object {
             fields: scanned
                 .fields
                 .iter()
-                .map(|text| Field::of(text.as_ref()).moved(|span| shift.apply(*span)))
+                .map(|text| FieldContent::of(text.as_ref()).shifted(|span| shift.apply(*span)))
                 .collect(),
             key,
         })
@@ -198,16 +198,16 @@ impl Object {
     /// The value of a label.
     pub fn label(&self, key: &str) -> Option<&str> {
         // Compare bytes to skip UTF-8 validation: most keys do not match.
-        let is_it = |(k, _): &&(Span, Span)| k.of(&self.bytes) == key.as_bytes();
-        self.labels.iter().find(is_it).map(|(_, value)| self.text(*value))
+        let has_key = |(k, _): &&(Span, Span)| k.of(&self.bytes) == key.as_bytes();
+        self.labels.iter().find(has_key).map(|(_, value)| self.text(*value))
     }
 
     /// The value of the selectable field at `index`, or empty if the object does not have it.
     pub fn field(&self, index: usize) -> &str {
         match self.fields.get(index) {
-            None | Some(Field::Absent) => "",
-            Some(Field::At(span)) => self.text(*span),
-            Some(Field::Decoded(text)) => text,
+            None | Some(FieldContent::Absent) => "",
+            Some(FieldContent::At(span)) => self.text(*span),
+            Some(FieldContent::Decoded(text)) => text,
         }
     }
 
@@ -221,19 +221,17 @@ impl Object {
             // Cannot fail: a stored object has metadata.
             false => message::with_resource_version(&self.bytes, &digits).unwrap_or_default(),
         };
-        let moved = |span: &Span| {
-            shifts.iter().fold(*span, |span, (from, by)| Shift { from: *from, by: *by }.apply(span))
-        };
+        let shifted = |span: &Span| shifts.iter().fold(*span, |span, shift| shift.apply(span));
         Self {
             bytes: bytes.into(),
             key: self.key.clone(),
             rv,
             uid_hash: self.uid_hash,
             namespace_hash: self.namespace_hash,
-            uid: moved(&self.uid),
+            uid: shifted(&self.uid),
             rv_digits: digits,
-            labels: self.labels.iter().map(|(k, v)| (moved(k), moved(v))).collect(),
-            fields: self.fields.iter().map(|field| field.moved(moved)).collect(),
+            labels: self.labels.iter().map(|(k, v)| (shifted(k), shifted(v))).collect(),
+            fields: self.fields.iter().map(|field| field.shifted(shifted)).collect(),
         }
     }
 
@@ -245,11 +243,12 @@ impl Object {
 
     fn with_json_digits(&self, digits: &str) -> Rewritten {
         let Span { start, end } = self.rv_digits;
-        let (head, tail) = (&self.bytes[..start as usize], &self.bytes[end as usize..]);
+        let head = &self.bytes[..start as usize];
+        let tail = &self.bytes[end as usize..];
         Rewritten {
             bytes: [head, digits.as_bytes(), tail].concat(),
             digits: Span { start, end: start + digits.len() as u32 },
-            shifts: [(end, digits.len() as i64 - i64::from(end - start)), (0, 0)],
+            shifts: [Shift { from: end, by: digits.len() as i64 - i64::from(end - start) }, Shift::default()],
         }
     }
 
@@ -260,7 +259,7 @@ impl Object {
             + self.bytes.len()
             + self.key.0.len()
             + self.labels.len() * size_of::<(Span, Span)>()
-            + self.fields.len() * size_of::<Field>()
+            + self.fields.len() * size_of::<FieldContent>()
     }
 
     fn text(&self, span: Span) -> &str {
@@ -268,9 +267,9 @@ impl Object {
     }
 }
 
-// === impl Field ===
+// === impl FieldContent ===
 
-impl Field {
+impl FieldContent {
     /// Maps a missing or empty value to `Absent`. Upstream omits `false` and 0, and `FieldTable` resolves
     /// selector terms to match that.
     fn of(text: Option<&Text<'_>>) -> Self {
@@ -281,7 +280,7 @@ impl Field {
         }
     }
 
-    fn moved(&self, to: impl Fn(&Span) -> Span) -> Self {
+    fn shifted(&self, to: impl Fn(&Span) -> Span) -> Self {
         match self {
             Self::Absent => Self::Absent,
             Self::At(span) => Self::At(to(span)),
@@ -291,7 +290,8 @@ impl Field {
 }
 
 /// Adjusts the spans that follow a replaced byte range.
-struct Shift {
+#[derive(Default)]
+pub(crate) struct Shift {
     from: u32,
     by: i64,
 }
@@ -301,8 +301,8 @@ impl Shift {
         if span.start < self.from {
             return span;
         }
-        let moved = |at: u32| (i64::from(at) + self.by) as u32;
-        Span { start: moved(span.start), end: moved(span.end) }
+        let shifted = |at: u32| (i64::from(at) + self.by) as u32;
+        Span { start: shifted(span.start), end: shifted(span.end) }
     }
 }
 

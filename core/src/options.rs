@@ -120,16 +120,16 @@ impl ListOptions {
 
     fn decode_in_order(query: &Query) -> Result<Self, DecodeError> {
         let text = |name| query.get(name).unwrap_or_default();
-        let truth = |name| query.get(name).map(is_true);
+        let boolean = |name| query.get(name).map(is_true);
         let mut options = Self {
-            watch: truth("watch").unwrap_or_default(),
-            allow_watch_bookmarks: truth("allowWatchBookmarks").unwrap_or_default(),
+            watch: boolean("watch").unwrap_or_default(),
+            allow_watch_bookmarks: boolean("allowWatchBookmarks").unwrap_or_default(),
             resource_version: text("resourceVersion").to_owned(),
             resource_version_match: text("resourceVersionMatch").to_owned(),
             timeout_seconds: query.get("timeoutSeconds").map(parse_i64).transpose()?,
             limit: query.get("limit").map(parse_i64).transpose()?.unwrap_or_default(),
             continue_token: text("continue").to_owned(),
-            send_initial_events: truth("sendInitialEvents"),
+            send_initial_events: boolean("sendInitialEvents"),
             shard_selector: ShardText::of(query),
             ..Self::default()
         };
@@ -152,7 +152,7 @@ impl ShardText {
 }
 
 /// Parses a boolean parameter. Only `0` and case-insensitive `false` are false; the empty string is true.
-fn is_true(value: &str) -> bool {
+pub(crate) fn is_true(value: &str) -> bool {
     value != "0" && !value.eq_ignore_ascii_case("false")
 }
 

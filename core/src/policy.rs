@@ -6,7 +6,8 @@ use crate::resource::{GroupResource, GroupVersionResource};
 
 /// Resources that are mirrored only if configured explicitly, because they have high churn and few watchers,
 /// bypass kube-apiserver's watch cache, or are sensitive.
-const NEVER_UNASKED: [&str; 4] = ["events", "events.events.k8s.io", "leases.coordination.k8s.io", "secrets"];
+const EXCLUDED_BY_DEFAULT: [&str; 4] =
+    ["events", "events.events.k8s.io", "leases.coordination.k8s.io", "secrets"];
 
 /// Decides which resources may be mirrored.
 #[derive(Clone, Debug, Default)]
@@ -22,7 +23,7 @@ impl MirrorPolicy {
     pub fn allows(&self, resource: &GroupVersionResource) -> bool {
         let resource = resource.group_resource();
         if self.named.is_empty() {
-            return !NEVER_UNASKED.contains(&resource.to_string().as_str());
+            return !EXCLUDED_BY_DEFAULT.contains(&resource.to_string().as_str());
         }
         self.named.contains(&resource)
     }

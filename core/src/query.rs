@@ -16,7 +16,7 @@ const MAX_PAIRS: usize = 10_000;
 pub struct Query {
     pairs: Vec<Pair>,
     dropped: Vec<String>,
-    has_foreign_bytes: bool,
+    has_invalid_utf8: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,12 +62,12 @@ impl Query {
 
     /// Whether a dropped pair contains `name`, either literally or percent-encoded.
     pub fn drops(&self, name: &str) -> bool {
-        self.dropped().any(|raw| raw.contains(name) || decode_readable(raw).contains(name))
+        self.dropped().any(|raw| raw.contains(name) || decode_lossy(raw).contains(name))
     }
 
     /// Whether all names and values are valid UTF-8, and so equal what kube-apiserver sees.
     pub fn is_utf8(&self) -> bool {
-        !self.has_foreign_bytes
+        !self.has_invalid_utf8
     }
 
     fn push(&mut self, text: &str) {
@@ -84,7 +84,7 @@ impl Query {
         let spaced = with_spaces(text);
         let bytes = Cow::from(percent_encoding::percent_decode_str(&spaced)).into_owned();
         String::from_utf8(bytes).unwrap_or_else(|error| {
-            self.has_foreign_bytes = true;
+            self.has_invalid_utf8 = true;
             String::from_utf8_lossy(error.as_bytes()).into_owned()
         })
     }
@@ -100,7 +100,7 @@ pub fn escape(text: &str) -> String {
 }
 
 /// Whether two hex digits follow every `%`.
-fn is_well_escaped(text: &str) -> bool {
+pub(crate) fn is_well_escaped(text: &str) -> bool {
     let bytes = text.as_bytes();
     memchr::memchr_iter(b'%', bytes)
         .all(|at| bytes.get(at + 1..at + 3).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit)))
@@ -111,7 +111,7 @@ fn with_spaces(text: &str) -> Cow<'_, str> {
 }
 
 /// Decodes valid percent escapes and leaves invalid ones unchanged.
-fn decode_readable(text: &str) -> String {
+fn decode_lossy(text: &str) -> String {
     percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
@@ -157,11 +157,11 @@ mod tests {
 
     #[test]
     fn too_many_pairs_drop_the_whole_query() {
-        let most = vec!["a=1"; MAX_PAIRS].join("&");
-        assert_eq!(Query::parse(&most).pairs().count(), MAX_PAIRS);
-        let more = Query::parse(&format!("{most}&shardSelector=x"));
-        assert_eq!(more.pairs().count(), 0);
-        assert!(more.drops("shardSelector"));
+        let at_limit = vec!["a=1"; MAX_PAIRS].join("&");
+        assert_eq!(Query::parse(&at_limit).pairs().count(), MAX_PAIRS);
+        let over_limit = Query::parse(&format!("{at_limit}&shardSelector=x"));
+        assert_eq!(over_limit.pairs().count(), 0);
+        assert!(over_limit.drops("shardSelector"));
     }
 
     #[test]

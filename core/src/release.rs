@@ -149,33 +149,39 @@ mod tests {
         Object::parse(json.as_bytes(), &ObjectSchema::bare()).unwrap()
     }
 
-    fn imprint(objects: &[&Object]) -> MirrorDigest {
-        let mut imprint = MirrorDigest::new(ResourceVersion::new(9));
-        objects.iter().for_each(|object| imprint.add(object));
-        imprint
+    fn mirror_digest(objects: &[&Object]) -> MirrorDigest {
+        let mut mirror_digest = MirrorDigest::new(ResourceVersion::new(9));
+        objects.iter().for_each(|object| mirror_digest.add(object));
+        mirror_digest
     }
 
     #[test]
     fn digest_ignores_order_and_differs_only_in_changed_slots() {
-        let (a, b, other) = (object("a", ""), object("other", ""), object("other", r#""new":true"#));
+        let a = object("a", "");
+        let b = object("other", "");
+        let other = object("other", r#""new":true"#);
         assert_ne!(a.slot(), b.slot());
-        let (before, after) = (imprint(&[&a, &b]), imprint(&[&a, &other]));
-        assert_eq!(before, imprint(&[&b, &a]));
+        let before = mirror_digest(&[&a, &b]);
+        let after = mirror_digest(&[&a, &other]);
+        assert_eq!(before, mirror_digest(&[&b, &a]));
         assert!(!before.is_same_in(&SlotSet::ALL, &after));
         for object in [&a, &b] {
             let slots = SlotSet::run(object.slot(), object.slot());
             assert_eq!(before.is_same_in(&slots, &after), object.key() == a.key());
         }
-        assert!(!before.is_same_in(&SlotSet::ALL, &imprint(&[&a])), "a missing object changes the digest");
+        assert!(
+            !before.is_same_in(&SlotSet::ALL, &mirror_digest(&[&a])),
+            "a missing object changes the digest"
+        );
     }
 
     #[test]
     fn digest_depends_on_every_byte() {
         let bytes: Vec<u8> = (0..21).collect();
-        for place in 0..bytes.len() {
+        for index in 0..bytes.len() {
             let mut other = bytes.clone();
-            other[place] ^= 0x20;
-            assert_ne!(digest(&bytes), digest(&other), "{place}");
+            other[index] ^= 0x20;
+            assert_ne!(digest(&bytes), digest(&other), "{index}");
         }
         assert_ne!(digest(&[0; 8]), digest(&[0; 9]));
     }

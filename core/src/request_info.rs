@@ -11,8 +11,8 @@ mod tests;
 
 use std::fmt;
 
-use crate::options::ListOptions;
-use crate::query::Query;
+use crate::options::{ListOptions, is_true};
+use crate::query::{Query, is_well_escaped};
 use crate::resource::GroupVersionResource;
 pub use shape::{Shape, UnservedReason};
 
@@ -79,7 +79,7 @@ pub enum Verb {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestInfoError {
     /// A `%` is not followed by two hex digits.
-    #[error("the path holds a broken escape")]
+    #[error("the path has an invalid percent escape")]
     BadEscape,
     /// The decoded path is not UTF-8. kube-apiserver accepts such a path.
     #[error("the path is not UTF-8")]
@@ -99,7 +99,7 @@ impl RequestInfo {
         if info.is_resource_request {
             info.read_query(query);
         }
-        info.shape = shape::judge(&info, method, query);
+        info.shape = shape::classify(&info, method, query);
         if path.matches('/').count() != raw_path.matches('/').count() {
             info.shape = Shape::Other(UnservedReason::EscapedSlash);
         }
@@ -206,8 +206,7 @@ impl CollectionOptions {
     /// Never fails: if the options are invalid, kube-apiserver keeps only `watch`.
     fn decode(query: &Query) -> Self {
         let Ok(options) = ListOptions::decode(query) else {
-            let is_false = |value: &str| value == "0" || value.eq_ignore_ascii_case("false");
-            let is_watch = query.get("watch").is_some_and(|value| !is_false(value));
+            let is_watch = query.get("watch").is_some_and(is_true);
             return Self { is_watch, name: String::new() };
         };
         let name = options.field_selector.exact("metadata.name").filter(|name| is_path_segment(name));
@@ -237,13 +236,10 @@ fn split(path: &str) -> Vec<&str> {
 }
 
 fn decode(raw: &str) -> Result<String, RequestInfoError> {
-    let bytes = raw.as_bytes();
-    let is_escape =
-        |at| bytes.get(at + 1..at + 3).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit));
-    if !memchr::memchr_iter(b'%', bytes).all(is_escape) {
+    if !is_well_escaped(raw) {
         return Err(RequestInfoError::BadEscape);
     }
-    let decoded: Vec<u8> = percent_encoding::percent_decode(bytes).collect();
+    let decoded: Vec<u8> = percent_encoding::percent_decode_str(raw).collect();
     String::from_utf8(decoded).map_err(|_| RequestInfoError::NotUtf8)
 }
 

@@ -10,7 +10,7 @@ pub struct ResourceVersion(u64);
 
 /// The text is not an unsigned 64-bit decimal number.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a resource version")]
+#[error("invalid resourceVersion")]
 pub struct NotAResourceVersion;
 
 // === impl ResourceVersion ===

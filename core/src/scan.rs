@@ -71,31 +71,31 @@ pub struct ScannedObject<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScanError {
     /// The input is too long for 32-bit offsets.
-    #[error("longer than 4 GiB")]
+    #[error("the input exceeds 4 GiB")]
     TooLong,
     /// The input has invalid UTF-8. In JSON, skipped values are checked too.
-    #[error("not UTF-8 at byte {at}")]
+    #[error("invalid UTF-8 at offset {at}")]
     NotUtf8 {
         /// The offset of the first invalid byte.
         at: u32,
     },
     /// The input ends inside a value.
-    #[error("unexpected end of the text")]
+    #[error("unexpected end of input")]
     UnexpectedEnd,
     /// A syntax error, including a control character in a string.
-    #[error("unexpected byte at {at}")]
+    #[error("unexpected byte at offset {at}")]
     Unexpected {
         /// The offset of the byte.
         at: u32,
     },
     /// An invalid escape sequence.
-    #[error("not an escape at byte {at}")]
+    #[error("invalid escape sequence at offset {at}")]
     BadEscape {
         /// The offset of the backslash.
         at: u32,
     },
     /// The nesting exceeds Go's depth limit.
-    #[error("nested too deep at byte {at}")]
+    #[error("nesting too deep at offset {at}")]
     TooDeep {
         /// The offset of the brace or bracket.
         at: u32,
@@ -128,13 +128,13 @@ pub enum Part {
 
 /// Scans and validates one JSON object. Only whitespace may surround it.
 pub fn scan<'a>(bytes: &'a [u8], fields: &FieldPaths) -> Result<ScannedObject<'a>, ScanError> {
-    walk::Walk::new(Cursor::new(bytes)?, fields).run()
+    walk::JsonScanner::new(Cursor::new(bytes)?, fields).run()
 }
 
 /// Extracts only the name, namespace, UID and resourceVersion, then stops. The bytes must already have passed
 /// [`scan`] and must not repeat those keys, which kube-apiserver never does.
 pub fn identify(bytes: &[u8]) -> Result<ScannedObject<'_>, ScanError> {
-    walk::Walk::new(Cursor::new(bytes)?, &FieldPaths::default()).identify()
+    walk::JsonScanner::new(Cursor::new(bytes)?, &FieldPaths::default()).identify()
 }
 
 // === impl Span ===

@@ -11,5 +11,6 @@ pub use field::{FieldOperator, FieldRequirement, FieldSelector, FieldSelectorErr
 pub use field_table::{
     CustomFields, FieldLabelError, FieldTable, FieldTarget, FieldTerm, FieldValue, SelectableField,
 };
-pub use label::parser::{LabelSelectorError, RequirementError, RequirementFault};
-pub use label::{LabelOperator, LabelRequirement, LabelSelector};
+pub use label::{
+    LabelOperator, LabelRequirement, LabelSelector, LabelSelectorError, RequirementError, RequirementFault,
+};

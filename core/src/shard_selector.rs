@@ -138,7 +138,8 @@ impl fmt::Display for ShardSelector {
             if index > 0 {
                 f.write_str(" || ")?;
             }
-            let (start, end) = (Hex(range.start().into()), Hex(range.end()));
+            let start = Hex(range.start().into());
+            let end = Hex(range.end());
             write!(f, "shardRange({}, '{start}', '{end}')", self.field.path())?;
         }
         Ok(())

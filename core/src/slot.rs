@@ -62,7 +62,8 @@ impl SlotSet {
     /// The contiguous slots of shard `index` out of `count` near-equal shards. `count` must be from 1 to 256.
     pub fn of_shard(index: usize, count: usize) -> Self {
         let bound = |i: usize| i * Slot::COUNT / count;
-        let (first, end) = (bound(index), bound(index + 1));
+        let first = bound(index);
+        let end = bound(index + 1);
         match (u8::try_from(first), u8::try_from(end.saturating_sub(1))) {
             (Ok(first), Ok(last)) if end > usize::from(first) => Self::run(Slot(first), Slot(last)),
             _ => Self::EMPTY,
@@ -96,7 +97,7 @@ impl SlotSet {
 
     /// Whether this set is a superset of `other`.
     pub fn covers(&self, other: &Self) -> bool {
-        self.0.iter().zip(other.0).all(|(mine, theirs)| theirs & !mine == 0)
+        self.0.iter().zip(other.0).all(|(ours, theirs)| theirs & !ours == 0)
     }
 
     /// The slots in both sets.

@@ -36,7 +36,7 @@ pub struct MalformedStatement {
 
 /// A statement starts after the receiver's position, so it was not applied. Resubscribe from `position`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("statement begins after {after}, receiver stands at {position}")]
+#[error("the statement starts after {after}, but the receiver is at {position}")]
 pub struct Gap {
     /// The receiver's position.
     pub position: ResourceVersion,
@@ -157,7 +157,7 @@ mod tests {
     }
 
     /// The correct statement about `log` for `(after, to]`.
-    fn truth(log: &[u64], source: u64, after: u64, to: u64) -> Statement<u64> {
+    fn statement_of(log: &[u64], source: u64, after: u64, to: u64) -> Statement<u64> {
         let events = log.iter().copied().filter(|e| after < *e && *e <= to).collect();
         Statement::new(SourceId(source), rv(after), rv(to), events).unwrap()
     }
@@ -168,29 +168,32 @@ mod tests {
         fn any_interleaving_yields_a_prefix_of_the_log(
             log in proptest::collection::btree_set(1u64..60, 0..30),
             start in 0u64..10,
-            said in proptest::collection::vec((0u64..4, 0u64..60, 0u64..20), 0..60),
+            intervals in proptest::collection::vec((0u64..4, 0u64..60, 0u64..20), 0..60),
         ) {
             let log: Vec<u64> = log.into_iter().collect();
             let mut progress = Progress::starting_at(rv(start));
-            let mut got = Vec::new();
-            for (source, after, length) in said {
+            let mut received = Vec::new();
+            for (source, after, length) in intervals {
                 let before = progress;
-                match progress.take(truth(&log, source, after, after + length)) {
-                    Ok(events) => got.extend(events),
+                match progress.take(statement_of(&log, source, after, after + length)) {
+                    Ok(events) => received.extend(events),
                     Err(_) => prop_assert_eq!(before, progress),
                 }
                 prop_assert!(progress >= before);
             }
             let reached = progress.position().get();
             let expected: Vec<u64> = log.into_iter().filter(|e| start < *e && *e <= reached).collect();
-            prop_assert_eq!(got, expected);
+            prop_assert_eq!(received, expected);
         }
     }
 
     #[test]
     fn f1_statement_after_a_gap_is_rejected() {
         let mut shard = Progress::starting_at(rv(0));
-        assert!(shard.take(truth(&[1, 2], 1, 1, 2)).is_err(), "(1, 2] leaves a gap for a receiver at 0");
+        assert!(
+            shard.take(statement_of(&[1, 2], 1, 1, 2)).is_err(),
+            "(1, 2] leaves a gap for a receiver at 0"
+        );
         assert_eq!(shard.position(), rv(0));
     }
 

@@ -176,8 +176,8 @@ fn shard_selector_is_independent_of_url_encoding() {
 
 #[test]
 fn parses_request_timeouts() {
-    let most = Duration::from_secs(60);
-    let timeout = |text: &str| request_timeout(&Query::parse(&format!("timeout={text}")), most);
+    let max_timeout = Duration::from_secs(60);
+    let timeout = |text: &str| request_timeout(&Query::parse(&format!("timeout={text}")), max_timeout);
     for (text, seconds) in [
         ("", 60.0),
         ("0", 60.0),

@@ -10,7 +10,7 @@ use weir_core::query::Query;
 
 const VECTORS: &str = include_str!("data/list_options.jsonl");
 
-fn answer(query: &str, gate: WatchListGate) -> Result<ListOptions, Status> {
+fn parse_options(query: &str, gate: WatchListGate) -> Result<ListOptions, Status> {
     let mut options = ListOptions::decode(&Query::parse(query))?;
     options.validate(gate)?;
     Ok(options)
@@ -31,7 +31,7 @@ fn error_messages_match_apiserver() {
     assert_eq!((count("on"), count("off")), (68, 7));
     for vector in &vectors {
         let status =
-            answer(vector["query"].as_str().unwrap(), gate_of(vector)).expect_err(&vector.to_string());
+            parse_options(vector["query"].as_str().unwrap(), gate_of(vector)).expect_err(&vector.to_string());
         let reason = if status.code == 400 { "BadRequest" } else { "Invalid" };
         assert_eq!(json!(status.code), vector["code"], "{vector}");
         assert_eq!(json!(status.message), vector["message"], "{vector}");
@@ -42,7 +42,8 @@ fn error_messages_match_apiserver() {
 
 #[test]
 fn validation_errors_have_one_cause_each() {
-    let status = answer("resourceVersionMatch=Foo&sendInitialEvents=1", WatchListGate::On).unwrap_err();
+    let status =
+        parse_options("resourceVersionMatch=Foo&sendInitialEvents=1", WatchListGate::On).unwrap_err();
     let details = status.details.unwrap();
     assert_eq!((details.kind.as_ref(), details.group.as_ref()), ("ListOptions", "meta.k8s.io"));
     let causes: Vec<_> =
@@ -73,7 +74,8 @@ fn accepts_options_that_apiserver_accepts() {
         "labelSelector=%zz&limit=1;limit=2",
         "labelSelector=in+in+(in,,)&fieldSelector=,,a%3Db,&nonsense=1",
     ] {
-        answer(query, WatchListGate::On).unwrap_or_else(|status| panic!("{query}: {}", status.message));
+        parse_options(query, WatchListGate::On)
+            .unwrap_or_else(|status| panic!("{query}: {}", status.message));
     }
 }
 
@@ -91,6 +93,6 @@ fn booleans_are_true_unless_zero_or_false() {
         ("WATCH=1", false),
         ("watch=true&watch=false", true),
     ] {
-        assert_eq!(answer(query, WatchListGate::On).unwrap().watch, is_watch, "{query}");
+        assert_eq!(parse_options(query, WatchListGate::On).unwrap().watch, is_watch, "{query}");
     }
 }

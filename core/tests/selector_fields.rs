@@ -24,7 +24,7 @@ fn term(target: FieldTarget, is_negated: bool, value: &str) -> FieldTerm {
 
 /// Whether the selector `text` matches an object whose field is serialized as `written`, or is missing if
 /// that is empty.
-fn holds(table: &FieldTable, text: &str, written: &str) -> bool {
+fn selector_matches(table: &FieldTable, text: &str, written: &str) -> bool {
     let terms = resolve(table, text).expect("the labels are known");
     terms.iter().all(|term| {
         let value = if term.target == FieldTarget::NeverSet { "" } else { written };
@@ -165,7 +165,7 @@ fn omitted_fields_match_false_and_zero() {
         ("spec.hostNetwork!=", true, true, true),
         ("spec.hostNetwork=yes", false, false, false),
     ] {
-        let found = ["", "true", "false"].map(|written| holds(&pods, text, written));
+        let found = ["", "true", "false"].map(|written| selector_matches(&pods, text, written));
         assert_eq!(found, [missing, yes, no], "{text}");
     }
     let jobs = table("batch", "v1", "jobs");
@@ -176,7 +176,7 @@ fn omitted_fields_match_false_and_zero() {
         ("status.successful=", false, false),
         ("status.successful!=", true, true),
     ] {
-        assert_eq!(["", "1"].map(|written| holds(&jobs, text, written)), [missing, one], "{text}");
+        assert_eq!(["", "1"].map(|written| selector_matches(&jobs, text, written)), [missing, one], "{text}");
     }
 }
 

@@ -10,7 +10,7 @@ type Labels = BTreeMap<String, String>;
 
 /// A model of a requirement, as a client might write it.
 #[derive(Clone, Debug)]
-enum Wish {
+enum Requirement {
     Present,
     Absent,
     Equal(&'static str, String),
@@ -21,31 +21,31 @@ enum Wish {
     Below(u8),
 }
 
-fn write((key, wish): &(String, Wish)) -> String {
-    match wish {
-        Wish::Present => key.clone(),
-        Wish::Absent => format!("! {key}"),
-        Wish::Equal(sign, value) => format!("{key} {sign}{value}"),
-        Wish::Unequal(value) => format!("{key}!= {value}"),
-        Wish::Among(values) => format!("{key} in ({})", values.join(" , ")),
-        Wish::NotAmong(values) => format!("{key}\tnotin({})", values.join(",")),
-        Wish::Above(bound) => format!("{key}>{bound}"),
-        Wish::Below(bound) => format!("{key} < {bound}"),
+fn format_requirement(key: &str, requirement: &Requirement) -> String {
+    match requirement {
+        Requirement::Present => key.to_owned(),
+        Requirement::Absent => format!("! {key}"),
+        Requirement::Equal(sign, value) => format!("{key} {sign}{value}"),
+        Requirement::Unequal(value) => format!("{key}!= {value}"),
+        Requirement::Among(values) => format!("{key} in ({})", values.join(" , ")),
+        Requirement::NotAmong(values) => format!("{key}\tnotin({})", values.join(",")),
+        Requirement::Above(bound) => format!("{key}>{bound}"),
+        Requirement::Below(bound) => format!("{key} < {bound}"),
     }
 }
 
-fn is_granted((key, wish): &(String, Wish), labels: &Labels) -> bool {
+fn model_matches(key: &str, requirement: &Requirement, labels: &Labels) -> bool {
     let value = labels.get(key);
     let number = value.and_then(|value| value.parse::<i64>().ok());
-    match wish {
-        Wish::Present => value.is_some(),
-        Wish::Absent => value.is_none(),
-        Wish::Equal(_, wanted) => value == Some(wanted),
-        Wish::Unequal(wanted) => value != Some(wanted),
-        Wish::Among(wanted) => value.is_some_and(|value| wanted.contains(value)),
-        Wish::NotAmong(wanted) => value.is_none_or(|value| !wanted.contains(value)),
-        Wish::Above(bound) => number.is_some_and(|number| number > i64::from(*bound)),
-        Wish::Below(bound) => number.is_some_and(|number| number < i64::from(*bound)),
+    match requirement {
+        Requirement::Present => value.is_some(),
+        Requirement::Absent => value.is_none(),
+        Requirement::Equal(_, expected) => value == Some(expected),
+        Requirement::Unequal(expected) => value != Some(expected),
+        Requirement::Among(expected) => value.is_some_and(|value| expected.contains(value)),
+        Requirement::NotAmong(expected) => value.is_none_or(|value| !expected.contains(value)),
+        Requirement::Above(bound) => number.is_some_and(|number| number > i64::from(*bound)),
+        Requirement::Below(bound) => number.is_some_and(|number| number < i64::from(*bound)),
     }
 }
 
@@ -57,17 +57,18 @@ fn values() -> impl Strategy<Value = String> {
     prop::sample::select(vec!["", "a", "B-c.d_e", "in", "1", "10", "200", "007"]).prop_map(str::to_owned)
 }
 
-fn wishes() -> impl Strategy<Value = Wish> {
+fn requirements() -> impl Strategy<Value = Requirement> {
     let lists = || prop::collection::vec(values(), 1..4);
     prop_oneof![
-        Just(Wish::Present),
-        Just(Wish::Absent),
-        (prop::sample::select(vec!["=", "=="]), values()).prop_map(|(sign, value)| Wish::Equal(sign, value)),
-        values().prop_map(Wish::Unequal),
-        lists().prop_map(Wish::Among),
-        lists().prop_map(Wish::NotAmong),
-        any::<u8>().prop_map(Wish::Above),
-        any::<u8>().prop_map(Wish::Below),
+        Just(Requirement::Present),
+        Just(Requirement::Absent),
+        (prop::sample::select(vec!["=", "=="]), values())
+            .prop_map(|(sign, value)| Requirement::Equal(sign, value)),
+        values().prop_map(Requirement::Unequal),
+        lists().prop_map(Requirement::Among),
+        lists().prop_map(Requirement::NotAmong),
+        any::<u8>().prop_map(Requirement::Above),
+        any::<u8>().prop_map(Requirement::Below),
     ]
 }
 
@@ -77,7 +78,7 @@ fn canonical(text: &str) -> String {
 
 #[test]
 fn equivalent_spellings_have_one_canonical_form() {
-    for (text, wanted) in [
+    for (text, expected) in [
         (" \t\r\n", ""),
         ("b , a", "a,b"),
         ("a==x", "a=x"),
@@ -92,7 +93,7 @@ fn equivalent_spellings_have_one_canonical_form() {
         ("a\0=\0b\0", "a=b"),
         ("a \0,,,", "a"),
     ] {
-        assert_eq!(canonical(text), wanted, "{text:?}");
+        assert_eq!(canonical(text), expected, "{text:?}");
     }
     assert!(LabelSelector::parse(" ").unwrap().is_everything());
     assert!(!LabelSelector::parse("a").unwrap().is_everything());
@@ -128,13 +129,13 @@ fn exposes_sorted_requirements() {
 proptest! {
     #[test]
     fn matching_agrees_with_model(
-        wished in prop::collection::vec((keys(), wishes()), 0..5),
+        modeled in prop::collection::vec((keys(), requirements()), 0..5),
         labels in prop::collection::btree_map(keys(), values(), 0..5),
     ) {
-        let text = wished.iter().map(write).collect::<Vec<_>>().join(",");
+        let text = modeled.iter().map(|(key, requirement)| format_requirement(key, requirement)).collect::<Vec<_>>().join(",");
         let selector = LabelSelector::parse(&text).map_err(|error| TestCaseError::fail(format!("{text}: {error}")))?;
-        let is_granted = wished.iter().all(|wish| is_granted(wish, &labels));
-        prop_assert_eq!(selector.matches(|key| labels.get(key).map(String::as_str)), is_granted, "{}", text);
+        let is_match = modeled.iter().all(|(key, requirement)| model_matches(key, requirement, &labels));
+        prop_assert_eq!(selector.matches(|key| labels.get(key).map(String::as_str)), is_match, "{}", text);
         prop_assert_eq!(LabelSelector::parse(&selector.to_string()), Ok(selector));
     }
 }

@@ -17,8 +17,8 @@ proptest! {
         let selector = ShardSelector::parse(&text).map_err(|error| TestCaseError::fail(error.to_string()))?;
         prop_assert_eq!(ShardSelector::parse(&selector.to_string()), Ok(selector.clone()));
         for (a, b) in ranges {
-            let is_wanted = selector.ranges().iter().any(|range| range.contains(a));
-            prop_assert_eq!(selector.matches(a), is_wanted);
+            let is_expected = selector.ranges().iter().any(|range| range.contains(a));
+            prop_assert_eq!(selector.matches(a), is_expected);
             prop_assert!(a >= b || selector.matches(a), "a start is inclusive");
         }
         prop_assert!(selector.ranges().iter().all(|range| *range != HashRange::ALL));

@@ -15,7 +15,7 @@ fn call(field: &str, start: &str, end: &str) -> String {
     format!("shardRange(object.metadata.{field}, '{start}', '{end}')")
 }
 
-fn refusal(text: &str) -> String {
+fn error_message(text: &str) -> String {
     ShardSelector::parse(text).expect_err(text).to_string()
 }
 
@@ -42,10 +42,10 @@ fn short_bounds_are_padded_and_compared_numerically() {
     assert_eq!(parsed.to_string(), call("uid", "0x0000000000000000", "0x00000000000000ff"));
     assert!(parsed.matches(0xfe) && !parsed.matches(0xff));
     assert_eq!(
-        refusal(&call("uid", "0xff", "0x8")),
+        error_message(&call("uid", "0xff", "0x8")),
         "shard range start 0x00000000000000ff must be less than end 0x0000000000000008"
     );
-    assert!(refusal(&call("uid", "0x0", "0xFF")).contains("invalid hex character \"F\""));
+    assert!(error_message(&call("uid", "0x0", "0xFF")).contains("invalid hex character \"F\""));
 }
 
 #[test]
@@ -55,10 +55,10 @@ fn matches_any_of_its_ranges() {
         .join("||");
     let parsed = ShardSelector::parse(&text).unwrap();
     assert_eq!((parsed.field(), parsed.ranges().len()), (ShardField::Namespace, 3));
-    for (hash, is_wanted) in
+    for (hash, is_expected) in
         [(0, true), (0x1f, true), (0x20, false), (u64::MAX, true), (0xefff_ffff_ffff_ffff, false)]
     {
-        assert_eq!(parsed.matches(hash), is_wanted, "{hash:#x}");
+        assert_eq!(parsed.matches(hash), is_expected, "{hash:#x}");
     }
 }
 
@@ -67,18 +67,18 @@ fn depth_and_length_limits_match_apiserver() {
     let good = call("uid", "0x0", "0x1");
     let nested = |depth: usize| format!("{}{good}{}", "(".repeat(depth), ")".repeat(depth));
     assert!(ShardSelector::parse(&nested(248)).is_ok());
-    assert!(refusal(&nested(249)).contains("recursion limit"));
-    assert!(refusal(&"(".repeat(99_999)).contains("recursion limit"));
+    assert!(error_message(&nested(249)).contains("recursion limit"));
+    assert!(error_message(&"(".repeat(99_999)).contains("recursion limit"));
     let receiver = |members: usize| format!("x{}.{good}", ".a".repeat(members));
     assert!(ShardSelector::parse(&receiver(249)).is_ok());
-    assert!(refusal(&receiver(250)).contains("recursion limit"));
+    assert!(error_message(&receiver(250)).contains("recursion limit"));
     let added = |times: usize| format!("(a{}).{good}", "+a".repeat(times));
     assert!(ShardSelector::parse(&added(249)).is_ok());
-    assert!(refusal(&added(250)).contains("recursion limit"));
+    assert!(error_message(&added(250)).contains("recursion limit"));
     assert!(ShardSelector::parse(&format!("(a{}).{good}", "&&a".repeat(500))).is_ok());
     let full = call("uid", "0x0000000000000000", "0x8000000000000000");
     assert!(ShardSelector::parse(&vec![full.as_str(); 1290].join("||")).is_ok());
-    assert!(refusal(&vec![full.as_str(); 1400].join("||")).contains("code point size exceeds limit"));
+    assert!(error_message(&vec![full.as_str(); 1400].join("||")).contains("code point size exceeds limit"));
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn double_negations_and_receivers_are_ignored() {
         format!("[a,,].{good}"),
         format!("f(a,).{good}"),
     ] {
-        assert!(refusal(&text).starts_with(CEL), "{text}");
+        assert!(error_message(&text).starts_with(CEL), "{text}");
     }
     assert!(ShardSelector::parse(&format!("-9223372036854775808.{good}")).is_ok());
 }

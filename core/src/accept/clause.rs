@@ -90,7 +90,7 @@ impl<'a> Clause<'a> {
         if !is_version_known || !self.may_stream(media) {
             return None;
         }
-        if !self.asks_transform() {
+        if !self.requests_transform() {
             let is_served = family == Family::BuiltIn || media != Media::Protobuf;
             return is_served.then_some(Transform::None);
         }
@@ -109,7 +109,7 @@ impl<'a> Clause<'a> {
 
     /// Whether the clause can apply to an error, that is, requests neither a conversion nor a server version.
     pub(super) fn is_plain(&self) -> bool {
-        !self.asks_transform() && matches!(self.parameter("sv"), None | Some(""))
+        !self.requests_transform() && matches!(self.parameter("sv"), None | Some(""))
     }
 
     /// Whether `media` supports the clause's `stream` parameter. True if there is none.
@@ -124,7 +124,7 @@ impl<'a> Clause<'a> {
         self.parameter("pretty") == Some("1")
     }
 
-    fn asks_transform(&self) -> bool {
+    fn requests_transform(&self) -> bool {
         ["as", "g", "v"].iter().any(|name| self.parameter(name).is_some())
     }
 

@@ -5,20 +5,20 @@ use serde_json::Value;
 
 use super::*;
 
-fn asked<'a>(accept: &'a str, raw_query: &'a str, query: &'a Query) -> NegotiationRequest<'a> {
+fn request<'a>(accept: &'a str, raw_query: &'a str, query: &'a Query) -> NegotiationRequest<'a> {
     NegotiationRequest { accept: Some(accept), user_agent: None, raw_query, query }
 }
 
-fn negotiated(accept: &str, want: ReadVerb, family: Family) -> Result<NegotiatedFormat, Status> {
-    negotiate(&asked(accept, "", &Query::default()), want, family)
+fn negotiated(accept: &str, verb: ReadVerb, family: Family) -> Result<NegotiatedFormat, Status> {
+    negotiate(&request(accept, "", &Query::default()), verb, family)
 }
 
-fn error_form(accept: &str) -> Encoding {
-    negotiate_error(&asked(accept, "", &Query::default()))
+fn error_encoding(accept: &str) -> Encoding {
+    negotiate_error(&request(accept, "", &Query::default()))
 }
 
 /// Formats a result as the recording does: media type, conversion, `pretty`.
-fn shown(found: Option<NegotiatedFormat>) -> String {
+fn format_result(found: Option<NegotiatedFormat>) -> String {
     let Some(NegotiatedFormat { encoding, transform }) = found else { return "none".to_owned() };
     let version = |version: MetaVersion| version.api_version().trim_start_matches("meta.k8s.io/");
     let transform = match transform {
@@ -32,7 +32,7 @@ fn shown(found: Option<NegotiatedFormat>) -> String {
 }
 
 /// Drops `pretty` from a recorded result unless it is JSON, the only encoding with an indented form.
-fn without_idle_pretty(recorded: &str) -> String {
+fn without_ineffective_pretty(recorded: &str) -> String {
     if recorded.starts_with("application/json ") {
         recorded.to_owned()
     } else {
@@ -46,21 +46,25 @@ fn negotiation_matches_apiserver() {
     let mut count = 0;
     for line in include_str!("../../tests/data/accepts.jsonl").lines() {
         let recorded: Value = serde_json::from_str(line).unwrap();
-        let text = |key: &str| without_idle_pretty(recorded[key].as_str().unwrap());
+        let text = |key: &str| without_ineffective_pretty(recorded[key].as_str().unwrap());
         let accept = recorded["in"].as_str().unwrap();
         assert_eq!(
-            shown(negotiated(accept, ReadVerb::List, Family::Custom).ok()),
+            format_result(negotiated(accept, ReadVerb::List, Family::Custom).ok()),
             text("custom"),
             "{accept}"
         );
         let expected = if is_routed(accept) { text("builtin") } else { "none".to_owned() };
-        assert_eq!(shown(negotiated(accept, ReadVerb::List, Family::BuiltIn).ok()), expected, "{accept}");
-        let error = error_form(accept);
+        assert_eq!(
+            format_result(negotiated(accept, ReadVerb::List, Family::BuiltIn).ok()),
+            expected,
+            "{accept}"
+        );
+        let error = error_encoding(accept);
         match text("error").as_str() {
             "none" => assert_eq!(error, Encoding::PrettyJson, "{accept}"),
             expected => {
                 assert_eq!(
-                    shown(Some(NegotiatedFormat { encoding: error, transform: Transform::None })),
+                    format_result(Some(NegotiatedFormat { encoding: error, transform: Transform::None })),
                     expected,
                     "{accept}"
                 );
@@ -73,8 +77,8 @@ fn negotiation_matches_apiserver() {
 
 #[test]
 fn router_rejects_before_handler() {
-    let refusal = |accept, want| negotiated(accept, want, Family::BuiltIn).unwrap_err();
-    let status = refusal("application/*", ReadVerb::List);
+    let rejection = |accept, verb| negotiated(accept, verb, Family::BuiltIn).unwrap_err();
+    let status = rejection("application/*", ReadVerb::List);
     assert_eq!(
         status.message,
         "406: Not Acceptable\n\nAvailable representations: application/json, application/yaml, \
@@ -83,9 +87,9 @@ fn router_rejects_before_handler() {
     );
     assert_eq!((status.code, status.details.is_some()), (406, true));
     assert!(
-        refusal("APPLICATION/JSON", ReadVerb::Get).message.ends_with("application/vnd.kubernetes.protobuf")
+        rejection("APPLICATION/JSON", ReadVerb::Get).message.ends_with("application/vnd.kubernetes.protobuf")
     );
-    let status = refusal("application/json;as=Foo;g=meta.k8s.io;v=v1", ReadVerb::List);
+    let status = rejection("application/json;as=Foo;g=meta.k8s.io;v=v1", ReadVerb::List);
     assert_eq!(
         status.message,
         "only the following media types are accepted: application/json, application/yaml, \
@@ -123,7 +127,7 @@ fn errors_are_negotiated_separately() {
         ("application/yaml;stream=watch", Encoding::PrettyJson),
         ("", Encoding::Json),
     ] {
-        assert_eq!(error_form(accept), encoding, "{accept}");
+        assert_eq!(error_encoding(accept), encoding, "{accept}");
     }
 }
 
@@ -131,10 +135,10 @@ fn errors_are_negotiated_separately() {
 fn pretty_follows_query_and_user_agent() {
     let encoding = |raw: &str, user_agent: &str| {
         let query = Query::parse(raw);
-        let asked =
+        let request =
             NegotiationRequest { accept: None, user_agent: Some(user_agent), raw_query: raw, query: &query };
-        let found = negotiate(&asked, ReadVerb::List, Family::BuiltIn).unwrap().encoding;
-        assert_eq!(negotiate_error(&asked), found);
+        let found = negotiate(&request, ReadVerb::List, Family::BuiltIn).unwrap().encoding;
+        assert_eq!(negotiate_error(&request), found);
         found == Encoding::PrettyJson
     };
     for (raw, user_agent, is_pretty) in [
@@ -161,7 +165,7 @@ fn pretty_follows_query_and_user_agent() {
 
 #[test]
 fn gzip_requires_exact_token() {
-    for (header, takes) in [
+    for (header, is_accepted) in [
         (None, false),
         (Some("gzip"), true),
         (Some("br, gzip ,deflate"), true),
@@ -170,7 +174,7 @@ fn gzip_requires_exact_token() {
         (Some("*"), false),
         (Some(""), false),
     ] {
-        assert_eq!(accepts_gzip(header), takes, "{header:?}");
+        assert_eq!(accepts_gzip(header), is_accepted, "{header:?}");
     }
 }
 
@@ -178,6 +182,6 @@ proptest! {
     #[test]
     fn never_panics(accept in "[a-z*/;=,. 0-9]{0,60}") {
         let _ = negotiated(&accept, ReadVerb::List, Family::Custom);
-        let _ = error_form(&accept);
+        let _ = error_encoding(&accept);
     }
 }

@@ -11,7 +11,8 @@ pub(super) fn encode(bytes: &[u8]) -> String {
 /// Decodes `text`. The error is the byte offset that Go reports.
 pub(super) fn decode(text: &[u8]) -> Result<Vec<u8>, usize> {
     let mut bytes = Vec::with_capacity(text.len() / 4 * 3 + 2);
-    let (mut group, mut count) = (0_u32, 0);
+    let mut group = 0_u32;
+    let mut count = 0;
     for (at, &character) in text.iter().enumerate() {
         if matches!(character, b'\r' | b'\n') {
             continue;

@@ -7,7 +7,6 @@
 mod syntax;
 
 use crate::scan::{Cursor, ScanError};
-pub(super) use syntax::check;
 
 /// An error that Go's `encoding/json` would return.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,30 +52,30 @@ pub(super) struct Fields {
 
 impl Fields {
     pub(super) fn read(json: &[u8]) -> Result<Self, GoJsonError> {
-        check(json)?;
+        syntax::check(json)?;
         // After validation, invalid UTF-8 can only be inside strings, where Go replaces it too.
         let text = String::from_utf8_lossy(json);
         let mut cursor = Cursor::new(text.as_bytes()).map_err(|_| GoJsonError::End)?;
         let mut fields = Self::default();
-        let mut first_fault = None;
+        let mut first_error = None;
         match kind(cursor.peek().map_err(|_| GoJsonError::End)?) {
-            "object" => fields.read_object(&mut cursor, &mut first_fault).map_err(|_| GoJsonError::End)?,
+            "object" => fields.read_object(&mut cursor, &mut first_error).map_err(|_| GoJsonError::End)?,
             "null" => {}
             found => return Err(GoJsonError::NoObject { found }),
         }
-        first_fault.map_or(Ok(fields), Err)
+        first_error.map_or(Ok(fields), Err)
     }
 
-    /// Like Go, continues past a field of the wrong type and records the first such error in `fault`.
+    /// Like Go, continues past a field of the wrong type and records the first such error in `first_error`.
     fn read_object(
         &mut self,
         cursor: &mut Cursor<'_>,
-        fault: &mut Option<GoJsonError>,
+        first_error: &mut Option<GoJsonError>,
     ) -> Result<(), ScanError> {
         let mut has_more = cursor.open_object()?;
         while has_more {
             let key = cursor.key()?;
-            let key = folded(&cursor.text(key).value);
+            let key = fold_case(&cursor.text(key).value);
             let found = kind(cursor.peek()?);
             let result = match key.as_str() {
                 "v" => read_text(cursor, found, "v")?.map(|text| assign(&mut self.format, text)),
@@ -87,7 +86,7 @@ impl Fields {
                     Ok(())
                 }
             };
-            *fault = fault.take().or(result.err());
+            *first_error = first_error.take().or(result.err());
             has_more = cursor.more(b'}')?;
         }
         Ok(())
@@ -146,7 +145,7 @@ fn kind(first: u8) -> &'static str {
 }
 
 /// Case-folds a key. U+017F (long s) and U+212A (Kelvin sign) fold to ASCII letters.
-fn folded(key: &str) -> String {
+fn fold_case(key: &str) -> String {
     let fold = |character: char| match character {
         '\u{17f}' => 's',
         '\u{212a}' => 'k',

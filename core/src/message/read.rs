@@ -115,21 +115,21 @@ pub fn list_item_bytes(object: &Object) -> u64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ShardReadError {
     /// The requested resourceVersion is below the node's window.
-    #[error("too old: the log begins after {floor}")]
+    #[error("revision too old: the log starts after {floor}")]
     TooOld {
         /// The node's floor.
         floor: ResourceVersion,
     },
     /// The node has not reached the requested resourceVersion.
-    #[error("not reached: the log ends at {frontier}")]
+    #[error("revision not reached: the log ends at {frontier}")]
     NotReached {
         /// The node's frontier.
         frontier: ResourceVersion,
     },
     /// The node does not hold all requested slots.
-    #[error("not mine")]
+    #[error("the node does not hold the requested slots")]
     NotMine,
     /// The node has no data for this mirror yet, or its data belongs to another history.
-    #[error("empty")]
+    #[error("the node has no data for this mirror and history")]
     Empty,
 }

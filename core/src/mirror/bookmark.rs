@@ -79,14 +79,16 @@ impl BookmarkTemplate {
     }
 
     fn composed_json(spec: &MirrorSpec) -> Self {
-        let (kind, api_version) = (&spec.kind, spec.api_version());
+        let kind = &spec.kind;
+        let api_version = spec.api_version();
         let type_meta = match spec.layout() {
             JsonLayout::Struct | JsonLayout::Metadata => {
                 format!(r#""kind":"{kind}","apiVersion":"{api_version}""#)
             }
             JsonLayout::Alphabetical => format!(r#""apiVersion":"{api_version}","kind":"{kind}""#),
         };
-        let (version, annotation) = (r#""resourceVersion":""#, format!(r#""annotations":{{{END_ENTRY}}}"#));
+        let version = r#""resourceVersion":""#;
+        let annotation = format!(r#""annotations":{{{END_ENTRY}}}"#);
         let plain = SplitObject::new(format!(r#"{{{type_meta},"metadata":{{{version}"#), r#""}}"#.to_owned());
         let end = match spec.layout() {
             JsonLayout::Struct | JsonLayout::Metadata => SplitObject::new(
@@ -139,7 +141,8 @@ impl SplitObject {
     /// Splits a protobuf object at its resourceVersion.
     fn from_protobuf(object: &[u8]) -> Option<Self> {
         let placeholder = message::with_resource_version(object, "0")?;
-        let (start, end) = (placeholder.digits.start as usize, placeholder.digits.end as usize);
+        let start = placeholder.digits.start as usize;
+        let end = placeholder.digits.end as usize;
         let copy = |bytes: &[u8]| Bytes::copy_from_slice(bytes);
         Some(Self { head: copy(&placeholder.bytes[..start]), tail: copy(&placeholder.bytes[end..]) })
     }
@@ -160,12 +163,14 @@ impl SplitObject {
 /// writes compact JSON and a bookmark contains no user data.
 fn without_end_annotation(object: &str) -> Option<String> {
     let at = object.find(END_ENTRY)?;
-    let (head, tail) = (&object[..at], &object[at + END_ENTRY.len()..]);
+    let head = &object[..at];
+    let tail = &object[at + END_ENTRY.len()..];
     let (head, tail) = match (head.strip_suffix(','), tail.strip_prefix(',')) {
         (Some(head), _) => (head, tail),
         (None, Some(tail)) => (head, tail),
         (None, None) => {
-            let (head, tail) = (head.strip_suffix(r#""annotations":{"#)?, tail.strip_prefix('}')?);
+            let head = head.strip_suffix(r#""annotations":{"#)?;
+            let tail = tail.strip_prefix('}')?;
             match (head.strip_suffix(','), tail.strip_prefix(',')) {
                 (Some(head), _) => (head, tail),
                 (None, Some(tail)) => (head, tail),
@@ -225,7 +230,8 @@ mod tests {
         };
         let template = BookmarkTemplate::of_end_bookmark(&object("12345", true), Format::Protobuf).unwrap();
         for version in [7, 12_345, u64::MAX] {
-            let (at, text) = (ResourceVersion::new(version), version.to_string());
+            let at = ResourceVersion::new(version);
+            let text = version.to_string();
             assert_eq!(template.plain(at), object(&text, false));
             assert_eq!(template.end(at), object(&text, true));
         }

@@ -44,25 +44,25 @@ pub struct ListEnvelope {
 #[derive(Debug, thiserror::Error)]
 pub enum ListError {
     /// A syntax error.
-    #[error("unexpected byte at {at} of a list")]
+    #[error("unexpected byte at offset {at} of the list")]
     Unexpected {
         /// The offset in the body.
         at: u64,
     },
     /// The body is truncated.
-    #[error("the body of a list ended at byte {at}, inside the list")]
+    #[error("the list is truncated at offset {at}")]
     Cut {
         /// The length of the body.
         at: u64,
     },
     /// A value exceeds the size limit, which is larger than any valid object.
-    #[error("a value of more than {MAX_VALUE_BYTES} bytes at {at} of a list")]
+    #[error("the value at offset {at} of the list exceeds {MAX_VALUE_BYTES} bytes")]
     TooLong {
         /// The offset of the value in the body.
         at: u64,
     },
     /// A field other than the items cannot be decoded.
-    #[error("read {field} of a list")]
+    #[error("cannot decode {field} of the list")]
     Envelope {
         /// The field's name.
         field: &'static str,
@@ -71,10 +71,10 @@ pub enum ListError {
         source: serde_json::Error,
     },
     /// `items` is missing or duplicated.
-    #[error("not exactly one value for items in a list")]
+    #[error("the list must have exactly one items field")]
     Items,
     /// `metadata.resourceVersion` is missing or invalid.
-    #[error("a list without a resourceVersion")]
+    #[error("the list has no valid resourceVersion")]
     NoResourceVersion,
 }
 

@@ -16,7 +16,7 @@ pub(crate) use rewrite::{Rewritten, with_resource_version, without_annotation};
 use crate::protobuf::{Fields, Value};
 use crate::scan::{Part, ScanError, ScannedObject, Span, Text};
 use crate::selector::FieldValue;
-use number_paths::Node;
+use number_paths::NumberNode;
 
 /// The field number of `metadata` in every object.
 const METADATA: u32 = 1;
@@ -24,34 +24,34 @@ const METADATA: u32 = 1;
 /// Scans one object. `bytes` is the bare message, without an envelope.
 pub(crate) fn scan<'a>(bytes: &'a [u8], paths: &NumberPaths) -> Result<ScannedObject<'a>, ScanError> {
     let found = ScannedObject { fields: vec![None; paths.len()], ..ScannedObject::default() };
-    let mut walk = Walk { bytes, found };
-    walk.object(Fields::new(bytes)?, paths.root())?;
-    walk.found.labels.sort_by(|(a, _), (b, _)| a.value.cmp(&b.value));
-    walk.found.labels.dedup_by(|later, earlier| {
+    let mut scanner = ProtobufScanner { bytes, found };
+    scanner.object(Fields::new(bytes)?, paths.root())?;
+    scanner.found.labels.sort_by(|(a, _), (b, _)| a.value.cmp(&b.value));
+    scanner.found.labels.dedup_by(|later, earlier| {
         let is_same = later.0.value == earlier.0.value;
         if is_same {
             earlier.1 = later.1.clone();
         }
         is_same
     });
-    Ok(walk.found)
+    Ok(scanner.found)
 }
 
 /// The state of one scan.
-struct Walk<'a> {
+struct ProtobufScanner<'a> {
     bytes: &'a [u8],
     found: ScannedObject<'a>,
 }
 
-// === impl Walk ===
+// === impl ProtobufScanner ===
 
-impl<'a> Walk<'a> {
-    fn object(&mut self, fields: Fields<'a>, root: &Node) -> Result<(), ScanError> {
+impl<'a> ProtobufScanner<'a> {
+    fn object(&mut self, fields: Fields<'a>, root: &NumberNode) -> Result<(), ScanError> {
         let all = fields.inside(Span::default());
         let mut has_metadata = false;
         for field in fields {
             let field = field?;
-            self.selected(&all, root, (field.number, field.value))?;
+            self.visit_field(&all, root, field.number, field.value)?;
             if field.number != METADATA {
                 continue;
             }
@@ -107,28 +107,29 @@ impl<'a> Walk<'a> {
 
     /// Descends into a field if a selectable field's path goes through it. The last occurrence of a field
     /// wins.
-    fn selected(
+    fn visit_field(
         &mut self,
         all: &Fields<'a>,
-        node: &Node,
-        (number, value): (u32, Value),
+        node: &NumberNode,
+        number: u32,
+        value: Value,
     ) -> Result<(), ScanError> {
         let Some(child) = node.child(number) else { return Ok(()) };
-        self.ends(child, value)?;
-        let (true, Value::Bytes(span)) = (child.goes_on(), value) else { return Ok(()) };
+        self.record_value(child, value)?;
+        let (true, Value::Bytes(span)) = (child.has_children(), value) else { return Ok(()) };
         for field in all.inside(span) {
             let field = field?;
-            self.selected(all, child, (field.number, field.value))?;
+            self.visit_field(all, child, field.number, field.value)?;
         }
         Ok(())
     }
 
     /// Records the value for the paths that end at `node`.
-    fn ends(&mut self, node: &Node, value: Value) -> Result<(), ScanError> {
-        for (path, written) in node.ends() {
+    fn record_value(&mut self, node: &NumberNode, value: Value) -> Result<(), ScanError> {
+        for (path, format) in node.ends() {
             let text = match value {
                 Value::Bytes(span) => Some(self.text(span)?),
-                Value::Varint(number) => number_text(number, *written),
+                Value::Varint(number) => number_text(number, *format),
                 Value::Fixed => None,
             };
             self.found.fields[*path] = text;
@@ -145,8 +146,8 @@ impl<'a> Walk<'a> {
 }
 
 /// Formats a varint as it appears in upstream's JSON, or returns `None` if the JSON omits it.
-fn number_text<'a>(number: u64, written: FieldValue) -> Option<Text<'a>> {
-    let value = match (written, number) {
+fn number_text<'a>(number: u64, format: FieldValue) -> Option<Text<'a>> {
+    let value = match (format, number) {
         (FieldValue::Boolean | FieldValue::NonZero, 0) => return None,
         (FieldValue::Boolean, _) => Cow::Borrowed("true"),
         // A negative int32 is sign-extended to 64 bits on the wire.

@@ -19,7 +19,7 @@ pub enum SchemaError {
     #[error(transparent)]
     Paths(#[from] FieldPathError),
     /// The fields have no protobuf numbers: kube-apiserver does not serve custom resources in protobuf.
-    #[error("no protobuf of custom resources")]
+    #[error("custom resources have no protobuf encoding")]
     NoProtobuf,
 }
 

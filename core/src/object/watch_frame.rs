@@ -21,13 +21,13 @@ pub struct WatchFrame {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WatchFrameError {
     /// The frame is not valid protobuf.
-    #[error("read the frame of a watch")]
+    #[error("malformed watch event")]
     Syntax(#[from] ScanError),
     /// `type` is missing or unknown.
-    #[error("the frame of a watch has no known type")]
+    #[error("the watch event has a missing or unknown type")]
     UnknownType,
     /// `object` is missing or has no envelope.
-    #[error("the frame of a watch has no object")]
+    #[error("the watch event has no object")]
     NoObject,
 }
 
@@ -44,7 +44,8 @@ impl WatchFrame {
     /// Parses a complete frame, including its length prefix.
     pub fn parse(frame: &[u8]) -> Result<Self, WatchFrameError> {
         let all = Fields::new(frame)?;
-        let (mut kind, mut raw) = (None, None);
+        let mut kind = None;
+        let mut raw = None;
         for field in all.inside(Span::new(LENGTH_BYTES.min(frame.len()), frame.len())) {
             match field? {
                 Field { number: 1, value: Value::Bytes(span), .. } => {
@@ -72,7 +73,7 @@ fn bytes_in(all: &Fields<'_>, message: Span, number: u32) -> Result<Option<Span>
     let mut found = None;
     for field in all.inside(message) {
         match field? {
-            Field { number: one, value: Value::Bytes(span), .. } if one == number => found = Some(span),
+            Field { number: actual, value: Value::Bytes(span), .. } if actual == number => found = Some(span),
             _ => {}
         }
     }
@@ -99,14 +100,14 @@ mod tests {
 
     #[test]
     fn rejects_malformed_frames() {
-        let refusal = |bytes: &[u8]| WatchFrame::parse(bytes).unwrap_err();
-        assert_eq!(refusal(b"\0\0\0\x02\x0a\0"), WatchFrameError::NoObject);
-        assert_eq!(refusal(b""), WatchFrameError::NoObject);
+        let error_of = |bytes: &[u8]| WatchFrame::parse(bytes).unwrap_err();
+        assert_eq!(error_of(b"\0\0\0\x02\x0a\0"), WatchFrameError::NoObject);
+        assert_eq!(error_of(b""), WatchFrameError::NoObject);
         let unknown =
             BOOKMARK.iter().map(|byte| if *byte == b'B' { b'C' } else { *byte }).collect::<Vec<_>>();
-        assert_eq!(refusal(&unknown), WatchFrameError::UnknownType);
+        assert_eq!(error_of(&unknown), WatchFrameError::UnknownType);
         let bare = BOOKMARK.iter().map(|byte| if *byte == b'8' { b'9' } else { *byte }).collect::<Vec<_>>();
-        assert_eq!(refusal(&bare), WatchFrameError::NoObject);
+        assert_eq!(error_of(&bare), WatchFrameError::NoObject);
         for length in 5..BOOKMARK.len() {
             assert!(WatchFrame::parse(&BOOKMARK[..length]).is_err(), "{length}");
         }

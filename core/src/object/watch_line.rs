@@ -33,13 +33,13 @@ pub enum WatchKind {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WatchLineError {
     /// The line is not a JSON object.
-    #[error("read the line of a watch")]
+    #[error("malformed watch event")]
     Syntax(#[from] ScanError),
     /// `type` is missing or unknown.
-    #[error("the line of a watch has no known type")]
+    #[error("the watch event has a missing or unknown type")]
     UnknownType,
     /// `object` is missing or is not an object.
-    #[error("the line of a watch has no object")]
+    #[error("the watch event has no object")]
     NoObject,
 }
 
@@ -54,8 +54,8 @@ impl WatchLine {
         if u32::try_from(line.len()).is_err() {
             return Err(ScanError::TooLong.into());
         }
-        match Self::parse_usual(line) {
-            Some(usual) => Ok(usual),
+        match Self::parse_compact(line) {
+            Some(parsed) => Ok(parsed),
             None => Self::parse_any(line),
         }
     }
@@ -66,7 +66,7 @@ impl WatchLine {
     }
 
     /// The fast path: Go's struct order without whitespace.
-    fn parse_usual(line: &[u8]) -> Option<Self> {
+    fn parse_compact(line: &[u8]) -> Option<Self> {
         let line = line.trim_ascii_end();
         let rest = line.strip_prefix(b"{\"type\":\"")?;
         let kind = KINDS.into_iter().find(|kind| rest.starts_with(kind.as_str().as_bytes()))?;
@@ -79,7 +79,8 @@ impl WatchLine {
     /// The slow path: any key order, whitespace and unknown keys.
     fn parse_any(line: &[u8]) -> Result<Self, WatchLineError> {
         let mut cursor = Cursor::new(line)?;
-        let (mut kind, mut object) = (None, None);
+        let mut kind = None;
+        let mut object = None;
         let mut has_more = cursor.open_object()?;
         while has_more {
             let key = cursor.key()?;
@@ -174,7 +175,7 @@ mod tests {
         fn fast_and_slow_paths_agree(kind in proptest::sample::select(&KINDS[..]), value in "[a-z{}\\\\\"]{0,12}") {
             let object = serde_json::json!({ "k": value }).to_string();
             let line = format!("{{\"type\":\"{}\",\"object\":{object}}}", kind.as_str());
-            prop_assert_eq!(WatchLine::parse_usual(line.as_bytes()), WatchLine::parse_any(line.as_bytes()).ok());
+            prop_assert_eq!(WatchLine::parse_compact(line.as_bytes()), WatchLine::parse_any(line.as_bytes()).ok());
             prop_assert_eq!(parts(&line), Ok((kind, object.as_str())));
         }
     }

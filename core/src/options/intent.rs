@@ -132,10 +132,10 @@ impl ListOptions {
 
     /// Returns the intent of a list, or 400 for an invalid `resourceVersion`. Call it after
     /// [`ListOptions::validate`].
-    pub fn list_intent(&self, reach: ListScope) -> Result<ListIntent, Status> {
+    pub fn list_intent(&self, scope: ListScope) -> Result<ListIntent, Status> {
         let limit = PageLimit::new(self.limit);
         if !self.continue_token.is_empty() {
-            return Ok(self.continued(limit));
+            return Ok(self.continue_intent(limit));
         }
         if self.resource_version.is_empty() {
             return Ok(ListIntent { at: ListAt::Latest(Freshness::Consistent), limit });
@@ -147,10 +147,10 @@ impl ListOptions {
         let is_exact = match self.resource_version_match.as_str() {
             EXACT => true,
             NOT_OLDER_THAN => false,
-            _ if is_page && reach == ListScope::Object && !version.is_zero() => {
+            _ if is_page && scope == ListScope::Object && !version.is_zero() => {
                 return Ok(ListIntent { at: ListAt::Stored(version), limit });
             }
-            _ => is_page && reach == ListScope::Collection,
+            _ => is_page && scope == ListScope::Collection,
         };
         let at = match (is_exact, version.is_zero()) {
             (true, false) => ListAt::Exact(version),
@@ -187,7 +187,7 @@ impl ListOptions {
         Ok(WatchIntent::After(version))
     }
 
-    fn continued(&self, limit: Option<PageLimit>) -> ListIntent {
+    fn continue_intent(&self, limit: Option<PageLimit>) -> ListIntent {
         let has_version = !matches!(self.resource_version.as_str(), "" | "0");
         let at = ListAt::Continue(Continuation { token: self.continue_token.clone(), has_version });
         ListIntent { at, limit: limit.filter(|_| self.resource_version != "0") }

@@ -38,18 +38,18 @@ pub enum WatchTimeout {
     After(Duration),
 }
 
-/// The timeout of a non-watch request: its `timeout` parameter capped at `most`, or `most` if the parameter
-/// is unset or not positive. Returns 400 if it cannot be parsed.
-pub fn request_timeout(query: &Query, most: Duration) -> Result<Duration, Status> {
+/// The timeout of a non-watch request: its `timeout` parameter capped at `max_timeout`, which also applies if
+/// the parameter is unset or not positive. Returns 400 if it cannot be parsed.
+pub fn request_timeout(query: &Query, max_timeout: Duration) -> Result<Duration, Status> {
     let text = query.get("timeout").unwrap_or_default();
     if text.is_empty() {
-        return Ok(most);
+        return Ok(max_timeout);
     }
     let nanoseconds = parse_nanoseconds(text).map_err(|error| {
         Status::bad_request(format!("invalid timeout specified in the request URL - {error}"))
     })?;
-    let asked = u64::try_from(nanoseconds).unwrap_or_default();
-    Ok(if asked == 0 { most } else { most.min(Duration::from_nanos(asked)) })
+    let requested = u64::try_from(nanoseconds).unwrap_or_default();
+    Ok(if requested == 0 { max_timeout } else { max_timeout.min(Duration::from_nanos(requested)) })
 }
 
 // === impl WatchTimeout ===
@@ -119,7 +119,8 @@ fn split_digits(text: &str) -> (&str, &str) {
 
 /// Converts the digits after the decimal point to nanoseconds. Digits beyond the 18th are insignificant.
 fn fraction_of(digits: &str, scale: u64) -> u64 {
-    let (mut sum, mut divisor) = (0, 1);
+    let mut sum = 0;
+    let mut divisor = 1;
     for digit in digits.bytes().take(18) {
         sum = sum * 10 + u128::from(digit - b'0');
         divisor *= 10;

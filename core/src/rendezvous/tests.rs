@@ -101,13 +101,13 @@ proptest! {
     fn order_is_independent_of_input_order(
         mut nodes in prop::collection::vec("[a-z0-9.:]{0,12}", 0..12),
         mirror in "[a-z]{1,8}",
-        turns in any::<u64>(),
+        seed in any::<u64>(),
     ) {
         let mirror = MirrorId::json("", "v1", &mirror);
         let before: Vec<String> =
             order(nodes.iter().map(String::as_str), &mirror).into_iter().map(str::to_owned).collect();
         // Shuffle by sorting on a seeded hash of the name.
-        nodes.sort_by_key(|node| mix(crate::fnv1a64(node.as_bytes()) ^ turns));
+        nodes.sort_by_key(|node| mix(crate::fnv1a64(node.as_bytes()) ^ seed));
         prop_assert_eq!(before, order(nodes.iter().map(String::as_str), &mirror));
     }
 

@@ -56,7 +56,7 @@ pub enum UnservedReason {
 }
 
 /// Classifies a parsed request.
-pub(super) fn judge(info: &RequestInfo, method: &str, query: &Query) -> Shape {
+pub(super) fn classify(info: &RequestInfo, method: &str, query: &Query) -> Shape {
     if !info.is_resource_request {
         return Shape::Other(UnservedReason::NoResource);
     }
@@ -83,12 +83,12 @@ fn of_segments(segments: &[&str]) -> Option<Shape> {
         _ => return None,
     };
     match rest {
-        ["watch", rest @ ..] => of_place(is_core, rest).and_then(legacy),
-        _ => of_place(is_core, rest),
+        ["watch", rest @ ..] => of_resource_path(is_core, rest).and_then(legacy),
+        _ => of_resource_path(is_core, rest),
     }
 }
 
-fn of_place(is_core: bool, segments: &[&str]) -> Option<Shape> {
+fn of_resource_path(is_core: bool, segments: &[&str]) -> Option<Shape> {
     if !segments.iter().all(|segment| is_clean(segment)) {
         return None;
     }

@@ -12,7 +12,7 @@ fn get(target: &str) -> RequestInfo {
 }
 
 /// Formats the attributes as `verb group/version namespace:resource[/subresource] name`.
-fn judged(info: &RequestInfo) -> String {
+fn attributes(info: &RequestInfo) -> String {
     let Some(subresource) = (!info.subresource.is_empty()).then(|| format!("/{}", info.subresource)) else {
         return format!(
             "{} {}/{} {}:{} {}",
@@ -53,7 +53,8 @@ fn parsing_matches_apiserver() {
         let info = found.unwrap();
         let is_resource_request = info.is_resource_request.to_string();
         let selector = |selector: &Option<String>| selector.clone().unwrap_or_default();
-        let (fields, labels) = (selector(&info.field_selector), selector(&info.label_selector));
+        let fields = selector(&info.field_selector);
+        let labels = selector(&info.label_selector);
         let found = [
             &is_resource_request,
             &info.path,
@@ -101,7 +102,7 @@ fn parses_paths_that_a_mirror_can_serve() {
         ("/api/v1/watch/namespaces/a", "watch /v1 a:namespaces a", legacy(None, Some("a"))),
     ] {
         let info = get(path);
-        assert_eq!((judged(&info).as_str(), &info.shape), (expected, &shape), "{path}");
+        assert_eq!((attributes(&info).as_str(), &info.shape), (expected, &shape), "{path}");
         assert!(info.is_resource_request);
     }
 }
@@ -135,7 +136,7 @@ fn parses_paths_that_are_delegated() {
         ("/api/v1/pods?x=%ff", "list /v1 :pods ", UnservedReason::UnreadableQuery),
     ] {
         let info = get(path);
-        assert_eq!((judged(&info).as_str(), &info.shape), (expected, &Shape::Other(reason)), "{path}");
+        assert_eq!((attributes(&info).as_str(), &info.shape), (expected, &Shape::Other(reason)), "{path}");
     }
 }
 

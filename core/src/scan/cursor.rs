@@ -28,7 +28,7 @@ pub(crate) struct Quoted {
 
 /// The stack of open containers, one bit each. It does not allocate up to a depth of 64.
 #[derive(Default)]
-struct Open {
+struct ContainerStack {
     depth: usize,
     top: u64,
     below: Vec<u64>,
@@ -141,7 +141,7 @@ impl<'a> Cursor<'a> {
     /// register.
     pub(crate) fn skip_value(&mut self) -> Result<(), ScanError> {
         let mut cursor = *self;
-        let mut open = Open::default();
+        let mut open = ContainerStack::default();
         loop {
             match cursor.peek()? {
                 b'"' => {
@@ -213,7 +213,7 @@ impl<'a> Cursor<'a> {
     /// After a value, consumes closing bytes and advances to the next value. Returns true once all containers
     /// are closed.
     #[inline(always)]
-    fn close(&mut self, open: &mut Open) -> Result<bool, ScanError> {
+    fn close(&mut self, open: &mut ContainerStack) -> Result<bool, ScanError> {
         while let Some(is_object) = open.innermost() {
             match (self.peek()?, is_object) {
                 (b',', true) => {
@@ -268,8 +268,8 @@ impl<'a> Cursor<'a> {
     fn literal(&mut self, word: &str) -> Result<(), ScanError> {
         let rest = &self.text.as_bytes()[self.at..];
         if !rest.starts_with(word.as_bytes()) {
-            let is_cut = word.as_bytes().starts_with(rest);
-            return Err(if is_cut { ScanError::UnexpectedEnd } else { self.unexpected() });
+            let is_truncated = word.as_bytes().starts_with(rest);
+            return Err(if is_truncated { ScanError::UnexpectedEnd } else { self.unexpected() });
         }
         self.at += word.len();
         Ok(())
@@ -308,9 +308,9 @@ impl<'a> Cursor<'a> {
     }
 }
 
-// === impl Open ===
+// === impl ContainerStack ===
 
-impl Open {
+impl ContainerStack {
     #[inline(always)]
     fn push(&mut self, is_object: bool, at: usize) -> Result<(), ScanError> {
         if self.depth == MAX_DEPTH {
@@ -329,7 +329,7 @@ impl Open {
         self.top >>= 1;
         self.depth -= 1;
         if self.depth > 0 && self.depth.is_multiple_of(64) {
-            self.top = self.below.pop().expect("a full word was put aside at this depth");
+            self.top = self.below.pop().expect("push saved a full word at this depth");
         }
     }
 

@@ -29,7 +29,7 @@ fn unescape_one(text: &str) -> (char, usize) {
 }
 
 fn unescape_unicode(text: &str) -> (char, usize) {
-    let first = hex_unit(text).expect("the grammar of escapes was checked");
+    let first = hex_unit(text).expect("the cursor validated the escape");
     let pair = text.get(6..).filter(|next| next.starts_with("\\u")).and_then(hex_unit);
     let decode = |units: &[u16]| char::decode_utf16(units.iter().copied()).next().and_then(Result::ok);
     match pair.and_then(|second| decode(&[first, second])) {

@@ -11,7 +11,7 @@ const MAX_STEPS: usize = 32;
 /// The paths of the fields to extract.
 #[derive(Clone, Debug, Default)]
 pub struct FieldPaths {
-    root: Node,
+    root: PathNode,
     count: usize,
 }
 
@@ -22,20 +22,20 @@ pub enum FieldPathError {
     #[error("more than {MAX_PATHS} field paths")]
     TooManyPaths,
     /// A path is deeper than any real schema.
-    #[error("a field path of more than {MAX_STEPS} steps")]
+    #[error("a field path has more than {MAX_STEPS} steps")]
     TooManySteps,
     /// A path has no steps, so it would name the whole object.
-    #[error("an empty field path")]
+    #[error("a field path is empty")]
     Empty,
 }
 
 /// A trie node.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Node {
+pub(super) struct PathNode {
     /// The indexes of the paths that end here.
     pub(super) ends: Vec<usize>,
-    keys: Vec<(Box<str>, Node)>,
-    indexes: Vec<(usize, Node)>,
+    keys: Vec<(Box<str>, PathNode)>,
+    indexes: Vec<(usize, PathNode)>,
 }
 
 // === impl FieldPaths ===
@@ -46,7 +46,7 @@ impl FieldPaths {
         if paths.len() > MAX_PATHS {
             return Err(FieldPathError::TooManyPaths);
         }
-        let mut root = Node::default();
+        let mut root = PathNode::default();
         for (number, path) in paths.iter().map(AsRef::as_ref).enumerate() {
             if path.is_empty() {
                 return Err(FieldPathError::Empty);
@@ -70,14 +70,14 @@ impl FieldPaths {
         self.count == 0
     }
 
-    pub(super) fn root(&self) -> &Node {
+    pub(super) fn root(&self) -> &PathNode {
         &self.root
     }
 }
 
-// === impl Node ===
+// === impl PathNode ===
 
-impl Node {
+impl PathNode {
     /// The child for an object key.
     pub(super) fn key(&self, key: &str) -> Option<&Self> {
         self.keys.iter().find(|(name, _)| **name == *key).map(|(_, node)| node)
@@ -98,11 +98,11 @@ impl Node {
         !self.indexes.is_empty()
     }
 
-    /// Calls `seen` with the index of every path that ends at or below this node.
-    pub(super) fn each_end(&self, seen: &mut impl FnMut(usize)) {
-        self.ends.iter().for_each(|&number| seen(number));
-        self.keys.iter().for_each(|(_, node)| node.each_end(seen));
-        self.indexes.iter().for_each(|(_, node)| node.each_end(seen));
+    /// Calls `visit` with the index of every path that ends at or below this node.
+    pub(super) fn for_each_end(&self, visit: &mut impl FnMut(usize)) {
+        self.ends.iter().for_each(|&number| visit(number));
+        self.keys.iter().for_each(|(_, node)| node.for_each_end(visit));
+        self.indexes.iter().for_each(|(_, node)| node.for_each_end(visit));
     }
 
     fn step(&mut self, step: &str) -> &mut Self {
@@ -117,9 +117,9 @@ fn as_index(step: &str) -> Option<usize> {
     step.strip_prefix('[')?.strip_suffix(']')?.parse().ok()
 }
 
-fn child<K: PartialEq>(children: &mut Vec<(K, Node)>, key: K) -> &mut Node {
+fn child<K: PartialEq>(children: &mut Vec<(K, PathNode)>, key: K) -> &mut PathNode {
     let at = children.iter().position(|(found, _)| *found == key).unwrap_or_else(|| {
-        children.push((key, Node::default()));
+        children.push((key, PathNode::default()));
         children.len() - 1
     });
     &mut children[at].1

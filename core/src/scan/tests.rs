@@ -236,7 +236,7 @@ fn is_well_typed(value: &Value) -> bool {
         && (labels.is_null() || labels.as_object().is_some_and(|labels| labels.values().all(is_text)))
 }
 
-fn agrees(json: &str) -> Result<(), TestCaseError> {
+fn check_against_serde(json: &str) -> Result<(), TestCaseError> {
     let fields = paths(&[&["spec", "x"], &["spec"], &["x", "[1]"], &["spec", "x", "[0]", "name"]]);
     let scanned = scan(json.as_bytes(), &fields);
     let Ok(value @ Value::Object(_)) = serde_json::from_str::<Value>(json) else {
@@ -264,8 +264,8 @@ fn agrees(json: &str) -> Result<(), TestCaseError> {
     for (field, value) in found.fields.iter().zip(selected) {
         match (field, value) {
             (Some(text), Value::Number(_)) => {
-                let again: Value = serde_json::from_str(&text.value).unwrap();
-                prop_assert_eq!(&again, value);
+                let reparsed: Value = serde_json::from_str(&text.value).unwrap();
+                prop_assert_eq!(&reparsed, value);
             }
             _ => prop_assert_eq!(field.as_ref().map(|text| text.value.clone().into_owned()), as_text(value)),
         }
@@ -287,7 +287,7 @@ proptest! {
 
     #[test]
     fn agrees_with_serde_on_objects(json in json_text(4)) {
-        agrees(&json)?;
+        check_against_serde(&json)?;
     }
 
     /// Replaces, removes or inserts one byte. That usually breaks the JSON, and both parsers must agree on
@@ -295,12 +295,12 @@ proptest! {
     #[test]
     fn agrees_with_serde_on_mutated_objects(
         json in json_text(3),
-        place in any::<proptest::sample::Index>(),
+        index in any::<proptest::sample::Index>(),
         with in proptest::sample::select(&b"{}[]\",:\\ux0 1e.-\n\0tn"[..]),
         change in 0..3,
     ) {
         let mut bytes = json.into_bytes();
-        let at = place.index(bytes.len());
+        let at = index.index(bytes.len());
         match change {
             0 => bytes[at] = with,
             1 => drop(bytes.remove(at)),
@@ -312,7 +312,7 @@ proptest! {
                 let text = error.to_string();
                 text.contains("surrogate") || text.contains("out of range") || text.contains("hex escape")
             }) => {}
-            Ok(json) => agrees(&json)?,
+            Ok(json) => check_against_serde(&json)?,
             Err(error) => prop_assert!(scan(error.as_bytes(), &FieldPaths::default()).is_err()),
         }
     }

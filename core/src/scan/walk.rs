@@ -2,11 +2,11 @@
 //! key clears everything found under its earlier occurrence, so the last one wins entirely.
 
 use super::cursor::Quoted;
-use super::field_paths::Node;
+use super::field_paths::PathNode;
 use super::{Cursor, FieldPaths, Part, ScanError, ScannedObject, Span, Text};
 
 /// The state of one scan.
-pub(super) struct Walk<'a, 'p> {
+pub(super) struct JsonScanner<'a, 'p> {
     cursor: Cursor<'a>,
     paths: &'p FieldPaths,
     found: ScannedObject<'a>,
@@ -16,15 +16,15 @@ pub(super) struct Walk<'a, 'p> {
 
 /// The position of a value within the object.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Position {
     Root,
     At(Part),
     Elsewhere,
 }
 
-// === impl Walk ===
+// === impl JsonScanner ===
 
-impl<'a, 'p> Walk<'a, 'p> {
+impl<'a, 'p> JsonScanner<'a, 'p> {
     pub(super) fn new(cursor: Cursor<'a>, paths: &'p FieldPaths) -> Self {
         let found = ScannedObject { fields: vec![None; paths.len()], ..ScannedObject::default() };
         Self { cursor, paths, found, has_unsorted_labels: false, stops_at_identity: false }
@@ -34,7 +34,7 @@ impl<'a, 'p> Walk<'a, 'p> {
         if self.cursor.peek()? != b'{' {
             return Err(self.cursor.unexpected());
         }
-        self.object(Place::Root, Some(self.paths.root()))?;
+        self.object(Position::Root, Some(self.paths.root()))?;
         self.cursor.end()?;
         if self.has_unsorted_labels {
             sort_labels(&mut self.found.labels);
@@ -45,7 +45,7 @@ impl<'a, 'p> Walk<'a, 'p> {
     /// Scans only until the name, namespace, UID and resourceVersion are known.
     pub(super) fn identify(mut self) -> Result<ScannedObject<'a>, ScanError> {
         self.stops_at_identity = true;
-        self.object(Place::Root, None)?;
+        self.object(Position::Root, None)?;
         let ScannedObject { type_meta, name, namespace, uid, resource_version, .. } = self.found;
         Ok(ScannedObject { type_meta, name, namespace, uid, resource_version, ..ScannedObject::default() })
     }
@@ -57,43 +57,46 @@ impl<'a, 'p> Walk<'a, 'p> {
         !metadata.is_empty() || [name, namespace, uid, resource_version].iter().all(|text| !text.is_empty())
     }
 
-    fn object(&mut self, place: Place, node: Option<&Node>) -> Result<(), ScanError> {
-        if place == Place::At(Part::Labels) {
+    fn object(&mut self, position: Position, node: Option<&PathNode>) -> Result<(), ScanError> {
+        if position == Position::At(Part::Labels) {
             return self.labels(node);
         }
         let mut has_more = self.cursor.open_object()?;
-        let head = self.cursor.at();
-        let mut places = [Place::Elsewhere; 2];
+        let start = self.cursor.at();
+        let mut first_positions = [Position::Elsewhere; 2];
         for count in 0.. {
             if !has_more {
                 break;
             }
             let key = self.cursor.key()?;
             let key = self.cursor.text(key);
-            let child_place = place.child(&key.value);
-            self.value(child_place, node.and_then(|node| node.key(&key.value)))?;
+            let child_position = position.child(&key.value);
+            self.value(child_position, node.and_then(|node| node.key(&key.value)))?;
             if self.stops_at_identity && self.is_identified() {
                 break;
             }
             has_more = self.cursor.more(b'}')?;
-            if let Some(seen) = places.get_mut(count) {
-                *seen = child_place;
-                if has_more && count == 1 && places == [Place::At(Part::Kind), Place::At(Part::ApiVersion)] {
-                    self.found.type_meta = Span::new(head, self.cursor.at());
+            if let Some(seen) = first_positions.get_mut(count) {
+                *seen = child_position;
+                if has_more
+                    && count == 1
+                    && first_positions == [Position::At(Part::Kind), Position::At(Part::ApiVersion)]
+                {
+                    self.found.type_meta = Span::new(start, self.cursor.at());
                 }
             }
         }
         Ok(())
     }
 
-    fn array(&mut self, node: &Node) -> Result<(), ScanError> {
+    fn array(&mut self, node: &PathNode) -> Result<(), ScanError> {
         self.cursor.expect(b'[')?;
         if self.cursor.take(b']')? {
             return Ok(());
         }
         for index in 0.. {
             match node.index(index) {
-                Some(child) => self.value(Place::Elsewhere, Some(child))?,
+                Some(child) => self.value(Position::Elsewhere, Some(child))?,
                 None => self.cursor.skip_value()?,
             }
             if !self.cursor.more(b']')? {
@@ -103,7 +106,7 @@ impl<'a, 'p> Walk<'a, 'p> {
         Ok(())
     }
 
-    fn labels(&mut self, node: Option<&Node>) -> Result<(), ScanError> {
+    fn labels(&mut self, node: Option<&PathNode>) -> Result<(), ScanError> {
         let mut has_more = self.cursor.open_object()?;
         while has_more {
             let key = self.cursor.key()?;
@@ -112,7 +115,7 @@ impl<'a, 'p> Walk<'a, 'p> {
                 Some(quoted) => self.cursor.text(quoted),
                 None => Text::default(),
             };
-            self.keep_fields(node.and_then(|node| node.key(&key.value)), &value);
+            self.record_fields(node.and_then(|node| node.key(&key.value)), &value);
             let is_next = self.found.labels.last().is_none_or(|(last, _)| last.value < key.value);
             self.has_unsorted_labels |= !is_next;
             self.found.labels.push((key, value));
@@ -121,29 +124,33 @@ impl<'a, 'p> Walk<'a, 'p> {
         Ok(())
     }
 
-    fn value(&mut self, place: Place, node: Option<&Node>) -> Result<(), ScanError> {
-        self.wipe(place, node);
+    fn value(&mut self, position: Position, node: Option<&PathNode>) -> Result<(), ScanError> {
+        self.clear(position, node);
         let first = self.cursor.peek()?;
         let start = self.cursor.at();
         match first {
-            b'{' if place.holds_objects() || node.is_some_and(Node::has_keys) => self.object(place, node)?,
-            b'[' if node.is_some_and(Node::has_indexes) => self.array(node.expect("it has indexes"))?,
+            b'{' if position.holds_objects() || node.is_some_and(PathNode::has_keys) => {
+                self.object(position, node)?
+            }
+            b'[' if node.is_some_and(PathNode::has_indexes) => {
+                self.array(node.expect("the match guard checked the node"))?
+            }
             b'"' => {
                 let quoted = self.cursor.string()?;
-                self.keep(place, node, quoted);
+                self.record(position, node, quoted);
             }
             b'{' | b'[' => self.cursor.skip_value()?,
             _ => {
                 self.cursor.skip_scalar()?;
                 if first != b'n' {
-                    self.keep_fields(node, &self.cursor.raw_since(start));
+                    self.record_fields(node, &self.cursor.raw_since(start));
                 }
             }
         }
-        if place == Place::At(Part::Metadata) && first == b'{' {
+        if position == Position::At(Part::Metadata) && first == b'{' {
             self.found.metadata = Span::new(start, self.cursor.at());
         }
-        place.check(first)
+        position.check(first)
     }
 
     /// Consumes a label's value. Returns `None` for `null`.
@@ -158,42 +165,42 @@ impl<'a, 'p> Walk<'a, 'p> {
         }
     }
 
-    fn keep(&mut self, place: Place, node: Option<&Node>, quoted: Quoted) {
+    fn record(&mut self, position: Position, node: Option<&PathNode>, quoted: Quoted) {
         let found = &mut self.found;
-        let slot = match place {
-            Place::At(Part::Kind) => Some(&mut found.kind),
-            Place::At(Part::ApiVersion) => Some(&mut found.api_version),
-            Place::At(Part::Name) => Some(&mut found.name),
-            Place::At(Part::Namespace) => Some(&mut found.namespace),
-            Place::At(Part::Uid) => Some(&mut found.uid),
-            Place::At(Part::ResourceVersion) => Some(&mut found.resource_version),
-            Place::At(Part::Metadata | Part::Labels) | Place::Root | Place::Elsewhere => None,
+        let slot = match position {
+            Position::At(Part::Kind) => Some(&mut found.kind),
+            Position::At(Part::ApiVersion) => Some(&mut found.api_version),
+            Position::At(Part::Name) => Some(&mut found.name),
+            Position::At(Part::Namespace) => Some(&mut found.namespace),
+            Position::At(Part::Uid) => Some(&mut found.uid),
+            Position::At(Part::ResourceVersion) => Some(&mut found.resource_version),
+            Position::At(Part::Metadata | Part::Labels) | Position::Root | Position::Elsewhere => None,
         };
         if let Some(slot) = slot {
             *slot = self.cursor.text(quoted);
         }
         if node.is_some() {
-            self.keep_fields(node, &self.cursor.text(quoted));
+            self.record_fields(node, &self.cursor.text(quoted));
         }
     }
 
-    fn keep_fields(&mut self, node: Option<&Node>, text: &Text<'a>) {
+    fn record_fields(&mut self, node: Option<&PathNode>, text: &Text<'a>) {
         for &number in node.map_or(&[][..], |node| &node.ends) {
             self.found.fields[number] = Some(text.clone());
         }
     }
 
     /// Clears the results from an earlier occurrence of the same key.
-    fn wipe(&mut self, place: Place, node: Option<&Node>) {
+    fn clear(&mut self, position: Position, node: Option<&PathNode>) {
         if let Some(node) = node {
-            node.each_end(&mut |number| self.found.fields[number] = None);
+            node.for_each_end(&mut |number| self.found.fields[number] = None);
         }
-        if let Place::At(part) = place {
-            self.wipe_part(part);
+        if let Position::At(part) = position {
+            self.clear_part(part);
         }
     }
 
-    fn wipe_part(&mut self, part: Part) {
+    fn clear_part(&mut self, part: Part) {
         let found = &mut self.found;
         match part {
             Part::Kind => found.kind = Text::default(),
@@ -206,15 +213,15 @@ impl<'a, 'p> Walk<'a, 'p> {
             Part::Metadata => {
                 found.metadata = Span::default();
                 let parts = [Part::Name, Part::Namespace, Part::Uid, Part::ResourceVersion, Part::Labels];
-                parts.into_iter().for_each(|part| self.wipe_part(part));
+                parts.into_iter().for_each(|part| self.clear_part(part));
             }
         }
     }
 }
 
-// === impl Place ===
+// === impl Position ===
 
-impl Place {
+impl Position {
     fn child(self, key: &str) -> Self {
         let part = match (self, key) {
             (Self::Root, "kind") => Part::Kind,
@@ -237,8 +244,8 @@ impl Place {
     /// Checks a value's type by its first byte. `null` is allowed everywhere.
     fn check(self, first: u8) -> Result<(), ScanError> {
         let Self::At(part) = self else { return Ok(()) };
-        let wanted = if self.holds_objects() { b'{' } else { b'"' };
-        if first == wanted || first == b'n' { Ok(()) } else { Err(ScanError::WrongType(part)) }
+        let expected = if self.holds_objects() { b'{' } else { b'"' };
+        if first == expected || first == b'n' { Ok(()) } else { Err(ScanError::WrongType(part)) }
     }
 }
 

@@ -136,11 +136,11 @@ impl fmt::Display for FieldRequirement {
 // === impl FieldOperator ===
 
 impl FieldOperator {
-    /// Whether a field's `value` satisfies the operator with the term's value, `wanted`.
-    pub fn holds(self, value: &str, wanted: &str) -> bool {
+    /// Whether a field's `value` satisfies the operator with the term's value, `expected`.
+    pub fn holds(self, value: &str, expected: &str) -> bool {
         match self {
-            Self::Equals => value == wanted,
-            Self::NotEquals => value != wanted,
+            Self::Equals => value == expected,
+            Self::NotEquals => value != expected,
         }
     }
 }
@@ -168,7 +168,8 @@ fn split_terms(text: &str) -> Vec<&str> {
 /// Splits at the first operator.
 fn split_term(term: &str) -> Option<(&str, FieldOperator, &str)> {
     let equals = term.find('=')?;
-    let (label, value) = (&term[..equals], &term[equals + 1..]);
+    let label = &term[..equals];
+    let value = &term[equals + 1..];
     if let Some(label) = label.strip_suffix('!') {
         return Some((label, FieldOperator::NotEquals, value));
     }

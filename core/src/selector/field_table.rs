@@ -19,7 +19,7 @@ const NAMESPACE: &str = "metadata.namespace";
 pub struct FieldTable {
     labels: Vec<Label>,
     fields: Vec<SelectableField>,
-    refusal: Refusal,
+    error_style: LabelErrorStyle,
     group_version: String,
 }
 
@@ -104,7 +104,7 @@ pub enum FieldLabelError {
 
 /// Selects the [`FieldLabelError`] variant that a resource uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum LabelErrorStyle {
     Unknown,
     Plain,
     Job,
@@ -127,19 +127,19 @@ impl FieldTable {
         if let Some(custom) = custom {
             return Some(Self::of_custom(resource, custom));
         }
-        if builtin::is_beyond_paths(&resource.group, &resource.resource) {
+        if builtin::has_computed_field(&resource.group, &resource.resource) {
             return None;
         }
         let built_in = builtin::find(&resource.group, &resource.resource);
         Some(built_in.map_or_else(
-            || Self::new(resource, Refusal::Unknown, true),
+            || Self::new(resource, LabelErrorStyle::Unknown, true),
             |entry| Self::of_built_in(resource, entry),
         ))
     }
 
     /// A generic table with only name and namespace.
     pub fn bare() -> Self {
-        Self::new(&GroupVersionResource::new("", "", ""), Refusal::Plain, true)
+        Self::new(&GroupVersionResource::new("", "", ""), LabelErrorStyle::Plain, true)
     }
 
     /// The selectable fields, as indexed by [`FieldTarget::Field`].
@@ -152,22 +152,26 @@ impl FieldTable {
     pub fn resolve(&self, selector: &FieldSelector) -> Result<Vec<FieldTerm>, FieldLabelError> {
         let mut terms =
             selector.requirements().iter().map(|term| self.term(term)).collect::<Result<Vec<_>, _>>()?;
-        let place = |target: FieldTarget| match target {
+        let rank = |target: FieldTarget| match target {
             FieldTarget::Name => (0, 0),
             FieldTarget::Namespace => (1, 0),
             FieldTarget::Field(index) => (2, index),
             FieldTarget::NeverSet => (3, 0),
         };
         terms.sort_by(|a, b| {
-            (place(a.target), a.is_negated, &a.value).cmp(&(place(b.target), b.is_negated, &b.value))
+            (rank(a.target), a.is_negated, &a.value).cmp(&(rank(b.target), b.is_negated, &b.value))
         });
         terms.dedup();
         Ok(terms)
     }
 
-    fn new(resource: &GroupVersionResource, refusal: Refusal, has_namespace: bool) -> Self {
-        let mut table =
-            Self { labels: Vec::new(), fields: Vec::new(), refusal, group_version: resource.api_version() };
+    fn new(resource: &GroupVersionResource, error_style: LabelErrorStyle, has_namespace: bool) -> Self {
+        let mut table = Self {
+            labels: Vec::new(),
+            fields: Vec::new(),
+            error_style,
+            group_version: resource.api_version(),
+        };
         table.push_label(NAME, FieldTarget::Name, FieldValue::Written);
         if has_namespace {
             table.push_label(NAMESPACE, FieldTarget::Namespace, FieldValue::Written);
@@ -176,10 +180,10 @@ impl FieldTable {
     }
 
     fn of_built_in(resource: &GroupVersionResource, entry: &BuiltIn) -> Self {
-        let mut table = Self::new(resource, entry.refusal, entry.has_namespace);
+        let mut table = Self::new(resource, entry.error_style, entry.has_namespace);
         for field in entry.fields {
             match field.path {
-                Some(path) => table.push_field(field.label, (path, field.numbers), field.value),
+                Some(path) => table.push_field(field.label, path, field.numbers, field.value),
                 None => table.push_label(field.label, FieldTarget::NeverSet, field.value),
             }
         }
@@ -187,20 +191,21 @@ impl FieldTable {
     }
 
     fn of_custom(resource: &GroupVersionResource, custom: &CustomFields) -> Self {
-        let mut table = Self::new(resource, Refusal::Plain, custom.is_namespaced);
+        let mut table = Self::new(resource, LabelErrorStyle::Plain, custom.is_namespaced);
         for json_path in &custom.json_paths {
             let label = json_path.strip_prefix('.').unwrap_or(json_path);
             let path: Vec<&str> = label.split('.').collect();
-            table.push_field(label, (&path, &[]), FieldValue::Written);
+            table.push_field(label, &path, &[], FieldValue::Written);
         }
         table
     }
 
     /// Adds a field. Labels with the same path share one field.
-    fn push_field(&mut self, label: &str, (path, numbers): (&[&str], &[u32]), value: FieldValue) {
+    fn push_field(&mut self, label: &str, path: &[&str], numbers: &[u32], value: FieldValue) {
         let index = self.fields.iter().position(|field| field.path == path).unwrap_or_else(|| {
             let path = path.iter().map(|&key| key.to_owned()).collect();
-            let (label, numbers) = (label.to_owned(), numbers.to_vec());
+            let label = label.to_owned();
+            let numbers = numbers.to_vec();
             self.fields.push(SelectableField { label, path, numbers, value });
             self.fields.len() - 1
         });
@@ -220,19 +225,19 @@ impl FieldTable {
 
     fn term(&self, requirement: &FieldRequirement) -> Result<FieldTerm, FieldLabelError> {
         let Some(label) = self.label(&requirement.label) else {
-            return Err(self.refuse(&requirement.label));
+            return Err(self.unsupported_label(&requirement.label));
         };
         let is_negated = requirement.operator == FieldOperator::NotEquals;
         Ok(label.value.term(label.target, is_negated, &requirement.value))
     }
 
-    fn refuse(&self, label: &str) -> FieldLabelError {
+    fn unsupported_label(&self, label: &str) -> FieldLabelError {
         let label = label.to_owned();
-        match self.refusal {
-            Refusal::Unknown => FieldLabelError::Unknown(label),
-            Refusal::Plain => FieldLabelError::Plain(label),
-            Refusal::Job => FieldLabelError::Job(label),
-            Refusal::ResourceSlice => {
+        match self.error_style {
+            LabelErrorStyle::Unknown => FieldLabelError::Unknown(label),
+            LabelErrorStyle::Plain => FieldLabelError::Plain(label),
+            LabelErrorStyle::Job => FieldLabelError::Job(label),
+            LabelErrorStyle::ResourceSlice => {
                 FieldLabelError::ResourceSlice { group_version: self.group_version.clone(), label }
             }
         }

@@ -3,12 +3,12 @@
 //! `=`, `==` and `in` become one operator, as do `!=` and `notin`, so that equivalent spellings compare equal
 //! and their watchers share an interest. A missing label satisfies `notin`.
 
-pub(crate) mod parser;
-pub(crate) mod syntax;
+mod parser;
+mod syntax;
 
 use std::fmt;
 
-use self::parser::LabelSelectorError;
+pub use parser::{LabelSelectorError, RequirementError, RequirementFault};
 
 /// A label selector. All requirements must match; an empty selector matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -128,8 +128,8 @@ impl LabelRequirement {
     /// Whether a label value satisfies the requirement. `None` means that the label is absent.
     pub fn accepts(&self, value: Option<&str>) -> bool {
         match (&self.operator, value) {
-            (LabelOperator::In(values), Some(value)) => holds(values, value),
-            (LabelOperator::NotIn(values), Some(value)) => !holds(values, value),
+            (LabelOperator::In(values), Some(value)) => contains(values, value),
+            (LabelOperator::NotIn(values), Some(value)) => !contains(values, value),
             (LabelOperator::GreaterThan(bound), Some(value)) => is_number(value, |number| number > *bound),
             (LabelOperator::LessThan(bound), Some(value)) => is_number(value, |number| number < *bound),
             (LabelOperator::Exists, Some(_))
@@ -166,10 +166,10 @@ impl fmt::Display for LabelRequirement {
     }
 }
 
-fn holds(values: &[String], value: &str) -> bool {
+fn contains(values: &[String], value: &str) -> bool {
     values.binary_search_by(|candidate| candidate.as_str().cmp(value)).is_ok()
 }
 
-fn is_number(value: &str, is_wanted: impl Fn(i64) -> bool) -> bool {
-    value.parse().is_ok_and(is_wanted)
+fn is_number(value: &str, predicate: impl Fn(i64) -> bool) -> bool {
+    value.parse().is_ok_and(predicate)
 }

@@ -101,9 +101,9 @@ impl Number {
 
     /// Fails if the literal overflows its type.
     pub(super) fn check(&self, is_negative: bool) -> Result<(), CelError> {
-        let most = if is_negative { 1 << 63 } else { i64::MAX.unsigned_abs() };
+        let max = if is_negative { 1 << 63 } else { i64::MAX.unsigned_abs() };
         match self {
-            Self::Int(number) if number.is_none_or(|number| number > most) => Err(CelError::Number("int")),
+            Self::Int(number) if number.is_none_or(|number| number > max) => Err(CelError::Number("int")),
             Self::Uint(None) => Err(CelError::Number("uint")),
             Self::Double(number) if number.is_infinite() => Err(CelError::Number("double")),
             Self::Int(_) | Self::Uint(Some(_)) | Self::Double(_) => Ok(()),

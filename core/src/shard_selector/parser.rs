@@ -210,7 +210,8 @@ impl Parser {
 
     /// Parses call arguments through the closing parenthesis. Returns them with their maximum height.
     fn arguments(&mut self) -> Result<(Vec<Expr>, usize), CelError> {
-        let (mut arguments, mut height) = (Vec::new(), 0);
+        let mut arguments = Vec::new();
+        let mut height = 0;
         if self.take(")") {
             return Ok((arguments, height));
         }
@@ -286,8 +287,8 @@ impl Parser {
         is_number && self.is_symbol(self.at, "-")
     }
 
-    fn is_symbol(&self, at: usize, wanted: &str) -> bool {
-        matches!(self.tokens.get(at), Some(Token::Symbol(symbol)) if *symbol == wanted)
+    fn is_symbol(&self, at: usize, expected: &str) -> bool {
+        matches!(self.tokens.get(at), Some(Token::Symbol(symbol)) if *symbol == expected)
     }
 
     fn take(&mut self, symbol: &str) -> bool {

@@ -67,16 +67,16 @@ impl Status {
     }
 
     /// 504 with `Retry-After`: timed out waiting for a future resourceVersion.
-    pub fn too_large_resource_version(wanted: ResourceVersion, current: ResourceVersion) -> Self {
-        let mut status = Self::beyond_resource_version(wanted, current);
+    pub fn too_large_resource_version(requested: ResourceVersion, current: ResourceVersion) -> Self {
+        let mut status = Self::beyond_resource_version(requested, current);
         status.details.get_or_insert_default().retry_after_seconds = 1;
         status
     }
 
     /// 504 without `Retry-After`: kube-apiserver's immediate response to a future resourceVersion of a
     /// resource that has no watch cache.
-    pub fn beyond_resource_version(wanted: ResourceVersion, current: ResourceVersion) -> Self {
-        let message = format!("Timeout: Too large resource version: {wanted}, current: {current}");
+    pub fn beyond_resource_version(requested: ResourceVersion, current: ResourceVersion) -> Self {
+        let message = format!("Timeout: Too large resource version: {requested}, current: {current}");
         let cause = Cause {
             reason: "ResourceVersionTooLarge".into(),
             message: "Too large resource version".into(),

@@ -29,8 +29,8 @@ fn object(bytes: &[u8]) {
     let Ok(object) = Object::parse(bytes, &PODS) else { return };
     for version in [7, u64::MAX].map(ResourceVersion::new) {
         let written = object.with_rv(version);
-        let again = Object::parse(written.bytes(), &PODS).expect("the rewritten object parses");
-        assert_eq!((again.rv(), again.key(), again.uid()), (version, object.key(), object.uid()));
+        let reparsed = Object::parse(written.bytes(), &PODS).expect("the rewritten object parses");
+        assert_eq!((reparsed.rv(), reparsed.key(), reparsed.uid()), (version, object.key(), object.uid()));
     }
 }
 
@@ -43,7 +43,8 @@ fn list(body: &[u8]) {
 }
 
 fn read(body: &[u8], size: usize) -> Option<(Vec<Vec<u8>>, ListEnvelope)> {
-    let (mut reader, mut items) = (ListReader::new(Format::Protobuf), Vec::new());
+    let mut reader = ListReader::new(Format::Protobuf);
+    let mut items = Vec::new();
     for chunk in body.chunks(size) {
         reader.push(chunk);
         while let Some(item) = reader.next_item().ok()? {

@@ -14,8 +14,8 @@ pub(crate) fn check(input: &[u8]) {
     let Some(canonical) = canonical(&info) else { return };
     let is_clean = canonical[1..].split('/').all(|segment| !["", ".", ".."].contains(&segment));
     assert!(is_clean, "{line:?} is served although its path is ambiguous");
-    let again = RequestInfo::parse(method, &canonical, &query);
-    assert_eq!(again, Ok(RequestInfo { path: canonical, ..info }), "{line:?}");
+    let reparsed = RequestInfo::parse(method, &canonical, &query);
+    assert_eq!(reparsed, Ok(RequestInfo { path: canonical, ..info }), "{line:?}");
 }
 
 /// Rebuilds the path from the request's `Shape`. Returns `None` if the request is delegated upstream.

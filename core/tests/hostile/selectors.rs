@@ -9,8 +9,8 @@ pub(crate) fn check(input: &[u8]) {
         assert_eq!(LabelSelector::parse(&selector.to_string()), Ok(selector), "labels {text:?}");
     }
     if let Ok(selector) = FieldSelector::parse(text) {
-        let again = FieldSelector::parse(&selector.to_string()).expect("the canonical form parses");
-        assert_eq!(terms(&again), terms(&selector), "fields {text:?}");
+        let reparsed = FieldSelector::parse(&selector.to_string()).expect("the canonical form parses");
+        assert_eq!(terms(&reparsed), terms(&selector), "fields {text:?}");
     }
 }
 

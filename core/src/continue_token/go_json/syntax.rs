@@ -28,7 +28,7 @@ const NULL: [(u8, &str); 3] = [
     (b'l', "in literal null (expecting 'l')"),
 ];
 
-struct Checker<'a> {
+struct SyntaxChecker<'a> {
     bytes: &'a [u8],
     at: usize,
     /// One entry per open container: true for an object, false for an array.
@@ -36,8 +36,8 @@ struct Checker<'a> {
 }
 
 /// Validates that `bytes` is one JSON value, optionally surrounded by whitespace.
-pub(in super::super) fn check(bytes: &[u8]) -> Result<(), GoJsonError> {
-    let mut checker = Checker { bytes, at: 0, open: Vec::new() };
+pub(super) fn check(bytes: &[u8]) -> Result<(), GoJsonError> {
+    let mut checker = SyntaxChecker { bytes, at: 0, open: Vec::new() };
     loop {
         checker.value()?;
         if checker.after_value()? {
@@ -58,9 +58,9 @@ pub(super) fn quote_byte(byte: u8) -> String {
     }
 }
 
-// === impl Checker ===
+// === impl SyntaxChecker ===
 
-impl Checker<'_> {
+impl SyntaxChecker<'_> {
     /// Advances past the next scalar, or to the closing byte of the next empty container.
     fn value(&mut self) -> Result<(), GoJsonError> {
         loop {
@@ -153,17 +153,17 @@ impl Checker<'_> {
         }
         if self.bytes.get(self.at) == Some(&b'.') {
             self.at += 1;
-            self.some_digits("after decimal point in numeric literal")?;
+            self.required_digits("after decimal point in numeric literal")?;
         }
         if matches!(self.bytes.get(self.at), Some(b'e' | b'E')) {
             self.at += 1;
             self.at += usize::from(matches!(self.bytes.get(self.at), Some(b'+' | b'-')));
-            self.some_digits("in exponent of numeric literal")?;
+            self.required_digits("in exponent of numeric literal")?;
         }
         Ok(())
     }
 
-    fn some_digits(&mut self, context: &'static str) -> Result<(), GoJsonError> {
+    fn required_digits(&mut self, context: &'static str) -> Result<(), GoJsonError> {
         let byte = self.raw();
         if !byte.is_ascii_digit() {
             return Err(GoJsonError::Byte { byte, context });
@@ -178,9 +178,9 @@ impl Checker<'_> {
 
     /// Consumes `true`, `false` or `null` after its first letter.
     fn word(&mut self, letters: &[(u8, &'static str)]) -> Result<(), GoJsonError> {
-        letters.iter().try_for_each(|&(wanted, context)| {
+        letters.iter().try_for_each(|&(expected, context)| {
             let byte = self.raw();
-            if byte == wanted { Ok(()) } else { Err(GoJsonError::Byte { byte, context }) }
+            if byte == expected { Ok(()) } else { Err(GoJsonError::Byte { byte, context }) }
         })
     }
 
@@ -193,9 +193,9 @@ impl Checker<'_> {
         Err(GoJsonError::Byte { byte, context: "exceeded max depth" })
     }
 
-    fn expect(&mut self, wanted: u8, context: &'static str) -> Result<(), GoJsonError> {
+    fn expect(&mut self, expected: u8, context: &'static str) -> Result<(), GoJsonError> {
         let byte = self.next()?;
-        if byte == wanted { Ok(()) } else { Err(GoJsonError::Byte { byte, context }) }
+        if byte == expected { Ok(()) } else { Err(GoJsonError::Byte { byte, context }) }
     }
 
     /// Consumes the next non-whitespace byte.

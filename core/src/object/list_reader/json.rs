@@ -36,9 +36,9 @@ enum Expecting {
     KeyOrEnd,
     Key,
     InKey(Capture),
-    Colon(Field),
-    Value(Field),
-    InValue(Field, Capture),
+    Colon(ListField),
+    Value(ListField),
+    InValue(ListField, Capture),
     CommaOrEnd,
     ItemOrEnd,
     Item,
@@ -49,7 +49,7 @@ enum Expecting {
 
 /// A top-level key of a list.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Field {
+enum ListField {
     Kind,
     ApiVersion,
     Metadata,
@@ -72,7 +72,7 @@ struct ListMeta {
     #[serde(rename = "selfLink")]
     _self_link: IgnoredAny,
     #[serde(flatten)]
-    more: HashMap<String, IgnoredAny>,
+    unknown_fields: HashMap<String, IgnoredAny>,
 }
 
 #[derive(Deserialize)]
@@ -161,14 +161,16 @@ impl JsonReader {
                 }
             }
             Expecting::Colon(field) => self.punctuation(byte == b':', Expecting::Value(field))?,
-            Expecting::Value(Field::Items) if std::mem::replace(&mut self.has_items, true) => {
+            Expecting::Value(ListField::Items) if std::mem::replace(&mut self.has_items, true) => {
                 return Err(ListError::Items);
             }
-            Expecting::Value(Field::Items) if byte == b'[' => self.punctuation(true, Expecting::ItemOrEnd)?,
+            Expecting::Value(ListField::Items) if byte == b'[' => {
+                self.punctuation(true, Expecting::ItemOrEnd)?
+            }
             Expecting::Value(field) => self.begin(true, |capture| Expecting::InValue(field, capture))?,
             Expecting::InValue(field, capture) => {
                 if let Some(value) = self.capture(capture, |capture| Expecting::InValue(field, capture))? {
-                    self.keep(field, value)?;
+                    self.record_field(field, value)?;
                     self.expecting = Expecting::CommaOrEnd;
                 }
             }
@@ -190,9 +192,9 @@ impl JsonReader {
         Ok(None)
     }
 
-    /// Consumes one punctuation byte, or fails unless `fits`.
-    fn punctuation(&mut self, fits: bool, next: Expecting) -> Result<(), ListError> {
-        if !fits {
+    /// Consumes one punctuation byte, or fails unless `is_valid`.
+    fn punctuation(&mut self, is_valid: bool, next: Expecting) -> Result<(), ListError> {
+        if !is_valid {
             return Err(self.unexpected());
         }
         self.at += 1;
@@ -200,9 +202,9 @@ impl JsonReader {
         Ok(())
     }
 
-    /// Starts capturing the value at the next byte, or fails unless `fits`.
-    fn begin(&mut self, fits: bool, next: impl FnOnce(Capture) -> Expecting) -> Result<(), ListError> {
-        if !fits {
+    /// Starts capturing the value at the next byte, or fails unless `is_valid`.
+    fn begin(&mut self, is_valid: bool, next: impl FnOnce(Capture) -> Expecting) -> Result<(), ListError> {
+        if !is_valid {
             return Err(self.unexpected());
         }
         self.expecting = next(Capture::default());
@@ -233,30 +235,32 @@ impl JsonReader {
         Ok(Some(start..self.at))
     }
 
-    fn field(&self, key: Range<usize>) -> Result<Field, ListError> {
+    fn field(&self, key: Range<usize>) -> Result<ListField, ListError> {
         let key: String = self.read("a key", key)?;
         Ok(match key.as_str() {
-            "kind" => Field::Kind,
-            "apiVersion" => Field::ApiVersion,
-            "metadata" => Field::Metadata,
-            "items" => Field::Items,
-            _ => Field::Other,
+            "kind" => ListField::Kind,
+            "apiVersion" => ListField::ApiVersion,
+            "metadata" => ListField::Metadata,
+            "items" => ListField::Items,
+            _ => ListField::Other,
         })
     }
 
     /// Records a top-level field of the list.
-    fn keep(&mut self, field: Field, value: Range<usize>) -> Result<(), ListError> {
+    fn record_field(&mut self, field: ListField, value: Range<usize>) -> Result<(), ListError> {
         match field {
-            Field::Kind => self.envelope.kind = self.read::<Option<_>>("kind", value)?.unwrap_or_default(),
-            Field::ApiVersion => {
+            ListField::Kind => {
+                self.envelope.kind = self.read::<Option<_>>("kind", value)?.unwrap_or_default()
+            }
+            ListField::ApiVersion => {
                 self.envelope.api_version = self.read::<Option<_>>("apiVersion", value)?.unwrap_or_default();
             }
-            Field::Metadata => {
+            ListField::Metadata => {
                 let meta = self.read::<Option<ListMeta>>("metadata", value)?.unwrap_or_default();
-                self.keep_metadata(meta)?;
+                self.record_metadata(meta)?;
             }
-            Field::Items => self.read::<()>("items", value)?,
-            Field::Other => {
+            ListField::Items => self.read::<()>("items", value)?,
+            ListField::Other => {
                 self.read::<IgnoredAny>("an unknown key", value)?;
                 self.envelope.says_more = true;
             }
@@ -264,13 +268,13 @@ impl JsonReader {
         Ok(())
     }
 
-    fn keep_metadata(&mut self, meta: ListMeta) -> Result<(), ListError> {
+    fn record_metadata(&mut self, meta: ListMeta) -> Result<(), ListError> {
         let version = meta.resource_version.unwrap_or_default();
         self.envelope.resource_version = version.parse().map_err(|_| ListError::NoResourceVersion)?;
         self.envelope.continue_token = meta.continue_token.filter(|token| !token.is_empty());
         self.envelope.remaining_item_count = meta.remaining_item_count;
         self.envelope.shard_selector = meta.shard_info.and_then(|info| info.selector);
-        self.envelope.says_more |= !meta.more.is_empty();
+        self.envelope.says_more |= !meta.unknown_fields.is_empty();
         Ok(())
     }
 

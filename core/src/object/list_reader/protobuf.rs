@@ -7,7 +7,7 @@ use crate::resource_version::NotAResourceVersion;
 use crate::scan::{ScanError, Span};
 
 /// The maximum size of a field header: two varints, the tag and the length.
-const MAX_HEAD: usize = 20;
+const MAX_HEADER_BYTES: usize = 20;
 
 /// An incremental parser for a protobuf list.
 #[derive(Default)]
@@ -18,14 +18,14 @@ pub(super) struct ProtobufReader {
     at: usize,
     /// The number of body bytes before `buffer`.
     dropped: u64,
-    part: Part,
+    part: BodyPart,
     has_list: bool,
     envelope: ListEnvelope,
 }
 
 /// The part of the body that the parser is in.
 #[derive(Clone, Copy, Default)]
-enum Part {
+enum BodyPart {
     /// The magic prefix.
     #[default]
     Magic,
@@ -36,7 +36,7 @@ enum Part {
 }
 
 /// The header of a length-delimited field.
-struct Head {
+struct FieldHeader {
     number: u64,
     /// The offset of the value in the buffer.
     start: usize,
@@ -56,15 +56,15 @@ impl ProtobufReader {
     pub(super) fn next_item(&mut self) -> Result<Option<&[u8]>, ListError> {
         loop {
             match self.part {
-                Part::Magic => {
+                BodyPart::Magic => {
                     let Some(magic) = self.buffer.get(..MAGIC.len()) else { return Ok(None) };
                     if magic != MAGIC {
                         return Err(ListError::Unexpected { at: 0 });
                     }
-                    (self.at, self.part) = (MAGIC.len(), Part::Envelope);
+                    (self.at, self.part) = (MAGIC.len(), BodyPart::Envelope);
                 }
-                Part::List(end) if self.dropped + self.at as u64 == end => self.part = Part::Envelope,
-                Part::List(end) => {
+                BodyPart::List(end) if self.dropped + self.at as u64 == end => self.part = BodyPart::Envelope,
+                BodyPart::List(end) => {
                     let Some((number, span)) = self.field(Some(end))? else { return Ok(None) };
                     match number {
                         1 => self.metadata(span).map_err(|_| ListError::NoResourceVersion)?,
@@ -72,7 +72,7 @@ impl ProtobufReader {
                         _ => self.envelope.says_more = true,
                     }
                 }
-                Part::Envelope => {
+                BodyPart::Envelope => {
                     if !self.envelope_field()? {
                         return Ok(None);
                     }
@@ -82,10 +82,10 @@ impl ProtobufReader {
     }
 
     pub(super) fn finish(mut self) -> Result<ListEnvelope, ListError> {
-        let is_whole = self.next_item()?.is_none()
-            && matches!(self.part, Part::Envelope)
+        let is_complete = self.next_item()?.is_none()
+            && matches!(self.part, BodyPart::Envelope)
             && self.at == self.buffer.len();
-        if !is_whole {
+        if !is_complete {
             return Err(ListError::Cut { at: self.dropped + self.buffer.len() as u64 });
         }
         if !self.has_list {
@@ -100,13 +100,13 @@ impl ProtobufReader {
     /// Reads one envelope field, or only the header if it is the list message. Returns false if more input is
     /// needed.
     fn envelope_field(&mut self) -> Result<bool, ListError> {
-        let Some(head) = self.head()? else { return Ok(false) };
-        if head.number == 2 {
+        let Some(header) = self.header()? else { return Ok(false) };
+        if header.number == 2 {
             if std::mem::replace(&mut self.has_list, true) {
                 return Err(ListError::Items);
             }
-            self.at = head.start;
-            self.part = Part::List(self.dropped + self.at as u64 + head.length);
+            self.at = header.start;
+            self.part = BodyPart::List(self.dropped + self.at as u64 + header.length);
             return Ok(true);
         }
         let Some((number, span)) = self.field(None)? else { return Ok(false) };
@@ -119,7 +119,7 @@ impl ProtobufReader {
     /// Reads the next length-delimited field once it is fully buffered. `end` is the body offset at which the
     /// enclosing message ends.
     fn field(&mut self, end: Option<u64>) -> Result<Option<(u64, Span)>, ListError> {
-        let Some(Head { number, start, length }) = self.head()? else { return Ok(None) };
+        let Some(FieldHeader { number, start, length }) = self.header()? else { return Ok(None) };
         let at = self.dropped + start as u64;
         if length > MAX_VALUE_BYTES as u64 {
             return Err(ListError::TooLong { at });
@@ -135,18 +135,18 @@ impl ProtobufReader {
         Ok(Some((number, Span::new(start, end))))
     }
 
-    fn head(&self) -> Result<Option<Head>, ListError> {
+    fn header(&self) -> Result<Option<FieldHeader>, ListError> {
         let rest = &self.buffer[self.at..];
         let read = || {
-            let (tag, of_tag) = varint(rest)?;
-            let (length, of_length) = varint(&rest[of_tag..])?;
-            Some((tag, of_tag + of_length, length))
+            let (tag, tag_bytes) = varint(rest)?;
+            let (length, length_bytes) = varint(&rest[tag_bytes..])?;
+            Some((tag, tag_bytes + length_bytes, length))
         };
         match read() {
             Some((tag, size, length)) if tag & 7 == 2 => {
-                Ok(Some(Head { number: tag >> 3, start: self.at + size, length }))
+                Ok(Some(FieldHeader { number: tag >> 3, start: self.at + size, length }))
             }
-            None if rest.len() < MAX_HEAD => Ok(None),
+            None if rest.len() < MAX_HEADER_BYTES => Ok(None),
             Some(_) | None => Err(self.unexpected()),
         }
     }
@@ -162,7 +162,7 @@ impl ProtobufReader {
         Ok(())
     }
 
-    fn metadata(&mut self, span: Span) -> Result<(), BadMetadata> {
+    fn metadata(&mut self, span: Span) -> Result<(), ListMetadataError> {
         let bytes = span.of(&self.buffer);
         for field in Fields::new(bytes)? {
             let Field { number, value, .. } = field?;
@@ -192,7 +192,7 @@ impl ProtobufReader {
 
 /// Malformed list metadata.
 #[derive(Debug, thiserror::Error)]
-enum BadMetadata {
+enum ListMetadataError {
     #[error(transparent)]
     Scan(#[from] ScanError),
     #[error(transparent)]
@@ -232,7 +232,8 @@ mod tests {
     }
 
     fn read<'a>(chunks: impl Iterator<Item = &'a [u8]>) -> Result<(Vec<Vec<u8>>, ListEnvelope), ListError> {
-        let (mut reader, mut items) = (ProtobufReader::default(), Vec::new());
+        let mut reader = ProtobufReader::default();
+        let mut items = Vec::new();
         for chunk in chunks {
             reader.push(chunk);
             while let Some(item) = reader.next_item()? {
@@ -268,8 +269,8 @@ mod tests {
         let (items, envelope) = read(std::iter::once(&more[..])).unwrap();
         assert_eq!((items.len(), envelope.says_more), (2, true));
         let list = Message::default().nested(1, &metadata("10")).text(3, "new");
-        let beside = list.enveloped(&Message::type_meta("v1", "ConfigMapList"));
-        assert!(read(std::iter::once(&beside[..])).unwrap().1.says_more);
+        let top_level = list.enveloped(&Message::type_meta("v1", "ConfigMapList"));
+        assert!(read(std::iter::once(&top_level[..])).unwrap().1.says_more);
     }
 
     /// The body is kube-apiserver's response for an empty PodList.
@@ -286,8 +287,8 @@ mod tests {
         let whole = body(&metadata("10"));
         for length in 0..whole.len() {
             // The last two envelope fields are empty, so the body is complete without them.
-            let is_whole = length == whole.len() - 2 || length == whole.len() - 4;
-            assert_eq!(read(std::iter::once(&whole[..length])).is_ok(), is_whole, "{length}");
+            let is_complete = length == whole.len() - 2 || length == whole.len() - 4;
+            assert_eq!(read(std::iter::once(&whole[..length])).is_ok(), is_complete, "{length}");
         }
         for body in [body(&metadata("")), body(&metadata("x"))] {
             assert!(matches!(read(std::iter::once(&body[..])), Err(ListError::NoResourceVersion)));

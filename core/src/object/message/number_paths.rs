@@ -5,16 +5,16 @@ use crate::selector::{FieldTable, FieldValue};
 /// The paths of the fields to extract.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NumberPaths {
-    root: Node,
+    root: NumberNode,
     count: usize,
 }
 
 /// A trie node.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Node {
+pub(super) struct NumberNode {
     /// The index and value format of each path that ends here.
     ends: Vec<(usize, FieldValue)>,
-    children: Vec<(u32, Node)>,
+    children: Vec<(u32, NumberNode)>,
 }
 
 // === impl NumberPaths ===
@@ -23,7 +23,7 @@ impl NumberPaths {
     /// Builds the trie from a field table, keeping its order. Returns `None` if a field has no protobuf
     /// numbers.
     pub(crate) fn of(table: &FieldTable) -> Option<Self> {
-        let mut root = Node::default();
+        let mut root = NumberNode::default();
         for (index, field) in table.fields().iter().enumerate() {
             if field.numbers.is_empty() {
                 return None;
@@ -39,14 +39,14 @@ impl NumberPaths {
         self.count
     }
 
-    pub(super) fn root(&self) -> &Node {
+    pub(super) fn root(&self) -> &NumberNode {
         &self.root
     }
 }
 
-// === impl Node ===
+// === impl NumberNode ===
 
-impl Node {
+impl NumberNode {
     /// The child for this field number.
     pub(super) fn child(&self, number: u32) -> Option<&Self> {
         self.children.iter().find(|(found, _)| *found == number).map(|(_, node)| node)
@@ -58,7 +58,7 @@ impl Node {
     }
 
     /// Whether the node has children.
-    pub(super) fn goes_on(&self) -> bool {
+    pub(super) fn has_children(&self) -> bool {
         !self.children.is_empty()
     }
 

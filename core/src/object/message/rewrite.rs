@@ -2,6 +2,7 @@
 //! rewrite the length prefix of the metadata.
 
 use super::METADATA;
+use crate::object::Shift;
 use crate::protobuf::{Field, Fields, Message, Value};
 use crate::scan::{ScanError, Span};
 
@@ -17,13 +18,12 @@ pub(crate) struct Rewritten {
     pub(crate) bytes: Vec<u8>,
     /// The span of the new resourceVersion.
     pub(crate) digits: Span,
-    /// Pairs of an offset in the old object and the distance that bytes from there on have moved. Apply them
-    /// in order.
-    pub(crate) shifts: [(u32, i64); 2],
+    /// How the spans of the old object move. Apply them in order.
+    pub(crate) shifts: [Shift; 2],
 }
 
 /// The locations of an object's metadata and resourceVersion.
-struct Places {
+struct MetadataSpans {
     /// The whole metadata field, including its tag and length.
     field: Span,
     /// The metadata field's value.
@@ -35,42 +35,51 @@ struct Places {
 /// Copies an object with its resourceVersion set to `digits`. Returns `None` if it is malformed or has no
 /// metadata.
 pub(crate) fn with_resource_version(bytes: &[u8], digits: &str) -> Option<Rewritten> {
-    let Places { field, metadata, version } = Places::of(bytes).ok().flatten()?;
-    let written = Message::default().text(RESOURCE_VERSION, digits).into_bytes();
-    let length = metadata.len() - version.len() + written.len();
+    let MetadataSpans { field, metadata, version } = MetadataSpans::of(bytes).ok().flatten()?;
+    let version_field = Message::default().text(RESOURCE_VERSION, digits).into_bytes();
+    let length = metadata.len() - version.len() + version_field.len();
     let mut new = bytes[..field.start as usize].to_vec();
     new.extend_from_slice(&Message::default().open(METADATA, length).into_bytes());
-    let moved = new.len() as i64 - i64::from(metadata.start);
+    let metadata_shift = new.len() as i64 - i64::from(metadata.start);
     new.extend_from_slice(&bytes[metadata.start as usize..version.start as usize]);
-    new.extend_from_slice(&written);
+    new.extend_from_slice(&version_field);
     let digits = Span::new(new.len() - digits.len(), new.len());
     new.extend_from_slice(&bytes[version.end as usize..]);
-    let grown = written.len() as i64 - version.len() as i64;
-    Some(Rewritten { bytes: new, digits, shifts: [(version.end, grown), (metadata.start, moved)] })
+    let version_shift = version_field.len() as i64 - version.len() as i64;
+    Some(Rewritten {
+        bytes: new,
+        digits,
+        shifts: [
+            Shift { from: version.end, by: version_shift },
+            Shift { from: metadata.start, by: metadata_shift },
+        ],
+    })
 }
 
 /// Copies an object without the annotation `key`. Returns `None` if it has no such annotation.
 pub(crate) fn without_annotation(bytes: &[u8], key: &str) -> Result<Option<Vec<u8>>, ScanError> {
-    let Some(Places { field, metadata, .. }) = Places::of(bytes)? else { return Ok(None) };
+    let Some(MetadataSpans { field, metadata, .. }) = MetadataSpans::of(bytes)? else { return Ok(None) };
     let entry = Message::default().text(1, key).into_bytes();
-    let (mut kept, mut has_it) = (Vec::with_capacity(metadata.len()), false);
-    for one in Fields::new(bytes)?.inside(metadata) {
-        let one = one?;
-        match one.value {
-            Value::Bytes(span) if one.number == ANNOTATIONS && span.of(bytes).starts_with(&entry) => {
-                has_it = true;
+    let mut kept = Vec::with_capacity(metadata.len());
+    let mut has_annotation = false;
+    for child in Fields::new(bytes)?.inside(metadata) {
+        let child = child?;
+        match child.value {
+            Value::Bytes(span) if child.number == ANNOTATIONS && span.of(bytes).starts_with(&entry) => {
+                has_annotation = true;
             }
-            _ => kept.extend_from_slice(one.span.of(bytes)),
+            _ => kept.extend_from_slice(child.span.of(bytes)),
         }
     }
     let new = Message::default().bytes(METADATA, &kept).into_bytes();
-    let (before, behind) = (&bytes[..field.start as usize], &bytes[field.end as usize..]);
-    Ok(has_it.then(|| [before, &new, behind].concat()))
+    let before = &bytes[..field.start as usize];
+    let after = &bytes[field.end as usize..];
+    Ok(has_annotation.then(|| [before, &new, after].concat()))
 }
 
-// === impl Places ===
+// === impl MetadataSpans ===
 
-impl Places {
+impl MetadataSpans {
     fn of(bytes: &[u8]) -> Result<Option<Self>, ScanError> {
         let fields = Fields::new(bytes)?;
         let inside = fields.inside(Span::default());
@@ -79,10 +88,10 @@ impl Places {
                 continue;
             };
             let mut version = Span { start: metadata.end, end: metadata.end };
-            for one in inside.inside(metadata) {
-                let one = one?;
-                if one.number == RESOURCE_VERSION {
-                    version = one.span;
+            for child in inside.inside(metadata) {
+                let child = child?;
+                if child.number == RESOURCE_VERSION {
+                    version = child.span;
                 }
             }
             return Ok(Some(Self { field, metadata, version }));

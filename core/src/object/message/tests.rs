@@ -42,10 +42,14 @@ const POD_JSON: &str = r#"{"metadata":{"name":"web-0","namespace":"team","uid":"
     "status":{"phase":"Running","podIP":"10.0.0.1"}}"#;
 
 /// The values that selectors match on.
-fn seen(object: &Object, fields: usize) -> (String, String, u64, u64, Vec<String>, [Option<String>; 3]) {
+fn selector_values(
+    object: &Object,
+    fields: usize,
+) -> (String, String, u64, u64, Vec<String>, [Option<String>; 3]) {
     let fields = (0..fields).map(|index| object.field(index).to_owned()).collect();
     let labels = ["app", "tier", "none"].map(|key| object.label(key).map(str::to_owned));
-    let (key, uid) = (object.key().to_string(), object.uid().to_owned());
+    let key = object.key().to_string();
+    let uid = object.uid().to_owned();
     (key, uid, object.uid_hash(), object.rv().get(), fields, labels)
 }
 
@@ -55,10 +59,10 @@ fn protobuf_and_json_yield_the_same_values() {
     let fields = json.table().fields().len();
     let expected = Object::parse(POD_JSON.as_bytes(), &json).unwrap();
     let object = Object::parse(&pod("41"), &schema("", "pods", MirrorEncoding::PROTOBUF)).unwrap();
-    assert_eq!(seen(&object, fields), seen(&expected, fields));
+    assert_eq!(selector_values(&object, fields), selector_values(&expected, fields));
     assert_eq!(object.bytes(), &pod("41"), "the bytes are stored unchanged");
     let bare = Object::parse(&pod("41"), &ObjectSchema::bare()).unwrap();
-    assert_eq!(seen(&bare, 0), seen(&expected, 0));
+    assert_eq!(selector_values(&bare, 0), selector_values(&expected, 0));
 }
 
 #[test]
@@ -94,8 +98,8 @@ fn replacing_resource_version_shifts_later_spans() {
     for (before, after) in [("9", u64::MAX), ("18446744073709551615", 1), ("41", 42)] {
         let object = Object::parse(&pod(before), &schema).unwrap().with_rv(ResourceVersion::new(after));
         assert_eq!(object.bytes(), &pod(&after.to_string()));
-        let again = Object::parse(object.bytes(), &schema).unwrap();
-        assert_eq!(seen(&object, fields), seen(&again, fields));
+        let reparsed = Object::parse(object.bytes(), &schema).unwrap();
+        assert_eq!(selector_values(&object, fields), selector_values(&reparsed, fields));
         assert_eq!(object.with_rv(ResourceVersion::new(5)).bytes(), &pod("5"), "a second rewrite works too");
     }
 }
@@ -112,8 +116,8 @@ fn removing_an_annotation_keeps_other_fields() {
     assert_eq!(without(&bytes, "not"), None, "a key prefix does not match");
     let schema = schema("", "pods", MirrorEncoding::PROTOBUF);
     assert_eq!(
-        seen(&Object::parse(&shorter, &schema).unwrap(), 7),
-        seen(&Object::parse(&bytes, &schema).unwrap(), 7)
+        selector_values(&Object::parse(&shorter, &schema).unwrap(), 7),
+        selector_values(&Object::parse(&bytes, &schema).unwrap(), 7)
     );
 }
 

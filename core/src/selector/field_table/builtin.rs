@@ -3,7 +3,7 @@
 //! The paths refer to the serialized object, not to kube-apiserver's internal types, so a path can differ
 //! from its label: `status.successful` is read from `status.succeeded`.
 
-use super::{FieldValue, Refusal};
+use super::{FieldValue, LabelErrorStyle};
 
 /// The selectable fields of one built-in resource. They are the same in all served versions.
 pub(crate) struct BuiltIn {
@@ -11,7 +11,7 @@ pub(crate) struct BuiltIn {
     pub(crate) resource: &'static str,
     pub(crate) has_namespace: bool,
     pub(crate) fields: &'static [BuiltInField],
-    pub(crate) refusal: Refusal,
+    pub(crate) error_style: LabelErrorStyle,
 }
 
 /// A field label and the JSON path of its value. The path is `None` if kube-apiserver never sets the field.
@@ -29,18 +29,19 @@ pub(crate) fn find(group: &str, resource: &str) -> Option<&'static BuiltIn> {
 }
 
 /// Whether a field of the resource has no single path. An Event's `source` comes from one of two fields.
-pub(crate) fn is_beyond_paths(group: &str, resource: &str) -> bool {
+pub(crate) fn has_computed_field(group: &str, resource: &str) -> bool {
     resource == "events" && matches!(group, "" | "events.k8s.io")
 }
 
-/// A field's path as JSON keys and as protobuf field numbers.
-type Place = (&'static [&'static str], &'static [u32]);
-
-const fn text(label: &'static str, (path, numbers): Place) -> BuiltInField {
+const fn text(label: &'static str, path: &'static [&'static str], numbers: &'static [u32]) -> BuiltInField {
     BuiltInField { label, path: Some(path), numbers, value: FieldValue::Written }
 }
 
-const fn boolean(label: &'static str, (path, numbers): Place) -> BuiltInField {
+const fn boolean(
+    label: &'static str,
+    path: &'static [&'static str],
+    numbers: &'static [u32],
+) -> BuiltInField {
     BuiltInField { label, path: Some(path), numbers, value: FieldValue::Boolean }
 }
 
@@ -53,56 +54,56 @@ const BUILT_IN: &[BuiltIn] = &[
         resource: "pods",
         has_namespace: true,
         fields: &[
-            text("spec.nodeName", (NODE, &[2, 10])),
-            text("spec.host", (NODE, &[2, 10])),
-            text("spec.restartPolicy", (&["spec", "restartPolicy"], &[2, 3])),
-            text("spec.schedulerName", (&["spec", "schedulerName"], &[2, 19])),
-            text("spec.serviceAccountName", (&["spec", "serviceAccountName"], &[2, 8])),
-            boolean("spec.hostNetwork", (&["spec", "hostNetwork"], &[2, 11])),
-            text("status.phase", (&["status", "phase"], &[3, 1])),
-            text("status.podIP", (&["status", "podIP"], &[3, 6])),
+            text("spec.nodeName", NODE, &[2, 10]),
+            text("spec.host", NODE, &[2, 10]),
+            text("spec.restartPolicy", &["spec", "restartPolicy"], &[2, 3]),
+            text("spec.schedulerName", &["spec", "schedulerName"], &[2, 19]),
+            text("spec.serviceAccountName", &["spec", "serviceAccountName"], &[2, 8]),
+            boolean("spec.hostNetwork", &["spec", "hostNetwork"], &[2, 11]),
+            text("status.phase", &["status", "phase"], &[3, 1]),
+            text("status.podIP", &["status", "podIP"], &[3, 6]),
             BuiltInField { label: "status.podIPs", path: None, numbers: &[], value: FieldValue::Written },
-            text("status.nominatedNodeName", (&["status", "nominatedNodeName"], &[3, 11])),
+            text("status.nominatedNodeName", &["status", "nominatedNodeName"], &[3, 11]),
         ],
-        refusal: Refusal::Plain,
+        error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {
         group: "",
         resource: "nodes",
         has_namespace: false,
-        fields: &[boolean("spec.unschedulable", (&["spec", "unschedulable"], &[2, 4]))],
-        refusal: Refusal::Plain,
+        fields: &[boolean("spec.unschedulable", &["spec", "unschedulable"], &[2, 4])],
+        error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {
         group: "",
         resource: "namespaces",
         has_namespace: false,
-        fields: &[text("status.phase", (&["status", "phase"], &[3, 1]))],
-        refusal: Refusal::Plain,
+        fields: &[text("status.phase", &["status", "phase"], &[3, 1])],
+        error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {
         group: "",
         resource: "secrets",
         has_namespace: true,
-        fields: &[text("type", (&["type"], &[3]))],
-        refusal: Refusal::Plain,
+        fields: &[text("type", &["type"], &[3])],
+        error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {
         group: "",
         resource: "services",
         has_namespace: true,
         fields: &[
-            text("spec.clusterIP", (&["spec", "clusterIP"], &[2, 3])),
-            text("spec.type", (&["spec", "type"], &[2, 4])),
+            text("spec.clusterIP", &["spec", "clusterIP"], &[2, 3]),
+            text("spec.type", &["spec", "type"], &[2, 4]),
         ],
-        refusal: Refusal::Plain,
+        error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {
         group: "",
         resource: "replicationcontrollers",
         has_namespace: true,
-        fields: &[text("status.replicas", (&["status", "replicas"], &[3, 1]))],
-        refusal: Refusal::Plain,
+        fields: &[text("status.replicas", &["status", "replicas"], &[3, 1])],
+        error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {
         group: "batch",
@@ -114,42 +115,42 @@ const BUILT_IN: &[BuiltIn] = &[
             numbers: &[3, 5],
             value: FieldValue::NonZero,
         }],
-        refusal: Refusal::Job,
+        error_style: LabelErrorStyle::Job,
     },
     BuiltIn {
         group: "certificates.k8s.io",
         resource: "certificatesigningrequests",
         has_namespace: false,
-        fields: &[text("spec.signerName", (SIGNER, &[2, 7]))],
-        refusal: Refusal::Plain,
+        fields: &[text("spec.signerName", SIGNER, &[2, 7])],
+        error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {
         group: "certificates.k8s.io",
         resource: "clustertrustbundles",
         has_namespace: false,
-        fields: &[text("spec.signerName", (SIGNER, &[2, 1]))],
-        refusal: Refusal::Plain,
+        fields: &[text("spec.signerName", SIGNER, &[2, 1])],
+        error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {
         group: "certificates.k8s.io",
         resource: "podcertificaterequests",
         has_namespace: false,
         fields: &[
-            text("spec.signerName", (SIGNER, &[2, 1])),
-            text("spec.podName", (&["spec", "podName"], &[2, 2])),
-            text("spec.nodeName", (NODE, &[2, 6])),
+            text("spec.signerName", SIGNER, &[2, 1]),
+            text("spec.podName", &["spec", "podName"], &[2, 2]),
+            text("spec.nodeName", NODE, &[2, 6]),
         ],
-        refusal: Refusal::Plain,
+        error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {
         group: "resource.k8s.io",
         resource: "resourceslices",
         has_namespace: false,
         fields: &[
-            text("spec.nodeName", (NODE, &[2, 3])),
-            text("spec.driver", (&["spec", "driver"], &[2, 1])),
-            text("spec.pool.name", (&["spec", "pool", "name"], &[2, 2, 1])),
+            text("spec.nodeName", NODE, &[2, 3]),
+            text("spec.driver", &["spec", "driver"], &[2, 1]),
+            text("spec.pool.name", &["spec", "pool", "name"], &[2, 2, 1]),
         ],
-        refusal: Refusal::ResourceSlice,
+        error_style: LabelErrorStyle::ResourceSlice,
     },
 ];

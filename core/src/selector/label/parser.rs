@@ -184,7 +184,7 @@ impl<'a> Parser<'a> {
         values.sort_unstable();
         values.dedup();
         let values = values.into_iter().map(str::to_owned).collect();
-        let operator = complete(&key, operator, values)?;
+        let operator = build_operator(&key, operator, values)?;
         Ok(LabelRequirement::new(key, operator))
     }
 
@@ -215,7 +215,7 @@ impl<'a> Parser<'a> {
             (_, found) => return Err(RequirementError::List { found: found.to_owned() }),
         }
         match self.peek_word() {
-            (Token::Word | Token::Comma, _) => self.listed(),
+            (Token::Word | Token::Comma, _) => self.list_values(),
             (Token::Close, _) => {
                 self.advance();
                 Ok(vec![""])
@@ -224,7 +224,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn listed(&mut self) -> Result<Vec<&'a str>, RequirementError> {
+    fn list_values(&mut self) -> Result<Vec<&'a str>, RequirementError> {
         let mut values = Vec::new();
         loop {
             match self.take_word() {
@@ -318,7 +318,11 @@ fn lex_word(rest: &str) -> (Token, usize) {
 }
 
 /// Validates the values and combines them with the operator.
-fn complete(key: &str, operator: Operator, values: Vec<String>) -> Result<LabelOperator, RequirementError> {
+fn build_operator(
+    key: &str,
+    operator: Operator,
+    values: Vec<String>,
+) -> Result<LabelOperator, RequirementError> {
     let is_order = matches!(operator, Operator::GreaterThan | Operator::LessThan);
     let mut bound = 0;
     let mut faults = Vec::new();
@@ -329,9 +333,10 @@ fn complete(key: &str, operator: Operator, values: Vec<String>) -> Result<LabelO
         }
     }
     for (index, value) in values.iter().enumerate() {
-        if let Err(words) = syntax::check_value(value) {
-            let (key, value) = (key.to_owned(), value.clone());
-            faults.push(RequirementFault::Value { index, key, value, faults: words });
+        if let Err(messages) = syntax::check_value(value) {
+            let key = key.to_owned();
+            let value = value.clone();
+            faults.push(RequirementFault::Value { index, key, value, faults: messages });
         }
     }
     if !faults.is_empty() {

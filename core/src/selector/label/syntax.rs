@@ -18,9 +18,9 @@ const VALUE: &str = "a valid label must be an empty string or consist of alphanu
 /// Validates a label key. The error is all messages, joined by `; `.
 pub(crate) fn check_key(key: &str) -> Result<(), String> {
     let mut parts = key.split('/');
-    let faults = match (parts.next(), parts.next(), parts.next()) {
-        (Some(name), None, None) => name_faults(name),
-        (Some(prefix), Some(name), None) => [prefix_faults(prefix), name_faults(name)].concat(),
+    let errors = match (parts.next(), parts.next(), parts.next()) {
+        (Some(name), None, None) => name_errors(name),
+        (Some(prefix), Some(name), None) => [prefix_errors(prefix), name_errors(name)].concat(),
         (first, second, third) => {
             debug_assert!(
                 first.is_some() && second.is_some() && third.is_some(),
@@ -31,50 +31,50 @@ pub(crate) fn check_key(key: &str) -> Result<(), String> {
             )]
         }
     };
-    if faults.is_empty() { Ok(()) } else { Err(faults.join("; ")) }
+    if errors.is_empty() { Ok(()) } else { Err(errors.join("; ")) }
 }
 
 /// Validates a label value. The error is all messages, joined by `; `.
 pub(crate) fn check_value(value: &str) -> Result<(), String> {
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     if value.len() > MAX_VALUE_BYTES {
-        faults.push(too_long(MAX_VALUE_BYTES));
+        errors.push(too_long(MAX_VALUE_BYTES));
     }
     if !value.is_empty() && !is_word(value) {
-        faults.push(VALUE.to_owned());
+        errors.push(VALUE.to_owned());
     }
-    if faults.is_empty() { Ok(()) } else { Err(faults.join("; ")) }
+    if errors.is_empty() { Ok(()) } else { Err(errors.join("; ")) }
 }
 
-fn prefix_faults(prefix: &str) -> Vec<String> {
+fn prefix_errors(prefix: &str) -> Vec<String> {
     if prefix.is_empty() {
         return vec![format!("prefix part {EMPTY}")];
     }
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     if prefix.len() > MAX_PREFIX_BYTES {
-        faults.push(format!("prefix part {}", too_long(MAX_PREFIX_BYTES)));
+        errors.push(format!("prefix part {}", too_long(MAX_PREFIX_BYTES)));
     }
     if !prefix.split('.').all(is_dns_label) {
-        faults.push(format!("prefix part {PREFIX}"));
+        errors.push(format!("prefix part {PREFIX}"));
     }
-    faults
+    errors
 }
 
-fn name_faults(name: &str) -> Vec<String> {
-    let mut faults = Vec::new();
+fn name_errors(name: &str) -> Vec<String> {
+    let mut errors = Vec::new();
     if name.is_empty() {
-        faults.push(format!("name part {EMPTY}"));
+        errors.push(format!("name part {EMPTY}"));
     } else if name.len() > MAX_NAME_BYTES {
-        faults.push(format!("name part {}", too_long(MAX_NAME_BYTES)));
+        errors.push(format!("name part {}", too_long(MAX_NAME_BYTES)));
     }
     if !is_word(name) {
-        faults.push(format!("name part {NAME}"));
+        errors.push(format!("name part {NAME}"));
     }
-    faults
+    errors
 }
 
-fn too_long(most: usize) -> String {
-    format!("must be no more than {most} bytes")
+fn too_long(max_bytes: usize) -> String {
+    format!("must be no more than {max_bytes} bytes")
 }
 
 /// Whether `text` has only alphanumerics, `-`, `_` and `.`, and starts and ends with an alphanumeric.

@@ -183,13 +183,13 @@ fn is_date(text: &str) -> bool {
     let is_year = year.len() == 4 && year.bytes().all(|byte| byte.is_ascii_digit());
     let (Some(month), Some(day)) = (number(month), number(day)) else { return false };
     let is_leap = year.parse::<u32>().is_ok_and(|year| year % 4 == 0 && (year % 100 != 0 || year % 400 == 0));
-    let most = match month {
+    let max = match month {
         2 => 28 + u32::from(is_leap),
         4 | 6 | 9 | 11 => 30,
         1..=12 => 31,
         _ => 0,
     };
-    is_year && (1..=most).contains(&day) && time.is_none_or(|(mark, time)| is_time(time, mark != " "))
+    is_year && (1..=max).contains(&day) && time.is_none_or(|(mark, time)| is_time(time, mark != " "))
 }
 
 /// Whether `text` is a time such as `15:4:5.9`. It needs a zone if `T` or `t` joins it to the date.

@@ -10,11 +10,11 @@ use crate::scan::find_special;
 pub(super) struct Capture {
     length: usize,
     depth: usize,
-    inside: Inside,
+    state: CaptureState,
 }
 
 #[derive(Default)]
-enum Inside {
+enum CaptureState {
     /// Outside any string, or before the first byte.
     #[default]
     Plain,
@@ -37,11 +37,11 @@ impl Capture {
     /// `None` on an invalid byte.
     pub(super) fn read(&mut self, value: &[u8]) -> Option<bool> {
         while let Some(&byte) = value.get(self.length) {
-            match self.inside {
-                Inside::Plain => {
+            match self.state {
+                CaptureState::Plain => {
                     self.length += 1;
                     match byte {
-                        b'"' => self.inside = Inside::String,
+                        b'"' => self.state = CaptureState::String,
                         b'{' | b'[' => self.depth += 1,
                         b'}' | b']' => {
                             self.depth = self.depth.checked_sub(1)?;
@@ -49,28 +49,28 @@ impl Capture {
                                 return Some(true);
                             }
                         }
-                        _ if self.depth == 0 => self.inside = Inside::Scalar,
+                        _ if self.depth == 0 => self.state = CaptureState::Scalar,
                         _ => {}
                     }
                 }
-                Inside::String => {
+                CaptureState::String => {
                     let Some(at) = find_special(value, self.length) else {
                         self.length = value.len();
                         return Some(false);
                     };
                     self.length = at + 1;
                     match value[at] {
-                        b'\\' => self.inside = Inside::Escape,
+                        b'\\' => self.state = CaptureState::Escape,
                         b'"' if self.depth == 0 => return Some(true),
-                        b'"' => self.inside = Inside::Plain,
+                        b'"' => self.state = CaptureState::Plain,
                         _ => return None,
                     }
                 }
-                Inside::Escape => {
+                CaptureState::Escape => {
                     self.length += 1;
-                    self.inside = Inside::String;
+                    self.state = CaptureState::String;
                 }
-                Inside::Scalar => {
+                CaptureState::Scalar => {
                     if !byte.is_ascii_alphanumeric() && !matches!(byte, b'+' | b'-' | b'.') {
                         return Some(true);
                     }

@@ -101,14 +101,14 @@ fn rejects_malformed_lists() {
     ] {
         assert_eq!(unexpected(body), Some(at), "{body}");
     }
-    let refuses = |body: &str| read(&[body.as_bytes()]).unwrap_err();
-    assert!(matches!(refuses(r#"{"items":{}}"#), ListError::Envelope { field: "items", .. }));
-    assert!(matches!(refuses(r#"{"items":[],"items":[]}"#), ListError::Items));
-    assert!(matches!(refuses(r#"{"kind":"Status","metadata":{"resourceVersion":"1"}}"#), ListError::Items));
-    assert!(matches!(refuses(r#"{"items":[],"metadata":{}}"#), ListError::NoResourceVersion));
-    assert!(matches!(refuses(r#"{"items":[]}"#), ListError::NoResourceVersion));
-    assert!(matches!(refuses(r#"{"kind":5,"items":[]}"#), ListError::Envelope { field: "kind", .. }));
-    assert!(matches!(refuses(r#"{"x":{]},"items":[]}"#), ListError::Envelope { .. }));
+    let error_of = |body: &str| read(&[body.as_bytes()]).unwrap_err();
+    assert!(matches!(error_of(r#"{"items":{}}"#), ListError::Envelope { field: "items", .. }));
+    assert!(matches!(error_of(r#"{"items":[],"items":[]}"#), ListError::Items));
+    assert!(matches!(error_of(r#"{"kind":"Status","metadata":{"resourceVersion":"1"}}"#), ListError::Items));
+    assert!(matches!(error_of(r#"{"items":[],"metadata":{}}"#), ListError::NoResourceVersion));
+    assert!(matches!(error_of(r#"{"items":[]}"#), ListError::NoResourceVersion));
+    assert!(matches!(error_of(r#"{"kind":5,"items":[]}"#), ListError::Envelope { field: "kind", .. }));
+    assert!(matches!(error_of(r#"{"x":{]},"items":[]}"#), ListError::Envelope { .. }));
 }
 
 #[test]
@@ -159,12 +159,12 @@ proptest! {
 
     /// Random tokens reach deeper parser states than random bytes do.
     #[test]
-    fn never_panics_on_random_tokens(pieces in proptest::collection::vec(proptest::sample::select(&[
+    fn never_panics_on_random_tokens(tokens in proptest::collection::vec(proptest::sample::select(&[
         "{", "}", "[", "]", ",", ":", "\"items\":[", "\"a\":", "\"\\", "\"", "null", "1.5", " ",
         "\"metadata\":{\"resourceVersion\":\"1\"}",
     ][..]), 0..20)) {
-        let chunks: Vec<_> = pieces.iter().map(|piece| piece.as_bytes()).collect();
-        let whole = pieces.concat();
+        let chunks: Vec<_> = tokens.iter().map(|token| token.as_bytes()).collect();
+        let whole = tokens.concat();
         prop_assert_eq!(read(&chunks).ok(), read(&[whole.as_bytes()]).ok());
     }
 }
