@@ -1,5 +1,5 @@
-//! Compiles `weir/v1/*.proto` without protoc, in two passes: the messages; then the services over them, so that what is sent
-//! to many peers can be [`Encoded`] in their signatures.
+//! Compiles `weir/v1/*.proto` without protoc, in two passes: first the messages, then the services, so that
+//! their signatures can use [`Encoded`] for messages that are sent to many peers.
 //!
 //! [`Encoded`]: crate::encoded::Encoded
 
@@ -12,7 +12,7 @@ const FILES: [&str; 4] =
 /// The messages that are encoded once and sent to many peers.
 const SHARED: [&str; 2] = ["FeedAnswer", "FromNode"];
 
-#[expect(clippy::disallowed_methods, reason = "cargo tells a build script where to write in the environment")]
+#[expect(clippy::disallowed_methods, reason = "cargo passes OUT_DIR in the environment")]
 fn out_dir(name: &str) -> Result<PathBuf, Box<dyn error::Error>> {
     let dir = PathBuf::from(env::var("OUT_DIR")?).join(name);
     fs::create_dir_all(&dir)?;

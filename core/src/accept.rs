@@ -11,7 +11,7 @@ mod tests;
 
 use crate::query::Query;
 use crate::status::Status;
-use clause::{Clause, clauses};
+use clause::clauses;
 
 /// Size in bytes above which a response body is compressed, if the client accepts gzip.
 pub const GZIP_ABOVE_BYTES: usize = 131_072;

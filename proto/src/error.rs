@@ -1,5 +1,5 @@
 //! Protocol violations, which are always the sender's fault. A read that a node cannot serve is not an error
-//! of this kind but a regular message, `Unanswered`.
+//! of this kind but a regular message, `ShardReadError`.
 
 use tonic::Status;
 
@@ -16,7 +16,7 @@ pub enum ProtocolError {
     #[error("undecodable message")]
     Undecodable(#[from] prost::DecodeError),
     /// The peers have no protocol version in common.
-    #[error("the peer speaks protocols {oldest} to {newest}, this process none of them")]
+    #[error("no common protocol version: the peer supports versions {oldest} to {newest}")]
     Version {
         /// The peer's oldest version.
         oldest: u32,

@@ -27,7 +27,7 @@ pub struct ComparisonReport {
 
 /// A `Count` that also requests a checksum.
 pub fn checksum_request(count: wire::Count) -> Request<wire::Count> {
-    flagged(count, CHECKSUM)
+    request_with_flag(count, CHECKSUM)
 }
 
 /// Whether a `Count` requests a checksum.
@@ -47,7 +47,7 @@ pub fn checksum_of(response: &Response<wire::CountAnswer>) -> Option<Checksum> {
 
 /// A `Prove` that requests a comparison of the whole mirror with upstream.
 pub fn comparison_request(prove: wire::Prove) -> Request<wire::Prove> {
-    flagged(prove, COMPARE)
+    request_with_flag(prove, COMPARE)
 }
 
 /// Whether a `Prove` requests a comparison.
@@ -69,7 +69,7 @@ pub fn comparison_of(response: &Response<wire::Proof>) -> Option<ComparisonRepor
     })
 }
 
-fn flagged<T>(message: T, key: &'static str) -> Request<T> {
+fn request_with_flag<T>(message: T, key: &'static str) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert(key, MetadataValue::from_static("1"));
     request

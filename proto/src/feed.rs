@@ -16,7 +16,7 @@ pub use prove::{Entry, Proof, Prove};
 use crate::error::ProtocolError;
 use crate::hello::{Protocol, ProtocolRange};
 use crate::parts::{
-    Interval, MirrorRange, all, mirror, object, objects, required, slots, statement, wire_objects,
+    Interval, MirrorRange, convert_all, mirror, object, objects, required, slots, statement, wire_objects,
 };
 use crate::wire;
 
@@ -126,14 +126,14 @@ impl FeedResponse {
 
     /// Validates a message against the mirror's schema. The first message, `Subscribed`, has no objects, so a
     /// bare schema is enough for it.
-    pub fn read(answer: wire::FeedAnswer, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
+    pub fn read(response: wire::FeedAnswer, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
         use wire::feed_answer::Message;
-        Ok(match required(answer.message, "feed_answer.message")? {
+        Ok(match required(response.message, "feed_answer.message")? {
             Message::Subscribed(subscribed) => Self::Subscribed(subscribed.try_into()?),
-            Message::Statement(said) => {
-                let range = MirrorRange { mirror: mirror(said.mirror)?, slots: slots(said.slots)? };
-                let interval = Interval { source: said.source, after: said.after, to: said.to };
-                let events = all(said.events, |event| change(event, schema))?;
+            Message::Statement(encoded) => {
+                let range = MirrorRange { mirror: mirror(encoded.mirror)?, slots: slots(encoded.slots)? };
+                let interval = Interval { source: encoded.source, after: encoded.after, to: encoded.to };
+                let events = convert_all(encoded.events, |event| change(event, schema))?;
                 Self::Statement { range, statement: statement(&interval, events)? }
             }
             Message::List(chunk) => Self::List {
@@ -154,9 +154,9 @@ impl FeedResponse {
 }
 
 impl From<&FeedResponse> for wire::FeedAnswer {
-    fn from(answer: &FeedResponse) -> Self {
+    fn from(response: &FeedResponse) -> Self {
         use wire::feed_answer::Message;
-        let message = match answer {
+        let message = match response {
             FeedResponse::Subscribed(subscribed) => Message::Subscribed(subscribed.into()),
             FeedResponse::Statement { range: MirrorRange { mirror, slots }, statement } => {
                 Message::Statement(wire::FeedStatement {
@@ -229,7 +229,7 @@ impl TryFrom<wire::Subscribed> for Subscribed {
 
     fn try_from(subscribed: wire::Subscribed) -> Result<Self, ProtocolError> {
         Ok(Self {
-            protocol: ProtocolRange::OURS.chosen(subscribed.protocol)?,
+            protocol: ProtocolRange::OURS.validate_choice(subscribed.protocol)?,
             source: SourceId(subscribed.source),
             at: ResourceVersion::new(subscribed.at),
             spec: required(subscribed.spec, "spec")?.try_into()?,

@@ -53,7 +53,7 @@ impl ProtocolRange {
     }
 
     /// Validates the version that a peer has chosen from this range.
-    pub(crate) fn chosen(self, number: u32) -> Result<Protocol, ProtocolError> {
+    pub(crate) fn validate_choice(self, number: u32) -> Result<Protocol, ProtocolError> {
         match Self::new(number, number) {
             Some(theirs) => self.agree(theirs),
             None => Err(ProtocolError::Missing("protocol")),
@@ -75,7 +75,7 @@ impl TryFrom<wire::Hello> for ProtocolRange {
 }
 
 /// Validates the `Hello` of a request whose response is the same in every version.
-pub(crate) fn greeted(hello: Option<wire::Hello>) -> Result<Protocol, ProtocolError> {
+pub(crate) fn check_hello(hello: Option<wire::Hello>) -> Result<Protocol, ProtocolError> {
     let theirs = hello.ok_or(ProtocolError::Missing("hello"))?;
     ProtocolRange::OURS.agree(theirs.try_into()?)
 }
@@ -84,19 +84,19 @@ pub(crate) fn greeted(hello: Option<wire::Hello>) -> Result<Protocol, ProtocolEr
 mod tests {
     use super::*;
 
-    fn spoken(oldest: u32, newest: u32) -> ProtocolRange {
+    fn range(oldest: u32, newest: u32) -> ProtocolRange {
         ProtocolRange::new(oldest, newest).unwrap()
     }
 
     #[test]
     fn peers_agree_on_the_newest_common_version() {
         for (ours, theirs, agreed) in [
-            (spoken(1, 1), spoken(1, 1), Ok(1)),
-            (spoken(1, 1), spoken(1, 3), Ok(1)),
-            (spoken(2, 4), spoken(1, 3), Ok(3)),
-            (spoken(2, 4), spoken(4, 9), Ok(4)),
-            (spoken(2, 4), spoken(1, 1), Err(ProtocolError::Version { oldest: 1, newest: 1 })),
-            (spoken(1, 2), spoken(3, 4), Err(ProtocolError::Version { oldest: 3, newest: 4 })),
+            (range(1, 1), range(1, 1), Ok(1)),
+            (range(1, 1), range(1, 3), Ok(1)),
+            (range(2, 4), range(1, 3), Ok(3)),
+            (range(2, 4), range(4, 9), Ok(4)),
+            (range(2, 4), range(1, 1), Err(ProtocolError::Version { oldest: 1, newest: 1 })),
+            (range(1, 2), range(3, 4), Err(ProtocolError::Version { oldest: 3, newest: 4 })),
         ] {
             assert_eq!(ours.agree(theirs).map(Protocol::number), agreed, "{ours:?} {theirs:?}");
             assert_eq!(theirs.agree(ours).is_ok(), agreed.is_ok(), "both peers reach the same result");
@@ -109,18 +109,18 @@ mod tests {
             let hello = wire::Hello { oldest, newest };
             assert_eq!(ProtocolRange::try_from(hello), Err(ProtocolError::Invalid("hello")));
         }
-        assert_eq!(greeted(None), Err(ProtocolError::Missing("hello")));
-        assert_eq!(greeted(Some(wire::Hello { oldest: 1, newest: 9 })), Ok(Protocol::V1));
+        assert_eq!(check_hello(None), Err(ProtocolError::Missing("hello")));
+        assert_eq!(check_hello(Some(wire::Hello { oldest: 1, newest: 9 })), Ok(Protocol::V1));
         assert!(matches!(
-            greeted(Some(wire::Hello { oldest: 2, newest: 9 })),
+            check_hello(Some(wire::Hello { oldest: 2, newest: 9 })),
             Err(ProtocolError::Version { .. })
         ));
     }
 
     #[test]
     fn a_version_outside_the_range_is_rejected() {
-        assert_eq!(ProtocolRange::OURS.chosen(1), Ok(Protocol::V1));
-        assert_eq!(ProtocolRange::OURS.chosen(0), Err(ProtocolError::Missing("protocol")));
-        assert!(matches!(ProtocolRange::OURS.chosen(2), Err(ProtocolError::Version { .. })));
+        assert_eq!(ProtocolRange::OURS.validate_choice(1), Ok(Protocol::V1));
+        assert_eq!(ProtocolRange::OURS.validate_choice(0), Err(ProtocolError::Missing("protocol")));
+        assert!(matches!(ProtocolRange::OURS.validate_choice(2), Err(ProtocolError::Version { .. })));
     }
 }

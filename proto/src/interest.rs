@@ -11,7 +11,7 @@ use weir_core::selector::{FieldTable, FieldTarget, FieldTerm, LabelSelector};
 use weir_core::shard_selector::ShardSelector;
 
 use crate::error::ProtocolError;
-use crate::parts::{all, required};
+use crate::parts::{convert_all, required};
 use crate::wire;
 
 /// An interest that is not bound to a field table.
@@ -79,7 +79,7 @@ impl NamedInterest {
     /// Resolves the field paths against a mirror's field table.
     pub fn resolve(self, table: &FieldTable) -> Result<Interest, ProtocolError> {
         let Self { scope, labels, fields, shard } = self;
-        let fields = all(fields, |term| term.resolve(table))?;
+        let fields = convert_all(fields, |term| term.resolve(table))?;
         Ok(Interest::new(scope, labels, fields, shard))
     }
 }
@@ -105,7 +105,7 @@ impl TryFrom<wire::Interest> for NamedInterest {
         Ok(Self {
             scope: scope.unwrap_or_default().try_into()?,
             labels: LabelSelector::parse(&labels).map_err(|_| ProtocolError::Invalid("interest.labels"))?,
-            fields: all(fields, NamedTerm::try_from)?,
+            fields: convert_all(fields, NamedTerm::try_from)?,
             shard: shard.map_err(|_| ProtocolError::Invalid("interest.shard"))?,
         })
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use weir_core::{History, MirrorId, ResourceVersion};
 
 use crate::error::ProtocolError;
-use crate::hello::{ProtocolRange, greeted};
-use crate::parts::{all, mirror};
+use crate::hello::{ProtocolRange, check_hello};
+use crate::parts::{convert_all, mirror};
 use crate::wire;
 pub use crate::wire::FeedPhase;
 
@@ -45,7 +45,7 @@ impl TryFrom<wire::ReportRequest> for ReportRequest {
     type Error = ProtocolError;
 
     fn try_from(request: wire::ReportRequest) -> Result<Self, ProtocolError> {
-        greeted(request.hello)?;
+        check_hello(request.hello)?;
         Ok(Self)
     }
 }
@@ -81,7 +81,7 @@ impl TryFrom<wire::FeedReports> for FeedReports {
             };
             Ok((mirror(feed.mirror)?, report))
         };
-        all(reports.feeds, read).map(Self)
+        convert_all(reports.feeds, read).map(Self)
     }
 }
 

@@ -53,7 +53,8 @@ impl TryFrom<wire::MirrorSpec> for MirrorSpec {
             SchemaError::Paths(_) => ProtocolError::Invalid("spec.json_paths"),
             SchemaError::NoProtobuf => ProtocolError::Invalid("spec.encoding"),
         })?;
-        let (kind, schema) = (text(&kind, "spec.kind")?, Arc::new(schema));
+        let kind = text(&kind, "spec.kind")?;
+        let schema = Arc::new(schema);
         Ok(Self { id, kind, is_namespaced, form, schema })
     }
 }

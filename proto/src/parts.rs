@@ -37,7 +37,7 @@ pub(crate) fn required<T>(value: Option<T>, field: &'static str) -> Result<T, Pr
 }
 
 /// Converts a repeated field, failing on the first invalid element.
-pub(crate) fn all<W, T>(
+pub(crate) fn convert_all<W, T>(
     values: Vec<W>,
     read: impl FnMut(W) -> Result<T, ProtocolError>,
 ) -> Result<Vec<T>, ProtocolError> {
@@ -56,10 +56,10 @@ pub(crate) fn key(value: &str, field: &'static str) -> Result<ObjectKey, Protoco
 }
 
 pub(crate) fn keys(values: Vec<String>, field: &'static str) -> Result<Vec<ObjectKey>, ProtocolError> {
-    all(values, |value| key(&value, field))
+    convert_all(values, |value| key(&value, field))
 }
 
-pub(crate) fn key_texts(keys: &[ObjectKey]) -> Vec<String> {
+pub(crate) fn key_strings(keys: &[ObjectKey]) -> Vec<String> {
     keys.iter().map(ObjectKey::to_string).collect()
 }
 
@@ -198,7 +198,7 @@ pub(crate) fn objects(
     objects: Vec<wire::Object>,
     schema: &ObjectSchema,
 ) -> Result<Vec<Arc<Object>>, ProtocolError> {
-    all(objects, |one| object(Some(one), schema))
+    convert_all(objects, |one| object(Some(one), schema))
 }
 
 pub(crate) fn wire_objects(objects: &[Arc<Object>]) -> Vec<wire::Object> {
@@ -210,7 +210,8 @@ pub(crate) fn statement<E: Event>(
     interval: &Interval,
     events: Vec<E>,
 ) -> Result<Statement<E>, ProtocolError> {
-    let (after, to) = (ResourceVersion::new(interval.after), ResourceVersion::new(interval.to));
+    let after = ResourceVersion::new(interval.after);
+    let to = ResourceVersion::new(interval.to);
     Statement::new(SourceId(interval.source), after, to, events)
         .map_err(|_| ProtocolError::Invalid("statement.events"))
 }
@@ -251,15 +252,16 @@ impl TryFrom<wire::Window> for Window {
         if window.floor > window.to {
             return Err(ProtocolError::Invalid("window.to"));
         }
-        let (floor, frontier) = (ResourceVersion::new(window.floor), ResourceVersion::new(window.to));
+        let floor = ResourceVersion::new(window.floor);
+        let frontier = ResourceVersion::new(window.to);
         Ok(Self { floor, frontier })
     }
 }
 
 impl From<&ShardReadError> for wire::Unanswered {
-    fn from(unanswered: &ShardReadError) -> Self {
+    fn from(error: &ShardReadError) -> Self {
         use wire::unanswered::Why;
-        let why = match unanswered {
+        let why = match error {
             ShardReadError::TooOld { floor } => Why::TooOld(floor.get()),
             ShardReadError::NotReached { frontier } => Why::NotReached(frontier.get()),
             ShardReadError::NotMine => Why::NotMine(wire::Nothing {}),
@@ -272,9 +274,9 @@ impl From<&ShardReadError> for wire::Unanswered {
 impl TryFrom<wire::Unanswered> for ShardReadError {
     type Error = ProtocolError;
 
-    fn try_from(unanswered: wire::Unanswered) -> Result<Self, ProtocolError> {
+    fn try_from(error: wire::Unanswered) -> Result<Self, ProtocolError> {
         use wire::unanswered::Why;
-        Ok(match required(unanswered.why, "unanswered.why")? {
+        Ok(match required(error.why, "unanswered.why")? {
             Why::TooOld(floor) => Self::TooOld { floor: ResourceVersion::new(floor) },
             Why::NotReached(frontier) => Self::NotReached { frontier: ResourceVersion::new(frontier) },
             Why::NotMine(wire::Nothing {}) => Self::NotMine,

@@ -1,11 +1,7 @@
 //! Messages, clients and servers generated from `weir/v1/*.proto`. A field that the sender omitted is zero or
 //! `None` here, so these types are converted to their validated counterparts before use.
 
-#![expect(
-    missing_docs,
-    clippy::too_many_arguments,
-    reason = "generated; what the .proto files comment is documented"
-)]
+#![expect(missing_docs, reason = "generated code, documented only where the .proto files have comments")]
 
 include!(concat!(env!("OUT_DIR"), "/messages/weir.v1.rs"));
 

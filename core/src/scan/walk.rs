@@ -130,10 +130,10 @@ impl<'a, 'p> JsonScanner<'a, 'p> {
         let start = self.cursor.at();
         match first {
             b'{' if position.holds_objects() || node.is_some_and(PathNode::has_keys) => {
-                self.object(position, node)?
+                self.object(position, node)?;
             }
             b'[' if node.is_some_and(PathNode::has_indexes) => {
-                self.array(node.expect("the match guard checked the node"))?
+                self.array(node.expect("the match guard checked the node"))?;
             }
             b'"' => {
                 let quoted = self.cursor.string()?;

@@ -8,8 +8,8 @@ use weir_core::statement::SourceId;
 use weir_core::{History, MirrorId, ObjectKey, ResourceVersion};
 
 use crate::error::ProtocolError;
-use crate::hello::{ProtocolRange, greeted};
-use crate::parts::{all, key, mirror, required, text};
+use crate::hello::{ProtocolRange, check_hello};
+use crate::parts::{convert_all, key, mirror, required, text};
 use crate::wire;
 
 /// A request for a freshness proof.
@@ -101,7 +101,7 @@ impl TryFrom<wire::Prove> for Prove {
     type Error = ProtocolError;
 
     fn try_from(prove: wire::Prove) -> Result<Self, ProtocolError> {
-        greeted(prove.hello)?;
+        check_hello(prove.hello)?;
         Ok(Self {
             mirror: mirror(prove.mirror)?,
             scope: required(prove.scope, "scope")?.try_into()?,
@@ -131,7 +131,8 @@ impl From<&Proof> for wire::Proof {
                 })
                 .collect(),
         });
-        let (revision, asked_at) = (revision.get(), asked_at.get());
+        let revision = revision.get();
+        let asked_at = asked_at.get();
         Self { source: source.0, revision, asked_at, entries, can_tick: *can_tick }
     }
 }
@@ -148,7 +149,7 @@ impl TryFrom<wire::Proof> for Proof {
                 digest: entry.digest,
             })
         };
-        let entries = proof.entries.map(|entries| all(entries.entries, entry));
+        let entries = proof.entries.map(|entries| convert_all(entries.entries, entry));
         Ok(Self {
             source: SourceId(proof.source),
             revision: ResourceVersion::new(proof.revision),

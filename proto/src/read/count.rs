@@ -8,7 +8,7 @@ use weir_core::selector::FieldTable;
 use weir_core::{History, MirrorId, ResourceVersion};
 
 use crate::error::ProtocolError;
-use crate::hello::{ProtocolRange, greeted};
+use crate::hello::{ProtocolRange, check_hello};
 use crate::interest::NamedInterest;
 use crate::parts::{MirrorRange, mirror, required, slots};
 use crate::wire;
@@ -84,7 +84,7 @@ impl TryFrom<wire::Count> for Count {
     type Error = ProtocolError;
 
     fn try_from(count: wire::Count) -> Result<Self, ProtocolError> {
-        greeted(count.hello)?;
+        check_hello(count.hello)?;
         let scope = required(count.scope, "scope")?.try_into()?;
         Ok(Self {
             range: MirrorRange { mirror: mirror(count.mirror)?, slots: slots(count.slots)? },
@@ -94,20 +94,20 @@ impl TryFrom<wire::Count> for Count {
             },
             at: ResourceVersion::new(count.at),
             from: count.start.map(SnapshotStart::try_from).transpose()?,
-            at_most: count.at_most.map_or(usize::MAX, |most| usize::try_from(most).unwrap_or(usize::MAX)),
+            at_most: count.at_most.map_or(usize::MAX, |max| usize::try_from(max).unwrap_or(usize::MAX)),
             history: History::new(count.history),
         })
     }
 }
 
 impl From<&CountResponse> for wire::CountAnswer {
-    fn from(answer: &CountResponse) -> Self {
+    fn from(response: &CountResponse) -> Self {
         use wire::count_answer::Message;
-        let (message, list_bytes) = match answer {
+        let (message, list_bytes) = match response {
             CountResponse::Counted(ObjectCount { objects, list_bytes }) => {
                 (Message::Count(*objects as u64), *list_bytes)
             }
-            CountResponse::Unanswered(unanswered) => (Message::Unanswered(unanswered.into()), 0),
+            CountResponse::Unanswered(error) => (Message::Unanswered(error.into()), 0),
         };
         Self { message: Some(message), list_bytes }
     }
@@ -116,14 +116,14 @@ impl From<&CountResponse> for wire::CountAnswer {
 impl TryFrom<wire::CountAnswer> for CountResponse {
     type Error = ProtocolError;
 
-    fn try_from(answer: wire::CountAnswer) -> Result<Self, ProtocolError> {
+    fn try_from(response: wire::CountAnswer) -> Result<Self, ProtocolError> {
         use wire::count_answer::Message;
-        Ok(match required(answer.message, "count_answer.message")? {
+        Ok(match required(response.message, "count_answer.message")? {
             Message::Count(count) => {
                 let objects = usize::try_from(count).unwrap_or(usize::MAX);
-                Self::Counted(ObjectCount { objects, list_bytes: answer.list_bytes })
+                Self::Counted(ObjectCount { objects, list_bytes: response.list_bytes })
             }
-            Message::Unanswered(unanswered) => Self::Unanswered(unanswered.try_into()?),
+            Message::Unanswered(error) => Self::Unanswered(error.try_into()?),
         })
     }
 }

@@ -9,7 +9,7 @@ use weir_core::selector::FieldTable;
 use weir_core::{History, MirrorId, ResourceVersion};
 
 use crate::error::ProtocolError;
-use crate::hello::{ProtocolRange, greeted};
+use crate::hello::{ProtocolRange, check_hello};
 use crate::interest::{NamedInterest, interest};
 use crate::parts::{MirrorRange, key, mirror, objects, required, slots, wire_objects};
 use crate::wire;
@@ -88,7 +88,7 @@ impl TryFrom<wire::List> for List {
     type Error = ProtocolError;
 
     fn try_from(list: wire::List) -> Result<Self, ProtocolError> {
-        greeted(list.hello)?;
+        check_hello(list.hello)?;
         let max_objects = match list.max_objects {
             None => usize::MAX,
             Some(0) => return Err(ProtocolError::Invalid("max_objects")),
@@ -109,10 +109,10 @@ impl TryFrom<wire::List> for List {
 
 impl ListResponse {
     /// Validates a message against the mirror's schema.
-    pub fn read(answer: wire::ListAnswer, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
+    pub fn read(response: wire::ListAnswer, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
         use wire::list_answer::Message;
         use wire::snapshot_chunk::Rest;
-        Ok(match required(answer.message, "list_answer.message")? {
+        Ok(match required(response.message, "list_answer.message")? {
             Message::Chunk(wire::SnapshotChunk { objects: chunk, rest }) => {
                 let next = match required(rest, "chunk.rest")? {
                     Rest::Next(next) => Some(key(&next, "chunk.next")?),
@@ -120,22 +120,22 @@ impl ListResponse {
                 };
                 Self::Chunk(SnapshotChunk { objects: objects(chunk, schema)?, next })
             }
-            Message::Unanswered(unanswered) => Self::Unanswered(unanswered.try_into()?),
+            Message::Unanswered(error) => Self::Unanswered(error.try_into()?),
         })
     }
 }
 
 impl From<&ListResponse> for wire::ListAnswer {
-    fn from(answer: &ListResponse) -> Self {
+    fn from(response: &ListResponse) -> Self {
         use wire::list_answer::Message;
         use wire::snapshot_chunk::Rest;
-        let message = match answer {
+        let message = match response {
             ListResponse::Chunk(SnapshotChunk { objects, next }) => {
                 let end = Rest::End(wire::Nothing {});
                 let rest = next.as_ref().map_or(end, |next| Rest::Next(next.to_string()));
                 Message::Chunk(wire::SnapshotChunk { objects: wire_objects(objects), rest: Some(rest) })
             }
-            ListResponse::Unanswered(unanswered) => Message::Unanswered(unanswered.into()),
+            ListResponse::Unanswered(error) => Message::Unanswered(error.into()),
         };
         Self { message: Some(message) }
     }

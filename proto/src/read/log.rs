@@ -10,9 +10,11 @@ use weir_core::statement::Statement;
 use weir_core::{History, MirrorId, ResourceVersion};
 
 use crate::error::ProtocolError;
-use crate::hello::{ProtocolRange, greeted};
+use crate::hello::{ProtocolRange, check_hello};
 use crate::interest::{NamedInterest, interest};
-use crate::parts::{Interval, MirrorRange, all, event_kind, mirror, object, required, slots, statement};
+use crate::parts::{
+    Interval, MirrorRange, convert_all, event_kind, mirror, object, required, slots, statement,
+};
 use crate::wire;
 
 /// A request for the events of an interest in (after, to].
@@ -86,7 +88,7 @@ impl TryFrom<wire::Log> for Log {
     type Error = ProtocolError;
 
     fn try_from(log: wire::Log) -> Result<Self, ProtocolError> {
-        greeted(log.hello)?;
+        check_hello(log.hello)?;
         if log.after > log.to {
             return Err(ProtocolError::Invalid("to"));
         }
@@ -104,28 +106,29 @@ impl TryFrom<wire::Log> for Log {
 
 impl LogResponse {
     /// Validates a message against the mirror's schema.
-    pub fn read(answer: wire::LogAnswer, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
+    pub fn read(response: wire::LogAnswer, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
         use wire::log_answer::Message;
-        Ok(match required(answer.message, "log_answer.message")? {
-            Message::Statement(said) => {
-                let range = MirrorRange { mirror: mirror(said.mirror)?, slots: slots(said.slots)? };
-                let interval = Interval { source: said.source, after: said.after, to: said.to };
+        Ok(match required(response.message, "log_answer.message")? {
+            Message::Statement(encoded) => {
+                let range = MirrorRange { mirror: mirror(encoded.mirror)?, slots: slots(encoded.slots)? };
+                let interval = Interval { source: encoded.source, after: encoded.after, to: encoded.to };
                 let event = |event: wire::InterestEvent| {
-                    let (kind, object) = (event_kind(event.kind)?, object(event.object, schema)?);
+                    let kind = event_kind(event.kind)?;
+                    let object = object(event.object, schema)?;
                     Ok(InterestEvent { rv: object.rv(), kind, object })
                 };
-                let events = all(said.events, event)?;
+                let events = convert_all(encoded.events, event)?;
                 Self::Statement { range, statement: statement(&interval, events)? }
             }
-            Message::Unanswered(unanswered) => Self::Unanswered(unanswered.try_into()?),
+            Message::Unanswered(error) => Self::Unanswered(error.try_into()?),
         })
     }
 }
 
 impl From<&LogResponse> for wire::LogAnswer {
-    fn from(answer: &LogResponse) -> Self {
+    fn from(response: &LogResponse) -> Self {
         use wire::log_answer::Message;
-        let message = match answer {
+        let message = match response {
             LogResponse::Statement { range: MirrorRange { mirror, slots }, statement } => {
                 let event = |InterestEvent { rv: _, kind, object }: &InterestEvent| wire::InterestEvent {
                     kind: wire::EventKind::from(*kind).into(),
@@ -140,7 +143,7 @@ impl From<&LogResponse> for wire::LogAnswer {
                     events: statement.events().iter().map(event).collect(),
                 })
             }
-            LogResponse::Unanswered(unanswered) => Message::Unanswered(unanswered.into()),
+            LogResponse::Unanswered(error) => Message::Unanswered(error.into()),
         };
         Self { message: Some(message) }
     }

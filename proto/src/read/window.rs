@@ -7,8 +7,8 @@ use weir_core::window::Window;
 use weir_core::{History, MirrorId, SlotSet};
 
 use crate::error::ProtocolError;
-use crate::hello::{ProtocolRange, greeted};
-use crate::parts::{all, mirror, slots};
+use crate::hello::{ProtocolRange, check_hello};
+use crate::parts::{convert_all, mirror, slots};
 use crate::wire;
 
 /// A request for a node's windows of the given mirrors, or of all its mirrors if the list is empty.
@@ -54,15 +54,15 @@ impl TryFrom<wire::WindowRequest> for WindowRequest {
     type Error = ProtocolError;
 
     fn try_from(request: wire::WindowRequest) -> Result<Self, ProtocolError> {
-        greeted(request.hello)?;
-        Ok(Self(all(request.mirrors, MirrorId::try_from)?))
+        check_hello(request.hello)?;
+        Ok(Self(convert_all(request.mirrors, MirrorId::try_from)?))
     }
 }
 
 impl From<&Windows> for wire::Windows {
     fn from(Windows { slots, mirrors }: &Windows) -> Self {
-        let mirror = |of: &MirrorWindow| {
-            let MirrorWindow { mirror, source, window, history, writer } = of;
+        let mirror = |entry: &MirrorWindow| {
+            let MirrorWindow { mirror, source, window, history, writer } = entry;
             wire::MirrorWindow {
                 mirror: Some(mirror.into()),
                 source: source.0,
@@ -79,15 +79,15 @@ impl TryFrom<wire::Windows> for Windows {
     type Error = ProtocolError;
 
     fn try_from(windows: wire::Windows) -> Result<Self, ProtocolError> {
-        let of = |of: wire::MirrorWindow| {
+        let convert = |entry: wire::MirrorWindow| {
             Ok(MirrorWindow {
-                mirror: mirror(of.mirror)?,
-                source: SourceId(of.source),
-                window: of.window.map(Window::try_from).transpose()?,
-                history: History::new(of.history),
-                writer: of.writer.map(ContentRelease::from).unwrap_or_default(),
+                mirror: mirror(entry.mirror)?,
+                source: SourceId(entry.source),
+                window: entry.window.map(Window::try_from).transpose()?,
+                history: History::new(entry.history),
+                writer: entry.writer.map(ContentRelease::from).unwrap_or_default(),
             })
         };
-        Ok(Self { slots: slots(windows.slots)?, mirrors: all(windows.mirrors, of)? })
+        Ok(Self { slots: slots(windows.slots)?, mirrors: convert_all(windows.mirrors, convert)? })
     }
 }

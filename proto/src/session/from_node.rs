@@ -11,7 +11,7 @@ use weir_core::{History, MirrorId, ResourceVersion, SlotSet};
 use super::{MirrorNumber, edit};
 use crate::error::ProtocolError;
 use crate::hello::{Protocol, ProtocolRange};
-use crate::parts::{Interval, all, event_kind, mirror, object, required, slots, statement};
+use crate::parts::{Interval, convert_all, event_kind, mirror, object, required, slots, statement};
 use crate::wire;
 
 /// A message in the ordered stream from a shard node to a proxy.
@@ -86,7 +86,7 @@ impl FromNode {
         use wire::from_node::Message;
         Ok(match required(message.message, "from_node.message")? {
             Message::Welcome(welcome) => Self::Welcome {
-                protocol: ProtocolRange::OURS.chosen(welcome.protocol)?,
+                protocol: ProtocolRange::OURS.validate_choice(welcome.protocol)?,
                 slots: slots(welcome.slots)?,
             },
             Message::Attached(attached) => Self::Attached(Attached {
@@ -104,11 +104,11 @@ impl FromNode {
                 required(learned.facts, "facts")?.try_into()?,
             ),
             Message::Flush(flush) => {
-                let part = |said: wire::Said| {
-                    let mirror = MirrorNumber::read(said.mirror)?;
-                    Ok((mirror, FlushEntry::read(required(said.what, "said.what")?, schema)?))
+                let part = |entry: wire::Said| {
+                    let mirror = MirrorNumber::read(entry.mirror)?;
+                    Ok((mirror, FlushEntry::read(required(entry.what, "said.what")?, schema)?))
                 };
-                Self::Flush(all(flush.said, part)?)
+                Self::Flush(convert_all(flush.said, part)?)
             }
         })
     }
@@ -139,7 +139,7 @@ impl From<&FromNode> for wire::FromNode {
             FromNode::Flush(parts) => Message::Flush(wire::Flush {
                 said: parts
                     .iter()
-                    .map(|(mirror, said)| wire::Said { mirror: mirror.get(), what: Some(said.into()) })
+                    .map(|(mirror, entry)| wire::Said { mirror: mirror.get(), what: Some(entry.into()) })
                     .collect(),
             }),
         };
@@ -150,11 +150,11 @@ impl From<&FromNode> for wire::FromNode {
 // === impl FlushEntry ===
 
 impl FlushEntry {
-    fn read(what: wire::said::What, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
+    fn read(entry: wire::said::What, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
         use wire::said::What;
         let at = ResourceVersion::new;
-        Ok(Self::Node(match what {
-            What::Statement(said) => NodeMessage::Said(deliveries(said, schema)?),
+        Ok(Self::Node(match entry {
+            What::Statement(statement) => NodeMessage::Said(deliveries(statement, schema)?),
             What::Live(live) => NodeMessage::Live { id: OpenId(live.id), at: at(live.at) },
             What::NotMine(id) => NodeMessage::NotMine(OpenId(id)),
             What::Left(left) => NodeMessage::Left { id: OpenId(left.id), at: at(left.at) },
@@ -176,8 +176,8 @@ impl FlushEntry {
 }
 
 impl From<&FlushEntry> for wire::said::What {
-    fn from(said: &FlushEntry) -> Self {
-        match said {
+    fn from(entry: &FlushEntry) -> Self {
+        match entry {
             FlushEntry::Node(NodeMessage::Said(statement)) => Self::Statement(statement.into()),
             FlushEntry::Node(NodeMessage::Live { id, at }) => {
                 Self::Live(wire::Live { id: id.0, at: at.get() })
@@ -227,27 +227,28 @@ impl From<&Delivery> for wire::Delivery {
 }
 
 fn deliveries(
-    said: wire::SessionStatement,
+    encoded: wire::SessionStatement,
     schema: &ObjectSchema,
 ) -> Result<Statement<Delivery>, ProtocolError> {
-    let interval = Interval { source: said.source, after: said.after, to: said.to };
-    statement(&interval, all(said.events, |event| delivery(event, schema))?)
+    let interval = Interval { source: encoded.source, after: encoded.after, to: encoded.to };
+    statement(&interval, convert_all(encoded.events, |event| delivery(event, schema))?)
 }
 
 /// Validates an event, which must carry exactly the objects that its tags need.
 fn delivery(delivery: wire::Delivery, schema: &ObjectSchema) -> Result<Delivery, ProtocolError> {
     let wire::Delivery { rv, present, gone, tags } = delivery;
-    let tags = all(tags, |tag| Ok((OpenId(tag.id), event_kind(tag.kind)?)))?;
+    let tags = convert_all(tags, |tag| Ok((OpenId(tag.id), event_kind(tag.kind)?)))?;
     if tags.is_empty() {
         return Err(ProtocolError::Missing("delivery.tags"));
     }
-    let is_seen_gone = tags.iter().any(|(_, kind)| *kind == EventKind::Deleted);
-    let is_seen_present = tags.iter().any(|(_, kind)| *kind != EventKind::Deleted);
-    if is_seen_present != present.is_some() || is_seen_gone != gone.is_some() {
+    let has_deleted_tag = tags.iter().any(|(_, kind)| *kind == EventKind::Deleted);
+    let has_other_tag = tags.iter().any(|(_, kind)| *kind != EventKind::Deleted);
+    if has_other_tag != present.is_some() || has_deleted_tag != gone.is_some() {
         return Err(ProtocolError::Invalid("delivery.tags"));
     }
-    let keep = |wire: Option<wire::Object>| wire.map(|wire| object(Some(wire), schema)).transpose();
-    let (present, gone) = (keep(present)?, keep(gone)?);
+    let parse = |wire: Option<wire::Object>| wire.map(|wire| object(Some(wire), schema)).transpose();
+    let present = parse(present)?;
+    let gone = parse(gone)?;
     if present.iter().chain(&gone).any(|object| object.rv().get() != rv) {
         return Err(ProtocolError::Invalid("delivery.rv"));
     }

@@ -12,7 +12,7 @@ use super::{MirrorNumber, Registration, Witness, edit};
 use crate::error::ProtocolError;
 use crate::hello::ProtocolRange;
 use crate::interest::{NamedInterest, interest};
-use crate::parts::{key_texts, keys, required, slots};
+use crate::parts::{key_strings, keys, required, slots};
 use crate::wire;
 
 /// A message in the ordered stream from a proxy to a shard node.
@@ -72,7 +72,7 @@ impl From<&ToNode> for wire::ToNode {
     fn from(message: &ToNode) -> Self {
         use wire::to_node::Message;
         let message = match message {
-            ToNode::Hello(spoken) => Message::Hello(spoken.hello()),
+            ToNode::Hello(range) => Message::Hello(range.hello()),
             ToNode::Attach(mirror) => Message::Attach(mirror.into()),
             ToNode::Detach(mirror) => Message::Detach(wire::Detach { mirror: mirror.get() }),
             ToNode::Open(open) => Message::Open(open.into()),
@@ -154,7 +154,7 @@ impl From<&Open> for wire::Open {
             slots: Some(slots.into()),
             credit: credit.0,
             witness: witness.as_ref().map(wire::Witness::from),
-            names: names.as_ref().map(|names| wire::NameSet { keys: key_texts(names) }),
+            names: names.as_ref().map(|names| wire::NameSet { keys: key_strings(names) }),
         }
     }
 }
@@ -198,8 +198,8 @@ impl From<&Names> for wire::Names {
             mirror: registration.mirror.get(),
             id: registration.id.0,
             edit: edit.get(),
-            added: key_texts(added),
-            removed: key_texts(removed),
+            added: key_strings(added),
+            removed: key_strings(removed),
         }
     }
 }

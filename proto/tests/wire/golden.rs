@@ -6,27 +6,27 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-use crate::kinds::Any;
+use crate::kinds::AnyMessage;
 use crate::samples::files;
 
-const RECORD: &str = "the top of golden.rs says how new messages are recorded";
+const RECORD: &str = "see the top of golden.rs for how to record new messages";
 
 fn golden() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden")
 }
 
 /// The golden messages: each one's file name and bytes.
-pub(crate) fn kept() -> Vec<(String, Vec<u8>)> {
-    let mut kept: Vec<_> = fs::read_dir(golden())
+pub(crate) fn golden_files() -> Vec<(String, Vec<u8>)> {
+    let mut golden_files: Vec<_> = fs::read_dir(golden())
         .unwrap()
         .map(|entry| {
             let entry = entry.unwrap();
             (entry.file_name().into_string().unwrap(), fs::read(entry.path()).unwrap())
         })
         .collect();
-    kept.sort();
-    assert!(!kept.is_empty(), "{RECORD}");
-    kept
+    golden_files.sort();
+    assert!(!golden_files.is_empty(), "{RECORD}");
+    golden_files
 }
 
 /// The message type of a golden file.
@@ -36,29 +36,30 @@ pub(crate) fn kind(name: &str) -> &str {
 
 #[test]
 fn samples_and_golden_files_correspond() {
-    let kept: BTreeSet<String> = kept().into_iter().map(|(name, _)| name).collect();
+    let golden_files: BTreeSet<String> = golden_files().into_iter().map(|(name, _)| name).collect();
     let samples: BTreeSet<String> = files().into_iter().map(|(name, _)| name).collect();
-    assert_eq!(kept, samples, "{RECORD}");
+    assert_eq!(golden_files, samples, "{RECORD}");
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "the switch for recording")]
+#[expect(clippy::disallowed_methods, reason = "WEIR_RECORD turns on recording")]
 fn a_message_has_the_bytes_that_it_always_had() {
     let records = env::var("WEIR_RECORD").is_ok();
     for (name, sample) in files() {
         if records {
             fs::write(golden().join(&name), sample.encode()).unwrap();
         }
-        let kept = fs::read(golden().join(&name)).unwrap();
-        assert_eq!(sample.encode(), kept, "{name}: older processes read these bytes");
+        let recorded = fs::read(golden().join(&name)).unwrap();
+        assert_eq!(sample.encode(), recorded, "{name}: older processes read these bytes");
     }
 }
 
 #[test]
 fn golden_bytes_decode_to_their_samples() {
     for (name, sample) in files() {
-        let kept = fs::read(golden().join(&name)).unwrap();
-        let read = Any::read(sample.kind(), &kept).unwrap_or_else(|error| panic!("{name}: {error}"));
+        let recorded = fs::read(golden().join(&name)).unwrap();
+        let read =
+            AnyMessage::read(sample.kind(), &recorded).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert_eq!(format!("{read:?}"), format!("{sample:?}"), "{name}");
     }
 }
@@ -75,7 +76,8 @@ fn fields_of_a_newer_process_are_ignored() {
     for (name, sample) in files() {
         for unknown in unknown {
             let bytes = [sample.encode(), unknown.to_vec()].concat();
-            let read = Any::read(sample.kind(), &bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
+            let read =
+                AnyMessage::read(sample.kind(), &bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
             assert_eq!(format!("{read:?}"), format!("{sample:?}"), "{name} with {unknown:?}");
         }
     }

@@ -9,7 +9,7 @@ use weir_proto::{ProtocolError, wire};
 
 /// A validated message of any type.
 #[derive(Clone, Debug)]
-pub(crate) enum Any {
+pub(crate) enum AnyMessage {
     Subscribe(Subscribe),
     FeedAnswer(FeedResponse),
     Prove(Prove),
@@ -44,7 +44,7 @@ pub(crate) const KINDS: [&str; 14] = [
     "Windows",
 ];
 
-impl Any {
+impl AnyMessage {
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Subscribe(_) => "Subscribe",
@@ -100,17 +100,18 @@ impl Any {
             "CountAnswer" => Self::CountAnswer(wire::CountAnswer::decode(bytes)?.try_into()?),
             "WindowRequest" => Self::WindowRequest(wire::WindowRequest::decode(bytes)?.try_into()?),
             "Windows" => Self::Windows(wire::Windows::decode(bytes)?.try_into()?),
-            other => panic!("no message is called {other}"),
+            other => panic!("unknown message type {other}"),
         })
     }
 }
 
 /// Decodes a message and returns whether it is valid. A valid one must survive a round trip.
 pub(crate) fn read(kind: &str, bytes: &[u8]) -> bool {
-    let Ok(taken) = Any::read(kind, bytes) else { return false };
-    let again = Any::read(kind, &taken.encode())
-        .unwrap_or_else(|error| panic!("{kind} was taken, but not when sent on: {error}: {bytes:02x?}"));
-    assert_eq!(format!("{again:?}"), format!("{taken:?}"), "{kind} {bytes:02x?}");
+    let Ok(accepted) = AnyMessage::read(kind, bytes) else { return false };
+    let reparsed = AnyMessage::read(kind, &accepted.encode()).unwrap_or_else(|error| {
+        panic!("{kind} was accepted, but not after re-encoding: {error}: {bytes:02x?}")
+    });
+    assert_eq!(format!("{reparsed:?}"), format!("{accepted:?}"), "{kind} {bytes:02x?}");
     true
 }
 

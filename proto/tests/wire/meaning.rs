@@ -21,29 +21,29 @@ fn find<T>(part: impl Fn(&[u8]) -> Option<T>) -> T {
 
 fn feed_statement() -> wire::FeedStatement {
     find(|bytes| match wire::FeedAnswer::decode(bytes).ok()?.message? {
-        wire::feed_answer::Message::Statement(said) if said.events.len() == 2 => Some(said),
+        wire::feed_answer::Message::Statement(encoded) if encoded.events.len() == 2 => Some(encoded),
         _ => None,
     })
 }
 
-fn read_feed(said: wire::FeedStatement) -> Result<FeedResponse, ProtocolError> {
-    let message = Some(wire::feed_answer::Message::Statement(said));
+fn read_feed(encoded: wire::FeedStatement) -> Result<FeedResponse, ProtocolError> {
+    let message = Some(wire::feed_answer::Message::Statement(encoded));
     FeedResponse::read(wire::FeedAnswer { message }, &ObjectSchema::bare())
 }
 
 #[test]
 fn a_statement_with_events_outside_its_interval_is_rejected() {
     assert!(read_feed(feed_statement()).is_ok());
-    let faults: [fn(&mut wire::FeedStatement); 4] = [
-        |said| said.events.reverse(),
-        |said| said.after = 11,
-        |said| said.to = 11,
-        |said| (said.events.clear(), said.after = 13).1,
+    let mutations: [fn(&mut wire::FeedStatement); 4] = [
+        |encoded| encoded.events.reverse(),
+        |encoded| encoded.after = 11,
+        |encoded| encoded.to = 11,
+        |encoded| (encoded.events.clear(), encoded.after = 13).1,
     ];
-    for (index, fault) in faults.into_iter().enumerate() {
-        let mut said = feed_statement();
-        fault(&mut said);
-        let error = read_feed(said).unwrap_err();
+    for (index, mutate) in mutations.into_iter().enumerate() {
+        let mut encoded = feed_statement();
+        mutate(&mut encoded);
+        let error = read_feed(encoded).unwrap_err();
         assert_eq!(error, ProtocolError::Invalid("statement.events"), "fault {index}");
     }
 }
@@ -51,9 +51,9 @@ fn a_statement_with_events_outside_its_interval_is_rejected() {
 #[test]
 fn key_and_rv_must_match_the_content() {
     let with = |change: fn(&mut wire::Object)| {
-        let mut said = feed_statement();
-        change(said.events[0].object.as_mut().unwrap());
-        read_feed(said).unwrap_err()
+        let mut encoded = feed_statement();
+        change(encoded.events[0].object.as_mut().unwrap());
+        read_feed(encoded).unwrap_err()
     };
     assert_eq!(with(|object| object.key = "default/other".into()), ProtocolError::Invalid("object.key"));
     assert_eq!(with(|object| object.rv = 12), ProtocolError::Invalid("object.rv"));
@@ -63,10 +63,12 @@ fn key_and_rv_must_match_the_content() {
 #[test]
 fn a_received_object_does_not_pin_the_message() {
     let content: bytes::Bytes = object("default", "web-0", 11).bytes().clone();
-    let mut said = feed_statement();
-    said.events.truncate(1);
-    said.events[0].object.as_mut().unwrap().content = content.clone();
-    let FeedResponse::Statement { statement, .. } = read_feed(said).unwrap() else { panic!("a statement") };
+    let mut encoded = feed_statement();
+    encoded.events.truncate(1);
+    encoded.events[0].object.as_mut().unwrap().content = content.clone();
+    let FeedResponse::Statement { statement, .. } = read_feed(encoded).unwrap() else {
+        panic!("a statement")
+    };
     let kept = statement.events()[0].object.bytes();
     assert_eq!(*kept, content);
     assert_ne!(kept.as_ptr(), content.as_ptr());
@@ -80,8 +82,8 @@ fn a_delivery_carries_exactly_the_objects_that_its_tags_need() {
     });
     let with = |change: fn(&mut wire::Delivery)| {
         let mut flush = message.clone();
-        let deliveries = flush.said.iter_mut().find_map(|said| match said.what.as_mut()? {
-            wire::said::What::Statement(said) if !said.events.is_empty() => Some(&mut said.events),
+        let deliveries = flush.said.iter_mut().find_map(|encoded| match encoded.what.as_mut()? {
+            wire::said::What::Statement(encoded) if !encoded.events.is_empty() => Some(&mut encoded.events),
             _ => None,
         });
         change(&mut deliveries.unwrap()[0]);
@@ -91,9 +93,9 @@ fn a_delivery_carries_exactly_the_objects_that_its_tags_need() {
     assert_eq!(with(|_| ()), Ok(()));
     assert_eq!(with(|delivery| delivery.gone = None), Err(ProtocolError::Invalid("delivery.tags")));
     assert_eq!(with(|delivery| delivery.present = None), Err(ProtocolError::Invalid("delivery.tags")));
-    let nobody: fn(&mut wire::Delivery) = |delivery| delivery.tags.retain(|tag| tag.id != 3);
+    let remove_deleted_tag: fn(&mut wire::Delivery) = |delivery| delivery.tags.retain(|tag| tag.id != 3);
     assert_eq!(
-        with(nobody),
+        with(remove_deleted_tag),
         Err(ProtocolError::Invalid("delivery.tags")),
         "a deleted object without a DELETED tag"
     );

@@ -20,21 +20,19 @@ use weir_proto::{MirrorRange, NamedInterest};
 
 use crate::samples::{gauges, object, pods, rv, spec_of};
 
-pub(crate) type Made<T> = BoxedStrategy<T>;
-
-pub(crate) fn version() -> Made<ResourceVersion> {
+pub(crate) fn version() -> BoxedStrategy<ResourceVersion> {
     prop_oneof![0u64..100, any::<u64>()].prop_map(ResourceVersion::new).boxed()
 }
 
-pub(crate) fn source() -> Made<SourceId> {
+pub(crate) fn source() -> BoxedStrategy<SourceId> {
     any::<u64>().prop_map(SourceId).boxed()
 }
 
-pub(crate) fn slots() -> Made<SlotSet> {
+pub(crate) fn slots() -> BoxedStrategy<SlotSet> {
     any::<[u8; 32]>().prop_map(|bits| SlotSet::from_bits(&bits)).boxed()
 }
 
-pub(crate) fn mirror() -> Made<MirrorId> {
+pub(crate) fn mirror() -> BoxedStrategy<MirrorId> {
     let encoding = proptest::sample::select(vec![
         MirrorEncoding::JSON,
         MirrorEncoding::PROTOBUF,
@@ -48,27 +46,27 @@ pub(crate) fn mirror() -> Made<MirrorId> {
         .boxed()
 }
 
-pub(crate) fn range() -> Made<MirrorRange> {
+pub(crate) fn range() -> BoxedStrategy<MirrorRange> {
     (mirror(), slots()).prop_map(|(mirror, slots)| MirrorRange { mirror, slots }).boxed()
 }
 
-pub(crate) fn key() -> Made<ObjectKey> {
+pub(crate) fn key() -> BoxedStrategy<ObjectKey> {
     ("[a-z]{0,5}", "[a-zA-Z0-9:.-]{1,9}")
         .prop_map(|(namespace, name)| ObjectKey::new(&namespace, &name))
         .boxed()
 }
 
-pub(crate) fn object_at(at: u64) -> Made<Arc<Object>> {
+pub(crate) fn object_at(at: u64) -> BoxedStrategy<Arc<Object>> {
     ("[a-z]{0,5}", "[a-z0-9:.-]{1,9}")
         .prop_map(move |(namespace, name)| object(&namespace, &name, at))
         .boxed()
 }
 
-pub(crate) fn objects() -> Made<Vec<Arc<Object>>> {
+pub(crate) fn objects() -> BoxedStrategy<Vec<Arc<Object>>> {
     vec(any::<u64>().prop_flat_map(object_at), 0..4).boxed()
 }
 
-pub(crate) fn scope() -> Made<Scope> {
+pub(crate) fn scope() -> BoxedStrategy<Scope> {
     (option::of("[a-z]{1,5}"), option::of("[a-z.]{1,5}"))
         .prop_map(|(namespace, name)| Scope {
             namespace: namespace.map(Arc::from),
@@ -78,7 +76,7 @@ pub(crate) fn scope() -> Made<Scope> {
 }
 
 /// An interest over the fields of pods.
-pub(crate) fn interest() -> Made<NamedInterest> {
+pub(crate) fn interest() -> BoxedStrategy<NamedInterest> {
     let spec = spec_of(pods(), None);
     let count = spec.schema.table().fields().len();
     let target = prop_oneof![
@@ -103,7 +101,8 @@ pub(crate) fn interest() -> Made<NamedInterest> {
     (scope(), labels, vec(term, 0..4), shard)
         .prop_map(move |(scope, labels, fields, shard)| {
             let labels = LabelSelector::parse(labels).unwrap();
-            let (interest, table) = (Interest::new(scope, labels, fields, shard), spec.schema.table());
+            let interest = Interest::new(scope, labels, fields, shard);
+            let table = spec.schema.table();
             let named = NamedInterest::of(&interest, table).unwrap();
             assert_eq!(named.clone().resolve(table).unwrap(), interest);
             named
@@ -113,11 +112,12 @@ pub(crate) fn interest() -> Made<NamedInterest> {
 
 /// A valid statement, with events made by `event` at increasing revisions within its interval.
 pub(crate) fn statement<E: Event + Clone + std::fmt::Debug + 'static>(
-    event: impl Fn(u64) -> Made<E> + Clone + 'static,
-) -> Made<Statement<E>> {
+    event: impl Fn(u64) -> BoxedStrategy<E> + Clone + 'static,
+) -> BoxedStrategy<Statement<E>> {
     (btree_set(2u64..1 << 40, 0..5), source(), 0u64..50)
         .prop_flat_map(move |(at, source, beyond)| {
-            let (after, to) = (at.first().map_or(1, |first| first - 1), at.last().unwrap_or(&1) + beyond);
+            let after = at.first().map_or(1, |first| first - 1);
+            let to = at.last().unwrap_or(&1) + beyond;
             at.into_iter()
                 .map(event.clone())
                 .collect::<Vec<_>>()
@@ -126,22 +126,22 @@ pub(crate) fn statement<E: Event + Clone + std::fmt::Debug + 'static>(
         .boxed()
 }
 
-pub(crate) fn event_kind() -> Made<EventKind> {
+pub(crate) fn event_kind() -> BoxedStrategy<EventKind> {
     prop_oneof![Just(EventKind::Added), Just(EventKind::Modified), Just(EventKind::Deleted)].boxed()
 }
 
-pub(crate) fn change(at: u64) -> Made<Change> {
+pub(crate) fn change(at: u64) -> BoxedStrategy<Change> {
     let kind = prop_oneof![Just(ChangeKind::Put), Just(ChangeKind::Delete)];
     (kind, object_at(at)).prop_map(move |(kind, object)| Change { rv: rv(at), kind, object }).boxed()
 }
 
-pub(crate) fn interest_event(at: u64) -> Made<InterestEvent> {
+pub(crate) fn interest_event(at: u64) -> BoxedStrategy<InterestEvent> {
     (event_kind(), object_at(at))
         .prop_map(move |(kind, object)| InterestEvent { rv: rv(at), kind, object })
         .boxed()
 }
 
-pub(crate) fn delivery(at: u64) -> Made<Delivery> {
+pub(crate) fn delivery(at: u64) -> BoxedStrategy<Delivery> {
     let tags = vec((any::<u64>().prop_map(OpenId), event_kind()), 1..4);
     (tags, object_at(at), object_at(at))
         .prop_map(move |(tags, present, gone)| {
@@ -153,7 +153,7 @@ pub(crate) fn delivery(at: u64) -> Made<Delivery> {
         .boxed()
 }
 
-pub(crate) fn spec() -> Made<MirrorSpec> {
+pub(crate) fn spec() -> BoxedStrategy<MirrorSpec> {
     prop_oneof![
         Just(spec_of(pods(), None)),
         (any::<bool>(), vec("[.]spec[.][a-z]{1,6}", 0..4)).prop_map(|(is_namespaced, json_paths)| {
@@ -163,7 +163,7 @@ pub(crate) fn spec() -> Made<MirrorSpec> {
     .boxed()
 }
 
-pub(crate) fn facts() -> Made<MirrorFacts> {
+pub(crate) fn facts() -> BoxedStrategy<MirrorFacts> {
     ("[A-Z]{1,9}List", vec(".{0,9}", 0..3), any::<bool>(), spec())
         .prop_map(|(list_kind, warnings, lists_say_more, spec)| MirrorFacts {
             list_kind: list_kind.into(),
@@ -174,7 +174,7 @@ pub(crate) fn facts() -> Made<MirrorFacts> {
         .boxed()
 }
 
-pub(crate) fn unanswered() -> Made<ShardReadError> {
+pub(crate) fn read_error() -> BoxedStrategy<ShardReadError> {
     prop_oneof![
         version().prop_map(|floor| ShardReadError::TooOld { floor }),
         version().prop_map(|frontier| ShardReadError::NotReached { frontier }),

@@ -8,7 +8,7 @@ use protox::Compiler;
 use protox::prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, FileDescriptor, Kind, Value};
 use weir_proto::ProtocolError;
 
-use crate::kinds::Any;
+use crate::kinds::AnyMessage;
 use crate::samples::files;
 
 /// The files, with their comments.
@@ -19,7 +19,7 @@ fn pool() -> DescriptorPool {
     DescriptorPool::from_file_descriptor_set(compiler.file_descriptor_set()).unwrap()
 }
 
-fn says_required(file: &FileDescriptor, path: &[i32]) -> bool {
+fn is_marked_required(file: &FileDescriptor, path: &[i32]) -> bool {
     let info = file.file_descriptor_proto().source_code_info.as_ref().unwrap();
     let comments = info.location.iter().filter(|location| location.path == path);
     comments.filter_map(|location| location.leading_comments.as_deref()).any(|text| text.contains("Required"))
@@ -28,8 +28,8 @@ fn says_required(file: &FileDescriptor, path: &[i32]) -> bool {
 fn is_required(field: &FieldDescriptor) -> bool {
     let file = field.parent_file();
     match field.containing_oneof() {
-        Some(oneof) if !oneof.is_synthetic() => says_required(&file, oneof.path()),
-        Some(_) | None => says_required(&file, field.path()),
+        Some(oneof) if !oneof.is_synthetic() => is_marked_required(&file, oneof.path()),
+        Some(_) | None => is_marked_required(&file, field.path()),
     }
 }
 
@@ -78,7 +78,7 @@ fn without(message: &DynamicMessage) -> Vec<(String, DynamicMessage)> {
     all
 }
 
-fn dynamic(pool: &DescriptorPool, sample: &Any) -> DynamicMessage {
+fn dynamic(pool: &DescriptorPool, sample: &AnyMessage) -> DynamicMessage {
     let descriptor = pool.get_message_by_name(&format!("weir.v1.{}", sample.kind())).unwrap();
     DynamicMessage::decode(descriptor, &*sample.encode()).unwrap()
 }
@@ -90,7 +90,7 @@ fn a_message_without_a_required_field_is_rejected() {
     for (file, sample) in files() {
         for (field, lacking) in without(&dynamic(&pool, &sample)) {
             let bytes = lacking.encode_to_vec();
-            let read = Any::read(sample.kind(), &bytes);
+            let read = AnyMessage::read(sample.kind(), &bytes);
             assert!(
                 matches!(read, Err(ProtocolError::Missing(_) | ProtocolError::Invalid(_))),
                 "{file} without {field}: {read:?}"
@@ -106,18 +106,18 @@ fn a_message_without_a_required_field_is_rejected() {
 
 #[test]
 fn every_field_occurs_in_a_sample() {
-    fn note(message: &DynamicMessage, seen: &mut BTreeSet<String>) {
+    fn collect_fields(message: &DynamicMessage, seen: &mut BTreeSet<String>) {
         for (field, value) in message.fields() {
             seen.insert(field.full_name().to_owned());
             for part in parts(value) {
-                note(part, seen);
+                collect_fields(part, seen);
             }
         }
     }
     let pool = pool();
     let mut seen = BTreeSet::new();
     for (_, sample) in files() {
-        note(&dynamic(&pool, &sample), &mut seen);
+        collect_fields(&dynamic(&pool, &sample), &mut seen);
     }
     let fields = pool.all_messages().flat_map(|message| message.fields().collect::<Vec<_>>());
     let fields: BTreeSet<String> = fields.map(|field| field.full_name().to_owned()).collect();
@@ -150,10 +150,10 @@ fn with_values(message: &DynamicMessage) -> Vec<(i32, DynamicMessage)> {
 #[test]
 fn known_enum_values_are_accepted_and_unknown_ones_rejected() {
     let pool = pool();
-    let mut taken = 0;
+    let mut accepted = 0;
     for (file, sample) in files() {
         for (number, changed) in with_values(&dynamic(&pool, &sample)) {
-            let read = Any::read(sample.kind(), &changed.encode_to_vec());
+            let read = AnyMessage::read(sample.kind(), &changed.encode_to_vec());
             // Whole custom resources have no protobuf encoding.
             let is_unencoded = matches!(read, Err(ProtocolError::Invalid("spec.encoding"))) && number == 2;
             assert_eq!(
@@ -161,8 +161,8 @@ fn known_enum_values_are_accepted_and_unknown_ones_rejected() {
                 (1..77).contains(&number),
                 "{file} with {number}: {read:?}"
             );
-            taken += usize::from(read.is_ok());
+            accepted += usize::from(read.is_ok());
         }
     }
-    assert!(taken >= 7, "only {taken} values were tried");
+    assert!(accepted >= 7, "only {accepted} values were tried");
 }

@@ -21,23 +21,23 @@ use weir_proto::session::{
 };
 use weir_proto::{Protocol, ProtocolRange};
 
-use crate::kinds::Any;
+use crate::kinds::AnyMessage;
 use crate::parts::{
-    Made, change, delivery, facts, interest, interest_event, key, mirror, objects, range, scope, slots,
-    source, spec, statement, unanswered, version,
+    change, delivery, facts, interest, interest_event, key, mirror, objects, range, read_error, scope, slots,
+    source, spec, statement, version,
 };
 
-fn history() -> Made<History> {
+fn history() -> BoxedStrategy<History> {
     any::<u32>().prop_map(|number| History::new(number.into())).boxed()
 }
 
-fn writer() -> Made<ContentRelease> {
+fn writer() -> BoxedStrategy<ContentRelease> {
     let release = any::<u64>()
         .prop_map(|number| Release::new(number).map_or(ContentRelease::Unknown, ContentRelease::Release));
     prop_oneof![release, Just(ContentRelease::Others)].boxed()
 }
 
-fn written() -> Made<ReleaseAnnouncement> {
+fn written() -> BoxedStrategy<ReleaseAnnouncement> {
     let imprint = (version(), vec(any::<u64>(), 256))
         .prop_map(|(at, sums)| MirrorDigest::of_sums(at, sums.into_boxed_slice().try_into().unwrap()));
     (1u64.., option::of(imprint))
@@ -48,9 +48,9 @@ fn written() -> Made<ReleaseAnnouncement> {
         .boxed()
 }
 
-fn feed_answer() -> Made<FeedResponse> {
-    let subscribed = (source(), version(), spec(), option::of(facts()), history()).prop_map(|said| {
-        let (source, at, spec, facts, history) = said;
+fn feed_response() -> BoxedStrategy<FeedResponse> {
+    let subscribed = (source(), version(), spec(), option::of(facts()), history()).prop_map(|message| {
+        let (source, at, spec, facts, history) = message;
         FeedResponse::Subscribed(Subscribed { protocol: Protocol::V1, source, at, spec, facts, history })
     });
     let chunk =
@@ -69,7 +69,7 @@ fn feed_answer() -> Made<FeedResponse> {
     .boxed()
 }
 
-fn feed() -> Made<Any> {
+fn feed() -> BoxedStrategy<AnyMessage> {
     let spoken = (1u32.., 0u32..3)
         .prop_map(|(oldest, more)| ProtocolRange::new(oldest, oldest.saturating_add(more)).unwrap());
     let subscribe = (spoken, range(), option::of(version()), history(), option::of(writer())).prop_map(
@@ -99,27 +99,27 @@ fn feed() -> Made<Any> {
         },
     );
     prop_oneof![
-        subscribe.prop_map(Any::Subscribe),
-        feed_answer().prop_map(Any::FeedAnswer),
-        prove.prop_map(Any::Prove),
-        proof.prop_map(Any::Proof)
+        subscribe.prop_map(AnyMessage::Subscribe),
+        feed_response().prop_map(AnyMessage::FeedAnswer),
+        prove.prop_map(AnyMessage::Prove),
+        proof.prop_map(AnyMessage::Proof)
     ]
     .boxed()
 }
 
-fn number() -> Made<MirrorNumber> {
+fn number() -> BoxedStrategy<MirrorNumber> {
     (1u32..).prop_map(|number| MirrorNumber::new(number).unwrap()).boxed()
 }
 
-fn registration() -> Made<Registration> {
+fn registration() -> BoxedStrategy<Registration> {
     (number(), any::<u64>()).prop_map(|(mirror, id)| Registration { mirror, id: OpenId(id) }).boxed()
 }
 
-fn edit() -> Made<NamesEdit> {
+fn edit() -> BoxedStrategy<NamesEdit> {
     (0usize..4).prop_map(|times| (0..times).fold(NamesEdit::FIRST, |edit, _| edit.next())).boxed()
 }
 
-fn open() -> Made<Open> {
+fn open() -> BoxedStrategy<Open> {
     let witness = (version(), "[a-z0-9-]{1,9}", any::<u64>()).prop_map(|(rv, uid, hash)| Witness {
         rv,
         uid: uid.into(),
@@ -137,7 +137,7 @@ fn open() -> Made<Open> {
         .boxed()
 }
 
-fn to_node() -> Made<ToNode> {
+fn to_node() -> BoxedStrategy<ToNode> {
     let names = (registration(), edit(), btree_set(key(), 0..6), 0usize..6).prop_map(
         |(registration, edit, keys, at)| {
             let mut added: Vec<ObjectKey> = keys.into_iter().collect();
@@ -158,7 +158,7 @@ fn to_node() -> Made<ToNode> {
     .boxed()
 }
 
-fn said() -> Made<FlushEntry> {
+fn flush_entry() -> BoxedStrategy<FlushEntry> {
     let id = || any::<u64>().prop_map(OpenId);
     prop_oneof![
         statement(delivery).prop_map(NodeMessage::Said).prop_map(FlushEntry::Node),
@@ -181,7 +181,7 @@ fn said() -> Made<FlushEntry> {
     .boxed()
 }
 
-fn from_node() -> Made<FromNode> {
+fn from_node() -> BoxedStrategy<FromNode> {
     let reason = prop::sample::select(vec![
         UnmirroredReason::NotServed,
         UnmirroredReason::NotWatchable,
@@ -197,12 +197,12 @@ fn from_node() -> Made<FromNode> {
         }),
         (mirror(), reason).prop_map(|(mirror, reason)| FromNode::Unmirrored { mirror, reason }),
         (number(), facts()).prop_map(|(mirror, facts)| FromNode::Learned(mirror, facts)),
-        vec((number(), said()), 0..5).prop_map(FromNode::Flush)
+        vec((number(), flush_entry()), 0..5).prop_map(FromNode::Flush)
     ]
     .boxed()
 }
 
-fn start() -> Made<Option<SnapshotStart>> {
+fn start() -> BoxedStrategy<Option<SnapshotStart>> {
     option::of(prop_oneof![
         ".{0,9}".prop_map(|text| SnapshotStart::At(text.into())),
         key().prop_map(SnapshotStart::Behind)
@@ -210,7 +210,7 @@ fn start() -> Made<Option<SnapshotStart>> {
     .boxed()
 }
 
-fn read() -> Made<Any> {
+fn read() -> BoxedStrategy<AnyMessage> {
     let max = prop_oneof![1usize..1_000, Just(usize::MAX)];
     let list = (range(), interest(), version(), start(), max.clone(), history()).prop_map(
         |(range, interest, at, from, max_objects, history)| List {
@@ -224,7 +224,8 @@ fn read() -> Made<Any> {
     );
     let log = (range(), interest(), version(), version(), history()).prop_map(
         |(range, interest, a, b, history)| {
-            let (after, to) = (a.min(b), a.max(b));
+            let after = a.min(b);
+            let to = a.max(b);
             Log { range, interest, after, to, history }
         },
     );
@@ -232,64 +233,66 @@ fn read() -> Made<Any> {
         |(range, interest, at, from, at_most, history)| Count { range, interest, at, from, at_most, history },
     );
     prop_oneof![
-        list.prop_map(Any::List),
-        log.prop_map(Any::Log),
-        count.prop_map(Any::Count),
-        vec(mirror(), 0..4).prop_map(|mirrors| Any::WindowRequest(WindowRequest(mirrors)))
+        list.prop_map(AnyMessage::List),
+        log.prop_map(AnyMessage::Log),
+        count.prop_map(AnyMessage::Count),
+        vec(mirror(), 0..4).prop_map(|mirrors| AnyMessage::WindowRequest(WindowRequest(mirrors)))
     ]
     .boxed()
 }
 
-fn answer() -> Made<Any> {
+fn response() -> BoxedStrategy<AnyMessage> {
     let window = (version(), version()).prop_map(|(a, b)| Window { floor: a.min(b), frontier: a.max(b) });
     let of = (mirror(), source(), option::of(window), history(), writer()).prop_map(
         |(mirror, source, window, history, writer)| MirrorWindow { mirror, source, window, history, writer },
     );
     prop_oneof![
-        (objects(), option::of(key())).prop_map(|(objects, next)| Any::ListAnswer(ListResponse::Chunk(
-            SnapshotChunk { objects, next }
-        ))),
-        unanswered().prop_map(|why| Any::ListAnswer(ListResponse::Unanswered(why))),
-        (range(), statement(interest_event))
-            .prop_map(|(range, statement)| Any::LogAnswer(LogResponse::Statement { range, statement })),
-        unanswered().prop_map(|why| Any::LogAnswer(LogResponse::Unanswered(why))),
+        (objects(), option::of(key())).prop_map(|(objects, next)| AnyMessage::ListAnswer(
+            ListResponse::Chunk(SnapshotChunk { objects, next })
+        )),
+        read_error().prop_map(|error| AnyMessage::ListAnswer(ListResponse::Unanswered(error))),
+        (range(), statement(interest_event)).prop_map(|(range, statement)| AnyMessage::LogAnswer(
+            LogResponse::Statement { range, statement }
+        )),
+        read_error().prop_map(|error| AnyMessage::LogAnswer(LogResponse::Unanswered(error))),
         (any::<usize>(), any::<u64>()).prop_map(|(objects, list_bytes)| {
-            Any::CountAnswer(CountResponse::Counted(ObjectCount { objects, list_bytes }))
+            AnyMessage::CountAnswer(CountResponse::Counted(ObjectCount { objects, list_bytes }))
         }),
-        unanswered().prop_map(|why| Any::CountAnswer(CountResponse::Unanswered(why))),
-        (slots(), vec(of, 0..3)).prop_map(|(slots, mirrors)| Any::Windows(Windows { slots, mirrors }))
+        read_error().prop_map(|error| AnyMessage::CountAnswer(CountResponse::Unanswered(error))),
+        (slots(), vec(of, 0..3)).prop_map(|(slots, mirrors)| AnyMessage::Windows(Windows { slots, mirrors }))
     ]
     .boxed()
 }
 
-fn arrives(said: &Any) {
-    let read = Any::read(said.kind(), &said.encode()).unwrap_or_else(|error| panic!("{error}: {said:?}"));
-    assert_eq!(format!("{read:?}"), format!("{said:?}"));
+fn assert_round_trip(message: &AnyMessage) {
+    let read = AnyMessage::read(message.kind(), &message.encode())
+        .unwrap_or_else(|error| panic!("{error}: {message:?}"));
+    assert_eq!(format!("{read:?}"), format!("{message:?}"));
 }
 
 proptest! {
     #[test]
     fn feed_messages(message in feed()) {
-        arrives(&message);
+        assert_round_trip(&message);
     }
 
     #[test]
     fn messages_to_a_node(message in to_node()) {
-        arrives(&Any::ToNode(message));
+        assert_round_trip(&AnyMessage::ToNode(message));
     }
 
     #[test]
     fn messages_from_a_node(message in from_node()) {
-        arrives(&Any::FromNode(message));
+        assert_round_trip(&AnyMessage::FromNode(message));
     }
 
     #[test]
     fn read_requests(message in read()) {
-        arrives(&message);
+        assert_round_trip(&message);
     }
 
     #[test]
-    fn read_responses(message in answer()) {
-        arrives(&message);
+    fn read_responses(message in response()) {
+        assert_round_trip(&message);
     }
 }

@@ -26,7 +26,7 @@ use weir_proto::session::{
 };
 use weir_proto::{MirrorRange, Protocol, ProtocolRange};
 
-use crate::kinds::Any;
+use crate::kinds::AnyMessage;
 
 /// Restored three times.
 const HISTORY: History = History::new(3);
@@ -103,11 +103,12 @@ fn registration() -> Registration {
     Registration { mirror: MirrorNumber::new(3).unwrap(), id: OpenId(70) }
 }
 
-fn feed_answers() -> Vec<Any> {
+fn feed_responses() -> Vec<AnyMessage> {
     let custom =
         CustomFields { is_namespaced: true, json_paths: vec![".spec.color".into(), ".spec.size".into()] };
     let subscribed = |spec, facts| {
-        let (protocol, source) = (Protocol::V1, SourceId(0x0102_0304_0506_0708));
+        let protocol = Protocol::V1;
+        let source = SourceId(0x0102_0304_0506_0708);
         FeedResponse::Subscribed(Subscribed {
             protocol,
             source,
@@ -142,11 +143,11 @@ fn feed_answers() -> Vec<Any> {
         FeedResponse::Written(ReleaseAnnouncement { release: release(), imprint: None }),
         FeedResponse::Written(ReleaseAnnouncement { release: release(), imprint: Some(imprint) }),
     ]
-    .map(Any::FeedAnswer)
+    .map(AnyMessage::FeedAnswer)
     .into()
 }
 
-fn feed() -> Vec<Any> {
+fn feed() -> Vec<AnyMessage> {
     let subscribed = |after, writer| Subscribe {
         spoken: ProtocolRange::OURS,
         range: range(),
@@ -154,8 +155,8 @@ fn feed() -> Vec<Any> {
         history: HISTORY,
         writer,
     };
-    let subscribe = |after| Any::Subscribe(subscribed(after, None));
-    let written = |writer| Any::Subscribe(subscribed(Some(rv(10)), Some(writer)));
+    let subscribe = |after| AnyMessage::Subscribe(subscribed(after, None));
+    let written = |writer| AnyMessage::Subscribe(subscribed(Some(rv(10)), Some(writer)));
     let scope = Scope { namespace: Some("default".into()), name: None };
     let entry = |digest| {
         Some(vec![Entry {
@@ -166,31 +167,31 @@ fn feed() -> Vec<Any> {
         }])
     };
     let prove = Prove { scope, wants_entries: true, wants_catch_up: true, ..Prove::revision(pods()) };
-    let doubting = Prove { wants_digests: true, doubted: Some(HISTORY), ..prove.clone() };
-    let sharing = Prove { scope: Default::default(), part: Some(prove.scope.clone()), ..prove.clone() };
-    let ticking = Prove { wants_tick: true, ..Prove::revision(pods()) };
-    let answer =
+    let invalidating = Prove { wants_digests: true, doubted: Some(HISTORY), ..prove.clone() };
+    let partial = Prove { scope: Default::default(), part: Some(prove.scope.clone()), ..prove.clone() };
+    let with_tick = Prove { wants_tick: true, ..Prove::revision(pods()) };
+    let response =
         |entries| Proof { source: SourceId(7), revision: rv(90), asked_at: rv(80), entries, can_tick: false };
-    let proof = |entries| Any::Proof(answer(entries));
+    let proof = |entries| AnyMessage::Proof(response(entries));
     let mut samples = vec![
         subscribe(None),
         subscribe(Some(rv(10))),
         written(ContentRelease::Release(release())),
         written(ContentRelease::Others),
-        Any::Prove(prove),
-        Any::Prove(doubting),
-        Any::Prove(ticking),
-        Any::Prove(sharing),
+        AnyMessage::Prove(prove),
+        AnyMessage::Prove(invalidating),
+        AnyMessage::Prove(with_tick),
+        AnyMessage::Prove(partial),
         proof(None),
         proof(entry(None)),
         proof(entry(Some(0x0123_4567_89ab_cdef))),
-        Any::Proof(Proof { can_tick: true, ..answer(None) }),
+        AnyMessage::Proof(Proof { can_tick: true, ..response(None) }),
     ];
-    samples.extend(feed_answers());
+    samples.extend(feed_responses());
     samples
 }
 
-fn to_node() -> Vec<Any> {
+fn to_node() -> Vec<AnyMessage> {
     let spec = spec_of(pods(), None);
     let table = spec.schema.table();
     let core = |interest| CoreOpen { id: OpenId(70), interest, slots: SlotSet::ALL, credit: Credit(256) };
@@ -216,7 +217,7 @@ fn to_node() -> Vec<Any> {
         ToNode::Names(names),
         ToNode::Reach(registration().mirror, rv(21)),
     ]
-    .map(Any::ToNode)
+    .map(AnyMessage::ToNode)
     .into()
 }
 
@@ -234,7 +235,7 @@ fn flush() -> FromNode {
     let statement = Statement::new(SourceId(7), rv(20), rv(25), vec![delivery]).unwrap();
     let frontier = Statement::nothing(SourceId(7), rv(25), rv(30));
     let id = OpenId(70);
-    let said = [
+    let entries = [
         FlushEntry::Node(NodeMessage::Live { id, at: rv(20) }),
         FlushEntry::Node(NodeMessage::Said(statement)),
         FlushEntry::Node(NodeMessage::NotMine(id)),
@@ -246,10 +247,10 @@ fn flush() -> FromNode {
         FlushEntry::Node(NodeMessage::Named { id, edit: NamesEdit::FIRST, at: rv(25) }),
         FlushEntry::Node(NodeMessage::Said(frontier)),
     ];
-    FromNode::Flush(said.map(|said| (registration().mirror, said)).into())
+    FromNode::Flush(entries.map(|entry| (registration().mirror, entry)).into())
 }
 
-fn from_node() -> Vec<Any> {
+fn from_node() -> Vec<AnyMessage> {
     let attached = |facts| {
         FromNode::Attached(Attached {
             mirror: registration().mirror,
@@ -266,11 +267,11 @@ fn from_node() -> Vec<Any> {
         FromNode::Learned(registration().mirror, facts()),
         flush(),
     ]
-    .map(Any::FromNode)
+    .map(AnyMessage::FromNode)
     .into()
 }
 
-fn questions() -> Vec<Any> {
+fn read_requests() -> Vec<AnyMessage> {
     let spec = spec_of(pods(), None);
     let table = spec.schema.table();
     let list = |from, max_objects| {
@@ -282,7 +283,7 @@ fn questions() -> Vec<Any> {
             from,
             max_objects,
         };
-        Any::List(List::of(&pods(), &request, table).unwrap())
+        AnyMessage::List(List::of(&pods(), &request, table).unwrap())
     };
     let log = LogRequest {
         history: HISTORY,
@@ -302,24 +303,24 @@ fn questions() -> Vec<Any> {
     };
     let all = Arc::new(Interest::all_of(Scope { namespace: Some("default".into()), name: None }));
     let [in_scope, in_interest] = [
-        Any::Count(Count::of(&gauges(), &count(all), table).unwrap()),
-        Any::Count(Count::of(&pods(), &count(interest(table)), table).unwrap()),
+        AnyMessage::Count(Count::of(&gauges(), &count(all), table).unwrap()),
+        AnyMessage::Count(Count::of(&pods(), &count(interest(table)), table).unwrap()),
     ];
     vec![
         list(None, usize::MAX),
         list(Some(SnapshotStart::At("default/web".into())), 500),
         list(Some(SnapshotStart::Behind(key.clone())), 1),
-        Any::Log(Log::of(&pods(), &log, table).unwrap()),
+        AnyMessage::Log(Log::of(&pods(), &log, table).unwrap()),
         in_scope,
         in_interest,
-        Any::WindowRequest(WindowRequest(vec![pods(), gauges()])),
+        AnyMessage::WindowRequest(WindowRequest(vec![pods(), gauges()])),
     ]
 }
 
-fn answers() -> Vec<Any> {
+fn responses() -> Vec<AnyMessage> {
     let chunk = |next| {
         let objects = vec![object("default", "web-0", 11), object("default", "web-1", 12)];
-        Any::ListAnswer(ListResponse::Chunk(SnapshotChunk { objects, next }))
+        AnyMessage::ListAnswer(ListResponse::Chunk(SnapshotChunk { objects, next }))
     };
     let event = |kind, at| InterestEvent { rv: rv(at), kind, object: object("default", "web-0", at) };
     let events =
@@ -335,31 +336,34 @@ fn answers() -> Vec<Any> {
     let mut samples = vec![
         chunk(Some(ObjectKey::new("default", "web-1"))),
         chunk(None),
-        Any::LogAnswer(LogResponse::Statement { range: range(), statement }),
-        Any::LogAnswer(LogResponse::Unanswered(ShardReadError::TooOld { floor: rv(20) })),
-        Any::CountAnswer(CountResponse::Counted(ObjectCount { objects: 1_234, list_bytes: 0 })),
-        Any::CountAnswer(CountResponse::Unanswered(ShardReadError::Empty)),
-        Any::CountAnswer(CountResponse::Counted(ObjectCount { objects: 1_234, list_bytes: 9_876_543 })),
-        Any::Windows(Windows { slots: range().slots, mirrors }),
-        Any::Windows(Windows { slots: range().slots, mirrors: vec![written] }),
+        AnyMessage::LogAnswer(LogResponse::Statement { range: range(), statement }),
+        AnyMessage::LogAnswer(LogResponse::Unanswered(ShardReadError::TooOld { floor: rv(20) })),
+        AnyMessage::CountAnswer(CountResponse::Counted(ObjectCount { objects: 1_234, list_bytes: 0 })),
+        AnyMessage::CountAnswer(CountResponse::Unanswered(ShardReadError::Empty)),
+        AnyMessage::CountAnswer(CountResponse::Counted(ObjectCount {
+            objects: 1_234,
+            list_bytes: 9_876_543,
+        })),
+        AnyMessage::Windows(Windows { slots: range().slots, mirrors }),
+        AnyMessage::Windows(Windows { slots: range().slots, mirrors: vec![written] }),
     ];
-    let refusals = [
+    let errors = [
         ShardReadError::TooOld { floor: rv(20) },
         ShardReadError::NotReached { frontier: rv(30) },
         ShardReadError::NotMine,
         ShardReadError::Empty,
     ];
-    samples.extend(refusals.map(ListResponse::Unanswered).map(Any::ListAnswer));
+    samples.extend(errors.map(ListResponse::Unanswered).map(AnyMessage::ListAnswer));
     samples
 }
 
 /// All samples, in the order of their files.
-pub(crate) fn samples() -> Vec<Any> {
-    [feed(), to_node(), from_node(), questions(), answers()].concat()
+pub(crate) fn samples() -> Vec<AnyMessage> {
+    [feed(), to_node(), from_node(), read_requests(), responses()].concat()
 }
 
 /// All samples with their file names: the message type and a sequence number within that type.
-pub(crate) fn files() -> Vec<(String, Any)> {
+pub(crate) fn files() -> Vec<(String, AnyMessage)> {
     let samples = samples();
     let number = |index: usize| {
         samples[..index].iter().filter(|before| before.kind() == samples[index].kind()).count() + 1

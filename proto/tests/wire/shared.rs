@@ -11,7 +11,7 @@ use weir_proto::wire::feed_client::FeedClient;
 use weir_proto::wire::feed_server::{Feed, FeedServer};
 use weir_proto::{Encoded, MirrorRange, ProtocolRange, wire};
 
-use crate::kinds::Any;
+use crate::kinds::AnyMessage;
 use crate::samples::{pods, rv, samples};
 
 /// Sends the same messages to every subscriber.
@@ -38,12 +38,12 @@ impl Feed for Repeater {
     }
 }
 
-fn answers() -> Vec<wire::FeedAnswer> {
-    let answer = |sample: &Any| match sample {
-        Any::FeedAnswer(answer) => Some(wire::FeedAnswer::from(answer)),
+fn responses() -> Vec<wire::FeedAnswer> {
+    let response = |sample: &AnyMessage| match sample {
+        AnyMessage::FeedAnswer(response) => Some(wire::FeedAnswer::from(response)),
         _ => None,
     };
-    samples().iter().filter_map(answer).collect()
+    samples().iter().filter_map(response).collect()
 }
 
 fn subscribe(spoken: ProtocolRange) -> wire::Subscribe {
@@ -53,43 +53,43 @@ fn subscribe(spoken: ProtocolRange) -> wire::Subscribe {
 
 #[tokio::test]
 async fn a_message_encoded_once_reaches_every_subscriber_intact() {
-    let answers = answers();
-    let mixed = answers.iter().enumerate().map(|(index, answer)| match index % 2 {
-        0 => Encoded::once(answer),
-        _ => Encoded::Message(answer.clone()),
+    let responses = responses();
+    let mixed = responses.iter().enumerate().map(|(index, response)| match index % 2 {
+        0 => Encoded::once(response),
+        _ => Encoded::Message(response.clone()),
     });
     let client = FeedClient::new(FeedServer::new(Repeater(mixed.collect())));
     for _ in 0..3 {
         let request = subscribe(ProtocolRange::OURS);
         let received = client.clone().subscribe(request).await.unwrap().into_inner();
-        let received: Vec<_> = received.map(|answer| answer.unwrap().open().unwrap()).collect().await;
-        assert_eq!(received, answers);
+        let received: Vec<_> = received.map(|response| response.unwrap().open().unwrap()).collect().await;
+        assert_eq!(received, responses);
     }
 }
 
 #[tokio::test]
 async fn a_peer_without_a_common_version_is_rejected() {
     let mut client = FeedClient::new(FeedServer::new(Repeater(Vec::new())));
-    let refusal = client.subscribe(subscribe(ProtocolRange::new(2, 3).unwrap())).await.unwrap_err();
-    assert_eq!(refusal.code(), Code::FailedPrecondition, "{refusal:?}");
+    let status = client.subscribe(subscribe(ProtocolRange::new(2, 3).unwrap())).await.unwrap_err();
+    assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
     assert!(client.subscribe(subscribe(ProtocolRange::new(1, 3).unwrap())).await.is_ok());
 
-    let refusal = client.prove(wire::Prove::default()).await.unwrap_err();
-    assert_eq!(refusal.code(), Code::InvalidArgument, "{refusal:?}");
+    let status = client.prove(wire::Prove::default()).await.unwrap_err();
+    assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
     let prove = Prove::revision(pods());
     assert!(client.prove(wire::Prove::from(&prove)).await.is_ok());
 }
 
 #[test]
 fn encoding_once_copies_no_message() {
-    for answer in answers() {
-        let once = Encoded::once(&answer);
+    for response in responses() {
+        let once = Encoded::once(&response);
         let (Encoded::Bytes(first), Encoded::Bytes(second)) = (once.clone(), once.clone()) else {
             panic!("encoded")
         };
         assert_eq!(first.as_ptr(), second.as_ptr());
-        assert_eq!(once.size(), answer.encoded_len());
-        assert_eq!(Encoded::Message(answer.clone()).size(), once.size());
-        assert_eq!(once.open(), Ok(answer));
+        assert_eq!(once.size(), response.encoded_len());
+        assert_eq!(Encoded::Message(response.clone()).size(), once.size());
+        assert_eq!(once.open(), Ok(response));
     }
 }

@@ -165,7 +165,7 @@ impl JsonReader {
                 return Err(ListError::Items);
             }
             Expecting::Value(ListField::Items) if byte == b'[' => {
-                self.punctuation(true, Expecting::ItemOrEnd)?
+                self.punctuation(true, Expecting::ItemOrEnd)?;
             }
             Expecting::Value(field) => self.begin(true, |capture| Expecting::InValue(field, capture))?,
             Expecting::InValue(field, capture) => {
@@ -250,7 +250,7 @@ impl JsonReader {
     fn record_field(&mut self, field: ListField, value: Range<usize>) -> Result<(), ListError> {
         match field {
             ListField::Kind => {
-                self.envelope.kind = self.read::<Option<_>>("kind", value)?.unwrap_or_default()
+                self.envelope.kind = self.read::<Option<_>>("kind", value)?.unwrap_or_default();
             }
             ListField::ApiVersion => {
                 self.envelope.api_version = self.read::<Option<_>>("apiVersion", value)?.unwrap_or_default();
