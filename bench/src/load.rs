@@ -5,18 +5,16 @@
 //! coordinated omission when a server stalls ([`schedule`]). The expected state comes from the generator's
 //! own writes ([`check`]), not from another server.
 
-pub mod audience;
 pub mod check;
 pub mod client;
 pub mod collection;
-pub mod compare;
 pub mod controllers;
+pub mod decode;
 pub mod fill;
 pub mod kubelets;
 pub mod latency;
 pub mod lists;
 pub mod measure;
-pub mod reading;
 pub mod report;
 pub mod run;
 pub mod schedule;
@@ -24,5 +22,9 @@ pub mod servers;
 pub mod soak;
 pub mod storm;
 pub mod target;
+pub mod watchers;
 pub mod watches;
 pub mod writer;
+
+#[doc(hidden)]
+pub use self::{decode as reading, report::compare, watchers as audience};

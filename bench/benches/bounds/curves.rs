@@ -3,8 +3,8 @@
 //! system calls dominate at low rates.
 
 use anyhow::{Context as _, Result};
-use weir_bench::growth::exponent;
-use weir_bench::report::{Table, Verdict};
+use weir_bench::harness::growth::exponent;
+use weir_bench::harness::report::{Table, Verdict};
 
 use crate::rig::{Load, Scale};
 

@@ -2,8 +2,8 @@
 
 use anyhow::{Result, ensure};
 use futures_util::FutureExt as _;
+use weir_bench::harness::report::{Table, Verdict};
 use weir_bench::memory::{Mega, Memory};
-use weir_bench::report::{Table, Verdict};
 use weir_proxy::auth::DecisionMetrics;
 use weir_proxy::auth::decisions::{DECISIONS, DecisionLimits, Decisions, Reviewed, Said};
 

@@ -12,10 +12,10 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use weir_bench::client::{Dialer, Protocol};
+use weir_bench::harness::client::{Dialer, Protocol};
+use weir_bench::harness::report::{Table, Verdict};
+use weir_bench::harness::server::{Collection, Served};
 use weir_bench::memory::Memory;
-use weir_bench::report::{Table, Verdict};
-use weir_bench::served::{Collection, Served};
 use weir_daemon::Lifecycle;
 
 use crate::workers::{Worker, say, told_to_end};

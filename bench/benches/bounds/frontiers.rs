@@ -10,9 +10,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use tokio::time::{Instant, MissedTickBehavior, sleep};
 use weir_bench::cpu::Share;
-use weir_bench::processes::{Common, Place, ShardNode};
-use weir_bench::report::{Ranks, Table, Verdict};
-use weir_bench::simulated::{Collection, Simulated};
+use weir_bench::harness::processes::{Common, Place, ShardNode};
+use weir_bench::harness::report::{Ranks, Table, Verdict};
+use weir_bench::harness::simulated::{Collection, Simulated};
 use weir_daemon::Lifecycle;
 
 use crate::roles::now;

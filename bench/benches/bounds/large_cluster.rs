@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use weir_bench::harness::report::{Table, Verdict};
+use weir_bench::harness::scripted::{Resource, Shape};
 use weir_bench::memory::Mega;
-use weir_bench::report::{Table, Verdict};
-use weir_bench::scripted::{Resource, Shape};
 
 use crate::rig::{Load, Scale, Way};
 

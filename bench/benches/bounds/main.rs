@@ -27,7 +27,7 @@ use std::ffi::OsString;
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context as _, Result, bail};
-use weir_bench::client::Protocol;
+use weir_bench::harness::client::Protocol;
 
 use self::rig::Scale;
 

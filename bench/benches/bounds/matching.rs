@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use tokio::time::Instant;
+use weir_bench::harness::mirror::{Mirrored, list, puts};
+use weir_bench::harness::pods::{PodBytes, PodMirror, PodNumber};
+use weir_bench::harness::report::{Ranks, Table, Verdict};
 use weir_bench::memory::Memory;
-use weir_bench::mirrored::{Mirrored, list, puts};
-use weir_bench::pods::{PodBytes, PodMirror, PodNumber};
-use weir_bench::report::{Ranks, Table, Verdict};
 use weir_core::message::{Credit, FeedMessage, FromNode, Open, OpenId, ToNode};
 use weir_core::{Object, ResourceVersion, SlotSet, WindowBounds};
 use weir_daemon::Lifecycle;

@@ -6,10 +6,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use weir_bench::harness::mirror::{Mirrored, puts};
+use weir_bench::harness::pods::{PodBytes, PodMirror, PodNumber};
+use weir_bench::harness::report::{Table, Verdict};
 use weir_bench::memory::{Mega, Memory};
-use weir_bench::mirrored::{Mirrored, puts};
-use weir_bench::pods::{PodBytes, PodMirror, PodNumber};
-use weir_bench::report::{Table, Verdict};
 use weir_core::message::FeedMessage;
 use weir_core::{ResourceVersion, WindowBounds};
 use weir_shard_node::store::Holdings;

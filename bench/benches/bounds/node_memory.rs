@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use tokio::time::{Instant, sleep};
+use weir_bench::harness::processes::{Common, Place, ShardNode};
+use weir_bench::harness::report::{Table, Verdict};
+use weir_bench::harness::simulated::{Collection, Simulated};
 use weir_bench::memory::Mega;
-use weir_bench::processes::{Common, Place, ShardNode};
-use weir_bench::report::{Table, Verdict};
-use weir_bench::simulated::{Collection, Simulated};
 use weir_daemon::Lifecycle;
 
 use crate::workers::Worker;

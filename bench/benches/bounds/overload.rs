@@ -11,10 +11,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, interval, sleep_until};
-use weir_bench::client::{Client, Dialer, Protocol};
+use weir_bench::harness::client::{Client, Dialer, Protocol};
+use weir_bench::harness::report::{Table, Verdict};
+use weir_bench::harness::scripted::{Resource, Script, Scripted, Shape};
 use weir_bench::memory::Mega;
-use weir_bench::report::{Table, Verdict};
-use weir_bench::scripted::{Resource, Script, Scripted, Shape};
 use weir_daemon::{Lifecycle, StopCause};
 
 use crate::rig::{Load, Server};

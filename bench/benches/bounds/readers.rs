@@ -11,10 +11,10 @@ use futures_util::future::try_join_all;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use tokio::time::Instant;
-use weir_bench::client::{Dialer, Protocol};
+use weir_bench::harness::client::{Dialer, Protocol};
+use weir_bench::harness::report::{Ranks, Table, Verdict};
+use weir_bench::harness::server::{Collection, Served};
 use weir_bench::memory::{Mega, Memory};
-use weir_bench::report::{Ranks, Table, Verdict};
-use weir_bench::served::{Collection, Served};
 use weir_daemon::Lifecycle;
 
 use crate::workers::{Worker, say, told, told_to_end};

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use tokio::time::{Instant, sleep, sleep_until};
 use weir_bench::cpu::{self, Share};
-use weir_bench::scripted::{Resource, Script, Scripted, Shape};
+use weir_bench::harness::scripted::{Resource, Script, Scripted, Shape};
 use weir_daemon::{Lifecycle, StopCause};
 
 pub(crate) use self::server::{Held, Kept, Server, serve};

@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use weir_bench::harness::report::{Table, Verdict};
+use weir_bench::harness::scripted::Shape;
 use weir_bench::memory::Mega;
-use weir_bench::report::{Table, Verdict};
-use weir_bench::scripted::Shape;
 
 use crate::rig::{Kept, Load, Measured, Scale};
 

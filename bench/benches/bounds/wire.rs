@@ -11,7 +11,7 @@ use rustix::time::{ClockId, clock_gettime};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConnection, StreamOwned};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
-use weir_bench::report::Table;
+use weir_bench::harness::report::Table;
 use weir_daemon::tls::{ServerTls, provider};
 
 const EVENT: usize = 7_000;

@@ -7,7 +7,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use anyhow::{Context as _, Result, bail};
 use tokio::task::spawn_blocking;
 
-use weir_bench::served::Served;
+use weir_bench::harness::server::Served;
 
 /// The parent's handle on a child process.
 pub(crate) struct Worker {

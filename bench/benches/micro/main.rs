@@ -2,13 +2,13 @@
 //! --bench micro`, optionally with a name filter after `--`. Allocation counts are exact; times depend on the
 //! machine.
 
-mod answering;
-mod deciding;
-mod delivering;
+mod authorization;
+mod delivery;
 mod matching;
-mod merging;
+mod merge;
 mod objects;
-mod storing;
+mod responses;
+mod store;
 
 use divan::AllocProfiler;
 

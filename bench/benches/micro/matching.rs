@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use divan::Bencher;
-use weir_bench::mirrored::{list, puts};
-use weir_bench::pods::{PodBytes, PodMirror, PodNumber};
+use weir_bench::harness::mirror::{list, puts};
+use weir_bench::harness::pods::{PodBytes, PodMirror, PodNumber};
 use weir_core::message::{Credit, FeedMessage, Open, OpenId, ToNode};
 use weir_core::{Object, ResourceVersion, SlotSet, WindowBounds};
 use weir_shard_node::shard::{Node, SessionId};

@@ -2,8 +2,8 @@
 
 use divan::Bencher;
 use divan::counter::{BytesCount, ItemsCount};
-use weir_bench::mirrored::puts;
-use weir_bench::pods::{PodBytes, PodMirror, PodNumber};
+use weir_bench::harness::mirror::puts;
+use weir_bench::harness::pods::{PodBytes, PodMirror, PodNumber};
 use weir_core::message::FeedMessage;
 use weir_core::mirror::MirrorEncoding;
 use weir_core::object::ObjectSchema;

@@ -4,14 +4,14 @@
 //! A list or event that arrives while a write is in flight cannot be verified yet. The caller first waits
 //! until every write started by then is acknowledged ([`super::writer`]).
 
+mod expected;
 mod list;
-mod truth;
 mod watch;
 
 use weir_core::{ObjectKey, ResourceVersion};
 
+pub use self::expected::{Truth, Write};
 pub use self::list::Freshness;
-pub use self::truth::{Truth, Write};
 pub use self::watch::{WatchBegin, WatchCheck};
 
 /// A correctness violation in a response.

@@ -208,7 +208,7 @@ impl Client {
             return Ok(Answer { answered_by, body });
         }
         let message = body.up_to(REFUSAL_BYTES).await?;
-        let message = super::reading::status_message(&message);
+        let message = super::decode::status_message(&message);
         Err(RequestError::Refused { method: ask.method.clone(), path: ask.path.clone(), status, message })
     }
 

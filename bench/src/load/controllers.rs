@@ -3,11 +3,11 @@
 
 use std::fmt;
 
-use super::audience::{Audience, Begin, Flow, Mix, Watch};
 use super::collection::{Kind, Scope};
 use super::report::Row;
 use super::run::{Endpoint, RunError};
 use super::schedule::Plan;
+use super::watchers::{Audience, Begin, Flow, Mix, Watch};
 use super::writer::Writer;
 
 /// Settings for a set of identical controllers.

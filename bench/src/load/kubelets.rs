@@ -10,7 +10,6 @@ use std::time::Duration;
 use http::StatusCode;
 use weir_core::ObjectKey;
 
-use super::audience::{Audience, Begin, Flow, Mix, Watch};
 use super::check::Truth;
 use super::client::{Client, RequestError};
 use super::collection::{Kind, Scope};
@@ -18,6 +17,7 @@ use super::fill::{FillSettings, fill};
 use super::report::Row;
 use super::run::{Endpoint, RunError};
 use super::schedule::{Plan, Rate};
+use super::watchers::{Audience, Begin, Flow, Mix, Watch};
 use super::writer::{Patch, Writer};
 
 /// Settings for kubelets, which take the first nodes that pods were spread over.

@@ -12,7 +12,7 @@ use weir_core::ResourceVersion;
 use super::check::{Freshness, Truth, Wrong};
 use super::client::{Ask, Client, RequestError};
 use super::collection::{Kind, Scope, nth_range, quote};
-use super::reading::ListRead;
+use super::decode::ListRead;
 use super::report::{Figure, Row};
 use super::run::{Endpoint, Outcome, RunError, Tally};
 use super::schedule::Plan;

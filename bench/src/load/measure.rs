@@ -1,9 +1,9 @@
 //! Runs a scenario against one endpoint, or alternately against two.
 
-use super::compare::Comparison;
 use super::controllers::ControllerSettings;
 use super::kubelets::KubeletSettings;
 use super::lists::ListSettings;
+use super::report::compare::Comparison;
 use super::report::{Report, Row};
 use super::run::{Endpoint, RunError};
 use super::schedule::Plan;

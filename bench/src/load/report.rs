@@ -1,13 +1,14 @@
 //! Results of a run, rendered as a table, HTML or JSON.
 
+pub mod compare;
 mod html;
 mod table;
 
 use serde::Serialize;
 
+use self::compare::Comparison;
 pub use self::html::html;
 pub use self::table::{comparisons, table};
-use super::compare::Comparison;
 use super::latency::Ranks;
 use super::run::{Endpoint, Tally};
 use super::schedule::Held;

@@ -13,7 +13,7 @@ pub use self::tally::{Outcome, Tally};
 use super::check::{Truth, Wrong};
 use super::client::{Ask, Client, Manner, RequestError};
 use super::collection::Kind;
-use super::reading::{ObjectRead, ReadError};
+use super::decode::{ObjectRead, ReadError};
 use super::schedule::Schedule;
 use super::servers::{NoProcess, Reading, ServerPid};
 use super::target::{Target, TargetError};

@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
-use super::audience::{Flow, Mix};
 use super::check::Truth;
 use super::controllers::ControllerSettings;
 use super::lists::{Between, Form, ListSettings, Shape, Version};
 use super::report::{Figure, Row};
 use super::run::{Endpoint, RunError};
 use super::schedule::{Held, Plan, Rate};
+use super::watchers::{Flow, Mix};
 use super::writer::Writer;
 
 /// Settings for a soak test.

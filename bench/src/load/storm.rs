@@ -15,7 +15,7 @@ use self::audit::AuditLog;
 use super::check::{Truth, WatchBegin, WatchCheck};
 use super::client::{Ask, Body, Client, Manner, RequestError};
 use super::collection::{Kind, Scope};
-use super::reading::{EventKind, Lines, Memo};
+use super::decode::{EventKind, Lines, Memo};
 use super::report::{Figure, Row};
 use super::run::{Endpoint, RunError, Tally};
 use super::servers::Reading;

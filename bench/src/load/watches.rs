@@ -6,12 +6,12 @@ use std::str::FromStr;
 
 use weir_core::ObjectKey;
 
-use super::audience::{Audience, Begin, Flow, Mix, Watch};
 use super::check::Truth;
 use super::collection::{Kind, Scope, nth_range};
 use super::report::Row;
 use super::run::{Endpoint, RunError};
 use super::schedule::Plan;
+use super::watchers::{Audience, Begin, Flow, Mix, Watch};
 
 /// Settings for one watch measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

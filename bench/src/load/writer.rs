@@ -17,7 +17,7 @@ pub use self::patch::Patch;
 use super::check::{Truth, Wrong};
 use super::client::{Ask, Client, RequestError};
 use super::collection::Kind;
-use super::reading::ObjectRead;
+use super::decode::ObjectRead;
 
 /// Annotation with a write's scheduled time, in nanoseconds since 1970.
 pub const DUE_ANNOTATION: &str = "bench.weir.dev/due";

@@ -1,6 +1,5 @@
 //! Tests of the controller scenario, with and without WatchList.
 
-use weir_bench::load::audience::{Audience, Begin, Flow, Mix, Watch};
 use weir_bench::load::check::Wrong;
 use weir_bench::load::client::Wire;
 use weir_bench::load::collection::{Kind, Scope, nth_range};
@@ -8,6 +7,7 @@ use weir_bench::load::controllers::ControllerSettings;
 use weir_bench::load::measure::{Endpoints, Measure};
 use weir_bench::load::report::Report;
 use weir_bench::load::run::RunError;
+use weir_bench::load::watchers::{Audience, Begin, Flow, Mix, Watch};
 use weir_sim::User;
 
 use crate::common::{Bed, plan};

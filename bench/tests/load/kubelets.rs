@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use weir_bench::load::audience::Begin;
 use weir_bench::load::check::Wrong;
 use weir_bench::load::collection::Kind;
 use weir_bench::load::kubelets::KubeletSettings;
 use weir_bench::load::run::RunError;
 use weir_bench::load::schedule::Rate;
+use weir_bench::load::watchers::Begin;
 
 use crate::common::{Bed, plan};
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use weir_bench::load::audience::Begin;
 use weir_bench::load::measure::{Endpoints, Measure};
 use weir_bench::load::report::Report;
 use weir_bench::load::run::RunError;
 use weir_bench::load::schedule::Rate;
 use weir_bench::load::soak::SoakSettings;
+use weir_bench::load::watchers::Begin;
 
 use crate::common::{Bed, figure, plan};
 use crate::controllers::{KINDS, three};

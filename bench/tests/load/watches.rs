@@ -2,13 +2,13 @@
 
 use std::num::NonZeroU32;
 
-use weir_bench::load::audience::Begin;
 use weir_bench::load::check::Wrong;
 use weir_bench::load::client::Wire;
 use weir_bench::load::collection::Kind;
 use weir_bench::load::fill::fill;
 use weir_bench::load::run::RunError;
 use weir_bench::load::schedule::Plan;
+use weir_bench::load::watchers::Begin;
 use weir_bench::load::watches::{WatchSettings, Watched};
 
 use crate::common::{Bed, plan, settings};

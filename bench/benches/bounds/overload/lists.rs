@@ -9,9 +9,9 @@ use futures_util::future::try_join_all;
 use http::header::RETRY_AFTER;
 use http_body_util::BodyExt as _;
 use tokio::time::{Instant, sleep, sleep_until};
-use weir_bench::client::{Client, Protocol, is_mirrored};
+use weir_bench::harness::client::{Client, Protocol, is_mirrored};
+use weir_bench::harness::report::{Table, Verdict};
 use weir_bench::memory::Mega;
-use weir_bench::report::{Table, Verdict};
 
 use super::watches::{follow, open};
 use super::{LOOK_EVERY, Schedule, Stage, bytes_within, growth, time_within};

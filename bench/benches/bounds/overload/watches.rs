@@ -9,8 +9,8 @@ use hdrhistogram::Histogram;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use tokio::time::{Instant, sleep};
-use weir_bench::client::{Client, Protocol};
-use weir_bench::report::{Table, Verdict};
+use weir_bench::harness::client::{Client, Protocol};
+use weir_bench::harness::report::{Table, Verdict};
 
 use super::{LOOK_EVERY, Schedule, Stage, bytes_within, growth, time_within};
 use crate::rig::{Held, Server};

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use weir_bench::cpu;
+use weir_bench::harness::scripted::Resource;
+use weir_bench::harness::server::Weir;
+use weir_bench::harness::simulated::Origin;
 use weir_bench::load::servers::ServerPid;
 use weir_bench::memory::Memory;
-use weir_bench::scripted::Resource;
-use weir_bench::served::Weir;
-use weir_bench::simulated::Origin;
 use weir_core::WindowBounds;
 use weir_daemon::Lifecycle;
 

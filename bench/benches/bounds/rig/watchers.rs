@@ -7,10 +7,10 @@ use anyhow::{Result, bail};
 use bytes::Buf as _;
 use http_body::Body;
 use http_body_util::BodyExt as _;
-use weir_bench::client::{Dialer, Protocol};
-use weir_bench::mirrored::watch_of;
-use weir_bench::scripted::{Expected, LISTED_AT, Scripted};
-use weir_bench::served::Weir;
+use weir_bench::harness::client::{Dialer, Protocol};
+use weir_bench::harness::mirror::watch_of;
+use weir_bench::harness::scripted::{Expected, LISTED_AT, Scripted};
+use weir_bench::harness::server::Weir;
 use weir_core::interest::Interest;
 use weir_daemon::Lifecycle;
 

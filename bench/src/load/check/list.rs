@@ -4,7 +4,7 @@ use weir_core::ResourceVersion;
 
 use super::{Truth, Wrong};
 use crate::load::collection::Scope;
-use crate::load::reading::ListRead;
+use crate::load::decode::ListRead;
 
 /// The revisions acceptable for a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

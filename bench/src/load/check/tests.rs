@@ -4,7 +4,7 @@ use weir_core::{ObjectKey, ResourceVersion};
 
 use super::{Freshness, Truth, WatchBegin, WatchCheck, Wrong};
 use crate::load::collection::{Kind, Scope, nth_range};
-use crate::load::reading::{Event, EventKind, ItemRead, ListRead, ObjectRead};
+use crate::load::decode::{Event, EventKind, ItemRead, ListRead, ObjectRead};
 
 fn rv(number: u64) -> ResourceVersion {
     ResourceVersion::new(number)

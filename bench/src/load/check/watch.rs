@@ -7,7 +7,7 @@ use weir_core::{ObjectKey, ResourceVersion};
 
 use super::{Freshness, Truth, Wrong};
 use crate::load::collection::Scope;
-use crate::load::reading::{Event, EventKind, ItemRead, ListRead};
+use crate::load::decode::{Event, EventKind, ItemRead, ListRead};
 
 /// Where a watch begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

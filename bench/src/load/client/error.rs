@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::{Method, StatusCode};
 
-use crate::load::reading::ReadError;
+use crate::load::decode::ReadError;
 
 /// A failed request.
 #[derive(Debug, thiserror::Error)]

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::Row;
-use crate::load::compare::{Comparison, Ratio};
+use crate::load::report::compare::{Comparison, Ratio};
 
 const HEADS: [&str; 13] = [
     "endpoint",

@@ -1,11 +1,11 @@
 //! `weir bench controllers`: two rows for each `--begin` mode.
 
 use clap::Args;
-use weir_bench::load::audience::Begin;
 use weir_bench::load::collection::Kind;
 use weir_bench::load::controllers::ControllerSettings;
 use weir_bench::load::measure::Measure;
 use weir_bench::load::schedule::Plan;
+use weir_bench::load::watchers::Begin;
 
 use super::arguments::{PlanArguments, TokenArguments};
 use crate::error::CliError;

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use clap::Args;
-use weir_bench::load::audience::Begin;
 use weir_bench::load::kubelets::KubeletSettings;
 use weir_bench::load::measure::Measure;
 use weir_bench::load::schedule::{Plan, Rate};
+use weir_bench::load::watchers::Begin;
 
 use super::arguments::{PlanArguments, TokenArguments, period};
 use crate::error::CliError;

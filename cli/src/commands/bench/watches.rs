@@ -3,10 +3,10 @@
 use std::num::NonZeroU32;
 
 use clap::Args;
-use weir_bench::load::audience::Begin;
 use weir_bench::load::collection::Kind;
 use weir_bench::load::measure::Measure;
 use weir_bench::load::schedule::Plan;
+use weir_bench::load::watchers::Begin;
 use weir_bench::load::watches::{WatchSettings, Watched};
 
 use super::arguments::PlanArguments;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use super::hearing::Hearing;
-use super::watch::{Begin, Watch};
+use super::spec::{Begin, Watch};
+use super::stats::Hearing;
 use crate::load::check::{WatchBegin, WatchCheck};
 use crate::load::client::{Ask, Body, Client, RequestError};
-use crate::load::reading::{EventKind, Lines, ListRead};
+use crate::load::decode::{EventKind, Lines, ListRead};
 use crate::load::run::{Endpoint, RunError};
 
 /// A watch client.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use divan::Bencher;
 use divan::counter::ItemsCount;
-use weir_bench::pods::{PodBytes, PodMirror, PodNumber};
+use weir_bench::harness::pods::{PodBytes, PodMirror, PodNumber};
 use weir_core::interest::Interest;
 use weir_core::message::{Delivery, EventKind, FromNode, InterestEvent, OpenId, ToNode};
 use weir_core::{Object, ResourceVersion, SlotSet, SourceId, Statement};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use weir_core::{ObjectKey, ResourceVersion, fnv1a64};
 
 use crate::load::collection::{Kind, Scope};
-use crate::load::reading::ObjectRead;
+use crate::load::decode::ObjectRead;
 
 /// The expected state of a collection.
 #[derive(Clone, Debug)]

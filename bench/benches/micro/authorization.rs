@@ -3,7 +3,7 @@
 use divan::Bencher;
 use http::Request;
 use tokio::runtime::{Builder, Runtime};
-use weir_bench::simulated::{Collection, Simulated, TOKEN};
+use weir_bench::harness::simulated::{Collection, Simulated, TOKEN};
 use weir_core::query::Query;
 use weir_core::request_info::RequestInfo;
 use weir_daemon::Lifecycle;

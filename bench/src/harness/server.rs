@@ -21,8 +21,8 @@ use weir_proxy::passthrough::Passthrough;
 use weir_proxy::server::Server;
 use weir_sim::Sim;
 
-pub use crate::simulated::{Collection, TOKEN};
-use crate::simulated::{Origin, Simulated, mirror};
+pub use crate::harness::simulated::{Collection, TOKEN};
+use crate::harness::simulated::{Origin, Simulated, mirror};
 
 /// weir's default.
 const SHARDS: usize = 4;

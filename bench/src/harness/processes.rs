@@ -23,7 +23,7 @@ use weir_shard_node::rpc::feed::FeedService;
 use weir_shard_node::rpc::liveness::LivenessService;
 use weir_shard_node::rpc::metrics::Metrics;
 
-use crate::simulated::{Files, Origin, mirror};
+use crate::harness::simulated::{Files, Origin, mirror};
 
 /// Configuration shared by all processes of a measurement.
 #[derive(Clone, Debug)]

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use divan::Bencher;
 use divan::counter::ItemsCount;
-use weir_bench::mirrored::{list, puts};
-use weir_bench::pods::{PodBytes, PodMirror, PodNumber};
+use weir_bench::harness::mirror::{list, puts};
+use weir_bench::harness::pods::{PodBytes, PodMirror, PodNumber};
 use weir_core::interest::{Interest, Scope};
 use weir_core::message::{CountRequest, FeedMessage, LogRequest, SnapshotRequest, SnapshotStart};
 use weir_core::selector::LabelSelector;

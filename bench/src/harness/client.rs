@@ -20,7 +20,7 @@ use tokio_rustls::TlsConnector;
 use weir_daemon::Lifecycle;
 use weir_upstream::TaskExecutor;
 
-use crate::served::TOKEN;
+use crate::harness::server::TOKEN;
 
 const ANSWERED_BY: &str = "weir-answered-by";
 

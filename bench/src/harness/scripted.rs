@@ -29,7 +29,7 @@ use weir_sim::{ClusterConfig, Handle, Listen, ResourceInfo, Scope, Sim, SimConfi
 use weir_upstream::TaskExecutor;
 
 pub use self::script::{Expected, LISTED_AT, Resource, Script, Shape};
-use crate::simulated::{Files, Origin};
+use crate::harness::simulated::{Files, Origin};
 
 /// The scripted upstream. It listens until its lifecycle stops.
 pub struct Scripted {

@@ -10,7 +10,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use weir_core::ResourceVersion;
 
-use crate::load::reading::{Event, EventKind, Memo};
+use crate::load::decode::{Event, EventKind, Memo};
 use crate::load::run::{Outcome, Tally};
 use crate::load::writer::Clock;
 

@@ -3,7 +3,7 @@
 
 use serde::Serialize;
 
-use super::report::Row;
+use super::Row;
 
 /// Comparison of two endpoints in one measurement.
 #[derive(Clone, Debug, PartialEq, Serialize)]

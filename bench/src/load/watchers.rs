@@ -4,9 +4,9 @@
 //! and missing events. Delivery latency runs from a write's scheduled time until the watcher has the event's
 //! last byte.
 
-mod hearing;
 mod mix;
-mod watch;
+mod spec;
+mod stats;
 mod watcher;
 
 use std::sync::Arc;
@@ -16,9 +16,9 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::hearing::Hearing;
 pub use self::mix::{Flow, Mix};
-pub use self::watch::{Begin, Watch};
+pub use self::spec::{Begin, Watch};
+use self::stats::Hearing;
 use self::watcher::{Ended, Watcher};
 use super::report::{Figure, Row};
 use super::run::{Endpoint, RunError, Tally};

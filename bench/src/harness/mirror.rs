@@ -18,7 +18,7 @@ use weir_proxy::shards::Shards;
 use weir_proxy::shards::snapshot::Snapshot;
 use weir_shard_node::shard::cell::NodeCell;
 
-use crate::pods::PodMirror;
+use crate::harness::pods::PodMirror;
 
 /// Objects per list chunk, equal to a feed's page size.
 pub const CHUNK: usize = 500;
