@@ -30,6 +30,7 @@ use weir_upstream::TaskExecutor;
 
 pub use self::script::{Expected, LISTED_AT, Resource, Script, Shape};
 use crate::harness::simulated::{Files, Origin};
+use crate::load::collection::query_parameter;
 
 /// The scripted upstream. It listens until its lifecycle stops.
 pub struct Scripted {
@@ -116,9 +117,10 @@ impl Front {
         let is_asked =
             |script: &&Arc<Script>| uri.path().rsplit('/').next() == Some(script.resource().plural);
         let Some(script) = self.scripts.iter().find(is_asked) else { return Ok(None) };
-        let number = |name| parameter(uri, name).and_then(|text| text.parse::<u64>().ok());
+        let parameter = |name| query_parameter(uri.query()?, name);
+        let number = |name| parameter(name).and_then(|text| text.parse::<u64>().ok());
         let needed = |name| number(name).with_context(|| format!("{uri} lacks {name}"));
-        Ok(match (parameter(uri, "watch"), parameter(uri, "fieldSelector")) {
+        Ok(match (parameter("watch"), parameter("fieldSelector")) {
             (None, None) => {
                 let from = number("continue").unwrap_or(0);
                 self.lists.fetch_add(u64::from(from == 0), Ordering::Relaxed);
@@ -141,10 +143,6 @@ fn empty_sim(scripts: &[Arc<Script>]) -> Sim {
     let resources = scripts.iter().map(|script| info(script.resource())).collect();
     let cluster = ClusterConfig { instances: 1, resources, ..ClusterConfig::default() };
     Sim::new(SimConfig { cluster, ..SimConfig::default() })
-}
-
-fn parameter<'a>(uri: &'a Uri, name: &str) -> Option<&'a str> {
-    uri.query()?.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
 }
 
 fn whole(text: String) -> Body {

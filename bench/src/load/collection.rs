@@ -13,6 +13,13 @@ pub const PREFIX: &str = "weir-bench-";
 /// Number of values of the `tier` label, so that selecting one matches 1 % of the objects.
 pub const TIERS: usize = 100;
 
+/// Annotation with a write's scheduled time, in nanoseconds since 1970.
+pub const DUE_ANNOTATION: &str = "bench.weir.dev/due";
+
+/// Annotation with a write's number. Two writes may share a scheduled time, and a no-op patch would create no
+/// revision.
+pub const NUMBER_ANNOTATION: &str = "bench.weir.dev/number";
+
 /// A resource that the generator supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -183,6 +190,11 @@ pub fn nth_range(number: u64, of: u64) -> HashRange {
 /// Percent-encodes a query value.
 pub fn quote(text: &str) -> String {
     utf8_percent_encode(text, &PLAIN).to_string()
+}
+
+/// The value of a query parameter, not percent-decoded.
+pub(crate) fn query_parameter<'a>(query: &'a str, name: &str) -> Option<&'a str> {
+    query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
 }
 
 fn shard_selector(range: HashRange) -> String {

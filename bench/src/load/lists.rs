@@ -77,7 +77,7 @@ impl ListSettings {
         let ask = |number, since| lister.clone().list(number, since);
         endpoint.paced(schedule, ask, |outcome| tally.take(outcome)).await?;
         let seconds = schedule.began().elapsed().as_secs_f64();
-        let mut row = Row::of(endpoint, &tally, &before)?;
+        let mut row = endpoint.row(&tally, &before)?;
         row.what = self.to_string();
         row.unit = "lists";
         row.planned_rate = Some(plan.rate.per_second());

@@ -10,9 +10,8 @@ use self::compare::Comparison;
 pub use self::html::html;
 pub use self::table::{comparisons, table};
 use super::latency::Ranks;
-use super::run::{Endpoint, Tally};
 use super::schedule::Held;
-use super::servers::{NoProcess, Reading, Sample, Usage};
+use super::servers::{Sample, Usage};
 
 /// The results of a run.
 #[derive(Clone, Debug, Serialize)]
@@ -131,26 +130,6 @@ impl Report {
 // === impl Row ===
 
 impl Row {
-    /// Builds a row from `tally` and the processes' resource usage since `before`.
-    pub fn of(endpoint: &Endpoint, tally: &Tally, before: &Reading) -> Result<Self, NoProcess> {
-        let after = endpoint.reading()?;
-        let mut servers = after.since(before);
-        let others = servers.split_off(endpoint.pids.len());
-        Ok(Self {
-            count: tally.count(),
-            latency: tally.latency.ranks(),
-            curve: tally.latency.curve(),
-            bytes: tally.bytes,
-            wire_bytes: tally.wire_bytes,
-            servers,
-            other_cpu_seconds: others.iter().map(|usage| usage.cpu_seconds).sum(),
-            own_cpu_seconds: after.own_since(before),
-            failures: tally.failures(),
-            timeline: tally.seconds(),
-            ..Self::empty(&endpoint.name, Held(1.0))
-        })
-    }
-
     /// An empty row.
     pub fn empty(endpoint: &str, held: Held) -> Self {
         Self {
@@ -187,6 +166,11 @@ impl Row {
     pub fn cpu_seconds(&self) -> f64 {
         let used: f64 = self.servers.iter().map(|usage| usage.cpu_seconds).sum();
         (used - self.background_cpu_seconds).max(0.0)
+    }
+
+    /// Resident bytes of all server processes at the end.
+    pub(super) fn rss_bytes(&self) -> u64 {
+        self.servers.iter().map(|usage| usage.rss_bytes).sum()
     }
 
     /// Server CPU milliseconds per unit; `None` without monitored processes or completed units.

@@ -14,7 +14,8 @@ use super::check::{Truth, Wrong};
 use super::client::{Ask, Client, Manner, RequestError};
 use super::collection::Kind;
 use super::decode::{ObjectRead, ReadError};
-use super::schedule::Schedule;
+use super::report::Row;
+use super::schedule::{Held, Schedule};
 use super::servers::{NoProcess, Reading, ServerPid};
 use super::target::{Target, TargetError};
 use super::writer::Writer;
@@ -136,6 +137,26 @@ impl Endpoint {
         let writes = self.writes.iter().flat_map(|writes| &writes.pids);
         let pids: Vec<_> = self.pids.iter().chain(writes).copied().collect();
         Reading::of(&pids)
+    }
+
+    /// Builds a row from `tally` and the processes' resource usage since `before`.
+    pub(crate) fn row(&self, tally: &Tally, before: &Reading) -> Result<Row, NoProcess> {
+        let after = self.reading()?;
+        let mut servers = after.since(before);
+        let others = servers.split_off(self.pids.len());
+        Ok(Row {
+            count: tally.count(),
+            latency: tally.latency.ranks(),
+            curve: tally.latency.curve(),
+            bytes: tally.bytes,
+            wire_bytes: tally.wire_bytes,
+            servers,
+            other_cpu_seconds: others.iter().map(|usage| usage.cpu_seconds).sum(),
+            own_cpu_seconds: after.own_since(before),
+            failures: tally.failures(),
+            timeline: tally.seconds(),
+            ..Row::empty(&self.name, Held(1.0))
+        })
     }
 
     /// Creates a client with at least `connections` connections.

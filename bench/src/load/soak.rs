@@ -74,7 +74,7 @@ pub(super) fn note_growth<'a>(laps: impl Iterator<Item = &'a mut Row>) {
         if row.servers.is_empty() {
             continue;
         }
-        let resident = row.servers.iter().map(|usage| usage.rss_bytes).sum::<u64>() as f64 / 1e6;
+        let resident = row.rss_bytes() as f64 / 1e6;
         let value = resident - *first.get_or_insert(resident);
         row.figures.push(Figure { what: "RSS MB more than in the first lap", value });
     }

@@ -131,7 +131,7 @@ impl StormSettings {
             tally.bytes += synced.bytes;
             retries += synced.retries;
         }
-        let mut row = Row::of(endpoint, &tally, before)?;
+        let mut row = endpoint.row(&tally, before)?;
         for Synced { check, path, .. } in all {
             let judged = writer.judge(|truth| check.finish(truth)).await;
             judged.map_err(|wrong| endpoint.wrong(path, wrong))?;

@@ -71,7 +71,7 @@ impl Audience {
         let opening = Row::empty(&endpoint.name, Held(1.0));
         let mut audience = Self { endpoint: endpoint.clone(), watches, hearing, done, ended, opening };
         audience.opened().await?;
-        audience.opening = Row::of(endpoint, &audience.hearing.take_openings(), &before)?;
+        audience.opening = endpoint.row(&audience.hearing.take_openings(), &before)?;
         Ok(audience)
     }
 
@@ -97,7 +97,7 @@ impl Audience {
         let wanted = self.settle().await?;
         let seconds = written.schedule.began().elapsed().as_secs_f64();
         let heard = self.hearing.tally(written.schedule.began());
-        let mut row = Row::of(&self.endpoint, &heard, &before)?;
+        let mut row = self.endpoint.row(&heard, &before)?;
         row.checked = self.finish().await?;
         (row.what, row.unit, row.seconds) = (what.to_owned(), "deliveries", seconds);
         row.planned_rate = Some(plan.rate.per_second() * wanted as f64 / written.schedule.len() as f64);

@@ -19,13 +19,6 @@ use super::client::{Ask, Client, RequestError};
 use super::collection::Kind;
 use super::decode::ObjectRead;
 
-/// Annotation with a write's scheduled time, in nanoseconds since 1970.
-pub const DUE_ANNOTATION: &str = "bench.weir.dev/due";
-
-/// Annotation with a write's number. Two writes may share a scheduled time, and a no-op patch would create no
-/// revision.
-pub const NUMBER_ANNOTATION: &str = "bench.weir.dev/number";
-
 /// A monotonic instant paired with the wall clock, for converting between them.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
@@ -194,3 +187,6 @@ impl Drop for Began<'_> {
         });
     }
 }
+
+#[doc(hidden)]
+pub use super::collection::{DUE_ANNOTATION, NUMBER_ANNOTATION};

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use weir_core::{ObjectKey, ResourceVersion};
 
 use super::{ReadError, revision, status_message};
-use crate::load::writer::{DUE_ANNOTATION, NUMBER_ANNOTATION};
+use crate::load::collection::{DUE_ANNOTATION, NUMBER_ANNOTATION};
 
 /// The fields of a watch event that are verified.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,8 +7,7 @@ use serde_json::{Value, json};
 use weir_core::ObjectKey;
 
 use super::{FillSettings, node};
-use crate::load::collection::{Kind, TIERS};
-use crate::load::writer::{DUE_ANNOTATION, NUMBER_ANNOTATION};
+use crate::load::collection::{DUE_ANNOTATION, Kind, NUMBER_ANNOTATION, TIERS};
 
 /// An object's create body, and its status patch if it needs one.
 pub(super) struct Made {

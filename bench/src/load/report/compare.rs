@@ -45,10 +45,7 @@ const FIGURES: [(&str, Figure); 5] = [
     ("p99 ms", |row| Some(row.latency.p99)),
     ("CPU ms each", Row::cpu_each),
     ("MB per CPU s", |row| (row.cpu_seconds() > 0.0).then(|| row.bytes as f64 / 1e6 / row.cpu_seconds())),
-    ("RSS MB", |row| {
-        let rss: u64 = row.servers.iter().map(|usage| usage.rss_bytes).sum();
-        (rss > 0).then_some(rss as f64 / 1e6)
-    }),
+    ("RSS MB", |row| (row.rss_bytes() > 0).then(|| row.rss_bytes() as f64 / 1e6)),
 ];
 
 // === impl Comparison ===

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::Row;
-use crate::load::report::compare::{Comparison, Ratio};
+use super::compare::{Comparison, Ratio};
 
 const HEADS: [&str; 13] = [
     "endpoint",
@@ -64,7 +64,6 @@ fn aligned(lines: &[Vec<String>]) -> String {
 }
 
 fn cells(row: &Row) -> Vec<String> {
-    let rss = row.servers.iter().map(|usage| usage.rss_bytes).sum::<u64>();
     let held = format!("{:.0} %", row.held.0 * 100.0);
     vec![
         row.endpoint.clone(),
@@ -77,7 +76,7 @@ fn cells(row: &Row) -> Vec<String> {
         milliseconds(row.latency.max),
         format!("{:.1}", row.bytes as f64 / 1e6),
         row.cpu_each().map_or_else(|| "-".to_owned(), |each| format!("{each:.4}")),
-        if row.servers.is_empty() { "-".to_owned() } else { format!("{:.0}", rss as f64 / 1e6) },
+        if row.servers.is_empty() { "-".to_owned() } else { format!("{:.0}", row.rss_bytes() as f64 / 1e6) },
         format!("{:.2}", row.own_cpu_seconds),
         row.failed().to_string(),
     ]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use weir_shard_node::feed::list::PAGE;
 
-use crate::load::collection::Kind;
+use crate::load::collection::{Kind, query_parameter};
 use crate::load::report::Figure;
 
 /// Grace period for audit events, which are written shortly after the response.
@@ -106,8 +106,7 @@ impl Event {
     }
 
     fn parameter(&self, name: &str) -> Option<&str> {
-        let (_, query) = self.request_uri.split_once('?')?;
-        query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+        query_parameter(self.request_uri.split_once('?')?.1, name)
     }
 }
 

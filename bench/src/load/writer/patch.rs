@@ -3,8 +3,8 @@
 
 use serde_json::json;
 
-use super::{DUE_ANNOTATION, NUMBER_ANNOTATION};
 use crate::load::client::Ask;
+use crate::load::collection::{DUE_ANNOTATION, NUMBER_ANNOTATION};
 
 /// The change that a write makes besides its time and number annotations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
