@@ -14,6 +14,7 @@ use tokio::time::{Instant, interval, sleep_until};
 use weir_bench::harness::client::{Client, Dialer, Protocol};
 use weir_bench::harness::report::{Table, Verdict};
 use weir_bench::harness::scripted::{Resource, Script, Scripted, Shape};
+use weir_bench::load::schedule::{Plan, Rate, Schedule};
 use weir_bench::memory::Mega;
 use weir_daemon::{Lifecycle, StopCause};
 
@@ -38,14 +39,6 @@ struct Stage {
     upstream: Scripted,
     dialer: Dialer,
     lifecycle: Lifecycle,
-}
-
-/// A fixed number of operations at a steady rate.
-#[derive(Clone, Copy)]
-struct Schedule {
-    begun: Instant,
-    a_second: u64,
-    count: u64,
 }
 
 /// Runs the cases that are named, or all.
@@ -97,7 +90,7 @@ impl Stage {
     }
 
     async fn write(&self, updates: Schedule) -> Result<()> {
-        for update in 0..updates.count {
+        for update in 0..updates.len() {
             sleep_until(updates.due(update)).await;
             self.script.release(update + 1);
         }
@@ -114,20 +107,9 @@ impl Stage {
     }
 }
 
-// === impl Schedule ===
-
-impl Schedule {
-    fn from_now(a_second: u64, seconds: u64) -> Self {
-        Self { begun: Instant::now(), a_second, count: a_second * seconds }
-    }
-
-    fn due(self, number: u64) -> Instant {
-        self.begun + Duration::from_micros(number * 1_000_000 / self.a_second)
-    }
-
-    fn end(self) -> Instant {
-        self.due(self.count)
-    }
+/// A steady schedule that starts now.
+fn schedule(per_second: f64, seconds: u64) -> Result<Schedule> {
+    Ok(Plan::steady(Rate::new(per_second)?, Duration::from_secs(seconds)).begin(Instant::now()))
 }
 
 /// Peak growth of weir's heap in bytes, from now until `until`.

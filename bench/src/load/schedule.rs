@@ -116,6 +116,11 @@ impl Schedule {
         self.began
     }
 
+    /// The end of the time allotted to all requests.
+    pub fn end(&self) -> Instant {
+        self.began + self.time_for(self.len)
+    }
+
     /// The scheduled time of a request.
     pub fn due(&self, number: u64) -> Instant {
         let first_of_burst = number - number % self.burst;

@@ -14,7 +14,7 @@ use weir_bench::harness::report::{Table, Verdict};
 use weir_bench::memory::Mega;
 
 use super::watches::{follow, open};
-use super::{LOOK_EVERY, Schedule, Stage, bytes_within, growth, time_within};
+use super::{LOOK_EVERY, Stage, bytes_within, growth, schedule, time_within};
 use crate::readers::{slowly, whole};
 use crate::rig::{Held, Server};
 
@@ -27,8 +27,8 @@ pub(super) async fn frozen(stage: &Stage, weir: &mut Server, table: &mut Table) 
     let clients = stage.connect(10, Protocol::Http2).await?;
     stage.script.set_frozen(true);
     stage.script.release(1);
-    let lists = Schedule::from_now(300, 15);
-    let asked = (0..lists.count).zip(clients.iter().cycle()).map(async |(number, client)| {
+    let lists = schedule(300.0, 15)?;
+    let asked = (0..lists.len()).zip(clients.iter().cycle()).map(async |(number, client)| {
         sleep_until(lists.due(number)).await;
         list(stage, client.share()?, lists.end()).await
     });
@@ -90,7 +90,7 @@ pub(super) async fn slow(stage: &Stage, weir: &mut Server, table: &mut Table) ->
 pub(super) async fn beside_states(stage: &Stage, table: &mut Table) -> Result<()> {
     let (watch, readers) =
         (open(stage, (1, 1), Protocol::Http2).await?, stage.connect(20, Protocol::Http2).await?);
-    let (mut lister, updates) = (stage.dialer.connect(Protocol::Http2).await?, Schedule::from_now(500, 10));
+    let (mut lister, updates) = (stage.dialer.connect(Protocol::Http2).await?, schedule(500.0, 10)?);
     let states = try_join_all(readers.into_iter().map(|reader| states(reader, updates.end())));
     let lists = async {
         let mut longest = Duration::ZERO;

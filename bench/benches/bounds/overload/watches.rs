@@ -11,8 +11,9 @@ use hyper::body::Incoming;
 use tokio::time::{Instant, sleep};
 use weir_bench::harness::client::{Client, Protocol};
 use weir_bench::harness::report::{Table, Verdict};
+use weir_bench::load::schedule::Schedule;
 
-use super::{LOOK_EVERY, Schedule, Stage, bytes_within, growth, time_within};
+use super::{LOOK_EVERY, Stage, bytes_within, growth, schedule, time_within};
 use crate::rig::{Held, Server};
 
 /// 100 watchers read and 5 do not, at 1,000 updates a second for five minutes.
@@ -20,10 +21,10 @@ pub(super) async fn stuck(stage: &Stage, weir: &mut Server, table: &mut Table) -
     let healthy = open(stage, (10, 10), Protocol::Http2).await?;
     let files = weir.held().await?.files;
     let _stuck = (open(stage, (3, 1), Protocol::Http1).await?, open(stage, (2, 1), Protocol::Http2).await?);
-    let updates = Schedule::from_now(1_000, 300);
+    let updates = schedule(1_000.0, 300)?;
     let grown = async {
         // By then the window is full.
-        let filling = growth(weir, updates.due(updates.count / 3)).await?;
+        let filling = growth(weir, updates.due(updates.len() / 3)).await?;
         let grown = growth(weir, updates.end() - Duration::from_secs(2)).await?;
         Ok((filling, grown, weir.held().await?.files.saturating_sub(files)))
     };
@@ -44,7 +45,7 @@ pub(super) async fn stuck(stage: &Stage, weir: &mut Server, table: &mut Table) -
 /// 10,000 updates in two seconds, for 1,000 watchers of everything.
 pub(super) async fn burst(stage: &Stage, weir: &mut Server, table: &mut Table) -> Result<()> {
     let watches = open(stage, (100, 10), Protocol::Http2).await?;
-    let updates = Schedule::from_now(5_000, 2);
+    let updates = schedule(5_000.0, 2)?;
     let grown = growth(weir, updates.end() + Duration::from_secs(10));
     let ((), late, grown) = tokio::try_join!(stage.write(updates), follow(stage, watches, updates), grown)?;
     let what = "ov02: 10,000 updates in 2 s to 1,000 watchers, no stream ended: the latest after";
@@ -117,7 +118,7 @@ pub(super) async fn follow(
 ) -> Result<Histogram<u64>> {
     let read = watches.into_iter().map(async |mut watch| {
         let (mut expected, mut heard, mut late) = (stage.script.watch(0).1, 0, Histogram::<u64>::new(2)?);
-        while heard < updates.count {
+        while heard < updates.len() {
             let piece = watch.frame().await.context("a watch was ended")??.into_data().unwrap_or_default();
             let events = expected.take(&piece)?;
             late.record_n(updates.due(heard).elapsed().as_micros() as u64, events)?;
