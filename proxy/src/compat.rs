@@ -6,6 +6,7 @@ mod auth;
 mod drain;
 mod hub;
 mod merge;
+mod mirror;
 mod passthrough;
 mod peers;
 

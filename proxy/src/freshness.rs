@@ -27,7 +27,7 @@ use self::comparison::{asked, by_comparison, comparable, is_small};
 use self::tick::Ticking;
 use crate::hub::activity::Activity;
 use crate::mirror::Mirror;
-use crate::mirror::proofs::{Outcome, Proof};
+use crate::mirror::proofs::{Proof, ProofOutcome};
 use crate::passthrough::PassReason;
 
 /// How long a mirror may take to reach the revision unaided before weir sends further upstream requests. A
@@ -110,12 +110,12 @@ pub async fn reach(
         Freshness::Consistent => become_consistent(mirror, scope, otherwise).await,
     };
     let outcome = match &reached {
-        Ok(fresh) => fresh.proof.map(Outcome::Proved),
-        Err(NotFresh::Pass(_)) => Some(Outcome::Passed),
-        Err(NotFresh::Refuse(_)) => Some(Outcome::Refused),
+        Ok(fresh) => fresh.proof.map(ProofOutcome::Proved),
+        Err(NotFresh::Pass(_)) => Some(ProofOutcome::Passed),
+        Err(NotFresh::Refuse(_)) => Some(ProofOutcome::Refused),
     };
     if let Some(outcome) = outcome {
-        mirror.proofs().count(outcome, pace, began.elapsed());
+        mirror.proofs().record(outcome, pace, began.elapsed());
     }
     reached
 }
@@ -153,9 +153,9 @@ async fn become_consistent(mirror: &Mirror, scope: &Scope, otherwise: Otherwise)
 async fn time_is_up(mirror: &Mirror, scope: &Scope, otherwise: Otherwise) {
     let latest = Instant::now() + REVISION_LIMIT;
     match otherwise {
-        Otherwise::Upstream => sleep(mirror.proofs().limit()).await,
+        Otherwise::Upstream => sleep(mirror.proofs().timeout()).await,
         Otherwise::UpstreamIfSmall => {
-            sleep(mirror.proofs().limit()).await;
+            sleep(mirror.proofs().timeout()).await;
             if timeout_at(latest, is_small(mirror, scope)).await == Ok(false) {
                 sleep_until(latest).await;
             }
@@ -171,7 +171,7 @@ pub async fn is_reached_upstream(mirror: &Mirror, wanted: ResourceVersion) -> Op
         return Some(true);
     }
     let newest = tokio::time::timeout(REVISION_LIMIT, mirror.feed().newest(false)).await.ok().flatten()?;
-    mirror.proved(newest);
+    mirror.record_proved(newest);
     Some(newest >= wanted)
 }
 
@@ -272,7 +272,7 @@ async fn bring_to(mirror: &Mirror, revision: ResourceVersion, ticking: &Ticking<
         () = ticking.is_over() => {
             // Wait for the original revision, not this probe's: the catch-up that it triggers covers both.
             let newest = mirror.feed().newest(true).await?;
-            mirror.proved(newest);
+            mirror.record_proved(newest);
             mirror.reached(revision).await;
         }
     }
@@ -280,7 +280,7 @@ async fn bring_to(mirror: &Mirror, revision: ResourceVersion, ticking: &Ticking<
 }
 
 async fn newest(mirror: &Mirror) -> Result<Fresh, NotFresh> {
-    let at = mirror.newest_or_behind().await.ok_or(NotFresh::Pass(PassReason::Loading))?;
+    let at = mirror.wait_for_newest().await.ok_or(NotFresh::Pass(PassReason::Loading))?;
     Ok(Fresh::at(at))
 }
 

@@ -31,8 +31,8 @@ use crate::flow_control::fallback::{Gate, Size};
 use crate::flow_control::{Clients, Guest, PeerAddress, Voucher};
 use crate::freshness::prefetch::{self, Ahead};
 use crate::mirror::Mirror;
-use crate::mirror::registry::{Mirrors, State};
-use crate::mirror::usage::InUse;
+use crate::mirror::registry::{MirrorState, Mirrors};
+use crate::mirror::usage::UsageGuard;
 use crate::passthrough::{PassReason, Passthrough};
 use crate::response::body::ProxyBody;
 use crate::response::cache::SharedBodies;
@@ -75,7 +75,7 @@ impl Proxy {
         let passthrough = passthrough.with_drain(drain.clone());
         let (gate, undecided) = (Gate::new(), Gate::new());
         let (admission, clients) = (MemoryPressure::default(), Clients::default());
-        let (audit, bodies) = (Audit::none(), SharedBodies::of(mirrors.bodies().clone()));
+        let (audit, bodies) = (Audit::none(), SharedBodies::of(mirrors.body_cache().clone()));
         Self { mirrors, authorizer, passthrough, gate, undecided, drain, admission, clients, audit, bodies }
     }
 
@@ -271,13 +271,13 @@ impl Proxy {
     /// Whether a mirror exists or this request should start one. A shard selector always does, because only a
     /// mirror can serve it.
     fn is_worth_a_mirror(&self, request: &ReadRequest, id: &MirrorId) -> bool {
-        if self.mirrors.is_begun(id) || request.names_shards() {
+        if self.mirrors.is_started(id) || request.names_shards() {
             return true;
         }
         match request.target {
             Target::Object { .. } => false,
             Target::Collection { .. } => {
-                request.is_watch() || request.query.has("continue") || self.mirrors.is_listed_again(id)
+                request.is_watch() || request.query.has("continue") || self.mirrors.record_list(id)
             }
         }
     }
@@ -288,30 +288,32 @@ impl Proxy {
         &self,
         (request, guest): (&ReadRequest, &Guest),
         id: &MirrorId,
-    ) -> Result<(Arc<Mirror>, InUse), Result<Outcome, Status>> {
-        if self.mirrors.has_hole() {
+    ) -> Result<(Arc<Mirror>, UsageGuard), Result<Outcome, Status>> {
+        if self.mirrors.has_unavailable_shard() {
             return Err(self.fall_back(request, guest, PassReason::Loading));
         }
-        let (mut state, in_use) = self.mirrors.begin(id).await;
+        let (mut state, in_use) = self.mirrors.acquire(id).await;
         if request.is_watch() || request.names_shards() {
             tokio::select! {
                 biased;
-                () = State::loaded(&mut state) => {}
+                () = MirrorState::loaded(&mut state) => {}
                 () = self.mirrors.until_stale(id) => {}
                 () = tokio::time::sleep(LOADING_LIMIT) => return Err(Err(self.gate.later())),
             }
         }
         let state = state.borrow().clone();
         match state {
-            State::Ready(_) if self.mirrors.health(id) == Health::Stale => {
+            MirrorState::Ready(_) if self.mirrors.health(id) == Health::Stale => {
                 Err(self.fall_back(request, guest, PassReason::Freshness))
             }
-            State::Ready(mirror) => Ok((mirror, in_use)),
-            State::Refused if request.names_shards() && self.mirrors.may_start_later(id) => {
+            MirrorState::Ready(mirror) => Ok((mirror, in_use)),
+            MirrorState::Refused if request.names_shards() && self.mirrors.may_start_later(id) => {
                 Err(Ok(Outcome::Pass(PassReason::Loading, None)))
             }
-            State::Refused => Err(Ok(Outcome::Pass(PassReason::NotMirrored, None))),
-            State::Loading | State::Over => Err(self.fall_back(request, guest, PassReason::Loading)),
+            MirrorState::Refused => Err(Ok(Outcome::Pass(PassReason::NotMirrored, None))),
+            MirrorState::Loading | MirrorState::Over => {
+                Err(self.fall_back(request, guest, PassReason::Loading))
+            }
         }
     }
 

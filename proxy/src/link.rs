@@ -90,9 +90,10 @@ impl Link {
     }
 
     /// Reads one object at `at`, if it is in `slots`.
-    pub async fn get(
+    pub async fn get_object(
         &self,
-        (history, slots): (History, &SlotSet),
+        history: History,
+        slots: &SlotSet,
         key: &ObjectKey,
         at: ResourceVersion,
     ) -> Result<Option<Arc<Object>>, Unanswered> {

@@ -30,12 +30,12 @@ use weir_core::ResourceVersion;
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_core::window::Window;
 
-use self::compaction::Past;
-use self::consistency::Suspicion;
+use self::compaction::CompactionEstimate;
+use self::consistency::UpstreamSample;
 use self::feed::Feed;
-use self::point_reads::Points;
+use self::point_reads::PointReads;
 use self::proofs::Proofs;
-use self::remaining::Remaining;
+use self::remaining::RemainingCounts;
 use crate::hub::fanout::Fanout;
 use crate::shards::Shards;
 
@@ -59,11 +59,11 @@ pub struct Mirror {
     /// The highest revision that upstream is known to have reached.
     proved: AtomicU64,
     refused: Mutex<Option<Refused>>,
-    remaining: Remaining,
-    past: Past,
-    points: Points,
+    remaining: RemainingCounts,
+    past: CompactionEstimate,
+    points: PointReads,
     /// The latest mismatch for the consistency check to examine.
-    suspected: watch::Sender<Option<Suspicion>>,
+    suspected: watch::Sender<Option<UpstreamSample>>,
 }
 
 /// The revisions that may predate a restore, and how long they are rejected.
@@ -79,7 +79,7 @@ impl Mirror {
     pub(crate) fn new(
         spec: Arc<MirrorSpec>,
         feed: Feed,
-        (fanout, proofs, past): (Arc<Fanout>, Proofs, Past),
+        (fanout, proofs, past): (Arc<Fanout>, Proofs, CompactionEstimate),
     ) -> Self {
         Self {
             spec,
@@ -89,9 +89,9 @@ impl Mirror {
             shown: AtomicU64::new(0),
             proved: AtomicU64::new(0),
             refused: Mutex::default(),
-            remaining: Remaining::default(),
+            remaining: RemainingCounts::default(),
             past,
-            points: Points::default(),
+            points: PointReads::default(),
             suspected: watch::Sender::new(None),
         }
     }
@@ -122,7 +122,7 @@ impl Mirror {
     }
 
     /// Whether the mirror has ended permanently.
-    pub fn is_over(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         self.fanout.has_ended()
     }
 
@@ -132,7 +132,7 @@ impl Mirror {
     }
 
     /// The rate limiter for single-object probes.
-    pub fn points(&self) -> &Points {
+    pub fn point_reads(&self) -> &PointReads {
         &self.points
     }
 
@@ -161,7 +161,7 @@ impl Mirror {
 
     /// Like [`Mirror::newest`], but waits up to 1 s if the remaining replicas are behind a revision already
     /// served.
-    pub async fn newest_or_behind(&self) -> Option<ResourceVersion> {
+    pub async fn wait_for_newest(&self) -> Option<ResourceVersion> {
         let deadline = Instant::now() + BEHIND_LIMIT;
         loop {
             let newest = self.newest();
@@ -173,12 +173,12 @@ impl Mirror {
     }
 
     /// The cache of `remainingItemCount` values.
-    pub fn remaining(&self) -> &Remaining {
+    pub fn remaining_counts(&self) -> &RemainingCounts {
         &self.remaining
     }
 
     /// The frontier's recent history, for estimating upstream's compaction.
-    pub fn past(&self) -> &Past {
+    pub fn compaction(&self) -> &CompactionEstimate {
         &self.past
     }
 
@@ -186,14 +186,14 @@ impl Mirror {
     pub(crate) async fn keep_past(&self) {
         loop {
             if let Some(window) = self.window() {
-                self.past.note(window.frontier);
+                self.past.sample(window.frontier);
             }
-            tokio::time::sleep(self.past.apart()).await;
+            tokio::time::sleep(self.past.sample_interval()).await;
         }
     }
 
     /// Records that upstream has reached `revision`.
-    pub fn proved(&self, revision: ResourceVersion) {
+    pub fn record_proved(&self, revision: ResourceVersion) {
         self.proved.fetch_max(revision.get(), Ordering::AcqRel);
     }
 
@@ -203,11 +203,11 @@ impl Mirror {
     }
 
     /// Reports a mismatch with upstream to the consistency check. The mirror may merely be behind.
-    pub fn suspect(&self, suspicion: Suspicion) {
+    pub fn report_mismatch(&self, suspicion: UpstreamSample) {
         self.suspected.send_replace(Some(suspicion));
     }
 
-    fn suspicions(&self) -> watch::Receiver<Option<Suspicion>> {
+    fn suspicions(&self) -> watch::Receiver<Option<UpstreamSample>> {
         self.suspected.subscribe()
     }
 

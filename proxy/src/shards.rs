@@ -186,17 +186,18 @@ impl Shards {
     pub async fn get(&self, key: &ObjectKey, at: ResourceVersion) -> Result<Option<Arc<Object>>, Unanswered> {
         let history = self.history().ok_or(Unanswered::Empty)?;
         let of_shard = |slots| {
-            self.ask((slots, at), move |link| async move { link.get((history, slots), key, at).await })
+            self.ask((slots, at), move |link| async move { link.get_object(history, slots, key, at).await })
         };
         let found = try_join_all(self.0.slots.iter().map(of_shard)).await?;
         Ok(found.into_iter().flatten().next())
     }
 
     /// Counts an interest's objects at `at`, starting at `from`. Each shard stops counting at `at_most`.
-    pub async fn count(
+    pub async fn count_from(
         &self,
         interest: &Arc<Interest>,
-        (at, from): (ResourceVersion, Option<&SnapshotStart>),
+        at: ResourceVersion,
+        from: Option<&SnapshotStart>,
         at_most: usize,
     ) -> Result<Counted, Unanswered> {
         let history = self.history().ok_or(Unanswered::Empty)?;

@@ -3,6 +3,7 @@
 #![expect(missing_docs, reason = "the items are documented under their current names")]
 
 mod feed;
+mod host;
 
 pub mod feeds {
     pub use crate::feed_registry::*;

@@ -31,7 +31,7 @@ use weir_daemon::peer::Dialer;
 use weir_proto::session::{MirrorNumber, Unmirrored};
 use weir_upstream::Upstream;
 
-pub use hosted::Hosted;
+pub use hosted::HostedMirror;
 pub use metrics::HostMetrics;
 
 use self::replicas::NodeReplicas;
@@ -46,7 +46,7 @@ use crate::shard::cell::NodeCell;
 const REFUSED_FOR: Duration = Duration::from_secs(5);
 
 /// How long a mirror keeps running without sessions. Proxies have already waited as long before detaching.
-pub const IDLE_LIMIT: Duration = Duration::from_secs(15 * 60);
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// How many times per idle period a mirror is checked for sessions. A session that comes and goes between two
 /// checks is missed.
@@ -161,7 +161,7 @@ impl Host {
 
     /// The load-shedding state that the memory limiter sets. While it rejects lists, only configured mirrors
     /// can start.
-    pub fn admission(&self) -> &MemoryPressure {
+    pub fn memory_pressure(&self) -> &MemoryPressure {
         &self.admission
     }
 
@@ -172,11 +172,11 @@ impl Host {
 
     /// Returns a mirror, starting it if necessary and if the memory limit allows. Waits until a feed has
     /// described the resource or refused it.
-    pub async fn attach(self: &Arc<Self>, id: &MirrorId) -> Result<Arc<Hosted>, Unmirrored> {
+    pub async fn attach(self: &Arc<Self>, id: &MirrorId) -> Result<Arc<HostedMirror>, Unmirrored> {
         if !self.policy.allows(&id.resource) {
             return Err(Unmirrored::Forbidden);
         }
-        if self.admission.refuses(RequestClass::Lists) && !self.is_begun(id) && !self.is_kept(id) {
+        if self.admission.refuses(RequestClass::Lists) && !self.is_started(id) && !self.is_kept(id) {
             warn!(resource = %id, "memory limit reached, not mirrored");
             return Err(Unmirrored::Forbidden);
         }
@@ -198,18 +198,18 @@ impl Host {
     }
 
     /// Returns a mirror if it is running and its resource has been described.
-    pub fn hosted(&self, id: &MirrorId) -> Option<Arc<Hosted>> {
+    pub fn hosted(&self, id: &MirrorId) -> Option<Arc<HostedMirror>> {
         let entry = self.mirrors.lock().entries.get(id).cloned();
         entry?.hosted()?.ok()
     }
 
     /// Whether a mirror has an entry, even if it is still starting or was refused.
-    pub fn is_begun(&self, id: &MirrorId) -> bool {
+    pub fn is_started(&self, id: &MirrorId) -> bool {
         self.mirrors.lock().entries.contains_key(id)
     }
 
     /// All mirrors whose resources have been described.
-    pub fn all(&self) -> Vec<Arc<Hosted>> {
+    pub fn all(&self) -> Vec<Arc<HostedMirror>> {
         let entries: Vec<_> = self.mirrors.lock().entries.values().cloned().collect();
         entries.iter().filter_map(|entry| entry.hosted()?.ok()).collect()
     }
@@ -306,11 +306,16 @@ impl Host {
 
 impl Entry {
     /// The mirror or its refusal; `None` until a feed has responded.
-    fn hosted(&self) -> Option<Result<Arc<Hosted>, Unmirrored>> {
+    fn hosted(&self) -> Option<Result<Arc<HostedMirror>, Unmirrored>> {
         let Self { number, cell, told, stop: _, used: _ } = self;
         let spec = told.spec.borrow().clone()?;
         Some(spec.map(|spec| {
-            Arc::new(Hosted { number: *number, spec, facts: told.facts.subscribe(), cell: cell.clone() })
+            Arc::new(HostedMirror {
+                number: *number,
+                spec,
+                facts: told.facts.subscribe(),
+                cell: cell.clone(),
+            })
         }))
     }
 
@@ -328,3 +333,6 @@ impl Entry {
         self.told.has_content.subscribe()
     }
 }
+
+#[doc(hidden)]
+pub use self::{HostedMirror as Hosted, IDLE_TIMEOUT as IDLE_LIMIT};

@@ -34,7 +34,7 @@ use crate::shard::cell::NodeCell;
 use crate::store::{Holdings, TREE_BYTES};
 
 /// The interval at which memory use is checked.
-pub const CHECK_EVERY: Duration = Duration::from_secs(1);
+pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the limit is checked while a list is loading, which can take hundreds of megabytes in a second.
 const CHECK_LOADING_EVERY: Duration = Duration::from_millis(50);
@@ -52,7 +52,7 @@ const YOUNG_AGES: [u64; 4] = [45, 20, 5, 0];
 const CUT_AT_ONCE: usize = 2_000;
 
 /// The owner of the limited memory: the mirrors of a shard node, or of a process with both proxy and shards.
-pub trait Holder {
+pub trait MemoryHolder {
     /// The shards of all mirrors.
     fn cells(&self) -> Vec<Arc<NodeCell>>;
     /// Accounted bytes outside the shards.
@@ -90,9 +90,9 @@ const STEPS: [Step; 6] = [
     Step::LoadedMirrors,
 ];
 
-/// Keeps the accounted memory of a [`Holder`] below a limit.
+/// Keeps the accounted memory of a [`MemoryHolder`] below a limit.
 #[derive(Debug)]
-pub struct Keeper<H> {
+pub struct MemoryLimiter<H> {
     limit: usize,
     holder: Arc<H>,
     admission: MemoryPressure,
@@ -111,13 +111,14 @@ impl Holdings {
     }
 }
 
-// === impl Keeper ===
+// === impl MemoryLimiter ===
 
-impl<H: Holder> Keeper<H> {
+impl<H: MemoryHolder> MemoryLimiter<H> {
     /// Creates a limiter for `limit` bytes. `started` is the epoch of the stores' clock.
-    pub fn new(
+    pub fn for_holder(
         limit: usize,
-        (holder, started): (Arc<H>, Instant),
+        holder: Arc<H>,
+        started: Instant,
         admission: MemoryPressure,
         metrics: MemoryMetrics,
     ) -> Self {
@@ -250,3 +251,6 @@ pub mod admission {
 }
 #[doc(hidden)]
 pub use self::admission::{Admission, Refused};
+
+#[doc(hidden)]
+pub use self::{CHECK_INTERVAL as CHECK_EVERY, MemoryHolder as Holder, MemoryLimiter as Keeper};

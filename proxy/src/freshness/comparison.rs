@@ -9,7 +9,7 @@ use weir_core::{ResourceVersion, Slot};
 
 use super::Fresh;
 use crate::mirror::Mirror;
-use crate::mirror::consistency::{self, Suspicion};
+use crate::mirror::consistency::{self, UpstreamSample};
 use crate::mirror::proofs::Proof;
 
 /// Probes `asked` and waits until the mirror matches upstream's response or reaches its revision.
@@ -31,18 +31,18 @@ pub(super) async fn by_comparison(
     let slot = held.entries().first().filter(|_| is_one).map(|entry| Slot::of_uid(&entry.uid));
     let within = (asked != scope).then(|| asked.clone());
     let mut suspicion =
-        history.map(|history| Suspicion { history, scope: scope.clone(), held: held.clone(), within });
+        history.map(|history| UpstreamSample { history, scope: scope.clone(), held: held.clone(), within });
     let mut frontier = mirror.fanout().frontier();
     let mut by_revision = Proof::Revision;
     loop {
         let fresh = match mirror.newest() {
             Some(at) if at >= held.revision() => Some(Fresh::at(at).proved_by(by_revision)),
-            Some(at) => match consistency::differing(mirror, (&part, slot), at, &held).await {
+            Some(at) => match consistency::count_differing(mirror, &part, slot, at, &held).await {
                 Some(0) => {
                     Some(Fresh { label: held.revision(), slot, ..Fresh::at(at).proved_by(Proof::Comparison) })
                 }
                 Some(_) => {
-                    suspicion.take().into_iter().for_each(|suspicion| mirror.suspect(suspicion));
+                    suspicion.take().into_iter().for_each(|suspicion| mirror.report_mismatch(suspicion));
                     None
                 }
                 None => None,
@@ -50,7 +50,7 @@ pub(super) async fn by_comparison(
             None => None,
         };
         if let Some(fresh) = fresh {
-            mirror.proved(fresh.label);
+            mirror.record_proved(fresh.label);
             return Some(fresh);
         }
         // From here on, a catch-up may be what advances the mirror.
@@ -67,13 +67,15 @@ pub(super) async fn asked(mirror: &Mirror, scope: &Scope) -> Scope {
     if !scope.is_one_object(mirror.spec().is_namespaced) {
         return namespace;
     }
-    let may_be_named = mirror.points().take(scope.namespace.as_ref());
-    let worth =
-        mirror.points().crowd(scope.namespace.as_ref()).max((!may_be_named).then_some(MAX_COMPARED_SCOPE));
+    let may_be_named = mirror.point_reads().try_probe_by_name(scope.namespace.as_ref());
+    let worth = mirror
+        .point_reads()
+        .record_read(scope.namespace.as_ref())
+        .max((!may_be_named).then_some(MAX_COMPARED_SCOPE));
     if let Some(worth) = worth
         && mirror
-            .points()
-            .size(count(mirror, &Scope::default(), MAX_COMPARED_COLLECTION))
+            .point_reads()
+            .object_count(count(mirror, &Scope::default(), MAX_COMPARED_COLLECTION))
             .await
             .is_some_and(|objects| objects <= worth)
     {
@@ -101,6 +103,6 @@ pub(super) async fn is_small(mirror: &Mirror, scope: &Scope) -> bool {
 /// Counts the objects in a scope. `None` if there are more than `most` or the count fails.
 async fn count(mirror: &Mirror, scope: &Scope, most: usize) -> Option<usize> {
     let everything = Arc::new(Interest::all_of(scope.clone()));
-    let counted = mirror.shards().count(&everything, (mirror.newest()?, None), most + 1).await.ok()?;
+    let counted = mirror.shards().count_from(&everything, mirror.newest()?, None, most + 1).await.ok()?;
     (counted.objects <= most).then_some(counted.objects)
 }

@@ -19,7 +19,7 @@ use super::{Fresh, NotFresh, Otherwise};
 use crate::auth::{Authorizer, NoPermit, Permit};
 use crate::freshness;
 use crate::mirror::Mirror;
-use crate::mirror::registry::{Mirrors, State};
+use crate::mirror::registry::{MirrorState, Mirrors};
 use crate::request::{ReadRequest, Target};
 
 /// A prefetched proof, if one was started.
@@ -91,7 +91,7 @@ impl Begun {
         }
         let form = request.form(parts, request.resource.likely_family())?;
         let state = mirrors.state(&request.mirror(form))?.borrow().clone();
-        let State::Ready(mirror) = state else { return None };
+        let MirrorState::Ready(mirror) = state else { return None };
         let mut options = ListOptions::decode(&request.query).ok()?;
         options.validate(WatchListGate::On).ok()?;
         let Narrowed { interest, reach, .. } =

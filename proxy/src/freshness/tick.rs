@@ -51,7 +51,7 @@ impl<'a> Ticking<'a> {
             if let Some(revision) = self.mirror.feed().tick().await {
                 self.stage.send_replace(Stage::Written);
                 self.mirror.reached(revision).await;
-                self.mirror.proved(revision);
+                self.mirror.record_proved(revision);
                 return;
             }
             self.stage.send_replace(Stage::Over);

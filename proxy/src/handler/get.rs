@@ -11,7 +11,7 @@ use crate::passthrough::PassReason;
 
 /// Returns the object, or the reason to pass the request through.
 pub async fn get(mirror: &Mirror, key: &ObjectKey, intent: GetIntent) -> Result<Arc<Object>, PassReason> {
-    let newest = mirror.newest_or_behind().await.ok_or(PassReason::Loading)?;
+    let newest = mirror.wait_for_newest().await.ok_or(PassReason::Loading)?;
     match intent {
         GetIntent::Refused => return Err(PassReason::NotARead),
         GetIntent::Point(Freshness::Consistent) => return Err(PassReason::Freshness),

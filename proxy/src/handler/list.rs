@@ -14,7 +14,7 @@ use crate::freshness::prefetch::Ahead;
 use crate::freshness::{self, Fresh, NotFresh, Otherwise};
 use crate::mirror::Mirror;
 use crate::mirror::proofs::Proof;
-use crate::mirror::remaining::Place;
+use crate::mirror::remaining::PageStart;
 use crate::passthrough::PassReason;
 use crate::response::list::{Items, ListMeta};
 
@@ -143,7 +143,7 @@ impl Listing<'_> {
             return Ok((meta, Items::Page(first)));
         }
         // A protobuf message is prefixed with its length.
-        let counted = shards.count(&self.interest, (at.content, start.as_ref()), usize::MAX).await?;
+        let counted = shards.count_from(&self.interest, at.content, start.as_ref(), usize::MAX).await?;
         Ok((meta, Items::Counted { first, rest: snapshot, bytes: counted.list_bytes }))
     }
 
@@ -187,7 +187,9 @@ impl Listing<'_> {
     ) -> Result<usize, Unanswered> {
         let known = match start {
             None => Some(self.count(at.content, None, usize::MAX).await?),
-            Some(start) => self.place_of(at, start).and_then(|place| self.mirror.remaining().from(&place)),
+            Some(start) => {
+                self.place_of(at, start).and_then(|place| self.mirror.remaining_counts().get(&place))
+            }
         };
         let left = match known.map(|known| known.saturating_sub(limit)) {
             Some(left) if left > 0 => left,
@@ -196,15 +198,15 @@ impl Listing<'_> {
         };
         let next = SnapshotStart::At(format!("{last}\0").into());
         if let Some(place) = self.place_of(at, &next).filter(|_| left > 0) {
-            self.mirror.remaining().remember(place, left);
+            self.mirror.remaining_counts().insert(place, left);
         }
         Ok(left)
     }
 
     /// The remaining-count cache key of a page that starts at a continue token.
-    fn place_of(&self, at: Fresh, start: &SnapshotStart) -> Option<Place> {
+    fn place_of(&self, at: Fresh, start: &SnapshotStart) -> Option<PageStart> {
         let SnapshotStart::At(from) = start else { return None };
-        Some(Place { at: at.label, namespace: self.interest.scope.namespace.clone(), from: from.clone() })
+        Some(PageStart { at: at.label, namespace: self.interest.scope.namespace.clone(), from: from.clone() })
     }
 
     /// Counts the scope's objects after `last`, ignoring selectors. Counting may stop at `at_most`.
@@ -225,7 +227,7 @@ impl Listing<'_> {
     ) -> Result<usize, Unanswered> {
         let scope = Scope { namespace: self.interest.scope.namespace.clone(), name: None };
         let everything = Arc::new(Interest::all_of(scope));
-        Ok(self.mirror.shards().count(&everything, (at, from), at_most).await?.objects)
+        Ok(self.mirror.shards().count_from(&everything, at, from, at_most).await?.objects)
     }
 
     fn token(&self, last: &ObjectKey, at: ResourceVersion) -> ContinueToken {

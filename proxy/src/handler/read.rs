@@ -29,7 +29,7 @@ use crate::freshness::upstream_list::PageSource;
 use crate::mirror::Mirror;
 use crate::mirror::proofs::Proof;
 use crate::mirror::registry::Mirrors;
-use crate::mirror::usage::InUse;
+use crate::mirror::usage::UsageGuard;
 use crate::passthrough::{PassReason, Passthrough};
 use crate::request::{Form, ReadRequest, Target};
 use crate::response::body::{Held, ProxyBody};
@@ -59,7 +59,7 @@ pub(crate) struct Reading<'a> {
     pub(crate) parts: &'a Parts,
     pub(crate) form: Form,
     pub(crate) others: Others<'a>,
-    pub(crate) in_use: &'a InUse,
+    pub(crate) in_use: &'a UsageGuard,
     pub(crate) guest: &'a Guest,
 }
 
@@ -177,7 +177,8 @@ impl Reading<'_> {
         let deadline = Instant::now() + LOADING_LIMIT;
         loop {
             let watched = self.watched(narrowed, watching).await?;
-            let is_loading = matches!(watched, Watched::Pass(PassReason::Loading)) && !self.mirror.is_over();
+            let is_loading =
+                matches!(watched, Watched::Pass(PassReason::Loading)) && !self.mirror.has_ended();
             if !is_loading || Instant::now() >= deadline {
                 return Ok(watched);
             }

@@ -125,7 +125,7 @@ impl Watching<'_> {
         if history.is_none() || self.mirror.shards().history() != history {
             return Ok(None);
         }
-        self.mirror.proved(pages.at());
+        self.mirror.record_proved(pages.at());
         let follower = HubFollower::new(lease, pages.at(), history);
         let initial = limit.is_none().then(|| Initial::Upstream(Box::new(pages)));
         let plan = self.plan((initial, has_end_bookmark), follower, length);

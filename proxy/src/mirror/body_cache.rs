@@ -17,11 +17,11 @@ use weir_core::mirror::MirrorFacts;
 /// The cache's capacity in bytes.
 const MAX_BYTES: u64 = 64 << 20;
 /// How long an unused body is cached.
-pub(crate) const IDLE: Duration = Duration::from_secs(5);
+pub(crate) const BODY_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The body cache of all mirrors in a process. Clones share the cache.
 #[derive(Clone, Debug)]
-pub struct Bodies(Cache<BodyKey, Body>);
+pub struct BodyCache(Cache<BodyKey, Body>);
 
 /// A body's chunks. `None` if it cannot be shared.
 type Body = Option<Arc<[Bytes]>>;
@@ -40,19 +40,19 @@ pub struct BodyKey {
     pub is_pretty: bool,
 }
 
-// === impl Bodies ===
+// === impl BodyCache ===
 
-impl Default for Bodies {
+impl Default for BodyCache {
     fn default() -> Self {
         let weight = |_: &BodyKey, body: &Body| {
             let bytes: usize = body.iter().flat_map(|body| body.iter()).map(Bytes::len).sum();
             u32::try_from(bytes).unwrap_or(u32::MAX)
         };
-        Self(Cache::builder().weigher(weight).max_capacity(MAX_BYTES).time_to_idle(IDLE).build())
+        Self(Cache::builder().weigher(weight).max_capacity(MAX_BYTES).time_to_idle(BODY_IDLE_TIMEOUT).build())
     }
 }
 
-impl Bodies {
+impl BodyCache {
     /// Returns the cached body, or builds it once for all concurrent callers.
     pub async fn get_or_make(&self, key: BodyKey, making: impl Future<Output = Body>) -> Body {
         self.0.get_with(key, making).await
@@ -98,3 +98,6 @@ impl Hash for BodyKey {
         (&self.interest, self.at.get(), self.is_pretty).hash(state);
     }
 }
+
+#[doc(hidden)]
+pub use self::BodyCache as Bodies;

@@ -25,7 +25,7 @@ use self::rebuilds::Rebuilds;
 use super::Mirror;
 
 /// The interval of periodic checks. Listing the metadata of 1,000 objects costs upstream about 2 ms.
-pub const CHECK_EVERY: Duration = Duration::from_secs(300);
+pub const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 /// The minimum delay before a check that a mismatch triggers. On a busy mirror, every other comparison
 /// reports one.
 const APART: Duration = Duration::from_secs(10);
@@ -36,7 +36,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Upstream's content of a scope, which the mirror may not match.
 #[derive(Clone, Debug)]
-pub struct Suspicion {
+pub struct UpstreamSample {
     /// The mirror's history before the probe was sent.
     pub history: History,
     /// The compared scope.
@@ -51,7 +51,7 @@ pub struct Suspicion {
 /// The consistency checker of one mirror.
 pub(crate) struct SelfCheck {
     mirror: Arc<Mirror>,
-    suspected: watch::Receiver<Option<Suspicion>>,
+    suspected: watch::Receiver<Option<UpstreamSample>>,
     every: Duration,
     counts: CheckCounts,
     rebuilds: Rebuilds,
@@ -69,9 +69,10 @@ enum Found {
 
 /// Counts the objects in `part` that differ between upstream's `held` and the mirror at `at`. `None` if the
 /// mirror cannot serve that revision. With a `slot`, only that slot is read.
-pub async fn differing(
+pub async fn count_differing(
     mirror: &Mirror,
-    (part, slot): (&Arc<Interest>, Option<Slot>),
+    part: &Arc<Interest>,
+    slot: Option<Slot>,
     at: ResourceVersion,
     held: &ScopeContent,
 ) -> Option<usize> {
@@ -120,10 +121,13 @@ impl SelfCheck {
         }
     }
 
-    async fn widened(&self, Suspicion { history, within, .. }: Suspicion) -> Option<Suspicion> {
+    async fn widened(
+        &self,
+        UpstreamSample { history, within, .. }: UpstreamSample,
+    ) -> Option<UpstreamSample> {
         let scope = within.filter(|_| self.mirror.shards().history() == Some(history))?;
         let held = self.mirror.feed().scope(scope.clone(), Detail::Metadata).await?;
-        Some(Suspicion { history, scope, held, within: None })
+        Some(UpstreamSample { history, scope, held, within: None })
     }
 
     /// The time of the next periodic check, jittered to spread mirrors and proxies.
@@ -131,7 +135,7 @@ impl SelfCheck {
         Instant::now() + self.every.mul_f64(rand::random_range(0.75..1.25))
     }
 
-    async fn judge(&mut self, suspicion: &Suspicion) {
+    async fn judge(&mut self, suspicion: &UpstreamSample) {
         let differing = match self.check(suspicion).await {
             Found::Nothing => return,
             Found::Equal => 0,
@@ -166,12 +170,12 @@ impl SelfCheck {
     }
 
     /// Compares at the mirror's current revision, where equality suffices, and otherwise at upstream's.
-    async fn check(&self, suspicion: &Suspicion) -> Found {
-        let Suspicion { history, scope, held, within: _ } = suspicion;
+    async fn check(&self, suspicion: &UpstreamSample) -> Found {
+        let UpstreamSample { history, scope, held, within: _ } = suspicion;
         let (mirror, at) = (&*self.mirror, held.revision());
         let part = everything_in(scope.clone());
         if let Some(newest) = mirror.newest().filter(|newest| *newest < at)
-            && differing(mirror, (&part, None), newest, held).await == Some(0)
+            && count_differing(mirror, &part, None, newest, held).await == Some(0)
         {
             return Found::Equal;
         }
@@ -183,7 +187,7 @@ impl SelfCheck {
         if timeout(COME_LIMIT, come).await.is_err() {
             return Found::Nothing;
         }
-        let differing = differing(mirror, (&part, None), at, held).await;
+        let differing = count_differing(mirror, &part, None, at, held).await;
         match differing.filter(|_| mirror.shards().history() == Some(*history)) {
             Some(0) => Found::Equal,
             Some(count) => Found::Differs(count),
@@ -200,7 +204,7 @@ impl SelfCheck {
             if self.mirror.shards().oldest_history() > Some(history) {
                 return;
             }
-            self.mirror.feed().doubt(history).await;
+            self.mirror.feed().invalidate(history).await;
         }
     }
 
@@ -209,15 +213,31 @@ impl SelfCheck {
         let shards = self.mirror.shards();
         let (Some(history), Some(oldest)) = (shards.history(), shards.oldest_history()) else { return };
         if oldest < history {
-            self.mirror.feed().doubt(History::new(history.get().saturating_sub(1))).await;
+            self.mirror.feed().invalidate(History::new(history.get().saturating_sub(1))).await;
         }
     }
 }
 
 /// Waits until `from`, then for the next mismatch. A newer mismatch supersedes a pending one.
-async fn next_of(suspected: &mut watch::Receiver<Option<Suspicion>>, from: Instant) -> Option<Suspicion> {
+async fn next_of(
+    suspected: &mut watch::Receiver<Option<UpstreamSample>>,
+    from: Instant,
+) -> Option<UpstreamSample> {
     sleep_until(from).await;
     // The sender lives in the mirror that is checked, so the channel cannot close.
     let _ = suspected.changed().await;
     suspected.borrow_and_update().clone()
+}
+
+#[doc(hidden)]
+pub use self::{CHECK_INTERVAL as CHECK_EVERY, UpstreamSample as Suspicion};
+
+#[doc(hidden)]
+pub async fn differing(
+    mirror: &Mirror,
+    (part, slot): (&Arc<Interest>, Option<Slot>),
+    at: ResourceVersion,
+    content: &ScopeContent,
+) -> Option<usize> {
+    count_differing(mirror, part, slot, at, content).await
 }

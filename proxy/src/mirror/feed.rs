@@ -109,10 +109,10 @@ impl Feed {
     }
 
     /// Invalidates `history`: each reachable feed starts a new one unless it already has.
-    pub async fn doubt(&self, history: History) {
+    pub async fn invalidate(&self, history: History) {
         match self {
             Self::Local(feed) => feed.doubt(history),
-            Self::Remote(feed) => feed.doubt(history).await,
+            Self::Remote(feed) => feed.invalidate(history).await,
         }
     }
 
@@ -203,7 +203,7 @@ impl RemoteFeed {
 
     /// Invalidates `history` on all nodes, since they may follow different feeds. Nodes without a feed ignore
     /// it.
-    async fn doubt(&self, history: History) {
+    async fn invalidate(&self, history: History) {
         let prove = Prove { doubted: Some(history), ..self.question() };
         join_all(self.reachable().iter().map(|peer| ask(peer, &prove))).await;
     }

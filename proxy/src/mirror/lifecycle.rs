@@ -29,7 +29,7 @@ use weir_shard_node::shard::cell::NodeCell;
 
 use super::consistency::SelfCheck;
 use super::feed::{Feed, RemoteFeed};
-use super::registry::{Backing, Entry, Mirrors, StartError, State};
+use super::registry::{Backing, Entry, MirrorState, Mirrors, StartError};
 use super::watchdog::{Feeds, Watchdog};
 use super::{Mirror, nodes};
 use crate::hub::fanout::Fanout;
@@ -61,7 +61,7 @@ impl Mirrors {
             entry.may_start_later.store(error.is_temporary(), Ordering::Release);
             let is_forbidden = matches!(error, StartError::Unmirrored { reason: Unmirrored::Forbidden, .. });
             entry.is_over_limit.store(is_forbidden, Ordering::Release);
-            entry.state.send_replace(State::Refused);
+            entry.state.send_replace(MirrorState::Refused);
             let refused = Instant::now();
             tokio::time::sleep(DESCRIBE_AGAIN).await;
             if entry.usage.idle_since().is_some_and(|since| since <= refused) {
@@ -69,7 +69,7 @@ impl Mirrors {
             }
         }
         entry.usage.end();
-        if let State::Ready(mirror) = &*entry.state.borrow() {
+        if let MirrorState::Ready(mirror) = &*entry.state.borrow() {
             mirror.end();
         }
         self.remove(&id, &entry);
@@ -80,7 +80,7 @@ impl Mirrors {
         if let Some(retry_at) = self.memory.retry_at(id) {
             entry.may_start_later.store(true, Ordering::Release);
             entry.is_over_limit.store(true, Ordering::Release);
-            entry.state.send_replace(State::Refused);
+            entry.state.send_replace(MirrorState::Refused);
             // The mirror ends with its backoff, and loads again only if a request still wants it.
             tokio::time::sleep_until(retry_at).await;
             return Ok(());
@@ -106,7 +106,7 @@ impl Mirrors {
 
     /// Resolves when the mirror reaches its idle timeout or is evicted. Configured mirrors have no timeout.
     async fn unused(&self, id: &MirrorId, entry: &Entry) {
-        entry.usage.idle_for((!self.is_kept(id)).then_some(self.idle)).await;
+        entry.usage.until_idle((!self.is_pinned(id)).then_some(self.idle)).await;
     }
 
     async fn serve(
@@ -157,7 +157,7 @@ impl Mirrors {
         self.carry(format!("fan-out of {id}"), fanout.clone().run(), stop);
         let reader = Reader::new(self.upstream.clone(), spec.clone(), (feed.clone(), asking), first);
         self.carry(format!("feed of {id}"), reader.run(), stop);
-        let proofs = self.counts.0.of(&id.group_resource()).within(self.proof_limit);
+        let proofs = self.counts.0.of(&id.group_resource()).with_timeout(self.proof_limit);
         Ok((Mirror::new(spec, Feed::Local(feed.clone()), (fanout, proofs, self.past())), feed))
     }
 
@@ -171,13 +171,13 @@ impl Mirrors {
         let answering = async {
             let Some(spec) = nodes::first(spec).await else { return };
             let feed = RemoteFeed::new(peers.clone(), id.clone(), facts);
-            let proofs = self.counts.0.of(&id.group_resource()).within(self.proof_limit);
+            let proofs = self.counts.0.of(&id.group_resource()).with_timeout(self.proof_limit);
             let parts = (fanout.clone(), proofs, self.past());
             self.answer(Mirror::new(spec, Feed::Remote(feed), parts), state).await;
         };
         let refused = |reason| StartError::Unmirrored { resource: id.group_resource(), reason };
         tokio::select! {
-            followed = told.follow(|| matches!(*state.borrow(), State::Ready(_))) => followed.map_err(refused),
+            followed = told.follow(|| matches!(*state.borrow(), MirrorState::Ready(_))) => followed.map_err(refused),
             () = fanout.clone().run() => Ok(()),
             () = self.watchdog(id, Feeds::Nodes(peers.clone()), &fanout).run(&entry.health) => Ok(()),
             () = answering => Ok(()),
@@ -200,9 +200,9 @@ impl Mirrors {
 
     /// Publishes the mirror once it is loaded, tracks restores and runs the consistency check. Runs until
     /// dropped.
-    async fn answer(&self, mirror: Mirror, state: &watch::Sender<State>) {
+    async fn answer(&self, mirror: Mirror, state: &watch::Sender<MirrorState>) {
         // Clears `Refused` from an earlier attempt.
-        state.send_replace(State::Loading);
+        state.send_replace(MirrorState::Loading);
         let mirror = Arc::new(mirror);
         self.memory.track(&mirror);
         let counts = self.counts.1.of(&mirror.spec().id.resource.group_resource());
@@ -213,7 +213,7 @@ impl Mirrors {
             let _ = facts.wait_for(Option::is_some).await;
             let _ = mirror.fanout().frontier().wait_for(|frontier| !frontier.is_zero()).await;
             info!(resource = %mirror.spec().id.resource, "mirror ready");
-            state.send_replace(State::Ready(mirror.clone()));
+            state.send_replace(MirrorState::Ready(mirror.clone()));
         };
         tokio::join!(mirror.clone().follow_restores(), mirror.keep_past(), check.run(), ready);
     }

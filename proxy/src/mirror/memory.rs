@@ -9,12 +9,12 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use weir_core::MirrorId;
-use weir_shard_node::memory::{AbandonedMirrors, Footprint, Holder};
+use weir_shard_node::memory::{AbandonedMirrors, Footprint, MemoryHolder};
 use weir_shard_node::shard::cell::NodeCell;
 
 use super::Mirror;
 use super::feed::Feed;
-use super::registry::{Backing, Entry, Mirrors, State};
+use super::registry::{Backing, Entry, MirrorState, Mirrors};
 use crate::link::Link;
 
 /// The state that the memory limit keeps about a proxy's mirrors.
@@ -43,7 +43,7 @@ impl MirrorMemory {
 
 // === impl Mirrors ===
 
-impl Holder for Mirrors {
+impl MemoryHolder for Mirrors {
     fn cells(&self) -> Vec<Arc<NodeCell>> {
         self.running().iter().flat_map(|mirror| cells(mirror)).collect()
     }
@@ -98,16 +98,19 @@ impl Mirrors {
     fn running(&self) -> Vec<Arc<Mirror>> {
         let entries = self.entries().into_iter().filter(|(_, entry)| !entry.usage.is_over());
         let started = self.memory.started.lock();
-        entries.filter_map(|(id, _)| started.get(&id)?.upgrade()).filter(|mirror| !mirror.is_over()).collect()
+        entries
+            .filter_map(|(id, _)| started.get(&id)?.upgrade())
+            .filter(|mirror| !mirror.has_ended())
+            .collect()
     }
 
     /// The bytes that ending a mirror would free, if it is unused and may be ended.
     fn unused_bytes(&self, (id, entry): (MirrorId, Entry)) -> Option<(Entry, usize)> {
-        if self.is_kept(&id) {
+        if self.is_pinned(&id) {
             return None;
         }
         entry.usage.idle_since()?;
-        let State::Ready(mirror) = entry.state.borrow().clone() else { return None };
+        let MirrorState::Ready(mirror) = entry.state.borrow().clone() else { return None };
         let bytes: usize = cells(&mirror).iter().map(|cell| cell.holdings().accounted()).sum();
         (bytes > 0).then_some((entry, bytes))
     }

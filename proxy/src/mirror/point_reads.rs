@@ -34,7 +34,7 @@ const CROWD: usize = 8;
 
 /// Recent single-object reads, by namespace.
 #[derive(Debug)]
-pub struct Points {
+pub struct PointReads {
     left: Mutex<LruCache<Option<Arc<str>>, TokenBucket>>,
     /// When each namespace stops being active. Capped at the size beyond which the result no longer changes.
     lately: Mutex<HashMap<Option<Arc<str>>, Instant>>,
@@ -48,12 +48,12 @@ struct Counted {
     at: Instant,
 }
 
-// === impl Points ===
+// === impl PointReads ===
 
-impl Points {
+impl PointReads {
     /// Whether a read may probe its object by name. Rejected reads consume tokens too, so a namespace that
     /// stays above the rate gets no probes by name.
-    pub fn take(&self, namespace: Option<&Arc<str>>) -> bool {
+    pub fn try_probe_by_name(&self, namespace: Option<&Arc<str>>) -> bool {
         let now = Instant::now();
         let mut known = self.left.lock();
         let left = known
@@ -67,7 +67,7 @@ impl Points {
 
     /// Records a read. If many namespaces are active, returns the object count up to which one list of the
     /// resource is cheaper than one probe per namespace.
-    pub fn crowd(&self, namespace: Option<&Arc<str>>) -> Option<usize> {
+    pub fn record_read(&self, namespace: Option<&Arc<str>>) -> Option<usize> {
         let now = Instant::now();
         let mut lately = self.lately.lock();
         lately.retain(|known, until| *until > now && known.as_ref() != namespace);
@@ -79,7 +79,7 @@ impl Points {
 
     /// Counts the mirror's objects with `count`. That queries every shard, so reads that share a list share
     /// the count.
-    pub async fn size(&self, count: impl Future<Output = Option<usize>>) -> Option<usize> {
+    pub async fn object_count(&self, count: impl Future<Output = Option<usize>>) -> Option<usize> {
         let shared = {
             let mut size = self.size.lock();
             if size.get().is_some_and(|counted| counted.at.elapsed() >= LATELY) {
@@ -91,11 +91,14 @@ impl Points {
     }
 }
 
-impl Default for Points {
+impl Default for PointReads {
     fn default() -> Self {
         Self { left: Mutex::new(LruCache::sparse(KEPT)), lately: Mutex::default(), size: Mutex::default() }
     }
 }
+
+#[doc(hidden)]
+pub use self::PointReads as Points;
 
 #[cfg(test)]
 mod tests {
@@ -105,11 +108,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn more_active_namespaces_justify_a_longer_list() {
-        let points = Points::default();
+        let points = PointReads::default();
         for (namespaces, worth) in
             [(500, Some(MAX_COMPARED_COLLECTION)), (30, Some(3_000)), (CROWD - 1, None)]
         {
-            let crowd = |caller: usize| points.crowd(Some(&(caller % namespaces).to_string().into()));
+            let crowd = |caller: usize| points.record_read(Some(&(caller % namespaces).to_string().into()));
             assert_eq!((0..1_000).filter_map(crowd).max(), worth, "{namespaces}");
             advance(LATELY).await;
         }
@@ -117,9 +120,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_callers_share_a_briefly_cached_count() {
-        let points = Points::default();
+        let points = PointReads::default();
         let size = |objects| {
-            points.size(async move {
+            points.object_count(async move {
                 tokio::time::sleep(LATELY).await;
                 Some(objects)
             })
@@ -132,12 +135,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn probes_by_name_are_rate_limited_per_namespace() {
-        let points = Points::default();
+        let points = PointReads::default();
         let (one, two) = (Arc::from("one"), Arc::from("two"));
         let taken = async |namespace, callers, apart| {
             let mut taken = 0;
             for _ in 0..callers {
-                taken += usize::from(points.take(Some(namespace)));
+                taken += usize::from(points.try_probe_by_name(Some(namespace)));
                 advance(apart).await;
             }
             taken

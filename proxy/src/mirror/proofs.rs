@@ -14,7 +14,7 @@ use crate::hub::activity::Activity;
 const SECONDS: [f64; 12] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 3.0];
 
 /// The default proof timeout, after which the request is passed through.
-pub const PROOF_LIMIT: Duration = Duration::from_millis(500);
+pub const PROOF_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The `resource`, `proof` and `pace` labels: at most 14 series per resource.
 type Label = [(&'static str, String); 3];
@@ -37,7 +37,7 @@ pub enum Proof {
 
 /// The outcome of a request that needed a proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Outcome {
+pub enum ProofOutcome {
     /// The mirror serves the request.
     Proved(Proof),
     /// The proof timed out and the request is passed through.
@@ -65,7 +65,7 @@ pub struct Proofs {
 
 impl Proof {
     /// The value in metric labels and in the `Weir-Answered-By` header.
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             Self::Revision => "revision",
             Self::Comparison => "comparison",
@@ -87,12 +87,12 @@ impl Proof {
     }
 }
 
-// === impl Outcome ===
+// === impl ProofOutcome ===
 
-impl Outcome {
-    fn word(self) -> &'static str {
+impl ProofOutcome {
+    fn label(self) -> &'static str {
         match self {
-            Self::Proved(proof) => proof.word(),
+            Self::Proved(proof) => proof.label(),
             Self::Passed => "passed",
             Self::Refused => "refused",
         }
@@ -125,7 +125,7 @@ impl ProofMetrics {
 
     /// The metrics for `resource`, with the default timeout.
     pub fn of(&self, resource: &GroupResource) -> Proofs {
-        Proofs { metrics: self.clone(), resource: resource.to_string(), limit: PROOF_LIMIT }
+        Proofs { metrics: self.clone(), resource: resource.to_string(), limit: PROOF_TIMEOUT }
     }
 }
 
@@ -134,26 +134,29 @@ impl ProofMetrics {
 impl Proofs {
     /// Sets the proof timeout.
     #[must_use]
-    pub fn within(self, limit: Duration) -> Self {
+    pub fn with_timeout(self, limit: Duration) -> Self {
         Self { limit, ..self }
     }
 
     /// The proof timeout, after which the request is passed through.
-    pub fn limit(&self) -> Duration {
+    pub fn timeout(&self) -> Duration {
         self.limit
     }
 
     /// Records a request's outcome and how long it waited for a proof.
-    pub fn count(&self, outcome: Outcome, pace: Activity, waited: Duration) {
+    pub fn record(&self, outcome: ProofOutcome, pace: Activity, waited: Duration) {
         let label = [
             ("resource", self.resource.clone()),
-            ("proof", outcome.word().to_owned()),
+            ("proof", outcome.label().to_owned()),
             ("pace", pace.label().to_owned()),
         ];
         self.metrics.proofs.get_or_create(&label).inc();
         self.metrics.seconds.get_or_create(&label).observe(waited.as_secs_f64());
     }
 }
+
+#[doc(hidden)]
+pub use self::{PROOF_TIMEOUT as PROOF_LIMIT, ProofOutcome as Outcome};
 
 #[cfg(test)]
 mod tests {
@@ -165,8 +168,8 @@ mod tests {
         let mut registry = Registry::default();
         metrics.register(&mut registry);
         let maps = metrics.of(&GroupResource::parse("gauges.metering.test"));
-        maps.count(Outcome::Proved(Proof::CatchUp), Activity::Quiet, Duration::from_millis(300));
-        maps.count(Outcome::Passed, Activity::Busy, Duration::from_millis(500));
+        maps.record(ProofOutcome::Proved(Proof::CatchUp), Activity::Quiet, Duration::from_millis(300));
+        maps.record(ProofOutcome::Passed, Activity::Busy, Duration::from_millis(500));
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
         let caught_up = r#"{resource="gauges.metering.test",proof="catch-up",pace="quiet"}"#;

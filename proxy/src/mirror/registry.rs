@@ -22,21 +22,21 @@ use weir_shard_node::liveness::probe::UpstreamProbe;
 use weir_upstream::Upstream;
 
 use super::Mirror;
-use super::body_cache::Bodies;
-use super::compaction::{Past, UPSTREAM_REMEMBERS};
-use super::consistency::CHECK_EVERY;
+use super::body_cache::BodyCache;
+use super::compaction::{COMPACTION_INTERVAL, CompactionEstimate};
+use super::consistency::CHECK_INTERVAL;
 use super::consistency::counts::CheckMetrics;
 use super::demand::Demand;
 use super::memory::MirrorMemory;
-use super::proofs::{PROOF_LIMIT, ProofMetrics};
-use super::usage::{InUse, Usage};
+use super::proofs::{PROOF_TIMEOUT, ProofMetrics};
+use super::usage::{MirrorUsage, UsageGuard};
 use crate::peers::Peers;
 
 /// The retry delay when discovery of a configured resource fails.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 /// The idle timeout of a mirror that was started on demand. It exceeds the interval of clients that poll with
 /// lists.
-pub const IDLE_LIMIT: Duration = Duration::from_secs(15 * 60);
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// The location of the mirrors' shards.
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ pub enum Backing {
 
 /// The state of a mirror.
 #[derive(Clone, Debug)]
-pub enum State {
+pub enum MirrorState {
     /// Waiting for the first list.
     Loading,
     /// Serving.
@@ -106,7 +106,7 @@ pub struct Mirrors {
     pub(super) feeds: FeedMetrics,
     pub(super) check_every: Duration,
     remembered: Duration,
-    pub(super) bodies: Bodies,
+    pub(super) bodies: BodyCache,
     pub(super) memory: MirrorMemory,
     mirrors: DashMap<MirrorId, Entry>,
     demand: Demand,
@@ -115,19 +115,19 @@ pub struct Mirrors {
 /// The registry entry of a started mirror.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
-    pub(super) state: watch::Sender<State>,
+    pub(super) state: watch::Sender<MirrorState>,
     pub(super) health: watch::Sender<Health>,
     /// Whether the last attempt to start it ended with an error that a later attempt may not meet.
     pub(super) may_start_later: Arc<AtomicBool>,
     /// Whether that error may be a memory limit. Shard nodes report one as `Forbidden`, like a missing
     /// permission.
     pub(super) is_over_limit: Arc<AtomicBool>,
-    pub(super) usage: Arc<Usage>,
+    pub(super) usage: Arc<MirrorUsage>,
 }
 
-// === impl State ===
+// === impl MirrorState ===
 
-impl State {
+impl MirrorState {
     /// Waits until the mirror is loaded, refused or over. An emptied mirror counts as loading.
     pub async fn loaded(state: &mut watch::Receiver<Self>) {
         // A closed channel means that the mirror is over.
@@ -156,7 +156,12 @@ impl StartError {
 
 impl Mirrors {
     /// Creates an empty registry.
-    pub fn new(upstream: Upstream, lifecycle: Lifecycle, (policy, backing): (MirrorPolicy, Backing)) -> Self {
+    pub fn with_backing(
+        upstream: Upstream,
+        lifecycle: Lifecycle,
+        policy: MirrorPolicy,
+        backing: Backing,
+    ) -> Self {
         Self {
             probe: UpstreamProbe::new(upstream.clone(), lifecycle.clone()),
             upstream,
@@ -164,13 +169,13 @@ impl Mirrors {
             policy,
             backing,
             started: Instant::now(),
-            idle: IDLE_LIMIT,
-            proof_limit: PROOF_LIMIT,
+            idle: IDLE_TIMEOUT,
+            proof_limit: PROOF_TIMEOUT,
             counts: Default::default(),
             feeds: FeedMetrics::default(),
-            check_every: CHECK_EVERY,
-            remembered: UPSTREAM_REMEMBERS,
-            bodies: Bodies::default(),
+            check_every: CHECK_INTERVAL,
+            remembered: COMPACTION_INTERVAL,
+            bodies: BodyCache::default(),
             memory: MirrorMemory::default(),
             mirrors: DashMap::new(),
             demand: Demand::default(),
@@ -179,25 +184,25 @@ impl Mirrors {
 
     /// Sets the interval of consistency checks.
     #[must_use]
-    pub fn checked_every(self, check_every: Duration) -> Self {
+    pub fn with_check_interval(self, check_every: Duration) -> Self {
         Self { check_every, ..self }
     }
 
     /// Sets the proof timeout, after which a request is passed through.
     #[must_use]
-    pub fn proved_within(self, proof_limit: Duration) -> Self {
+    pub fn with_proof_timeout(self, proof_limit: Duration) -> Self {
         Self { proof_limit, ..self }
     }
 
     /// Sets upstream's compaction interval.
     #[must_use]
-    pub fn remembered_for(self, remembered: Duration) -> Self {
+    pub fn with_compaction_interval(self, remembered: Duration) -> Self {
         Self { remembered, ..self }
     }
 
     /// Creates the compaction estimate for a new mirror.
-    pub(super) fn past(&self) -> Past {
-        Past::new(self.remembered)
+    pub(super) fn past(&self) -> CompactionEstimate {
+        CompactionEstimate::new(self.remembered)
     }
 
     /// Registers the metrics of proofs, consistency checks and local feeds.
@@ -212,21 +217,21 @@ impl Mirrors {
 
     /// Sets the idle timeout.
     #[must_use]
-    pub fn idle_for(self, idle: Duration) -> Self {
+    pub fn with_idle_timeout(self, idle: Duration) -> Self {
         Self { idle, ..self }
     }
 
     /// The mirrors that are ready.
     pub fn ready(&self) -> Vec<Arc<Mirror>> {
         let ready = self.mirrors.iter().filter_map(|entry| match &*entry.state.borrow() {
-            State::Ready(mirror) => Some(mirror.clone()),
-            State::Loading | State::Refused | State::Over => None,
+            MirrorState::Ready(mirror) => Some(mirror.clone()),
+            MirrorState::Loading | MirrorState::Refused | MirrorState::Over => None,
         });
         ready.collect()
     }
 
     /// The cache of compressed list bodies.
-    pub fn bodies(&self) -> &Bodies {
+    pub fn body_cache(&self) -> &BodyCache {
         &self.bodies
     }
 
@@ -236,7 +241,7 @@ impl Mirrors {
     }
 
     /// Whether a mirror is exempt from the idle timeout: the JSON mirror of a configured resource.
-    pub(crate) fn is_kept(&self, id: &MirrorId) -> bool {
+    pub(crate) fn is_pinned(&self, id: &MirrorId) -> bool {
         id.encoding == MirrorEncoding::JSON && self.is_named(id)
     }
 
@@ -255,7 +260,7 @@ impl Mirrors {
     }
 
     /// Whether a shard is unavailable, in which case no mirror can serve.
-    pub fn has_hole(&self) -> bool {
+    pub fn has_unavailable_shard(&self) -> bool {
         match &self.backing {
             Backing::Local { .. } => false,
             Backing::Nodes(peers) => !peers.unavailable_shards().is_empty(),
@@ -268,15 +273,16 @@ impl Mirrors {
     }
 
     /// Whether the mirror has been started or its resource is configured.
-    pub fn is_begun(&self, id: &MirrorId) -> bool {
+    pub fn is_started(&self, id: &MirrorId) -> bool {
         self.mirrors.contains_key(id) || self.is_named(id)
     }
 
     /// Whether the mirror's last start failed. Calling this counts as use, which keeps the retries going.
     pub fn is_refused(&self, id: &MirrorId) -> bool {
-        let refused = self.mirrors.get(id).filter(|entry| matches!(*entry.state.borrow(), State::Refused));
+        let refused =
+            self.mirrors.get(id).filter(|entry| matches!(*entry.state.borrow(), MirrorState::Refused));
         // Take and drop a usage guard, only to reset the idle time.
-        refused.is_some_and(|entry| entry.usage.begin().is_some())
+        refused.is_some_and(|entry| entry.usage.acquire().is_some())
     }
 
     /// Whether a refused mirror has failed to start, as opposed to being of a resource that cannot be
@@ -286,12 +292,12 @@ impl Mirrors {
     }
 
     /// Records a list of a resource without a mirror, and returns whether a mirror is now worthwhile.
-    pub fn is_listed_again(&self, id: &MirrorId) -> bool {
+    pub fn record_list(&self, id: &MirrorId) -> bool {
         self.demand.list(id)
     }
 
     /// Subscribes to a mirror's state. `None` if it has not been started.
-    pub fn state(&self, id: &MirrorId) -> Option<watch::Receiver<State>> {
+    pub fn state(&self, id: &MirrorId) -> Option<watch::Receiver<MirrorState>> {
         self.mirrors.get(id).map(|entry| entry.state.subscribe())
     }
 
@@ -313,16 +319,16 @@ impl Mirrors {
     }
 
     /// Starts a mirror if necessary. Returns its state and a guard that keeps it from becoming idle.
-    pub async fn begin(self: &Arc<Self>, id: &MirrorId) -> (watch::Receiver<State>, InUse) {
+    pub async fn acquire(self: &Arc<Self>, id: &MirrorId) -> (watch::Receiver<MirrorState>, UsageGuard) {
         loop {
             let Entry { state, usage, .. } = self.enter(id);
             let mut receiver = state.subscribe();
             drop(state);
-            if let Some(in_use) = usage.begin() {
+            if let Some(in_use) = usage.acquire() {
                 return (receiver, in_use);
             }
             // The entry is being removed. A closed channel means that it already was.
-            let _ = receiver.wait_for(|state| matches!(state, State::Over)).await;
+            let _ = receiver.wait_for(|state| matches!(state, MirrorState::Over)).await;
         }
     }
 
@@ -334,7 +340,7 @@ impl Mirrors {
         let entry = self.mirrors.entry(id.clone()).or_insert_with(|| {
             is_new = true;
             Entry {
-                state: watch::Sender::new(State::Loading),
+                state: watch::Sender::new(MirrorState::Loading),
                 health: watch::Sender::default(),
                 may_start_later: Arc::default(),
                 is_over_limit: Arc::default(),
@@ -356,12 +362,12 @@ impl Mirrors {
     /// Unregisters a mirror that has ended.
     pub(super) fn remove(&self, id: &MirrorId, entry: &Entry) {
         self.mirrors.remove_if(id, |_, known| Arc::ptr_eq(&known.usage, &entry.usage));
-        entry.state.send_replace(State::Over);
+        entry.state.send_replace(MirrorState::Over);
     }
 
     /// Starts the configured mirrors at upstream's preferred versions. Waits until each is ready or exceeds
     /// the memory limit.
-    pub async fn start_named(self: &Arc<Self>) -> Result<(), StartError> {
+    pub async fn start_configured(self: &Arc<Self>) -> Result<(), StartError> {
         let mut starting = Vec::new();
         for named in &self.policy.named {
             let id = self.described(named).await?;
@@ -371,14 +377,16 @@ impl Mirrors {
         for id in starting {
             loop {
                 let entry = self.enter(&id);
-                let is_settled = |state: &State| match state {
-                    State::Loading => false,
-                    State::Refused => entry.is_over_limit.load(Ordering::Acquire),
-                    State::Ready(_) | State::Over => true,
+                let is_settled = |state: &MirrorState| match state {
+                    MirrorState::Loading => false,
+                    MirrorState::Refused => entry.is_over_limit.load(Ordering::Acquire),
+                    MirrorState::Ready(_) | MirrorState::Over => true,
                 };
                 let mut state = entry.state.subscribe();
                 // A mirror that ended is started again: upstream may serve it later.
-                if let Ok(State::Ready(_) | State::Refused) = state.wait_for(is_settled).await.as_deref() {
+                if let Ok(MirrorState::Ready(_) | MirrorState::Refused) =
+                    state.wait_for(is_settled).await.as_deref()
+                {
                     break;
                 }
             }
@@ -410,3 +418,6 @@ impl Mirrors {
         }
     }
 }
+
+#[doc(hidden)]
+pub use self::{IDLE_TIMEOUT as IDLE_LIMIT, MirrorState as State};

@@ -12,11 +12,11 @@ const MAX_KEPT: usize = 1_024;
 
 /// The remaining counts of paginated lists in progress.
 #[derive(Debug, Default)]
-pub struct Remaining(Mutex<VecDeque<(Place, usize)>>);
+pub struct RemainingCounts(Mutex<VecDeque<(PageStart, usize)>>);
 
 /// The start of a list's next page.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct PageStart {
     /// The revision of the list.
     pub at: ResourceVersion,
     /// The namespace listed, or all of them.
@@ -25,16 +25,16 @@ pub struct Place {
     pub from: Arc<str>,
 }
 
-// === impl Remaining ===
+// === impl RemainingCounts ===
 
-impl Remaining {
+impl RemainingCounts {
     /// The cached number of objects from `place` on.
-    pub fn from(&self, place: &Place) -> Option<usize> {
+    pub fn get(&self, place: &PageStart) -> Option<usize> {
         self.0.lock().iter().find(|(known, _)| known == place).map(|(_, count)| *count)
     }
 
     /// Caches the number of objects from `place` on.
-    pub fn remember(&self, place: Place, count: usize) {
+    pub fn insert(&self, place: PageStart, count: usize) {
         let mut kept = self.0.lock();
         kept.retain(|(known, _)| *known != place);
         if kept.len() == MAX_KEPT {
@@ -49,27 +49,30 @@ impl Remaining {
     }
 }
 
+#[doc(hidden)]
+pub use self::{PageStart as Place, RemainingCounts as Remaining};
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn place(at: u64, namespace: Option<&str>, from: &str) -> Place {
-        Place { at: ResourceVersion::new(at), namespace: namespace.map(Arc::from), from: from.into() }
+    fn place(at: u64, namespace: Option<&str>, from: &str) -> PageStart {
+        PageStart { at: ResourceVersion::new(at), namespace: namespace.map(Arc::from), from: from.into() }
     }
 
     #[test]
     fn counts_are_keyed_by_revision_namespace_and_key_until_evicted() {
-        let remaining = Remaining::default();
-        remaining.remember(place(5, None, "a/b\0"), 7);
-        assert_eq!(remaining.from(&place(5, None, "a/b\0")), Some(7));
+        let remaining = RemainingCounts::default();
+        remaining.insert(place(5, None, "a/b\0"), 7);
+        assert_eq!(remaining.get(&place(5, None, "a/b\0")), Some(7));
         for other in [place(6, None, "a/b\0"), place(5, Some("a"), "a/b\0"), place(5, None, "a/c\0")] {
-            assert_eq!(remaining.from(&other), None, "{other:?}");
+            assert_eq!(remaining.get(&other), None, "{other:?}");
         }
         for number in 0..MAX_KEPT {
-            remaining.remember(place(9, None, &number.to_string()), number);
+            remaining.insert(place(9, None, &number.to_string()), number);
         }
-        assert_eq!(remaining.from(&place(5, None, "a/b\0")), None, "the oldest goes first");
+        assert_eq!(remaining.get(&place(5, None, "a/b\0")), None, "the oldest goes first");
         remaining.clear();
-        assert_eq!(remaining.from(&place(9, None, "3")), None);
+        assert_eq!(remaining.get(&place(9, None, "3")), None);
     }
 }

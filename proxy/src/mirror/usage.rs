@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The user count and idle time of a mirror.
 #[derive(Debug)]
-pub struct Usage {
+pub struct MirrorUsage {
     state: Mutex<State>,
     over: CancellationToken,
 }
@@ -27,11 +27,11 @@ struct State {
 
 /// A guard that keeps a mirror from becoming idle.
 #[derive(Debug)]
-pub struct InUse(Arc<Usage>);
+pub struct UsageGuard(Arc<MirrorUsage>);
 
-// === impl Usage ===
+// === impl MirrorUsage ===
 
-impl Usage {
+impl MirrorUsage {
     /// Creates the state of a new mirror, without users.
     pub fn new() -> Self {
         let state = State { users: 0, changed: Instant::now(), is_over: false };
@@ -39,14 +39,14 @@ impl Usage {
     }
 
     /// Adds a user. `None` if the mirror has ended.
-    pub fn begin(self: &Arc<Self>) -> Option<InUse> {
+    pub fn acquire(self: &Arc<Self>) -> Option<UsageGuard> {
         let mut state = self.state.lock();
         if state.is_over {
             return None;
         }
         state.users += 1;
         state.changed = Instant::now();
-        Some(InUse(self.clone()))
+        Some(UsageGuard(self.clone()))
     }
 
     /// When the mirror became idle. `None` while it is in use.
@@ -56,7 +56,7 @@ impl Usage {
     }
 
     /// Resolves when the mirror ends. Ends it once it has been idle for `limit`, if given.
-    pub async fn idle_for(&self, limit: Option<Duration>) {
+    pub async fn until_idle(&self, limit: Option<Duration>) {
         let Some(limit) = limit else { return self.over.cancelled().await };
         while let Some(left) = self.left(limit) {
             tokio::select! {
@@ -104,15 +104,15 @@ impl Usage {
     }
 }
 
-impl Default for Usage {
+impl Default for MirrorUsage {
     fn default() -> Self {
         Self::new()
     }
 }
 
-// === impl InUse ===
+// === impl UsageGuard ===
 
-impl Clone for InUse {
+impl Clone for UsageGuard {
     fn clone(&self) -> Self {
         // An existing guard can be cloned even after the mirror has ended.
         self.0.state.lock().users += 1;
@@ -120,13 +120,16 @@ impl Clone for InUse {
     }
 }
 
-impl Drop for InUse {
+impl Drop for UsageGuard {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.users -= 1;
         state.changed = Instant::now();
     }
 }
+
+#[doc(hidden)]
+pub use self::{MirrorUsage as Usage, UsageGuard as InUse};
 
 #[cfg(test)]
 mod tests {
@@ -136,8 +139,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_mirror_ends_at_the_idle_timeout() {
-        let (usage, began) = (Arc::new(Usage::new()), Instant::now());
-        let first = usage.begin().unwrap();
+        let (usage, began) = (Arc::new(MirrorUsage::new()), Instant::now());
+        let first = usage.acquire().unwrap();
         let used = async {
             tokio::time::sleep(2 * LIMIT).await;
             let second = first.clone();
@@ -146,24 +149,24 @@ mod tests {
             assert!(usage.idle_since().is_none() && !usage.over.is_cancelled(), "the second uses it");
             drop(second);
             tokio::time::sleep(LIMIT / 2).await;
-            drop(usage.begin().unwrap());
+            drop(usage.acquire().unwrap());
         };
-        tokio::join!(usage.idle_for(Some(LIMIT)), used);
+        tokio::join!(usage.until_idle(Some(LIMIT)), used);
         assert_eq!(began.elapsed(), 2 * LIMIT + LIMIT / 2 + LIMIT / 2 + LIMIT);
-        assert!(usage.begin().is_none(), "an ended mirror accepts no users");
+        assert!(usage.acquire().is_none(), "an ended mirror accepts no users");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_mirror_in_use_ends_only_by_force() {
-        let usage = Arc::new(Usage::new());
-        let user = usage.begin().unwrap();
+        let usage = Arc::new(MirrorUsage::new());
+        let user = usage.acquire().unwrap();
         assert!(!usage.end_if_unused());
         drop(user);
-        assert!(usage.end_if_unused() && usage.begin().is_none());
-        let usage = Arc::new(Usage::new());
-        let user = usage.begin().unwrap();
+        assert!(usage.end_if_unused() && usage.acquire().is_none());
+        let usage = Arc::new(MirrorUsage::new());
+        let user = usage.acquire().unwrap();
         usage.end();
-        assert!(usage.begin().is_none());
+        assert!(usage.acquire().is_none());
         drop(user);
     }
 }

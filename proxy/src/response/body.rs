@@ -16,7 +16,7 @@ use crate::audit::context::Trail;
 use crate::auth::WatchGrant;
 use crate::flow_control::Served;
 use crate::flow_control::fallback::Place;
-use crate::mirror::usage::InUse;
+use crate::mirror::usage::UsageGuard;
 use crate::passthrough::PassedBody;
 
 /// A stream of data.
@@ -38,7 +38,7 @@ pub enum ProxyBody {
 #[derive(Debug, Default)]
 pub struct Held {
     /// Marks the mirror as in use.
-    pub mirror: Option<InUse>,
+    pub mirror: Option<UsageGuard>,
     /// The watch grant. Losing it ends the body between two chunks.
     pub standing: Option<WatchGrant>,
     /// The audit context, which logs the end of the response when dropped.

@@ -12,7 +12,7 @@ use moka::future::Cache;
 
 use super::body::{ProxyBody, Segments};
 use super::gzip;
-use crate::mirror::body_cache::{Bodies, BodyKey, IDLE};
+use crate::mirror::body_cache::{BODY_IDLE_TIMEOUT, BodyCache, BodyKey};
 
 /// The maximum compressed size of a shared body. A larger list is compressed per client while it is sent.
 const MAX_BODY: usize = 16 << 20;
@@ -22,7 +22,7 @@ const MAX_SEEN: u64 = 1_024;
 /// The cache of compressed list bodies.
 #[derive(Debug)]
 pub(crate) struct SharedBodies {
-    bodies: Bodies,
+    bodies: BodyCache,
     seen: Cache<BodyKey, ()>,
     max_body: usize,
 }
@@ -39,8 +39,8 @@ pub(crate) enum Unshared<F> {
 
 impl SharedBodies {
     /// Creates a cache that stores its bodies in `bodies`.
-    pub(crate) fn of(bodies: Bodies) -> Self {
-        let seen = Cache::builder().max_capacity(MAX_SEEN).time_to_live(IDLE).build();
+    pub(crate) fn of(bodies: BodyCache) -> Self {
+        let seen = Cache::builder().max_capacity(MAX_SEEN).time_to_live(BODY_IDLE_TIMEOUT).build();
         Self { bodies, seen, max_body: MAX_BODY }
     }
 
@@ -144,7 +144,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn concurrent_and_later_requests_share_one_body() {
-        let (shared, made, key) = (SharedBodies::of(Bodies::default()), AtomicUsize::new(0), key(7));
+        let (shared, made, key) = (SharedBodies::of(BodyCache::default()), AtomicUsize::new(0), key(7));
         let bodies = join_all((0..20).map(|_| shared.body(key.clone(), || list(&made, 300_000)))).await;
         let bodies = join_all(bodies.into_iter().map(read)).await;
         assert_eq!(made.load(Ordering::Relaxed), 1);
@@ -157,7 +157,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_evicted_body_is_rebuilt_and_stays_readable() {
-        let (bodies, made, key) = (Bodies::default(), AtomicUsize::new(0), key(7));
+        let (bodies, made, key) = (BodyCache::default(), AtomicUsize::new(0), key(7));
         let shared = SharedBodies::of(bodies.clone());
         let reader = shared.body(key.clone(), || list(&made, 300_000)).await;
         let held = bodies.bytes();
@@ -170,7 +170,7 @@ mod tests {
 
     #[tokio::test]
     async fn different_keys_get_different_bodies() {
-        let (shared, made, first) = (SharedBodies::of(Bodies::default()), AtomicUsize::new(0), key(7));
+        let (shared, made, first) = (SharedBodies::of(BodyCache::default()), AtomicUsize::new(0), key(7));
         let later = BodyKey { at: ResourceVersion::new(8), ..first.clone() };
         let pretty = BodyKey { is_pretty: true, ..first.clone() };
         let learned_again = BodyKey { facts: key(7).facts, ..first.clone() };
@@ -183,8 +183,10 @@ mod tests {
 
     #[tokio::test]
     async fn an_unshareable_body_is_not_built_twice() {
-        let (shared, made) =
-            (SharedBodies { max_body: 1 << 18, ..SharedBodies::of(Bodies::default()) }, AtomicUsize::new(0));
+        let (shared, made) = (
+            SharedBodies { max_body: 1 << 18, ..SharedBodies::of(BodyCache::default()) },
+            AtomicUsize::new(0),
+        );
         let noise = || {
             let random = || rand::random_iter::<u8>().take(1 << 17).collect::<Vec<_>>();
             let pieces = (0..3).map(|_| Ok(Bytes::from(random()).into()));

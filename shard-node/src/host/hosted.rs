@@ -14,7 +14,7 @@ use crate::shard::cell::NodeCell;
 
 /// One mirror of this process.
 #[derive(Clone, Debug)]
-pub struct Hosted {
+pub struct HostedMirror {
     /// Identifies the mirror in this process's sessions.
     pub number: MirrorNumber,
     /// The mirrored resource.
@@ -25,11 +25,14 @@ pub struct Hosted {
     pub cell: Arc<NodeCell>,
 }
 
-// === impl Hosted ===
+// === impl HostedMirror ===
 
-impl Hosted {
+impl HostedMirror {
     /// The mirror's id.
     pub fn id(&self) -> &MirrorId {
         &self.spec.id
     }
 }
+
+#[doc(hidden)]
+pub use self::HostedMirror as Hosted;

@@ -7,7 +7,7 @@ use weir_core::MirrorId;
 use weir_proto::session::Unmirrored;
 
 use super::{Entry, Host};
-use crate::memory::{Footprint, Holder};
+use crate::memory::{Footprint, MemoryHolder};
 use crate::shard::cell::NodeCell;
 
 // === impl Host ===
@@ -28,7 +28,7 @@ impl Host {
     }
 }
 
-impl Holder for Host {
+impl MemoryHolder for Host {
     fn cells(&self) -> Vec<Arc<NodeCell>> {
         self.mirrors.lock().entries.values().map(|entry| entry.cell.clone()).collect()
     }

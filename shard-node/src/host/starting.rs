@@ -30,7 +30,7 @@ impl Host {
             // The lifecycle notices if this task exits before shutdown.
             let _ = stop.run_until_cancelled(nodes.run()).await;
         });
-        tokio::join!(self.start_named(), async {
+        tokio::join!(self.start_configured(), async {
             if timeout(REPLICAS_LIMIT, self.start_warm()).await.is_err() {
                 warn!("not all that replicas have could be copied in time");
             }
@@ -38,7 +38,7 @@ impl Host {
     }
 
     /// Starts the configured mirrors, and waits until each has content or is abandoned at the memory limit.
-    async fn start_named(self: &Arc<Self>) {
+    async fn start_configured(self: &Arc<Self>) {
         let named = &self.policy.named;
         futures_util::future::join_all(named.iter().map(|named| async move {
             let id = self.preferred(named).await.mirrored_as(MirrorEncoding::JSON);

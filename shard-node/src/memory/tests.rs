@@ -19,7 +19,7 @@ struct Mirrors {
     answers: AtomicUsize,
 }
 
-impl Holder for Mirrors {
+impl MemoryHolder for Mirrors {
     fn cells(&self) -> Vec<Arc<NodeCell>> {
         self.unused.lock().iter().chain([&self.used]).cloned().collect()
     }
@@ -51,9 +51,9 @@ fn cell(seconds: &[u64]) -> Arc<NodeCell> {
     Arc::new(cell)
 }
 
-fn keeper(limit: usize, mirrors: &Arc<Mirrors>, admission: &MemoryPressure) -> Keeper<Mirrors> {
+fn keeper(limit: usize, mirrors: &Arc<Mirrors>, admission: &MemoryPressure) -> MemoryLimiter<Mirrors> {
     let started = Instant::now();
-    Keeper::new(limit, (mirrors.clone(), started), admission.clone(), MemoryMetrics::default())
+    MemoryLimiter::for_holder(limit, mirrors.clone(), started, admission.clone(), MemoryMetrics::default())
 }
 
 fn held(mirrors: &Mirrors) -> usize {
@@ -81,7 +81,8 @@ async fn memory_is_freed_in_order_and_requests_are_refused_last() {
     let admission = MemoryPressure::default();
     let metrics = MemoryMetrics::default();
     let keep = |limit: usize| {
-        let keeper = Keeper::new(limit, (mirrors.clone(), started), admission.clone(), metrics.clone());
+        let keeper =
+            MemoryLimiter::for_holder(limit, mirrors.clone(), started, admission.clone(), metrics.clone());
         keeper.check();
     };
     let taken = || {
@@ -127,7 +128,14 @@ async fn cached_responses_are_dropped_first() {
     let whole = held(&mirrors);
     mirrors.answers.store(1_000, Ordering::Relaxed);
     let keep = |limit| {
-        Keeper::new(limit, (mirrors.clone(), started), MemoryPressure::default(), metrics.clone()).check();
+        MemoryLimiter::for_holder(
+            limit,
+            mirrors.clone(),
+            started,
+            MemoryPressure::default(),
+            metrics.clone(),
+        )
+        .check();
         (held(&mirrors), metrics.answers.get(), metrics.windows.get())
     };
     assert_eq!(keep(whole + 1_000), (whole, 0, 0), "within the limit");
@@ -171,7 +179,7 @@ impl UsedMirrors {
     }
 }
 
-impl Holder for UsedMirrors {
+impl MemoryHolder for UsedMirrors {
     fn cells(&self) -> Vec<Arc<NodeCell>> {
         self.0.lock().iter().map(|(_, cell)| cell.clone()).collect()
     }
@@ -221,14 +229,20 @@ async fn a_loading_mirror_is_abandoned_between_two_checks_and_costs_the_others_n
     let mirrors = vec![("busy", busy.clone()), ("large", large), ("loading", loading.clone())];
     let mirrors = Arc::new(UsedMirrors(Mutex::new(mirrors)));
     let (admission, metrics) = (MemoryPressure::default(), MemoryMetrics::default());
-    let keeper = Keeper::new(100_000, (mirrors.clone(), Instant::now()), admission.clone(), metrics.clone());
+    let keeper = MemoryLimiter::for_holder(
+        100_000,
+        mirrors.clone(),
+        Instant::now(),
+        admission.clone(),
+        metrics.clone(),
+    );
     let load = async {
-        tokio::time::sleep(CHECK_EVERY / 10).await;
+        tokio::time::sleep(CHECK_INTERVAL / 10).await;
         list_into(&loading, 25_000, false);
         tokio::time::sleep(2 * CHECK_LOADING_EVERY).await;
     };
     tokio::select! {
-        () = keeper.run(CHECK_EVERY) => unreachable!("the keeper runs until it is dropped"),
+        () = keeper.run(CHECK_INTERVAL) => unreachable!("the keeper runs until it is dropped"),
         () = load => {}
     }
     assert_eq!(mirrors.names(), ["busy", "large"]);
@@ -242,8 +256,14 @@ async fn the_largest_loaded_mirror_is_abandoned_before_any_request_is_refused() 
     list_into(&large, 60_000, true);
     let mirrors = Arc::new(UsedMirrors(Mutex::new(vec![("small", cell(&[])), ("large", large)])));
     let admission = MemoryPressure::default();
-    Keeper::new(65_000, (mirrors.clone(), Instant::now()), admission.clone(), MemoryMetrics::default())
-        .check();
+    MemoryLimiter::for_holder(
+        65_000,
+        mirrors.clone(),
+        Instant::now(),
+        admission.clone(),
+        MemoryMetrics::default(),
+    )
+    .check();
     assert_eq!(mirrors.names(), ["small"]);
     assert!(!admission.refuses(RequestClass::Lists));
 }

@@ -16,7 +16,7 @@ use crate::response::watch;
 
 impl Reading<'_> {
     pub(super) fn below_floor(&self, interest: &Interest, options: &ListOptions) -> Outcome {
-        let is_on_demand = !self.others.mirrors.is_kept(&self.mirror.spec().id);
+        let is_on_demand = !self.others.mirrors.is_pinned(&self.mirror.spec().id);
         if is_on_demand
             && interest.shard.is_none()
             && let Some(place) = self.others.gate.spare_watch(self.guest.client())

@@ -57,7 +57,7 @@ impl Reading<'_> {
     /// Probes whether upstream has compacted the requested revision. On 410, returns a permit to pass the
     /// list through, so that the client gets upstream's own error. Otherwise the mirror serves it if it can.
     async fn forgotten(&self, intent: &ListIntent) -> Option<Place> {
-        let at = exactly(&intent.at).filter(|at| self.mirror.past().may_be_forgotten(*at))?;
+        let at = exactly(&intent.at).filter(|at| self.mirror.compaction().may_be_compacted(*at))?;
         let place = self.place(Size::Object).ok()?;
         let path = RequestTarget::from_escaped_path(self.parts.uri.path())
             .with_param("limit", 1)
@@ -66,7 +66,7 @@ impl Reading<'_> {
         let accept = MirrorEncoding { extent: Extent::Metadata, ..self.mirror.spec().id.encoding };
         let accept = accept.accept_list();
         let asked = Box::pin(self.others.passthrough.get_as_client(self.parts, &path, &accept));
-        let answer = timeout(self.mirror.proofs().limit(), asked).await.ok()?.ok()?;
+        let answer = timeout(self.mirror.proofs().timeout(), asked).await.ok()?.ok()?;
         (answer.status() == StatusCode::GONE).then_some(place)
     }
 
@@ -146,7 +146,7 @@ impl Reading<'_> {
         };
         let scope = Scope { namespace: narrowed.namespace.clone(), name: None };
         let everything = Arc::new(Interest::all_of(scope));
-        let counted = self.mirror.shards().count(&everything, (newest, None), LARGE).await;
+        let counted = self.mirror.shards().count_from(&everything, newest, None, LARGE).await;
         if counted.is_ok_and(|counted| counted.objects >= LARGE) { Size::Large } else { Size::Small }
     }
 }

@@ -11,7 +11,7 @@ use weir_core::selector::LabelSelector;
 use weir_core::shard_selector::ShardSelector;
 use weir_shard_node::feed::freshness::scope::Detail;
 
-use super::{SelfCheck, Suspicion};
+use super::{SelfCheck, UpstreamSample};
 
 /// The maximum attempts to find a namespace that is small enough.
 const DRAWS: usize = 4;
@@ -24,7 +24,7 @@ impl SelfCheck {
     /// Lists a sampled scope from upstream. Custom resources are compared by digest too, if a scope is small
     /// enough. Built-in objects change bytes at the same resourceVersion only on an upstream upgrade, which
     /// feeds detect.
-    pub(super) async fn ask(&self) -> Option<Suspicion> {
+    pub(super) async fn ask(&self) -> Option<UpstreamSample> {
         let details: &[Detail] = match self.mirror.spec().form {
             JsonForm::BuiltIn => &[Detail::Metadata],
             JsonForm::Custom => &[Detail::Bytes, Detail::Metadata],
@@ -35,7 +35,7 @@ impl SelfCheck {
                 let Some(namespace) = self.draw(detail.max_objects()).await else { break };
                 let scope = Scope { namespace, name: None };
                 if let Some(held) = self.mirror.feed().scope(scope.clone(), *detail).await {
-                    return Some(Suspicion { history, scope, held, within: None });
+                    return Some(UpstreamSample { history, scope, held, within: None });
                 }
             }
         }
@@ -47,7 +47,7 @@ impl SelfCheck {
     async fn draw(&self, max_objects: usize) -> Option<Option<Arc<str>>> {
         let (shards, at) = (self.mirror.shards(), self.mirror.newest()?);
         let all = Arc::new(Interest::all_of(Scope::default()));
-        let count = shards.count(&all, (at, None), usize::MAX).await.ok()?.objects;
+        let count = shards.count_from(&all, at, None, usize::MAX).await.ok()?.objects;
         if count <= max_objects {
             return Some(None);
         }
