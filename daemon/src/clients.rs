@@ -25,12 +25,10 @@ pub use self::{
     presented::{ClientCertificate, Holder, Presented},
     subject::Subject,
 };
-use crate::{
-    Lifecycle, Listener, SocketOptions,
-    followed::{Files, Followed, Reloads},
-    listener::ListenError,
-    tls::{ALPN, SelfMade, TlsError, certified_key, provider},
-};
+use crate::listener::ListenError;
+use crate::reload::{Files, Followed, Reloads};
+use crate::tls::{ALPN, SelfMade, TlsError, certified_key, provider};
+use crate::{Lifecycle, Listener, SocketOptions};
 
 /// The source of the serving certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,8 +6,8 @@
 pub mod admin;
 pub mod backoff;
 pub mod clients;
+mod compat;
 mod executor;
-pub mod followed;
 pub mod lifecycle;
 pub mod limiter;
 pub mod limits;
@@ -16,6 +16,7 @@ pub mod members;
 pub mod memory_pressure;
 pub mod peer;
 pub mod readiness;
+pub mod reload;
 pub mod signals;
 pub mod telemetry;
 pub mod tls;
@@ -25,3 +26,6 @@ pub use lifecycle::{Lifecycle, StopCause, Stopped};
 pub use listener::{Listener, SocketOptions};
 pub use readiness::Readiness;
 pub use signals::{Signal, Signals};
+
+#[doc(hidden)]
+pub use compat::*;

@@ -19,13 +19,11 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use weir_proto::limits::MAX_FRAME_BYTES;
 
 use super::caller::{Caller, CallerError, SHARD};
+use crate::Lifecycle;
 #[cfg(test)]
-use crate::followed::Follower;
-use crate::{
-    Lifecycle,
-    followed::{Contents, Files, Followed, Reloads},
-    tls::{TlsError, authorities, certificates, private_key, provider},
-};
+use crate::reload::Follower;
+use crate::reload::{Contents, Files, Followed, Reloads};
+use crate::tls::{TlsError, authorities, certificates, private_key, provider};
 
 const ALPN: &[u8] = b"h2";
 

@@ -4,11 +4,9 @@
 use std::{path::PathBuf, sync::Arc};
 
 use rustls::{ClientConfig, SignatureScheme, client::ResolvesClientCert, sign::CertifiedKey};
-use weir_daemon::{
-    Lifecycle,
-    followed::{Files, Followed, Reloads},
-    tls::{TlsError, certified_key},
-};
+use weir_daemon::Lifecycle;
+use weir_daemon::reload::{Files, Followed, Reloads};
+use weir_daemon::tls::{TlsError, certified_key};
 
 use super::RequestHeaders;
 use crate::upstream::Upstream;

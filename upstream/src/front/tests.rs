@@ -6,7 +6,8 @@ use http::StatusCode;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde_json::json;
-use weir_daemon::{Lifecycle, followed::Reloads};
+use weir_daemon::Lifecycle;
+use weir_daemon::reload::Reloads;
 
 use super::*;
 use crate::{

@@ -5,11 +5,9 @@ use std::io;
 use tracing_subscriber::fmt::MakeWriter;
 
 use super::*;
-use crate::{
-    followed::Reloads,
-    peer::{DialError, PeerTlsError},
-    tls::TlsError,
-};
+use crate::peer::{DialError, PeerTlsError};
+use crate::reload::Reloads;
+use crate::tls::TlsError;
 
 /// Captures this thread's log output.
 #[derive(Clone, Default)]
