@@ -15,7 +15,7 @@ use weir_daemon::admin::{Admin, AdminPort};
 use weir_daemon::clients::ClientPort;
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_daemon::readiness::Readiness;
-use weir_daemon::reload::Reloads;
+use weir_daemon::reload::ReloadMetrics;
 use weir_daemon::{Lifecycle, Signals, StopCause};
 use weir_proxy::drain::Drain;
 use weir_proxy::handler::Proxy;
@@ -80,7 +80,7 @@ pub(crate) struct Process {
     pub(crate) readiness: Readiness,
     pub(crate) metrics: Metrics,
     /// Results of certificate reloads.
-    pub(crate) reloads: Reloads,
+    pub(crate) reloads: ReloadMetrics,
     admin: Option<Admin>,
     /// The client drain and its duration, set once the process serves clients.
     clients: OnceLock<(Drain, Duration)>,
@@ -199,7 +199,7 @@ impl Process {
             None => None,
         };
         let (signals, clients) = (Mutex::new(Some(signals)), OnceLock::new());
-        let reloads = Reloads::default();
+        let reloads = ReloadMetrics::default();
         metrics.with_registry(|registry| {
             registry.register_collector(Box::new(HeapMetric));
             reloads.register(registry);
@@ -250,7 +250,7 @@ impl Process {
         };
         let stopped = lifecycle.run(signals, leave, grace).await;
         if let Some(admin) = admin {
-            admin.end().await;
+            admin.shutdown().await;
         }
         if !stopped.left.is_empty() {
             tracing::info!(tasks = stopped.left.len(), "ended without waiting for the rest");

@@ -4,7 +4,7 @@
 //! loopback; use [`AdminPort::bind_anywhere`] to allow them.
 //!
 //! The server outlives the rest of the process, so that it can report a drain and help to diagnose one that
-//! hangs. Its tasks therefore have their own [`Lifecycle`], and [`Admin::end`] is called after
+//! hangs. Its tasks therefore have their own [`Lifecycle`], and [`Admin::shutdown`] is called after
 //! [`Lifecycle::run`]. One critical task in the process's lifecycle stands in for them, so a failure of the
 //! admin server stops the process.
 
@@ -21,8 +21,8 @@ use crate::{
 
 use self::metrics::Metrics;
 
-/// How long [`Admin::end`] waits for in-flight responses.
-const END_LIMIT: Duration = Duration::from_secs(1);
+/// How long [`Admin::shutdown`] waits for in-flight responses.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The admin server's bound socket.
 #[derive(Debug)]
@@ -32,24 +32,24 @@ pub struct AdminPort(Listener);
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
     /// The address is not loopback, and remote access was not enabled.
-    #[error("the admin address {0} is not one of loopback (127.0.0.1, ::1)")]
+    #[error("the admin address {0} is not a loopback address (127.0.0.1, ::1)")]
     NotLoopback(SocketAddr),
     /// Binding failed.
-    #[error("no admin endpoint")]
+    #[error("cannot start the admin server")]
     Listen(#[from] ListenError),
 }
 
 /// A handle to the running admin server.
 #[derive(Debug)]
-#[must_use = "dropping it ends the endpoint, which stops the process"]
+#[must_use = "dropping it stops the admin server, which stops the process"]
 pub struct Admin {
-    own: Lifecycle,
+    tasks: Lifecycle,
     address: SocketAddr,
 }
 
 /// The state shared by the admin handlers.
 #[derive(Clone, Debug)]
-struct State {
+struct AdminState {
     readiness: Readiness,
     metrics: Metrics,
 }
@@ -81,22 +81,23 @@ impl AdminPort {
 // === impl Admin ===
 
 impl Admin {
-    /// Serves on `port` until [`Admin::end`]. Marks `readiness` as draining when the process starts to shut
+    /// Serves on `port` until [`Admin::shutdown`]. Marks `readiness` as draining when the process starts to shut
     /// down.
     pub fn start(port: AdminPort, readiness: Readiness, metrics: Metrics, lifecycle: &Lifecycle) -> Self {
-        let own = Lifecycle::new();
+        let tasks = Lifecycle::new();
         let address = port.local_address();
-        let state = State { readiness: readiness.clone(), metrics };
-        own.spawn_critical("admin listener", serve::run(port.0, state, own.clone()));
-        let (stop, fault) = (lifecycle.token().clone(), own.token().clone());
+        let state = AdminState { readiness: readiness.clone(), metrics };
+        tasks.spawn_critical("admin listener", serve::run(port.0, state, tasks.clone()));
+        let stop = lifecycle.token().clone();
+        let failed = tasks.token().clone();
         lifecycle.spawn_critical("admin", async move {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => readiness.drain(),
-                () = fault.cancelled() => {}
+                () = failed.cancelled() => {}
             }
         });
-        Self { own, address }
+        Self { tasks, address }
     }
 
     /// The address that the server listens on.
@@ -106,15 +107,15 @@ impl Admin {
 
     /// Stops the server after waiting briefly for in-flight responses. Call it once all other tasks have
     /// exited.
-    pub async fn end(self) {
-        self.own.stop(StopCause::Asked);
-        self.own.stopped(END_LIMIT).await;
+    pub async fn shutdown(self) {
+        self.tasks.stop(StopCause::Asked);
+        self.tasks.stopped(SHUTDOWN_TIMEOUT).await;
     }
 }
 
 impl Drop for Admin {
     fn drop(&mut self) {
-        self.own.stop(StopCause::Asked);
+        self.tasks.stop(StopCause::Asked);
     }
 }
 

@@ -2,7 +2,7 @@
 //! Certificate files are reloaded when they change; open connections keep their TLS session.
 //!
 //! As in kube-apiserver, an untrusted client certificate does not fail the handshake. The request gets 401
-//! instead, unless it has a token. Call [`Presented::holder`] for every request, because certificates expire
+//! instead, unless it has a token. Call [`PresentedChain::verify`] for every request, because certificates expire
 //! and CAs rotate while connections stay open.
 
 mod presented;
@@ -20,14 +20,16 @@ use rustls::{
 };
 use rustls_pki_types::CertificateDer;
 
-use self::verifier::{AnyCertificate, Trust};
+#[doc(hidden)]
+pub use self::presented::{ChainVerification as Holder, PresentedChain as Presented};
+use self::verifier::{CaVerifier, DeferredVerifier};
 pub use self::{
-    presented::{ClientCertificate, Holder, Presented},
+    presented::{ChainVerification, ClientCertificate, PresentedChain},
     subject::Subject,
 };
 use crate::listener::ListenError;
-use crate::reload::{Files, Followed, Reloads};
-use crate::tls::{ALPN, SelfMade, TlsError, certified_key, provider};
+use crate::reload::{FileSet, ReloadMetrics, Reloadable};
+use crate::tls::{ALPN, SelfSigned, TlsError, provider};
 use crate::{Lifecycle, Listener, SocketOptions};
 
 /// The source of the serving certificate.
@@ -54,29 +56,29 @@ pub enum ListenerCertificate {
 pub struct ClientTls(Arc<Inner>);
 
 struct Inner {
-    shown: Arc<Shown>,
-    asked: Asked,
+    serving: Arc<ServingCertificate>,
+    client_auth: ClientAuth,
     ca_pem: Option<String>,
-    is_for_loopback: bool,
+    is_loopback_only: bool,
 }
 
 /// The serving certificate: generated, or reloaded from files.
 #[derive(Debug)]
-enum Shown {
-    Made(Arc<CertifiedKey>),
-    Followed(Followed<CertifiedKey, TlsError>),
+enum ServingCertificate {
+    Generated(Arc<CertifiedKey>),
+    Reloadable(Reloadable<CertifiedKey, TlsError>),
 }
 
 /// Whether the listener requests client certificates.
-enum Asked {
-    No(Arc<ServerConfig>),
-    Yes(Followed<Asking, TlsError>),
+enum ClientAuth {
+    Disabled(Arc<ServerConfig>),
+    Enabled(Reloadable<ClientCa, TlsError>),
 }
 
 /// The TLS configuration and verifier built from one version of the client CA file.
-struct Asking {
+struct ClientCa {
     config: Arc<ServerConfig>,
-    trust: Trust,
+    verifier: CaVerifier,
 }
 
 /// The bound client-facing socket. It is restricted to loopback unless a serving certificate was configured.
@@ -92,23 +94,23 @@ impl ClientTls {
     /// Loads or generates the serving certificate. With `client_ca`, the listener also requests optional
     /// client certificates.
     pub fn new(certificate: ListenerCertificate, client_ca: Option<PathBuf>) -> Result<Self, TlsError> {
-        let is_for_loopback = certificate == ListenerCertificate::Loopback;
-        let (shown, ca_pem) = Shown::new(certificate)?;
-        let shown = Arc::new(shown);
-        let asked = match client_ca {
-            None => Asked::No(Arc::new(server_config(shown.clone(), None)?)),
-            Some(ca) => Asked::Yes(asking(&shown, ca)?),
+        let is_loopback_only = certificate == ListenerCertificate::Loopback;
+        let (serving, ca_pem) = ServingCertificate::new(certificate)?;
+        let serving = Arc::new(serving);
+        let client_auth = match client_ca {
+            None => ClientAuth::Disabled(Arc::new(server_config(serving.clone(), None)?)),
+            Some(path) => ClientAuth::Enabled(load_client_ca(&serving, path)?),
         };
-        Ok(Self(Arc::new(Inner { shown, asked, ca_pem, is_for_loopback })))
+        Ok(Self(Arc::new(Inner { serving, client_auth, ca_pem, is_loopback_only })))
     }
 
     /// Spawns the tasks that reload the certificate files until shutdown.
-    pub fn follow(&self, lifecycle: &Lifecycle, reloads: &Reloads) {
-        if let Shown::Followed(pair) = &*self.0.shown {
-            pair.follow(lifecycle, reloads);
+    pub fn spawn_reloader(&self, lifecycle: &Lifecycle, reloads: &ReloadMetrics) {
+        if let ServingCertificate::Reloadable(pair) = &*self.0.serving {
+            pair.spawn_reloader(lifecycle, reloads);
         }
-        if let Asked::Yes(asking) = &self.0.asked {
-            asking.follow(lifecycle, reloads);
+        if let ClientAuth::Enabled(client_ca) = &self.0.client_auth {
+            client_ca.spawn_reloader(lifecycle, reloads);
         }
     }
 
@@ -118,66 +120,63 @@ impl ClientTls {
     }
 
     /// Whether the listener requests client certificates.
-    pub fn asks(&self) -> bool {
-        matches!(self.0.asked, Asked::Yes(_))
+    pub fn requests_client_certificates(&self) -> bool {
+        matches!(self.0.client_auth, ClientAuth::Enabled(_))
     }
 
     /// The current configuration, for the next handshake.
     pub fn config(&self) -> Arc<ServerConfig> {
-        match &self.0.asked {
-            Asked::No(config) => config.clone(),
-            Asked::Yes(asking) => asking.current().config.clone(),
+        match &self.0.client_auth {
+            ClientAuth::Disabled(config) => config.clone(),
+            ClientAuth::Enabled(client_ca) => client_ca.current().config.clone(),
         }
     }
 
     /// Wraps the chain that a client presented in its handshake. Returns `None` if there is none or no client
     /// CA is configured.
-    pub fn presented(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<Presented> {
+    pub fn presented(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<PresentedChain> {
         let chain = chain.filter(|chain| !chain.is_empty())?;
         let chain = chain.iter().map(|certificate| certificate.clone().into_owned());
-        self.asks().then(|| Presented::new(self.clone(), chain.collect()))
+        self.requests_client_certificates().then(|| PresentedChain::new(self.clone(), chain.collect()))
     }
 
-    fn asking(&self) -> Option<Arc<Asking>> {
-        match &self.0.asked {
-            Asked::No(_) => None,
-            Asked::Yes(asking) => Some(asking.current()),
+    fn client_ca(&self) -> Option<Arc<ClientCa>> {
+        match &self.0.client_auth {
+            ClientAuth::Disabled(_) => None,
+            ClientAuth::Enabled(client_ca) => Some(client_ca.current()),
         }
     }
 }
 
 impl fmt::Debug for Inner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClientTls").field("shown", &self.shown).finish_non_exhaustive()
+        f.debug_struct("ClientTls").field("certificate", &self.serving).finish_non_exhaustive()
     }
 }
 
-// === impl Shown ===
+// === impl ServingCertificate ===
 
-impl Shown {
+impl ServingCertificate {
     fn new(certificate: ListenerCertificate) -> Result<(Self, Option<String>), TlsError> {
         let names = match certificate {
             ListenerCertificate::Files { certificate, key } => {
-                let files = Files { name: "listener", paths: vec![certificate.clone(), key.clone()] };
-                let pair = Followed::read(files, move |contents| {
-                    certified_key((&certificate, contents.of(&certificate)), (&key, contents.of(&key)))
-                })?;
-                return Ok((Self::Followed(pair), None));
+                let pair = Reloadable::key_pair("listener", certificate, key)?;
+                return Ok((Self::Reloadable(pair), None));
             }
             ListenerCertificate::SelfSigned { names } => names,
             ListenerCertificate::Loopback => Vec::new(),
         };
-        let SelfMade { chain, key, ca_pem } = SelfMade::new(&names)?;
+        let SelfSigned { chain, key, ca_pem } = SelfSigned::new(&names)?;
         let pair = CertifiedKey::from_der(chain, key, &provider()).map_err(TlsError::Pair)?;
-        Ok((Self::Made(Arc::new(pair)), Some(ca_pem)))
+        Ok((Self::Generated(Arc::new(pair)), Some(ca_pem)))
     }
 }
 
-impl ResolvesServerCert for Shown {
+impl ResolvesServerCert for ServingCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(match self {
-            Self::Made(pair) => pair.clone(),
-            Self::Followed(pair) => pair.current(),
+            Self::Generated(pair) => pair.clone(),
+            Self::Reloadable(pair) => pair.current(),
         })
     }
 }
@@ -187,7 +186,7 @@ impl ResolvesServerCert for Shown {
 impl ClientPort {
     /// Binds `address`. Port 0 picks a free port. Must be called within a tokio runtime.
     pub fn bind(address: SocketAddr, tls: ClientTls) -> Result<Self, ListenError> {
-        let bind = if tls.0.is_for_loopback { Listener::bind } else { Listener::bind_anywhere };
+        let bind = if tls.0.is_loopback_only { Listener::bind } else { Listener::bind_anywhere };
         Ok(Self { listener: bind(address, SocketOptions::default())?, tls: Some(tls) })
     }
 
@@ -212,30 +211,36 @@ impl ClientPort {
     }
 }
 
-fn asking(shown: &Arc<Shown>, ca: PathBuf) -> Result<Followed<Asking, TlsError>, TlsError> {
-    let files = Files { name: "client-ca", paths: vec![ca.clone()] };
-    let shown = shown.clone();
-    Followed::read(files, move |contents| {
-        let trust = verifier::trust(&ca, contents.of(&ca))?;
-        let config = server_config(shown.clone(), Some(trust.clone()))?;
-        Ok(Asking { config: Arc::new(config), trust })
+fn load_client_ca(
+    serving: &Arc<ServingCertificate>,
+    ca: PathBuf,
+) -> Result<Reloadable<ClientCa, TlsError>, TlsError> {
+    let files = FileSet { name: "client-ca", paths: vec![ca.clone()] };
+    let serving = serving.clone();
+    Reloadable::read(files, move |contents| {
+        let verifier = verifier::from_pem(&ca, contents.get(&ca))?;
+        let config = server_config(serving.clone(), Some(verifier.clone()))?;
+        Ok(ClientCa { config: Arc::new(config), verifier })
     })
 }
 
 /// Builds a configuration without session resumption, so that a client's identity always comes from its own
 /// handshake.
-fn server_config(shown: Arc<Shown>, trust: Option<Trust>) -> Result<ServerConfig, TlsError> {
+fn server_config(
+    serving: Arc<ServingCertificate>,
+    verifier: Option<CaVerifier>,
+) -> Result<ServerConfig, TlsError> {
     let builder = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(TlsError::Pair)?;
-    let builder = match trust {
+    let builder = match verifier {
         None => builder.with_no_client_auth(),
-        Some(trust) => {
-            let any: Arc<dyn ClientCertVerifier> = Arc::new(AnyCertificate(trust));
-            builder.with_client_cert_verifier(any)
+        Some(verifier) => {
+            let deferred: Arc<dyn ClientCertVerifier> = Arc::new(DeferredVerifier(verifier));
+            builder.with_client_cert_verifier(deferred)
         }
     };
-    let mut config = builder.with_cert_resolver(shown);
+    let mut config = builder.with_cert_resolver(serving);
     config.alpn_protocols = ALPN.map(<[u8]>::to_vec).to_vec();
     config.send_tls13_tickets = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});

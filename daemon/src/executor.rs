@@ -12,16 +12,16 @@ use crate::Lifecycle;
 pub struct TaskExecutor {
     lifecycle: Lifecycle,
     name: &'static str,
-    end: End,
+    on_shutdown: OnShutdown,
 }
 
 /// The behavior of tasks at shutdown.
 #[derive(Clone, Copy, Debug)]
-enum End {
+enum OnShutdown {
     /// They run to completion.
-    ByThemselves,
+    Continue,
     /// They are cancelled when shutdown starts.
-    AtStop,
+    Cancel,
 }
 
 // === impl TaskExecutor ===
@@ -29,12 +29,12 @@ enum End {
 impl TaskExecutor {
     /// An executor whose tasks run to completion, even during shutdown.
     pub fn new(lifecycle: Lifecycle, name: &'static str) -> Self {
-        Self { lifecycle, name, end: End::ByThemselves }
+        Self { lifecycle, name, on_shutdown: OnShutdown::Continue }
     }
 
     /// An executor whose tasks are cancelled when shutdown starts.
     pub fn until_stop(lifecycle: Lifecycle, name: &'static str) -> Self {
-        Self { lifecycle, name, end: End::AtStop }
+        Self { lifecycle, name, on_shutdown: OnShutdown::Cancel }
     }
 }
 
@@ -44,9 +44,9 @@ where
     F::Output: Send,
 {
     fn execute(&self, future: F) {
-        match self.end {
-            End::ByThemselves => self.lifecycle.spawn(self.name, future.map(drop)),
-            End::AtStop => {
+        match self.on_shutdown {
+            OnShutdown::Continue => self.lifecycle.spawn(self.name, future.map(drop)),
+            OnShutdown::Cancel => {
                 let stop = self.lifecycle.token().clone();
                 self.lifecycle.spawn(self.name, stop.run_until_cancelled_owned(future).map(drop))
             }

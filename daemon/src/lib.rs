@@ -28,4 +28,4 @@ pub use readiness::Readiness;
 pub use signals::{Signal, Signals};
 
 #[doc(hidden)]
-pub use compat::*;
+pub use compat::followed;

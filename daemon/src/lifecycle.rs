@@ -22,25 +22,25 @@ use crate::signals::{Signal, Signals};
 
 /// Spawns and supervises the tasks of a process. Clones share the same tasks.
 #[derive(Clone, Debug, Default)]
-pub struct Lifecycle(Arc<Life>);
+pub struct Lifecycle(Arc<Shared>);
 
 #[derive(Debug, Default)]
-struct Life {
+struct Shared {
     stop: CancellationToken,
     tasks: TaskTracker,
     cause: OnceLock<StopCause>,
-    roll: Mutex<Roll>,
+    table: Mutex<TaskTable>,
 }
 
 /// The running tasks, keyed by sequence number in spawn order.
 #[derive(Debug, Default)]
-struct Roll {
-    next: u64,
-    entries: BTreeMap<u64, Entry>,
+struct TaskTable {
+    next_id: u64,
+    entries: BTreeMap<u64, TaskEntry>,
 }
 
 #[derive(Debug)]
-struct Entry {
+struct TaskEntry {
     name: Cow<'static, str>,
     /// `None` briefly, between registering the task and spawning it.
     abort: Option<AbortHandle>,
@@ -75,23 +75,17 @@ pub struct Stopped {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Weight {
-    Plain,
+enum Criticality {
+    Normal,
     Critical,
 }
 
 /// A drop guard inside each task that detects its exit, whether by return, panic or abort.
-struct Presence {
-    life: Arc<Life>,
-    number: u64,
-    weight: Weight,
-    state: PresenceState,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum PresenceState {
-    Running,
-    Finished,
+struct TaskGuard {
+    lifecycle: Arc<Shared>,
+    id: u64,
+    criticality: Criticality,
+    is_finished: bool,
 }
 
 // === impl Lifecycle ===
@@ -107,7 +101,7 @@ impl Lifecycle {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.enter(name.into(), Weight::Plain, future)
+        self.spawn_tracked(name.into(), Criticality::Normal, future)
     }
 
     /// Spawns a task that the process cannot run without. If it exits before shutdown, the process stops.
@@ -115,7 +109,7 @@ impl Lifecycle {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.enter(name.into(), Weight::Critical, future)
+        self.spawn_tracked(name.into(), Criticality::Critical, future)
     }
 
     /// The token that is cancelled when shutdown starts. Call [`Lifecycle::stop`] instead of cancelling it
@@ -149,8 +143,8 @@ impl Lifecycle {
     pub async fn stopped(&self, grace: Duration) -> Stopped {
         self.0.stop.cancelled().await;
         self.0.tasks.close();
-        let in_time = tokio::time::timeout(grace, self.0.tasks.wait()).await;
-        if in_time.is_err() { self.leave_behind() } else { self.0.stopped(Vec::new()) }
+        let waited = tokio::time::timeout(grace, self.0.tasks.wait()).await;
+        if waited.is_err() { self.abort_remaining() } else { self.0.stopped(Vec::new()) }
     }
 
     /// Runs until a signal, [`Lifecycle::stop`] or a task failure, then waits like [`Lifecycle::stopped`].
@@ -167,8 +161,8 @@ impl Lifecycle {
             biased;
             () = self.0.stop.cancelled() => {}
             signal = signals.next() => {
-                info!(%signal, "told to stop");
-                if let Some(stopped) = self.drained(&mut signals, drain).await {
+                info!(%signal, "received a shutdown signal");
+                if let Some(stopped) = self.wait_for_drain(&mut signals, drain).await {
                     return stopped;
                 }
                 self.stop(StopCause::Signal(signal));
@@ -177,49 +171,53 @@ impl Lifecycle {
         tokio::select! {
             biased;
             stopped = self.stopped(grace) => stopped,
-            signal = signals.next() => self.told_again(signal),
+            signal = signals.next() => self.on_second_signal(signal),
         }
     }
 
     /// Waits for the drain or for shutdown to start. Returns `Some` if a second signal aborted all tasks.
-    async fn drained(&self, signals: &mut Signals, drain: impl Future<Output = ()>) -> Option<Stopped> {
+    async fn wait_for_drain(
+        &self,
+        signals: &mut Signals,
+        drain: impl Future<Output = ()>,
+    ) -> Option<Stopped> {
         tokio::select! {
             biased;
             () = self.0.stop.cancelled() => None,
             signal = signals.next() => {
                 self.stop(StopCause::Signal(signal));
-                Some(self.told_again(signal))
+                Some(self.on_second_signal(signal))
             }
             () = drain => None,
         }
     }
 
-    fn told_again(&self, signal: Signal) -> Stopped {
-        warn!(%signal, "told again, stopping at once");
-        self.leave_behind()
+    fn on_second_signal(&self, signal: Signal) -> Stopped {
+        warn!(%signal, "received a second signal; stopping immediately");
+        self.abort_remaining()
     }
 
-    fn enter<F>(&self, name: Cow<'static, str>, weight: Weight, future: F) -> AbortHandle
+    fn spawn_tracked<F>(&self, name: Cow<'static, str>, criticality: Criticality, future: F) -> AbortHandle
     where
         F: Future<Output = ()> + Send + 'static,
     {
         // Use a root span: a feed started by a request outlives it and must not keep the request's span
         // alive.
         let span = debug_span!(parent: None, "task", name = &*name);
-        let number = self.0.roll().enter(name);
-        let presence = Presence { life: Arc::clone(&self.0), number, weight, state: PresenceState::Running };
+        let id = self.0.table().insert(name);
+        let guard = TaskGuard { lifecycle: Arc::clone(&self.0), id, criticality, is_finished: false };
         // Not an async block, which would store `future` twice for the lifetime of the task.
-        let task = future.map(move |()| presence.finish());
+        let task = future.map(move |()| guard.finish());
         let abort = self.0.tasks.spawn(task.instrument(span)).abort_handle();
-        if let Some(entry) = self.0.roll().entries.get_mut(&number) {
+        if let Some(entry) = self.0.table().entries.get_mut(&id) {
             entry.abort = Some(abort.clone());
         }
         abort
     }
 
-    fn leave_behind(&self) -> Stopped {
+    fn abort_remaining(&self) -> Stopped {
         let mut names = Vec::new();
-        for entry in self.0.roll().entries.values() {
+        for entry in self.0.table().entries.values() {
             names.push(entry.name.clone());
             if let Some(abort) = &entry.abort {
                 abort.abort();
@@ -232,9 +230,9 @@ impl Lifecycle {
     }
 }
 
-// === impl Life ===
+// === impl Shared ===
 
-impl Life {
+impl Shared {
     fn stop(&self, cause: StopCause) {
         // Set the cause before cancelling, so that a task that sees the cancellation also sees the cause.
         let _ = self.cause.set(cause);
@@ -245,41 +243,41 @@ impl Life {
         Stopped { cause: self.cause.get().cloned().unwrap_or(StopCause::Asked), left }
     }
 
-    fn roll(&self) -> MutexGuard<'_, Roll> {
+    fn table(&self) -> MutexGuard<'_, TaskTable> {
         // Ignore poisoning: no code under this lock can leave the map inconsistent.
-        self.roll.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-// === impl Roll ===
+// === impl TaskTable ===
 
-impl Roll {
-    fn enter(&mut self, name: Cow<'static, str>) -> u64 {
-        let number = self.next;
-        self.next += 1;
-        self.entries.insert(number, Entry { name, abort: None });
-        number
+impl TaskTable {
+    fn insert(&mut self, name: Cow<'static, str>) -> u64 {
+        let id = self.next_id;
+        self.next_id += 1;
+        self.entries.insert(id, TaskEntry { name, abort: None });
+        id
     }
 }
 
-// === impl Presence ===
+// === impl TaskGuard ===
 
-impl Presence {
+impl TaskGuard {
     fn finish(mut self) {
-        self.state = PresenceState::Finished;
+        self.is_finished = true;
     }
 }
 
-impl Drop for Presence {
+impl Drop for TaskGuard {
     fn drop(&mut self) {
-        let Some(entry) = self.life.roll().entries.remove(&self.number) else { return };
+        let Some(entry) = self.lifecycle.table().entries.remove(&self.id) else { return };
         let task = entry.name;
-        if self.state == PresenceState::Running && std::thread::panicking() {
-            error!(%task, "task panicked, the process stops");
-            self.life.stop(StopCause::Panicked { task });
-        } else if self.weight == Weight::Critical && !self.life.stop.is_cancelled() {
-            error!(%task, "critical task ended, the process stops");
-            self.life.stop(StopCause::Ended { task });
+        if !self.is_finished && std::thread::panicking() {
+            error!(%task, "task panicked; shutting down");
+            self.lifecycle.stop(StopCause::Panicked { task });
+        } else if self.criticality == Criticality::Critical && !self.lifecycle.stop.is_cancelled() {
+            error!(%task, "critical task exited; shutting down");
+            self.lifecycle.stop(StopCause::Ended { task });
         }
     }
 }
@@ -299,7 +297,7 @@ impl StopCause {
 impl fmt::Display for StopCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Asked => f.write_str("asked to stop"),
+            Self::Asked => f.write_str("shutdown requested"),
             Self::Signal(signal) => write!(f, "{signal}"),
             Self::Ended { task } => write!(f, "the task {task:?} ended"),
             Self::Panicked { task } => write!(f, "the task {task:?} panicked"),

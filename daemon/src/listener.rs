@@ -16,7 +16,7 @@ use tracing::{debug, warn};
 const BACKLOG: i32 = 1024;
 
 /// The backoff after an accept error, such as running out of file descriptors.
-const FULL_PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The options of an accepted socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,13 +45,13 @@ pub struct Listener {
 pub enum ListenError {
     /// The address is not loopback, and no serving certificate is configured.
     #[error(
-        "cannot listen on {0}: without a certificate for clients, weir takes loopback addresses (127.0.0.1, ::1) only"
+        "cannot listen on {0}: without a certificate for serving clients, weir listens only on loopback (127.0.0.1, ::1)"
     )]
     NotLoopback(SocketAddr),
     /// The address is not loopback, and no peer certificates are configured.
     #[error(
-        "cannot listen for peers on {0}: without certificates of a peer CA, weir takes loopback addresses \
-         (127.0.0.1, ::1) only"
+        "cannot listen for peers on {0}: without certificates from a peer CA, weir listens only on loopback \
+         (127.0.0.1, ::1)"
     )]
     PeersNotLoopback(SocketAddr),
     /// A system call failed.
@@ -135,14 +135,14 @@ impl Listener {
             match self.socket.accept().await {
                 Ok((stream, peer)) => match self.options.apply(&stream) {
                     Ok(()) => return (stream, peer),
-                    Err(error) => debug!(%peer, %error, "connection gone before it was accepted"),
+                    Err(error) => debug!(%peer, %error, "cannot set socket options; dropping the connection"),
                 },
-                Err(error) if is_of_one_connection(&error) => {
-                    debug!(%error, "connection gone in the backlog");
+                Err(error) if is_connection_error(&error) => {
+                    debug!(%error, "connection closed before it was accepted");
                 }
                 Err(error) => {
-                    warn!(%error, "cannot accept connections, trying again");
-                    tokio::time::sleep(FULL_PAUSE).await;
+                    warn!(%error, "cannot accept connections; retrying");
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
@@ -154,7 +154,7 @@ pub(crate) fn is_loopback(address: SocketAddr) -> bool {
     address.ip().to_canonical().is_loopback()
 }
 
-fn is_of_one_connection(error: &io::Error) -> bool {
+fn is_connection_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset | io::ErrorKind::ConnectionRefused

@@ -15,7 +15,7 @@ use crate::Lifecycle;
 
 pub use address::{AddressError, NodeAddress};
 pub use dns::{Resolve, SystemResolver};
-pub use fixed::{Fault, MembersError, StaticNode, StaticNodeError};
+pub use fixed::{MembersError, NodeListError, StaticNode, StaticNodeError};
 
 /// The current set of shard node addresses. Clones share it.
 #[derive(Clone, Debug)]
@@ -26,11 +26,11 @@ pub struct Members {
     _fixed: Option<Arc<watch::Sender<Arc<[NodeAddress]>>>>,
 }
 
-/// Whether at least three quarters of the `others`, and at least one, were heard from in a liveness check
+/// Whether at least three quarters of the `others`, and at least one, responded in a liveness check
 /// interval. Only then does one node's silence indicate a problem with that node: if the local machine is
 /// slow, most nodes appear silent, and that must not cause a failover.
-pub fn others_went_on(heard: usize, others: usize) -> bool {
-    heard > 0 && heard * 4 >= others * 3
+pub fn most_peers_responded(responded: usize, others: usize) -> bool {
+    responded > 0 && responded * 4 >= others * 3
 }
 
 // === impl Members ===
@@ -38,7 +38,7 @@ pub fn others_went_on(heard: usize, others: usize) -> bool {
 impl Members {
     /// Creates a static member list. Reports all validation errors together.
     pub fn fixed(nodes: Vec<StaticNode>) -> Result<Self, MembersError> {
-        let shards = fixed::shards(&nodes)?;
+        let shards = fixed::validate(&nodes)?;
         let mut addresses: Vec<_> = nodes.into_iter().map(|node| node.address).collect();
         addresses.sort_unstable();
         let (sender, addresses) = watch::channel(addresses.into());
@@ -51,7 +51,7 @@ impl Members {
         let (sender, addresses) = watch::channel(Arc::default());
         let stop = lifecycle.token().clone();
         lifecycle.spawn(format!("addresses of {name}"), async move {
-            let _ = stop.run_until_cancelled(dns::follow(name, resolver, sender)).await;
+            let _ = stop.run_until_cancelled(dns::poll(name, resolver, sender)).await;
         });
         Self { shards, addresses, _fixed: None }
     }
@@ -66,6 +66,9 @@ impl Members {
         self.addresses.clone()
     }
 }
+
+#[doc(hidden)]
+pub use self::{fixed::NodeListError as Fault, most_peers_responded as others_went_on};
 
 #[cfg(test)]
 mod tests;

@@ -22,8 +22,8 @@ pub use tls::{PeerFiles, PeerTls, PeerTlsError};
 
 /// The interval and timeout of the HTTP/2 keepalive pings that both ends send. They detect a hung process on
 /// a live host within 20 s. Sessions have their own heartbeats, which detect it sooner.
-const PING_EVERY: Duration = Duration::from_secs(10);
-const PING_LIMIT: Duration = Duration::from_secs(10);
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 pub(crate) mod tests;

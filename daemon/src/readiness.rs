@@ -20,7 +20,7 @@ pub struct Readiness(Arc<Shared>);
 #[must_use = "dropping it removes the condition"]
 pub struct Condition {
     shared: Arc<Shared>,
-    number: u64,
+    id: u64,
 }
 
 /// The current state of a condition, or of the process's phase.
@@ -43,7 +43,7 @@ struct State {
     phase: Phase,
     /// Keyed by sequence number, in creation order.
     conditions: BTreeMap<u64, Check>,
-    next: u64,
+    next_id: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,19 +60,19 @@ enum Phase {
 impl Readiness {
     /// Creates an empty set in the starting phase, which is not ready.
     pub fn new() -> Self {
-        let state = State { phase: Phase::Starting, conditions: BTreeMap::new(), next: 0 };
+        let state = State { phase: Phase::Starting, conditions: BTreeMap::new(), next_id: 0 };
         Self(Arc::new(Shared { state: Mutex::new(state), ready: watch::Sender::new(false) }))
     }
 
     /// Adds a condition, initially false. The name is only for display and need not be unique.
     pub fn condition(&self, name: impl Into<Cow<'static, str>>) -> Condition {
-        let number = self.0.change(|state| {
-            let number = state.next;
-            state.next += 1;
-            state.conditions.insert(number, Check { name: name.into(), holds: false });
-            number
+        let id = self.0.change(|state| {
+            let id = state.next_id;
+            state.next_id += 1;
+            state.conditions.insert(id, Check { name: name.into(), holds: false });
+            id
         });
-        Condition { shared: Arc::clone(&self.0), number }
+        Condition { shared: Arc::clone(&self.0), id }
     }
 
     /// Declares that all initial conditions have been added. The process is never ready before this call.
@@ -99,7 +99,7 @@ impl Readiness {
     }
 
     /// The names of the failing checks. Empty if the process is ready.
-    pub fn why_not(&self) -> Vec<String> {
+    pub fn failing_checks(&self) -> Vec<String> {
         let failing = self.checks().into_iter().filter(|check| !check.holds);
         failing.map(|check| check.name.into_owned()).collect()
     }
@@ -107,7 +107,7 @@ impl Readiness {
     /// All checks, starting with the one for the process's phase.
     pub fn checks(&self) -> Vec<Check> {
         let state = self.0.state();
-        let phase = Check { name: state.phase.claim().into(), holds: state.phase == Phase::Started };
+        let phase = Check { name: state.phase.check_name().into(), holds: state.phase == Phase::Started };
         std::iter::once(phase).chain(state.conditions.values().cloned()).collect()
     }
 }
@@ -124,7 +124,7 @@ impl Condition {
     /// Sets the condition's value.
     pub fn set(&self, holds: bool) {
         self.shared.change(|state| {
-            if let Some(check) = state.conditions.get_mut(&self.number) {
+            if let Some(check) = state.conditions.get_mut(&self.id) {
                 check.holds = holds;
             }
         });
@@ -133,7 +133,7 @@ impl Condition {
 
 impl Drop for Condition {
     fn drop(&mut self) {
-        self.shared.change(|state| state.conditions.remove(&self.number));
+        self.shared.change(|state| state.conditions.remove(&self.id));
     }
 }
 
@@ -169,7 +169,7 @@ impl State {
 
 impl Phase {
     /// The name of the phase's check. It states the requirement, so it also explains a failure.
-    fn claim(self) -> &'static str {
+    fn check_name(self) -> &'static str {
         match self {
             Self::Starting | Self::Started => "started",
             Self::Draining => "not draining",
@@ -184,17 +184,17 @@ mod tests {
     #[test]
     fn ready_when_started_and_all_conditions_hold() {
         let readiness = Readiness::new();
-        assert_eq!(readiness.why_not(), ["started"]);
+        assert_eq!(readiness.failing_checks(), ["started"]);
         let pods = readiness.condition("mirror pods");
         let nodes = readiness.condition(format!("mirror {}", "nodes"));
         readiness.started();
-        assert_eq!(readiness.why_not(), ["mirror pods", "mirror nodes"]);
+        assert_eq!(readiness.failing_checks(), ["mirror pods", "mirror nodes"]);
         nodes.set(true);
         assert!(!readiness.is_ready());
         pods.set(true);
-        assert!(readiness.is_ready() && readiness.why_not().is_empty());
+        assert!(readiness.is_ready() && readiness.failing_checks().is_empty());
         pods.set(false);
-        assert_eq!(readiness.clone().why_not(), ["mirror pods"]);
+        assert_eq!(readiness.clone().failing_checks(), ["mirror pods"]);
     }
 
     #[test]
@@ -209,10 +209,11 @@ mod tests {
     #[test]
     fn dropped_condition_is_removed() {
         let readiness = Readiness::new();
-        let (kept, dropped) = (readiness.condition("same name"), readiness.condition("same name"));
+        let kept = readiness.condition("same name");
+        let dropped = readiness.condition("same name");
         readiness.started();
         kept.set(true);
-        assert_eq!(readiness.why_not(), ["same name"]);
+        assert_eq!(readiness.failing_checks(), ["same name"]);
         drop(dropped);
         assert!(readiness.is_ready());
         assert_eq!(readiness.checks().len(), 2, "the phase and the remaining condition");
@@ -235,7 +236,7 @@ mod tests {
         readiness.drain();
         readiness.started();
         condition.set(true);
-        assert_eq!(readiness.why_not(), ["not draining"]);
+        assert_eq!(readiness.failing_checks(), ["not draining"]);
     }
 
     #[tokio::test]
@@ -264,8 +265,8 @@ mod tests {
             std::thread::scope(|scope| {
                 for condition in &conditions {
                     scope.spawn(move || {
-                        for turn in 0..200 {
-                            condition.set(turn % 2 == 0);
+                        for iteration in 0..200 {
+                            condition.set(iteration % 2 == 0);
                         }
                         condition.set(holds);
                     });

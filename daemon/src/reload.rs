@@ -1,5 +1,5 @@
 //! Reloads certificate files when they change, so that rotation needs no restart. Callers use
-//! [`Followed::current`] each time and do not keep the result.
+//! [`Reloadable::current`] each time and do not keep the result.
 //!
 //! Changes are detected by content, not by modification time, because the kubelet updates a mounted Secret by
 //! renaming a parent directory. If files are replaced one at a time and briefly mismatch, the previous value
@@ -19,20 +19,21 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::Registry,
 };
+use rustls::sign::CertifiedKey;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::{
     Lifecycle,
-    tls::{TlsError, unread},
+    tls::{TlsError, parse_key_pair, read_error},
 };
 
 /// The polling interval.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A set of files that are loaded together.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Files {
+pub struct FileSet {
     /// The name of the set in logs and metrics.
     pub name: &'static str,
     /// The paths of the files.
@@ -40,75 +41,75 @@ pub struct Files {
 }
 
 /// A value built from files, and rebuilt when they change. Clones share it.
-pub struct Followed<T, E>(Arc<Shared<T, E>>);
+pub struct Reloadable<T, E>(Arc<Shared<T, E>>);
 
-type Make<T, E> = Box<dyn Fn(&Contents) -> Result<T, E> + Send + Sync>;
+type Build<T, E> = Box<dyn Fn(&FileContents) -> Result<T, E> + Send + Sync>;
 
 struct Shared<T, E> {
-    files: Files,
-    make: Make<T, E>,
-    current: ArcSwap<Made<T>>,
+    files: FileSet,
+    build: Build<T, E>,
+    current: ArcSwap<Built<T>>,
 }
 
-struct Made<T> {
-    contents: Contents,
+struct Built<T> {
+    contents: FileContents,
     value: Arc<T>,
 }
 
 /// The contents of the files at one poll.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Contents(Vec<(PathBuf, Vec<u8>)>);
+pub struct FileContents(Vec<(PathBuf, Vec<u8>)>);
 
 /// Metrics of successful and rejected reloads, labeled by file set.
 #[derive(Clone, Debug, Default)]
-pub struct Reloads {
-    taken: Family<Of, Counter>,
-    refused: Family<Of, Counter>,
-    stale: Family<Of, Gauge>,
+pub struct ReloadMetrics {
+    succeeded: Family<FileSetLabels, Counter>,
+    failed: Family<FileSetLabels, Counter>,
+    stale: Family<FileSetLabels, Gauge>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Of {
+struct FileSetLabels {
     files: &'static str,
 }
 
 /// Polls the files. It remembers the last failure so that it warns only once.
-pub(crate) struct Follower<T, E> {
-    followed: Followed<T, E>,
-    reloads: Reloads,
-    last: Last,
+pub(crate) struct Reloader<T, E> {
+    reloadable: Reloadable<T, E>,
+    metrics: ReloadMetrics,
+    last_poll: PollResult,
 }
 
 /// The result of the last poll.
-enum Last {
+enum PollResult {
     /// The files match the value in use.
-    Fine,
+    UpToDate,
     /// A file could not be read.
     Unreadable,
     /// The files had these contents, which are invalid.
-    Broken(Contents),
+    Invalid(FileContents),
 }
 
-// === impl Followed ===
+// === impl Reloadable ===
 
-impl<T, E> Followed<T, E>
+impl<T, E> Reloadable<T, E>
 where
     T: Send + Sync + 'static,
     E: Error + From<TlsError> + 'static,
 {
-    /// Reads the files and builds the value with `make`. [`Followed::follow`] keeps it up to date.
+    /// Reads the files and builds the value with `build`. [`Reloadable::spawn_reloader`] keeps it up to date.
     pub fn read(
-        files: Files,
-        make: impl Fn(&Contents) -> Result<T, E> + Send + Sync + 'static,
+        files: FileSet,
+        build: impl Fn(&FileContents) -> Result<T, E> + Send + Sync + 'static,
     ) -> Result<Self, E> {
         let read = |path: &PathBuf| match std::fs::read(path) {
             Ok(content) => Ok((path.clone(), content)),
-            Err(source) => Err(unread(path, source)),
+            Err(source) => Err(read_error(path, source)),
         };
-        let contents = Contents(files.paths.iter().map(read).collect::<Result<_, _>>()?);
-        let value = Arc::new(make(&contents)?);
-        let current = ArcSwap::from_pointee(Made { contents, value });
-        Ok(Self(Arc::new(Shared { files, make: Box::new(make), current })))
+        let contents = FileContents(files.paths.iter().map(read).collect::<Result<_, _>>()?);
+        let value = Arc::new(build(&contents)?);
+        let current = ArcSwap::from_pointee(Built { contents, value });
+        Ok(Self(Arc::new(Shared { files, build: Box::new(build), current })))
     }
 
     /// The value built from the last valid contents.
@@ -118,63 +119,72 @@ where
 
     /// Spawns the task that reloads the files until shutdown. Unreadable or invalid files cause one warning,
     /// and the previous value stays in use.
-    pub fn follow(&self, lifecycle: &Lifecycle, reloads: &Reloads) {
-        let follower = self.follower(reloads);
-        lifecycle.spawn("certificate files", follower.run(lifecycle.token().clone()));
+    pub fn spawn_reloader(&self, lifecycle: &Lifecycle, metrics: &ReloadMetrics) {
+        let reloader = self.reloader(metrics);
+        lifecycle.spawn("certificate files", reloader.run(lifecycle.token().clone()));
     }
 
-    pub(crate) fn follower(&self, reloads: &Reloads) -> Follower<T, E> {
+    pub(crate) fn reloader(&self, metrics: &ReloadMetrics) -> Reloader<T, E> {
         // Export the gauge from the start, so that queries can see it change.
-        reloads.stale(self.0.files.name, false);
-        Follower { followed: self.clone(), reloads: reloads.clone(), last: Last::Fine }
+        metrics.set_stale(self.0.files.name, false);
+        Reloader { reloadable: self.clone(), metrics: metrics.clone(), last_poll: PollResult::UpToDate }
     }
 }
 
-impl<T, E> Clone for Followed<T, E> {
+impl Reloadable<CertifiedKey, TlsError> {
+    /// Reads a PEM certificate chain and its key, and checks that they match. `name` is for logs and metrics.
+    pub fn key_pair(name: &'static str, certificate: PathBuf, key: PathBuf) -> Result<Self, TlsError> {
+        let files = FileSet { name, paths: vec![certificate.clone(), key.clone()] };
+        Self::read(files, move |contents| {
+            parse_key_pair(&certificate, contents.get(&certificate), &key, contents.get(&key))
+        })
+    }
+}
+
+impl<T, E> Clone for Reloadable<T, E> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<T, E> fmt::Debug for Followed<T, E> {
+impl<T, E> fmt::Debug for Reloadable<T, E> {
     /// Omits the contents, which include private keys.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Followed").field("files", &self.0.files).finish_non_exhaustive()
+        f.debug_struct("Reloadable").field("files", &self.0.files).finish_non_exhaustive()
     }
 }
 
-// === impl Reloads ===
+// === impl ReloadMetrics ===
 
-impl Reloads {
+impl ReloadMetrics {
     /// Registers the reload metrics.
     pub fn register(&self, registry: &mut Registry) {
-        let taken = "How often changed certificate files were taken";
-        registry.register("certificate_reloads", taken, self.taken.clone());
-        let refused = "How often changed certificate files could not be used";
-        registry.register("certificate_refusals", refused, self.refused.clone());
-        let stale =
-            "Whether the certificates in use are older than what their files hold, which cannot be used";
-        registry.register("certificate_files_stale", stale, self.stale.clone());
+        let help = "Successful reloads of changed certificate files";
+        registry.register("certificate_reloads", help, self.succeeded.clone());
+        let help = "Reloads that failed because the certificate files were unreadable or invalid";
+        registry.register("certificate_refusals", help, self.failed.clone());
+        let help = "1 if the certificate files are unusable and their previous contents are still in use";
+        registry.register("certificate_files_stale", help, self.stale.clone());
     }
 
-    fn taken(&self, files: &'static str) {
-        self.taken.get_or_create(&Of { files }).inc();
-        self.stale(files, false);
+    fn record_success(&self, files: &'static str) {
+        self.succeeded.get_or_create(&FileSetLabels { files }).inc();
+        self.set_stale(files, false);
     }
 
-    fn refused(&self, files: &'static str) {
-        self.refused.get_or_create(&Of { files }).inc();
-        self.stale(files, true);
+    fn record_failure(&self, files: &'static str) {
+        self.failed.get_or_create(&FileSetLabels { files }).inc();
+        self.set_stale(files, true);
     }
 
-    fn stale(&self, files: &'static str, is_stale: bool) {
-        self.stale.get_or_create(&Of { files }).set(i64::from(is_stale));
+    fn set_stale(&self, files: &'static str, is_stale: bool) {
+        self.stale.get_or_create(&FileSetLabels { files }).set(i64::from(is_stale));
     }
 }
 
-// === impl Follower ===
+// === impl Reloader ===
 
-impl<T, E> Follower<T, E>
+impl<T, E> Reloader<T, E>
 where
     T: Send + Sync + 'static,
     E: Error + From<TlsError> + 'static,
@@ -184,66 +194,66 @@ where
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
-            self.look().await;
+            self.poll().await;
         }
     }
 
     /// Polls once, and rebuilds the value if the contents have changed and are valid.
-    pub(crate) async fn look(&mut self) {
-        let Shared { files, make, current } = &*self.followed.0;
-        let contents = match Contents::read(files).await {
+    pub(crate) async fn poll(&mut self) {
+        let Shared { files, build, current } = &*self.reloadable.0;
+        let contents = match FileContents::read(files).await {
             Ok(contents) => contents,
             Err(error) => {
-                if !matches!(self.last, Last::Unreadable) {
+                if !matches!(self.last_poll, PollResult::Unreadable) {
                     let error: &dyn Error = &error;
-                    warn!(files = files.name, error, "certificates cannot be read, the old ones go on");
-                    self.reloads.refused(files.name);
+                    warn!(files = files.name, error, "cannot read certificates; keeping the previous ones");
+                    self.metrics.record_failure(files.name);
                 }
-                self.last = Last::Unreadable;
+                self.last_poll = PollResult::Unreadable;
                 return;
             }
         };
         if contents == current.load().contents {
-            self.last = Last::Fine;
-            self.reloads.stale(files.name, false);
+            self.last_poll = PollResult::UpToDate;
+            self.metrics.set_stale(files.name, false);
             return;
         }
-        if matches!(&self.last, Last::Broken(broken) if *broken == contents) {
+        if matches!(&self.last_poll, PollResult::Invalid(invalid) if *invalid == contents) {
             return;
         }
-        match make(&contents) {
+        match build(&contents) {
             Ok(value) => {
-                current.store(Arc::new(Made { contents, value: Arc::new(value) }));
-                info!(files = files.name, "new certificates are in use");
-                self.last = Last::Fine;
-                self.reloads.taken(files.name);
+                current.store(Arc::new(Built { contents, value: Arc::new(value) }));
+                info!(files = files.name, "reloaded certificates");
+                self.last_poll = PollResult::UpToDate;
+                self.metrics.record_success(files.name);
             }
             Err(error) => {
                 let error: &dyn Error = &error;
-                warn!(files = files.name, error, "new certificates cannot be used, the old ones go on");
-                self.last = Last::Broken(contents);
-                self.reloads.refused(files.name);
+                warn!(files = files.name, error, "invalid certificates; keeping the previous ones");
+                self.last_poll = PollResult::Invalid(contents);
+                self.metrics.record_failure(files.name);
             }
         }
     }
 }
 
-// === impl Contents ===
+// === impl FileContents ===
 
-impl Contents {
-    async fn read(files: &Files) -> Result<Self, TlsError> {
+impl FileContents {
+    async fn read(files: &FileSet) -> Result<Self, TlsError> {
         let mut contents = Vec::with_capacity(files.paths.len());
         for path in &files.paths {
-            let content = tokio::fs::read(path).await.map_err(|source| unread(path, source))?;
+            let content = tokio::fs::read(path).await.map_err(|source| read_error(path, source))?;
             contents.push((path.clone(), content));
         }
         Ok(Self(contents))
     }
 
     /// The content of one file. Empty if `path` is not in the set.
-    pub fn of(&self, path: &Path) -> &[u8] {
+    pub fn get(&self, path: &Path) -> &[u8] {
         self.0.iter().find(|(other, _)| other == path).map_or(&[], |(_, content)| content)
     }
 }

@@ -26,7 +26,7 @@ pub enum LogFormat {
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
     /// The filter is invalid.
-    #[error("the log filter {filter:?} cannot be read")]
+    #[error("invalid log filter {filter:?}")]
     Filter {
         /// The filter as given.
         filter: String,
@@ -35,13 +35,13 @@ pub enum TelemetryError {
         source: ParseError,
     },
     /// A global subscriber is already installed.
-    #[error("logging is set up already")]
+    #[error("logging is already initialized")]
     Again(#[source] SetGlobalDefaultError),
 }
 
 /// Installs the global subscriber. The filter is `filter`, or else [`FILTER_VARIABLE`], or else `info`.
 pub fn start(format: LogFormat, filter: Option<&str>) -> Result<(), TelemetryError> {
-    let filter = parse(&chosen(filter, from_environment()))?;
+    let filter = parse(&select_filter(filter, from_environment()))?;
     let logs = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
@@ -54,8 +54,8 @@ pub fn start(format: LogFormat, filter: Option<&str>) -> Result<(), TelemetryErr
     started.map_err(TelemetryError::Again)
 }
 
-fn chosen(given: Option<&str>, environment: Option<String>) -> String {
-    given.map(str::to_owned).or(environment).unwrap_or_else(|| DEFAULT_FILTER.to_owned())
+fn select_filter(argument: Option<&str>, environment: Option<String>) -> String {
+    argument.map(str::to_owned).or(environment).unwrap_or_else(|| DEFAULT_FILTER.to_owned())
 }
 
 #[expect(clippy::disallowed_methods, reason = "the one place where the log filter is configured")]
@@ -75,22 +75,22 @@ mod tests {
 
     #[test]
     fn filter_precedence_is_argument_then_environment_then_default() {
-        assert_eq!(chosen(Some("debug"), Some("warn".into())), "debug");
-        assert_eq!(chosen(None, Some("warn".into())), "warn");
-        assert_eq!(chosen(None, None), DEFAULT_FILTER);
+        assert_eq!(select_filter(Some("debug"), Some("warn".into())), "debug");
+        assert_eq!(select_filter(None, Some("warn".into())), "warn");
+        assert_eq!(select_filter(None, None), DEFAULT_FILTER);
     }
 
     #[test]
     fn parses_filters_and_names_an_invalid_one() {
         assert_eq!(parse("info,weir_proxy=debug").unwrap().to_string(), "weir_proxy=debug,info");
         let error = parse("weir=loud").unwrap_err();
-        assert_eq!(error.to_string(), "the log filter \"weir=loud\" cannot be read");
+        assert_eq!(error.to_string(), "invalid log filter \"weir=loud\"");
     }
 
     #[test]
     fn logging_can_start_only_once() {
         start(LogFormat::Json, Some("off")).unwrap();
         let again = start(LogFormat::Text, Some("off")).unwrap_err();
-        assert_eq!(again.to_string(), "logging is set up already");
+        assert_eq!(again.to_string(), "logging is already initialized");
     }
 }

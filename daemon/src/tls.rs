@@ -28,7 +28,7 @@ use rustls_pki_types::{
 };
 
 /// The names in every generated serving certificate.
-const SELF_MADE_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// The ALPN protocols in order of preference. HTTP/1.1 is for upgrades and old clients.
 pub(crate) const ALPN: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -43,7 +43,7 @@ pub struct ServerTls {
 }
 
 /// A generated serving certificate and its key.
-pub(crate) struct SelfMade {
+pub(crate) struct SelfSigned {
     pub(crate) chain: Vec<CertificateDer<'static>>,
     pub(crate) key: PrivateKeyDer<'static>,
     /// The CA that clients must trust.
@@ -63,16 +63,16 @@ pub enum TlsError {
         source: pem::Error,
     },
     /// A certificate file contains no certificate.
-    #[error("there is no certificate in {path:?}")]
+    #[error("no certificate found in {path:?}")]
     NoCertificate {
         /// The file's path.
         path: PathBuf,
     },
     /// The certificate and key do not match, or their type is unsupported.
-    #[error("certificate and key cannot be used")]
+    #[error("certificate and key do not match or are unsupported")]
     Pair(#[source] rustls::Error),
     /// A CA file contains an invalid certificate.
-    #[error("cannot trust what is in {path:?}")]
+    #[error("invalid CA certificate in {path:?}")]
     Authority {
         /// The file's path.
         path: PathBuf,
@@ -84,7 +84,7 @@ pub enum TlsError {
     #[error("cannot verify clients with this CA")]
     Verifier(#[from] VerifierBuilderError),
     /// Generating a key or certificate failed.
-    #[error("cannot make a certificate")]
+    #[error("cannot generate a certificate")]
     Make(#[from] rcgen::Error),
 }
 
@@ -107,22 +107,22 @@ pub fn provider() -> Arc<CryptoProvider> {
 impl ServerTls {
     /// Loads a certificate chain and key from PEM files.
     pub fn from_files(certificate: &Path, key: &Path) -> Result<Self, TlsError> {
-        let read = |path: &Path| std::fs::read(path).map_err(|source| unread(path, source));
+        let read = |path: &Path| std::fs::read(path).map_err(|source| read_error(path, source));
         let chain = certificates(certificate, &read(certificate)?)?;
         let key = private_key(key, &read(key)?)?;
         Ok(Self { config: server_config(chain, key)?, ca_pem: None })
     }
 
     /// Generates a certificate for localhost, signed by a single-use CA whose key is discarded.
-    pub fn self_made() -> Result<Self, TlsError> {
-        let SelfMade { chain, key, ca_pem } = SelfMade::new(&[])?;
+    pub fn self_signed() -> Result<Self, TlsError> {
+        let SelfSigned { chain, key, ca_pem } = SelfSigned::new(&[])?;
         Ok(Self { config: server_config(chain, key)?, ca_pem: Some(ca_pem) })
     }
 }
 
-// === impl SelfMade ===
+// === impl SelfSigned ===
 
-impl SelfMade {
+impl SelfSigned {
     /// Generates a certificate for the loopback names and `names`.
     pub(crate) fn new(names: &[String]) -> Result<Self, TlsError> {
         let ca_key = KeyPair::generate()?;
@@ -130,7 +130,7 @@ impl SelfMade {
         let ca = ca_params.self_signed(&ca_key)?;
         let leaf_key = KeyPair::generate()?;
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        let names: Vec<&str> = SELF_MADE_NAMES.into_iter().chain(names.iter().map(String::as_str)).collect();
+        let names: Vec<&str> = LOOPBACK_NAMES.into_iter().chain(names.iter().map(String::as_str)).collect();
         let leaf = leaf_params(&names, usages)?.signed_by(&leaf_key, &Issuer::new(ca_params, ca_key))?;
         let key = PrivatePkcs8KeyDer::from(leaf_key.serialize_der()).into();
         Ok(Self { chain: vec![leaf.der().clone()], key, ca_pem: ca.pem() })
@@ -138,16 +138,19 @@ impl SelfMade {
 }
 
 /// Parses a PEM certificate chain and key, and checks that they match. The paths are for error messages.
-pub fn certified_key(
-    (certificate, chain): (&Path, &[u8]),
-    (key_file, key): (&Path, &[u8]),
+pub(crate) fn parse_key_pair(
+    chain_path: &Path,
+    chain_pem: &[u8],
+    key_path: &Path,
+    key_pem: &[u8],
 ) -> Result<CertifiedKey, TlsError> {
-    let (chain, key) = (certificates(certificate, chain)?, private_key(key_file, key)?);
+    let chain = certificates(chain_path, chain_pem)?;
+    let key = private_key(key_path, key_pem)?;
     CertifiedKey::from_der(chain, key, &provider()).map_err(TlsError::Pair)
 }
 
 /// Parses the content of a CA file into a root store.
-pub(crate) fn authorities(path: &Path, pem: &[u8]) -> Result<RootCertStore, TlsError> {
+pub(crate) fn root_store(path: &Path, pem: &[u8]) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for ca in certificates(path, pem)? {
         roots.add(ca).map_err(|source| TlsError::Authority { path: path.to_owned(), source })?;
@@ -158,7 +161,7 @@ pub(crate) fn authorities(path: &Path, pem: &[u8]) -> Result<RootCertStore, TlsE
 /// Parses the certificates in the content of a PEM file. Fails if there are none.
 pub(crate) fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let found = found.map_err(|source| unreadable(path, source))?;
+    let found = found.map_err(|source| pem_error(path, source))?;
     if found.is_empty() {
         return Err(TlsError::NoCertificate { path: path.to_owned() });
     }
@@ -167,15 +170,15 @@ pub(crate) fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer
 
 /// Parses the first private key in the content of a PEM file.
 pub(crate) fn private_key(path: &Path, pem: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
-    PrivateKeyDer::from_pem_slice(pem).map_err(|source| unreadable(path, source))
+    PrivateKeyDer::from_pem_slice(pem).map_err(|source| pem_error(path, source))
 }
 
 /// Wraps an I/O error from reading `path`.
-pub(crate) fn unread(path: &Path, source: io::Error) -> TlsError {
-    unreadable(path, pem::Error::Io(source))
+pub(crate) fn read_error(path: &Path, source: io::Error) -> TlsError {
+    pem_error(path, pem::Error::Io(source))
 }
 
-fn unreadable(path: &Path, source: pem::Error) -> TlsError {
+fn pem_error(path: &Path, source: pem::Error) -> TlsError {
     TlsError::Read { path: path.to_owned(), source }
 }
 
@@ -216,6 +219,11 @@ fn server_config(
     config.send_tls13_tickets = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     Ok(Arc::new(config))
+}
+
+#[doc(hidden)]
+pub fn certified_key(chain: (&Path, &[u8]), key: (&Path, &[u8])) -> Result<CertifiedKey, TlsError> {
+    parse_key_pair(chain.0, chain.1, key.0, key.1)
 }
 
 #[cfg(test)]

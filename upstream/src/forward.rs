@@ -54,7 +54,7 @@ pub struct Affinity(pub u64);
 
 /// Upstream's response to an access review.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReviewAnswer {
+pub struct ReviewResponse {
     /// 201 if the review was evaluated.
     pub status: StatusCode,
     /// The review with its status, or a Status.
@@ -147,16 +147,16 @@ impl Upstream {
         authorization: &HeaderValue,
         body: Bytes,
         affinity: Affinity,
-    ) -> Result<ReviewAnswer, ForwardError> {
+    ) -> Result<ReviewResponse, ForwardError> {
         self.ask_as(authorization, (REVIEW_PATH, body), affinity).await
     }
 
     /// Identifies the bearer of `authorization`. The response is a SelfSubjectReview in JSON.
-    pub async fn who(
+    pub async fn self_subject_review(
         &self,
         authorization: &HeaderValue,
         affinity: Affinity,
-    ) -> Result<ReviewAnswer, ForwardError> {
+    ) -> Result<ReviewResponse, ForwardError> {
         self.ask_as(authorization, (WHO_PATH, Bytes::from_static(b"{}")), affinity).await
     }
 
@@ -165,7 +165,7 @@ impl Upstream {
         authorization: &HeaderValue,
         (path, body): (PathAndQuery, Bytes),
         affinity: Affinity,
-    ) -> Result<ReviewAnswer, ForwardError> {
+    ) -> Result<ReviewResponse, ForwardError> {
         let json = HeaderValue::from_static("application/json");
         let mut request = Request::new(body);
         *request.method_mut() = Method::POST;
@@ -183,7 +183,7 @@ impl Upstream {
             let status = answer.status();
             let body = Limited::new(answer.into_body(), REVIEW_BYTES);
             let body = body.collect().await.map_err(ForwardError::Answer)?.to_bytes();
-            Ok(ReviewAnswer { status, body })
+            Ok(ReviewResponse { status, body })
         };
         tokio::time::timeout(REVIEW_LIMIT, asked).await.map_err(|_| ForwardError::Timeout)?
     }

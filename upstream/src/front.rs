@@ -20,7 +20,7 @@ use http::{HeaderMap, Request, Response};
 pub(crate) use self::pair::FrontProxy;
 pub(crate) use self::proof::prove;
 pub use self::{
-    headers::{NotCarried, RemoteUser, RequestHeaders},
+    headers::{InvalidRemoteUser, RemoteUser, RequestHeaders},
     pair::FrontProxyFiles,
 };
 use crate::{

@@ -11,6 +11,7 @@
 mod access;
 mod addresses;
 mod availability;
+mod compat;
 mod connection;
 mod dial;
 mod error;
@@ -31,8 +32,8 @@ mod wire;
 pub use availability::InstanceEvent;
 pub use connection::{Connection, Protocol, Role};
 pub use error::{BoxError, ConnectError, FailureKind, ForwardError, LoadError, SendError};
-pub use forward::{Affinity, ForwardedBody, RequestBody, ReviewAnswer};
-pub use front::{FrontProxyFiles, NotCarried, RemoteUser, RequestHeaders};
+pub use forward::{Affinity, ForwardedBody, RequestBody, ReviewResponse};
+pub use front::{FrontProxyFiles, InvalidRemoteUser, RemoteUser, RequestHeaders};
 pub use identity::ClientIdentity;
 pub use instance::Instance;
 pub use kubeconfig::{ExportError, Origin};
@@ -40,7 +41,7 @@ pub use upstream::{Upstream, UpstreamOptions};
 pub use weir_daemon::TaskExecutor;
 
 #[doc(hidden)]
-pub use identity::ClientIdentity as Client;
+pub use self::{ClientIdentity as Client, InvalidRemoteUser as NotCarried, ReviewResponse as ReviewAnswer};
 
 #[cfg(test)]
 mod testing;

@@ -96,7 +96,7 @@ impl Upstream {
 
     /// Whether an error shows that upstream is unreachable, as opposed to the failure of a single request,
     /// which a client can provoke.
-    pub fn is_away(&self, error: &ForwardError) -> bool {
+    pub fn is_outage(&self, error: &ForwardError) -> bool {
         match error {
             ForwardError::Unreachable(error) => error.is_outage() || self.is_suspect(),
             ForwardError::Broken(_) | ForwardError::Timeout => self.is_suspect(),

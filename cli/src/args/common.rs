@@ -145,7 +145,7 @@ impl PeerArguments {
         };
         let tls = PeerTls::from_files(PeerFiles { ca, certificate, key });
         let tls = tls.map_err(|error| CliError::usage("--peer-ca, --peer-cert, --peer-key", error))?;
-        tls.follow(&process.lifecycle, &process.reloads);
+        tls.spawn_reloader(&process.lifecycle, &process.reloads);
         Ok(Some(tls))
     }
 }

@@ -70,13 +70,13 @@ impl TlsArguments {
         })?;
         match self.front_proxy() {
             Some(files) => {
-                upstream.be_front_proxy(files, &process.lifecycle, &process.reloads).map_err(|error| {
-                    CliError::usage("--proxy-client-cert-file, --proxy-client-key-file", error)
-                })?;
+                upstream.enable_front_proxy(files, &process.lifecycle, &process.reloads).map_err(
+                    |error| CliError::usage("--proxy-client-cert-file, --proxy-client-key-file", error),
+                )?;
             }
             None => info!("clients are not asked for certificates: there is no front-proxy pair"),
         }
-        tls.follow(&process.lifecycle, &process.reloads);
+        tls.spawn_reloader(&process.lifecycle, &process.reloads);
         Ok(tls)
     }
 

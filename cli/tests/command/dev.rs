@@ -160,7 +160,7 @@ async fn dev_reports_ready_serves_and_exits() {
     let log = std::fs::read_to_string(running.directory.join("log")).unwrap();
     assert_eq!(status.code(), Some(0), "{log}");
     assert!(said.contains("kubectl --kubeconfig") && said.contains("curl"), "{said}");
-    assert!(log.contains("told to stop") && !log.contains("did not stop in time"), "{log}");
+    assert!(log.contains("received a shutdown signal") && !log.contains("did not stop in time"), "{log}");
 }
 
 #[tokio::test]

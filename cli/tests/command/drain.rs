@@ -168,7 +168,7 @@ async fn draining_process_is_live_but_not_ready_and_exits_on_a_second_signal() {
     let (status, _) = running.ended();
     let log = std::fs::read_to_string(running.directory.join("log")).unwrap();
     assert_eq!(status.code(), Some(0), "{log}");
-    assert!(log.contains("told again"), "{log}");
+    assert!(log.contains("received a second signal"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -35,7 +35,7 @@ impl Metrics {
         process.register_collector(Box::new(ProcessMetrics));
         let mut weir = Registry::with_prefix("weir");
         let build = Info::new([("version", env!("CARGO_PKG_VERSION")), ("role", role)]);
-        weir.register("build", "What this process is", build);
+        weir.register("build", "Version and role of this process", build);
         weir.register_collector(Box::new(TaskMetrics(lifecycle.clone())));
         Self(Arc::new(Mutex::new(Registries { process, weir })))
     }
@@ -52,7 +52,7 @@ impl Metrics {
         let encoded = text::encode_registry(&mut page, &registries.process)
             .and_then(|()| text::encode_registry(&mut page, &registries.weir))
             .and_then(|()| text::encode_eof(&mut page));
-        encoded.expect("a string takes everything, and no metric of ours fails");
+        encoded.expect("neither writing to a String nor a collector can fail");
         page
     }
 
@@ -106,13 +106,13 @@ mod tests {
         let memory = std::hint::black_box(vec![1_u8; 64 << 20]);
         let page = Metrics::new("test", &Lifecycle::new()).encode();
         // Other tests share this process, so the bounds are loose. They still catch a wrong unit.
-        for (name, least, most) in [
+        for (name, min, max) in [
             ("process_open_fds", 100.0, 10_000.0),
             ("process_resident_memory_bytes", f64::from(64 << 20), 64.0 * f64::from(1 << 30)),
             ("process_cpu_seconds_total", 1e-6, 3_600.0),
         ] {
             let value = value(&page, name);
-            assert!((least..most).contains(&value), "{name} is {value}");
+            assert!((min..max).contains(&value), "{name} is {value}");
         }
         drop((files, memory));
     }

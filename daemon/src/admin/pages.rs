@@ -9,7 +9,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 
-use super::State;
+use super::AdminState;
 use crate::{Readiness, readiness::Check};
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -34,14 +34,14 @@ enum Detail {
     Verbose,
 }
 
-pub(super) async fn answer(request: &Request<Incoming>, state: &State) -> Response<Full<Bytes>> {
-    let Some(page) = Page::of(request.uri()) else {
+pub(super) async fn handle(request: &Request<Incoming>, state: &AdminState) -> Response<Full<Bytes>> {
+    let Some(page) = Page::parse(request.uri()) else {
         return text(StatusCode::NOT_FOUND, "not found\n".to_owned());
     };
     if request.method() != Method::GET && request.method() != Method::HEAD {
-        let mut refused = text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed\n".to_owned());
-        refused.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
-        return refused;
+        let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed\n".to_owned());
+        response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
+        return response;
     }
     match page {
         Page::Live => text(StatusCode::OK, "ok".to_owned()),
@@ -58,13 +58,13 @@ fn ready(readiness: &Readiness, detail: Detail) -> Response<Full<Bytes>> {
         status,
         match detail {
             Detail::Short if is_ready => "ok".to_owned(),
-            Detail::Short => missing(&checks),
+            Detail::Short => failing_names(&checks),
             Detail::Verbose => verbose(&checks, is_ready),
         },
     )
 }
 
-fn missing(checks: &[Check]) -> String {
+fn failing_names(checks: &[Check]) -> String {
     checks.iter().filter(|check| !check.holds).fold(String::new(), |page, check| page + &check.name + "\n")
 }
 
@@ -72,12 +72,12 @@ fn verbose(checks: &[Check], is_ready: bool) -> String {
     let mut page = String::new();
     for Check { name, holds } in checks {
         let (sign, word) = if *holds { ('+', "ok") } else { ('-', "failed") };
-        writeln!(page, "[{sign}]{name} {word}").expect("a string takes everything");
+        writeln!(page, "[{sign}]{name} {word}").expect("writing to a String cannot fail");
     }
     page + "readyz check " + if is_ready { "passed\n" } else { "failed\n" }
 }
 
-async fn metrics(state: &State) -> Response<Full<Bytes>> {
+async fn metrics(state: &AdminState) -> Response<Full<Bytes>> {
     let metrics = state.metrics.clone();
     // Encoding thousands of lines and listing file descriptors must not block an async worker.
     let page = match tokio::task::spawn_blocking(move || metrics.encode()).await {
@@ -85,7 +85,7 @@ async fn metrics(state: &State) -> Response<Full<Bytes>> {
         Err(error) => match error.try_into_panic() {
             // Propagate the panic, so that it stops the process like a panic in any other task.
             Ok(panic) => std::panic::resume_unwind(panic),
-            Err(_) => return text(StatusCode::SERVICE_UNAVAILABLE, "the process ends\n".to_owned()),
+            Err(_) => return text(StatusCode::SERVICE_UNAVAILABLE, "shutting down\n".to_owned()),
         },
     };
     let mut response = text(StatusCode::OK, page);
@@ -106,10 +106,10 @@ fn text(status: StatusCode, text: String) -> Response<Full<Bytes>> {
 // === impl Page ===
 
 impl Page {
-    fn of(uri: &http::Uri) -> Option<Self> {
+    fn parse(uri: &http::Uri) -> Option<Self> {
         match uri.path() {
             "/livez" => Some(Self::Live),
-            "/readyz" => Some(Self::Ready { detail: Detail::of(uri.query().unwrap_or_default()) }),
+            "/readyz" => Some(Self::Ready { detail: Detail::parse(uri.query().unwrap_or_default()) }),
             "/metrics" => Some(Self::Metrics),
             _ => None,
         }
@@ -120,7 +120,7 @@ impl Page {
 
 impl Detail {
     /// Verbose if the query has a `verbose` parameter, whatever its value.
-    fn of(query: &str) -> Self {
+    fn parse(query: &str) -> Self {
         let is_verbose = query.split('&').any(|pair| pair.split('=').next() == Some("verbose"));
         if is_verbose { Self::Verbose } else { Self::Short }
     }

@@ -14,35 +14,29 @@ use tokio::{
 };
 use tracing::debug;
 
-use super::{State, pages};
+use super::{AdminState, pages};
 use crate::{Lifecycle, Listener};
 
 /// The maximum number of concurrent connections. More wait in the listen backlog; one frees up within the
-/// timeout in [`LIMITS`]. Each uses about 16 KiB, plus the body of a metrics response.
-pub(super) const CONNECTIONS: usize = 32;
+/// connection timeout. Each uses about 16 KiB, plus the body of a metrics response.
+pub(super) const MAX_CONNECTIONS: usize = 32;
 
-/// Per-connection limits.
-pub(super) struct Limits {
-    /// The timeout from accept to close.
-    pub(super) time: Duration,
-    /// The maximum size of the request headers in bytes; larger ones get 431. 8 KiB is hyper's minimum.
-    pub(super) head_bytes: usize,
-    /// The maximum number of request headers; more get 431.
-    pub(super) headers: usize,
-}
+/// The timeout from accept to close. It covers the defaults of a kubelet probe (1 s) and a Prometheus scrape (10 s).
+pub(super) const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The timeout covers the defaults of a kubelet probe (1 s) and a Prometheus scrape (10 s).
-pub(super) const LIMITS: Limits = Limits { time: Duration::from_secs(10), head_bytes: 8 << 10, headers: 64 };
+/// The limits of the request headers, beyond which a request gets 431. 8 KiB is hyper's minimum.
+pub(super) const MAX_HEADER_BYTES: usize = 8 << 10;
+pub(super) const MAX_HEADERS: usize = 64;
 
 /// Accepts connections until shutdown.
-pub(super) async fn run(listener: Listener, state: State, lifecycle: Lifecycle) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS));
+pub(super) async fn run(listener: Listener, state: AdminState, lifecycle: Lifecycle) {
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let next = async || {
-        let place = Arc::clone(&places).acquire_owned().await.expect("never closed");
-        (place, listener.accept().await.0)
+        let permit = Arc::clone(&permits).acquire_owned().await.expect("the semaphore is never closed");
+        (permit, listener.accept().await.0)
     };
     loop {
-        let (place, stream) = tokio::select! {
+        let (permit, stream) = tokio::select! {
             biased;
             () = lifecycle.token().cancelled() => return,
             next = next() => next,
@@ -50,33 +44,33 @@ pub(super) async fn run(listener: Listener, state: State, lifecycle: Lifecycle) 
         let state = state.clone();
         lifecycle.spawn("admin connection", async move {
             connection(stream, state).await;
-            drop(place);
+            drop(permit);
         });
     }
 }
 
 /// Serves one request, or times out.
-pub(super) async fn connection<I>(io: I, state: State)
+pub(super) async fn connection<I>(io: I, state: AdminState)
 where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let service = service_fn(move |request: Request<Incoming>| {
         let state = state.clone();
-        async move { Ok::<_, Infallible>(pages::answer(&request, &state).await) }
+        async move { Ok::<_, Infallible>(pages::handle(&request, &state).await) }
     });
     let mut builder = http1::Builder::new();
     builder
         .keep_alive(false)
         // The connection timeout covers this, and needs no hyper timer.
         .header_read_timeout(None)
-        .max_buf_size(LIMITS.head_bytes)
-        .max_headers(LIMITS.headers);
-    match timeout(LIMITS.time, builder.serve_connection(TokioIo::new(io), service)).await {
+        .max_buf_size(MAX_HEADER_BYTES)
+        .max_headers(MAX_HEADERS);
+    match timeout(CONNECTION_TIMEOUT, builder.serve_connection(TokioIo::new(io), service)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
             let error: &dyn std::error::Error = &error;
-            debug!(error, "connection of an operator ended");
+            debug!(error, "admin connection failed");
         }
-        Err(_) => debug!("operator took too long"),
+        Err(_) => debug!("admin connection timed out"),
     }
 }

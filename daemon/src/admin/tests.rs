@@ -11,11 +11,11 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{Admin, AdminError, AdminPort, State, metrics::Metrics, serve};
+use super::{Admin, AdminError, AdminPort, AdminState, metrics::Metrics, serve};
 use crate::{Lifecycle, Readiness, StopCause};
 
 /// A generous timeout for operations that should complete immediately.
-const DEADLINE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Running {
     admin: Admin,
@@ -32,34 +32,34 @@ fn start() -> Running {
     Running { admin, readiness, lifecycle }
 }
 
-fn state() -> State {
-    State { readiness: Readiness::new(), metrics: Metrics::new("test", &Lifecycle::new()) }
+fn state() -> AdminState {
+    AdminState { readiness: Readiness::new(), metrics: Metrics::new("test", &Lifecycle::new()) }
 }
 
 /// Sends a request without a body and returns the raw response.
-async fn ask(address: SocketAddr, request: &str) -> String {
-    let asking = async {
+async fn send(address: SocketAddr, request: &str) -> String {
+    let exchange = async {
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(format!("{request} HTTP/1.1\r\nhost: test\r\n\r\n").as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
     };
-    timeout(DEADLINE, asking).await.expect("the server responds and closes the connection")
+    timeout(TIMEOUT, exchange).await.expect("the server responds and closes the connection")
 }
 
 /// Sends a GET and returns the status code and body.
 async fn get(address: SocketAddr, path: &str) -> (u16, String) {
-    let answer = ask(address, &format!("GET {path}")).await;
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let response = send(address, &format!("GET {path}")).await;
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
 }
 
 #[tokio::test]
 async fn binds_only_loopback_by_default() {
     let everywhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-    let refused = AdminPort::bind(everywhere).unwrap_err();
-    assert!(matches!(refused, AdminError::NotLoopback(_)), "{refused}");
+    let rejection = AdminPort::bind(everywhere).unwrap_err();
+    assert!(matches!(rejection, AdminError::NotLoopback(_)), "{rejection}");
     assert_ne!(AdminPort::bind_anywhere(everywhere).unwrap().local_address().port(), 0);
 }
 
@@ -85,8 +85,8 @@ async fn starting_process_is_live_but_not_ready() {
 #[tokio::test]
 async fn metrics_use_openmetrics_format() {
     let Running { admin, readiness: _readiness, lifecycle: _lifecycle } = start();
-    let answer = ask(admin.local_address(), "GET /metrics").await;
-    let (head, page) = answer.split_once("\r\n\r\n").unwrap();
+    let response = send(admin.local_address(), "GET /metrics").await;
+    let (head, page) = response.split_once("\r\n\r\n").unwrap();
     assert!(head.starts_with("HTTP/1.1 200 "), "{head}");
     assert!(
         head.contains("content-type: application/openmetrics-text; version=1.0.0; charset=utf-8"),
@@ -103,9 +103,12 @@ async fn rejects_unknown_paths_and_methods() {
     for path in ["/", "/livez/", "/LIVEZ", "/readyz/mirror", "/healthz"] {
         assert_eq!(get(address, path).await, (404, "not found\n".into()), "{path}");
     }
-    let refused = ask(address, "POST /livez").await;
-    assert!(refused.starts_with("HTTP/1.1 405 ") && refused.contains("allow: GET, HEAD\r\n"), "{refused}");
-    let head = ask(address, "HEAD /livez").await;
+    let rejection = send(address, "POST /livez").await;
+    assert!(
+        rejection.starts_with("HTTP/1.1 405 ") && rejection.contains("allow: GET, HEAD\r\n"),
+        "{rejection}"
+    );
+    let head = send(address, "HEAD /livez").await;
     assert!(head.starts_with("HTTP/1.1 200 ") && head.contains("content-length: 2\r\n"), "{head}");
     assert!(head.ends_with("\r\n\r\n"), "{head}");
 }
@@ -119,22 +122,22 @@ async fn serves_during_drain_and_stops_last() {
     lifecycle.spawn("drain", async { finished.await.unwrap() });
     lifecycle.stop(StopCause::Asked);
     let mut ready = readiness.changed();
-    timeout(DEADLINE, ready.wait_for(|ready| !ready)).await.unwrap().unwrap();
+    timeout(TIMEOUT, ready.wait_for(|ready| !ready)).await.unwrap().unwrap();
     assert_eq!(get(address, "/readyz").await, (503, "not draining\n".into()));
     assert_eq!(get(address, "/livez").await, (200, "ok".into()));
     finish.send(()).unwrap();
-    let stopped = lifecycle.stopped(DEADLINE).await;
+    let stopped = lifecycle.stopped(TIMEOUT).await;
     assert!(stopped.left.is_empty() && stopped.cause == StopCause::Asked, "{stopped:?}");
     assert_eq!(get(address, "/livez").await, (200, "ok".into()), "live after all other tasks exit");
-    admin.end().await;
+    admin.shutdown().await;
     assert!(TcpStream::connect(address).await.is_err(), "the listener is closed");
 }
 
 #[tokio::test]
 async fn admin_panic_stops_the_process() {
     let Running { admin, readiness: _readiness, lifecycle } = start();
-    admin.own.spawn("admin connection", async { panic!("on purpose") });
-    let stopped = lifecycle.stopped(DEADLINE).await;
+    admin.tasks.spawn("admin connection", async { panic!("on purpose") });
+    let stopped = lifecycle.stopped(TIMEOUT).await;
     assert_eq!(stopped.cause, StopCause::Ended { task: "admin".into() });
 }
 
@@ -143,56 +146,56 @@ async fn connections_over_the_limit_wait() {
     let Running { admin, readiness: _readiness, lifecycle: _lifecycle } = start();
     let address = admin.local_address();
     let mut silent = Vec::new();
-    for _ in 0..serve::CONNECTIONS {
+    for _ in 0..serve::MAX_CONNECTIONS {
         silent.push(TcpStream::connect(address).await.unwrap());
     }
     let mut waiting = Box::pin(get(address, "/livez"));
     // One task per connection plus the listener means that the limit is reached, so the next one must wait.
     let full = async {
-        while admin.own.len() < serve::CONNECTIONS + 1 {
+        while admin.tasks.len() < serve::MAX_CONNECTIONS + 1 {
             tokio::task::yield_now().await;
         }
     };
     tokio::select! {
         biased;
-        answer = &mut waiting => panic!("served beyond the connection limit: {answer:?}"),
-        full = timeout(DEADLINE, full) => full.unwrap(),
+        response = &mut waiting => panic!("served beyond the connection limit: {response:?}"),
+        full = timeout(TIMEOUT, full) => full.unwrap(),
     }
-    assert_eq!(admin.own.len(), serve::CONNECTIONS + 1);
+    assert_eq!(admin.tasks.len(), serve::MAX_CONNECTIONS + 1);
     silent.pop();
     assert_eq!(waiting.await, (200, "ok".into()));
 }
 
 /// Writes `bytes` to a connection. Returns the response and the time until the connection closed.
-async fn converse(bytes: &[u8]) -> (String, Duration) {
+async fn send_raw(bytes: &[u8]) -> (String, Duration) {
     let (mut peer, io) = tokio::io::duplex(64 << 10);
     let start = Instant::now();
     let client = async {
         // The server may close before it has read everything.
         let _ = peer.write_all(bytes).await;
-        let mut answer = String::new();
-        let _ = peer.read_to_string(&mut answer).await;
-        answer
+        let mut response = String::new();
+        let _ = peer.read_to_string(&mut response).await;
+        response
     };
-    let ((), answer) = tokio::join!(serve::connection(io, state()), client);
-    (answer, start.elapsed())
+    let ((), response) = tokio::join!(serve::connection(io, state()), client);
+    (response, start.elapsed())
 }
 
 #[tokio::test(start_paused = true)]
 async fn incomplete_request_headers_time_out() {
     for head in ["", "GET /livez HTTP/1.1\r\nhost:"] {
-        let (answer, took) = converse(head.as_bytes()).await;
-        assert_eq!((answer.as_str(), took), ("", serve::LIMITS.time), "{head:?}");
+        let (response, elapsed) = send_raw(head.as_bytes()).await;
+        assert_eq!((response.as_str(), elapsed), ("", serve::CONNECTION_TIMEOUT), "{head:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn oversized_request_headers_get_431() {
-    let long = format!("GET /livez HTTP/1.1\r\nlong: {}\r\n\r\n", "x".repeat(serve::LIMITS.head_bytes));
-    let many = format!("GET /livez HTTP/1.1\r\n{}\r\n", "many: x\r\n".repeat(serve::LIMITS.headers + 1));
+    let long = format!("GET /livez HTTP/1.1\r\nlong: {}\r\n\r\n", "x".repeat(serve::MAX_HEADER_BYTES));
+    let many = format!("GET /livez HTTP/1.1\r\n{}\r\n", "many: x\r\n".repeat(serve::MAX_HEADERS + 1));
     for head in [long, many] {
-        let (answer, _) = converse(head.as_bytes()).await;
-        assert!(answer.starts_with("HTTP/1.1 431 "), "{answer}");
+        let (response, _) = send_raw(head.as_bytes()).await;
+        assert!(response.starts_with("HTTP/1.1 431 "), "{response}");
     }
 }
 
@@ -202,7 +205,7 @@ async fn client_that_does_not_read_times_out() {
     let (mut peer, io) = tokio::io::duplex(64);
     let start = Instant::now();
     let connection = tokio::join!(serve::connection(io, state()), never_reads(&mut peer));
-    assert_eq!((connection.0, start.elapsed()), ((), serve::LIMITS.time));
+    assert_eq!((connection.0, start.elapsed()), ((), serve::CONNECTION_TIMEOUT));
 }
 
 async fn never_reads(peer: &mut (impl AsyncWrite + Unpin)) {

@@ -11,11 +11,11 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 use tokio::time::Instant;
 use webpki::EndEntityCert;
 
-use super::{Asking, ClientTls, Subject};
+use super::{ClientCa, ClientTls, Subject};
 
 /// How long a connection caches its verification result, which takes about 0.1 ms to compute. An expired
 /// certificate is accepted for up to this long.
-const VERDICT_LASTS: Duration = Duration::from_secs(5);
+const CACHE_TTL: Duration = Duration::from_secs(5);
 
 /// A verified client certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -28,7 +28,7 @@ pub struct ClientCertificate {
 
 /// The result of verifying a client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Holder {
+pub enum ChainVerification {
     /// The certificate is valid and identifies its subject.
     Verified(Arc<ClientCertificate>),
     /// The certificate is untrusted, expired or not valid for client authentication, or its subject cannot be
@@ -37,70 +37,70 @@ pub enum Holder {
 }
 
 /// The certificate chain that a client presented on one connection, leaf first.
-pub struct Presented {
+pub struct PresentedChain {
     tls: ClientTls,
     chain: Vec<CertificateDer<'static>>,
-    verdict: Mutex<Option<Verdict>>,
+    cached: Mutex<Option<CachedVerification>>,
 }
 
-struct Verdict {
-    by: Arc<Asking>,
-    at: Instant,
-    holder: Holder,
+struct CachedVerification {
+    client_ca: Arc<ClientCa>,
+    verified_at: Instant,
+    result: ChainVerification,
 }
 
-// === impl Presented ===
+// === impl PresentedChain ===
 
-impl Presented {
+impl PresentedChain {
     pub(super) fn new(tls: ClientTls, chain: Vec<CertificateDer<'static>>) -> Self {
-        Self { tls, chain, verdict: Mutex::new(None) }
+        Self { tls, chain, cached: Mutex::new(None) }
     }
 
     /// Verifies the chain against the current client CA. The result is cached for 5 s, or until the CA
     /// changes.
-    pub fn holder(&self) -> Holder {
-        let Some(asking) = self.tls.asking() else { return Holder::Unknown };
-        let mut verdict = self.verdict.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(Verdict { by, at, holder }) = &*verdict
-            && Arc::ptr_eq(by, &asking)
-            && at.elapsed() < VERDICT_LASTS
+    pub fn verify(&self) -> ChainVerification {
+        let Some(client_ca) = self.tls.client_ca() else { return ChainVerification::Unknown };
+        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(CachedVerification { client_ca: cached_ca, verified_at, result }) = &*cached
+            && Arc::ptr_eq(cached_ca, &client_ca)
+            && verified_at.elapsed() < CACHE_TTL
         {
-            return holder.clone();
+            return result.clone();
         }
-        let holder = self.verify(&asking);
-        *verdict = Some(Verdict { by: asking, at: Instant::now(), holder: holder.clone() });
-        holder
+        let result = self.verify_uncached(&client_ca);
+        *cached = Some(CachedVerification { client_ca, verified_at: Instant::now(), result: result.clone() });
+        result
     }
 
-    fn verify(&self, asking: &Asking) -> Holder {
-        let Some((leaf, intermediates)) = self.chain.split_first() else { return Holder::Unknown };
-        if let Err(error) = asking.trust.verify_client_cert(leaf, intermediates, UnixTime::now()) {
-            tracing::debug!(%error, "certificate of a client is not trusted");
-            return Holder::Unknown;
+    fn verify_uncached(&self, client_ca: &ClientCa) -> ChainVerification {
+        let Some((leaf, intermediates)) = self.chain.split_first() else { return ChainVerification::Unknown };
+        if let Err(error) = client_ca.verifier.verify_client_cert(leaf, intermediates, UnixTime::now()) {
+            tracing::debug!(%error, "client certificate is not trusted");
+            return ChainVerification::Unknown;
         }
         let subject = EndEntityCert::try_from(leaf).ok().and_then(|leaf| Subject::read(leaf.subject()));
         match subject {
             Some(subject) => {
-                Holder::Verified(Arc::new(ClientCertificate { sha256: hexadecimal(leaf), subject }))
+                ChainVerification::Verified(Arc::new(ClientCertificate { sha256: sha256_hex(leaf), subject }))
             }
             None => {
-                tracing::debug!("subject of a client's certificate cannot be read");
-                Holder::Unknown
+                tracing::debug!("cannot parse the subject of a client certificate");
+                ChainVerification::Unknown
             }
         }
     }
 }
 
-impl fmt::Debug for Presented {
+impl fmt::Debug for PresentedChain {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Presented").field("certificates", &self.chain.len()).finish_non_exhaustive()
+        f.debug_struct("PresentedChain").field("certificates", &self.chain.len()).finish_non_exhaustive()
     }
 }
 
-fn hexadecimal(certificate: &[u8]) -> String {
+fn sha256_hex(certificate: &[u8]) -> String {
     let mut text = String::with_capacity(64);
     for byte in digest(&SHA256, certificate).as_ref() {
-        write!(text, "{byte:02x}").expect("a string takes everything");
+        write!(text, "{byte:02x}").expect("writing to a String cannot fail");
     }
     text
 }

@@ -80,14 +80,14 @@ fn any_element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 /// Decodes `bytes` as exactly one string element.
 fn text(bytes: &[u8]) -> Option<String> {
     let (tag, content, rest) = any_element(bytes)?;
-    let is_of_form = match tag {
+    let is_valid = match tag {
         UTF8 => true,
         NUMERIC => content.iter().all(|byte| byte.is_ascii_digit() || *byte == b' '),
         PRINTABLE => content.iter().all(|byte| is_printable(*byte)),
         IA5 => content.is_ascii(),
         _ => false,
     };
-    if !is_of_form || !rest.is_empty() {
+    if !is_valid || !rest.is_empty() {
         return None;
     }
     String::from_utf8(content.to_vec()).ok()
@@ -114,7 +114,7 @@ mod tests {
         [&[tag], &length[..], content].concat()
     }
 
-    fn pair(name: &[u8], (tag, text): (u8, &[u8])) -> Vec<u8> {
+    fn pair(name: &[u8], tag: u8, text: &[u8]) -> Vec<u8> {
         wrap(SEQUENCE, &[wrap(OBJECT_IDENTIFIER, name), wrap(tag, text)].concat())
     }
 
@@ -125,12 +125,12 @@ mod tests {
     #[test]
     fn parses_attributes_in_order_for_all_supported_string_types() {
         let long = "x".repeat(300);
-        let both = [pair(O, (IA5, b"a@b")), pair(CN, (PRINTABLE, b"system:node:*"))].concat();
+        let both = [pair(O, IA5, b"a@b"), pair(CN, PRINTABLE, b"system:node:*")].concat();
         let sets = [
-            wrap(SET, &pair(O, (UTF8, "größe".as_bytes()))),
+            wrap(SET, &pair(O, UTF8, "größe".as_bytes())),
             wrap(SET, &both),
-            wrap(SET, &pair(O, (NUMERIC, b"12 3"))),
-            wrap(SET, &pair(O, (UTF8, long.as_bytes()))),
+            wrap(SET, &pair(O, NUMERIC, b"12 3")),
+            wrap(SET, &pair(O, UTF8, long.as_bytes())),
         ];
         let subject = Subject::read(&sets.concat()).unwrap();
         assert_eq!(values(&subject, CN), ["system:node:*"]);
@@ -141,11 +141,11 @@ mod tests {
 
     #[test]
     fn rejects_malformed_subjects_and_unsupported_string_types() {
-        let good = wrap(SET, &pair(CN, (UTF8, b"bob")));
+        let good = wrap(SET, &pair(CN, UTF8, b"bob"));
         for end in 1..good.len() {
             assert_eq!(Subject::read(&good[..end]), None, "truncated at {end}");
         }
-        for text in [
+        for (tag, text) in [
             (UTF8, &b"\xff"[..]),
             (IA5, "ö".as_bytes()),
             (PRINTABLE, b"a@b"),
@@ -153,9 +153,9 @@ mod tests {
             (0x14, b"T61"),
             (0x1e, b"\0b"),
         ] {
-            assert_eq!(Subject::read(&wrap(SET, &pair(CN, text))), None, "{text:?}");
+            assert_eq!(Subject::read(&wrap(SET, &pair(CN, tag, text))), None, "{tag} {text:?}");
         }
-        let trailing = [pair(CN, (UTF8, b"bob")), vec![0]].concat();
+        let trailing = [pair(CN, UTF8, b"bob"), vec![0]].concat();
         assert_eq!(Subject::read(&wrap(SET, &trailing)), None);
         // Non-minimal, indefinite and oversized lengths.
         for length in [&[0x81, 3][..], &[0x82, 0, 3], &[0x80], &[0x84, 0xff, 0xff, 0xff, 0xff]] {

@@ -16,12 +16,18 @@ use tokio::io::{AsyncReadExt, DuplexStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 use super::*;
-use crate::{peer::tests::Directory, tls::ca_params};
+use crate::{peer::tests::TempDirectory, tls::ca_params};
 
 const CN: &[u8] = &[0x55, 4, 3];
 const O: &[u8] = &[0x55, 4, 10];
 
 type Ca = CertifiedIssuer<'static, KeyPair>;
+
+/// A certificate and its key.
+struct PemPair {
+    certificate: String,
+    key: String,
+}
 
 fn ca(name: &str) -> Ca {
     CertifiedIssuer::self_signed(ca_params(name), KeyPair::generate().unwrap()).unwrap()
@@ -37,29 +43,30 @@ fn params(name: &str, usage: ExtendedKeyUsagePurpose) -> CertificateParams {
     params
 }
 
-/// Issues a certificate. Returns it and its key as PEM.
-fn signed(ca: &Ca, params: &CertificateParams) -> (String, String) {
+/// Issues a certificate.
+fn signed(ca: &Ca, params: &CertificateParams) -> PemPair {
     let key = KeyPair::generate().unwrap();
-    (params.signed_by(&key, ca).unwrap().pem(), key.serialize_pem())
+    PemPair { certificate: params.signed_by(&key, ca).unwrap().pem(), key: key.serialize_pem() }
 }
 
-fn client_of(ca: &Ca, name: &str) -> (String, String) {
+fn client_pair(ca: &Ca, name: &str) -> PemPair {
     signed(ca, &params(name, ExtendedKeyUsagePurpose::ClientAuth))
 }
 
-fn server_of(ca: &Ca, name: &str) -> (String, String) {
+fn server_pair(ca: &Ca, name: &str) -> PemPair {
     signed(ca, &params(name, ExtendedKeyUsagePurpose::ServerAuth))
 }
 
 /// Writes a certificate and key, replacing any existing files.
-fn put(directory: &Path, (certificate, key): &(String, String)) -> ListenerCertificate {
-    let paths = (directory.join("tls.crt"), directory.join("tls.key"));
-    fs::write(&paths.0, certificate).unwrap();
-    fs::write(&paths.1, key).unwrap();
-    ListenerCertificate::Files { certificate: paths.0, key: paths.1 }
+fn write_pair(directory: &Path, pair: &PemPair) -> ListenerCertificate {
+    let certificate = directory.join("tls.crt");
+    let key = directory.join("tls.key");
+    fs::write(&certificate, &pair.certificate).unwrap();
+    fs::write(&key, &pair.key).unwrap();
+    ListenerCertificate::Files { certificate, key }
 }
 
-fn put_ca(directory: &Path, pem: &str) -> PathBuf {
+fn write_ca(directory: &Path, pem: &str) -> PathBuf {
     let path = directory.join("client-ca.crt");
     fs::write(&path, pem).unwrap();
     path
@@ -68,7 +75,7 @@ fn put_ca(directory: &Path, pem: &str) -> PathBuf {
 /// A client that trusts the CA `trusted` and optionally presents the certificate `own`.
 fn connector(
     trusted: &str,
-    own: Option<&(String, String)>,
+    own: Option<&PemPair>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> TlsConnector {
     let mut roots = RootCertStore::empty();
@@ -79,7 +86,7 @@ fn connector(
         .with_root_certificates(roots);
     let mut config = match own {
         None => builder.with_no_client_auth(),
-        Some((certificate, key)) => {
+        Some(PemPair { certificate, key }) => {
             let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
             let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
             // Ignore the server's CA hints, so that the client can present an untrusted certificate.
@@ -104,19 +111,20 @@ async fn handshake(
 }
 
 /// Performs a handshake and returns the client's chain as the server sees it.
-async fn presented(tls: &ClientTls, connector: &TlsConnector) -> Option<Presented> {
+async fn presented(tls: &ClientTls, connector: &TlsConnector) -> Option<PresentedChain> {
     let (accepted, _) = handshake(tls, connector).await.expect("the handshake accepts any certificate");
     tls.presented(accepted.get_ref().1.peer_certificates())
 }
 
 #[tokio::test]
 async fn negotiates_tls12_and_tls13_without_resumption() {
-    let (directory, ca) = (Directory::new(), ca("clients"));
-    let asking = put_ca(directory.path(), &ca.pem());
-    for client_ca in [None, Some(asking)] {
+    let directory = TempDirectory::new();
+    let ca = ca("clients");
+    let ca_file = write_ca(directory.path(), &ca.pem());
+    for client_ca in [None, Some(ca_file)] {
         let tls = ClientTls::new(ListenerCertificate::Loopback, client_ca).unwrap();
         for (version, number) in [(&TLS12, ProtocolVersion::TLSv1_2), (&TLS13, ProtocolVersion::TLSv1_3)] {
-            let own = client_of(&ca, "bob");
+            let own = client_pair(&ca, "bob");
             let connector = connector(tls.ca_pem().unwrap(), Some(&own), &[version]);
             for _ in 0..3 {
                 let (mut accepted, mut connected) = handshake(&tls, &connector).await.unwrap();
@@ -134,33 +142,40 @@ async fn negotiates_tls12_and_tls13_without_resumption() {
 
 #[tokio::test]
 async fn reload_applies_to_new_handshakes_and_skips_invalid_pairs() {
-    let (directory, old, new) = (Directory::new(), ca("old"), ca("new"));
-    let tls = ClientTls::new(put(directory.path(), &server_of(&old, "one")), None).unwrap();
-    let reloads = Reloads::default();
-    let Shown::Followed(pair) = &*tls.0.shown else { panic!("expected a certificate from files") };
-    let mut follower = pair.follower(&reloads);
+    let directory = TempDirectory::new();
+    let old = ca("old");
+    let new = ca("new");
+    let tls = ClientTls::new(write_pair(directory.path(), &server_pair(&old, "one")), None).unwrap();
+    let reloads = ReloadMetrics::default();
+    let ServingCertificate::Reloadable(pair) = &*tls.0.serving else {
+        panic!("expected a certificate from files")
+    };
+    let mut reloader = pair.reloader(&reloads);
     let both = [&TLS12, &TLS13];
     let trusts = |ca: &Ca| connector(&ca.pem(), None, &both);
-    let (_accepted, mut open) = handshake(&tls, &trusts(&old)).await.unwrap();
+    let (mut accepted, mut open) = handshake(&tls, &trusts(&old)).await.unwrap();
 
-    put(directory.path(), &(server_of(&new, "two").0, server_of(&new, "other").1));
-    follower.look().await;
-    follower.look().await;
+    write_pair(
+        directory.path(),
+        &PemPair { key: server_pair(&new, "other").key, ..server_pair(&new, "two") },
+    );
+    reloader.poll().await;
+    reloader.poll().await;
     handshake(&tls, &trusts(&old)).await.expect("the previous pair stays in use");
     assert_eq!(counts(&reloads), (0, 1, 1), "reloads, rejections, stale");
 
-    put(directory.path(), &server_of(&new, "three"));
-    follower.look().await;
+    write_pair(directory.path(), &server_pair(&new, "three"));
+    reloader.poll().await;
     handshake(&tls, &trusts(&new)).await.unwrap();
     assert!(handshake(&tls, &trusts(&old)).await.is_err());
     assert_eq!(counts(&reloads), (1, 1, 0));
-    let mut accepted = _accepted;
+
     tokio::io::AsyncWriteExt::write_all(&mut accepted, b"x").await.unwrap();
     assert_eq!(open.read_u8().await.unwrap(), b'x', "an open connection survives the reload");
 }
 
 /// The listener's reload count, rejection count and stale gauge.
-fn counts(reloads: &Reloads) -> (u64, u64, u64) {
+fn counts(reloads: &ReloadMetrics) -> (u64, u64, u64) {
     let mut registry = prometheus_client::registry::Registry::default();
     reloads.register(&mut registry);
     let mut page = String::new();
@@ -178,14 +193,16 @@ fn counts(reloads: &Reloads) -> (u64, u64, u64) {
 
 #[tokio::test]
 async fn only_valid_client_certificates_from_the_ca_are_verified() {
-    let (directory, trusted, other) = (Directory::new(), ca("clients"), ca("strangers"));
-    let tls = ClientTls::new(ListenerCertificate::Loopback, Some(put_ca(directory.path(), &trusted.pem())));
+    let directory = TempDirectory::new();
+    let trusted = ca("clients");
+    let other = ca("strangers");
+    let tls = ClientTls::new(ListenerCertificate::Loopback, Some(write_ca(directory.path(), &trusted.pem())));
     let tls = tls.unwrap();
     let server = tls.ca_pem().unwrap().to_owned();
     for version in [&TLS12, &TLS13] {
-        let with = |own: Option<&(String, String)>| connector(&server, own, &[version]);
-        let known = presented(&tls, &with(Some(&client_of(&trusted, "bob")))).await.unwrap().holder();
-        let Holder::Verified(certificate) = known else { panic!("{known:?}") };
+        let with = |own: Option<&PemPair>| connector(&server, own, &[version]);
+        let result = presented(&tls, &with(Some(&client_pair(&trusted, "bob")))).await.unwrap().verify();
+        let ChainVerification::Verified(certificate) = result else { panic!("{result:?}") };
         assert_eq!(certificate.subject.values(CN).collect::<Vec<_>>(), ["bob"]);
         assert_eq!(certificate.subject.values(O).collect::<Vec<_>>(), ["devs", "ops"]);
         assert_eq!(certificate.sha256.len(), 64);
@@ -194,13 +211,16 @@ async fn only_valid_client_certificates_from_the_ca_are_verified() {
         expired.not_after = date_time_ymd(2020, 1, 1);
         let mut early = params("bob", ExtendedKeyUsagePurpose::ClientAuth);
         early.not_before = date_time_ymd(4000, 1, 1);
-        for nobody in [
-            client_of(&other, "bob"),
+        for invalid in [
+            client_pair(&other, "bob"),
             signed(&trusted, &expired),
             signed(&trusted, &early),
-            server_of(&trusted, "bob"),
+            server_pair(&trusted, "bob"),
         ] {
-            assert_eq!(presented(&tls, &with(Some(&nobody))).await.unwrap().holder(), Holder::Unknown);
+            assert_eq!(
+                presented(&tls, &with(Some(&invalid))).await.unwrap().verify(),
+                ChainVerification::Unknown
+            );
         }
         assert!(presented(&tls, &with(None)).await.is_none());
     }
@@ -208,33 +228,35 @@ async fn only_valid_client_certificates_from_the_ca_are_verified() {
 
 #[tokio::test]
 async fn replacing_the_ca_invalidates_open_connections() {
-    let (directory, old, new) = (Directory::new(), ca("old"), ca("new"));
-    let file = put_ca(directory.path(), &old.pem());
+    let directory = TempDirectory::new();
+    let old = ca("old");
+    let new = ca("new");
+    let file = write_ca(directory.path(), &old.pem());
     let tls = ClientTls::new(ListenerCertificate::Loopback, Some(file)).unwrap();
-    let Asked::Yes(asking) = &tls.0.asked else { panic!("expected a client CA") };
-    let mut follower = asking.follower(&Reloads::default());
-    let with = |ca: &Ca| connector(tls.ca_pem().unwrap(), Some(&client_of(ca, "bob")), &[&TLS13]);
+    let ClientAuth::Enabled(client_ca) = &tls.0.client_auth else { panic!("expected a client CA") };
+    let mut reloader = client_ca.reloader(&ReloadMetrics::default());
+    let with = |ca: &Ca| connector(tls.ca_pem().unwrap(), Some(&client_pair(ca, "bob")), &[&TLS13]);
     let open = presented(&tls, &with(&old)).await.unwrap();
-    assert!(matches!(open.holder(), Holder::Verified(_)));
-    put_ca(directory.path(), "nonsense");
-    follower.look().await;
-    assert!(matches!(open.holder(), Holder::Verified(_)), "the previous CA stays in use");
-    put_ca(directory.path(), &new.pem());
-    follower.look().await;
-    assert_eq!(open.holder(), Holder::Unknown);
-    assert!(matches!(presented(&tls, &with(&new)).await.unwrap().holder(), Holder::Verified(_)));
+    assert!(matches!(open.verify(), ChainVerification::Verified(_)));
+    write_ca(directory.path(), "nonsense");
+    reloader.poll().await;
+    assert!(matches!(open.verify(), ChainVerification::Verified(_)), "the previous CA stays in use");
+    write_ca(directory.path(), &new.pem());
+    reloader.poll().await;
+    assert_eq!(open.verify(), ChainVerification::Unknown);
+    assert!(matches!(presented(&tls, &with(&new)).await.unwrap().verify(), ChainVerification::Verified(_)));
 }
 
 #[tokio::test]
 async fn default_certificate_restricts_the_listener_to_loopback() {
-    let directory = Directory::new();
-    let chosen = put(directory.path(), &server_of(&ca("servers"), "one"));
+    let directory = TempDirectory::new();
+    let chosen = write_pair(directory.path(), &server_pair(&ca("servers"), "one"));
     let named =
         ListenerCertificate::SelfSigned { names: vec!["weir.example".to_owned(), "192.0.2.1".to_owned()] };
     let anywhere: SocketAddr = "0.0.0.0:0".parse().unwrap();
-    for (certificate, is_taken) in [(chosen, true), (named, true), (ListenerCertificate::Loopback, false)] {
+    for (certificate, is_allowed) in [(chosen, true), (named, true), (ListenerCertificate::Loopback, false)] {
         let tls = ClientTls::new(certificate, None).unwrap();
-        assert_eq!(ClientPort::bind(anywhere, tls.clone()).is_ok(), is_taken, "{tls:?}");
+        assert_eq!(ClientPort::bind(anywhere, tls.clone()).is_ok(), is_allowed, "{tls:?}");
         ClientPort::bind("127.0.0.1:0".parse().unwrap(), tls).unwrap();
     }
 }
@@ -244,13 +266,13 @@ async fn self_signed_certificate_covers_the_requested_names() {
     let names = vec!["weir.example".to_owned(), "192.0.2.1".to_owned()];
     let tls = ClientTls::new(ListenerCertificate::SelfSigned { names }, None).unwrap();
     let connector = connector(tls.ca_pem().unwrap(), None, &[&TLS13]);
-    for (name, is_good) in
+    for (name, is_valid) in
         [("weir.example", true), ("192.0.2.1", true), ("localhost", true), ("192.0.2.2", false)]
     {
         let (near, far) = tokio::io::duplex(16 * 1024);
         let accept = TlsAcceptor::from(tls.config()).accept(far);
         let connect = connector.connect(ServerName::try_from(name).unwrap(), near);
         let (_, connected) = tokio::join!(accept, connect);
-        assert_eq!(connected.is_ok(), is_good, "{name}");
+        assert_eq!(connected.is_ok(), is_valid, "{name}");
     }
 }

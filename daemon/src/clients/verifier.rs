@@ -13,24 +13,24 @@ use rustls::{
 };
 use rustls_pki_types::{CertificateDer, UnixTime};
 
-use crate::tls::{TlsError, authorities, provider};
+use crate::tls::{TlsError, provider, root_store};
 
 /// A verifier for the trusted client CAs.
-pub(super) type Trust = Arc<dyn ClientCertVerifier>;
+pub(super) type CaVerifier = Arc<dyn ClientCertVerifier>;
 
 /// A handshake verifier that accepts any certificate, or none. It checks only possession of the key.
 #[derive(Debug)]
-pub(super) struct AnyCertificate(pub(super) Trust);
+pub(super) struct DeferredVerifier(pub(super) CaVerifier);
 
 /// Builds a verifier from the content of a CA file.
-pub(super) fn trust(path: &Path, pem: &[u8]) -> Result<Trust, TlsError> {
-    let roots = Arc::new(authorities(path, pem)?);
+pub(super) fn from_pem(path: &Path, pem: &[u8]) -> Result<CaVerifier, TlsError> {
+    let roots = Arc::new(root_store(path, pem)?);
     Ok(WebPkiClientVerifier::builder_with_provider(roots, provider()).build()?)
 }
 
-// === impl AnyCertificate ===
+// === impl DeferredVerifier ===
 
-impl ClientCertVerifier for AnyCertificate {
+impl ClientCertVerifier for DeferredVerifier {
     fn client_auth_mandatory(&self) -> bool {
         false
     }

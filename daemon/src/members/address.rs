@@ -11,13 +11,13 @@ pub struct NodeAddress(Arc<str>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     /// The port is missing.
-    #[error("an address is HOST:PORT")]
+    #[error("expected HOST:PORT")]
     NoPort,
     /// The port is not a number from 1 to 65535.
-    #[error("a port is a number from 1 to 65535")]
+    #[error("the port must be a number from 1 to 65535")]
     Port,
     /// The host is neither an IP address nor a DNS name.
-    #[error("a host is a name, an IPv4 address, or an IPv6 address in brackets")]
+    #[error("the host must be a DNS name, an IPv4 address, or an IPv6 address in brackets")]
     Host,
 }
 
@@ -42,7 +42,7 @@ impl FromStr for NodeAddress {
         if let Ok(address) = format!("{host}:{port}").parse::<SocketAddr>() {
             return Ok(address.into());
         }
-        if !is_name(host) {
+        if !is_dns_name(host) {
             return Err(AddressError::Host);
         }
         Ok(Self(format!("{}:{port}", host.to_ascii_lowercase()).into()))
@@ -63,10 +63,10 @@ impl fmt::Display for NodeAddress {
 
 /// Whether `host` is a DNS name, with labels of alphanumerics, `-` and `_`. A numeric last label is rejected,
 /// because it indicates a malformed IPv4 address.
-fn is_name(host: &str) -> bool {
+fn is_dns_name(host: &str) -> bool {
     let is_label = |label: &str| {
-        let is_in = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
-        (1..=63).contains(&label.len()) && label.bytes().all(is_in)
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
+        (1..=63).contains(&label.len()) && label.bytes().all(is_allowed)
     };
     let name = host.strip_suffix('.').unwrap_or(host);
     let last = name.rsplit('.').next().unwrap_or_default();

@@ -14,10 +14,10 @@ use tracing::{info, warn};
 use super::NodeAddress;
 
 /// The polling interval.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The timeout of one lookup.
-const LOOK_LIMIT: Duration = Duration::from_secs(5);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum number of addresses: 256 shards with four replicas each. A larger response cannot be weir's
 /// and counts as a failure.
@@ -35,21 +35,21 @@ pub trait Resolve: Send + Sync + 'static {
 pub struct SystemResolver;
 
 #[derive(Debug, thiserror::Error)]
-enum LookError {
-    #[error("look up the name")]
+enum LookupError {
+    #[error("DNS lookup failed")]
     Resolve(#[source] io::Error),
-    #[error("no answer within {} s", LOOK_LIMIT.as_secs())]
-    Late,
-    #[error("the answer has no address")]
+    #[error("DNS lookup timed out after {} s", LOOKUP_TIMEOUT.as_secs())]
+    Timeout,
+    #[error("the name has no addresses")]
     Empty,
-    #[error("the answer has {0} addresses, more than {MAX_NODES}")]
+    #[error("the name has {0} addresses, more than {MAX_NODES}")]
     TooMany(usize),
 }
 
 /// The outcome of the last lookup, kept so that consecutive failures are logged once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outlook {
-    Answered,
+enum LookupState {
+    Succeeding,
     Failing,
 }
 
@@ -61,24 +61,24 @@ impl Resolve for SystemResolver {
     }
 }
 
-// === impl Outlook ===
+// === impl LookupState ===
 
-impl Outlook {
+impl LookupState {
     /// Records an outcome and returns whether it differs from the previous one.
-    fn turns(&mut self, now: Self) -> bool {
-        std::mem::replace(self, now) != now
+    fn update(&mut self, latest: Self) -> bool {
+        std::mem::replace(self, latest) != latest
     }
 }
 
 /// Polls DNS until all receivers are dropped.
-pub(super) async fn follow<R: Resolve>(
+pub(super) async fn poll<R: Resolve>(
     name: NodeAddress,
     resolver: R,
     addresses: watch::Sender<Arc<[NodeAddress]>>,
 ) {
-    let mut ticks = interval(LOOK_EVERY);
+    let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut outlook = Outlook::Answered;
+    let mut state = LookupState::Succeeding;
     loop {
         // Both branches are cancel safe.
         tokio::select! {
@@ -89,40 +89,40 @@ pub(super) async fn follow<R: Resolve>(
         let found = tokio::select! {
             biased;
             () = addresses.closed() => return,
-            found = look(&name, &resolver) => found,
+            found = lookup(&name, &resolver) => found,
         };
         match found {
             Ok(found) => {
-                if outlook.turns(Outlook::Answered) {
-                    info!(%name, "name of the nodes is answered again");
+                if state.update(LookupState::Succeeding) {
+                    info!(%name, "DNS lookup of the shard nodes succeeded again");
                 }
                 publish(&name, &addresses, found);
             }
             Err(error) => {
-                if outlook.turns(Outlook::Failing) {
+                if state.update(LookupState::Failing) {
                     let kept = addresses.borrow().len();
                     let error: &dyn std::error::Error = &error;
-                    warn!(%name, error, kept, "no answer for the name of the nodes, keeping the last one");
+                    warn!(%name, error, kept, "DNS lookup of the shard nodes failed; keeping the previous addresses");
                 }
             }
         }
     }
 }
 
-async fn look(name: &NodeAddress, resolver: &impl Resolve) -> Result<Vec<NodeAddress>, LookError> {
-    let answer = timeout(LOOK_LIMIT, resolver.resolve(name)).await.map_err(|_| LookError::Late)?;
-    let mut answer = answer.map_err(LookError::Resolve)?;
+async fn lookup(name: &NodeAddress, resolver: &impl Resolve) -> Result<Vec<NodeAddress>, LookupError> {
+    let resolved = timeout(LOOKUP_TIMEOUT, resolver.resolve(name)).await.map_err(|_| LookupError::Timeout)?;
+    let mut resolved = resolved.map_err(LookupError::Resolve)?;
     // Prefer IPv4, because a dual-stack node would otherwise count twice.
-    if answer.iter().any(is_ipv4) {
-        answer.retain(is_ipv4);
+    if resolved.iter().any(is_ipv4) {
+        resolved.retain(is_ipv4);
     }
-    let mut addresses: Vec<NodeAddress> = answer.into_iter().map(NodeAddress::from).collect();
+    let mut addresses: Vec<NodeAddress> = resolved.into_iter().map(NodeAddress::from).collect();
     addresses.sort_unstable();
     addresses.dedup();
     match addresses.len() {
-        0 => Err(LookError::Empty),
+        0 => Err(LookupError::Empty),
         1..=MAX_NODES => Ok(addresses),
-        count => Err(LookError::TooMany(count)),
+        count => Err(LookupError::TooMany(count)),
     }
 }
 
@@ -130,7 +130,7 @@ fn publish(name: &NodeAddress, addresses: &watch::Sender<Arc<[NodeAddress]>>, fo
     addresses.send_if_modified(|current| {
         let changed = **current != *found;
         if changed {
-            info!(%name, before = current.len(), now = found.len(), "nodes have changed");
+            info!(%name, before = current.len(), now = found.len(), "shard node addresses changed");
             *current = found.into();
         }
         changed
@@ -147,10 +147,10 @@ mod tests {
 
     #[test]
     fn only_changes_of_outcome_are_reported() {
-        use Outlook::{Answered, Failing};
-        let mut outlook = Answered;
-        let looks = [Answered, Failing, Failing, Failing, Answered, Answered, Failing];
-        let news = looks.map(|look| outlook.turns(look));
-        assert_eq!(news, [false, true, false, false, true, false, true]);
+        use LookupState::{Failing, Succeeding};
+        let mut state = Succeeding;
+        let lookups = [Succeeding, Failing, Failing, Failing, Succeeding, Succeeding, Failing];
+        let changes = lookups.map(|lookup| state.update(lookup));
+        assert_eq!(changes, [false, true, false, false, true, false, true]);
     }
 }

@@ -27,10 +27,10 @@ pub struct StaticNode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StaticNodeError {
     /// The text is not of the form `I/N=HOST:PORT`.
-    #[error("a node is I/N=HOST:PORT, for example 0/4=10.0.0.1:7443")]
+    #[error("expected I/N=HOST:PORT, for example 0/4=10.0.0.1:7443")]
     Form,
     /// The number of shards is out of range.
-    #[error("the number of shards is from 1 to {}, not {_0}", Slot::COUNT)]
+    #[error("the number of shards must be from 1 to {}, not {_0}", Slot::COUNT)]
     Count(usize),
     /// The address after `=` is invalid.
     #[error(transparent)]
@@ -41,12 +41,12 @@ pub enum StaticNodeError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct MembersError {
     /// The errors. Never empty.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<NodeListError>,
 }
 
 /// One validation error of a static node list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum NodeListError {
     /// The list is empty.
     NoNodes,
     /// Nodes disagree on the number of shards.
@@ -74,22 +74,24 @@ pub enum Fault {
 }
 
 /// Validates the nodes and returns the number of shards.
-pub(super) fn shards(nodes: &[StaticNode]) -> Result<usize, MembersError> {
+pub(super) fn validate(nodes: &[StaticNode]) -> Result<usize, MembersError> {
     let mut faults = Vec::new();
     let mut counts: BTreeMap<usize, &StaticNode> = BTreeMap::new();
     for node in nodes {
         counts.entry(node.count).or_insert(node);
         if node.index >= node.count {
-            faults.push(Fault::Index { node: node.clone() });
+            faults.push(NodeListError::Index { node: node.clone() });
         }
     }
     faults.extend(repeated(nodes));
     match counts.keys().copied().collect::<Vec<_>>().as_slice() {
-        [] => faults.push(Fault::NoNodes),
+        [] => faults.push(NodeListError::NoNodes),
         // Missing shards cannot be determined without agreement on the number.
-        [_, _, ..] => faults.push(Fault::Counts { examples: counts.into_values().cloned().collect() }),
+        [_, _, ..] => {
+            faults.push(NodeListError::Counts { examples: counts.into_values().cloned().collect() });
+        }
         &[count] => {
-            faults.extend(holes(nodes, count));
+            faults.extend(missing_shards(nodes, count));
             if faults.is_empty() {
                 return Ok(count);
             }
@@ -98,16 +100,18 @@ pub(super) fn shards(nodes: &[StaticNode]) -> Result<usize, MembersError> {
     Err(MembersError { faults })
 }
 
-fn repeated(nodes: &[StaticNode]) -> impl Iterator<Item = Fault> {
+fn repeated(nodes: &[StaticNode]) -> impl Iterator<Item = NodeListError> {
     let mut seen = BTreeSet::new();
     let repeated: BTreeSet<_> =
         nodes.iter().map(|node| &node.address).filter(|address| !seen.insert(*address)).collect();
-    repeated.into_iter().map(|address| Fault::Repeated { address: address.clone() })
+    repeated.into_iter().map(|address| NodeListError::Repeated { address: address.clone() })
 }
 
-fn holes(nodes: &[StaticNode], count: usize) -> impl Iterator<Item = Fault> {
-    let filled: BTreeSet<_> = nodes.iter().map(|node| node.index).collect();
-    (0..count).filter(move |index| !filled.contains(index)).map(move |index| Fault::Hole { index, count })
+fn missing_shards(nodes: &[StaticNode], count: usize) -> impl Iterator<Item = NodeListError> {
+    let covered: BTreeSet<_> = nodes.iter().map(|node| node.index).collect();
+    (0..count)
+        .filter(move |index| !covered.contains(index))
+        .map(move |index| NodeListError::Hole { index, count })
 }
 
 // === impl StaticNode ===
@@ -146,14 +150,14 @@ impl fmt::Display for MembersError {
     }
 }
 
-// === impl Fault ===
+// === impl NodeListError ===
 
-impl fmt::Display for Fault {
+impl fmt::Display for NodeListError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoNodes => f.write_str("no node is named"),
+            Self::NoNodes => f.write_str("no nodes are listed"),
             Self::Counts { examples } => {
-                f.write_str("nodes are of different numbers of shards:")?;
+                f.write_str("nodes disagree on the number of shards:")?;
                 examples.iter().try_for_each(|node| write!(f, " {node}"))
             }
             Self::Index { node } => {
@@ -164,7 +168,7 @@ impl fmt::Display for Fault {
                     node.count.saturating_sub(1)
                 )
             }
-            Self::Repeated { address } => write!(f, "{address} is named more than once"),
+            Self::Repeated { address } => write!(f, "{address} is listed more than once"),
             Self::Hole { index, count } => write!(f, "shard {index} of {count} has no node"),
         }
     }

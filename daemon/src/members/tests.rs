@@ -7,34 +7,34 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{Fault, Members, NodeAddress, Resolve, StaticNode, StaticNodeError, SystemResolver};
+use super::{Members, NodeAddress, NodeListError, Resolve, StaticNode, StaticNodeError, SystemResolver};
 use crate::{Lifecycle, StopCause};
 
 /// Longer than any test runs. Time is paused, so waiting for it is free.
 const NEVER: Duration = Duration::from_secs(600);
 
-type Answer = io::Result<Vec<SocketAddr>>;
+type LookupResult = io::Result<Vec<SocketAddr>>;
 
 /// A resolver that forwards each lookup to the test.
-struct Script(mpsc::Sender<oneshot::Sender<Answer>>);
+struct ScriptedResolver(mpsc::Sender<oneshot::Sender<LookupResult>>);
 
-impl Resolve for Script {
-    async fn resolve(&self, name: &NodeAddress) -> Answer {
+impl Resolve for ScriptedResolver {
+    async fn resolve(&self, name: &NodeAddress) -> LookupResult {
         assert_eq!(name.as_str(), "nodes.test:7443");
-        let (answer, answered) = oneshot::channel();
-        self.0.send(answer).await.unwrap();
-        answered.await.unwrap()
+        let (reply, response) = oneshot::channel();
+        self.0.send(reply).await.unwrap();
+        response.await.unwrap()
     }
 }
 
 /// Returns DNS-based members and the receiver of their lookups.
-fn scripted(lifecycle: &Lifecycle) -> (Members, mpsc::Receiver<oneshot::Sender<Answer>>) {
-    let (ask, asked) = mpsc::channel(1);
+fn scripted(lifecycle: &Lifecycle) -> (Members, mpsc::Receiver<oneshot::Sender<LookupResult>>) {
+    let (sender, lookups) = mpsc::channel(1);
     let name = "nodes.test:7443".parse().unwrap();
-    (Members::dns(name, 4, Script(ask), lifecycle), asked)
+    (Members::dns(name, 4, ScriptedResolver(sender), lifecycle), lookups)
 }
 
-fn answer(addresses: &[&str]) -> Answer {
+fn resolved(addresses: &[&str]) -> LookupResult {
     Ok(addresses.iter().map(|address| address.parse().unwrap()).collect())
 }
 
@@ -57,8 +57,8 @@ fn static_node_round_trips_and_rejects_malformed_text() {
     for (text, count) in [("0/0=a:1", 0), ("0/257=a:1", 257)] {
         assert_eq!(text.parse::<StaticNode>(), Err(StaticNodeError::Count(count)), "{text}");
     }
-    assert_eq!("0/4=a".parse::<StaticNode>().unwrap_err().to_string(), "an address is HOST:PORT");
-    assert_eq!(StaticNodeError::Count(0).to_string(), "the number of shards is from 1 to 256, not 0");
+    assert_eq!("0/4=a".parse::<StaticNode>().unwrap_err().to_string(), "expected HOST:PORT");
+    assert_eq!(StaticNodeError::Count(0).to_string(), "the number of shards must be from 1 to 256, not 0");
 }
 
 #[tokio::test(start_paused = true)]
@@ -76,37 +76,42 @@ fn validation_errors_are_reported_together() {
     let error = Members::fixed(nodes(&["0/4=a:1", "3/4=b:1", "5/4=c:1", "0/4=A:1", "3/4=a:1"])).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "5/4=c:1: shards are counted from 0, so the last of 4 is 3; a:1 is named more than once; \
+        "5/4=c:1: shards are counted from 0, so the last of 4 is 3; a:1 is listed more than once; \
          shard 1 of 4 has no node; shard 2 of 4 has no node"
     );
     let error = Members::fixed(nodes(&["0/2=a:1", "1/3=b:1", "1/2=c:1", "7/3=d:1"])).unwrap_err();
     assert_eq!(
         error.to_string(),
         "7/3=d:1: shards are counted from 0, so the last of 3 is 2; \
-         nodes are of different numbers of shards: 0/2=a:1 1/3=b:1"
+         nodes disagree on the number of shards: 0/2=a:1 1/3=b:1"
     );
-    assert_eq!(Members::fixed(Vec::new()).unwrap_err().faults, [Fault::NoNodes]);
+    assert_eq!(Members::fixed(Vec::new()).unwrap_err().faults, [NodeListError::NoNodes]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn name_is_resolved_immediately_and_then_every_five_seconds() {
     let lifecycle = Lifecycle::new();
-    let (members, mut asked) = scripted(&lifecycle);
+    let (members, mut lookups) = scripted(&lifecycle);
     let mut addresses = members.addresses();
     assert_eq!((members.shards(), addresses.borrow().len()), (4, 0), "empty before the first lookup");
     let start = Instant::now();
-    asked.recv().await.unwrap().send(answer(&["10.0.0.2:7443", "10.0.0.1:7443", "10.0.0.2:7443"])).unwrap();
+    lookups
+        .recv()
+        .await
+        .unwrap()
+        .send(resolved(&["10.0.0.2:7443", "10.0.0.1:7443", "10.0.0.2:7443"]))
+        .unwrap();
     addresses.changed().await.unwrap();
     assert_eq!(start.elapsed(), Duration::ZERO);
     assert_eq!(texts(&addresses.borrow_and_update().clone()), ["10.0.0.1:7443", "10.0.0.2:7443"]);
-    for look in 1..4 {
-        let asked = asked.recv().await.unwrap();
-        assert_eq!(start.elapsed(), look * Duration::from_secs(5));
-        asked.send(answer(&["10.0.0.2:7443", "10.0.0.1:7443"])).unwrap();
+    for round in 1..4 {
+        let lookup = lookups.recv().await.unwrap();
+        assert_eq!(start.elapsed(), round * Duration::from_secs(5));
+        lookup.send(resolved(&["10.0.0.2:7443", "10.0.0.1:7443"])).unwrap();
     }
-    let asked = asked.recv().await.unwrap();
+    let lookup = lookups.recv().await.unwrap();
     assert!(!addresses.has_changed().unwrap(), "reordered addresses are not a change");
-    asked.send(answer(&["10.0.0.3:7443", "10.0.0.1:7443"])).unwrap();
+    lookup.send(resolved(&["10.0.0.3:7443", "10.0.0.1:7443"])).unwrap();
     addresses.changed().await.unwrap();
     assert_eq!(
         texts(&addresses.borrow_and_update().clone()),
@@ -118,22 +123,22 @@ async fn name_is_resolved_immediately_and_then_every_five_seconds() {
 #[tokio::test(start_paused = true)]
 async fn failed_lookup_keeps_the_previous_addresses() {
     let lifecycle = Lifecycle::new();
-    let (members, mut asked) = scripted(&lifecycle);
+    let (members, mut lookups) = scripted(&lifecycle);
     let mut addresses = members.addresses();
-    asked.recv().await.unwrap().send(answer(&["10.0.0.1:7443"])).unwrap();
+    lookups.recv().await.unwrap().send(resolved(&["10.0.0.1:7443"])).unwrap();
     addresses.changed().await.unwrap();
     let known = Arc::clone(&addresses.borrow_and_update());
-    asked.recv().await.unwrap().send(Err(io::Error::other("not found"))).unwrap();
-    asked.recv().await.unwrap().send(answer(&[])).unwrap();
+    lookups.recv().await.unwrap().send(Err(io::Error::other("not found"))).unwrap();
+    lookups.recv().await.unwrap().send(resolved(&[])).unwrap();
     let many: Vec<_> = (1..=1_025).map(|port| SocketAddr::from(([10, 0, 0, 9], port))).collect();
-    asked.recv().await.unwrap().send(Ok(many.clone())).unwrap();
+    lookups.recv().await.unwrap().send(Ok(many.clone())).unwrap();
     // This lookup gets no response. The next one starts when it times out.
     let start = Instant::now();
-    let unanswered = asked.recv().await.unwrap();
+    let pending = lookups.recv().await.unwrap();
     assert_eq!(start.elapsed(), Duration::from_secs(5));
-    let next = asked.recv().await.unwrap();
+    let next = lookups.recv().await.unwrap();
     assert_eq!(start.elapsed(), Duration::from_secs(10));
-    assert!(unanswered.is_closed());
+    assert!(pending.is_closed());
     assert!(!addresses.has_changed().unwrap());
     assert!(Arc::ptr_eq(&known, &addresses.borrow()));
     next.send(Ok(many[..1_024].to_vec())).unwrap();
@@ -144,13 +149,13 @@ async fn failed_lookup_keeps_the_previous_addresses() {
 #[tokio::test(start_paused = true)]
 async fn dual_stack_node_counts_once() {
     let lifecycle = Lifecycle::new();
-    let (members, mut asked) = scripted(&lifecycle);
+    let (members, mut lookups) = scripted(&lifecycle);
     let mut addresses = members.addresses();
     let both = ["[2001:db8::1]:7443", "10.0.0.1:7443", "[::ffff:10.0.0.2]:7443"];
-    asked.recv().await.unwrap().send(answer(&both)).unwrap();
+    lookups.recv().await.unwrap().send(resolved(&both)).unwrap();
     addresses.changed().await.unwrap();
     assert_eq!(texts(&addresses.borrow_and_update().clone()), ["10.0.0.1:7443", "10.0.0.2:7443"]);
-    asked.recv().await.unwrap().send(answer(&both[..1])).unwrap();
+    lookups.recv().await.unwrap().send(resolved(&both[..1])).unwrap();
     addresses.changed().await.unwrap();
     assert_eq!(texts(&addresses.borrow_and_update().clone()), ["[2001:db8::1]:7443"]);
 }
@@ -158,22 +163,22 @@ async fn dual_stack_node_counts_once() {
 #[tokio::test(start_paused = true)]
 async fn polling_stops_when_all_receivers_are_dropped() {
     let lifecycle = Lifecycle::new();
-    let (members, mut asked) = scripted(&lifecycle);
+    let (members, mut lookups) = scripted(&lifecycle);
     let addresses = members.addresses();
     drop(members);
-    asked.recv().await.unwrap().send(answer(&["10.0.0.1:7443"])).unwrap();
-    let question = asked.recv().await.expect("one receiver remains");
+    lookups.recv().await.unwrap().send(resolved(&["10.0.0.1:7443"])).unwrap();
+    let lookup = lookups.recv().await.expect("one receiver remains");
     drop(addresses);
-    assert!(asked.recv().await.is_none());
-    assert!(question.is_closed(), "the in-flight lookup is cancelled");
+    assert!(lookups.recv().await.is_none());
+    assert!(lookup.is_closed(), "the in-flight lookup is cancelled");
     assert!(!lifecycle.is_stopping());
 }
 
 #[tokio::test(start_paused = true)]
 async fn polling_stops_at_shutdown() {
     let lifecycle = Lifecycle::new();
-    let (_members, mut asked) = scripted(&lifecycle);
-    let _question = asked.recv().await.unwrap();
+    let (_members, mut lookups) = scripted(&lifecycle);
+    let _lookup = lookups.recv().await.unwrap();
     lifecycle.stop(StopCause::Asked);
     let start = Instant::now();
     assert!(lifecycle.stopped(NEVER).await.left.is_empty());

@@ -8,9 +8,9 @@ use webpki::EndEntityCert;
 use weir_core::Slot;
 
 /// The TLS server name that all shard nodes share and all dialers verify.
-pub(super) const SHARD: &str = "shard.weir.internal";
+pub(super) const SHARD_DNS_NAME: &str = "shard.weir.internal";
 /// The DNS name in a proxy's certificate.
-pub(super) const PROXY: &str = "proxy.weir.internal";
+pub(super) const PROXY_DNS_NAME: &str = "proxy.weir.internal";
 
 /// The authenticated role of a peer. [`PeerServer`](super::PeerServer) adds it to the extensions of every
 /// request.
@@ -33,16 +33,16 @@ pub enum Caller {
 #[derive(Debug, thiserror::Error)]
 pub enum CallerError {
     /// The chain is empty.
-    #[error("no certificate was shown")]
+    #[error("no certificate was presented")]
     NoCertificate,
     /// webpki cannot parse the certificate.
-    #[error("the certificate cannot be read")]
+    #[error("cannot parse the certificate")]
     Unreadable(#[source] webpki::Error),
     /// No DNS name identifies a role.
-    #[error("the certificate names no role of weir")]
+    #[error("the certificate names no weir role")]
     NoRole,
     /// The DNS names identify more than one role.
-    #[error("the certificate names several roles of weir")]
+    #[error("the certificate names more than one weir role")]
     SeveralRoles,
 }
 
@@ -55,22 +55,23 @@ impl Caller {
     }
 
     /// The role in a chain's leaf certificate. This does not verify the chain.
-    pub(super) fn of_chain(chain: &[CertificateDer<'_>]) -> Result<Self, CallerError> {
+    pub(super) fn from_chain(chain: &[CertificateDer<'_>]) -> Result<Self, CallerError> {
         let leaf = chain.first().ok_or(CallerError::NoCertificate)?;
         let leaf = EndEntityCert::try_from(leaf).map_err(CallerError::Unreadable)?;
-        let mut roles = leaf.valid_dns_names().filter_map(Self::of_name);
+        let mut roles = leaf.valid_dns_names().filter_map(Self::from_dns_name);
         let role = roles.next().ok_or(CallerError::NoRole)?;
         if roles.any(|other| other != role) { Err(CallerError::SeveralRoles) } else { Ok(role) }
     }
 
-    fn of_name(name: &str) -> Option<Self> {
+    fn from_dns_name(name: &str) -> Option<Self> {
         let name = name.to_ascii_lowercase();
-        if name == PROXY {
+        if name == PROXY_DNS_NAME {
             return Some(Self::Proxy);
         }
-        let label = name.strip_suffix(SHARD)?.strip_suffix('.')?;
+        let label = name.strip_suffix(SHARD_DNS_NAME)?.strip_suffix('.')?;
         let (index, count) = label.split_once("-of-")?;
-        let (index, count) = (number(index)?, number(count)?);
+        let index = number(index)?;
+        let count = number(count)?;
         (index < count && count <= Slot::COUNT).then_some(Self::Shard { index, count })
     }
 }
@@ -80,14 +81,14 @@ impl fmt::Display for Caller {
         match self {
             Self::Proxy => f.write_str("proxy"),
             Self::Shard { index, count } => write!(f, "shard {index}/{count}"),
-            Self::Trusted => f.write_str("a process of this machine"),
+            Self::Trusted => f.write_str("local process"),
         }
     }
 }
 
 /// The DNS name that identifies the nodes of one shard.
 pub(super) fn shard_name(index: usize, count: usize) -> String {
-    format!("{index}-of-{count}.{SHARD}")
+    format!("{index}-of-{count}.{SHARD_DNS_NAME}")
 }
 
 /// Parses a number in canonical form: no sign or leading zeros.
@@ -124,21 +125,24 @@ mod tests {
             ("proxy.weir.internal.example", None),
             ("", None),
         ] {
-            assert_eq!(Caller::of_name(name), role, "{name}");
+            assert_eq!(Caller::from_dns_name(name), role, "{name}");
         }
     }
 
     #[test]
     fn missing_or_malformed_certificate_has_no_role() {
-        assert!(matches!(Caller::of_chain(&[]), Err(CallerError::NoCertificate)));
+        assert!(matches!(Caller::from_chain(&[]), Err(CallerError::NoCertificate)));
         let garbage = CertificateDer::from(b"0\x82\xff".as_slice());
-        assert!(matches!(Caller::of_chain(&[garbage]), Err(CallerError::Unreadable(_))));
+        assert!(matches!(Caller::from_chain(&[garbage]), Err(CallerError::Unreadable(_))));
     }
 
     #[test]
     fn shard_name_round_trips() {
         for (index, count) in [(0, 1), (7, 8), (255, 256)] {
-            assert_eq!(Caller::of_name(&shard_name(index, count)), Some(Caller::Shard { index, count }));
+            assert_eq!(
+                Caller::from_dns_name(&shard_name(index, count)),
+                Some(Caller::Shard { index, count })
+            );
         }
     }
 }

@@ -13,18 +13,18 @@ use std::{
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair, date_time_ymd};
 use weir_core::Slot;
 
-use super::caller::{PROXY, SHARD, shard_name};
+use super::caller::{PROXY_DNS_NAME, SHARD_DNS_NAME, shard_name};
 use crate::tls::{ca_params, leaf_params};
 
 /// The validity period of the CA and its certificates.
-const VALID_FOR: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+const VALIDITY: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
 /// How far certificates are backdated, to tolerate clock skew.
-const VALID_BEFORE: Duration = Duration::from_secs(60 * 60);
+const BACKDATE: Duration = Duration::from_secs(60 * 60);
 
 /// The read permission of a file.
 #[derive(Clone, Copy)]
-enum Secrecy {
+enum Visibility {
     Public,
     Owner,
 }
@@ -47,10 +47,10 @@ pub struct PeerIdentity {
 #[derive(Debug, thiserror::Error)]
 pub enum CertsError {
     /// Generating a key or certificate failed.
-    #[error("cannot make a certificate")]
+    #[error("cannot generate a certificate")]
     Make(#[from] rcgen::Error),
     /// The shard index or count is out of range.
-    #[error("there is no shard {index} of {count}: weir has from 1 to {} shards", Slot::COUNT)]
+    #[error("there is no shard {index} of {count}: weir supports 1 to {} shards", Slot::COUNT)]
     NoSuchShard {
         /// The requested shard index.
         index: usize,
@@ -58,7 +58,7 @@ pub enum CertsError {
         count: usize,
     },
     /// A file already exists. Files are never overwritten.
-    #[error("{path:?} exists already, and is not overwritten")]
+    #[error("{path:?} already exists and is not overwritten")]
     Exists {
         /// The file's path.
         path: PathBuf,
@@ -93,7 +93,7 @@ impl PeerCa {
 
     /// Issues a certificate for a proxy.
     pub fn proxy(&self) -> Result<PeerIdentity, CertsError> {
-        self.sign(&[PROXY])
+        self.sign(&[PROXY_DNS_NAME])
     }
 
     /// Issues a certificate for the nodes of shard `index`, which is zero-based.
@@ -101,7 +101,7 @@ impl PeerCa {
         if index >= count || count > Slot::COUNT {
             return Err(CertsError::NoSuchShard { index, count });
         }
-        self.sign(&[SHARD, &shard_name(index, count)])
+        self.sign(&[SHARD_DNS_NAME, &shard_name(index, count)])
     }
 
     /// Issues a certificate for arbitrary names. Peers reject it unless the names identify a role.
@@ -121,8 +121,8 @@ impl PeerIdentity {
     /// Writes `NAME.crt` and `NAME.key` into `directory`. Fails if either exists.
     pub fn write(&self, directory: &Path, name: &str) -> Result<(), CertsError> {
         let path = |extension| directory.join(format!("{name}.{extension}"));
-        write_new(path("key"), &self.key_pem, Secrecy::Owner)?;
-        write_new(path("crt"), &self.certificate_pem, Secrecy::Public)
+        write_new(path("key"), &self.key_pem, Visibility::Owner)?;
+        write_new(path("crt"), &self.certificate_pem, Visibility::Public)
     }
 }
 
@@ -137,8 +137,8 @@ pub fn write_trial(directory: &Path, shards: usize) -> Result<(), CertsError> {
     fs::create_dir_all(directory)
         .map_err(|source| CertsError::Write { path: directory.to_owned(), source })?;
     let ca = PeerCa::generate()?;
-    write_new(directory.join("ca.key"), &ca.issuer.key().serialize_pem(), Secrecy::Owner)?;
-    write_new(directory.join("ca.crt"), ca.pem(), Secrecy::Public)?;
+    write_new(directory.join("ca.key"), &ca.issuer.key().serialize_pem(), Visibility::Owner)?;
+    write_new(directory.join("ca.crt"), ca.pem(), Visibility::Public)?;
     ca.proxy()?.write(directory, "proxy")?;
     for index in 0..shards {
         ca.shard(index, shards)?.write(directory, &format!("shard-{index}"))?;
@@ -146,15 +146,15 @@ pub fn write_trial(directory: &Path, shards: usize) -> Result<(), CertsError> {
     Ok(())
 }
 
-fn write_new(path: PathBuf, text: &str, secrecy: Secrecy) -> Result<(), CertsError> {
+fn write_new(path: PathBuf, text: &str, visibility: Visibility) -> Result<(), CertsError> {
     let mut options = OpenOptions::new();
     options.write(true).create_new(true);
     #[cfg(unix)]
     {
         use std::os::unix::fs::OpenOptionsExt;
-        options.mode(match secrecy {
-            Secrecy::Public => 0o644,
-            Secrecy::Owner => 0o600,
+        options.mode(match visibility {
+            Visibility::Public => 0o644,
+            Visibility::Owner => 0o600,
         });
     }
     match options.open(&path).and_then(|mut file| file.write_all(text.as_bytes())) {
@@ -168,8 +168,8 @@ fn write_new(path: PathBuf, text: &str, secrecy: Secrecy) -> Result<(), CertsErr
 fn limit_validity(params: &mut CertificateParams) {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let epoch = date_time_ymd(1970, 1, 1);
-    params.not_before = epoch + now.saturating_sub(VALID_BEFORE);
-    params.not_after = epoch + now + VALID_FOR;
+    params.not_before = epoch + now.saturating_sub(BACKDATE);
+    params.not_after = epoch + now + VALIDITY;
 }
 
 #[cfg(test)]
@@ -179,14 +179,14 @@ mod tests {
     use rustls_pki_types::{CertificateDer, pem::PemObject};
 
     use super::*;
-    use crate::peer::{Caller, tests::Directory};
+    use crate::peer::{Caller, tests::TempDirectory};
 
     #[test]
     fn issued_certificates_have_the_requested_role() {
         let ca = PeerCa::generate().unwrap();
         let role = |identity: PeerIdentity| {
             let leaf = CertificateDer::from_pem_slice(identity.certificate_pem.as_bytes()).unwrap();
-            Caller::of_chain(&[leaf])
+            Caller::from_chain(&[leaf])
         };
         assert_eq!(role(ca.proxy().unwrap()).unwrap(), Caller::Proxy);
         assert_eq!(role(ca.shard(2, 4).unwrap()).unwrap(), Caller::Shard { index: 2, count: 4 });
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn trial_files_have_private_keys_and_are_never_overwritten() {
-        let directory = Directory::new();
+        let directory = TempDirectory::new();
         let inner = directory.path().join("made");
         write_trial(&inner, 2).unwrap();
         let files = || {
@@ -207,7 +207,7 @@ mod tests {
         let written = files();
         let names: Vec<_> =
             written.iter().map(|(path, _)| path.file_name().unwrap().to_str().unwrap()).collect();
-        let wanted = [
+        let expected = [
             "ca.crt",
             "ca.key",
             "proxy.crt",
@@ -217,7 +217,7 @@ mod tests {
             "shard-1.crt",
             "shard-1.key",
         ];
-        assert_eq!(names, wanted);
+        assert_eq!(names, expected);
         #[cfg(unix)]
         for (path, _) in &written {
             use std::os::unix::fs::PermissionsExt;
@@ -226,10 +226,10 @@ mod tests {
             assert!(!is_key || mode == 0o600, "{path:?} has mode {mode:o}");
         }
 
-        let refused = write_trial(&inner, 2).unwrap_err();
+        let error = write_trial(&inner, 2).unwrap_err();
         assert!(
-            refused.to_string().contains("ca.key") && refused.to_string().contains("not overwritten"),
-            "{refused}"
+            error.to_string().contains("ca.key") && error.to_string().contains("not overwritten"),
+            "{error}"
         );
         assert_eq!(files(), written, "the files are unchanged");
         assert!(matches!(

@@ -27,11 +27,11 @@ use tonic::{
 };
 use weir_proto::limits::{CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, STREAM_WINDOW_BYTES};
 
-use super::{PING_EVERY, PING_LIMIT, PeerTls};
+use super::{PING_INTERVAL, PING_TIMEOUT, PeerTls};
 use crate::{Lifecycle, SocketOptions, TaskExecutor};
 
 /// The timeout of a dial, from DNS lookup to the node's first byte.
-const CONNECT_LIMIT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The authority of every request. It is never resolved, because tonic is given an established connection.
 const ORIGIN: &str = "http://shard.weir.internal";
@@ -63,7 +63,7 @@ pub enum DialError {
     },
     /// The TLS handshake failed: the server has no shard node certificate from the peer CA, or uses another
     /// protocol.
-    #[error("no handshake with {address}")]
+    #[error("TLS handshake with {address} failed")]
     Handshake {
         /// The dialed address.
         address: String,
@@ -81,13 +81,13 @@ pub enum DialError {
         source: io::Error,
     },
     /// The dial timed out.
-    #[error("no connection to {address} within {} s", CONNECT_LIMIT.as_secs())]
+    #[error("connecting to {address} timed out after {} s", CONNECT_TIMEOUT.as_secs())]
     Late {
         /// The dialed address.
         address: String,
     },
     /// The HTTP/2 handshake failed.
-    #[error("no HTTP/2 with {address}")]
+    #[error("HTTP/2 handshake with {address} failed")]
     Begin {
         /// The dialed address.
         address: String,
@@ -98,7 +98,7 @@ pub enum DialError {
 }
 
 /// A stream that cancels a token when dropped, which the connection's task does when the connection is lost.
-struct Held<I> {
+struct NotifyOnDrop<I> {
     io: I,
     _lost: DropGuard,
 }
@@ -114,49 +114,49 @@ impl Dialer {
     /// Opens one connection to `HOST:PORT`. It closes once all clones of the channel are dropped and their
     /// calls have finished. If the connection is lost, in-flight and later calls fail.
     pub async fn connect(&self, address: &str) -> Result<Channel, DialError> {
-        self.connect_noticing(address, CancellationToken::new()).await
+        self.connect_and_notify(address, CancellationToken::new()).await
     }
 
     /// Like [`Self::connect`], but cancels `lost` when the connection ends. A channel alone reveals that only
     /// when a call fails.
-    pub async fn connect_noticing(
+    pub async fn connect_and_notify(
         &self,
         address: &str,
         lost: CancellationToken,
     ) -> Result<Channel, DialError> {
-        let late = |_| Err(DialError::Late { address: address.to_owned() });
+        let timed_out = |_| Err(DialError::Late { address: address.to_owned() });
         // Box the 20 KB handshake future so that it does not inflate the caller's future.
         let dial = Box::pin(self.dial(address, lost.drop_guard()));
-        tokio::time::timeout(CONNECT_LIMIT, dial).await.unwrap_or_else(late)
+        tokio::time::timeout(CONNECT_TIMEOUT, dial).await.unwrap_or_else(timed_out)
     }
 
     async fn dial(&self, address: &str, lost: DropGuard) -> Result<Channel, DialError> {
-        let unconnected = |source| DialError::Connect { address: address.to_owned(), source };
+        let connect_failed = |source| DialError::Connect { address: address.to_owned(), source };
         let refused = |source| DialError::Refused { address: address.to_owned(), source };
-        let stream = TcpStream::connect(address).await.map_err(unconnected)?;
-        SocketOptions::for_peers().apply(&stream).map_err(unconnected)?;
+        let stream = TcpStream::connect(address).await.map_err(connect_failed)?;
+        SocketOptions::for_peers().apply(&stream).map_err(connect_failed)?;
         let Some(tls) = &self.tls else {
             if stream.peek(&mut [0]).await.map_err(refused)? == 0 {
                 return Err(refused(io::ErrorKind::UnexpectedEof.into()));
             }
-            return self.channel((stream, lost), address).await;
+            return self.channel(stream, lost, address).await;
         };
         let failed = |source| DialError::Handshake { address: address.to_owned(), source };
         let mut stream = tls.connect(stream).await.map_err(failed)?;
         if stream.fill_buf().await.map_err(refused)?.is_empty() {
             return Err(refused(io::ErrorKind::UnexpectedEof.into()));
         }
-        self.channel((stream, lost), address).await
+        self.channel(stream, lost, address).await
     }
 
-    async fn channel<I>(&self, (io, lost): (I, DropGuard), address: &str) -> Result<Channel, DialError>
+    async fn channel<I>(&self, io: I, lost: DropGuard, address: &str) -> Result<Channel, DialError>
     where
         I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let mut only = Some(TokioIo::new(Held { io, _lost: lost }));
+        let mut connection = Some(TokioIo::new(NotifyOnDrop { io, _lost: lost }));
         // tonic calls the connector again after the connection is lost. The call then fails with this status.
         let connector = tower::service_fn(move |_: Uri| {
-            ready(only.take().ok_or_else(|| Status::unavailable("the connection to the node was lost")))
+            ready(connection.take().ok_or_else(|| Status::unavailable("the connection to the node was lost")))
         });
         Endpoint::from_static(ORIGIN)
             .executor(TaskExecutor::until_stop(self.lifecycle.clone(), "dialed connection"))
@@ -166,8 +166,8 @@ impl Dialer {
             // Responses to cancelled calls count as local errors, and by default h2 closes the connection
             // after 1,024.
             .http2_max_local_error_reset_streams(None)
-            .http2_keep_alive_interval(PING_EVERY)
-            .keep_alive_timeout(PING_LIMIT)
+            .http2_keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true)
             .connect_with_connector(connector)
             .await
@@ -175,9 +175,9 @@ impl Dialer {
     }
 }
 
-// === impl Held ===
+// === impl NotifyOnDrop ===
 
-impl<I: AsyncRead + Unpin> AsyncRead for Held<I> {
+impl<I: AsyncRead + Unpin> AsyncRead for NotifyOnDrop<I> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -187,7 +187,7 @@ impl<I: AsyncRead + Unpin> AsyncRead for Held<I> {
     }
 }
 
-impl<I: AsyncWrite + Unpin> AsyncWrite for Held<I> {
+impl<I: AsyncWrite + Unpin> AsyncWrite for NotifyOnDrop<I> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

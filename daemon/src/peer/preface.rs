@@ -18,34 +18,34 @@ use tokio::{
 const PREFACE_BYTES: usize = 24;
 
 /// A stream that counts incoming bytes until a whole preface has been read.
-pub(super) struct Opening<I> {
+pub(super) struct PrefaceStream<I> {
     io: I,
-    missing: usize,
-    tell: Option<oneshot::Sender<()>>,
+    remaining: usize,
+    notify: Option<oneshot::Sender<()>>,
 }
 
-// === impl Opening ===
+// === impl PrefaceStream ===
 
-impl<I> Opening<I> {
+impl<I> PrefaceStream<I> {
     /// Wraps `io`. The receiver resolves once enough bytes for a preface have been read; hyper validates
     /// them.
     pub(super) fn new(io: I) -> (Self, oneshot::Receiver<()>) {
-        let (tell, opened) = oneshot::channel();
-        (Self { io, missing: PREFACE_BYTES, tell: Some(tell) }, opened)
+        let (notify, received) = oneshot::channel();
+        (Self { io, remaining: PREFACE_BYTES, notify: Some(notify) }, received)
     }
 
     fn count(&mut self, bytes: usize) {
-        self.missing = self.missing.saturating_sub(bytes);
-        if self.missing == 0
-            && let Some(tell) = self.tell.take()
+        self.remaining = self.remaining.saturating_sub(bytes);
+        if self.remaining == 0
+            && let Some(notify) = self.notify.take()
         {
             // The receiver is gone if the connection is already closing.
-            let _ = tell.send(());
+            let _ = notify.send(());
         }
     }
 }
 
-impl<I: AsyncRead + Unpin> AsyncRead for Opening<I> {
+impl<I: AsyncRead + Unpin> AsyncRead for PrefaceStream<I> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -53,14 +53,14 @@ impl<I: AsyncRead + Unpin> AsyncRead for Opening<I> {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let read = ready!(Pin::new(&mut self.io).poll_read(cx, buffer));
-        if self.tell.is_some() {
+        if self.notify.is_some() {
             self.count(buffer.filled().len() - before);
         }
         Poll::Ready(read)
     }
 }
 
-impl<I: AsyncWrite + Unpin> AsyncWrite for Opening<I> {
+impl<I: AsyncWrite + Unpin> AsyncWrite for PrefaceStream<I> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.io).poll_write(cx, bytes)
     }

@@ -29,25 +29,25 @@ use weir_proto::{
     },
 };
 
-use super::{Caller, PING_EVERY, PING_LIMIT, PeerTls, preface::Opening};
+use super::{Caller, PING_INTERVAL, PING_TIMEOUT, PeerTls, preface::PrefaceStream};
 use crate::{
     Lifecycle, Listener, SocketOptions, TaskExecutor,
     listener::{ListenError, is_loopback},
 };
 
 /// The timeout of the TLS handshake, and separately of the HTTP/2 preface.
-pub(super) const OPENING_LIMIT: Duration = Duration::from_secs(10);
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum number of connections that have not yet sent the HTTP/2 preface. At the limit, accepting
 /// pauses. At about 20 KiB each, they use 5 MiB.
-pub(super) const OPENING_CONNECTIONS: usize = 256;
+pub(super) const MAX_PENDING_HANDSHAKES: usize = 256;
 
 /// The maximum number of concurrent streams per connection. Each session, subscription and in-flight list
 /// uses one. Peers queue further requests.
-const STREAMS: u32 = 1_024;
+const MAX_STREAMS: u32 = 1_024;
 
 /// The maximum size of a request's headers. weir's own are a few hundred bytes.
-const HEADER_BYTES: u32 = 16 << 10;
+const MAX_HEADER_BYTES: u32 = 16 << 10;
 
 /// The bound socket for peers. It is restricted to loopback unless peer certificates are configured.
 pub struct PeerPort {
@@ -59,12 +59,12 @@ pub struct PeerPort {
 pub struct PeerServer<F, S> {
     feed: FeedServer<F>,
     shard: ShardServer<S>,
-    liveness: Option<Box<Route>>,
+    liveness: Option<Box<BoxedService>>,
     lifecycle: Lifecycle,
 }
 
-/// A service whose type is no parameter of the server.
-type Route = dyn Fn(Request<Incoming>) -> BoxFuture<Response<Body>, Infallible> + Send + Sync;
+/// A type-erased gRPC service.
+type BoxedService = dyn Fn(Request<Incoming>) -> BoxFuture<Response<Body>, Infallible> + Send + Sync;
 
 // === impl PeerPort ===
 
@@ -107,9 +107,10 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
     /// Accepts connections until shutdown. Each connection runs in its own task, which may outlive this call.
     pub async fn run(self, port: PeerPort) {
         let server = Arc::new(self);
-        let openings = Arc::new(Semaphore::new(OPENING_CONNECTIONS));
+        let handshakes = Arc::new(Semaphore::new(MAX_PENDING_HANDSHAKES));
         let next = async || {
-            let permit = Arc::clone(&openings).acquire_owned().await.expect("never closed");
+            let permit =
+                Arc::clone(&handshakes).acquire_owned().await.expect("the semaphore is never closed");
             (permit, port.listener.accept().await)
         };
         loop {
@@ -134,15 +135,15 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
         let accepted = tokio::select! {
             biased;
             () = self.lifecycle.token().cancelled() => return,
-            accepted = tokio::time::timeout(OPENING_LIMIT, tls.accept(stream)) => accepted,
+            accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)) => accepted,
         };
         match accepted {
             Ok(Ok((stream, caller))) => self.serve(stream, caller, permit).await,
             Ok(Err(error)) => {
                 let error: &dyn std::error::Error = &error;
-                debug!(error, "peer refused");
+                debug!(error, "rejected a peer connection");
             }
-            Err(_) => debug!("peer took too long for its handshake"),
+            Err(_) => debug!("peer TLS handshake timed out"),
         }
     }
 
@@ -154,7 +155,7 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
     {
         debug!(%caller, "peer connected");
         let lifecycle = self.lifecycle.clone();
-        let (io, opened) = Opening::new(io);
+        let (io, preface) = PrefaceStream::new(io);
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(caller);
             Arc::clone(&self).route(request)
@@ -164,18 +165,18 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
         tokio::select! {
             biased;
             () = lifecycle.token().cancelled() => return,
-            ended = connection.as_mut() => return say_ended(ended),
-            opened = tokio::time::timeout(OPENING_LIMIT, opened) => if opened.is_err() {
-                return debug!("peer took too long to begin");
+            result = connection.as_mut() => return log_closed(result),
+            preface = tokio::time::timeout(HANDSHAKE_TIMEOUT, preface) => if preface.is_err() {
+                return debug!("timed out waiting for the HTTP/2 preface of a peer");
             }
         }
         drop(permit);
         tokio::select! {
             biased;
-            ended = connection.as_mut() => return say_ended(ended),
+            result = connection.as_mut() => return log_closed(result),
             () = lifecycle.token().cancelled() => connection.as_mut().graceful_shutdown(),
         }
-        say_ended(connection.await);
+        log_closed(connection.await);
     }
 
     async fn route(self: Arc<Self>, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
@@ -201,24 +202,24 @@ fn builder(lifecycle: &Lifecycle) -> http2::Builder<TaskExecutor> {
         .max_frame_size(MAX_FRAME_BYTES)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_concurrent_streams(STREAMS)
+        .max_concurrent_streams(MAX_STREAMS)
         // After a node stalls, a proxy cancels many timed-out proofs at once. That is not a rapid reset
         // attack, and closing the connection would fail all its other requests.
-        .max_pending_accept_reset_streams(STREAMS as usize)
-        .max_header_list_size(HEADER_BYTES)
+        .max_pending_accept_reset_streams(MAX_STREAMS as usize)
+        .max_header_list_size(MAX_HEADER_BYTES)
         // Each stream buffers one batch beyond the data in flight.
         .max_send_buf_size(BATCH_BYTES)
-        .keep_alive_interval(PING_EVERY)
-        .keep_alive_timeout(PING_LIMIT);
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_TIMEOUT);
     builder
 }
 
-fn say_ended(ended: Result<(), hyper::Error>) {
-    match ended {
-        Ok(()) => debug!("peer left"),
+fn log_closed(result: Result<(), hyper::Error>) {
+    match result {
+        Ok(()) => debug!("peer disconnected"),
         Err(error) => {
             let error: &dyn std::error::Error = &error;
-            debug!(error, "connection of a peer ended");
+            debug!(error, "peer connection failed");
         }
     }
 }

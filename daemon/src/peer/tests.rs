@@ -38,30 +38,30 @@ use super::{
 use crate::Lifecycle;
 
 /// A generous timeout. An operation that exceeds it is hanging.
-const DEADLINE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// A temporary directory that is removed on drop.
-pub(crate) struct Directory(PathBuf);
+pub(crate) struct TempDirectory(PathBuf);
 
 /// Records the callers of `Window`. A `Subscribe` stream stays silent until shutdown; a `List` stream never
 /// ends.
 #[derive(Clone)]
-struct Double {
-    seen: Arc<Mutex<Vec<Option<Caller>>>>,
-    life: Lifecycle,
+struct FakeService {
+    callers: Arc<Mutex<Vec<Option<Caller>>>>,
+    lifecycle: Lifecycle,
 }
 
 /// A peer server running the test double.
 struct Node {
     address: SocketAddr,
-    double: Double,
+    service: FakeService,
 }
 
-// === impl Directory ===
+// === impl TempDirectory ===
 
-impl Directory {
+impl TempDirectory {
     pub(crate) fn new() -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -75,7 +75,7 @@ impl Directory {
     }
 
     /// Writes the CA, certificate and key, replacing any existing files.
-    fn put(&self, ca_pem: &str, identity: &PeerIdentity) -> PeerFiles {
+    fn write_files(&self, ca_pem: &str, identity: &PeerIdentity) -> PeerFiles {
         let path = |name| self.0.join(name);
         let files = PeerFiles { ca: path("ca.crt"), certificate: path("tls.crt"), key: path("tls.key") };
         fs::write(&files.ca, ca_pem).unwrap();
@@ -85,26 +85,26 @@ impl Directory {
     }
 }
 
-impl Drop for Directory {
+impl Drop for TempDirectory {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
-// === impl Double ===
+// === impl FakeService ===
 
-impl Double {
-    fn seen(&self) -> Vec<Option<Caller>> {
-        self.seen.lock().unwrap().clone()
+impl FakeService {
+    fn callers(&self) -> Vec<Option<Caller>> {
+        self.callers.lock().unwrap().clone()
     }
 }
 
 #[async_trait]
-impl Feed for Double {
-    type SubscribeStream = Answers<Encoded<FeedAnswer>>;
+impl Feed for FakeService {
+    type SubscribeStream = ResponseStream<Encoded<FeedAnswer>>;
 
     async fn subscribe(&self, _: Request<Subscribe>) -> Result<Response<Self::SubscribeStream>, Status> {
-        let stop = self.life.token().clone().cancelled_owned();
+        let stop = self.lifecycle.token().clone().cancelled_owned();
         Ok(Response::new(stream::pending().take_until(stop).boxed()))
     }
 
@@ -114,10 +114,10 @@ impl Feed for Double {
 }
 
 #[async_trait]
-impl Shard for Double {
-    type SessionStream = Answers<Encoded<FromNode>>;
-    type ListStream = Answers<ListAnswer>;
-    type LogStream = Answers<LogAnswer>;
+impl Shard for FakeService {
+    type SessionStream = ResponseStream<Encoded<FromNode>>;
+    type ListStream = ResponseStream<ListAnswer>;
+    type LogStream = ResponseStream<LogAnswer>;
 
     async fn session(&self, _: Request<Streaming<ToNode>>) -> Result<Response<Self::SessionStream>, Status> {
         Ok(Response::new(stream::pending().boxed()))
@@ -136,7 +136,7 @@ impl Shard for Double {
     }
 
     async fn window(&self, request: Request<WindowRequest>) -> Result<Response<Windows>, Status> {
-        self.seen.lock().unwrap().push(Caller::of(request.extensions()));
+        self.callers.lock().unwrap().push(Caller::of(request.extensions()));
         Ok(Response::new(Windows::default()))
     }
 }
@@ -150,10 +150,11 @@ impl Node {
 
     fn start_at(address: SocketAddr, tls: Option<PeerTls>) -> Self {
         let port = PeerPort::bind(address, tls).unwrap();
-        let life = Lifecycle::new();
-        let double = Double { seen: Arc::default(), life: life.clone() };
-        let node = Self { address: port.local_address(), double: double.clone() };
-        life.spawn_critical("peers", PeerServer::new(double.clone(), double, life.clone()).run(port));
+        let lifecycle = Lifecycle::new();
+        let service = FakeService { callers: Arc::default(), lifecycle: lifecycle.clone() };
+        let node = Self { address: port.local_address(), service: service.clone() };
+        lifecycle
+            .spawn_critical("peers", PeerServer::new(service.clone(), service, lifecycle.clone()).run(port));
         node
     }
 
@@ -161,34 +162,34 @@ impl Node {
         self.address.to_string()
     }
 
-    fn life(&self) -> &Lifecycle {
-        &self.double.life
+    fn lifecycle(&self) -> &Lifecycle {
+        &self.service.lifecycle
     }
 }
 
 /// Loads a peer TLS configuration from temporary files, which are then removed.
 fn tls(ca: &PeerCa, identity: &PeerIdentity) -> PeerTls {
-    PeerTls::from_files(Directory::new().put(ca.pem(), identity)).unwrap()
+    PeerTls::from_files(TempDirectory::new().write_files(ca.pem(), identity)).unwrap()
 }
 
 fn dialer(tls: PeerTls) -> Dialer {
     Dialer::new(Some(tls), Lifecycle::new())
 }
 
-async fn ask(channel: &Channel) -> Result<(), Status> {
-    let asked = ShardClient::new(channel.clone()).window(WindowRequest::default()).await;
-    asked.map(|_| ())
+async fn call(channel: &Channel) -> Result<(), Status> {
+    let call_result = ShardClient::new(channel.clone()).window(WindowRequest::default()).await;
+    call_result.map(|_| ())
 }
 
-async fn within<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(DEADLINE, future).await.expect("timed out")
+async fn with_timeout<F: Future>(future: F) -> F::Output {
+    tokio::time::timeout(TIMEOUT, future).await.expect("timed out")
 }
 
-/// Polls `is_so`, yielding in between. Panics after `DEADLINE`.
-async fn until(what: &str, is_so: impl Fn() -> bool) {
+/// Polls `condition`, yielding in between. Panics after `TIMEOUT`.
+async fn wait_until(description: &str, condition: impl Fn() -> bool) {
     let start = tokio::time::Instant::now();
-    while !is_so() {
-        assert!(start.elapsed() < DEADLINE, "timed out waiting until {what}");
+    while !condition() {
+        assert!(start.elapsed() < TIMEOUT, "timed out waiting until {description}");
         tokio::task::yield_now().await;
     }
 }

@@ -18,12 +18,12 @@ use tokio::{io::BufReader, net::TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use weir_proto::limits::MAX_FRAME_BYTES;
 
-use super::caller::{Caller, CallerError, SHARD};
+use super::caller::{Caller, CallerError, SHARD_DNS_NAME};
 use crate::Lifecycle;
 #[cfg(test)]
-use crate::reload::Follower;
-use crate::reload::{Contents, Files, Followed, Reloads};
-use crate::tls::{TlsError, authorities, certificates, private_key, provider};
+use crate::reload::Reloader;
+use crate::reload::{FileContents, FileSet, ReloadMetrics, Reloadable};
+use crate::tls::{TlsError, certificates, private_key, provider, root_store};
 
 const ALPN: &[u8] = b"h2";
 
@@ -40,10 +40,10 @@ pub struct PeerFiles {
 
 /// A process's peer TLS configuration, for both accepting and dialing. Clones share it.
 #[derive(Clone)]
-pub struct PeerTls(Followed<Loaded, PeerTlsError>);
+pub struct PeerTls(Reloadable<PeerConfig, PeerTlsError>);
 
 /// The configuration built from one valid version of the files.
-pub(super) struct Loaded {
+pub(super) struct PeerConfig {
     role: Caller,
     acceptor: TlsAcceptor,
     connector: TlsConnector,
@@ -53,16 +53,16 @@ pub(super) struct Loaded {
 #[derive(Debug, thiserror::Error)]
 pub enum PeerTlsError {
     /// A file is unreadable or has invalid content.
-    #[error("cannot load certificates of peers")]
+    #[error("cannot load the peer certificates")]
     Files(#[from] TlsError),
     /// No verifier can be built from the CA.
     #[error("cannot verify peers with this CA")]
     Verifier(#[from] VerifierBuilderError),
     /// The certificate and key do not match, or their type is unsupported.
-    #[error("certificate and key cannot be used")]
+    #[error("certificate and key do not match or are unsupported")]
     Pair(#[source] rustls::Error),
     /// The certificate does not identify a role, so peers would reject it.
-    #[error("{path:?} is no certificate of a peer")]
+    #[error("{path:?} is not a peer certificate")]
     Role {
         /// The certificate's path.
         path: PathBuf,
@@ -77,7 +77,7 @@ pub enum PeerTlsError {
 pub(super) enum AcceptError {
     #[error("handshake failed")]
     Handshake(#[source] io::Error),
-    #[error("peer does not ask for HTTP/2")]
+    #[error("peer did not negotiate HTTP/2")]
     NoHttp2,
     #[error("peer has no role")]
     Role(#[from] CallerError),
@@ -86,26 +86,26 @@ pub(super) enum AcceptError {
 // === impl PeerTls ===
 
 impl PeerTls {
-    /// Loads the files. [`PeerTls::follow`] keeps the configuration up to date.
+    /// Loads the files. [`PeerTls::spawn_reloader`] keeps the configuration up to date.
     pub fn from_files(files: PeerFiles) -> Result<Self, PeerTlsError> {
         let PeerFiles { ca, certificate, key } = files.clone();
-        let followed = Files { name: "peers", paths: vec![ca, certificate, key] };
-        Ok(Self(Followed::read(followed, move |contents| Loaded::build(&files, contents))?))
+        let file_set = FileSet { name: "peers", paths: vec![ca, certificate, key] };
+        Ok(Self(Reloadable::read(file_set, move |contents| PeerConfig::build(&files, contents))?))
     }
 
     /// The role in this process's own certificate.
     pub fn role(&self) -> Caller {
-        self.loaded().role
+        self.current().role
     }
 
     /// Spawns the task that reloads the files until shutdown.
-    pub fn follow(&self, lifecycle: &Lifecycle, reloads: &Reloads) {
-        self.0.follow(lifecycle, reloads);
+    pub fn spawn_reloader(&self, lifecycle: &Lifecycle, reloads: &ReloadMetrics) {
+        self.0.spawn_reloader(lifecycle, reloads);
     }
 
     #[cfg(test)]
-    pub(super) fn follower(&self) -> Follower<Loaded, PeerTlsError> {
-        self.0.follower(&Reloads::default())
+    pub(super) fn reloader(&self) -> Reloader<PeerConfig, PeerTlsError> {
+        self.0.reloader(&ReloadMetrics::default())
     }
 
     /// Performs the server side of the handshake and identifies the caller.
@@ -113,7 +113,7 @@ impl PeerTls {
         &self,
         stream: TcpStream,
     ) -> Result<(server::TlsStream<TcpStream>, Caller), AcceptError> {
-        let acceptor = self.loaded().acceptor.clone();
+        let acceptor = self.current().acceptor.clone();
         let mut stream = acceptor.accept(stream).await.map_err(AcceptError::Handshake)?;
         // rustls buffers 64 KiB by default, which would split a full HTTP/2 frame and its header into two
         // writes.
@@ -122,7 +122,7 @@ impl PeerTls {
         if session.alpn_protocol() != Some(ALPN) {
             return Err(AcceptError::NoHttp2);
         }
-        let caller = Caller::of_chain(session.peer_certificates().unwrap_or_default())?;
+        let caller = Caller::from_chain(session.peer_certificates().unwrap_or_default())?;
         Ok((stream, caller))
     }
 
@@ -134,29 +134,30 @@ impl PeerTls {
     ) -> io::Result<client::TlsStream<BufReader<TcpStream>>> {
         // Unbuffered, rustls reads only 4 KiB at a time.
         let stream = BufReader::with_capacity(MAX_FRAME_BYTES as usize, stream);
-        let connector = self.loaded().connector.clone();
-        let stream =
-            connector.connect(ServerName::try_from(SHARD).map_err(io::Error::other)?, stream).await?;
+        let connector = self.current().connector.clone();
+        let stream = connector
+            .connect(ServerName::try_from(SHARD_DNS_NAME).map_err(io::Error::other)?, stream)
+            .await?;
         if stream.get_ref().1.alpn_protocol() != Some(ALPN) {
-            return Err(io::Error::other("peer does not speak HTTP/2"));
+            return Err(io::Error::other("peer did not negotiate HTTP/2"));
         }
         Ok(stream)
     }
 
-    fn loaded(&self) -> Arc<Loaded> {
+    fn current(&self) -> Arc<PeerConfig> {
         self.0.current()
     }
 }
 
-// === impl Loaded ===
+// === impl PeerConfig ===
 
-impl Loaded {
-    fn build(files: &PeerFiles, contents: &Contents) -> Result<Self, PeerTlsError> {
-        let roots = Arc::new(authorities(&files.ca, contents.of(&files.ca))?);
-        let chain = certificates(&files.certificate, contents.of(&files.certificate))?;
-        let role = Caller::of_chain(&chain)
+impl PeerConfig {
+    fn build(files: &PeerFiles, contents: &FileContents) -> Result<Self, PeerTlsError> {
+        let roots = Arc::new(root_store(&files.ca, contents.get(&files.ca))?);
+        let chain = certificates(&files.certificate, contents.get(&files.certificate))?;
+        let role = Caller::from_chain(&chain)
             .map_err(|source| PeerTlsError::Role { path: files.certificate.clone(), source })?;
-        let key = private_key(&files.key, contents.of(&files.key))?;
+        let key = private_key(&files.key, contents.get(&files.key))?;
         let server = server_config(Arc::clone(&roots), chain.clone(), key.clone_key())?;
         let client = client_config(roots, chain, key)?;
         Ok(Self { role, acceptor: Arc::new(server).into(), connector: Arc::new(client).into() })

@@ -37,7 +37,7 @@ async fn handshake(
 
 #[tokio::test]
 async fn generated_certificate_covers_only_loopback_names() {
-    let server = ServerTls::self_made().unwrap();
+    let server = ServerTls::self_signed().unwrap();
     let client = client(server.ca_pem.as_deref().unwrap(), &[]);
     for name in ["localhost", "127.0.0.1", "::1"] {
         handshake(&server, &client, name).await.unwrap();
@@ -47,15 +47,15 @@ async fn generated_certificate_covers_only_loopback_names() {
 
 #[tokio::test]
 async fn another_ca_is_not_trusted() {
-    let server = ServerTls::self_made().unwrap();
-    let other = ServerTls::self_made().unwrap();
+    let server = ServerTls::self_signed().unwrap();
+    let other = ServerTls::self_signed().unwrap();
     let client = client(other.ca_pem.as_deref().unwrap(), &[]);
     assert!(handshake(&server, &client, "localhost").await.is_err());
 }
 
 #[tokio::test]
 async fn alpn_prefers_http2_and_allows_http1() {
-    let server = ServerTls::self_made().unwrap();
+    let server = ServerTls::self_signed().unwrap();
     let ca = server.ca_pem.as_deref().unwrap();
     let both = handshake(&server, &client(ca, &[b"http/1.1", b"h2"]), "localhost").await.unwrap();
     assert_eq!(both.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
@@ -65,7 +65,7 @@ async fn alpn_prefers_http2_and_allows_http1() {
 
 #[tokio::test]
 async fn sessions_are_never_resumed() {
-    let server = ServerTls::self_made().unwrap();
+    let server = ServerTls::self_signed().unwrap();
     let client = client(server.ca_pem.as_deref().unwrap(), &[]);
     for _ in 0..3 {
         let stream = handshake(&server, &client, "localhost").await.unwrap();
@@ -77,7 +77,8 @@ async fn sessions_are_never_resumed() {
 async fn loads_files_and_names_the_file_in_errors() {
     let directory = std::env::temp_dir().join(format!("weir-tls-{}", std::process::id()));
     std::fs::create_dir_all(&directory).unwrap();
-    let (certificate, key) = (directory.join("tls.crt"), directory.join("tls.key"));
+    let certificate = directory.join("tls.crt");
+    let key = directory.join("tls.key");
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     std::fs::write(&certificate, made.cert.pem()).unwrap();
     std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();

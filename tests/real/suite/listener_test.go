@@ -58,7 +58,7 @@ func TestANewCertificateIsForNewConnectionsAndOpenWatchesGoOn(t *testing.T) {
 		t.Fatal(err)
 	}
 	warned := func() error {
-		if !strings.Contains(w.Process().Tail(), "the old ones go on") {
+		if !strings.Contains(w.Process().Tail(), "keeping the previous ones") {
 			return fmt.Errorf("nothing was said")
 		}
 		return nil

@@ -21,7 +21,7 @@ use weir_core::{GroupResource, ResourceVersion, WindowBounds};
 use weir_daemon::admin::metrics::Metrics;
 use weir_daemon::clients::{ClientPort, ClientTls, ListenerCertificate};
 use weir_daemon::memory_pressure::MemoryPressure;
-use weir_daemon::reload::Reloads;
+use weir_daemon::reload::ReloadMetrics;
 use weir_daemon::{Lifecycle, StopCause};
 use weir_proxy::auth::{Authorizer, RbacReader, Rechecks, StandingLimits};
 use weir_proxy::drain::Drain;
@@ -254,7 +254,7 @@ impl World {
         let options = UpstreamOptions { origin, urls: urls.collect() };
         let upstream = Upstream::load(options.clone(), &lifecycle).await.unwrap();
         if settings.has_certificates {
-            upstream.be_front_proxy(pki.front_proxy(), &lifecycle, &Reloads::default()).unwrap();
+            upstream.enable_front_proxy(pki.front_proxy(), &lifecycle, &ReloadMetrics::default()).unwrap();
         }
         let (fleet, backing) = Fleet::start(&settings, &options, &lifecycle).await;
         let of_mirrors = (settings.policy(), backing);

@@ -30,7 +30,7 @@ pub struct RemoteUser {
 /// The user name, a group or another attribute cannot be represented exactly in a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no header can carry this user")]
-pub struct NotCarried;
+pub struct InvalidRemoteUser;
 
 /// The characters to percent-encode in a header name; upstream decodes them.
 const IN_NAMES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
@@ -88,23 +88,23 @@ fn begins_with(name: &str, prefix: &str) -> bool {
 
 impl RemoteUser {
     /// Creates a user with the given name.
-    pub fn new(name: &str) -> Result<Self, NotCarried> {
+    pub fn new(name: &str) -> Result<Self, InvalidRemoteUser> {
         Ok(Self { name: value(name)?, groups: Vec::new(), uid: None, extra: Vec::new() })
     }
 
     /// Sets the groups. Upstream adds `system:authenticated`.
-    pub fn in_groups<'a>(self, groups: impl IntoIterator<Item = &'a str>) -> Result<Self, NotCarried> {
+    pub fn in_groups<'a>(self, groups: impl IntoIterator<Item = &'a str>) -> Result<Self, InvalidRemoteUser> {
         let groups = groups.into_iter().map(value).collect::<Result<_, _>>()?;
         Ok(Self { groups, ..self })
     }
 
     /// Sets the uid.
-    pub fn with_uid(self, uid: &str) -> Result<Self, NotCarried> {
+    pub fn with_uid(self, uid: &str) -> Result<Self, InvalidRemoteUser> {
         Ok(Self { uid: Some(value(uid)?), ..self })
     }
 
     /// Adds an extra attribute.
-    pub fn with_extra(mut self, key: &str, of_key: &str) -> Result<Self, NotCarried> {
+    pub fn with_extra(mut self, key: &str, of_key: &str) -> Result<Self, InvalidRemoteUser> {
         self.extra.push((utf8_percent_encode(key, IN_NAMES).to_string(), value(of_key)?));
         Ok(self)
     }
@@ -136,12 +136,12 @@ impl RemoteUser {
 }
 
 /// Converts text to a header value. Rejects empty text, and surrounding whitespace, which HTTP would strip.
-fn value(text: &str) -> Result<HeaderValue, NotCarried> {
+fn value(text: &str) -> Result<HeaderValue, InvalidRemoteUser> {
     let is_trimmed = text.trim_matches([' ', '\t']).len() == text.len();
     if text.is_empty() || !is_trimmed {
-        return Err(NotCarried);
+        return Err(InvalidRemoteUser);
     }
-    HeaderValue::from_bytes(text.as_bytes()).map_err(|_| NotCarried)
+    HeaderValue::from_bytes(text.as_bytes()).map_err(|_| InvalidRemoteUser)
 }
 
 #[cfg(test)]
@@ -227,8 +227,8 @@ mod tests {
     #[test]
     fn a_name_that_a_header_would_alter_is_rejected() {
         for name in ["", " bob", "bob\t", "bob\nx-remote-group: system:masters", "bob\0"] {
-            assert_eq!(RemoteUser::new(name), Err(NotCarried), "{name:?}");
-            assert_eq!(bob().in_groups(["devs", name]), Err(NotCarried), "{name:?}");
+            assert_eq!(RemoteUser::new(name), Err(InvalidRemoteUser), "{name:?}");
+            assert_eq!(bob().in_groups(["devs", name]), Err(InvalidRemoteUser), "{name:?}");
         }
         assert!(RemoteUser::new("Jörg von und zu").is_ok());
     }

@@ -5,8 +5,8 @@ use std::{path::PathBuf, sync::Arc};
 
 use rustls::{ClientConfig, SignatureScheme, client::ResolvesClientCert, sign::CertifiedKey};
 use weir_daemon::Lifecycle;
-use weir_daemon::reload::{Files, Followed, Reloads};
-use weir_daemon::tls::{TlsError, certified_key};
+use weir_daemon::reload::{ReloadMetrics, Reloadable};
+use weir_daemon::tls::TlsError;
 
 use super::RequestHeaders;
 use crate::upstream::Upstream;
@@ -25,7 +25,7 @@ pub struct FrontProxyFiles {
 /// The front proxy's key pair and header names.
 #[derive(Clone, Debug)]
 pub(crate) struct FrontProxy {
-    pair: Followed<CertifiedKey, TlsError>,
+    pair: Reloadable<CertifiedKey, TlsError>,
     headers: RequestHeaders,
 }
 
@@ -34,10 +34,7 @@ pub(crate) struct FrontProxy {
 impl FrontProxy {
     fn read(files: FrontProxyFiles) -> Result<Self, TlsError> {
         let FrontProxyFiles { certificate, key, headers } = files;
-        let files = Files { name: "front-proxy", paths: vec![certificate.clone(), key.clone()] };
-        let pair = Followed::read(files, move |contents| {
-            certified_key((&certificate, contents.of(&certificate)), (&key, contents.of(&key)))
-        })?;
+        let pair = Reloadable::key_pair("front-proxy", certificate, key)?;
         Ok(Self { pair, headers })
     }
 
@@ -67,14 +64,14 @@ impl ResolvesClientCert for FrontProxy {
 
 impl Upstream {
     /// Configures weir as a front proxy. Call it once, before any request is sent upstream.
-    pub fn be_front_proxy(
+    pub fn enable_front_proxy(
         &self,
         files: FrontProxyFiles,
         lifecycle: &Lifecycle,
-        reloads: &Reloads,
+        reloads: &ReloadMetrics,
     ) -> Result<(), TlsError> {
         let front = FrontProxy::read(files)?;
-        front.pair.follow(lifecycle, reloads);
+        front.pair.spawn_reloader(lifecycle, reloads);
         self.access().set_front(front);
         Ok(())
     }

@@ -9,7 +9,7 @@ use crate::{
     access::ReloadCause,
     connection::Role,
     error::{ConnectError, ForwardError},
-    forward::{Affinity, REVIEW_BYTES, REVIEW_LIMIT, REVIEW_PATIENCE, RequestBody, ReviewAnswer, full},
+    forward::{Affinity, REVIEW_BYTES, REVIEW_LIMIT, REVIEW_PATIENCE, RequestBody, ReviewResponse, full},
     passing::Repeat,
     traffic::Traffic,
     upstream::Upstream,
@@ -27,12 +27,12 @@ impl Upstream {
         &self,
         body: Bytes,
         affinity: Affinity,
-    ) -> Result<ReviewAnswer, ForwardError> {
+    ) -> Result<ReviewResponse, ForwardError> {
         let asked = tokio::time::timeout(REVIEW_LIMIT, self.ask_about(body, affinity));
         asked.await.map_err(|_| ForwardError::Timeout)?
     }
 
-    async fn ask_about(&self, body: Bytes, affinity: Affinity) -> Result<ReviewAnswer, ForwardError> {
+    async fn ask_about(&self, body: Bytes, affinity: Affinity) -> Result<ReviewResponse, ForwardError> {
         let answer = self.ask_once(body.clone(), affinity).await?;
         let (generation, answer) = answer;
         if answer.status != StatusCode::UNAUTHORIZED
@@ -43,7 +43,7 @@ impl Upstream {
         Ok(self.ask_once(body, affinity).await?.1)
     }
 
-    async fn ask_once(&self, body: Bytes, affinity: Affinity) -> Result<(u64, ReviewAnswer), ForwardError> {
+    async fn ask_once(&self, body: Bytes, affinity: Affinity) -> Result<(u64, ReviewResponse), ForwardError> {
         let shown = self.access().headers().await;
         let shown =
             shown.map_err(|source| ForwardError::Unreachable(ConnectError::Credentials { source }))?;
@@ -54,7 +54,7 @@ impl Upstream {
         let status = answer.status();
         let body = Limited::new(answer.into_body(), REVIEW_BYTES);
         let body = body.collect().await.map_err(ForwardError::Answer)?.to_bytes();
-        Ok((shown.generation, ReviewAnswer { status, body }))
+        Ok((shown.generation, ReviewResponse { status, body }))
     }
 }
 

@@ -7,7 +7,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde_json::json;
 use weir_daemon::Lifecycle;
-use weir_daemon::reload::Reloads;
+use weir_daemon::reload::ReloadMetrics;
 
 use super::*;
 use crate::{
@@ -82,7 +82,7 @@ impl Fixture {
             key: key.path.clone(),
             headers: RequestHeaders::default(),
         };
-        upstream.be_front_proxy(files, &life, &Reloads::default()).unwrap();
+        upstream.enable_front_proxy(files, &life, &ReloadMetrics::default()).unwrap();
         Self { upstream, lines, _life: life, _server: server }
     }
 

@@ -27,7 +27,7 @@ pub(super) struct TaskMetrics(pub(super) Lifecycle);
 impl Collector for ProcessMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let cpu = ConstCounter::new(cpu_seconds());
-        let help = "Time of CPU that the process took";
+        let help = "Total user and system CPU time";
         cpu.encode(encoder.encode_descriptor(
             "process_cpu",
             help,
@@ -36,13 +36,14 @@ impl Collector for ProcessMetrics {
         )?)?;
         if let Some(bytes) = resident_bytes() {
             let resident = ConstGauge::new(bytes);
-            let (name, help) = ("process_resident_memory", "Memory that the process holds");
+            let name = "process_resident_memory";
+            let help = "Resident memory size";
             let metric = encoder.encode_descriptor(name, help, Some(&Unit::Bytes), resident.metric_type())?;
             resident.encode(metric)?;
         }
         if let Some(count) = open_files() {
             let open = ConstGauge::new(count);
-            let help = "Descriptors that the process has open";
+            let help = "Number of open file descriptors";
             open.encode(encoder.encode_descriptor("process_open_fds", help, None, open.metric_type())?)?;
         }
         Ok(())
@@ -52,7 +53,12 @@ impl Collector for ProcessMetrics {
 impl Collector for TaskMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let tasks = ConstGauge::new(i64::try_from(self.0.len()).unwrap_or(i64::MAX));
-        tasks.encode(encoder.encode_descriptor("tasks", "Tasks of the process", None, tasks.metric_type())?)
+        tasks.encode(encoder.encode_descriptor(
+            "tasks",
+            "Number of running tasks",
+            None,
+            tasks.metric_type(),
+        )?)
     }
 }
 

@@ -27,7 +27,7 @@ const FORWARDED: [(&str, &str); 5] = [
 async fn connect(
     address: SocketAddr,
     ca: &PeerCa,
-    shown: Option<&PeerIdentity>,
+    client_identity: Option<&PeerIdentity>,
     alpn: &[&[u8]],
 ) -> std::io::Result<TlsStream<TcpStream>> {
     let mut roots = RootCertStore::empty();
@@ -36,7 +36,7 @@ async fn connect(
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_root_certificates(roots);
-    let mut config = match shown {
+    let mut config = match client_identity {
         None => config.with_no_client_auth(),
         Some(identity) => {
             let chain = vec![CertificateDer::from_pem_slice(identity.certificate_pem.as_bytes()).unwrap()];
@@ -51,10 +51,10 @@ async fn connect(
 }
 
 /// Sends a request with the `FORWARDED` headers over an established connection.
-async fn ask_forwarded(stream: TlsStream<TcpStream>) -> Result<(), Status> {
-    let mut only = Some(TokioIo::new(stream));
+async fn call_with_forwarded_headers(stream: TlsStream<TcpStream>) -> Result<(), Status> {
+    let mut connection = Some(TokioIo::new(stream));
     let connector = tower::service_fn(move |_: Uri| {
-        std::future::ready(only.take().ok_or_else(|| Status::unavailable("lost")))
+        std::future::ready(connection.take().ok_or_else(|| Status::unavailable("lost")))
     });
     let channel = Endpoint::from_static("http://shard.weir.internal").connect_with_connector(connector).await;
     let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -69,9 +69,10 @@ async fn ask_forwarded(stream: TlsStream<TcpStream>) -> Result<(), Status> {
 
 #[tokio::test]
 async fn ds_11_peers_need_a_role_certificate_from_the_peer_ca() {
-    let (ca, other) = (PeerCa::generate().unwrap(), PeerCa::generate().unwrap());
+    let ca = PeerCa::generate().unwrap();
+    let other = PeerCa::generate().unwrap();
     let node = Node::start(Some(tls(&ca, &ca.shard(0, 4).unwrap())));
-    let strangers = [
+    let invalid_clients = [
         ("no certificate", None),
         ("a proxy of another CA", Some(other.proxy().unwrap())),
         ("a shard node of another CA", Some(other.shard(0, 4).unwrap())),
@@ -83,23 +84,23 @@ async fn ds_11_peers_need_a_role_certificate_from_the_peer_ca() {
         ("two roles", Some(ca.sign(&["proxy.weir.internal", "0-of-4.shard.weir.internal"]).unwrap())),
         ("two shards", Some(ca.sign(&["0-of-4.shard.weir.internal", "1-of-4.shard.weir.internal"]).unwrap())),
     ];
-    for (who, shown) in &strangers {
-        let asked = within(Box::pin(async {
-            match connect(node.address, &ca, shown.as_ref(), &[b"h2"]).await {
-                Ok(stream) => ask_forwarded(stream).await,
+    for (case, client_identity) in &invalid_clients {
+        let call_result = with_timeout(Box::pin(async {
+            match connect(node.address, &ca, client_identity.as_ref(), &[b"h2"]).await {
+                Ok(stream) => call_with_forwarded_headers(stream).await,
                 Err(error) => Err(Status::unauthenticated(error.to_string())),
             }
         }));
-        assert!(asked.await.is_err(), "{who} got a response");
-        assert_eq!(node.double.seen(), [], "{who} was served");
+        assert!(call_result.await.is_err(), "{case} got a response");
+        assert_eq!(node.service.callers(), [], "{case} was served");
     }
 
     // With a valid certificate the request is served, and the forwarded headers do not change the caller.
     let shard = ca.shard(1, 4).unwrap();
-    let stream = within(connect(node.address, &ca, Some(&shard), &[b"h2"])).await.unwrap();
-    within(Box::pin(ask_forwarded(stream))).await.unwrap();
-    assert_eq!(node.double.seen(), [Some(Caller::Shard { index: 1, count: 4 })]);
-    assert!(!node.life().is_stopping());
+    let stream = with_timeout(connect(node.address, &ca, Some(&shard), &[b"h2"])).await.unwrap();
+    with_timeout(Box::pin(call_with_forwarded_headers(stream))).await.unwrap();
+    assert_eq!(node.service.callers(), [Some(Caller::Shard { index: 1, count: 4 })]);
+    assert!(!node.lifecycle().is_stopping());
 }
 
 #[tokio::test]
@@ -113,46 +114,46 @@ async fn service_sees_the_role_from_the_certificate() {
     ] {
         let tls = tls(&ca, &identity);
         assert_eq!(tls.role(), role);
-        let channel = within(dialer(tls).connect(&node.address())).await.unwrap();
-        within(ask(&channel)).await.unwrap();
-        assert_eq!(node.double.seen().last(), Some(&Some(role)));
+        let channel = with_timeout(dialer(tls).connect(&node.address())).await.unwrap();
+        with_timeout(call(&channel)).await.unwrap();
+        assert_eq!(node.service.callers().last(), Some(&Some(role)));
     }
 }
 
 #[tokio::test]
 async fn local_process_is_trusted_without_certificates() {
     let node = Node::start(None);
-    let channel = within(Dialer::new(None, Lifecycle::new()).connect(&node.address())).await.unwrap();
-    within(ask(&channel)).await.unwrap();
-    assert_eq!(node.double.seen(), [Some(Caller::Trusted)]);
+    let channel = with_timeout(Dialer::new(None, Lifecycle::new()).connect(&node.address())).await.unwrap();
+    with_timeout(call(&channel)).await.unwrap();
+    assert_eq!(node.service.callers(), [Some(Caller::Trusted)]);
 }
 
 #[tokio::test]
 async fn routes_only_the_feed_and_shard_services() {
     let node = Node::start(None);
-    let channel = within(Dialer::new(None, Lifecycle::new()).connect(&node.address())).await.unwrap();
-    within(ask(&channel)).await.unwrap();
-    let proof = within(FeedClient::new(channel.clone()).prove(Prove::default())).await.unwrap();
+    let channel = with_timeout(Dialer::new(None, Lifecycle::new()).connect(&node.address())).await.unwrap();
+    with_timeout(call(&channel)).await.unwrap();
+    let proof = with_timeout(FeedClient::new(channel.clone()).prove(Prove::default())).await.unwrap();
     assert_eq!(proof.into_inner().revision, 7);
     for path in
         ["/weir.v1.Other/Window", "/weir.v1.Shard/Other", "/weir.v1.Shar", "/", "//weir.v1.Shard/Window"]
     {
         let request = http::Request::post(path).body(tonic::body::Body::empty()).unwrap();
-        let answer = within(tower::ServiceExt::oneshot(channel.clone(), request)).await.unwrap();
-        assert_eq!(answer.headers()["grpc-status"], "12", "{path} is not implemented");
+        let response = with_timeout(tower::ServiceExt::oneshot(channel.clone(), request)).await.unwrap();
+        assert_eq!(response.headers()["grpc-status"], "12", "{path} is not implemented");
     }
-    assert_eq!(node.double.seen().len(), 1);
+    assert_eq!(node.service.callers().len(), 1);
 }
 
 #[tokio::test]
 async fn peer_without_h2_alpn_is_rejected() {
     let ca = PeerCa::generate().unwrap();
     let node = Node::start(Some(tls(&ca, &ca.shard(0, 1).unwrap())));
-    let shown = ca.proxy().unwrap();
+    let client_identity = ca.proxy().unwrap();
     for alpn in [&[] as &[&[u8]], &[b"http/1.1"]] {
-        let read = within(async {
+        let read = with_timeout(async {
             let mut read = Vec::new();
-            if let Ok(mut stream) = connect(node.address, &ca, Some(&shown), alpn).await {
+            if let Ok(mut stream) = connect(node.address, &ca, Some(&client_identity), alpn).await {
                 let _ = stream.read_to_end(&mut read).await;
             }
             read
@@ -167,9 +168,9 @@ async fn non_loopback_address_requires_certificates() {
     let tls = tls(&ca, &ca.shard(0, 1).unwrap());
     for address in ["0.0.0.0:0", "[::ffff:0.0.0.0]:0"] {
         let address: SocketAddr = address.parse().unwrap();
-        let refused = PeerPort::bind(address, None).err().unwrap();
-        assert!(matches!(refused, ListenError::PeersNotLoopback(_)), "{refused}");
-        assert!(refused.to_string().contains("without certificates"), "{refused}");
+        let error = PeerPort::bind(address, None).err().unwrap();
+        assert!(matches!(error, ListenError::PeersNotLoopback(_)), "{error}");
+        assert!(error.to_string().contains("without certificates"), "{error}");
     }
     let port = PeerPort::bind("0.0.0.0:0".parse().unwrap(), Some(tls)).unwrap();
     assert_ne!(port.local_address().port(), 0);

@@ -24,10 +24,10 @@ async fn closed_port_fails_with_connect_error() {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).unwrap();
     let address = socket.local_addr().unwrap().as_socket().unwrap().to_string();
-    let failed = within(plain().connect(&address)).await.unwrap_err();
+    let failed = with_timeout(plain().connect(&address)).await.unwrap_err();
     assert!(matches!(failed, DialError::Connect { .. }), "{failed:?}");
     assert!(failed.to_string().contains(&address), "{failed}");
-    let unknown = within(plain().connect("no port")).await.unwrap_err();
+    let unknown = with_timeout(plain().connect("no port")).await.unwrap_err();
     assert!(matches!(unknown, DialError::Connect { .. }), "{unknown:?}");
 }
 
@@ -37,8 +37,8 @@ async fn dial_times_out_if_the_node_accepts_and_hangs() {
     let address = listener.local_addr().unwrap().to_string();
     let ca = PeerCa::generate().unwrap();
     for dialer in [plain(), dialer(tls(&ca, &ca.proxy().unwrap()))] {
-        let late = dialer.connect(&address).await.unwrap_err();
-        assert!(matches!(late, DialError::Late { .. }), "{late:?}");
+        let error = dialer.connect(&address).await.unwrap_err();
+        assert!(matches!(error, DialError::Late { .. }), "{error:?}");
     }
 }
 
@@ -53,35 +53,37 @@ async fn each_dial_opens_a_new_connection() {
     };
     let dialer = plain();
     let (first, (_first_stream, first_peer)) =
-        within(async { tokio::join!(dialer.connect(&address), accept()) }).await;
+        with_timeout(async { tokio::join!(dialer.connect(&address), accept()) }).await;
     let (second, (_second_stream, second_peer)) =
-        within(async { tokio::join!(dialer.connect(&address), accept()) }).await;
+        with_timeout(async { tokio::join!(dialer.connect(&address), accept()) }).await;
     let _channels = (first.unwrap(), second.unwrap());
     assert_ne!(first_peer, second_peer);
 }
 
 #[tokio::test]
 async fn server_needs_a_shard_certificate_from_the_peer_ca() {
-    let (ca, other) = (PeerCa::generate().unwrap(), PeerCa::generate().unwrap());
+    let ca = PeerCa::generate().unwrap();
+    let other = PeerCa::generate().unwrap();
     let dialer = dialer(tls(&ca, &ca.proxy().unwrap()));
     let impostors = [
         ("a proxy", Node::start(Some(tls(&ca, &ca.proxy().unwrap())))),
         ("of another CA", Node::start(Some(tls(&other, &other.shard(0, 1).unwrap())))),
         ("without certificates", Node::start(None)),
     ];
-    for (who, node) in &impostors {
-        let failed = within(dialer.connect(&node.address())).await.unwrap_err();
-        assert!(matches!(failed, DialError::Handshake { .. }), "{who}: {failed:?}");
-        assert_eq!(node.double.seen(), [], "{who}");
+    for (case, node) in &impostors {
+        let failed = with_timeout(dialer.connect(&node.address())).await.unwrap_err();
+        assert!(matches!(failed, DialError::Handshake { .. }), "{case}: {failed:?}");
+        assert_eq!(node.service.callers(), [], "{case}");
     }
 }
 
 #[tokio::test]
 async fn rejected_certificate_is_distinguished_from_an_unreachable_node() {
-    let (ca, other) = (PeerCa::generate().unwrap(), PeerCa::generate().unwrap());
+    let ca = PeerCa::generate().unwrap();
+    let other = PeerCa::generate().unwrap();
     let node = Node::start(Some(tls(&ca, &ca.shard(0, 1).unwrap())));
     let failed =
-        within(dialer(tls(&ca, &other.proxy().unwrap())).connect(&node.address())).await.unwrap_err();
+        with_timeout(dialer(tls(&ca, &other.proxy().unwrap())).connect(&node.address())).await.unwrap_err();
     assert!(matches!(failed, DialError::Refused { .. }), "{failed:?}");
 }
 
@@ -90,18 +92,18 @@ async fn lost_connection_fails_all_calls_without_reconnecting() {
     let dialer = plain();
     let node = Node::start(None);
     let lost = CancellationToken::new();
-    let channel = within(dialer.connect_noticing(&node.address(), lost.clone())).await.unwrap();
+    let channel = with_timeout(dialer.connect_and_notify(&node.address(), lost.clone())).await.unwrap();
     let mut list =
-        within(ShardClient::new(channel.clone()).list(List::default())).await.unwrap().into_inner();
+        with_timeout(ShardClient::new(channel.clone()).list(List::default())).await.unwrap().into_inner();
     assert!(!lost.is_cancelled());
 
     // With no grace period, the connections are aborted.
-    node.life().stop(StopCause::Asked);
-    let stopped = node.life().stopped(Duration::ZERO).await;
+    node.lifecycle().stop(StopCause::Asked);
+    let stopped = node.lifecycle().stopped(Duration::ZERO).await;
     assert!(stopped.left.contains(&"peer connection".into()), "{stopped:?}");
-    assert!(within(list.message()).await.is_err(), "the in-flight call fails");
-    within(lost.cancelled()).await;
-    let again = within(async {
+    assert!(with_timeout(list.message()).await.is_err(), "the in-flight call fails");
+    with_timeout(lost.cancelled()).await;
+    let again = with_timeout(async {
         // The address becomes free once the aborted tasks are dropped.
         loop {
             match PeerPort::bind(node.address, None) {
@@ -113,12 +115,12 @@ async fn lost_connection_fails_all_calls_without_reconnecting() {
     again.await;
     let node = Node::start_at(node.address, None);
     for _ in 0..3 {
-        assert!(within(ask(&channel)).await.is_err(), "later calls fail too");
+        assert!(with_timeout(call(&channel)).await.is_err(), "later calls fail too");
     }
-    assert_eq!(within(ask(&channel)).await.unwrap_err().code(), tonic::Code::Unavailable);
-    assert_eq!(node.double.seen(), [], "the channel does not reconnect");
-    let redialed = within(dialer.connect(&node.address())).await.unwrap();
-    within(ask(&redialed)).await.unwrap();
+    assert_eq!(with_timeout(call(&channel)).await.unwrap_err().code(), tonic::Code::Unavailable);
+    assert_eq!(node.service.callers(), [], "the channel does not reconnect");
+    let redialed = with_timeout(dialer.connect(&node.address())).await.unwrap();
+    with_timeout(call(&redialed)).await.unwrap();
 }
 
 #[tokio::test]
@@ -126,12 +128,12 @@ async fn shutdown_lets_open_streams_finish() {
     let ca = PeerCa::generate().unwrap();
     let node = Node::start(Some(tls(&ca, &ca.shard(0, 1).unwrap())));
     let dialer = dialer(tls(&ca, &ca.proxy().unwrap()));
-    let channel = within(dialer.connect(&node.address())).await.unwrap();
+    let channel = with_timeout(dialer.connect(&node.address())).await.unwrap();
     let mut feed = FeedClient::new(channel.clone());
-    let mut stream = within(feed.subscribe(Subscribe::default())).await.unwrap().into_inner();
-    node.life().stop(StopCause::Asked);
+    let mut stream = with_timeout(feed.subscribe(Subscribe::default())).await.unwrap().into_inner();
+    node.lifecycle().stop(StopCause::Asked);
     let (stopped, ended) =
-        within(async { tokio::join!(node.life().stopped(DEADLINE), stream.message()) }).await;
+        with_timeout(async { tokio::join!(node.lifecycle().stopped(TIMEOUT), stream.message()) }).await;
     assert!(ended.unwrap().is_none(), "the stream ends cleanly");
     assert_eq!(stopped.left, [] as [&str; 0]);
 }
@@ -139,13 +141,13 @@ async fn shutdown_lets_open_streams_finish() {
 #[tokio::test]
 async fn connection_task_exits_when_the_channel_is_dropped() {
     let node = Node::start(None);
-    let life = Lifecycle::new();
-    let channel = within(Dialer::new(None, life.clone()).connect(&node.address())).await.unwrap();
-    within(ask(&channel)).await.unwrap();
-    assert!(!life.is_empty());
+    let lifecycle = Lifecycle::new();
+    let channel = with_timeout(Dialer::new(None, lifecycle.clone()).connect(&node.address())).await.unwrap();
+    with_timeout(call(&channel)).await.unwrap();
+    assert!(!lifecycle.is_empty());
     drop(channel);
-    until("the dialer's tasks exit", || life.is_empty()).await;
-    until("the node's connection task exits", || node.life().len() == 1).await;
+    wait_until("the dialer's tasks exit", || lifecycle.is_empty()).await;
+    wait_until("the node's connection task exits", || node.lifecycle().len() == 1).await;
 }
 
 /// This happens when clients disconnect while chunks of their lists are in flight.
@@ -160,18 +162,19 @@ async fn ov08_frames_for_closed_streams_do_not_close_the_connection() {
         }
     };
     tokio::select! {
-        () = within(calls) => {}
-        ended = answer_twice(&listener) => panic!("{ended:?}"),
+        () = with_timeout(calls) => {}
+        ended = respond_twice(&listener) => panic!("{ended:?}"),
     }
 }
 
 /// Responds to each request with 200, and again two requests later.
-async fn answer_twice(listener: &TcpListener) -> std::io::Result<()> {
+async fn respond_twice(listener: &TcpListener) -> std::io::Result<()> {
     const HEADERS: u8 = 1;
     let ok = |stream: u32| [&[0, 0, 1, HEADERS, 5][..], &stream.to_be_bytes(), &[0x88]].concat();
     let (mut socket, _) = listener.accept().await?;
     socket.write_all(&SETTINGS).await?;
-    let (mut preface, mut head) = ([0; 24], [0; 9]);
+    let mut preface = [0; 24];
+    let mut head = [0; 9];
     socket.read_exact(&mut preface).await?;
     loop {
         socket.read_exact(&mut head).await?;

@@ -14,18 +14,18 @@ use weir_proto::{limits::MAX_MESSAGE_BYTES, wire::Mirror};
 use super::*;
 use crate::peer::{
     DialError,
-    server::{OPENING_CONNECTIONS, OPENING_LIMIT},
+    server::{HANDSHAKE_TIMEOUT, MAX_PENDING_HANDSHAKES},
 };
 
 fn node_with_tls(ca: &PeerCa) -> Node {
     Node::start(Some(tls(ca, &ca.shard(0, 1).unwrap())))
 }
 
-/// Sends `noise` and reads until the node closes the connection.
-async fn say(node: &Node, noise: &[u8]) {
+/// Sends `garbage` and reads until the node closes the connection.
+async fn send_garbage(node: &Node, garbage: &[u8]) {
     let mut stream = TcpStream::connect(node.address).await.unwrap();
     // The node may close before it has read everything.
-    let _ = stream.write_all(noise).await;
+    let _ = stream.write_all(garbage).await;
     let _ = SockRef::from(&stream).shutdown(Shutdown::Write);
     let _ = stream.read_to_end(&mut Vec::new()).await;
 }
@@ -37,7 +37,7 @@ async fn garbage_closes_only_its_own_connection() {
     let ca = PeerCa::generate().unwrap();
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
     let after_preface = |bytes: &[u8]| [preface.as_slice(), bytes].concat();
-    let mut noises = vec![
+    let mut inputs = vec![
         b"GET / HTTP/1.1\r\nHost: node\r\n\r\n".to_vec(),
         preface.to_vec(),
         after_preface(&[0xff; 64]),
@@ -50,19 +50,19 @@ async fn garbage_closes_only_its_own_connection() {
         vec![0; 70_000],
     ];
     for _ in 0..32 {
-        let mut noise = vec![0; random.random_range(1..4_000)];
-        random.fill(noise.as_mut_slice());
-        noises.push(noise.clone());
-        noises.push(after_preface(&noise));
+        let mut garbage = vec![0; random.random_range(1..4_000)];
+        random.fill(garbage.as_mut_slice());
+        inputs.push(garbage.clone());
+        inputs.push(after_preface(&garbage));
     }
     for node in [Node::start(None), node_with_tls(&ca)] {
-        for (number, noise) in noises.iter().enumerate() {
-            let said = tokio::time::timeout(DEADLINE, say(&node, noise)).await;
-            assert!(said.is_ok(), "input {number} of seed {seed} kept its connection open");
+        for (number, garbage) in inputs.iter().enumerate() {
+            let result = tokio::time::timeout(TIMEOUT, send_garbage(&node, garbage)).await;
+            assert!(result.is_ok(), "input {number} of seed {seed} kept its connection open");
         }
-        until("the connections are closed", || node.life().len() == 1).await;
-        assert!(!node.life().is_stopping(), "seed {seed}");
-        assert_eq!(node.double.seen(), []);
+        wait_until("the connections are closed", || node.lifecycle().len() == 1).await;
+        assert!(!node.lifecycle().is_stopping(), "seed {seed}");
+        assert_eq!(node.service.callers(), []);
     }
 }
 
@@ -70,13 +70,13 @@ async fn garbage_closes_only_its_own_connection() {
 async fn silent_connection_times_out() {
     let ca = PeerCa::generate().unwrap();
     // Send only the start of the HTTP/2 preface or of the TLS handshake.
-    for (node, word) in [(Node::start(None), b"PRI * ".as_slice()), (node_with_tls(&ca), &[0x16, 3, 1])] {
+    for (node, prefix) in [(Node::start(None), b"PRI * ".as_slice()), (node_with_tls(&ca), &[0x16, 3, 1])] {
         let start = Instant::now();
         let mut stream = TcpStream::connect(node.address).await.unwrap();
-        stream.write_all(word).await.unwrap();
+        stream.write_all(prefix).await.unwrap();
         stream.read_to_end(&mut Vec::new()).await.unwrap();
-        assert!(start.elapsed() >= OPENING_LIMIT, "closed after {:?}", start.elapsed());
-        until("the connection is closed", || node.life().len() == 1).await;
+        assert!(start.elapsed() >= HANDSHAKE_TIMEOUT, "closed after {:?}", start.elapsed());
+        wait_until("the connection is closed", || node.lifecycle().len() == 1).await;
     }
 }
 
@@ -85,9 +85,9 @@ async fn silent_connection_does_not_block_shutdown() {
     let ca = PeerCa::generate().unwrap();
     for node in [Node::start(None), node_with_tls(&ca)] {
         let _silent = TcpStream::connect(node.address).await.unwrap();
-        until("the connection is accepted", || node.life().len() == 2).await;
-        node.life().stop(crate::StopCause::Asked);
-        assert_eq!(node.life().stopped(OPENING_LIMIT / 2).await.left, [] as [&str; 0]);
+        wait_until("the connection is accepted", || node.lifecycle().len() == 2).await;
+        node.lifecycle().stop(crate::StopCause::Asked);
+        assert_eq!(node.lifecycle().stopped(HANDSHAKE_TIMEOUT / 2).await.left, [] as [&str; 0]);
     }
 }
 
@@ -96,32 +96,32 @@ async fn pending_handshakes_are_limited() {
     let ca = PeerCa::generate().unwrap();
     let node = node_with_tls(&ca);
     let mut silent = Vec::new();
-    for _ in 0..OPENING_CONNECTIONS {
+    for _ in 0..MAX_PENDING_HANDSHAKES {
         silent.push(TcpStream::connect(node.address).await.unwrap());
     }
-    until("all connections are accepted", || node.life().len() > OPENING_CONNECTIONS).await;
+    wait_until("all connections are accepted", || node.lifecycle().len() > MAX_PENDING_HANDSHAKES).await;
     let dialer = dialer(tls(&ca, &ca.proxy().unwrap()));
-    let waits = dialer.connect(&node.address()).await;
-    assert!(matches!(waits, Err(DialError::Late { .. })), "{:?}", waits.err());
+    let result = dialer.connect(&node.address()).await;
+    assert!(matches!(result, Err(DialError::Late { .. })), "{:?}", result.err());
     // Retry until the silent connections time out.
     let start = Instant::now();
     while let Err(error) = dialer.connect(&node.address()).await {
-        assert!(start.elapsed() < 3 * OPENING_LIMIT, "{error}");
+        assert!(start.elapsed() < 3 * HANDSHAKE_TIMEOUT, "{error}");
     }
 }
 
 #[tokio::test]
 async fn message_size_is_limited() {
     let node = Node::start(None);
-    let channel = within(Dialer::new(None, Lifecycle::new()).connect(&node.address())).await.unwrap();
-    let asked = async |bytes: usize| {
+    let channel = with_timeout(Dialer::new(None, Lifecycle::new()).connect(&node.address())).await.unwrap();
+    let call_with_size = async |bytes: usize| {
         let mirror = Mirror { group: "g".repeat(bytes), ..Mirror::default() };
         let request = WindowRequest { mirrors: vec![mirror], ..WindowRequest::default() };
-        within(ShardClient::new(channel.clone()).window(request)).await
+        with_timeout(ShardClient::new(channel.clone()).window(request)).await
     };
-    asked(MAX_MESSAGE_BYTES - 64).await.unwrap();
-    let refused = asked(MAX_MESSAGE_BYTES).await.unwrap_err();
-    assert_eq!(refused.code(), tonic::Code::OutOfRange, "{refused}");
-    assert_eq!(node.double.seen().len(), 1);
-    within(ask(&channel)).await.unwrap();
+    call_with_size(MAX_MESSAGE_BYTES - 64).await.unwrap();
+    let error = call_with_size(MAX_MESSAGE_BYTES).await.unwrap_err();
+    assert_eq!(error.code(), tonic::Code::OutOfRange, "{error}");
+    assert_eq!(node.service.callers().len(), 1);
+    with_timeout(call(&channel)).await.unwrap();
 }
