@@ -3,7 +3,10 @@
 #![expect(missing_docs, reason = "the items are documented under their current names")]
 
 mod feed;
+mod follower;
 mod host;
+mod peers;
+mod shard;
 
 pub mod feeds {
     pub use crate::feed_registry::*;

@@ -20,11 +20,11 @@ use weir_proto::session::Unmirrored;
 
 pub use metrics::FollowMetrics;
 pub use stream::FollowError;
-pub use task::Follower;
+pub use task::{FeedFollower, FollowerParts};
 
 /// The timeouts of a subscription.
 #[derive(Clone, Copy, Debug)]
-pub struct FollowLimits {
+pub struct FollowTimeouts {
     /// How long an empty node waits for its preferred feed before trying the next. This covers the spread
     /// between nodes that all restart empty, so that they share one upstream list.
     pub first_choice: Duration,
@@ -40,7 +40,7 @@ pub struct FollowLimits {
 
 /// The state that a subscription publishes.
 #[derive(Debug, Default)]
-pub struct Told {
+pub struct FollowerState {
     /// The mirror's spec, or the reason why it was refused.
     pub spec: watch::Sender<Option<Result<Arc<MirrorSpec>, Unmirrored>>>,
     /// Details of upstream's responses that weir reproduces.
@@ -49,7 +49,7 @@ pub struct Told {
     pub has_content: watch::Sender<bool>,
 }
 
-impl Default for FollowLimits {
+impl Default for FollowTimeouts {
     fn default() -> Self {
         Self {
             first_choice: Duration::from_secs(10),
@@ -60,3 +60,6 @@ impl Default for FollowLimits {
         }
     }
 }
+
+#[doc(hidden)]
+pub use self::{FeedFollower as Follower, FollowTimeouts as FollowLimits, FollowerState as Told};

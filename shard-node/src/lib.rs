@@ -1,16 +1,17 @@
-//! A shard node: feed → store → node.
+//! A shard node: feed → store → shard.
 //!
-//! The feed lists and watches one mirror's resource upstream. A store holds one shard's objects and their
-//! recent changes. A node matches each change against the registered interests. Ring, store and node are
-//! synchronous: they take messages and a time and return messages, and tasks only carry those messages.
+//! * [`feed`] lists and watches one mirror's resource upstream, and [`liveness`] decides when it is stale.
+//! * [`store`] holds one shard's objects and their recent changes.
+//! * [`shard`] matches each change against the registered interests.
+//! * [`follower`] subscribes a shard to a local or remote feed.
+//! * [`memory`] enforces the memory limit.
 //!
-//! A separate process (`weir shard`) adds these modules:
+//! Ring, store and shard are synchronous: they take messages and a time and return messages, and tasks only
+//! carry those messages. A separate process (`weir shard`) adds these modules:
 //!
-//! * `host` manages the mirrors, and `feeds` the feeds that run in the process.
-//! * `nodes` tracks the other processes, whereas `node` is one mirror's shard in this one.
-//! * `remote` follows a local or remote feed, and `warm` copies a replica.
-//! * `rpc` serves proxies and other nodes.
-//! * `memory` enforces the memory limit, and `liveness` decides when a mirror is stale.
+//! * [`host`] starts and stops the mirrors of the process, and [`feed_registry`] its feeds.
+//! * [`peers`] tracks the other shard nodes, and [`warm`] copies a replica from one of them.
+//! * [`rpc`] serves proxies and other nodes.
 
 mod compat;
 pub mod feed;

@@ -40,7 +40,7 @@ const WINDOWS_LIMIT: Duration = Duration::from_secs(2);
 
 /// The reason why a window request failed.
 #[derive(Debug, thiserror::Error)]
-pub enum AskError {
+pub enum WindowRequestError {
     /// The connection could not be established.
     #[error(transparent)]
     Dial(#[from] DialError),
@@ -57,7 +57,7 @@ pub enum AskError {
 
 /// The other shard nodes.
 #[derive(Debug)]
-pub struct Nodes {
+pub struct PeerNodes {
     own: NodeAddress,
     members: Members,
     dialer: Dialer,
@@ -66,9 +66,9 @@ pub struct Nodes {
     reports: Mutex<HashMap<NodeAddress, NodeReports>>,
 }
 
-// === impl Nodes ===
+// === impl PeerNodes ===
 
-impl Nodes {
+impl PeerNodes {
     /// Creates the view of the node whose address is `own`.
     pub fn new(own: NodeAddress, members: Members, dialer: Dialer) -> Self {
         Self {
@@ -82,7 +82,7 @@ impl Nodes {
     }
 
     /// The address of this node.
-    pub fn own(&self) -> &NodeAddress {
+    pub fn own_address(&self) -> &NodeAddress {
         &self.own
     }
 
@@ -98,7 +98,7 @@ impl Nodes {
 
     /// All nodes in order of preference as the feed of a mirror. If this node is not a member it comes last,
     /// because no other node would choose it.
-    pub fn order(&self, mirror: &MirrorId) -> Vec<NodeAddress> {
+    pub fn feed_order(&self, mirror: &MirrorId) -> Vec<NodeAddress> {
         let named = self.named();
         let order = rendezvous::order(named.iter().map(NodeAddress::as_str), mirror);
         let find = |text: &str| named.iter().find(|address| address.as_str() == text).cloned();
@@ -110,7 +110,7 @@ impl Nodes {
     }
 
     /// Waits until the members' names have been resolved. Before that, a node would assume that it is alone.
-    pub async fn known(&self) {
+    pub async fn wait_for_members(&self) {
         // An error means that the resolver has stopped, so no member will ever be known.
         let _ = self.members.addresses().wait_for(|addresses| !addresses.is_empty()).await;
     }
@@ -131,13 +131,17 @@ impl Nodes {
     }
 
     /// The newest history of a mirror on the other nodes and their highest frontier in it, as last reported.
-    pub fn newest(&self, mirror: &MirrorId) -> Option<(History, ResourceVersion)> {
+    pub fn newest_position(&self, mirror: &MirrorId) -> Option<(History, ResourceVersion)> {
         self.pulse.lock().newest(mirror)
     }
 
     /// Requests a node's windows for the given mirrors, or for all of its mirrors if `mirrors` is empty.
-    pub async fn windows(&self, address: &NodeAddress, mirrors: &[MirrorId]) -> Result<Windows, AskError> {
-        timeout(WINDOWS_LIMIT, self.ask(address, mirrors)).await.unwrap_or(Err(AskError::Late))
+    pub async fn windows(
+        &self,
+        address: &NodeAddress,
+        mirrors: &[MirrorId],
+    ) -> Result<Windows, WindowRequestError> {
+        timeout(WINDOWS_LIMIT, self.ask(address, mirrors)).await.unwrap_or(Err(WindowRequestError::Late))
     }
 
     /// Requests the windows of all other nodes concurrently, omitting nodes that fail or time out.
@@ -151,7 +155,7 @@ impl Nodes {
     }
 
     /// A client for snapshots, logs and windows, on the shared connection to a node.
-    pub async fn shard(&self, address: &NodeAddress) -> Result<ShardClient<Channel>, DialError> {
+    pub async fn shard_client(&self, address: &NodeAddress) -> Result<ShardClient<Channel>, DialError> {
         let known = self.asked.lock().get(address).cloned();
         let channel = match known {
             Some(channel) => channel,
@@ -213,7 +217,7 @@ impl Nodes {
         }
     }
 
-    fn heard(&self, address: &NodeAddress, answer: Result<Windows, AskError>) {
+    fn heard(&self, address: &NodeAddress, answer: Result<Windows, WindowRequestError>) {
         match answer {
             Ok(windows) => self.pulse.lock().on_answer(address, windows.mirrors),
             Err(error) => {
@@ -224,13 +228,13 @@ impl Nodes {
         }
     }
 
-    async fn ask(&self, address: &NodeAddress, mirrors: &[MirrorId]) -> Result<Windows, AskError> {
+    async fn ask(&self, address: &NodeAddress, mirrors: &[MirrorId]) -> Result<Windows, WindowRequestError> {
         let request = wire::WindowRequest::from(&WindowRequest(mirrors.to_vec()));
-        let answer = self.shard(address).await?.window(request).await;
+        let answer = self.shard_client(address).await?.window(request).await;
         let answer = answer.map_err(|status| {
             // The channel does not reconnect, so drop it and let the next request dial.
             self.asked.lock().remove(address);
-            AskError::Refused(Box::new(status))
+            WindowRequestError::Refused(Box::new(status))
         })?;
         Ok(answer.into_inner().try_into()?)
     }
@@ -241,6 +245,9 @@ impl Nodes {
 }
 
 /// A client for feed subscriptions on the given connection.
-pub fn feed(channel: Channel) -> FeedClient<Channel> {
+pub fn feed_client(channel: Channel) -> FeedClient<Channel> {
     FeedClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES)
 }
+
+#[doc(hidden)]
+pub use self::{PeerNodes as Nodes, WindowRequestError as AskError, feed_client as feed};

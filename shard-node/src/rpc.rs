@@ -37,12 +37,12 @@ use weir_proto::{Encoded, extensions, wire};
 
 use self::access::Method;
 use self::bulk::Bulk;
-use self::metrics::Metrics;
-use self::mirrors::Mirrors;
+use self::metrics::ShardServiceMetrics;
+use self::mirrors::ServedMirrors;
 use self::sender::Answers;
 use crate::host::Hosted;
 use crate::shard::SessionId;
-use crate::shard::cell::Outline;
+use crate::shard::cell::StoreStatus;
 
 /// Serves the mirrors of this process. Clones share the same state.
 #[derive(Clone, Debug)]
@@ -50,9 +50,9 @@ pub struct ShardService(Arc<Serving>);
 
 #[derive(Debug)]
 struct Serving {
-    mirrors: Mirrors,
+    mirrors: ServedMirrors,
     lifecycle: Lifecycle,
-    metrics: Metrics,
+    metrics: ShardServiceMetrics,
     bulk: Bulk,
     /// The last session id assigned. 0 is reserved for the in-process proxy.
     sessions: AtomicU64,
@@ -62,7 +62,7 @@ struct Serving {
 
 impl ShardService {
     /// Creates the service. Sessions and response streams run as tasks of `lifecycle` and end at shutdown.
-    pub fn new(mirrors: Mirrors, lifecycle: Lifecycle, metrics: Metrics) -> Self {
+    pub fn new(mirrors: ServedMirrors, lifecycle: Lifecycle, metrics: ShardServiceMetrics) -> Self {
         let (bulk, sessions) = (Bulk::default(), AtomicU64::new(0));
         Self(Arc::new(Serving { mirrors, lifecycle, metrics, bulk, sessions }))
     }
@@ -194,7 +194,7 @@ impl Serving {
 }
 
 fn window(hosted: &Hosted) -> MirrorWindow {
-    let Outline { history, source, window, writer } = hosted.cell.outline();
+    let StoreStatus { history, source, window, writer } = hosted.cell.status();
     MirrorWindow {
         mirror: hosted.id().clone(),
         source: source.unwrap_or(SourceId(0)),

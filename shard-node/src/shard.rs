@@ -21,7 +21,7 @@ use weir_core::statement::{Gap, SourceId, Statement};
 use weir_core::window::Window;
 use weir_core::{History, ObjectKey, ResourceVersion, SlotSet, WindowBounds};
 
-use crate::store::{Applied, Listed, Now, Store};
+use crate::store::{AppliedChange, EvictedEvents, ListOutcome, Store, StoreTime};
 use registry::Registry;
 use sessions::{Batch, Sessions};
 
@@ -31,7 +31,7 @@ pub struct SessionId(pub u64);
 
 /// A summary of one session's registrations, for validating a request about one id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Registered {
+pub struct RegistrationSummary {
     /// The number of registrations plus the number of names in them.
     pub count: usize,
     /// Whether the id is registered.
@@ -45,15 +45,15 @@ pub type Outgoing = (SessionId, FromNode);
 
 /// One mirror's shard: store, registered interests, sessions.
 #[derive(Debug)]
-pub struct Node {
+pub struct MirrorShard {
     store: Store,
     registry: Registry,
     sessions: Sessions,
 }
 
-// === impl Node ===
+// === impl MirrorShard ===
 
-impl Node {
+impl MirrorShard {
     /// Creates an empty node.
     pub fn new(slots: SlotSet, bounds: WindowBounds) -> Self {
         Self {
@@ -79,9 +79,9 @@ impl Node {
     }
 
     /// Summarizes a session's registrations and looks up `id` among them.
-    pub fn registered(&self, session: SessionId, id: OpenId) -> Registered {
+    pub fn registered(&self, session: SessionId, id: OpenId) -> RegistrationSummary {
         let next_edit = self.registry.next_edit(session, id);
-        Registered { next_edit, ..self.sessions.registered(session, id) }
+        RegistrationSummary { next_edit, ..self.sessions.registered(session, id) }
     }
 
     /// Opens a session, and returns its first messages: the current history and frontier.
@@ -100,19 +100,19 @@ impl Node {
 
     /// Applies a message from the feed. On a gap nothing changes, and the caller resubscribes from the gap's
     /// position.
-    pub fn on_feed(&mut self, message: FeedMessage, now: Now) -> Result<Vec<Outgoing>, Gap> {
+    pub fn on_feed(&mut self, message: FeedMessage, now: StoreTime) -> Result<Vec<Outgoing>, Gap> {
         match message {
             FeedMessage::Statement(statement) => self.on_statement(statement, now),
             FeedMessage::List(chunk) => Ok(self.on_list(chunk)),
             FeedMessage::Restored(history) => Ok(self.on_restored(history)),
-            // Comparing digests is slow, so `NodeCell::on_written` does it in chunks.
+            // Comparing digests is slow, so `ShardCell::on_written` does it in chunks.
             FeedMessage::Written(_) => Ok(Vec::new()),
         }
     }
 
     /// Records which apiserver release serialized the stored objects.
-    pub fn written_by(&mut self, writer: Writer) {
-        self.store.written_by(writer);
+    pub fn set_writer(&mut self, writer: Writer) {
+        self.store.set_writer(writer);
     }
 
     /// Handles a message from a session.
@@ -140,13 +140,13 @@ impl Node {
     }
 
     /// Drops the events that have aged out of the window.
-    pub fn trim(&mut self, now: Now) {
+    pub fn trim(&mut self, now: StoreTime) {
         self.store.trim(now);
     }
 
-    /// Drops the oldest events of at least the given age; see [`Store::cut`].
-    pub fn cut(&mut self, older: (Duration, Now), max_events: usize) -> (usize, usize) {
-        self.store.cut(older, max_events)
+    /// Drops the oldest events that are at least `min_age` old; see [`Store::cut`].
+    pub fn evict_events(&mut self, min_age: Duration, now: StoreTime, max_events: usize) -> EvictedEvents {
+        self.store.evict_events(min_age, now, max_events)
     }
 
     fn open(&mut self, session: SessionId, open: Open, names: Option<Vec<ObjectKey>>) -> Vec<Outgoing> {
@@ -167,7 +167,7 @@ impl Node {
         vec![(session, FromNode::Live { id, at })]
     }
 
-    fn on_statement(&mut self, statement: Statement<Change>, now: Now) -> Result<Vec<Outgoing>, Gap> {
+    fn on_statement(&mut self, statement: Statement<Change>, now: StoreTime) -> Result<Vec<Outgoing>, Gap> {
         let before = self.frontier();
         let applied = self.store.apply(statement, now)?;
         let after = self.frontier();
@@ -182,8 +182,8 @@ impl Node {
     }
 
     /// Adds a change to the batch for every registration that it matches.
-    fn say(&mut self, applied: &Applied, batch: &mut Batch) {
-        let Applied { previous, change } = applied;
+    fn say(&mut self, applied: &AppliedChange, batch: &mut Batch) {
+        let AppliedChange { previous, change } = applied;
         let seen = self.registry.seen_by(previous.as_ref(), change);
         let mut gone = None;
         for hit in seen {
@@ -202,8 +202,8 @@ impl Node {
 
     fn on_list(&mut self, chunk: ListChunk) -> Vec<Outgoing> {
         match self.store.list(chunk) {
-            Listed::Staged | Listed::Ignored => Vec::new(),
-            Listed::Installed(at) => {
+            ListOutcome::Staged | ListOutcome::Ignored => Vec::new(),
+            ListOutcome::Installed(at) => {
                 self.registry.clear();
                 self.sessions.end_all(self.source(), at)
             }
@@ -246,3 +246,6 @@ struct Hit {
     id: OpenId,
     kind: EventKind,
 }
+
+#[doc(hidden)]
+pub use self::{MirrorShard as Node, RegistrationSummary as Registered};

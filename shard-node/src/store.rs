@@ -36,7 +36,7 @@ pub(crate) use log::gone;
 pub(crate) const TREE_BYTES: usize = 530;
 
 /// A time since an arbitrary fixed epoch. The store never reads a clock.
-pub type Now = Duration;
+pub type StoreTime = Duration;
 
 /// The objects and the log of one shard of one mirror.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ struct Held {
 
 /// An applied change with the previous version, for matching against interests.
 #[derive(Clone, Debug)]
-pub struct Applied {
+pub struct AppliedChange {
     /// The previous version, which has the same uid.
     pub previous: Option<Arc<Object>>,
     /// The change.
@@ -78,7 +78,7 @@ pub struct Applied {
 
 /// The size of a store's content. Bytes are accounted as in [`Object::size`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Holdings {
+pub struct StoreStats {
     /// Objects that exist now.
     pub live_objects: usize,
     /// Their bytes.
@@ -91,9 +91,18 @@ pub struct Holdings {
     pub index_bytes: usize,
 }
 
+/// The result of [`Store::evict_events`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct EvictedEvents {
+    /// The number of events dropped.
+    pub events: usize,
+    /// The bytes freed.
+    pub bytes: usize,
+}
+
 /// The result of applying a list chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Listed {
+pub enum ListOutcome {
     /// The chunk was staged; more are expected.
     Staged,
     /// The list has replaced the store's content; floor and frontier are its revision.
@@ -139,8 +148,8 @@ impl Store {
     }
 
     /// The store's object, event and byte counts.
-    pub fn holdings(&self) -> Holdings {
-        self.held.as_ref().map(Held::holdings).unwrap_or_default()
+    pub fn stats(&self) -> StoreStats {
+        self.held.as_ref().map(Held::stats).unwrap_or_default()
     }
 
     /// The accounted bytes of the lists that are staged but not yet installed.
@@ -150,14 +159,14 @@ impl Store {
 
     /// Applies a statement. Returns the changes that were new, or the gap between the frontier and the
     /// statement.
-    pub fn apply(&mut self, statement: Statement<Change>, now: Now) -> Result<Vec<Applied>, Gap> {
+    pub fn apply(&mut self, statement: Statement<Change>, now: StoreTime) -> Result<Vec<AppliedChange>, Gap> {
         let Some(held) = &mut self.held else {
             return Err(Gap { position: ResourceVersion::ZERO, after: statement.after() });
         };
         let source = statement.source();
         let fresh = held.progress.take(statement)?;
         held.source = source;
-        let applied: Vec<Applied> = fresh.map(|change| held.put(change, now)).collect();
+        let applied: Vec<AppliedChange> = fresh.map(|change| held.put(change, now)).collect();
         self.highest = self.highest.max(held.progress.position());
         self.staging.drop_up_to(held.progress.position());
         held.trim(&self.bounds, now);
@@ -166,21 +175,21 @@ impl Store {
 
     /// Stages a list chunk. With the last chunk the list is installed atomically, if the store is empty or
     /// the list is newer, and the log restarts at its revision.
-    pub fn list(&mut self, chunk: ListChunk) -> Listed {
+    pub fn list(&mut self, chunk: ListChunk) -> ListOutcome {
         let at = chunk.at;
         if self.held.as_ref().is_some_and(|held| at <= held.progress.position()) {
-            return Listed::Ignored;
+            return ListOutcome::Ignored;
         }
         let objects = match self.staging.add(chunk) {
-            Added::Part => return Listed::Staged,
-            Added::OutOfTurn => return Listed::Ignored,
+            Added::Part => return ListOutcome::Staged,
+            Added::OutOfTurn => return ListOutcome::Ignored,
             Added::Whole(objects) => objects,
         };
         self.staging.drop_up_to(at);
         self.held = Some(Held::from_list(at, objects));
         self.writer = Writer::Unknown;
         self.highest = self.highest.max(at);
-        Listed::Installed(at)
+        ListOutcome::Installed(at)
     }
 
     /// The upstream history that the content belongs to.
@@ -194,7 +203,7 @@ impl Store {
     }
 
     /// Records which apiserver release serialized the stored objects.
-    pub fn written_by(&mut self, writer: Writer) {
+    pub fn set_writer(&mut self, writer: Writer) {
         self.writer = writer;
     }
 
@@ -207,24 +216,25 @@ impl Store {
     }
 
     /// Drops the events that have aged out of the window, for periods in which no event does so.
-    pub fn trim(&mut self, now: Now) {
+    pub fn trim(&mut self, now: StoreTime) {
         if let Some(held) = &mut self.held {
             held.trim(&self.bounds, now);
         }
     }
 
-    /// Drops up to `max_events` of the oldest events that are at least `age` old, regardless of the window's
-    /// bounds. Returns the events and bytes dropped.
-    pub fn cut(&mut self, (age, now): (Duration, Now), max_events: usize) -> (usize, usize) {
-        let Some(held) = &mut self.held else { return (0, 0) };
-        let (mut events, before) = (0, held.log.bytes());
+    /// Drops up to `max_events` of the oldest events that are at least `min_age` old, regardless of the
+    /// window's bounds.
+    pub fn evict_events(&mut self, min_age: Duration, now: StoreTime, max_events: usize) -> EvictedEvents {
+        let Some(held) = &mut self.held else { return EvictedEvents::default() };
+        let bytes_before = held.log.bytes();
+        let mut events = 0;
         while events < max_events
-            && let Some(entry) = held.log.pop_older(age, now)
+            && let Some(entry) = held.log.pop_older(min_age, now)
         {
             held.drop_entry(&entry);
             events += 1;
         }
-        (events, before - held.log.bytes())
+        EvictedEvents { events, bytes: bytes_before - held.log.bytes() }
     }
 
     fn held_at(&self, history: History, slots: &SlotSet) -> Result<&Held, Unanswered> {
@@ -261,8 +271,8 @@ impl Held {
         Window { floor: self.floor, frontier: self.progress.position() }
     }
 
-    fn holdings(&self) -> Holdings {
-        Holdings {
+    fn stats(&self) -> StoreStats {
+        StoreStats {
             live_objects: self.live_objects,
             live_bytes: self.live_bytes,
             log_events: self.log.len(),
@@ -271,7 +281,7 @@ impl Held {
         }
     }
 
-    fn put(&mut self, change: Change, now: Now) -> Applied {
+    fn put(&mut self, change: Change, now: StoreTime) -> AppliedChange {
         let entry = self.keys.entry(change.object.key().clone());
         let key = entry.key().clone();
         let chain = entry.or_default();
@@ -293,10 +303,10 @@ impl Held {
         self.live_bytes -= previous.as_ref().map_or(0, |object| object.size());
         self.list_bytes -= previous.as_ref().map_or(0, |object| list_item_bytes(object));
         self.log.push(Entry { previous: previous.clone(), change: change.clone(), at: now });
-        Applied { previous, change }
+        AppliedChange { previous, change }
     }
 
-    fn trim(&mut self, bounds: &WindowBounds, now: Now) {
+    fn trim(&mut self, bounds: &WindowBounds, now: StoreTime) {
         while let Some(entry) = self.log.pop_beyond(bounds, self.live_bytes, now) {
             self.drop_entry(&entry);
         }
@@ -324,3 +334,6 @@ impl Held {
         }
     }
 }
+
+#[doc(hidden)]
+pub use self::{AppliedChange as Applied, ListOutcome as Listed, StoreStats as Holdings, StoreTime as Now};

@@ -7,6 +7,7 @@
 //!
 //! A node whose position upstream no longer serves catches up from a replica's log in the same way.
 
+mod compat;
 mod copy;
 
 use tokio::time::Instant;
@@ -17,8 +18,8 @@ use weir_core::window::Window;
 use weir_core::{History, MirrorId, SlotSet};
 use weir_daemon::members::NodeAddress;
 
-use crate::peers::Nodes;
-use crate::shard::cell::{NodeCell, Outline};
+use crate::peers::PeerNodes;
+use crate::shard::cell::{ShardCell, StoreStatus};
 pub use copy::CopyError;
 
 /// A replica that has content.
@@ -36,7 +37,7 @@ pub struct Donor {
 
 /// Finds the replicas of these slots that have content for a mirror, ordered by newest history and then
 /// highest frontier.
-pub async fn donors(nodes: &Nodes, mirror: &MirrorId, slots: &SlotSet) -> Vec<Donor> {
+pub async fn donors(nodes: &PeerNodes, mirror: &MirrorId, slots: &SlotSet) -> Vec<Donor> {
     let mut donors = Vec::new();
     for (address, windows) in nodes.all_windows(std::slice::from_ref(mirror)).await {
         if !windows.slots.covers(slots) {
@@ -52,18 +53,19 @@ pub async fn donors(nodes: &Nodes, mirror: &MirrorId, slots: &SlotSet) -> Vec<Do
 
 /// Copies the first donor that can be copied, and returns false if none can. `started` is the epoch of the
 /// store's clock.
-pub async fn copy(
-    nodes: &Nodes,
+pub async fn copy_replica(
+    nodes: &PeerNodes,
     donors: &[Donor],
     spec: &MirrorSpec,
-    (into, started): (&NodeCell, Instant),
+    cell: &ShardCell,
+    started: Instant,
 ) -> bool {
     for donor in donors {
-        match copy::from_donor(nodes, donor, spec, into.slots()).await {
+        match copy::from_donor(nodes, donor, spec, cell.slots()).await {
             Ok(copy) => {
                 let (objects, events) = copy.size();
-                let window = copy.install(into, started.elapsed());
-                into.written_by(donor.writer);
+                let window = copy.install(cell, started.elapsed());
+                cell.set_writer(donor.writer);
                 info!(resource = %spec.id.resource, donor = %donor.address, ?window, objects, events, "started warm");
                 return true;
             }
@@ -77,13 +79,15 @@ pub async fn copy(
 }
 
 /// Catches a node up from the first replica whose log covers the node's frontier. Returns false if none does.
-pub async fn lead_on(
-    nodes: &Nodes,
+pub async fn catch_up(
+    nodes: &PeerNodes,
     donors: &[Donor],
     spec: &MirrorSpec,
-    (node, started): (&NodeCell, Instant),
+    cell: &ShardCell,
+    started: Instant,
 ) -> bool {
-    let Outline { history, window: Some(Window { frontier, .. }), writer, source: _ } = node.outline() else {
+    let StoreStatus { history, window: Some(Window { frontier, .. }), writer, source: _ } = cell.status()
+    else {
         return false;
     };
     let has_log = |donor: &&Donor| {
@@ -91,10 +95,10 @@ pub async fn lead_on(
         is_alike && donor.window.contains(frontier) && donor.window.frontier > frontier
     };
     for donor in donors.iter().filter(has_log) {
-        match copy::log_of(nodes, donor, spec, (node.slots(), frontier)).await {
+        match copy::log_of(nodes, donor, spec, (cell.slots(), frontier)).await {
             Ok(log) => {
-                log.install(node, started.elapsed());
-                return node.standing().is_some_and(|(_, window)| window.frontier > frontier);
+                log.install(cell, started.elapsed());
+                return cell.history_and_window().is_some_and(|(_, window)| window.frontier > frontier);
             }
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
@@ -104,3 +108,6 @@ pub async fn lead_on(
     }
     false
 }
+
+#[doc(hidden)]
+pub use compat::{copy, lead_on};

@@ -17,7 +17,7 @@ use weir_core::{History, ResourceVersion};
 use weir_daemon::members::NodeAddress;
 
 use super::stream::{FollowError, Heard, Stream, Wanted};
-use super::{FollowLimits, Follower};
+use super::{FeedFollower, FollowTimeouts};
 use crate::follower::local::standing;
 use crate::liveness::{FeedPhase, Liveness};
 
@@ -68,7 +68,7 @@ type Approach = Pin<Box<dyn Future<Output = Result<Stream, FollowError>> + Send>
 /// The current feed and any handover in progress.
 pub(super) struct Chosen {
     current: Stream,
-    limits: FollowLimits,
+    timeouts: FollowTimeouts,
     heard: Instant,
     /// The other nodes' position when they were first seen to be ahead, and the time of that observation.
     missed: Option<((History, ResourceVersion), Instant)>,
@@ -85,10 +85,10 @@ pub(super) struct Chosen {
 // === impl Chosen ===
 
 impl Chosen {
-    pub(super) fn new(current: Stream, limits: FollowLimits) -> Self {
+    pub(super) fn new(current: Stream, timeouts: FollowTimeouts) -> Self {
         Self {
             current,
-            limits,
+            timeouts,
             heard: Instant::now(),
             missed: None,
             approach: None,
@@ -112,7 +112,7 @@ impl Chosen {
     }
 
     /// Reads until the feed has to be left, and returns the reason.
-    pub(super) async fn run(&mut self, follower: &mut Follower) -> Left {
+    pub(super) async fn run(&mut self, follower: &mut FeedFollower) -> Left {
         let (mut check, mut trim) = (every(CHECK), every(TRIM));
         loop {
             tokio::select! {
@@ -145,19 +145,22 @@ impl Chosen {
     }
 
     /// Checks whether a silent feed hangs or lags.
-    fn judge(&mut self, follower: &Follower) -> Option<Left> {
-        if self.heard.elapsed() < self.limits.silent {
+    fn judge(&mut self, follower: &FeedFollower) -> Option<Left> {
+        if self.heard.elapsed() < self.timeouts.silent {
             self.missed = None;
             return None;
         }
-        if self.current.address != *follower.nodes.own() && follower.nodes.is_hanging(&self.current.address) {
+        if self.current.address != *follower.nodes.own_address()
+            && follower.nodes.is_hanging(&self.current.address)
+        {
             return Some(Left::Hanging);
         }
         let standing = standing(&follower.cell);
-        let others = follower.nodes.newest(&follower.mirror)?;
+        let others = follower.nodes.newest_position(&follower.mirror)?;
         let own = (standing.history, standing.after.unwrap_or_default());
         // A node that awaits its first list allows as much time as it did for the feed to appear.
-        let patience = if standing.after.is_none() { self.limits.first_choice } else { self.limits.behind };
+        let patience =
+            if standing.after.is_none() { self.timeouts.first_choice } else { self.timeouts.behind };
         match self.missed {
             Some((missed, since)) if missed > own => {
                 (since.elapsed() >= patience).then_some(Left::Behind { others: others.1 })
@@ -170,7 +173,7 @@ impl Chosen {
     }
 
     /// Applies the liveness rule, and leaves a failing feed as soon as another one has accepted a subscription.
-    fn check_liveness(&mut self, follower: &mut Follower) {
+    fn check_liveness(&mut self, follower: &mut FeedFollower) {
         let elapsed = std::mem::replace(&mut self.observed, Instant::now()).elapsed();
         let was_failing = self.is_failing;
         self.is_failing = follower.feed_report(&self.current.address).is_some_and(|report| {
@@ -182,14 +185,14 @@ impl Chosen {
             self.approach = None;
         }
         if self.is_failing && self.next.is_some() {
-            follower.trials.suspend(&self.current.address, self.limits.suspended);
+            follower.trials.suspend(&self.current.address, self.timeouts.suspended);
             self.take_over("feed has no working watch");
         }
     }
 
     /// Starts subscribing to the best feed that ranks above the current one. Any feed beats a failing one.
-    fn look_for_better(&mut self, follower: &Follower) {
-        let order = follower.nodes.order(&follower.mirror);
+    fn look_for_better(&mut self, follower: &FeedFollower) {
+        let order = follower.nodes.feed_order(&follower.mirror);
         let rank = |address: &NodeAddress| order.iter().position(|one| one == address).unwrap_or(order.len());
         let own_rank = if self.is_failing { order.len() } else { rank(&self.current.address) };
         if let Some((address, _)) = &self.approach
@@ -210,13 +213,13 @@ impl Chosen {
                 && !follower.nodes.is_hanging(address)
         };
         if let Some(better) = order[..own_rank].iter().find(is_well) {
-            let delay = if self.is_failing { Duration::ZERO } else { self.limits.back_for };
+            let delay = if self.is_failing { Duration::ZERO } else { self.timeouts.back_for };
             let approach = approach(follower, better.clone(), delay);
             self.approach = Some((better.clone(), approach));
         }
     }
 
-    fn approached(&mut self, opened: Result<Stream, FollowError>, follower: &mut Follower) {
+    fn approached(&mut self, opened: Result<Stream, FollowError>, follower: &mut FeedFollower) {
         let Some((address, _)) = self.approach.take() else { return };
         match opened {
             // The resource has changed upstream, which the old feed will discover by itself.
@@ -236,7 +239,7 @@ impl Chosen {
         self.hand_over(follower);
     }
 
-    async fn hear_next(&mut self, heard: Result<Heard, FollowError>, follower: &mut Follower) {
+    async fn hear_next(&mut self, heard: Result<Heard, FollowError>, follower: &mut FeedFollower) {
         let Some(next) = &self.next else { return };
         let is_led = match heard {
             // Stay with a feed of the release that serialized the stored objects, as long as there is one.
@@ -264,7 +267,7 @@ impl Chosen {
     }
 
     /// Leaves the old feed once the new one has caught up with the store.
-    fn hand_over(&mut self, follower: &Follower) {
+    fn hand_over(&mut self, follower: &FeedFollower) {
         let standing = standing(&follower.cell);
         let is_level = |next: &Stream| {
             next.history == standing.history && standing.after.is_none_or(|after| next.reached >= after)
@@ -278,19 +281,19 @@ impl Chosen {
     fn take_over(&mut self, why: &'static str) -> bool {
         let Some(next) = self.next.take() else { return false };
         info!(resource = %next.spec.id.resource, from = %self.current.address, to = %next.address, why, "feed handed over");
-        *self = Self::new(next, self.limits);
+        *self = Self::new(next, self.timeouts);
         true
     }
 }
 
-// === impl Follower ===
+// === impl FeedFollower ===
 
-impl Follower {
+impl FeedFollower {
     /// Applies a message from a feed.
     pub(super) async fn take(&mut self, stream: &Stream, heard: Heard) -> Taken {
         let message = match heard {
             Heard::Facts(facts) => {
-                self.told.facts.send_replace(Some(facts));
+                self.state.facts.send_replace(Some(facts));
                 return Taken::Led;
             }
             Heard::Message(message) => message,
@@ -316,7 +319,7 @@ impl Follower {
         let window = self.cell.window();
         if window.is_some() {
             self.trials.succeeded(&stream.address);
-            self.told.has_content.send_if_modified(|has_content| !std::mem::replace(has_content, true));
+            self.state.has_content.send_if_modified(|has_content| !std::mem::replace(has_content, true));
         }
         self.takes_lists &= ends_list_at.is_none();
         let is_led = |at| window.is_some_and(|window| window.frontier >= at);
@@ -325,11 +328,11 @@ impl Follower {
 }
 
 /// Connects to a better feed, waits for `back_for`, and subscribes from the store's position at that time.
-fn approach(follower: &Follower, address: NodeAddress, back_for: Duration) -> Approach {
+fn approach(follower: &FeedFollower, address: NodeAddress, back_for: Duration) -> Approach {
     let (nodes, feeds) = (follower.nodes.clone(), follower.feeds.clone());
     let (mirror, cell) = (follower.mirror.clone(), follower.cell.clone());
     Box::pin(async move {
-        let channel = if address == *nodes.own() { None } else { Some(nodes.dial(&address).await?) };
+        let channel = if address == *nodes.own_address() { None } else { Some(nodes.dial(&address).await?) };
         tokio::time::sleep(back_for).await;
         let wanted = Wanted { mirror, slots: cell.slots(), standing: standing(&cell) };
         match channel {

@@ -19,7 +19,7 @@ use weir_proto::{Encoded, MirrorRange, ProtocolError, Spoken, wire};
 
 use crate::feed::ring::Standing;
 use crate::feed_registry::{FeedLost, Feeds, LocalSubscription, NoFeed, Said};
-use crate::peers::{self, Nodes};
+use crate::peers::{self, PeerNodes};
 use crate::refusal;
 
 /// The timeout for a feed's first response. A feed that is starting runs discovery first.
@@ -97,11 +97,11 @@ enum Source {
 impl Stream {
     /// Subscribes to a node's feed.
     pub(super) async fn open(
-        (nodes, feeds): (&Nodes, &Arc<Feeds>),
+        (nodes, feeds): (&PeerNodes, &Arc<Feeds>),
         address: &NodeAddress,
         wanted: &Wanted,
     ) -> Result<Self, FollowError> {
-        if address == nodes.own() {
+        if address == nodes.own_address() {
             return Self::open_here(feeds, address, wanted).await;
         }
         let channel = nodes.dial(address).await?;
@@ -152,7 +152,7 @@ impl Stream {
         let (spoken, writer) = (Spoken::OURS, Some(writer));
         let subscribe = Subscribe { spoken, range: range.clone(), after, history, writer };
         let request = wire::Subscribe::from(&subscribe);
-        let mut answers = peers::feed(channel).subscribe(request).await.map_err(lost)?.into_inner();
+        let mut answers = peers::feed_client(channel).subscribe(request).await.map_err(lost)?.into_inner();
         let first = answers.message().await.map_err(lost)?.ok_or(FollowError::Ended)?;
         let FeedAnswer::Subscribed(subscribed) = FeedAnswer::read(first.open()?, &ObjectSchema::bare())?
         else {

@@ -15,27 +15,46 @@ use weir_proto::session::Unmirrored;
 use super::backoff::Trials;
 use super::handover::{Chosen, Left};
 use super::stream::{FollowError, Stream, Wanted};
-use super::{FollowLimits, FollowMetrics, Told};
+use super::{FollowMetrics, FollowTimeouts, FollowerState};
 use crate::feed::ring::Standing;
 use crate::feed_registry::Feeds;
 use crate::follower::local::standing;
-use crate::peers::Nodes;
-use crate::shard::cell::NodeCell;
+use crate::peers::PeerNodes;
+use crate::shard::cell::ShardCell;
 use crate::warm::{self, Donor};
 
 /// The retry interval while no feed accepts a subscription.
 const TRY_AGAIN: Duration = Duration::from_millis(50);
 
+/// The dependencies of a [`FeedFollower`].
+#[derive(Debug)]
+pub struct FollowerParts {
+    /// The mirror to follow.
+    pub mirror: MirrorId,
+    /// The shard to fill.
+    pub cell: Arc<ShardCell>,
+    /// The epoch of the store's clock.
+    pub started: Instant,
+    /// The feeds of this process.
+    pub feeds: Arc<Feeds>,
+    /// The other shard nodes.
+    pub nodes: Arc<PeerNodes>,
+    /// The timeouts for leaving a feed.
+    pub timeouts: FollowTimeouts,
+    /// The metrics to update.
+    pub metrics: FollowMetrics,
+}
+
 /// Keeps one mirror's shard subscribed to a feed.
 #[derive(Debug)]
-pub struct Follower {
+pub struct FeedFollower {
     pub(super) mirror: MirrorId,
-    pub(super) cell: Arc<NodeCell>,
+    pub(super) cell: Arc<ShardCell>,
     pub(super) feeds: Arc<Feeds>,
-    pub(super) nodes: Arc<Nodes>,
-    pub(super) told: Arc<Told>,
+    pub(super) nodes: Arc<PeerNodes>,
+    pub(super) state: Arc<FollowerState>,
     pub(super) metrics: FollowMetrics,
-    pub(super) limits: FollowLimits,
+    pub(super) timeouts: FollowTimeouts,
     pub(super) trials: Trials,
     /// Whether a list may replace the store's log, because no replica can supply the missing events.
     pub(super) takes_lists: bool,
@@ -52,36 +71,30 @@ struct Refused {
     is_doubtful: bool,
 }
 
-// === impl Follower ===
+// === impl FeedFollower ===
 
-impl Follower {
-    /// Creates a follower that fills `cell`. `started` is the epoch of the store's clock.
-    pub fn new(
-        mirror: MirrorId,
-        (cell, started): (Arc<NodeCell>, Instant),
-        (feeds, nodes): (Arc<Feeds>, Arc<Nodes>),
-        (limits, metrics): (FollowLimits, FollowMetrics),
-    ) -> Self {
-        let told = Arc::new(Told::default());
-        let (trials, empty_since) = (Trials::default(), Instant::now());
+impl FeedFollower {
+    /// Creates a follower. It does nothing until [`Self::run`] is polled.
+    pub fn from_parts(parts: FollowerParts) -> Self {
+        let FollowerParts { mirror, cell, started, feeds, nodes, timeouts, metrics } = parts;
         Self {
             mirror,
             cell,
             feeds,
             nodes,
-            told,
+            state: Arc::default(),
             metrics,
-            limits,
-            trials,
+            timeouts,
+            trials: Trials::default(),
             takes_lists: false,
             started,
-            empty_since,
+            empty_since: Instant::now(),
         }
     }
 
     /// The state that this follower publishes.
-    pub fn told(&self) -> Arc<Told> {
-        self.told.clone()
+    pub fn state(&self) -> Arc<FollowerState> {
+        self.state.clone()
     }
 
     /// Follows feeds until it is dropped or the mirror is refused.
@@ -94,7 +107,7 @@ impl Follower {
         loop {
             let standing = standing(&self.cell);
             let chosen = match self.choose(preferred.take(), standing).await {
-                Ok(stream) => Chosen::new(stream, self.limits),
+                Ok(stream) => Chosen::new(stream, self.timeouts),
                 Err(reason) => {
                     self.refuse(reason);
                     return;
@@ -108,16 +121,16 @@ impl Follower {
     /// replica's position avoids an upstream list.
     async fn begin(&mut self) -> Result<(), Unmirrored> {
         // Members that are not resolved in time can be found later.
-        let _ = timeout(self.limits.first_choice, self.nodes.known()).await;
+        let _ = timeout(self.timeouts.first_choice, self.nodes.wait_for_members()).await;
         let donors = self.donors().await;
         let Some(Donor { history, window, .. }) = donors.first() else { return Ok(()) };
         let stream = self.choose(None, Standing::at(*history, window.frontier)).await?;
         let spec = stream.spec.clone();
         self.learn(&spec);
         drop(stream);
-        if warm::copy(&self.nodes, &donors, &spec, (&self.cell, self.started)).await {
+        if warm::copy_replica(&self.nodes, &donors, &spec, &self.cell, self.started).await {
             self.metrics.warm_starts.inc();
-            self.told.has_content.send_replace(true);
+            self.state.has_content.send_replace(true);
         }
         Ok(())
     }
@@ -160,8 +173,9 @@ impl Follower {
             }
             Left::Listing => {
                 let donors = warm::donors(&self.nodes, &self.mirror, &self.cell.slots()).await;
-                let into = (&*self.cell, self.started);
-                self.takes_lists = !warm::lead_on(&self.nodes, &donors, &chosen.spec(), into).await;
+
+                self.takes_lists =
+                    !warm::catch_up(&self.nodes, &donors, &chosen.spec(), &self.cell, self.started).await;
                 info!(resource = %self.mirror, is_led = !self.takes_lists, "upstream has lost the log, asked replicas");
             }
             Left::Rewritten => {
@@ -175,7 +189,7 @@ impl Follower {
             }
             Left::Behind { others } => {
                 warn!(resource = %self.mirror, feed = %address, %others, "feed stands still, leaving it");
-                self.trials.suspend(&address, self.limits.suspended);
+                self.trials.suspend(&address, self.timeouts.suspended);
                 return None;
             }
         }
@@ -218,9 +232,9 @@ impl Follower {
 
     /// The nodes to try now, in order.
     fn candidates(&self, preferred: Option<&NodeAddress>, standing: Standing) -> Vec<NodeAddress> {
-        let is_waiting = self.empty_since.elapsed() < self.limits.first_choice;
+        let is_waiting = self.empty_since.elapsed() < self.timeouts.first_choice;
         let mut order = if standing.after.is_none() && self.is_empty() && is_waiting {
-            self.nodes.order(&self.mirror).into_iter().take(1).collect()
+            self.nodes.feed_order(&self.mirror).into_iter().take(1).collect()
         } else {
             self.order(preferred)
         };
@@ -231,7 +245,7 @@ impl Follower {
 
     /// All nodes in order of preference as this mirror's feed, with suspect ones last.
     fn order(&self, preferred: Option<&NodeAddress>) -> Vec<NodeAddress> {
-        let mut order = self.nodes.order(&self.mirror);
+        let mut order = self.nodes.feed_order(&self.mirror);
         // A feed that has just begun a list works, whatever it last reported. Another feed would list again.
         let is_listing = |address: &NodeAddress| self.takes_lists && preferred == Some(address);
         // The sort is stable.
@@ -250,7 +264,7 @@ impl Follower {
 
     /// A node's last report on its feed of this mirror.
     pub(super) fn feed_report(&self, address: &NodeAddress) -> Option<FeedReport> {
-        if address == self.nodes.own() {
+        if address == self.nodes.own_address() {
             return self.feeds.report(&self.mirror);
         }
         self.nodes.feed_report(address, &self.mirror)
@@ -258,20 +272,20 @@ impl Follower {
 
     /// Whether the node has never had content.
     fn is_empty(&self) -> bool {
-        !*self.told.has_content.borrow()
+        !*self.state.has_content.borrow()
     }
 
     /// Whether a feed's spec differs from the one that this node already follows.
     pub(super) fn is_another(&self, spec: &MirrorSpec) -> bool {
-        matches!(&*self.told.spec.borrow(), Some(Ok(known)) if !known.is_same(spec))
+        matches!(&*self.state.spec.borrow(), Some(Ok(known)) if !known.is_same(spec))
     }
 
     fn is_unknown(&self) -> bool {
-        self.told.spec.borrow().is_none()
+        self.state.spec.borrow().is_none()
     }
 
     fn learn(&self, spec: &Arc<MirrorSpec>) {
-        self.told.spec.send_if_modified(|known| {
+        self.state.spec.send_if_modified(|known| {
             let is_news = known.is_none();
             if is_news {
                 *known = Some(Ok(spec.clone()));
@@ -281,7 +295,7 @@ impl Follower {
     }
 
     fn refuse(&self, reason: Unmirrored) {
-        self.told.spec.send_replace(Some(Err(reason)));
+        self.state.spec.send_replace(Some(Err(reason)));
     }
 }
 

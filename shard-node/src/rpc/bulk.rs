@@ -5,7 +5,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use weir_core::message::{CountRequest, Counted, SnapshotStart, Unanswered};
 use weir_daemon::peer::Caller;
 
-use crate::shard::cell::NodeCell;
+use crate::shard::cell::ShardCell;
 
 /// The most reads in flight for proxies; further ones wait. Each references a chunk of up to 2,000 objects
 /// and holds one or two messages of `BATCH_BYTES`: 64 × 2 × 256 KiB = 32 MiB.
@@ -44,12 +44,12 @@ impl Bulk {
     pub(super) async fn count(
         &self,
         caller: Caller,
-        (cell, mut request): (&NodeCell, CountRequest),
+        (cell, mut request): (&ShardCell, CountRequest),
     ) -> Result<Counted, Unanswered> {
         let _room = self.enter(caller).await;
         let mut total = Counted::default();
         loop {
-            let (counted, next) = cell.count_piece(&request)?;
+            let (counted, next) = cell.count_chunk(&request)?;
             total = [total, counted].into_iter().sum();
             match next {
                 Some(key) if total.objects < request.at_most => {

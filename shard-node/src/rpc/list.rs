@@ -15,11 +15,11 @@ use weir_proto::wire;
 use super::Serving;
 use super::sender::{Lost, Out};
 use crate::host::Hosted;
-use crate::shard::cell::NodeCell;
+use crate::shard::cell::ShardCell;
 
 /// A snapshot read in progress.
 struct Listing {
-    cell: Arc<NodeCell>,
+    cell: Arc<ShardCell>,
     /// The remainder of the request.
     request: SnapshotRequest,
 }

@@ -15,11 +15,11 @@ use weir_proto::{MirrorRange, wire};
 use super::Serving;
 use super::sender::{Lost, Out};
 use crate::host::Hosted;
-use crate::shard::cell::NodeCell;
+use crate::shard::cell::ShardCell;
 
 /// A log read in progress.
 struct Replay {
-    cell: Arc<NodeCell>,
+    cell: Arc<ShardCell>,
     range: MirrorRange,
     /// The remainder of the request.
     request: LogRequest,

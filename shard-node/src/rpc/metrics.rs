@@ -7,7 +7,7 @@ use prometheus_client::registry::Registry;
 
 /// Metrics of the shard service. Clones share the same values.
 #[derive(Clone, Debug, Default)]
-pub struct Metrics {
+pub struct ShardServiceMetrics {
     /// Open sessions.
     pub sessions: Gauge,
     /// Flushes sent, excluding heartbeats.
@@ -22,9 +22,9 @@ pub struct Metrics {
     pub logs: Counter,
 }
 
-// === impl Metrics ===
+// === impl ShardServiceMetrics ===
 
-impl Metrics {
+impl ShardServiceMetrics {
     /// Registers the metrics. Counters are exposed with the suffix `_total`.
     pub fn register(&self, registry: &mut Registry) {
         let Self { sessions, flushes, flush_bytes, heartbeats, lists, logs } = self;
@@ -41,13 +41,16 @@ impl Metrics {
     }
 }
 
+#[doc(hidden)]
+pub use ShardServiceMetrics as Metrics;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn every_metric_is_exported() {
-        let metrics = Metrics::default();
+        let metrics = ShardServiceMetrics::default();
         let mut registry = Registry::default();
         metrics.register(&mut registry);
         metrics.sessions.inc();

@@ -11,7 +11,7 @@ use crate::host::{Host, Hosted};
 
 /// The mirrors that are served. Clones share the same mirrors.
 #[derive(Clone, Debug)]
-pub struct Mirrors(Origin);
+pub struct ServedMirrors(Origin);
 
 /// The source of the mirrors.
 #[derive(Clone, Debug)]
@@ -23,9 +23,9 @@ enum Origin {
     Fixed(Fixed),
 }
 
-// === impl Mirrors ===
+// === impl ServedMirrors ===
 
-impl Mirrors {
+impl ServedMirrors {
     /// Serves the mirrors of a host, which starts them on demand.
     pub fn of(host: Arc<Host>) -> Self {
         Self(Origin::Host(host))
@@ -82,3 +82,6 @@ impl Mirrors {
         }
     }
 }
+
+#[doc(hidden)]
+pub use ServedMirrors as Mirrors;

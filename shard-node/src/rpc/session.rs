@@ -30,7 +30,7 @@ use super::Serving;
 use super::sender::{Lost, Out};
 use crate::host::Hosted;
 use crate::shard::SessionId;
-use crate::shard::cell::Wake;
+use crate::shard::cell::OutboxNotify;
 
 /// The timeout for the peer's `Hello`.
 const HELLO_LIMIT: Duration = Duration::from_secs(5);
@@ -45,7 +45,7 @@ struct Session {
     serving: Arc<Serving>,
     out: Out<Encoded<wire::FromNode>>,
     /// Notified when a node has queued a message.
-    wake: Wake,
+    wake: OutboxNotify,
     mirrors: BTreeMap<MirrorNumber, Carried>,
     attaching: FuturesUnordered<BoxFuture<'static, Attaching>>,
     /// The ids of the mirrors in `attaching`.
@@ -105,7 +105,7 @@ impl Session {
             id: serving.session_id(),
             serving,
             out,
-            wake: Wake { now: Arc::default(), later: Arc::default() },
+            wake: OutboxNotify { now: Arc::default(), later: Arc::default() },
             mirrors: BTreeMap::new(),
             attaching: FuturesUnordered::new(),
             awaited: HashSet::new(),

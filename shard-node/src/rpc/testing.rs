@@ -23,10 +23,10 @@ use weir_proto::wire::shard_server::ShardServer;
 use weir_proto::{Encoded, Spoken, wire};
 
 use super::ShardService;
-use super::metrics::Metrics;
-use super::mirrors::Mirrors;
+use super::metrics::ShardServiceMetrics;
+use super::mirrors::ServedMirrors;
 use crate::host::Hosted;
-use crate::shard::cell::NodeCell;
+use crate::shard::cell::ShardCell;
 use crate::testing::{rv, table};
 use fixed::Fixed;
 
@@ -39,7 +39,7 @@ pub(super) type Client = ShardClient<ShardServer<ShardService>>;
 pub(super) struct Node {
     pub(super) mirrors: Fixed,
     pub(super) lifecycle: Lifecycle,
-    pub(super) metrics: Metrics,
+    pub(super) metrics: ShardServiceMetrics,
     pub(super) service: ShardService,
 }
 
@@ -97,8 +97,10 @@ pub(super) fn schema() -> ObjectSchema {
 impl Node {
     /// Creates a service without mirrors.
     pub(super) fn new(slots: SlotSet) -> Self {
-        let (mirrors, lifecycle, metrics) = (Fixed::new(slots), Lifecycle::new(), Metrics::default());
-        let service = ShardService::new(Mirrors::fixed(mirrors.clone()), lifecycle.clone(), metrics.clone());
+        let (mirrors, lifecycle, metrics) =
+            (Fixed::new(slots), Lifecycle::new(), ShardServiceMetrics::default());
+        let service =
+            ShardService::new(ServedMirrors::fixed(mirrors.clone()), lifecycle.clone(), metrics.clone());
         Self { mirrors, lifecycle, metrics, service }
     }
 
@@ -121,7 +123,7 @@ impl Node {
             number: MirrorNumber::new(number).unwrap(),
             spec: Arc::new(spec(plural)),
             facts: facts.subscribe(),
-            cell: Arc::new(NodeCell::new(self.mirrors.slots(), bounds)),
+            cell: Arc::new(ShardCell::new(self.mirrors.slots(), bounds)),
         });
         Mirror { hosted, facts }
     }
@@ -161,7 +163,7 @@ impl Node {
 // === impl Mirror ===
 
 impl Mirror {
-    pub(super) fn cell(&self) -> &NodeCell {
+    pub(super) fn cell(&self) -> &ShardCell {
         &self.hosted.cell
     }
 

@@ -1,4 +1,4 @@
-//! A [`Node`] shared between tasks: its lock and its sessions' queues. Messages are queued before the lock is
+//! A [`MirrorShard`] shared between tasks: its lock and its sessions' queues. Messages are queued before the lock is
 //! released, so each session receives them in the order in which they were produced.
 //!
 //! A queue holds at most the events that credit allows, `Live` and one final message per registration, one
@@ -24,14 +24,14 @@ use weir_core::statement::{Gap, SourceId, Statement};
 use weir_core::window::Window;
 use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet, WindowBounds};
 
-use super::{Node, Outgoing, Registered, SessionId};
-use crate::store::{Holdings, Now};
+use super::{MirrorShard, Outgoing, RegistrationSummary, SessionId};
+use crate::store::{EvictedEvents, StoreStats, StoreTime};
 
 /// One mirror's shard behind a lock.
 #[derive(Debug)]
-pub struct NodeCell {
+pub struct ShardCell {
     slots: SlotSet,
-    node: RwLock<Node>,
+    node: RwLock<MirrorShard>,
     outboxes: Mutex<HashMap<SessionId, Arc<Outbox>>>,
 }
 
@@ -39,12 +39,12 @@ pub struct NodeCell {
 #[derive(Debug)]
 pub struct Outbox {
     waiting: Mutex<Waiting>,
-    wake: Wake,
+    wake: OutboxNotify,
 }
 
 /// The notifiers that wake a session's task when a message is queued.
 #[derive(Clone, Debug)]
-pub struct Wake {
+pub struct OutboxNotify {
     /// Notified for a message that a client may be waiting for.
     pub now: Arc<Notify>,
     /// Notified for a frontier that no client is waiting for.
@@ -60,7 +60,7 @@ struct Waiting {
 
 /// A summary of a store's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Outline {
+pub struct StoreStatus {
     /// The history of the content.
     pub history: History,
     /// The source of the newest statement.
@@ -71,12 +71,12 @@ pub struct Outline {
     pub writer: Writer,
 }
 
-// === impl NodeCell ===
+// === impl ShardCell ===
 
-impl NodeCell {
+impl ShardCell {
     /// Creates an empty shard.
     pub fn new(slots: SlotSet, bounds: WindowBounds) -> Self {
-        Self { slots, node: RwLock::new(Node::new(slots, bounds)), outboxes: Mutex::default() }
+        Self { slots, node: RwLock::new(MirrorShard::new(slots, bounds)), outboxes: Mutex::default() }
     }
 
     /// The slots it holds.
@@ -85,7 +85,7 @@ impl NodeCell {
     }
 
     /// Opens a session and returns its queue. `wake` is notified when a message is queued.
-    pub fn attach(&self, session: SessionId, wake: Wake) -> Arc<Outbox> {
+    pub fn attach(&self, session: SessionId, wake: OutboxNotify) -> Arc<Outbox> {
         let outbox = Arc::new(Outbox { waiting: Mutex::default(), wake });
         let mut node = self.node.write();
         self.outboxes.lock().insert(session, outbox.clone());
@@ -114,7 +114,7 @@ impl NodeCell {
     }
 
     /// Applies a message from the feed and queues the resulting events.
-    pub fn on_feed(&self, message: FeedMessage, now: Now) -> Result<(), Gap> {
+    pub fn on_feed(&self, message: FeedMessage, now: StoreTime) -> Result<(), Gap> {
         let mut node = self.node.write();
         let outgoing = node.on_feed(message, now)?;
         self.queue(outgoing);
@@ -122,13 +122,13 @@ impl NodeCell {
     }
 
     /// Drops the events that have aged out of the window.
-    pub fn trim(&self, now: Now) {
+    pub fn trim(&self, now: StoreTime) {
         self.node.write().trim(now);
     }
 
-    /// Drops up to `max_events` events of at least the given age. Returns the events and bytes dropped.
-    pub fn cut(&self, older: (Duration, Now), max_events: usize) -> (usize, usize) {
-        self.node.write().cut(older, max_events)
+    /// Drops up to `max_events` events that are at least `min_age` old.
+    pub fn evict_events(&self, min_age: Duration, now: StoreTime, max_events: usize) -> EvictedEvents {
+        self.node.write().evict_events(min_age, now, max_events)
     }
 
     /// Floor and frontier; `None` while the store is empty.
@@ -137,16 +137,16 @@ impl NodeCell {
     }
 
     /// The history and window; `None` while the store is empty.
-    pub fn standing(&self) -> Option<(History, Window)> {
+    pub fn history_and_window(&self) -> Option<(History, Window)> {
         let node = self.node.read();
         Some((node.store().history(), node.window()?))
     }
 
     /// Reads history, source, window and writer atomically.
-    pub fn outline(&self) -> Outline {
+    pub fn status(&self) -> StoreStatus {
         let node = self.node.read();
         let store = node.store();
-        Outline {
+        StoreStatus {
             history: store.history(),
             source: store.source(),
             window: store.window(),
@@ -155,7 +155,7 @@ impl NodeCell {
     }
 
     /// Summarizes a session's registrations and looks up `id` among them.
-    pub fn registered(&self, session: SessionId, id: OpenId) -> Registered {
+    pub fn registered(&self, session: SessionId, id: OpenId) -> RegistrationSummary {
         self.node.read().registered(session, id)
     }
 
@@ -187,7 +187,7 @@ impl NodeCell {
 
     /// Counts the objects of an interest at a revision, for one lock acquisition. Also returns the key to
     /// continue after, or `None` at the end.
-    pub fn count_piece(&self, request: &CountRequest) -> Result<(Counted, Option<ObjectKey>), Unanswered> {
+    pub fn count_chunk(&self, request: &CountRequest) -> Result<(Counted, Option<ObjectKey>), Unanswered> {
         self.extend_index(&request.interest);
         self.node.read().store().count(request)
     }
@@ -196,7 +196,7 @@ impl NodeCell {
     pub fn count(&self, mut request: CountRequest) -> Result<Counted, Unanswered> {
         let mut total = Counted::default();
         loop {
-            let (counted, next) = self.count_piece(&request)?;
+            let (counted, next) = self.count_chunk(&request)?;
             total = [total, counted].into_iter().sum();
             match next {
                 Some(key) if total.objects < request.at_most => {
@@ -208,8 +208,8 @@ impl NodeCell {
     }
 
     /// The store's object, event and byte counts.
-    pub fn holdings(&self) -> Holdings {
-        self.node.read().store().holdings()
+    pub fn stats(&self) -> StoreStats {
+        self.node.read().store().stats()
     }
 
     /// The accounted bytes of the lists that are staged but not yet installed.
@@ -304,14 +304,17 @@ impl Waiting {
     }
 }
 
-// === impl Wake ===
+// === impl OutboxNotify ===
 
-impl From<Arc<Notify>> for Wake {
+impl From<Arc<Notify>> for OutboxNotify {
     /// Uses one notifier for all messages.
     fn from(wake: Arc<Notify>) -> Self {
         Self { now: wake.clone(), later: wake }
     }
 }
+
+#[doc(hidden)]
+pub use self::{OutboxNotify as Wake, ShardCell as NodeCell, StoreStatus as Outline};
 
 #[cfg(test)]
 mod tests;

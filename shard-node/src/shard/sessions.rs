@@ -10,7 +10,7 @@ use weir_core::message::{Change, Credit, Delivery, EventKind, FromNode, Open, Op
 use weir_core::statement::{SourceId, Statement};
 use weir_core::{History, Object, ResourceVersion};
 
-use super::{Hit, Outgoing, Registered, SessionId};
+use super::{Hit, Outgoing, RegistrationSummary, SessionId};
 
 /// The state of one session.
 #[derive(Debug)]
@@ -61,9 +61,9 @@ impl Sessions {
         self.0.remove(&session);
     }
 
-    pub(super) fn registered(&self, session: SessionId, id: OpenId) -> Registered {
+    pub(super) fn registered(&self, session: SessionId, id: OpenId) -> RegistrationSummary {
         let session = self.0.get(&session);
-        Registered {
+        RegistrationSummary {
             count: session.map_or(0, |session| session.count),
             has_id: session.is_some_and(|session| session.accounts.contains_key(&id)),
             next_edit: None,

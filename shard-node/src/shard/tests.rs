@@ -11,25 +11,25 @@ use crate::testing::{Pod, rv};
 
 const SESSION: SessionId = SessionId(3);
 
-fn node(slots: SlotSet) -> Node {
-    let mut node = Node::new(slots, WindowBounds::default());
+fn node(slots: SlotSet) -> MirrorShard {
+    let mut node = MirrorShard::new(slots, WindowBounds::default());
     list(&mut node, 1);
     node.attach(SESSION);
     node
 }
 
-fn list(node: &mut Node, at: u64) -> Vec<Outgoing> {
+fn list(node: &mut MirrorShard, at: u64) -> Vec<Outgoing> {
     let chunk = ListChunk { list: ListId(at), at: rv(at), seq: 0, is_last: true, objects: Vec::new() };
     node.on_feed(FeedMessage::List(chunk), Duration::ZERO).unwrap()
 }
 
-fn say(node: &mut Node, (after, to): (u64, u64), changes: Vec<Change>) -> Vec<FromNode> {
+fn say(node: &mut MirrorShard, (after, to): (u64, u64), changes: Vec<Change>) -> Vec<FromNode> {
     let statement = Statement::new(SourceId(1), rv(after), rv(to), changes).unwrap();
     let outgoing = node.on_feed(FeedMessage::Statement(statement), Duration::ZERO).unwrap();
     outgoing.into_iter().map(|(_, said)| said).collect()
 }
 
-fn open(node: &mut Node, id: u64, slots: SlotSet, credit: u32) -> Vec<Outgoing> {
+fn open(node: &mut MirrorShard, id: u64, slots: SlotSet, credit: u32) -> Vec<Outgoing> {
     let open =
         Open { id: OpenId(id), interest: Interest::everything().into(), slots, credit: Credit(credit) };
     node.on_session(SESSION, ToNode::Open(open))
@@ -132,13 +132,13 @@ fn keys(names: &[&str]) -> Vec<ObjectKey> {
     names.iter().map(|name| ObjectKey::new("ns", name)).collect()
 }
 
-fn open_names(node: &mut Node, names: &[&str], credit: u32) -> Vec<Outgoing> {
+fn open_names(node: &mut MirrorShard, names: &[&str], credit: u32) -> Vec<Outgoing> {
     let (interest, slots) = (Interest::everything().into(), SlotSet::ALL);
     let open = Open { id: OpenId(1), interest, slots, credit: Credit(credit) };
     node.on_session(SESSION, ToNode::OpenNames(open, keys(names)))
 }
 
-fn change(node: &mut Node, edit: u64, (added, removed): (&[&str], &[&str])) -> Vec<Outgoing> {
+fn change(node: &mut MirrorShard, edit: u64, (added, removed): (&[&str], &[&str])) -> Vec<Outgoing> {
     let edit = NamesEdit::new(edit).unwrap();
     let change = NamesChange { id: OpenId(1), edit, added: keys(added), removed: keys(removed) };
     node.on_session(SESSION, ToNode::Names(change))

@@ -10,7 +10,7 @@ use weir_core::message::{Change, ChangeKind, EventKind, InterestEvent, LogReques
 use weir_core::statement::Statement;
 use weir_core::{Object, ResourceVersion, WindowBounds};
 
-use super::{Now, Store};
+use super::{Store, StoreTime};
 
 /// The most entries scanned per lock acquisition. At 0.12 µs per match, 2,000 take a quarter of a
 /// millisecond.
@@ -21,7 +21,7 @@ const MAX_SCANNED: usize = 2_000;
 pub(super) struct Entry {
     pub(super) previous: Option<Arc<Object>>,
     pub(super) change: Change,
-    pub(super) at: Now,
+    pub(super) at: StoreTime,
 }
 
 /// The recent changes, oldest first.
@@ -48,7 +48,12 @@ impl Log {
     }
 
     /// Removes the oldest entry if it is outside the window's bounds.
-    pub(super) fn pop_beyond(&mut self, bounds: &WindowBounds, live_bytes: usize, now: Now) -> Option<Entry> {
+    pub(super) fn pop_beyond(
+        &mut self,
+        bounds: &WindowBounds,
+        live_bytes: usize,
+        now: StoreTime,
+    ) -> Option<Entry> {
         let age = now.saturating_sub(self.entries.front()?.at);
         let max_bytes = (live_bytes / 100 * bounds.max_percent_of_live).max(bounds.free_bytes);
         let is_over = self.entries.len() > bounds.max_events || self.bytes > max_bytes;
@@ -59,7 +64,7 @@ impl Log {
     }
 
     /// Removes the oldest entry if it is at least `age` old.
-    pub(super) fn pop_older(&mut self, age: Duration, now: Now) -> Option<Entry> {
+    pub(super) fn pop_older(&mut self, age: Duration, now: StoreTime) -> Option<Entry> {
         if now.saturating_sub(self.entries.front()?.at) < age {
             return None;
         }

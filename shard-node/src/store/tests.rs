@@ -16,7 +16,7 @@ use weir_core::shard_selector::ShardSelector;
 use weir_core::statement::Statement;
 use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet, SourceId, WindowBounds};
 
-use super::{Holdings, Listed, Store};
+use super::{ListOutcome, Store, StoreStats};
 use crate::testing::{Pod, rv, table};
 use naive::{Naive, Step};
 
@@ -207,7 +207,7 @@ proptest! {
             let in_scope = present.keys().filter(|key| key.as_str() >= start.as_str() && key.namespace() == "a");
             let (counted, next) = store.count(&counting(&Interest::all_of(scope), at, Some(from))).unwrap();
             assert_eq!((counted.objects, next), (in_scope.count(), None));
-            assert_eq!(store.holdings().live_objects, present.len());
+            assert_eq!(store.stats().live_objects, present.len());
         });
     }
 
@@ -251,7 +251,7 @@ fn an_empty_store_serves_nothing() {
     let store = Store::new(SlotSet::ALL, WindowBounds::default());
     let everything = Interest::everything();
     assert_eq!(store.snapshot(&request(&everything, SlotSet::ALL, rv(0))).unwrap_err(), Unanswered::Empty);
-    assert_eq!((store.window(), store.holdings()), (None, Holdings::default()));
+    assert_eq!((store.window(), store.stats()), (None, StoreStats::default()));
 }
 
 #[test]
@@ -267,27 +267,27 @@ fn a_list_is_installed_only_when_it_is_complete() {
     let mut store = Store::new(SlotSet::ALL, WindowBounds::default());
     let pods = ["a", "b", "c"].map(|name| Pod::new("ns", name, name).object(3));
     let part = |index: usize| vec![pods[index].clone()];
-    assert_eq!(store.list(chunk((1, 5), 0, false, part(0))), Listed::Staged);
-    assert_eq!(store.list(chunk((1, 5), 2, true, part(2))), Listed::Ignored, "a chunk is missing");
+    assert_eq!(store.list(chunk((1, 5), 0, false, part(0))), ListOutcome::Staged);
+    assert_eq!(store.list(chunk((1, 5), 2, true, part(2))), ListOutcome::Ignored, "a chunk is missing");
     assert_eq!(store.window(), None);
-    assert_eq!(store.list(chunk((1, 5), 0, false, part(0))), Listed::Ignored, "a repeat");
-    assert_eq!(store.list(chunk((1, 5), 1, false, part(1))), Listed::Staged);
-    assert_eq!(store.list(chunk((1, 5), 2, true, part(2))), Listed::Installed(rv(5)));
-    assert_eq!(store.holdings().live_objects, 3);
+    assert_eq!(store.list(chunk((1, 5), 0, false, part(0))), ListOutcome::Ignored, "a repeat");
+    assert_eq!(store.list(chunk((1, 5), 1, false, part(1))), ListOutcome::Staged);
+    assert_eq!(store.list(chunk((1, 5), 2, true, part(2))), ListOutcome::Installed(rv(5)));
+    assert_eq!(store.stats().live_objects, 3);
 }
 
 #[test]
 fn concurrent_lists_do_not_evict_each_other() {
     let mut store = Store::new(SlotSet::ALL, WindowBounds::default());
     let pod = Pod::new("ns", "a", "u");
-    assert_eq!(store.list(chunk((1, 5), 0, false, Vec::new())), Listed::Staged);
-    assert_eq!(store.list(chunk((2, 7), 0, false, Vec::new())), Listed::Staged);
-    assert_eq!(store.list(chunk((1, 5), 1, true, vec![pod.object(4)])), Listed::Installed(rv(5)));
-    assert_eq!(store.list(chunk((2, 7), 1, true, vec![pod.object(6)])), Listed::Installed(rv(7)));
+    assert_eq!(store.list(chunk((1, 5), 0, false, Vec::new())), ListOutcome::Staged);
+    assert_eq!(store.list(chunk((2, 7), 0, false, Vec::new())), ListOutcome::Staged);
+    assert_eq!(store.list(chunk((1, 5), 1, true, vec![pod.object(4)])), ListOutcome::Installed(rv(5)));
+    assert_eq!(store.list(chunk((2, 7), 1, true, vec![pod.object(6)])), ListOutcome::Installed(rv(7)));
     assert_eq!(store.get(History::FIRST, &ObjectKey::new("ns", "a"), rv(7)).unwrap().unwrap().rv(), rv(6));
     assert_eq!(
         store.list(chunk((3, 7), 0, true, Vec::new())),
-        Listed::Ignored,
+        ListOutcome::Ignored,
         "not newer than the frontier"
     );
 }
@@ -301,16 +301,13 @@ fn memory_returns_when_the_window_moves() {
     let small = |name: usize| Pod { padding: 0, ..large(name) };
     let changes = (0..100).map(|number| large(number).put(2 + number as u64)).collect();
     store.apply(Statement::new(SourceId(1), rv(1), rv(101), changes).unwrap(), Duration::ZERO).unwrap();
-    let before = store.holdings();
+    let before = store.stats();
     let changes = (0..99).map(|number| small(number).put(102 + number as u64)).collect();
     store.apply(Statement::new(SourceId(1), rv(101), rv(200), changes).unwrap(), Duration::ZERO).unwrap();
-    assert!(
-        store.holdings().log_bytes > before.live_bytes * 9 / 10,
-        "the window keeps the replaced versions"
-    );
+    assert!(store.stats().log_bytes > before.live_bytes * 9 / 10, "the window keeps the replaced versions");
     store.trim(Duration::from_secs(61));
     store.check();
-    let after = store.holdings();
+    let after = store.stats();
     assert_eq!((after.log_events, after.log_bytes), (0, 0));
     assert!(after.live_bytes < before.live_bytes / 3, "{before:?} {after:?}");
 }

@@ -19,9 +19,9 @@ use weir_proto::ProtocolError;
 use weir_proto::read::{List, ListAnswer, Log, LogAnswer};
 
 use super::Donor;
-use crate::peers::{AskError, Nodes};
-use crate::shard::cell::NodeCell;
-use crate::store::Now;
+use crate::peers::{PeerNodes, WindowRequestError};
+use crate::shard::cell::ShardCell;
+use crate::store::StoreTime;
 
 /// For each attempt, the copy starts at the floor plus the window's length divided by this number. The floor
 /// advances during a copy, so each retry starts further from it.
@@ -42,7 +42,7 @@ pub enum CopyError {
     Dial(#[from] DialError),
     /// The request for the donor's window failed.
     #[error(transparent)]
-    Ask(#[from] AskError),
+    Ask(#[from] WindowRequestError),
     /// The donor returned an error, or the connection was lost.
     #[error("the donor was lost")]
     Lost(#[source] Box<Status>),
@@ -74,7 +74,7 @@ pub(super) struct Copy {
 
 /// A copy in progress from one donor.
 struct Copying<'a> {
-    nodes: &'a Nodes,
+    nodes: &'a PeerNodes,
     donor: &'a Donor,
     spec: &'a MirrorSpec,
     slots: SlotSet,
@@ -83,7 +83,7 @@ struct Copying<'a> {
 
 /// Copies a donor's content for the given slots.
 pub(super) async fn from_donor(
-    nodes: &Nodes,
+    nodes: &PeerNodes,
     donor: &Donor,
     spec: &MirrorSpec,
     slots: SlotSet,
@@ -102,7 +102,7 @@ pub(super) async fn from_donor(
 
 /// Copies a donor's log after a position, without a snapshot.
 pub(super) async fn log_of(
-    nodes: &Nodes,
+    nodes: &PeerNodes,
     donor: &Donor,
     spec: &MirrorSpec,
     (slots, after): (SlotSet, ResourceVersion),
@@ -155,7 +155,7 @@ impl Copying<'_> {
             max_objects: usize::MAX,
         };
         let list = List::of(&self.spec.id, &request, self.spec.schema.table())?;
-        let mut client = self.nodes.shard(&self.donor.address).await?;
+        let mut client = self.nodes.shard_client(&self.donor.address).await?;
         let mut answers = client.list(weir_proto::wire::List::from(&list)).await.map_err(lost)?.into_inner();
         let mut pages = Vec::new();
         loop {
@@ -181,7 +181,7 @@ impl Copying<'_> {
             to,
         };
         let log = Log::of(&self.spec.id, &request, self.spec.schema.table())?;
-        let mut client = self.nodes.shard(&self.donor.address).await?;
+        let mut client = self.nodes.shard_client(&self.donor.address).await?;
         let mut answers = client.log(weir_proto::wire::Log::from(&log)).await.map_err(lost)?.into_inner();
         while copy.frontier() < to {
             match LogAnswer::read(next(&mut answers).await?, &self.spec.schema)? {
@@ -234,7 +234,7 @@ impl Copy {
 
     /// Applies the copy to a node as feed messages, without yielding, so that the node is at the snapshot's
     /// old revision only briefly. Returns the resulting window.
-    pub(super) fn install(self, into: &NodeCell, now: Now) -> Option<Window> {
+    pub(super) fn install(self, into: &ShardCell, now: StoreTime) -> Option<Window> {
         let Self { history, at, pages, log } = self;
         let (list, count) = (ListId(rand::random()), pages.len());
         let chunks = pages.into_iter().zip(0..).map(|(objects, seq)| {

@@ -259,7 +259,7 @@ async fn a_restored_upstream_is_a_new_history_on_every_node() {
     for node in &nodes {
         let pods = node.pods().await;
         until("another history", || {
-            pods.cell.standing().is_some_and(|(history, _)| history == History::new(1))
+            pods.cell.history_and_window().is_some_and(|(history, _)| history == History::new(1))
         })
         .await;
     }

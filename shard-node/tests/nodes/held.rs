@@ -10,7 +10,7 @@ use weir_shard_node::host::Hosted;
 
 /// All of a node's objects, at a revision or at its frontier.
 pub(crate) fn objects(mirror: &Hosted, at: Option<ResourceVersion>) -> Vec<Arc<Object>> {
-    let (history, window) = mirror.cell.standing().expect("content");
+    let (history, window) = mirror.cell.history_and_window().expect("content");
     let mut request = SnapshotRequest {
         history,
         interest: Arc::new(Interest::everything()),

@@ -10,7 +10,7 @@ use weir_daemon::memory_pressure::MemoryPressure;
 use weir_proto::session::Unmirrored;
 use weir_shard_node::memory::{Keeper, MemoryMetrics};
 use weir_shard_node::shard::SessionId;
-use weir_shard_node::shard::cell::Wake;
+use weir_shard_node::shard::cell::OutboxNotify;
 
 use crate::world::{LIMIT, Plan, World, pods, until};
 
@@ -27,7 +27,7 @@ async fn a_mirror_without_sessions_stops_and_leaves_its_feed() {
     let node = world.node(port, plan).await;
     let carried = node.host.attach(&pods()).await.unwrap();
     let session = SessionId(1);
-    carried.cell.attach(session, Wake::from(Arc::new(Notify::new())));
+    carried.cell.attach(session, OutboxNotify::from(Arc::new(Notify::new())));
     let unused = node.host.attach(&nodes()).await.unwrap();
     let number = unused.number;
     let cell = Arc::downgrade(&unused.cell);
@@ -70,10 +70,10 @@ async fn at_the_memory_limit_mirrors_without_sessions_stop_first() {
     let world = World::start(43).await;
     let node = world.node(World::ports(1).remove(0), World::plan(SlotSet::ALL, &[])).await;
     let carried = node.host.attach(&pods()).await.unwrap();
-    carried.cell.attach(SessionId(1), Wake::from(Arc::new(Notify::new())));
+    carried.cell.attach(SessionId(1), OutboxNotify::from(Arc::new(Notify::new())));
     let unused = node.host.attach(&nodes()).await.unwrap();
     until("both have content", || carried.cell.window().is_some() && unused.cell.window().is_some()).await;
-    let held = carried.cell.holdings().accounted() + unused.cell.holdings().accounted();
+    let held = carried.cell.stats().accounted() + unused.cell.stats().accounted();
     let check = |limit: usize| {
         let holder = (node.host.clone(), node.host.started());
         Keeper::new(limit, holder, MemoryPressure::default(), MemoryMetrics::default()).check();
@@ -82,7 +82,7 @@ async fn at_the_memory_limit_mirrors_without_sessions_stop_first() {
     assert!(node.host.hosted(&nodes()).is_some(), "within the limit");
     check(held - 1);
     assert!(node.host.hosted(&nodes()).is_none() && node.host.hosted(&pods()).is_some());
-    let used = carried.cell.holdings().accounted();
+    let used = carried.cell.stats().accounted();
     check(used);
     assert!(node.host.hosted(&pods()).is_some(), "a mirror with a session stays while it fits");
     check(used - 1);

@@ -9,9 +9,9 @@ use weir_core::message::{InterestEvent, LogRequest};
 use weir_core::release::Writer;
 use weir_core::{ResourceVersion, SlotSet, WindowBounds};
 use weir_daemon::peer::PeerPort;
-use weir_shard_node::follower::{FollowMetrics, Follower};
+use weir_shard_node::follower::{FeedFollower, FollowMetrics, FollowerParts};
 use weir_shard_node::host::Hosted;
-use weir_shard_node::shard::cell::NodeCell;
+use weir_shard_node::shard::cell::ShardCell;
 use weir_shard_node::warm::{self, Donor};
 use weir_sim::Churn;
 
@@ -20,7 +20,7 @@ use crate::world::{LIMITS, Node, Plan, World, pods, until};
 
 /// All events in (after, to].
 fn log(mirror: &Hosted, after: ResourceVersion, to: ResourceVersion) -> Vec<InterestEvent> {
-    let (history, _) = mirror.cell.standing().unwrap();
+    let (history, _) = mirror.cell.history_and_window().unwrap();
     let interest = Arc::new(Interest::everything());
     let mut request = LogRequest { history, interest, slots: mirror.cell.slots(), after, to };
     let mut events = Vec::new();
@@ -193,17 +193,17 @@ async fn an_unreachable_donor_is_skipped() {
     let donor = node.pods().await;
     world.write(200);
     world.compare(&[&node]).await;
-    let (history, window) = donor.cell.standing().unwrap();
+    let (history, window) = donor.cell.history_and_window().unwrap();
     let gone = World::ports(1).remove(0).local_address();
-    let writer = donor.cell.outline().writer;
+    let writer = donor.cell.status().writer;
     let donors =
         [gone, node.address].map(|address| Donor { address: address.into(), history, window, writer });
     let copy =
-        Hosted { cell: Arc::new(NodeCell::new(SlotSet::ALL, WindowBounds::default())), ..(*donor).clone() };
-    let into = (&*copy.cell, Instant::now());
-    assert!(!warm::copy(node.host.nodes(), &donors[..1], &donor.spec, into).await);
+        Hosted { cell: Arc::new(ShardCell::new(SlotSet::ALL, WindowBounds::default())), ..(*donor).clone() };
+    let started = Instant::now();
+    assert!(!warm::copy_replica(node.host.nodes(), &donors[..1], &donor.spec, &copy.cell, started).await);
     assert_eq!(copy.cell.window(), None);
-    assert!(warm::copy(node.host.nodes(), &donors, &donor.spec, into).await);
+    assert!(warm::copy_replica(node.host.nodes(), &donors, &donor.spec, &copy.cell, started).await);
     assert_equal(&copy, &donor);
 }
 
@@ -218,12 +218,12 @@ async fn a_replica_supplies_the_log_that_upstream_has_lost() {
     world.write(100);
     world.compare(&[&replica]).await;
     // This copy has no feed, so it falls behind from here on.
-    let (history, window) = theirs.cell.standing().unwrap();
+    let (history, window) = theirs.cell.history_and_window().unwrap();
     let donor = Donor { address: replica.address.into(), history, window, writer: Writer::Unknown };
     let ours =
-        Hosted { cell: Arc::new(NodeCell::new(SlotSet::ALL, WindowBounds::default())), ..(*theirs).clone() };
+        Hosted { cell: Arc::new(ShardCell::new(SlotSet::ALL, WindowBounds::default())), ..(*theirs).clone() };
     let started = Instant::now();
-    assert!(warm::copy(node.host.nodes(), &[donor], &theirs.spec, (&ours.cell, started)).await);
+    assert!(warm::copy_replica(node.host.nodes(), &[donor], &theirs.spec, &ours.cell, started).await);
     let before = ours.cell.window().unwrap();
     world.write(100);
     world.compare(&[&replica]).await;
@@ -233,12 +233,15 @@ async fn a_replica_supplies_the_log_that_upstream_has_lost() {
         world.sim.instance(instance).restart();
     }
     let host = &node.host;
-    let follower = Follower::new(
-        pods(),
-        (ours.cell.clone(), started),
-        (host.feeds().clone(), host.nodes().clone()),
-        (LIMITS, FollowMetrics::default()),
-    );
+    let follower = FeedFollower::from_parts(FollowerParts {
+        mirror: pods(),
+        cell: ours.cell.clone(),
+        started,
+        feeds: host.feeds().clone(),
+        nodes: host.nodes().clone(),
+        timeouts: LIMITS,
+        metrics: FollowMetrics::default(),
+    });
     node.spawn(follower.run());
     world.write(50);
     world.compare(&[&replica]).await;

@@ -16,12 +16,12 @@ use weir_daemon::peer::{Dialer, PeerPort, PeerServer};
 use weir_daemon::{Lifecycle, StopCause};
 use weir_shard_node::feed::metrics::FeedMetrics;
 use weir_shard_node::feed_registry::{Feeds, FeedsMetrics};
-use weir_shard_node::follower::FollowLimits;
+use weir_shard_node::follower::FollowTimeouts;
 use weir_shard_node::host::{Host, HostMetrics, HostParts, Hosted, IDLE_LIMIT};
 use weir_shard_node::rpc::ShardService;
 use weir_shard_node::rpc::feed::FeedService;
-use weir_shard_node::rpc::metrics::Metrics;
-use weir_shard_node::rpc::mirrors::Mirrors;
+use weir_shard_node::rpc::metrics::ShardServiceMetrics;
+use weir_shard_node::rpc::mirrors::ServedMirrors;
 use weir_sim::{
     Churn, ChurnShape, ClusterConfig, EventType, Handle, Listen, Record, Sim, SimConfig, Upheaval,
 };
@@ -31,7 +31,7 @@ use weir_upstream::{Origin, Upstream, UpstreamOptions};
 pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 
 /// Subscription timeouts that are short enough for tests.
-pub(crate) const LIMITS: FollowLimits = FollowLimits {
+pub(crate) const LIMITS: FollowTimeouts = FollowTimeouts {
     first_choice: Duration::from_secs(10),
     back_for: Duration::from_millis(300),
     silent: Duration::from_millis(500),
@@ -191,7 +191,11 @@ impl World {
             metrics: metrics.clone(),
             tick: None,
         });
-        let shard = ShardService::new(Mirrors::of(host.clone()), lifecycle.clone(), Metrics::default());
+        let shard = ShardService::new(
+            ServedMirrors::of(host.clone()),
+            lifecycle.clone(),
+            ShardServiceMetrics::default(),
+        );
         let feed = FeedService::new(host.feeds().clone(), lifecycle.clone());
         let server = PeerServer::new(feed, shard, lifecycle.clone());
         lifecycle.spawn_critical("peers", server.run(port));

@@ -13,7 +13,7 @@ use weir_proto::session::{Attached, MirrorNumber, Names, Open, Said};
 
 use crate::host::Hosted;
 use crate::shard::SessionId;
-use crate::shard::cell::{Outbox, Wake};
+use crate::shard::cell::{Outbox, OutboxNotify};
 
 /// The most registrations plus names for one session on one mirror. An event that matches all of them takes
 /// about 9 bytes per registration: 1.2 MB, which with two objects of 3 MiB is within the message size limit.
@@ -62,7 +62,7 @@ pub(super) enum OpenError {
 
 impl Carried {
     /// Attaches a session to a mirror. Also returns the first message for the peer.
-    pub(super) fn new(hosted: Arc<Hosted>, session: SessionId, wake: &Wake) -> (Self, Attached) {
+    pub(super) fn new(hosted: Arc<Hosted>, session: SessionId, wake: &OutboxNotify) -> (Self, Attached) {
         let mut facts = hosted.facts.clone();
         let attached = Attached {
             mirror: hosted.number,

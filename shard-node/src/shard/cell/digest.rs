@@ -8,14 +8,14 @@ use weir_core::message::{SnapshotRequest, SnapshotStart, Unanswered};
 use weir_core::release::{Imprint, Writer, Written};
 use weir_core::{Checksum, History, Object, ResourceVersion};
 
-use super::NodeCell;
+use super::ShardCell;
 
 /// The number of objects read between two yields to the scheduler.
 const PIECE: usize = 256;
 
-// === impl NodeCell ===
+// === impl ShardCell ===
 
-impl NodeCell {
+impl ShardCell {
     /// Handles the announcement of the release that serializes the following events. Returns false if it
     /// serializes the stored objects differently; the writer is then `Writer::Others` until the next list.
     pub async fn on_written(&self, Written { release, imprint }: &Written) -> bool {
@@ -24,13 +24,13 @@ impl NodeCell {
             Some(imprint) => self.bears(imprint).await,
         };
         let writer = if is_same { Writer::Release(*release) } else { Writer::Others };
-        self.written_by(writer);
+        self.set_writer(writer);
         is_same
     }
 
     /// Records which apiserver release serialized the stored objects.
-    pub fn written_by(&self, writer: Writer) {
-        self.node.write().written_by(writer);
+    pub fn set_writer(&self, writer: Writer) {
+        self.node.write().set_writer(writer);
     }
 
     /// The checksum of all objects at a revision.

@@ -11,7 +11,7 @@ use super::*;
 use crate::testing::{Pod, rv};
 
 /// A node with `pods` pods in each of two namespaces.
-fn node(pods: usize) -> NodeCell {
+fn node(pods: usize) -> ShardCell {
     let namespaces = ["a", "b"].into_iter();
     let objects = namespaces.flat_map(|namespace| {
         (0..pods).map(move |number| {
@@ -19,7 +19,7 @@ fn node(pods: usize) -> NodeCell {
         })
     });
     let chunk = ListChunk { list: ListId(1), at: rv(9), seq: 0, is_last: true, objects: objects.collect() };
-    let node = NodeCell::new(SlotSet::ALL, WindowBounds::default());
+    let node = ShardCell::new(SlotSet::ALL, WindowBounds::default());
     node.on_feed(FeedMessage::List(chunk), Duration::ZERO).unwrap();
     node
 }
@@ -103,14 +103,14 @@ async fn a_different_serialization_is_detected_in_any_chunk() {
     let (release, node) = (Release::new(37).unwrap(), node(700));
     let written = |imprint| Written { release, imprint };
     assert!(node.on_written(&written(Some(imprint(700, 0)))).await);
-    assert_eq!(node.outline().writer, Writer::Release(release));
+    assert_eq!(node.status().writer, Writer::Release(release));
     assert!(!node.on_written(&written(Some(imprint(700, 1)))).await);
-    assert_eq!(node.outline().writer, Writer::Others);
+    assert_eq!(node.status().writer, Writer::Others);
     let later = Imprint::of_sums(rv(10), Box::new(*imprint(700, 0).sums()));
     assert!(
         !node.on_written(&written(Some(later))).await,
         "a revision beyond the frontier cannot be compared"
     );
     assert!(node.on_written(&written(None)).await);
-    assert_eq!(node.outline().writer, Writer::Release(release));
+    assert_eq!(node.status().writer, Writer::Release(release));
 }

@@ -40,7 +40,7 @@ fn an_indexed_value_is_found_without_a_full_scan() {
         }
         let found = store.snapshot(&request).unwrap();
         assert_eq!((found.objects.len(), found.next), (4, None), "{interest:?}");
-        assert!(store.holdings().index_bytes > 0);
+        assert!(store.stats().index_bytes > 0);
     }
 }
 
