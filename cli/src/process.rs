@@ -133,9 +133,11 @@ impl ListenArguments {
         crate::version_check::spawn(&upstream, lifecycle);
         let authorizer = self.rights.authorizer(process, &upstream, self.audit.audited());
         let proxy = Proxy::new(mirrors, authorizer, passthrough, drain.clone());
-        let proxy = Arc::new(proxy.admitting(admission).limiting(clients).audited(audit));
-        let server = Server::new(proxy, lifecycle.clone()).limited(self.door.entrance(self.tls.limits()));
-        let server = server.moving_clients(self.door.goaway_chance);
+        let proxy =
+            Arc::new(proxy.with_memory_pressure(admission).with_client_limits(clients).with_audit(audit));
+        let server = Server::new(proxy, lifecycle.clone())
+            .with_connection_limits(self.door.entrance(self.tls.limits()));
+        let server = server.with_goaway_chance(self.door.goaway_chance);
         process.metrics.with_registry(|registry| server.register(registry));
         for port in plain.into_iter().chain([port]) {
             lifecycle.spawn_critical("listener", server.clone().run(port));

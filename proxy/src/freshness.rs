@@ -10,7 +10,7 @@
 mod comparison;
 pub mod prefetch;
 pub(crate) mod scope;
-pub(crate) mod tick;
+mod tick;
 pub mod upstream_list;
 
 use std::pin::pin;
@@ -23,8 +23,8 @@ use weir_core::interest::Scope;
 use weir_core::options::Freshness;
 use weir_core::{ResourceVersion, Slot, Status};
 
-use self::comparison::{asked, by_comparison, comparable, is_small};
-use self::tick::Ticking;
+use self::comparison::{comparable, is_comparable, probe_scope, prove_by_comparison};
+use self::tick::TickRequest;
 use crate::hub::activity::Activity;
 use crate::mirror::Mirror;
 use crate::mirror::proofs::{Proof, ProofOutcome};
@@ -34,20 +34,20 @@ use crate::passthrough::PassReason;
 /// busy mirror waits for its next events; a quiet one for a probe that upstream answers without waiting for
 /// storage, and for events in flight. A quiet mirror that is known to be behind gets no head start: it needs
 /// a comparison, and a second probe would have to wait.
-const BUSY_BY_ITSELF: Duration = Duration::from_millis(20);
-const QUIET_BY_ITSELF: Duration = Duration::from_millis(4);
+const BUSY_HEAD_START: Duration = Duration::from_millis(20);
+const QUIET_HEAD_START: Duration = Duration::from_millis(4);
 /// How long a catch-up watch is deferred while a comparison is in flight. After a recent write, upstream
 /// itself waits up to 100 ms for a progress notification from storage.
-const BESIDE_COMPARISON: Duration = Duration::from_millis(150);
+const CATCH_UP_DELAY: Duration = Duration::from_millis(150);
 /// How long the revision probe is deferred when the comparison goes first: until the scope's next probe, plus
 /// upstream's wait for storage.
-const COMPARISON_ALONE: Duration = Duration::from_millis(250);
+const REVISION_PROBE_DELAY: Duration = Duration::from_millis(250);
 /// The timeout for reaching a revision, equal to kube-apiserver's.
-const REVISION_LIMIT: Duration = Duration::from_secs(3);
+const REVISION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The fallback if the mirror cannot prove freshness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Otherwise {
+pub enum ProofFallback {
     /// Fall back to upstream after a short timeout.
     Upstream,
     /// Like `Upstream`, for a watch's initial events, but wait the full timeout if the scope is too large to
@@ -94,20 +94,20 @@ impl Fresh {
 }
 
 /// Waits until the mirror satisfies `freshness` for `scope`, and records the outcome in the proof metrics.
-pub async fn reach(
+pub async fn wait_until_fresh(
     mirror: &Mirror,
     scope: &Scope,
     freshness: Freshness,
-    otherwise: Otherwise,
+    fallback: ProofFallback,
 ) -> Result<Fresh, NotFresh> {
-    let (began, pace) = (Instant::now(), mirror.fanout().activity());
+    let (started, pace) = (Instant::now(), mirror.fanout().activity());
     let reached = match freshness {
         Freshness::Any => return newest(mirror).await,
         Freshness::NotOlderThan(wanted) if mirror.newest().is_some_and(|newest| newest >= wanted) => {
             return newest(mirror).await;
         }
-        Freshness::NotOlderThan(wanted) => Box::pin(become_as_new_as(mirror, scope, wanted)).await,
-        Freshness::Consistent => become_consistent(mirror, scope, otherwise).await,
+        Freshness::NotOlderThan(wanted) => Box::pin(wait_until_not_older_than(mirror, scope, wanted)).await,
+        Freshness::Consistent => wait_until_consistent(mirror, scope, fallback).await,
     };
     let outcome = match &reached {
         Ok(fresh) => fresh.proof.map(ProofOutcome::Proved),
@@ -115,23 +115,23 @@ pub async fn reach(
         Err(NotFresh::Refuse(_)) => Some(ProofOutcome::Refused),
     };
     if let Some(outcome) = outcome {
-        mirror.proofs().record(outcome, pace, began.elapsed());
+        mirror.proofs().record(outcome, pace, started.elapsed());
     }
     reached
 }
 
-async fn become_as_new_as(
+async fn wait_until_not_older_than(
     mirror: &Mirror,
     scope: &Scope,
     wanted: ResourceVersion,
 ) -> Result<Fresh, NotFresh> {
     let compared = async {
-        let asked = comparable(mirror, scope, &asked(mirror, scope).await).await?;
-        by_comparison(mirror, (scope, &asked), wanted).await
+        let probed = comparable(mirror, scope, &probe_scope(mirror, scope).await).await?;
+        prove_by_comparison(mirror, scope, &probed, wanted).await
     };
     tokio::select! {
         biased;
-        reached = come_by(mirror, wanted) => {
+        reached = reach_revision(mirror, wanted) => {
             let proof = reached?;
             Ok(newest(mirror).await?.proved_by(proof))
         }
@@ -139,28 +139,32 @@ async fn become_as_new_as(
     }
 }
 
-async fn become_consistent(mirror: &Mirror, scope: &Scope, otherwise: Otherwise) -> Result<Fresh, NotFresh> {
+async fn wait_until_consistent(
+    mirror: &Mirror,
+    scope: &Scope,
+    fallback: ProofFallback,
+) -> Result<Fresh, NotFresh> {
     // Boxed because these futures are large and most requests need no proof.
     let proved = tokio::select! {
         biased;
         proved = Box::pin(prove(mirror, scope)) => proved,
-        () = Box::pin(time_is_up(mirror, scope, otherwise)) => None,
+        () = Box::pin(proof_timeout(mirror, scope, fallback)) => None,
     };
-    proved.ok_or_else(|| unproved(otherwise))
+    proved.ok_or_else(|| proof_failure(fallback))
 }
 
 /// Resolves when a proof that starts now times out.
-async fn time_is_up(mirror: &Mirror, scope: &Scope, otherwise: Otherwise) {
-    let latest = Instant::now() + REVISION_LIMIT;
-    match otherwise {
-        Otherwise::Upstream => sleep(mirror.proofs().timeout()).await,
-        Otherwise::UpstreamIfSmall => {
+async fn proof_timeout(mirror: &Mirror, scope: &Scope, fallback: ProofFallback) {
+    let latest = Instant::now() + REVISION_TIMEOUT;
+    match fallback {
+        ProofFallback::Upstream => sleep(mirror.proofs().timeout()).await,
+        ProofFallback::UpstreamIfSmall => {
             sleep(mirror.proofs().timeout()).await;
-            if timeout_at(latest, is_small(mirror, scope)).await == Ok(false) {
+            if timeout_at(latest, is_comparable(mirror, scope)).await == Ok(false) {
                 sleep_until(latest).await;
             }
         }
-        Otherwise::Nobody => sleep_until(latest).await,
+        ProofFallback::Nobody => sleep_until(latest).await,
     }
 }
 
@@ -170,22 +174,22 @@ pub async fn is_reached_upstream(mirror: &Mirror, wanted: ResourceVersion) -> Op
     if mirror.highest_proved() >= wanted {
         return Some(true);
     }
-    let newest = tokio::time::timeout(REVISION_LIMIT, mirror.feed().newest(false)).await.ok().flatten()?;
+    let newest = tokio::time::timeout(REVISION_TIMEOUT, mirror.feed().newest(false)).await.ok().flatten()?;
     mirror.record_proved(newest);
     Some(newest >= wanted)
 }
 
 /// Proves a state that includes every write completed before this call. `None` if the feed cannot probe.
 async fn prove(mirror: &Mirror, scope: &Scope) -> Option<Fresh> {
-    let ticking = Ticking::of(mirror);
-    let mut came = pin!(ticking.came());
+    let tick_request = TickRequest::new(mirror);
+    let mut tick_reached = pin!(tick_request.reached());
     let fresh = tokio::select! {
         biased;
-        () = &mut came => newest(mirror).await.ok()?.proved_by(Proof::Tick),
-        fresh = by_question(mirror, scope, &ticking) => fresh?,
+        () = &mut tick_reached => newest(mirror).await.ok()?.proved_by(Proof::Tick),
+        fresh = prove_by_probe(mirror, scope, &tick_request) => fresh?,
     };
     match fresh.proof {
-        Some(proof) => Some(fresh.proved_by(ticking.credit(proof, came).await)),
+        Some(proof) => Some(fresh.proved_by(tick_request.credit(proof, tick_reached).await)),
         None => Some(fresh),
     }
 }
@@ -193,20 +197,21 @@ async fn prove(mirror: &Mirror, scope: &Scope) -> Option<Fresh> {
 /// Proves freshness by revision and, for a small scope, concurrently by comparison. A mirror that is expected
 /// to need the comparison sends only that at first: the first probe makes upstream request progress from
 /// storage, and after any write in between, a second probe waits 100 ms for the next request.
-async fn by_question(mirror: &Mirror, scope: &Scope, ticking: &Ticking<'_>) -> Option<Fresh> {
-    let asked = asked(mirror, scope).await;
+async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickRequest<'_>) -> Option<Fresh> {
+    let probed = probe_scope(mirror, scope).await;
     let head_start = match mirror.fanout().activity() {
         // The response for a single object includes upstream's revision.
-        _ if asked.name.is_some() => Duration::ZERO,
-        Activity::Busy => BUSY_BY_ITSELF,
+        _ if probed.name.is_some() => Duration::ZERO,
+        Activity::Busy => BUSY_HEAD_START,
         Activity::Quiet if mirror.newest().is_some_and(|newest| newest < mirror.highest_proved()) => {
             Duration::ZERO
         }
         Activity::Quiet if scope.name.is_some() => Duration::ZERO,
-        Activity::Quiet => QUIET_BY_ITSELF,
+        Activity::Quiet => QUIET_HEAD_START,
     };
-    let (known, uncompared) = (OnceCell::new(), Notify::new());
-    let comparable = async || known.get_or_init(|| comparable(mirror, scope, &asked)).await.as_ref();
+    let (comparable_cell, comparison_ended) = (OnceCell::new(), Notify::new());
+    let comparable =
+        async || comparable_cell.get_or_init(|| comparable(mirror, scope, &probed)).await.as_ref();
     let compared = async {
         if !head_start.is_zero() {
             sleep(head_start).await;
@@ -214,33 +219,33 @@ async fn by_question(mirror: &Mirror, scope: &Scope, ticking: &Ticking<'_>) -> O
         let compared = comparable().await?;
         if compared.name.is_none() {
             // While a tick is in flight, defer a multi-object comparison until the tick proves slow.
-            ticking.is_over().await;
+            tick_request.deferral_ended().await;
         }
-        by_comparison(mirror, (scope, compared), ResourceVersion::ZERO).await
+        prove_by_comparison(mirror, scope, compared, ResourceVersion::ZERO).await
     };
-    let come = async {
+    let by_revision = async {
         let is_compared_first = head_start.is_zero() && comparable().await.is_some();
         if is_compared_first {
-            let _ = timeout_at(Instant::now() + COMPARISON_ALONE, uncompared.notified()).await;
+            let _ = timeout_at(Instant::now() + REVISION_PROBE_DELAY, comparison_ended.notified()).await;
         }
         let revision = mirror.feed().newest(false).await?;
-        if let Some(fresh) = come_by_itself(mirror, revision, head_start).await {
+        if let Some(fresh) = reach_unaided(mirror, revision, head_start).await {
             return Some(fresh);
         }
         if !is_compared_first
             && comparable().await.is_some()
-            && let Some(fresh) = come_by_itself(mirror, revision, BESIDE_COMPARISON).await
+            && let Some(fresh) = reach_unaided(mirror, revision, CATCH_UP_DELAY).await
         {
             return Some(fresh);
         }
-        bring_to(mirror, revision, ticking).await?;
+        catch_up_to(mirror, revision, tick_request).await?;
         Some(newest(mirror).await.ok()?.proved_by(Proof::CatchUp))
     };
-    either(come, compared.inspect(|_| uncompared.notify_one())).await
+    first_success(by_revision, compared.inspect(|_| comparison_ended.notify_one())).await
 }
 
 /// Returns the first `Some`, or `None` if both fail. Upstream may reject one probe and serve the other.
-async fn either(
+async fn first_success(
     one: impl Future<Output = Option<Fresh>>,
     other: impl Future<Output = Option<Fresh>>,
 ) -> Option<Fresh> {
@@ -258,18 +263,22 @@ async fn either(
     }
 }
 
-async fn come_by_itself(mirror: &Mirror, revision: ResourceVersion, limit: Duration) -> Option<Fresh> {
+async fn reach_unaided(mirror: &Mirror, revision: ResourceVersion, limit: Duration) -> Option<Fresh> {
     timeout_at(Instant::now() + limit, mirror.reached(revision)).await.ok()?;
     Some(newest(mirror).await.ok()?.proved_by(Proof::Revision))
 }
 
 /// Waits for `revision`, and triggers a catch-up unless a tick gets there first. `None` if the feed cannot
 /// probe.
-async fn bring_to(mirror: &Mirror, revision: ResourceVersion, ticking: &Ticking<'_>) -> Option<()> {
+async fn catch_up_to(
+    mirror: &Mirror,
+    revision: ResourceVersion,
+    tick_request: &TickRequest<'_>,
+) -> Option<()> {
     tokio::select! {
         biased;
         () = mirror.reached(revision) => {}
-        () = ticking.is_over() => {
+        () = tick_request.deferral_ended() => {
             // Wait for the original revision, not this probe's: the catch-up that it triggers covers both.
             let newest = mirror.feed().newest(true).await?;
             mirror.record_proved(newest);
@@ -286,34 +295,34 @@ async fn newest(mirror: &Mirror) -> Result<Fresh, NotFresh> {
 
 /// Waits up to 3 s, like upstream, for the mirror to reach `wanted`. On timeout, passes the request through
 /// if upstream is known to have reached it, and otherwise returns upstream's 504.
-pub async fn come_to(mirror: &Mirror, wanted: ResourceVersion) -> Result<(), NotFresh> {
-    come_by(mirror, wanted).await.map(drop)
+pub async fn wait_for_revision(mirror: &Mirror, wanted: ResourceVersion) -> Result<(), NotFresh> {
+    reach_revision(mirror, wanted).await.map(drop)
 }
 
-/// Like [`come_to`], but also returns the proof.
-async fn come_by(mirror: &Mirror, wanted: ResourceVersion) -> Result<Proof, NotFresh> {
-    let deadline = Instant::now() + REVISION_LIMIT;
+/// Like [`wait_for_revision`], but also returns the proof.
+async fn reach_revision(mirror: &Mirror, wanted: ResourceVersion) -> Result<Proof, NotFresh> {
+    let deadline = Instant::now() + REVISION_TIMEOUT;
     if mirror.newest().is_some_and(|newest| newest >= wanted) {
         return Ok(Proof::CatchUp);
     }
-    let ticking = Ticking::of(mirror);
-    let mut came = pin!(ticking.came());
+    let tick_request = TickRequest::new(mirror);
+    let mut tick_reached = pin!(tick_request.reached());
     let mut reached = pin!(async {
         // Ignore a failed probe: the mirror may still reach the revision.
-        let _ = bring_to(mirror, wanted, &ticking).await;
+        let _ = catch_up_to(mirror, wanted, &tick_request).await;
         mirror.reached(wanted).await;
     });
     let is_reached = timeout_at(deadline, async {
         tokio::select! {
             biased;
             () = &mut reached => return,
-            () = &mut came => {}
+            () = &mut tick_reached => {}
         }
         // Upstream itself may not have reached the revision yet.
         reached.await;
     });
     if is_reached.await.is_ok() {
-        return Ok(ticking.credit(Proof::CatchUp, came).await);
+        return Ok(tick_request.credit(Proof::CatchUp, tick_reached).await);
     }
     if mirror.highest_proved() >= wanted {
         // Upstream has reached the revision, so it can serve the request.
@@ -323,10 +332,10 @@ async fn come_by(mirror: &Mirror, wanted: ResourceVersion) -> Result<Proof, NotF
     Err(NotFresh::Refuse(Box::new(Status::too_large_resource_version(wanted, current))))
 }
 
-fn unproved(otherwise: Otherwise) -> NotFresh {
-    match otherwise {
-        Otherwise::Upstream | Otherwise::UpstreamIfSmall => NotFresh::Pass(PassReason::Freshness),
-        Otherwise::Nobody => {
+fn proof_failure(fallback: ProofFallback) -> NotFresh {
+    match fallback {
+        ProofFallback::Upstream | ProofFallback::UpstreamIfSmall => NotFresh::Pass(PassReason::Freshness),
+        ProofFallback::Nobody => {
             let message = "the mirror could not prove in time that it is fresh";
             NotFresh::Refuse(Box::new(Status::timeout(message, 1)))
         }

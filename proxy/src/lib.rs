@@ -1,24 +1,21 @@
-//! The proxy: peers → link → shards → merge → hub → http.
+//! The proxy: serves lists and watches from mirrors, and passes everything else through.
 //!
-//! It terminates client HTTP, authorizes requests, merges each mirror's shards into one ordered stream and
-//! serves lists and watches from it. The objects themselves are stored in the shards. All other requests are
-//! passed through to upstream.
+//! A request passes these layers, each of which imports only later ones: [`server`] (connections), [`handler`]
+//! (the steps of a request), [`response`], [`freshness`], [`flow_control`], [`audit`] and [`request`].
 //!
-//! `peers` tracks remote shard nodes, `link` connects to one local or remote node of a mirror, `shards` reads
-//! from one replica of each shard, and `mirror` combines these for one resource. `drain` ends clients
-//! gradually at shutdown.
+//! Events flow the other way. [`peers`] tracks remote shard nodes, [`link`] connects to one local or remote
+//! shard, [`shards`] reads from one replica of each, [`merge`] orders their events, and [`hub`] shares them
+//! among watches. [`mirror`] combines these for one resource.
 
 pub mod audit;
 pub mod audited;
 pub mod auth;
-mod bucket;
 mod compat;
 pub mod drain;
 pub mod flow_control;
 pub mod freshness;
 pub mod handler;
 pub mod hub;
-mod known;
 pub mod link;
 pub mod merge;
 pub mod metrics;

@@ -46,9 +46,17 @@ pub enum Target {
     },
 }
 
+/// The verb of a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReadKind {
+    Get,
+    List,
+    Watch,
+}
+
 /// The encoding of a response from a mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Form {
+pub struct ResponseFormat {
     /// The encoding of the mirror to read.
     pub encoding: MirrorEncoding,
     /// Whether JSON is indented.
@@ -59,14 +67,14 @@ pub struct Form {
 
 impl ReadRequest {
     /// Parses a request. `Err` is the reason to pass it through if no mirror could serve it.
-    pub fn read(parts: &Parts) -> Result<Self, PassReason> {
+    pub fn parse(parts: &Parts) -> Result<Self, PassReason> {
         if passthrough::asks_for_upgrade(parts) {
             return Err(PassReason::Upgrade);
         }
         let query = Query::parse(parts.uri.query().unwrap_or_default());
         let info = RequestInfo::parse(parts.method.as_str(), parts.uri.path(), &query);
         let info = info.map_err(|error: RequestInfoError| {
-            tracing::debug!(%error, "request cannot be read");
+            tracing::debug!(%error, "cannot parse the request");
             PassReason::NotARead
         })?;
         let target = match info.shape.clone() {
@@ -84,7 +92,7 @@ impl ReadRequest {
 
     /// Whether a list or watch has a non-empty `shardSelector`, valid or not. Gets never do, because upstream
     /// ignores list options there.
-    pub fn names_shards(&self) -> bool {
+    pub fn has_shard_selector(&self) -> bool {
         let is_list = !matches!(self.target, Target::Object { .. });
         let has_value = self.query.get("shardSelector").is_some_and(|value| !value.is_empty());
         is_list && (has_value || self.query.drops("shardSelector"))
@@ -102,20 +110,28 @@ impl ReadRequest {
         self.info.verb == Verb::Watch
     }
 
+    pub(crate) fn kind(&self) -> ReadKind {
+        match self.target {
+            Target::Object { .. } => ReadKind::Get,
+            Target::Collection { .. } if self.is_watch() => ReadKind::Watch,
+            Target::Collection { .. } => ReadKind::List,
+        }
+    }
+
     /// Whether a get must be consistent. Upstream serves such a get as cheaply as a freshness probe.
     pub fn needs_proof(&self) -> bool {
         GetIntent::of(&self.query) == GetIntent::Point(Freshness::Consistent)
     }
 
     /// Negotiates the response encoding. `None` if no mirror can provide it.
-    pub fn form(&self, parts: &Parts, family: Family) -> Option<Form> {
-        let want = match &self.target {
-            Target::Object { .. } => Want::Get,
-            Target::Collection { .. } if self.is_watch() => Want::Watch,
-            Target::Collection { .. } => Want::List,
+    pub fn negotiate(&self, parts: &Parts, family: Family) -> Option<ResponseFormat> {
+        let want = match self.kind() {
+            ReadKind::Get => Want::Get,
+            ReadKind::List => Want::List,
+            ReadKind::Watch => Want::Watch,
         };
-        let asked = asked(parts, &self.query)?;
-        let Negotiated { encoding, transform } = accept::negotiate(&asked, want, family).ok()?;
+        let inputs = negotiation_inputs(parts, &self.query)?;
+        let Negotiated { encoding, transform } = accept::negotiate(&inputs, want, family).ok()?;
         let (format, is_pretty) = match encoding {
             Encoding::Json => (Format::Json, false),
             Encoding::PrettyJson => (Format::Json, true),
@@ -130,18 +146,18 @@ impl ReadRequest {
             }
             _ => return None,
         };
-        Some(Form { encoding: MirrorEncoding { format, extent }, is_pretty })
+        Some(ResponseFormat { encoding: MirrorEncoding { format, extent }, is_pretty })
     }
 
     /// The ID of the mirror that serves `form`.
-    pub fn mirror(&self, form: Form) -> MirrorId {
+    pub fn mirror_id(&self, form: ResponseFormat) -> MirrorId {
         self.resource.clone().mirrored_as(form.encoding)
     }
 }
 
 /// The inputs to content negotiation. `None` if a header is not visible ASCII, which upstream may still
 /// accept.
-pub fn asked<'a>(parts: &'a Parts, query: &'a Query) -> Option<Asked<'a>> {
+pub fn negotiation_inputs<'a>(parts: &'a Parts, query: &'a Query) -> Option<Asked<'a>> {
     let text = |name| parts.headers.get(name).map(|value| value.to_str()).transpose().ok();
     Some(Asked {
         accept: text(header::ACCEPT)?,
@@ -152,20 +168,20 @@ pub fn asked<'a>(parts: &'a Parts, query: &'a Query) -> Option<Asked<'a>> {
 }
 
 /// Removes shard selectors from the query. Returns false if the remainder is not a valid URI.
-pub fn drop_shards(parts: &mut Parts) -> bool {
+pub fn remove_shard_selector(parts: &mut Parts) -> bool {
     let Some(query) = parts.uri.query() else { return true };
-    let is_kept = |pair: &&str| !names_shards(&Query::parse(pair)) && !pair.contains("shardSelector");
+    let is_kept = |pair: &&str| !has_shard_selector(&Query::parse(pair)) && !pair.contains("shardSelector");
     let query = query.split('&').filter(is_kept).collect::<Vec<_>>().join("&");
     let Ok(uri) = format!("{}?{query}", parts.uri.path()).parse::<Uri>() else { return false };
     parts.uri = uri;
     true
 }
 
-fn names_shards(query: &Query) -> bool {
+fn has_shard_selector(query: &Query) -> bool {
     query.has("shardSelector") || query.drops("shardSelector")
 }
 
 /// The 406 for a shard selector on a request that weir cannot serve from a mirror.
-pub fn shards_unserved(reason: &str) -> Status {
+pub fn shard_selector_not_acceptable(reason: &str) -> Status {
     Status::new(406, "NotAcceptable", format!("shardSelector cannot be honoured here: {reason}"))
 }

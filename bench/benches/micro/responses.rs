@@ -14,10 +14,10 @@ use weir_core::options::{ListOptions, WatchListGate};
 use weir_core::query::Query;
 use weir_core::request_info::RequestInfo;
 use weir_core::{ResourceVersion, WindowBounds};
-use weir_proxy::request::Form;
+use weir_proxy::request::ResponseFormat;
 use weir_proxy::response::body::ProxyBody;
 use weir_proxy::response::gzip;
-use weir_proxy::response::list::{self, Items, ListMeta};
+use weir_proxy::response::list::{self, ListItems, ListMeta};
 use weir_proxy::shards::snapshot::Snapshot;
 
 const PODS: usize = 10_000;
@@ -56,9 +56,9 @@ fn list_body_gzip(bencher: Bencher<'_, '_>, shards: usize) {
     let (pods, mirror) = filled(MirrorEncoding::JSON, shards);
     let bytes = drained(whole(&pods, &mirror), PODS);
     let packed = || {
-        let (packed, is_packed) =
-            gzip::body(whole(&pods, &mirror)).now_or_never().expect("nothing is waited for");
-        assert!(is_packed);
+        let (packed, is_compressed) =
+            gzip::compress(whole(&pods, &mirror)).now_or_never().expect("nothing is waited for");
+        assert!(is_compressed);
         packed
     };
     let bencher = bencher.counter(ItemsCount::new(PODS)).counter(BytesCount::new(bytes));
@@ -97,17 +97,17 @@ fn watched(bencher: Bencher<'_, '_>, encoding: MirrorEncoding, shards: usize) {
 fn whole(pods: &PodMirror, mirror: &Mirrored) -> ProxyBody {
     let meta = ListMeta { at: AT, continue_token: String::new(), remaining: None, shard: None };
     let items = match pods.spec.id.encoding.format {
-        Format::Json => Items::Rest(snapshot(mirror)),
+        Format::Json => ListItems::Rest(snapshot(mirror)),
         Format::Protobuf => {
             let everything = Arc::new(Interest::everything());
             let counting = mirror.fanout.shards().count(&everything, (AT, None), usize::MAX);
             let counted = counting.now_or_never().expect("shards in this process do not wait");
             let bytes = counted.expect("the revision is in the window").list_bytes;
-            Items::Counted { first: Vec::new(), rest: snapshot(mirror), bytes }
+            ListItems::Counted { first: Vec::new(), rest: snapshot(mirror), bytes }
         }
     };
-    let form = Form { encoding: pods.spec.id.encoding, is_pretty: false };
-    list::list((&pods.spec, &pods.facts), &meta, items, form)
+    let form = ResponseFormat { encoding: pods.spec.id.encoding, is_pretty: false };
+    list::list_body(&pods.spec, &pods.facts, &meta, items, form)
 }
 
 fn filled(encoding: MirrorEncoding, shards: usize) -> (PodMirror, Mirrored) {

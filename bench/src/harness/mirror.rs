@@ -13,7 +13,7 @@ use weir_proxy::drain::Drain;
 use weir_proxy::hub::fanout::Fanout;
 use weir_proxy::hub::follow::Follower;
 use weir_proxy::response::body::ProxyBody;
-use weir_proxy::response::watch::{self, Frames, WatchPlan};
+use weir_proxy::response::watch::{self, EventEncoder, WatchPlan};
 use weir_proxy::shards::Shards;
 use weir_proxy::shards::snapshot::Snapshot;
 use weir_shard_node::shard::cell::NodeCell;
@@ -109,7 +109,7 @@ pub fn watch_of(
     initial: Option<Snapshot>,
 ) -> ProxyBody {
     watch::watch(WatchPlan {
-        frames: Frames::new(spec),
+        frames: EventEncoder::new(spec),
         initial: initial.map(Into::into),
         has_end_bookmark: false,
         follower: Follower::new(fanout.follow(interest), after, fanout.shards().history()),

@@ -1,8 +1,8 @@
 //! Flow control options: per-client limits, and GOAWAY for rebalancing clients onto new proxies.
 
 use clap::{Args, ValueEnum};
-use weir_proxy::flow_control::{ClientLimits, Clients};
-use weir_proxy::server::accept::EntranceLimits;
+use weir_proxy::flow_control::{ClientLimiter, ClientLimits};
+use weir_proxy::server::accept::ConnectionLimits;
 
 /// Maximum `--goaway-chance`, as in kube-apiserver. Above it, handshakes would dominate.
 const MOST_LIKELY: f64 = 0.02;
@@ -30,21 +30,23 @@ enum Switch {
 
 impl DoorArguments {
     /// The client limits of a process with this memory limit in bytes.
-    pub(crate) fn clients(&self, memory_limit: Option<u64>) -> Clients {
+    pub(crate) fn clients(&self, memory_limit: Option<u64>) -> ClientLimiter {
         match self.client_limits {
-            Switch::On => Clients::new(memory_limit.map(ClientLimits::for_memory_limit).unwrap_or_default()),
-            Switch::Off => Clients::unlimited(),
+            Switch::On => {
+                ClientLimiter::new(memory_limit.map(ClientLimits::for_memory_limit).unwrap_or_default())
+            }
+            Switch::Off => ClientLimiter::unlimited(),
         }
     }
 
     /// Connection limits. With client limits on, one address may use at most half, so it cannot starve the
     /// others.
-    pub(crate) fn entrance(&self, limits: EntranceLimits) -> EntranceLimits {
+    pub(crate) fn entrance(&self, limits: ConnectionLimits) -> ConnectionLimits {
         let of_one_address = match self.client_limits {
             Switch::On => Some(limits.connections.div_ceil(2)),
             Switch::Off => None,
         };
-        EntranceLimits { of_one_address, ..limits }
+        ConnectionLimits { of_one_address, ..limits }
     }
 
     /// These options as arguments for a child process.
@@ -77,7 +79,7 @@ mod tests {
     fn client_limits_cap_one_address_at_half_the_connections() {
         let of_one = |client_limits, connections| {
             let door = DoorArguments { client_limits, goaway_chance: 0.0 };
-            door.entrance(EntranceLimits { connections, ..EntranceLimits::default() }).of_one_address
+            door.entrance(ConnectionLimits { connections, ..ConnectionLimits::default() }).of_one_address
         };
         assert_eq!((of_one(Switch::On, 1_000), of_one(Switch::On, 1)), (Some(500), Some(1)));
         assert_eq!(of_one(Switch::Off, 1_000), None);

@@ -6,7 +6,7 @@ use clap::Args;
 use http::HeaderName;
 use tracing::info;
 use weir_daemon::clients::{ClientTls, ListenerCertificate};
-use weir_proxy::server::accept::EntranceLimits;
+use weir_proxy::server::accept::ConnectionLimits;
 use weir_upstream::{FrontProxyFiles, RequestHeaders, Upstream};
 
 use crate::error::CliError;
@@ -93,14 +93,14 @@ impl TlsArguments {
     }
 
     /// Connection limits.
-    pub(crate) fn limits(&self) -> EntranceLimits {
-        let limits = EntranceLimits::default();
+    pub(crate) fn limits(&self) -> ConnectionLimits {
+        let limits = ConnectionLimits::default();
         let asked = self.max_connections.map_or(limits.connections, |asked| asked as usize);
         // The limit was raised at startup, so this call only reads it.
         let files = weir_daemon::limits::raise_open_files().ok().flatten();
         let room = files.map(|files| usize::try_from(files / 100 * CONNECTIONS_OF_100_FILES));
         let room = room.and_then(Result::ok).unwrap_or(usize::MAX).max(1);
-        EntranceLimits { connections: asked.min(room), ..limits }
+        ConnectionLimits { connections: asked.min(room), ..limits }
     }
 
     /// These options as arguments for a child process.

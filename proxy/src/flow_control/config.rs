@@ -2,8 +2,12 @@
 
 use std::num::NonZero;
 
-use super::{Allowance, AtOnce};
+use tokio::time::Instant;
+use weir_daemon::limiter::TokenBucket;
 
+/// The maximum number of tracked clients: 10,000 × ~300 bytes ≈ 3 MB. Beyond it the least recently used are
+/// evicted.
+pub(super) const MAX_CLIENTS: NonZero<usize> = NonZero::new(10_000).expect("not zero");
 /// The memory limit from which on the default concurrency limits apply in full.
 const FULL_SCALE_MEMORY: u64 = 4 << 30;
 /// Below this memory limit the concurrency limits shrink no further: a client keeps 781 watches and 62 lists.
@@ -16,23 +20,57 @@ pub struct ClientLimits {
     /// The rate and burst of rejected requests. A client that causes 100 per second is throttled after about
     /// a minute. Watches that fail immediately count only beyond `of_one.watches`, because all watches of a
     /// client can expire together.
-    pub refusals: Allowance,
+    pub refusals: RateLimit,
     /// The byte rate and burst of large lists. The 100 GiB burst lets 5,000 clients with one token each list
     /// 10,000 objects of 2 KiB at startup. A client that exhausts it is throttled to 5 such lists per second.
-    pub list_bytes: Allowance,
+    pub list_bytes: RateLimit,
     /// The size in bytes at which a list counts as large. 500 objects of 8 KB stay below the default.
     pub large: u64,
     /// The number of a client's connections that are polled concurrently while other clients are active.
     pub turns: usize,
     /// The rate and burst of CPU time, in microseconds: a tenth of a core, with a burst for a list of about
     /// 50 MB. A client that exceeds it is not rejected but marked heavy, and yields to other clients.
-    pub processor: Allowance,
+    pub processor: RateLimit,
     /// Per-client concurrency limits. The defaults are half of the global ones.
-    pub of_one: AtOnce,
+    pub of_one: InFlightLimits,
     /// Global concurrency limits. The defaults are 8,000 lists with 1 GiB in flight, 100,000 watches (about
     /// 15 KiB each, 1.5 GiB), 1,024 lagging watches (a few hundred events each) and 50,000 interests (a few
     /// KiB each).
-    pub of_all: AtOnce,
+    pub of_all: InFlightLimits,
+}
+
+/// A set of concurrency limits.
+#[derive(Clone, Copy, Debug)]
+pub struct InFlightLimits {
+    /// Lists in flight.
+    pub lists: u32,
+    /// List bytes handed to connections that have not polled for more yet. New lists are rejected at this
+    /// limit.
+    pub bytes: u64,
+    /// Open watches.
+    pub watches: u32,
+    /// Lagging watches that read shard logs because they are behind their hub's buffer. Further ones wait.
+    pub late: u32,
+    /// Distinct watched interests. Single-object watches share one and are not counted.
+    pub interests: usize,
+}
+
+/// The rate and burst of a token bucket.
+#[derive(Clone, Copy, Debug)]
+pub struct RateLimit {
+    /// The refill rate per second.
+    pub a_second: u64,
+    /// The burst, which is the bucket's capacity.
+    pub at_once: u64,
+}
+
+// === impl RateLimit ===
+
+impl RateLimit {
+    /// Creates a full bucket.
+    pub(super) fn bucket(self, now: Instant) -> TokenBucket {
+        TokenBucket::new(self.a_second, self.at_once, now)
+    }
 }
 
 // === impl ClientLimits ===
@@ -50,22 +88,34 @@ impl ClientLimits {
 impl Default for ClientLimits {
     fn default() -> Self {
         Self {
-            refusals: Allowance { a_second: 10, at_once: 5_000 },
-            list_bytes: Allowance { a_second: 100 << 20, at_once: 100 << 30 },
+            refusals: RateLimit { a_second: 10, at_once: 5_000 },
+            list_bytes: RateLimit { a_second: 100 << 20, at_once: 100 << 30 },
             large: 4 << 20,
             turns: (cores() / 2).max(1),
-            processor: Allowance { a_second: 100_000, at_once: 100_000 },
-            of_one: AtOnce { lists: 4_000, bytes: 512 << 20, watches: 50_000, late: 512, interests: 25_000 },
-            of_all: AtOnce { lists: 8_000, bytes: 1 << 30, watches: 100_000, late: 1_024, interests: 50_000 },
+            processor: RateLimit { a_second: 100_000, at_once: 100_000 },
+            of_one: InFlightLimits {
+                lists: 4_000,
+                bytes: 512 << 20,
+                watches: 50_000,
+                late: 512,
+                interests: 25_000,
+            },
+            of_all: InFlightLimits {
+                lists: 8_000,
+                bytes: 1 << 30,
+                watches: 100_000,
+                late: 1_024,
+                interests: 50_000,
+            },
         }
     }
 }
 
 /// Scales default limits by `memory / FULL_SCALE_MEMORY`. The largest product is 2^30 × 2^32.
-fn scaled(limits: AtOnce, memory: u64) -> AtOnce {
+fn scaled(limits: InFlightLimits, memory: u64) -> InFlightLimits {
     let scale = |value: u64| value * memory / FULL_SCALE_MEMORY;
     let scale_count = |value: u32| u32::try_from(scale(value.into())).unwrap_or(value);
-    AtOnce {
+    InFlightLimits {
         lists: scale_count(limits.lists),
         bytes: scale(limits.bytes),
         watches: scale_count(limits.watches),

@@ -3,30 +3,32 @@
 //!
 //! A loaded mirror can estimate a list's size, and large lists are admitted one at a time.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use weir_core::Status;
+use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, LimiterPermit, Refusal};
 
-use super::line::{Held, Line};
+use super::rejection::Rejection;
 
 /// Concurrent lists and gets. Each may be a whole collection that upstream holds in memory while sending it.
-const LISTS: u32 = 8;
+const MAX_LISTS: usize = 8;
 /// How many of those lists may be large.
-const LARGE: u32 = 1;
+const MAX_LARGE_LISTS: usize = 1;
 /// Concurrent single-object lists, limited separately. Upstream serves one like a get, but may wait up to 100
 /// ms for a progress notification from storage.
-const OBJECTS: u32 = 256;
+const MAX_OBJECT_READS: usize = 256;
 /// Concurrent watches.
-const WATCHES: u32 = 50;
+const MAX_WATCHES: usize = 50;
+
+/// One permit in this many is out of reach of any single client, and may be reserved for rejected clients.
+const RESERVED_FRACTION: usize = 8;
 
 /// Initial estimates of how long a list and a watch hold their permits, for Retry-After.
-const FIRST_LIST: Duration = Duration::from_secs(1);
-const FIRST_WATCH: Duration = Duration::from_secs(10);
+const LIST_HOLD_TIME: Duration = Duration::from_secs(1);
+const WATCH_HOLD_TIME: Duration = Duration::from_secs(10);
 
 /// The cost of a list to upstream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Size {
+pub enum ListSize {
     /// One object at most.
     Object,
     /// About one page or less, or unknown.
@@ -37,82 +39,82 @@ pub enum Size {
 
 /// The fallback limiter.
 #[derive(Clone, Debug)]
-pub struct Gate {
-    objects: Arc<Line>,
-    lists: Arc<Line>,
-    large: Arc<Line>,
-    watches: Arc<Line>,
+pub struct FallbackLimiter {
+    objects: ConcurrencyLimiter,
+    lists: ConcurrencyLimiter,
+    large: ConcurrencyLimiter,
+    watches: ConcurrencyLimiter,
 }
 
 /// A fallback limiter permit, held until the response ends.
 #[derive(Debug)]
-pub struct Place {
-    _held: Held,
+pub struct FallbackPermit {
+    _permit: LimiterPermit,
     /// The additional permit of a large list.
-    _large: Option<Held>,
+    _large: Option<LimiterPermit>,
 }
 
-// === impl Gate ===
+// === impl FallbackLimiter ===
 
-impl Gate {
+impl FallbackLimiter {
     /// Creates a limiter with all permits free.
     pub fn new() -> Self {
-        let line = |places, hold| Arc::new(Line::new(places, hold));
+        let pool = |permits: usize, hold_time| {
+            let reserved = permits / RESERVED_FRACTION;
+            let limits = ConcurrencyLimits::total(permits).per_client(permits - reserved);
+            ConcurrencyLimiter::new(limits.reservations(reserved.max(1)).hold_time(hold_time))
+        };
         Self {
-            objects: line(OBJECTS, FIRST_LIST),
-            lists: line(LISTS, FIRST_LIST),
-            large: line(LARGE, FIRST_LIST),
-            watches: line(WATCHES, FIRST_WATCH),
+            objects: pool(MAX_OBJECT_READS, LIST_HOLD_TIME),
+            lists: pool(MAX_LISTS, LIST_HOLD_TIME),
+            large: pool(MAX_LARGE_LISTS, LIST_HOLD_TIME),
+            watches: pool(MAX_WATCHES, WATCH_HOLD_TIME),
         }
     }
 
-    /// Acquires a permit for a list or get, or returns 429. An identified client may hold seven eighths of
-    /// each pool.
-    pub(crate) fn list(&self, size: Size, client: Option<u64>) -> Result<Place, Status> {
-        let (line, large) = match size {
-            Size::Object => (&self.objects, None),
-            Size::Small => (&self.lists, None),
-            Size::Large => (&self.lists, Some(self.large.enter_as(client).map_err(refusal)?)),
+    /// Takes a permit for a list or get. An identified client may hold seven eighths of each pool.
+    pub(crate) fn list(&self, size: ListSize, client: Option<u64>) -> Result<FallbackPermit, Rejection> {
+        let (pool, large) = match size {
+            ListSize::Object => (&self.objects, None),
+            ListSize::Small => (&self.lists, None),
+            ListSize::Large => (&self.lists, Some(self.large.try_acquire(client).map_err(rejection)?)),
         };
-        match line.enter_as(client) {
-            Ok(held) => Ok(Place { _held: held, _large: large }),
-            Err(retry_after) => {
+        match pool.try_acquire(client) {
+            Ok(permit) => Ok(FallbackPermit { _permit: permit, _large: large }),
+            Err(refusal) => {
                 if let Some(large) = large {
-                    large.cancel(retry_after);
+                    large.cancel(refusal.retry_after);
                 }
-                Err(refusal(retry_after))
+                Err(rejection(refusal))
             }
         }
     }
 
-    /// Acquires a permit for a watch, or returns 429.
-    pub(crate) fn watch(&self, client: Option<u64>) -> Result<Place, Status> {
-        Ok(Place { _held: self.watches.enter_as(client).map_err(refusal)?, _large: None })
+    /// Takes a permit for a watch.
+    pub(crate) fn watch(&self, client: Option<u64>) -> Result<FallbackPermit, Rejection> {
+        Ok(FallbackPermit { _permit: self.watches.try_acquire(client).map_err(rejection)?, _large: None })
     }
 
     /// A permit for a watch that can do without one. Half of the permits are left to watches that cannot.
-    pub(crate) fn spare_watch(&self, client: Option<u64>) -> Option<Place> {
-        (self.watches.held() < WATCHES / 2).then(|| self.watch(client).ok())?
+    pub(crate) fn spare_watch(&self, client: Option<u64>) -> Option<FallbackPermit> {
+        (self.watches.in_flight() < MAX_WATCHES / 2).then(|| self.watch(client).ok())?
     }
 
-    /// The 429 for a watch that timed out waiting for its mirror. Its Retry-After follows those of earlier
+    /// Rejects a watch that timed out waiting for its mirror. Its Retry-After follows those of earlier
     /// rejections.
-    pub(crate) fn later(&self) -> Status {
-        refusal(self.watches.refuse())
+    pub(crate) fn reject_watch(&self) -> Rejection {
+        Rejection::FallbackFull(self.watches.next_retry_after())
     }
 }
 
-impl Default for Gate {
+impl Default for FallbackLimiter {
     fn default() -> Self {
         Self::new()
     }
 }
 
-fn refusal(seconds: u32) -> Status {
-    Status::too_many_requests(
-        "the mirror of this resource cannot answer now; too many requests wait for it",
-        seconds,
-    )
+fn rejection(refusal: Refusal) -> Rejection {
+    Rejection::FallbackFull(refusal.retry_after)
 }
 
 #[cfg(test)]
@@ -120,96 +122,97 @@ mod fairness_tests;
 
 #[cfg(test)]
 mod tests {
+    use weir_core::Status;
+
     use super::*;
 
-    fn refused(entered: Result<Place, Status>) -> u32 {
-        entered.expect_err("no permit is free").retry_after_seconds().expect("Retry-After is set")
+    pub(super) fn refused(result: Result<FallbackPermit, Rejection>) -> u32 {
+        Status::from(result.expect_err("no permit is free"))
+            .retry_after_seconds()
+            .expect("Retry-After is set")
     }
 
     #[tokio::test(start_paused = true)]
     async fn admits_up_to_the_limit_and_reuses_released_permits() {
-        let gate = Gate::new();
-        let mut held: Vec<_> = (0..LISTS).map(|_| gate.list(Size::Small, None).unwrap()).collect();
-        assert_eq!(refused(gate.list(Size::Small, None)), 1);
+        let limiter = FallbackLimiter::new();
+        let mut held: Vec<_> = (0..MAX_LISTS).map(|_| limiter.list(ListSize::Small, None).unwrap()).collect();
+        assert_eq!(refused(limiter.list(ListSize::Small, None)), 1);
         held.pop();
-        held.push(gate.list(Size::Small, None).unwrap());
+        held.push(limiter.list(ListSize::Small, None).unwrap());
         assert_eq!(
-            (0..WATCHES).filter_map(|_| gate.watch(None).ok()).collect::<Vec<_>>().len(),
-            WATCHES as usize
+            (0..MAX_WATCHES).filter_map(|_| limiter.watch(None).ok()).collect::<Vec<_>>().len(),
+            MAX_WATCHES
         );
     }
 
     #[tokio::test(start_paused = true)]
     async fn large_lists_are_admitted_one_at_a_time() {
-        let gate = Gate::new();
-        let large = gate.list(Size::Large, None).unwrap();
-        assert_eq!(refused(gate.list(Size::Large, None)), 1);
-        let small: Vec<_> = (1..LISTS).map(|_| gate.list(Size::Small, None).unwrap()).collect();
-        assert_eq!(refused(gate.list(Size::Small, None)), 1, "the large list holds a list permit too");
-        let object = gate.list(Size::Object, None).unwrap();
+        let limiter = FallbackLimiter::new();
+        let large = limiter.list(ListSize::Large, None).unwrap();
+        assert_eq!(refused(limiter.list(ListSize::Large, None)), 1);
+        let small: Vec<_> = (1..MAX_LISTS).map(|_| limiter.list(ListSize::Small, None).unwrap()).collect();
+        assert_eq!(refused(limiter.list(ListSize::Small, None)), 1, "the large list holds a list permit too");
+        let object = limiter.list(ListSize::Object, None).unwrap();
         drop((large, small, object));
-        let _small: Vec<_> = (0..LISTS).map(|_| gate.list(Size::Small, None).unwrap()).collect();
-        refused(gate.list(Size::Large, None));
-        assert_eq!(gate.large.held(), 0, "a rejected list holds no permit");
+        let _small: Vec<_> = (0..MAX_LISTS).map(|_| limiter.list(ListSize::Small, None).unwrap()).collect();
+        refused(limiter.list(ListSize::Large, None));
+        assert_eq!(limiter.large.in_flight(), 0, "a rejected list holds no permit");
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_client_gets_seven_eighths_of_each_pool_and_at_least_one_permit() {
-        let gate = Gate::new();
+        let limiter = FallbackLimiter::new();
         let (greedy, other) = (Some(1), Some(2));
-        let mut lists: Vec<_> = (0..).map_while(|_| gate.list(Size::Small, greedy).ok()).collect();
-        let watches: Vec<_> = (0..).map_while(|_| gate.watch(greedy).ok()).collect();
-        let objects: Vec<_> = (0..).map_while(|_| gate.list(Size::Object, greedy).ok()).collect();
+        let mut lists: Vec<_> = (0..).map_while(|_| limiter.list(ListSize::Small, greedy).ok()).collect();
+        let watches: Vec<_> = (0..).map_while(|_| limiter.watch(greedy).ok()).collect();
+        let objects: Vec<_> = (0..).map_while(|_| limiter.list(ListSize::Object, greedy).ok()).collect();
         assert_eq!((lists.len(), watches.len(), objects.len()), (7, 44, 224));
-        let large = gate.list(Size::Large, other).unwrap();
-        refused(gate.list(Size::Large, greedy));
+        let large = limiter.list(ListSize::Large, other).unwrap();
+        refused(limiter.list(ListSize::Large, greedy));
         drop(large);
-        gate.list(Size::Small, other).unwrap();
-        gate.watch(other).unwrap();
-        refused(gate.list(Size::Large, greedy));
+        limiter.list(ListSize::Small, other).unwrap();
+        limiter.watch(other).unwrap();
+        refused(limiter.list(ListSize::Large, greedy));
         lists.pop();
-        gate.list(Size::Large, greedy).unwrap();
+        limiter.list(ListSize::Large, greedy).unwrap();
         drop((lists, watches, objects));
-        assert!(
-            gate.lists.is_free() && gate.large.is_free() && gate.watches.is_free(),
-            "no per-client state remains"
-        );
+        assert_eq!([limiter.lists, limiter.large, limiter.watches].map(|pool| pool.in_flight()), [0; 3]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn retries_of_timed_out_watches_are_spread() {
-        let gate = Gate::new();
-        let told: Vec<_> = (0..200).filter_map(|_| gate.later().retry_after_seconds()).collect();
-        assert!(told.is_sorted());
+        let limiter = FallbackLimiter::new();
+        let delays: Vec<_> = (0..200).map(|_| refused(Err(limiter.reject_watch()))).collect();
+        assert!(delays.is_sorted());
         // Five per second: fifty permits, held for ten seconds each.
-        assert_eq!((told[0], told[4], told[5], told[99], told[199]), (1, 1, 2, 20, 30));
+        assert_eq!((delays[0], delays[4], delays[5], delays[99], delays[199]), (1, 1, 2, 20, 30));
     }
 
     #[tokio::test(start_paused = true)]
     async fn retry_after_grows_with_earlier_rejections() {
-        let gate = Gate::new();
-        let _held: Vec<_> = (0..LISTS).map(|_| gate.list(Size::Small, None).unwrap()).collect();
-        let told: Vec<_> = (0..400).map(|_| refused(gate.list(Size::Small, None))).collect();
-        assert!(told.is_sorted());
+        let limiter = FallbackLimiter::new();
+        let _permit: Vec<_> = (0..MAX_LISTS).map(|_| limiter.list(ListSize::Small, None).unwrap()).collect();
+        let delays: Vec<_> = (0..400).map(|_| refused(limiter.list(ListSize::Small, None))).collect();
+        assert!(delays.is_sorted());
         // Eight retries per second.
-        assert_eq!((told[0], told[7], told[8], told[79], told[80]), (1, 1, 2, 10, 11));
-        assert_eq!(told[399], 30, "Retry-After is capped");
+        assert_eq!((delays[0], delays[7], delays[8], delays[79], delays[80]), (1, 1, 2, 10, 11));
+        assert_eq!(delays[399], 30, "Retry-After is capped");
         tokio::time::advance(Duration::from_secs(20)).await;
-        assert_eq!(refused(gate.list(Size::Small, None)), 11, "the backlog has shrunk");
+        assert_eq!(refused(limiter.list(ListSize::Small, None)), 11, "the backlog has shrunk");
         tokio::time::advance(Duration::from_secs(60)).await;
-        assert_eq!(refused(gate.list(Size::Small, None)), 1);
+        assert_eq!(refused(limiter.list(ListSize::Small, None)), 1);
     }
 
     #[tokio::test(start_paused = true)]
     async fn longer_hold_times_increase_retry_after() {
-        let gate = Gate::new();
+        let limiter = FallbackLimiter::new();
         for _ in 0..40 {
-            let place = gate.list(Size::Small, None).unwrap();
+            let permit = limiter.list(ListSize::Small, None).unwrap();
             tokio::time::advance(Duration::from_secs(16)).await;
-            drop(place);
+            drop(permit);
         }
-        let _held: Vec<_> = (0..LISTS).map(|_| gate.list(Size::Small, None).unwrap()).collect();
-        let told: Vec<_> = (0..4).map(|_| refused(gate.list(Size::Small, None))).collect();
-        assert_eq!(told, [2, 4, 6, 8], "16 s hold time over eight permits");
+        let _permit: Vec<_> = (0..MAX_LISTS).map(|_| limiter.list(ListSize::Small, None).unwrap()).collect();
+        let delays: Vec<_> = (0..4).map(|_| refused(limiter.list(ListSize::Small, None))).collect();
+        assert_eq!(delays, [2, 4, 6, 8], "16 s hold time over eight permits");
     }
 }

@@ -1,201 +1,186 @@
 //! The request guard: holds an admitted request's limiter permits until its response ends, and charges its
 //! cost to the client.
 
-use std::hash::BuildHasher;
-use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll, ready};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use http::request::Parts;
-use http_body::{Body, Frame};
 use tokio::sync::OwnedSemaphorePermit;
+use weir_core::GroupVersionResource;
 use weir_core::interest::Interest;
-use weir_core::{GroupVersionResource, Status};
-use weir_upstream::BoxError;
+use weir_daemon::limiter::LimiterPermit;
 
-use super::in_flight::{Full, Kind, Open};
-use super::rate::Account;
-use super::{Clients, Of, is_expired_watch, is_refusal};
-use crate::flow_control::line::Held;
-use crate::handler::read::Outcome;
-use crate::request::ReadRequest;
-use crate::response::body::{ProxyBody, Segments};
+use super::in_flight::InFlight;
+use super::metrics::ClientMetrics;
+use super::rate::RateLimiter;
+use super::rejection::Rejection;
+use crate::request::ReadKind;
 
-/// The guard of an admitted request. Its permits are released when the last clone is dropped.
+/// Keyed at random, so that no client can make two interests count as one.
+static INTEREST_HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+
+/// The guard of an admitted request. Its permits are released when the last clone is dropped. It is empty if
+/// limits are disabled.
 #[derive(Clone, Debug)]
-pub(crate) struct Guest(Arc<Inside>);
+pub(crate) struct RequestGuard(Option<Arc<Admitted>>);
 
 #[derive(Debug)]
-struct Inside {
-    clients: Clients,
+struct Admitted {
     client: u64,
-    is_large: bool,
-    places: Option<Places>,
-    interest: OnceLock<u64>,
+    rates: Arc<RateLimiter>,
+    /// `None` for a get.
+    permits: Option<InFlightPermits>,
+    may_be_large: bool,
 }
 
-/// The per-client and global limiter permits of a list or watch.
+/// The per-client and global permits of a list or watch.
 #[derive(Debug)]
-pub(super) struct Places {
-    pub(super) kind: Kind,
-    pub(super) of_one: Arc<Open>,
-    pub(super) of_all: Arc<Open>,
-    pub(super) _held: [Held; 2],
-}
-
-/// The replay permits that let a lagging watch read shard logs.
-pub(crate) struct Late {
-    _permits: [Option<OwnedSemaphorePermit>; 2],
+pub(super) struct InFlightPermits {
+    kind: ReadKind,
+    of_client: Arc<InFlight>,
+    total: Arc<InFlight>,
+    metrics: Arc<ClientMetrics>,
+    interest: OnceLock<u64>,
+    _permits: [LimiterPermit; 2],
 }
 
 /// The byte charge for a list or for initial events. Settled on drop, however the response ends.
-pub(crate) struct Bill {
-    guest: Guest,
+pub(crate) struct ByteCharge {
+    request: Arc<Admitted>,
     reserved: u64,
     sent: u64,
 }
 
-/// A response body that holds its request guard.
-pub struct Served {
-    body: ProxyBody,
-    guest: Guest,
-    bill: Option<Bill>,
-    /// The size of the last list chunk, counted as in flight until the connection polls again.
-    under_way: u64,
-}
+// === impl RequestGuard ===
 
-// === impl Guest ===
+impl RequestGuard {
+    pub(super) fn new(
+        client: u64,
+        rates: Arc<RateLimiter>,
+        permits: Option<InFlightPermits>,
+        may_be_large: bool,
+    ) -> Self {
+        Self(Some(Arc::new(Admitted { client, rates, permits, may_be_large })))
+    }
 
-impl Guest {
-    pub(super) fn new((clients, client): (Clients, u64), places: Option<Places>, is_large: bool) -> Self {
-        Self(Arc::new(Inside { clients, client, is_large, places, interest: OnceLock::new() }))
+    pub(super) fn unlimited() -> Self {
+        Self(None)
     }
 
     /// The client's key. `None` if limits are disabled.
     pub(crate) fn client(&self) -> Option<u64> {
-        self.0.clients.0.limits.map(|_| self.0.client)
+        self.0.as_ref().map(|request| request.client)
     }
 
-    /// Charges a rejection or an expired watch to the client's rate limit.
-    pub(crate) fn noted(&self, request: &ReadRequest, outcome: &Outcome) {
-        if is_expired_watch(request, outcome) {
-            self.0.clients.account(self.0.client, Account::watch_expired);
-        } else if is_refusal(outcome) {
-            self.0.clients.account(self.0.client, Account::refused);
+    /// Whether the guard must live as long as the response.
+    pub(crate) fn holds_permits(&self) -> bool {
+        self.permits().is_some()
+    }
+
+    /// Whether the response may be a whole collection, and is therefore charged by its bytes.
+    pub(crate) fn may_be_large(&self) -> bool {
+        self.0.as_ref().is_some_and(|request| request.may_be_large)
+    }
+
+    /// Charges a request that was rejected through the client's own fault.
+    pub(crate) fn charge_rejection(&self) {
+        if let Some(request) = &self.0 {
+            request.rates.charge_rejection(request.client);
         }
     }
 
-    /// Ties the guard to a streamed response body, and charges for the bytes of a large list.
-    pub(crate) fn served(self, body: ProxyBody) -> ProxyBody {
-        if self.0.places.is_none() || matches!(body, ProxyBody::Full(_)) {
-            return body;
+    /// Charges a watch that could not start from its resourceVersion.
+    pub(crate) fn charge_expired_watch(&self) {
+        if let Some(request) = &self.0 {
+            request.rates.charge_expired_watch(request.client);
         }
-        let bill = self.0.is_large.then(|| self.bill());
-        ProxyBody::Served(Box::new(Served { body, guest: self, bill, under_way: 0 }))
     }
 
     /// Starts a byte charge. It reserves the size of the client's last large list, so that concurrent lists
     /// cost as much as sequential ones.
-    pub(crate) fn bill(&self) -> Bill {
-        let reserved = self.0.clients.reserve(self.0.client);
-        Bill { guest: self.clone(), reserved, sent: 0 }
+    pub(crate) fn start_byte_charge(&self) -> Option<ByteCharge> {
+        let request = self.0.clone()?;
+        Some(ByteCharge { reserved: request.rates.reserve_bytes(request.client), request, sent: 0 })
     }
 
-    /// Registers a watch's interest. Returns 429 if it exceeds the per-client or global limit on interests.
-    pub(crate) fn watches(
+    /// Replaces the bytes that a list has in flight. A watch's events are not counted.
+    pub(crate) fn replace_bytes_in_flight(&self, old: u64, new: u64) {
+        if let Some(permits) = self.permits().filter(|permits| permits.kind == ReadKind::List && old != new) {
+            permits.of_client.replace_bytes(old, new);
+            permits.total.replace_bytes(old, new);
+        }
+    }
+
+    /// Registers a watch's interest, unless that exceeds the per-client or global limit on interests.
+    pub(crate) fn register_interest(
         &self,
         parts: &Parts,
-        (resource, interest): (&GroupVersionResource, &Interest),
-    ) -> Result<(), Status> {
-        let Some(Places { of_one, of_all, .. }) = &self.0.places else { return Ok(()) };
-        if interest.scope.name.is_some() {
-            return Ok(());
-        }
-        let name = self.0.clients.0.keys.hash_one((resource, interest));
-        let refused = |full: Full, of: Of| self.0.clients.full(parts, full, of);
-        of_one.watch(name).map_err(|full| refused(full, Of::One))?;
-        if let Err(full) = of_all.watch(name) {
-            of_one.unwatch(name);
-            return Err(refused(full, Of::All));
+        resource: &GroupVersionResource,
+        interest: &Interest,
+    ) -> Result<(), Rejection> {
+        let Some(permits) = self.permits().filter(|_| interest.scope.name.is_none()) else { return Ok(()) };
+        let key = INTEREST_HASHER.hash_one((resource, interest));
+        permits
+            .of_client
+            .add_interest(key)
+            .map_err(|exceeded| permits.metrics.reject_client(parts, exceeded))?;
+        if let Err(exceeded) = permits.total.add_interest(key) {
+            permits.of_client.remove_interest(key);
+            return Err(permits.metrics.reject_total(exceeded));
         }
         // A request has at most one interest.
-        let _ = self.0.interest.set(name);
+        let _ = permits.interest.set(key);
         Ok(())
     }
 
-    /// Waits for the permits to read shard logs.
-    pub(crate) async fn late(&self) -> Late {
-        match &self.0.places {
-            Some(Places { of_one, of_all, .. }) => {
-                Late { _permits: [of_one.late().await, of_all.late().await] }
-            }
-            None => Late { _permits: [None, None] },
-        }
+    /// Waits for the per-client and global permits that let a lagging watch read shard logs.
+    pub(crate) async fn replay_permits(&self) -> [Option<OwnedSemaphorePermit>; 2] {
+        let Some(permits) = self.permits() else { return [None, None] };
+        [permits.of_client.replay_permit().await, permits.total.replay_permit().await]
+    }
+
+    fn permits(&self) -> Option<&InFlightPermits> {
+        self.0.as_ref()?.permits.as_ref()
     }
 }
 
-impl Drop for Inside {
+// === impl InFlightPermits ===
+
+impl InFlightPermits {
+    pub(super) fn acquire(
+        parts: &Parts,
+        kind: ReadKind,
+        of_client: Arc<InFlight>,
+        total: Arc<InFlight>,
+        metrics: Arc<ClientMetrics>,
+    ) -> Result<Self, Rejection> {
+        let _permits = [
+            of_client.try_acquire(kind).map_err(|exceeded| metrics.reject_client(parts, exceeded))?,
+            total.try_acquire(kind).map_err(|exceeded| metrics.reject_total(exceeded))?,
+        ];
+        Ok(Self { kind, of_client, total, metrics, interest: OnceLock::new(), _permits })
+    }
+}
+
+impl Drop for InFlightPermits {
     fn drop(&mut self) {
-        let (Some(places), Some(interest)) = (&self.places, self.interest.get()) else { return };
-        places.of_one.unwatch(*interest);
-        places.of_all.unwatch(*interest);
+        let Some(interest) = self.interest.get() else { return };
+        self.of_client.remove_interest(*interest);
+        self.total.remove_interest(*interest);
     }
 }
 
-// === impl Bill ===
+// === impl ByteCharge ===
 
-impl Bill {
+impl ByteCharge {
     /// Records bytes sent.
     pub(crate) fn add(&mut self, bytes: usize) {
         self.sent += bytes as u64;
     }
 }
 
-impl Drop for Bill {
+impl Drop for ByteCharge {
     fn drop(&mut self) {
-        let Inside { clients, client, .. } = &*self.guest.0;
-        clients.paid(*client, (self.reserved, self.sent));
-    }
-}
-
-// === impl Served ===
-
-impl Served {
-    /// The wrapped body.
-    pub(crate) fn body(&self) -> &ProxyBody {
-        &self.body
-    }
-
-    /// Polls the next frame. A new poll means that the previous frame is no longer in flight.
-    pub(crate) fn poll(
-        &mut self,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Segments>, BoxError>>> {
-        self.takes(0);
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-        if let Some(Ok(frame)) = &frame {
-            let length = frame.data_ref().map_or(0, Segments::len);
-            self.takes(length as u64);
-            if let Some(bill) = &mut self.bill {
-                bill.add(length);
-            }
-        }
-        Poll::Ready(frame)
-    }
-
-    fn takes(&mut self, bytes: u64) {
-        let before = std::mem::replace(&mut self.under_way, bytes);
-        if let Some(Places { kind: Kind::List, of_one, of_all, .. }) = &self.guest.0.places
-            && before != bytes
-        {
-            of_one.moved(before, bytes);
-            of_all.moved(before, bytes);
-        }
-    }
-}
-
-impl Drop for Served {
-    fn drop(&mut self) {
-        self.takes(0);
+        self.request.rates.settle_bytes(self.request.client, self.reserved, self.sent);
     }
 }

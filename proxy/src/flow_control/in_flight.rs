@@ -7,94 +7,90 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, LimiterPermit};
 
-use super::rate::Limit;
-use crate::flow_control::line::{Held, Line};
+use super::config::InFlightLimits;
+use crate::request::ReadKind;
 
 /// Initial estimates of the duration of a list and of a watch, for Retry-After.
-const FIRST_LIST: Duration = Duration::from_secs(1);
-const FIRST_WATCH: Duration = Duration::from_secs(60);
+const LIST_HOLD_TIME: Duration = Duration::from_secs(1);
+const WATCH_HOLD_TIME: Duration = Duration::from_secs(60);
 
-/// A set of concurrency limits.
-#[derive(Clone, Copy, Debug)]
-pub struct AtOnce {
-    /// Lists in flight.
-    pub lists: u32,
-    /// List bytes handed to connections that have not polled for more yet. New lists are rejected at this
-    /// limit.
-    pub bytes: u64,
-    /// Open watches.
-    pub watches: u32,
-    /// Lagging watches that read shard logs because they are behind their hub's buffer. Further ones wait.
-    pub late: u32,
-    /// Distinct watched interests. Single-object watches share one and are not counted.
-    pub interests: usize,
+/// A limit that a client can exceed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Limit {
+    RejectedRequests,
+    ListBytes,
+    ListsInFlight,
+    BytesInFlight,
+    Watches,
+    Interests,
 }
 
 /// In-flight lists, watches and interests, with their limits.
 #[derive(Debug)]
-pub(super) struct Open {
-    at_once: AtOnce,
-    lists: Arc<Line>,
-    watches: Arc<Line>,
+pub(super) struct InFlight {
+    limits: InFlightLimits,
+    pub(super) lists: ConcurrencyLimiter,
+    pub(super) watches: ConcurrencyLimiter,
     bytes: AtomicU64,
-    late: Arc<Semaphore>,
+    replays: Arc<Semaphore>,
     /// The number of watches per interest.
     interests: Mutex<HashMap<u64, u32>>,
 }
 
-/// A list or a watch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    List,
-    Watch,
-}
-
-/// A rejection: the exceeded limit and the Retry-After in seconds.
+/// An exceeded limit, with the Retry-After in seconds.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Full {
+pub(super) struct LimitExceeded {
     pub(super) limit: Limit,
-    pub(super) seconds: u32,
+    pub(super) retry_after: u32,
 }
 
-// === impl Open ===
-
-impl Open {
-    pub(super) fn new(at_once: AtOnce) -> Self {
-        let line = |places, hold| Arc::new(Line::new(places, hold));
+impl InFlight {
+    pub(super) fn new(limits: InFlightLimits) -> Self {
+        let limiter = |permits: u32, hold_time| {
+            ConcurrencyLimiter::new(ConcurrencyLimits::total(permits as usize).hold_time(hold_time))
+        };
         Self {
-            at_once,
-            lists: line(at_once.lists, FIRST_LIST),
-            watches: line(at_once.watches, FIRST_WATCH),
+            limits,
+            lists: limiter(limits.lists, LIST_HOLD_TIME),
+            watches: limiter(limits.watches, WATCH_HOLD_TIME),
             bytes: AtomicU64::new(0),
-            late: Arc::new(Semaphore::new(at_once.late as usize)),
+            replays: Arc::new(Semaphore::new(limits.late as usize)),
             interests: Mutex::default(),
         }
     }
 
-    /// Acquires a permit for a list or watch.
-    pub(super) fn enter(&self, kind: Kind) -> Result<Held, Full> {
-        match kind {
-            Kind::List if self.bytes() >= self.at_once.bytes => {
-                Err(Full { limit: Limit::Bytes, seconds: self.lists.refuse() })
-            }
-            Kind::List => self.lists.enter().map_err(|seconds| Full { limit: Limit::ListsAtOnce, seconds }),
-            Kind::Watch => self.watches.enter().map_err(|seconds| Full { limit: Limit::Watches, seconds }),
-        }
+    /// Takes a permit for a watch, or else for a list.
+    pub(super) fn try_acquire(&self, kind: ReadKind) -> Result<LimiterPermit, LimitExceeded> {
+        let (limiter, limit) = if kind == ReadKind::Watch {
+            (&self.watches, Limit::Watches)
+        } else if self.bytes() < self.limits.bytes {
+            (&self.lists, Limit::ListsInFlight)
+        } else {
+            return Err(LimitExceeded {
+                limit: Limit::BytesInFlight,
+                retry_after: self.lists.next_retry_after(),
+            });
+        };
+        limiter.try_acquire(None).map_err(|refusal| LimitExceeded { limit, retry_after: refusal.retry_after })
     }
 
     /// Adds a watch of `interest`. Fails if the interest is new and the limit is reached.
-    pub(super) fn watch(&self, interest: u64) -> Result<(), Full> {
+    pub(super) fn add_interest(&self, interest: u64) -> Result<(), LimitExceeded> {
         let mut interests = self.interests.lock();
-        if interests.len() >= self.at_once.interests && !interests.contains_key(&interest) {
-            return Err(Full { limit: Limit::Interests, seconds: self.watches.refuse() });
+        if interests.len() >= self.limits.interests && !interests.contains_key(&interest) {
+            return Err(LimitExceeded {
+                limit: Limit::Interests,
+                retry_after: self.watches.next_retry_after(),
+            });
         }
         *interests.entry(interest).or_default() += 1;
         Ok(())
     }
 
     /// Removes a watch of `interest`.
-    pub(super) fn unwatch(&self, interest: u64) {
+    pub(super) fn remove_interest(&self, interest: u64) {
         let mut interests = self.interests.lock();
         let Some(count) = interests.get_mut(&interest) else { return };
         *count -= 1;
@@ -103,24 +99,16 @@ impl Open {
         }
     }
 
-    /// Updates a list's in-flight bytes from `before` to `now`.
-    pub(super) fn moved(&self, before: u64, now: u64) {
-        self.bytes.fetch_add(now, Ordering::Relaxed);
-        self.bytes.fetch_sub(before, Ordering::Relaxed);
+    /// Replaces a list's in-flight bytes.
+    pub(super) fn replace_bytes(&self, old: u64, new: u64) {
+        self.bytes.fetch_add(new, Ordering::Relaxed);
+        self.bytes.fetch_sub(old, Ordering::Relaxed);
     }
 
     /// Waits for a replay permit for a lagging watch. Dropping the future leaves the queue.
-    pub(super) async fn late(&self) -> Option<OwnedSemaphorePermit> {
+    pub(super) async fn replay_permit(&self) -> Option<OwnedSemaphorePermit> {
         // The semaphore is never closed.
-        Arc::clone(&self.late).acquire_owned().await.ok()
-    }
-
-    pub(super) fn lists(&self) -> u32 {
-        self.lists.held()
-    }
-
-    pub(super) fn watches(&self) -> u32 {
-        self.watches.held()
+        Arc::clone(&self.replays).acquire_owned().await.ok()
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -131,7 +119,7 @@ impl Open {
         self.interests.lock().len()
     }
 
-    pub(super) fn are_late(&self) -> usize {
-        (self.at_once.late as usize).saturating_sub(self.late.available_permits())
+    pub(super) fn replays(&self) -> usize {
+        (self.limits.late as usize).saturating_sub(self.replays.available_permits())
     }
 }

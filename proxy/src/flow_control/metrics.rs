@@ -18,8 +18,8 @@ use prometheus_client::metrics::{
 use prometheus_client::registry::Registry;
 use tracing::warn;
 
-use super::Clients;
-use super::rate::Limit;
+use super::in_flight::{InFlight, Limit, LimitExceeded};
+use super::rejection::Rejection;
 
 /// The maximum number and length of client labels: 6 limits × 100 series.
 const MAX_NAMES: usize = 100;
@@ -35,12 +35,13 @@ type Label = [(&'static str, String); 2];
 pub(super) struct ClientMetrics {
     limited: Family<Label, Counter>,
     full: Family<[(&'static str, &'static str); 1], Counter>,
-    heavy: Gauge,
+    pub(super) heavy_connections: Gauge,
     names: Mutex<HashSet<Arc<str>>>,
 }
 
-/// Counts a connection as heavy until dropped.
-pub(super) struct HeavyConnection(Gauge);
+/// Reports the requests that all clients together have in flight.
+#[derive(Debug)]
+pub(super) struct InFlightGauges(pub(super) Arc<InFlight>);
 
 // === impl ClientMetrics ===
 
@@ -49,41 +50,44 @@ impl ClientMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
         registry.register(
             "client_limited",
-            "Requests refused for what their client had cost before or has open, by the first word of its User-Agent",
+            "Requests rejected by a per-client limit, by the first word of the User-Agent",
             self.limited.clone(),
         );
         registry.register(
             "clients_full",
-            "Requests refused for what all clients together have open",
+            "Requests rejected by a limit on all clients together",
             self.full.clone(),
         );
         registry.register(
             "client_connections_heavy",
             "Connections moved to background threads for their client's CPU use",
-            self.heavy.clone(),
+            self.heavy_connections.clone(),
         );
     }
 
-    pub(super) fn heavy_connection(&self) -> HeavyConnection {
-        self.heavy.inc();
-        HeavyConnection(self.heavy.clone())
+    /// Counts and returns a rejection by a global concurrency limit. Logs when the count reaches a power of two.
+    pub(super) fn reject_total(&self, exceeded: LimitExceeded) -> Rejection {
+        let limit = label(exceeded.limit);
+        let rejected = self.full.get_or_create(&[("limit", limit)]).inc() + 1;
+        if rejected.is_power_of_two() {
+            warn!(limit, rejected, "global in-flight limit reached; rejecting requests");
+        }
+        Rejection::TotalInFlight(exceeded.retry_after)
     }
 
-    /// Counts a rejection by a global limit. Logs when the count reaches a power of two.
-    pub(super) fn full(&self, limit: Limit) {
-        let before = self.full.get_or_create(&[("limit", limit.word())]).inc();
-        if (before + 1).is_power_of_two() {
-            warn!(limit = limit.word(), refused = before + 1, "clients have too much open, refusing more");
-        }
+    /// Counts and returns a rejection by a per-client concurrency limit.
+    pub(super) fn reject_client(&self, parts: &Parts, exceeded: LimitExceeded) -> Rejection {
+        self.count_client_rejection(parts, exceeded.limit);
+        Rejection::ClientInFlight(exceeded.retry_after)
     }
 
     /// Counts a rejection by a per-client limit. Logs when the label's count reaches a power of two.
-    pub(super) fn limited(&self, parts: &Parts, limit: Limit) {
+    pub(super) fn count_client_rejection(&self, parts: &Parts, limit: Limit) {
         let client = self.name(parts);
-        let label = [("client", client.to_string()), ("limit", limit.word().to_owned())];
-        let before = self.limited.get_or_create(&label).inc();
-        if (before + 1).is_power_of_two() {
-            warn!(%client, limit = limit.word(), refused = before + 1, "client costs too much, refusing it");
+        let labels = [("client", client.to_string()), ("limit", label(limit).to_owned())];
+        let rejected = self.limited.get_or_create(&labels).inc() + 1;
+        if rejected.is_power_of_two() {
+            warn!(%client, limit = label(limit), rejected, "per-client limit reached; rejecting requests");
         }
     }
 
@@ -105,25 +109,29 @@ impl ClientMetrics {
     }
 }
 
-// === impl HeavyConnection ===
-
-impl Drop for HeavyConnection {
-    fn drop(&mut self) {
-        self.0.dec();
+/// The value of the `limit` label.
+fn label(limit: Limit) -> &'static str {
+    match limit {
+        Limit::RejectedRequests => "refusals",
+        Limit::ListBytes => "lists",
+        Limit::ListsInFlight => "lists at once",
+        Limit::BytesInFlight => "bytes at once",
+        Limit::Watches => "watches",
+        Limit::Interests => "interests",
     }
 }
 
-// === impl Clients ===
+// === impl InFlightGauges ===
 
-impl Collector for Clients {
+impl Collector for InFlightGauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let open = &self.0.of_all;
+        let Self(total) = self;
         let numbers = [
-            ("lists_open", "Lists in flight", u64::from(open.lists())),
-            ("list_bytes_under_way", "Bytes of list responses in flight", open.bytes()),
-            ("watches_open", "Open watches", u64::from(open.watches())),
-            ("watches_late", "Lagging watches that read the shards' logs", open.are_late() as u64),
-            ("client_interests", "Interests counted against the client limits", open.interests() as u64),
+            ("lists_open", "Lists in flight", total.lists.in_flight() as u64),
+            ("list_bytes_under_way", "Bytes of list responses in flight", total.bytes()),
+            ("watches_open", "Open watches", total.watches.in_flight() as u64),
+            ("watches_late", "Lagging watches that read the shards' logs", total.replays() as u64),
+            ("client_interests", "Interests counted against the client limits", total.interests() as u64),
         ];
         for (name, help, value) in numbers {
             let metric = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));

@@ -12,35 +12,43 @@ use crate::mirror::Mirror;
 use crate::mirror::consistency::{self, UpstreamSample};
 use crate::mirror::proofs::Proof;
 
-/// Probes `asked` and waits until the mirror matches upstream's response or reaches its revision.
+/// Probes `probed` and waits until the mirror matches upstream's response or reaches its revision.
 ///
 /// A single-object read compares only that object; other reads compare the whole probed scope. A difference
 /// proves nothing, because the missing events are normally in flight; if not, the consistency check detects
 /// it. Returns `None` if the probe fails or its revision is below `wanted`.
-pub(super) async fn by_comparison(
+pub(super) async fn prove_by_comparison(
     mirror: &Mirror,
-    (scope, asked): (&Scope, &Scope),
+    scope: &Scope,
+    probed: &Scope,
     wanted: ResourceVersion,
 ) -> Option<Fresh> {
-    let is_one = scope.is_one_object(mirror.spec().is_namespaced);
-    let scope = if is_one { scope } else { asked };
+    let is_one_object = scope.is_one_object(mirror.spec().is_namespaced);
+    let scope = if is_one_object { scope } else { probed };
     let history = mirror.shards().history();
-    let held = mirror.feed().part(asked.clone(), scope).await.filter(|held| held.revision() >= wanted)?;
+    let upstream =
+        mirror.feed().part(probed.clone(), scope).await.filter(|upstream| upstream.revision() >= wanted)?;
     let part = consistency::everything_in(scope.clone());
     // A key has one UID at a time: if that UID's shard has the object, no other shard does.
-    let slot = held.entries().first().filter(|_| is_one).map(|entry| Slot::of_uid(&entry.uid));
-    let within = (asked != scope).then(|| asked.clone());
-    let mut suspicion =
-        history.map(|history| UpstreamSample { history, scope: scope.clone(), held: held.clone(), within });
+    let slot = upstream.entries().first().filter(|_| is_one_object).map(|entry| Slot::of_uid(&entry.uid));
+    let within = (probed != scope).then(|| probed.clone());
+    let mut suspicion = history.map(|history| UpstreamSample {
+        history,
+        scope: scope.clone(),
+        held: upstream.clone(),
+        within,
+    });
     let mut frontier = mirror.fanout().frontier();
     let mut by_revision = Proof::Revision;
     loop {
         let fresh = match mirror.newest() {
-            Some(at) if at >= held.revision() => Some(Fresh::at(at).proved_by(by_revision)),
-            Some(at) => match consistency::count_differing(mirror, &part, slot, at, &held).await {
-                Some(0) => {
-                    Some(Fresh { label: held.revision(), slot, ..Fresh::at(at).proved_by(Proof::Comparison) })
-                }
+            Some(at) if at >= upstream.revision() => Some(Fresh::at(at).proved_by(by_revision)),
+            Some(at) => match consistency::count_differing(mirror, &part, slot, at, &upstream).await {
+                Some(0) => Some(Fresh {
+                    label: upstream.revision(),
+                    slot,
+                    ..Fresh::at(at).proved_by(Proof::Comparison)
+                }),
                 Some(_) => {
                     suspicion.take().into_iter().for_each(|suspicion| mirror.report_mismatch(suspicion));
                     None
@@ -62,47 +70,47 @@ pub(super) async fn by_comparison(
 
 /// Chooses the scope to probe: a single object by name, or its namespace if there are too many such probes.
 /// Widens to the whole resource if that is cheaper than all callers' probes together.
-pub(super) async fn asked(mirror: &Mirror, scope: &Scope) -> Scope {
+pub(super) async fn probe_scope(mirror: &Mirror, scope: &Scope) -> Scope {
     let namespace = Scope { namespace: scope.namespace.clone(), name: None };
     if !scope.is_one_object(mirror.spec().is_namespaced) {
         return namespace;
     }
-    let may_be_named = mirror.point_reads().try_probe_by_name(scope.namespace.as_ref());
-    let worth = mirror
+    let may_probe_by_name = mirror.point_reads().try_probe_by_name(scope.namespace.as_ref());
+    let max_shared = mirror
         .point_reads()
         .record_read(scope.namespace.as_ref())
-        .max((!may_be_named).then_some(MAX_COMPARED_SCOPE));
-    if let Some(worth) = worth
+        .max((!may_probe_by_name).then_some(MAX_COMPARED_SCOPE));
+    if let Some(max_shared) = max_shared
         && mirror
             .point_reads()
             .object_count(count(mirror, &Scope::default(), MAX_COMPARED_COLLECTION))
             .await
-            .is_some_and(|objects| objects <= worth)
+            .is_some_and(|objects| objects <= max_shared)
     {
         return Scope::default();
     }
-    if may_be_named { scope.clone() } else { namespace }
+    if may_probe_by_name { scope.clone() } else { namespace }
 }
 
-/// The scope to compare, or `None` if `asked` is too large. A single-object read in a large namespace
+/// The scope to compare, or `None` if `probed` is too large. A single-object read in a large namespace
 /// compares just that object, which costs upstream no more than serving the read.
-pub(super) async fn comparable(mirror: &Mirror, scope: &Scope, asked: &Scope) -> Option<Scope> {
+pub(super) async fn comparable(mirror: &Mirror, scope: &Scope, probed: &Scope) -> Option<Scope> {
     // A scope wider than the namespace was already counted when it was chosen.
-    let is_shared = asked.namespace != scope.namespace;
-    if asked.name.is_some() || is_shared || count(mirror, asked, MAX_COMPARED_SCOPE).await.is_some() {
-        return Some(asked.clone());
+    let is_shared = probed.namespace != scope.namespace;
+    if probed.name.is_some() || is_shared || count(mirror, probed, MAX_COMPARED_SCOPE).await.is_some() {
+        return Some(probed.clone());
     }
     scope.is_one_object(mirror.spec().is_namespaced).then(|| scope.clone())
 }
 
 /// Whether a scope is small enough to compare.
-pub(super) async fn is_small(mirror: &Mirror, scope: &Scope) -> bool {
+pub(super) async fn is_comparable(mirror: &Mirror, scope: &Scope) -> bool {
     comparable(mirror, scope, &Scope { name: None, ..scope.clone() }).await.is_some()
 }
 
-/// Counts the objects in a scope. `None` if there are more than `most` or the count fails.
-async fn count(mirror: &Mirror, scope: &Scope, most: usize) -> Option<usize> {
+/// Counts the objects in a scope. `None` if there are more than `max` or the count fails.
+async fn count(mirror: &Mirror, scope: &Scope, max: usize) -> Option<usize> {
     let everything = Arc::new(Interest::all_of(scope.clone()));
-    let counted = mirror.shards().count_from(&everything, mirror.newest()?, None, most + 1).await.ok()?;
-    (counted.objects <= most).then_some(counted.objects)
+    let counted = mirror.shards().count_from(&everything, mirror.newest()?, None, max + 1).await.ok()?;
+    (counted.objects <= max).then_some(counted.objects)
 }

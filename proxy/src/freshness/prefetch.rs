@@ -14,8 +14,8 @@ use weir_core::History;
 use weir_core::interest::Scope;
 use weir_core::options::{Freshness, ListAt, ListOptions, WatchIntent, WatchListGate};
 
-use super::scope::{Narrowed, narrow};
-use super::{Fresh, NotFresh, Otherwise};
+use super::scope::{ReadScope, resolve_scope};
+use super::{Fresh, NotFresh, ProofFallback};
 use crate::auth::{Authorizer, NoPermit, Permit};
 use crate::freshness;
 use crate::mirror::Mirror;
@@ -24,78 +24,84 @@ use crate::request::{ReadRequest, Target};
 
 /// A prefetched proof, if one was started.
 #[derive(Debug, Default)]
-pub struct Ahead(Mutex<Option<Begun>>);
+pub struct PrefetchedProof(Mutex<Option<PendingProof>>);
 
-struct Begun {
+struct PendingProof {
     mirror: Arc<Mirror>,
     scope: Scope,
     /// The mirror's history when the proof started.
     history: Option<History>,
-    reaching: Pin<Box<dyn Future<Output = Reached> + Send>>,
-    reached: Option<Reached>,
+    future: Pin<Box<dyn Future<Output = ProofResult> + Send>>,
+    result: Option<ProofResult>,
 }
 
-type Reached = Result<Fresh, NotFresh>;
+type ProofResult = Result<Fresh, NotFresh>;
 
 /// Authorizes a request and prefetches its proof meanwhile. A decision that is ready immediately starts no
 /// prefetch.
-pub(crate) async fn judge(
-    (authorizer, mirrors): (&Authorizer, &Mirrors),
-    (parts, request): (&Parts, &ReadRequest),
-) -> (Result<Permit, NoPermit>, Ahead) {
-    let mut judged = pin!(authorizer.authorize(parts, &request.info));
-    if let Some(judged) = judged.as_mut().now_or_never() {
-        return (judged, Ahead::default());
+pub(crate) async fn authorize(
+    authorizer: &Authorizer,
+    mirrors: &Mirrors,
+    parts: &Parts,
+    request: &ReadRequest,
+) -> (Result<Permit, NoPermit>, PrefetchedProof) {
+    let mut decision = pin!(authorizer.authorize(parts, &request.info));
+    if let Some(decision) = decision.as_mut().now_or_never() {
+        return (decision, PrefetchedProof::default());
     }
-    let begun = authorizer.has_watch_grant(parts).then(|| Begun::of(mirrors, parts, request)).flatten();
-    let Some(mut begun) = begun else { return (judged.await, Ahead::default()) };
-    let judged = tokio::select! {
+    let pending = authorizer
+        .has_watch_grant(parts)
+        .then(|| PendingProof::for_request(mirrors, parts, request))
+        .flatten();
+    let Some(mut pending) = pending else { return (decision.await, PrefetchedProof::default()) };
+    let decision = tokio::select! {
         biased;
-        judged = &mut judged => judged,
-        () = begun.go_on() => judged.await,
+        decision = &mut decision => decision,
+        () = pending.complete() => decision.await,
     };
-    (judged, Ahead(Mutex::new(Some(begun))))
+    (decision, PrefetchedProof(Mutex::new(Some(pending))))
 }
 
-// === impl Ahead ===
+// === impl PrefetchedProof ===
 
-impl Ahead {
-    /// Like [`freshness::reach`], but reuses the prefetched proof if its mirror, scope and history match.
-    pub(crate) async fn reach(
+impl PrefetchedProof {
+    /// Like [`freshness::wait_until_fresh`], but reuses the prefetched proof if its mirror, scope and history match.
+    pub(crate) async fn wait_until_fresh(
         &self,
-        (mirror, scope): (&Mirror, &Scope),
+        mirror: &Mirror,
+        scope: &Scope,
         freshness: Freshness,
-        otherwise: Otherwise,
+        fallback: ProofFallback,
     ) -> Result<Fresh, NotFresh> {
-        let begun = self.0.lock().take();
-        let is_meant = freshness == Freshness::Consistent && otherwise != Otherwise::Nobody;
-        if let Some(mut begun) = begun.filter(|begun| is_meant && begun.is_of(mirror, scope)) {
-            begun.go_on().await;
-            let is_over = mirror.shards().history() != begun.history;
-            if let Some(reached) = begun.reached.filter(|_| !is_over) {
-                return reached;
+        let pending = self.0.lock().take();
+        let is_applicable = freshness == Freshness::Consistent && fallback != ProofFallback::Nobody;
+        if let Some(mut pending) = pending.filter(|pending| is_applicable && pending.matches(mirror, scope)) {
+            pending.complete().await;
+            let is_history_replaced = mirror.shards().history() != pending.history;
+            if let Some(result) = pending.result.filter(|_| !is_history_replaced) {
+                return result;
             }
         }
-        freshness::reach(mirror, scope, freshness, otherwise).await
+        freshness::wait_until_fresh(mirror, scope, freshness, fallback).await
     }
 }
 
-// === impl Begun ===
+// === impl PendingProof ===
 
-impl Begun {
+impl PendingProof {
     /// Starts a proof if the request is a consistent read of a ready mirror.
-    fn of(mirrors: &Mirrors, parts: &Parts, request: &ReadRequest) -> Option<Self> {
+    fn for_request(mirrors: &Mirrors, parts: &Parts, request: &ReadRequest) -> Option<Self> {
         let Target::Collection { namespace, name, path } = &request.target else { return None };
-        if request.names_shards() {
+        if request.has_shard_selector() {
             return None;
         }
-        let form = request.form(parts, request.resource.likely_family())?;
-        let state = mirrors.state(&request.mirror(form))?.borrow().clone();
+        let form = request.negotiate(parts, request.resource.likely_family())?;
+        let state = mirrors.state(&request.mirror_id(form))?.borrow().clone();
         let MirrorState::Ready(mirror) = state else { return None };
         let mut options = ListOptions::decode(&request.query).ok()?;
         options.validate(WatchListGate::On).ok()?;
-        let Narrowed { interest, reach, .. } =
-            narrow(&mirror, &options, namespace.as_deref(), name.as_deref()).ok()?;
+        let ReadScope { interest, reach, .. } =
+            resolve_scope(&mirror, &options, namespace.as_deref(), name.as_deref()).ok()?;
         let freshness = if options.is_watch(*path) {
             match options.watch_intent().ok()? {
                 WatchIntent::State { freshness, .. } | WatchIntent::Changes { freshness } => freshness,
@@ -107,34 +113,35 @@ impl Begun {
                 ListAt::Exact(_) | ListAt::Stored(_) | ListAt::Continue(_) => return None,
             }
         };
-        let otherwise =
-            if options.is_watch(*path) { Otherwise::UpstreamIfSmall } else { Otherwise::Upstream };
-        (freshness == Freshness::Consistent).then(|| Self::begin(mirror, interest.scope.clone(), otherwise))
+        let fallback =
+            if options.is_watch(*path) { ProofFallback::UpstreamIfSmall } else { ProofFallback::Upstream };
+        (freshness == Freshness::Consistent).then(|| Self::start(mirror, interest.scope.clone(), fallback))
     }
 
-    fn begin(mirror: Arc<Mirror>, scope: Scope, otherwise: Otherwise) -> Self {
-        let (of, about) = (mirror.clone(), scope.clone());
-        let reaching =
-            Box::pin(async move { freshness::reach(&of, &about, Freshness::Consistent, otherwise).await });
-        Self { history: mirror.shards().history(), mirror, scope, reaching, reached: None }
+    fn start(mirror: Arc<Mirror>, scope: Scope, fallback: ProofFallback) -> Self {
+        let (owned_mirror, owned_scope) = (mirror.clone(), scope.clone());
+        let future = Box::pin(async move {
+            freshness::wait_until_fresh(&owned_mirror, &owned_scope, Freshness::Consistent, fallback).await
+        });
+        Self { history: mirror.shards().history(), mirror, scope, future, result: None }
     }
 
     /// Drives the proof to completion. Cancel safe.
-    async fn go_on(&mut self) {
-        if self.reached.is_none() {
-            self.reached = Some((&mut self.reaching).await);
+    async fn complete(&mut self) {
+        if self.result.is_none() {
+            self.result = Some((&mut self.future).await);
         }
     }
 
-    fn is_of(&self, mirror: &Mirror, scope: &Scope) -> bool {
+    fn matches(&self, mirror: &Mirror, scope: &Scope) -> bool {
         std::ptr::eq(&*self.mirror, mirror) && self.scope == *scope
     }
 }
 
-impl fmt::Debug for Begun {
+impl fmt::Debug for PendingProof {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { mirror: _, scope, history, reaching: _, reached } = self;
-        let mut debug = f.debug_struct("Begun");
-        debug.field("scope", scope).field("history", history).field("reached", reached).finish()
+        let Self { mirror: _, scope, history, future: _, result } = self;
+        let mut debug = f.debug_struct("PendingProof");
+        debug.field("scope", scope).field("history", history).field("result", result).finish()
     }
 }

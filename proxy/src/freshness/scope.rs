@@ -9,19 +9,19 @@ use weir_core::options::{ListOptions, Reach};
 use crate::mirror::Mirror;
 
 /// A read's interest, and the namespace that its continue tokens are relative to.
-pub(crate) struct Narrowed {
+pub(crate) struct ReadScope {
     pub(crate) interest: Arc<Interest>,
     pub(crate) namespace: Option<Arc<str>>,
     pub(crate) reach: Reach,
 }
 
 /// Combines the path's namespace and name with the selectors in `options`.
-pub(crate) fn narrow(
+pub(crate) fn resolve_scope(
     mirror: &Mirror,
     options: &ListOptions,
     namespace: Option<&str>,
     name: Option<&str>,
-) -> Result<Narrowed, Status> {
+) -> Result<ReadScope, Status> {
     let spec = mirror.spec();
     let fields = options.field_terms(spec.schema.table(), name)?;
     let exact = |target: FieldTarget| {
@@ -36,7 +36,7 @@ pub(crate) fn narrow(
     let shard = options.shard_selector()?;
     let scope = Scope { namespace: namespace.clone(), name };
     let is_point = scope.is_one_object(spec.is_namespaced) && is_list;
-    Ok(Narrowed {
+    Ok(ReadScope {
         interest: Arc::new(Interest::new(scope, options.label_selector.clone(), fields, shard)),
         namespace,
         reach: if is_point { Reach::Object } else { Reach::Collection },

@@ -15,16 +15,16 @@ use weir_core::object::list_reader::{ListEnvelope, ListReader};
 use weir_core::{Object, RequestTarget, ResourceVersion, Status};
 use weir_upstream::BoxError;
 
-use crate::flow_control::fallback::Place;
+use crate::flow_control::fallback::FallbackPermit;
 use crate::passthrough::{PassedBody, Passthrough};
 use crate::shards::snapshot::batch_of;
 
 /// Objects per page.
-const PAGE: usize = 500;
+const PAGE_SIZE: usize = 500;
 
 /// The parameters of an upstream list.
 #[derive(Clone, Debug)]
-pub struct PageSource {
+pub struct UpstreamListSource {
     /// The upstream client.
     pub passthrough: Passthrough,
     /// The client's request, which supplies the credentials.
@@ -38,33 +38,39 @@ pub struct PageSource {
 }
 
 /// An upstream list in progress, with its fallback limiter permit.
-pub struct Pages {
-    source: PageSource,
+pub struct UpstreamList {
+    source: UpstreamListSource,
     at: ResourceVersion,
     ready: VecDeque<Arc<Object>>,
     next: Option<String>,
-    _place: Place,
+    _permit: FallbackPermit,
 }
 
 /// A failure to read a page.
 #[derive(Debug, thiserror::Error)]
 enum PageError {
-    #[error("upstream refused a page with {0}")]
-    Refused(StatusCode),
-    #[error("upstream did not answer: {}", .0.message)]
-    Unanswered(Box<Status>),
-    #[error("a page at {got} in a list at {expected}")]
-    Mixed { expected: ResourceVersion, got: ResourceVersion },
+    #[error("upstream rejected a page with {0}")]
+    Rejected(StatusCode),
+    #[error("upstream did not respond: {}", .0.message)]
+    NoResponse(Box<Status>),
+    #[error("got a page at revision {actual} in a list at {expected}")]
+    RevisionChanged { expected: ResourceVersion, actual: ResourceVersion },
 }
 
-// === impl PageSource ===
+// === impl UpstreamListSource ===
 
-impl PageSource {
+impl UpstreamListSource {
     /// Reads the first page. With a `limit`, reads at most that many objects and no further pages.
-    pub async fn open(self, limit: Option<usize>, place: Place) -> Result<Pages, BoxError> {
-        let (objects, envelope) = self.page(limit.unwrap_or(PAGE), None).await?;
+    pub async fn open(self, limit: Option<usize>, permit: FallbackPermit) -> Result<UpstreamList, BoxError> {
+        let (objects, envelope) = self.page(limit.unwrap_or(PAGE_SIZE), None).await?;
         let next = envelope.continue_token.filter(|_| limit.is_none());
-        Ok(Pages { source: self, at: envelope.resource_version, ready: objects, next, _place: place })
+        Ok(UpstreamList {
+            source: self,
+            at: envelope.resource_version,
+            ready: objects,
+            next,
+            _permit: permit,
+        })
     }
 
     async fn page(
@@ -80,12 +86,12 @@ impl PageSource {
         }
         let path = target.with_optional_param("continue", token).to_string();
         let accept = self.spec.id.encoding.accept_list();
-        let answer = self.passthrough.get_as_client(&self.client, &path, &accept).await;
-        let answer = answer.map_err(|status| PageError::Unanswered(Box::new(status)))?;
-        if answer.status() != StatusCode::OK {
-            return Err(PageError::Refused(answer.status()).into());
+        let response = self.passthrough.get_as_client(&self.client, &path, &accept).await;
+        let response = response.map_err(|status| PageError::NoResponse(Box::new(status)))?;
+        if response.status() != StatusCode::OK {
+            return Err(PageError::Rejected(response.status()).into());
         }
-        self.read(answer.into_body()).await
+        self.read(response.into_body()).await
     }
 
     async fn read(&self, mut body: PassedBody) -> Result<(VecDeque<Arc<Object>>, ListEnvelope), BoxError> {
@@ -105,9 +111,9 @@ impl PageSource {
     }
 }
 
-// === impl Pages ===
+// === impl UpstreamList ===
 
-impl Pages {
+impl UpstreamList {
     /// The list's revision.
     pub fn at(&self) -> ResourceVersion {
         self.at
@@ -117,10 +123,10 @@ impl Pages {
     pub async fn next(&mut self) -> Result<Vec<Arc<Object>>, BoxError> {
         while self.ready.is_empty() {
             let Some(token) = self.next.take() else { return Ok(Vec::new()) };
-            let (objects, envelope) = self.source.page(PAGE, Some(&token)).await?;
-            let (expected, got) = (self.at, envelope.resource_version);
-            if got != expected {
-                return Err(PageError::Mixed { expected, got }.into());
+            let (objects, envelope) = self.source.page(PAGE_SIZE, Some(&token)).await?;
+            let (expected, actual) = (self.at, envelope.resource_version);
+            if actual != expected {
+                return Err(PageError::RevisionChanged { expected, actual }.into());
             }
             (self.ready, self.next) = (objects, envelope.continue_token);
         }

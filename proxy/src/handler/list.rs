@@ -10,22 +10,22 @@ use weir_core::mirror::Format;
 use weir_core::options::{Freshness, ListAt, ListIntent, PageLimit, Reach};
 use weir_core::{ObjectKey, ResourceVersion, Status};
 
-use crate::freshness::prefetch::Ahead;
-use crate::freshness::{self, Fresh, NotFresh, Otherwise};
+use crate::freshness::prefetch::PrefetchedProof;
+use crate::freshness::{self, Fresh, NotFresh, ProofFallback};
 use crate::mirror::Mirror;
 use crate::mirror::proofs::Proof;
 use crate::mirror::remaining::PageStart;
 use crate::passthrough::PassReason;
-use crate::response::list::{Items, ListMeta};
+use crate::response::list::{ListItems, ListMeta};
 
 /// A protobuf list with fewer objects is read up front instead of being counted first.
-const AT_ONCE: usize = 64;
+const MIN_COUNTED_ITEMS: usize = 64;
 
 /// The outcome of a list.
 #[derive(Debug)]
-pub enum Listed {
+pub enum ListOutcome {
     /// The list from the mirror, with its freshness proof if one was required.
-    Answer(ListMeta, Items, Option<Proof>),
+    Answer(ListMeta, ListItems, Option<Proof>),
     /// Pass the request through.
     Pass(PassReason),
     /// Respond with this error.
@@ -34,7 +34,7 @@ pub enum Listed {
 
 /// A list request against a mirror.
 #[derive(Debug)]
-pub struct Listing<'a> {
+pub struct ListRequest<'a> {
     /// The mirror to read.
     pub mirror: &'a Mirror,
     /// The scope and selectors.
@@ -44,13 +44,13 @@ pub struct Listing<'a> {
     /// Whether the list can match more than one object.
     pub reach: Reach,
     /// The prefetched freshness proof, if any.
-    pub ahead: &'a Ahead,
+    pub ahead: &'a PrefetchedProof,
     /// The fallback if the mirror cannot prove freshness in time.
-    pub otherwise: Otherwise,
+    pub otherwise: ProofFallback,
 }
 
 /// The exact revision that a list requests, by `resourceVersionMatch=Exact` or a continue token.
-pub fn exactly(at: &ListAt) -> Option<ResourceVersion> {
+pub fn exact_revision(at: &ListAt) -> Option<ResourceVersion> {
     match at {
         ListAt::Exact(at) => Some(*at),
         ListAt::Continue(continuation) => match continuation.decode(ContinueToken::decode).ok()?.rv {
@@ -61,34 +61,45 @@ pub fn exactly(at: &ListAt) -> Option<ResourceVersion> {
     }
 }
 
-// === impl Listing ===
+impl From<NotFresh> for ListOutcome {
+    fn from(not_fresh: NotFresh) -> Self {
+        match not_fresh {
+            NotFresh::Pass(reason) => Self::Pass(reason),
+            NotFresh::Refuse(status) => Self::Refuse(*status),
+        }
+    }
+}
 
-impl Listing<'_> {
+// === impl ListRequest ===
+
+impl ListRequest<'_> {
     /// Serves the list.
-    pub async fn answer(&self, intent: &ListIntent) -> Listed {
-        let (at, start) = match self.place(&intent.at).await {
-            Ok(place) => place,
+    pub async fn serve(&self, intent: &ListIntent) -> ListOutcome {
+        let (at, start) = match self.resolve_start(&intent.at).await {
+            Ok(start) => start,
             Err(other) => return other,
         };
         let read = match intent.limit {
-            None => self.whole(at, start).await,
+            None => self.unpaginated(at, start).await,
             Some(limit) => self.page(at, start, limit).await,
         };
         read.map_or_else(
-            |unanswered| self.unanswered(unanswered, at.content),
-            |(meta, items)| Listed::Answer(meta, items, at.proof),
+            |error| self.outside_window(error, at.content),
+            |(meta, items)| ListOutcome::Answer(meta, items, at.proof),
         )
     }
 
     /// Resolves the revision and start key.
-    async fn place(&self, at: &ListAt) -> Result<(Fresh, Option<SnapshotStart>), Listed> {
+    async fn resolve_start(&self, at: &ListAt) -> Result<(Fresh, Option<SnapshotStart>), ListOutcome> {
         match at {
             ListAt::Latest(freshness) => Ok((self.newest(*freshness).await?, None)),
             ListAt::Exact(at) => Ok((self.exactly(*at).await?, None)),
-            ListAt::Stored(at) if self.is_yet_to_come(*at) => Err(Listed::Pass(PassReason::NotReached)),
+            ListAt::Stored(at) if self.is_in_the_future(*at) => {
+                Err(ListOutcome::Pass(PassReason::NotReached))
+            }
             ListAt::Stored(at) => Ok((self.newest(Freshness::NotOlderThan(*at)).await?, None)),
             ListAt::Continue(continuation) => {
-                let token = continuation.decode(ContinueToken::decode).map_err(Listed::Refuse)?;
+                let token = continuation.decode(ContinueToken::decode).map_err(ListOutcome::Refuse)?;
                 let start = Some(self.start(&token));
                 match token.rv {
                     TokenVersion::At(at) => Ok((self.exactly(at).await?, start)),
@@ -99,28 +110,21 @@ impl Listing<'_> {
     }
 
     /// The newest state, once it is fresh enough.
-    async fn newest(&self, freshness: Freshness) -> Result<Fresh, Listed> {
-        let what = (self.mirror, &self.interest.scope);
-        self.ahead.reach(what, freshness, self.otherwise).await.map_err(|not_fresh| match not_fresh {
-            NotFresh::Pass(why) => Listed::Pass(why),
-            NotFresh::Refuse(status) => Listed::Refuse(*status),
-        })
+    async fn newest(&self, freshness: Freshness) -> Result<Fresh, ListOutcome> {
+        Ok(self.ahead.wait_until_fresh(self.mirror, &self.interest.scope, freshness, self.otherwise).await?)
     }
 
     /// Waits for the mirror to reach `at`. A single-object list at a future revision is passed through,
     /// because upstream reads it from storage and returns a different error.
-    async fn exactly(&self, at: ResourceVersion) -> Result<Fresh, Listed> {
-        if self.reach == Reach::Object && self.is_yet_to_come(at) {
-            return Err(Listed::Pass(PassReason::NotReached));
+    async fn exactly(&self, at: ResourceVersion) -> Result<Fresh, ListOutcome> {
+        if self.reach == Reach::Object && self.is_in_the_future(at) {
+            return Err(ListOutcome::Pass(PassReason::NotReached));
         }
-        match freshness::come_to(self.mirror, at).await {
-            Ok(()) => Ok(Fresh::at(at)),
-            Err(NotFresh::Pass(why)) => Err(Listed::Pass(why)),
-            Err(NotFresh::Refuse(status)) => Err(Listed::Refuse(*status)),
-        }
+        freshness::wait_for_revision(self.mirror, at).await?;
+        Ok(Fresh::at(at))
     }
 
-    fn is_yet_to_come(&self, at: ResourceVersion) -> bool {
+    fn is_in_the_future(&self, at: ResourceVersion) -> bool {
         self.mirror.newest().is_none_or(|newest| newest < at)
     }
 
@@ -132,19 +136,23 @@ impl Listing<'_> {
     }
 
     /// An unpaginated list from `start`, streamed from a snapshot.
-    async fn whole(&self, at: Fresh, start: Option<SnapshotStart>) -> Result<(ListMeta, Items), Unanswered> {
+    async fn unpaginated(
+        &self,
+        at: Fresh,
+        start: Option<SnapshotStart>,
+    ) -> Result<(ListMeta, ListItems), Unanswered> {
         let (meta, shards) = (self.meta(at.label), self.mirror.shards());
         let mut snapshot = shards.snapshot(&self.interest, at.content, start.clone()).await?;
         if self.mirror.spec().id.encoding.format == Format::Json {
-            return Ok((meta, Items::Rest(snapshot)));
+            return Ok((meta, ListItems::Rest(snapshot)));
         }
-        let first = snapshot.next(AT_ONCE).await?;
-        if first.len() < AT_ONCE {
-            return Ok((meta, Items::Page(first)));
+        let first = snapshot.next(MIN_COUNTED_ITEMS).await?;
+        if first.len() < MIN_COUNTED_ITEMS {
+            return Ok((meta, ListItems::Page(first)));
         }
         // A protobuf message is prefixed with its length.
         let counted = shards.count_from(&self.interest, at.content, start.as_ref(), usize::MAX).await?;
-        Ok((meta, Items::Counted { first, rest: snapshot, bytes: counted.list_bytes }))
+        Ok((meta, ListItems::Counted { first, rest: snapshot, bytes: counted.list_bytes }))
     }
 
     /// A page of at most `limit` objects. It has a continue token if the scope contains further objects, even
@@ -154,27 +162,27 @@ impl Listing<'_> {
         at: Fresh,
         start: Option<SnapshotStart>,
         limit: PageLimit,
-    ) -> Result<(ListMeta, Items), Unanswered> {
+    ) -> Result<(ListMeta, ListItems), Unanswered> {
         let limit = usize::try_from(limit.get()).unwrap_or(usize::MAX);
         let mut page = self.mirror.shards().snapshot(&self.interest, at.content, start.clone()).await?;
         let objects = page.next(limit).await?;
         let mut meta = self.meta(at.label);
         let Some(last) = objects.get(limit - 1).map(|object| object.key().clone()) else {
-            return Ok((meta, Items::Page(objects)));
+            return Ok((meta, ListItems::Page(objects)));
         };
         if self.reach == Reach::Object {
             // Upstream looks up a single key here, so it returns no continue token.
-            return Ok((meta, Items::Page(objects)));
+            return Ok((meta, ListItems::Page(objects)));
         }
-        let left = match self.interest.has_no_selector() {
-            true => self.remaining(at, (start.as_ref(), limit), &last).await?,
-            false => self.behind(at.content, &last, 1).await?,
+        let remaining = match self.interest.has_no_selector() {
+            true => self.remaining(at, start.as_ref(), limit, &last).await?,
+            false => self.count_after(at.content, &last, 1).await?,
         };
-        if left > 0 {
+        if remaining > 0 {
             meta.continue_token = self.token(&last, at.label).encode(KeySpelling::Slash);
-            meta.remaining = self.interest.has_no_selector().then_some(left);
+            meta.remaining = self.interest.has_no_selector().then_some(remaining);
         }
-        Ok((meta, Items::Page(objects)))
+        Ok((meta, ListItems::Page(objects)))
     }
 
     /// Computes `remainingItemCount` for a list without selectors: the count from the page's start, minus the
@@ -182,52 +190,51 @@ impl Listing<'_> {
     async fn remaining(
         &self,
         at: Fresh,
-        (start, limit): (Option<&SnapshotStart>, usize),
+        start: Option<&SnapshotStart>,
+        limit: usize,
         last: &ObjectKey,
     ) -> Result<usize, Unanswered> {
-        let known = match start {
+        let cached = match start {
             None => Some(self.count(at.content, None, usize::MAX).await?),
-            Some(start) => {
-                self.place_of(at, start).and_then(|place| self.mirror.remaining_counts().get(&place))
-            }
+            Some(start) => self.count_key(at, start).and_then(|key| self.mirror.remaining_counts().get(&key)),
         };
-        let left = match known.map(|known| known.saturating_sub(limit)) {
-            Some(left) if left > 0 => left,
+        let remaining = match cached.map(|cached| cached.saturating_sub(limit)) {
+            Some(remaining) if remaining > 0 => remaining,
             // Never infer the end of a list from a subtraction.
-            Some(_) | None => self.behind(at.content, last, usize::MAX).await?,
+            Some(_) | None => self.count_after(at.content, last, usize::MAX).await?,
         };
         let next = SnapshotStart::At(format!("{last}\0").into());
-        if let Some(place) = self.place_of(at, &next).filter(|_| left > 0) {
-            self.mirror.remaining_counts().insert(place, left);
+        if let Some(key) = self.count_key(at, &next).filter(|_| remaining > 0) {
+            self.mirror.remaining_counts().insert(key, remaining);
         }
-        Ok(left)
+        Ok(remaining)
     }
 
     /// The remaining-count cache key of a page that starts at a continue token.
-    fn place_of(&self, at: Fresh, start: &SnapshotStart) -> Option<PageStart> {
+    fn count_key(&self, at: Fresh, start: &SnapshotStart) -> Option<PageStart> {
         let SnapshotStart::At(from) = start else { return None };
         Some(PageStart { at: at.label, namespace: self.interest.scope.namespace.clone(), from: from.clone() })
     }
 
-    /// Counts the scope's objects after `last`, ignoring selectors. Counting may stop at `at_most`.
-    async fn behind(
+    /// Counts the scope's objects after `last`, ignoring selectors. Counting may stop at `max`.
+    async fn count_after(
         &self,
         at: ResourceVersion,
         last: &ObjectKey,
-        at_most: usize,
+        max: usize,
     ) -> Result<usize, Unanswered> {
-        self.count(at, Some(&SnapshotStart::Behind(last.clone())), at_most).await
+        self.count(at, Some(&SnapshotStart::Behind(last.clone())), max).await
     }
 
     async fn count(
         &self,
         at: ResourceVersion,
         from: Option<&SnapshotStart>,
-        at_most: usize,
+        max: usize,
     ) -> Result<usize, Unanswered> {
         let scope = Scope { namespace: self.interest.scope.namespace.clone(), name: None };
         let everything = Arc::new(Interest::all_of(scope));
-        Ok(self.mirror.shards().count_from(&everything, at, from, at_most).await?.objects)
+        Ok(self.mirror.shards().count_from(&everything, at, from, max).await?.objects)
     }
 
     fn token(&self, last: &ObjectKey, at: ResourceVersion) -> ContinueToken {
@@ -244,12 +251,12 @@ impl Listing<'_> {
     }
 
     /// Passes through a list that is outside the mirror's window, since upstream may be able to serve it.
-    fn unanswered(&self, unanswered: Unanswered, at: ResourceVersion) -> Listed {
-        tracing::debug!(%unanswered, %at, resource = %self.mirror.spec().id.resource, "list not in the window");
-        match unanswered {
-            Unanswered::TooOld { .. } => Listed::Pass(PassReason::TooOld),
-            Unanswered::NotReached { .. } => Listed::Pass(PassReason::NotReached),
-            Unanswered::NotMine | Unanswered::Empty => Listed::Pass(PassReason::Loading),
+    fn outside_window(&self, error: Unanswered, at: ResourceVersion) -> ListOutcome {
+        tracing::debug!(%error, %at, resource = %self.mirror.spec().id.resource, "list is outside the window");
+        match error {
+            Unanswered::TooOld { .. } => ListOutcome::Pass(PassReason::TooOld),
+            Unanswered::NotReached { .. } => ListOutcome::Pass(PassReason::NotReached),
+            Unanswered::NotMine | Unanswered::Empty => ListOutcome::Pass(PassReason::Loading),
         }
     }
 }

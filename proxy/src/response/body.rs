@@ -1,6 +1,7 @@
 //! Response bodies. Data is a list of shared byte ranges, so weir does not copy an object between store and
 //! socket, and a burst of events is one write.
 
+mod guarded;
 mod segments;
 
 use std::pin::Pin;
@@ -11,11 +12,12 @@ use futures_util::Stream;
 use http_body::{Body, Frame, SizeHint};
 use weir_upstream::BoxError;
 
+pub use self::guarded::GuardedBody;
 pub use self::segments::Segments;
-use crate::audit::context::Trail;
+use crate::audit::context::AuditContext;
 use crate::auth::WatchGrant;
-use crate::flow_control::Served;
-use crate::flow_control::fallback::Place;
+use crate::flow_control::RequestGuard;
+use crate::flow_control::fallback::FallbackPermit;
 use crate::mirror::usage::UsageGuard;
 use crate::passthrough::PassedBody;
 
@@ -27,22 +29,22 @@ pub enum ProxyBody {
     /// A complete body in memory.
     Full(Option<Bytes>),
     /// A streamed body. An error aborts the response in a way that the client can detect.
-    Stream(DataStream, Held),
+    Stream(DataStream, BodyGuards),
     /// Upstream's body, with a fallback limiter permit held until it ends. Boxed to keep idle watches small.
-    Passed(Box<(PassedBody, Option<Place>)>),
+    Passed(Box<(PassedBody, Option<FallbackPermit>)>),
     /// Another body, wrapped with its request's flow-control guard.
-    Served(Box<Served>),
+    Served(Box<GuardedBody>),
 }
 
 /// The guards that a streamed body holds until it ends.
 #[derive(Debug, Default)]
-pub struct Held {
+pub struct BodyGuards {
     /// Marks the mirror as in use.
     pub mirror: Option<UsageGuard>,
     /// The watch grant. Losing it ends the body between two chunks.
     pub standing: Option<WatchGrant>,
     /// The audit context, which logs the end of the response when dropped.
-    pub audit: Option<Box<Trail>>,
+    pub audit: Option<Box<AuditContext>>,
 }
 
 // === impl ProxyBody ===
@@ -60,30 +62,40 @@ impl ProxyBody {
 
     /// Creates a streamed body.
     pub fn stream(stream: impl Stream<Item = Result<Segments, BoxError>> + Send + 'static) -> Self {
-        Self::Stream(Box::pin(stream), Held::default())
+        Self::Stream(Box::pin(stream), BodyGuards::default())
     }
 
     /// Attaches guards to a streamed body. Other bodies are returned unchanged.
-    pub fn holding(self, held: impl FnOnce() -> Held) -> Self {
+    pub fn with_guards(self, guards: impl FnOnce() -> BodyGuards) -> Self {
         match self {
-            Self::Stream(stream, _) => Self::Stream(stream, held()),
+            Self::Stream(stream, _) => Self::Stream(stream, guards()),
             other => other,
         }
     }
 
     /// Attaches an audit context to a streamed body. For other bodies, logs completion immediately.
-    pub fn audited(self, trail: Trail) -> Self {
+    pub fn with_audit(self, audit: AuditContext) -> Self {
         match self {
-            Self::Stream(stream, held) => Self::Stream(stream, Held { audit: Some(Box::new(trail)), ..held }),
+            Self::Stream(stream, guards) => {
+                Self::Stream(stream, BodyGuards { audit: Some(Box::new(audit)), ..guards })
+            }
             other => other,
         }
     }
 
-    fn poll_any(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Frame<Segments>>, BoxError>> {
+    /// Keeps a request's flow-control permits until a streamed body ends, and charges for a large list.
+    pub(crate) fn with_request_guard(self, guard: RequestGuard) -> Self {
+        if !guard.holds_permits() || matches!(self, Self::Full(_)) {
+            return self;
+        }
+        Self::Served(Box::new(GuardedBody::new(self, guard)))
+    }
+
+    fn poll_inner(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Frame<Segments>>, BoxError>> {
         let frame = match self {
             Self::Full(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes.into())))),
-            Self::Stream(stream, held) => {
-                if held.is_lost(context) {
+            Self::Stream(stream, guards) => {
+                if guards.is_revoked(context) {
                     return Poll::Ready(Ok(None));
                 }
                 stream.as_mut().poll_next(context).map_ok(Frame::data)
@@ -92,7 +104,7 @@ impl ProxyBody {
                 let frame = Pin::new(&mut passed.0).poll_frame(context);
                 frame.map_ok(|frame| frame.map_data(Segments::from)).map_err(Into::into)
             }
-            Self::Served(served) => served.poll(context),
+            Self::Served(guarded) => guarded.poll_frame(context),
         };
         frame.map(Option::transpose)
     }
@@ -108,7 +120,7 @@ impl Body for ProxyBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Segments>, BoxError>>> {
         loop {
-            let frame = ready!(self.poll_any(context)?);
+            let frame = ready!(self.poll_inner(context)?);
             let is_empty = |frame: &Frame<Segments>| frame.data_ref().is_some_and(Segments::is_empty);
             if !frame.as_ref().is_some_and(is_empty) {
                 return Poll::Ready(frame.map(Ok));
@@ -121,7 +133,7 @@ impl Body for ProxyBody {
             Self::Full(bytes) => bytes.as_ref().is_none_or(Bytes::is_empty),
             Self::Stream(..) => false,
             Self::Passed(passed) => passed.0.is_end_stream(),
-            Self::Served(served) => served.body().is_end_stream(),
+            Self::Served(guarded) => guarded.body.is_end_stream(),
         }
     }
 
@@ -130,16 +142,16 @@ impl Body for ProxyBody {
             Self::Full(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64)),
             Self::Stream(..) => SizeHint::default(),
             Self::Passed(passed) => passed.0.size_hint(),
-            Self::Served(served) => served.body().size_hint(),
+            Self::Served(guarded) => guarded.body.size_hint(),
         }
     }
 }
 
-// === impl Held ===
+// === impl BodyGuards ===
 
-impl Held {
+impl BodyGuards {
     /// Whether the watch grant was revoked. If not, registers the waker for revocation.
-    fn is_lost(&mut self, context: &mut Context<'_>) -> bool {
+    fn is_revoked(&mut self, context: &mut Context<'_>) -> bool {
         self.standing.as_mut().is_some_and(|standing| standing.poll_revoked(context).is_ready())
     }
 }

@@ -21,7 +21,7 @@ const MAX_SEEN: u64 = 1_024;
 
 /// The cache of compressed list bodies.
 #[derive(Debug)]
-pub(crate) struct SharedBodies {
+pub(crate) struct SharedBodyCache {
     bodies: BodyCache,
     seen: Cache<BodyKey, ()>,
     max_body: usize,
@@ -30,45 +30,45 @@ pub(crate) struct SharedBodies {
 /// Why a body is not shared.
 pub(crate) enum Unshared<F> {
     /// The body was already known to be unshareable. Returns the unused builder.
-    Unmade(F),
+    Known(F),
     /// Building the body showed that it is unshareable, which consumed the builder.
-    Made,
+    Discovered,
 }
 
-// === impl SharedBodies ===
+// === impl SharedBodyCache ===
 
-impl SharedBodies {
+impl SharedBodyCache {
     /// Creates a cache that stores its bodies in `bodies`.
-    pub(crate) fn of(bodies: BodyCache) -> Self {
+    pub(crate) fn new(bodies: BodyCache) -> Self {
         let seen = Cache::builder().max_capacity(MAX_SEEN).time_to_live(BODY_IDLE_TIMEOUT).build();
         Self { bodies, seen, max_body: MAX_BODY }
     }
 
     /// Records a request for a list, and returns whether it was requested recently.
-    pub(crate) async fn is_asked_again(&self, key: &BodyKey) -> bool {
+    pub(crate) async fn record_request(&self, key: &BodyKey) -> bool {
         let is_known = self.seen.contains_key(key);
         // Always refresh the entry, so that it does not expire while the body is still cached.
         self.seen.insert(key.clone(), ()).await;
         is_known
     }
 
-    /// Returns the shared compressed body, calling `make` for the uncompressed one on a cache miss. Fails if
+    /// Returns the shared compressed body, calling `build` for the uncompressed one on a cache miss. Fails if
     /// the body is too small to compress, too large to cache, or returns an error.
     pub(crate) async fn body<F: FnOnce() -> ProxyBody>(
         &self,
         key: BodyKey,
-        make: F,
+        build: F,
     ) -> Result<ProxyBody, Unshared<F>> {
-        let mut make = Some(make);
-        let making = async {
-            match make.take() {
-                Some(make) => packed(make(), self.max_body).await,
+        let mut build = Some(build);
+        let building = async {
+            match build.take() {
+                Some(build) => compress_all(build(), self.max_body).await,
                 // Unreachable: this block runs at most once.
                 None => None,
             }
         };
-        let Some(chunks) = self.bodies.get_or_make(key, making).await else {
-            return Err(make.map_or(Unshared::Made, Unshared::Unmade));
+        let Some(chunks) = self.bodies.get_or_make(key, building).await else {
+            return Err(build.map_or(Unshared::Discovered, Unshared::Known));
         };
         let mut next = 0;
         let chunks = std::iter::from_fn(move || {
@@ -80,9 +80,9 @@ impl SharedBodies {
 }
 
 /// Compresses and collects a body. `None` if it is too small, too large or fails.
-async fn packed(body: ProxyBody, max_body: usize) -> Option<Arc<[Bytes]>> {
-    let (mut body, is_packed) = gzip::body(body).await;
-    if !is_packed {
+async fn compress_all(body: ProxyBody, max_body: usize) -> Option<Arc<[Bytes]>> {
+    let (mut body, is_compressed) = gzip::compress(body).await;
+    if !is_compressed {
         return None;
     }
     let (mut chunks, mut length) = (Vec::new(), 0);
@@ -131,11 +131,11 @@ mod tests {
         }
     }
 
-    fn list(made: &AtomicUsize, length: usize) -> ProxyBody {
-        made.fetch_add(1, Ordering::Relaxed);
-        let pieces =
+    fn list(builds: &AtomicUsize, length: usize) -> ProxyBody {
+        builds.fetch_add(1, Ordering::Relaxed);
+        let chunks =
             (0..length / 1_000).map(|number| Ok(Bytes::from(number.to_string().repeat(1_000)).into()));
-        ProxyBody::stream(stream::iter(pieces.collect::<Vec<_>>()))
+        ProxyBody::stream(stream::iter(chunks.collect::<Vec<_>>()))
     }
 
     async fn read<F>(body: Result<ProxyBody, Unshared<F>>) -> Bytes {
@@ -144,12 +144,12 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn concurrent_and_later_requests_share_one_body() {
-        let (shared, made, key) = (SharedBodies::of(BodyCache::default()), AtomicUsize::new(0), key(7));
-        let bodies = join_all((0..20).map(|_| shared.body(key.clone(), || list(&made, 300_000)))).await;
+        let (shared, builds, key) = (SharedBodyCache::new(BodyCache::default()), AtomicUsize::new(0), key(7));
+        let bodies = join_all((0..20).map(|_| shared.body(key.clone(), || list(&builds, 300_000)))).await;
         let bodies = join_all(bodies.into_iter().map(read)).await;
-        assert_eq!(made.load(Ordering::Relaxed), 1);
-        let (alone, is_packed) = gzip::body(list(&made, 300_000)).await;
-        assert!(is_packed);
+        assert_eq!(builds.load(Ordering::Relaxed), 1);
+        let (alone, is_compressed) = gzip::compress(list(&builds, 300_000)).await;
+        assert!(is_compressed);
         let alone = alone.collect().await.unwrap().to_bytes();
         assert!(bodies.iter().all(|body| *body == alone));
         assert_eq!(read(shared.body(key, || unreachable!("it is kept")).await).await, alone);
@@ -157,47 +157,50 @@ mod tests {
 
     #[tokio::test]
     async fn an_evicted_body_is_rebuilt_and_stays_readable() {
-        let (bodies, made, key) = (BodyCache::default(), AtomicUsize::new(0), key(7));
-        let shared = SharedBodies::of(bodies.clone());
-        let reader = shared.body(key.clone(), || list(&made, 300_000)).await;
-        let held = bodies.bytes();
-        assert!(held > 0);
-        assert_eq!((bodies.drop_all(), bodies.bytes(), bodies.drop_all()), (held, 0, 0));
-        assert_eq!(read(reader).await.len(), held);
-        read(shared.body(key, || list(&made, 300_000)).await).await;
-        assert_eq!((made.load(Ordering::Relaxed), bodies.bytes()), (2, held));
+        let (bodies, builds, key) = (BodyCache::default(), AtomicUsize::new(0), key(7));
+        let shared = SharedBodyCache::new(bodies.clone());
+        let reader = shared.body(key.clone(), || list(&builds, 300_000)).await;
+        let cached_bytes = bodies.bytes();
+        assert!(cached_bytes > 0);
+        assert_eq!((bodies.drop_all(), bodies.bytes(), bodies.drop_all()), (cached_bytes, 0, 0));
+        assert_eq!(read(reader).await.len(), cached_bytes);
+        read(shared.body(key, || list(&builds, 300_000)).await).await;
+        assert_eq!((builds.load(Ordering::Relaxed), bodies.bytes()), (2, cached_bytes));
     }
 
     #[tokio::test]
     async fn different_keys_get_different_bodies() {
-        let (shared, made, first) = (SharedBodies::of(BodyCache::default()), AtomicUsize::new(0), key(7));
+        let (shared, builds, first) =
+            (SharedBodyCache::new(BodyCache::default()), AtomicUsize::new(0), key(7));
         let later = BodyKey { at: ResourceVersion::new(8), ..first.clone() };
         let pretty = BodyKey { is_pretty: true, ..first.clone() };
         let learned_again = BodyKey { facts: key(7).facts, ..first.clone() };
         for (count, key) in [first, later, pretty, learned_again].into_iter().enumerate() {
-            assert!(!shared.is_asked_again(&key).await && shared.is_asked_again(&key).await);
-            read(shared.body(key, || list(&made, 200_000)).await).await;
-            assert_eq!(made.load(Ordering::Relaxed), count + 1);
+            assert!(!shared.record_request(&key).await && shared.record_request(&key).await);
+            read(shared.body(key, || list(&builds, 200_000)).await).await;
+            assert_eq!(builds.load(Ordering::Relaxed), count + 1);
         }
     }
 
     #[tokio::test]
     async fn an_unshareable_body_is_not_built_twice() {
-        let (shared, made) = (
-            SharedBodies { max_body: 1 << 18, ..SharedBodies::of(BodyCache::default()) },
+        let (shared, builds) = (
+            SharedBodyCache { max_body: 1 << 18, ..SharedBodyCache::new(BodyCache::default()) },
             AtomicUsize::new(0),
         );
         let noise = || {
             let random = || rand::random_iter::<u8>().take(1 << 17).collect::<Vec<_>>();
-            let pieces = (0..3).map(|_| Ok(Bytes::from(random()).into()));
-            ProxyBody::stream(stream::iter(pieces.collect::<Vec<_>>()))
+            let chunks = (0..3).map(|_| Ok(Bytes::from(random()).into()));
+            ProxyBody::stream(stream::iter(chunks.collect::<Vec<_>>()))
         };
         let broken = || ProxyBody::stream(stream::iter([Err("cut".into())]));
-        for (at, make) in [(1, &noise as &dyn Fn() -> ProxyBody), (2, &broken), (3, &|| list(&made, 9_000))] {
+        for (at, build) in
+            [(1, &noise as &dyn Fn() -> ProxyBody), (2, &broken), (3, &|| list(&builds, 9_000))]
+        {
             let key = key(at);
-            assert!(matches!(shared.body(key.clone(), make).await, Err(Unshared::Made)), "{at}");
+            assert!(matches!(shared.body(key.clone(), build).await, Err(Unshared::Discovered)), "{at}");
             let again = shared.body(key, || unreachable!("it is known")).await;
-            assert!(matches!(again, Err(Unshared::Unmade(_))), "{at}");
+            assert!(matches!(again, Err(Unshared::Known(_))), "{at}");
         }
     }
 }

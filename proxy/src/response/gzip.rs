@@ -17,114 +17,117 @@ use super::body::{DataStream, ProxyBody, Segments};
 use crate::flow_control::cpu::coop;
 
 /// The member header as Go writes it: no name, no time, fastest level, unknown OS.
-const HEAD: &[u8] = b"\x1f\x8b\x08\0\0\0\0\0\x04\xff";
+const MEMBER_HEADER: &[u8] = b"\x1f\x8b\x08\0\0\0\0\0\x04\xff";
 /// Bytes compressed between checks of the cooperative scheduling budget.
-const CHUNK: usize = 32 << 10;
+const CHUNK_BYTES: usize = 32 << 10;
 /// The maximum size of a stored block.
 const MAX_STORED: usize = u16::MAX as usize;
 /// The minimum size at which a chunk of initial events is compressed.
-const WORTH: usize = 4 << 10;
+const MIN_COMPRESSED: usize = 4 << 10;
 /// The minimum spare capacity of the compressor's output buffer.
-const ROOM: usize = 32 << 10;
+const MIN_SPARE_CAPACITY: usize = 32 << 10;
 
 /// A gzip member encoder.
-struct Packer {
+struct MemberEncoder {
     deflate: Compress,
     crc: Crc,
     is_open: bool,
 }
 
 /// A list that is compressed while it is sent.
-struct Packing {
+struct CompressedStream {
     ready: VecDeque<Segments>,
     rest: DataStream,
     /// `None` after the end of the body.
-    packer: Option<Packer>,
+    encoder: Option<MemberEncoder>,
 }
 
 /// The start of a body, read far enough to decide whether to compress it.
-struct Begun {
-    pieces: VecDeque<Result<Segments, BoxError>>,
+struct Prefix {
+    chunks: VecDeque<Result<Segments, BoxError>>,
     is_long: bool,
 }
 
 /// Encodes the chunks of a watch as gzip members.
 #[derive(Default)]
-pub(crate) struct Members {
+pub(crate) struct WatchCompressor {
     /// The compressor is large, so it exists only while sizeable initial events are being sent.
-    packer: Option<Box<Packer>>,
+    encoder: Option<Box<MemberEncoder>>,
 }
 
 /// Whether the client accepts gzip.
-pub(crate) fn is_taken(headers: &HeaderMap) -> bool {
+pub(crate) fn is_accepted(headers: &HeaderMap) -> bool {
     takes_gzip(headers.get(ACCEPT_ENCODING).and_then(|value| value.to_str().ok()))
 }
 
 /// Sets the headers of a gzip-encoded response.
-pub(crate) fn mark(headers: &mut HeaderMap) {
+pub(crate) fn set_headers(headers: &mut HeaderMap) {
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
 }
 
 /// Compresses a body that exceeds 128 KiB, and returns whether it did. A streamed body is first read up to
 /// that size.
-pub async fn body(body: ProxyBody) -> (ProxyBody, bool) {
+pub async fn compress(body: ProxyBody) -> (ProxyBody, bool) {
     match body {
         ProxyBody::Full(Some(bytes)) if bytes.len() > GZIP_ABOVE_BYTES => {
             let mut out = Vec::new();
-            let mut packer = Packer::new();
-            packer.push(&bytes, &mut out);
-            packer.finish(&mut out);
+            let mut encoder = MemberEncoder::new();
+            encoder.push(&bytes, &mut out);
+            encoder.finish(&mut out);
             (ProxyBody::full(out), true)
         }
-        ProxyBody::Stream(mut stream, held) => {
-            let Begun { pieces, is_long } = begin(&mut stream).await;
-            let whole = stream::iter(pieces).chain(stream);
+        ProxyBody::Stream(mut stream, guards) => {
+            let Prefix { chunks, is_long } = read_prefix(&mut stream).await;
+            let whole = stream::iter(chunks).chain(stream);
             if !is_long {
-                return (ProxyBody::Stream(whole.boxed(), held), false);
+                return (ProxyBody::Stream(whole.boxed(), guards), false);
             }
-            let packing =
-                Packing { ready: VecDeque::new(), rest: whole.boxed(), packer: Some(Packer::new()) };
-            let packed = stream::try_unfold(packing, |mut packing| async move {
-                Ok::<_, BoxError>(packing.next().await?.map(|piece| (piece, packing)))
+            let compressing = CompressedStream {
+                ready: VecDeque::new(),
+                rest: whole.boxed(),
+                encoder: Some(MemberEncoder::new()),
+            };
+            let compressed = stream::try_unfold(compressing, |mut compressing| async move {
+                Ok::<_, BoxError>(compressing.next().await?.map(|chunk| (chunk, compressing)))
             });
-            (ProxyBody::Stream(packed.boxed(), held), true)
+            (ProxyBody::Stream(compressed.boxed(), guards), true)
         }
         other => (other, false),
     }
 }
 
-async fn begin(stream: &mut DataStream) -> Begun {
-    let (mut pieces, mut length) = (VecDeque::new(), 0);
+async fn read_prefix(stream: &mut DataStream) -> Prefix {
+    let (mut chunks, mut length) = (VecDeque::new(), 0);
     while length <= GZIP_ABOVE_BYTES {
-        let Some(piece) = stream.next().await else { break };
-        let is_end = piece.is_err();
-        length += piece.as_ref().map_or(0, Segments::len);
-        pieces.push_back(piece);
+        let Some(chunk) = stream.next().await else { break };
+        let is_end = chunk.is_err();
+        length += chunk.as_ref().map_or(0, Segments::len);
+        chunks.push_back(chunk);
         if is_end {
             break;
         }
     }
-    Begun { pieces, is_long: length > GZIP_ABOVE_BYTES }
+    Prefix { chunks, is_long: length > GZIP_ABOVE_BYTES }
 }
 
-// === impl Packing ===
+// === impl CompressedStream ===
 
-impl Packing {
+impl CompressedStream {
     /// The next compressed chunk, or `None` at the end.
     async fn next(&mut self) -> Result<Option<Segments>, BoxError> {
-        while let Some(packer) = &mut self.packer {
+        while let Some(encoder) = &mut self.encoder {
             let mut out = Vec::new();
             match self.ready.pop_front() {
                 Some(chunk) => {
-                    chunk.parts().for_each(|part| packer.push(&part, &mut out));
+                    chunk.parts().for_each(|part| encoder.push(&part, &mut out));
                     coop::spend_on_compressing(chunk.len()).await;
                 }
                 None => match self.rest.next().await {
-                    Some(piece) => self.ready = chunks(&piece?),
+                    Some(chunk) => self.ready = split(&chunk?),
                     None => {
-                        packer.finish(&mut out);
-                        self.packer = None;
+                        encoder.finish(&mut out);
+                        self.encoder = None;
                     }
                 },
             }
@@ -136,13 +139,13 @@ impl Packing {
     }
 }
 
-/// Splits `piece` into chunks of at most `CHUNK` bytes.
-fn chunks(piece: &Segments) -> VecDeque<Segments> {
+/// Splits `data` into chunks of at most `CHUNK_BYTES` bytes.
+fn split(data: &Segments) -> VecDeque<Segments> {
     let (mut chunks, mut chunk) = (VecDeque::new(), Segments::default());
-    for mut part in piece.parts() {
+    for mut part in data.parts() {
         while !part.is_empty() {
-            chunk.push(part.split_to(part.len().min(CHUNK - chunk.len())));
-            if chunk.len() == CHUNK {
+            chunk.push(part.split_to(part.len().min(CHUNK_BYTES - chunk.len())));
+            if chunk.len() == CHUNK_BYTES {
                 chunks.push_back(std::mem::take(&mut chunk));
             }
         }
@@ -153,103 +156,103 @@ fn chunks(piece: &Segments) -> VecDeque<Segments> {
     chunks
 }
 
-// === impl Members ===
+// === impl WatchCompressor ===
 
-impl Members {
+impl WatchCompressor {
     /// Encodes a chunk of initial events as a member. `is_last` frees the compressor.
-    pub(crate) fn state(&mut self, piece: &Segments, is_last: bool) -> Segments {
-        if piece.len() < WORTH {
-            self.packer.take_if(|_| is_last);
-            return Self::stored(piece);
+    pub(crate) fn initial_events(&mut self, chunk: &Segments, is_last: bool) -> Segments {
+        if chunk.len() < MIN_COMPRESSED {
+            self.encoder.take_if(|_| is_last);
+            return Self::stored(chunk);
         }
-        let packer = self.packer.get_or_insert_with(|| Box::new(Packer::new()));
-        let mut out = Vec::with_capacity(piece.len() / 4 + ROOM);
-        piece.parts().for_each(|part| packer.push(&part, &mut out));
-        packer.flush(&mut out);
-        packer.finish(&mut out);
-        self.packer.take_if(|_| is_last);
+        let encoder = self.encoder.get_or_insert_with(|| Box::new(MemberEncoder::new()));
+        let mut out = Vec::with_capacity(chunk.len() / 4 + MIN_SPARE_CAPACITY);
+        chunk.parts().for_each(|part| encoder.push(&part, &mut out));
+        encoder.flush(&mut out);
+        encoder.finish(&mut out);
+        self.encoder.take_if(|_| is_last);
         Bytes::from(out).into()
     }
 
     /// Wraps a chunk in a member without compressing it.
-    pub(crate) fn stored(piece: &Segments) -> Segments {
-        let (mut crc, mut member) = (Crc::new(), Segments::from(Bytes::from_static(HEAD)));
-        for mut part in piece.parts() {
+    pub(crate) fn stored(chunk: &Segments) -> Segments {
+        let (mut crc, mut member) = (Crc::new(), Segments::from(Bytes::from_static(MEMBER_HEADER)));
+        for mut part in chunk.parts() {
             crc.update(&part);
             while !part.is_empty() {
                 let block = part.split_to(part.len().min(MAX_STORED));
-                member.push(block_head(block.len() as u16, false));
+                member.push(block_header(block.len() as u16, false));
                 member.push(block);
             }
         }
         // Go's reader returns its data at an empty block, but at the final block it first waits for the next
         // member.
-        member.push(block_head(0, false));
-        member.push(block_head(0, true));
-        let mut tail = Vec::new();
-        push_tail(&crc, &mut tail);
-        member.push(tail.into());
+        member.push(block_header(0, false));
+        member.push(block_header(0, true));
+        let mut trailer = Vec::new();
+        push_trailer(&crc, &mut trailer);
+        member.push(trailer.into());
         member
     }
 }
 
 /// A stored block's header: the final-block flag, the length and its complement.
-fn block_head(length: u16, is_last: bool) -> Bytes {
-    let mut head = BytesMut::with_capacity(5);
-    head.put_u8(is_last.into());
-    head.put_u16_le(length);
-    head.put_u16_le(!length);
-    head.freeze()
+fn block_header(length: u16, is_last: bool) -> Bytes {
+    let mut header = BytesMut::with_capacity(5);
+    header.put_u8(is_last.into());
+    header.put_u16_le(length);
+    header.put_u16_le(!length);
+    header.freeze()
 }
 
-fn push_tail(crc: &Crc, out: &mut Vec<u8>) {
+fn push_trailer(crc: &Crc, out: &mut Vec<u8>) {
     out.put_u32_le(crc.sum());
     out.put_u32_le(crc.amount());
 }
 
-// === impl Packer ===
+// === impl MemberEncoder ===
 
-impl Packer {
+impl MemberEncoder {
     fn new() -> Self {
         Self { deflate: Compress::new(Compression::fast(), false), crc: Crc::new(), is_open: false }
     }
 
     fn push(&mut self, part: &[u8], out: &mut Vec<u8>) {
         if !std::mem::replace(&mut self.is_open, true) {
-            out.extend_from_slice(HEAD);
+            out.extend_from_slice(MEMBER_HEADER);
         }
         self.crc.update(part);
-        self.deflated(part, FlushCompress::None, out);
+        self.run_deflate(part, FlushCompress::None, out);
     }
 
     /// Emits a sync flush, so that the reader can decode everything pushed so far.
     fn flush(&mut self, out: &mut Vec<u8>) {
-        self.deflated(&[], FlushCompress::Sync, out);
+        self.run_deflate(&[], FlushCompress::Sync, out);
     }
 
     /// Ends the member. The next push starts a new one.
     fn finish(&mut self, out: &mut Vec<u8>) {
         self.push(&[], out);
-        self.deflated(&[], FlushCompress::Finish, out);
-        push_tail(&self.crc, out);
+        self.run_deflate(&[], FlushCompress::Finish, out);
+        push_trailer(&self.crc, out);
         self.deflate.reset();
         self.crc.reset();
         self.is_open = false;
     }
 
-    fn deflated(&mut self, part: &[u8], flush: FlushCompress, out: &mut Vec<u8>) {
-        let begin = self.deflate.total_in();
+    fn run_deflate(&mut self, part: &[u8], flush: FlushCompress, out: &mut Vec<u8>) {
+        let start = self.deflate.total_in();
         loop {
-            let read = (self.deflate.total_in() - begin) as usize;
-            if out.capacity() - out.len() < ROOM {
-                out.reserve(ROOM.max(part.len() / 4));
+            let read = (self.deflate.total_in() - start) as usize;
+            if out.capacity() - out.len() < MIN_SPARE_CAPACITY {
+                out.reserve(MIN_SPARE_CAPACITY.max(part.len() / 4));
             }
-            let room = out.capacity() - out.len();
+            let spare = out.capacity() - out.len();
             let before = out.len();
             // Fails only if called after the stream has finished.
             let _ = self.deflate.compress_vec(&part[read..], out, flush);
             // Unused capacity means that the compressor has no more output.
-            if out.len() - before < room && (self.deflate.total_in() - begin) as usize == part.len() {
+            if out.len() - before < spare && (self.deflate.total_in() - start) as usize == part.len() {
                 return;
             }
         }

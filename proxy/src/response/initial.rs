@@ -5,20 +5,20 @@ use std::sync::Arc;
 use weir_core::Object;
 use weir_upstream::BoxError;
 
-use crate::freshness::upstream_list::Pages;
+use crate::freshness::upstream_list::UpstreamList;
 use crate::shards::snapshot::Snapshot;
 
 /// The objects for a watch's initial events, in key order.
-pub enum Initial {
+pub enum InitialEvents {
     /// A snapshot of the mirror.
     Mirror(Box<Snapshot>),
     /// An upstream list, used when the mirror could not prove freshness in time.
-    Upstream(Box<Pages>),
+    Upstream(Box<UpstreamList>),
 }
 
-// === impl Initial ===
+// === impl InitialEvents ===
 
-impl Initial {
+impl InitialEvents {
     /// The next batch of objects. Empty at the end.
     pub async fn next(&mut self) -> Result<Vec<Arc<Object>>, BoxError> {
         match self {
@@ -28,7 +28,7 @@ impl Initial {
     }
 }
 
-impl From<Snapshot> for Initial {
+impl From<Snapshot> for InitialEvents {
     fn from(snapshot: Snapshot) -> Self {
         Self::Mirror(Box::new(snapshot))
     }

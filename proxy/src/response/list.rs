@@ -10,18 +10,18 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use futures_util::stream;
-use weir_core::message::Unanswered;
+use weir_core::message::{Unanswered, list_item_bytes};
 use weir_core::mirror::{Format, MirrorFacts, MirrorSpec};
 use weir_core::{Object, ResourceVersion};
 use weir_upstream::BoxError;
 
 use super::body::{ProxyBody, Segments};
 use super::pretty::Indenter;
-use crate::request::Form;
+use crate::request::ResponseFormat;
 use crate::shards::snapshot::{Snapshot, batch_of};
 
 /// Objects up to this size are copied into one buffer, which is cheaper than a streamed body.
-const COPIED: usize = 32 << 10;
+const MAX_COPIED_BYTES: usize = 32 << 10;
 
 /// A list's metadata.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ pub struct ListMeta {
 
 /// The source of a list's items.
 #[derive(Debug)]
-pub enum Items {
+pub enum ListItems {
     /// A page, read in advance because the continue token precedes the items.
     Page(Vec<Arc<Object>>),
     /// The rest of a snapshot, read while it is sent.
@@ -55,58 +55,61 @@ pub enum Items {
 }
 
 /// The envelope around a list's items.
-struct Around {
+struct Envelope {
     head: Bytes,
     tail: Bytes,
     /// The items' total size in bytes, if `head` declares it.
-    promised: Option<u64>,
+    declared_bytes: Option<u64>,
 }
 
 /// The state of a streamed list body.
-struct Making {
-    items: Items,
+struct ListStream {
+    items: ListItems,
     head: Option<Bytes>,
     tail: Option<Bytes>,
     /// The declared item bytes that are still to be sent.
-    promised: Option<u64>,
-    writer: Writer,
+    declared_bytes: Option<u64>,
+    writer: ItemWriter,
 }
 
 /// The item encoder.
-enum Writer {
-    Json(json::Items),
+enum ItemWriter {
+    Json(json::ItemEncoder),
     Protobuf,
 }
 
 /// An error that aborts a list body midway.
 #[derive(Debug, thiserror::Error)]
-enum Broken {
+enum ListBodyError {
     #[error(transparent)]
     Unanswered(#[from] Unanswered),
-    #[error("the items of a list take other bytes than were counted")]
-    Promise,
+    #[error("the list's items differ from its declared length")]
+    LengthMismatch,
 }
 
 /// Builds the response body for a list.
-pub fn list(
-    (spec, facts): (&MirrorSpec, &MirrorFacts),
+pub fn list_body(
+    spec: &MirrorSpec,
+    facts: &MirrorFacts,
     meta: &ListMeta,
-    items: Items,
-    form: Form,
+    items: ListItems,
+    form: ResponseFormat,
 ) -> ProxyBody {
-    let (Around { head, tail, promised }, writer) = match form.encoding.format {
-        Format::Json => (json::around((spec, facts), meta), Writer::Json(json::Items::new(spec, form))),
-        Format::Protobuf => (protobuf::around((spec, facts), meta, items.bytes()), Writer::Protobuf),
+    let (Envelope { head, tail, declared_bytes }, writer) = match form.encoding.format {
+        Format::Json => {
+            (json::envelope(spec, facts, meta), ItemWriter::Json(json::ItemEncoder::new(spec, form)))
+        }
+        Format::Protobuf => (protobuf::envelope(spec, facts, meta, items.bytes()), ItemWriter::Protobuf),
     };
-    let making = Making { items, head: Some(head), tail: Some(tail), promised, writer };
-    ProxyBody::stream(stream::try_unfold(making, |mut making| async move {
-        let piece = making.next().await.map_err(BoxError::from)?;
-        Ok::<_, BoxError>(piece.map(|piece| (piece, making)))
+    let list_stream = ListStream { items, head: Some(head), tail: Some(tail), declared_bytes, writer };
+    ProxyBody::stream(stream::try_unfold(list_stream, |mut list_stream| async move {
+        let chunk = list_stream.next().await.map_err(BoxError::from)?;
+        Ok::<_, BoxError>(chunk.map(|chunk| (chunk, list_stream)))
     }))
 }
 
 /// Builds the response body for one object.
-pub fn object(spec: &MirrorSpec, object: &Object, form: Form) -> ProxyBody {
+pub fn object(spec: &MirrorSpec, object: &Object, form: ResponseFormat) -> ProxyBody {
     let mut segments = match form.encoding.format {
         Format::Json => json::object(spec, object),
         Format::Protobuf => protobuf::object(spec, object),
@@ -114,20 +117,20 @@ pub fn object(spec: &MirrorSpec, object: &Object, form: Form) -> ProxyBody {
     if form.is_pretty {
         return ProxyBody::full(Indenter::default().indent(&segments));
     }
-    if segments.len() <= COPIED {
+    if segments.len() <= MAX_COPIED_BYTES {
         let length = segments.len();
         return ProxyBody::full(segments.copy_to_bytes(length));
     }
     ProxyBody::stream(stream::iter([Ok(segments)]))
 }
 
-// === impl Items ===
+// === impl ListItems ===
 
-impl Items {
+impl ListItems {
     /// The items' protobuf size in bytes, if known.
     fn bytes(&self) -> Option<u64> {
         match self {
-            Self::Page(objects) => Some(objects.iter().map(|object| protobuf::item_bytes(object)).sum()),
+            Self::Page(objects) => Some(objects.iter().map(|object| list_item_bytes(object)).sum()),
             Self::Rest(_) => None,
             Self::Counted { bytes, .. } => Some(*bytes),
         }
@@ -136,66 +139,66 @@ impl Items {
     /// The next batch of objects. Empty at the end.
     async fn next(&mut self) -> Result<Vec<Arc<Object>>, Unanswered> {
         match self {
-            Self::Page(objects) => Ok(taken(objects)),
-            Self::Counted { first, .. } if !first.is_empty() => Ok(taken(first)),
+            Self::Page(objects) => Ok(take_batch(objects)),
+            Self::Counted { first, .. } if !first.is_empty() => Ok(take_batch(first)),
             Self::Rest(snapshot) | Self::Counted { rest: snapshot, .. } => snapshot.next_batch().await,
         }
     }
 }
 
-fn taken(objects: &mut Vec<Arc<Object>>) -> Vec<Arc<Object>> {
+fn take_batch(objects: &mut Vec<Arc<Object>>) -> Vec<Arc<Object>> {
     let rest = objects.split_off(batch_of(objects.iter()));
     std::mem::replace(objects, rest)
 }
 
-// === impl Making ===
+// === impl ListStream ===
 
-impl Making {
+impl ListStream {
     /// The next chunk, or `None` at the end.
-    async fn next(&mut self) -> Result<Option<Segments>, Broken> {
+    async fn next(&mut self) -> Result<Option<Segments>, ListBodyError> {
         let objects = self.items.next().await?;
-        let mut piece = self.head.take().map(Segments::from).unwrap_or_default();
+        let mut chunk = self.head.take().map(Segments::from).unwrap_or_default();
         if !objects.is_empty() {
-            if let Some(promised) = &mut self.promised {
-                let bytes = objects.iter().map(|object| protobuf::item_bytes(object)).sum();
-                *promised = promised.checked_sub(bytes).ok_or(Broken::Promise)?;
+            if let Some(declared_bytes) = &mut self.declared_bytes {
+                let bytes = objects.iter().map(|object| list_item_bytes(object)).sum();
+                *declared_bytes = declared_bytes.checked_sub(bytes).ok_or(ListBodyError::LengthMismatch)?;
             }
-            self.writer.push(&objects, &mut piece);
-            return Ok(Some(self.writer.finish(piece)));
+            self.writer.push(&objects, &mut chunk);
+            return Ok(Some(self.writer.finish(chunk)));
         }
         let Some(tail) = self.tail.take() else { return Ok(None) };
-        if self.promised.is_some_and(|bytes| bytes > 0) {
-            return Err(Broken::Promise);
+        if self.declared_bytes.is_some_and(|bytes| bytes > 0) {
+            return Err(ListBodyError::LengthMismatch);
         }
-        self.writer.end(&mut piece);
-        piece.push(tail);
-        Ok(Some(self.writer.finish(piece)))
+        self.writer.end(&mut chunk);
+        chunk.push(tail);
+        Ok(Some(self.writer.finish(chunk)))
     }
 }
 
-// === impl Writer ===
+// === impl ItemWriter ===
 
-impl Writer {
-    fn push(&mut self, objects: &[Arc<Object>], piece: &mut Segments) {
+impl ItemWriter {
+    fn push(&mut self, objects: &[Arc<Object>], chunk: &mut Segments) {
         match self {
-            Self::Json(items) => items.push(objects, piece),
-            Self::Protobuf => protobuf::push_items(objects, piece),
+            Self::Json(items) => items.push(objects, chunk),
+            Self::Protobuf => protobuf::push_items(objects, chunk),
         }
     }
 
     /// Writes the bytes that follow the last item.
-    fn end(&self, piece: &mut Segments) {
+    fn end(&self, chunk: &mut Segments) {
         match self {
-            Self::Json(items) => items.end(piece),
+            Self::Json(items) => items.end(chunk),
             Self::Protobuf => {}
         }
     }
 
     /// Indents a chunk if the client asked for pretty JSON.
-    fn finish(&mut self, piece: Segments) -> Segments {
+    fn finish(&mut self, chunk: Segments) -> Segments {
         match self {
-            Self::Json(items) => items.finish(piece),
-            Self::Protobuf => piece,
+            Self::Json(items) => items.finish(chunk),
+            Self::Protobuf => chunk,
         }
     }
 }

@@ -17,21 +17,21 @@ use weir_core::{ResourceVersion, Status};
 use weir_upstream::BoxError;
 
 use super::body::{ProxyBody, Segments};
-use super::gzip::Members;
-use super::initial::Initial;
+use super::gzip::WatchCompressor;
+use super::initial::InitialEvents;
 use crate::drain::DrainDeadline;
 use crate::flow_control::cpu::coop;
-use crate::flow_control::{Bill, Guest};
+use crate::flow_control::{ByteCharge, RequestGuard};
 use crate::hub::Coding;
 use crate::hub::follow::{FromHub, HubFollower, Next};
-pub use frames::Frames;
+pub use frames::EventEncoder;
 
 /// The contents and deadline of a watch.
 pub struct WatchPlan {
     /// The event encoder.
-    pub frames: Frames,
+    pub frames: EventEncoder,
     /// The source of initial events, if any.
-    pub initial: Option<Initial>,
+    pub initial: Option<InitialEvents>,
     /// Whether a bookmark marks the end of the initial events.
     pub has_end_bookmark: bool,
     /// The source of subsequent events.
@@ -45,34 +45,34 @@ pub struct WatchPlan {
 }
 
 /// A watch that is being sent.
-struct Sending {
+struct WatchStream {
     plan: WatchPlan,
     /// The start revision. Bookmarks are sent only above it.
     baseline: ResourceVersion,
     next_bookmark: Option<Instant>,
     /// The timer for the next bookmark or the deadline. Reset only when that time changes, not per event.
-    alarm: Pin<Box<Sleep>>,
-    is_over: bool,
+    timer: Pin<Box<Sleep>>,
+    is_finished: bool,
     /// The request's flow-control guard.
-    guest: Option<Guest>,
+    guard: Option<RequestGuard>,
     /// The byte charge for initial events, while they are being sent.
-    bill: Option<Box<Bill>>,
+    charge: Option<Box<ByteCharge>>,
     /// The gzip encoder, if the response is compressed.
-    members: Option<Members>,
+    compressor: Option<WatchCompressor>,
 }
 
 /// Builds the response body for a watch.
 pub fn watch(plan: WatchPlan) -> ProxyBody {
-    Sending::new(plan).body()
+    WatchStream::new(plan).body()
 }
 
 /// Like [`watch`], but charges initial events to the client and optionally compresses the body.
-pub(crate) fn watch_of(plan: WatchPlan, (guest, is_packed): (&Guest, bool)) -> ProxyBody {
-    let mut sending = Sending::new(plan);
-    sending.members = is_packed.then(Members::default);
-    sending.bill = sending.plan.initial.is_some().then(|| Box::new(guest.bill()));
-    sending.guest = Some(guest.clone());
-    sending.body()
+pub(crate) fn client_watch(plan: WatchPlan, guard: &RequestGuard, is_compressed: bool) -> ProxyBody {
+    let mut stream = WatchStream::new(plan);
+    stream.compressor = is_compressed.then(WatchCompressor::default);
+    stream.charge = stream.plan.initial.as_ref().and_then(|_| guard.start_byte_charge()).map(Box::new);
+    stream.guard = Some(guard.clone());
+    stream.body()
 }
 
 // === impl WatchPlan ===
@@ -84,35 +84,35 @@ impl WatchPlan {
     }
 }
 
-// === impl Sending ===
+// === impl WatchStream ===
 
-impl Sending {
+impl WatchStream {
     fn new(mut plan: WatchPlan) -> Self {
         plan.deadline = times::end(plan.deadline);
         let baseline = plan.follower.cursor();
-        let alarm = Box::pin(sleep_until(plan.deadline));
-        let mut sending = Self {
+        let timer = Box::pin(sleep_until(plan.deadline));
+        let mut stream = Self {
             plan,
             baseline,
-            alarm,
+            timer,
             next_bookmark: None,
-            is_over: false,
-            guest: None,
-            bill: None,
-            members: None,
+            is_finished: false,
+            guard: None,
+            charge: None,
+            compressor: None,
         };
         // A watch with an end bookmark is due in the next bucket, so an ordinary bookmark may follow it
         // directly.
-        sending.next_bookmark = match sending.plan.has_end_bookmark {
+        stream.next_bookmark = match stream.plan.has_end_bookmark {
             true => Some(times::next_bucket()),
-            false => sending.schedule(),
+            false => stream.schedule(),
         };
-        sending
+        stream
     }
 
     fn body(self) -> ProxyBody {
-        ProxyBody::stream(stream::try_unfold(Box::new(self), |mut sending| async move {
-            Ok::<_, BoxError>(sending.next().await?.map(|piece| (piece, sending)))
+        ProxyBody::stream(stream::try_unfold(Box::new(self), |mut watch| async move {
+            Ok::<_, BoxError>(watch.next().await?.map(|chunk| (chunk, watch)))
         }))
     }
 
@@ -121,22 +121,22 @@ impl Sending {
     async fn next(&mut self) -> Result<Option<Segments>, BoxError> {
         loop {
             let now = Instant::now();
-            if self.is_over || now >= self.plan.deadline {
+            if self.is_finished || now >= self.plan.deadline {
                 return Ok(None);
             }
             if self.plan.initial.is_some() {
-                return Box::pin(self.state()).await;
+                return Box::pin(self.next_initial_chunk()).await;
             }
             if self.plan.turn.has_passed() || self.plan.follower.is_stale() {
-                return Ok(self.leave());
+                return Ok(self.drain_chunk());
             }
-            let owes_bookmark = self.next_bookmark.is_some_and(|due| due <= now);
-            match if owes_bookmark { FromHub::Unknown } else { self.read_hub() } {
+            let is_bookmark_due = self.next_bookmark.is_some_and(|due| due <= now);
+            match if is_bookmark_due { FromHub::Unknown } else { self.read_hub() } {
                 FromHub::Encoded(parts) => return Ok(Some(parts.into())),
                 FromHub::Nothing => poll_fn(|context| self.poll_idle(context)).await,
                 FromHub::Unknown => {
-                    if let Some(piece) = Box::pin(self.own_piece(owes_bookmark)).await {
-                        return Ok(Some(piece));
+                    if let Some(chunk) = Box::pin(self.next_private_chunk(is_bookmark_due)).await {
+                        return Ok(Some(chunk));
                     }
                 }
             }
@@ -147,40 +147,40 @@ impl Sending {
     fn read_hub(&mut self) -> FromHub {
         let coding = self.coding();
         let WatchPlan { follower, frames, .. } = &mut self.plan;
-        follower.read_hub(coding, |events| coded(frames.events(events), coding).parts().collect())
+        follower.read_hub(coding, |events| apply_coding(frames.events(events), coding).parts().collect())
     }
 
     fn coding(&self) -> Coding {
-        if self.members.is_some() { Coding::Gzip } else { Coding::Identity }
+        if self.compressor.is_some() { Coding::Gzip } else { Coding::Identity }
     }
 
     /// Builds a chunk for this watch alone, when it is lagging, has expired or is due for a bookmark.
-    async fn own_piece(&mut self, owes_bookmark: bool) -> Option<Segments> {
+    async fn next_private_chunk(&mut self, is_bookmark_due: bool) -> Option<Segments> {
         let next = self.advance().await?;
-        if owes_bookmark {
+        if is_bookmark_due {
             self.next_bookmark = self.schedule();
         }
-        self.piece(next, owes_bookmark)
+        self.encode(next, is_bookmark_due)
     }
 
     /// Encodes events or the expiry error, with an optional bookmark. `None` if there is nothing to send.
-    fn piece(&mut self, next: Next, has_bookmark: bool) -> Option<Segments> {
-        let mut piece = match next {
+    fn encode(&mut self, next: Next, has_bookmark: bool) -> Option<Segments> {
+        let mut chunk = match next {
             Next::Events(events) => self.plan.frames.events(&events),
-            Next::Ended(_) => return Some(coded(self.expired(), self.coding())),
+            Next::Ended(_) => return Some(apply_coding(self.expired(), self.coding())),
             Next::Nothing(_) => Segments::default(),
         };
-        piece.extend(has_bookmark.then(|| self.news()).flatten());
-        (!piece.is_empty()).then(|| coded(piece, self.coding()))
+        chunk.extend(has_bookmark.then(|| self.progress_bookmark()).flatten());
+        (!chunk.is_empty()).then(|| apply_coding(chunk, self.coding()))
     }
 
     /// Reads the next events from the hub or shard logs. `None` if the deadline or a drain comes first. A
     /// lagging watch first waits for a replay permit.
     async fn advance(&mut self) -> Option<Next> {
         let WatchPlan { follower, turn, deadline, .. } = &mut self.plan;
-        let guest = self.guest.as_ref().filter(|_| follower.is_lagging());
+        let guard = self.guard.as_ref().filter(|_| follower.is_lagging());
         let next = async {
-            let _late = OptionFuture::from(guest.map(Guest::late)).await;
+            let _permit = OptionFuture::from(guard.map(RequestGuard::replay_permits)).await;
             follower.advance().await
         };
         tokio::select! {
@@ -201,26 +201,26 @@ impl Sending {
             return Poll::Ready(());
         }
         let wake = [self.next_bookmark, turn.instant()].into_iter().flatten().fold(*deadline, Instant::min);
-        if self.alarm.deadline() != wake {
-            self.alarm.as_mut().reset(wake);
+        if self.timer.deadline() != wake {
+            self.timer.as_mut().reset(wake);
         }
-        self.alarm.as_mut().poll(context)
+        self.timer.as_mut().poll(context)
     }
 
     /// The next chunk of initial events, compressed if negotiated.
-    async fn state(&mut self) -> Result<Option<Segments>, BoxError> {
-        let Some(piece) = self.initial_events().await? else { return Ok(None) };
-        let Some(members) = &mut self.members else { return Ok(Some(piece)) };
-        coop::spend_on_compressing(piece.len()).await;
-        let member = members.state(&piece, self.plan.initial.is_none());
-        Ok(Some(if piece.is_empty() { piece } else { member }))
+    async fn next_initial_chunk(&mut self) -> Result<Option<Segments>, BoxError> {
+        let Some(chunk) = self.initial_events().await? else { return Ok(None) };
+        let Some(compressor) = &mut self.compressor else { return Ok(Some(chunk)) };
+        coop::spend_on_compressing(chunk.len()).await;
+        let member = compressor.initial_events(&chunk, self.plan.initial.is_none());
+        Ok(Some(if chunk.is_empty() { chunk } else { member }))
     }
 
     /// Encodes the next batch of initial events. A client that receives only part of them must start over, so
     /// a drain interrupts them only at its final deadline.
     async fn initial_events(&mut self) -> Result<Option<Segments>, BoxError> {
-        let mut piece = Segments::default();
-        let Some(initial) = &mut self.plan.initial else { return Ok(Some(piece)) };
+        let mut chunk = Segments::default();
+        let Some(initial) = &mut self.plan.initial else { return Ok(Some(chunk)) };
         let objects = tokio::select! {
             biased;
             () = self.plan.turn.wait_final() => return Ok(None),
@@ -228,30 +228,30 @@ impl Sending {
         };
         let is_end = objects.is_empty();
         let added = objects.iter().map(|object| (EventKind::Added, &**object));
-        self.plan.frames.push(added, &mut piece);
-        if let Some(bill) = &mut self.bill {
-            bill.add(piece.len());
+        self.plan.frames.push(added, &mut chunk);
+        if let Some(charge) = &mut self.charge {
+            charge.add(chunk.len());
         }
         if is_end {
             let at = self.plan.follower.cursor();
-            (self.plan.initial, self.bill) = (None, None);
+            (self.plan.initial, self.charge) = (None, None);
             if let Some(template) = self.plan.bookmarks.as_ref().filter(|_| self.plan.has_end_bookmark) {
-                piece = self.plan.frames.end_bookmark(template, at);
+                chunk = self.plan.frames.end_bookmark(template, at);
             }
         }
-        Ok(Some(piece))
+        Ok(Some(chunk))
     }
 
     /// The final chunk of a drained watch: any available events and a bookmark.
-    fn leave(&mut self) -> Option<Segments> {
-        self.is_over = true;
+    fn drain_chunk(&mut self) -> Option<Segments> {
+        self.is_finished = true;
         // Leave unread shard logs to the client's next watch.
         let next = self.plan.follower.advance().now_or_never();
-        self.piece(next.unwrap_or(Next::Nothing(self.plan.follower.cursor())), true)
+        self.encode(next.unwrap_or(Next::Nothing(self.plan.follower.cursor())), true)
     }
 
     /// A bookmark, if bookmarks are allowed and the cursor has passed the start revision.
-    fn news(&self) -> Option<Segments> {
+    fn progress_bookmark(&self) -> Option<Segments> {
         let reached = self.plan.follower.cursor();
         let template = self.plan.bookmarks.as_ref()?;
         (reached > self.baseline).then(|| self.plan.frames.bookmark(template, reached))
@@ -263,7 +263,7 @@ impl Sending {
     }
 
     fn expired(&mut self) -> Segments {
-        self.is_over = true;
+        self.is_finished = true;
         let floor = self.plan.follower.floor();
         let status = Status::watch_too_old(self.plan.follower.cursor(), floor);
         self.plan.frames.error(&status).into()
@@ -271,16 +271,16 @@ impl Sending {
 }
 
 /// Applies the content coding to a chunk that follows the initial events.
-fn coded(piece: Segments, coding: Coding) -> Segments {
+fn apply_coding(chunk: Segments, coding: Coding) -> Segments {
     match coding {
-        Coding::Identity => piece,
-        Coding::Gzip => Members::stored(&piece),
+        Coding::Identity => chunk,
+        Coding::Gzip => WatchCompressor::stored(&chunk),
     }
 }
 
 /// A single ERROR event, after which the watch ends.
 pub fn error(spec: &MirrorSpec, status: &Status) -> ProxyBody {
-    ProxyBody::full(Frames::new(spec).error(status))
+    ProxyBody::full(EventEncoder::new(spec).error(status))
 }
 
 #[cfg(test)]

@@ -5,8 +5,6 @@
 //! delay watch events. It also waits for the client, which may stall, so it holds a permit. When permits run
 //! out, stalled handshakes are aborted.
 
-mod addresses;
-
 use std::future::Future;
 use std::io;
 use std::net::IpAddr;
@@ -14,6 +12,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -26,19 +25,19 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::warn;
 use weir_daemon::clients::ClientTls;
-
-use self::addresses::{Addresses, Held};
+use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, LimiterPermit};
+use weir_upstream::ClientIdentity;
 
 /// Concurrent handshakes per core, and in total. A client sends at most 64 KiB, typically 1 KiB, so the worst
 /// case is 1,024 × 64 KiB = 64 MiB.
-const HANDSHAKES_A_CORE: usize = 256;
+const HANDSHAKES_PER_CORE: usize = 256;
 const MAX_HANDSHAKES: usize = 1_024;
-/// The minimum interval between warnings about the connection limit.
-const SAY_EVERY: Duration = Duration::from_secs(60);
+/// The minimum interval between warnings about a limit.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Connection and handshake limits.
 #[derive(Clone, Copy, Debug)]
-pub struct EntranceLimits {
+pub struct ConnectionLimits {
     /// The maximum number of connections. An idle one uses about 40 KiB: 65,536 × 40 KiB = 2.5 GiB.
     pub connections: usize,
     /// The maximum number of connections per source address, if any. Clients behind a load balancer that
@@ -57,61 +56,64 @@ pub struct EntranceLimits {
 
 /// The connection and handshake limiter. Clones share the state.
 #[derive(Clone, Debug)]
-pub(crate) struct Entrance(Arc<Shared>);
+pub(crate) struct Acceptor(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    limits: EntranceLimits,
+    limits: ConnectionLimits,
     connections: Arc<Semaphore>,
-    addresses: Arc<Addresses>,
+    addresses: ConcurrencyLimiter,
+    /// When each limit was last warned about.
+    connections_warned_at: Mutex<Option<Instant>>,
+    address_warned_at: Mutex<Option<Instant>>,
     handshakes: Arc<Semaphore>,
-    turns: Semaphore,
+    computing: Semaphore,
     /// Whether the accept loop is waiting for a handshake permit.
-    crowded: watch::Sender<bool>,
-    metrics: EntranceMetrics,
+    is_accept_waiting: watch::Sender<bool>,
+    metrics: ConnectionMetrics,
 }
 
 /// The connection and handshake permits for the next connection.
 #[derive(Debug)]
-pub(crate) struct Place {
-    connection: Counted,
-    handshake: Counted,
+pub(crate) struct AcceptPermit {
+    connection: GaugedPermit,
+    handshake: GaugedPermit,
 }
 
 /// The global and per-address permits of an accepted connection. An upgraded connection keeps them.
 #[derive(Debug)]
-pub(crate) struct Connected {
-    _connection: Counted,
-    _address: Held,
+pub(crate) struct ConnectionPermit {
+    _connection: GaugedPermit,
+    _address: LimiterPermit,
 }
 
 /// The permits of an accepted connection before its handshake.
 #[derive(Debug)]
-pub(crate) struct LetIn {
-    pub(crate) connected: Connected,
-    handshake: Counted,
+pub(crate) struct HandshakePermit {
+    pub(crate) connection: ConnectionPermit,
+    handshake: GaugedPermit,
 }
 
 /// A permit that is counted in a gauge until dropped.
 #[derive(Debug)]
-pub(crate) struct Counted {
+pub(crate) struct GaugedPermit {
     gauge: Gauge,
     _permit: OwnedSemaphorePermit,
 }
 
 /// Connection metrics. Clones share the values.
 #[derive(Clone, Debug, Default)]
-pub struct EntranceMetrics {
+pub struct ConnectionMetrics {
     connections: Gauge,
     handshakes: Gauge,
     full: Counter,
     refused: Counter,
-    failed: Family<Of, Counter>,
-    unread: Counter,
+    failed: Family<FailureLabels, Counter>,
+    write_timeouts: Counter,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Of {
+struct FailureLabels {
     reason: &'static str,
 }
 
@@ -122,22 +124,22 @@ pub(crate) enum HandshakeError {
     #[error("handshake failed")]
     Failed(#[source] io::Error),
     /// The handshake timed out.
-    #[error("handshake took too long")]
-    Slow,
+    #[error("handshake timed out")]
+    Timeout,
     /// The client stalled while other connections waited.
-    #[error("handshake gave way to others")]
-    Hurried,
+    #[error("handshake stalled while other connections waited")]
+    Preempted,
 }
 
-// === impl EntranceLimits ===
+// === impl ConnectionLimits ===
 
-impl Default for EntranceLimits {
+impl Default for ConnectionLimits {
     fn default() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         Self {
             connections: 65_536,
             of_one_address: Some(32_768),
-            handshakes: (cores * HANDSHAKES_A_CORE).min(MAX_HANDSHAKES),
+            handshakes: (cores * HANDSHAKES_PER_CORE).min(MAX_HANDSHAKES),
             turns: (cores / 2).max(1),
             handshake: Duration::from_secs(10),
             hurried: Duration::from_secs(1),
@@ -145,163 +147,170 @@ impl Default for EntranceLimits {
     }
 }
 
-// === impl Entrance ===
+// === impl Acceptor ===
 
-impl Entrance {
-    pub(crate) fn new(limits: EntranceLimits, metrics: EntranceMetrics) -> Self {
+impl Acceptor {
+    pub(crate) fn new(limits: ConnectionLimits, metrics: ConnectionMetrics) -> Self {
+        let per_address = limits.of_one_address.unwrap_or(usize::MAX);
         Self(Arc::new(Shared {
             limits,
             connections: Arc::new(Semaphore::new(limits.connections)),
-            addresses: Addresses::new(limits.of_one_address),
+            addresses: ConcurrencyLimiter::new(ConcurrencyLimits::total(usize::MAX).per_client(per_address)),
+            connections_warned_at: Mutex::default(),
+            address_warned_at: Mutex::default(),
             handshakes: Arc::new(Semaphore::new(limits.handshakes)),
-            turns: Semaphore::new(limits.turns),
-            crowded: watch::Sender::new(false),
+            computing: Semaphore::new(limits.turns),
+            is_accept_waiting: watch::Sender::new(false),
             metrics,
         }))
     }
 
-    /// Waits for the permits to accept one more connection. Cancel safe. `said` is the time of the last
-    /// warning about the limit.
-    pub(crate) async fn place(&self, said: &mut Option<Instant>) -> Place {
-        let Shared { connections, handshakes, crowded, metrics, .. } = &*self.0;
+    /// Waits for the permits to accept one more connection. Cancel safe.
+    pub(crate) async fn reserve(&self) -> AcceptPermit {
+        let Shared { connections, handshakes, is_accept_waiting, metrics, .. } = &*self.0;
         let connection = match connections.clone().try_acquire_owned() {
             Ok(permit) => permit,
             Err(_) => {
-                self.full(said);
-                permit(connections).await
+                self.record_full();
+                acquire(connections).await
             }
         };
         let handshake = match handshakes.clone().try_acquire_owned() {
             Ok(permit) => permit,
             Err(_) => {
-                let _crowd = Crowd::gather(crowded);
-                permit(handshakes).await
+                let _waiting = WaitingAccept::new(is_accept_waiting);
+                acquire(handshakes).await
             }
         };
-        Place {
-            connection: Counted::new(&metrics.connections, connection),
-            handshake: Counted::new(&metrics.handshakes, handshake),
+        AcceptPermit {
+            connection: GaugedPermit::new(&metrics.connections, connection),
+            handshake: GaugedPermit::new(&metrics.handshakes, handshake),
         }
     }
 
     /// Adds the per-address permit for an accepted connection. `None` if the address is at its limit.
-    pub(crate) fn let_in(&self, place: Place, from: IpAddr) -> Option<LetIn> {
-        let Place { connection, handshake } = place;
-        match self.0.addresses.enter(from) {
-            Ok(address) => {
-                let connected = Connected { _connection: connection, _address: address };
-                Some(LetIn { connected, handshake })
+    pub(crate) fn admit_address(&self, permit: AcceptPermit, from: IpAddr) -> Option<HandshakePermit> {
+        let AcceptPermit { connection, handshake } = permit;
+        let Ok(address) = self.0.addresses.try_acquire(Some(ClientIdentity::address_key(Some(from)))) else {
+            self.0.metrics.refused.inc();
+            if is_warning_due(&self.0.address_warned_at) {
+                warn!(address = %from, "per-address connection limit reached; closing new connections");
             }
-            Err(too_many) => {
-                self.0.metrics.refused.inc();
-                if too_many.is_said {
-                    warn!(address = %from, "an address has as many connections as it may have, refusing more");
-                }
-                None
-            }
-        }
+            return None;
+        };
+        let connection = ConnectionPermit { _connection: connection, _address: address };
+        Some(HandshakePermit { connection, handshake })
     }
 
     /// Performs the TLS handshake. Hold the returned permits for the lifetime of the connection.
     pub(crate) async fn handshake(
         &self,
-        (stream, place): (TcpStream, LetIn),
+        stream: TcpStream,
+        permit: HandshakePermit,
         tls: &ClientTls,
-    ) -> Result<(TlsStream<TcpStream>, Connected), HandshakeError> {
-        let LetIn { connected, handshake: _handshake } = place;
-        let made = self.hands_shaken(stream, tls).await;
-        match made {
-            Ok(stream) => Ok((stream, connected)),
+    ) -> Result<(TlsStream<TcpStream>, ConnectionPermit), HandshakeError> {
+        let HandshakePermit { connection, handshake: _handshake } = permit;
+        let result = self.negotiate(stream, tls).await;
+        match result {
+            Ok(stream) => Ok((stream, connection)),
             Err(error) => {
-                self.0.metrics.failed.get_or_create(&Of { reason: error.reason() }).inc();
+                self.0.metrics.failed.get_or_create(&FailureLabels { reason: error.reason() }).inc();
                 Err(error)
             }
         }
     }
 
-    async fn hands_shaken(
+    async fn negotiate(
         &self,
         stream: TcpStream,
         tls: &ClientTls,
     ) -> Result<TlsStream<TcpStream>, HandshakeError> {
-        let until = Instant::now() + self.0.limits.handshake;
+        let deadline = Instant::now() + self.0.limits.handshake;
         let hello = LazyConfigAcceptor::new(Default::default(), stream);
-        let begun = self.waited_for(hello, until).await?;
+        let started = self.step_with_timeouts(hello, deadline).await?;
         let rest = {
             // The semaphore is never closed.
-            let _turn = self.0.turns.acquire().await;
-            begun.into_stream(tls.config())
+            let _permit = self.0.computing.acquire().await;
+            started.into_stream(tls.config())
         };
-        self.waited_for(rest, until).await
+        self.step_with_timeouts(rest, deadline).await
     }
 
     /// Waits for a handshake step, subject to both timeouts.
-    async fn waited_for<T>(
+    async fn step_with_timeouts<T>(
         &self,
         step: impl Future<Output = io::Result<T>>,
-        until: Instant,
+        deadline: Instant,
     ) -> Result<T, HandshakeError> {
-        let hurried = Instant::now() + self.0.limits.hurried;
-        let mut crowded = self.0.crowded.subscribe();
-        let gives_way = async {
-            sleep_until(hurried).await;
+        let preempt_at = Instant::now() + self.0.limits.hurried;
+        let mut is_accept_waiting = self.0.is_accept_waiting.subscribe();
+        let preempted = async {
+            sleep_until(preempt_at).await;
             // Cannot fail: `self` owns the sender.
-            let _ = crowded.wait_for(|is_crowded| *is_crowded).await;
+            let _ = is_accept_waiting.wait_for(|is_waiting| *is_waiting).await;
         };
         tokio::select! {
             biased;
             done = step => done.map_err(HandshakeError::Failed),
-            () = sleep_until(until) => Err(HandshakeError::Slow),
-            () = gives_way => Err(HandshakeError::Hurried),
+            () = sleep_until(deadline) => Err(HandshakeError::Timeout),
+            () = preempted => Err(HandshakeError::Preempted),
         }
     }
 
-    fn full(&self, said: &mut Option<Instant>) {
+    fn record_full(&self) {
         self.0.metrics.full.inc();
-        if said.is_none_or(|at| at.elapsed() >= SAY_EVERY) {
-            *said = Some(Instant::now());
-            let connections = self.0.limits.connections;
-            warn!(connections, "there are as many connections as there may be, others wait");
+        if is_warning_due(&self.0.connections_warned_at) {
+            warn!(connections = self.0.limits.connections, "connection limit reached; new connections wait");
         }
     }
+}
+
+/// Whether `WARNING_INTERVAL` has passed since the last warning. If so, records a new one.
+fn is_warning_due(warned_at: &Mutex<Option<Instant>>) -> bool {
+    let mut warned_at = warned_at.lock();
+    let is_due = warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
+    if is_due {
+        *warned_at = Some(Instant::now());
+    }
+    is_due
 }
 
 /// Signals that the accept loop is waiting, until dropped.
-struct Crowd<'a>(&'a watch::Sender<bool>);
+struct WaitingAccept<'a>(&'a watch::Sender<bool>);
 
-// === impl Crowd ===
+// === impl WaitingAccept ===
 
-impl<'a> Crowd<'a> {
-    fn gather(crowded: &'a watch::Sender<bool>) -> Self {
-        crowded.send_replace(true);
-        Self(crowded)
+impl<'a> WaitingAccept<'a> {
+    fn new(is_accept_waiting: &'a watch::Sender<bool>) -> Self {
+        is_accept_waiting.send_replace(true);
+        Self(is_accept_waiting)
     }
 }
 
-impl Drop for Crowd<'_> {
+impl Drop for WaitingAccept<'_> {
     fn drop(&mut self) {
         self.0.send_replace(false);
     }
 }
 
-// === impl Counted ===
+// === impl GaugedPermit ===
 
-impl Counted {
+impl GaugedPermit {
     fn new(gauge: &Gauge, permit: OwnedSemaphorePermit) -> Self {
         gauge.inc();
         Self { gauge: gauge.clone(), _permit: permit }
     }
 }
 
-impl Drop for Counted {
+impl Drop for GaugedPermit {
     fn drop(&mut self) {
         self.gauge.dec();
     }
 }
 
-// === impl EntranceMetrics ===
+// === impl ConnectionMetrics ===
 
-impl EntranceMetrics {
+impl ConnectionMetrics {
     /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
         let connections = "Open client connections, plus one for the pending accept";
@@ -314,13 +323,13 @@ impl EntranceMetrics {
         registry.register("client_connections_refused", refused, self.refused.clone());
         let failed = "Failed TLS handshakes of clients";
         registry.register("client_handshakes_failed", failed, self.failed.clone());
-        let unread = "Responses aborted because the client stopped reading";
-        registry.register("client_answers_unread", unread, self.unread.clone());
+        let write_timeouts = "Responses aborted because the client stopped reading";
+        registry.register("client_answers_unread", write_timeouts, self.write_timeouts.clone());
     }
 
     /// The counter of responses aborted by the write timeout.
-    pub(crate) fn unread(&self) -> Counter {
-        self.unread.clone()
+    pub(crate) fn write_timeouts(&self) -> Counter {
+        self.write_timeouts.clone()
     }
 }
 
@@ -330,14 +339,14 @@ impl HandshakeError {
     fn reason(&self) -> &'static str {
         match self {
             Self::Failed(_) => "failed",
-            Self::Slow => "slow",
-            Self::Hurried => "hurried",
+            Self::Timeout => "slow",
+            Self::Preempted => "hurried",
         }
     }
 }
 
-async fn permit(semaphore: &Arc<Semaphore>) -> OwnedSemaphorePermit {
-    semaphore.clone().acquire_owned().await.expect("no semaphore of an entrance is ever closed")
+async fn acquire(semaphore: &Arc<Semaphore>) -> OwnedSemaphorePermit {
+    semaphore.clone().acquire_owned().await.expect("the semaphores are never closed")
 }
 
 #[cfg(test)]

@@ -21,13 +21,13 @@ use tokio::task::coop;
 use weir_upstream::BoxError;
 
 use self::streams::Streams;
-use super::write_buffer::Gathered;
+use super::write_buffer::WriteBuffer;
 
 /// The maximum concurrent streams per connection. client-go puts all its watches on one connection.
-pub(crate) const STREAMS: u32 = 1_000;
+pub(crate) const MAX_STREAMS: u32 = 1_000;
 /// The maximum streams including reset ones that have not finished yet. A client that resets faster loses its
 /// connection, as with upstream.
-const MAX_HELD: usize = 4 * STREAMS as usize;
+const MAX_UNFINISHED_STREAMS: usize = 4 * MAX_STREAMS as usize;
 /// The number of [`Part`] variants.
 const PARTS: usize = 2;
 
@@ -36,9 +36,9 @@ const PARTS: usize = 2;
 pub(crate) struct StreamExecutor(Arc<Shared>);
 
 /// A connection and its streams, which are dropped with it.
-pub(crate) struct Multiplexed<C, S> {
+pub(crate) struct Http2Connection<C, S> {
     connection: C,
-    wire: Gathered<S>,
+    buffer: WriteBuffer<S>,
     streams: Streams,
     shared: Arc<Shared>,
     /// The part to poll next. Kept across polls because either part can exhaust the budget.
@@ -69,11 +69,11 @@ struct RapidReset;
 // === impl StreamExecutor ===
 
 impl StreamExecutor {
-    /// Combines a connection built with this executor and its wire into one future.
-    pub(crate) fn drive<C, S>(self, connection: C, wire: Gathered<S>) -> Multiplexed<C, S> {
-        Multiplexed {
+    /// Combines a connection built with this executor and its write buffer into one future.
+    pub(crate) fn drive<C, S>(self, connection: C, buffer: WriteBuffer<S>) -> Http2Connection<C, S> {
+        Http2Connection {
             connection,
-            wire,
+            buffer,
             streams: Streams::new(self.0.clone().into()),
             shared: self.0,
             next: Part::Streams,
@@ -87,9 +87,9 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamE
     }
 }
 
-// === impl Multiplexed ===
+// === impl Http2Connection ===
 
-impl<C: Future<Output = hyper::Result<()>> + Unpin, S> Multiplexed<C, S> {
+impl<C: Future<Output = hyper::Result<()>> + Unpin, S> Http2Connection<C, S> {
     pub(crate) fn connection(&mut self) -> Pin<&mut C> {
         Pin::new(&mut self.connection)
     }
@@ -105,8 +105,8 @@ impl<C: Future<Output = hyper::Result<()>> + Unpin, S> Multiplexed<C, S> {
                 return Poll::Pending;
             }
             ready!(coop::poll_proceed(context)).made_progress();
-            if let Poll::Ready(ended) = self.poll_next_part(context) {
-                return Poll::Ready(ended);
+            if let Poll::Ready(result) = self.poll_next_part(context) {
+                return Poll::Ready(result);
             }
             idle_parts += 1;
         }
@@ -121,29 +121,29 @@ impl<C: Future<Output = hyper::Result<()>> + Unpin, S> Multiplexed<C, S> {
             }
             Part::Connection => {
                 self.next = Part::Streams;
-                let ended = self.connection.poll_unpin(context);
+                let result = self.connection.poll_unpin(context);
                 self.shared.accepted.lock().drain(..).for_each(|stream| self.streams.push(stream));
-                if self.streams.len() > MAX_HELD {
+                if self.streams.len() > MAX_UNFINISHED_STREAMS {
                     return Poll::Ready(Err(RapidReset.into()));
                 }
-                ended.map_err(Into::into)
+                result.map_err(Into::into)
             }
         }
     }
 }
 
-impl<C: Future<Output = hyper::Result<()>> + Unpin, S: AsyncWrite + Unpin> Future for Multiplexed<C, S> {
+impl<C: Future<Output = hyper::Result<()>> + Unpin, S: AsyncWrite + Unpin> Future for Http2Connection<C, S> {
     type Output = Result<(), BoxError>;
 
     fn poll(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Self::Output> {
         self.shared.task.take();
         let waker = Waker::from(self.shared.clone());
         let context = &mut Context::from_waker(&waker);
-        if let Poll::Ready(ended) = self.poll_parts(context) {
-            return Poll::Ready(ended);
+        if let Poll::Ready(result) = self.poll_parts(context) {
+            return Poll::Ready(result);
         }
         // Flush even without budget, so that a list that exhausts every poll does not delay watch events.
-        let sending = coop::unconstrained(poll_fn(|context| self.wire.poll_send(context)));
+        let sending = coop::unconstrained(poll_fn(|context| self.buffer.poll_send(context)));
         if let Poll::Ready(Err(error)) = pin!(sending).poll(context) {
             return Poll::Ready(Err(error.into()));
         }

@@ -15,91 +15,91 @@ use tokio_util::io::InspectReader;
 
 /// The timeouts of a connection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Waits {
+pub(crate) struct Timeouts {
     /// From the first to the last byte of the request headers. For the first request, from the connection's
     /// start.
-    pub(crate) head: Duration,
+    pub(crate) header: Duration,
     /// From the end of one request to the next.
     pub(crate) idle: Duration,
     /// The write timeout: how long a client may leave available response data unread.
-    pub(crate) unread: Duration,
+    pub(crate) write: Duration,
 }
 
 /// The timeout that expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Over {
+pub(crate) enum Timeout {
     /// The request header timeout.
-    Head,
+    Header,
     /// The idle timeout.
     Idle,
 }
 
 /// Tracks a connection's in-flight requests and pending headers. Clones share the state.
 #[derive(Clone, Debug)]
-pub(crate) struct Activity(watch::Sender<Doing>);
+pub(crate) struct ConnectionActivity(watch::Sender<ActivityState>);
 
 #[derive(Clone, Copy, Debug)]
-struct Doing {
+struct ActivityState {
     requests: usize,
     /// When the last request ended.
-    since: Instant,
+    idle_since: Instant,
     /// When the header timeout started, if it is running.
-    head: Option<Instant>,
+    header: Option<Instant>,
 }
 
 /// Counts a request as in flight until dropped.
 #[derive(Debug)]
-pub(crate) struct UnderWay(Activity);
+pub(crate) struct InFlightGuard(ConnectionActivity);
 
-// === impl Waits ===
+// === impl Timeouts ===
 
-impl Waits {
+impl Timeouts {
     /// The timeouts of a closing connection. The idle timeout becomes the write timeout, so that the last
     /// response can drain.
     pub(crate) fn closing(self) -> Self {
-        Self { idle: self.unread, ..self }
+        Self { idle: self.write, ..self }
     }
 }
 
-// === impl Activity ===
+// === impl ConnectionActivity ===
 
-impl Activity {
+impl ConnectionActivity {
     /// Creates the state of a new connection, which starts the header timeout.
     pub(crate) fn new() -> Self {
         let now = Instant::now();
-        Self(watch::Sender::new(Doing { requests: 0, since: now, head: Some(now) }))
+        Self(watch::Sender::new(ActivityState { requests: 0, idle_since: now, header: Some(now) }))
     }
 
     /// Records the start of a request.
-    pub(crate) fn begin(&self) -> UnderWay {
-        self.0.send_if_modified(|doing| {
-            (doing.requests, doing.head) = (doing.requests + 1, None);
-            doing.requests == 1
+    pub(crate) fn begin(&self) -> InFlightGuard {
+        self.0.send_if_modified(|state| {
+            (state.requests, state.header) = (state.requests + 1, None);
+            state.requests == 1
         });
-        UnderWay(self.clone())
+        InFlightGuard(self.clone())
     }
 
     /// Waits until the header or idle timeout expires.
-    pub(crate) async fn over(&self, waits: Waits) -> Over {
-        let mut told = self.0.subscribe();
+    pub(crate) async fn expired(&self, timeouts: Timeouts) -> Timeout {
+        let mut updates = self.0.subscribe();
         loop {
-            let doing = *told.borrow_and_update();
-            let (at, over) = match doing.head {
-                Some(head) => (head + waits.head, Over::Head),
-                None => (doing.since + waits.idle, Over::Idle),
+            let state = *updates.borrow_and_update();
+            let (at, expired) = match state.header {
+                Some(header) => (header + timeouts.header, Timeout::Header),
+                None => (state.idle_since + timeouts.idle, Timeout::Idle),
             };
-            let over = async {
-                match doing.requests {
+            let expired = async {
+                match state.requests {
                     0 => sleep_until(at).await,
                     _ => std::future::pending().await,
                 }
-                over
+                expired
             };
             tokio::select! {
                 biased;
                 // Cannot fail: `self` owns the sender.
-                _ = told.changed() => {}
-                over = over => return over,
+                _ = updates.changed() => {}
+                expired = expired => return expired,
             }
         }
     }
@@ -110,33 +110,36 @@ impl Activity {
     }
 
     /// Wraps a stream so that the first byte of a request starts the header timeout.
-    pub(crate) fn hears<S: AsyncRead>(&self, stream: S) -> InspectReader<S, impl FnMut(&[u8]) + use<S>> {
+    pub(crate) fn track_reads<S: AsyncRead>(
+        &self,
+        stream: S,
+    ) -> InspectReader<S, impl FnMut(&[u8]) + use<S>> {
         let activity = self.clone();
         InspectReader::new(stream, move |read: &[u8]| {
             if !read.is_empty() {
-                activity.heard();
+                activity.start_header_timeout();
             }
         })
     }
 
-    fn heard(&self) {
-        self.0.send_if_modified(|doing| {
-            let begins = doing.requests == 0 && doing.head.is_none();
+    fn start_header_timeout(&self) {
+        self.0.send_if_modified(|state| {
+            let begins = state.requests == 0 && state.header.is_none();
             if begins {
-                doing.head = Some(Instant::now());
+                state.header = Some(Instant::now());
             }
             begins
         });
     }
 }
 
-// === impl UnderWay ===
+// === impl InFlightGuard ===
 
-impl Drop for UnderWay {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        self.0.0.send_if_modified(|doing| {
-            (doing.requests, doing.since) = (doing.requests - 1, Instant::now());
-            doing.requests == 0
+        self.0.0.send_if_modified(|state| {
+            (state.requests, state.idle_since) = (state.requests - 1, Instant::now());
+            state.requests == 0
         });
     }
 }
@@ -148,47 +151,47 @@ mod tests {
 
     use super::*;
 
-    const WAITS: Waits =
-        Waits { head: Duration::from_secs(10), idle: Duration::from_secs(100), unread: Duration::MAX };
+    const TIMEOUTS: Timeouts =
+        Timeouts { header: Duration::from_secs(10), idle: Duration::from_secs(100), write: Duration::MAX };
 
-    async fn over(activity: &Activity) -> Option<Over> {
-        timeout(Duration::ZERO, activity.over(WAITS)).await.ok()
+    async fn expired(activity: &ConnectionActivity) -> Option<Timeout> {
+        timeout(Duration::ZERO, activity.expired(TIMEOUTS)).await.ok()
     }
 
     #[tokio::test(start_paused = true)]
     async fn only_a_connection_without_a_request_becomes_idle() {
-        let activity = Activity::new();
+        let activity = ConnectionActivity::new();
         let (one, two) = (activity.begin(), activity.begin());
-        advance(100 * WAITS.idle).await;
-        assert_eq!(over(&activity).await, None, "a watch may be silent");
+        advance(100 * TIMEOUTS.idle).await;
+        assert_eq!(expired(&activity).await, None, "a watch may be silent");
         drop(one);
-        advance(100 * WAITS.idle).await;
-        assert_eq!(over(&activity).await, None, "another request is in flight");
+        advance(100 * TIMEOUTS.idle).await;
+        assert_eq!(expired(&activity).await, None, "another request is in flight");
         drop(two);
-        let began = Instant::now();
-        assert_eq!(activity.over(WAITS).await, Over::Idle);
-        assert_eq!(began.elapsed(), WAITS.idle, "measured from the end of the last request");
+        let started = Instant::now();
+        assert_eq!(activity.expired(TIMEOUTS).await, Timeout::Idle);
+        assert_eq!(started.elapsed(), TIMEOUTS.idle, "measured from the end of the last request");
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_header_timeout_starts_at_the_first_byte() {
-        let activity = Activity::new();
-        let began = Instant::now();
-        assert_eq!(activity.over(WAITS).await, Over::Head, "the first request");
-        assert_eq!(began.elapsed(), WAITS.head);
+        let activity = ConnectionActivity::new();
+        let started = Instant::now();
+        assert_eq!(activity.expired(TIMEOUTS).await, Timeout::Header, "the first request");
+        assert_eq!(started.elapsed(), TIMEOUTS.header);
         drop(activity.begin());
-        let mut stream = activity.hears(&b"GET / HT"[..]);
-        advance(WAITS.idle - Duration::from_secs(1)).await;
-        assert_eq!(over(&activity).await, None);
+        let mut stream = activity.track_reads(&b"GET / HT"[..]);
+        advance(TIMEOUTS.idle - Duration::from_secs(1)).await;
+        assert_eq!(expired(&activity).await, None);
         stream.read_u8().await.unwrap();
-        let began = Instant::now();
-        advance(WAITS.head / 2).await;
+        let started = Instant::now();
+        advance(TIMEOUTS.header / 2).await;
         stream.read_u8().await.unwrap();
-        assert_eq!(activity.over(WAITS).await, Over::Head);
-        assert_eq!(began.elapsed(), WAITS.head, "further bytes do not extend the timeout");
+        assert_eq!(activity.expired(TIMEOUTS).await, Timeout::Header);
+        assert_eq!(started.elapsed(), TIMEOUTS.header, "further bytes do not extend the timeout");
         let _request = activity.begin();
         stream.read_u8().await.unwrap();
-        advance(100 * WAITS.idle).await;
-        assert_eq!(over(&activity).await, None, "body bytes do not start the header timeout");
+        advance(100 * TIMEOUTS.idle).await;
+        assert_eq!(expired(&activity).await, None, "body bytes do not start the header timeout");
     }
 }

@@ -13,25 +13,25 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
 /// How long to keep reading after shutting down the write side.
-const LINGER: Duration = Duration::from_secs(2);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A byte stream whose shutdown waits for the peer to close.
 #[derive(Debug)]
-pub(crate) struct Lingering<S> {
+pub(crate) struct LingeringClose<S> {
     stream: S,
     /// The linger timer, set once the write side is shut down.
-    limit: Option<Pin<Box<Sleep>>>,
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
-// === impl Lingering ===
+// === impl LingeringClose ===
 
-impl<S> Lingering<S> {
+impl<S> LingeringClose<S> {
     pub(crate) fn new(stream: S) -> Self {
-        Self { stream, limit: None }
+        Self { stream, timer: None }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Lingering<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for LingeringClose<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -41,7 +41,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Lingering<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringClose<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -67,14 +67,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<S> {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { stream, limit } = self.get_mut();
-        if limit.is_none() {
+        let Self { stream, timer } = self.get_mut();
+        if timer.is_none() {
             ready!(Pin::new(&mut *stream).poll_shutdown(context))?;
         }
-        let limit = limit.get_or_insert_with(|| Box::pin(sleep(LINGER)));
-        let mut unheard = [0; 1_024];
-        while limit.as_mut().poll(context).is_pending() {
-            let mut buffer = ReadBuf::new(&mut unheard);
+        let timer = timer.get_or_insert_with(|| Box::pin(sleep(LINGER_TIMEOUT)));
+        let mut discarded = [0; 1_024];
+        while timer.as_mut().poll(context).is_pending() {
+            let mut buffer = ReadBuf::new(&mut discarded);
             let read = ready!(Pin::new(&mut *stream).poll_read(context, &mut buffer));
             // A read error after shutdown is not a connection failure.
             if read.is_err() || buffer.filled().is_empty() {
@@ -98,11 +98,11 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (client, accepted) =
             tokio::join!(TcpStream::connect(listener.local_addr().unwrap()), listener.accept());
-        let (mut client, mut server) = (client.unwrap(), Lingering::new(accepted.unwrap().0));
+        let (mut client, mut server) = (client.unwrap(), LingeringClose::new(accepted.unwrap().0));
         client.write_all(b"never read").await.unwrap();
-        let answer = vec![b'x'; 100_000];
+        let response = vec![b'x'; 100_000];
         let serving = async {
-            server.write_all(&answer).await.unwrap();
+            server.write_all(&response).await.unwrap();
             server.shutdown().await.unwrap();
             drop(server);
         };
@@ -114,29 +114,37 @@ mod tests {
             read
         };
         let ((), read) = tokio::join!(serving, reading);
-        assert_eq!(read.len(), answer.len());
+        assert_eq!(read.len(), response.len());
     }
 
     #[tokio::test(start_paused = true)]
     async fn lingering_times_out_if_the_client_never_closes() {
         let (mut client, server) = duplex(64);
-        let mut server = Lingering::new(server);
-        let began = Instant::now();
-        let talking = async {
+        let mut server = LingeringClose::new(server);
+        let started = Instant::now();
+        let writing = async {
             while client.write_all(b"more").await.is_ok() {
-                sleep(LINGER / 10).await;
+                sleep(LINGER_TIMEOUT / 10).await;
             }
         };
         tokio::select! {
             biased;
             ended = server.shutdown() => ended.unwrap(),
-            () = talking => {}
+            () = writing => {}
         }
-        assert!(began.elapsed() >= LINGER && began.elapsed() < 2 * LINGER, "{:?}", began.elapsed());
+        assert!(
+            started.elapsed() >= LINGER_TIMEOUT && started.elapsed() < 2 * LINGER_TIMEOUT,
+            "{:?}",
+            started.elapsed()
+        );
         let (_silent, server) = duplex(64);
-        let mut server = Lingering::new(server);
-        let began = Instant::now();
+        let mut server = LingeringClose::new(server);
+        let started = Instant::now();
         server.shutdown().await.unwrap();
-        assert!(began.elapsed() >= LINGER && began.elapsed() < 2 * LINGER, "{:?}", began.elapsed());
+        assert!(
+            started.elapsed() >= LINGER_TIMEOUT && started.elapsed() < 2 * LINGER_TIMEOUT,
+            "{:?}",
+            started.elapsed()
+        );
     }
 }

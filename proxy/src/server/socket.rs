@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use tokio_rustls::server::TlsStream;
 use tracing::debug;
 
-use super::write_buffer::MOST;
+use super::write_buffer::MAX_BUFFERED;
 use crate::flow_control::cpu::background;
 
 /// A bidirectional byte stream.
@@ -32,7 +32,7 @@ pub(crate) struct Socket {
 pub(crate) enum Transport {
     /// TLS that sends each write immediately.
     Tls(Box<TlsStream<TcpStream>>),
-    /// TLS that buffers records until a flush or until [`MOST`] bytes are pending.
+    /// TLS that buffers records until a flush or until [`MAX_BUFFERED`] bytes are pending.
     CorkedTls(Box<TlsStream<TcpStream>>),
     /// Unencrypted TCP.
     Plain(TcpStream),
@@ -43,21 +43,21 @@ pub(crate) enum Transport {
 impl Socket {
     pub(crate) fn new(mut transport: Transport) -> Self {
         if let Transport::CorkedTls(tls) = &mut transport {
-            tls.get_mut().1.set_buffer_limit(Some(MOST));
+            tls.get_mut().1.set_buffer_limit(Some(MAX_BUFFERED));
         }
         Self { transport, is_in_background: false }
     }
 
     /// Returns the stream, after moving it to this thread's runtime if necessary.
-    fn here(&mut self, context: &Context<'_>) -> Pin<&mut dyn ByteStream> {
+    fn stream(&mut self, context: &Context<'_>) -> Pin<&mut dyn ByteStream> {
         background::with_runtime(|background| {
             if self.is_in_background == background.is_some() {
                 return;
             }
             self.is_in_background = background.is_some();
             let _entered = background.map(Handle::enter);
-            if let Err(error) = self.register_anew() {
-                debug!(%error, "a socket stays with the threads that it had");
+            if let Err(error) = self.reregister() {
+                debug!(%error, "cannot move a socket to another runtime");
             }
             // A waker for the other direction was registered with the old runtime.
             context.waker().wake_by_ref();
@@ -69,7 +69,7 @@ impl Socket {
     }
 
     /// Registers the socket with the current runtime.
-    fn register_anew(&mut self) -> io::Result<()> {
+    fn reregister(&mut self) -> io::Result<()> {
         let tcp = match &mut self.transport {
             Transport::Tls(tls) | Transport::CorkedTls(tls) => tls.get_mut().0,
             Transport::Plain(tcp) => tcp,
@@ -85,7 +85,7 @@ impl AsyncRead for Socket {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.here(context).poll_read(context, buffer)
+        self.stream(context).poll_read(context, buffer)
     }
 }
 
@@ -101,13 +101,13 @@ impl AsyncWrite for Socket {
     ) -> Poll<io::Result<usize>> {
         while let Transport::CorkedTls(tls) = &mut self.transport {
             let (_, session) = tls.get_mut();
-            let taken = session.writer().write_vectored(slices)?;
-            if taken > 0 || !session.wants_write() {
-                return Poll::Ready(Ok(taken));
+            let written = session.writer().write_vectored(slices)?;
+            if written > 0 || !session.wants_write() {
+                return Poll::Ready(Ok(written));
             }
-            ready!(self.here(context).poll_flush(context))?;
+            ready!(self.stream(context).poll_flush(context))?;
         }
-        self.here(context).poll_write_vectored(context, slices)
+        self.stream(context).poll_write_vectored(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -115,10 +115,10 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.here(context).poll_flush(context)
+        self.stream(context).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.here(context).poll_shutdown(context)
+        self.stream(context).poll_shutdown(context)
     }
 }

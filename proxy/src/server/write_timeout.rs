@@ -21,178 +21,180 @@ use tokio::time::{Instant, sleep};
 use tracing::debug;
 use weir_upstream::BoxError;
 
-use super::idle::{Activity, UnderWay};
+use super::idle::{ConnectionActivity, InFlightGuard};
 use crate::response::body::{ProxyBody, Segments};
 
 /// The number of checks per timeout period.
-const LOOKS: u32 = 4;
+const CHECKS_PER_TIMEOUT: u32 = 4;
 
 /// The in-flight responses of one connection. Clones share the state.
 #[derive(Clone)]
-pub(crate) struct Answers(Arc<Shared>);
+pub(crate) struct WriteTimeout(Arc<Shared>);
 
 struct Shared {
-    activity: Activity,
-    under_way: Mutex<Sending>,
-    given_up: Counter,
+    activity: ConnectionActivity,
+    registry: Mutex<Registry>,
+    aborted: Counter,
 }
 
 /// Holds at most one entry per in-flight request.
 #[derive(Default)]
-struct Sending {
+struct Registry {
     next: u64,
-    answers: HashMap<u64, Arc<Mutex<Answer>>>,
+    bodies: HashMap<u64, Arc<Mutex<TrackedBody>>>,
 }
 
 /// The body that hyper polls. The request counts as in flight until it is dropped.
-pub(crate) struct Answering {
-    kind: Kind,
-    _request: UnderWay,
+pub(crate) struct TimedBody {
+    kind: BodyKind,
+    _request: InFlightGuard,
 }
 
-enum Kind {
+enum BodyKind {
     /// A complete body, which holds no permits and needs no timeout.
-    Whole(Option<Bytes>),
-    Sent {
-        answer: Arc<Mutex<Answer>>,
-        _registered: Registered,
+    Complete(Option<Bytes>),
+    Streamed {
+        tracked: Arc<Mutex<TrackedBody>>,
+        _registration: Registration,
     },
 }
 
 /// Unregisters a response on drop.
-struct Registered {
-    answers: Answers,
-    number: u64,
+struct Registration {
+    write_timeout: WriteTimeout,
+    id: u64,
 }
 
 /// The next frame of a body, or its end.
 type Polled = Option<Result<Frame<Segments>, BoxError>>;
 
 /// A streamed response.
-struct Answer {
+struct TrackedBody {
     /// `None` once aborted.
     body: Option<ProxyBody>,
     /// A frame fetched by a check that hyper has not polled for yet. Boxed because it is rare.
     ready: Option<Box<Polled>>,
-    client: Reader,
+    progress: ReadProgress,
 }
 
 /// The client's read progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reader {
+enum ReadProgress {
     /// The body was polled and had no data.
-    Waits,
+    Pending,
     /// The body returned a frame at this time and has not been polled since.
-    Takes(Instant),
+    Delivered(Instant),
     /// Data has been available since this time without a poll.
-    Leaves(Instant),
+    Unread(Instant),
     /// The response was aborted.
-    Lost,
+    Aborted,
 }
 
 /// The error that aborts a response at the write timeout.
 #[derive(Debug, thiserror::Error)]
-#[error("the client did not read its answer")]
-struct Unread;
+#[error("the client stopped reading the response")]
+struct WriteTimedOut;
 
-// === impl Answers ===
+// === impl WriteTimeout ===
 
-impl Answers {
-    /// Creates an empty set for a connection. `given_up` counts aborted responses.
-    pub(crate) fn new(activity: Activity, given_up: Counter) -> Self {
-        Self(Arc::new(Shared { activity, under_way: Mutex::default(), given_up }))
+impl WriteTimeout {
+    /// Creates an empty set for a connection. `aborted` counts aborted responses.
+    pub(crate) fn new(activity: ConnectionActivity, aborted: Counter) -> Self {
+        Self(Arc::new(Shared { activity, registry: Mutex::default(), aborted }))
     }
 
     /// Wraps a response body, subjecting a streamed one to the write timeout.
-    pub(crate) fn send(&self, body: ProxyBody, request: UnderWay) -> Answering {
+    pub(crate) fn track(&self, body: ProxyBody, request: InFlightGuard) -> TimedBody {
         if let ProxyBody::Full(bytes) = body {
             let bytes = bytes.filter(|bytes| !bytes.is_empty());
-            return Answering { kind: Kind::Whole(bytes), _request: request };
+            return TimedBody { kind: BodyKind::Complete(bytes), _request: request };
         }
-        let answer = Arc::new(Mutex::new(Answer::new(body)));
-        let mut under_way = self.0.under_way.lock();
-        let number = under_way.next;
-        under_way.next += 1;
-        under_way.answers.insert(number, answer.clone());
-        drop(under_way);
-        let _registered = Registered { answers: self.clone(), number };
-        Answering { kind: Kind::Sent { answer, _registered }, _request: request }
+        let tracked = Arc::new(Mutex::new(TrackedBody::new(body)));
+        let mut registry = self.0.registry.lock();
+        let id = registry.next;
+        registry.next += 1;
+        registry.bodies.insert(id, tracked.clone());
+        drop(registry);
+        let _registration = Registration { write_timeout: self.clone(), id };
+        TimedBody { kind: BodyKind::Streamed { tracked, _registration }, _request: request }
     }
 
-    /// Aborts responses that stay unread for `unread`. Resolves when all of the connection's requests have
+    /// Aborts responses that stay unread for `limit`. Resolves when all of the connection's requests have
     /// been aborted.
-    pub(crate) async fn given_up(&self, unread: Duration) {
+    pub(crate) async fn all_aborted(&self, limit: Duration) {
         loop {
-            sleep(unread / LOOKS).await;
-            let lost = self.look(unread);
-            if lost > 0 && lost >= self.0.activity.requests() {
+            sleep(limit / CHECKS_PER_TIMEOUT).await;
+            let aborted = self.check(limit);
+            if aborted > 0 && aborted >= self.0.activity.requests() {
                 return;
             }
         }
     }
 
     /// Checks all responses. Returns the number aborted, now or earlier.
-    fn look(&self, unread: Duration) -> usize {
-        let answers: Vec<_> = self.0.under_way.lock().answers.values().cloned().collect();
-        let mut lost = 0;
-        for answer in answers {
+    fn check(&self, limit: Duration) -> usize {
+        let bodies: Vec<_> = self.0.registry.lock().bodies.values().cloned().collect();
+        let mut aborted = 0;
+        for tracked in bodies {
             // A locked response is being polled.
-            let Some(mut looked_at) = answer.try_lock() else { continue };
-            let body = looked_at.look(unread);
-            lost += usize::from(looked_at.client == Reader::Lost);
-            drop(looked_at);
+            let Some(mut locked) = tracked.try_lock() else { continue };
+            let body = locked.check(limit);
+            aborted += usize::from(locked.progress == ReadProgress::Aborted);
+            drop(locked);
             if body.is_some() {
-                self.0.given_up.inc();
-                debug!("gave up an answer that its client did not read");
+                self.0.aborted.inc();
+                debug!("aborted a response that the client stopped reading");
             }
         }
-        lost
+        aborted
     }
 }
 
-// === impl Registered ===
+// === impl Registration ===
 
-impl Drop for Registered {
+impl Drop for Registration {
     fn drop(&mut self) {
-        self.answers.0.under_way.lock().answers.remove(&self.number);
+        self.write_timeout.0.registry.lock().bodies.remove(&self.id);
     }
 }
 
-// === impl Answer ===
+// === impl TrackedBody ===
 
-impl Answer {
+impl TrackedBody {
     fn new(body: ProxyBody) -> Self {
         // hyper does not poll for the first frame while the client's window is closed.
-        Self { body: Some(body), ready: None, client: Reader::Takes(Instant::now()) }
+        Self { body: Some(body), ready: None, progress: ReadProgress::Delivered(Instant::now()) }
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Polled> {
-        let Some(body) = &mut self.body else { return Poll::Ready(Some(Err(Unread.into()))) };
+        let Some(body) = &mut self.body else { return Poll::Ready(Some(Err(WriteTimedOut.into()))) };
         let frame = match self.ready.take() {
             Some(ready) => Poll::Ready(*ready),
             None => Pin::new(body).poll_frame(context),
         };
-        self.client = match frame {
-            Poll::Ready(_) => Reader::Takes(Instant::now()),
-            Poll::Pending => Reader::Waits,
+        self.progress = match frame {
+            Poll::Ready(_) => ReadProgress::Delivered(Instant::now()),
+            Poll::Pending => ReadProgress::Pending,
         };
         frame
     }
 
     /// Checks for unread data, and returns the body if it has timed out. Polls only a body that hyper is not
     /// waiting on, so that hyper's waker is never replaced.
-    fn look(&mut self, unread: Duration) -> Option<ProxyBody> {
+    fn check(&mut self, limit: Duration) -> Option<ProxyBody> {
         let now = Instant::now();
-        match (self.client, &mut self.body) {
-            (Reader::Takes(since), Some(body)) if now.duration_since(since) >= unread / LOOKS => {
+        match (self.progress, &mut self.body) {
+            (ReadProgress::Delivered(since), Some(body))
+                if now.duration_since(since) >= limit / CHECKS_PER_TIMEOUT =>
+            {
                 if let Poll::Ready(frame) = Pin::new(body).poll_frame(&mut Context::from_waker(Waker::noop()))
                 {
-                    (self.ready, self.client) = (Some(Box::new(frame)), Reader::Leaves(now));
+                    (self.ready, self.progress) = (Some(Box::new(frame)), ReadProgress::Unread(now));
                 }
                 None
             }
-            (Reader::Leaves(since), _) if now.duration_since(since) >= unread => {
-                (self.ready, self.client) = (None, Reader::Lost);
+            (ReadProgress::Unread(since), _) if now.duration_since(since) >= limit => {
+                (self.ready, self.progress) = (None, ReadProgress::Aborted);
                 self.body.take()
             }
             _ => None,
@@ -200,9 +202,9 @@ impl Answer {
     }
 }
 
-// === impl Answering ===
+// === impl TimedBody ===
 
-impl Body for Answering {
+impl Body for TimedBody {
     type Data = Segments;
     type Error = BoxError;
 
@@ -211,27 +213,29 @@ impl Body for Answering {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Segments>, BoxError>>> {
         match &mut self.kind {
-            Kind::Whole(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes.into())))),
-            Kind::Sent { answer, .. } => answer.lock().poll(context),
+            BodyKind::Complete(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes.into())))),
+            BodyKind::Streamed { tracked, .. } => tracked.lock().poll(context),
         }
     }
 
     fn is_end_stream(&self) -> bool {
         match &self.kind {
-            Kind::Whole(bytes) => bytes.is_none(),
-            Kind::Sent { answer, .. } => {
-                let answer = answer.lock();
-                answer.ready.is_none() && answer.body.as_ref().is_some_and(ProxyBody::is_end_stream)
+            BodyKind::Complete(bytes) => bytes.is_none(),
+            BodyKind::Streamed { tracked, .. } => {
+                let tracked = tracked.lock();
+                tracked.ready.is_none() && tracked.body.as_ref().is_some_and(ProxyBody::is_end_stream)
             }
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.kind {
-            Kind::Whole(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64)),
-            Kind::Sent { answer, .. } => {
-                let answer = answer.lock();
-                let body = answer.body.as_ref().filter(|_| answer.ready.is_none());
+            BodyKind::Complete(bytes) => {
+                SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64))
+            }
+            BodyKind::Streamed { tracked, .. } => {
+                let tracked = tracked.lock();
+                let body = tracked.body.as_ref().filter(|_| tracked.ready.is_none());
                 body.map(ProxyBody::size_hint).unwrap_or_default()
             }
         }

@@ -2,7 +2,7 @@
 //! judged, of what was let in and of what came to others.
 
 use futures_util::future::join_all;
-use weir_proxy::flow_control::{AtOnce, ClientLimits};
+use weir_proxy::flow_control::{ClientLimits, InFlightLimits};
 use weir_sim::{Right, User};
 
 use crate::client::{Answer, Client, Protocol, header};
@@ -13,7 +13,7 @@ use crate::watcher::{Resumes, Start, Watcher};
 use crate::world::{Settings, World};
 
 /// What one client may have open here.
-const FEW: AtOnce = AtOnce { lists: 6, bytes: 1 << 30, watches: 20, late: 2, interests: 5 };
+const FEW: InFlightLimits = InFlightLimits { lists: 6, bytes: 1 << 30, watches: 20, late: 2, interests: 5 };
 
 fn few(settings: &mut Settings) {
     settings.limits = ClientLimits { of_one: FEW, ..ClientLimits::default() };
@@ -34,7 +34,7 @@ async fn is_refused(answer: Answer) -> bool {
     assert!(header(&answer.headers, "retry-after").parse::<u32>().unwrap() >= 1);
     let answer = answer.whole().await;
     answer.refused(429, "TooManyRequests");
-    assert!(answer.text().contains("has too much open"), "{}", answer.text());
+    assert!(answer.text().contains("has too many lists or watches in flight"), "{}", answer.text());
     true
 }
 

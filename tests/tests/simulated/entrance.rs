@@ -114,7 +114,7 @@ async fn one_address_has_as_many_connections_as_it_may_and_no_more() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_never_asks_is_sent_away_and_one_that_waits_for_events_is_not() {
-    let world = World::with(183, |settings| settings.heads_within = Duration::from_millis(300)).await;
+    let world = World::with(183, |settings| settings.header_timeout = Duration::from_millis(300)).await;
     let maps = world.collection("configmaps");
     let watch = Choice::all(&maps).path(&format!("watch=1&resourceVersion={}", world.head()));
     let mut streams = Vec::new();

@@ -6,7 +6,7 @@
 use futures_util::future::join_all;
 use tokio::time::timeout;
 use weir_core::message::EventKind;
-use weir_proxy::flow_control::Allowance;
+use weir_proxy::flow_control::RateLimit;
 use weir_sim::{Right, User};
 use weir_tests::checker::{Listing, Watch};
 
@@ -201,7 +201,7 @@ async fn ov09_a_client_that_watches_an_expired_revision_in_a_loop_is_refused_bef
     let world = World::with(153, |settings| {
         settings.keep_little();
         settings.sim.cluster.watch_history = 5;
-        settings.limits.refusals = Allowance { a_second: 1, at_once: 30 };
+        settings.limits.refusals = RateLimit { a_second: 1, at_once: 30 };
         settings.limits.of_one.watches = 10;
         reader(settings, "broken");
         reader(settings, "other");
@@ -236,7 +236,7 @@ async fn ov09_a_client_that_watches_an_expired_revision_in_a_loop_is_refused_bef
 async fn ov09_a_client_that_lists_everything_in_a_loop_is_refused_before_upstream_is_asked() {
     let world = World::with(154, |settings| {
         settings.shape.config_maps = 500;
-        settings.limits.list_bytes = Allowance { a_second: 1, at_once: 2 << 20 };
+        settings.limits.list_bytes = RateLimit { a_second: 1, at_once: 2 << 20 };
         settings.limits.large = 64 << 10;
         reader(settings, "greedy");
         reader(settings, "other");

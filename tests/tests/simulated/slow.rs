@@ -230,7 +230,7 @@ const BODY: Bytes =
 async fn an_answer_that_nobody_reads_gives_up_what_it_holds_and_one_without_events_goes_on() {
     let world = World::with(57, |settings| {
         settings.mirrors = vec!["nodes"];
-        settings.read_within = Duration::from_millis(800);
+        settings.write_timeout = Duration::from_millis(800);
     })
     .await;
     let maps = world.collection("configmaps");

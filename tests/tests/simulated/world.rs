@@ -25,7 +25,7 @@ use weir_daemon::reload::ReloadMetrics;
 use weir_daemon::{Lifecycle, StopCause};
 use weir_proxy::auth::{Authorizer, RbacReader, Rechecks, StandingLimits};
 use weir_proxy::drain::Drain;
-use weir_proxy::flow_control::{ClientLimits, Clients};
+use weir_proxy::flow_control::{ClientLimiter, ClientLimits};
 use weir_proxy::handler::Proxy;
 use weir_proxy::mirror::Mirror;
 use weir_proxy::mirror::compaction::UPSTREAM_REMEMBERS;
@@ -33,8 +33,8 @@ use weir_proxy::mirror::consistency::CHECK_EVERY;
 use weir_proxy::mirror::proofs::PROOF_LIMIT;
 use weir_proxy::mirror::registry::{IDLE_LIMIT, Mirrors, State};
 use weir_proxy::passthrough::Passthrough;
-use weir_proxy::server::accept::EntranceLimits;
-use weir_proxy::server::{HEAD_LIMIT, Server as ProxyServer, UNREAD_LIMIT};
+use weir_proxy::server::accept::ConnectionLimits;
+use weir_proxy::server::{HEADER_TIMEOUT, Server as ProxyServer, WRITE_TIMEOUT};
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_sim::{Churn, ChurnShape, ClusterConfig, RequestLine, Right, Sim, SimConfig, User};
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
@@ -69,11 +69,11 @@ pub(crate) struct Settings {
     /// What a client may cost.
     pub(crate) limits: ClientLimits,
     /// How many connections there may be.
-    pub(crate) entrance: EntranceLimits,
+    pub(crate) entrance: ConnectionLimits,
     /// How long a client is waited for that asks for nothing.
-    pub(crate) heads_within: Duration,
+    pub(crate) header_timeout: Duration,
     /// How long an answer goes on that nobody reads.
-    pub(crate) read_within: Duration,
+    pub(crate) write_timeout: Duration,
     /// Whether clients may show certificates, and weir is a front proxy.
     pub(crate) has_certificates: bool,
     /// How likely a request is the last that its connection takes.
@@ -99,7 +99,7 @@ pub(crate) struct World {
     pub(crate) fleet: Fleet,
     pub(crate) tasks: Lifecycle,
     /// What clients have cost.
-    pub(crate) clients: Clients,
+    pub(crate) clients: ClientLimiter,
     metrics: Metrics,
     /// What is refused for want of memory.
     admission: MemoryPressure,
@@ -145,9 +145,9 @@ impl Settings {
             remembered: UPSTREAM_REMEMBERS,
             ticks_in: None,
             limits: ClientLimits::default(),
-            entrance: EntranceLimits::default(),
-            heads_within: HEAD_LIMIT,
-            read_within: UNREAD_LIMIT,
+            entrance: ConnectionLimits::default(),
+            header_timeout: HEADER_TIMEOUT,
+            write_timeout: WRITE_TIMEOUT,
             has_certificates: false,
             goaway_chance: 0.0,
             has_wires: false,
@@ -171,7 +171,7 @@ impl Settings {
     /// The proxy with all that it judges and tells by, and what operators see of it.
     fn serve(
         &self,
-        (mirrors, admission, clients): (&Arc<Mirrors>, &MemoryPressure, &Clients),
+        (mirrors, admission, clients): (&Arc<Mirrors>, &MemoryPressure, &ClientLimiter),
         (upstream, directory, pki): (Upstream, &Directory, &Pki),
         lifecycle: &Lifecycle,
     ) -> (Server, Metrics) {
@@ -181,7 +181,10 @@ impl Settings {
         let metrics = Metrics::new("tests", lifecycle);
         let passthrough = Passthrough::new(upstream, lifecycle.clone());
         let proxy = Proxy::new(mirrors.clone(), authorizer.clone(), passthrough, Drain::new());
-        let proxy = proxy.admitting(admission.clone()).limiting(clients.clone()).audited(audit.clone());
+        let proxy = proxy
+            .with_memory_pressure(admission.clone())
+            .with_client_limits(clients.clone())
+            .with_audit(audit.clone());
         let server = metrics.with_registry(|registry| {
             authorizer.register(registry);
             audit.register(registry);
@@ -197,8 +200,8 @@ impl Settings {
         let port = ClientPort::bind("127.0.0.1:0".parse().unwrap(), tls.clone()).unwrap();
         let server = Server::new(port.local_address(), tls.ca_pem().unwrap());
         let proxy = ProxyServer::new(Arc::new(proxy), lifecycle.clone());
-        let proxy = proxy.limited(self.entrance).heads_within(self.heads_within);
-        let proxy = proxy.read_within(self.read_within).moving_clients(self.goaway_chance);
+        let proxy = proxy.with_connection_limits(self.entrance).with_header_timeout(self.header_timeout);
+        let proxy = proxy.with_write_timeout(self.write_timeout).with_goaway_chance(self.goaway_chance);
         proxy.register(registry);
         lifecycle.spawn_critical("listener", proxy.run(port));
         server
@@ -262,7 +265,7 @@ impl World {
         let mirrors = mirrors.checked_every(settings.check_every).proved_within(settings.proof_limit);
         let mirrors = Arc::new(mirrors.remembered_for(settings.remembered));
         timeout(LIMIT, mirrors.start_named()).await.expect("mirrors ready in time").unwrap();
-        let (admission, clients) = (MemoryPressure::default(), Clients::new(settings.limits));
+        let (admission, clients) = (MemoryPressure::default(), ClientLimiter::new(settings.limits));
         let proxied = (&mirrors, &admission, &clients);
         let (server, metrics) = settings.serve(proxied, (upstream, &directory, &pki), &lifecycle);
         let client = Client::new(server, ADMIN, tasks.clone());

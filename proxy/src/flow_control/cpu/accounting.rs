@@ -14,38 +14,54 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::StatusCode;
 use http::request::Parts;
+use lru::LruCache;
 use parking_lot::Mutex;
+use prometheus_client::metrics::gauge::Gauge;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Handle;
+use weir_upstream::ClientIdentity;
 
-use super::scheduler::{Place, Turns};
-use crate::flow_control::Clients;
-use crate::flow_control::cpu::{background, spawned};
+use super::background::{self, Background};
+use super::scheduler::{ActiveClients, ClientScheduler, Ticket};
+use super::spawned;
+use crate::flow_control::config::{ClientLimits, MAX_CLIENTS};
+
+/// The schedulers of all recently active clients, and the threads for the heavy ones.
+#[derive(Debug)]
+pub(crate) struct CpuAccounting {
+    /// `None` if limits are disabled.
+    limits: Option<ClientLimits>,
+    active_clients: Arc<ActiveClients>,
+    /// They outlive connections, so reconnecting does not reset a client's CPU usage.
+    schedulers: Mutex<LruCache<u64, Arc<ClientScheduler>>>,
+    background: Background,
+    heavy_connections: Gauge,
+}
 
 /// The client of a connection. Clones share the state.
 #[derive(Clone, Debug)]
-pub(crate) struct Owner {
-    clients: Clients,
-    client: Arc<Mutex<Client>>,
+pub(crate) struct ConnectionClient {
+    accounting: Arc<CpuAccounting>,
+    client: Arc<Mutex<ClientState>>,
 }
 
 #[derive(Debug)]
-struct Client {
+struct ClientState {
     /// `None` while the connection belongs to its source address.
     key: Option<u64>,
     /// `None` if limits are disabled.
-    turns: Option<Arc<Turns>>,
+    scheduler: Option<Arc<ClientScheduler>>,
 }
 
 /// Attributes the connection's CPU time to this request's client if the request succeeds.
-pub(crate) struct Claim {
-    owner: Option<Owner>,
+pub(crate) struct Attribution {
+    connection: ConnectionClient,
     key: u64,
 }
 
 /// The source of a response.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Voucher {
+pub(crate) enum ResponseSource {
     /// A mirror, which serves only authorized callers.
     Mirror,
     /// Upstream. It serves some paths to any caller, so its response does not take a connection from another
@@ -54,91 +70,136 @@ pub(crate) enum Voucher {
 }
 
 /// A future whose CPU time is charged to a connection's client.
-struct Work<'a, T> {
+struct ChargedFuture<'a, T> {
     future: BoxFuture<'a, T>,
-    owner: Owner,
-    takes_turns: bool,
+    connection: ConnectionClient,
+    needs_slices: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Weight {
+enum ClientWeight {
     Light,
     Heavy,
 }
 
-// === impl Clients ===
+/// Counts a connection as heavy until dropped.
+struct HeavyConnection<'a>(&'a Gauge);
 
-impl Clients {
+// === impl CpuAccounting ===
+
+impl CpuAccounting {
+    pub(crate) fn new(limits: Option<ClientLimits>, heavy_connections: Gauge) -> Self {
+        Self {
+            limits,
+            active_clients: Arc::new(ActiveClients::new()),
+            schedulers: Mutex::new(LruCache::sparse(MAX_CLIENTS)),
+            background: Background::default(),
+            heavy_connections,
+        }
+    }
+
+    /// Records a client as active.
+    pub(crate) fn record_request(&self, client: u64) {
+        self.active_clients.record(client);
+    }
+
     /// Attributes a new connection to its source address.
-    pub(crate) fn connected(&self, from: IpAddr) -> Owner {
-        let client = Client { key: None, turns: self.turns(self.at(Some(from))) };
-        Owner { clients: self.clone(), client: Arc::new(Mutex::new(client)) }
+    pub(crate) fn connect(self: &Arc<Self>, address: IpAddr) -> ConnectionClient {
+        let client =
+            ClientState { key: None, scheduler: self.scheduler(ClientIdentity::address_key(Some(address))) };
+        ConnectionClient { accounting: self.clone(), client: Arc::new(Mutex::new(client)) }
     }
 
-    pub(crate) fn claim(&self, parts: &Parts) -> Claim {
-        Claim { owner: parts.extensions.get().cloned(), key: self.client(parts) }
-    }
-
-    fn turns(&self, key: u64) -> Option<Arc<Turns>> {
-        let limits = self.0.limits.as_ref()?;
-        let new = || Arc::new(Turns::new(key, limits.turns, limits.processor, self.0.several.clone()));
-        Some(self.0.state.lock().turns.get_or_insert(key, new).clone())
+    fn scheduler(&self, key: u64) -> Option<Arc<ClientScheduler>> {
+        let limits = self.limits.as_ref()?;
+        let new = || {
+            Arc::new(ClientScheduler::new(key, limits.turns, limits.processor, self.active_clients.clone()))
+        };
+        Some(self.schedulers.lock().get_or_insert(key, new).clone())
     }
 }
 
-// === impl Claim ===
+// === impl Attribution ===
 
-impl Claim {
-    /// Applies the claim if `status` is a success.
-    pub(crate) fn settle(self, by: Voucher, status: StatusCode) {
-        let Some(owner) = self.owner.filter(|_| status.is_success()) else { return };
-        let mut client = owner.client.lock();
-        if client.key.is_none_or(|key| key != self.key && by == Voucher::Mirror) {
-            *client = Client { key: Some(self.key), turns: owner.clients.turns(self.key) };
+impl Attribution {
+    /// `None` if limits are disabled.
+    pub(crate) fn of(parts: &Parts) -> Option<Self> {
+        let key = parts.extensions.get::<ClientIdentity>()?.credential;
+        Some(Self { connection: parts.extensions.get().cloned()?, key })
+    }
+
+    /// Applies the attribution if `status` is a success.
+    pub(crate) fn confirm(self, source: ResponseSource, status: StatusCode) {
+        let mut client = self.connection.client.lock();
+        if status.is_success()
+            && client.key.is_none_or(|key| key != self.key && source == ResponseSource::Mirror)
+        {
+            *client = ClientState {
+                key: Some(self.key),
+                scheduler: self.connection.accounting.scheduler(self.key),
+            };
         }
     }
 }
 
-// === impl Owner ===
+// === impl HeavyConnection ===
 
-impl Owner {
+impl<'a> HeavyConnection<'a> {
+    fn new(gauge: &'a Gauge) -> Self {
+        gauge.inc();
+        Self(gauge)
+    }
+}
+
+impl Drop for HeavyConnection<'_> {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}
+
+// === impl ConnectionClient ===
+
+impl ConnectionClient {
     /// Runs the connection's future in its client's time slices.
     pub(crate) async fn serve<T: Send + 'static>(self, future: BoxFuture<'static, T>) -> T {
-        Work { future, owner: self, takes_turns: true }.run().await
+        ChargedFuture { future, connection: self, needs_slices: true }.run().await
     }
 
     /// Runs a request handler. A heavy client's time slices are far apart, so its handler moves to a spawned
     /// task once it is pending: other clients may wait on work that it started, such as an upstream
     /// connection or a shared compressed list.
-    pub(crate) async fn decide<T: Send + 'static>(self, mut future: BoxFuture<'static, T>) -> T {
-        let here = poll_fn(|context| match future.poll_unpin(context) {
-            Poll::Pending if self.turns().is_some_and(|turns| turns.is_heavy()) => Poll::Ready(None),
+    pub(crate) async fn run_handler<T: Send + 'static>(self, mut future: BoxFuture<'static, T>) -> T {
+        let inline = poll_fn(|context| match future.poll_unpin(context) {
+            Poll::Pending if self.scheduler().is_some_and(|scheduler| scheduler.is_heavy()) => {
+                Poll::Ready(None)
+            }
             polled => polled.map(Some),
         });
-        if let Some(decided) = here.await {
-            return decided;
+        if let Some(output) = inline.await {
+            return output;
         }
-        spawned::on(&Handle::current(), Work { future, owner: self, takes_turns: false }.run()).await
+        spawned::on(&Handle::current(), ChargedFuture { future, connection: self, needs_slices: false }.run())
+            .await
     }
 
-    fn turns(&self) -> Option<Arc<Turns>> {
-        self.client.lock().turns.clone()
+    fn scheduler(&self) -> Option<Arc<ClientScheduler>> {
+        self.client.lock().scheduler.clone()
     }
 }
 
-// === impl Work ===
+// === impl ChargedFuture ===
 
-impl<T: Send + 'static> Work<'static, T> {
+impl<T: Send + 'static> ChargedFuture<'static, T> {
     /// Runs the future to completion, moving it between runtimes as the client becomes heavy or light.
     async fn run(mut self) -> T {
-        let Clients(shared) = self.owner.clients.clone();
+        let accounting = self.connection.accounting.clone();
         loop {
-            if let Some(done) = self.run_while(Weight::Light).await {
+            if let Some(done) = self.run_while(ClientWeight::Light).await {
                 return done;
             }
-            let _counted = self.takes_turns.then(|| shared.metrics.heavy_connection());
-            let heavy = async move { self.run_while(Weight::Heavy).await.ok_or(self) };
-            match Box::pin(shared.background.run(heavy)).await {
+            let _counted = self.needs_slices.then(|| HeavyConnection::new(&accounting.heavy_connections));
+            let heavy = async move { self.run_while(ClientWeight::Heavy).await.ok_or(self) };
+            match Box::pin(accounting.background.run(heavy)).await {
                 Ok(done) => return done,
                 Err(rest) => self = rest,
             }
@@ -146,38 +207,40 @@ impl<T: Send + 'static> Work<'static, T> {
     }
 }
 
-impl<T> Work<'_, T> {
+impl<T> ChargedFuture<'_, T> {
     /// Runs the future on the current runtime. Returns `None` if the client's weight changes first.
-    async fn run_while(&mut self, weight: Weight) -> Option<T> {
-        let mut place = None;
-        poll_fn(|context| self.poll_while(weight, &mut place, context)).await
+    async fn run_while(&mut self, weight: ClientWeight) -> Option<T> {
+        let mut ticket = None;
+        poll_fn(|context| self.poll_while(weight, &mut ticket, context)).await
     }
 
     fn poll_while(
         &mut self,
-        weight: Weight,
-        place: &mut Option<Place>,
+        weight: ClientWeight,
+        ticket: &mut Option<Ticket>,
         context: &mut Context<'_>,
     ) -> Poll<Option<T>> {
-        let Some(turns) = self.owner.turns() else { return self.future.poll_unpin(context).map(Some) };
-        if turns.is_heavy() != (weight == Weight::Heavy) {
+        let Some(scheduler) = self.connection.scheduler() else {
+            return self.future.poll_unpin(context).map(Some);
+        };
+        if scheduler.is_heavy() != (weight == ClientWeight::Heavy) {
             return Poll::Ready(None);
         }
-        let _turn = if self.takes_turns { ready!(turns.poll_turn(place, context)) } else { None };
-        let before = processor_time();
+        let _slice = if self.needs_slices { ready!(scheduler.poll_slice(ticket, context)) } else { None };
+        let before = thread_cpu_time();
         let polled = self.future.poll_unpin(context);
-        let worked = processor_time().saturating_sub(before);
-        turns.spend(worked);
-        if weight == Weight::Heavy {
+        let cpu_time = thread_cpu_time().saturating_sub(before);
+        scheduler.spend(cpu_time);
+        if weight == ClientWeight::Heavy {
             // Yield while holding the time slice, or the core would go to the same client's next connection.
-            background::give_way(worked);
+            background::yield_after(cpu_time);
         }
         polled.map(Some)
     }
 }
 
 /// This thread's CPU time. By wall-clock time, every client of a busy machine would be heavy.
-fn processor_time() -> Duration {
+fn thread_cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 

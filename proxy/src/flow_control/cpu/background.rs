@@ -19,13 +19,13 @@ use tracing::warn;
 use super::spawned;
 
 /// How long a thread works before it yields its core. A yield that is taken up costs a millisecond or more.
-const SLICE: Duration = Duration::from_micros(250);
+const YIELD_INTERVAL: Duration = Duration::from_micros(250);
 
 thread_local! {
     /// This thread's CPU time since it last yielded.
-    static WORKED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    static CPU_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     /// The background runtime, if this is one of its threads.
-    static HERE: RefCell<Option<Handle>> = const { RefCell::new(None) };
+    static RUNTIME: RefCell<Option<Handle>> = const { RefCell::new(None) };
 }
 
 /// The background runtime: one thread per core, started when the first client becomes heavy.
@@ -42,7 +42,7 @@ impl Background {
         let entered = async move {
             let mut work = pin!(work);
             let polled = poll_fn(|context| {
-                HERE.with_borrow_mut(|here| _ = here.get_or_insert_with(Handle::current));
+                RUNTIME.with_borrow_mut(|current| _ = current.get_or_insert_with(Handle::current));
                 let _entered = foreground.enter();
                 work.as_mut().poll(context)
             });
@@ -60,18 +60,18 @@ impl Drop for Background {
     }
 }
 
-/// Adds `worked` to this thread's CPU time and yields once it reaches `SLICE`. The caller must hold no lock.
-pub(crate) fn give_way(worked: Duration) {
-    let worked = WORKED.take() + worked;
-    if worked < SLICE { WORKED.set(worked) } else { std::thread::yield_now() }
+/// Adds `cpu_time` to this thread's CPU time and yields once it reaches `YIELD_INTERVAL`. The caller must hold no lock.
+pub(crate) fn yield_after(cpu_time: Duration) {
+    let cpu_time = CPU_TIME.take() + cpu_time;
+    if cpu_time < YIELD_INTERVAL { CPU_TIME.set(cpu_time) } else { std::thread::yield_now() }
 }
 
 /// Calls `call` with the background runtime if this is one of its threads, and with `None` otherwise.
 pub(crate) fn with_runtime(call: impl FnOnce(Option<&Handle>)) {
-    HERE.with_borrow(|runtime| call(runtime.as_ref()));
+    RUNTIME.with_borrow(|runtime| call(runtime.as_ref()));
 }
 
 fn start() -> Option<Runtime> {
     let started = Builder::new_multi_thread().thread_name("background").enable_io().build();
-    started.inspect_err(|error| warn!(%error, "heavy clients get no threads of their own")).ok()
+    started.inspect_err(|error| warn!(%error, "cannot start the background threads; heavy clients stay on the main runtime")).ok()
 }

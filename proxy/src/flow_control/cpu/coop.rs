@@ -11,11 +11,11 @@ use tokio::task::coop;
 use tokio_util::io::InspectWriter;
 
 /// Bytes encrypted and written per budget unit: 256 KiB exhaust the budget.
-const WRITTEN: usize = 2 << 10;
+const WRITTEN_BYTES_PER_UNIT: usize = 2 << 10;
 /// Bytes compressed per budget unit: 64 KiB exhaust the budget.
-const COMPRESSED: usize = 512;
+const COMPRESSED_BYTES_PER_UNIT: usize = 512;
 /// Budget units per request, which might otherwise use none: 16 requests exhaust the budget.
-const REQUEST: usize = 8;
+const UNITS_PER_REQUEST: usize = 8;
 
 /// Wraps a stream to charge writes by size. Once the budget is exhausted, tokio's socket returns `Pending`
 /// until the next poll.
@@ -23,24 +23,24 @@ pub(crate) fn count_writes<S: AsyncWrite>(stream: S) -> InspectWriter<S, impl Fn
     let mut bytes = 0;
     InspectWriter::new(stream, move |written: &[u8]| {
         bytes += written.len();
-        for _ in 0..bytes / WRITTEN {
+        for _ in 0..bytes / WRITTEN_BYTES_PER_UNIT {
             // A no-op waker suffices: the socket reports an exhausted budget and wakes the task.
             if let Poll::Ready(counted) = coop::poll_proceed(&mut Context::from_waker(Waker::noop())) {
                 counted.made_progress();
             }
         }
-        bytes %= WRITTEN;
+        bytes %= WRITTEN_BYTES_PER_UNIT;
     })
 }
 
 /// Charges for compressing `bytes`, and yields if the budget is exhausted.
 pub(crate) async fn spend_on_compressing(bytes: usize) {
-    spend(bytes / COMPRESSED).await;
+    spend(bytes / COMPRESSED_BYTES_PER_UNIT).await;
 }
 
 /// Charges for one request, and yields if the budget is exhausted.
 pub(crate) async fn spend_on_request() {
-    spend(REQUEST).await;
+    spend(UNITS_PER_REQUEST).await;
 }
 
 async fn spend(operations: usize) {
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     /// The bytes that one poll can write to an always-ready reader.
-    async fn at_once(mut stream: impl AsyncWrite + Unpin) -> usize {
+    async fn written_in_one_poll(mut stream: impl AsyncWrite + Unpin) -> usize {
         let mut bytes = 0;
         while let Some(written) = stream.write(&[0; 4 << 10]).now_or_never() {
             bytes += written.unwrap();
@@ -69,11 +69,11 @@ mod tests {
     #[tokio::test]
     async fn large_writes_end_a_poll_before_small_ones_do() {
         let (stream, _peer) = duplex(1 << 30);
-        let bytes = at_once(count_writes(stream)).await;
+        let bytes = written_in_one_poll(count_writes(stream)).await;
         assert!((100 << 10..=256 << 10).contains(&bytes), "{bytes}");
         let (stream, _peer) = duplex(1 << 30);
         tokio::task::yield_now().await;
-        assert_eq!(at_once(stream).await, 128 * (4 << 10), "without byte accounting");
+        assert_eq!(written_in_one_poll(stream).await, 128 * (4 << 10), "without byte accounting");
     }
 
     #[tokio::test]
@@ -82,22 +82,22 @@ mod tests {
         let (client, accepted) =
             tokio::join!(TcpStream::connect(listener.local_addr().unwrap()), listener.accept());
         let (mut client, mut server) = (client.unwrap(), count_writes(accepted.unwrap().0));
-        let answer = vec![7; 10 << 20];
+        let response = vec![7; 10 << 20];
         let mut read = Vec::new();
         let writing = async {
-            server.write_all(&answer).await.unwrap();
+            server.write_all(&response).await.unwrap();
             server.shutdown().await.unwrap();
         };
         let ((), count) = tokio::join!(writing, client.read_to_end(&mut read));
-        assert_eq!((count.unwrap(), read == answer), (answer.len(), true));
+        assert_eq!((count.unwrap(), read == response), (response.len(), true));
     }
 
     #[tokio::test]
     async fn compression_exhausts_the_budget() {
-        let mut turns = 0;
+        let mut polls = 0;
         while spend_on_compressing(32 << 10).now_or_never().is_some() {
-            turns += 1;
+            polls += 1;
         }
-        assert_eq!(turns, 2);
+        assert_eq!(polls, 2);
     }
 }

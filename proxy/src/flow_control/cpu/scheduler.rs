@@ -12,22 +12,23 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use weir_daemon::limiter::TokenBucket;
 
-use crate::bucket::{Allowance, Bucket};
+use crate::flow_control::config::RateLimit;
 
 /// How long a client counts as active after a request.
-pub(crate) const SEVERAL: Duration = Duration::from_secs(1);
+pub(crate) const ACTIVE_PERIOD: Duration = Duration::from_secs(1);
 /// How long a client stays heavy after exceeding its CPU rate, so that connections do not flap between
 /// runtimes.
-pub(crate) const HEAVY: Duration = Duration::from_secs(1);
+pub(crate) const HEAVY_PERIOD: Duration = Duration::from_secs(1);
 
 /// Tracks whether more than one client is active.
 #[derive(Debug)]
-pub(crate) struct Several {
-    began: Instant,
+pub(crate) struct ActiveClients {
+    origin: Instant,
     /// The client of the latest request, or 0.
     last: AtomicU64,
-    /// When that client stops counting as active, in milliseconds since `began`.
+    /// When that client stops counting as active, in milliseconds since `origin`.
     last_until: AtomicU64,
     /// When the previous, different client stops counting as active, in the same unit.
     other_until: AtomicU64,
@@ -35,9 +36,9 @@ pub(crate) struct Several {
 
 /// The scheduler of one client.
 #[derive(Debug)]
-pub(crate) struct Turns {
+pub(crate) struct ClientScheduler {
     client: u64,
-    several: Arc<Several>,
+    active_clients: Arc<ActiveClients>,
     state: Mutex<State>,
 }
 
@@ -45,7 +46,7 @@ pub(crate) struct Turns {
 struct State {
     free: usize,
     /// The CPU time bucket, in microseconds.
-    processor: Bucket,
+    cpu_time: TokenBucket,
     heavy_until: Option<Instant>,
     /// Waiters in ticket order, at most one per connection.
     waiting: VecDeque<(u64, Waker)>,
@@ -54,25 +55,25 @@ struct State {
 
 /// A time slice, released on drop.
 #[derive(Debug)]
-pub(crate) struct Turn(Arc<Turns>);
+pub(crate) struct TimeSlice(Arc<ClientScheduler>);
 
 /// A position in the wait queue.
 #[derive(Debug)]
-pub(crate) struct Place {
-    turns: Arc<Turns>,
+pub(crate) struct Ticket {
+    scheduler: Arc<ClientScheduler>,
     number: u64,
 }
 
-// === impl Several ===
+// === impl ActiveClients ===
 
-impl Several {
+impl ActiveClients {
     pub(crate) fn new() -> Self {
-        Self { began: Instant::now(), last: 0.into(), last_until: 0.into(), other_until: 0.into() }
+        Self { origin: Instant::now(), last: 0.into(), last_until: 0.into(), other_until: 0.into() }
     }
 
     /// Records a request from `client`.
-    pub(crate) fn note(&self, client: u64) {
-        let before = self.last_until.swap(self.elapsed(Instant::now() + SEVERAL), Ordering::Relaxed);
+    pub(crate) fn record(&self, client: u64) {
+        let before = self.last_until.swap(self.elapsed(Instant::now() + ACTIVE_PERIOD), Ordering::Relaxed);
         if self.last.swap(client, Ordering::Relaxed) != client {
             self.other_until.store(before, Ordering::Relaxed);
         }
@@ -80,68 +81,73 @@ impl Several {
 
     /// Whether a client other than `client` is active. `client` itself need not be: its responses may be
     /// long-running.
-    fn ask_beside(&self, client: u64) -> bool {
+    fn has_other_than(&self, client: u64) -> bool {
         let is_last = self.last.load(Ordering::Relaxed) == client;
         let until = if is_last { &self.other_until } else { &self.last_until };
         self.elapsed(Instant::now()) < until.load(Ordering::Relaxed)
     }
 
     fn elapsed(&self, now: Instant) -> u64 {
-        u64::try_from(now.duration_since(self.began).as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(now.duration_since(self.origin).as_millis()).unwrap_or(u64::MAX)
     }
 }
 
-// === impl Turns ===
+// === impl ClientScheduler ===
 
-impl Turns {
+impl ClientScheduler {
     /// Creates a scheduler with `count` concurrent time slices and a CPU rate and burst in microseconds.
-    pub(crate) fn new(client: u64, count: usize, processor: Allowance, several: Arc<Several>) -> Self {
-        let processor = Bucket::full(processor, Instant::now());
-        let state = State { free: count, processor, heavy_until: None, waiting: VecDeque::new(), next: 0 };
-        Self { client, several, state: Mutex::new(state) }
+    pub(crate) fn new(
+        client: u64,
+        count: usize,
+        cpu_time: RateLimit,
+        active_clients: Arc<ActiveClients>,
+    ) -> Self {
+        let cpu_time = cpu_time.bucket(Instant::now());
+        let state = State { free: count, cpu_time, heavy_until: None, waiting: VecDeque::new(), next: 0 };
+        Self { client, active_clients, state: Mutex::new(state) }
     }
 
     /// Charges CPU time. The bucket never goes into debt, so a client that stops soon becomes light again.
     pub(crate) fn spend(&self, time: Duration) {
         let (now, micros) = (Instant::now(), u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
         let mut state = self.state.lock();
-        if !state.processor.take_up_to(micros, now) {
-            state.heavy_until = Some(now + HEAVY);
+        if !state.cpu_time.take_up_to(micros, now) {
+            state.heavy_until = Some(now + HEAVY_PERIOD);
         }
     }
 
     /// Whether the client recently exceeded its CPU rate and another client is active.
     pub(crate) fn is_heavy(&self) -> bool {
-        self.several.ask_beside(self.client)
+        self.active_clients.has_other_than(self.client)
             && self.state.lock().heavy_until.is_some_and(|until| Instant::now() < until)
     }
 
     /// Polls for a time slice. Returns `None` if no other client is active, so none is needed.
-    pub(crate) fn poll_turn(
+    pub(crate) fn poll_slice(
         self: &Arc<Self>,
-        place: &mut Option<Place>,
+        ticket: &mut Option<Ticket>,
         context: &Context<'_>,
-    ) -> Poll<Option<Turn>> {
-        if !self.several.ask_beside(self.client) {
-            *place = None;
+    ) -> Poll<Option<TimeSlice>> {
+        if !self.active_clients.has_other_than(self.client) {
+            *ticket = None;
             return Poll::Ready(None);
         }
         // The connection may have changed clients since it was queued.
-        place.take_if(|place| !Arc::ptr_eq(&place.turns, self));
-        self.clone().poll_take(place, context).map(Some)
+        ticket.take_if(|ticket| !Arc::ptr_eq(&ticket.scheduler, self));
+        self.clone().poll_take(ticket, context).map(Some)
     }
 
     /// Takes a time slice or joins the wait queue.
-    fn poll_take(self: Arc<Self>, place: &mut Option<Place>, context: &Context<'_>) -> Poll<Turn> {
-        let number = place.as_ref().map(|place| place.number);
-        let waits = self.state.lock().enter(number, context.waker());
-        match waits {
+    fn poll_take(self: Arc<Self>, ticket: &mut Option<Ticket>, context: &Context<'_>) -> Poll<TimeSlice> {
+        let number = ticket.as_ref().map(|ticket| ticket.number);
+        let queued = self.state.lock().try_take(number, context.waker());
+        match queued {
             None => {
-                *place = None;
-                Poll::Ready(Turn(self))
+                *ticket = None;
+                Poll::Ready(TimeSlice(self))
             }
             Some(number) => {
-                place.get_or_insert_with(|| Place { turns: self, number });
+                ticket.get_or_insert_with(|| Ticket { scheduler: self, number });
                 Poll::Pending
             }
         }
@@ -153,7 +159,7 @@ impl Turns {
 impl State {
     /// Takes a time slice and returns `None` if one is free and no waiter is ahead. Otherwise returns the
     /// caller's ticket, assigning one if necessary.
-    fn enter(&mut self, number: Option<u64>, waker: &Waker) -> Option<u64> {
+    fn try_take(&mut self, number: Option<u64>, waker: &Waker) -> Option<u64> {
         let is_next = self.waiting.front().is_none_or(|(first, _)| Some(*first) == number);
         if self.free > 0 && is_next {
             self.free -= 1;
@@ -175,39 +181,39 @@ impl State {
     }
 
     /// The first waiter's waker, if a time slice is free.
-    fn call(&self) -> Option<Waker> {
+    fn next_waker(&self) -> Option<Waker> {
         let (_, waker) = self.waiting.front().filter(|_| self.free > 0)?;
         Some(waker.clone())
     }
 
-    fn leave(&mut self) -> Option<Waker> {
+    fn release(&mut self) -> Option<Waker> {
         self.free += 1;
-        self.call()
+        self.next_waker()
     }
 
-    fn give_up(&mut self, number: u64) -> Option<Waker> {
+    fn cancel(&mut self, number: u64) -> Option<Waker> {
         let at = self.find(number)?;
         self.waiting.remove(at);
-        self.call().filter(|_| at == 0)
+        self.next_waker().filter(|_| at == 0)
     }
 }
 
-// === impl Turn ===
+// === impl TimeSlice ===
 
-impl Drop for Turn {
+impl Drop for TimeSlice {
     fn drop(&mut self) {
-        let next = self.0.state.lock().leave();
+        let next = self.0.state.lock().release();
         if let Some(next) = next {
             next.wake();
         }
     }
 }
 
-// === impl Place ===
+// === impl Ticket ===
 
-impl Drop for Place {
+impl Drop for Ticket {
     fn drop(&mut self) {
-        let next = self.turns.state.lock().give_up(self.number);
+        let next = self.scheduler.state.lock().cancel(self.number);
         if let Some(next) = next {
             next.wake();
         }

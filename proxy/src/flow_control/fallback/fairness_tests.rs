@@ -4,21 +4,22 @@ use std::collections::BTreeMap;
 
 use tokio::time::{Instant, advance};
 
+use super::tests::refused;
 use super::*;
 
 const STEP: Duration = Duration::from_millis(100);
 const SECOND: Duration = Duration::from_secs(1);
 
-type Enter = fn(&Gate, u64) -> Result<Place, Status>;
+type Acquire = fn(&FallbackLimiter, u64) -> Result<FallbackPermit, Rejection>;
 
-const SMALL_LIST: Enter = |gate, client| gate.list(Size::Small, Some(client));
-const LARGE_LIST: Enter = |gate, client| gate.list(Size::Large, Some(client));
-const WATCH: Enter = |gate, client| gate.watch(Some(client));
+const SMALL_LIST: Acquire = |limiter, client| limiter.list(ListSize::Small, Some(client));
+const LARGE_LIST: Acquire = |limiter, client| limiter.list(ListSize::Large, Some(client));
+const WATCH: Acquire = |limiter, client| limiter.watch(Some(client));
 
 /// Two greedy clients take every permit as soon as it is free, while patient clients obey Retry-After.
 struct Contention {
-    greedy: Enter,
-    patient: Enter,
+    greedy: Acquire,
+    patient: Acquire,
     patient_clients: u64,
     /// How long every permit is held.
     hold: Duration,
@@ -29,30 +30,30 @@ struct Contention {
 impl Contention {
     /// The number of patient clients that have had no permit by the end of `length`.
     async fn starved_after(&self, length: Duration) -> usize {
-        let gate = Gate::new();
+        let limiter = FallbackLimiter::new();
         let end = Instant::now() + length;
-        let mut held: Vec<(Instant, Place)> = Vec::new();
+        let mut held: Vec<(Instant, FallbackPermit)> = Vec::new();
         let mut retries: BTreeMap<u64, Instant> =
             (0..self.patient_clients).map(|client| (100 + client, Instant::now())).collect();
         while !retries.is_empty() && Instant::now() < end {
             let now = Instant::now();
             held.retain(|(until, _)| now < *until);
             for client in [1, 2] {
-                while let Ok(place) = (self.greedy)(&gate, client) {
-                    held.push((now + self.hold, place));
+                while let Ok(permit) = (self.greedy)(&limiter, client) {
+                    held.push((now + self.hold, permit));
                 }
             }
             retries.retain(|client, retry| {
                 if now < *retry {
                     return true;
                 }
-                match (self.patient)(&gate, *client) {
-                    Ok(place) => {
-                        held.push((now + self.hold, place));
+                match (self.patient)(&limiter, *client) {
+                    Ok(permit) => {
+                        held.push((now + self.hold, permit));
                         false
                     }
-                    Err(status) => {
-                        *retry = now + SECOND * status.retry_after_seconds().unwrap() + self.backoff;
+                    rejected => {
+                        *retry = now + SECOND * refused(rejected) + self.backoff;
                         true
                     }
                 }
@@ -81,22 +82,22 @@ async fn clients_that_obey_retry_after_get_a_permit_despite_greedy_ones() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_that_does_not_retry_reserves_nothing() {
-    let gate = Gate::new();
-    let first = LARGE_LIST(&gate, 1).unwrap();
-    LARGE_LIST(&gate, 2).unwrap_err();
+    let limiter = FallbackLimiter::new();
+    let first = LARGE_LIST(&limiter, 1).unwrap();
+    LARGE_LIST(&limiter, 2).unwrap_err();
     drop(first);
-    LARGE_LIST(&gate, 3).unwrap();
+    LARGE_LIST(&limiter, 3).unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_reservation_ends_soon_after_its_client_stops_retrying() {
-    let gate = Gate::new();
-    let first = LARGE_LIST(&gate, 1).unwrap();
-    LARGE_LIST(&gate, 2).unwrap_err();
+    let limiter = FallbackLimiter::new();
+    let first = LARGE_LIST(&limiter, 1).unwrap();
+    LARGE_LIST(&limiter, 2).unwrap_err();
     advance(SECOND).await;
-    assert_eq!(LARGE_LIST(&gate, 2).unwrap_err().retry_after_seconds(), Some(1));
+    assert_eq!(refused(LARGE_LIST(&limiter, 2)), 1);
     drop(first);
-    LARGE_LIST(&gate, 3).expect_err("the permit is reserved");
+    LARGE_LIST(&limiter, 3).expect_err("the permit is reserved");
     advance(3 * SECOND).await;
-    LARGE_LIST(&gate, 3).unwrap();
+    LARGE_LIST(&limiter, 3).unwrap();
 }

@@ -9,11 +9,12 @@ use weir_core::mirror::{Extent, MirrorEncoding, MirrorFacts};
 use weir_core::options::{ListIntent, ListOptions, Reach};
 use weir_core::{RequestTarget, Status};
 
-use super::{Outcome, Reading};
-use crate::flow_control::fallback::{Place, Size};
-use crate::freshness::Otherwise;
-use crate::freshness::scope::Narrowed;
-use crate::handler::list::{Listed, Listing, exactly};
+use super::MirrorRead;
+use crate::flow_control::fallback::{FallbackPermit, ListSize};
+use crate::freshness::ProofFallback;
+use crate::freshness::scope::ReadScope;
+use crate::handler::list::{ListOutcome, ListRequest, exact_revision};
+use crate::handler::outcome::Outcome;
 use crate::mirror::body_cache::BodyKey;
 use crate::passthrough::PassReason;
 use crate::response::body::ProxyBody;
@@ -22,131 +23,129 @@ use crate::response::list::ListMeta;
 use crate::response::{gzip, list};
 
 /// The number of objects at which a list is large for the fallback limiter.
-const LARGE: usize = 1_000;
+const LARGE_LIST_OBJECTS: usize = 1_000;
 
-impl Reading<'_> {
+impl MirrorRead<'_> {
     /// Serves a list. If the proof times out and the fallback limiter is full, retries the mirror with a
     /// longer timeout.
-    pub(super) async fn list(&self, narrowed: &Narrowed, options: &ListOptions) -> Result<Outcome, Status> {
-        let intent = options.list_intent(narrowed.reach)?;
-        let otherwise = match narrowed.interest.shard {
-            Some(_) => Otherwise::Nobody,
-            None => Otherwise::Upstream,
-        };
-        if otherwise == Otherwise::Upstream
-            && let Some(place) = self.forgotten(&intent).await
-        {
-            return Ok(Outcome::Pass(PassReason::TooOld, Some(place)));
+    pub(super) async fn list(&self, scope: &ReadScope, options: &ListOptions) -> Result<Outcome, Status> {
+        let intent = options.list_intent(scope.reach)?;
+        let is_sharded = scope.interest.shard.is_some();
+        if !is_sharded && let Some(permit) = self.check_compaction(&intent).await {
+            return Ok(Outcome::Delegate(PassReason::TooOld, Some(permit)));
         }
-        match self.listed(narrowed, &intent, otherwise).await? {
-            Outcome::Pass(why, _) if narrowed.interest.shard.is_some() => Ok(Outcome::Pass(why, None)),
-            // No limiter: upstream would get this list without weir too.
-            Outcome::Pass(why @ PassReason::SaysMore, _) => Ok(Outcome::Pass(why, None)),
-            Outcome::Pass(why, _) => match self.place(self.size(narrowed, &intent).await) {
-                Ok(place) => Ok(Outcome::Pass(why, Some(place))),
-                Err(refusal) if why != PassReason::Freshness => Err(refusal),
-                Err(refusal) => match self.listed(narrowed, &intent, Otherwise::Nobody).await {
-                    Ok(answer @ Outcome::Answer(_)) => Ok(answer),
-                    _ => Err(refusal),
-                },
+        let fallback = if is_sharded { ProofFallback::Nobody } else { ProofFallback::Upstream };
+        let reason = match self.list_from_mirror(scope, &intent, fallback).await? {
+            Outcome::Delegate(reason, _) if !is_sharded && reason != PassReason::SaysMore => reason,
+            outcome => return Ok(outcome),
+        };
+        match self.proxy.fall_back(self.context, reason, Some(self.estimate_size(scope, &intent).await)) {
+            Ok(outcome) => Ok(outcome),
+            Err(rejection) if reason != PassReason::Freshness => Err(rejection.into()),
+            Err(rejection) => match self.list_from_mirror(scope, &intent, ProofFallback::Nobody).await {
+                Ok(outcome @ Outcome::Respond(_)) => Ok(outcome),
+                _ => Err(rejection.into()),
             },
-            outcome => Ok(outcome),
         }
     }
 
     /// Probes whether upstream has compacted the requested revision. On 410, returns a permit to pass the
     /// list through, so that the client gets upstream's own error. Otherwise the mirror serves it if it can.
-    async fn forgotten(&self, intent: &ListIntent) -> Option<Place> {
-        let at = exactly(&intent.at).filter(|at| self.mirror.compaction().may_be_compacted(*at))?;
-        let place = self.place(Size::Object).ok()?;
-        let path = RequestTarget::from_escaped_path(self.parts.uri.path())
+    async fn check_compaction(&self, intent: &ListIntent) -> Option<FallbackPermit> {
+        let at = exact_revision(&intent.at).filter(|at| self.mirror.compaction().may_be_compacted(*at))?;
+        let permit = self.upstream_list_permit(ListSize::Object).ok()?;
+        let path = RequestTarget::from_escaped_path(self.context.parts.uri.path())
             .with_param("limit", 1)
             .with_exact_revision(at)
             .to_string();
         let accept = MirrorEncoding { extent: Extent::Metadata, ..self.mirror.spec().id.encoding };
         let accept = accept.accept_list();
-        let asked = Box::pin(self.others.passthrough.get_as_client(self.parts, &path, &accept));
-        let answer = timeout(self.mirror.proofs().timeout(), asked).await.ok()?.ok()?;
-        (answer.status() == StatusCode::GONE).then_some(place)
+        let probe = Box::pin(self.proxy.passthrough.get_as_client(self.context.parts, &path, &accept));
+        let response = timeout(self.mirror.proofs().timeout(), probe).await.ok()?.ok()?;
+        (response.status() == StatusCode::GONE).then_some(permit)
     }
 
     /// Serves the list from the mirror, or returns the reason to pass it through.
-    async fn listed(
+    async fn list_from_mirror(
         &self,
-        narrowed: &Narrowed,
+        scope: &ReadScope,
         intent: &ListIntent,
-        otherwise: Otherwise,
+        fallback: ProofFallback,
     ) -> Result<Outcome, Status> {
-        let listing = Listing {
-            mirror: self.mirror,
-            interest: narrowed.interest.clone(),
-            namespace: narrowed.namespace.as_deref(),
-            reach: narrowed.reach,
-            ahead: &self.ahead,
-            otherwise,
+        let request = ListRequest {
+            mirror: &self.mirror,
+            interest: scope.interest.clone(),
+            namespace: scope.namespace.as_deref(),
+            reach: scope.reach,
+            ahead: &self.proof,
+            otherwise: fallback,
         };
-        let mut may_share = intent.is_whole() && gzip::is_taken(&self.parts.headers);
+        let mut may_share = intent.is_whole() && gzip::is_accepted(&self.context.parts.headers);
         loop {
             // Read the facts first: facts learned during the read belong to a later state.
             let Some(facts) = self.mirror.facts() else {
-                return Ok(Outcome::Pass(PassReason::Loading, None));
+                return Ok(Outcome::Delegate(PassReason::Loading, None));
             };
             // A list with a shard selector cannot be passed through.
-            if facts.lists_say_more && narrowed.interest.shard.is_none() {
-                return Ok(Outcome::Pass(PassReason::SaysMore, None));
+            if facts.lists_say_more && scope.interest.shard.is_none() {
+                return Ok(Outcome::Delegate(PassReason::SaysMore, None));
             }
-            let (meta, items, proof) = match listing.answer(intent).await {
-                Listed::Answer(meta, items, proof) => (meta, items, proof),
-                Listed::Pass(why) => return Ok(Outcome::Pass(why, None)),
-                Listed::Refuse(status) => return Err(status),
+            let (meta, items, proof) = match request.serve(intent).await {
+                ListOutcome::Answer(meta, items, proof) => (meta, items, proof),
+                ListOutcome::Pass(reason) => return Ok(Outcome::Delegate(reason, None)),
+                ListOutcome::Refuse(status) => return Err(status),
             };
             let shard = meta.shard.clone();
-            let key = may_share.then(|| self.body_key((narrowed, &facts), &meta));
-            let made = || list::list((self.mirror.spec(), &facts), &meta, items, self.form);
-            let Some(packed) = self.shared(key, made).await else {
+            let key = may_share.then(|| self.body_key(scope, &facts, &meta));
+            let build = || list::list_body(self.mirror.spec(), &facts, &meta, items, self.format);
+            let Some((body, is_compressed)) = self.shared_body(key, build).await else {
                 may_share = false;
                 continue;
             };
-            return Ok(self.answered(packed, shard.as_deref(), proof));
+            return Ok(self.respond(body, is_compressed, shard.as_deref(), proof));
         }
     }
 
-    fn body_key(&self, (narrowed, facts): (&Narrowed, &Arc<MirrorFacts>), meta: &ListMeta) -> BodyKey {
-        let (facts, interest) = (facts.clone(), narrowed.interest.clone());
-        BodyKey { facts, interest, at: meta.at, is_pretty: self.form.is_pretty }
+    fn body_key(&self, scope: &ReadScope, facts: &Arc<MirrorFacts>, meta: &ListMeta) -> BodyKey {
+        let (facts, interest) = (facts.clone(), scope.interest.clone());
+        BodyKey { facts, interest, at: meta.at, is_pretty: self.format.is_pretty }
     }
 
     /// Builds a list body, using the shared cache if possible, and returns whether it is compressed. `None`
-    /// if `made` was consumed by a failed attempt to share it.
-    async fn shared(
+    /// if `build` was consumed by a failed attempt to share it.
+    async fn shared_body(
         &self,
         key: Option<BodyKey>,
-        made: impl FnOnce() -> ProxyBody,
+        build: impl FnOnce() -> ProxyBody,
     ) -> Option<(ProxyBody, bool)> {
-        let bodies = self.others.bodies;
-        let Some(key) = key else { return Some(self.packed(made()).await) };
-        if !Box::pin(bodies.is_asked_again(&key)).await {
-            return Some(self.packed(made()).await);
+        let bodies = &self.proxy.body_cache;
+        let Some(key) = key else { return Some(self.compress(build()).await) };
+        if !Box::pin(bodies.record_request(&key)).await {
+            return Some(self.compress(build()).await);
         }
-        match Box::pin(bodies.body(key, made)).await {
+        match Box::pin(bodies.body(key, build)).await {
             Ok(body) => Some((body, true)),
-            Err(Unshared::Unmade(made)) => Some(self.packed(made()).await),
-            Err(Unshared::Made) => None,
+            Err(Unshared::Known(build)) => Some(self.compress(build()).await),
+            Err(Unshared::Discovered) => None,
         }
     }
 
     /// Estimates a list's cost to upstream from the mirror's content.
-    pub(super) async fn size(&self, narrowed: &Narrowed, intent: &ListIntent) -> Size {
-        if narrowed.interest.scope.is_one_object(self.mirror.spec().is_namespaced) {
-            return Size::Object;
+    pub(super) async fn estimate_size(&self, scope: &ReadScope, intent: &ListIntent) -> ListSize {
+        if scope.interest.scope.is_one_object(self.mirror.spec().is_namespaced) {
+            return ListSize::Object;
         }
-        let is_page = intent.limit.is_some_and(|limit| limit.get() < LARGE as u64);
-        let (false, Reach::Collection, Some(newest)) = (is_page, narrowed.reach, self.mirror.newest()) else {
-            return Size::Small;
+        let is_page = intent.limit.is_some_and(|limit| limit.get() < LARGE_LIST_OBJECTS as u64);
+        let (false, Reach::Collection, Some(newest)) = (is_page, scope.reach, self.mirror.newest()) else {
+            return ListSize::Small;
         };
-        let scope = Scope { namespace: narrowed.namespace.clone(), name: None };
+        let scope = Scope { namespace: scope.namespace.clone(), name: None };
         let everything = Arc::new(Interest::all_of(scope));
-        let counted = self.mirror.shards().count_from(&everything, newest, None, LARGE).await;
-        if counted.is_ok_and(|counted| counted.objects >= LARGE) { Size::Large } else { Size::Small }
+        let counted = self.mirror.shards().count_from(&everything, newest, None, LARGE_LIST_OBJECTS).await;
+        if counted.is_ok_and(|counted| counted.objects >= LARGE_LIST_OBJECTS) {
+            ListSize::Large
+        } else {
+            ListSize::Small
+        }
     }
 }

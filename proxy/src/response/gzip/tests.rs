@@ -19,9 +19,9 @@ fn bytes(segments: &Segments) -> Vec<u8> {
     segments.parts().flat_map(|part| part.to_vec()).collect()
 }
 
-fn unpacked(packed: &[u8]) -> Vec<u8> {
+fn decompress(compressed: &[u8]) -> Vec<u8> {
     let mut plain = Vec::new();
-    let mut member = GzDecoder::new(packed);
+    let mut member = GzDecoder::new(compressed);
     member.read_to_end(&mut plain).unwrap();
     assert!(member.into_inner().is_empty(), "one member");
     plain
@@ -33,10 +33,10 @@ fn noise(seed: u64, length: usize) -> Vec<u8> {
     (0..length).map(|at| if at % 3 == 0 { random.random() } else { b'a' }).collect()
 }
 
-async fn packed_list(pieces: Vec<Vec<u8>>) -> (Vec<u8>, bool) {
-    let pieces = pieces.into_iter().map(|piece| Ok(segments(&[&piece])));
-    let (body, is_packed) = body(ProxyBody::stream(stream::iter(pieces.collect::<Vec<_>>()))).await;
-    (body.collect().await.unwrap().to_bytes().to_vec(), is_packed)
+async fn compressed_list(chunks: Vec<Vec<u8>>) -> (Vec<u8>, bool) {
+    let chunks = chunks.into_iter().map(|chunk| Ok(segments(&[&chunk])));
+    let (body, is_compressed) = compress(ProxyBody::stream(stream::iter(chunks.collect::<Vec<_>>()))).await;
+    (body.collect().await.unwrap().to_bytes().to_vec(), is_compressed)
 }
 
 #[tokio::test]
@@ -44,25 +44,25 @@ async fn a_list_of_more_than_128_kib_is_one_member() {
     for (sizes, is_long) in
         [(vec![131_072], false), (vec![131_073], true), (vec![131_072, 1], true), (vec![700_000; 3], true)]
     {
-        let pieces: Vec<_> = sizes.iter().map(|size| noise(7, *size)).collect();
-        let (sent, is_packed) = packed_list(pieces.clone()).await;
-        assert_eq!(is_packed, is_long, "{sizes:?}");
-        let plain = if is_packed { unpacked(&sent) } else { sent.clone() };
-        assert_eq!(plain, pieces.concat(), "{sizes:?}");
-        assert!(!is_packed || sent.starts_with(HEAD));
+        let chunks: Vec<_> = sizes.iter().map(|size| noise(7, *size)).collect();
+        let (sent, is_compressed) = compressed_list(chunks.clone()).await;
+        assert_eq!(is_compressed, is_long, "{sizes:?}");
+        let plain = if is_compressed { decompress(&sent) } else { sent.clone() };
+        assert_eq!(plain, chunks.concat(), "{sizes:?}");
+        assert!(!is_compressed || sent.starts_with(MEMBER_HEADER));
     }
-    let (whole, is_packed) = body(ProxyBody::full(noise(8, 131_073))).await;
-    assert!(is_packed);
-    assert_eq!(unpacked(&whole.collect().await.unwrap().to_bytes()), noise(8, 131_073));
+    let (whole, is_compressed) = compress(ProxyBody::full(noise(8, 131_073))).await;
+    assert!(is_compressed);
+    assert_eq!(decompress(&whole.collect().await.unwrap().to_bytes()), noise(8, 131_073));
 }
 
 #[tokio::test]
 async fn an_aborted_list_ends_with_its_error() {
-    let pieces = [Ok(segments(&[&noise(9, 200_000)])), Err(BoxError::from("cut"))];
-    let (body, is_packed) = body(ProxyBody::stream(stream::iter(pieces))).await;
-    assert!(is_packed && body.collect().await.is_err());
-    let (body, is_packed) = super::body(ProxyBody::stream(stream::iter([Err(BoxError::from("cut"))]))).await;
-    assert!(!is_packed && body.collect().await.is_err());
+    let chunks = [Ok(segments(&[&noise(9, 200_000)])), Err(BoxError::from("cut"))];
+    let (body, is_compressed) = compress(ProxyBody::stream(stream::iter(chunks))).await;
+    assert!(is_compressed && body.collect().await.is_err());
+    let (body, is_compressed) = compress(ProxyBody::stream(stream::iter([Err(BoxError::from("cut"))]))).await;
+    assert!(!is_compressed && body.collect().await.is_err());
 }
 
 /// Whether the member ends with an empty non-final block, which makes readers return their data.
@@ -73,15 +73,15 @@ fn flushes(member: &[u8]) -> bool {
 
 #[test]
 fn each_chunk_of_a_watch_is_a_member() {
-    let mut members = Members::default();
+    let mut compressor = WatchCompressor::default();
     let large = noise(10, 200_000);
-    let pieces = [segments(&[b"one", b"two"]), segments(&[&large, b"x"]), Segments::default()];
+    let chunks = [segments(&[b"one", b"two"]), segments(&[&large, b"x"]), Segments::default()];
     let mut chain = Vec::new();
-    for piece in &pieces {
-        for member in [members.state(piece, false), Members::stored(piece)] {
+    for chunk in &chunks {
+        for member in [compressor.initial_events(chunk, false), WatchCompressor::stored(chunk)] {
             let member = bytes(&member);
-            assert_eq!(unpacked(&member), bytes(piece));
-            if !piece.is_empty() {
+            assert_eq!(decompress(&member), bytes(chunk));
+            if !chunk.is_empty() {
                 assert!(flushes(&member), "{member:?}");
             }
             chain.extend(member);
@@ -89,20 +89,20 @@ fn each_chunk_of_a_watch_is_a_member() {
     }
     let mut plain = Vec::new();
     MultiGzDecoder::new(&chain[..]).read_to_end(&mut plain).unwrap();
-    assert!(members.packer.is_some());
-    members.state(&Segments::default(), true);
-    assert!(members.packer.is_none(), "freed after the last initial events");
-    let twice = |piece: &Segments| [bytes(piece), bytes(piece)].concat();
-    assert_eq!(plain, pieces.iter().flat_map(twice).collect::<Vec<_>>());
+    assert!(compressor.encoder.is_some());
+    compressor.initial_events(&Segments::default(), true);
+    assert!(compressor.encoder.is_none(), "freed after the last initial events");
+    let twice = |chunk: &Segments| [bytes(chunk), bytes(chunk)].concat();
+    assert_eq!(plain, chunks.iter().flat_map(twice).collect::<Vec<_>>());
 }
 
 #[test]
 fn only_a_plain_gzip_token_enables_compression() {
     let of = |value| HeaderMap::from_iter([(ACCEPT_ENCODING, HeaderValue::from_static(value))]);
-    assert!(is_taken(&of("gzip")) && is_taken(&of("br, gzip")));
-    assert!(!is_taken(&of("gzip;q=1.0")) && !is_taken(&of("*")) && !is_taken(&HeaderMap::new()));
+    assert!(is_accepted(&of("gzip")) && is_accepted(&of("br, gzip")));
+    assert!(!is_accepted(&of("gzip;q=1.0")) && !is_accepted(&of("*")) && !is_accepted(&HeaderMap::new()));
     let mut headers = HeaderMap::new();
-    mark(&mut headers);
+    set_headers(&mut headers);
     assert_eq!(headers[CONTENT_ENCODING], "gzip");
     assert_eq!(headers[VARY], "Accept-Encoding");
 }

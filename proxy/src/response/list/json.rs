@@ -6,22 +6,22 @@ use bytes::Bytes;
 use weir_core::Object;
 use weir_core::mirror::{JsonLayout, MirrorFacts, MirrorSpec};
 
-use super::{Around, ListMeta};
-use crate::request::Form;
+use super::{Envelope, ListMeta};
+use crate::request::ResponseFormat;
 use crate::response::body::Segments;
 use crate::response::pretty::Indenter;
 
 /// The JSON item encoder.
-pub(super) struct Items {
+pub(super) struct ItemEncoder {
     has_any: bool,
     /// Replaces each item's opening brace, if items carry `kind` and `apiVersion`.
     type_meta: Option<Bytes>,
     /// The encoding of an empty item list.
-    none: &'static str,
+    empty_list: &'static str,
     indenter: Option<Indenter>,
 }
 
-pub(super) fn around((spec, facts): (&MirrorSpec, &MirrorFacts), meta: &ListMeta) -> Around {
+pub(super) fn envelope(spec: &MirrorSpec, facts: &MirrorFacts, meta: &ListMeta) -> Envelope {
     let (kind, api_version) = (&facts.list_kind, spec.api_version());
     let meta = metadata(meta, spec.layout());
     let (head, tail) = match spec.layout() {
@@ -34,7 +34,7 @@ pub(super) fn around((spec, facts): (&MirrorSpec, &MirrorFacts), meta: &ListMeta
             format!(r#","kind":"{kind}","metadata":{meta}}}"#) + "\n",
         ),
     };
-    Around { head: head.into(), tail: tail.into(), promised: None }
+    Envelope { head: head.into(), tail: tail.into(), declared_bytes: None }
 }
 
 pub(super) fn object(spec: &MirrorSpec, object: &Object) -> Segments {
@@ -74,42 +74,42 @@ fn metadata(meta: &ListMeta, layout: JsonLayout) -> String {
     format!("{{{}}}", parts.join(","))
 }
 
-// === impl Items ===
+// === impl ItemEncoder ===
 
-impl Items {
-    pub(super) fn new(spec: &MirrorSpec, form: Form) -> Self {
-        let (type_meta, none) = match spec.layout() {
+impl ItemEncoder {
+    pub(super) fn new(spec: &MirrorSpec, form: ResponseFormat) -> Self {
+        let (type_meta, empty_list) = match spec.layout() {
             JsonLayout::Struct | JsonLayout::Alphabetical => (None, "[]"),
             JsonLayout::Metadata => (Some(type_meta(spec)), "null"),
         };
         let indenter = form.is_pretty.then(Indenter::default);
-        Self { has_any: false, type_meta, none, indenter }
+        Self { has_any: false, type_meta, empty_list, indenter }
     }
 
-    pub(super) fn push(&mut self, objects: &[Arc<Object>], piece: &mut Segments) {
+    pub(super) fn push(&mut self, objects: &[Arc<Object>], chunk: &mut Segments) {
         for object in objects {
             let has_any = std::mem::replace(&mut self.has_any, true);
-            piece.push(Bytes::from_static(if has_any { b"," } else { b"[" }));
+            chunk.push(Bytes::from_static(if has_any { b"," } else { b"[" }));
             match &self.type_meta {
                 Some(type_meta) => {
-                    piece.push(type_meta.clone());
-                    piece.push(object.bytes().slice(1..));
+                    chunk.push(type_meta.clone());
+                    chunk.push(object.bytes().slice(1..));
                 }
-                None => piece.push(object.bytes().clone()),
+                None => chunk.push(object.bytes().clone()),
             }
         }
     }
 
     /// Closes the item array.
-    pub(super) fn end(&self, piece: &mut Segments) {
-        let end = if self.has_any { "]" } else { self.none };
-        piece.push(Bytes::from_static(end.as_bytes()));
+    pub(super) fn end(&self, chunk: &mut Segments) {
+        let end = if self.has_any { "]" } else { self.empty_list };
+        chunk.push(Bytes::from_static(end.as_bytes()));
     }
 
-    pub(super) fn finish(&mut self, piece: Segments) -> Segments {
+    pub(super) fn finish(&mut self, chunk: Segments) -> Segments {
         match &mut self.indenter {
-            Some(indenter) => indenter.indent(&piece).into(),
-            None => piece,
+            Some(indenter) => indenter.indent(&chunk).into(),
+            None => chunk,
         }
     }
 }

@@ -4,33 +4,33 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use weir_core::Object;
-use weir_core::message::list_item_bytes;
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_core::protobuf::{Message, UNKNOWN_TAIL, push_open};
 
-use super::{Around, ListMeta};
+use super::{Envelope, ListMeta};
 use crate::response::body::Segments;
-use crate::response::prefixed::Headed;
+use crate::response::prefixed::PrefixedBatch;
 
 /// Field numbers common to all list types.
 const METADATA: u32 = 1;
 const ITEMS: u32 = 2;
 /// The maximum item header size: a tag and the length of an object below 4 GiB.
-const ITEM_HEAD: usize = 6;
+const MAX_ITEM_HEADER: usize = 6;
 
 /// Builds a list's envelope. It declares the total length, so `items` must be the items' size in bytes.
-pub(super) fn around(
-    (spec, facts): (&MirrorSpec, &MirrorFacts),
+pub(super) fn envelope(
+    spec: &MirrorSpec,
+    facts: &MirrorFacts,
     meta: &ListMeta,
     items: Option<u64>,
-) -> Around {
+) -> Envelope {
     let bytes = items.unwrap_or_default();
     let metadata = Message::default().nested(METADATA, &metadata(meta)).into_bytes();
     let type_meta = Message::type_meta(&spec.api_version(), &facts.list_kind);
     let length = metadata.len() + usize::try_from(bytes).unwrap_or(usize::MAX);
     let mut head = Message::envelope(&type_meta, length);
     head.extend_from_slice(&metadata);
-    Around { head: head.into(), tail: Bytes::from_static(UNKNOWN_TAIL), promised: Some(bytes) }
+    Envelope { head: head.into(), tail: Bytes::from_static(UNKNOWN_TAIL), declared_bytes: Some(bytes) }
 }
 
 pub(super) fn object(spec: &MirrorSpec, object: &Object) -> Segments {
@@ -41,19 +41,13 @@ pub(super) fn object(spec: &MirrorSpec, object: &Object) -> Segments {
     segments
 }
 
-/// The encoded size of an object as a list item.
-pub(super) fn item_bytes(object: &Object) -> u64 {
-    list_item_bytes(object)
-}
-
-pub(super) fn push_items(objects: &[Arc<Object>], piece: &mut Segments) {
-    let mut items = Headed::with_capacity(objects.len(), ITEM_HEAD);
+pub(super) fn push_items(objects: &[Arc<Object>], chunk: &mut Segments) {
+    let mut items = PrefixedBatch::with_capacity(objects.len(), MAX_ITEM_HEADER);
     for object in objects {
-        let head = items.head();
-        push_open(head, ITEMS, object.bytes().len());
+        push_open(items.header(), ITEMS, object.bytes().len());
         items.part(object.bytes().clone());
     }
-    items.push(b"", piece);
+    items.push(b"", chunk);
 }
 
 /// Encodes `ListMeta`, including the empty fields that upstream always writes.

@@ -9,7 +9,7 @@ use weir_core::{GroupVersionResource, MirrorId};
 
 use super::*;
 
-const PROTOBUF: Form = Form { encoding: MirrorEncoding::PROTOBUF, is_pretty: false };
+const PROTOBUF: ResponseFormat = ResponseFormat { encoding: MirrorEncoding::PROTOBUF, is_pretty: false };
 
 fn mirror() -> (MirrorSpec, MirrorFacts) {
     let id: MirrorId =
@@ -55,7 +55,7 @@ async fn a_list_declares_its_length_before_its_items() {
     let metadata = Message::default().text(1, "").text(2, "10").text(3, "");
     let list = objects.iter().fold(Message::default().nested(1, &metadata), items);
     let expected = list.enveloped(&Message::type_meta("v1", "ConfigMapList"));
-    let body = list_of((&spec, &facts), &meta("", None, None), objects.clone());
+    let body = list_of(&spec, &facts, &meta("", None, None), objects.clone());
     assert_eq!(read(body).await, expected);
     let one = Message::type_meta("v1", "ConfigMap");
     let one = [Message::envelope(&one, objects[3].bytes().len()), objects[3].bytes().to_vec()].concat();
@@ -63,20 +63,21 @@ async fn a_list_declares_its_length_before_its_items() {
     assert_eq!(read(body).await, [&one[..], b"\x1a\0\"\0"].concat());
 }
 
-fn list_of(mirror: (&MirrorSpec, &MirrorFacts), meta: &ListMeta, objects: Vec<Arc<Object>>) -> ProxyBody {
-    list(mirror, meta, Items::Page(objects), PROTOBUF)
+fn list_of(spec: &MirrorSpec, facts: &MirrorFacts, meta: &ListMeta, objects: Vec<Arc<Object>>) -> ProxyBody {
+    list_body(spec, facts, meta, ListItems::Page(objects), PROTOBUF)
 }
 
 /// The expected bytes are kube-apiserver's, for a page and for an empty pod list.
 #[tokio::test]
 async fn list_metadata_is_in_upstreams_field_order() {
     let (spec, facts) = mirror();
-    let body = list_of((&spec, &facts), &meta("cbc", Some(7), Some("s")), Vec::new());
+    let body = list_of(&spec, &facts, &meta("cbc", Some(7), Some("s")), Vec::new());
     let expected = b"k8s\0\x0a\x13\x0a\x02v1\x12\x0dConfigMapList\x12\x14\x0a\x12\x0a\0\x12\x0210\x1a\x03cbc\x20\x07\x2a\x03\x0a\x01s\x1a\0\"\0";
     assert_eq!(read(body).await, expected);
     let facts = MirrorFacts { list_kind: "PodList".into(), ..facts };
     let body = list_of(
-        (&spec, &facts),
+        &spec,
+        &facts,
         &ListMeta { at: ResourceVersion::new(395), ..meta("", None, None) },
         Vec::new(),
     );
@@ -89,18 +90,19 @@ async fn list_metadata_is_in_upstreams_field_order() {
 #[tokio::test]
 async fn a_body_aborts_if_its_items_differ_from_the_declared_length() {
     let (spec, facts) = mirror();
-    for promised in [1, 3] {
+    for declared_bytes in [1, 3] {
         let objects: Vec<_> = (0..2).map(|number| map(&spec, number, 9)).collect();
-        let Around { head, tail, .. } = protobuf::around((&spec, &facts), &meta("", None, None), Some(0));
-        let promised = Some(promised * protobuf::item_bytes(&objects[0]));
-        let (items, writer) = (Items::Page(objects), Writer::Protobuf);
-        let mut making = Making { items, head: Some(head), tail: Some(tail), promised, writer };
+        let Envelope { head, tail, .. } = protobuf::envelope(&spec, &facts, &meta("", None, None), Some(0));
+        let declared_bytes = Some(declared_bytes * list_item_bytes(&objects[0]));
+        let (items, writer) = (ListItems::Page(objects), ItemWriter::Protobuf);
+        let mut list_stream =
+            ListStream { items, head: Some(head), tail: Some(tail), declared_bytes, writer };
         let end = loop {
-            match making.next().await {
+            match list_stream.next().await {
                 Ok(Some(_)) => {}
                 end => break end,
             }
         };
-        assert!(matches!(end, Err(Broken::Promise)), "{end:?}");
+        assert!(matches!(end, Err(ListBodyError::LengthMismatch)), "{end:?}");
     }
 }

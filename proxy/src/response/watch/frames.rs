@@ -7,15 +7,15 @@ use weir_core::protobuf::{Message, UNKNOWN_TAIL, push_open, varint_len};
 use weir_core::{Object, ResourceVersion, Status};
 
 use crate::response::body::Segments;
-use crate::response::prefixed::Headed;
+use crate::response::prefixed::PrefixedBatch;
 
 /// The maximum event header size without the envelope: the length, the longest event type and four field
 /// headers.
-const EVENT_HEAD: usize = 4 + 8 + 4 * 6;
+const MAX_EVENT_HEADER: usize = 4 + 8 + 4 * 6;
 
 /// The watch event encoder for one mirror.
 #[derive(Clone, Debug)]
-pub struct Frames(Layout);
+pub struct EventEncoder(Layout);
 
 #[derive(Clone, Debug)]
 enum Layout {
@@ -31,9 +31,9 @@ enum Layout {
     },
 }
 
-// === impl Frames ===
+// === impl EventEncoder ===
 
-impl Frames {
+impl EventEncoder {
     /// Creates the encoder for a mirror.
     pub fn new(spec: &MirrorSpec) -> Self {
         Self(match spec.id.encoding.format {
@@ -47,9 +47,9 @@ impl Frames {
 
     /// Encodes a batch of events.
     pub(super) fn events(&self, events: &[InterestEvent]) -> Segments {
-        let mut piece = Segments::default();
-        self.push(events.iter().map(|event| (event.kind, &*event.object)), &mut piece);
-        piece
+        let mut chunk = Segments::default();
+        self.push(events.iter().map(|event| (event.kind, &*event.object)), &mut chunk);
+        chunk
     }
 
     /// Appends encoded events to `to`.
@@ -72,14 +72,15 @@ impl Frames {
                 }
             }
             Layout::Protobuf { envelope } => {
-                let mut frames = Headed::with_capacity(events.len(), envelope.len() + EVENT_HEAD);
+                let mut frames =
+                    PrefixedBatch::with_capacity(events.len(), envelope.len() + MAX_EVENT_HEADER);
                 for (kind, object) in events {
                     let kind = match kind {
                         EventKind::Added => "ADDED",
                         EventKind::Modified => "MODIFIED",
                         EventKind::Deleted => "DELETED",
                     };
-                    push_head(frames.head(), (kind, envelope), object.bytes().len());
+                    push_header(frames.header(), kind, envelope, object.bytes().len());
                     frames.part(object.bytes().clone());
                 }
                 frames.push(UNKNOWN_TAIL, to);
@@ -89,15 +90,15 @@ impl Frames {
 
     /// An ordinary bookmark.
     pub(super) fn bookmark(&self, template: &BookmarkTemplate, at: ResourceVersion) -> Segments {
-        self.of_bookmark(template.plain(at))
+        self.bookmark_event(template.plain(at))
     }
 
     /// The bookmark that ends the initial events.
     pub(super) fn end_bookmark(&self, template: &BookmarkTemplate, at: ResourceVersion) -> Segments {
-        self.of_bookmark(template.end(at))
+        self.bookmark_event(template.end(at))
     }
 
-    fn of_bookmark(&self, object: Vec<u8>) -> Segments {
+    fn bookmark_event(&self, object: Vec<u8>) -> Segments {
         let mut segments = Segments::default();
         match &self.0 {
             Layout::Json { .. } => {
@@ -106,8 +107,8 @@ impl Frames {
                 segments.push(Bytes::from_static(b"}\n"));
             }
             Layout::Protobuf { envelope } => {
-                let mut frame = Headed::with_capacity(1, envelope.len() + EVENT_HEAD);
-                push_head(frame.head(), ("BOOKMARK", envelope), object.len());
+                let mut frame = PrefixedBatch::with_capacity(1, envelope.len() + MAX_EVENT_HEADER);
+                push_header(frame.header(), "BOOKMARK", envelope, object.len());
                 frame.part(object.into());
                 frame.push(UNKNOWN_TAIL, &mut segments);
             }
@@ -140,18 +141,18 @@ impl Layout {
 
 /// Writes the bytes before an object of `object` bytes: the frame length, and the `WatchEvent` and envelope
 /// up to the object's message.
-fn push_head(head: &mut Vec<u8>, (kind, envelope): (&str, &[u8]), object: usize) {
+fn push_header(header: &mut Vec<u8>, kind: &str, envelope: &[u8], object: usize) {
     let raw = envelope.len() + field_bytes(object) + UNKNOWN_TAIL.len();
     let event = field_bytes(kind.len()) + field_bytes(field_bytes(raw));
     // Objects are far smaller than 4 GiB: their spans use 32-bit offsets.
     let length = u32::try_from(event).unwrap_or(u32::MAX);
-    head.extend_from_slice(&length.to_be_bytes());
-    push_open(head, 1, kind.len());
-    head.extend_from_slice(kind.as_bytes());
-    push_open(head, 2, field_bytes(raw));
-    push_open(head, 1, raw);
-    head.extend_from_slice(envelope);
-    push_open(head, 2, object);
+    header.extend_from_slice(&length.to_be_bytes());
+    push_open(header, 1, kind.len());
+    header.extend_from_slice(kind.as_bytes());
+    push_open(header, 2, field_bytes(raw));
+    push_open(header, 1, raw);
+    header.extend_from_slice(envelope);
+    push_open(header, 2, object);
 }
 
 /// The encoded size of a field with a number below 16 and a value of `length` bytes.
@@ -169,10 +170,10 @@ mod tests {
 
     use super::*;
 
-    fn frames() -> Frames {
+    fn frames() -> EventEncoder {
         let id = GroupVersionResource::new("", "v1", "configmaps").mirrored_as(MirrorEncoding::PROTOBUF);
         let schema = ObjectSchema::bare().into();
-        Frames::new(&MirrorSpec {
+        EventEncoder::new(&MirrorSpec {
             id,
             kind: "ConfigMap".into(),
             is_namespaced: true,
@@ -191,7 +192,7 @@ mod tests {
         let object = b"\x0a\x15\x0a\0\x12\0\x1a\0\"\0*\0\x32\x0512345\x38\0\x42\0";
         let expected = b"\0\0\0\x40\x0a\x08BOOKMARK\x12\x34\x0a\x32k8s\0\x0a\x0f\x0a\x02v1\x12\x09ConfigMap\
             \x12\x17\x0a\x15\x0a\0\x12\0\x1a\0\"\0*\0\x32\x0512345\x38\0\x42\0\x1a\0\"\0";
-        assert_eq!(bytes(frames().of_bookmark(object.to_vec())), &expected[..]);
+        assert_eq!(bytes(frames().bookmark_event(object.to_vec())), &expected[..]);
     }
 
     #[test]
@@ -205,14 +206,14 @@ mod tests {
             frames().push(kinds.into_iter().map(|kind| (kind, &object)), &mut segments);
             let mut rest = &bytes(segments)[..];
             for kind in ["ADDED", "MODIFIED", "DELETED"] {
-                let (frame, behind) = rest.split_at(WatchFrame::length(rest).unwrap());
+                let (frame, remainder) = rest.split_at(WatchFrame::length(rest).unwrap());
                 let read = WatchFrame::parse(frame).unwrap();
                 assert_eq!(
                     (read.kind.as_str(), read.object_of(frame)),
                     (kind, &object.bytes()[..]),
                     "{size}"
                 );
-                rest = behind;
+                rest = remainder;
             }
             assert!(rest.is_empty());
         }

@@ -29,7 +29,7 @@ const LISTED: u64 = 100;
 const LISTED_BYTES: usize = 800_000;
 
 /// A ConfigMap mirror and its drain handle.
-struct Mirrored {
+struct Fixture {
     listed: u64,
     spec: MirrorSpec,
     node: Arc<NodeCell>,
@@ -40,7 +40,7 @@ struct Mirrored {
 
 /// The options of a test watch.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Asked {
+enum WatchKind {
     /// Changes after the list.
     Changes,
     /// Changes and bookmarks.
@@ -53,9 +53,9 @@ fn rv(number: u64) -> ResourceVersion {
     ResourceVersion::new(number)
 }
 
-// === impl Mirrored ===
+// === impl Fixture ===
 
-impl Mirrored {
+impl Fixture {
     async fn listed() -> Self {
         Self::of(LISTED).await
     }
@@ -70,24 +70,24 @@ impl Mirrored {
         let fanout = Arc::new(Fanout::new(Shards::local(vec![node.clone()])));
         let mut tasks = JoinSet::new();
         tasks.spawn(fanout.clone().run());
-        let mirrored = Self { listed, spec, node, fanout, drain: Drain::new(), _tasks: tasks };
-        mirrored.list(ListId(1), listed).await;
-        mirrored
+        let fixture = Self { listed, spec, node, fanout, drain: Drain::new(), _tasks: tasks };
+        fixture.list(ListId(1), listed).await;
+        fixture
     }
 
     /// Installs a new list, which discards the store's log.
     async fn list(&self, list: ListId, at: u64) {
         let bytes = LISTED_BYTES / self.listed as usize;
-        let objects = (1..=self.listed).map(|number| self.padded((number, number), bytes)).collect();
+        let objects = (1..=self.listed).map(|number| self.padded(number, number, bytes)).collect();
         self.feed(FeedMessage::List(ListChunk { list, at: rv(at), seq: 0, is_last: true, objects }));
         self.reached(at).await;
     }
 
     fn object(&self, number: u64, at: u64) -> Arc<Object> {
-        self.padded((number, at), 0)
+        self.padded(number, at, 0)
     }
 
-    fn padded(&self, (number, at): (u64, u64), bytes: usize) -> Arc<Object> {
+    fn padded(&self, number: u64, at: u64, bytes: usize) -> Arc<Object> {
         let padding = "x".repeat(bytes);
         let json = format!(
             r#"{{"metadata":{{"name":"o{number:03}","namespace":"ns","uid":"u{number}","resourceVersion":"{at}"}},"data":{{"x":"{padding}"}}}}"#
@@ -100,7 +100,7 @@ impl Mirrored {
     }
 
     /// Feeds a statement for `(after, to]` in which the first object changes at each of `changes`.
-    async fn changed(&self, changes: &[u64], (after, to): (u64, u64)) {
+    async fn changed(&self, changes: &[u64], after: u64, to: u64) {
         let changes = changes.iter().map(|at| Change {
             rv: rv(*at),
             kind: ChangeKind::Put,
@@ -116,23 +116,23 @@ impl Mirrored {
     }
 
     /// A watch for five minutes.
-    async fn watch(&self, asked: Asked) -> Sending {
-        self.watch_for(asked, Interest::everything()).await
+    async fn watch(&self, kind: WatchKind) -> WatchStream {
+        self.watch_for(kind, Interest::everything()).await
     }
 
-    async fn watch_for(&self, asked: Asked, interest: Interest) -> Sending {
+    async fn watch_for(&self, kind: WatchKind, interest: Interest) -> WatchStream {
         let interest = Arc::new(interest);
         let lease = self.fanout.follow(&interest);
         let shards = self.fanout.shards();
-        let initial = match asked {
-            Asked::State => Some(shards.snapshot(&interest, rv(self.listed), None).await.unwrap()),
-            Asked::Changes | Asked::Bookmarks => None,
+        let initial = match kind {
+            WatchKind::State => Some(shards.snapshot(&interest, rv(self.listed), None).await.unwrap()),
+            WatchKind::Changes | WatchKind::Bookmarks => None,
         };
-        let takes_bookmarks = asked != Asked::Changes;
-        Sending::new(WatchPlan {
-            frames: Frames::new(&self.spec),
+        let takes_bookmarks = kind != WatchKind::Changes;
+        WatchStream::new(WatchPlan {
+            frames: EventEncoder::new(&self.spec),
             initial: initial.map(Into::into),
-            has_end_bookmark: asked == Asked::State,
+            has_end_bookmark: kind == WatchKind::State,
             follower: HubFollower::new(lease, rv(self.listed), shards.history()),
             bookmarks: takes_bookmarks.then(|| BookmarkTemplate::composed(&self.spec)),
             deadline: Instant::now() + Duration::from_secs(300),
@@ -142,10 +142,10 @@ impl Mirrored {
 }
 
 /// The next events as type and revision; `None` at the end.
-async fn next(sending: &mut Sending) -> Option<Vec<String>> {
-    let mut piece = sending.next().await.unwrap()?;
-    let length = piece.len();
-    let text = bytes::Buf::copy_to_bytes(&mut piece, length);
+async fn next(stream: &mut WatchStream) -> Option<Vec<String>> {
+    let mut chunk = stream.next().await.unwrap()?;
+    let length = chunk.len();
+    let text = bytes::Buf::copy_to_bytes(&mut chunk, length);
     let events = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     Some(
         events
@@ -160,11 +160,11 @@ async fn next(sending: &mut Sending) -> Option<Vec<String>> {
 
 #[tokio::test(start_paused = true)]
 async fn a_drained_watch_ends_with_available_events_and_a_bookmark() {
-    let mirrored = Mirrored::listed().await;
-    let mut with = mirrored.watch(Asked::Bookmarks).await;
-    let mut without = mirrored.watch(Asked::Changes).await;
-    mirrored.changed(&[103, 105], (100, 110)).await;
-    mirrored.drain.begin(Duration::ZERO);
+    let fixture = Fixture::listed().await;
+    let mut with = fixture.watch(WatchKind::Bookmarks).await;
+    let mut without = fixture.watch(WatchKind::Changes).await;
+    fixture.changed(&[103, 105], 100, 110).await;
+    fixture.drain.begin(Duration::ZERO);
     assert_eq!(next(&mut with).await.unwrap(), ["MODIFIED 103", "MODIFIED 105", "BOOKMARK 105"]);
     assert_eq!(next(&mut with).await, None);
     assert_eq!(next(&mut without).await.unwrap(), ["MODIFIED 103", "MODIFIED 105"]);
@@ -173,30 +173,30 @@ async fn a_drained_watch_ends_with_available_events_and_a_bookmark() {
 
 #[tokio::test(start_paused = true)]
 async fn a_drained_idle_watch_gets_a_bookmark_only_if_it_advanced() {
-    let mirrored = Mirrored::listed().await;
-    let mut quiet = mirrored.watch(Asked::Bookmarks).await;
-    let mut waiting = mirrored.watch(Asked::Bookmarks).await;
+    let fixture = Fixture::listed().await;
+    let mut quiet = fixture.watch(WatchKind::Bookmarks).await;
+    let mut waiting = fixture.watch(WatchKind::Bookmarks).await;
     let start = Instant::now();
     let end = async {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        mirrored.drain.begin(LENGTH);
+        fixture.drain.begin(LENGTH);
     };
     let (none, ()) = tokio::join!(next(&mut quiet), end);
     assert_eq!(none, None, "no bookmark at the start revision");
     assert!(start.elapsed() > Duration::from_secs(1) && start.elapsed() <= LENGTH);
-    mirrored.changed(&[], (100, 110)).await;
+    fixture.changed(&[], 100, 110).await;
     assert_eq!(next(&mut waiting).await.unwrap(), ["BOOKMARK 110"]);
     assert_eq!(next(&mut waiting).await, None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn continuous_events_do_not_delay_a_drain() {
-    let mirrored = Mirrored::listed().await;
-    let mut busy = mirrored.watch(Asked::Changes).await;
-    mirrored.drain.begin(LENGTH);
+    let fixture = Fixture::listed().await;
+    let mut busy = fixture.watch(WatchKind::Changes).await;
+    fixture.drain.begin(LENGTH);
     let (mut at, start) = (LISTED, Instant::now());
     loop {
-        mirrored.changed(&[at + 1], (at, at + 1)).await;
+        fixture.changed(&[at + 1], at, at + 1).await;
         at += 1;
         let Some(events) = next(&mut busy).await else { break };
         assert_eq!(events, [format!("MODIFIED {at}")]);
@@ -207,15 +207,15 @@ async fn continuous_events_do_not_delay_a_drain() {
 
 #[tokio::test(start_paused = true)]
 async fn a_drain_waits_for_initial_events_and_their_end_bookmark() {
-    let mirrored = Mirrored::listed().await;
-    let mut showing = mirrored.watch(Asked::State).await;
-    let first = next(&mut showing).await.unwrap().len();
+    let fixture = Fixture::listed().await;
+    let mut initial = fixture.watch(WatchKind::State).await;
+    let first = next(&mut initial).await.unwrap().len();
     assert!(first < LISTED as usize, "there is more to come");
-    mirrored.drain.begin(LENGTH);
+    fixture.drain.begin(LENGTH);
     // A watch without pending initial events would have ended by now.
     tokio::time::sleep(LENGTH.mul_f64(0.92)).await;
     let mut rest = Vec::new();
-    while let Some(events) = next(&mut showing).await {
+    while let Some(events) = next(&mut initial).await {
         rest.extend(events);
     }
     assert_eq!(rest.len(), LISTED as usize - first + 1, "{rest:?}");
@@ -224,38 +224,38 @@ async fn a_drain_waits_for_initial_events_and_their_end_bookmark() {
 
 #[tokio::test(start_paused = true)]
 async fn the_final_drain_deadline_ends_initial_events_without_a_bookmark() {
-    let mirrored = Mirrored::listed().await;
-    let mut showing = mirrored.watch(Asked::State).await;
-    assert!(next(&mut showing).await.unwrap().len() < LISTED as usize, "there is more to come");
-    mirrored.changed(&[103], (100, 110)).await;
-    mirrored.drain.begin(LENGTH);
+    let fixture = Fixture::listed().await;
+    let mut initial = fixture.watch(WatchKind::State).await;
+    assert!(next(&mut initial).await.unwrap().len() < LISTED as usize, "there is more to come");
+    fixture.changed(&[103], 100, 110).await;
+    fixture.drain.begin(LENGTH);
     tokio::time::sleep(LENGTH.mul_f64(0.96)).await;
-    assert_eq!(next(&mut showing).await, None);
-    let body = watch(mirrored.watch(Asked::State).await.plan).collect().await.unwrap().to_bytes();
+    assert_eq!(next(&mut initial).await, None);
+    let body = watch(fixture.watch(WatchKind::State).await.plan).collect().await.unwrap().to_bytes();
     assert!(body.is_empty(), "a new watch ends immediately");
 }
 
 #[tokio::test(start_paused = true)]
 async fn bw04_the_end_bookmark_is_immediate_and_others_follow_within_a_minute() {
-    let mirrored = Mirrored::listed().await;
-    let mut sending = mirrored.watch(Asked::State).await;
-    let (began, mut events) = (Instant::now(), Vec::new());
+    let fixture = Fixture::listed().await;
+    let mut stream = fixture.watch(WatchKind::State).await;
+    let (started, mut events) = (Instant::now(), Vec::new());
     while !events.last().is_some_and(|event: &String| event.starts_with("BOOKMARK")) {
-        events.extend(next(&mut sending).await.unwrap());
+        events.extend(next(&mut stream).await.unwrap());
     }
     assert_eq!(events.len(), LISTED as usize + 1);
-    assert_eq!(Instant::now(), began, "the end bookmark is immediate");
+    assert_eq!(Instant::now(), started, "the end bookmark is immediate");
     for at in [LISTED + 5, LISTED + 9] {
         let before = Instant::now();
-        mirrored.changed(&[], (at - 5, at)).await;
-        assert_eq!(next(&mut sending).await.unwrap(), [format!("BOOKMARK {at}")]);
+        fixture.changed(&[], at - 5, at).await;
+        assert_eq!(next(&mut stream).await.unwrap(), [format!("BOOKMARK {at}")]);
         assert!(before.elapsed() <= Duration::from_secs(75), "{:?}", before.elapsed());
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn bw11_bookmarks_are_sent_when_selectors_filter_all_events() {
-    let mirrored = Mirrored::listed().await;
+    let fixture = Fixture::listed().await;
     let labels = |text| weir_core::selector::LabelSelector::parse(text).unwrap();
     let shard = "shardRange(object.metadata.uid,'0x0','0x1')";
     let shard = Some(weir_core::shard_selector::ShardSelector::parse(shard).unwrap());
@@ -267,9 +267,9 @@ async fn bw11_bookmarks_are_sent_when_selectors_filter_all_events() {
         Interest::all_of(nowhere),
     ]) {
         let after = LISTED + number * 10;
-        let mut sending = mirrored.watch_for(Asked::Bookmarks, interest).await;
-        mirrored.changed(&[after + 1, after + 2, after + 3], (after, after + 10)).await;
-        assert_eq!(next(&mut sending).await.unwrap(), [format!("BOOKMARK {}", after + 10)]);
+        let mut stream = fixture.watch_for(WatchKind::Bookmarks, interest).await;
+        fixture.changed(&[after + 1, after + 2, after + 3], after, after + 10).await;
+        assert_eq!(next(&mut stream).await.unwrap(), [format!("BOOKMARK {}", after + 10)]);
     }
 }
 
@@ -278,16 +278,16 @@ async fn bw11_bookmarks_are_sent_when_selectors_filter_all_events() {
 async fn initial_events_are_sent_before_the_whole_snapshot_is_read() {
     const OBJECTS: u64 = 10_000;
     /// An upper bound on one batch plus one chunk of read-ahead from the shard.
-    const READ_AT_ONCE: usize = 1_024 + 512;
-    let mirrored = Mirrored::of(OBJECTS).await;
-    let mut body = watch(mirrored.watch(Asked::State).await.plan);
+    const MAX_READ_AHEAD: usize = 1_024 + 512;
+    let fixture = Fixture::of(OBJECTS).await;
+    let mut body = watch(fixture.watch(WatchKind::State).await.plan);
     let mut sent = events_of(body.frame().await);
-    assert!((1..READ_AT_ONCE).contains(&sent), "{sent}");
-    mirrored.list(ListId(2), OBJECTS + 1).await;
+    assert!((1..MAX_READ_AHEAD).contains(&sent), "{sent}");
+    fixture.list(ListId(2), OBJECTS + 1).await;
     while let frame @ Some(Ok(_)) = body.frame().await {
         sent += events_of(frame);
     }
-    assert!(sent <= READ_AT_ONCE, "{sent} of {OBJECTS} objects were read before the first one was sent");
+    assert!(sent <= MAX_READ_AHEAD, "{sent} of {OBJECTS} objects were read before the first one was sent");
 }
 
 /// The number of events in a body frame.
@@ -301,19 +301,19 @@ fn events_of<D: bytes::Buf, E: std::fmt::Debug>(frame: Option<Result<http_body::
 #[tokio::test(start_paused = true)]
 async fn bw12_slowly_read_initial_events_complete_and_the_watch_continues() {
     const BETWEEN: u64 = 3_000;
-    let mirrored = Mirrored::listed().await;
-    let mut sending = mirrored.watch(Asked::State).await;
+    let fixture = Fixture::listed().await;
+    let mut stream = fixture.watch(WatchKind::State).await;
     let (mut events, mut last) = (Vec::new(), LISTED);
     while !events.last().is_some_and(|event: &String| event.starts_with("BOOKMARK")) {
-        events.extend(next(&mut sending).await.unwrap());
+        events.extend(next(&mut stream).await.unwrap());
         let changes: Vec<_> = (last + 1..=last + BETWEEN).collect();
-        mirrored.changed(&changes, (last, last + BETWEEN)).await;
+        fixture.changed(&changes, last, last + BETWEEN).await;
         last += BETWEEN;
     }
     assert_eq!(events.len(), LISTED as usize + 1, "initial events and end bookmark, without a restart");
     let mut seen = LISTED;
     while seen < last {
-        for event in next(&mut sending).await.unwrap() {
+        for event in next(&mut stream).await.unwrap() {
             if !event.starts_with("BOOKMARK") {
                 seen += 1;
                 assert_eq!(event, format!("MODIFIED {seen}"));

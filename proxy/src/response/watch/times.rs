@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 const BUCKET: Duration = Duration::from_secs(1);
 /// The interval between bookmarks.
-const BOOKMARK_EVERY: Duration = Duration::from_secs(60);
+const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// How long before the deadline the last bookmark is due, rounded up to the next bucket.
 const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
 /// Shorter watches end exactly on time, because their clients would notice a second. Informers request five
@@ -20,15 +20,15 @@ const EXACT_BELOW: Duration = Duration::from_secs(240);
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Rounds a long watch's deadline down to its bucket.
-pub(super) fn end(asked: Instant) -> Instant {
-    if asked < Instant::now() + EXACT_BELOW { asked } else { bucket(asked) }
+pub(super) fn end(requested: Instant) -> Instant {
+    if requested < Instant::now() + EXACT_BELOW { requested } else { bucket(requested) }
 }
 
 /// When the next bookmark is due for a watch that ends at `end`, if ever.
 pub(super) fn bookmark(end: Instant) -> Option<Instant> {
     let now = Instant::now();
     let last = end.checked_sub(BOOKMARK_BEFORE_END).filter(|last| *last > now)?;
-    Some(bucket((last + BUCKET).min(now + BOOKMARK_EVERY)))
+    Some(bucket((last + BUCKET).min(now + BOOKMARK_INTERVAL)))
 }
 
 /// The start of the next bucket.

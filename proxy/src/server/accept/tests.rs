@@ -15,7 +15,7 @@ use super::*;
 const DEADLINE: Duration = Duration::from_secs(20);
 
 struct Fixture {
-    entrance: Entrance,
+    acceptor: Acceptor,
     tls: ClientTls,
     listener: TcpListener,
     address: SocketAddr,
@@ -24,19 +24,19 @@ struct Fixture {
 // === impl Fixture ===
 
 impl Fixture {
-    async fn new(limits: EntranceLimits) -> Self {
-        let entrance = Entrance::new(limits, EntranceMetrics::default());
+    async fn new(limits: ConnectionLimits) -> Self {
+        let acceptor = Acceptor::new(limits, ConnectionMetrics::default());
         let tls = ClientTls::new(ListenerCertificate::Loopback, None).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        Self { entrance, tls, listener, address }
+        Self { acceptor, tls, listener, address }
     }
 
-    async fn accepted(&self) -> Result<Connected, HandshakeError> {
-        let place = self.entrance.place(&mut None).await;
+    async fn accepted(&self) -> Result<ConnectionPermit, HandshakeError> {
+        let permit = self.acceptor.reserve().await;
         let (stream, from) = self.listener.accept().await.unwrap();
-        let place = self.entrance.let_in(place, from.ip()).unwrap();
-        self.entrance.handshake((stream, place), &self.tls).await.map(|(_, counted)| counted)
+        let permit = self.acceptor.admit_address(permit, from.ip()).unwrap();
+        self.acceptor.handshake(stream, permit, &self.tls).await.map(|(_, counted)| counted)
     }
 
     async fn connected(&self) -> io::Result<client::TlsStream<TcpStream>> {
@@ -51,19 +51,19 @@ impl Fixture {
 
     /// The handshakes in progress, the connections, and the handshakes that failed for `reason`.
     fn counts(&self, reason: &'static str) -> (i64, i64, u64) {
-        let metrics = &self.entrance.0.metrics;
-        let failed = metrics.failed.get_or_create(&Of { reason }).get();
+        let metrics = &self.acceptor.0.metrics;
+        let failed = metrics.failed.get_or_create(&FailureLabels { reason }).get();
         (metrics.handshakes.get(), metrics.connections.get(), failed)
     }
 }
 
 #[tokio::test]
 async fn a_handshake_waits_for_a_permit_to_compute() {
-    let fixture = Fixture::new(EntranceLimits { turns: 1, ..EntranceLimits::default() }).await;
-    let turn = fixture.entrance.0.turns.acquire().await.unwrap();
+    let fixture = Fixture::new(ConnectionLimits { turns: 1, ..ConnectionLimits::default() }).await;
+    let permit = fixture.acceptor.0.computing.acquire().await.unwrap();
     let both = async { tokio::join!(fixture.accepted(), fixture.connected()) };
     let mut both = std::pin::pin!(tokio::time::timeout(DEADLINE, both));
-    let waits = async {
+    let waiting = async {
         // The ClientHello is read before waiting for the permit.
         while fixture.counts("failed").0 == 0 {
             tokio::task::yield_now().await;
@@ -75,9 +75,9 @@ async fn a_handshake_waits_for_a_permit_to_compute() {
     tokio::select! {
         biased;
         _ = both.as_mut() => panic!("the handshake ran without a permit"),
-        () = waits => {}
+        () = waiting => {}
     }
-    drop(turn);
+    drop(permit);
     let (accepted, connected) = both.await.expect("the handshake completes");
     let counted = accepted.unwrap();
     connected.unwrap();
@@ -88,14 +88,14 @@ async fn a_handshake_waits_for_a_permit_to_compute() {
 
 #[tokio::test]
 async fn a_silent_client_times_out_and_plain_http_fails_immediately() {
-    let limits = EntranceLimits { handshake: Duration::from_millis(50), ..EntranceLimits::default() };
+    let limits = ConnectionLimits { handshake: Duration::from_millis(50), ..ConnectionLimits::default() };
     let fixture = Fixture::new(limits).await;
     let _silent = TcpStream::connect(fixture.address).await.unwrap();
-    let given_up = tokio::time::timeout(DEADLINE, fixture.accepted()).await.expect("in time");
-    assert!(matches!(given_up, Err(HandshakeError::Slow)));
+    let result = tokio::time::timeout(DEADLINE, fixture.accepted()).await.expect("in time");
+    assert!(matches!(result, Err(HandshakeError::Timeout)));
     assert_eq!(fixture.counts("slow"), (0, 0, 1));
 
-    let fixture = Fixture::new(EntranceLimits::default()).await;
+    let fixture = Fixture::new(ConnectionLimits::default()).await;
     let other = TcpStream::connect(fixture.address).await.unwrap();
     other.writable().await.unwrap();
     other.try_write(b"GET / HTTP/1.1\r\n\r\n").unwrap();
@@ -108,20 +108,60 @@ async fn a_silent_client_times_out_and_plain_http_fails_immediately() {
 async fn a_stalled_handshake_is_aborted_early_only_while_others_wait() {
     let short = |milliseconds| Duration::from_millis(milliseconds);
     let alone =
-        EntranceLimits { handshakes: 1, hurried: short(1), handshake: short(50), ..Default::default() };
+        ConnectionLimits { handshakes: 1, hurried: short(1), handshake: short(50), ..Default::default() };
     let fixture = Fixture::new(alone).await;
     let _silent = TcpStream::connect(fixture.address).await.unwrap();
-    let given_up = tokio::time::timeout(DEADLINE, fixture.accepted()).await.expect("in time");
-    assert!(matches!(given_up, Err(HandshakeError::Slow)), "no other connection is waiting");
+    let result = tokio::time::timeout(DEADLINE, fixture.accepted()).await.expect("in time");
+    assert!(matches!(result, Err(HandshakeError::Timeout)), "no other connection is waiting");
 
     let fixture =
-        Fixture::new(EntranceLimits { handshakes: 1, hurried: short(1), ..Default::default() }).await;
+        Fixture::new(ConnectionLimits { handshakes: 1, hurried: short(1), ..Default::default() }).await;
     let _silent = TcpStream::connect(fixture.address).await.unwrap();
     let next = async { tokio::join!(fixture.accepted(), fixture.connected()) };
     let both = async { tokio::join!(fixture.accepted(), next) };
-    let (gave_way, (accepted, connected)) =
+    let (preempted, (accepted, connected)) =
         tokio::time::timeout(DEADLINE, both).await.expect("a permit becomes free");
-    assert!(matches!(gave_way, Err(HandshakeError::Hurried)));
+    assert!(matches!(preempted, Err(HandshakeError::Preempted)));
     accepted.unwrap();
     connected.unwrap();
+}
+
+async fn admit(acceptor: &Acceptor, address: &str) -> Option<HandshakePermit> {
+    acceptor.admit_address(acceptor.reserve().await, address.parse().unwrap())
+}
+
+#[tokio::test]
+async fn connections_are_limited_per_address_and_released_on_drop() {
+    let limits = ConnectionLimits { of_one_address: Some(1), ..ConnectionLimits::default() };
+    let acceptor = Acceptor::new(limits, ConnectionMetrics::default());
+    for [first, same, other] in [
+        ["10.0.0.1", "::ffff:10.0.0.1", "10.0.0.2"],
+        ["2001:db8:0:1::1", "2001:db8:0:1:ffff::2", "2001:db8:0:2::1"],
+    ] {
+        let permit = admit(&acceptor, first).await.unwrap();
+        assert!(admit(&acceptor, same).await.is_none(), "{same}");
+        assert!(admit(&acceptor, other).await.is_some(), "{other}");
+        drop(permit);
+        assert!(admit(&acceptor, same).await.is_some(), "{same}");
+    }
+    assert_eq!(acceptor.0.metrics.refused.get(), 2);
+}
+
+#[tokio::test]
+async fn without_a_per_address_limit_one_address_gets_all_connections() {
+    let limits = ConnectionLimits { of_one_address: None, ..ConnectionLimits::default() };
+    let acceptor = Acceptor::new(limits, ConnectionMetrics::default());
+    let mut connections = Vec::new();
+    for _ in 0..1_000 {
+        connections.push(admit(&acceptor, "::1").await.unwrap().connection);
+    }
+    assert_eq!(acceptor.0.addresses.in_flight(), connections.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_limit_is_warned_about_once_per_interval() {
+    let warned_at = Mutex::default();
+    assert!(is_warning_due(&warned_at) && !is_warning_due(&warned_at));
+    tokio::time::advance(WARNING_INTERVAL).await;
+    assert!(is_warning_due(&warned_at));
 }

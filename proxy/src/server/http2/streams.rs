@@ -15,7 +15,7 @@ use tokio::task::coop;
 
 /// The number of streams polled before the connection takes their frames. The connection's frame buffer never
 /// shrinks, so this bounds its size.
-const IN_A_ROW: usize = 16;
+const MAX_POLLS_PER_ROUND: usize = 16;
 
 /// The in-flight streams of a connection.
 pub(super) struct Streams {
@@ -31,12 +31,12 @@ struct Stream {
 
 struct Woken {
     /// The woken streams, each at most once.
-    numbers: Mutex<VecDeque<u64>>,
+    ids: Mutex<VecDeque<u64>>,
     connection: Waker,
 }
 
 struct StreamWaker {
-    number: u64,
+    id: u64,
     is_queued: AtomicBool,
     woken: Arc<Woken>,
 }
@@ -46,11 +46,7 @@ struct StreamWaker {
 impl Streams {
     /// Creates an empty set that wakes `connection` whenever a stream needs polling.
     pub(super) fn new(connection: Waker) -> Self {
-        Self {
-            all: BTreeMap::new(),
-            next: 0,
-            woken: Arc::new(Woken { numbers: Mutex::default(), connection }),
-        }
+        Self { all: BTreeMap::new(), next: 0, woken: Arc::new(Woken { ids: Mutex::default(), connection }) }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -59,25 +55,25 @@ impl Streams {
 
     pub(super) fn push(&mut self, future: BoxFuture<'static, ()>) {
         self.next += 1;
-        let (number, woken) = (self.next, self.woken.clone());
-        let waker = Arc::new(StreamWaker { number, is_queued: AtomicBool::new(false), woken });
+        let (id, woken) = (self.next, self.woken.clone());
+        let waker = Arc::new(StreamWaker { id, is_queued: AtomicBool::new(false), woken });
         waker.wake_by_ref();
-        self.all.insert(number, Stream { future, waker });
+        self.all.insert(id, Stream { future, waker });
     }
 
-    /// Polls up to `IN_A_ROW` woken streams while the budget lasts.
+    /// Polls up to `MAX_POLLS_PER_ROUND` woken streams while the budget lasts.
     pub(super) fn poll_woken(&mut self) {
-        let count = self.woken.numbers.lock().len();
+        let count = self.woken.ids.lock().len();
         for polled in 0..count {
-            if polled == IN_A_ROW || !coop::has_budget_remaining() {
+            if polled == MAX_POLLS_PER_ROUND || !coop::has_budget_remaining() {
                 return self.woken.connection.wake_by_ref();
             }
-            let Some(number) = self.woken.numbers.lock().pop_front() else { return };
-            let Some(Stream { future, waker }) = self.all.get_mut(&number) else { continue };
+            let Some(id) = self.woken.ids.lock().pop_front() else { return };
+            let Some(Stream { future, waker }) = self.all.get_mut(&id) else { continue };
             // Swap instead of store, to synchronize with wakers that found the stream already queued.
             waker.is_queued.swap(false, Ordering::AcqRel);
             if future.poll_unpin(&mut Context::from_waker(&waker.clone().into())).is_ready() {
-                self.all.remove(&number);
+                self.all.remove(&id);
             }
         }
     }
@@ -92,7 +88,7 @@ impl Wake for StreamWaker {
 
     fn wake_by_ref(self: &Arc<Self>) {
         if !self.is_queued.swap(true, Ordering::AcqRel) {
-            self.woken.numbers.lock().push_back(self.number);
+            self.woken.ids.lock().push_back(self.id);
             self.woken.connection.wake_by_ref();
         }
     }

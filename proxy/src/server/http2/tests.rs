@@ -22,14 +22,14 @@ use weir_daemon::Lifecycle;
 use weir_upstream::TaskExecutor;
 
 use super::*;
-use crate::server::write_buffer::Keeper;
+use crate::server::write_buffer::LargeFrames;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const EVENT: &[u8] = &[b'e'; 500];
-const PIECE: &[u8] = &[b'p'; 16_000];
-const PIECES: usize = 40;
+const CHUNK: &[u8] = &[b'p'; 16_000];
+const CHUNKS: usize = 40;
 
-struct Connected {
+struct Fixture {
     sender: SendRequest<Empty<Bytes>>,
     server: AbortHandle,
     /// Each change sends an event on every `/watch` stream.
@@ -37,22 +37,23 @@ struct Connected {
     writes: Arc<AtomicUsize>,
 }
 
-impl Connected {
+impl Fixture {
     async fn new() -> Self {
         let (lifecycle, (client, server)) = (Lifecycle::new(), tokio::io::duplex(50_000));
         let (events, writes) = (watch::Sender::new(()), Arc::new(AtomicUsize::new(0)));
         let (source, counted) = (events.clone(), writes.clone());
         let count = move |_: &[u8]| _ = counted.fetch_add(1, Ordering::Relaxed);
-        let wire = Gathered::new(InspectWriter::new(server, count), Keeper::Stream);
+        let buffer = WriteBuffer::new(InspectWriter::new(server, count), LargeFrames::InStream);
         let service = service_fn(move |request: Request<Incoming>| {
-            let frames = answer(request.uri().path(), &source).map(Frame::data).map(Ok::<_, Infallible>);
+            let frames =
+                response_chunks(request.uri().path(), &source).map(Frame::data).map(Ok::<_, Infallible>);
             std::future::ready(Ok::<_, Infallible>(Response::new(StreamBody::new(frames))))
         });
         let executor = StreamExecutor::default();
         let mut builder = Builder::new(executor.clone());
         let connection =
-            builder.max_concurrent_streams(None).serve_connection(TokioIo::new(wire.clone()), service);
-        let server = lifecycle.spawn("server", executor.drive(connection, wire).map(drop));
+            builder.max_concurrent_streams(None).serve_connection(TokioIo::new(buffer.clone()), service);
+        let server = lifecycle.spawn("server", executor.drive(connection, buffer).map(drop));
         let executor = TaskExecutor::new(lifecycle.clone(), "client");
         let (sender, connection) = handshake(executor, TokioIo::new(client)).await.unwrap();
         lifecycle.spawn("client", connection.map(drop));
@@ -61,7 +62,11 @@ impl Connected {
 
     async fn open(&self, path: &str) -> Incoming {
         let request = Request::get(format!("https://weir{path}")).body(Empty::new()).unwrap();
-        timeout(LIMIT, self.sender.clone().send_request(request)).await.expect("a head").unwrap().into_body()
+        timeout(TIMEOUT, self.sender.clone().send_request(request))
+            .await
+            .expect("response headers")
+            .unwrap()
+            .into_body()
     }
 
     /// Sends one event and waits until all `watches` have received it.
@@ -71,7 +76,7 @@ impl Connected {
     }
 }
 
-fn answer(path: &str, events: &watch::Sender<()>) -> BoxStream<'static, Bytes> {
+fn response_chunks(path: &str, events: &watch::Sender<()>) -> BoxStream<'static, Bytes> {
     match path {
         "/watch" => stream::unfold(events.subscribe(), |mut events| async {
             events.changed().await.ok()?;
@@ -84,68 +89,68 @@ fn answer(path: &str, events: &watch::Sender<()>) -> BoxStream<'static, Bytes> {
             }
         })
         .boxed(),
-        _ => stream::repeat(PIECE.into()).take(PIECES).chain(stream::pending()).boxed(),
+        _ => stream::repeat(CHUNK.into()).take(CHUNKS).chain(stream::pending()).boxed(),
     }
 }
 
 async fn read(body: &mut Incoming, mut bytes: usize) {
     while bytes > 0 {
-        let frame = timeout(LIMIT, body.frame()).await.expect("the rest comes without another cause");
+        let frame = timeout(TIMEOUT, body.frame()).await.expect("the rest is flushed");
         bytes -= frame.unwrap().unwrap().into_data().unwrap().len();
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn all_data_is_flushed_when_a_stream_goes_idle() {
-    let connected = Connected::new().await;
-    read(&mut connected.open("/state").await, PIECES * PIECE.len()).await;
+    let fixture = Fixture::new().await;
+    read(&mut fixture.open("/state").await, CHUNKS * CHUNK.len()).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_event_for_many_watches_is_one_write_without_delay() {
-    let connected = Connected::new().await;
-    let mut watches = join_all((0..50).map(|_| connected.open("/watch"))).await;
-    let (before, began) = (connected.writes.load(Ordering::Relaxed), tokio::time::Instant::now());
-    connected.deliver(&mut watches).await;
-    assert_eq!((connected.writes.load(Ordering::Relaxed) - before, began.elapsed()), (1, Duration::ZERO));
+    let fixture = Fixture::new().await;
+    let mut watches = join_all((0..50).map(|_| fixture.open("/watch"))).await;
+    let (before, started) = (fixture.writes.load(Ordering::Relaxed), tokio::time::Instant::now());
+    fixture.deliver(&mut watches).await;
+    assert_eq!((fixture.writes.load(Ordering::Relaxed) - before, started.elapsed()), (1, Duration::ZERO));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_that_exhaust_the_budget_do_not_starve_others() {
     for (busy, watching) in [(1, 1), (1, 2), (2, 1), (2, 4), (3, 3), (3, 300)] {
-        let connected = Connected::new().await;
-        let _busy = join_all((0..busy).map(|_| connected.open("/busy"))).await;
-        let mut watches = join_all((0..watching).map(|_| connected.open("/watch"))).await;
+        let fixture = Fixture::new().await;
+        let _busy = join_all((0..busy).map(|_| fixture.open("/busy"))).await;
+        let mut watches = join_all((0..watching).map(|_| fixture.open("/watch"))).await;
         for _ in 0..5 {
-            connected.deliver(&mut watches).await;
+            fixture.deliver(&mut watches).await;
         }
-        connected.server.abort();
+        fixture.server.abort();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_wake_up_from_another_thread_is_lost() {
-    let connected = Connected::new().await;
-    let mut watches = [connected.open("/watch").await];
+    let fixture = Fixture::new().await;
+    let mut watches = [fixture.open("/watch").await];
     for _ in 0..2_000 {
-        connected.deliver(&mut watches).await;
+        fixture.deliver(&mut watches).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_response_is_dropped_with_its_stream_or_connection() {
-    let connected = Connected::new().await;
-    drop(connected.open("/watch").await);
-    timeout(LIMIT, connected.events.closed()).await.expect("it was reset");
-    let _open = connected.open("/watch").await;
-    connected.server.abort();
-    timeout(LIMIT, connected.events.closed()).await.expect("its connection is gone");
+    let fixture = Fixture::new().await;
+    drop(fixture.open("/watch").await);
+    timeout(TIMEOUT, fixture.events.closed()).await.expect("it was reset");
+    let _open = fixture.open("/watch").await;
+    fixture.server.abort();
+    timeout(TIMEOUT, fixture.events.closed()).await.expect("its connection is gone");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_connection_that_holds_too_many_streams_is_ended() {
-    let connected = Connected::new().await;
-    let _held = join_all((0..MAX_HELD).map(|_| connected.open("/watch"))).await;
+    let fixture = Fixture::new().await;
+    let _streams = join_all((0..MAX_UNFINISHED_STREAMS).map(|_| fixture.open("/watch"))).await;
     let request = Request::get("https://weir/watch").body(Empty::new()).unwrap();
-    connected.sender.clone().send_request(request).await.unwrap_err();
+    fixture.sender.clone().send_request(request).await.unwrap_err();
 }

@@ -9,54 +9,57 @@ use http::{Request, StatusCode};
 use tokio::task::JoinSet;
 
 use super::*;
-use crate::flow_control::cpu::scheduler::{HEAVY, SEVERAL};
-use crate::flow_control::{Allowance, ClientLimits};
+use crate::flow_control::cpu::scheduler::{ACTIVE_PERIOD, HEAVY_PERIOD};
+use crate::flow_control::{ClientLimiter, RateLimit};
 
 const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 /// More CPU time than any test uses.
 const PLENTY: Duration = Duration::from_secs(3_600);
 
-impl Owner {
+impl ConnectionClient {
     /// Runs a future in the time slices of a client that stays light.
     fn work<'a, T: Send + 'a>(&self, future: impl Future<Output = T> + Send + 'a) -> BoxFuture<'a, T> {
-        let mut work = Work { future: Box::pin(future), owner: self.clone(), takes_turns: true };
-        Box::pin(async move { work.run_while(Weight::Light).await.expect("it is light") })
+        let mut work =
+            ChargedFuture { future: Box::pin(future), connection: self.clone(), needs_slices: true };
+        Box::pin(async move { work.run_while(ClientWeight::Light).await.expect("it is light") })
     }
 
     fn spend(&self, time: Duration) {
-        self.turns().expect("limits").spend(time);
+        self.scheduler().expect("limits").spend(time);
     }
 }
 
 /// The headers of a request on `connection`.
-fn request(token: &str, connection: &Owner) -> Parts {
+fn request(token: &str, connection: &ConnectionClient) -> Parts {
     let request =
         Request::builder().header(AUTHORIZATION, format!("Bearer {token}")).extension(connection.clone());
     request.body(()).unwrap().into_parts().0
 }
 
-fn clients(turns: usize) -> Clients {
+fn clients(turns: usize) -> ClientLimiter {
     let micros = PLENTY.as_micros() as u64;
-    let processor = Allowance { a_second: micros, at_once: micros };
-    Clients::new(ClientLimits { turns, processor, ..ClientLimits::default() })
+    let processor = RateLimit { a_second: micros, at_once: micros };
+    ClientLimiter::new(ClientLimits { turns, processor, ..ClientLimits::default() })
 }
 
 /// Simulates a successful request by the client with `token`.
-fn ask(clients: &Clients, token: &str, connection: &Owner) {
+fn send_request(clients: &ClientLimiter, token: &str, connection: &ConnectionClient) {
     let mut request = request(token, connection);
-    clients.asks(&mut request);
-    clients.claim(&request).settle(Voucher::Mirror, StatusCode::OK);
+    clients.identify(&mut request);
+    if let Some(attribution) = Attribution::of(&request) {
+        attribution.confirm(ResponseSource::Mirror, StatusCode::OK);
+    }
 }
 
 /// A new connection that is attributed to the client with `token`.
-fn connection(clients: &Clients, token: &str) -> Owner {
-    let connection = clients.connected(ADDRESS);
-    ask(clients, token, &connection);
+fn connection(clients: &ClientLimiter, token: &str) -> ConnectionClient {
+    let connection = clients.cpu().connect(ADDRESS);
+    send_request(clients, token, &connection);
     connection
 }
 
 /// Whether `other` gets a time slice while `one` holds one.
-fn is_worked_on_beside(one: &Owner, other: &Owner) -> bool {
+fn run_concurrently(one: &ConnectionClient, other: &ConnectionClient) -> bool {
     one.work(async { other.work(async {}).now_or_never().is_some() })
         .now_or_never()
         .expect("a time slice is free")
@@ -66,25 +69,25 @@ fn is_worked_on_beside(one: &Owner, other: &Owner) -> bool {
 async fn a_clients_connections_share_time_slices_while_others_are_active() {
     let clients = clients(1);
     let [one, two] = [(); 2].map(|()| connection(&clients, "noisy"));
-    tokio::time::advance(SEVERAL).await;
-    ask(&clients, "noisy", &one);
-    assert!(is_worked_on_beside(&one, &two), "a lone client is not limited");
+    tokio::time::advance(ACTIVE_PERIOD).await;
+    send_request(&clients, "noisy", &one);
+    assert!(run_concurrently(&one, &two), "a lone client is not limited");
     let other = connection(&clients, "other");
-    assert!(!is_worked_on_beside(&one, &two));
-    assert!(is_worked_on_beside(&one, &other) && is_worked_on_beside(&other, &one));
-    ask(&clients, "other", &two);
-    assert!(is_worked_on_beside(&one, &two), "the connection changed clients");
-    tokio::time::advance(SEVERAL).await;
-    ask(&clients, "other", &two);
-    assert!(is_worked_on_beside(&two, &other), "it is alone again");
-    assert!(!is_worked_on_beside(&one, &one.clone()), "an inactive client is still limited");
+    assert!(!run_concurrently(&one, &two));
+    assert!(run_concurrently(&one, &other) && run_concurrently(&other, &one));
+    send_request(&clients, "other", &two);
+    assert!(run_concurrently(&one, &two), "the connection changed clients");
+    tokio::time::advance(ACTIVE_PERIOD).await;
+    send_request(&clients, "other", &two);
+    assert!(run_concurrently(&two, &other), "it is alone again");
+    assert!(!run_concurrently(&one, &one.clone()), "an inactive client is still limited");
 }
 
 #[tokio::test(start_paused = true)]
 async fn without_limits_no_connection_waits() {
-    let clients = Clients::unlimited();
+    let clients = ClientLimiter::unlimited();
     let [one, two, _other] = ["noisy", "noisy", "other"].map(|token| connection(&clients, token));
-    assert!(is_worked_on_beside(&one, &two));
+    assert!(run_concurrently(&one, &two));
 }
 
 #[tokio::test(start_paused = true)]
@@ -92,7 +95,7 @@ async fn waiters_are_woken_in_order_and_a_dropped_one_wakes_the_next() {
     let clients = clients(1);
     let [one, two, three, four] = [(); 4].map(|()| connection(&clients, "noisy"));
     let _other = connection(&clients, "other");
-    let (called, work) = (AtomicUsize::new(0), |connection: &Owner| connection.work(async {}));
+    let (called, work) = (AtomicUsize::new(0), |connection: &ConnectionClient| connection.work(async {}));
     let (mut second, mut third, mut fourth) = (work(&two), work(&three), work(&four));
     one.work(async {
         assert!((&mut second).now_or_never().is_none());
@@ -116,19 +119,19 @@ async fn waiters_are_woken_in_order_and_a_dropped_one_wakes_the_next() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn concurrency_stays_within_the_limit_and_all_work_completes() {
-    const TURNS: usize = 2;
-    let clients = clients(TURNS);
+    const SLICES: usize = 2;
+    let clients = clients(SLICES);
     let _other = connection(&clients, "other");
-    let (now, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let (now, peak) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
     let mut tasks = JoinSet::new();
     for number in 0..200 {
-        let (connection, other) = (connection(&clients, "noisy"), clients.connected(ADDRESS));
-        let (clients, now, most) = (clients.clone(), now.clone(), most.clone());
+        let (connection, other) = (connection(&clients, "noisy"), clients.cpu().connect(ADDRESS));
+        let (clients, now, peak) = (clients.clone(), now.clone(), peak.clone());
         let mut left = 100;
         let work = poll_fn(move |context| {
-            most.fetch_max(now.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
-            ask(&clients, "other", &other);
-            ask(&clients, "noisy", &other);
+            peak.fetch_max(now.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+            send_request(&clients, "other", &other);
+            send_request(&clients, "noisy", &other);
             left -= 1;
             context.waker().wake_by_ref();
             now.fetch_sub(1, Ordering::SeqCst);
@@ -146,7 +149,7 @@ async fn concurrency_stays_within_the_limit_and_all_work_completes() {
     }
     let all = tasks.join_all();
     tokio::time::timeout(Duration::from_secs(60), all).await.expect("all tasks complete");
-    assert!((1..=TURNS).contains(&most.load(Ordering::SeqCst)), "{most:?}");
+    assert!((1..=SLICES).contains(&peak.load(Ordering::SeqCst)), "{peak:?}");
 }
 
 fn is_in_background() -> bool {
@@ -164,7 +167,7 @@ async fn only_a_heavy_clients_connections_run_in_the_background() {
         begun.spawn(async { is_in_background() });
         assert_eq!(begun.join_all().await, [false], "spawned tasks use the main runtime");
         assert!(is_in_background(), "another connection of the same client");
-        tokio::time::sleep(HEAVY).await;
+        tokio::time::sleep(HEAVY_PERIOD).await;
         tokio::task::yield_now().await;
         assert!(!is_in_background(), "the client is light again");
     };
@@ -174,18 +177,18 @@ async fn only_a_heavy_clients_connections_run_in_the_background() {
 #[tokio::test(start_paused = true)]
 async fn made_up_tokens_get_no_time_slices() {
     let clients = clients(1);
-    let tries = |token, connection: &Owner, status| {
+    let tries = |token, connection: &ConnectionClient, status| {
         let mut request = request(token, connection);
-        clients.asks(&mut request);
-        clients.claim(&request).settle(Voucher::Upstream, status);
+        clients.identify(&mut request);
+        Attribution::of(&request).unwrap().confirm(ResponseSource::Upstream, status);
     };
-    let [one, two] = [(); 2].map(|()| clients.connected(ADDRESS));
+    let [one, two] = [(); 2].map(|()| clients.cpu().connect(ADDRESS));
     tries("made", &one, StatusCode::UNAUTHORIZED);
     tries("up", &two, StatusCode::UNAUTHORIZED);
-    assert!(!is_worked_on_beside(&one, &two), "both connections belong to the address");
+    assert!(!run_concurrently(&one, &two), "both connections belong to the address");
     tries("noisy", &one, StatusCode::OK);
     tries("overlooked", &one, StatusCode::OK);
-    assert!(is_worked_on_beside(&one, &two) && !is_worked_on_beside(&one, &connection(&clients, "noisy")));
+    assert!(run_concurrently(&one, &two) && !run_concurrently(&one, &connection(&clients, "noisy")));
 }
 
 #[tokio::test(start_paused = true)]
@@ -193,9 +196,9 @@ async fn heaviness_applies_to_new_connections_and_pending_requests_unless_alone(
     let clients = clients(1);
     connection(&clients, "noisy").spend(2 * PLENTY);
     let waiting = || tokio::task::yield_now().map(|()| is_in_background()).boxed();
-    assert!(!connection(&clients, "noisy").decide(waiting()).await);
+    assert!(!connection(&clients, "noisy").run_handler(waiting()).await);
     connection(&clients, "other");
-    assert!(connection(&clients, "noisy").decide(waiting()).await);
+    assert!(connection(&clients, "noisy").run_handler(waiting()).await);
 }
 
 #[tokio::test]

@@ -1,0 +1,181 @@
+//! Per-client limits: rate limits on rejected requests and large lists, and concurrency limits on
+//! lists, bytes, watches and interests. A client over a limit gets 429 before any access review or read.
+//!
+//! A client is identified by a keyed hash of its credential, so no token is stored. Metrics and logs use the
+//! first word of its User-Agent, because only upstream knows the user name. weir's own rejections (429,
+//! 503, 504) do not count against a client, so a fleet that obeys Retry-After while a mirror loads is not
+//! penalized.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+use http::request::Parts;
+use parking_lot::Mutex;
+use prometheus_client::registry::Registry;
+use weir_upstream::ClientIdentity;
+
+use super::config::ClientLimits;
+use super::cpu::accounting::CpuAccounting;
+use super::guard::{InFlightPermits, RequestGuard};
+use super::in_flight::InFlight;
+use super::metrics::{ClientMetrics, InFlightGauges};
+use super::rate::RateLimiter;
+use super::rejection::Rejection;
+use crate::auth::certificate::CertificateUser;
+use crate::passthrough::PeerAddress;
+use crate::request::{ReadKind, ReadRequest, Target};
+
+/// The minimum size of `InFlightByClient` at which its dead entries are swept.
+pub(super) const MIN_SWEEP_SIZE: usize = 1_000;
+
+/// The limits and usage of all recently active clients. Clones share the state.
+#[derive(Clone, Debug)]
+pub struct ClientLimiter(pub(super) Arc<Shared>);
+
+#[derive(Debug)]
+pub(super) struct Shared {
+    /// `None` if limits are disabled.
+    limits: Option<ClientLimits>,
+    pub(super) rates: Arc<RateLimiter>,
+    pub(super) by_client: Mutex<InFlightByClient>,
+    pub(super) total: Arc<InFlight>,
+    cpu: Arc<CpuAccounting>,
+    metrics: Arc<ClientMetrics>,
+}
+
+/// The in-flight state of each client. Sweeps keep it to about twice the number of live entries.
+#[derive(Debug, Default)]
+pub(super) struct InFlightByClient {
+    pub(super) clients: HashMap<u64, Weak<InFlight>>,
+    sweep_at: usize,
+}
+
+// === impl ClientLimiter ===
+
+impl ClientLimiter {
+    /// Creates a limiter with the given limits.
+    pub fn new(limits: ClientLimits) -> Self {
+        Self::with(Some(limits))
+    }
+
+    /// Creates a limiter that limits no client.
+    pub fn unlimited() -> Self {
+        Self::with(None)
+    }
+
+    fn with(limits: Option<ClientLimits>) -> Self {
+        let metrics = Arc::new(ClientMetrics::default());
+        Self(Arc::new(Shared {
+            limits,
+            rates: Arc::new(RateLimiter::new(limits.unwrap_or_default())),
+            by_client: Mutex::default(),
+            total: Arc::new(InFlight::new(limits.unwrap_or_default().of_all)),
+            cpu: Arc::new(CpuAccounting::new(limits, metrics.heavy_connections.clone())),
+            metrics,
+        }))
+    }
+
+    /// Registers the metrics for rejections and in-flight requests.
+    pub fn register(&self, registry: &mut Registry) {
+        self.0.metrics.register(registry);
+        registry.register_collector(Box::new(InFlightGauges(self.0.total.clone())));
+    }
+
+    /// The scheduler of the clients' CPU time.
+    pub(crate) fn cpu(&self) -> &Arc<CpuAccounting> {
+        &self.0.cpu
+    }
+
+    /// Stores the client's identity in the request's extensions and records the client as active. Runs before
+    /// authentication. Does nothing if limits are disabled.
+    pub(crate) fn identify(&self, parts: &mut Parts) {
+        if self.0.limits.is_some() {
+            let identity = identity_of(parts);
+            self.0.cpu.record_request(identity.credential);
+            parts.extensions.insert(identity);
+        }
+    }
+
+    /// Admits a request, unless a rate or concurrency limit is exceeded. Runs before any access review or
+    /// read.
+    pub(crate) fn admit(&self, parts: &Parts, request: &ReadRequest) -> Result<RequestGuard, Rejection> {
+        let Some(limits) = &self.0.limits else { return Ok(RequestGuard::unlimited()) };
+        let client = identity_of(parts).credential;
+        let is_charged_by_bytes = may_be_large(request) || has_initial_events(request);
+        if let Err((limit, rejection)) = self.0.rates.check(client, is_charged_by_bytes) {
+            self.0.metrics.count_client_rejection(parts, limit);
+            return Err(rejection);
+        }
+        self.acquire(parts, request, client, limits)
+    }
+
+    /// Takes the concurrency permits of a list or watch. A get needs none.
+    pub(super) fn acquire(
+        &self,
+        parts: &Parts,
+        request: &ReadRequest,
+        client: u64,
+        limits: &ClientLimits,
+    ) -> Result<RequestGuard, Rejection> {
+        let permits = (request.kind() != ReadKind::Get).then(|| {
+            let of_client = self.0.by_client.lock().get_or_insert(client, || InFlight::new(limits.of_one));
+            InFlightPermits::acquire(
+                parts,
+                request.kind(),
+                of_client,
+                self.0.total.clone(),
+                self.0.metrics.clone(),
+            )
+        });
+        Ok(RequestGuard::new(client, self.0.rates.clone(), permits.transpose()?, may_be_large(request)))
+    }
+}
+
+impl Default for ClientLimiter {
+    fn default() -> Self {
+        Self::new(ClientLimits::default())
+    }
+}
+
+// === impl InFlightByClient ===
+
+impl InFlightByClient {
+    fn get_or_insert(&mut self, client: u64, new: impl FnOnce() -> InFlight) -> Arc<InFlight> {
+        if let Some(in_flight) = self.clients.get(&client).and_then(Weak::upgrade) {
+            return in_flight;
+        }
+        if self.clients.len() >= self.sweep_at {
+            self.clients.retain(|_, in_flight| in_flight.strong_count() > 0);
+            self.sweep_at = MIN_SWEEP_SIZE.max(2 * self.clients.len());
+        }
+        let in_flight = Arc::new(new());
+        self.clients.insert(client, Arc::downgrade(&in_flight));
+        in_flight
+    }
+}
+
+/// The identity that [`ClientLimiter::identify`] has stored, or else a new one.
+pub(super) fn identity_of(parts: &Parts) -> ClientIdentity {
+    parts.extensions.get().copied().unwrap_or_else(|| {
+        let address = parts.extensions.get::<PeerAddress>().map(|PeerAddress(address)| *address);
+        ClientIdentity::new(parts.extensions.get::<Arc<CertificateUser>>(), &parts.headers, address)
+    })
+}
+
+/// Whether the response may be a whole collection. `limit` is ignored at resourceVersion 0.
+fn may_be_large(request: &ReadRequest) -> bool {
+    let parameter = |name| request.query.get(name).unwrap_or_default();
+    let is_page = !["", "0"].contains(&parameter("limit")) && parameter("resourceVersion") != "0";
+    request.kind() == ReadKind::List && !is_page
+}
+
+/// Whether a watch sends initial events for more than one object.
+fn has_initial_events(request: &ReadRequest) -> bool {
+    let Target::Collection { name: None, .. } = request.target else { return false };
+    let parameter = |name| request.query.get(name).unwrap_or_default();
+    let is_requested = match parameter("sendInitialEvents") {
+        "" => ["", "0"].contains(&parameter("resourceVersion")),
+        value => value != "false",
+    };
+    request.is_watch() && is_requested && !parameter("fieldSelector").contains("metadata.name=")
+}

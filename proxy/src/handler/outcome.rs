@@ -1,0 +1,55 @@
+//! The outcome of a read, and its cost to the client's rate limit.
+
+use http::Response;
+use http::request::Parts;
+use weir_core::Status;
+
+use crate::audit::context::AuditContext;
+use crate::flow_control::RequestGuard;
+use crate::flow_control::fallback::FallbackPermit;
+use crate::passthrough::PassReason;
+use crate::request::ReadRequest;
+use crate::response::body::ProxyBody;
+use crate::response::status;
+
+/// The handler's next step for a request.
+pub(crate) enum Outcome {
+    /// Send this response.
+    Respond(Box<Response<ProxyBody>>),
+    /// Pass the request through, with a fallback limiter permit if one is required.
+    Delegate(PassReason, Option<FallbackPermit>),
+    /// Forward the request without its shard selector, and relay only a 4xx response.
+    RelayDenial,
+}
+
+impl Outcome {
+    pub(super) fn error(parts: &Parts, status: &Status) -> Self {
+        Self::Respond(Box::new(status::error_response(parts, status)))
+    }
+
+    /// Audits weir's own response. Upstream audits the requests that it receives.
+    pub(super) fn with_audit(self, mut audit: AuditContext) -> Self {
+        let Self::Respond(response) = self else { return self };
+        let (mut parts, body) = response.into_parts();
+        audit.start_response(&mut parts);
+        Self::Respond(Box::new(Response::from_parts(parts, body.with_audit(audit))))
+    }
+
+    /// Charges an expired watch, or a rejection that a retry would get too, to the client's rate limit.
+    pub(crate) fn charge(&self, request: &ReadRequest, guard: &RequestGuard) {
+        match self {
+            Self::Respond(response) if response.status().is_success() => {
+                // A watch with a complete body consists of one error event.
+                if request.is_watch() && matches!(response.body(), ProxyBody::Full(Some(_))) {
+                    guard.charge_expired_watch();
+                }
+            }
+            Self::Respond(response) if response.status().is_client_error() && response.status() != 429 => {
+                guard.charge_rejection();
+            }
+            Self::Delegate(PassReason::TooOld, _) if request.is_watch() => guard.charge_expired_watch(),
+            Self::RelayDenial => guard.charge_rejection(),
+            Self::Respond(_) | Self::Delegate(..) => {}
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Serves watches: waits for a reloading mirror, and reads the initial events upstream if necessary.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use weir_core::Status;
+use weir_core::options::{Freshness, ListAt, ListIntent, ListOptions};
+use weir_core::selector::FieldSelector;
+
+use super::MirrorRead;
+use crate::flow_control::Rejection;
+use crate::freshness::ProofFallback;
+use crate::freshness::scope::ReadScope;
+use crate::freshness::upstream_list::UpstreamListSource;
+use crate::handler::RequestContext;
+use crate::handler::outcome::Outcome;
+use crate::handler::route::LOAD_TIMEOUT;
+use crate::handler::watch::{WatchOutcome, WatchRequest};
+use crate::passthrough::PassReason;
+use crate::response::body::ProxyBody;
+use crate::response::{gzip, watch};
+
+/// The retry interval of a watch that waits for an emptied mirror to reload.
+const RELOAD_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+impl MirrorRead<'_> {
+    pub(super) async fn watch(&self, scope: &ReadScope, options: &ListOptions) -> Result<Outcome, Status> {
+        let RequestContext { parts, request, guard } = self.context;
+        let interest = &scope.interest;
+        guard.register_interest(parts, &request.resource, interest)?;
+        let request = WatchRequest {
+            mirror: &self.mirror,
+            interest,
+            options,
+            ahead: &self.proof,
+            drain: &self.proxy.drain,
+        };
+        let mut is_compressed = false;
+        let (body, proof) = match self.start_once_loaded(scope, &request).await? {
+            WatchOutcome::Answer(plan, proof) => {
+                is_compressed =
+                    options.streams_list() && plan.is_streamed_list() && gzip::is_accepted(&parts.headers);
+                (watch::client_watch(*plan, guard, is_compressed), proof)
+            }
+            WatchOutcome::Over => (ProxyBody::none(), None),
+            WatchOutcome::Failed(status) => (watch::error(self.mirror.spec(), &status), None),
+            WatchOutcome::Pass(PassReason::TooOld) => {
+                if let Some(outcome) = self.proxy.fall_back_below_floor(self.context, &self.mirror.spec().id)
+                {
+                    return Ok(outcome);
+                }
+                let from = options.resource_version.parse().unwrap_or_default();
+                let floor = self.mirror.window().map(|window| window.floor).unwrap_or_default();
+                (watch::error(self.mirror.spec(), &Status::watch_too_old(from, floor)), None)
+            }
+            WatchOutcome::Pass(reason) => return self.fall_back(reason),
+        };
+        let shard = interest.shard.as_ref().map(ToString::to_string);
+        Ok(self.respond(body, is_compressed, shard.as_deref(), proof))
+    }
+
+    /// Starts a watch. If the mirror is emptied meanwhile, waits up to `LOAD_TIMEOUT` for it to reload.
+    async fn start_once_loaded(
+        &self,
+        scope: &ReadScope,
+        request: &WatchRequest<'_>,
+    ) -> Result<WatchOutcome, Status> {
+        let deadline = Instant::now() + LOAD_TIMEOUT;
+        loop {
+            let outcome = self.start(scope, request).await?;
+            let is_loading =
+                matches!(outcome, WatchOutcome::Pass(PassReason::Loading)) && !self.mirror.has_ended();
+            if !is_loading || Instant::now() >= deadline {
+                return Ok(outcome);
+            }
+            // Shards are emptied at different times, so one that looks loaded may still be reset.
+            tokio::time::sleep(RELOAD_POLL_INTERVAL).await;
+            let _ = tokio::time::timeout_at(deadline, self.mirror.loaded()).await;
+        }
+    }
+
+    /// Starts a watch. If the mirror cannot prove freshness, only the initial events are read upstream, so that
+    /// the watch does not stay there for hours. If that fails too, the proof gets a longer timeout.
+    async fn start(&self, scope: &ReadScope, request: &WatchRequest<'_>) -> Result<WatchOutcome, Status> {
+        match request.start(ProofFallback::UpstreamIfSmall).await? {
+            WatchOutcome::Pass(PassReason::Freshness) => {}
+            outcome => return Ok(outcome),
+        }
+        let list = ListIntent { at: ListAt::Latest(Freshness::Consistent), limit: None };
+        let rejection = match self.upstream_list_permit(self.estimate_size(scope, &list).await) {
+            Ok(permit) => {
+                match Box::pin(request.start_from_upstream(self.upstream_list(scope), permit)).await? {
+                    Some(outcome) => return Ok(outcome),
+                    None => Rejection::NoInitialEvents,
+                }
+            }
+            Err(rejection) => rejection,
+        };
+        match request.start(ProofFallback::Nobody).await? {
+            outcome @ WatchOutcome::Answer(..) => Ok(outcome),
+            _ => Err(rejection.into()),
+        }
+    }
+
+    /// The upstream list that supplies a watch's initial events.
+    fn upstream_list(&self, scope: &ReadScope) -> UpstreamListSource {
+        let name = scope.interest.scope.name.as_ref();
+        let by_name = name.map(|name| FieldSelector::equals("metadata.name", name).to_string());
+        let parameter = |name| self.context.request.query.get(name).map(str::to_owned);
+        let fields = by_name.or_else(|| parameter("fieldSelector"));
+        let selectors = [("fieldSelector", fields), ("labelSelector", parameter("labelSelector"))];
+        UpstreamListSource {
+            passthrough: self.proxy.passthrough.clone(),
+            client: self.context.parts.clone(),
+            spec: self.mirror.spec().clone(),
+            interest: scope.interest.clone(),
+            selectors: selectors.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
+        }
+    }
+}

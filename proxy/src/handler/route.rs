@@ -1,0 +1,202 @@
+//! Decides whether a mirror or the apiserver serves a read, and why. The reason is a [`PassReason`].
+//!
+//! | step | function | the read goes upstream if |
+//! |---|---|---|
+//! | before the client limits | [`Proxy::route_get`] | it is a get that must be consistent |
+//! | before authorization | [`Proxy::has_no_mirror`] | the resource is not mirrored |
+//! | without a permit | [`Proxy::route_unauthorized`] | always, for upstream's own decision |
+//! | with a permit | [`Proxy::route`] | no mirror has its encoding, is worth starting, or is ready |
+//! | in the mirror | [`Proxy::fall_back`] | the mirror cannot serve its revision exactly |
+//!
+//! [`withhold_shard_selector`] has the last word: a shard selector never reaches upstream, which might ignore
+//! it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use weir_core::mirror::Health;
+use weir_core::{MirrorId, Status};
+
+use super::outcome::Outcome;
+use super::{Proxy, RequestContext};
+use crate::auth::NoPermit;
+use crate::flow_control::Rejection;
+use crate::flow_control::fallback::{FallbackLimiter, FallbackPermit, ListSize};
+use crate::mirror::Mirror;
+use crate::mirror::registry::MirrorState;
+use crate::mirror::usage::UsageGuard;
+use crate::passthrough::PassReason;
+use crate::request::{self, ReadKind, ReadRequest, ResponseFormat};
+
+/// How long a watch or a sharded list waits for its mirror to load.
+pub(super) const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The destination of an authorized read.
+pub(super) enum Route {
+    Mirror { mirror: Arc<Mirror>, in_use: UsageGuard, format: ResponseFormat },
+    Upstream(Outcome),
+}
+
+impl Proxy {
+    /// Fails for a get that goes upstream whatever the mirror's state. It then bypasses the client limits.
+    pub(super) fn route_get(&self, request: ReadRequest) -> Result<ReadRequest, PassReason> {
+        match request.kind() {
+            ReadKind::Get if !self.mirrors.allows(&request.resource) => Err(PassReason::NotMirrored),
+            ReadKind::Get if request.needs_proof() => Err(PassReason::Freshness),
+            ReadKind::Get | ReadKind::List | ReadKind::Watch => Ok(request),
+        }
+    }
+
+    /// Whether the resource is known to have no mirror. Upstream then authorizes the request itself, which
+    /// saves an access review.
+    pub(super) fn has_no_mirror(&self, context: RequestContext<'_>) -> bool {
+        let RequestContext { parts, request, .. } = context;
+        let is_refused =
+            |format| !request.has_shard_selector() && self.mirrors.is_refused(&request.mirror_id(format));
+        !self.mirrors.allows(&request.resource)
+            || request.negotiate(parts, request.resource.likely_family()).is_some_and(is_refused)
+    }
+
+    /// Leaves a read without a permit to upstream. If the access review was inconclusive, a limiter applies.
+    pub(super) fn route_unauthorized(
+        &self,
+        context: RequestContext<'_>,
+        reason: NoPermit,
+    ) -> Result<Outcome, Rejection> {
+        tracing::debug!(%reason, "no permit");
+        let permit = match reason {
+            NoPermit::Crowded => return Err(Rejection::ReviewQueueFull),
+            // Passing it through would request all shards just to see whether upstream denies it.
+            NoPermit::Undecided if context.request.has_shard_selector() => {
+                return Err(Rejection::ShardedReviewFailed);
+            }
+            NoPermit::Undecided => Some(acquire(&self.flow_control.unreviewed, context, None)?),
+            NoPermit::NoToken | NoPermit::Impersonation | NoPermit::Denied | NoPermit::Unasked => None,
+        };
+        Ok(Outcome::Delegate(PassReason::NoPermit, permit))
+    }
+
+    /// Finds or starts the mirror of an authorized read. A watch or a sharded list waits for it to load.
+    pub(super) async fn route(&self, context: RequestContext<'_>) -> Result<Route, Rejection> {
+        let RequestContext { parts, request, .. } = context;
+        let pass = |reason| Ok(Route::Upstream(Outcome::Delegate(reason, None)));
+        let fall_back = |reason| self.fall_back(context, reason, None).map(Route::Upstream);
+
+        let family = request.resource.likely_family();
+        let Some(format) = request.negotiate(parts, family) else { return pass(PassReason::Encoding) };
+        let id = request.mirror_id(format);
+        if !self.is_worth_a_mirror(request, &id) {
+            return pass(PassReason::Lone);
+        }
+        if self.mirrors.has_unavailable_shard() {
+            return fall_back(PassReason::Loading);
+        }
+        let (mut state, in_use) = self.mirrors.acquire(&id).await;
+        if request.is_watch() || request.has_shard_selector() {
+            tokio::select! {
+                biased;
+                () = MirrorState::loaded(&mut state) => {}
+                () = self.mirrors.until_stale(&id) => {}
+                () = tokio::time::sleep(LOAD_TIMEOUT) => return Err(self.flow_control.fallback.reject_watch()),
+            }
+        }
+        let state = state.borrow().clone();
+        let mirror = match state {
+            MirrorState::Ready(_) if self.mirrors.health(&id) == Health::Stale => {
+                return fall_back(PassReason::Freshness);
+            }
+            MirrorState::Ready(mirror) => mirror,
+            MirrorState::Refused if request.has_shard_selector() && self.mirrors.may_start_later(&id) => {
+                return pass(PassReason::Loading);
+            }
+            MirrorState::Refused => return pass(PassReason::NotMirrored),
+            MirrorState::Loading | MirrorState::Over => return fall_back(PassReason::Loading),
+        };
+        // Only discovery tells which encodings the resource really has.
+        let actual_family = mirror.spec().form.family();
+        let format =
+            if actual_family == family { Some(format) } else { request.negotiate(parts, actual_family) };
+        match format.filter(|format| format.encoding == id.encoding) {
+            Some(format) => Ok(Route::Mirror { mirror, in_use, format }),
+            None => pass(PassReason::Encoding),
+        }
+    }
+
+    /// Whether a mirror exists or this request should start one. A shard selector always does, because only a
+    /// mirror can serve it.
+    fn is_worth_a_mirror(&self, request: &ReadRequest, id: &MirrorId) -> bool {
+        if self.mirrors.is_started(id) || request.has_shard_selector() {
+            return true;
+        }
+        match request.kind() {
+            ReadKind::Get => false,
+            ReadKind::List => request.query.has("continue") || self.mirrors.record_list(id),
+            ReadKind::Watch => true,
+        }
+    }
+
+    /// Passes through a read that its mirror cannot serve. The fallback limiter applies unless upstream would
+    /// get the read from a healthy weir too. `size` is the mirror's estimate for a list.
+    pub(super) fn fall_back(
+        &self,
+        context: RequestContext<'_>,
+        reason: PassReason,
+        size: Option<ListSize>,
+    ) -> Result<Outcome, Rejection> {
+        let is_limited = match reason {
+            PassReason::Loading | PassReason::Freshness => true,
+            PassReason::TooOld | PassReason::NotReached => context.request.kind() != ReadKind::Get,
+            _ => false,
+        };
+        let needs_permit = is_limited && !context.request.has_shard_selector();
+        let permit = needs_permit.then(|| acquire(&self.flow_control.fallback, context, size));
+        Ok(Outcome::Delegate(reason, permit.transpose()?))
+    }
+
+    /// Passes through a watch that resumes below its mirror's floor. `None` if it gets 410 instead.
+    ///
+    /// After a restart or a move to new shards, every watcher resumes below the floor at once. They get 410
+    /// and relist from the mirror, which costs the apiserver nothing. But a mirror that starts on demand is
+    /// younger than the passed-through list that precedes its first watch, and a client such as
+    /// `kubectl get --watch` fails on 410. So a few of those watches go upstream.
+    pub(super) fn fall_back_below_floor(
+        &self,
+        context: RequestContext<'_>,
+        id: &MirrorId,
+    ) -> Option<Outcome> {
+        if self.mirrors.is_pinned(id) || context.request.has_shard_selector() {
+            return None;
+        }
+        let permit = self.flow_control.fallback.spare_watch(context.guard.client())?;
+        Some(Outcome::Delegate(PassReason::TooOld, Some(permit)))
+    }
+}
+
+/// Replaces the delegation of a read that has a shard selector with an error.
+pub(super) fn withhold_shard_selector(request: &ReadRequest, outcome: Outcome) -> Result<Outcome, Status> {
+    match outcome {
+        Outcome::Delegate(reason, _) if request.has_shard_selector() => match reason {
+            PassReason::NoPermit => Ok(Outcome::RelayDenial),
+            PassReason::TooOld => Err(request.too_old()),
+            PassReason::Loading | PassReason::Freshness | PassReason::NotReached => {
+                Err(Rejection::ShardedMirrorNotReady.into())
+            }
+            reason => Err(request::shard_selector_not_acceptable(reason.reason())),
+        },
+        outcome => Ok(outcome),
+    }
+}
+
+/// Takes the permit that fits the read. Without an estimate, a list counts as small.
+fn acquire(
+    limiter: &FallbackLimiter,
+    context: RequestContext<'_>,
+    size: Option<ListSize>,
+) -> Result<FallbackPermit, Rejection> {
+    let RequestContext { request, guard, .. } = context;
+    if request.is_watch() {
+        return limiter.watch(guard.client());
+    }
+    let by_name = if request.info.name.is_empty() { ListSize::Small } else { ListSize::Object };
+    limiter.list(size.unwrap_or(by_name), guard.client())
+}
