@@ -2,6 +2,7 @@
 .PHONY: dev build check test test-fast test-real test-one test-long fuzz bench bench-all bench-fresh bench-rights
 
 CARGO ?= cargo
+BENCH = WEIR_BIN=$(or $(WEIR_BIN),$(CURDIR)/target/release/weir) tests/real/bench/run.sh
 export VERSUS_DOCUMENT ?= $(CURDIR)/docs/performance.md
 
 # Most Rust tests wait for timers, so more of them run at a time than there are cores.
@@ -37,19 +38,16 @@ test-long: ## `make test` with the full counts of seeds, faults and requests, lo
 fuzz: ## each target of fuzz/ for a minute, or for WEIR_FUZZ_SECONDS
 	fuzz/run.sh
 
-bench: ## eleven rows beside the real kube-apiserver: processor time for each answer, written to docs/performance.md
-	$(CARGO) build --release --quiet --bin weir
-	WEIR_BIN=$(CURDIR)/target/release/weir tests/real/versus/run.sh
+bench: build ## CPU time per response, compared with the real kube-apiserver; updates docs/performance.md
+	$(BENCH) cpu
 
-bench-all: bench bench-fresh bench-rights ## the same with weir as processes, storms, memory, latency, fresh answers, micro-benchmarks, and the bounds measured
-	WEIR_BIN=$(CURDIR)/target/release/weir VERSUS_TOPOLOGY=processes tests/real/versus/run.sh
-	WEIR_BIN=$(CURDIR)/target/release/weir VERSUS_MORE=1 tests/real/versus/run.sh
+bench-all: bench bench-fresh bench-rights ## every benchmark, including separate processes, storms, memory and the Rust benchmarks
+	VERSUS_TOPOLOGY=processes $(BENCH) cpu
+	VERSUS_MORE=1 $(BENCH) cpu
 	$(CARGO) bench --quiet -p weir-bench
 
-bench-fresh: ## answers that have to be fresh, before real apiservers and beside their own; about 10 minutes
-	$(CARGO) build --release --quiet --bin weir
-	WEIR_BIN=$(CURDIR)/target/release/weir tests/real/bench/run.sh
+bench-fresh: build ## consistent lists and WatchLists, compared with the real kube-apiserver; about 10 minutes
+	$(BENCH) consistency
 
-bench-rights: ## what rights, passthrough and a noisy client cost, before real apiservers
-	$(CARGO) build --release --quiet --bin weir
-	cd tests/real && WEIR_BIN=$(CURDIR)/target/release/weir go test ./bounds -run '^$$' -bench . -benchtime 1x -timeout 30m
+bench-rights: build ## the overhead of noisy clients, passthrough and reauthorization
+	$(BENCH) overhead

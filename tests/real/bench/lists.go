@@ -1,199 +1,225 @@
-// The list scenario.
+// Consistent lists. The requests are sent from here, because `weir bench lists` cannot stop after the first
+// page, randomize its send times, or count responses by proof.
 
 package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"math"
+	"math/rand/v2"
 	"time"
+
+	"weir.dev/tests/real/cluster"
 )
 
 const (
-	// turnLength is how long one variant is measured before the next.
-	turnLength = 2 * time.Second
-	// listClients is the number of connections per variant.
-	listClients = 4
-	pageSize    = 500
-	// pageShare divides the rate for pages of the large collection, each of which costs an apiserver tens of
-	// milliseconds of CPU time.
-	pageShare = 4
+	// turnDuration is how long one variant is measured before the next.
+	turnDuration = 2 * time.Second
+	pageSize     = 500
 )
 
-// The request variants (ways), in measurement order. Fresh is a consistent list. Any allows a stale response,
-// as the baseline for the cost of freshness.
+// variant is a server and a consistency mode. Lists that may be stale are the baseline for the cost of a proof.
+type variant int
+
+// The variants, in the order of their turns.
 const (
-	weirFresh = iota
-	upstreamFresh
-	weirAny
-	upstreamAny
-	ways
+	weirConsistent variant = iota
+	apiserverConsistent
+	weirStale
+	apiserverStale
+	variants
 )
 
-// form is the shape of a list request.
-type form struct {
-	kind    kind
-	objects int
-	paged   bool // the first page only
-	whole   bool // sent sequentially, because each is slow
+// listCase is one kind of list of a busy or quiet resource, and its results.
+type listCase struct {
+	resource   string
+	objects    int
+	firstPage  bool
+	sequential bool // one list a turn, because each is slow
+	busy       bool // the writes go to this resource
+
+	samples   [variants]*samples
+	turns     [variants][]turn
+	idleTurns []usage // one a round, with the writes but without lists
+	writeRate float64
 }
 
-// cell is one form of list on a busy or quiet resource, measured in all variants.
-type cell struct {
-	form
-	busy    bool
-	ways    [ways]*figures
-	control *figures // baseline without requests
-	writes  float64  // per second, to this resource or another
+type turn struct {
+	usage
+	lists int
 }
 
-func (f form) title() string {
-	switch {
-	case f.paged:
-		return fmt.Sprintf("%s, first %d", thousands(f.objects), pageSize)
-	case f.whole:
-		return thousands(f.objects) + ", all"
-	default:
-		return thousands(f.objects)
-	}
-}
-
-func (c *cell) pace() string {
-	if c.busy {
-		return "busy"
-	}
-	return "quiet"
-}
-
-// path returns a variant's request path. A cached page uses resourceVersion=1, which every mirror has passed,
-// because resourceVersion=0 would ignore the limit.
-func (f form) path(way int) string {
-	isAny := way == weirAny || way == upstreamAny
-	switch {
-	case f.paged && isAny:
-		return fmt.Sprintf("%s?limit=%d&resourceVersion=1&resourceVersionMatch=NotOlderThan", f.kind.everywhere(), pageSize)
-	case f.paged:
-		return fmt.Sprintf("%s?limit=%d", f.kind.everywhere(), pageSize)
-	case isAny:
-		return f.kind.everywhere() + "?resourceVersion=0"
-	default:
-		return f.kind.everywhere()
-	}
-}
-
-// rate returns the requests per second for this form.
-func (f form) rate(lists int) int {
-	if f.paged {
-		return max(1, lists/pageShare)
-	}
-	return lists
-}
-
-// measureLists measures every form, busy and quiet, and prints the tables. The first result lists failed
-// requests.
-func measureLists(ctx context.Context, p *plane) ([]error, error) {
-	forms := []form{
-		{kind: gauges, objects: fewObjects},
-		{kind: secrets, objects: someObjects},
-		{kind: configMaps, objects: p.settings.objects, paged: true},
-		{kind: configMaps, objects: p.settings.objects, whole: true},
-	}
-	var clients [ways]pool
-	for way := range clients {
-		atWeir := way == weirFresh || way == weirAny
-		clients[way] = p.clients(atWeir, "weir-bench/lists", listClients)
-		defer clients[way].Close()
-	}
-	var cells []*cell
-	for _, f := range forms {
-		for _, busy := range []bool{true, false} {
-			measured := newCell(f, busy)
-			if !p.settings.parts.MatchString(f.title() + ", " + measured.pace()) {
-				continue
+// listCases returns the cases that BENCH_PARTS selects.
+func (s settings) listCases() (cases []*listCase) {
+	for _, c := range []listCase{
+		{resource: "services", objects: serviceCount},
+		{resource: "secrets", objects: secretCount},
+		{resource: "configmaps", objects: s.objects, firstPage: true},
+		{resource: "configmaps", objects: s.objects, sequential: true},
+	} {
+		for _, c.busy = range []bool{true, false} {
+			if selected := c; s.parts.MatchString(c.title()) {
+				cases = append(cases, &selected)
 			}
-			if err := p.measureCell(ctx, measured, clients); err != nil {
-				return nil, fmt.Errorf("%s, %s: %w", f.title(), measured.pace(), err)
-			}
-			cells = append(cells, measured)
 		}
 	}
-	if len(cells) == 0 {
-		return nil, nil
-	}
-	printLists(cells)
-	if err := p.printProofs(ctx); err != nil {
-		return nil, err
-	}
-	var broken []error
-	for _, c := range cells {
-		broken = append(broken, c.failures()...)
-	}
-	return broken, nil
+	return cases
 }
 
-func newCell(f form, busy bool) *cell {
-	c := &cell{form: f, busy: busy, control: newFigures()}
-	for way := range c.ways {
-		c.ways[way] = newFigures()
+func (c *listCase) title() string {
+	title := thousands(c.objects)
+	if c.firstPage {
+		title += fmt.Sprint(", first ", pageSize)
+	} else if c.sequential {
+		title += ", all"
 	}
-	return c
-}
-
-// measureCell alternates between the variants while this resource (busy) or another (quiet) is being written.
-func (p *plane) measureCell(ctx context.Context, c *cell, clients [ways]pool) error {
-	written := leases
 	if c.busy {
-		written = c.kind
+		return title + ", busy"
 	}
-	w := p.write(ctx, written)
-	err := p.takeTurns(ctx, c, clients)
-	rate, failed := w.end()
-	c.writes = rate
-	if err == nil {
-		err = failed
-	}
-	return err
+	return title + ", quiet"
 }
 
-func (p *plane) takeTurns(ctx context.Context, c *cell, clients [ways]pool) error {
-	for way := range c.ways { // warm up connections and authorization
-		newFigures().list(ctx, clients[way].turn(0), c.path(way), time.Now())
+func (c *listCase) path(v variant) string {
+	path := "/api/v1/" + c.resource
+	stale := v == weirStale || v == apiserverStale
+	switch {
+	case c.firstPage && stale: // resourceVersion=0 would ignore the limit
+		return fmt.Sprintf("%s?limit=%d&resourceVersion=1&resourceVersionMatch=NotOlderThan", path, pageSize)
+	case c.firstPage:
+		return fmt.Sprintf("%s?limit=%d", path, pageSize)
+	case stale:
+		return path + "?resourceVersion=0"
 	}
-	if err := pause(ctx, time.Second); err != nil {
+	return path
+}
+
+// schedule returns the send times of a round's turns. They are a Poisson process, because a fixed interval
+// would synchronize with the apiserver's 100 ms timer.
+func (c *listCase) schedule(rate, round int) (offsets []time.Duration) {
+	if c.sequential {
+		return []time.Duration{0}
+	}
+	if c.firstPage { // a page of the large collection costs the apiserver tens of milliseconds
+		rate = max(1, rate/4)
+	}
+	random := rand.New(rand.NewPCG(uint64(round), 0))
+	interval := func() time.Duration { return time.Duration(random.ExpFloat64() * float64(time.Second) / float64(rate)) }
+	for offset := interval(); offset < turnDuration; offset += interval() {
+		offsets = append(offsets, offset)
+	}
+	return offsets
+}
+
+func (b *testbed) measureLists(ctx context.Context, weir *cluster.Weir) error {
+	var pools [variants]clientPool
+	for v := range variants {
+		pools[v] = b.newPool(weir, v == apiserverConsistent || v == apiserverStale, "weir-bench/lists", 4)
+		defer pools[v].close()
+	}
+	cases := b.listCases()
+	var errs []error
+	for _, c := range cases {
+		written := unmirrored
+		if c.busy {
+			written = c.resource
+		}
+		var err error
+		if c.writeRate, err = b.withWrites(ctx, written, func() error { return b.alternate(ctx, weir, c, pools) }); err != nil {
+			return fmt.Errorf("%s: %w", c.title(), err)
+		}
+		for v := range variants {
+			errs = append(errs, c.samples[v].err(c.path(v)))
+		}
+	}
+	b.printLists(cases)
+	return errors.Join(errs...)
+}
+
+// alternate runs rounds of one turn for each variant and one idle turn.
+func (b *testbed) alternate(ctx context.Context, weir *cluster.Weir, c *listCase, pools [variants]clientPool) error {
+	for v := range variants {
+		c.samples[v] = newSamples()
+		_, _ = get(ctx, pools[v].pick(0), c.path(v), nil) // warms up the connection and the authorization cache
+	}
+	if err := sleep(ctx, time.Second); err != nil {
 		return err
 	}
-	for round := range max(1, int(p.settings.cell/turnLength)) {
-		for way, f := range c.ways {
-			how := asking{clients[way], c.path(way), c.rate(p.settings.lists), uint64(round)}
-			if err := p.measured(f, func() { c.turn(ctx, f, how) }); err != nil {
+	for round := range max(1, int(b.listDuration/turnDuration)) {
+		schedule := c.schedule(b.listRate, round)
+		for v := range variants {
+			used, err := b.meter(weir, func() error {
+				return sendOpenLoop(ctx, schedule, func(n int, due time.Time) {
+					header, err := get(ctx, pools[v].pick(n), c.path(v), nil)
+					c.samples[v].record(due, header, err)
+				})
+			})
+			if err != nil {
 				return err
 			}
+			c.turns[v] = append(c.turns[v], turn{used, len(schedule)})
 		}
-		if err := p.measured(c.control, func() { _ = pause(ctx, turnLength) }); err != nil {
+		idle, err := b.meter(weir, func() error { return sleep(ctx, turnDuration) })
+		if err != nil {
 			return err
 		}
-		if err := ctx.Err(); err != nil {
-			return err
-		}
+		c.idleTurns = append(c.idleTurns, idle)
 	}
 	return nil
 }
 
-// turn measures one variant for one turn.
-func (c *cell) turn(ctx context.Context, f *figures, how asking) {
-	if c.whole {
-		f.list(ctx, how.clients.turn(0), how.path, time.Now())
-		return
+// goal describes the case's latency goal and reports whether it is met.
+func (c *listCase) goal() (string, bool) {
+	const margin = 5 * time.Millisecond
+	weir, apiserver := c.samples[weirConsistent].latency, c.samples[apiserverConsistent].latency
+	switch {
+	case c.busy:
+		return "p50 as without a proof + 5, p99 50", weir.p50() <= c.samples[weirStale].latency.p50()+margin && weir.p99() <= 50*time.Millisecond
+	case c.objects <= secretCount: // small enough for a proof by comparison
+		return "p50 as the apiserver + 5", weir.p50() <= apiserver.p50()+margin
 	}
-	f.pace(ctx, how, turnLength)
+	proved := weir.p50() <= time.Second && weir.p99() <= 2*time.Second
+	return "p50 1,000 and p99 2,000, or passed through after 500", proved || weir.p99() <= apiserver.p99()+500*time.Millisecond
 }
 
-// failures returns an error for each variant that had failed requests.
-func (c *cell) failures() []error {
-	var all []error
-	for way, f := range c.ways {
-		if f.failures() > 0 {
-			all = append(all, fmt.Errorf("%w: lists of %s: %v", errBroken, c.path(way), f.failed))
+// cpuPerList formats the mean and standard error of a component's CPU time per list, net of its use in the
+// idle turn of the same round.
+func (c *listCase) cpuPerList(v variant, of component) string {
+	var n, total, squares float64
+	for round, t := range c.turns[v] {
+		if t.lists > 0 {
+			net := (float64(t.cpu[of]) - c.idleTurns[round].cores(of)*float64(t.elapsed)) / float64(t.lists)
+			n, total, squares = n+1, total+net, squares+net*net
 		}
 	}
-	return all
+	mean := total / max(n, 1)
+	if n < 2 {
+		return millis(time.Duration(mean))
+	}
+	return millis(time.Duration(mean)) + " ± " + millis(time.Duration(math.Sqrt(max(0, squares-n*mean*mean)/(n*(n-1)))))
+}
+
+func (b *testbed) printLists(cases []*listCase) {
+	t := newTable(b.out, "Latency of consistent lists, p50 / p99 in ms",
+		"objects", "lists", "weir", "apiserver", "weir, may be stale", "apiserver, may be stale", "weir's source", "goal", "")
+	for _, c := range cases {
+		goal, met := c.goal()
+		outcome := verdict(met)
+		if c.sequential {
+			goal, outcome = "", ""
+		}
+		s := c.samples
+		t.add(c.title(), len(s[weirConsistent].latency), s[weirConsistent].latency, s[apiserverConsistent].latency,
+			s[weirStale].latency, s[apiserverStale].latency, percentages(s[weirConsistent].sources), goal, outcome)
+	}
+	t = newTable(b.out, "CPU time per list in ms, without the cost of the writes", "objects", "apiserver, through weir", "apiserver, direct",
+		"apiserver, through weir, may be stale", "apiserver, direct, may be stale", "weir", "weir, may be stale", "writes/s")
+	for _, c := range cases {
+		row := []any{c.title()}
+		for v := range variants {
+			row = append(row, c.cpuPerList(v, apiserverCPU))
+		}
+		t.add(append(row, c.cpuPerList(weirConsistent, weirCPU), c.cpuPerList(weirStale, weirCPU), int(c.writeRate))...)
+	}
 }

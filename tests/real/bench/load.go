@@ -1,13 +1,15 @@
-// Generating and measuring list requests.
+// Sending and timing requests, for the loads that `weir bench` cannot generate.
 
 package main
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"math"
-	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -15,166 +17,111 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// answerLimit is the timeout for one list.
-const answerLimit = 30 * time.Second
+// requestTimeout limits a list, or the initial events of a WatchList.
+const requestTimeout = 30 * time.Second
 
-// figures are one variant's results over all its turns.
-type figures struct {
-	mu       sync.Mutex
-	firsts   []time.Duration // to the first byte
-	ends     []time.Duration // to the end of the response
-	bytes    int64           // size of the last response
-	answered map[string]int  // count by response source
-	failed   map[string]int
+type latencies []time.Duration
 
-	turns []turn
+// quantile returns the nearest-rank quantile, or 0 if there are no values.
+func (l latencies) quantile(q float64) time.Duration {
+	if len(l) == 0 {
+		return 0
+	}
+	rank := int(math.Ceil(q*float64(len(l)) - 1e-6))
+	return slices.Sorted(slices.Values(l))[max(rank, 1)-1]
 }
 
-// turn is the CPU time of all parties in one turn, including background work.
-type turn struct {
-	used     spent
-	took     time.Duration
-	requests int
-}
+func (l latencies) p50() time.Duration { return l.quantile(0.5) }
+func (l latencies) p99() time.Duration { return l.quantile(0.99) }
+func (l latencies) String() string     { return millis(l.p50()) + " / " + millis(l.p99()) }
 
-func newFigures() *figures { return &figures{answered: map[string]int{}, failed: map[string]int{}} }
-
-// requests returns the number of successful requests.
-func (f *figures) requests() int { return len(f.ends) }
-
-// list sends one list request. It measures latency from the intended send time, to avoid coordinated
-// omission.
-func (f *figures) list(ctx context.Context, c *client.Client, path string, intended time.Time) {
-	ctx, cancel := context.WithTimeout(ctx, answerLimit)
-	defer cancel()
-	response, err := c.Open(ctx, client.Request{Path: path})
-	if err != nil {
-		f.fail(err.Error())
-		return
-	}
-	defer response.Body.Close()
-	if response.StatusCode != http.StatusOK {
-		f.fail(response.Status)
-		return
-	}
-	one, err := io.ReadFull(response.Body, make([]byte, 1))
-	first := time.Since(intended)
-	if err != nil {
-		f.fail(err.Error())
-		return
-	}
-	rest, err := io.Copy(io.Discard, response.Body)
-	if err != nil {
-		f.fail(err.Error())
-		return
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.firsts, f.ends = append(f.firsts, first), append(f.ends, time.Since(intended))
-	f.bytes = int64(one) + rest
-	f.answered[source(response.Header)]++
-}
-
-func (f *figures) fail(why string) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.failed[why]++
-}
-
-// source returns a short label for the response source: the proof used, or the passthrough reason.
-func source(header http.Header) string {
-	by := header.Get(client.AnsweredBy)
-	if by == "" {
-		return "upstream"
-	}
-	who, how, _ := strings.Cut(by, "; ")
-	switch {
-	case who != "mirror":
-		return by
-	case how == "":
-		return "mirror"
-	default:
-		return how
-	}
-}
-
-// asking configures one turn's requests.
-type asking struct {
-	clients pool
-	path    string
-	rate    int    // mean requests per second
-	seed    uint64 // for the send times; shared by all variants in a round
-}
-
-// pace sends open-loop requests with Poisson arrivals and waits for all responses. A fixed interval would
-// synchronize with upstream's 100 ms timer.
-func (f *figures) pace(ctx context.Context, a asking, length time.Duration) {
-	every := float64(time.Second) / float64(a.rate)
-	random := rand.New(rand.NewPCG(a.seed, 0))
-	var group sync.WaitGroup
-	began := time.Now()
-	due := time.Duration(0)
-	for n := 0; ; n++ {
-		due += time.Duration(random.ExpFloat64() * every)
-		if due >= length || pause(ctx, time.Until(began.Add(due))) != nil {
-			break
-		}
-		intended := began.Add(due)
-		group.Go(func() { f.list(ctx, a.clients.turn(n), a.path, intended) })
-	}
-	group.Wait()
-}
-
-// measured runs do and records its CPU time as one turn.
-func (p *plane) measured(f *figures, do func()) error {
-	before, err := p.spentSoFar()
-	if err != nil {
-		return err
-	}
-	began, answered := time.Now(), f.requests()
-	do()
-	took := time.Since(began)
-	after, err := p.spentSoFar()
-	f.turns = append(f.turns, turn{after.minus(before), took, f.requests() - answered})
+// time runs a request and records its latency.
+func (l *latencies) time(request func() error) error {
+	start := time.Now()
+	err := request()
+	*l = append(*l, time.Since(start))
 	return err
 }
 
-// party selects one participant's CPU time.
-type party func(spent) time.Duration
-
-// cost returns the mean and standard error of a party's CPU time per request, net of its use in the same
-// round's control turn.
-func (f *figures) cost(control *figures, by party) (mean, off time.Duration) {
-	var each []float64
-	for n, t := range f.turns {
-		if t.requests == 0 || n >= len(control.turns) {
-			continue
-		}
-		background := float64(by(control.turns[n].used)) / float64(control.turns[n].took)
-		each = append(each, (float64(by(t.used))-background*float64(t.took))/float64(t.requests))
-	}
-	if len(each) == 0 {
-		return 0, 0
-	}
-	sum, squares := 0.0, 0.0
-	for _, one := range each {
-		sum += one
-	}
-	average := sum / float64(len(each))
-	for _, one := range each {
-		squares += (one - average) * (one - average)
-	}
-	if len(each) > 1 {
-		off = time.Duration(math.Sqrt(squares / float64(len(each)*(len(each)-1))))
-	}
-	return time.Duration(average), off
+// samples are the outcomes of concurrent requests.
+type samples struct {
+	mu       sync.Mutex
+	latency  latencies      // of the successful requests
+	sources  map[string]int // successful requests by proof or passthrough reason
+	failures map[string]int // by error message
 }
 
-// failures returns the number of failed requests.
-func (f *figures) failures() int {
-	sum := 0
-	for _, n := range f.failed {
-		sum += n
+func newSamples() *samples { return &samples{sources: map[string]int{}, failures: map[string]int{}} }
+
+// record adds an outcome. Latency counts from the due time, which avoids coordinated omission.
+func (s *samples) record(due time.Time, header http.Header, err error) {
+	latency := time.Since(due)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err != nil {
+		s.failures[err.Error()]++
+		return
 	}
-	return sum
+	s.latency = append(s.latency, latency)
+	s.sources[cmp.Or(strings.TrimPrefix(header.Get(client.AnsweredBy), "mirror; "), "apiserver")]++
+}
+
+// err returns an error if any request failed.
+func (s *samples) err(title string) error {
+	if len(s.failures) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s: failed requests: %v", title, s.failures)
+}
+
+// sendOpenLoop calls send at each offset from now, whatever became of the earlier calls, and waits for all.
+func sendOpenLoop(ctx context.Context, offsets []time.Duration, send func(n int, due time.Time)) error {
+	var inFlight sync.WaitGroup
+	defer inFlight.Wait()
+	start := time.Now()
+	for n, offset := range offsets {
+		due := start.Add(offset)
+		if err := sleep(ctx, time.Until(due)); err != nil {
+			return err
+		}
+		inFlight.Go(func() { send(n, due) })
+	}
+	return nil
+}
+
+// statusError is a response status other than 200.
+type statusError string
+
+func (e statusError) Error() string { return string(e) }
+
+// open sends a GET request and returns a successful response. The caller closes its body.
+func open(ctx context.Context, c *client.Client, path string, header http.Header) (*http.Response, error) {
+	response, err := c.Open(ctx, client.Request{Path: path, Header: header})
+	if err != nil || response.StatusCode == http.StatusOK {
+		return response, err
+	}
+	defer response.Body.Close()
+	_, _ = io.Copy(io.Discard, response.Body) // closing an unread body would reset the stream
+	return nil, statusError(response.Status)
+}
+
+// get is like open, but discards the body and returns the response's header.
+func get(ctx context.Context, c *client.Client, path string, header http.Header) (http.Header, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	response, err := open(ctx, c, path, header)
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	_, err = io.Copy(io.Discard, response.Body)
+	return response.Header, err
+}
+
+// timeGet records the latency of a GET request.
+func (l *latencies) timeGet(ctx context.Context, c *client.Client, path string) error {
+	return l.time(func() error {
+		_, err := get(ctx, c, path, nil)
+		return err
+	})
 }

@@ -1,12 +1,26 @@
 #!/usr/bin/env bash
-# Builds what is missing and measures answers that have to be fresh, at weir (WEIR_BIN, else target/debug/weir) and at the
-# apiservers; prints Markdown. A bound in counts that is broken is exit code 1, one in time is only said to be missed.
-#   BENCH_SECONDS=8       how long each way of asking is measured in each cell     BENCH_LISTS=40     lists a second, pages a quarter
-#   BENCH_OBJECTS=100000  the large collection     BENCH_WATCHES=10000 BENCH_RATE=1000     WatchLists, and how many a second
-#   BENCH_SERVERS=1       over how many apiservers upstream's own clients are spread; weir's feed reads one
-#   BENCH_NAMES=1000      how many objects of each kind the WatchLists are about; each is an access review every 5 s
-#   BENCH_MOUNTABLE=2000  config maps in the cluster of the WatchLists     BENCH_TOPOLOGY=processes     4 shard nodes and a proxy
-#   BENCH_PARTS='quiet|kubelets'     some of it
+# Builds what is missing, runs a subcommand of the benchmark driver, and prints Markdown.
+#
+# For all subcommands:
+#   WEIR_BIN                   the weir under test; by default the debug build of `make test`
+#   WEIR_BENCH_BIN             the weir that runs `weir bench`; by default WEIR_BIN
+#   BENCH_PARTS='quiet|noise'  selects measurements by title (also VERSUS_ROWS)
+#   BENCH_TOPOLOGY=processes   4 shard nodes and a proxy (also VERSUS_TOPOLOGY); not for overhead or VERSUS_MORE
+#   BENCH_PERCENT=100          scales the durations and counts of cpu and overhead, for a quick trial
+# run.sh cpu: CPU time per response, in weir and in the apiserver
+#   VERSUS_PODS=10000          pods of about 7 KB
+#   VERSUS_MORE=1              further rows, delivery latency, storms and memory instead, with 5,000 nodes
+#   VERSUS_DOCUMENT=FILE       receives the tables of a run that has all rows at their default size
+# run.sh consistency (the default): consistent lists, and kubelets' WatchLists
+#   BENCH_SECONDS=8            measuring time of each list variant
+#   BENCH_LISTS=40             lists per second; a quarter of that for pages
+#   BENCH_OBJECTS=100000       size of the large collection
+#   BENCH_WATCHES=10000        number of WatchLists
+#   BENCH_RATE=1000            WatchLists opened per second
+#   BENCH_NAMES=1000           distinct objects that they watch of each resource; each needs its own access review
+#   BENCH_MOUNTABLE=2000       config maps in their cluster
+#   BENCH_SERVERS=1            apiservers that the direct clients use; weir's feed reads one
+# run.sh overhead: noisy clients, passthrough and reauthorization
 set -euo pipefail
 cd "$(dirname "$0")/.."
-exec go run ./bench
+exec go run ./bench "${1:-consistency}"

@@ -1,70 +1,77 @@
-// Benchmark settings.
+// Settings from the environment. run.sh documents them.
 
 package main
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"regexp"
 	"strconv"
 	"time"
+
+	"weir.dev/tests/real/cluster"
 )
 
-// settings are read from the environment.
 type settings struct {
-	cell      time.Duration  // BENCH_SECONDS: measurement time per variant and cell
-	objects   int            // BENCH_OBJECTS: the size of the large collection
-	lists     int            // BENCH_LISTS: lists per second; a quarter of that for pages
-	watches   int            // BENCH_WATCHES: WatchLists in the kubelet scenario
-	rate      int            // BENCH_RATE: WatchLists opened per second
-	names     int            // BENCH_NAMES: distinct objects watched per kind; each costs an access review every 5 s
-	servers   int            // BENCH_SERVERS: apiservers for the direct clients; weir's feed reads one
-	mountable int            // BENCH_MOUNTABLE: config maps in the cluster of the kubelet scenario
-	topology  string         // BENCH_TOPOLOGY: "processes" for 4 shards and a proxy
-	parts     *regexp.Regexp // BENCH_PARTS: selects "kubelets" or list cells, such as "1,000, quiet"
-}
+	generator string // path of the weir binary that generates load
+	topology  string
+	parts     *regexp.Regexp
+	percent   int
 
-// slowShare divides the rate for the second run of the kubelet scenario. A bound that holds only then was
-// missed for lack of CPU.
-const slowShare = 5
+	pods     int
+	more     bool
+	document string
+
+	listDuration time.Duration
+	listRate     int
+	objects      int
+	watchLists   int
+	watchRate    int
+	names        int
+	mountable    int
+	apiservers   int
+}
 
 func readSettings() (settings, error) {
-	numbers := map[string]int{
-		"BENCH_SECONDS": 8, "BENCH_OBJECTS": 100_000, "BENCH_LISTS": 40, "BENCH_WATCHES": 10_000, "BENCH_RATE": 1_000,
-		"BENCH_SERVERS": 1, "BENCH_MOUNTABLE": 2_000, "BENCH_NAMES": 1_000,
-	}
-	for name := range numbers {
-		text := os.Getenv(name)
-		if text == "" {
-			continue
+	var errs []error
+	number := func(name string, fallback int) int {
+		text := cmp.Or(os.Getenv(name), strconv.Itoa(fallback))
+		value, err := strconv.Atoi(text)
+		if err != nil || value < 1 {
+			errs = append(errs, fmt.Errorf("%s=%q is not a positive integer", name, text))
 		}
-		number, err := strconv.Atoi(text)
-		if err != nil || number < 1 {
-			return settings{}, fmt.Errorf("%s=%q is no positive number", name, text)
-		}
-		numbers[name] = number
+		return value
 	}
-	parts, err := regexp.Compile(os.Getenv("BENCH_PARTS"))
-	if err != nil {
-		return settings{}, fmt.Errorf("BENCH_PARTS: %w", err)
+	s := settings{
+		generator:    cmp.Or(os.Getenv("WEIR_BENCH_BIN"), cluster.WeirBinary()),
+		topology:     cmp.Or(os.Getenv("BENCH_TOPOLOGY"), os.Getenv("VERSUS_TOPOLOGY")),
+		percent:      number("BENCH_PERCENT", 100),
+		pods:         number("VERSUS_PODS", 10_000),
+		more:         os.Getenv("VERSUS_MORE") != "",
+		listDuration: time.Duration(number("BENCH_SECONDS", 8)) * time.Second,
+		listRate:     number("BENCH_LISTS", 40),
+		objects:      number("BENCH_OBJECTS", 100_000),
+		watchLists:   number("BENCH_WATCHES", 10_000),
+		watchRate:    number("BENCH_RATE", 1_000),
+		names:        number("BENCH_NAMES", 1_000),
+		mountable:    number("BENCH_MOUNTABLE", 2_000),
+		apiservers:   number("BENCH_SERVERS", 1),
 	}
-	return settings{
-		parts:     parts,
-		mountable: numbers["BENCH_MOUNTABLE"],
-		topology:  os.Getenv("BENCH_TOPOLOGY"),
-		cell:      time.Duration(numbers["BENCH_SECONDS"]) * time.Second,
-		objects:   numbers["BENCH_OBJECTS"],
-		lists:     numbers["BENCH_LISTS"],
-		watches:   numbers["BENCH_WATCHES"],
-		rate:      numbers["BENCH_RATE"],
-		names:     numbers["BENCH_NAMES"],
-		servers:   numbers["BENCH_SERVERS"],
-	}, nil
+	if s.topology != "" && s.topology != "processes" {
+		errs = append(errs, fmt.Errorf(`the topology is %q, want "" or "processes"`, s.topology))
+	}
+	parts := cmp.Or(os.Getenv("BENCH_PARTS"), os.Getenv("VERSUS_ROWS"))
+	if parts == "" && os.Getenv("VERSUS_PODS") == "" && s.percent == 100 {
+		s.document = os.Getenv("VERSUS_DOCUMENT")
+	}
+	var err error
+	if s.parts, err = regexp.Compile(parts); err != nil {
+		errs = append(errs, fmt.Errorf("BENCH_PARTS or VERSUS_ROWS: %w", err))
+	}
+	return s, errors.Join(errs...)
 }
 
-// slow returns the settings for the kubelet scenario at the reduced rate and the same duration.
-func (s settings) slow() settings {
-	s.rate = max(1, s.rate/slowShare)
-	s.watches = max(1, s.watches/slowShare)
-	return s
-}
+// scale applies BENCH_PERCENT to a count or a duration.
+func scale[T int | time.Duration](s settings, full T) T { return max(1, full*T(s.percent)/100) }

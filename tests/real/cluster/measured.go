@@ -52,11 +52,10 @@ func (w *Weir) PIDs() []int {
 	return all
 }
 
-var reviewSeries = regexp.MustCompile(`(?m)^apiserver_request_total\{.*resource="\w*subject\w*reviews".*\} (\S+)$`)
-
-// Reviews returns the number of access reviews the instance has served. It reads the metrics, because audit
-// logging would make each review more expensive.
-func (i *Instance) Reviews(ctx context.Context) (int, error) {
+// RequestCount returns the number of requests that the instance has served, summed over the series of
+// apiserver_request_total whose labels match a regular expression. Unlike the audit log, the metric does not
+// make requests more expensive.
+func (i *Instance) RequestCount(ctx context.Context, labels string) (int, error) {
 	admin := client.New(i.Direct(), AdminToken, "weir-suite/metrics")
 	defer admin.Close()
 	answer, err := admin.Write(ctx, http.MethodGet, "/metrics", nil)
@@ -64,12 +63,25 @@ func (i *Instance) Reviews(ctx context.Context) (int, error) {
 		return 0, err
 	}
 	sum := 0
-	for _, series := range reviewSeries.FindAllSubmatch(answer.Body, -1) {
+	for _, series := range regexp.MustCompile(`(?m)^apiserver_request_total\{.*`+labels+`.*\} (\S+)$`).FindAllSubmatch(answer.Body, -1) {
 		count, err := strconv.ParseFloat(string(series[1]), 64)
 		if err != nil {
 			return 0, err
 		}
 		sum += int(count)
+	}
+	return sum, nil
+}
+
+// Reviews returns the number of access reviews that the instances have served.
+func Reviews(ctx context.Context, instances ...*Instance) (int, error) {
+	sum := 0
+	for _, instance := range instances {
+		count, err := instance.RequestCount(ctx, `resource="\w*subject\w*reviews"`)
+		if err != nil {
+			return 0, err
+		}
+		sum += count
 	}
 	return sum, nil
 }

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestPublishReplacesItsOwnTablesAndNothingElse(t *testing.T) {
+func TestPublishReplacesOnlyItsOwnSection(t *testing.T) {
 	const other = "text\n<!-- a b -->\nother\n<!-- end -->\n"
 	for before, after := range map[string]string{
 		other + "<!-- a -->\nold\n<!-- end -->\n" + other: other + "<!-- a -->\nnew\n<!-- end -->\n" + other,

@@ -1,0 +1,133 @@
+// Running `weir bench`.
+
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/cluster"
+)
+
+// server is a target of `weir bench`.
+type server struct {
+	name     string
+	endpoint client.Endpoint
+	pids     []int
+}
+
+// report is the part of the output of `weir bench --json` that the driver reads.
+type report struct {
+	Rows []struct {
+		Count, Bytes float64
+		Void         bool
+		Endpoint     string
+		Figures      []struct {
+			Name  string `json:"what"`
+			Value float64
+		}
+		Servers []struct {
+			CPU float64 `json:"cpu_seconds"`
+		}
+	}
+	Comparisons []struct {
+		Void   bool
+		Ratios []struct {
+			Figure                        string
+			A, B, Median, Lowest, Highest float64
+		}
+	}
+}
+
+// generate runs `weir bench` with a space-separated scenario and further arguments. A server among the
+// arguments stands for its kubeconfig.
+func (b *testbed) generate(ctx context.Context, scenario string, arguments ...any) error {
+	args := strings.Fields(scenario)
+	for _, argument := range arguments {
+		if s, ok := argument.(server); ok {
+			var err error
+			if argument, err = b.WriteKubeconfig("bench-"+s.name, s.endpoint, cluster.AdminToken); err != nil {
+				return err
+			}
+		}
+		args = append(args, fmt.Sprint(argument))
+	}
+	command := exec.CommandContext(ctx, b.generator, append([]string{"bench"}, args...)...)
+	if output, err := command.CombinedOutput(); err != nil {
+		return fmt.Errorf("weir bench %s: %w\n%s", strings.Join(args, " "), err, bytes.TrimSpace(output))
+	}
+	return nil
+}
+
+// report is like generate, and returns the report, which has at least one row.
+func (b *testbed) report(ctx context.Context, scenario string, arguments ...any) (r report, err error) {
+	file := filepath.Join(b.Dir, "report.json")
+	if err := b.generate(ctx, scenario, slices.Concat(arguments, []any{"--json", file})...); err != nil {
+		return r, err
+	}
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return r, err
+	}
+	if err = json.Unmarshal(text, &r); err == nil && len(r.Rows) == 0 {
+		err = errors.New("the report has no rows")
+	}
+	return r, err
+}
+
+// fill creates objects at the apiserver.
+func (b *testbed) fill(ctx context.Context, resource string, count int, arguments ...any) error {
+	return b.generate(ctx, fmt.Sprintf("fill --kind %s --count %d", resource, count), append(arguments, "--kubeconfig", b.upstream)...)
+}
+
+// writePods updates pods at the apiserver. void is set if the rate was not sustained.
+func (b *testbed) writePods(ctx context.Context, rate, count int) (void bool, err error) {
+	r, err := b.report(ctx, "watches --watchers 1 --duration 1h", "--rate", rate, "--count", count, "--kubeconfig", b.upstream)
+	return err == nil && r.Rows[0].Void, err
+}
+
+// withWrites runs load while a resource is patched 100 times a second, and returns the achieved rate.
+func (b *testbed) withWrites(ctx context.Context, resource string, load func() error) (float64, error) {
+	var errs []error
+	patches := func(code string) int {
+		count, err := b.A.RequestCount(ctx, fmt.Sprintf(`code="%s".*resource="%s".*verb="PATCH"`, code, resource))
+		errs = append(errs, err)
+		return count
+	}
+	initial := patches("200")
+	writing, stop := context.WithCancelCause(ctx)
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	defer stop(nil)
+	writer.Go(func() {
+		// The scenario needs a watcher. One that selects a single object costs next to nothing.
+		stop(b.generate(writing, "watches --watchers 1 --of name --rate 100 --duration 24h", "--kind", resource, "--kubeconfig", b.upstream))
+	})
+	// The generator lists its objects before it writes.
+	before := initial
+	for before == initial {
+		if sleep(writing, 500*time.Millisecond) != nil {
+			return 0, context.Cause(writing)
+		}
+		before = patches("200")
+	}
+	start := time.Now()
+	failedBefore := patches(`[45]..`)
+	err := load()
+	rate := float64(patches("200")-before) / time.Since(start).Seconds()
+	if failed := patches(`[45]..`) - failedBefore; failed > 0 {
+		errs = append(errs, fmt.Errorf("%d writes failed", failed))
+	}
+	return rate, errors.Join(append(errs, err, context.Cause(writing))...)
+}

@@ -1,0 +1,122 @@
+// The cluster that a benchmark runs in, and its CPU meter.
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"runtime"
+	"time"
+
+	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/cluster"
+)
+
+// testbed is a control plane without weir. Benchmarks create their objects before they start weir, so that
+// it begins with a list and an empty window.
+type testbed struct {
+	*cluster.Cluster
+	settings
+	out      io.Writer
+	upstream server // apiserver A
+}
+
+// withTestbed runs a benchmark on a new control plane.
+func withTestbed(ctx context.Context, s settings, options cluster.Options, benchmark func(*testbed, context.Context) error) error {
+	options.Bare, options.DefaultHistory = true, true
+	c, err := cluster.Start(ctx, options)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	upstream := server{"upstream", c.A.Direct(), []int{c.A.Process().PID()}}
+	return benchmark(&testbed{Cluster: c, settings: s, out: os.Stdout, upstream: upstream}, ctx)
+}
+
+// part is a measurement that BENCH_PARTS can select.
+type part struct {
+	title   string
+	measure func(context.Context, table) error
+}
+
+// runParts runs the selected parts, which add their results to one table. A failed part does not stop the rest.
+func (b *testbed) runParts(ctx context.Context, parts ...part) error {
+	results := newTable(b.out, "", "what", "measured", "goal", "")
+	var errs []error
+	for _, p := range parts {
+		if !b.parts.MatchString(p.title) || ctx.Err() != nil {
+			continue
+		}
+		if err := p.measure(ctx, results); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", p.title, err))
+		}
+	}
+	return errors.Join(append(errs, ctx.Err())...)
+}
+
+// newClient returns a client with its own connections.
+func newClient(endpoint client.Endpoint, token string) *client.Client {
+	return client.New(endpoint, token, "weir-bench/driver")
+}
+
+// machine describes the time, the hardware and the load average.
+func machine() string {
+	find := func(file, pattern string) string {
+		text, _ := os.ReadFile(file)
+		if match := regexp.MustCompile(pattern).FindSubmatch(text); match != nil {
+			return string(match[1])
+		}
+		return "(unknown)"
+	}
+	return fmt.Sprintf("%s; %d cores of %s, Linux %s, load %s", time.Now().UTC().Format("2006-01-02 15:04 UTC"), runtime.NumCPU(),
+		find("/proc/cpuinfo", `model name\s*: (.+)`), find("/proc/sys/kernel/osrelease", `^(\d+\.\d+)`), find("/proc/loadavg", `^(\S+)`))
+}
+
+// component is a group of processes whose CPU time is added up.
+type component int
+
+const (
+	driverCPU component = iota
+	weirCPU
+	apiserverCPU
+	etcdCPU
+	components
+)
+
+// usage is the CPU time of each component over an interval.
+type usage struct {
+	cpu     [components]time.Duration
+	elapsed time.Duration
+}
+
+// cores returns the mean number of cores that a component used.
+func (u usage) cores(c component) float64 { return u.cpu[c].Seconds() / u.elapsed.Seconds() }
+
+// meter runs load and returns the CPU time that was used meanwhile.
+func (b *testbed) meter(weir *cluster.Weir, load func() error) (usage, error) {
+	pids := [components][]int{driverCPU: {os.Getpid()}, weirCPU: weir.PIDs(), etcdCPU: {b.Etcd().PID()}}
+	for _, instance := range b.Instances {
+		pids[apiserverCPU] = append(pids[apiserverCPU], instance.Process().PID())
+	}
+	var used usage
+	var errs []error
+	add := func(sign time.Duration) {
+		for c, group := range pids {
+			for _, pid := range group {
+				cpu, err := cluster.ProcessorTime(pid)
+				used.cpu[c] += sign * cpu
+				errs = append(errs, err)
+			}
+		}
+	}
+	add(-1)
+	start := time.Now()
+	errs = append(errs, load())
+	used.elapsed = time.Since(start)
+	add(+1)
+	return used, errors.Join(errs...)
+}
