@@ -34,9 +34,9 @@ impl Memory {
     pub fn now() -> Result<Self> {
         let rollup =
             std::fs::read_to_string("/proc/self/smaps_rollup").context("read /proc/self/smaps_rollup")?;
-        epoch::advance().context("ask the allocator for new figures")?;
-        let heap = stats::allocated::read().context("read the allocator's figures")?;
-        Ok(Self { rss: rss_of(&rollup).context("Rss in /proc/self/smaps_rollup")?, heap })
+        epoch::advance().context("refresh the allocator's statistics")?;
+        let heap = stats::allocated::read().context("read the allocator's statistics")?;
+        Ok(Self { rss: rss_of(&rollup).context("no Rss in /proc/self/smaps_rollup")?, heap })
     }
 
     /// Reads the usage after the allocator has released unused pages.

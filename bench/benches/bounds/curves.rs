@@ -21,7 +21,7 @@ struct Curve {
 
 const CURVES: [Curve; 6] = [
     Curve {
-        what: "watchers of everything",
+        what: "unfiltered watchers",
         sizes: &[1, 10, 100, 1_000, 10_000],
         bound: 1.0,
         // A rate that two cores sustain at the largest size. Lagging watchers would get cheaper, batched
@@ -49,7 +49,7 @@ const CURVES: [Curve; 6] = [
         vary: |load, bytes| (load.shape.objects, load.shape.bytes) = (1_000, bytes as usize),
     },
     Curve {
-        what: "updates a second",
+        what: "updates per second",
         sizes: &[100, 1_000, 10_000, 50_000],
         bound: 0.0,
         vary: |load, rate| load.rate = rate,
@@ -58,8 +58,7 @@ const CURVES: [Curve; 6] = [
 
 /// Runs the measurement.
 pub(crate) async fn measure(scale: Scale) -> Result<bool> {
-    let title =
-        "CPU for an update, socket to socket; unless varied: 10,000 pods of 1 KB, 4 shards, 1 watcher";
+    let title = "CPU per update, socket to socket; unless varied: 10,000 pods of 1 KB, 4 shards, 1 watcher";
     let mut table = Table::new(&scale.title(title))?;
     for curve in &CURVES {
         curve.measure(&mut table, scale).await?;
@@ -76,7 +75,7 @@ impl Curve {
             let (mut load, what) = (Load::USUAL, format!("{}: {size}", self.what));
             (self.vary)(&mut load, size);
             let measured = load.measure(scale).await.with_context(|| what.clone())?;
-            let void = if measured.is_held() { "" } else { "; VOID, the rate was not held" };
+            let void = if measured.is_held() { "" } else { "; VOID, the rate was not achieved" };
             table.figure(&what, &format!("{measured}{void}"))?;
             are_held &= measured.is_held();
             points.push((size as f64, measured.micros_per_update()));

@@ -11,7 +11,7 @@ const BOUND: usize = 40_000_000;
 
 /// Runs the measurement.
 pub(crate) async fn measure() -> Result<bool> {
-    let mut table = Table::new("100,000 decisions about callers, each of another question")?;
+    let mut table = Table::new("100,000 cached authorization decisions, each for a different access review")?;
     // The cache does its maintenance on this thread, so it needs no separate measurement.
     let before = Memory::now()?;
     let decisions = Decisions::new(DecisionLimits::default(), DecisionMetrics::default());
@@ -28,6 +28,6 @@ pub(crate) async fn measure() -> Result<bool> {
     let bytes = held / usize::try_from(DECISIONS)?;
     table.figure("bytes each", &bytes.to_string())?;
     let verdict = Verdict::of(held <= BOUND);
-    table.bound("together", (&Mega(held).to_string(), &Mega(BOUND).to_string()), verdict)?;
+    table.bound("total", (&Mega(held).to_string(), &Mega(BOUND).to_string()), verdict)?;
     Ok(table.holds())
 }

@@ -48,7 +48,7 @@ pub(crate) async fn measure(protocol: Protocol) -> Result<bool> {
     watchers.said("open").await?;
     table.figure("all open after", &format!("{} ms", begun.elapsed().as_millis()))?;
     let seen = upstream_watches(&served) + seen_before;
-    table.bound("watches at upstream", (&seen.to_string(), "1"), Verdict::of(seen == 1))?;
+    table.bound("upstream watches", (&seen.to_string(), "1"), Verdict::of(seen == 1))?;
     let interests = served.mirror.fanout().interests();
     table.bound("interests", (&interests.to_string(), "1"), Verdict::of(interests == 1))?;
     let begun = Instant::now();
@@ -58,7 +58,7 @@ pub(crate) async fn measure(protocol: Protocol) -> Result<bool> {
     table.bound("watches that got one event", (&got.to_string(), "all"), Verdict::of(got == watches))?;
     let each = took.as_micros() as usize / watches;
     table.figure(
-        "from the write to the last of them",
+        "from the write to the last delivery",
         &format!("{} ms ({each} µs each, client included)", took.as_millis()),
     )?;
     let idle = Memory::settled().await?.since(before);
@@ -70,12 +70,12 @@ pub(crate) async fn measure(protocol: Protocol) -> Result<bool> {
 /// Reports the memory of an idle watch. Heap is a hard bound; RSS also depends on the system, so it is a soft
 /// one.
 fn idle_watch(table: &mut Table, protocol: Protocol, (heap, rss): (usize, usize)) -> Result<()> {
-    let what = "an idle watch after that, its share of the connection included";
+    let what = "an idle watch, including its share of the connection";
     if protocol == Protocol::Http1 {
         return table.figure(what, &format!("heap {heap} B, RSS {rss} B"));
     }
     table.bound(what, (&format!("heap {heap} B"), "3 KB"), Verdict::of(heap <= IDLE_BYTES))?;
-    table.bound("the same, resident", (&format!("{rss} B"), "3 KB"), Verdict::of_timing(rss <= IDLE_BYTES))
+    table.bound("an idle watch, RSS", (&format!("{rss} B"), "3 KB"), Verdict::of_timing(rss <= IDLE_BYTES))
 }
 
 /// Number of upstream watches of the collection since the last call. Excludes the feed's one watch of a
@@ -109,7 +109,7 @@ pub(crate) async fn watchers(arguments: &[String]) -> Result<bool> {
     events.wait_for(|events| *events == count * streams).await?;
     say(&format!("got {}", served.load(Ordering::Relaxed)))?;
     told_to_end().await?;
-    ensure!(clients.len() == count, "the connections were open to the end");
+    ensure!(clients.len() == count, "a connection is missing");
     Ok(true)
 }
 

@@ -53,8 +53,7 @@ struct Used {
 
 /// Runs the measurement.
 pub(crate) async fn measure() -> Result<bool> {
-    let mut table =
-        Table::new("1,500 revisions/s of which nobody wants but one object's, 16 shards, 10 proxies")?;
+    let mut table = Table::new("1,500 revisions/s with one watched object, 16 shards, 10 proxies")?;
     let upstream = Simulated::start(COLLECTION).await?;
     let common = Common::new(upstream.origin.clone(), &upstream.files, &[1, SHARDS])?;
     let mut writer = Writer { upstream, written: 0, followed: Vec::new() };
@@ -77,17 +76,17 @@ async fn of_node(table: &mut Table, common: &Common, writer: &mut Writer) -> Res
     table.figure("node without proxies: subscription, store, log", &alone.share.to_string())?;
     let mut proxies = started(common, (PROXIES, 1), &[address]).await?;
     let quiet = writer.look(&mut node, Load::Quiet).await?;
-    table.figure("node with 10 proxies, nothing written", &quiet.share.to_string())?;
+    table.figure("node with 10 proxies, no writes", &quiet.share.to_string())?;
     let (begun, before) = (Instant::now(), heard(&mut proxies).await?);
     let loaded = writer.look(&mut node, Load::Writes).await?;
     let (took, after) = (begun.elapsed(), heard(&mut proxies).await?);
     let flushes = (after - before) as f64 / took.as_secs_f64() / PROXIES as f64;
     let more = loaded.share.beyond(alone.share);
-    table.figure("revisions a second that were written", &format!("{:.0}", loaded.revisions))?;
-    table.figure("node with 10 proxies, in all", &loaded.share.to_string())?;
-    table.figure("messages a second on each of its sessions", &format!("{flushes:.0}"))?;
+    table.figure("revisions written per second", &format!("{:.0}", loaded.revisions))?;
+    table.figure("node with 10 proxies, total", &loaded.share.to_string())?;
+    table.figure("messages per second and session", &format!("{flushes:.0}"))?;
     let verdict = Verdict::of_timing(more.is_below(MOST_PERCENT));
-    table.bound("node: what 10 proxies add", (&more.to_string(), "5 % of a core"), verdict)?;
+    table.bound("node: added cost of 10 proxies", (&more.to_string(), "5 % of a core"), verdict)?;
     proxies.end().await?;
     node.end().await
 }
@@ -101,29 +100,34 @@ async fn of_proxy(table: &mut Table, common: &Common, writer: &mut Writer) -> Re
     ensure!(addresses.len() == SHARDS, "{} nodes", addresses.len());
     let mut proxy = started(common, (1, SHARDS), &addresses).await?;
     let quiet = writer.look(&mut proxy, Load::Quiet).await?;
-    table.figure("proxy with 16 nodes, nothing written", &quiet.share.to_string())?;
+    table.figure("proxy with 16 nodes, no writes", &quiet.share.to_string())?;
     writer.followed.clear();
     let came_before = proxy.ask("events").await?.len();
     let loaded = writer.look(&mut proxy, Load::Writes).await?;
-    table.figure("revisions a second that were written", &format!("{:.0}", loaded.revisions))?;
-    table.figure("messages a second from all nodes", &format!("{:.0}", loaded.messages))?;
+    table.figure("revisions written per second", &format!("{:.0}", loaded.revisions))?;
+    table.figure("messages per second from all nodes", &format!("{:.0}", loaded.messages))?;
     let verdict = Verdict::of_timing(loaded.share.is_below(MOST_PERCENT));
     table.bound("proxy with 16 nodes", (&loaded.share.to_string(), "5 % of a core"), verdict)?;
     sleep(SETTLE).await;
     let came = proxy.ask("events").await?.split_off(came_before);
-    ensure!(came.len() == writer.followed.len(), "{} of {} came", came.len(), writer.followed.len());
+    ensure!(
+        came.len() == writer.followed.len(),
+        "{} of {} events arrived",
+        came.len(),
+        writer.followed.len()
+    );
     let took = came.iter().zip(&writer.followed).map(|(came, written)| came.saturating_sub(*written));
     let ranks = Ranks::new(took.collect());
     let [middle, high] = [50, 99].map(|percent| ranks.percentile(percent) as f64 / 1e3);
     table
-        .figure("the followed object, write to release: p50 / p99", &format!("{middle:.1} / {high:.1} ms"))?;
+        .figure("the watched object, write to release: p50 / p99", &format!("{middle:.1} / {high:.1} ms"))?;
     proxy.end().await?;
     nodes.end().await
 }
 
 /// Number of messages that the proxies have received.
 async fn heard(proxies: &mut Worker) -> Result<u64> {
-    proxies.ask("cpu").await?.get(1).copied().context("two numbers")
+    proxies.ask("cpu").await?.get(1).copied().context("expected two numbers")
 }
 
 async fn started(common: &Common, (proxies, shards): (usize, usize), nodes: &[SocketAddr]) -> Result<Worker> {
@@ -145,7 +149,7 @@ impl Writer {
         self.load(load, LOOK).await?;
         let (after, took) = (worker.ask("cpu").await?, begun.elapsed());
         let used = |index: usize| Some(after.get(index)?.saturating_sub(*before.get(index)?));
-        let (used, messages) = used(0).zip(used(1)).context("two numbers")?;
+        let (used, messages) = used(0).zip(used(1)).context("expected two numbers")?;
         let a_second = |count: u64| count as f64 / took.as_secs_f64();
         let (messages, revisions) = (a_second(messages), a_second(self.written - written));
         Ok(Used { share: Share::of(Duration::from_micros(used), took), messages, revisions })

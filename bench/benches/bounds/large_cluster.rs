@@ -31,8 +31,8 @@ const NODE_PODS: Load = Load {
 
 /// Cursors run last, because they stay in this process until it exits.
 const ROWS: [(&str, u64, Way); 3] = [
-    ("500 nodes, a connection each", 500, Way::Sockets { sharing: 1 }),
-    ("15,000 nodes, 50 on a connection", 15_000, Way::Sockets { sharing: 50 }),
+    ("500 nodes, one connection each", 500, Way::Sockets { sharing: 1 }),
+    ("15,000 nodes, 50 per connection", 15_000, Way::Sockets { sharing: 50 }),
     ("15,000 nodes as cursors, without sockets", 15_000, Way::Cursors),
 ];
 
@@ -41,12 +41,11 @@ pub(crate) async fn measure(scale: Scale) -> Result<bool> {
     let mut table = Table::new(&scale.title("5,000 nodes watch their own pods of 7 KB"))?;
     let measured = NODE_PODS.measure(scale).await?;
     table.bound(
-        "100 on a connection",
+        "100 per connection",
         (&measured.to_string(), "95 % of 1,000 updates/s"),
         Verdict::of_timing(measured.is_held()),
     )?;
-    let title =
-        "every node watches 10,000 services and 10,000 endpoint slices of 1 KB, one hub for each kind";
+    let title = "every node watches 10,000 services and 10,000 endpoint slices of 1 KB, one hub per resource";
     let mut table = Table::new(&scale.title(title))?;
     for (what, watchers, way) in ROWS {
         let measured = Load { watchers, way, ..LOAD }.measure(scale).await.context(what)?;

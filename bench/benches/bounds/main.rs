@@ -117,7 +117,7 @@ fn one(name: &str, rest: &[String]) -> Result<bool> {
             "nodes" => roles::nodes(rest).await,
             "proxies" => roles::proxies(rest).await,
             "replayer" => replay::replayer(rest).await,
-            other => bail!("there is no measurement {other:?}; there are {}", ALL.join(", ")),
+            other => bail!("unknown measurement {other:?}; expected one of {}", ALL.join(", ")),
         }
     })
 }
@@ -127,7 +127,7 @@ fn this_program() -> Result<OsString> {
     Ok(std::env::current_exe().context("find this program")?.into_os_string())
 }
 
-#[expect(clippy::print_stderr, reason = "the error of the program, for its caller")]
+#[expect(clippy::print_stderr, reason = "the program reports its error on stderr")]
 fn say(error: &anyhow::Error) {
     eprintln!("{error:#}");
 }

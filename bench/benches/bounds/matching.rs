@@ -62,7 +62,7 @@ pub(crate) async fn measure() -> Result<bool> {
             with_one = if interests == 1 { matched } else { with_one };
             table.figure(&what, &measured)?;
         } else {
-            let bound = format!("{MOST_TIMES} × that with 1");
+            let bound = format!("{MOST_TIMES} × the cost with 1");
             table.bound(&what, (&measured, &bound), Verdict::of_timing(matched <= MOST_TIMES * with_one))?;
         }
     }
@@ -139,7 +139,7 @@ fn registered(table: &mut Table, pods: &PodMirror) -> Result<()> {
     (0..INTERESTS).for_each(|number| open(&mut node, pods, number));
     let added = Memory::now()?.since(before);
     table.figure(
-        "a registration at a node, its interest included",
+        "a registration on a shard, including its interest",
         &format!("{} B of heap", added.heap / INTERESTS),
     )
 }
@@ -164,9 +164,9 @@ async fn followed(table: &mut Table, pods: &PodMirror) -> Result<()> {
     )));
     mirror.reached(behind).await;
     let added = Memory::now()?.since(before);
-    ensure!(mirror.fanout.interests() == leases.len(), "every interest is open");
+    ensure!(mirror.fanout.interests() == leases.len(), "not every interest is open");
     table.figure(
-        "an interest in all: hub, merge, 4 registrations",
+        "an interest in total: hub, merge, 4 registrations",
         &format!("{} B of heap", added.heap / INTERESTS),
     )
 }

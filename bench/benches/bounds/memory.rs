@@ -47,11 +47,11 @@ pub(crate) async fn measure() -> Result<bool> {
     content(&mut table, raw, (held, full.since(start), full))?;
     replace(&pods, &mirror)?;
     let (window, in_window) = (Memory::now()?, holdings(&mirror));
-    table.figure("replaced, window still holds the old: RSS", &Mega(window.rss).to_string())?;
-    table.figure("of which the log keeps, accounted", &Mega(in_window.log_bytes).to_string())?;
+    table.figure("replaced, old versions still in the window: RSS", &Mega(window.rss).to_string())?;
+    table.figure("accounted bytes in the log", &Mega(in_window.log_bytes).to_string())?;
     mirror.nodes.iter().for_each(|node| node.trim(LATER));
     let (after, left) = (Memory::settled().await?, holdings(&mirror));
-    ensure!(left.live_objects == OBJECTS && left.log_events == 0, "the window has passed: {left:?}");
+    ensure!(left.live_objects == OBJECTS && left.log_events == 0, "the window has not expired: {left:?}");
     given_back(&mut table, (full, held), (after, left))?;
     Ok(table.holds())
 }
@@ -62,7 +62,7 @@ pub(crate) async fn fresh() -> Result<bool> {
     let objects = (0..OBJECTS).map(|number| pods.object(PodNumber(number), LISTED_AT, size_after(number)));
     mirror.fill(LISTED_AT, objects);
     let memory = Memory::settled().await?;
-    ensure!(holdings(&mirror).live_objects == OBJECTS, "all objects are mirrored");
+    ensure!(holdings(&mirror).live_objects == OBJECTS, "not all objects are mirrored");
     crate::workers::say(&format!("{} {}", memory.rss, memory.heap))?;
     Ok(true)
 }
@@ -70,7 +70,7 @@ pub(crate) async fn fresh() -> Result<bool> {
 fn content(table: &mut Table, raw: usize, (held, added, full): (Holdings, Memory, Memory)) -> Result<()> {
     let target = raw + raw / 10 + 200 * OBJECTS;
     table.figure("raw bytes of the objects", &Mega(raw).to_string())?;
-    let bound = format!("raw + 10 % + 200 B an object = {}", Mega(target));
+    let bound = format!("raw + 10 % + 200 B per object = {}", Mega(target));
     let measured = per_object(held.live_bytes, raw);
     table.bound("accounted bytes", (&measured, &bound), Verdict::of(held.live_bytes <= target))?;
     table.figure("heap: with maps and the allocator's rounding", &per_object(added.heap, raw))?;
@@ -89,15 +89,15 @@ fn given_back(
     table.figure("99 % replaced, window passed: accounted bytes", &Mega(left.live_bytes).to_string())?;
     table.figure("heap; RSS", &format!("{}; {}", Mega(after.heap), Mega(after.rss)))?;
     let (fall, accounted) = (full.rss.saturating_sub(after.rss), held.live_bytes - left.live_bytes);
-    let bound = format!("{LEAST_BACK} % of what accounted bytes fell by, {}", Mega(accounted));
+    let bound = format!("{LEAST_BACK} % of the drop in accounted bytes, {}", Mega(accounted));
     let measured = format!("{} ({} %)", Mega(fall), fall * 100 / accounted);
     table.bound("RSS fell by", (&measured, &bound), Verdict::of(fall * 100 >= accounted * LEAST_BACK))?;
     let fresh =
-        Command::new(crate::this_program()?).arg("memory-fresh").output().context("run the fresh one")?;
+        Command::new(crate::this_program()?).arg("memory-fresh").output().context("run memory-fresh")?;
     let said = String::from_utf8(fresh.stdout)?;
     let numbers: Vec<usize> = said.split_whitespace().map(str::parse).collect::<Result<_, _>>()?;
-    let [rss, heap] = numbers[..] else { anyhow::bail!("the fresh one said {said:?}") };
-    table.figure("a fresh mirror of the same: heap; RSS", &format!("{}; {}", Mega(heap), Mega(rss)))
+    let [rss, heap] = numbers[..] else { anyhow::bail!("unexpected output of memory-fresh: {said:?}") };
+    table.figure("a fresh mirror of the final state: heap; RSS", &format!("{}; {}", Mega(heap), Mega(rss)))
 }
 
 /// Replaces all but one in [`KEPT`] by small ones.
@@ -134,7 +134,7 @@ fn holdings(mirror: &Mirrored) -> Holdings {
 }
 
 fn per_object(bytes: usize, raw: usize) -> String {
-    format!("{} ({} B an object over raw)", Mega(bytes), bytes.saturating_sub(raw) / OBJECTS)
+    format!("{} ({} B per object over raw)", Mega(bytes), bytes.saturating_sub(raw) / OBJECTS)
 }
 
 fn percent_above(value: usize, of: usize) -> usize {

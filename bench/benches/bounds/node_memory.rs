@@ -33,7 +33,8 @@ struct Held {
 
 /// Runs the measurement.
 pub(crate) async fn measure() -> Result<bool> {
-    let mut table = Table::new("a node with 1 of 4 shards of 20,000 objects of 4 KB, against one with all")?;
+    let mut table =
+        Table::new("a node with 1 of 4 shards of 20,000 objects of 4 KB, compared with an unsharded node")?;
     let (lifecycle, upstream) = (Lifecycle::new(), Simulated::start(COLLECTION).await?);
     let common = Common::new(upstream.origin.clone(), &upstream.files, &[1, SHARDS])?;
     let whole = Place { index: 0, count: 1 };
@@ -66,23 +67,23 @@ async fn started(common: &Common, place: Place, feed: SocketAddr) -> Result<Work
 
 async fn held(worker: &mut Worker) -> Result<Held> {
     let said: Vec<u64> = worker.ask("memory").await?;
-    let [heap, rss, objects] = said[..] else { anyhow::bail!("a node said {said:?}") };
+    let [heap, rss, objects] = said[..] else { anyhow::bail!("unexpected response from a node: {said:?}") };
     Ok(Held { heap: heap as usize, rss: rss as usize, objects: objects as usize })
 }
 
 async fn compare(table: &mut Table, when: &str, (whole, part): (&mut Worker, &mut Worker)) -> Result<()> {
     let (whole, part) = (held(whole).await?, held(part).await?);
-    ensure!(whole.objects == COLLECTION.objects, "the whole has {} objects", whole.objects);
-    let share = part.objects.checked_mul(SHARDS).context("a number of objects")?;
-    table.figure(&format!("{when}: the whole, heap; RSS"), &text(&whole))?;
+    ensure!(whole.objects == COLLECTION.objects, "the unsharded node has {} objects", whole.objects);
+    let share = part.objects.checked_mul(SHARDS).context("the object count overflows")?;
+    table.figure(&format!("{when}: unsharded node, heap; RSS"), &text(&whole))?;
     table.figure(
-        &format!("{when}: objects of the part"),
+        &format!("{when}: objects of the sharded node"),
         &format!("{}, {:.1} % of a share", part.objects, share as f64 * 100.0 / whole.objects as f64),
     )?;
     let most = whole.heap * (100 + MOST_BEYOND) / 100 / SHARDS;
     let percent = part.heap as f64 * SHARDS as f64 * 100.0 / whole.heap as f64;
     table.bound(
-        &format!("{when}: the part, heap; RSS"),
+        &format!("{when}: sharded node, heap; RSS"),
         (
             &format!("{}; {percent:.1} % of a share", text(&part)),
             &format!("a share + {MOST_BEYOND} % = {}", Mega(most)),

@@ -44,7 +44,7 @@ struct Stage {
 /// Runs the cases that are named, or all.
 pub(crate) async fn measure(names: &[String]) -> Result<bool> {
     if let Some(name) = names.iter().find(|name| CASES.iter().all(|(known, ..)| known != name)) {
-        bail!("there is no case {name:?}");
+        bail!("unknown case {name:?}");
     }
     weir_daemon::limits::raise_open_files()?;
     let mut table = Table::new("overload")?;
@@ -66,7 +66,7 @@ async fn run(name: &str, shape: Shape, table: &mut Table) -> Result<()> {
         "ov06" => lists::slow(&stage, &mut weir, table).await?,
         "ov08" => watches::aborted(&stage, &mut weir, table).await?,
         "ov12" => lists::beside_states(&stage, table).await?,
-        other => bail!("{other} is not written"),
+        other => bail!("{other} is not implemented"),
     }
     stage.lifecycle.stop(StopCause::Asked);
     weir.end().await
@@ -99,11 +99,7 @@ impl Stage {
 
     fn judge_lists(&self, table: &mut Table, most: u64) -> Result<()> {
         let lists = self.upstream.take_lists();
-        table.bound(
-            "… lists at upstream",
-            (&lists.to_string(), &most.to_string()),
-            Verdict::of(lists <= most),
-        )
+        table.bound("… upstream lists", (&lists.to_string(), &most.to_string()), Verdict::of(lists <= most))
     }
 }
 

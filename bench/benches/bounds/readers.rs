@@ -42,7 +42,7 @@ pub(crate) async fn measure() -> Result<bool> {
     // client.
     let mut whole = Worker::start("readers", &served, &["http2".to_owned(), "fast".to_owned()])?;
     let read = whole.said("read").await?;
-    table.figure("8 such lists at once, read at full speed", &read)?;
+    table.figure("8 concurrent lists, read at full speed", &read)?;
     whole.end().await?;
     let alone = ingest(&served, 0).await?;
     table.figure("ingest without readers, p50 / p99", &latency(&alone))?;
@@ -77,14 +77,14 @@ async fn slow(
     let held = (heap + queued) / READERS;
     let measured =
         format!("{} (heap {}, socket {})", Mega(held), Mega(heap / READERS), Mega(queued / READERS));
-    let what = format!("{protocol}: held for one client");
+    let what = format!("{protocol}: memory per client");
     table.bound(&what, (&measured, "4 MB"), Verdict::of(held < MOST_BYTES))?;
     table.figure(
-        &format!("{protocol}: RSS for one client, speed"),
+        &format!("{protocol}: RSS per client, speed"),
         &format!("{}, {speed:.2} MB/s", Mega(rss / READERS)),
     )?;
     let later = during.percentile(99).saturating_sub(alone.percentile(99));
-    let what = format!("{protocol}: ingest meanwhile, p50 / p99");
+    let what = format!("{protocol}: ingest during the reads, p50 / p99");
     table.bound(&what, (&latency(&during), "p99 + 5 ms"), Verdict::of_timing(later <= MOST_LATER_MICROS))
 }
 
@@ -138,13 +138,13 @@ pub(crate) async fn readers(arguments: &[String]) -> Result<bool> {
     let mut clients = try_join_all((0..READERS).map(|_| dialer.connect(protocol))).await?;
     let begun = Instant::now();
     let answers = clients.iter_mut().map(|client| client.get(PATH));
-    let bodies = try_join_all(answers).await.context("begin the lists")?;
+    let bodies = try_join_all(answers).await.context("start the lists")?;
     if speed == "fast" {
         let read: Vec<u64> = try_join_all(bodies.into_iter().map(|answer| whole(answer.into_body()))).await?;
         let (bytes, took) = (read.iter().sum::<u64>(), begun.elapsed());
-        ensure!(read.iter().all(|one| *one == read[0]), "equal lists: {read:?}");
+        ensure!(read.iter().all(|one| *one == read[0]), "the lists differ in size: {read:?}");
         let speed = bytes as f64 / took.as_secs_f64() / 1e6;
-        say(&format!("read {} in {} ms, {speed:.0} MB/s in all", Mega(bytes as usize), took.as_millis()))?;
+        say(&format!("read {} in {} ms, {speed:.0} MB/s in total", Mega(bytes as usize), took.as_millis()))?;
     } else {
         let count = Arc::new(AtomicU64::new(0));
         for answer in bodies {

@@ -36,7 +36,7 @@ const WRITE_EVERY: Duration = Duration::from_millis(2);
 const TURNS: usize = 24;
 /// Labels of the three cases.
 const KINDS: [&str; 3] =
-    ["nobody reads", "1 GB is read from another node", "1 GB is read from the same node"];
+    ["no bulk read", "1 GB is read from another node", "1 GB is read from the same node"];
 /// Duration of a round without a bulk read.
 const QUIET: Duration = Duration::from_millis(500);
 /// Minimum total size of the bulk reads.
@@ -67,7 +67,7 @@ pub(crate) async fn measure() -> Result<bool> {
     let common = Common::new(upstream.origin.clone(), &upstream.files, &[1])?;
     let (mut other, far) = Read::start(&common).await?;
     let (mut same, address) = Read::start(&common).await?;
-    ensure!(far != address, "two nodes");
+    ensure!(far != address, "both nodes have the same address");
     let proxy = ProxyNode::start(&common, (1, &[address.parse()?]), &lifecycle).await?;
     let listener = Listener::start(&proxy, &lifecycle);
     let mut took: [Vec<Vec<u64>>; 3] = Default::default();
@@ -84,12 +84,12 @@ pub(crate) async fn measure() -> Result<bool> {
         let [p50, p99, most] = [50, 99, 100].map(|percent| ranks.percentile(percent) as f64 / 1e3);
         let usual = usual_p99(turns) as f64 / 1e3;
         let measured = format!(
-            "{p50:.2} / {p99:.2} / {most:.2} ms, p99 of the middle turn {usual:.2} ms, {} events",
+            "{p50:.2} / {p99:.2} / {most:.2} ms, median p99 of the rounds {usual:.2} ms, {} events",
             ranks.len()
         );
-        table.figure(&format!("write to release, {when}: p50 / p99 / most"), &measured)?;
+        table.figure(&format!("write to release, {when}: p50 / p99 / max"), &measured)?;
     }
-    table.figure("p99, read from the same node minus nobody reads", &format!("{} µs", high[2] - high[0]))?;
+    table.figure("p99, read from the same node minus no bulk read", &format!("{} µs", high[2] - high[0]))?;
     let later = high[2] - high[1];
     let verdict = Verdict::of_timing(later < MOST_LATER_MICROS);
     table.bound(
@@ -128,7 +128,7 @@ impl Read {
         let (begun, mut read) = (Instant::now(), Ok(Vec::new()));
         let took = listener.turn(upstream, async { read = self.replayer.ask("replayed").await }).await?;
         self.reading += begun.elapsed();
-        self.bytes += read?.first().context("bytes that were read")?;
+        self.bytes += read?.first().context("the response has no byte count")?;
         Ok(took)
     }
 
@@ -188,7 +188,10 @@ impl Listener {
         }
         sleep(PAUSE).await;
         let took = std::mem::take(&mut *self.took.lock());
-        ensure!(self.written.lock().is_empty() && took.len() == writes, "every change has come once");
+        ensure!(
+            self.written.lock().is_empty() && took.len() == writes,
+            "not every change arrived exactly once"
+        );
         Ok(took)
     }
 }
@@ -204,11 +207,11 @@ pub(crate) async fn replayer(arguments: &[String]) -> Result<bool> {
     let mut client = ShardClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
     say("ready")?;
     while let Some(word) = next_told().await? {
-        ensure!(word == "replayed", "told {word:?}");
+        ensure!(word == "replayed", "unknown command {word:?}");
         let question = wire::WindowRequest::from(&WindowRequest(vec![mirror()]));
         let windows = Windows::try_from(client.window(question).await?.into_inner())?;
-        let mirror = windows.mirrors.first().context("the collection")?;
-        let (history, window) = (mirror.history, mirror.window.context("content")?);
+        let mirror = windows.mirrors.first().context("the node has no mirror")?;
+        let (history, window) = (mirror.history, mirror.window.context("the mirror has no window")?);
         let list = listed(&mut client, (history, window.frontier)).await?;
         let log = logged(&mut client, (history, window)).await?;
         say(&format!("replayed {} {}", list + log, cpu::used().as_micros()))?;
@@ -227,7 +230,7 @@ async fn listed(client: &mut Client, (history, at): (History, ResourceVersion)) 
     let mut bytes = 0;
     while let Some(answer) = answers.message().await? {
         let Some(wire::list_answer::Message::Chunk(chunk)) = answer.message else {
-            bail!("the snapshot was not answered")
+            bail!("the list response has no chunk")
         };
         bytes += chunk.objects.iter().map(|object| object.content.len() as u64).sum::<u64>();
     }
@@ -243,7 +246,7 @@ async fn logged(client: &mut Client, (history, window): (History, Window)) -> Re
     let mut bytes = 0;
     while let Some(answer) = answers.message().await? {
         let Some(wire::log_answer::Message::Statement(statement)) = answer.message else {
-            bail!("the log was not answered")
+            bail!("the log response has no statement")
         };
         let objects = statement.events.iter().filter_map(|event| event.object.as_ref());
         bytes += objects.map(|object| object.content.len() as u64).sum::<u64>();
@@ -252,5 +255,5 @@ async fn logged(client: &mut Client, (history, window): (History, Window)) -> Re
 }
 
 fn table() -> Result<FieldTable> {
-    FieldTable::of(&mirror().resource, None).context("config maps have fields in single places")
+    FieldTable::of(&mirror().resource, None).context("config maps have no field table")
 }

@@ -229,9 +229,9 @@ impl Measured {
 impl fmt::Display for Measured {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (each, deliveries) = (self.micros_per_update(), self.load.deliveries_per_update());
-        write!(f, "{each:.1} µs an update")?;
+        write!(f, "{each:.1} µs per update")?;
         if deliveries > 1 {
-            write!(f, ", {:.2} µs a delivery", each / deliveries as f64)?;
+            write!(f, ", {:.2} µs per delivery", each / deliveries as f64)?;
         }
         write!(f, " at {:.0}/s; {} of a core", self.rate(), Share::of(self.cpu, self.took))?;
         match self.load.way {

@@ -37,7 +37,7 @@ pub(crate) async fn node(arguments: &[String]) -> Result<bool> {
                 let added = Memory::settled().await?.since(before);
                 say(&format!("memory {} {} {}", added.heap, added.rss, node.objects()?))?;
             }
-            other => bail!("told {other:?}"),
+            other => bail!("unknown command {other:?}"),
         }
     }
     Ok(true)
@@ -58,7 +58,7 @@ pub(crate) async fn nodes(arguments: &[String]) -> Result<bool> {
     while let Some(word) = next_told().await? {
         match word.as_str() {
             "cpu" => say_cpu(0)?,
-            other => bail!("told {other:?}"),
+            other => bail!("unknown command {other:?}"),
         }
     }
     Ok(true)
@@ -80,11 +80,11 @@ pub(crate) async fn proxies(arguments: &[String]) -> Result<bool> {
         match word.as_str() {
             "cpu" => say_cpu(proxies.iter().map(ProxyNode::heard).sum())?,
             "events" => {
-                let came = came.first().context("a proxy")?.lock().clone();
+                let came = came.first().context("there is no proxy")?.lock().clone();
                 let came: Vec<String> = came.iter().map(u64::to_string).collect();
                 say(&format!("events {}", came.join(" ")))?;
             }
-            other => bail!("told {other:?}"),
+            other => bail!("unknown command {other:?}"),
         }
     }
     Ok(true)
@@ -92,7 +92,7 @@ pub(crate) async fn proxies(arguments: &[String]) -> Result<bool> {
 
 /// Wall clock time in microseconds, comparable across processes.
 pub(crate) fn now() -> Result<u64> {
-    Ok(SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is set")?.as_micros() as u64)
+    Ok(SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?.as_micros() as u64)
 }
 
 /// Watches the first object and records the arrival time of each event.

@@ -41,7 +41,7 @@ struct Side {
 
 /// Runs the measurement.
 pub(crate) async fn measure() -> Result<bool> {
-    let mut table = Table::new("a watch over 8 shards against one over 1 shard, 1,000 events/s, 10 s each")?;
+    let mut table = Table::new("a watch over 8 shards compared with 1 shard, 1,000 events/s, 10 s each")?;
     let (lifecycle, pods) = (Lifecycle::new(), PodMirror::new());
     let objects = pods.objects(PODS, LISTED_AT, SIZE);
     let mut one = Side::start(1, (&pods, &objects), &lifecycle).await;
@@ -54,7 +54,7 @@ pub(crate) async fn measure() -> Result<bool> {
     for (shards, ranks) in [(1, &one), (8, &eight)] {
         let [middle, high, most] = [50, 99, 100].map(|percent| ranks.percentile(percent));
         table.figure(
-            &format!("{shards} shards: p50 / p99 / most"),
+            &format!("{shards} shards: p50 / p99 / max"),
             &format!("{middle} / {high} / {most} µs"),
         )?;
     }
@@ -110,7 +110,7 @@ impl Side {
         let took = tokio::time::timeout(DRAIN_LIMIT, all).await.context("events are missing")??.clone();
         ensure!(
             self.pushed.lock().unwrap_or_else(PoisonError::into_inner).is_empty(),
-            "every event has come once"
+            "not every event arrived exactly once"
         );
         Ok(Ranks::new(took))
     }

@@ -26,18 +26,18 @@ const FLAT_OUT: Load = Load { kept: Kept::Short, rate: 20 * LEAST_RATE, most_und
 /// Runs the measurement.
 pub(crate) async fn measure(scale: Scale) -> Result<bool> {
     let title =
-        "updates of 100,000 pods of 1 KB in turn, through feed, 4 shards and merge to one watcher, 20 s";
+        "updates of 100,000 pods of 1 KB, round-robin, through feed, 4 shards and merge to one watcher, 20 s";
     let mut table = Table::new(&scale.title(title))?;
     let most = FLAT_OUT.measure(scale).await?;
     let verdict = Verdict::of_timing(most.rate() >= LEAST_RATE as f64);
-    table.bound(
-        "as fast as they are delivered, window without its 75 s",
-        (&figures(&most), "100,000/s"),
-        verdict,
-    )?;
+    table.bound("maximum rate, window without its 75 s minimum", (&figures(&most), "100,000/s"), verdict)?;
     let steady = STEADY.measure(scale).await?;
     let verdict = Verdict::of_timing(steady.is_held());
-    table.bound("100,000/s by a schedule, default window", (&figures(&steady), "95 % of it"), verdict)?;
+    table.bound(
+        "100,000/s on a schedule, default window",
+        (&figures(&steady), "95 % of the rate"),
+        verdict,
+    )?;
     Ok(table.holds())
 }
 

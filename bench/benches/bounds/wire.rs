@@ -22,7 +22,7 @@ const ROUNDS: usize = 5;
 
 /// Runs the measurement.
 pub(crate) fn measure() -> Result<bool> {
-    let mut table = Table::new("the sender's processor time for 7 KB, without HTTP or anything of weir's")?;
+    let mut table = Table::new("the sender's CPU time per 7 KB, without HTTP or weir")?;
     for (what, round) in [("plain", plain as fn() -> Result<f64>), ("TLS", encrypted)] {
         let mut rounds = (0..ROUNDS).map(|_| round()).collect::<Result<Vec<_>>>()?;
         rounds.sort_by(f64::total_cmp);
@@ -41,7 +41,9 @@ fn plain() -> Result<f64> {
 
 fn encrypted() -> Result<f64> {
     let (tls, mut roots, (sender, reader)) = (ServerTls::self_made()?, RootCertStore::empty(), connected()?);
-    roots.add(CertificateDer::from_pem_slice(tls.ca_pem.context("a CA was made")?.as_bytes())?)?;
+    roots.add(CertificateDer::from_pem_slice(
+        tls.ca_pem.context("the certificate has no generated CA")?.as_bytes(),
+    )?)?;
     let client = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     let client = Arc::new(client.with_root_certificates(roots).with_no_client_auth());
     let reader = StreamOwned::new(ClientConnection::new(client, "localhost".try_into()?)?, reader);

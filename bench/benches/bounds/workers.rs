@@ -37,7 +37,7 @@ impl Worker {
 
     /// Reads the child's next line, which must start with `word`, and returns the remainder.
     pub(crate) async fn said(&mut self, word: &'static str) -> Result<String> {
-        let mut output = self.output.take().context("the client has ended")?;
+        let mut output = self.output.take().context("the child's stdout is closed")?;
         let (line, output) = spawn_blocking(move || {
             let mut line = String::new();
             output.read_line(&mut line).map(|_| (line, output))
@@ -46,13 +46,13 @@ impl Worker {
         self.output = Some(output);
         match line.trim().strip_prefix(word) {
             Some(rest) => Ok(rest.trim().to_owned()),
-            None => bail!("the client said {line:?} where {word:?} was due"),
+            None => bail!("expected {word:?} from the child, got {line:?}"),
         }
     }
 
     /// Sends a command to the child.
     pub(crate) fn tell(&mut self, word: &str) -> Result<()> {
-        let input = self.input.as_mut().context("the client was told to end")?;
+        let input = self.input.as_mut().context("the child's stdin is closed")?;
         Ok(writeln!(input, "{word}")?)
     }
 
@@ -67,7 +67,7 @@ impl Worker {
     pub(crate) async fn end(mut self) -> Result<()> {
         drop(self.input.take());
         let status = spawn_blocking(move || self.child.wait()).await??;
-        if status.success() { Ok(()) } else { bail!("the client ended with {status}") }
+        if status.success() { Ok(()) } else { bail!("the child exited with {status}") }
     }
 }
 
@@ -82,7 +82,7 @@ pub(crate) fn say(line: &str) -> Result<()> {
 pub(crate) async fn told(word: &'static str) -> Result<()> {
     let mut line = String::new();
     let line = spawn_blocking(move || std::io::stdin().read_line(&mut line).map(|_| line)).await??;
-    if line.trim() == word { Ok(()) } else { bail!("told {line:?} where {word:?} was due") }
+    if line.trim() == word { Ok(()) } else { bail!("expected the command {word:?}, got {line:?}") }
 }
 
 /// The parent's next command; `None` once stdin is closed.

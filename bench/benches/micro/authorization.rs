@@ -16,22 +16,23 @@ const HOUR: std::time::Duration = std::time::Duration::from_secs(3_600);
 /// Authorizing a request with a cached allow decision. Bound: 5 µs.
 #[divan::bench(max_time = 1)]
 fn remembered_decision(bencher: Bencher<'_, '_>) {
-    let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime = Builder::new_current_thread().enable_all().build().expect("the runtime starts");
     let (_upstream, authorizer) = authorizer(&runtime);
-    let info = RequestInfo::parse("GET", PATH, &Query::parse(QUERY)).expect("it is well formed");
+    let info = RequestInfo::parse("GET", PATH, &Query::parse(QUERY)).expect("the request is well formed");
     let request = Request::builder().header("authorization", format!("Bearer {TOKEN}")).body(());
-    let (parts, ()) = request.expect("a request").into_parts();
-    runtime.block_on(authorizer.authorize(&parts, &info)).expect("the token may do everything");
+    let (parts, ()) = request.expect("the header is valid").into_parts();
+    runtime.block_on(authorizer.authorize(&parts, &info)).expect("the token is an admin's");
     bencher.bench_local(|| {
         let permit = runtime.block_on(authorizer.authorize(divan::black_box(&parts), &info));
-        permit.expect("it is remembered")
+        permit.expect("the decision is cached")
     });
 }
 
 fn authorizer(runtime: &Runtime) -> (Simulated, Authorizer) {
     runtime.block_on(async {
-        let upstream = Simulated::start(Collection { objects: 1, data_bytes: 1 }).await.expect("upstream");
-        let reached = upstream.origin.reach(&Lifecycle::new()).await.expect("a way to it");
+        let upstream =
+            Simulated::start(Collection { objects: 1, data_bytes: 1 }).await.expect("the simulator starts");
+        let reached = upstream.origin.reach(&Lifecycle::new()).await.expect("the kubeconfig is valid");
         let limits = DecisionLimits { allowed: HOUR, ..DecisionLimits::default() };
         (upstream, Authorizer::new(reached).remembering(limits))
     })

@@ -21,7 +21,8 @@ const SIZE: PodBytes = PodBytes::about(7_000);
 /// Each watcher takes the event and waits for the next.
 #[divan::bench(args = [1, 1_000], sample_size = 1, sample_count = 200)]
 fn deliver(bencher: Bencher<'_, '_>, watchers: usize) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().build().expect("the runtime starts");
     let _entered = runtime.enter();
     let (pods, mirror) =
         (PodMirror::encoded(MirrorEncoding::PROTOBUF), Mirrored::new(1, WindowBounds::default()));
@@ -35,7 +36,7 @@ fn deliver(bencher: Bencher<'_, '_>, watchers: usize) {
     let write = || {
         let after = at.replace_with(|at| at.next());
         let statement = FeedMessage::Statement(puts(after, pods.objects(1, after.next(), SIZE)));
-        mirror.nodes[0].on_feed(statement, Default::default()).expect("there is no gap");
+        mirror.nodes[0].on_feed(statement, Default::default()).expect("the messages are contiguous");
         runtime.block_on(mirror.reached(after.next()));
         // The hub may briefly coalesce events.
         runtime.block_on(tokio::time::sleep(std::time::Duration::from_millis(3)));

@@ -30,7 +30,7 @@ fn node_takes_one_change(bencher: Bencher<'_, '_>, interests: usize) {
     let objects = pods.objects(PODS, AT, SIZE);
     let mut node = Node::new(SlotSet::ALL, BOUNDS);
     for message in list(AT, objects.iter().cloned()) {
-        node.on_feed(message, Duration::ZERO).expect("no gap");
+        node.on_feed(message, Duration::ZERO).expect("the messages are contiguous");
     }
     node.attach(SESSION);
     for number in 0..interests {
@@ -42,7 +42,7 @@ fn node_takes_one_change(bencher: Bencher<'_, '_>, interests: usize) {
     let at = Cell::new(AT);
     let next = || next(&objects, &at, interests.max(1));
     for _ in 0..BOUNDS.max_events {
-        node.on_feed(next(), Duration::ZERO).expect("no gap");
+        node.on_feed(next(), Duration::ZERO).expect("the messages are contiguous");
     }
     bencher.with_inputs(next).bench_local_values(|message| node.on_feed(message, Duration::ZERO));
 }

@@ -61,7 +61,7 @@ fn watch_line_to_object(bencher: Bencher<'_, '_>, bytes: usize) {
     let line = format!(r#"{{"type":"MODIFIED","object":{object}}}"#);
     bencher.counter(BytesCount::new(line.len())).bench(|| {
         let line = divan::black_box(line.as_bytes());
-        let parsed = WatchLine::parse(line).expect("a made line is one");
+        let parsed = WatchLine::parse(line).expect("a generated line parses");
         Object::parse(parsed.object_of(line), &mirror.spec.schema)
     });
 }

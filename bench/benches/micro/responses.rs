@@ -33,7 +33,7 @@ fn request_parse(bencher: Bencher<'_, '_>) {
         let query = Query::parse(divan::black_box(QUERY));
         let info = RequestInfo::parse("GET", divan::black_box(PATH), &query);
         let mut options = ListOptions::decode(&query).expect("the options are well formed");
-        options.validate(WatchListGate::On).expect("and allowed");
+        options.validate(WatchListGate::On).expect("the options are valid");
         (info, options)
     });
 }
@@ -57,7 +57,7 @@ fn list_body_gzip(bencher: Bencher<'_, '_>, shards: usize) {
     let bytes = drained(whole(&pods, &mirror), PODS);
     let packed = || {
         let (packed, is_compressed) =
-            gzip::compress(whole(&pods, &mirror)).now_or_never().expect("nothing is waited for");
+            gzip::compress(whole(&pods, &mirror)).now_or_never().expect("the body is ready");
         assert!(is_compressed);
         packed
     };
@@ -127,8 +127,8 @@ fn drained(mut body: ProxyBody, objects: usize) -> usize {
     let (mut bytes, mut seen) = (0, 0);
     while seen < objects {
         let frame =
-            body.frame().now_or_never().flatten().expect("nothing here waits").expect("nothing here fails");
-        let data = frame.into_data().expect("bodies are data");
+            body.frame().now_or_never().flatten().expect("a frame is ready").expect("the body does not fail");
+        let data = frame.into_data().expect("the body has only data frames");
         bytes += data.len();
         seen += data.parts().filter(|part| is_object(part)).count();
     }
@@ -146,8 +146,8 @@ fn finished(mut body: ProxyBody) -> usize {
     loop {
         match body.frame().now_or_never() {
             Some(Some(frame)) => {
-                let data = frame.expect("nothing here fails").into_data();
-                bytes += data.expect("bodies are data").len();
+                let data = frame.expect("the body does not fail").into_data();
+                bytes += data.expect("the body has only data frames").len();
             }
             Some(None) => return bytes,
             None => {}

@@ -58,7 +58,7 @@ fn store_apply(bencher: Bencher<'_, '_>, events: usize) {
         puts(after, changes(&objects, after, events))
     };
     for _ in 0..LOGGED.div_ceil(events) {
-        store.apply(next(), Duration::ZERO).expect("no gap");
+        store.apply(next(), Duration::ZERO).expect("the messages are contiguous");
     }
     let bencher = bencher.counter(ItemsCount::new(events)).with_inputs(next);
     bencher.bench_local_values(|statement| store.apply(statement, Duration::ZERO));
@@ -95,7 +95,7 @@ fn snapshot_in_chunks(bencher: Bencher<'_, '_>) {
 fn few_of_many(bencher: Bencher<'_, '_>, by: &str) {
     let pods = PodMirror::new();
     let (mut store, _) = filled(&pods);
-    let labels = LabelSelector::parse("app=web-000471").expect("a selector");
+    let labels = LabelSelector::parse("app=web-000471").expect("the selector is valid");
     let one = Scope { namespace: Some("team-004".into()), name: Some("web-0004711".into()) };
     let interest = match by {
         "label" => Arc::new(Interest::new(Scope::default(), labels, Vec::new(), None)),
@@ -144,7 +144,7 @@ fn log_read(bencher: Bencher<'_, '_>, of: &str) {
     let (mut store, objects) = filled(&pods);
     let statement = puts(AT, changes(&objects, AT, LOGGED));
     let to = statement.to();
-    store.apply(statement, Duration::ZERO).expect("no gap");
+    store.apply(statement, Duration::ZERO).expect("the messages are contiguous");
     let everything = of == "everything";
     let interest =
         if everything { Arc::new(Interest::everything()) } else { pods.of_node(PodNumber(CHANGED)) };

@@ -1,5 +1,5 @@
 //! Benchmark client modeled on client-go: TLS, HTTP/2 multiplexing and the same flow control windows. Over
-//! HTTP/1.1, a connection carries one request at a time.
+//! HTTP/1.1, a connection carries an HTTP/1.1 connection cannot be shared.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -115,7 +115,7 @@ impl Client {
     pub async fn get(&mut self, path: &str) -> Result<Response<Incoming>> {
         let response = self.ask(path).await?;
         if !is_mirrored(&response) {
-            bail!("{path} was answered {} by {:?}", response.status(), response.headers().get(ANSWERED_BY));
+            bail!("{path} returned {} from {:?}", response.status(), response.headers().get(ANSWERED_BY));
         }
         Ok(response)
     }
@@ -140,7 +140,7 @@ impl Client {
 
     /// Returns another handle to this connection, for concurrent requests. Fails for HTTP/1.1.
     pub fn share(&self) -> Result<Self> {
-        let Sender::Http2(sender) = &self.sender else { bail!("one request at a time") };
+        let Sender::Http2(sender) = &self.sender else { bail!("an HTTP/1.1 connection cannot be shared") };
         Ok(Self { address: self.address, sender: Sender::Http2(sender.clone()) })
     }
 }

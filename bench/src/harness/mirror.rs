@@ -51,7 +51,7 @@ impl Hand {
     pub fn push(&self, message: &FeedMessage) {
         for node in &self.nodes {
             let taken = node.on_feed(message.narrowed(&node.slots()), self.started.elapsed());
-            taken.expect("what is pushed leaves no gap");
+            taken.expect("pushed messages are contiguous");
         }
     }
 }
@@ -85,7 +85,7 @@ impl Mirrored {
         for message in list(at, objects) {
             for node in &self.nodes {
                 node.on_feed(message.narrowed(&node.slots()), Default::default())
-                    .expect("a list leaves no gap");
+                    .expect("list chunks are contiguous");
             }
         }
     }
@@ -142,5 +142,5 @@ pub fn puts(after: ResourceVersion, objects: impl IntoIterator<Item = Arc<Object
     let changes = objects.into_iter().map(|object| Change { rv: object.rv(), kind: ChangeKind::Put, object });
     let changes: Vec<Change> = changes.collect();
     let to = changes.last().map_or(after, |change| change.rv);
-    Statement::new(SourceId(1), after, to, changes).expect("made objects rise")
+    Statement::new(SourceId(1), after, to, changes).expect("the objects' revisions ascend")
 }

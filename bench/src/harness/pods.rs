@@ -136,7 +136,7 @@ impl PodMirror {
     /// A mirror of core/v1 pods in an encoding of whole objects.
     pub fn encoded(encoding: MirrorEncoding) -> Self {
         let id = GroupVersionResource::new("", "v1", "pods").mirrored_as(encoding);
-        let table = FieldTable::of(&id.resource, None).expect("pods have fields in single places");
+        let table = FieldTable::of(&id.resource, None).expect("pods have a field table");
         let spec = MirrorSpec {
             id,
             kind: "Pod".into(),
@@ -160,7 +160,7 @@ impl PodMirror {
             Format::Json => pod.json(rv, size).into_bytes(),
             Format::Protobuf => pod.message(rv, size),
         };
-        Arc::new(Object::parse(&bytes, &self.spec.schema).expect("a made pod is an object"))
+        Arc::new(Object::parse(&bytes, &self.spec.schema).expect("a generated pod parses"))
     }
 
     /// The first `count` pods, in key order, all at one revision.
@@ -172,7 +172,7 @@ impl PodMirror {
     pub fn of_node(&self, pod: PodNumber) -> Arc<Interest> {
         let selector = FieldSelector::equals("spec.nodeName", &pod.node());
         let fields: Vec<FieldTerm> =
-            self.spec.schema.table().resolve(&selector).expect("pods are selected by node");
+            self.spec.schema.table().resolve(&selector).expect("spec.nodeName is selectable");
         Arc::new(Interest::new(Scope::default(), LabelSelector::everything(), fields, None))
     }
 }

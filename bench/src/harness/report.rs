@@ -31,7 +31,7 @@ pub struct Ranks(Vec<u64>);
 impl Table {
     /// Prints the title and header.
     pub fn new(title: &str) -> Result<Self> {
-        print(&format!("\n**{title}**\n\n| figure | measured | bound | |\n|---|---|---|---|"))?;
+        print(&format!("\n**{title}**\n\n| metric | measured | bound | |\n|---|---|---|---|"))?;
         Ok(Self::default())
     }
 

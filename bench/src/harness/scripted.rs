@@ -119,7 +119,7 @@ impl Front {
         let Some(script) = self.scripts.iter().find(is_asked) else { return Ok(None) };
         let parameter = |name| query_parameter(uri.query()?, name);
         let number = |name| parameter(name).and_then(|text| text.parse::<u64>().ok());
-        let needed = |name| number(name).with_context(|| format!("{uri} lacks {name}"));
+        let needed = |name| number(name).with_context(|| format!("{uri} has no {name}"));
         Ok(match (parameter("watch"), parameter("fieldSelector")) {
             (None, None) => {
                 let from = number("continue").unwrap_or(0);

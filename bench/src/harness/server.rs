@@ -82,7 +82,11 @@ impl Weir {
         let proxy = Proxy::new(mirrors, Authorizer::new(upstream), passthrough, Drain::new());
         let server = Server::new(Arc::new(proxy), lifecycle.clone());
         lifecycle.spawn_critical("listener", server.run(port));
-        Ok(Self { mirrors: loaded, address, ca_pem: tls.ca_pem().context("a CA of its own")?.to_owned() })
+        Ok(Self {
+            mirrors: loaded,
+            address,
+            ca_pem: tls.ca_pem().context("the certificate has no generated CA")?.to_owned(),
+        })
     }
 }
 
@@ -113,7 +117,7 @@ impl Served {
         let begun = Instant::now();
         let rv = self.write(number, value)?;
         let reached = frontier.wait_for(|frontier| *frontier >= rv);
-        tokio::time::timeout(LOAD_LIMIT, reached).await.context("the write never came")??;
+        tokio::time::timeout(LOAD_LIMIT, reached).await.context("the write did not reach the mirror")??;
         Ok(begun.elapsed().as_micros() as u64)
     }
 }

@@ -79,7 +79,7 @@ impl Simulated {
         let written =
             self.sim.apply(Op::Patch { resource: self.resource, key, patch: Node::parse(patch.as_bytes())? });
         let written = written.map_err(|status| anyhow::anyhow!("patch: {status:?}"))?;
-        Ok(written.event.context("a patch that changed nothing")?.rv)
+        Ok(written.event.context("the patch changed nothing")?.rv)
     }
 }
 
@@ -89,7 +89,8 @@ impl Origin {
     /// Writes a kubeconfig for the server at `address`.
     pub(crate) fn write(files: &Files, address: SocketAddr, tls: &ServerTls) -> Result<Self> {
         let url = format!("https://{address}");
-        let ca_file = files.write("upstream-ca.pem", tls.ca_pem.as_ref().context("a CA of its own")?)?;
+        let ca_file = files
+            .write("upstream-ca.pem", tls.ca_pem.as_ref().context("the certificate has no generated CA")?)?;
         Ok(Self { kubeconfig: files.write("kubeconfig", &kubeconfig(&url, &ca_file))?, url })
     }
 
@@ -115,7 +116,7 @@ impl Collection {
 impl Files {
     pub(crate) fn new() -> Result<Self> {
         let path = std::env::temp_dir().join(format!("weir-bench-{}", std::process::id()));
-        std::fs::create_dir_all(&path).with_context(|| format!("make {}", path.display()))?;
+        std::fs::create_dir_all(&path).with_context(|| format!("create {}", path.display()))?;
         Ok(Self(path))
     }
 

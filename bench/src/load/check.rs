@@ -36,19 +36,19 @@ pub enum Wrong {
         last: ResourceVersion,
     },
     /// An object twice among the initial events.
-    #[error("the initial events of a watch have {key} twice")]
+    #[error("the initial events of a watch contain {key} twice")]
     Repeated {
         /// The object.
         key: ObjectKey,
     },
     /// An object outside the request's scope.
-    #[error("{key} was sent to somebody who had not asked for it")]
+    #[error("{key} is outside the request's scope")]
     OutOfScope {
         /// The object.
         key: ObjectKey,
     },
     /// A write that a watch did not send.
-    #[error("a watch from {from} that came to {to} never sent {key} at {rv}")]
+    #[error("a watch from {from} reached {to} without sending {key} at {rv}")]
     Gap {
         /// The watch's start revision.
         from: ResourceVersion,
@@ -60,7 +60,7 @@ pub enum Wrong {
         rv: ResourceVersion,
     },
     /// List items that are not in strictly ascending key order.
-    #[error("a list at {at} has {key} at or after its place")]
+    #[error("a list at {at} has {key} out of order or twice")]
     Order {
         /// The revision of the list.
         at: ResourceVersion,
@@ -76,7 +76,7 @@ pub enum Wrong {
         other: ResourceVersion,
     },
     /// An object of a list that is newer than the list.
-    #[error("a list at {at} has {key} at {rv}")]
+    #[error("a list at {at} has {key} at the newer revision {rv}")]
     Newer {
         /// The revision of the list.
         at: ResourceVersion,
@@ -86,7 +86,7 @@ pub enum Wrong {
         rv: ResourceVersion,
     },
     /// A list that misses an acknowledged write.
-    #[error("a list is at {at}, though {known} had been acknowledged before it was asked for")]
+    #[error("a list is at {at}, but {known} was acknowledged before the request")]
     Stale {
         /// The revision of the list.
         at: ResourceVersion,
@@ -94,7 +94,7 @@ pub enum Wrong {
         known: ResourceVersion,
     },
     /// A list at a revision other than the requested one.
-    #[error("a list is at {at}, though {asked} exactly was asked for")]
+    #[error("a list is at {at}, but exactly {asked} was requested")]
     NotExact {
         /// The revision of the list.
         at: ResourceVersion,
@@ -102,7 +102,7 @@ pub enum Wrong {
         asked: ResourceVersion,
     },
     /// A list item older than the object was at the list's revision.
-    #[error("a list at {at} has {key} at {got}, where it was at {wanted}")]
+    #[error("a list at {at} has {key} at {got}, expected {wanted}")]
     Content {
         /// The revision of the list.
         at: ResourceVersion,
@@ -114,7 +114,7 @@ pub enum Wrong {
         wanted: ResourceVersion,
     },
     /// An object missing from a list.
-    #[error("a list at {at} lacks {key}")]
+    #[error("a list at {at} is missing {key}")]
     Lacking {
         /// The revision of the list.
         at: ResourceVersion,

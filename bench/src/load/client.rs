@@ -277,7 +277,7 @@ impl Client {
 
     async fn lease(&self) -> Result<Lease, RequestError> {
         let shared = &self.0;
-        let permit = shared.permits.clone().acquire_owned().await.expect("nobody closes the semaphore");
+        let permit = shared.permits.clone().acquire_owned().await.expect("the semaphore is never closed");
         let usable = {
             let mut idle = shared.idle.lock();
             idle.retain(Sender1::is_ready);

@@ -43,7 +43,7 @@ pub enum Kind {
 
 /// Error for an unsupported resource name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("one of pods, configmaps, secrets, services, nodes, leases, csidrivers, runtimeclasses")]
+#[error("expected one of  pods, configmaps, secrets, services, nodes, leases, csidrivers, runtimeclasses")]
 pub struct UnknownKind;
 
 /// The subset of a collection that a request selects.
@@ -184,7 +184,8 @@ pub fn nth_range(number: u64, of: u64) -> HashRange {
     let of = u128::from(of.max(1));
     let number = u128::from(number) % of;
     let bound = |number: u128| HashRange::END * number / of;
-    HashRange::new(bound(number), bound(number + 1)).expect("fewer ranges than hashes are not empty")
+    HashRange::new(bound(number), bound(number + 1))
+        .expect("there are fewer ranges than hashes, so none is empty")
 }
 
 /// Percent-encodes a query value.

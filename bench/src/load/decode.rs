@@ -49,16 +49,16 @@ pub struct ObjectRead {
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// Invalid or unexpected JSON.
-    #[error("the JSON of the answer")]
+    #[error("invalid JSON")]
     Json(#[from] serde_json::Error),
     /// Invalid protobuf.
-    #[error("the protobuf of the answer: {0}")]
+    #[error("invalid protobuf: {0}")]
     Protobuf(&'static str),
     /// An invalid resourceVersion.
-    #[error("{0:?} is no revision")]
+    #[error("{0:?} is not a valid resourceVersion")]
     Revision(String),
     /// An unknown watch event type.
-    #[error("the watch has an event of type {0:?}")]
+    #[error("unknown watch event type {0:?}")]
     EventType(String),
 }
 

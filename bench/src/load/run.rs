@@ -50,7 +50,7 @@ pub struct Writes {
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
     /// The endpoint returned an incorrect response.
-    #[error("WRONG ANSWER from {endpoint}: {what}: {wrong}")]
+    #[error("INCORRECT RESPONSE from {endpoint}: {what}: {wrong}")]
     Wrong {
         /// The endpoint's name.
         endpoint: String,
@@ -60,7 +60,7 @@ pub enum RunError {
         wrong: Box<Wrong>,
     },
     /// A response could not be decoded.
-    #[error("UNREADABLE ANSWER from {endpoint}: {what}")]
+    #[error("UNDECODABLE RESPONSE from {endpoint}: {what}")]
     Unreadable {
         /// The endpoint's name.
         endpoint: String,
@@ -72,7 +72,7 @@ pub enum RunError {
     },
     /// Some watches did not deliver the last write in time.
     #[error(
-        "WRONG ANSWER from {endpoint}: {watchers} watches did not bring the last write within {} s",
+        "INCORRECT RESPONSE from {endpoint}: {watchers} watches did not deliver the last write within {} s",
         .limit.as_secs()
     )]
     Silent {
@@ -93,9 +93,7 @@ pub enum RunError {
         source: RequestError,
     },
     /// The cluster has none of the generator's objects of this kind.
-    #[error(
-        "there are no {0} in namespaces that begin with weir-bench-: run `weir bench fill --kind {0}` first"
-    )]
+    #[error("there are no {0} in weir-bench-* namespaces: run `weir bench fill --kind {0}` first")]
     Empty(Kind),
     /// The target is invalid.
     #[error(transparent)]
@@ -107,7 +105,7 @@ pub enum RunError {
     #[error("{0}")]
     Unfit(String),
     /// The run was cancelled.
-    #[error("stopped before the end")]
+    #[error("the run was interrupted")]
     Stopped,
 }
 
@@ -209,7 +207,7 @@ impl Endpoint {
     pub async fn truth_or_empty(&self, client: &Client, kind: Kind) -> Result<Truth, RunError> {
         let ask = Ask::get(kind.collection(""));
         let body = client.fetch(&ask).await;
-        let body = body.map_err(|source| RunError::Request { what: "read what is there", source })?;
+        let body = body.map_err(|source| RunError::Request { what: "list the existing objects", source })?;
         let (rv, objects) =
             ObjectRead::parse_list(&body).map_err(|source| self.unreadable(&ask.path, source))?;
         Ok(Truth::new(kind, rv, objects))

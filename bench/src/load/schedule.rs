@@ -23,7 +23,7 @@ pub struct Rate(f64);
 
 /// Error for an invalid rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a rate is a number above 0 and at most 1,000,000, a second")]
+#[error("the rate must be above 0 and at most 1,000,000 per second")]
 pub struct NoRate;
 
 /// A plan with a start time.

@@ -58,7 +58,7 @@ pub struct Reading {
 
 /// Error for a process whose usage cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot read what process {pid} uses")]
+#[error("cannot read the resource usage of process {pid}")]
 pub struct NoProcess {
     /// The process.
     pub pid: u32,

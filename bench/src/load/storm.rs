@@ -72,7 +72,7 @@ impl StormSettings {
         let scopes = self.scopes(&truth)?;
         let targets = endpoint.targets(&self.tokens)?;
         let writer = Writer::new(client, truth);
-        let unreadable = |error| RunError::Unfit(format!("the audit log cannot be read: {error}"));
+        let unreadable = |error| RunError::Unfit(format!("cannot read the audit log: {error}"));
         let log = OptionFuture::from(self.audit_log.as_deref().map(AuditLog::from_now)).await;
         let log = log.transpose().map_err(unreadable)?;
         let (before, began) = (endpoint.reading()?, Instant::now());
@@ -152,7 +152,7 @@ impl StormSettings {
         }
         let nodes = truth.distinct(|_, node, _| node.to_owned());
         if nodes.is_empty() {
-            return Err(RunError::Unfit(format!("{} are on no nodes", self.kind)));
+            return Err(RunError::Unfit(format!("no {} are bound to a node", self.kind)));
         }
         Ok(nodes.into_iter().map(Scope::Node).collect())
     }
@@ -162,7 +162,7 @@ impl StormSettings {
 
 impl Refugee {
     async fn sync(self, limit: Duration) -> Result<Synced, RunError> {
-        let late = RunError::Unfit(format!("a client was not in sync after {} s", limit.as_secs()));
+        let late = RunError::Unfit(format!("a client did not sync within {} s", limit.as_secs()));
         let stop = self.endpoint.lifecycle.token().clone();
         let end = self.began + limit;
         tokio::select! {
@@ -186,7 +186,7 @@ impl Refugee {
                     return Ok(Synced { check, path, at, bytes, retries, _open: (self.client, body) });
                 }
                 Err(error) if error.is_final() => {
-                    return Err(RunError::Request { what: "connect in the storm", source: error });
+                    return Err(RunError::Request { what: "open a watch", source: error });
                 }
                 Err(_) => {
                     retries += 1;

@@ -68,13 +68,13 @@ pub(crate) struct Trust {
 #[derive(Debug, thiserror::Error)]
 pub enum TargetError {
     /// The kubeconfig is unreadable or invalid.
-    #[error("the kubeconfig cannot be used")]
+    #[error("cannot load the kubeconfig")]
     Kubeconfig(#[source] Box<KubeconfigError>),
     /// The certificates are invalid.
-    #[error("its certificates cannot be used")]
+    #[error("cannot load the TLS certificates")]
     Certificates(#[source] Box<kube::Error>),
     /// The CA file cannot be read.
-    #[error("cannot read the CA {path:?}")]
+    #[error("cannot read the CA file {path:?}")]
     Ca {
         /// The file.
         path: PathBuf,
@@ -83,7 +83,7 @@ pub enum TargetError {
         source: rustls_pki_types::pem::Error,
     },
     /// The token file cannot be read.
-    #[error("cannot read the token {path:?}")]
+    #[error("cannot read the token file {path:?}")]
     TokenFile {
         /// The file.
         path: PathBuf,
@@ -92,16 +92,16 @@ pub enum TargetError {
         source: std::io::Error,
     },
     /// The user has unsupported credentials: an exec plugin, an auth provider or a password.
-    #[error("the user of the kubeconfig has neither a token nor a client certificate")]
+    #[error("unsupported kubeconfig credentials: use a token or a client certificate")]
     Credentials,
     /// The token is not a valid header value.
-    #[error("the token has characters that no header can carry")]
+    #[error("the token contains characters that are not allowed in a header")]
     Token,
     /// The URL is not a valid server address.
-    #[error("{0} is no address of a server: https://HOST:PORT is")]
+    #[error("{0} is not a server URL: expected https://HOST:PORT")]
     Url(Uri),
     /// DNS resolution failed.
-    #[error("cannot look up {host}")]
+    #[error("cannot resolve {host}")]
     LookUp {
         /// The name.
         host: String,
@@ -110,7 +110,7 @@ pub enum TargetError {
         source: std::io::Error,
     },
     /// The target is not on loopback, and the user has not opted in.
-    #[error("{0} is not on this machine: --i-own-this-cluster says that you may load it")]
+    #[error("{0} is not a loopback address: pass --i-own-this-cluster to send load to it")]
     NotLoopback(String),
 }
 

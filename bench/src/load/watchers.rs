@@ -113,14 +113,14 @@ impl Audience {
             Figure { what: "write p50 ms", value: writes.latency.ranks().p50 },
             Figure { what: "write p99 ms", value: writes.latency.ranks().p99 },
             Figure { what: "watches open after s", value: self.opening.latency.max / 1e3 },
-            Figure { what: "streams that ended and went on", value: self.hearing.reopened() as f64 },
+            Figure { what: "streams resumed", value: self.hearing.reopened() as f64 },
         ]
     }
 
     async fn opened(&mut self) -> Result<(), RunError> {
         let (hearing, count) = (self.hearing.clone(), self.watches.len() as u64);
         let opened = self.watched(OPEN_LIMIT, async move { hearing.open_at_least(count).await }).await?;
-        opened.ok_or_else(|| RunError::Unfit("the watches did not open in time".to_owned()))
+        opened.ok_or_else(|| RunError::Unfit("timed out opening the watches".to_owned()))
     }
 
     async fn write(&mut self, mut mix: Mix, plan: Plan) -> Result<Written, RunError> {

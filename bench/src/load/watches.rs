@@ -41,7 +41,7 @@ pub enum Watched {
 
 /// Error for an unrecognized watch scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("one of whole, node, name, shard:N")]
+#[error("expected one of  whole, node, name, shard:N")]
 pub struct UnknownWatch;
 
 // === impl WatchSettings ===

@@ -31,10 +31,10 @@ use crate::process::{print_line, write_atomically};
 pub(crate) struct BenchArguments {
     #[command(flatten)]
     target: TargetArguments,
-    /// Write the rows as JSON, too.
+    /// Also write the results to this file as JSON.
     #[arg(long, value_name = "FILE", global = true)]
     json: Option<PathBuf>,
-    /// Write a report with plots, too: one HTML file that loads nothing.
+    /// Also write a self-contained HTML report with plots to this file.
     #[arg(long, value_name = "FILE", global = true)]
     html: Option<PathBuf>,
     #[command(subcommand)]
@@ -43,19 +43,19 @@ pub(crate) struct BenchArguments {
 
 #[derive(Debug, Subcommand)]
 enum BenchCommand {
-    /// Create objects of a realistic form in namespaces weir-bench-…; what is there already stays.
+    /// Create realistic objects in weir-bench-* namespaces. Existing objects are left unchanged.
     Fill(fill::FillArguments),
-    /// Ask for lists at a fixed rate, and check that each is exactly the collection at its revision.
+    /// Send lists at a fixed rate and verify that each matches the collection at its resourceVersion.
     Lists(lists::ListArguments),
-    /// Open watches, write at a fixed rate, and check that every watcher receives every write once and in order.
+    /// Open watches, write at a fixed rate, and verify that each write is delivered once and in order.
     Watches(watches::WatchArguments),
-    /// Let everybody connect at once and read a collection as a WatchList; how long until all are in sync.
+    /// Connect all clients concurrently and measure the time until each has synced through a WatchList.
     Storm(storm::StormArguments),
-    /// Run controllers with an informer for each of several kinds: what their start costs, and what following writes does.
+    /// Run controllers with informers for several resources, and measure initial sync and event delivery.
     Controllers(controllers::ControllerArguments),
-    /// Run the informers of kubelets, renew their leases, and patch the statuses of their nodes and pods.
+    /// Simulate kubelets: their informers, lease renewals, and node and pod status updates.
     Kubelets(kubelets::KubeletArguments),
-    /// Run controllers, writes and lists lap after lap, and show whether the server grows or slows down.
+    /// Repeat a load of controllers, writes and lists to detect memory growth and slowdown.
     Soak(soak::SoakArguments),
 }
 
@@ -63,7 +63,7 @@ enum BenchCommand {
 pub(crate) async fn bench(arguments: BenchArguments) -> Result<(), CliError> {
     telemetry::start(LogFormat::Text, None).map_err(|error| CliError::usage("logging", error))?;
     if let Err(error) = weir_daemon::limits::raise_open_files() {
-        tracing::warn!(%error, "the limit of open files stays as it is");
+        tracing::warn!(%error, "cannot raise the open file limit");
     }
     let lifecycle = Lifecycle::new();
     let mut signals =
@@ -94,7 +94,7 @@ async fn measure(arguments: BenchArguments, lifecycle: &Lifecycle) -> Result<(),
     }
     if let Some(path) = json {
         let text = serde_json::to_string_pretty(&report);
-        let text = text.map_err(|error| CliError::failed("write the rows", error))?;
+        let text = text.map_err(|error| CliError::failed("serialize the report", error))?;
         write("--json", &path, &text)?;
     }
     if let Some(path) = page {

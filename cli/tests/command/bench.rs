@@ -87,14 +87,14 @@ fn usage_errors_are_explained() {
     let kubeconfig = "/nonexistent/kubeconfig";
     for (arguments, words) in [
         (&["--server", "https://192.0.2.1", "lists"][..], "--i-own-this-cluster"),
-        (&["--server", "ftp://127.0.0.1", "lists"], "is no address of a server"),
+        (&["--server", "ftp://127.0.0.1", "lists"], "is not a server URL"),
         (&["--kubeconfig", kubeconfig, "fill"], "--kubeconfig: "),
         (&["--server", "http://127.0.0.1:1", "--pid", "4294967295", "lists"], "--pid: cannot read"),
         (&["--server", "http://127.0.0.1:1", "--pid", "a:1", "lists"], "with --compare"),
         (&["lists", "--shape", "some"], "full, paged:N"),
         (&["soak", "--lap", "0s"], "longer than zero"),
-        (&["--server", "http://127.0.0.1:1", "controllers", "--kind", "pods,pods"], "pods is named twice"),
-        (&["lists", "--rate", "0"], "a rate is a number above 0"),
+        (&["--server", "http://127.0.0.1:1", "controllers", "--kind", "pods,pods"], "pods is listed twice"),
+        (&["lists", "--rate", "0"], "the rate must be above 0"),
     ] {
         let output = bench(arguments).output().unwrap();
         let said = said(&output.stderr);

@@ -42,11 +42,15 @@ pub(super) async fn frozen(stage: &Stage, weir: &mut Server, table: &mut Table) 
     let (refused, recovered, grown) = tokio::try_join!(try_join_all(asked), recovered, grown)?;
     let refused = refused.into_iter().filter(|is_refused| *is_refused).count();
     let what =
-        "ov04: 4,500 consistent lists of 200 MB while the feed is frozen for 15 s: told when to come again";
+        "ov04: 4,500 consistent lists of 200 MB while the feed is frozen for 15 s: rejected with Retry-After";
     table.figure(what, &refused.to_string())?;
     stage.judge_lists(table, 1)?;
-    bytes_within(table, "… heap added", (grown, 200_000_000))?;
-    time_within(table, "… from the thaw to an answer of the mirror", (recovered, Duration::from_secs(5)))
+    bytes_within(table, "… heap growth", (grown, 200_000_000))?;
+    time_within(
+        table,
+        "… from the feed's recovery to a response from the mirror",
+        (recovered, Duration::from_secs(5)),
+    )
 }
 
 /// Sends a list and returns whether it was rejected. Passed-through responses are read slowly and stay open,
@@ -55,11 +59,14 @@ async fn list(stage: &Stage, mut client: Client, thaw: Instant) -> Result<bool> 
     let answer = client.ask(PODS).await?;
     let code = answer.status().as_u16();
     if is_mirrored(&answer) {
-        ensure!(Instant::now() >= thaw, "a stale answer");
+        ensure!(Instant::now() >= thaw, "stale response");
     } else if code == 200 {
         stage.lifecycle.spawn("slow reader", slowly(answer.into_body(), Arc::default()));
     } else {
-        ensure!(matches!(code, 429 | 504) && answer.headers().contains_key(RETRY_AFTER), "answered {code}");
+        ensure!(
+            matches!(code, 429 | 504) && answer.headers().contains_key(RETRY_AFTER),
+            "unexpected {code} response"
+        );
         whole(answer.into_body()).await?;
     }
     Ok(code != 200)
@@ -78,7 +85,7 @@ pub(super) async fn slow(stage: &Stage, weir: &mut Server, table: &mut Table) ->
     let grown = at_once + growth(weir, Instant::now() + Duration::from_secs(15)).await?;
     bytes_within(
         table,
-        "ov06: 150 lists of 200 MB, read at 1 MB/s: heap added for all",
+        "ov06: 150 lists of 200 MB, read at 1 MB/s: total heap growth",
         (grown, 200_000_000),
     )?;
     let open = weir.held().await?.files.saturating_sub(files);
@@ -104,7 +111,7 @@ pub(super) async fn beside_states(stage: &Stage, table: &mut Table) -> Result<()
     };
     let ((), late, _, longest) =
         tokio::try_join!(stage.write(updates), follow(stage, watch, updates), states, lists)?;
-    let what = "ov12: 20 WatchLists of 100,000 objects at once, 500 updates/s: the latest delivery";
+    let what = "ov12: 20 concurrent WatchLists of 100,000 objects, 500 updates/s: slowest delivery";
     time_within(table, what, (Duration::from_micros(late.max()), Duration::from_secs(1)))?;
     time_within(table, "… the slowest consistent page", (longest, Duration::from_secs(3)))?;
     stage.judge_lists(table, 0)
@@ -117,7 +124,12 @@ async fn states(mut client: Client, until: Instant) -> Result<()> {
     while Instant::now() < until {
         let (mut body, mut lines) = (client.get(&path).await?.into_body(), 0);
         while lines <= 100_000 {
-            let piece = body.frame().await.context("a state broke off")??.into_data().unwrap_or_default();
+            let piece = body
+                .frame()
+                .await
+                .context("the initial events were truncated")??
+                .into_data()
+                .unwrap_or_default();
             lines += memchr::memchr_iter(b'\n', &piece).count();
         }
     }

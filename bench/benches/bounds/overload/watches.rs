@@ -30,16 +30,16 @@ pub(super) async fn stuck(stage: &Stage, weir: &mut Server, table: &mut Table) -
     };
     let ((), late, (filling, grown, left)) =
         tokio::try_join!(stage.write(updates), follow(stage, healthy, updates), grown)?;
-    let what = "ov01: 100 watchers beside 5 that do not read, 1,000 updates/s for 5 min, none lost: p99";
+    let what = "ov01: 100 watchers and 5 stalled ones, 1,000 updates/s for 5 min, none lost: p99";
     time_within(
         table,
         what,
         (Duration::from_micros(late.value_at_quantile(0.99)), Duration::from_millis(100)),
     )?;
-    table.bound("… of the 5, still connected", (&left.to_string(), "0"), Verdict::of(left == 0))?;
+    table.bound("… stalled watchers still connected", (&left.to_string(), "0"), Verdict::of(left == 0))?;
     // The window takes about 125 MB. A queue for each of the 5 stalled watchers would take 75 MB.
-    bytes_within(table, "… heap added in the first 100 s", (filling, 175_000_000))?;
-    bytes_within(table, "… heap added in the last 200 s", (grown, 10_000_000))
+    bytes_within(table, "… heap growth in the first 100 s", (filling, 175_000_000))?;
+    bytes_within(table, "… heap growth in the last 200 s", (grown, 10_000_000))
 }
 
 /// 10,000 updates in two seconds, for 1,000 watchers of everything.
@@ -48,9 +48,9 @@ pub(super) async fn burst(stage: &Stage, weir: &mut Server, table: &mut Table) -
     let updates = schedule(5_000.0, 2)?;
     let grown = growth(weir, updates.end() + Duration::from_secs(10));
     let ((), late, grown) = tokio::try_join!(stage.write(updates), follow(stage, watches, updates), grown)?;
-    let what = "ov02: 10,000 updates in 2 s to 1,000 watchers, no stream ended: the latest after";
+    let what = "ov02: 10,000 updates in 2 s to 1,000 watchers, no stream ended: slowest delivery";
     table.figure(what, &format!("{:.1?}", Duration::from_micros(late.max())))?;
-    bytes_within(table, "… heap added, for 4.5 GB of events", (grown, 250_000_000))?;
+    bytes_within(table, "… heap growth, for 4.5 GB of events", (grown, 250_000_000))?;
     stage.judge_lists(table, 0)
 }
 
@@ -73,13 +73,13 @@ pub(super) async fn aborted(stage: &Stage, weir: &mut Server, table: &mut Table)
         sleep(LOOK_EVERY).await;
         after = weir.held().await?;
     }
-    let what = "ov08: 5,000 watches of 50,000 objects left after 20 ms: tasks, files, hubs that stay";
+    let what = "ov08: 5,000 watches of 50,000 objects aborted after 20 ms: leaked tasks, files, hubs";
     table.bound(
         what,
         (&format!("{:?}", more(after)), "none after 30 s"),
         Verdict::of(more(after) == [0; 3]),
     )?;
-    bytes_within(table, "… heap that stays", (after.heap.saturating_sub(before.heap), 5_000_000))
+    bytes_within(table, "… leaked heap", (after.heap.saturating_sub(before.heap), 5_000_000))
 }
 
 /// Aborts a watch in one of three ways: closing a socket with unread data, closing an HTTP/2 connection, or
@@ -119,7 +119,7 @@ pub(super) async fn follow(
     let read = watches.into_iter().map(async |mut watch| {
         let (mut expected, mut heard, mut late) = (stage.script.watch(0).1, 0, Histogram::<u64>::new(2)?);
         while heard < updates.len() {
-            let piece = watch.frame().await.context("a watch was ended")??.into_data().unwrap_or_default();
+            let piece = watch.frame().await.context("a watch ended early")??.into_data().unwrap_or_default();
             let events = expected.take(&piece)?;
             late.record_n(updates.due(heard).elapsed().as_micros() as u64, events)?;
             heard += events;

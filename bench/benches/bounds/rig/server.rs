@@ -85,15 +85,15 @@ impl Server {
             Self::Apart(worker) => worker.ask("state").await?,
             Self::Here(weir) => numbers(weir)?.to_vec(),
         };
-        let [micros, rss, hubs, window] = numbers[..] else { bail!("four numbers were due") };
+        let [micros, rss, hubs, window] = numbers[..] else { bail!("expected four numbers") };
         Ok(State { cpu: Duration::from_micros(micros), rss: rss as usize, hubs, window })
     }
 
     /// Queries the resources that weir holds. The query itself costs weir CPU time.
     pub(crate) async fn held(&mut self) -> Result<Held> {
-        let Self::Apart(worker) = self else { bail!("weir has no process of its own") };
+        let Self::Apart(worker) = self else { bail!("weir runs in this process") };
         let [heap, tasks, files, hubs] = worker.ask("held").await?[..] else {
-            bail!("four numbers were due")
+            bail!("expected four numbers")
         };
         Ok(Held { heap: heap as usize, tasks, files, hubs })
     }
@@ -113,7 +113,7 @@ pub(crate) async fn serve(arguments: &[String]) -> Result<bool> {
     };
     let origin = Origin { kubeconfig: kubeconfig.into(), url: url.clone() };
     let ids = resources.iter().map(|plural| Resource::named(plural).map(Resource::mirror));
-    let ids: Vec<_> = ids.collect::<Option<_>>().context("a resource without a script")?;
+    let ids: Vec<_> = ids.collect::<Option<_>>().context("unknown resource")?;
     let bounds = WindowBounds { min_age: Duration::from_secs(min_age.parse()?), ..WindowBounds::default() };
     let weir = Weir::start(&origin, &ids, (shards.parse()?, bounds), &Lifecycle::new()).await?;
     std::fs::write(ca_file, &weir.ca_pem)?;

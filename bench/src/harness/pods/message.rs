@@ -5,14 +5,14 @@ use weir_core::protobuf::Message;
 
 /// Converts a pod's JSON to protobuf.
 pub(super) fn of_json(json: &str) -> Vec<u8> {
-    let pod: Value = serde_json::from_str(json).expect("a made pod is JSON");
+    let pod: Value = serde_json::from_str(json).expect("a generated pod is valid JSON");
     let (metadata, spec, status) = (&pod["metadata"], &pod["spec"], &pod["status"]);
     let message = Message::default().nested(1, &of_metadata(metadata));
     message.nested(2, &of_spec(spec)).nested(3, &of_status(status)).into_bytes()
 }
 
 fn text(message: Message, number: u32, value: &Value) -> Message {
-    message.text(number, value.as_str().expect("a text"))
+    message.text(number, value.as_str().expect("the field is a string"))
 }
 
 fn each(list: &Value) -> impl Iterator<Item = &Value> {

@@ -156,8 +156,8 @@ impl Script {
     /// Waits for update `from`, then returns a chunk of events starting there and the next update's index.
     pub(super) async fn lines(&self, from: u64) -> (String, u64) {
         let mut released = self.released.subscribe();
-        let end = *released.wait_for(|released| *released > from).await.expect("the sender is part of this");
-        self.is_frozen.subscribe().wait_for(|is_frozen| !is_frozen).await.expect("so is this one");
+        let end = *released.wait_for(|released| *released > from).await.expect("self owns the sender");
+        self.is_frozen.subscribe().wait_for(|is_frozen| !is_frozen).await.expect("self owns the sender");
         let (mut lines, mut next) = (String::new(), from);
         while next < end && lines.len() < PIECE_BYTES {
             self.push_line(&mut lines, next);
@@ -216,7 +216,7 @@ impl Expected {
                 let is_right = rv == self.next && part.ends_with(b"\n");
                 ensure!(
                     is_right,
-                    "{} was due, but this came: {:.300}",
+                    "expected revision {}, got: {:.300}",
                     self.next,
                     String::from_utf8_lossy(part)
                 );

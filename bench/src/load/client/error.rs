@@ -22,13 +22,13 @@ pub enum RequestError {
     #[error("the connection failed")]
     Connection(#[source] hyper::Error),
     /// The path is not a valid URI.
-    #[error("{0:?} is no path")]
+    #[error("{0:?} is not a valid request path")]
     Path(String),
     /// The request timed out.
-    #[error("no answer within {} s", .0.as_secs())]
+    #[error("no response within {} s", .0.as_secs())]
     Late(Duration),
     /// The server responded with a non-2xx status.
-    #[error("{method} {path} was answered {status}: {message}")]
+    #[error("{method} {path} returned {status}: {message}")]
     Refused {
         /// The request method.
         method: Method,
@@ -43,13 +43,13 @@ pub enum RequestError {
     #[error("the stream ended early")]
     Ended,
     /// The response to a write cannot be decoded as an object.
-    #[error("the answer to a write cannot be read")]
+    #[error("cannot decode the response to a write")]
     Unreadable(#[source] Box<ReadError>),
     /// The body was truncated.
-    #[error("the answer broke off")]
+    #[error("the response body was truncated")]
     Body(#[source] hyper::Error),
     /// The body is not valid gzip.
-    #[error("the answer cannot be decompressed")]
+    #[error("cannot decompress the response")]
     Inflate(#[source] std::io::Error),
 }
 

@@ -22,7 +22,7 @@ const METADATA_RV: u64 = 6;
 /// Iterator over the length-delimited fields of a message.
 struct Fields<'a>(&'a [u8]);
 
-const CUT: ReadError = ReadError::Protobuf("it ends within a field");
+const CUT: ReadError = ReadError::Protobuf("truncated field");
 
 pub(super) fn list(envelope: &[u8]) -> Result<ListRead, ReadError> {
     let mut list = None;
@@ -74,7 +74,7 @@ fn item(object: &[u8]) -> Result<ItemRead, ReadError> {
 }
 
 fn text(bytes: &[u8]) -> Result<&str, ReadError> {
-    std::str::from_utf8(bytes).map_err(|_| ReadError::Protobuf("a text is not UTF-8"))
+    std::str::from_utf8(bytes).map_err(|_| ReadError::Protobuf("a string is not UTF-8"))
 }
 
 // === impl Fields ===
@@ -90,7 +90,7 @@ impl<'a> Fields<'a> {
             1 => 8,
             2 => usize::try_from(self.varint()?).map_err(|_| CUT)?,
             5 => 4,
-            _ => return Err(ReadError::Protobuf("a field has a type that is not used")),
+            _ => return Err(ReadError::Protobuf("unsupported wire type")),
         };
         let (value, rest) = self.0.split_at_checked(length).ok_or(CUT)?;
         self.0 = rest;
@@ -107,7 +107,7 @@ impl<'a> Fields<'a> {
                 return Ok(value);
             }
         }
-        Err(ReadError::Protobuf("a number has more than 64 bits"))
+        Err(ReadError::Protobuf("a varint exceeds 64 bits"))
     }
 }
 

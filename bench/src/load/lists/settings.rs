@@ -75,7 +75,7 @@ pub enum Between {
 
 /// Error for an unrecognized option value; it lists the valid ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("one of {0}")]
+#[error("expected one of  {0}")]
 pub struct Unknown(pub(crate) &'static str);
 
 // === impl Form ===

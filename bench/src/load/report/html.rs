@@ -29,7 +29,7 @@ pub fn html(report: &Report) -> String {
     let mut page = HEAD.to_owned();
     let _ = write!(
         page,
-        "<h1>weir bench</h1><p>weir {version}, {processors} processors, begun {began} s after 1970.</p>\
+        "<h1>weir bench</h1><p>weir {version}, {processors} CPUs, started at Unix time {began}.</p>\
          <pre>{}</pre><pre>{}</pre>",
         escape(&command.join(" ")),
         escape(&table(rows))
@@ -45,13 +45,14 @@ pub fn html(report: &Report) -> String {
 }
 
 fn section(page: &mut String, row: &Row) {
-    let void = if row.void { " <span class=\"void\">VOID: its rate was not held</span>" } else { "" };
+    let void =
+        if row.void { " <span class=\"void\">VOID: the planned rate was not achieved</span>" } else { "" };
     let _ = write!(page, "<section><h2>{}: {}{void}</h2>", escape(&row.endpoint), escape(&row.what));
     let curve: Vec<_> =
         row.curve.iter().enumerate().map(|(place, (_, value))| (place as f64, *value)).collect();
     plot(
         page,
-        "latency in ms by percentile, 0 to 100, its tail stretched",
+        "latency in ms by percentile, 0 to 100, with the tail expanded",
         &[Line { class: "one", points: &curve }],
     );
     let by_second = |value: fn(&super::Second) -> f64| -> Vec<(f64, f64)> {
@@ -64,7 +65,7 @@ fn section(page: &mut String, row: &Row) {
     );
     let lines = [Line { class: "one", points: &p50 }, Line { class: "two", points: &p99 }];
     plot(page, "latency in ms by second: p50 blue, p99 orange", &lines);
-    plot(page, &format!("{} a second", row.unit), &[Line { class: "one", points: &count }]);
+    plot(page, &format!("{} per second", row.unit), &[Line { class: "one", points: &count }]);
     servers(page, row);
     page.push_str("</section>");
 }
@@ -75,20 +76,17 @@ fn servers(page: &mut String, row: &Row) {
         row.samples.iter().map(|sample| (sample.second, sample.rss_bytes as f64 / 1e6)).collect();
     for (what, points) in [("cores used", &cores), ("MB resident", &rss)] {
         if !points.is_empty() {
-            plot(page, &format!("{what} by second, preparation included"), &[Line { class: "one", points }]);
+            plot(page, &format!("{what} by second, including setup"), &[Line { class: "one", points }]);
         }
     }
     page.push_str("<ul>");
     for usage in &row.servers {
         let (cpu, rss) = (usage.cpu_seconds, usage.rss_bytes as f64 / 1e6);
         let name = escape(&usage.name);
-        let _ = write!(
-            page,
-            "<li>{name} ({}): {cpu:.2} s of processor time, {rss:.0} MB resident</li>",
-            usage.pid.0
-        );
+        let _ =
+            write!(page, "<li>{name} ({}): {cpu:.2} s of CPU time, {rss:.0} MB resident</li>", usage.pid.0);
     }
-    let _ = write!(page, "<li>the generator itself: {:.2} s</li></ul>", row.own_cpu_seconds);
+    let _ = write!(page, "<li>load generator: {:.2} s</li></ul>", row.own_cpu_seconds);
 }
 
 fn plot(page: &mut String, caption: &str, lines: &[Line<'_>]) {

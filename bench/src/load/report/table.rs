@@ -7,9 +7,9 @@ use super::compare::{Comparison, Ratio};
 
 const HEADS: [&str; 13] = [
     "endpoint",
-    "what",
+    "scenario",
     "rate",
-    "held",
+    "achieved",
     "count",
     "p50 ms",
     "p99 ms",
@@ -21,7 +21,7 @@ const HEADS: [&str; 13] = [
     "failed",
 ];
 
-const COMPARED: [&str; 7] = ["what", "figure", "A", "B", "A / B", "lowest", "highest"];
+const COMPARED: [&str; 7] = ["scenario", "metric", "A", "B", "A / B", "lowest", "highest"];
 
 /// Renders the rows, followed by notes on void rows, extra metrics and failures.
 pub fn table(rows: &[Row]) -> String {
@@ -99,7 +99,7 @@ fn notes(text: &mut String, rows: &[Row]) {
         if row.void {
             let _ = writeln!(
                 text,
-                "VOID: {endpoint}, {what}: the rate was not held, so its figures are not of that rate"
+                "VOID: {endpoint}, {what}: the planned rate was not achieved, so the results do not apply to it"
             );
         }
         let figures =

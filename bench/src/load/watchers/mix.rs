@@ -41,7 +41,7 @@ impl Mix {
         let flows = flows.into_iter().filter(|flow| !flow.keys.is_empty());
         let flows: Vec<_> = flows.map(|flow| (flow, 0)).collect();
         if flows.is_empty() {
-            return Err(RunError::Unfit("there is nothing to write to".to_owned()));
+            return Err(RunError::Unfit("there are no objects to write to".to_owned()));
         }
         Ok(Self(flows))
     }

@@ -19,52 +19,51 @@ use weir_daemon::Lifecycle;
 use crate::args::parse;
 use crate::error::CliError;
 
-/// Whom, and how.
+/// The endpoints to measure and how to connect to them.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Target")]
 pub(super) struct TargetArguments {
-    /// The kubeconfig of the endpoint and of who asks. Without it and --server, $KUBECONFIG or ~/.kube/config.
+    /// Kubeconfig with the endpoint and credentials. Defaults to $KUBECONFIG, then ~/.kube/config.
     #[arg(long, value_name = "FILE", global = true, conflicts_with = "server")]
     kubeconfig: Option<PathBuf>,
-    /// Another context of the kubeconfig than the current one.
+    /// Kubeconfig context to use instead of the current one.
     #[arg(long, value_name = "NAME", global = true, conflicts_with = "server")]
     context: Option<String>,
-    /// The endpoint, instead of a kubeconfig: https://127.0.0.1:6443.
+    /// URL of the endpoint, instead of a kubeconfig, such as https://127.0.0.1:6443.
     #[arg(long, value_name = "URL", global = true)]
     server: Option<Uri>,
-    /// The bearer token for --server. Other users of the machine can see it on the command line.
+    /// Bearer token for --server. Other users of the machine can see it in the process list.
     #[arg(long, value_name = "TOKEN", global = true, requires = "server")]
     token: Option<String>,
-    /// The CA of --server, in PEM. Without it, those of the system.
+    /// PEM file with the CA of --server. Defaults to the system's root certificates.
     #[arg(long, value_name = "FILE", global = true, requires = "server")]
     ca: Option<PathBuf>,
-    /// Load an endpoint that is not on this machine. Only if you own it: this takes a cluster down as an attack does.
+    /// Allow an endpoint that is not on loopback. Use it only on your own cluster: the load can take it down.
     #[arg(long, global = true)]
     i_own_this_cluster: bool,
-    /// How many connections there are; more where open watches need them.
+    /// Number of connections. More are opened if the watches need them.
     #[arg(long, value_name = "N", global = true, default_value = "4")]
     connections: NonZeroUsize,
-    /// Speak HTTP/1.1, where a connection carries one request at a time. Without it, HTTP/2.
+    /// Use HTTP/1.1, with one request per connection at a time, instead of HTTP/2.
     #[arg(long, global = true)]
     http1: bool,
-    /// Take compressed answers, as client-go does.
+    /// Accept gzip-compressed responses, as client-go does.
     #[arg(long, global = true)]
     gzip: bool,
-    /// A process of the server, whose processor time and memory are part of the figures; repeat it for each. With --compare,
-    /// a:PID and b:PID.
+    /// Server process whose CPU time and memory to report; repeatable. With --compare, use a:PID and b:PID.
     #[arg(long, value_name = "PID", global = true)]
     pid: Vec<SidedPid>,
-    /// Measure two endpoints in turn, each a kubeconfig, and print ratios of the first to the second.
+    /// Kubeconfigs of two endpoints to measure alternately. Prints the ratios of A to B.
     #[arg(long, value_names = ["A", "B"], num_args = 2, global = true, conflicts_with_all = ["kubeconfig", "server", "context"])]
     compare: Vec<PathBuf>,
-    /// Write to this one of the two, whoever is read: a or b. What the same writes cost each while the other one is read is
-    /// taken off its figures.
+    /// Send all writes to this compared endpoint. The CPU time that each endpoint spends on the writes while
+    /// the other is measured is subtracted from its results.
     #[arg(long, value_name = "a|b", global = true, requires = "compare")]
     writes: Option<Side>,
-    /// Write to a third endpoint, of this kubeconfig. Nothing is taken off: both pay for following the writes.
+    /// Send all writes to a third endpoint, given by this kubeconfig. No CPU time is subtracted.
     #[arg(long, value_name = "FILE", global = true, requires = "compare", conflicts_with = "writes")]
     writes_to: Option<PathBuf>,
-    /// In how many rounds --compare takes turns; --duration is for all of them.
+    /// Number of alternating rounds for --compare. --duration is divided among them.
     #[arg(long, value_name = "N", global = true, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
 }
@@ -86,28 +85,29 @@ enum Side {
 
 /// Error for an invalid `--pid`.
 #[derive(Debug, thiserror::Error)]
-#[error("the id of a process, with a: or b: before it where two endpoints are compared")]
+#[error("expected a process ID, prefixed with a: or b: when using --compare")]
 struct NoPid;
 
-/// How much.
+/// The rate and duration of the load.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Load")]
 pub(super) struct PlanArguments {
-    /// How many a second. They are due at fixed times, whatever becomes of those before.
+    /// Requests per second, sent on a fixed schedule whether or not earlier ones have completed.
     #[arg(long, value_name = "N", default_value = "10")]
     pub(super) rate: Rate,
-    /// How long each row is measured.
+    /// Duration of each measurement.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse::duration)]
     pub(super) duration: Duration,
-    /// How many at most.
+    /// Maximum number of requests per measurement.
     #[arg(long, value_name = "N")]
     pub(super) count: Option<u64>,
 }
 
-/// Who clients are.
+/// The credentials of simulated clients.
 #[derive(Debug, Args)]
 pub(super) struct TokenArguments {
-    /// A file with a bearer token a line; clients have them in turn. Without it all are the user of the target.
+    /// File with one bearer token per line, assigned to clients round-robin. By default all clients use the
+    /// endpoint's credentials.
     #[arg(long, value_name = "FILE")]
     tokens: Option<PathBuf>,
 }
@@ -119,7 +119,9 @@ impl TargetArguments {
     pub(super) async fn endpoints(self, lifecycle: &Lifecycle) -> Result<Endpoints, CliError> {
         let is_compared = !self.compare.is_empty();
         if self.pid.iter().any(|pid| (pid.side == Side::Only) == is_compared) {
-            return Err(CliError::Usage("--pid: a:PID and b:PID with --compare, PID without".to_owned()));
+            return Err(CliError::Usage(
+                "--pid: use a:PID or b:PID with --compare, and a plain PID otherwise".to_owned(),
+            ));
         }
         if let [a, b] = &*self.compare {
             return self.compared((a, b), lifecycle).await;
@@ -213,7 +215,7 @@ impl TokenArguments {
         let text = std::fs::read_to_string(path).map_err(|error| CliError::usage("--tokens", error))?;
         let tokens: Vec<_> = text.lines().map(str::trim).filter(|token| !token.is_empty()).collect();
         if tokens.is_empty() {
-            return Err(CliError::Usage(format!("--tokens: there is none in {}", path.display())));
+            return Err(CliError::Usage(format!("--tokens: {} contains no tokens", path.display())));
         }
         Ok(tokens.into_iter().map(str::to_owned).collect())
     }
@@ -222,5 +224,5 @@ impl TokenArguments {
 /// Parses a non-zero interval.
 pub(super) fn period(text: &str) -> Result<Duration, String> {
     let period = parse::duration(text)?;
-    if period.is_zero() { Err("a period is longer than zero".to_owned()) } else { Ok(period) }
+    if period.is_zero() { Err("the interval must be longer than zero".to_owned()) } else { Ok(period) }
 }

@@ -13,10 +13,10 @@ use crate::error::CliError;
 /// Arguments of `weir bench controllers`.
 #[derive(Debug, Args)]
 pub(super) struct ControllerArguments {
-    /// How many controllers there are, a connection each.
+    /// Number of controllers, each with its own connection.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     controllers: u32,
-    /// The kinds that each has an informer of; writes go to them in turn.
+    /// Resources that each controller has an informer for. Writes go to them round-robin.
     #[arg(
         long,
         value_name = "KIND,…",
@@ -24,7 +24,8 @@ pub(super) struct ControllerArguments {
         default_value = "pods,configmaps,secrets,services"
     )]
     kind: Vec<Kind>,
-    /// How informers begin: watchlist, list, or now (without the collection); several are measured one after the other.
+    /// How informers sync: watchlist, list, or now (no initial state). Several modes are measured in
+    /// sequence.
     #[arg(long, value_name = "BEGIN,…", value_delimiter = ',', default_value = "watchlist")]
     begin: Vec<Begin>,
     #[command(flatten)]
@@ -48,7 +49,7 @@ impl ControllerArguments {
     ) -> Result<(Vec<Measure>, Plan), CliError> {
         let kinds = &self.kind;
         if let Some(twice) = (0..kinds.len()).find(|index| kinds[..*index].contains(&kinds[*index])) {
-            return Err(CliError::Usage(format!("--kind: {} is named twice", kinds[twice])));
+            return Err(CliError::Usage(format!("--kind: {} is listed twice", kinds[twice])));
         }
         let (count, tokens) = (self.controllers as usize, self.tokens.read()?);
         let settings =

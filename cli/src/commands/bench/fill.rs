@@ -12,22 +12,22 @@ use crate::process::print_line;
 /// Arguments of `weir bench fill`.
 #[derive(Debug, Args)]
 pub(super) struct FillArguments {
-    /// pods, configmaps, secrets, services, nodes, leases, csidrivers or runtimeclasses; several with commas between them.
+    /// Resources to create: pods, configmaps, secrets, services, nodes, leases, csidrivers, runtimeclasses.
     #[arg(long, value_name = "KIND,…", value_delimiter = ',', default_value = "pods")]
     kind: Vec<Kind>,
-    /// How many of each there are to be.
+    /// Number of objects of each resource.
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     count: u32,
-    /// About how many bytes each has as JSON.
+    /// Approximate JSON size of each object, in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 7_000, value_parser = clap::value_parser!(u32).range(0..=1_000_000))]
     size: u32,
-    /// Over how many namespaces they are spread.
+    /// Number of namespaces to spread the objects over.
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     namespaces: u32,
-    /// Over how many nodes pods are spread. Nodes themselves are made with --kind nodes.
+    /// Number of nodes to spread pods over. To create the Node objects, use --kind nodes.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     nodes: u32,
-    /// How many requests are under way at once.
+    /// Number of concurrent requests.
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1_000))]
     under_way: u16,
 }
@@ -48,7 +48,7 @@ impl FillArguments {
             };
             let filled = fill(endpoint, settings).await.map_err(fault)?;
             let (created, existed, took) = (filled.created, filled.existed, filled.took.as_secs_f64());
-            print_line(&format!("{kind}: {created} created in {took:.1} s, {existed} were there"));
+            print_line(&format!("{kind}: {created} created in {took:.1} s, {existed} already existed"));
         }
         Ok(())
     }

@@ -14,24 +14,25 @@ use crate::error::CliError;
 
 /// Arguments of `weir bench kubelets`.
 #[derive(Debug, Args)]
-#[command(mut_arg("rate", |rate| rate.help("How many statuses of pods are patched a second, over all nodes")))]
+#[command(mut_arg("rate", |rate| rate.help("Pod status updates per second, over all nodes")))]
 pub(super) struct KubeletArguments {
-    /// How many nodes there are, a connection each. Missing nodes and leases are created.
+    /// Number of kubelets, each with its own connection. Missing nodes and leases are created.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=50_000))]
     nodes: u32,
-    /// How many config maps each watches by name, and how many secrets.
+    /// Number of config maps, and of secrets, that each kubelet watches by name.
     #[arg(long, value_name = "N", default_value_t = 5)]
     mounts: u8,
-    /// How informers begin: watchlist, list, or now (without the collection); several are measured one after the other.
+    /// How informers sync: watchlist, list, or now (no initial state). Several modes are measured in
+    /// sequence.
     #[arg(long, value_name = "BEGIN,…", value_delimiter = ',', default_value = "watchlist")]
     begin: Vec<Begin>,
-    /// How often each renews its lease.
+    /// Interval between a kubelet's lease renewals.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = period)]
     lease_every: Duration,
-    /// How often each patches the status of its node.
+    /// Interval between a kubelet's node status updates.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = period)]
     status_every: Duration,
-    /// How many services change a second; as many mounted config maps do, and as many mounted secrets.
+    /// Updates per second for each of services, mounted config maps and mounted secrets.
     #[arg(long, value_name = "N", default_value = "1")]
     change_rate: Rate,
     #[command(flatten)]

@@ -11,20 +11,20 @@ use super::arguments::PlanArguments;
 /// Arguments of `weir bench lists`.
 #[derive(Debug, Args)]
 pub(super) struct ListArguments {
-    /// What is listed: pods, configmaps, secrets, services or nodes.
+    /// Resource to list: pods, configmaps, secrets, services or nodes.
     #[arg(long, value_name = "KIND", default_value = "pods")]
     kind: Kind,
-    /// full, paged:N, namespace, node, same-node, label, sharded:N; several with commas between them, a row each.
+    /// Subsets to list, one row each: full, paged:N, namespace, node, same-node, label, sharded:N.
     #[arg(long, value_name = "SHAPE,…", value_delimiter = ',', default_value = "full")]
     shape: Vec<Shape>,
-    /// json, protobuf, metadata, metadata-protobuf.
+    /// Response encodings, one row each: json, protobuf, metadata, metadata-protobuf.
     #[arg(long, value_name = "FORM,…", value_delimiter = ',', default_value = "json")]
     form: Vec<Form>,
-    /// consistent (no resourceVersion), any (resourceVersion=0), exact.
+    /// Consistency modes, one row each: consistent (no resourceVersion), any (resourceVersion=0), exact.
     #[arg(long, value_name = "FRESHNESS,…", value_delimiter = ',', default_value = "consistent")]
     freshness: Vec<Version>,
-    /// Write to an object before each list, so that no answer can be kept from one list to the next; a consistent list has to
-    /// contain the write.
+    /// Update an object before each list, which defeats response caching. A consistent list must contain the
+    /// update.
     #[arg(long)]
     write_between: bool,
     #[command(flatten)]

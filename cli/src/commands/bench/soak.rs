@@ -13,12 +13,12 @@ use crate::error::CliError;
 
 /// Arguments of `weir bench soak`.
 #[derive(Debug, Args)]
-#[command(mut_arg("duration", |duration| duration.default_value("1h").help("How long all laps take together")))]
+#[command(mut_arg("duration", |duration| duration.default_value("1h").help("Total duration of all iterations")))]
 pub(super) struct SoakArguments {
-    /// How long controllers stay until they are judged and replaced; each lap is a row.
+    /// Duration of one iteration, after which the controllers are verified and replaced. Each is one row.
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = period)]
     lap: Duration,
-    /// How many times a second the first kind is listed.
+    /// Lists per second of the first resource in --kind.
     #[arg(long, value_name = "N", default_value = "0.2")]
     list_rate: Rate,
     #[command(flatten)]

@@ -17,21 +17,22 @@ use crate::error::CliError;
 /// Arguments of `weir bench storm`.
 #[derive(Debug, Args)]
 pub(super) struct StormArguments {
-    /// What everybody reads: pods, configmaps, secrets, services or nodes.
+    /// Resource to watch: pods, configmaps, secrets, services or nodes.
     #[arg(long, value_name = "KIND", default_value = "pods")]
     kind: Kind,
-    /// How many clients there are, a connection each.
+    /// Number of clients, each with its own connection.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=50_000))]
     clients: u32,
-    /// Each reads the pods of one node, as kubelets do, instead of everything.
+    /// Watch one node's pods per client, as kubelets do, instead of the whole collection.
     #[arg(long)]
     by_node: bool,
     #[command(flatten)]
     tokens: TokenArguments,
-    /// How long the slowest may take.
+    /// Timeout for all clients to sync.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse::duration)]
     limit: Duration,
-    /// The audit log of the apiserver behind the endpoint: counts the lists, watches, proofs and reviews that reach it.
+    /// Audit log of the apiserver behind the endpoint, to count the upstream lists, watches, proofs and
+    /// access reviews.
     #[arg(long, value_name = "FILE")]
     audit_log: Option<PathBuf>,
 }

@@ -14,19 +14,20 @@ use super::arguments::PlanArguments;
 /// Arguments of `weir bench watches`.
 #[derive(Debug, Args)]
 pub(super) struct WatchArguments {
-    /// What is watched: pods, configmaps, secrets, services or nodes.
+    /// Resource to watch: pods, configmaps, secrets, services or nodes.
     #[arg(long, value_name = "KIND", default_value = "pods")]
     kind: Kind,
-    /// How many watchers there are.
+    /// Number of watchers.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     watchers: u32,
-    /// whole, node, name, shard:N; several with commas between them, a row each. Watchers take nodes, names and ranges in turn.
+    /// Watch scopes, one row each: whole, node, name, shard:N. Nodes, names and ranges are assigned
+    /// round-robin.
     #[arg(long, value_name = "PART,…", value_delimiter = ',', default_value = "whole")]
     of: Vec<Watched>,
-    /// Begin with the collection itself (sendInitialEvents), not at the present.
+    /// Start with the initial state (sendInitialEvents) instead of at the current resourceVersion.
     #[arg(long)]
     watch_list: bool,
-    /// So many writes are due at the same moment; --rate is their average all the same.
+    /// Number of writes scheduled at the same instant. --rate remains the average rate.
     #[arg(long, value_name = "N", default_value = "1")]
     burst: NonZeroU32,
     #[command(flatten)]
