@@ -8,7 +8,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// CPU utilization as a fraction of one core.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
-pub struct Share(f64);
+pub struct Utilization(f64);
 
 /// CPU time used so far.
 pub fn used() -> Duration {
@@ -16,9 +16,9 @@ pub fn used() -> Duration {
     Duration::new(used.tv_sec as u64, used.tv_nsec as u32)
 }
 
-// === impl Share ===
+// === impl Utilization ===
 
-impl Share {
+impl Utilization {
     /// Utilization from `used` CPU time in `within` wall time.
     pub fn of(used: Duration, within: Duration) -> Self {
         Self(used.as_secs_f64() / within.as_secs_f64())
@@ -36,11 +36,14 @@ impl Share {
     }
 }
 
-impl fmt::Display for Share {
+impl fmt::Display for Utilization {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:.1} %", self.0 * 100.0)
     }
 }
+
+#[doc(hidden)]
+pub use self::Utilization as Share;
 
 #[cfg(test)]
 mod tests {
@@ -48,7 +51,8 @@ mod tests {
 
     #[test]
     fn computation_increases_cpu_time() {
-        let (before, mut sum) = (used(), 0_u64);
+        let before = used();
+        let mut sum = 0_u64;
         while used() - before < Duration::from_millis(20) {
             sum = std::hint::black_box(sum.wrapping_mul(3) + 1);
         }
@@ -57,9 +61,12 @@ mod tests {
 
     #[test]
     fn share_is_relative_to_one_core() {
-        let share = Share::of(Duration::from_millis(300), Duration::from_secs(2));
+        let share = Utilization::of(Duration::from_millis(300), Duration::from_secs(2));
         assert_eq!(share.to_string(), "15.0 %");
         assert!(share.is_below(15.1) && !share.is_below(15.0));
-        assert_eq!(share.beyond(Share::of(Duration::from_secs(1), Duration::from_secs(1))), Share(0.0));
+        assert_eq!(
+            share.beyond(Utilization::of(Duration::from_secs(1), Duration::from_secs(1))),
+            Utilization(0.0)
+        );
     }
 }

@@ -8,11 +8,11 @@ use anyhow::{Context as _, Result};
 use tikv_jemalloc_ctl::{epoch, stats};
 
 /// Polling interval while waiting for memory to settle.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Consecutive polls without a decrease that count as settled. The allocator releases pages within a second.
-const CALM_LOOKS: usize = 8;
+const SETTLED_POLLS: usize = 8;
 /// Maximum number of polls (15 s), settled or not.
-const MAX_LOOKS: usize = 60;
+const MAX_POLLS: usize = 60;
 
 /// The memory of the process at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct Memory {
 
 /// A byte count that displays in megabytes.
 #[derive(Clone, Copy, Debug)]
-pub struct Mega(pub usize);
+pub struct Megabytes(pub usize);
 
 // === impl Memory ===
 
@@ -36,18 +36,19 @@ impl Memory {
             std::fs::read_to_string("/proc/self/smaps_rollup").context("read /proc/self/smaps_rollup")?;
         epoch::advance().context("refresh the allocator's statistics")?;
         let heap = stats::allocated::read().context("read the allocator's statistics")?;
-        Ok(Self { rss: rss_of(&rollup).context("no Rss in /proc/self/smaps_rollup")?, heap })
+        Ok(Self { rss: parse_rss(&rollup).context("no Rss in /proc/self/smaps_rollup")?, heap })
     }
 
     /// Reads the usage after the allocator has released unused pages.
     pub async fn settled() -> Result<Self> {
-        let (mut lowest, mut calm) = (Self::now()?, 0);
-        for _ in 0..MAX_LOOKS {
-            tokio::time::sleep(LOOK_EVERY).await;
+        let mut lowest = Self::now()?;
+        let mut stable_polls = 0;
+        for _ in 0..MAX_POLLS {
+            tokio::time::sleep(POLL_INTERVAL).await;
             let now = Self::now()?;
-            calm = if now.rss + (now.rss >> 8) < lowest.rss { 0 } else { calm + 1 };
+            stable_polls = if now.rss + (now.rss >> 8) < lowest.rss { 0 } else { stable_polls + 1 };
             lowest = Self { rss: lowest.rss.min(now.rss), heap: now.heap };
-            if calm == CALM_LOOKS {
+            if stable_polls == SETTLED_POLLS {
                 break;
             }
         }
@@ -61,17 +62,20 @@ impl Memory {
     }
 }
 
-fn rss_of(rollup: &str) -> Option<usize> {
+fn parse_rss(rollup: &str) -> Option<usize> {
     let line = rollup.lines().find_map(|line| line.strip_prefix("Rss:"))?;
     let kilobytes: usize = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     Some(kilobytes << 10)
 }
 
-impl fmt::Display for Mega {
+impl fmt::Display for Megabytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:.1} MB", self.0 as f64 / 1e6)
     }
 }
+
+#[doc(hidden)]
+pub use self::Megabytes as Mega;
 
 #[cfg(test)]
 mod tests {
@@ -80,7 +84,7 @@ mod tests {
     #[test]
     fn parses_smaps_rollup() {
         let rollup = "55d0-7ffe ---p 00000000 00:00 0 [rollup]\nRss:                1732 kB\nPss:  594 kB\n";
-        assert_eq!(rss_of(rollup), Some(1_732 << 10));
-        assert_eq!(rss_of("Pss: 594 kB\n"), None);
+        assert_eq!(parse_rss(rollup), Some(1_732 << 10));
+        assert_eq!(parse_rss("Pss: 594 kB\n"), None);
     }
 }

@@ -9,10 +9,10 @@ use weir_bench::harness::report::{Table, Verdict};
 use crate::rig::{Load, Scale};
 
 /// Tolerance on an exponent, for caches, trees and noise: 1.6 times the cost at ten times the size.
-const ALLOWANCE: f64 = 0.2;
+const TOLERANCE: f64 = 0.2;
 
 struct Curve {
-    what: &'static str,
+    name: &'static str,
     sizes: &'static [u64],
     /// The exponent that the design promises.
     bound: f64,
@@ -21,7 +21,7 @@ struct Curve {
 
 const CURVES: [Curve; 6] = [
     Curve {
-        what: "unfiltered watchers",
+        name: "unfiltered watchers",
         sizes: &[1, 10, 100, 1_000, 10_000],
         bound: 1.0,
         // A rate that two cores sustain at the largest size. Lagging watchers would get cheaper, batched
@@ -29,27 +29,27 @@ const CURVES: [Curve; 6] = [
         vary: |load, watchers| (load.watchers, load.rate) = (watchers, 10),
     },
     Curve {
-        what: "interests, of which one matches",
+        name: "interests, of which one matches",
         sizes: &[1, 10, 100, 1_000, 10_000],
         bound: 0.0,
         vary: |load, nodes| (load.watchers, load.shape.nodes) = (nodes, nodes),
     },
     // Every shard must report its progress at each revision, even without an event.
-    Curve { what: "shards", sizes: &[1, 4, 16], bound: 1.0, vary: |load, shards| load.shards = shards },
+    Curve { name: "shards", sizes: &[1, 4, 16], bound: 1.0, vary: |load, shards| load.shards = shards },
     Curve {
-        what: "objects of 300 bytes",
+        name: "objects of 300 bytes",
         sizes: &[1_000, 10_000, 100_000, 1_000_000],
         bound: 0.0,
         vary: |load, objects| (load.shape.objects, load.shape.bytes) = (objects, 0),
     },
     Curve {
-        what: "bytes of each of 1,000 objects",
+        name: "bytes of each of 1,000 objects",
         sizes: &[1_000, 10_000, 100_000],
         bound: 1.0,
         vary: |load, bytes| (load.shape.objects, load.shape.bytes) = (1_000, bytes as usize),
     },
     Curve {
-        what: "updates per second",
+        name: "updates per second",
         sizes: &[100, 1_000, 10_000, 50_000],
         bound: 0.0,
         vary: |load, rate| load.rate = rate,
@@ -70,21 +70,25 @@ pub(crate) async fn measure(scale: Scale) -> Result<bool> {
 
 impl Curve {
     async fn measure(&self, table: &mut Table, scale: Scale) -> Result<()> {
-        let (mut points, mut are_held) = (Vec::new(), true);
+        let mut points = Vec::new();
+        let mut all_sustained = true;
         for size in self.sizes.iter().copied() {
-            let (mut load, what) = (Load::USUAL, format!("{}: {size}", self.what));
+            let mut load = Load::BASELINE;
+            let name = format!("{}: {size}", self.name);
             (self.vary)(&mut load, size);
-            let measured = load.measure(scale).await.with_context(|| what.clone())?;
-            let void = if measured.is_held() { "" } else { "; VOID, the rate was not achieved" };
-            table.figure(&what, &format!("{measured}{void}"))?;
-            are_held &= measured.is_held();
+            let measured = load.measure(scale).await.with_context(|| name.clone())?;
+            let void = if measured.is_sustained() { "" } else { "; VOID, the rate was not achieved" };
+            table.figure(&name, &format!("{measured}{void}"))?;
+            all_sustained &= measured.is_sustained();
             points.push((size as f64, measured.micros_per_update()));
         }
-        let (all, last) = (exponent(&points), exponent(&points[points.len() - 2..]));
-        table.bound(
-            &format!("**{}: exponent**", self.what),
-            (&format!("{all:.2}; of the last step {last:.2}"), &format!("{} + {ALLOWANCE}", self.bound)),
-            Verdict::of_timing(are_held && all.max(last) <= self.bound + ALLOWANCE),
+        let all = exponent(&points);
+        let last = exponent(&points[points.len() - 2..]);
+        table.check(
+            &format!("**{}: exponent**", self.name),
+            &format!("{all:.2}; of the last step {last:.2}"),
+            &format!("{} + {TOLERANCE}", self.bound),
+            Verdict::of_timing(all_sustained && all.max(last) <= self.bound + TOLERANCE),
         )
     }
 }

@@ -3,11 +3,11 @@
 use anyhow::{Result, ensure};
 use futures_util::FutureExt as _;
 use weir_bench::harness::report::{Table, Verdict};
-use weir_bench::memory::{Mega, Memory};
+use weir_bench::memory::{Megabytes, Memory};
 use weir_proxy::auth::DecisionMetrics;
 use weir_proxy::auth::decisions::{DECISIONS, DecisionLimits, Decisions, Reviewed, Said};
 
-const BOUND: usize = 40_000_000;
+const MAX_BYTES: usize = 40_000_000;
 
 /// Runs the measurement.
 pub(crate) async fn measure() -> Result<bool> {
@@ -24,10 +24,10 @@ pub(crate) async fn measure() -> Result<bool> {
             .await;
         ensure!(verdict.reviewed == Reviewed::Allowed, "{verdict:?}");
     }
-    let held = Memory::now()?.since(before).heap;
-    let bytes = held / usize::try_from(DECISIONS)?;
+    let heap = Memory::now()?.since(before).heap;
+    let bytes = heap / usize::try_from(DECISIONS)?;
     table.figure("bytes each", &bytes.to_string())?;
-    let verdict = Verdict::of(held <= BOUND);
-    table.bound("total", (&Mega(held).to_string(), &Mega(BOUND).to_string()), verdict)?;
+    let verdict = Verdict::of(heap <= MAX_BYTES);
+    table.check("total", &Megabytes(heap).to_string(), &Megabytes(MAX_BYTES).to_string(), verdict)?;
     Ok(table.holds())
 }

@@ -6,51 +6,52 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use weir_bench::harness::report::{Table, Verdict};
-use weir_bench::harness::scripted::{Resource, Shape};
-use weir_bench::memory::Mega;
+use weir_bench::harness::scripted::{CollectionShape, Resource};
+use weir_bench::memory::Megabytes;
 
-use crate::rig::{Load, Scale, Way};
+use crate::rig::{Load, Scale, Transport};
 
 const LOAD: Load = Load {
     resources: &[Resource::SERVICES, Resource::SLICES],
     rate: 100,
     // 250 ms of updates. If the average watcher lags further, updates are delayed and the rate is missed.
-    most_under_way: 25,
+    max_in_flight: 25,
     length: Duration::from_secs(10),
-    ..Load::USUAL
+    ..Load::BASELINE
 };
 
 /// More pod updates than a real apiserver takes on a small machine.
 const NODE_PODS: Load = Load {
-    shape: Shape { objects: 10_000, bytes: 7_000, nodes: 5_000 },
+    shape: CollectionShape { objects: 10_000, bytes: 7_000, nodes: 5_000 },
     watchers: 5_000,
     rate: 1_000,
     length: Duration::from_secs(10),
-    ..Load::USUAL
+    ..Load::BASELINE
 };
 
 /// Cursors run last, because they stay in this process until it exits.
-const ROWS: [(&str, u64, Way); 3] = [
-    ("500 nodes, one connection each", 500, Way::Sockets { sharing: 1 }),
-    ("15,000 nodes, 50 per connection", 15_000, Way::Sockets { sharing: 50 }),
-    ("15,000 nodes as cursors, without sockets", 15_000, Way::Cursors),
+const ROWS: [(&str, u64, Transport); 3] = [
+    ("500 nodes, one connection each", 500, Transport::Sockets { per_connection: 1 }),
+    ("15,000 nodes, 50 per connection", 15_000, Transport::Sockets { per_connection: 50 }),
+    ("15,000 nodes as cursors, without sockets", 15_000, Transport::Cursors),
 ];
 
 /// Runs the measurement.
 pub(crate) async fn measure(scale: Scale) -> Result<bool> {
     let mut table = Table::new(&scale.title("5,000 nodes watch their own pods of 7 KB"))?;
     let measured = NODE_PODS.measure(scale).await?;
-    table.bound(
+    table.check(
         "100 per connection",
-        (&measured.to_string(), "95 % of 1,000 updates/s"),
-        Verdict::of_timing(measured.is_held()),
+        &measured.to_string(),
+        "95 % of 1,000 updates/s",
+        Verdict::of_timing(measured.is_sustained()),
     )?;
     let title = "every node watches 10,000 services and 10,000 endpoint slices of 1 KB, one hub per resource";
     let mut table = Table::new(&scale.title(title))?;
-    for (what, watchers, way) in ROWS {
-        let measured = Load { watchers, way, ..LOAD }.measure(scale).await.context(what)?;
-        let figures = format!("{measured}; RSS {}", Mega(measured.rss));
-        table.bound(what, (&figures, "95 % of 100 updates/s"), Verdict::of_timing(measured.is_held()))?;
+    for (name, watchers, transport) in ROWS {
+        let measured = Load { watchers, transport, ..LOAD }.measure(scale).await.context(name)?;
+        let figures = format!("{measured}; RSS {}", Megabytes(measured.rss));
+        table.check(name, &figures, "95 % of 100 updates/s", Verdict::of_timing(measured.is_sustained()))?;
     }
     Ok(table.holds())
 }

@@ -66,21 +66,21 @@ fn main() -> ExitCode {
     let arguments: Vec<String> =
         std::env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect();
     let outcome = match arguments.split_first() {
-        None => all(),
-        Some((name, rest)) => one(name, rest),
+        None => run_all(),
+        Some((name, rest)) => run_one(name, rest),
     };
     match outcome {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            say(&error);
+            print_error(&error);
             ExitCode::FAILURE
         }
     }
 }
 
 /// Runs every measurement, even after one fails.
-fn all() -> Result<bool> {
+fn run_all() -> Result<bool> {
     let mut all_hold = true;
     for name in ALL {
         let status =
@@ -90,7 +90,7 @@ fn all() -> Result<bool> {
     Ok(all_hold)
 }
 
-fn one(name: &str, rest: &[String]) -> Result<bool> {
+fn run_one(name: &str, rest: &[String]) -> Result<bool> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
         match name {
@@ -128,6 +128,6 @@ fn this_program() -> Result<OsString> {
 }
 
 #[expect(clippy::print_stderr, reason = "the program reports its error on stderr")]
-fn say(error: &anyhow::Error) {
+fn print_error(error: &anyhow::Error) {
     eprintln!("{error:#}");
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use tokio::time::Instant;
-use weir_bench::harness::mirror::{Mirrored, list, puts};
+use weir_bench::harness::mirror::{LocalMirror, list, puts};
 use weir_bench::harness::pods::{PodBytes, PodMirror, PodNumber};
-use weir_bench::harness::report::{Ranks, Table, Verdict};
+use weir_bench::harness::report::{SortedSamples, Table, Verdict};
 use weir_bench::memory::Memory;
 use weir_core::message::{Credit, FeedMessage, FromNode, Open, OpenId, ToNode};
 use weir_core::{Object, ResourceVersion, SlotSet, WindowBounds};
@@ -32,7 +32,7 @@ const BOUNDS: WindowBounds = WindowBounds {
 };
 /// Allowed ratio of the event cost with all interests to that with one. It allows for hash maps outgrowing
 /// the CPU caches.
-const MOST_TIMES: u64 = 3;
+const MAX_COST_RATIO: u64 = 3;
 
 /// The pods that the events change.
 #[derive(Clone, Copy)]
@@ -50,24 +50,29 @@ pub(crate) async fn measure() -> Result<bool> {
     let mut with_one = 0;
     for interests in [0, 1, 100, INTERESTS] {
         let mut node = node_with(&pods, interests)?;
-        let unmatched = cost(&mut node, &pods, (Events::Unmatched, interests))?;
+        let unmatched = cost(&mut node, &pods, Events::Unmatched, interests)?;
         if interests == 0 {
             table.figure("an event without interests", &format!("{unmatched} ns"))?;
             continue;
         }
-        let matched = cost(&mut node, &pods, (Events::Matched, interests))?;
+        let matched = cost(&mut node, &pods, Events::Matched, interests)?;
         let measured = format!("{matched} ns where one matches, {unmatched} ns where none does");
-        let what = format!("an event, {interests} interests");
+        let name = format!("an event, {interests} interests");
         if interests < INTERESTS {
             with_one = if interests == 1 { matched } else { with_one };
-            table.figure(&what, &measured)?;
+            table.figure(&name, &measured)?;
         } else {
-            let bound = format!("{MOST_TIMES} × the cost with 1");
-            table.bound(&what, (&measured, &bound), Verdict::of_timing(matched <= MOST_TIMES * with_one))?;
+            let bound = format!("{MAX_COST_RATIO} × the cost with 1");
+            table.check(
+                &name,
+                &measured,
+                &bound,
+                Verdict::of_timing(matched <= MAX_COST_RATIO * with_one),
+            )?;
         }
     }
-    registered(&mut table, &pods)?;
-    followed(&mut table, &pods).await?;
+    report_registration_memory(&mut table, &pods)?;
+    report_interest_memory(&mut table, &pods).await?;
     Ok(table.holds())
 }
 
@@ -93,7 +98,7 @@ fn open(node: &mut Node, pods: &PodMirror, number: usize) {
 }
 
 /// The shard's time per event in nanoseconds, as the median of several rounds.
-fn cost(node: &mut Node, pods: &PodMirror, (events, interests): (Events, usize)) -> Result<u64> {
+fn cost(node: &mut Node, pods: &PodMirror, events: Events, interests: usize) -> Result<u64> {
     let mut rounds = Vec::new();
     for _ in 0..ROUNDS {
         let after = node.window().map(|window| window.frontier).unwrap_or_default();
@@ -101,22 +106,23 @@ fn cost(node: &mut Node, pods: &PodMirror, (events, interests): (Events, usize))
             Events::Matched => event % interests,
             Events::Unmatched => PODS / 2 + event % (PODS / 2),
         });
-        let (begun, mut deliveries) = (Instant::now(), 0);
+        let started = Instant::now();
+        let mut deliveries = 0;
         for message in messages {
-            let said = node.on_feed(message, Duration::ZERO)?;
-            deliveries += said
+            let output = node.on_feed(message, Duration::ZERO)?;
+            deliveries += output
                 .iter()
-                .filter(|(_, said)| matches!(said, FromNode::Said(said) if !said.events().is_empty()))
+                .filter(|(_, output)| matches!(output, FromNode::Said(statement) if !statement.events().is_empty()))
                 .count();
         }
-        rounds.push(begun.elapsed().as_nanos() as u64 / EVENTS as u64);
+        rounds.push(started.elapsed().as_nanos() as u64 / EVENTS as u64);
         let expected = match events {
             Events::Matched => EVENTS,
             Events::Unmatched => 0,
         };
         ensure!(deliveries == expected, "{deliveries} of {expected} events were delivered");
     }
-    Ok(Ranks::new(rounds).percentile(50))
+    Ok(SortedSamples::new(rounds).percentile(50))
 }
 
 /// One statement per event. The objects are new versions of 100 pods, built without parsing.
@@ -133,7 +139,7 @@ fn messages(pods: &PodMirror, after: ResourceVersion, number: impl Fn(usize) -> 
 }
 
 /// Reports the memory of one registration on a shard.
-fn registered(table: &mut Table, pods: &PodMirror) -> Result<()> {
+fn report_registration_memory(table: &mut Table, pods: &PodMirror) -> Result<()> {
     let mut node = node_with(pods, 0)?;
     let before = Memory::now()?;
     (0..INTERESTS).for_each(|number| open(&mut node, pods, number));
@@ -145,8 +151,9 @@ fn registered(table: &mut Table, pods: &PodMirror) -> Result<()> {
 }
 
 /// Reports the total memory of one interest, on the proxy and four shards.
-async fn followed(table: &mut Table, pods: &PodMirror) -> Result<()> {
-    let (lifecycle, mirror) = (Lifecycle::new(), Mirrored::new(SHARDS, BOUNDS));
+async fn report_interest_memory(table: &mut Table, pods: &PodMirror) -> Result<()> {
+    let lifecycle = Lifecycle::new();
+    let mirror = LocalMirror::new(SHARDS, BOUNDS);
     mirror.start(&lifecycle);
     for message in list(LISTED_AT, pods.objects(PODS, LISTED_AT, SIZE).into_iter()) {
         mirror.feed.push(&message);
@@ -156,13 +163,13 @@ async fn followed(table: &mut Table, pods: &PodMirror) -> Result<()> {
     let leases: Vec<_> =
         (0..INTERESTS).map(|number| mirror.fanout.follow(&pods.of_node(PodNumber(number)))).collect();
     // Push a bookmark after the registrations: once it has been processed, so have they.
-    let behind = LISTED_AT.next();
+    let next = LISTED_AT.next();
     mirror.feed.push(&FeedMessage::Statement(weir_core::Statement::nothing(
         weir_core::SourceId(1),
         LISTED_AT,
-        behind,
+        next,
     )));
-    mirror.reached(behind).await;
+    mirror.reached(next).await;
     let added = Memory::now()?.since(before);
     ensure!(mirror.fanout.interests() == leases.len(), "not every interest is open");
     table.figure(

@@ -13,9 +13,9 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, interval, sleep_until};
 use weir_bench::harness::client::{Client, Dialer, Protocol};
 use weir_bench::harness::report::{Table, Verdict};
-use weir_bench::harness::scripted::{Resource, Script, Scripted, Shape};
+use weir_bench::harness::scripted::{CollectionShape, Resource, Script, ScriptedUpstream};
 use weir_bench::load::schedule::{Plan, Rate, Schedule};
-use weir_bench::memory::Mega;
+use weir_bench::memory::Megabytes;
 use weir_daemon::{Lifecycle, StopCause};
 
 use crate::rig::{Load, Server};
@@ -30,13 +30,13 @@ const CASES: [(&str, u64, usize); 6] = [
     ("ov12", 100_000, 1_000),
 ];
 /// Timeout per case, reached only if something hangs.
-const LIMIT: Duration = Duration::from_secs(420);
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const CASE_TIMEOUT: Duration = Duration::from_secs(420);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A scripted upstream and a dialer for the weir in front of it.
-struct Stage {
+struct Fixture {
     script: Arc<Script>,
-    upstream: Scripted,
+    upstream: ScriptedUpstream,
     dialer: Dialer,
     lifecycle: Lifecycle,
 }
@@ -49,37 +49,38 @@ pub(crate) async fn measure(names: &[String]) -> Result<bool> {
     weir_daemon::limits::raise_open_files()?;
     let mut table = Table::new("overload")?;
     for (name, objects, bytes) in CASES {
-        if names.is_empty() || names.iter().any(|wanted| wanted == name) {
-            let run = Box::pin(run(name, Shape { objects, bytes, nodes: 1 }, &mut table));
-            tokio::time::timeout(LIMIT, run).await.context(name)?.context(name)?;
+        if names.is_empty() || names.iter().any(|selected| selected == name) {
+            let run = Box::pin(run(name, CollectionShape { objects, bytes, nodes: 1 }, &mut table));
+            tokio::time::timeout(CASE_TIMEOUT, run).await.context(name)?.context(name)?;
         }
     }
     Ok(table.holds())
 }
 
-async fn run(name: &str, shape: Shape, table: &mut Table) -> Result<()> {
-    let (stage, mut weir) = Stage::start(shape).await?;
+async fn run(name: &str, shape: CollectionShape, table: &mut Table) -> Result<()> {
+    let (fixture, mut weir) = Fixture::start(shape).await?;
     match name {
-        "ov01" => watches::stuck(&stage, &mut weir, table).await?,
-        "ov02" => watches::burst(&stage, &mut weir, table).await?,
-        "ov04" => lists::frozen(&stage, &mut weir, table).await?,
-        "ov06" => lists::slow(&stage, &mut weir, table).await?,
-        "ov08" => watches::aborted(&stage, &mut weir, table).await?,
-        "ov12" => lists::beside_states(&stage, table).await?,
+        "ov01" => watches::stalled(&fixture, &mut weir, table).await?,
+        "ov02" => watches::burst(&fixture, &mut weir, table).await?,
+        "ov04" => lists::frozen(&fixture, &mut weir, table).await?,
+        "ov06" => lists::slow(&fixture, &mut weir, table).await?,
+        "ov08" => watches::aborted(&fixture, &mut weir, table).await?,
+        "ov12" => lists::during_watch_lists(&fixture, table).await?,
         other => bail!("{other} is not implemented"),
     }
-    stage.lifecycle.stop(StopCause::Asked);
+    fixture.lifecycle.stop(StopCause::Asked);
     weir.end().await
 }
 
-// === impl Stage ===
+// === impl Fixture ===
 
-impl Stage {
-    async fn start(shape: Shape) -> Result<(Self, Server)> {
-        let (script, lifecycle) = (Arc::new(Script::new(Resource::PODS, shape)), Lifecycle::new());
-        let upstream = Scripted::start(vec![script.clone()], &lifecycle).await?;
+impl Fixture {
+    async fn start(shape: CollectionShape) -> Result<(Self, Server)> {
+        let script = Arc::new(Script::new(Resource::PODS, shape));
+        let lifecycle = Lifecycle::new();
+        let upstream = ScriptedUpstream::start(vec![script.clone()], &lifecycle).await?;
         let ca_file = upstream.files.directory().join("weir-ca.pem");
-        let (weir, address) = Server::apart(&Load::USUAL, &upstream.origin, &ca_file).await?;
+        let (weir, address) = Server::spawn(&Load::BASELINE, &upstream.origin, &ca_file).await?;
         let dialer = Dialer::new(address, &ca_file, lifecycle.clone())?;
         upstream.take_lists();
         Ok((Self { script, upstream, dialer, lifecycle }, weir))
@@ -97,9 +98,9 @@ impl Stage {
         Ok(())
     }
 
-    fn judge_lists(&self, table: &mut Table, most: u64) -> Result<()> {
+    fn check_upstream_lists(&self, table: &mut Table, max: u64) -> Result<()> {
         let lists = self.upstream.take_lists();
-        table.bound("… upstream lists", (&lists.to_string(), &most.to_string()), Verdict::of(lists <= most))
+        table.check("… upstream lists", &lists.to_string(), &max.to_string(), Verdict::of(lists <= max))
     }
 }
 
@@ -110,18 +111,19 @@ fn schedule(per_second: f64, seconds: u64) -> Result<Schedule> {
 
 /// Peak growth of weir's heap in bytes, from now until `until`.
 async fn growth(weir: &mut Server, until: Instant) -> Result<usize> {
-    let (before, mut looks) = (weir.held().await?.heap, interval(LOOK_EVERY));
-    let mut most = before;
-    while looks.tick().await < until {
-        most = most.max(weir.held().await?.heap);
+    let before = weir.resources().await?.heap;
+    let mut polls = interval(POLL_INTERVAL);
+    let mut max = before;
+    while polls.tick().await < until {
+        max = max.max(weir.resources().await?.heap);
     }
-    Ok(most - before)
+    Ok(max - before)
 }
 
-fn bytes_within(table: &mut Table, what: &str, (bytes, most): (usize, usize)) -> Result<()> {
-    table.bound(what, (&Mega(bytes).to_string(), &Mega(most).to_string()), Verdict::of(bytes <= most))
+fn bytes_within(table: &mut Table, name: &str, bytes: usize, max: usize) -> Result<()> {
+    table.check(name, &Megabytes(bytes).to_string(), &Megabytes(max).to_string(), Verdict::of(bytes <= max))
 }
 
-fn time_within(table: &mut Table, what: &str, (took, most): (Duration, Duration)) -> Result<()> {
-    table.bound(what, (&format!("{took:.1?}"), &format!("{most:?}")), Verdict::of_timing(took <= most))
+fn time_within(table: &mut Table, name: &str, elapsed: Duration, max: Duration) -> Result<()> {
+    table.check(name, &format!("{elapsed:.1?}"), &format!("{max:?}"), Verdict::of_timing(elapsed <= max))
 }

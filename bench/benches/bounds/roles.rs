@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail};
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 use weir_bench::cpu;
-use weir_bench::harness::processes::{Common, Place, ProxyNode, ShardNode};
+use weir_bench::harness::processes::{ClusterSetup, ProxyNode, ShardNode, ShardPosition};
 use weir_bench::harness::simulated::name;
 use weir_bench::memory::Memory;
 use weir_core::interest::{Interest, Scope};
@@ -16,26 +16,27 @@ use weir_core::selector::LabelSelector;
 use weir_daemon::Lifecycle;
 use weir_proxy::hub::follow::{Follower, Next};
 
-use crate::workers::{next_told, say};
+use crate::workers::{next_command, print_line};
 
 /// A shard node that follows another node's feed. It prints its address once loaded, then reports on request
 /// its CPU time, or its memory growth (heap, RSS) and object count.
 pub(crate) async fn node(arguments: &[String]) -> Result<bool> {
-    let (common, rest) = Common::read(arguments)?;
+    let (setup, rest) = ClusterSetup::read(arguments)?;
     let [index, count, feed] = rest else { bail!("INDEX COUNT FEED are missing") };
-    let (place, feed) = (Place { index: index.parse()?, count: count.parse()? }, feed.parse()?);
+    let position = ShardPosition { index: index.parse()?, count: count.parse()? };
+    let feed = feed.parse()?;
     let lifecycle = Lifecycle::new();
-    let port = place.bind_behind(&common, feed)?;
+    let port = position.bind_ranked_after(&setup, feed)?;
     let before = Memory::settled().await?;
     let nodes = [feed, port.local_address()];
-    let node = ShardNode::start(&common, (place, port), &nodes, &lifecycle).await?;
-    say(&format!("listens {}", node.address))?;
-    while let Some(word) = next_told().await? {
-        match word.as_str() {
-            "cpu" => say_cpu(0)?,
+    let node = ShardNode::launch(&setup, position, port, &nodes, &lifecycle).await?;
+    print_line(&format!("listens {}", node.address))?;
+    while let Some(command) = next_command().await? {
+        match command.as_str() {
+            "cpu" => print_cpu(0)?,
             "memory" => {
                 let added = Memory::settled().await?.since(before);
-                say(&format!("memory {} {} {}", added.heap, added.rss, node.objects()?))?;
+                print_line(&format!("memory {} {} {}", added.heap, added.rss, node.objects()?))?;
             }
             other => bail!("unknown command {other:?}"),
         }
@@ -45,19 +46,23 @@ pub(crate) async fn node(arguments: &[String]) -> Result<bool> {
 
 /// One node per shard, all in one process. Prints their addresses once they are loaded.
 pub(crate) async fn nodes(arguments: &[String]) -> Result<bool> {
-    let (common, rest) = Common::read(arguments)?;
+    let (setup, rest) = ClusterSetup::read(arguments)?;
     let [count] = rest else { bail!("COUNT is missing") };
-    let (count, lifecycle) = (count.parse()?, Lifecycle::new());
-    let places = (0..count).map(|index| Place { index, count });
-    let ports: Vec<_> = places.map(|place| Ok((place, place.bind(&common)?))).collect::<Result<_>>()?;
+    let count = count.parse()?;
+    let lifecycle = Lifecycle::new();
+    let positions = (0..count).map(|index| ShardPosition { index, count });
+    let ports: Vec<_> =
+        positions.map(|position| Ok((position, position.bind(&setup)?))).collect::<Result<_>>()?;
     let addresses: Vec<_> = ports.iter().map(|(_, port)| port.local_address()).collect();
-    let starting = ports.into_iter().map(|port| ShardNode::start(&common, port, &addresses, &lifecycle));
+    let starting = ports
+        .into_iter()
+        .map(|(position, port)| ShardNode::launch(&setup, position, port, &addresses, &lifecycle));
     let nodes = try_join_all(starting).await?;
-    let said: Vec<String> = nodes.iter().map(|node| node.address.to_string()).collect();
-    say(&format!("listen {}", said.join(" ")))?;
-    while let Some(word) = next_told().await? {
-        match word.as_str() {
-            "cpu" => say_cpu(0)?,
+    let addresses_text: Vec<String> = nodes.iter().map(|node| node.address.to_string()).collect();
+    print_line(&format!("listen {}", addresses_text.join(" ")))?;
+    while let Some(command) = next_command().await? {
+        match command.as_str() {
+            "cpu" => print_cpu(0)?,
             other => bail!("unknown command {other:?}"),
         }
     }
@@ -67,22 +72,23 @@ pub(crate) async fn nodes(arguments: &[String]) -> Result<bool> {
 /// Several proxies in one process, each watching one object. Prints `ready`, then reports on request its CPU
 /// time or the arrival times of the first proxy's events.
 pub(crate) async fn proxies(arguments: &[String]) -> Result<bool> {
-    let (common, rest) = Common::read(arguments)?;
+    let (setup, rest) = ClusterSetup::read(arguments)?;
     let [proxies, shards, nodes @ ..] = rest else { bail!("PROXIES SHARDS NODES are missing") };
-    let (proxies, shards): (usize, usize) = (proxies.parse()?, shards.parse()?);
+    let proxies: usize = proxies.parse()?;
+    let shards: usize = shards.parse()?;
     let nodes: Vec<SocketAddr> = nodes.iter().map(|node| node.parse()).collect::<Result<_, _>>()?;
     let lifecycle = Lifecycle::new();
-    let starting = (0..proxies).map(|_| ProxyNode::start(&common, (shards, &nodes), &lifecycle));
+    let starting = (0..proxies).map(|_| ProxyNode::launch(&setup, shards, &nodes, &lifecycle));
     let proxies = try_join_all(starting).await?;
-    let came: Vec<_> = proxies.iter().map(|proxy| follow_one(proxy, &lifecycle)).collect();
-    say("ready")?;
-    while let Some(word) = next_told().await? {
-        match word.as_str() {
-            "cpu" => say_cpu(proxies.iter().map(ProxyNode::heard).sum())?,
+    let arrivals: Vec<_> = proxies.iter().map(|proxy| follow_one(proxy, &lifecycle)).collect();
+    print_line("ready")?;
+    while let Some(command) = next_command().await? {
+        match command.as_str() {
+            "cpu" => print_cpu(proxies.iter().map(ProxyNode::heartbeats).sum())?,
             "events" => {
-                let came = came.first().context("there is no proxy")?.lock().clone();
-                let came: Vec<String> = came.iter().map(u64::to_string).collect();
-                say(&format!("events {}", came.join(" ")))?;
+                let arrivals = arrivals.first().context("there is no proxy")?.lock().clone();
+                let arrivals: Vec<String> = arrivals.iter().map(u64::to_string).collect();
+                print_line(&format!("events {}", arrivals.join(" ")))?;
             }
             other => bail!("unknown command {other:?}"),
         }
@@ -99,26 +105,27 @@ pub(crate) fn now() -> Result<u64> {
 fn follow_one(proxy: &ProxyNode, lifecycle: &Lifecycle) -> Arc<Mutex<Vec<u64>>> {
     let scope = Scope { namespace: None, name: Some(name(0).as_str().into()) };
     let interest = Arc::new(Interest::new(scope, LabelSelector::everything(), Vec::new(), None));
-    let (fanout, came) = (proxy.mirror.fanout(), Arc::new(Mutex::new(Vec::new())));
+    let fanout = proxy.mirror.fanout();
+    let arrivals = Arc::new(Mutex::new(Vec::new()));
     let lease = fanout.follow(&interest);
     let mut follower = Follower::new(lease, *fanout.frontier().borrow(), fanout.shards().history());
-    let noted = came.clone();
+    let recorded = arrivals.clone();
     lifecycle.spawn("client", async move {
         loop {
             match follower.advance().await {
                 Next::Events(events) => {
                     let now = now().unwrap_or_default();
-                    noted.lock().extend(events.iter().map(|_| now));
+                    recorded.lock().extend(events.iter().map(|_| now));
                 }
                 Next::Nothing(_) => follower.changed().await,
                 Next::Ended(_) => return,
             }
         }
     });
-    came
+    arrivals
 }
 
 /// Prints the process's CPU time in microseconds and the number of messages received.
-fn say_cpu(messages: u64) -> Result<()> {
-    say(&format!("cpu {} {messages}", cpu::used().as_micros()))
+fn print_cpu(messages: u64) -> Result<()> {
+    print_line(&format!("cpu {} {messages}", cpu::used().as_micros()))
 }

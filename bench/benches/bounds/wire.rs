@@ -16,18 +16,18 @@ use weir_daemon::tls::{ServerTls, provider};
 
 const EVENT: usize = 7_000;
 /// This many events fit in the kernel's largest packet.
-const EVENTS_A_WRITE: usize = 9;
+const EVENTS_PER_WRITE: usize = 9;
 const WRITES: usize = 20_000;
 const ROUNDS: usize = 5;
 
 /// Runs the measurement.
 pub(crate) fn measure() -> Result<bool> {
     let mut table = Table::new("the sender's CPU time per 7 KB, without HTTP or weir")?;
-    for (what, round) in [("plain", plain as fn() -> Result<f64>), ("TLS", encrypted)] {
+    for (name, round) in [("plain", plain as fn() -> Result<f64>), ("TLS", encrypted)] {
         let mut rounds = (0..ROUNDS).map(|_| round()).collect::<Result<Vec<_>>>()?;
         rounds.sort_by(f64::total_cmp);
         table.figure(
-            what,
+            name,
             &format!("{:.2} µs ({:.2} - {:.2})", rounds[ROUNDS / 2], rounds[0], rounds[ROUNDS - 1]),
         )?;
     }
@@ -40,7 +40,9 @@ fn plain() -> Result<f64> {
 }
 
 fn encrypted() -> Result<f64> {
-    let (tls, mut roots, (sender, reader)) = (ServerTls::self_made()?, RootCertStore::empty(), connected()?);
+    let tls = ServerTls::self_made()?;
+    let mut roots = RootCertStore::empty();
+    let (sender, reader) = connected()?;
     roots.add(CertificateDer::from_pem_slice(
         tls.ca_pem.context("the certificate has no generated CA")?.as_bytes(),
     )?)?;
@@ -57,14 +59,14 @@ fn connected() -> io::Result<(TcpStream, TcpStream)> {
 }
 
 fn microseconds_each(mut sender: impl Write, reader: impl Read + Send) -> Result<f64> {
-    let piece = vec![b'x'; EVENT * EVENTS_A_WRITE];
-    let mut reader = reader.take((piece.len() * WRITES) as u64);
+    let chunk = vec![b'x'; EVENT * EVENTS_PER_WRITE];
+    let mut reader = reader.take((chunk.len() * WRITES) as u64);
     let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime));
     std::thread::scope(move |threads| {
         threads.spawn(move || io::copy(&mut reader, &mut io::sink()));
         let before = used()?;
-        (0..WRITES).try_for_each(|_| sender.write_all(&piece))?;
+        (0..WRITES).try_for_each(|_| sender.write_all(&chunk))?;
         sender.flush()?;
-        Ok((used()? - before).as_secs_f64() * 1e6 / (WRITES * EVENTS_A_WRITE) as f64)
+        Ok((used()? - before).as_secs_f64() * 1e6 / (WRITES * EVENTS_PER_WRITE) as f64)
     })
 }

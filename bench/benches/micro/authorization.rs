@@ -3,7 +3,7 @@
 use divan::Bencher;
 use http::Request;
 use tokio::runtime::{Builder, Runtime};
-use weir_bench::harness::simulated::{Collection, Simulated, TOKEN};
+use weir_bench::harness::simulated::{Collection, SimulatedUpstream, TOKEN};
 use weir_core::query::Query;
 use weir_core::request_info::RequestInfo;
 use weir_daemon::Lifecycle;
@@ -15,7 +15,7 @@ const HOUR: std::time::Duration = std::time::Duration::from_secs(3_600);
 
 /// Authorizing a request with a cached allow decision. Bound: 5 µs.
 #[divan::bench(max_time = 1)]
-fn remembered_decision(bencher: Bencher<'_, '_>) {
+fn cached_decision(bencher: Bencher<'_, '_>) {
     let runtime = Builder::new_current_thread().enable_all().build().expect("the runtime starts");
     let (_upstream, authorizer) = authorizer(&runtime);
     let info = RequestInfo::parse("GET", PATH, &Query::parse(QUERY)).expect("the request is well formed");
@@ -28,12 +28,13 @@ fn remembered_decision(bencher: Bencher<'_, '_>) {
     });
 }
 
-fn authorizer(runtime: &Runtime) -> (Simulated, Authorizer) {
+fn authorizer(runtime: &Runtime) -> (SimulatedUpstream, Authorizer) {
     runtime.block_on(async {
-        let upstream =
-            Simulated::start(Collection { objects: 1, data_bytes: 1 }).await.expect("the simulator starts");
-        let reached = upstream.origin.reach(&Lifecycle::new()).await.expect("the kubeconfig is valid");
+        let upstream = SimulatedUpstream::start(Collection { objects: 1, data_bytes: 1 })
+            .await
+            .expect("the simulator starts");
+        let client = upstream.origin.connect(&Lifecycle::new()).await.expect("the kubeconfig is valid");
         let limits = DecisionLimits { allowed: HOUR, ..DecisionLimits::default() };
-        (upstream, Authorizer::new(reached).remembering(limits))
+        (upstream, Authorizer::new(client).remembering(limits))
     })
 }

@@ -8,7 +8,7 @@ use divan::Bencher;
 use divan::counter::ItemsCount;
 use futures_util::FutureExt as _;
 use http_body_util::BodyExt as _;
-use weir_bench::harness::mirror::{Mirrored, puts};
+use weir_bench::harness::mirror::{LocalMirror, puts};
 use weir_bench::harness::pods::{PodBytes, PodMirror};
 use weir_core::interest::Interest;
 use weir_core::message::FeedMessage;
@@ -24,14 +24,16 @@ fn deliver(bencher: Bencher<'_, '_>, watchers: usize) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().build().expect("the runtime starts");
     let _entered = runtime.enter();
-    let (pods, mirror) =
-        (PodMirror::encoded(MirrorEncoding::PROTOBUF), Mirrored::new(1, WindowBounds::default()));
-    let (lifecycle, everything, first) =
-        (Lifecycle::new(), Arc::new(Interest::everything()), ResourceVersion::new(1));
+    let pods = PodMirror::encoded(MirrorEncoding::PROTOBUF);
+    let mirror = LocalMirror::new(1, WindowBounds::default());
+    let lifecycle = Lifecycle::new();
+    let everything = Arc::new(Interest::everything());
+    let first = ResourceVersion::new(1);
     mirror.fill(first, std::iter::empty());
     mirror.start(&lifecycle);
     runtime.block_on(mirror.reached(first));
-    let mut bodies: Vec<_> = (0..watchers).map(|_| mirror.watch(&pods, (&everything, first), None)).collect();
+    let mut bodies: Vec<_> =
+        (0..watchers).map(|_| mirror.watch_body(&pods, &everything, first, None)).collect();
     let at = RefCell::new(first);
     let write = || {
         let after = at.replace_with(|at| at.next());

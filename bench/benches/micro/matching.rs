@@ -25,7 +25,7 @@ const BOUNDS: WindowBounds = WindowBounds {
 
 /// A shard with one interest per cluster node applies a change to a pod on one of those nodes.
 #[divan::bench(args = [0, 1, 100, 10_000], max_time = 2)]
-fn node_takes_one_change(bencher: Bencher<'_, '_>, interests: usize) {
+fn node_applies_one_change(bencher: Bencher<'_, '_>, interests: usize) {
     let pods = PodMirror::new();
     let objects = pods.objects(PODS, AT, SIZE);
     let mut node = Node::new(SlotSet::ALL, BOUNDS);
@@ -50,7 +50,8 @@ fn node_takes_one_change(bencher: Bencher<'_, '_>, interests: usize) {
 /// A change to one of at most 100 pods, spread over the watched ones, so that the working set does not grow
 /// with the number of interests.
 fn next(objects: &[Arc<Object>], at: &Cell<ResourceVersion>, among: usize) -> FeedMessage {
-    let (after, pods) = (at.get(), among.min(100));
+    let after = at.get();
+    let pods = among.min(100);
     let rv = after.next();
     at.set(rv);
     let object = objects[rv.get() as usize % pods * (among / pods)].with_rv(rv);

@@ -24,31 +24,35 @@ const START: ResourceVersion = ResourceVersion::new(1);
 
 /// Each node reports one interval with one event. The last report releases all the events.
 #[divan::bench(args = [1, 4, 8, 32], max_time = 1)]
-fn merge_on_said(bencher: Bencher<'_, '_>, nodes: usize) {
+fn merge_statements(bencher: Bencher<'_, '_>, nodes: usize) {
     let shards = |index| SlotSet::of_shard(index, nodes);
-    let (mut merges, object) = (Merges::new((0..nodes).map(shards).collect(), CREDIT), object());
+    let mut merges = Merges::new((0..nodes).map(shards).collect(), CREDIT);
+    let object = object();
     for index in 0..nodes {
         merges.on_session(NodeIndex(index), shards(index));
         let first = Statement::nothing(SourceId(1), ResourceVersion::ZERO, START);
         merges.on_node(NodeIndex(index), FromNode::Said(first));
     }
-    let opens = opened(&mut merges);
+    let opens = open_everywhere(&mut merges);
     let at = Cell::new(START);
     let round = || {
         let after = at.get();
         at.set(ResourceVersion::new(after.get() + nodes as u64));
-        let said = opens.iter().zip(1..).map(|(open, step)| said((after, at.get()), step, (*open, &object)));
-        said.collect::<Vec<_>>()
+        let statements =
+            opens.iter().zip(1..).map(|(open, step)| statement(after, at.get(), step, *open, &object));
+        statements.collect::<Vec<_>>()
     };
     bencher.counter(ItemsCount::new(nodes)).with_inputs(round).bench_local_values(|round| {
-        let outputs =
-            round.into_iter().enumerate().map(|(index, said)| merges.on_node(NodeIndex(index), said));
+        let outputs = round
+            .into_iter()
+            .enumerate()
+            .map(|(index, statement)| merges.on_node(NodeIndex(index), statement));
         outputs.map(|outputs| outputs.len()).sum::<usize>()
     });
 }
 
 /// Opens an interest in everything on every node.
-fn opened(merges: &mut Merges) -> Vec<OpenId> {
+fn open_everywhere(merges: &mut Merges) -> Vec<OpenId> {
     let (_, outputs) = merges.open(Arc::new(Interest::everything()), START);
     let mut opens = Vec::new();
     for output in outputs {
@@ -60,10 +64,12 @@ fn opened(merges: &mut Merges) -> Vec<OpenId> {
     opens
 }
 
-fn said(
-    (after, to): (ResourceVersion, ResourceVersion),
+fn statement(
+    after: ResourceVersion,
+    to: ResourceVersion,
     step: u64,
-    (open, object): (OpenId, &Arc<Object>),
+    open: OpenId,
+    object: &Arc<Object>,
 ) -> FromNode {
     let rv = ResourceVersion::new(after.get() + step);
     let tags = vec![(open, EventKind::Modified)];
@@ -76,17 +82,19 @@ fn said(
 /// One client reads 256 events of a full hub.
 #[divan::bench(max_time = 1)]
 fn hub_read(bencher: Bencher<'_, '_>) {
-    let (mut hub, object) = (Hub::new(ResourceVersion::ZERO, HubBounds::default()), object());
-    let most = HubBounds::default().max_events as u64;
-    hub.push((1..=most).map(|rv| event(rv, &object)).collect());
-    let cursor = ResourceVersion::new(most / 2);
+    let mut hub = Hub::new(ResourceVersion::ZERO, HubBounds::default());
+    let object = object();
+    let max_events = HubBounds::default().max_events as u64;
+    hub.push((1..=max_events).map(|rv| event(rv, &object)).collect());
+    let cursor = ResourceVersion::new(max_events / 2);
     bencher.counter(ItemsCount::new(READ)).bench_local(|| hub.read(divan::black_box(cursor), READ));
 }
 
 /// Pushing one event into a full hub, which evicts one.
 #[divan::bench(max_time = 1)]
 fn hub_push(bencher: Bencher<'_, '_>) {
-    let (mut hub, object) = (Hub::new(ResourceVersion::ZERO, HubBounds::default()), object());
+    let mut hub = Hub::new(ResourceVersion::ZERO, HubBounds::default());
+    let object = object();
     let at = Cell::new(0);
     let next = || {
         at.set(at.get() + 1);

@@ -21,7 +21,8 @@ fn json(bytes: usize) -> String {
 
 #[divan::bench(args = SIZES, max_time = 1)]
 fn object_scan(bencher: Bencher<'_, '_>, bytes: usize) {
-    let (json, mirror) = (json(bytes), PodMirror::new());
+    let json = json(bytes);
+    let mirror = PodMirror::new();
     let fields = mirror.spec.schema.table().fields();
     let paths: Vec<&[String]> = fields.iter().map(|field| field.path.as_slice()).collect();
     let paths = FieldPaths::new(&paths).expect("the paths of pods are well formed");
@@ -31,7 +32,8 @@ fn object_scan(bencher: Bencher<'_, '_>, bytes: usize) {
 
 #[divan::bench(args = SIZES, max_time = 1)]
 fn object_parse(bencher: Bencher<'_, '_>, bytes: usize) {
-    let (json, mirror) = (json(bytes), PodMirror::new());
+    let json = json(bytes);
+    let mirror = PodMirror::new();
     let bencher = bencher.counter(BytesCount::new(json.len()));
     bencher.bench(|| Object::parse(divan::black_box(json.as_bytes()), &mirror.spec.schema));
 }
@@ -39,7 +41,8 @@ fn object_parse(bencher: Bencher<'_, '_>, bytes: usize) {
 /// Parsing only an object's identity, as a proxy does for the items of a shard node's list.
 #[divan::bench(args = SIZES, max_time = 1)]
 fn object_identify(bencher: Bencher<'_, '_>, bytes: usize) {
-    let (json, schema) = (json(bytes), ObjectSchema::identity());
+    let json = json(bytes);
+    let schema = ObjectSchema::identity();
     let bencher = bencher.counter(BytesCount::new(json.len()));
     bencher.bench(|| Object::parse(divan::black_box(json.as_bytes()), &schema));
 }

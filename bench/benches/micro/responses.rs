@@ -6,7 +6,7 @@ use divan::Bencher;
 use divan::counter::{BytesCount, ItemsCount};
 use futures_util::FutureExt as _;
 use http_body_util::BodyExt as _;
-use weir_bench::harness::mirror::Mirrored;
+use weir_bench::harness::mirror::LocalMirror;
 use weir_bench::harness::pods::{PodBytes, PodMirror};
 use weir_core::interest::Interest;
 use weir_core::mirror::{Format, MirrorEncoding};
@@ -41,60 +41,60 @@ fn request_parse(bencher: Bencher<'_, '_>) {
 /// A list of 10,000 objects over `shards` shards, up to the byte ranges that a connection writes.
 #[divan::bench(args = [1, 4], max_time = 2)]
 fn list_body(bencher: Bencher<'_, '_>, shards: usize) {
-    listed(bencher, MirrorEncoding::JSON, shards);
+    bench_list(bencher, MirrorEncoding::JSON, shards);
 }
 
 /// A list in protobuf, including the size count that must precede it.
 #[divan::bench(args = [1, 4], max_time = 2)]
 fn list_body_protobuf(bencher: Bencher<'_, '_>, shards: usize) {
-    listed(bencher, MirrorEncoding::PROTOBUF, shards);
+    bench_list(bencher, MirrorEncoding::PROTOBUF, shards);
 }
 
 /// A gzip-compressed JSON list. Throughput counts uncompressed bytes.
 #[divan::bench(args = [1], max_time = 4)]
 fn list_body_gzip(bencher: Bencher<'_, '_>, shards: usize) {
-    let (pods, mirror) = filled(MirrorEncoding::JSON, shards);
-    let bytes = drained(whole(&pods, &mirror), PODS);
-    let packed = || {
-        let (packed, is_compressed) =
-            gzip::compress(whole(&pods, &mirror)).now_or_never().expect("the body is ready");
+    let (pods, mirror) = filled_mirror(MirrorEncoding::JSON, shards);
+    let bytes = drain_objects(full_list(&pods, &mirror), PODS);
+    let compressed = || {
+        let (compressed, is_compressed) =
+            gzip::compress(full_list(&pods, &mirror)).now_or_never().expect("the body is ready");
         assert!(is_compressed);
-        packed
+        compressed
     };
     let bencher = bencher.counter(ItemsCount::new(PODS)).counter(BytesCount::new(bytes));
-    bencher.with_inputs(packed).bench_local_values(finished);
+    bencher.with_inputs(compressed).bench_local_values(drain_to_end);
 }
 
 /// 10,000 objects as the initial events of a watch.
 #[divan::bench(args = [1, 4], max_time = 2)]
 fn watch_frames(bencher: Bencher<'_, '_>, shards: usize) {
-    watched(bencher, MirrorEncoding::JSON, shards);
+    bench_initial_events(bencher, MirrorEncoding::JSON, shards);
 }
 
 /// Initial events in protobuf.
 #[divan::bench(args = [1, 4], max_time = 2)]
 fn watch_frames_protobuf(bencher: Bencher<'_, '_>, shards: usize) {
-    watched(bencher, MirrorEncoding::PROTOBUF, shards);
+    bench_initial_events(bencher, MirrorEncoding::PROTOBUF, shards);
 }
 
-fn listed(bencher: Bencher<'_, '_>, encoding: MirrorEncoding, shards: usize) {
-    let (pods, mirror) = filled(encoding, shards);
-    let bytes = drained(whole(&pods, &mirror), PODS);
+fn bench_list(bencher: Bencher<'_, '_>, encoding: MirrorEncoding, shards: usize) {
+    let (pods, mirror) = filled_mirror(encoding, shards);
+    let bytes = drain_objects(full_list(&pods, &mirror), PODS);
     let bencher = bencher.counter(ItemsCount::new(PODS)).counter(BytesCount::new(bytes));
-    bencher.bench_local(|| drained(whole(&pods, &mirror), PODS));
+    bencher.bench_local(|| drain_objects(full_list(&pods, &mirror), PODS));
 }
 
-fn watched(bencher: Bencher<'_, '_>, encoding: MirrorEncoding, shards: usize) {
-    let (pods, mirror) = filled(encoding, shards);
+fn bench_initial_events(bencher: Bencher<'_, '_>, encoding: MirrorEncoding, shards: usize) {
+    let (pods, mirror) = filled_mirror(encoding, shards);
     let interest = Arc::new(Interest::everything());
-    let body = || mirror.watch(&pods, (&interest, AT), Some(snapshot(&mirror)));
-    let bytes = drained(body(), PODS);
+    let body = || mirror.watch_body(&pods, &interest, AT, Some(snapshot(&mirror)));
+    let bytes = drain_objects(body(), PODS);
     let bencher = bencher.counter(ItemsCount::new(PODS)).counter(BytesCount::new(bytes));
-    bencher.with_inputs(body).bench_local_values(|body| drained(body, PODS));
+    bencher.with_inputs(body).bench_local_values(|body| drain_objects(body, PODS));
 }
 
 /// The body of a list of everything.
-fn whole(pods: &PodMirror, mirror: &Mirrored) -> ProxyBody {
+fn full_list(pods: &PodMirror, mirror: &LocalMirror) -> ProxyBody {
     let meta = ListMeta { at: AT, continue_token: String::new(), remaining: None, shard: None };
     let items = match pods.spec.id.encoding.format {
         Format::Json => ListItems::Rest(snapshot(mirror)),
@@ -110,21 +110,23 @@ fn whole(pods: &PodMirror, mirror: &Mirrored) -> ProxyBody {
     list::list_body(&pods.spec, &pods.facts, &meta, items, form)
 }
 
-fn filled(encoding: MirrorEncoding, shards: usize) -> (PodMirror, Mirrored) {
-    let (pods, mirror) = (PodMirror::encoded(encoding), Mirrored::new(shards, WindowBounds::default()));
+fn filled_mirror(encoding: MirrorEncoding, shards: usize) -> (PodMirror, LocalMirror) {
+    let pods = PodMirror::encoded(encoding);
+    let mirror = LocalMirror::new(shards, WindowBounds::default());
     mirror.fill(AT, pods.objects(PODS, AT, SIZE).into_iter());
     (pods, mirror)
 }
 
-fn snapshot(mirror: &Mirrored) -> Snapshot {
+fn snapshot(mirror: &LocalMirror) -> Snapshot {
     let everything = Arc::new(Interest::everything());
     let snapshot = mirror.fanout.shards().snapshot(&everything, AT, None).now_or_never();
     snapshot.expect("shards in this process do not wait").expect("the revision is in the window")
 }
 
 /// Polls frames until `objects` objects have been seen. Returns the total bytes.
-fn drained(mut body: ProxyBody, objects: usize) -> usize {
-    let (mut bytes, mut seen) = (0, 0);
+fn drain_objects(mut body: ProxyBody, objects: usize) -> usize {
+    let mut bytes = 0;
+    let mut seen = 0;
     while seen < objects {
         let frame =
             body.frame().now_or_never().flatten().expect("a frame is ready").expect("the body does not fail");
@@ -137,11 +139,11 @@ fn drained(mut body: ProxyBody, objects: usize) -> usize {
 
 /// Whether a body part is an object. In protobuf, no framing part starts with the metadata tag.
 fn is_object(part: &[u8]) -> bool {
-    [&b"{\"metadata\""[..], b"\"metadata\"", b"\x0a"].iter().any(|head| part.starts_with(head))
+    [&b"{\"metadata\""[..], b"\"metadata\"", b"\x0a"].iter().any(|prefix| part.starts_with(prefix))
 }
 
 /// Polls a body to its end, through its cooperative yields. Returns the total bytes.
-fn finished(mut body: ProxyBody) -> usize {
+fn drain_to_end(mut body: ProxyBody) -> usize {
     let mut bytes = 0;
     loop {
         match body.frame().now_or_never() {

@@ -30,7 +30,7 @@ const BOUNDS: WindowBounds = WindowBounds {
     min_age: Duration::ZERO,
 };
 
-fn filled(pods: &PodMirror) -> (Store, Vec<Arc<Object>>) {
+fn filled_store(pods: &PodMirror) -> (Store, Vec<Arc<Object>>) {
     let mut store = Store::new(SlotSet::ALL, BOUNDS);
     let objects = pods.objects(PODS, AT, SIZE);
     for message in list(AT, objects.iter().cloned()) {
@@ -50,7 +50,7 @@ fn changes(objects: &[Arc<Object>], after: ResourceVersion, count: usize) -> Vec
 #[divan::bench(args = [1, 100], max_time = 2)]
 fn store_apply(bencher: Bencher<'_, '_>, events: usize) {
     let pods = PodMirror::new();
-    let (mut store, objects) = filled(&pods);
+    let (mut store, objects) = filled_store(&pods);
     let at = Cell::new(AT);
     let next = || {
         let after = at.get();
@@ -67,10 +67,11 @@ fn store_apply(bencher: Bencher<'_, '_>, events: usize) {
 /// All 10,000 objects, in chunks of 512.
 #[divan::bench(max_time = 1)]
 fn snapshot_in_chunks(bencher: Bencher<'_, '_>) {
-    let (store, _) = filled(&PodMirror::new());
+    let (store, _) = filled_store(&PodMirror::new());
     let interest = Arc::new(Interest::everything());
     bencher.counter(ItemsCount::new(PODS)).bench_local(|| {
-        let (mut from, mut read) = (None, 0);
+        let mut from = None;
+        let mut read = 0;
         loop {
             let request = SnapshotRequest {
                 history: weir_core::History::FIRST,
@@ -94,7 +95,7 @@ fn snapshot_in_chunks(bencher: Bencher<'_, '_>) {
 #[divan::bench(args = ["node", "node without index", "label", "name"], max_time = 1)]
 fn few_of_many(bencher: Bencher<'_, '_>, by: &str) {
     let pods = PodMirror::new();
-    let (mut store, _) = filled(&pods);
+    let (mut store, _) = filled_store(&pods);
     let labels = LabelSelector::parse("app=web-000471").expect("the selector is valid");
     let one = Scope { namespace: Some("team-004".into()), name: Some("web-0004711".into()) };
     let interest = match by {
@@ -106,8 +107,10 @@ fn few_of_many(bencher: Bencher<'_, '_>, by: &str) {
         store.extend_index(&interest);
     }
     bencher.bench_local(|| {
-        let (history, interest) = (weir_core::History::FIRST, interest.clone());
-        let (slots, from) = (SlotSet::ALL, None);
+        let history = weir_core::History::FIRST;
+        let interest = interest.clone();
+        let slots = SlotSet::ALL;
+        let from = None;
         let mut request = SnapshotRequest { history, interest, slots, at: AT, from, max_objects: CHUNK };
         let mut read = 0;
         loop {
@@ -122,12 +125,14 @@ fn few_of_many(bencher: Bencher<'_, '_>, by: &str) {
 /// Counting all objects: from the store's total, and by iteration.
 #[divan::bench(args = ["known", "counted"], max_time = 1)]
 fn count_of_all(bencher: Bencher<'_, '_>, by: &str) {
-    let (store, _) = filled(&PodMirror::new());
-    let (history, interest) = (weir_core::History::FIRST, Arc::new(Interest::everything()));
+    let (store, _) = filled_store(&PodMirror::new());
+    let history = weir_core::History::FIRST;
+    let interest = Arc::new(Interest::everything());
     let from = (by == "counted").then(|| SnapshotStart::At("".into()));
     let request = CountRequest { history, interest, slots: SlotSet::ALL, at: AT, from, at_most: usize::MAX };
     bencher.bench_local(|| {
-        let (mut request, mut objects) = (request.clone(), 0);
+        let mut request = request.clone();
+        let mut objects = 0;
         loop {
             let (counted, next) = store.count(&request).expect("the revision is in the window");
             objects += counted.objects;
@@ -141,7 +146,7 @@ fn count_of_all(bencher: Bencher<'_, '_>, by: &str) {
 #[divan::bench(args = ["everything", "one node"], max_time = 1)]
 fn log_read(bencher: Bencher<'_, '_>, of: &str) {
     let pods = PodMirror::new();
-    let (mut store, objects) = filled(&pods);
+    let (mut store, objects) = filled_store(&pods);
     let statement = puts(AT, changes(&objects, AT, LOGGED));
     let to = statement.to();
     store.apply(statement, Duration::ZERO).expect("the messages are contiguous");

@@ -20,13 +20,10 @@ use tokio_rustls::TlsConnector;
 use weir_daemon::Lifecycle;
 use weir_upstream::TaskExecutor;
 
-use crate::harness::server::TOKEN;
+use crate::harness::simulated::TOKEN;
+use crate::load::client::{CONNECTION_WINDOW, STREAM_WINDOW};
 
 const ANSWERED_BY: &str = "weir-answered-by";
-
-/// client-go's HTTP/2 windows: 4 MiB per stream, effectively unlimited per connection.
-const STREAM_WINDOW: u32 = 4 << 20;
-const CONNECTION_WINDOW: u32 = 1 << 30;
 
 /// HTTP version of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +110,7 @@ impl Dialer {
 impl Client {
     /// Sends a GET. Fails unless the response is successful and served from a mirror.
     pub async fn get(&mut self, path: &str) -> Result<Response<Incoming>> {
-        let response = self.ask(path).await?;
+        let response = self.send(path).await?;
         if !is_mirrored(&response) {
             bail!("{path} returned {} from {:?}", response.status(), response.headers().get(ANSWERED_BY));
         }
@@ -121,7 +118,7 @@ impl Client {
     }
 
     /// Sends a GET and returns the response, whatever its status.
-    pub async fn ask(&mut self, path: &str) -> Result<Response<Incoming>> {
+    pub async fn send(&mut self, path: &str) -> Result<Response<Incoming>> {
         let address = self.address;
         let (uri, host) = match self.sender {
             Sender::Http1(_) => (path.to_owned(), Some(address.to_string())),

@@ -17,9 +17,9 @@ mod tests {
 
     #[test]
     fn a_power_law_gives_its_exponent() {
-        for wanted in [-0.5, 0.0, 1.0, 2.0] {
-            let points = [1.0, 4.0, 100.0_f64].map(|size| (size, 7.0 * size.powf(wanted)));
-            assert!((exponent(&points) - wanted).abs() < 1e-9, "{wanted}");
+        for expected in [-0.5, 0.0, 1.0, 2.0] {
+            let points = [1.0, 4.0, 100.0_f64].map(|size| (size, 7.0 * size.powf(expected)));
+            assert!((exponent(&points) - expected).abs() < 1e-9, "{expected}");
         }
     }
 }

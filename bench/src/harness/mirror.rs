@@ -24,13 +24,13 @@ use crate::harness::pods::PodMirror;
 pub const CHUNK: usize = 500;
 
 /// Watch timeout, longer than any measurement.
-const WATCH_SECONDS: u64 = 3_600;
+const WATCH_TIMEOUT_SECONDS: u64 = 3_600;
 
 /// One mirror.
 #[derive(Clone, Debug)]
-pub struct Mirrored {
+pub struct LocalMirror {
     /// Input for feed messages.
-    pub feed: Hand,
+    pub feed: ManualFeed,
     /// The shards.
     pub nodes: Vec<Arc<NodeCell>>,
     /// Merges and hubs.
@@ -39,33 +39,33 @@ pub struct Mirrored {
 
 /// Stand-in for a feed: applies messages to each shard in turn, on the caller's task.
 #[derive(Clone, Debug)]
-pub struct Hand {
+pub struct ManualFeed {
     nodes: Vec<Arc<NodeCell>>,
     started: Instant,
 }
 
-// === impl Hand ===
+// === impl ManualFeed ===
 
-impl Hand {
+impl ManualFeed {
     /// Applies a message to all shards.
     pub fn push(&self, message: &FeedMessage) {
         for node in &self.nodes {
-            let taken = node.on_feed(message.narrowed(&node.slots()), self.started.elapsed());
-            taken.expect("pushed messages are contiguous");
+            let applied = node.on_feed(message.narrowed(&node.slots()), self.started.elapsed());
+            applied.expect("pushed messages are contiguous");
         }
     }
 }
 
-// === impl Mirrored ===
+// === impl LocalMirror ===
 
-impl Mirrored {
-    /// Creates an empty mirror. Events are not delivered until [`Mirrored::start`].
+impl LocalMirror {
+    /// Creates an empty mirror. Events are not delivered until [`LocalMirror::start`].
     pub fn new(shards: usize, bounds: WindowBounds) -> Self {
         let nodes: Vec<_> = (0..shards)
             .map(|index| Arc::new(NodeCell::new(SlotSet::of_shard(index, shards), bounds)))
             .collect();
         let fanout = Arc::new(Fanout::new(Shards::local(nodes.clone())));
-        let feed = Hand { nodes: nodes.clone(), started: Instant::now() };
+        let feed = ManualFeed { nodes: nodes.clone(), started: Instant::now() };
         Self { feed, nodes, fanout }
     }
 
@@ -91,21 +91,23 @@ impl Mirrored {
     }
 
     /// The response body of a watch on `interest` from `after`, preceded by `initial` if given.
-    pub fn watch(
+    pub fn watch_body(
         &self,
         pods: &PodMirror,
-        (interest, after): (&Arc<Interest>, ResourceVersion),
+        interest: &Arc<Interest>,
+        after: ResourceVersion,
         initial: Option<Snapshot>,
     ) -> ProxyBody {
-        watch_of(&self.fanout, &pods.spec, (interest, after), initial)
+        watch_body(&self.fanout, &pods.spec, interest, after, initial)
     }
 }
 
-/// Like [`Mirrored::watch`], for any mirror.
-pub fn watch_of(
+/// Like [`LocalMirror::watch_body`], for any mirror.
+pub fn watch_body(
     fanout: &Arc<Fanout>,
     spec: &Arc<MirrorSpec>,
-    (interest, after): (&Arc<Interest>, ResourceVersion),
+    interest: &Arc<Interest>,
+    after: ResourceVersion,
     initial: Option<Snapshot>,
 ) -> ProxyBody {
     watch::watch(WatchPlan {
@@ -114,7 +116,7 @@ pub fn watch_of(
         has_end_bookmark: false,
         follower: Follower::new(fanout.follow(interest), after, fanout.shards().history()),
         bookmarks: None,
-        deadline: Instant::now() + std::time::Duration::from_secs(WATCH_SECONDS),
+        deadline: Instant::now() + std::time::Duration::from_secs(WATCH_TIMEOUT_SECONDS),
         turn: Drain::new().turn(),
     })
 }
@@ -144,3 +146,6 @@ pub fn puts(after: ResourceVersion, objects: impl IntoIterator<Item = Arc<Object
     let to = changes.last().map_or(after, |change| change.rv);
     Statement::new(SourceId(1), after, to, changes).expect("the objects' revisions ascend")
 }
+
+#[doc(hidden)]
+pub use self::{LocalMirror as Mirrored, ManualFeed as Hand};

@@ -15,7 +15,7 @@ use weir_core::selector::{FieldSelector, FieldTable, LabelSelector};
 use weir_core::{GroupVersionResource, Object, ResourceVersion};
 
 /// Pods per namespace.
-const IN_NAMESPACE: usize = 1_000;
+const PODS_PER_NAMESPACE: usize = 1_000;
 /// Approximate size of one environment variable.
 const SETTING_BYTES: usize = 76;
 
@@ -67,7 +67,7 @@ impl PodNumber {
 
     /// The pod in protobuf. `size` refers to its JSON.
     pub fn message(self, rv: ResourceVersion, size: PodBytes) -> Vec<u8> {
-        message::of_json(&self.json(rv, size))
+        message::from_json(&self.json(rv, size))
     }
 
     /// The name of its node. Every pod has a node of its own.
@@ -77,13 +77,21 @@ impl PodNumber {
 
     fn uid(self) -> String {
         let mut rng = SmallRng::seed_from_u64(!(self.0 as u64));
-        let (a, b): (u64, u64) = (rng.random(), rng.random());
-        let parts = (a >> 32, a >> 16 & 0xffff, a & 0x0fff, b >> 48 & 0x3fff | 0x8000, b & 0xffff_ffff_ffff);
-        format!("{:08x}-{:04x}-4{:03x}-{:04x}-{:012x}", parts.0, parts.1, parts.2, parts.3, parts.4)
+        let a: u64 = rng.random();
+        let b: u64 = rng.random();
+        format!(
+            "{:08x}-{:04x}-4{:03x}-{:04x}-{:012x}",
+            a >> 32,
+            a >> 16 & 0xffff,
+            a & 0x0fff,
+            b >> 48 & 0x3fff | 0x8000,
+            b & 0xffff_ffff_ffff
+        )
     }
 
     fn head(self, rv: ResourceVersion) -> String {
-        let (namespace, app) = (self.0 / IN_NAMESPACE, self.0 / 10);
+        let namespace = self.0 / PODS_PER_NAMESPACE;
+        let app = self.0 / 10;
         format!(
             concat!(
                 r#"{{"metadata":{{"name":"web-{number:07}","namespace":"team-{namespace:03}","uid":"{uid}","#,

@@ -23,20 +23,20 @@ use weir_shard_node::rpc::feed::FeedService;
 use weir_shard_node::rpc::liveness::LivenessService;
 use weir_shard_node::rpc::metrics::Metrics;
 
-use crate::harness::simulated::{Files, Origin, mirror};
+use crate::harness::simulated::{TempDir, UpstreamAccess, mirror};
 
 /// Configuration shared by all processes of a measurement.
 #[derive(Clone, Debug)]
-pub struct Common {
+pub struct ClusterSetup {
     /// Upstream.
-    pub origin: Origin,
+    pub origin: UpstreamAccess,
     /// The certificate directory.
     pub certificates: PathBuf,
 }
 
 /// A shard's index and the shard count.
 #[derive(Clone, Copy, Debug)]
-pub struct Place {
+pub struct ShardPosition {
     /// Zero-based index.
     pub index: usize,
     /// Number of shards.
@@ -59,17 +59,18 @@ pub struct ProxyNode {
     pub mirror: Arc<Mirror>,
 }
 
-// === impl Common ===
+// === impl ClusterSetup ===
 
-impl Common {
+impl ClusterSetup {
     /// Issues certificates from one CA for a proxy and for every shard of each shard count in `counts`.
-    pub fn new(origin: Origin, files: &Files, counts: &[usize]) -> Result<Self> {
-        let (ca, certificates) = (PeerCa::generate()?, files.directory().to_owned());
+    pub fn new(origin: UpstreamAccess, files: &TempDir, counts: &[usize]) -> Result<Self> {
+        let ca = PeerCa::generate()?;
+        let certificates = files.directory().to_owned();
         files.write("peer-ca.crt", ca.pem())?;
         ca.proxy()?.write(&certificates, "proxy")?;
         for count in counts.iter().copied() {
             for index in 0..count {
-                ca.shard(index, count)?.write(&certificates, &Place { index, count }.name())?;
+                ca.shard(index, count)?.write(&certificates, &ShardPosition { index, count }.name())?;
             }
         }
         Ok(Self { origin, certificates })
@@ -77,16 +78,16 @@ impl Common {
 
     /// Encodes the configuration as command-line arguments for a child process.
     pub fn arguments(&self) -> Vec<String> {
-        let Self { origin: Origin { kubeconfig, url }, certificates } = self;
+        let Self { origin: UpstreamAccess { kubeconfig, url }, certificates } = self;
         vec![kubeconfig.display().to_string(), url.clone(), certificates.display().to_string()]
     }
 
-    /// Parses the output of [`Common::arguments`] and returns the remaining arguments.
+    /// Parses the output of [`ClusterSetup::arguments`] and returns the remaining arguments.
     pub fn read(arguments: &[String]) -> Result<(Self, &[String])> {
         let [kubeconfig, url, certificates, rest @ ..] = arguments else {
             bail!("KUBECONFIG URL CERTIFICATES are missing")
         };
-        let origin = Origin { kubeconfig: kubeconfig.into(), url: url.clone() };
+        let origin = UpstreamAccess { kubeconfig: kubeconfig.into(), url: url.clone() };
         Ok((Self { origin, certificates: certificates.into() }, rest))
     }
 
@@ -97,26 +98,27 @@ impl Common {
 
     fn tls(&self, name: &str) -> Result<PeerTls> {
         let file = |name: String| self.certificates.join(name);
-        let (certificate, key) = (file(format!("{name}.crt")), file(format!("{name}.key")));
+        let certificate = file(format!("{name}.crt"));
+        let key = file(format!("{name}.key"));
         Ok(PeerTls::from_files(PeerFiles { ca: file("peer-ca.crt".to_owned()), certificate, key })?)
     }
 }
 
-// === impl Place ===
+// === impl ShardPosition ===
 
-impl Place {
+impl ShardPosition {
     /// Binds a loopback port for a node of this shard.
-    pub fn bind(self, common: &Common) -> Result<PeerPort> {
+    pub fn bind(self, setup: &ClusterSetup) -> Result<PeerPort> {
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        Ok(PeerPort::bind(any, Some(common.tls(&self.name())?))?)
+        Ok(PeerPort::bind(any, Some(setup.tls(&self.name())?))?)
     }
 
     /// Binds a port that ranks below `feed` in rendezvous order, so that the node at `feed` runs the
     /// collection's feed.
-    pub fn bind_behind(self, common: &Common, feed: SocketAddr) -> Result<PeerPort> {
+    pub fn bind_ranked_after(self, setup: &ClusterSetup, feed: SocketAddr) -> Result<PeerPort> {
         let feed = feed.to_string();
         loop {
-            let port = self.bind(common)?;
+            let port = self.bind(setup)?;
             let own = port.local_address().to_string();
             if rendezvous::order([own.as_str(), feed.as_str()], &mirror())[0] == feed {
                 return Ok(port);
@@ -135,21 +137,23 @@ impl Place {
 impl ShardNode {
     /// Starts a node with `nodes` (including itself) as members, and waits until it has loaded the
     /// collection.
-    pub async fn start(
-        common: &Common,
-        (place, port): (Place, PeerPort),
+    pub async fn launch(
+        setup: &ClusterSetup,
+        position: ShardPosition,
+        port: PeerPort,
         nodes: &[SocketAddr],
         lifecycle: &Lifecycle,
     ) -> Result<Self> {
-        let (address, metrics) = (port.local_address(), Metrics::default());
-        let tls = common.tls(&place.name())?;
+        let address = port.local_address();
+        let metrics = Metrics::default();
+        let tls = setup.tls(&position.name())?;
         let host = Host::new(HostParts {
-            upstream: common.origin.reach(lifecycle).await?,
+            upstream: setup.origin.connect(lifecycle).await?,
             lifecycle: lifecycle.clone(),
             members: members(nodes)?,
             dialer: Dialer::new(Some(tls), lifecycle.clone()),
             own: address.into(),
-            slots: SlotSet::of_shard(place.index, place.count),
+            slots: SlotSet::of_shard(position.index, position.count),
             bounds: WindowBounds::default(),
             policy: policy(),
             idle: IDLE_LIMIT,
@@ -181,18 +185,20 @@ impl ShardNode {
 
 impl ProxyNode {
     /// Starts a proxy for `shards` shards on `nodes`, and waits until its mirror is ready.
-    pub async fn start(
-        common: &Common,
-        (shards, nodes): (usize, &[SocketAddr]),
+    pub async fn launch(
+        setup: &ClusterSetup,
+        shards: usize,
+        nodes: &[SocketAddr],
         lifecycle: &Lifecycle,
     ) -> Result<Self> {
-        let peers = Arc::new(Peers::new(common.proxy_dialer(lifecycle)?, lifecycle.clone(), shards));
-        let (run, stop) = (peers.clone().run(members(nodes)?), lifecycle.token().clone());
+        let peers = Arc::new(Peers::new(setup.proxy_dialer(lifecycle)?, lifecycle.clone(), shards));
+        let run = peers.clone().run(members(nodes)?);
+        let stop = lifecycle.token().clone();
         lifecycle.spawn_critical("nodes", async move {
             // The lifecycle distinguishes cancellation from an unexpected exit.
             let _ = stop.run_until_cancelled(run).await;
         });
-        let upstream = common.origin.reach(lifecycle).await?;
+        let upstream = setup.origin.connect(lifecycle).await?;
         let backing = Backing::Nodes(peers.clone());
         let mirrors = Arc::new(Mirrors::new(upstream, lifecycle.clone(), (policy(), backing)));
         mirrors.start_named().await?;
@@ -202,7 +208,7 @@ impl ProxyNode {
     }
 
     /// Number of heartbeats received from shard nodes.
-    pub fn heard(&self) -> u64 {
+    pub fn heartbeats(&self) -> u64 {
         self.peers.all().iter().map(|peer| peer.beats()).sum()
     }
 }
@@ -216,3 +222,6 @@ fn members(nodes: &[SocketAddr]) -> Result<Members> {
 fn policy() -> MirrorPolicy {
     MirrorPolicy { named: [GroupResource::parse("configmaps")].into() }
 }
+
+#[doc(hidden)]
+pub use self::{ClusterSetup as Common, ShardPosition as Place};

@@ -24,7 +24,7 @@ pub enum Verdict {
 
 /// Sorted durations or counts, for computing percentiles.
 #[derive(Clone, Debug)]
-pub struct Ranks(Vec<u64>);
+pub struct SortedSamples(Vec<u64>);
 
 // === impl Table ===
 
@@ -36,19 +36,19 @@ impl Table {
     }
 
     /// Prints a value without a bound.
-    pub fn figure(&mut self, what: &str, measured: &str) -> Result<()> {
-        print(&format!("| {what} | {measured} | | |"))
+    pub fn figure(&mut self, name: &str, measured: &str) -> Result<()> {
+        print(&format!("| {name} | {measured} | | |"))
     }
 
     /// Prints a value with its bound and verdict.
-    pub fn bound(&mut self, what: &str, (measured, bound): (&str, &str), verdict: Verdict) -> Result<()> {
+    pub fn check(&mut self, name: &str, measured: &str, bound: &str, verdict: Verdict) -> Result<()> {
         let word = match verdict {
             Verdict::Holds => "holds",
             Verdict::Broken => "**broken**",
             Verdict::Missed => "missed",
         };
         self.broken += usize::from(verdict == Verdict::Broken);
-        print(&format!("| {what} | {measured} | {bound} | {word} |"))
+        print(&format!("| {name} | {measured} | {bound} | {word} |"))
     }
 
     /// Whether no bound was broken.
@@ -71,9 +71,9 @@ impl Verdict {
     }
 }
 
-// === impl Ranks ===
+// === impl SortedSamples ===
 
-impl Ranks {
+impl SortedSamples {
     /// Sorts `values`.
     pub fn new(mut values: Vec<u64>) -> Self {
         values.sort_unstable();
@@ -105,14 +105,20 @@ fn print(line: &str) -> Result<()> {
     Ok(())
 }
 
+#[doc(hidden)]
+pub use self::SortedSamples as Ranks;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn percentiles_use_sorted_values() {
-        let ranks = Ranks::new((0..1_000).rev().collect());
-        assert_eq!((ranks.percentile(50), ranks.percentile(99), ranks.percentile(100)), (500, 990, 999));
-        assert_eq!(Ranks::new(Vec::new()).percentile(99), 0);
+        let samples = SortedSamples::new((0..1_000).rev().collect());
+        assert_eq!(
+            (samples.percentile(50), samples.percentile(99), samples.percentile(100)),
+            (500, 990, 999)
+        );
+        assert_eq!(SortedSamples::new(Vec::new()).percentile(99), 0);
     }
 }

@@ -28,22 +28,22 @@ use weir_daemon::tls::ServerTls;
 use weir_sim::{ClusterConfig, Handle, Listen, ResourceInfo, Scope, Sim, SimConfig};
 use weir_upstream::TaskExecutor;
 
-pub use self::script::{Expected, LISTED_AT, Resource, Script, Shape};
-use crate::harness::simulated::{Files, Origin};
+pub use self::script::{CollectionShape, LISTED_AT, Resource, Script, StreamVerifier};
+use crate::harness::simulated::{TempDir, UpstreamAccess};
 use crate::load::collection::query_parameter;
 
 /// The scripted upstream. It listens until its lifecycle stops.
-pub struct Scripted {
+pub struct ScriptedUpstream {
     /// Its URL and kubeconfig.
-    pub origin: Origin,
+    pub origin: UpstreamAccess,
     /// A temporary directory for more files.
-    pub files: Files,
+    pub files: TempDir,
     lists: Arc<AtomicU64>,
     _handle: Handle,
 }
 
 #[derive(Clone)]
-struct Front {
+struct ScriptServer {
     scripts: Vec<Arc<Script>>,
     lists: Arc<AtomicU64>,
     sim: SendRequest<Incoming>,
@@ -53,9 +53,9 @@ struct Front {
 
 type Body = UnsyncBoxBody<Bytes, hyper::Error>;
 
-// === impl Scripted ===
+// === impl ScriptedUpstream ===
 
-impl Scripted {
+impl ScriptedUpstream {
     /// Starts listening and writes a kubeconfig for this server.
     pub async fn start(scripts: Vec<Arc<Script>>, lifecycle: &Lifecycle) -> Result<Self> {
         let handle = empty_sim(&scripts).serve(0, Listen::default()).await?;
@@ -64,18 +64,19 @@ impl Scripted {
         let executor = TaskExecutor::until_stop(lifecycle.clone(), "stream");
         let (sim, connection) = handshake(executor, TokioIo::new(stream)).await?;
         lifecycle.spawn("connection", async move { drop(connection.await) });
-        let (tls, files) = (ServerTls::self_made()?, Files::new()?);
+        let tls = ServerTls::self_made()?;
+        let files = TempDir::new()?;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        let origin = Origin::write(&files, listener.local_addr()?, &tls)?;
+        let origin = UpstreamAccess::write(&files, listener.local_addr()?, &tls)?;
         let lists = Arc::<AtomicU64>::default();
-        let front = Front {
+        let server = ScriptServer {
             scripts,
             lists: lists.clone(),
             sim,
             tls: tls.config.into(),
             lifecycle: lifecycle.clone(),
         };
-        lifecycle.spawn("upstream", front.accept(listener));
+        lifecycle.spawn("upstream", server.accept(listener));
         Ok(Self { origin, files, lists, _handle: handle })
     }
 
@@ -85,15 +86,15 @@ impl Scripted {
     }
 }
 
-// === impl Front ===
+// === impl ScriptServer ===
 
-impl Front {
+impl ScriptServer {
     async fn accept(self, listener: TcpListener) {
         while let Some(Ok((stream, _))) = self.lifecycle.token().run_until_cancelled(listener.accept()).await
         {
-            let served = Box::pin(self.clone().serve(stream));
+            let serving = Box::pin(self.clone().serve(stream));
             // A failed connection shows up as missing updates.
-            self.lifecycle.spawn("connection", async move { drop(served.await) });
+            self.lifecycle.spawn("connection", async move { drop(serving.await) });
         }
     }
 
@@ -101,10 +102,10 @@ impl Front {
         stream.set_nodelay(true)?;
         let stream = TokioIo::new(self.tls.accept(stream).await?);
         let builder = Builder::new(TaskExecutor::until_stop(self.lifecycle.clone(), "stream"));
-        Ok(builder.serve_connection(stream, service_fn(move |request| self.clone().answer(request))).await?)
+        Ok(builder.serve_connection(stream, service_fn(move |request| self.clone().respond(request))).await?)
     }
 
-    async fn answer(mut self, request: Request<Incoming>) -> Result<Response<Body>> {
+    async fn respond(mut self, request: Request<Incoming>) -> Result<Response<Body>> {
         if let Some(body) = self.scripted(request.uri())? {
             return Ok(Response::builder().header("content-type", "application/json").body(body)?);
         }
@@ -114,9 +115,9 @@ impl Front {
     /// The scripted response to `uri`, or `None` to forward the request. A feed uses selectors only to match
     /// nothing.
     fn scripted(&self, uri: &Uri) -> Result<Option<Body>> {
-        let is_asked =
+        let is_requested =
             |script: &&Arc<Script>| uri.path().rsplit('/').next() == Some(script.resource().plural);
-        let Some(script) = self.scripts.iter().find(is_asked) else { return Ok(None) };
+        let Some(script) = self.scripts.iter().find(is_requested) else { return Ok(None) };
         let parameter = |name| query_parameter(uri.query()?, name);
         let number = |name| parameter(name).and_then(|text| text.parse::<u64>().ok());
         let needed = |name| number(name).with_context(|| format!("{uri} has no {name}"));
@@ -124,9 +125,9 @@ impl Front {
             (None, None) => {
                 let from = number("continue").unwrap_or(0);
                 self.lists.fetch_add(u64::from(from == 0), Ordering::Relaxed);
-                Some(whole(script.page(from, number("limit").unwrap_or(u64::MAX))))
+                Some(full_body(script.page(from, number("limit").unwrap_or(u64::MAX))))
             }
-            (None, Some(_)) => Some(whole(script.empty_list())),
+            (None, Some(_)) => Some(full_body(script.empty_list())),
             (Some(_), None) => {
                 let from = needed("resourceVersion")?.saturating_sub(LISTED_AT.get());
                 Some(watch(script.clone(), from, Duration::from_secs(needed("timeoutSeconds")?)))
@@ -145,14 +146,17 @@ fn empty_sim(scripts: &[Arc<Script>]) -> Sim {
     Sim::new(SimConfig { cluster, ..SimConfig::default() })
 }
 
-fn whole(text: String) -> Body {
+fn full_body(text: String) -> Body {
     Body::new(Full::from(text).map_err(|never| match never {}))
 }
 
 fn watch(script: Arc<Script>, from: u64, length: Duration) -> Body {
-    let pieces = stream::unfold((script, from), |(script, from)| async move {
+    let chunks = stream::unfold((script, from), |(script, from)| async move {
         let (lines, next) = script.lines(from).await;
         Some((Ok(Frame::data(Bytes::from(lines))), (script, next)))
     });
-    Body::new(StreamBody::new(pieces.take_until(tokio::time::sleep(length))))
+    Body::new(StreamBody::new(chunks.take_until(tokio::time::sleep(length))))
 }
+
+#[doc(hidden)]
+pub use self::{CollectionShape as Shape, ScriptedUpstream as Scripted, StreamVerifier as Expected};

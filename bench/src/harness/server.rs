@@ -22,18 +22,18 @@ use weir_proxy::server::Server;
 use weir_sim::Sim;
 
 pub use crate::harness::simulated::{Collection, TOKEN};
-use crate::harness::simulated::{Origin, Simulated, mirror};
+use crate::harness::simulated::{SimulatedUpstream, UpstreamAccess, mirror};
 
 /// weir's default.
 const SHARDS: usize = 4;
 /// Consistency check interval, longer than any measurement. A scripted upstream lists only its initial state,
 /// which the check would mistake for a restore.
-const CHECK_EVERY: Duration = Duration::from_secs(24 * 3_600);
+const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 /// Timeout for loading, which normally takes a second or two.
-const LOAD_LIMIT: Duration = Duration::from_secs(60);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// weir over a collection of config maps.
-pub struct Served {
+pub struct ServerFixture {
     /// Upstream.
     pub sim: Sim,
     /// The mirror of the config maps.
@@ -44,11 +44,11 @@ pub struct Served {
     pub ca_file: PathBuf,
     /// Its tasks.
     pub lifecycle: Lifecycle,
-    simulated: Simulated,
+    simulated: SimulatedUpstream,
 }
 
 /// weir alone, in front of any upstream.
-pub struct Weir {
+pub struct WeirServer {
     /// Its mirrors, in the order requested.
     pub mirrors: Vec<Arc<Mirror>>,
     /// Where clients connect.
@@ -57,23 +57,25 @@ pub struct Weir {
     pub ca_pem: String,
 }
 
-// === impl Weir ===
+// === impl WeirServer ===
 
-impl Weir {
+impl WeirServer {
     /// Starts it and waits for its mirrors.
-    pub async fn start(
-        origin: &Origin,
+    pub async fn launch(
+        origin: &UpstreamAccess,
         ids: &[MirrorId],
-        (shards, bounds): (usize, WindowBounds),
+        shards: usize,
+        bounds: WindowBounds,
         lifecycle: &Lifecycle,
     ) -> Result<Self> {
-        let upstream = origin.reach(lifecycle).await?;
+        let upstream = origin.connect(lifecycle).await?;
         let policy = MirrorPolicy { named: ids.iter().map(MirrorId::group_resource).collect() };
         let backing = Backing::Local { shards, bounds, tick: None };
         let mirrors = Arc::new(
-            Mirrors::new(upstream.clone(), lifecycle.clone(), (policy, backing)).checked_every(CHECK_EVERY),
+            Mirrors::new(upstream.clone(), lifecycle.clone(), (policy, backing))
+                .checked_every(CHECK_INTERVAL),
         );
-        tokio::time::timeout(LOAD_LIMIT, mirrors.start_named()).await.context("load the mirrors")??;
+        tokio::time::timeout(LOAD_TIMEOUT, mirrors.start_named()).await.context("load the mirrors")??;
         let loaded = ids.iter().map(|id| ready(&mirrors, id)).collect::<Result<_>>()?;
         let tls = ClientTls::new(ListenerCertificate::Loopback, None)?;
         let port = ClientPort::bind((Ipv4Addr::LOCALHOST, 0).into(), tls.clone())?;
@@ -90,16 +92,17 @@ impl Weir {
     }
 }
 
-// === impl Served ===
+// === impl ServerFixture ===
 
-impl Served {
+impl ServerFixture {
     /// Fills upstream, starts weir in front of it and waits for the mirror.
     pub async fn start(collection: Collection) -> Result<Self> {
         let lifecycle = Lifecycle::new();
-        let simulated = Simulated::start(collection).await?;
-        let stores = (SHARDS, WindowBounds::default());
-        let Weir { mut mirrors, address, ca_pem } =
-            Weir::start(&simulated.origin, &[mirror()], stores, &lifecycle).await?;
+        let simulated = SimulatedUpstream::start(collection).await?;
+
+        let WeirServer { mut mirrors, address, ca_pem } =
+            WeirServer::launch(&simulated.origin, &[mirror()], SHARDS, WindowBounds::default(), &lifecycle)
+                .await?;
         let mirror = mirrors.pop().context("no mirror")?;
         let ca_file = simulated.files.write("weir-ca.pem", &ca_pem)?;
         let sim = simulated.sim.clone();
@@ -114,11 +117,11 @@ impl Served {
     /// Writes to upstream and returns the microseconds until all shards have the change.
     pub async fn ingest(&self, number: usize, value: u64) -> Result<u64> {
         let mut frontier = self.mirror.fanout().frontier();
-        let begun = Instant::now();
+        let started = Instant::now();
         let rv = self.write(number, value)?;
         let reached = frontier.wait_for(|frontier| *frontier >= rv);
-        tokio::time::timeout(LOAD_LIMIT, reached).await.context("the write did not reach the mirror")??;
-        Ok(begun.elapsed().as_micros() as u64)
+        tokio::time::timeout(LOAD_TIMEOUT, reached).await.context("the write did not reach the mirror")??;
+        Ok(started.elapsed().as_micros() as u64)
     }
 }
 
@@ -127,3 +130,6 @@ fn ready(mirrors: &Mirrors, id: &MirrorId) -> Result<Arc<Mirror>> {
     let State::Ready(mirror) = state.borrow().clone() else { bail!("the mirror is not ready") };
     Ok(mirror)
 }
+
+#[doc(hidden)]
+pub use self::{ServerFixture as Served, WeirServer as Weir};

@@ -10,7 +10,7 @@ use weir_core::{MirrorId, ResourceVersion};
 use weir_daemon::Lifecycle;
 use weir_daemon::tls::ServerTls;
 use weir_sim::{ClusterConfig, Handle, Listen, Node, Op, ResourceId, Sim, SimConfig, StoreKey};
-use weir_upstream::{Origin as Found, Upstream, UpstreamOptions};
+use weir_upstream::{Origin as UpstreamOrigin, Upstream, UpstreamOptions};
 
 /// The token of the one user that the simulated apiserver knows.
 pub const TOKEN: &str = "admin";
@@ -27,20 +27,20 @@ pub struct Collection {
 }
 
 /// The simulated upstream.
-pub struct Simulated {
+pub struct SimulatedUpstream {
     /// The simulator.
     pub sim: Sim,
     /// Its URL and kubeconfig.
-    pub origin: Origin,
+    pub origin: UpstreamAccess,
     /// A temporary directory for more files.
-    pub files: Files,
+    pub files: TempDir,
     resource: ResourceId,
     _handle: Handle,
 }
 
 /// Connection details of an upstream.
 #[derive(Clone, Debug)]
-pub struct Origin {
+pub struct UpstreamAccess {
     /// The kubeconfig of weir's own identity.
     pub kubeconfig: PathBuf,
     /// The URL of its only instance.
@@ -48,7 +48,7 @@ pub struct Origin {
 }
 
 /// A temporary directory, removed on drop.
-pub struct Files(PathBuf);
+pub struct TempDir(PathBuf);
 
 /// The ID of the config map mirror.
 pub fn mirror() -> MirrorId {
@@ -60,15 +60,16 @@ pub fn name(number: usize) -> String {
     format!("map-{number:06}")
 }
 
-// === impl Simulated ===
+// === impl SimulatedUpstream ===
 
-impl Simulated {
+impl SimulatedUpstream {
     /// Populates the simulator, starts serving it and writes a kubeconfig for it.
     pub async fn start(collection: Collection) -> Result<Self> {
         let (sim, resource) = filled(collection)?;
-        let (tls, files) = (ServerTls::self_made()?, Files::new()?);
+        let tls = ServerTls::self_made()?;
+        let files = TempDir::new()?;
         let handle = sim.serve(0, Listen { listener: None, tls: Some(tls.config.clone()) }).await?;
-        let origin = Origin::write(&files, handle.addr(), &tls)?;
+        let origin = UpstreamAccess::write(&files, handle.addr(), &tls)?;
         Ok(Self { sim, origin, files, resource, _handle: handle })
     }
 
@@ -83,11 +84,11 @@ impl Simulated {
     }
 }
 
-// === impl Origin ===
+// === impl UpstreamAccess ===
 
-impl Origin {
+impl UpstreamAccess {
     /// Writes a kubeconfig for the server at `address`.
-    pub(crate) fn write(files: &Files, address: SocketAddr, tls: &ServerTls) -> Result<Self> {
+    pub(crate) fn write(files: &TempDir, address: SocketAddr, tls: &ServerTls) -> Result<Self> {
         let url = format!("https://{address}");
         let ca_file = files
             .write("upstream-ca.pem", tls.ca_pem.as_ref().context("the certificate has no generated CA")?)?;
@@ -95,8 +96,8 @@ impl Origin {
     }
 
     /// Creates an upstream client for this process.
-    pub async fn reach(&self, lifecycle: &Lifecycle) -> Result<Upstream> {
-        let origin = Found::Kubeconfig { path: Some(self.kubeconfig.clone()), context: None };
+    pub async fn connect(&self, lifecycle: &Lifecycle) -> Result<Upstream> {
+        let origin = UpstreamOrigin::Kubeconfig { path: Some(self.kubeconfig.clone()), context: None };
         let urls = vec![self.url.parse::<Uri>()?];
         Ok(Upstream::load(UpstreamOptions { origin, urls }, lifecycle).await?)
     }
@@ -111,9 +112,9 @@ impl Collection {
     }
 }
 
-// === impl Files ===
+// === impl TempDir ===
 
-impl Files {
+impl TempDir {
     pub(crate) fn new() -> Result<Self> {
         let path = std::env::temp_dir().join(format!("weir-bench-{}", std::process::id()));
         std::fs::create_dir_all(&path).with_context(|| format!("create {}", path.display()))?;
@@ -133,7 +134,7 @@ impl Files {
     }
 }
 
-impl Drop for Files {
+impl Drop for TempDir {
     fn drop(&mut self) {
         // Best effort: leftovers are in the system's temporary directory.
         let _ = std::fs::remove_dir_all(&self.0);
@@ -162,3 +163,6 @@ fn kubeconfig(url: &str, ca_file: &Path) -> String {
          contexts: [{{name: bench, context: {{cluster: bench, user: bench}}}}]\n"
     )
 }
+
+#[doc(hidden)]
+pub use self::{SimulatedUpstream as Simulated, TempDir as Files, UpstreamAccess as Origin};

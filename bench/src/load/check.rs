@@ -10,13 +10,13 @@ mod watch;
 
 use weir_core::{ObjectKey, ResourceVersion};
 
-pub use self::expected::{Truth, Write};
+pub use self::expected::{AcknowledgedWrite, ExpectedState};
 pub use self::list::Freshness;
-pub use self::watch::{WatchBegin, WatchCheck};
+pub use self::watch::{WatchCheck, WatchStart};
 
 /// A correctness violation in a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Wrong {
+pub enum Violation {
     /// An event whose revision is not above the previous one.
     #[error("a watch sent {key} at {rv} after it had sent {last}")]
     Backwards {
@@ -130,6 +130,11 @@ pub enum Wrong {
         key: ObjectKey,
     },
 }
+
+#[doc(hidden)]
+pub use self::{
+    AcknowledgedWrite as Write, ExpectedState as Truth, Violation as Wrong, WatchStart as WatchBegin,
+};
 
 #[cfg(test)]
 mod tests;

@@ -23,14 +23,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use weir_daemon::Lifecycle;
 
-pub use self::body::Body;
-use self::dial::{Sender1, Sender2};
+pub use self::body::ResponseBody;
+pub(crate) use self::dial::{CONNECTION_WINDOW, STREAM_WINDOW};
+use self::dial::{Http1Sender, Http2Sender};
 pub use self::error::RequestError;
 use super::target::Target;
 
 /// HTTP version of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wire {
+pub enum HttpVersion {
     /// HTTP/1.1.
     Http1,
     /// HTTP/2.
@@ -48,9 +49,9 @@ pub enum Encoding {
 
 /// Connection options of a client.
 #[derive(Clone, Copy, Debug)]
-pub struct Manner {
+pub struct ClientOptions {
     /// The HTTP version.
-    pub wire: Wire,
+    pub wire: HttpVersion,
     /// Number of connections; for HTTP/1.1, the maximum.
     pub connections: usize,
     /// The accepted content encoding.
@@ -59,7 +60,7 @@ pub struct Manner {
 
 /// A request.
 #[derive(Clone, Debug)]
-pub struct Ask {
+pub struct ApiRequest {
     /// The method.
     pub method: Method,
     /// Path and query.
@@ -72,36 +73,36 @@ pub struct Ask {
 
 /// A client with its own connections. Clones share them.
 #[derive(Clone)]
-pub struct Client(Arc<Shared>);
+pub struct LoadClient(Arc<Shared>);
 
 struct Shared {
     target: Target,
-    manner: Manner,
+    options: ClientOptions,
     lifecycle: Lifecycle,
-    multiplexed: Vec<Mutex<Option<Sender2>>>,
-    turn: AtomicUsize,
-    idle: Mutex<Vec<Sender1>>,
+    multiplexed: Vec<Mutex<Option<Http2Sender>>>,
+    next_connection: AtomicUsize,
+    idle: Mutex<Vec<Http1Sender>>,
     permits: Arc<Semaphore>,
-    hung_up: CancellationToken,
+    disconnected: CancellationToken,
 }
 
 /// An HTTP/1.1 connection in use by one request. It returns to the pool once the body is fully read.
-struct Lease {
-    client: Client,
-    sender: Option<Sender1>,
+struct PooledConnection {
+    client: LoadClient,
+    sender: Option<Http1Sender>,
     _permit: OwnedSemaphorePermit,
 }
 
 /// A successful (2xx) response.
-pub struct Answer {
+pub struct ApiResponse {
     /// The `weir-answered-by` header; empty for other servers.
     pub answered_by: String,
     /// The response body.
-    pub body: Body,
+    pub body: ResponseBody,
 }
 
 /// Media types.
-pub mod forms {
+pub mod media_types {
     /// JSON.
     pub const JSON: &str = "application/json";
     /// Protobuf, which controllers use for built-in kinds.
@@ -119,20 +120,20 @@ pub mod forms {
 const AGENT: &str = concat!("weir-bench/", env!("CARGO_PKG_VERSION"));
 
 /// Timeout for the response headers, and again for the body. It allows for a gigabyte over loopback.
-pub const ANSWER_LIMIT: Duration = Duration::from_secs(120);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Maximum attempts for a request whose connection closes.
-const TRIES: usize = 4;
+const MAX_ATTEMPTS: usize = 4;
 
 /// How much of an error response is read.
-const REFUSAL_BYTES: usize = 65_536;
+const MAX_ERROR_BODY_BYTES: usize = 65_536;
 
 /// Watches per HTTP/2 connection. kube-apiserver allows 100 streams; the rest are left for other requests.
 const STREAMS_PER_CONNECTION: usize = 90;
 
-// === impl Wire ===
+// === impl HttpVersion ===
 
-impl Wire {
+impl HttpVersion {
     /// Number of connections needed for `watches` concurrent watches.
     pub fn connections_for(self, watches: usize) -> usize {
         match self {
@@ -142,18 +143,18 @@ impl Wire {
     }
 }
 
-// === impl Ask ===
+// === impl ApiRequest ===
 
-impl Ask {
+impl ApiRequest {
     /// A GET that accepts JSON.
     pub fn get(path: impl Into<String>) -> Self {
-        Self { method: Method::GET, path: path.into(), accept: forms::JSON, body: None }
+        Self { method: Method::GET, path: path.into(), accept: media_types::JSON, body: None }
     }
 
     /// A POST that creates an object.
     pub fn create(path: impl Into<String>, object: impl Into<Bytes>) -> Self {
-        let body = Some((forms::JSON, object.into()));
-        Self { method: Method::POST, path: path.into(), accept: forms::JSON, body }
+        let body = Some((media_types::JSON, object.into()));
+        Self { method: Method::POST, path: path.into(), accept: media_types::JSON, body }
     }
 
     /// A DELETE of an object.
@@ -163,109 +164,120 @@ impl Ask {
 
     /// A merge patch of an object.
     pub fn patch(path: impl Into<String>, patch: impl Into<Bytes>) -> Self {
-        let body = Some((forms::MERGE_PATCH, patch.into()));
-        Self { method: Method::PATCH, path: path.into(), accept: forms::JSON, body }
+        let body = Some((media_types::MERGE_PATCH, patch.into()));
+        Self { method: Method::PATCH, path: path.into(), accept: media_types::JSON, body }
     }
 }
 
-// === impl Client ===
+// === impl LoadClient ===
 
-impl Client {
+impl LoadClient {
     /// Creates a client. Connections are opened on demand.
-    pub fn new(target: Target, manner: Manner, lifecycle: Lifecycle) -> Self {
-        let connections = manner.connections.max(1);
+    pub fn new(target: Target, options: ClientOptions, lifecycle: Lifecycle) -> Self {
+        let connections = options.connections.max(1);
         Self(Arc::new(Shared {
             target,
-            manner,
+            options,
             lifecycle,
             multiplexed: (0..connections).map(|_| Mutex::new(None)).collect(),
-            turn: AtomicUsize::new(0),
+            next_connection: AtomicUsize::new(0),
             idle: Mutex::new(Vec::new()),
             permits: Arc::new(Semaphore::new(connections)),
-            hung_up: CancellationToken::new(),
+            disconnected: CancellationToken::new(),
         }))
     }
 
     /// Its connection options.
-    pub fn manner(&self) -> Manner {
-        self.0.manner
+    pub fn options(&self) -> ClientOptions {
+        self.0.options
     }
 
     /// Drops all connections immediately, like a process exit.
-    pub fn hang_up(&self) {
-        self.0.hung_up.cancel();
+    pub fn disconnect(&self) {
+        self.0.disconnected.cancel();
     }
 
     /// Sends a request and waits for the response headers. A non-2xx status is an error.
-    pub async fn send(&self, ask: &Ask) -> Result<Answer, RequestError> {
-        let answered = tokio::time::timeout(ANSWER_LIMIT, self.respond(ask)).await;
-        let (response, lease) = answered.map_err(|_| RequestError::Late(ANSWER_LIMIT))??;
+    pub async fn send(&self, request: &ApiRequest) -> Result<ApiResponse, RequestError> {
+        let result = tokio::time::timeout(RESPONSE_TIMEOUT, self.respond(request)).await;
+        let (response, pooled) = result.map_err(|_| RequestError::Late(RESPONSE_TIMEOUT))??;
         let status = response.status();
         let by = response.headers().get("weir-answered-by").and_then(|by| by.to_str().ok());
         let answered_by = by.unwrap_or_default().to_owned();
-        let body = Body::new(response, lease);
+        let body = ResponseBody::new(response, pooled);
         if status.is_success() {
-            return Ok(Answer { answered_by, body });
+            return Ok(ApiResponse { answered_by, body });
         }
-        let message = body.up_to(REFUSAL_BYTES).await?;
+        let message = body.up_to(MAX_ERROR_BODY_BYTES).await?;
         let message = super::decode::status_message(&message);
-        Err(RequestError::Refused { method: ask.method.clone(), path: ask.path.clone(), status, message })
+        Err(RequestError::Refused {
+            method: request.method.clone(),
+            path: request.path.clone(),
+            status,
+            message,
+        })
     }
 
     /// Sends a request and reads the whole body.
-    pub async fn fetch(&self, ask: &Ask) -> Result<Bytes, RequestError> {
-        let answer = self.send(ask).await?;
-        Ok(answer.body.all().await?.0)
+    pub async fn fetch(&self, request: &ApiRequest) -> Result<Bytes, RequestError> {
+        let response = self.send(request).await?;
+        let (body, _) = response.body.read_to_end().await?;
+        Ok(body)
     }
 
-    async fn respond(&self, ask: &Ask) -> Result<(Response<Incoming>, Option<Lease>), RequestError> {
-        let mut request = self.request(ask)?;
-        let mut tried = 1;
+    async fn respond(
+        &self,
+        request: &ApiRequest,
+    ) -> Result<(Response<Incoming>, Option<PooledConnection>), RequestError> {
+        let mut message = self.build(request)?;
+        let mut attempts = 1;
         loop {
-            let (sent, lease) = self.try_send(request).await?;
+            let (sent, pooled) = self.try_send(message).await?;
             let mut unsent = match sent {
-                Ok(response) => return Ok((response, lease)),
+                Ok(response) => return Ok((response, pooled)),
                 Err(unsent) => unsent,
             };
             // A GET is idempotent, so it is retried even if it may have been sent.
-            let again = unsent.take_message().or_else(|| self.read_again(ask));
-            match again {
-                Some(again) if tried < TRIES => request = again,
+            let retry = unsent.take_message().or_else(|| self.retry_get(request));
+            match retry {
+                Some(retry) if attempts < MAX_ATTEMPTS => message = retry,
                 _ => return Err(RequestError::Connection(unsent.into_error())),
             }
-            tried += 1;
+            attempts += 1;
         }
     }
 
-    fn read_again(&self, ask: &Ask) -> Option<Request<Full<Bytes>>> {
-        if ask.method == Method::GET { self.request(ask).ok() } else { None }
+    fn retry_get(&self, request: &ApiRequest) -> Option<Request<Full<Bytes>>> {
+        if request.method == Method::GET { self.build(request).ok() } else { None }
     }
 
-    async fn try_send(&self, request: Request<Full<Bytes>>) -> Result<Sent, RequestError> {
-        match self.0.manner.wire {
-            Wire::Http2 => {
+    async fn try_send(&self, request: Request<Full<Bytes>>) -> Result<Attempt, RequestError> {
+        match self.0.options.wire {
+            HttpVersion::Http2 => {
                 let mut sender = self.multiplexed().await?;
                 Ok((sender.try_send_request(request).await, None))
             }
-            Wire::Http1 => {
-                let mut lease = self.lease().await?;
-                let Some(sender) = &mut lease.sender else { unreachable!("a new lease has its connection") };
+            HttpVersion::Http1 => {
+                let mut pooled = self.checkout().await?;
+                let Some(sender) = &mut pooled.sender else {
+                    unreachable!("a checked-out connection has a sender")
+                };
                 let sent = sender.try_send_request(request).await;
-                Ok((sent, Some(lease)))
+                Ok((sent, Some(pooled)))
             }
         }
     }
 
     /// Returns the next HTTP/2 connection, round-robin, dialing if necessary.
-    async fn multiplexed(&self) -> Result<Sender2, RequestError> {
+    async fn multiplexed(&self) -> Result<Http2Sender, RequestError> {
         let shared = &self.0;
-        let turn = shared.turn.fetch_add(1, Ordering::Relaxed) % shared.multiplexed.len();
-        let slot = &shared.multiplexed[turn];
+        let index = shared.next_connection.fetch_add(1, Ordering::Relaxed) % shared.multiplexed.len();
+        let slot = &shared.multiplexed[index];
         let usable = slot.lock().as_ref().filter(|sender| !sender.is_closed()).cloned();
         if let Some(sender) = usable {
             return Ok(sender);
         }
-        let sender = dial::http2(&shared.target, &shared.lifecycle, &shared.hung_up).await?;
+        let sender = dial::http2(&shared.target, &shared.lifecycle, &shared.disconnected).await?;
         let mut slot = slot.lock();
         // If another task replaced the connection first, use that one and drop ours.
         if let Some(first) = slot.as_ref().filter(|sender| !sender.is_closed()) {
@@ -275,57 +287,61 @@ impl Client {
         Ok(sender)
     }
 
-    async fn lease(&self) -> Result<Lease, RequestError> {
+    async fn checkout(&self) -> Result<PooledConnection, RequestError> {
         let shared = &self.0;
         let permit = shared.permits.clone().acquire_owned().await.expect("the semaphore is never closed");
         let usable = {
             let mut idle = shared.idle.lock();
-            idle.retain(Sender1::is_ready);
+            idle.retain(Http1Sender::is_ready);
             idle.pop()
         };
         let sender = match usable {
             Some(sender) => sender,
-            None => dial::http1(&shared.target, &shared.lifecycle, &shared.hung_up).await?,
+            None => dial::http1(&shared.target, &shared.lifecycle, &shared.disconnected).await?,
         };
-        Ok(Lease { client: self.clone(), sender: Some(sender), _permit: permit })
+        Ok(PooledConnection { client: self.clone(), sender: Some(sender), _permit: permit })
     }
 
-    fn request(&self, ask: &Ask) -> Result<Request<Full<Bytes>>, RequestError> {
-        let Shared { target, manner, .. } = &*self.0;
-        let path = target.path(&ask.path);
-        let scheme = if target.trust().is_some() { "https" } else { "http" };
-        let mut request = match manner.wire {
-            Wire::Http1 => Request::builder().uri(path).header(HOST, target.authority()),
-            Wire::Http2 => Request::builder().uri(format!("{scheme}://{}{path}", target.authority())),
+    fn build(&self, request: &ApiRequest) -> Result<Request<Full<Bytes>>, RequestError> {
+        let Shared { target, options, .. } = &*self.0;
+        let path = target.path(&request.path);
+        let scheme = if target.tls().is_some() { "https" } else { "http" };
+        let mut builder = match options.wire {
+            HttpVersion::Http1 => Request::builder().uri(path).header(HOST, target.authority()),
+            HttpVersion::Http2 => Request::builder().uri(format!("{scheme}://{}{path}", target.authority())),
         };
-        request = request.method(&ask.method).header(ACCEPT, ask.accept).header(USER_AGENT, AGENT);
+        builder = builder.method(&request.method).header(ACCEPT, request.accept).header(USER_AGENT, AGENT);
         if let Some(authorization) = target.authorization() {
-            request = request.header(AUTHORIZATION, authorization);
+            builder = builder.header(AUTHORIZATION, authorization);
         }
-        if manner.encoding == Encoding::Gzip {
-            request = request.header(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
+        if options.encoding == Encoding::Gzip {
+            builder = builder.header(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
         }
-        let (form, body) = match &ask.body {
-            Some((form, body)) => (Some(*form), body.clone()),
-            None => (None, Bytes::new()),
-        };
-        if let Some(form) = form {
-            request = request.header(CONTENT_TYPE, form);
+        let mut body = Bytes::new();
+        if let Some((content_type, bytes)) = &request.body {
+            builder = builder.header(CONTENT_TYPE, *content_type);
+            body = bytes.clone();
         }
-        request.body(Full::new(body)).map_err(|_| RequestError::Path(ask.path.clone()))
+        builder.body(Full::new(body)).map_err(|_| RequestError::Path(request.path.clone()))
     }
 }
 
 /// Result of one attempt: a response, or an error that returns the request if it was not sent.
-type Sent = (Result<Response<Incoming>, TrySendError<Request<Full<Bytes>>>>, Option<Lease>);
+type Attempt = (Result<Response<Incoming>, TrySendError<Request<Full<Bytes>>>>, Option<PooledConnection>);
 
-// === impl Lease ===
+// === impl PooledConnection ===
 
-impl Lease {
+impl PooledConnection {
     /// Returns the connection to the pool after the body was fully read.
-    fn give_back(mut self) {
+    fn release(mut self) {
         if let Some(sender) = self.sender.take() {
             self.client.0.idle.lock().push(sender);
         }
     }
 }
+
+#[doc(hidden)]
+pub use self::{
+    ApiRequest as Ask, ApiResponse as Answer, ClientOptions as Manner, HttpVersion as Wire,
+    LoadClient as Client, RESPONSE_TIMEOUT as ANSWER_LIMIT, ResponseBody as Body, media_types as forms,
+};

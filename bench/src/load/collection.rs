@@ -22,7 +22,7 @@ pub const NUMBER_ANNOTATION: &str = "bench.weir.dev/number";
 
 /// A resource that the generator supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum ResourceKind {
     /// Pods.
     Pods,
     /// Config maps.
@@ -64,11 +64,11 @@ pub enum Scope {
 }
 
 /// Characters to percent-encode in a query: all but the unreserved ones.
-const PLAIN: AsciiSet = NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const QUERY_ESCAPES: AsciiSet = NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-// === impl Kind ===
+// === impl ResourceKind ===
 
-impl Kind {
+impl ResourceKind {
     /// All supported resources.
     pub const ALL: [Self; 8] = [
         Self::Pods,
@@ -145,13 +145,13 @@ impl Kind {
     }
 }
 
-impl fmt::Display for Kind {
+impl fmt::Display for ResourceKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.plural())
     }
 }
 
-impl FromStr for Kind {
+impl FromStr for ResourceKind {
     type Err = UnknownKind;
 
     fn from_str(text: &str) -> Result<Self, UnknownKind> {
@@ -163,7 +163,7 @@ impl FromStr for Kind {
 
 impl Scope {
     /// The list or watch path, with selectors. It ends in `?` if there are none.
-    pub fn path(&self, kind: Kind) -> String {
+    pub fn path(&self, kind: ResourceKind) -> String {
         let all = kind.collection("");
         match self {
             Self::All => format!("{all}?"),
@@ -188,9 +188,20 @@ pub fn nth_range(number: u64, of: u64) -> HashRange {
         .expect("there are fewer ranges than hashes, so none is empty")
 }
 
+/// The scopes of `count` equal ranges of the hash space.
+pub(super) fn shard_scopes(count: u32) -> Vec<Scope> {
+    (0..count.into()).map(|number| Scope::Shard(nth_range(number, count.into()))).collect()
+}
+
+/// Appends query parameters to the result of [`Scope::path`].
+pub(super) fn with_query(path: &str, query: &str) -> String {
+    let separator = if path.ends_with('?') { "" } else { "&" };
+    format!("{path}{separator}{query}")
+}
+
 /// Percent-encodes a query value.
 pub fn quote(text: &str) -> String {
-    utf8_percent_encode(text, &PLAIN).to_string()
+    utf8_percent_encode(text, &QUERY_ESCAPES).to_string()
 }
 
 /// The value of a query parameter, not percent-decoded.
@@ -199,11 +210,15 @@ pub(crate) fn query_parameter<'a>(query: &'a str, name: &str) -> Option<&'a str>
 }
 
 fn shard_selector(range: HashRange) -> String {
-    let (start, end) = (range.start(), range.end());
+    let start = range.start();
+    let end = range.end();
     // 2^64 needs one more hex digit than a hash.
     let end = if end == HashRange::END { format!("{end:#x}") } else { format!("{end:#018x}") };
     format!("shardRange(object.metadata.uid,'{start:#018x}','{end}')")
 }
+
+#[doc(hidden)]
+pub use self::ResourceKind as Kind;
 
 #[cfg(test)]
 mod tests {
@@ -213,25 +228,25 @@ mod tests {
 
     #[test]
     fn ranges_partition_the_hash_space_and_parse_as_shard_selectors() {
-        let mut begins = 0;
+        let mut start = 0;
         for number in 0..7 {
             let range = nth_range(number, 7);
-            assert_eq!(u128::from(range.start()), begins);
-            begins = range.end();
+            assert_eq!(u128::from(range.start()), start);
+            start = range.end();
             let read = ShardSelector::parse(&shard_selector(range)).unwrap();
             assert_eq!(read.ranges(), [range]);
         }
-        assert_eq!(begins, HashRange::END);
+        assert_eq!(start, HashRange::END);
     }
 
     #[test]
     fn selectors_are_quoted() {
         let scope = Scope::Node("weir-bench-node-1".to_owned());
         let path = "/api/v1/pods?fieldSelector=spec.nodeName%3Dweir-bench-node-1";
-        assert_eq!(scope.path(Kind::Pods), path);
+        assert_eq!(scope.path(ResourceKind::Pods), path);
         let named = Scope::Name(ObjectKey::new("ns", "a"));
         assert_eq!(
-            named.path(Kind::Secrets),
+            named.path(ResourceKind::Secrets),
             "/api/v1/namespaces/ns/secrets?fieldSelector=metadata.name%3Da"
         );
     }

@@ -3,11 +3,11 @@
 
 use std::fmt;
 
-use super::collection::{Kind, Scope};
+use super::collection::{ResourceKind, Scope};
 use super::report::Row;
 use super::run::{Endpoint, RunError};
 use super::schedule::Plan;
-use super::watchers::{Audience, Begin, Flow, Mix, Watch};
+use super::watchers::{SyncMode, WatchSpec, WatcherGroup, WriteFlow, WriteMix};
 use super::writer::Writer;
 
 /// Settings for a set of identical controllers.
@@ -16,9 +16,9 @@ pub struct ControllerSettings {
     /// Number of controllers.
     pub count: usize,
     /// The resources that each has informers for, without duplicates.
-    pub kinds: Vec<Kind>,
+    pub kinds: Vec<ResourceKind>,
     /// How informers do their initial sync.
-    pub begin: Begin,
+    pub begin: SyncMode,
     /// Bearer tokens, assigned round-robin. If empty, all use the endpoint's credentials.
     pub tokens: Vec<String>,
 }
@@ -30,9 +30,9 @@ impl ControllerSettings {
     /// the resources.
     pub async fn run(&self, endpoint: &Endpoint, plan: Plan) -> Result<Vec<Row>, RunError> {
         let writers = self.writers(endpoint).await?;
-        let mix = Mix::new(writers.iter().map(Flow::of_all))?;
-        let audience = self.open(endpoint, &writers).await?;
-        audience.rows(&self.to_string(), mix, plan).await
+        let mix = WriteMix::new(writers.iter().map(WriteFlow::all_objects))?;
+        let watchers = self.open(endpoint, &writers).await?;
+        watchers.rows(&self.to_string(), mix, plan).await
     }
 
     /// A writer for each kind.
@@ -45,12 +45,16 @@ impl ControllerSettings {
     }
 
     /// Starts all informers and waits until they are in sync.
-    pub(super) async fn open(&self, endpoint: &Endpoint, writers: &[Writer]) -> Result<Audience, RunError> {
+    pub(super) async fn open(
+        &self,
+        endpoint: &Endpoint,
+        writers: &[Writer],
+    ) -> Result<WatcherGroup, RunError> {
         let mut watches = Vec::new();
         for client in endpoint.separate_clients(self.count, writers.len(), &self.tokens).await? {
-            watches.extend(writers.iter().map(|writer| Watch::new(&client, writer, Scope::All)));
+            watches.extend(writers.iter().map(|writer| WatchSpec::new(&client, writer, Scope::All)));
         }
-        Audience::open(endpoint, watches, self.begin).await
+        WatcherGroup::open(endpoint, watches, self.begin).await
     }
 }
 

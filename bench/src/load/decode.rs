@@ -8,22 +8,22 @@ mod protobuf;
 use serde::Deserialize;
 use weir_core::{ObjectKey, ResourceVersion};
 
-pub use self::events::{Event, EventKind, Lines, Memo};
+pub use self::events::{Event, EventCache, EventKind, LineBuffer};
 
 /// A list, or a page of one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ListRead {
+pub struct DecodedList {
     /// The list's resourceVersion.
     pub rv: ResourceVersion,
     /// The continue token; empty on the last page.
     pub next: String,
     /// The items, in response order.
-    pub items: Vec<ItemRead>,
+    pub items: Vec<DecodedItem>,
 }
 
 /// An object of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ItemRead {
+pub struct DecodedItem {
     /// Its key.
     pub key: ObjectKey,
     /// Its revision.
@@ -32,7 +32,7 @@ pub struct ItemRead {
 
 /// The fields of an object that the generator needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ObjectRead {
+pub struct DecodedObject {
     /// Its key.
     pub key: ObjectKey,
     /// Its revision.
@@ -47,7 +47,7 @@ pub struct ObjectRead {
 
 /// A response that cannot be decoded.
 #[derive(Debug, thiserror::Error)]
-pub enum ReadError {
+pub enum DecodeError {
     /// Invalid or unexpected JSON.
     #[error("invalid JSON")]
     Json(#[from] serde_json::Error),
@@ -62,11 +62,11 @@ pub enum ReadError {
     EventType(String),
 }
 
-// === impl ListRead ===
+// === impl DecodedList ===
 
-impl ListRead {
+impl DecodedList {
     /// Decodes a JSON or protobuf list. Protobuf is recognized by its four-byte magic prefix.
-    pub fn parse(body: &[u8]) -> Result<Self, ReadError> {
+    pub fn parse(body: &[u8]) -> Result<Self, DecodeError> {
         match body.strip_prefix(protobuf::MAGIC) {
             Some(rest) => protobuf::list(rest),
             None => json::list(body),
@@ -74,22 +74,22 @@ impl ListRead {
     }
 }
 
-// === impl ObjectRead ===
+// === impl DecodedObject ===
 
-impl ObjectRead {
+impl DecodedObject {
     /// Decodes one JSON object.
-    pub fn parse(body: &[u8]) -> Result<Self, ReadError> {
+    pub fn parse(body: &[u8]) -> Result<Self, DecodeError> {
         json::object(body)
     }
 
     /// Decodes a JSON list into its revision and objects.
-    pub fn parse_list(body: &[u8]) -> Result<(ResourceVersion, Vec<Self>), ReadError> {
+    pub fn parse_list(body: &[u8]) -> Result<(ResourceVersion, Vec<Self>), DecodeError> {
         json::objects(body)
     }
 }
 
-fn revision(text: &str) -> Result<ResourceVersion, ReadError> {
-    text.parse().map_err(|_| ReadError::Revision(text.to_owned()))
+fn revision(text: &str) -> Result<ResourceVersion, DecodeError> {
+    text.parse().map_err(|_| DecodeError::Revision(text.to_owned()))
 }
 
 /// The message of a `Status` body, or the first 200 characters of any other body.
@@ -103,6 +103,12 @@ pub(crate) fn status_message(body: &[u8]) -> String {
         Err(_) => String::from_utf8_lossy(body).chars().take(200).collect(),
     }
 }
+
+#[doc(hidden)]
+pub use self::{
+    DecodeError as ReadError, DecodedItem as ItemRead, DecodedList as ListRead, DecodedObject as ObjectRead,
+    EventCache as Memo, LineBuffer as Lines,
+};
 
 #[cfg(test)]
 mod tests;

@@ -15,16 +15,16 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use weir_core::ObjectKey;
 
-use self::objects::Made;
-use super::client::{Ask, Client, RequestError};
-use super::collection::{Kind, PREFIX};
+use self::objects::ObjectBodies;
+use super::client::{ApiRequest, LoadClient, RequestError};
+use super::collection::{PREFIX, ResourceKind};
 use super::run::{Endpoint, RunError};
 
 /// The objects to create.
 #[derive(Clone, Copy, Debug)]
 pub struct FillSettings {
     /// The resource.
-    pub kind: Kind,
+    pub kind: ResourceKind,
     /// Number of objects.
     pub count: usize,
     /// Approximate JSON size of each in bytes when read back, including server-added fields.
@@ -39,7 +39,7 @@ pub struct FillSettings {
 
 /// Result of a fill.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Filled {
+pub struct FillSummary {
     /// Number of objects created.
     pub created: usize,
     /// Number of objects that already existed.
@@ -49,90 +49,102 @@ pub struct Filled {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum CreateOutcome {
     Created,
     Existed,
 }
 
-/// Backoff after a 429, for up to `TRIES` attempts.
-const PAUSE: Duration = Duration::from_secs(1);
-const TRIES: usize = 30;
+/// Backoff after a 429, for up to `MAX_ATTEMPTS` attempts.
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_ATTEMPTS: usize = 30;
 
 /// Creates the missing objects.
-pub async fn fill(endpoint: &Endpoint, settings: FillSettings) -> Result<Filled, RunError> {
-    let (client, began) = (endpoint.writing_client(), Instant::now());
+pub async fn fill(endpoint: &Endpoint, settings: FillSettings) -> Result<FillSummary, RunError> {
+    let client = endpoint.writing_client();
+    let started = Instant::now();
     if settings.kind.is_namespaced() {
         for number in 0..settings.namespaces.min(settings.count) {
             let name = namespace(number);
-            let ask = Ask::create("/api/v1/namespaces", objects::namespace(&name));
-            create(&client, &ask).await.map_err(|source| fault("create a namespace", source))?;
+            let request = ApiRequest::create("/api/v1/namespaces", objects::namespace(&name));
+            create(&client, &request).await.map_err(|source| request_error("create a namespace", source))?;
         }
     }
-    let settings = FillSettings { size: sizing::sent(&client, settings).await?, ..settings };
-    let (steps, mut made) = mpsc::channel(settings.under_way.max(1));
+    let settings = FillSettings { size: sizing::size_to_send(&client, settings).await?, ..settings };
+    let (outcomes, mut results) = mpsc::channel(settings.under_way.max(1));
     let next = Arc::new(AtomicUsize::new(0));
     for _ in 0..settings.under_way.max(1) {
-        let (client, steps, next) = (client.clone(), steps.clone(), next.clone());
+        let client = client.clone();
+        let outcomes = outcomes.clone();
+        let next = next.clone();
         endpoint.lifecycle.spawn("fill", async move {
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
                 // The receiver is dropped after the first error.
                 if number >= settings.count
-                    || steps.send(make(&client, settings, number).await).await.is_err()
+                    || outcomes.send(create_object(&client, settings, number).await).await.is_err()
                 {
                     return;
                 }
             }
         });
     }
-    drop(steps);
-    let mut filled = Filled::default();
-    while let Some(step) = made.recv().await {
-        match step? {
-            Step::Created => filled.created += 1,
-            Step::Existed => filled.existed += 1,
+    drop(outcomes);
+    let mut summary = FillSummary::default();
+    while let Some(outcome) = results.recv().await {
+        match outcome? {
+            CreateOutcome::Created => summary.created += 1,
+            CreateOutcome::Existed => summary.existed += 1,
         }
     }
-    filled.took = began.elapsed();
-    if endpoint.lifecycle.is_stopping() { Err(RunError::Stopped) } else { Ok(filled) }
+    summary.took = started.elapsed();
+    if endpoint.lifecycle.is_stopping() { Err(RunError::Stopped) } else { Ok(summary) }
 }
 
 /// Creates one object. The apiserver ignores status on create, so a pod's status is patched afterward.
-async fn make(client: &Client, settings: FillSettings, number: usize) -> Result<Step, RunError> {
+async fn create_object(
+    client: &LoadClient,
+    settings: FillSettings,
+    number: usize,
+) -> Result<CreateOutcome, RunError> {
     let FillSettings { kind, .. } = settings;
     let key = key(settings, number);
-    let Made { object, status } = Made::new(settings, &key, number);
-    let ask = Ask::create(kind.collection(key.namespace()), object);
-    let step = create(client, &ask).await.map_err(|source| fault("create an object", source))?;
-    if let (Some(status), Step::Created) = (status, step) {
-        let ask = Ask::patch(format!("{}/status", kind.object(&key)), status);
-        patiently(client, &ask).await.map_err(|source| fault("set the status of an object", source))?;
+    let ObjectBodies { object, status } = ObjectBodies::new(settings, &key, number);
+    let request = ApiRequest::create(kind.collection(key.namespace()), object);
+    let outcome =
+        create(client, &request).await.map_err(|source| request_error("create an object", source))?;
+    if let (Some(status), CreateOutcome::Created) = (status, outcome) {
+        let request = ApiRequest::patch(format!("{}/status", kind.object(&key)), status);
+        send_with_retries(client, &request)
+            .await
+            .map_err(|source| request_error("set the status of an object", source))?;
     }
-    Ok(step)
+    Ok(outcome)
 }
 
-async fn create(client: &Client, ask: &Ask) -> Result<Step, RequestError> {
-    match patiently(client, ask).await {
-        Err(RequestError::Refused { status: StatusCode::CONFLICT, .. }) => Ok(Step::Existed),
-        answered => answered.map(|()| Step::Created),
+async fn create(client: &LoadClient, request: &ApiRequest) -> Result<CreateOutcome, RequestError> {
+    match send_with_retries(client, request).await {
+        Err(RequestError::Refused { status: StatusCode::CONFLICT, .. }) => Ok(CreateOutcome::Existed),
+        result => result.map(|()| CreateOutcome::Created),
     }
 }
 
-async fn patiently(client: &Client, ask: &Ask) -> Result<(), RequestError> {
-    let mut tried = 1;
+async fn send_with_retries(client: &LoadClient, request: &ApiRequest) -> Result<(), RequestError> {
+    let mut attempts = 1;
     loop {
-        match client.fetch(ask).await {
-            Err(RequestError::Refused { status: StatusCode::TOO_MANY_REQUESTS, .. }) if tried < TRIES => {
-                tried += 1;
-                tokio::time::sleep(PAUSE).await;
+        match client.fetch(request).await {
+            Err(RequestError::Refused { status: StatusCode::TOO_MANY_REQUESTS, .. })
+                if attempts < MAX_ATTEMPTS =>
+            {
+                attempts += 1;
+                tokio::time::sleep(RETRY_BACKOFF).await;
             }
-            answered => return answered.map(drop),
+            result => return result.map(drop),
         }
     }
 }
 
-fn fault(what: &'static str, source: RequestError) -> RunError {
-    RunError::Request { what, source }
+fn request_error(operation: &'static str, source: RequestError) -> RunError {
+    RunError::Request { what: operation, source }
 }
 
 /// The name of a namespace.
@@ -142,12 +154,12 @@ pub fn namespace(number: usize) -> String {
 
 /// The name of a node.
 pub fn node(number: usize) -> String {
-    format!("{}{number:05}", Kind::Nodes.name_prefix())
+    format!("{}{number:05}", ResourceKind::Nodes.name_prefix())
 }
 
 fn key(settings: FillSettings, number: usize) -> ObjectKey {
     match settings.kind {
-        Kind::Nodes => ObjectKey::new("", &node(number)),
+        ResourceKind::Nodes => ObjectKey::new("", &node(number)),
         kind if !kind.is_namespaced() => ObjectKey::new("", &format!("{}{number:07}", kind.name_prefix())),
         kind => {
             let namespace = namespace(number % settings.namespaces.max(1));
@@ -155,6 +167,9 @@ fn key(settings: FillSettings, number: usize) -> ObjectKey {
         }
     }
 }
+
+#[doc(hidden)]
+pub use self::FillSummary as Filled;
 
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,7 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 
 /// Largest recordable latency in microseconds (one hour). Longer ones are clamped.
-const LONGEST: u64 = 3_600_000_000;
+const MAX_MICROS: u64 = 3_600_000_000;
 
 /// A latency histogram.
 #[derive(Clone, Debug)]
@@ -15,7 +15,7 @@ pub struct Latency(Histogram<u64>);
 
 /// Latency percentiles, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub struct Ranks {
+pub struct Percentiles {
     /// Number of samples.
     pub count: u64,
     /// Median.
@@ -35,12 +35,12 @@ pub struct Ranks {
 impl Latency {
     /// Creates an empty histogram.
     pub fn new() -> Self {
-        Self(Histogram::new_with_bounds(1, LONGEST, 3).expect("bounds and digits are valid"))
+        Self(Histogram::new_with_bounds(1, MAX_MICROS, 3).expect("bounds and digits are valid"))
     }
 
     /// Records a sample.
     pub fn record(&mut self, latency: Duration) {
-        self.0.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(LONGEST).max(1));
+        self.0.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(MAX_MICROS).max(1));
     }
 
     /// Merges another histogram into this one.
@@ -55,10 +55,11 @@ impl Latency {
     }
 
     /// The percentiles for a report.
-    pub fn ranks(&self) -> Ranks {
+    pub fn percentiles(&self) -> Percentiles {
         let at = |quantile| self.0.value_at_quantile(quantile) as f64 / 1e3;
-        let (count, max) = (self.0.len(), self.0.max() as f64 / 1e3);
-        Ranks { count, p50: at(0.5), p90: at(0.9), p99: at(0.99), p999: at(0.999), max }
+        let count = self.0.len();
+        let max = self.0.max() as f64 / 1e3;
+        Percentiles { count, p50: at(0.5), p90: at(0.9), p99: at(0.99), p999: at(0.999), max }
     }
 
     /// `(percentile, milliseconds)` points for a plot.
@@ -75,6 +76,9 @@ impl Default for Latency {
     }
 }
 
+#[doc(hidden)]
+pub use self::Percentiles as Ranks;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -85,11 +89,13 @@ mod tests {
         for milliseconds in 1..=1_000 {
             latency.record(Duration::from_millis(milliseconds));
         }
-        let ranks = latency.ranks();
-        for (got, wanted) in [(ranks.p50, 500.0), (ranks.p99, 990.0), (ranks.max, 1_000.0)] {
-            assert!((got - wanted).abs() <= wanted / 500.0, "{got} for {wanted}");
+        let percentiles = latency.percentiles();
+        for (got, expected) in
+            [(percentiles.p50, 500.0), (percentiles.p99, 990.0), (percentiles.max, 1_000.0)]
+        {
+            assert!((got - expected).abs() <= expected / 500.0, "{got} for {expected}");
         }
-        assert_eq!(ranks.count, 1_000);
+        assert_eq!(percentiles.count, 1_000);
     }
 
     #[test]
@@ -98,7 +104,7 @@ mod tests {
         latency.record(Duration::from_secs(7_200));
         let mut all = Latency::new();
         all.add(&latency);
-        assert_eq!(all.ranks().count, 1);
-        assert!(all.ranks().max >= 3_500_000.0);
+        assert_eq!(all.percentiles().count, 1);
+        assert!(all.percentiles().max >= 3_500_000.0);
     }
 }

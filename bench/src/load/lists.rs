@@ -9,10 +9,10 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use weir_core::ResourceVersion;
 
-use super::check::{Freshness, Truth, Wrong};
-use super::client::{Ask, Client, RequestError};
-use super::collection::{Kind, Scope, nth_range, quote};
-use super::decode::ListRead;
+use super::check::{ExpectedState, Freshness, Violation};
+use super::client::{ApiRequest, LoadClient, RequestError};
+use super::collection::{ResourceKind, Scope, quote, shard_scopes, with_query};
+use super::decode::DecodedList;
 use super::report::{Figure, Row};
 use super::run::{Endpoint, Outcome, RunError, Tally};
 use super::schedule::Plan;
@@ -20,12 +20,12 @@ use super::writer::Writer;
 
 mod settings;
 
-pub use self::settings::{Between, Form, ListSettings, Shape, Unknown, Version};
+pub use self::settings::{BeforeList, ListConsistency, ListEncoding, ListSettings, ListShape, UnknownValue};
 
 /// State shared by all list requests.
 struct Lister {
     endpoint: Endpoint,
-    client: Client,
+    client: LoadClient,
     writer: Writer,
     settings: ListSettings,
     scopes: Vec<Scope>,
@@ -34,7 +34,7 @@ struct Lister {
 }
 
 /// The raw response pages of one list.
-struct Come {
+struct RawPages {
     pages: Vec<Bytes>,
     bytes: u64,
     wire_bytes: u64,
@@ -46,18 +46,19 @@ impl ListSettings {
     /// Measures one row.
     pub async fn run(&self, endpoint: &Endpoint, plan: Plan) -> Result<Row, RunError> {
         let client = endpoint.client();
-        let truth = endpoint.truth(&client, self.kind).await?;
-        self.run_with(endpoint, (client, Writer::new(endpoint.writing_client(), truth)), plan).await
+        let expected = endpoint.expected_state(&client, self.kind).await?;
+        self.run_with(endpoint, client, Writer::new(endpoint.writing_client(), expected), plan).await
     }
 
     /// Like [`Self::run`], but verifies against a writer that other tasks may use concurrently.
     pub(super) async fn run_with(
         &self,
         endpoint: &Endpoint,
-        (client, writer): (Client, Writer),
+        client: LoadClient,
+        writer: Writer,
         plan: Plan,
     ) -> Result<Row, RunError> {
-        let scopes = writer.with_truth(|truth| self.scopes(truth))?;
+        let scopes = writer.with_expected(|expected| self.scopes(expected))?;
         let lister = Arc::new(Lister {
             endpoint: endpoint.clone(),
             writer,
@@ -69,19 +70,19 @@ impl ListSettings {
         });
         // Warm up: open a connection and fill the server's authorization cache.
         lister.clone().list(0, Instant::now()).await?;
-        let before = endpoint.reading()?;
+        let before = endpoint.usage_snapshot()?;
         let schedule = plan.begin(Instant::now());
-        let mut tally = Tally::new(schedule.began());
-        let (mirrored, pages) =
-            (lister.mirrored.load(Ordering::Relaxed), lister.pages.load(Ordering::Relaxed));
-        let ask = |number, since| lister.clone().list(number, since);
-        endpoint.paced(schedule, ask, |outcome| tally.take(outcome)).await?;
-        let seconds = schedule.began().elapsed().as_secs_f64();
+        let mut tally = Tally::new(schedule.started_at());
+        let mirrored = lister.mirrored.load(Ordering::Relaxed);
+        let pages = lister.pages.load(Ordering::Relaxed);
+        let request = |number, since| lister.clone().list(number, since);
+        endpoint.run_schedule(schedule, request, |outcome| tally.record(outcome)).await?;
+        let seconds = schedule.started_at().elapsed().as_secs_f64();
         let mut row = endpoint.row(&tally, &before)?;
         row.what = self.to_string();
         row.unit = "lists";
         row.planned_rate = Some(plan.rate.per_second());
-        row.hold(tally.held(&schedule));
+        row.set_achieved(tally.achieved(&schedule));
         row.seconds = seconds;
         row.checked = tally.count();
         let pages = lister.pages.load(Ordering::Relaxed) - pages;
@@ -100,7 +101,7 @@ impl ListSettings {
 
 impl Lister {
     async fn list(self: Arc<Self>, number: u64, mut since: Instant) -> Result<Outcome, RunError> {
-        if self.settings.between == Between::Write {
+        if self.settings.between == BeforeList::Write {
             if let Err(error) = self.writer.write(number, since).await {
                 return Ok(Outcome::Failed(error));
             }
@@ -108,77 +109,78 @@ impl Lister {
             since = Instant::now();
         }
         let scope = &self.scopes[usize::try_from(number).unwrap_or_default() % self.scopes.len()];
-        let known = self.writer.with_truth(Truth::newest);
-        let path = self.settings.path(scope, known);
-        let come = match self.fetch(&path).await {
-            Ok(come) => come,
-            Err(Broken::Request(error)) => return Ok(Outcome::Failed(error)),
-            Err(Broken::Run(error)) => return Err(error),
+        let newest = self.writer.with_expected(ExpectedState::newest);
+        let path = self.settings.path(scope, newest);
+        let raw = match self.fetch(&path).await {
+            Ok(raw) => raw,
+            Err(FetchError::Request(error)) => return Ok(Outcome::Failed(error)),
+            Err(FetchError::Run(error)) => return Err(error),
         };
         let at = Instant::now();
-        let Come { pages, bytes, wire_bytes } = come;
-        let read = self.read(&path, pages)?;
+        let RawPages { pages, bytes, wire_bytes } = raw;
+        let read = self.decode(&path, pages)?;
         self.writer.settled().await;
-        let freshness = self.settings.version.freshness(known);
-        let judged = self.writer.judge(|truth| truth.check_list(&read, scope, freshness)).await;
-        judged.map_err(|wrong| self.endpoint.wrong(&path, wrong))?;
+        let freshness = self.settings.version.freshness(newest);
+        let verified = self.writer.verify(|expected| expected.check_list(&read, scope, freshness)).await;
+        verified.map_err(|violation| self.endpoint.violation_error(&path, violation))?;
         Ok(Outcome::Answered { latency: at.saturating_duration_since(since), at, bytes, wire_bytes })
     }
 
     /// Fetches all pages of a list sequentially.
-    async fn fetch(&self, path: &str) -> Result<Come, Broken> {
-        let mut come = Come { pages: Vec::new(), bytes: 0, wire_bytes: 0 };
+    async fn fetch(&self, path: &str) -> Result<RawPages, FetchError> {
+        let mut raw = RawPages { pages: Vec::new(), bytes: 0, wire_bytes: 0 };
         let mut next = String::new();
         loop {
             let page = match next.as_str() {
                 "" => path.to_owned(),
-                next => format!("{}&continue={}", self.settings.further(path), quote(next)),
+                next => format!("{}&continue={}", self.settings.next_page_path(path), quote(next)),
             };
-            let ask = Ask { accept: self.settings.form.accept(), ..Ask::get(page) };
-            let answer = self.client.send(&ask).await?;
-            if answer.answered_by.starts_with("mirror") {
+            let request = ApiRequest { accept: self.settings.form.accept(), ..ApiRequest::get(page) };
+            let response = self.client.send(&request).await?;
+            if response.answered_by.starts_with("mirror") {
                 self.mirrored.fetch_add(1, Ordering::Relaxed);
             }
             self.pages.fetch_add(1, Ordering::Relaxed);
-            let (body, wire_bytes) = answer.body.all().await?;
-            come.bytes += body.len() as u64;
-            come.wire_bytes += wire_bytes;
+            let (body, wire_bytes) = response.body.read_to_end().await?;
+            raw.bytes += body.len() as u64;
+            raw.wire_bytes += wire_bytes;
             if self.settings.is_paged() {
-                let read = ListRead::parse(&body);
-                next = read.map_err(|source| Broken::Run(self.endpoint.unreadable(path, source)))?.next;
+                let read = DecodedList::parse(&body);
+                next = read.map_err(|source| FetchError::Run(self.endpoint.decode_error(path, source)))?.next;
             }
-            come.pages.push(body);
+            raw.pages.push(body);
             if next.is_empty() {
-                return Ok(come);
+                return Ok(raw);
             }
         }
     }
 
     /// Decodes and concatenates the pages, which must have the same revision.
-    fn read(&self, path: &str, pages: Vec<Bytes>) -> Result<ListRead, RunError> {
-        let mut whole: Option<ListRead> = None;
+    fn decode(&self, path: &str, pages: Vec<Bytes>) -> Result<DecodedList, RunError> {
+        let mut list: Option<DecodedList> = None;
         for page in pages {
-            let page = ListRead::parse(&page).map_err(|source| self.endpoint.unreadable(path, source))?;
-            match &mut whole {
-                None => whole = Some(page),
-                Some(whole) if whole.rv == page.rv => whole.items.extend(page.items),
-                Some(whole) => {
-                    let torn = Wrong::Torn { first: whole.rv, other: page.rv };
-                    return Err(self.endpoint.wrong(path, torn));
+            let page =
+                DecodedList::parse(&page).map_err(|source| self.endpoint.decode_error(path, source))?;
+            match &mut list {
+                None => list = Some(page),
+                Some(list) if list.rv == page.rv => list.items.extend(page.items),
+                Some(list) => {
+                    let torn = Violation::Torn { first: list.rv, other: page.rv };
+                    return Err(self.endpoint.violation_error(path, torn));
                 }
             }
         }
-        Ok(whole.unwrap_or_default())
+        Ok(list.unwrap_or_default())
     }
 }
 
 /// Failure to fetch a list: a request error is counted, a run error is fatal.
-enum Broken {
+enum FetchError {
     Request(RequestError),
     Run(RunError),
 }
 
-impl From<RequestError> for Broken {
+impl From<RequestError> for FetchError {
     fn from(error: RequestError) -> Self {
         Self::Request(error)
     }
@@ -188,25 +190,20 @@ impl From<RequestError> for Broken {
 
 impl ListSettings {
     /// The scopes that lists cycle through.
-    fn scopes(&self, truth: &Truth) -> Result<Vec<Scope>, RunError> {
+    fn scopes(&self, expected: &ExpectedState) -> Result<Vec<Scope>, RunError> {
         let scopes: Vec<_> = match self.shape {
-            Shape::Full | Shape::Paged(_) => vec![Scope::All],
-            Shape::Namespace => {
-                let namespaces = truth.distinct(|key, _, _| key.namespace().to_owned());
+            ListShape::Full | ListShape::Paged(_) => vec![Scope::All],
+            ListShape::Namespace => {
+                let namespaces = expected.distinct(|key, _, _| key.namespace().to_owned());
                 namespaces.into_iter().map(Scope::Namespace).collect()
             }
-            Shape::SameNode => {
-                truth.distinct(|_, node, _| node.to_owned()).into_iter().take(1).map(Scope::Node).collect()
-            }
-            Shape::Node => {
-                let nodes = truth.distinct(|_, node, _| node.to_owned());
-                nodes.into_iter().map(Scope::Node).collect()
-            }
-            Shape::Label => {
-                let tiers = truth.distinct(|_, _, tier| tier.to_owned());
+            ListShape::SameNode => expected.node_scopes().take(1).collect(),
+            ListShape::Node => expected.node_scopes().collect(),
+            ListShape::Label => {
+                let tiers = expected.distinct(|_, _, tier| tier.to_owned());
                 tiers.into_iter().map(Scope::Tier).collect()
             }
-            Shape::Sharded(of) => (0..u64::from(of)).map(|n| Scope::Shard(nth_range(n, of.into()))).collect(),
+            ListShape::Sharded(count) => shard_scopes(count),
         };
         if scopes.is_empty() {
             return Err(RunError::Unfit(format!("{} cannot be listed by {}", self.kind, self.shape)));
@@ -215,47 +212,48 @@ impl ListSettings {
     }
 
     /// Path and query of the first page.
-    fn path(&self, scope: &Scope, known: ResourceVersion) -> String {
+    fn path(&self, scope: &Scope, newest: ResourceVersion) -> String {
         let mut path = scope.path(self.kind);
-        let mut add = |parameter: String| {
-            if !path.ends_with('?') {
-                path.push('&');
-            }
-            path.push_str(&parameter);
-        };
-        if let Shape::Paged(limit) = self.shape {
-            add(format!("limit={limit}"));
+        let mut add = |parameter: &str| path = with_query(&path, parameter);
+        if let ListShape::Paged(limit) = self.shape {
+            add(&format!("limit={limit}"));
         }
         match self.version {
-            Version::Consistent => {}
+            ListConsistency::Consistent => {}
             // With `resourceVersion=0` the server would ignore the limit.
-            Version::Any if self.is_paged() => {
-                add("resourceVersion=1&resourceVersionMatch=NotOlderThan".to_owned());
+            ListConsistency::Any if self.is_paged() => {
+                add("resourceVersion=1&resourceVersionMatch=NotOlderThan");
             }
-            Version::Any => add("resourceVersion=0".to_owned()),
-            Version::Exact => add(format!("resourceVersion={known}&resourceVersionMatch=Exact")),
+            ListConsistency::Any => add("resourceVersion=0"),
+            ListConsistency::Exact => add(&format!("resourceVersion={newest}&resourceVersionMatch=Exact")),
         }
         path
     }
 
     /// Path and query of later pages, without `resourceVersion`: the continue token carries it.
-    fn further<'a>(&self, path: &'a str) -> &'a str {
+    fn next_page_path<'a>(&self, path: &'a str) -> &'a str {
         path.split("&resourceVersion=").next().unwrap_or(path)
     }
 
     fn is_paged(&self) -> bool {
-        matches!(self.shape, Shape::Paged(_))
+        matches!(self.shape, ListShape::Paged(_))
     }
 }
 
-// === impl Version ===
+// === impl ListConsistency ===
 
-impl Version {
-    fn freshness(self, known: ResourceVersion) -> Freshness {
+impl ListConsistency {
+    fn freshness(self, newest: ResourceVersion) -> Freshness {
         match self {
-            Self::Consistent => Freshness::AtLeast(known),
+            Self::Consistent => Freshness::AtLeast(newest),
             Self::Any => Freshness::Any,
-            Self::Exact => Freshness::Exactly(known),
+            Self::Exact => Freshness::Exactly(newest),
         }
     }
 }
+
+#[doc(hidden)]
+pub use self::{
+    BeforeList as Between, ListConsistency as Version, ListEncoding as Form, ListShape as Shape,
+    UnknownValue as Unknown,
+};

@@ -8,13 +8,13 @@ use super::report::{Report, Row};
 use super::run::{Endpoint, RunError};
 use super::schedule::Plan;
 use super::servers::sample;
-use super::soak::{SoakSettings, note_growth};
+use super::soak::{SoakSettings, annotate_iterations};
 use super::storm::StormSettings;
 use super::watches::WatchSettings;
 
 /// A scenario and its settings.
 #[derive(Clone, Debug)]
-pub enum Measure {
+pub enum Scenario {
     /// Lists.
     Lists(ListSettings),
     /// Watches.
@@ -45,28 +45,29 @@ pub enum Endpoints {
     },
 }
 
-// === impl Measure ===
+// === impl Scenario ===
 
-impl Measure {
+impl Scenario {
     /// Runs the scenario and adds its results to `report`. Completed rounds are kept if a later one fails.
     pub async fn run(&self, endpoints: &Endpoints, plan: Plan, report: &mut Report) -> Result<(), RunError> {
         let (sides, rounds) = match endpoints {
             Endpoints::One(_) => (1, 1),
             Endpoints::Two { rounds, .. } => (2, *rounds),
         };
-        let Self::Soak(soak) = self else { return self.in_rounds(endpoints, (plan, rounds), report).await };
+        let Self::Soak(soak) = self else { return self.run_rounds(endpoints, plan, rounds, report).await };
         let first = report.rows.len();
-        let measured = self.in_rounds(endpoints, (plan, soak.laps(plan.duration)), report).await;
+        let measured = self.run_rounds(endpoints, plan, soak.iterations(plan.duration), report).await;
         for side in 0..sides {
-            note_growth(report.rows.iter_mut().skip(first + side).step_by(sides));
+            annotate_iterations(report.rows.iter_mut().skip(first + side).step_by(sides));
         }
         measured
     }
 
-    async fn in_rounds(
+    async fn run_rounds(
         &self,
         endpoints: &Endpoints,
-        (plan, rounds): (Plan, u32),
+        plan: Plan,
+        rounds: u32,
         report: &mut Report,
     ) -> Result<(), RunError> {
         let rounds = rounds.max(1);
@@ -77,7 +78,7 @@ impl Measure {
             match endpoints {
                 Endpoints::One(endpoint) => report.rows.extend(self.rows(endpoint, plan).await?),
                 Endpoints::Two { a, b, .. } => {
-                    let pairs = self.pairs((a, b), plan, round).await?;
+                    let pairs = self.pairs(a, b, plan, round).await?;
                     report.rows.extend(pairs.iter().cloned().flat_map(<[Row; 2]>::from));
                     compared.resize_with(pairs.len(), Vec::new);
                     compared.iter_mut().zip(pairs).for_each(|(all, pair)| all.push(pair));
@@ -91,19 +92,20 @@ impl Measure {
     /// The rows of one round at both endpoints.
     async fn pairs(
         &self,
-        (a, b): (&Endpoint, &Endpoint),
+        a: &Endpoint,
+        b: &Endpoint,
         plan: Plan,
         round: u32,
     ) -> Result<Vec<(Row, Row)>, RunError> {
         // Alternate the order, because the endpoint that runs first warms the machine's caches.
-        let (of_a, of_b) = if round.is_multiple_of(2) {
-            let of_a = self.rows(a, plan).await?;
-            (of_a, self.rows(b, plan).await?)
+        let (rows_a, rows_b) = if round.is_multiple_of(2) {
+            let rows_a = self.rows(a, plan).await?;
+            (rows_a, self.rows(b, plan).await?)
         } else {
-            let of_b = self.rows(b, plan).await?;
-            (self.rows(a, plan).await?, of_b)
+            let rows_b = self.rows(b, plan).await?;
+            (self.rows(a, plan).await?, rows_b)
         };
-        let mut pairs: Vec<_> = of_a.into_iter().zip(of_b).collect();
+        let mut pairs: Vec<_> = rows_a.into_iter().zip(rows_b).collect();
         for (a, b) in &mut pairs {
             a.background_cpu_seconds = b.other_cpu_seconds;
             b.background_cpu_seconds = a.other_cpu_seconds;
@@ -115,7 +117,7 @@ impl Measure {
         let mut samples = Vec::new();
         let rows = tokio::select! {
             rows = self.unsampled(endpoint, plan) => rows?,
-            Err(gone) = sample(&endpoint.pids, &mut samples), if !endpoint.pids.is_empty() => return Err(gone.into()),
+            Err(error) = sample(&endpoint.pids, &mut samples), if !endpoint.pids.is_empty() => return Err(error.into()),
         };
         Ok(rows.into_iter().map(|row| Row { samples: samples.clone(), ..row }).collect())
     }
@@ -131,3 +133,6 @@ impl Measure {
         })
     }
 }
+
+#[doc(hidden)]
+pub use self::Scenario as Measure;

@@ -9,8 +9,8 @@ use serde::Serialize;
 use self::compare::Comparison;
 pub use self::html::html;
 pub use self::table::{comparisons, table};
-use super::latency::Ranks;
-use super::schedule::Held;
+use super::latency::Percentiles;
+use super::schedule::AchievedFraction;
 use super::servers::{Sample, Usage};
 
 /// The results of a run.
@@ -43,7 +43,7 @@ pub struct Row {
     /// schedule.
     pub planned_rate: Option<f64>,
     /// Achieved fraction of the schedule.
-    pub held: Held,
+    pub held: AchievedFraction,
     /// Whether `held` is below 95 %, in which case the results are not valid for the planned rate.
     pub void: bool,
     /// Number of units completed.
@@ -51,7 +51,7 @@ pub struct Row {
     /// Duration in seconds.
     pub seconds: f64,
     /// Latencies in milliseconds.
-    pub latency: Ranks,
+    pub latency: Percentiles,
     /// `(percentile, milliseconds)` points.
     pub curve: Vec<(f64, f64)>,
     /// Response bytes after decompression.
@@ -72,7 +72,7 @@ pub struct Row {
     /// Failed requests, grouped by error.
     pub failures: Vec<Failure>,
     /// Latencies per second.
-    pub timeline: Vec<Second>,
+    pub timeline: Vec<TimelinePoint>,
     /// Server resource usage per second, including the setup phase.
     pub samples: Vec<Sample>,
     /// Scenario-specific metrics.
@@ -90,7 +90,7 @@ pub struct Failure {
 
 /// Latencies of one second.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub struct Second {
+pub struct TimelinePoint {
     /// Seconds since the start.
     pub second: u64,
     /// Number of samples.
@@ -131,17 +131,17 @@ impl Report {
 
 impl Row {
     /// An empty row.
-    pub fn empty(endpoint: &str, held: Held) -> Self {
+    pub fn empty(endpoint: &str, achieved: AchievedFraction) -> Self {
         Self {
             endpoint: endpoint.to_owned(),
             what: String::new(),
             unit: "requests",
             planned_rate: None,
-            held,
-            void: held.is_void(),
+            held: achieved,
+            void: achieved.is_void(),
             count: 0,
             seconds: 0.0,
-            latency: Ranks::default(),
+            latency: Percentiles::default(),
             curve: Vec::new(),
             bytes: 0,
             wire_bytes: 0,
@@ -158,8 +158,9 @@ impl Row {
     }
 
     /// Sets the achieved fraction of the schedule, and `void` accordingly.
-    pub fn hold(&mut self, held: Held) {
-        (self.held, self.void) = (held, held.is_void());
+    pub fn set_achieved(&mut self, achieved: AchievedFraction) {
+        self.held = achieved;
+        self.void = achieved.is_void();
     }
 
     /// CPU seconds of all server processes, less the background cost of writes.
@@ -184,3 +185,6 @@ impl Row {
         self.failures.iter().map(|failure| failure.count).sum()
     }
 }
+
+#[doc(hidden)]
+pub use self::TimelinePoint as Second;

@@ -10,13 +10,13 @@ use tokio::time::Instant;
 use weir_daemon::Lifecycle;
 
 pub use self::tally::{Outcome, Tally};
-use super::check::{Truth, Wrong};
-use super::client::{Ask, Client, Manner, RequestError};
-use super::collection::Kind;
-use super::decode::{ObjectRead, ReadError};
+use super::check::{ExpectedState, Violation};
+use super::client::{ApiRequest, ClientOptions, LoadClient, RequestError};
+use super::collection::ResourceKind;
+use super::decode::{DecodeError, DecodedObject};
 use super::report::Row;
-use super::schedule::{Held, Schedule};
-use super::servers::{NoProcess, Reading, ServerPid};
+use super::schedule::{AchievedFraction, Schedule};
+use super::servers::{ProcessError, ServerPid, UsageSnapshot};
 use super::target::{Target, TargetError};
 use super::writer::Writer;
 
@@ -30,16 +30,16 @@ pub struct Endpoint {
     /// The processes that serve it.
     pub pids: Vec<ServerPid>,
     /// Where writes go, if two compared endpoints share one write target.
-    pub writes: Option<Arc<Writes>>,
+    pub writes: Option<Arc<WriteTarget>>,
     /// Connection options for its clients.
-    pub manner: Manner,
+    pub manner: ClientOptions,
     /// Owner of the generator's tasks.
     pub lifecycle: Lifecycle,
 }
 
 /// The endpoint that receives the writes of a comparison.
 #[derive(Clone)]
-pub struct Writes {
+pub struct WriteTarget {
     /// Its address and credentials.
     pub target: Target,
     /// The other compared endpoint's processes, if the cost of writes is to be subtracted from its results.
@@ -57,7 +57,7 @@ pub enum RunError {
         /// The request.
         what: String,
         /// The violation.
-        wrong: Box<Wrong>,
+        wrong: Box<Violation>,
     },
     /// A response could not be decoded.
     #[error("UNDECODABLE RESPONSE from {endpoint}: {what}")]
@@ -68,7 +68,7 @@ pub enum RunError {
         what: String,
         /// The decoding error.
         #[source]
-        source: ReadError,
+        source: DecodeError,
     },
     /// Some watches did not deliver the last write in time.
     #[error(
@@ -94,13 +94,13 @@ pub enum RunError {
     },
     /// The cluster has none of the generator's objects of this kind.
     #[error("there are no {0} in weir-bench-* namespaces: run `weir bench fill --kind {0}` first")]
-    Empty(Kind),
+    Empty(ResourceKind),
     /// The target is invalid.
     #[error(transparent)]
     Target(#[from] TargetError),
     /// A server process cannot be monitored.
     #[error(transparent)]
-    Process(#[from] NoProcess),
+    Process(#[from] ProcessError),
     /// The scenario cannot run under the current conditions.
     #[error("{0}")]
     Unfit(String),
@@ -111,40 +111,40 @@ pub enum RunError {
 
 /// Maximum number of requests in flight. Further requests wait, and their latency still counts from their
 /// scheduled time.
-const UNDER_WAY: usize = 4_096;
+const MAX_IN_FLIGHT: usize = 4_096;
 
 /// Scheduling slack that is not charged to the server: up to 1 ms for the timer and 1 ms for a busy runtime.
-const TICK: Duration = Duration::from_millis(2);
+const SCHEDULING_SLACK: Duration = Duration::from_millis(2);
 
 // === impl Endpoint ===
 
 impl Endpoint {
     /// Creates a client with its own connections.
-    pub fn client(&self) -> Client {
-        Client::new(self.target.clone(), self.manner, self.lifecycle.clone())
+    pub fn client(&self) -> LoadClient {
+        LoadClient::new(self.target.clone(), self.manner, self.lifecycle.clone())
     }
 
     /// Creates a client for the write target, with its own connections.
-    pub fn writing_client(&self) -> Client {
+    pub fn writing_client(&self) -> LoadClient {
         let target = self.writes.as_ref().map_or(&self.target, |writes| &writes.target);
-        Client::new(target.clone(), self.manner, self.lifecycle.clone())
+        LoadClient::new(target.clone(), self.manner, self.lifecycle.clone())
     }
 
-    /// Current resource usage of the endpoint's processes, followed by those of [`Writes`].
-    pub fn reading(&self) -> Result<Reading, NoProcess> {
+    /// Current resource usage of the endpoint's processes, followed by those of [`WriteTarget`].
+    pub fn usage_snapshot(&self) -> Result<UsageSnapshot, ProcessError> {
         let writes = self.writes.iter().flat_map(|writes| &writes.pids);
         let pids: Vec<_> = self.pids.iter().chain(writes).copied().collect();
-        Reading::of(&pids)
+        UsageSnapshot::of(&pids)
     }
 
     /// Builds a row from `tally` and the processes' resource usage since `before`.
-    pub(crate) fn row(&self, tally: &Tally, before: &Reading) -> Result<Row, NoProcess> {
-        let after = self.reading()?;
+    pub(crate) fn row(&self, tally: &Tally, before: &UsageSnapshot) -> Result<Row, ProcessError> {
+        let after = self.usage_snapshot()?;
         let mut servers = after.since(before);
         let others = servers.split_off(self.pids.len());
         Ok(Row {
             count: tally.count(),
-            latency: tally.latency.ranks(),
+            latency: tally.latency.percentiles(),
             curve: tally.latency.curve(),
             bytes: tally.bytes,
             wire_bytes: tally.wire_bytes,
@@ -153,14 +153,14 @@ impl Endpoint {
             own_cpu_seconds: after.own_since(before),
             failures: tally.failures(),
             timeline: tally.seconds(),
-            ..Row::empty(&self.name, Held(1.0))
+            ..Row::empty(&self.name, AchievedFraction(1.0))
         })
     }
 
     /// Creates a client with at least `connections` connections.
-    pub fn client_with(&self, connections: usize) -> Client {
-        let manner = Manner { connections: self.manner.connections.max(connections), ..self.manner };
-        Client::new(self.target.clone(), manner, self.lifecycle.clone())
+    pub fn client_with(&self, connections: usize) -> LoadClient {
+        let options = ClientOptions { connections: self.manner.connections.max(connections), ..self.manner };
+        LoadClient::new(self.target.clone(), options, self.lifecycle.clone())
     }
 
     /// One target per token, or the endpoint's own target if there are no tokens.
@@ -168,7 +168,7 @@ impl Endpoint {
         if tokens.is_empty() {
             return Ok(vec![self.target.clone()]);
         }
-        tokens.iter().map(|token| Ok(self.target.as_token(token)?)).collect()
+        tokens.iter().map(|token| Ok(self.target.with_token(token)?)).collect()
     }
 
     /// Creates `count` clients that share no connections, each with capacity for `watches` watches. They
@@ -179,85 +179,95 @@ impl Endpoint {
         count: usize,
         watches: usize,
         tokens: &[String],
-    ) -> Result<Vec<Client>, RunError> {
-        let manner = Manner { connections: self.manner.wire.connections_for(watches), ..self.manner };
-        let (ask, mut clients) = (Ask::get("/version"), Vec::new());
+    ) -> Result<Vec<LoadClient>, RunError> {
+        let options = ClientOptions { connections: self.manner.wire.connections_for(watches), ..self.manner };
+        let request = ApiRequest::get("/version");
+        let mut clients = Vec::new();
         for target in self.targets(tokens)?.into_iter().cycle().take(count) {
-            let client = Client::new(target, manner, self.lifecycle.clone());
-            client.fetch(&ask).await.map_err(|source| RunError::Request { what: "connect", source })?;
+            let client = LoadClient::new(target, options, self.lifecycle.clone());
+            client.fetch(&request).await.map_err(|source| RunError::Request { what: "connect", source })?;
             clients.push(client);
         }
         Ok(clients)
     }
 
     /// A writer of the generator's own objects.
-    pub async fn writer(&self, kind: Kind) -> Result<Writer, RunError> {
+    pub async fn writer(&self, kind: ResourceKind) -> Result<Writer, RunError> {
         let client = self.writing_client();
-        let truth = self.truth(&client, kind).await?;
-        Ok(Writer::new(client, truth))
+        let expected = self.expected_state(&client, kind).await?;
+        Ok(Writer::new(client, expected))
     }
 
     /// Lists the generator's objects to build the expected state. Fails if there are none.
-    pub async fn truth(&self, client: &Client, kind: Kind) -> Result<Truth, RunError> {
-        let truth = self.truth_or_empty(client, kind).await?;
-        if truth.is_empty() { Err(RunError::Empty(kind)) } else { Ok(truth) }
+    pub async fn expected_state(
+        &self,
+        client: &LoadClient,
+        kind: ResourceKind,
+    ) -> Result<ExpectedState, RunError> {
+        let expected = self.expected_state_or_empty(client, kind).await?;
+        if expected.is_empty() { Err(RunError::Empty(kind)) } else { Ok(expected) }
     }
 
-    /// Like [`Self::truth`], but accepts an empty collection.
-    pub async fn truth_or_empty(&self, client: &Client, kind: Kind) -> Result<Truth, RunError> {
-        let ask = Ask::get(kind.collection(""));
-        let body = client.fetch(&ask).await;
+    /// Like [`Self::expected_state`], but accepts an empty collection.
+    pub async fn expected_state_or_empty(
+        &self,
+        client: &LoadClient,
+        kind: ResourceKind,
+    ) -> Result<ExpectedState, RunError> {
+        let request = ApiRequest::get(kind.collection(""));
+        let body = client.fetch(&request).await;
         let body = body.map_err(|source| RunError::Request { what: "list the existing objects", source })?;
         let (rv, objects) =
-            ObjectRead::parse_list(&body).map_err(|source| self.unreadable(&ask.path, source))?;
-        Ok(Truth::new(kind, rv, objects))
+            DecodedObject::parse_list(&body).map_err(|source| self.decode_error(&request.path, source))?;
+        Ok(ExpectedState::new(kind, rv, objects))
     }
 
-    /// The error for an incorrect response to the request `what`.
-    pub fn wrong(&self, what: &str, wrong: Wrong) -> RunError {
-        RunError::Wrong { endpoint: self.name.clone(), what: what.to_owned(), wrong: Box::new(wrong) }
+    /// The error for an incorrect response to a request for `path`.
+    pub fn violation_error(&self, path: &str, violation: Violation) -> RunError {
+        RunError::Wrong { endpoint: self.name.clone(), what: path.to_owned(), wrong: Box::new(violation) }
     }
 
-    /// The error for an undecodable response to the request `what`.
-    pub fn unreadable(&self, what: &str, source: ReadError) -> RunError {
-        RunError::Unreadable { endpoint: self.name.clone(), what: what.to_owned(), source }
+    /// The error for an undecodable response to a request for `path`.
+    pub fn decode_error(&self, path: &str, source: DecodeError) -> RunError {
+        RunError::Unreadable { endpoint: self.name.clone(), what: path.to_owned(), source }
     }
 
-    /// Spawns each request at its scheduled time and passes its outcome to `take`. Stops at the first error.
-    pub async fn paced<T, F>(
+    /// Spawns each request at its scheduled time and passes its outcome to `record`. Stops at the first
+    /// error.
+    pub async fn run_schedule<T, F>(
         &self,
         schedule: Schedule,
-        mut ask: impl FnMut(u64, Instant) -> F,
-        mut take: impl FnMut(T),
+        mut request: impl FnMut(u64, Instant) -> F,
+        mut record: impl FnMut(T),
     ) -> Result<(), RunError>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, RunError>> + Send + 'static,
     {
-        let (outcomes, mut come) = mpsc::channel(UNDER_WAY);
-        let under_way = Arc::new(Semaphore::new(UNDER_WAY));
+        let (outcomes, mut results) = mpsc::channel(MAX_IN_FLIGHT);
+        let in_flight = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
         let mut number = 0;
         let mut outcomes = Some(outcomes);
         loop {
             let due = schedule.due(number);
-            let room = async {
+            let next_permit = async {
                 tokio::time::sleep_until(due).await;
-                under_way.clone().acquire_owned().await
+                in_flight.clone().acquire_owned().await
             };
             tokio::select! {
                 biased;
                 () = self.lifecycle.token().cancelled() => return Err(RunError::Stopped),
-                outcome = come.recv() => match outcome {
-                    Some(outcome) => take(outcome?),
+                outcome = results.recv() => match outcome {
+                    Some(outcome) => record(outcome?),
                     None => return Ok(()),
                 },
-                permit = room, if outcomes.is_some() => {
-                    let asked = ask(number, since(due));
-                    let outcomes_of_task = outcomes.clone();
+                permit = next_permit, if outcomes.is_some() => {
+                    let pending = request(number, latency_start(due));
+                    let sender = outcomes.clone();
                     self.lifecycle.spawn("request", async move {
-                        let outcome = asked.await;
+                        let outcome = pending.await;
                         drop(permit);
-                        if let Some(outcomes) = outcomes_of_task {
+                        if let Some(outcomes) = sender {
                             // The receiver is dropped after an error.
                             let _ = outcomes.send(outcome).await;
                         }
@@ -272,8 +282,12 @@ impl Endpoint {
     }
 }
 
-/// Start time for a request's latency: now, or its scheduled time if the generator is more than `TICK` late.
-fn since(due: Instant) -> Instant {
+/// Start time for a request's latency: now, or its scheduled time if the generator is more than
+/// `SCHEDULING_SLACK` late.
+fn latency_start(due: Instant) -> Instant {
     let now = Instant::now();
-    if now.saturating_duration_since(due) <= TICK { now } else { due }
+    if now.saturating_duration_since(due) <= SCHEDULING_SLACK { now } else { due }
 }
+
+#[doc(hidden)]
+pub use self::WriteTarget as Writes;

@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 /// Maximum number of requests in one run. It is less than ten minutes at 100,000 per second, a rate that
 /// could not be sustained anyway.
-const MOST: u64 = 50_000_000;
+const MAX_REQUESTS: u64 = 50_000_000;
 
 /// Minimum achieved fraction of the schedule for a row to be valid at its planned rate.
-const HELD: f64 = 0.95;
+const MIN_ACHIEVED: f64 = 0.95;
 
 /// A rate per second.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd, Serialize)]
@@ -24,12 +24,12 @@ pub struct Rate(f64);
 /// Error for an invalid rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the rate must be above 0 and at most 1,000,000 per second")]
-pub struct NoRate;
+pub struct InvalidRate;
 
 /// A plan with a start time.
 #[derive(Clone, Copy, Debug)]
 pub struct Schedule {
-    began: Instant,
+    started_at: Instant,
     rate: Rate,
     burst: u64,
     len: u64,
@@ -51,15 +51,15 @@ pub struct Plan {
 /// Achieved fraction of a schedule, from 0 to 1.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd, Serialize)]
 #[serde(transparent)]
-pub struct Held(pub f64);
+pub struct AchievedFraction(pub f64);
 
 // === impl Rate ===
 
 impl Rate {
     /// Creates a rate, which must be above 0 and at most 1,000,000.
-    pub fn new(per_second: f64) -> Result<Self, NoRate> {
+    pub fn new(per_second: f64) -> Result<Self, InvalidRate> {
         let is_rate = per_second > 0.0 && per_second <= 1e6;
-        if is_rate { Ok(Self(per_second)) } else { Err(NoRate) }
+        if is_rate { Ok(Self(per_second)) } else { Err(InvalidRate) }
     }
 
     /// The rate per second.
@@ -69,10 +69,10 @@ impl Rate {
 }
 
 impl FromStr for Rate {
-    type Err = NoRate;
+    type Err = InvalidRate;
 
-    fn from_str(text: &str) -> Result<Self, NoRate> {
-        text.parse().map_err(|_| NoRate).and_then(Self::new)
+    fn from_str(text: &str) -> Result<Self, InvalidRate> {
+        text.parse().map_err(|_| InvalidRate).and_then(Self::new)
     }
 }
 
@@ -87,14 +87,19 @@ impl Plan {
     /// One of `of` equal parts of the plan.
     #[must_use]
     pub fn part(self, of: u32) -> Self {
-        Self { duration: self.duration / of, most: self.most.map(|most| most.div_ceil(of.into())), ..self }
+        Self { duration: self.duration / of, most: self.most.map(|max| max.div_ceil(of.into())), ..self }
     }
 
-    /// Schedules the plan to start at `began`.
-    pub fn begin(self, began: Instant) -> Schedule {
-        let Self { rate, duration, most, burst } = self;
+    /// Schedules the plan to start at `started_at`.
+    pub fn begin(self, started_at: Instant) -> Schedule {
+        let Self { rate, duration, most: max_requests, burst } = self;
         let fits = (rate.0 * duration.as_secs_f64()).round().max(1.0) as u64;
-        Schedule { began, rate, burst: burst.get().into(), len: fits.min(most.unwrap_or(MOST)).min(MOST) }
+        Schedule {
+            started_at,
+            rate,
+            burst: burst.get().into(),
+            len: fits.min(max_requests.unwrap_or(MAX_REQUESTS)).min(MAX_REQUESTS),
+        }
     }
 }
 
@@ -112,52 +117,55 @@ impl Schedule {
     }
 
     /// The start time.
-    pub fn began(&self) -> Instant {
-        self.began
+    pub fn started_at(&self) -> Instant {
+        self.started_at
     }
 
     /// The end of the time allotted to all requests.
     pub fn end(&self) -> Instant {
-        self.began + self.time_for(self.len)
+        self.started_at + self.time_for(self.len)
     }
 
     /// The scheduled time of a request.
     pub fn due(&self, number: u64) -> Instant {
         let first_of_burst = number - number % self.burst;
-        self.began + Duration::from_secs_f64(first_of_burst as f64 / self.rate.0)
+        self.started_at + Duration::from_secs_f64(first_of_burst as f64 / self.rate.0)
     }
 
     /// Time allotted to the first `count` requests: until the next burst is due.
     pub fn time_for(&self, count: u64) -> Duration {
-        self.due(count.next_multiple_of(self.burst)).duration_since(self.began)
+        self.due(count.next_multiple_of(self.burst)).duration_since(self.started_at)
     }
 
     /// The achieved fraction, given the responses' arrival times since the start and the minimum latency.
-    pub fn held(&self, mut came: Vec<Duration>, fastest: Duration) -> Held {
-        let answered = came.len() as f64 / self.len.max(1) as f64;
-        Held(answered * pace(&mut came, fastest, |count| self.time_for(count as u64)))
+    pub fn achieved(&self, mut arrivals: Vec<Duration>, fastest: Duration) -> AchievedFraction {
+        let completed = arrivals.len() as f64 / self.len.max(1) as f64;
+        AchievedFraction(completed * pace(&mut arrivals, fastest, |count| self.time_for(count as u64)))
     }
 }
 
-// === impl Held ===
+// === impl AchievedFraction ===
 
-impl Held {
+impl AchievedFraction {
     /// Whether too little of the schedule was achieved for the results to be valid.
     pub fn is_void(self) -> bool {
-        self.0 < HELD
+        self.0 < MIN_ACHIEVED
     }
 }
 
 /// Ratio of the achieved to the planned rate, capped at 1. `planned(n)` is the time allotted to `n`
 /// responses. The last 1 % are ignored, because a straggler at the end says nothing about the rate.
-pub(super) fn pace(came: &mut [Duration], fastest: Duration, planned: impl Fn(usize) -> Duration) -> f64 {
-    const LEAST: Duration = Duration::from_millis(1);
-    came.sort_unstable();
-    let counted = (came.len() * 99).div_ceil(100);
-    let Some(last) = counted.checked_sub(1).map(|last| came[last]) else { return 0.0 };
-    let needed = last.saturating_sub(fastest).max(LEAST);
-    (planned(counted).max(LEAST).as_secs_f64() / needed.as_secs_f64()).min(1.0)
+pub(super) fn pace(arrivals: &mut [Duration], fastest: Duration, planned: impl Fn(usize) -> Duration) -> f64 {
+    const MIN_DURATION: Duration = Duration::from_millis(1);
+    arrivals.sort_unstable();
+    let counted = (arrivals.len() * 99).div_ceil(100);
+    let Some(last) = counted.checked_sub(1).map(|last| arrivals[last]) else { return 0.0 };
+    let needed = last.saturating_sub(fastest).max(MIN_DURATION);
+    (planned(counted).max(MIN_DURATION).as_secs_f64() / needed.as_secs_f64()).min(1.0)
 }
+
+#[doc(hidden)]
+pub use self::{AchievedFraction as Held, InvalidRate as NoRate};
 
 #[cfg(test)]
 mod tests {
@@ -173,52 +181,53 @@ mod tests {
     async fn requests_are_due_at_fixed_times() {
         let one = schedule(1);
         assert_eq!(one.len(), 200);
-        assert_eq!(one.due(150) - one.began(), Duration::from_millis(1_500));
+        assert_eq!(one.due(150) - one.started_at(), Duration::from_millis(1_500));
         let bursts = schedule(16);
-        let offsets: Vec<_> = [0, 15, 16, 31].map(|n| bursts.due(n) - bursts.began()).to_vec();
-        let (first, second) = (Duration::ZERO, Duration::from_millis(160));
+        let offsets: Vec<_> = [0, 15, 16, 31].map(|n| bursts.due(n) - bursts.started_at()).to_vec();
+        let first = Duration::ZERO;
+        let second = Duration::from_millis(160);
         assert_eq!(offsets, [first, first, second, second]);
     }
 
     #[tokio::test]
     async fn constant_latency_does_not_void_the_schedule() {
         let schedule = schedule(1);
-        let took = Duration::from_millis(900);
-        let came: Vec<_> = (0..200).map(|n| schedule.due(n) - schedule.began() + took).collect();
-        assert!(!schedule.held(came.clone(), took).is_void());
-        let mut one_late = came;
+        let latency = Duration::from_millis(900);
+        let arrivals: Vec<_> = (0..200).map(|n| schedule.due(n) - schedule.started_at() + latency).collect();
+        assert!(!schedule.achieved(arrivals.clone(), latency).is_void());
+        let mut one_late = arrivals;
         one_late[199] += Duration::from_secs(30);
-        assert!(!schedule.held(one_late, took).is_void());
+        assert!(!schedule.achieved(one_late, latency).is_void());
     }
 
     #[tokio::test]
     async fn last_request_may_take_one_full_interval() {
         let schedule = Plan::steady(Rate::new(0.5).unwrap(), Duration::from_secs(6)).begin(Instant::now());
         let is_void =
-            |last| schedule.held([0, 2, last].map(Duration::from_secs).into(), Duration::ZERO).is_void();
+            |last| schedule.achieved([0, 2, last].map(Duration::from_secs).into(), Duration::ZERO).is_void();
         assert!(!is_void(5) && is_void(7));
     }
 
     #[tokio::test]
     async fn lagging_server_voids_the_schedule() {
         let schedule = schedule(1);
-        let came = (0..200).map(|n| (schedule.due(n) - schedule.began()).mul_f64(1.1)).collect();
-        assert!(schedule.held(came, Duration::ZERO).is_void());
+        let arrivals = (0..200).map(|n| (schedule.due(n) - schedule.started_at()).mul_f64(1.1)).collect();
+        assert!(schedule.achieved(arrivals, Duration::ZERO).is_void());
     }
 
     #[tokio::test]
     async fn rejected_requests_void_the_schedule() {
         let schedule = schedule(1);
-        let came = (0..180).map(|n| schedule.due(n) - schedule.began()).collect();
-        assert!(schedule.held(came, Duration::ZERO).is_void());
-        assert!(schedule.held(Vec::new(), Duration::ZERO).is_void());
+        let arrivals = (0..180).map(|n| schedule.due(n) - schedule.started_at()).collect();
+        assert!(schedule.achieved(arrivals, Duration::ZERO).is_void());
+        assert!(schedule.achieved(Vec::new(), Duration::ZERO).is_void());
     }
 
     #[test]
     fn a_rate_is_positive() {
         assert_eq!("2.5".parse::<Rate>().unwrap().per_second(), 2.5);
         for text in ["0", "-1", "inf", "NaN", "", "1e9", "ten"] {
-            assert_eq!(text.parse::<Rate>(), Err(NoRate), "{text}");
+            assert_eq!(text.parse::<Rate>(), Err(InvalidRate), "{text}");
         }
     }
 }

@@ -18,7 +18,7 @@ pub struct ServerPid(pub u32);
 
 /// Cumulative resource usage of a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Used {
+pub struct ProcessUsage {
     /// User and system CPU time, over all threads.
     pub cpu: Duration,
     /// Bytes resident now.
@@ -51,15 +51,15 @@ pub struct Sample {
 
 /// Snapshot of the resource usage of several processes.
 #[derive(Clone, Debug)]
-pub struct Reading {
-    servers: Vec<(ServerPid, Used)>,
+pub struct UsageSnapshot {
+    servers: Vec<(ServerPid, ProcessUsage)>,
     own: Duration,
 }
 
 /// Error for a process whose usage cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read the resource usage of process {pid}")]
-pub struct NoProcess {
+pub struct ProcessError {
     /// The process.
     pub pid: u32,
     /// The I/O error; `None` if the data had an unexpected format.
@@ -71,29 +71,29 @@ pub struct NoProcess {
 
 impl ServerPid {
     /// Reads the process's cumulative usage.
-    pub fn used(self) -> Result<Used, NoProcess> {
-        let unknown = || NoProcess { pid: self.0, source: None };
-        let cpu = cpu_of(&self.read("stat")?).ok_or_else(unknown)?;
-        let rss = rss_of(&self.read("status")?).ok_or_else(unknown)?;
-        Ok(Used { cpu, rss })
+    pub fn usage(self) -> Result<ProcessUsage, ProcessError> {
+        let unknown = || ProcessError { pid: self.0, source: None };
+        let cpu = parse_cpu_time(&self.read("stat")?).ok_or_else(unknown)?;
+        let rss = parse_rss(&self.read("status")?).ok_or_else(unknown)?;
+        Ok(ProcessUsage { cpu, rss })
     }
 
     fn name(self) -> String {
         self.read("comm").map(|name| name.trim().to_owned()).unwrap_or_default()
     }
 
-    fn read(self, file: &str) -> Result<String, NoProcess> {
+    fn read(self, file: &str) -> Result<String, ProcessError> {
         let path = PathBuf::from(format!("/proc/{}/{file}", self.0));
-        std::fs::read_to_string(path).map_err(|source| NoProcess { pid: self.0, source: Some(source) })
+        std::fs::read_to_string(path).map_err(|source| ProcessError { pid: self.0, source: Some(source) })
     }
 }
 
-// === impl Reading ===
+// === impl UsageSnapshot ===
 
-impl Reading {
+impl UsageSnapshot {
     /// Takes a snapshot.
-    pub fn of(pids: &[ServerPid]) -> Result<Self, NoProcess> {
-        let servers = pids.iter().map(|pid| Ok((*pid, pid.used()?)));
+    pub fn of(pids: &[ServerPid]) -> Result<Self, ProcessError> {
+        let servers = pids.iter().map(|pid| Ok((*pid, pid.usage()?)));
         Ok(Self { servers: servers.collect::<Result<_, _>>()?, own: cpu::used() })
     }
 
@@ -116,12 +116,15 @@ impl Reading {
 }
 
 /// Appends a sample every second, until the future is dropped or a process exits.
-pub async fn sample(pids: &[ServerPid], samples: &mut Vec<Sample>) -> Result<Infallible, NoProcess> {
-    let (began, mut before) = (Instant::now(), Reading::of(pids)?);
+pub async fn sample(pids: &[ServerPid], samples: &mut Vec<Sample>) -> Result<Infallible, ProcessError> {
+    let started = Instant::now();
+    let mut before = UsageSnapshot::of(pids)?;
     loop {
         sleep(Duration::from_secs(1)).await;
-        let (second, now) = (began.elapsed().as_secs_f64(), Reading::of(pids)?);
-        let (used, length) = (now.since(&before), second - samples.last().map_or(0.0, |last| last.second));
+        let second = started.elapsed().as_secs_f64();
+        let now = UsageSnapshot::of(pids)?;
+        let used = now.since(&before);
+        let length = second - samples.last().map_or(0.0, |last| last.second);
         let cores = used.iter().map(|usage| usage.cpu_seconds / length).sum();
         samples.push(Sample { second, cores, rss_bytes: used.iter().map(|usage| usage.rss_bytes).sum() });
         before = now;
@@ -130,17 +133,20 @@ pub async fn sample(pids: &[ServerPid], samples: &mut Vec<Sample>) -> Result<Inf
 
 /// Parses the CPU time from `/proc/PID/stat`. The parenthesized name may itself contain spaces and
 /// parentheses.
-fn cpu_of(stat: &str) -> Option<Duration> {
+fn parse_cpu_time(stat: &str) -> Option<Duration> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_whitespace().skip(11);
     let ticks: u64 = fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?;
     Some(Duration::from_secs_f64(ticks as f64 / clock_ticks_per_second() as f64))
 }
 
-fn rss_of(status: &str) -> Option<u64> {
+fn parse_rss(status: &str) -> Option<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     Some(line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? << 10)
 }
+
+#[doc(hidden)]
+pub use self::{ProcessError as NoProcess, ProcessUsage as Used, UsageSnapshot as Reading};
 
 #[cfg(test)]
 mod tests {
@@ -150,18 +156,18 @@ mod tests {
     fn parses_proc_stat_and_status() {
         let stat = "7 (a (b) c) S 1 7 7 0 -1 4194560 900 0 0 0 250 50 0 0 20 0 9 0 100 1 1";
         let ticks = clock_ticks_per_second() as f64;
-        assert_eq!(cpu_of(stat), Some(Duration::from_secs_f64(300.0 / ticks)));
-        assert_eq!(cpu_of("7 (a) S"), None);
-        assert_eq!(rss_of("Name:\tx\nVmRSS:\t   12 kB\n"), Some(12 << 10));
+        assert_eq!(parse_cpu_time(stat), Some(Duration::from_secs_f64(300.0 / ticks)));
+        assert_eq!(parse_cpu_time("7 (a) S"), None);
+        assert_eq!(parse_rss("Name:\tx\nVmRSS:\t   12 kB\n"), Some(12 << 10));
     }
 
     #[test]
     fn missing_process_is_an_error() {
         let own = ServerPid(std::process::id());
-        assert!(own.used().unwrap().rss > 0);
-        assert_eq!(ServerPid(u32::MAX).used().unwrap_err().pid, u32::MAX);
-        let before = Reading::of(&[own]).unwrap();
-        let usage = Reading::of(&[own]).unwrap().since(&before);
+        assert!(own.usage().unwrap().rss > 0);
+        assert_eq!(ServerPid(u32::MAX).usage().unwrap_err().pid, u32::MAX);
+        let before = UsageSnapshot::of(&[own]).unwrap();
+        let usage = UsageSnapshot::of(&[own]).unwrap().since(&before);
         assert_eq!((usage.len(), usage[0].pid), (1, own));
     }
 }

@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
-use super::check::Truth;
+use super::check::ExpectedState;
 use super::controllers::ControllerSettings;
-use super::lists::{Between, Form, ListSettings, Shape, Version};
+use super::lists::{BeforeList, ListConsistency, ListEncoding, ListSettings, ListShape};
 use super::report::{Figure, Row};
 use super::run::{Endpoint, RunError};
-use super::schedule::{Held, Plan, Rate};
-use super::watchers::{Flow, Mix};
+use super::schedule::{AchievedFraction, Plan, Rate};
+use super::watchers::{WriteFlow, WriteMix};
 use super::writer::Writer;
 
 /// Settings for a soak test.
@@ -27,27 +27,27 @@ pub struct SoakSettings {
 }
 
 /// Page size, as in kubectl.
-const PAGE: u32 = 500;
+const PAGE_SIZE: u32 = 500;
 
 // === impl SoakSettings ===
 
 impl SoakSettings {
     /// Number of iterations in `duration`.
-    pub(super) fn laps(&self, duration: Duration) -> u32 {
-        let laps = duration.as_millis().div_ceil(self.lap.as_millis().max(1));
-        u32::try_from(laps).unwrap_or(u32::MAX)
+    pub(super) fn iterations(&self, duration: Duration) -> u32 {
+        let iterations = duration.as_millis().div_ceil(self.lap.as_millis().max(1));
+        u32::try_from(iterations).unwrap_or(u32::MAX)
     }
 
     /// Measures one iteration. It yields one row, because the server's cost for lists cannot be separated
     /// from that for concurrent deliveries.
     pub(super) async fn run(&self, endpoint: &Endpoint, plan: Plan) -> Result<Row, RunError> {
         let writers = self.controllers.writers(endpoint).await?;
-        let mix = Mix::new(writers.iter().map(Flow::of_all))?;
+        let mix = WriteMix::new(writers.iter().map(WriteFlow::all_objects))?;
         let listed = writers.first().expect("a mix has at least one writer");
-        let audience = self.controllers.open(endpoint, &writers).await?;
-        let what = format!("soak of {}", self.controllers);
+        let watchers = self.controllers.open(endpoint, &writers).await?;
+        let name = format!("soak of {}", self.controllers);
         let (mut row, lists) = tokio::try_join!(
-            Box::pin(audience.deliveries(&what, mix, plan)),
+            Box::pin(watchers.deliveries(&name, mix, plan)),
             Box::pin(self.list(endpoint, listed, plan)),
         )?;
         add_lists(&mut row, lists);
@@ -56,20 +56,20 @@ impl SoakSettings {
 
     async fn list(&self, endpoint: &Endpoint, writer: &Writer, plan: Plan) -> Result<Row, RunError> {
         let lists = ListSettings {
-            kind: writer.with_truth(Truth::kind),
-            shape: Shape::Paged(PAGE),
-            form: Form::Json,
-            version: Version::Consistent,
-            between: Between::Nothing,
+            kind: writer.with_expected(ExpectedState::kind),
+            shape: ListShape::Paged(PAGE_SIZE),
+            form: ListEncoding::Json,
+            version: ListConsistency::Consistent,
+            between: BeforeList::Nothing,
         };
-        lists.run_with(endpoint, (endpoint.client(), writer.clone()), Plan { rate: self.lists, ..plan }).await
+        lists.run_with(endpoint, endpoint.client(), writer.clone(), Plan { rate: self.lists, ..plan }).await
     }
 }
 
 /// Numbers one endpoint's iterations and adds to each the RSS growth since the first.
-pub(super) fn note_growth<'a>(laps: impl Iterator<Item = &'a mut Row>) {
+pub(super) fn annotate_iterations<'a>(iterations: impl Iterator<Item = &'a mut Row>) {
     let mut first = None;
-    for (number, row) in laps.enumerate() {
+    for (number, row) in iterations.enumerate() {
         row.what = format!("{}, lap {}", row.what, number + 1);
         if row.servers.is_empty() {
             continue;
@@ -81,7 +81,7 @@ pub(super) fn note_growth<'a>(laps: impl Iterator<Item = &'a mut Row>) {
 }
 
 fn add_lists(row: &mut Row, lists: Row) {
-    row.hold(Held(row.held.0.min(lists.held.0)));
+    row.set_achieved(AchievedFraction(row.held.0.min(lists.held.0)));
     row.checked += lists.checked;
     row.failures.extend(lists.failures);
     row.figures.extend([

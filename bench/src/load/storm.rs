@@ -12,13 +12,13 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use self::audit::AuditLog;
-use super::check::{Truth, WatchBegin, WatchCheck};
-use super::client::{Ask, Body, Client, Manner, RequestError};
-use super::collection::{Kind, Scope};
-use super::decode::{EventKind, Lines, Memo};
+use super::check::{ExpectedState, WatchCheck, WatchStart};
+use super::client::{ApiRequest, ClientOptions, LoadClient, RequestError, ResponseBody};
+use super::collection::{ResourceKind, Scope, with_query};
+use super::decode::{EventCache, EventKind, LineBuffer};
 use super::report::{Figure, Row};
 use super::run::{Endpoint, RunError, Tally};
-use super::servers::Reading;
+use super::servers::UsageSnapshot;
 use super::target::Target;
 use super::writer::Writer;
 
@@ -26,7 +26,7 @@ use super::writer::Writer;
 #[derive(Clone, Debug)]
 pub struct StormSettings {
     /// The resource to watch.
-    pub kind: Kind,
+    pub kind: ResourceKind,
     /// Number of clients.
     pub clients: usize,
     /// Whether each client watches one node's pods instead of the whole collection.
@@ -40,27 +40,27 @@ pub struct StormSettings {
 }
 
 /// One client in a storm.
-struct Refugee {
+struct StormClient {
     endpoint: Endpoint,
-    client: Client,
+    client: LoadClient,
     scope: Scope,
-    kind: Kind,
-    began: Instant,
+    kind: ResourceKind,
+    started: Instant,
 }
 
 /// A synced client. Its watch stays open until the storm ends.
-struct Synced {
+struct SyncedClient {
     check: WatchCheck,
     path: String,
     at: Instant,
     bytes: u64,
     retries: u64,
-    _open: (Client, Body),
+    _open: (LoadClient, ResponseBody),
 }
 
 /// Retry backoff. It matches client-go after a 429 with `Retry-After: 1`, and roughly after a connection
 /// failure.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 // === impl StormSettings ===
 
@@ -68,77 +68,85 @@ impl StormSettings {
     /// Measures one row.
     pub async fn run(&self, endpoint: &Endpoint) -> Result<Row, RunError> {
         let client = endpoint.client();
-        let truth = endpoint.truth(&client, self.kind).await?;
-        let scopes = self.scopes(&truth)?;
+        let expected = endpoint.expected_state(&client, self.kind).await?;
+        let scopes = self.scopes(&expected)?;
         let targets = endpoint.targets(&self.tokens)?;
-        let writer = Writer::new(client, truth);
-        let unreadable = |error| RunError::Unfit(format!("cannot read the audit log: {error}"));
+        let writer = Writer::new(client, expected);
+        let audit_error = |error| RunError::Unfit(format!("cannot read the audit log: {error}"));
         let log = OptionFuture::from(self.audit_log.as_deref().map(AuditLog::from_now)).await;
-        let log = log.transpose().map_err(unreadable)?;
-        let (before, began) = (endpoint.reading()?, Instant::now());
-        let all = self.rush(endpoint, (&targets, &scopes), began).await?;
-        let mut row = self.row(endpoint, (began, &before), (&all, &writer)).await?;
+        let log = log.transpose().map_err(audit_error)?;
+        let before = endpoint.usage_snapshot()?;
+        let started = Instant::now();
+        let clients = self.connect_all(endpoint, &targets, &scopes, started).await?;
+        let mut row = self.row(endpoint, started, &before, &clients, &writer).await?;
         if let Some(log) = log {
-            row.figures.extend(log.figures(self.kind).await.map_err(unreadable)?);
+            row.figures.extend(log.figures(self.kind).await.map_err(audit_error)?);
         }
         Ok(row)
     }
 
     /// Starts all clients, and waits until they are in sync.
-    async fn rush(
+    async fn connect_all(
         &self,
         endpoint: &Endpoint,
-        (targets, scopes): (&[Target], &[Scope]),
-        began: Instant,
-    ) -> Result<Vec<Synced>, RunError> {
-        let (outcomes, mut come) = mpsc::channel(self.clients.max(1));
+        targets: &[Target],
+        scopes: &[Scope],
+        started: Instant,
+    ) -> Result<Vec<SyncedClient>, RunError> {
+        let (outcomes, mut results) = mpsc::channel(self.clients.max(1));
         for number in 0..self.clients {
             let target = targets[number % targets.len()].clone();
-            let manner = Manner { connections: 1, ..endpoint.manner };
-            let refugee = Refugee {
+            let options = ClientOptions { connections: 1, ..endpoint.manner };
+            let storm_client = StormClient {
                 endpoint: endpoint.clone(),
-                client: Client::new(target, manner, endpoint.lifecycle.clone()),
+                client: LoadClient::new(target, options, endpoint.lifecycle.clone()),
                 scope: scopes[number % scopes.len()].clone(),
                 kind: self.kind,
-                began,
+                started,
             };
-            let (outcomes, limit) = (outcomes.clone(), self.limit);
+            let outcomes = outcomes.clone();
+            let timeout = self.limit;
             endpoint.lifecycle.spawn("client", async move {
                 // The receiver is dropped after an error.
-                let _ = outcomes.send(refugee.sync(limit).await).await;
+                let _ = outcomes.send(storm_client.sync(timeout).await).await;
             });
         }
         drop(outcomes);
-        let mut all = Vec::new();
-        while let Some(synced) = come.recv().await {
-            all.push(synced?);
+        let mut clients = Vec::new();
+        while let Some(synced) = results.recv().await {
+            clients.push(synced?);
         }
         if endpoint.lifecycle.is_stopping() {
             return Err(RunError::Stopped);
         }
-        Ok(all)
+        Ok(clients)
     }
 
     async fn row(
         &self,
         endpoint: &Endpoint,
-        (began, before): (Instant, &Reading),
-        (all, writer): (&[Synced], &Writer),
+        started: Instant,
+        before: &UsageSnapshot,
+        clients: &[SyncedClient],
+        writer: &Writer,
     ) -> Result<Row, RunError> {
-        let (mut tally, mut retries) = (Tally::new(began), 0);
-        for synced in all {
-            tally.answered(synced.at.duration_since(began), synced.at);
+        let mut tally = Tally::new(started);
+        let mut retries = 0;
+        for synced in clients {
+            tally.record_response(synced.at.duration_since(started), synced.at);
             tally.bytes += synced.bytes;
             retries += synced.retries;
         }
         let mut row = endpoint.row(&tally, before)?;
-        for Synced { check, path, .. } in all {
-            let judged = writer.judge(|truth| check.finish(truth)).await;
-            judged.map_err(|wrong| endpoint.wrong(path, wrong))?;
+        for SyncedClient { check, path, .. } in clients {
+            let verified = writer.verify(|expected| check.finish(expected)).await;
+            verified.map_err(|violation| endpoint.violation_error(path, violation))?;
         }
         let part = if self.by_node { "node" } else { "whole" };
         row.what = format!("storm of {} clients, {} {part}", self.clients, self.kind);
-        (row.unit, row.checked, row.seconds) = ("clients", tally.count(), row.latency.max / 1e3);
+        row.unit = "clients";
+        row.checked = tally.count();
+        row.seconds = row.latency.max / 1e3;
         row.figures.extend([
             Figure { what: "all in sync after s", value: row.seconds },
             Figure { what: "retries", value: retries as f64 },
@@ -146,77 +154,86 @@ impl StormSettings {
         Ok(row)
     }
 
-    fn scopes(&self, truth: &Truth) -> Result<Vec<Scope>, RunError> {
+    fn scopes(&self, expected: &ExpectedState) -> Result<Vec<Scope>, RunError> {
         if !self.by_node {
             return Ok(vec![Scope::All]);
         }
-        let nodes = truth.distinct(|_, node, _| node.to_owned());
+        let nodes = expected.node_scopes().collect::<Vec<_>>();
         if nodes.is_empty() {
             return Err(RunError::Unfit(format!("no {} are bound to a node", self.kind)));
         }
-        Ok(nodes.into_iter().map(Scope::Node).collect())
+        Ok(nodes)
     }
 }
 
-// === impl Refugee ===
+// === impl StormClient ===
 
-impl Refugee {
-    async fn sync(self, limit: Duration) -> Result<Synced, RunError> {
-        let late = RunError::Unfit(format!("a client did not sync within {} s", limit.as_secs()));
+impl StormClient {
+    async fn sync(self, timeout: Duration) -> Result<SyncedClient, RunError> {
+        let timed_out = RunError::Unfit(format!("a client did not sync within {} s", timeout.as_secs()));
         let stop = self.endpoint.lifecycle.token().clone();
-        let end = self.began + limit;
+        let end = self.started + timeout;
         tokio::select! {
             biased;
             () = stop.cancelled() => Err(RunError::Stopped),
-            synced = tokio::time::timeout_at(end, self.sync_at_last()) => synced.unwrap_or(Err(late)),
+            synced = tokio::time::timeout_at(end, self.sync_with_retries()) => synced.unwrap_or(Err(timed_out)),
         }
     }
 
-    async fn sync_at_last(self) -> Result<Synced, RunError> {
+    async fn sync_with_retries(self) -> Result<SyncedClient, RunError> {
         let path = self.scope.path(self.kind);
-        let and = if path.ends_with('?') { "" } else { "&" };
+
         let query =
             "watch=true&allowWatchBookmarks=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan";
-        let ask = Ask::get(format!("{path}{and}{query}"));
+        let request = ApiRequest::get(with_query(&path, query));
         let mut retries = 0;
         loop {
-            match self.read(&ask).await? {
+            match self.read(&request).await? {
                 Ok((check, body)) => {
-                    let (at, bytes) = (Instant::now(), body.wire_bytes());
-                    return Ok(Synced { check, path, at, bytes, retries, _open: (self.client, body) });
+                    let at = Instant::now();
+                    let bytes = body.wire_bytes();
+                    return Ok(SyncedClient { check, path, at, bytes, retries, _open: (self.client, body) });
                 }
                 Err(error) if error.is_final() => {
                     return Err(RunError::Request { what: "open a watch", source: error });
                 }
                 Err(_) => {
                     retries += 1;
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
                 }
             }
         }
     }
 
     /// Opens the watch and reads its initial events. The inner error is a failed request.
-    async fn read(&self, ask: &Ask) -> Result<Result<(WatchCheck, Body), RequestError>, RunError> {
-        let mut body = match self.client.send(ask).await {
-            Ok(answer) => answer.body,
+    async fn read(
+        &self,
+        request: &ApiRequest,
+    ) -> Result<Result<(WatchCheck, ResponseBody), RequestError>, RunError> {
+        let mut body = match self.client.send(request).await {
+            Ok(response) => response.body,
             Err(error) => return Ok(Err(error)),
         };
-        let mut check = WatchCheck::new(self.scope.clone(), WatchBegin::Initial);
-        let (mut lines, memo) = (Lines::default(), Memo::default());
+        let mut check = WatchCheck::new(self.scope.clone(), WatchStart::Initial);
+        let mut lines = LineBuffer::default();
+        let event_cache = EventCache::default();
         loop {
-            let piece = match body.next().await {
-                Ok(Some(piece)) => piece,
+            let chunk = match body.next().await {
+                Ok(Some(chunk)) => chunk,
                 Ok(None) => return Ok(Err(RequestError::Ended)),
                 Err(error) => return Ok(Err(error)),
             };
-            lines.push(&piece);
+            lines.push(&chunk);
             for line in lines.by_ref() {
-                let event = memo.read(&line).map_err(|source| self.endpoint.unreadable(&ask.path, source))?;
+                let event = event_cache
+                    .read(&line)
+                    .map_err(|source| self.endpoint.decode_error(&request.path, source))?;
                 if let EventKind::Error(_) = event.kind {
                     return Ok(Err(RequestError::Ended));
                 }
-                check.take(&event).map_err(|wrong| self.endpoint.wrong(&ask.path, wrong))?;
+                check
+                    .record(&event)
+                    .map_err(|violation| self.endpoint.violation_error(&request.path, violation))?;
                 if check.is_live() {
                     return Ok(Ok((check, body)));
                 }

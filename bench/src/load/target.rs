@@ -20,7 +20,7 @@ use secrecy::ExposeSecret as _;
 
 /// How a target is specified.
 #[derive(Clone, Debug)]
-pub enum Source {
+pub enum TargetSource {
     /// A kubeconfig. The default is `$KUBECONFIG`, then `~/.kube/config`.
     Kubeconfig {
         /// The file.
@@ -41,7 +41,7 @@ pub enum Source {
 
 /// Which targets are allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub enum AllowedTargets {
     /// Only loopback addresses.
     Loopback,
     /// Any address; the user has confirmed owning the cluster.
@@ -54,12 +54,12 @@ pub struct Target {
     addresses: Arc<[SocketAddr]>,
     authority: String,
     prefix: String,
-    tls: Option<Arc<Trust>>,
+    tls: Option<Arc<TlsSettings>>,
     authorization: Option<HeaderValue>,
 }
 
 /// TLS configuration and server name.
-pub(crate) struct Trust {
+pub(crate) struct TlsSettings {
     pub(crate) config: ClientConfig,
     pub(crate) name: ServerName<'static>,
 }
@@ -117,8 +117,8 @@ pub enum TargetError {
 // === impl Target ===
 
 impl Target {
-    /// Loads and resolves a target without connecting to it. Rejects addresses outside `reach`.
-    pub async fn load(source: &Source, reach: Reach) -> Result<Self, TargetError> {
+    /// Loads and resolves a target without connecting to it. Rejects addresses outside `allowed`.
+    pub async fn load(source: &TargetSource, allowed: AllowedTargets) -> Result<Self, TargetError> {
         // kube uses the process's default crypto provider, so install ours first.
         weir_daemon::tls::provider();
         let config = source.read().await?;
@@ -130,19 +130,20 @@ impl Target {
             _ => return Err(TargetError::Url(url.clone())),
         };
         let port = url.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
-        let addresses = look_up(&host, port).await?;
-        if reach == Reach::Loopback && !addresses.iter().all(|address| address.ip().is_loopback()) {
+        let addresses = resolve(&host, port).await?;
+        if allowed == AllowedTargets::Loopback && !addresses.iter().all(|address| address.ip().is_loopback())
+        {
             return Err(TargetError::NotLoopback(host));
         }
         let authorization = authorization(&config.auth_info)?;
-        let tls = if is_tls { Some(Arc::new(trust(&config, &host)?)) } else { None };
+        let tls = if is_tls { Some(Arc::new(tls_settings(&config, &host)?)) } else { None };
         let authority = url.authority().map(ToString::to_string).unwrap_or_default();
         let prefix = url.path().trim_end_matches('/').to_owned();
         Ok(Self { addresses, authority, prefix, tls, authorization })
     }
 
     /// Returns this endpoint with another bearer token.
-    pub fn as_token(&self, token: &str) -> Result<Self, TargetError> {
+    pub fn with_token(&self, token: &str) -> Result<Self, TargetError> {
         Ok(Self { authorization: Some(bearer(token)?), ..self.clone() })
     }
 
@@ -155,7 +156,7 @@ impl Target {
         &self.addresses
     }
 
-    pub(crate) fn trust(&self) -> Option<&Trust> {
+    pub(crate) fn tls(&self) -> Option<&TlsSettings> {
         self.tls.as_deref()
     }
 
@@ -169,9 +170,9 @@ impl Target {
     }
 }
 
-// === impl Source ===
+// === impl TargetSource ===
 
-impl Source {
+impl TargetSource {
     async fn read(&self) -> Result<Config, TargetError> {
         match self.clone() {
             Self::Kubeconfig { path, context } => read_kubeconfig(path, context).await,
@@ -195,10 +196,10 @@ async fn read_kubeconfig(path: Option<PathBuf>, context: Option<String>) -> Resu
     Config::from_custom_kubeconfig(kubeconfig.map_err(fail)?, &options).await.map_err(fail)
 }
 
-async fn look_up(host: &str, port: u16) -> Result<Arc<[SocketAddr]>, TargetError> {
-    let found = tokio::net::lookup_host((host, port)).await;
-    let found = found.map_err(|source| TargetError::LookUp { host: host.to_owned(), source })?;
-    Ok(found.collect())
+async fn resolve(host: &str, port: u16) -> Result<Arc<[SocketAddr]>, TargetError> {
+    let addresses = tokio::net::lookup_host((host, port)).await;
+    let addresses = addresses.map_err(|source| TargetError::LookUp { host: host.to_owned(), source })?;
+    Ok(addresses.collect())
 }
 
 fn read_ca(path: &Path) -> Result<Vec<Vec<u8>>, TargetError> {
@@ -226,12 +227,15 @@ fn bearer(token: &str) -> Result<HeaderValue, TargetError> {
     Ok(value)
 }
 
-fn trust(config: &Config, host: &str) -> Result<Trust, TargetError> {
+fn tls_settings(config: &Config, host: &str) -> Result<TlsSettings, TargetError> {
     let certificates = |source| TargetError::Certificates(Box::new(source));
     let mut tls = config.rustls_client_config().map_err(certificates)?;
     // Force a full handshake per connection, as for a newly started client.
     tls.resumption = Resumption::disabled();
     let name = config.tls_server_name.clone().unwrap_or_else(|| host.to_owned());
     let name = ServerName::try_from(name).map_err(|_| TargetError::Url(config.cluster_url.clone()))?;
-    Ok(Trust { config: tls, name })
+    Ok(TlsSettings { config: tls, name })
 }
+
+#[doc(hidden)]
+pub use self::{AllowedTargets as Reach, TargetSource as Source};

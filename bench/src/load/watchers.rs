@@ -16,70 +16,75 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-pub use self::mix::{Flow, Mix};
-pub use self::spec::{Begin, Watch};
-use self::stats::Hearing;
-use self::watcher::{Ended, Watcher};
+pub use self::mix::{WriteFlow, WriteMix};
+pub use self::spec::{SyncMode, WatchSpec};
+use self::stats::WatchStats;
+use self::watcher::{FinishedWatcher, Watcher};
 use super::report::{Figure, Row};
 use super::run::{Endpoint, RunError, Tally};
-use super::schedule::{Held, Plan, Schedule};
+use super::schedule::{AchievedFraction, Plan, Schedule};
 use super::writer::Clock;
 
 /// Timeout for opening all watches, long enough to read the initial state of a large collection.
-const OPEN_LIMIT: Duration = Duration::from_secs(300);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Timeout for deliveries after the last write. Events that take longer count as missing.
-const SETTLE_LIMIT: Duration = Duration::from_secs(30);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum number of watches being opened concurrently.
-const OPENING: usize = 64;
+const MAX_CONCURRENT_OPENS: usize = 64;
 
 /// The watchers of a measurement. Dropping it stops them.
-pub struct Audience {
+pub struct WatcherGroup {
     endpoint: Endpoint,
-    watches: Vec<Watch>,
-    hearing: Arc<Hearing>,
+    watches: Vec<WatchSpec>,
+    stats: Arc<WatchStats>,
     done: CancellationToken,
-    ended: mpsc::Receiver<Result<Ended, RunError>>,
+    ended: mpsc::Receiver<Result<FinishedWatcher, RunError>>,
     /// Results of the opening phase.
     opening: Row,
 }
 
 /// Results of the write phase.
-struct Written {
+struct WriteResults {
     schedule: Schedule,
     tally: Tally,
 }
 
-// === impl Audience ===
+// === impl WatcherGroup ===
 
-impl Audience {
+impl WatcherGroup {
     /// Opens all watches and waits until each is established and in sync.
-    pub async fn open(endpoint: &Endpoint, watches: Vec<Watch>, begin: Begin) -> Result<Self, RunError> {
-        let before = endpoint.reading()?;
-        let hearing = Arc::new(Hearing::new(Clock::start(), (watches.len(), OPENING)));
-        let (outcomes, ended) = mpsc::channel(OPENING);
+    pub async fn open(
+        endpoint: &Endpoint,
+        watches: Vec<WatchSpec>,
+        begin: SyncMode,
+    ) -> Result<Self, RunError> {
+        let before = endpoint.usage_snapshot()?;
+        let stats = Arc::new(WatchStats::new(Clock::start(), watches.len(), MAX_CONCURRENT_OPENS));
+        let (outcomes, ended) = mpsc::channel(MAX_CONCURRENT_OPENS);
         let done = CancellationToken::new();
         for (number, watch) in watches.iter().enumerate() {
-            let watcher = Watcher::new(endpoint, &hearing, (number, watch), begin);
-            let (outcomes, done) = (outcomes.clone(), done.clone());
+            let watcher = Watcher::new(endpoint, &stats, number, watch, begin);
+            let outcomes = outcomes.clone();
+            let done = done.clone();
             endpoint.lifecycle.spawn("watcher", async move {
                 // The receiver is dropped after an error.
                 let _ = outcomes.send(watcher.run(&done).await).await;
             });
         }
-        let opening = Row::empty(&endpoint.name, Held(1.0));
-        let mut audience = Self { endpoint: endpoint.clone(), watches, hearing, done, ended, opening };
-        audience.opened().await?;
-        audience.opening = endpoint.row(&audience.hearing.take_openings(), &before)?;
-        Ok(audience)
+        let opening = Row::empty(&endpoint.name, AchievedFraction(1.0));
+        let mut watchers = Self { endpoint: endpoint.clone(), watches, stats, done, ended, opening };
+        watchers.wait_until_open().await?;
+        watchers.opening = endpoint.row(&watchers.stats.take_openings(), &before)?;
+        Ok(watchers)
     }
 
     /// Returns the rows for the initial sync and for deliveries. Neither is reported until all watches are
     /// verified.
-    pub async fn rows(self, what: &str, mix: Mix, plan: Plan) -> Result<Vec<Row>, RunError> {
+    pub async fn rows(self, name: &str, mix: WriteMix, plan: Plan) -> Result<Vec<Row>, RunError> {
         let opening = Row {
-            what: format!("{what}, sync"),
+            what: format!("{name}, sync"),
             unit: "informers",
             checked: self.opening.count,
             seconds: self.opening.latency.max / 1e3,
@@ -87,21 +92,23 @@ impl Audience {
             other_cpu_seconds: 0.0,
             ..self.opening.clone()
         };
-        Ok(vec![opening, self.deliveries(what, mix, plan).await?])
+        Ok(vec![opening, self.deliveries(name, mix, plan).await?])
     }
 
     /// Runs the writes, waits for their delivery, then stops and verifies all watches.
-    pub async fn deliveries(mut self, what: &str, mix: Mix, plan: Plan) -> Result<Row, RunError> {
-        let before = self.endpoint.reading()?;
+    pub async fn deliveries(mut self, name: &str, mix: WriteMix, plan: Plan) -> Result<Row, RunError> {
+        let before = self.endpoint.usage_snapshot()?;
         let written = self.write(mix, plan).await?;
-        let wanted = self.settle().await?;
-        let seconds = written.schedule.began().elapsed().as_secs_f64();
-        let heard = self.hearing.tally(written.schedule.began());
-        let mut row = self.endpoint.row(&heard, &before)?;
+        let expected = self.wait_for_deliveries().await?;
+        let seconds = written.schedule.started_at().elapsed().as_secs_f64();
+        let deliveries = self.stats.tally(written.schedule.started_at());
+        let mut row = self.endpoint.row(&deliveries, &before)?;
         row.checked = self.finish().await?;
-        (row.what, row.unit, row.seconds) = (what.to_owned(), "deliveries", seconds);
-        row.planned_rate = Some(plan.rate.per_second() * wanted as f64 / written.schedule.len() as f64);
-        row.hold(held(&written, &heard, wanted));
+        row.what = name.to_owned();
+        row.unit = "deliveries";
+        row.seconds = seconds;
+        row.planned_rate = Some(plan.rate.per_second() * expected as f64 / written.schedule.len() as f64);
+        row.set_achieved(achieved(&written, &deliveries, expected));
         row.failures = written.tally.failures();
         row.figures = self.figures(&written.tally);
         Ok(row)
@@ -110,55 +117,59 @@ impl Audience {
     fn figures(&self, writes: &Tally) -> Vec<Figure> {
         vec![
             Figure { what: "writes", value: writes.count() as f64 },
-            Figure { what: "write p50 ms", value: writes.latency.ranks().p50 },
-            Figure { what: "write p99 ms", value: writes.latency.ranks().p99 },
+            Figure { what: "write p50 ms", value: writes.latency.percentiles().p50 },
+            Figure { what: "write p99 ms", value: writes.latency.percentiles().p99 },
             Figure { what: "watches open after s", value: self.opening.latency.max / 1e3 },
-            Figure { what: "streams resumed", value: self.hearing.reopened() as f64 },
+            Figure { what: "streams resumed", value: self.stats.resumed() as f64 },
         ]
     }
 
-    async fn opened(&mut self) -> Result<(), RunError> {
-        let (hearing, count) = (self.hearing.clone(), self.watches.len() as u64);
-        let opened = self.watched(OPEN_LIMIT, async move { hearing.open_at_least(count).await }).await?;
+    async fn wait_until_open(&mut self) -> Result<(), RunError> {
+        let stats = self.stats.clone();
+        let count = self.watches.len() as u64;
+        let opened = self.supervise(OPEN_TIMEOUT, async move { stats.wait_for_open(count).await }).await?;
         opened.ok_or_else(|| RunError::Unfit("timed out opening the watches".to_owned()))
     }
 
-    async fn write(&mut self, mut mix: Mix, plan: Plan) -> Result<Written, RunError> {
+    async fn write(&mut self, mut mix: WriteMix, plan: Plan) -> Result<WriteResults, RunError> {
         let schedule = plan.begin(Instant::now());
-        let mut tally = Tally::new(schedule.began());
-        let ask = |number, since| mix.write(number, since);
-        let paced = self.endpoint.paced(schedule, ask, |outcome| tally.take(outcome));
+        let mut tally = Tally::new(schedule.started_at());
+        let write = |number, since| mix.write(number, since);
+        let writes = self.endpoint.run_schedule(schedule, write, |outcome| tally.record(outcome));
         tokio::select! {
             biased;
-            ended = self.ended.recv() => return Err(early(ended)),
-            written = paced => written?,
+            ended = self.ended.recv() => return Err(early_exit_error(ended)),
+            written = writes => written?,
         }
-        Ok(Written { schedule, tally })
+        Ok(WriteResults { schedule, tally })
     }
 
     /// Waits until each watcher has received its last matching write. Returns the expected number of
     /// deliveries.
-    async fn settle(&mut self) -> Result<u64, RunError> {
-        let (targets, counts): (Vec<_>, Vec<_>) = self.watches.iter().map(Watch::wanted).unzip();
-        let (hearing, awaited) = (self.hearing.clone(), targets.clone());
-        if self.watched(SETTLE_LIMIT, async move { hearing.reached(&awaited).await }).await?.is_none() {
-            let (endpoint, watchers) = (self.endpoint.name.clone(), self.hearing.lacking(&targets));
-            return Err(RunError::Silent { endpoint, watchers, limit: SETTLE_LIMIT });
+    async fn wait_for_deliveries(&mut self) -> Result<u64, RunError> {
+        let (targets, counts): (Vec<_>, Vec<_>) = self.watches.iter().map(WatchSpec::expected_writes).unzip();
+        let stats = self.stats.clone();
+        let revisions = targets.clone();
+        let delivered = async move { stats.wait_for_revisions(&revisions).await };
+        if self.supervise(DELIVERY_TIMEOUT, delivered).await?.is_none() {
+            let endpoint = self.endpoint.name.clone();
+            let watchers = self.stats.lagging(&targets);
+            return Err(RunError::Silent { endpoint, watchers, limit: DELIVERY_TIMEOUT });
         }
         Ok(counts.iter().sum())
     }
 
-    /// Awaits `awaited`, returning `None` after `limit`. Fails if a watcher exits first.
-    async fn watched<T>(
+    /// Awaits `future`, returning `None` after `timeout`. Fails if a watcher exits first.
+    async fn supervise<T>(
         &mut self,
-        limit: Duration,
-        awaited: impl Future<Output = T>,
+        timeout: Duration,
+        future: impl Future<Output = T>,
     ) -> Result<Option<T>, RunError> {
         tokio::select! {
             biased;
-            ended = self.ended.recv() => Err(early(ended)),
+            ended = self.ended.recv() => Err(early_exit_error(ended)),
             () = self.endpoint.lifecycle.token().cancelled() => Err(RunError::Stopped),
-            awaited = tokio::time::timeout(limit, awaited) => Ok(awaited.ok()),
+            output = tokio::time::timeout(timeout, future) => Ok(output.ok()),
         }
     }
 
@@ -168,23 +179,23 @@ impl Audience {
         let mut checked = 0;
         for _ in 0..self.watches.len() {
             let Some(ended) = self.ended.recv().await else { break };
-            let Ended { number, check, path, events } = ended?;
-            let judged = self.watches[number].writer.judge(|truth| check.finish(truth)).await;
-            judged.map_err(|wrong| self.endpoint.wrong(&path, wrong))?;
+            let FinishedWatcher { number, check, path, events } = ended?;
+            let verified = self.watches[number].writer.verify(|expected| check.finish(expected)).await;
+            verified.map_err(|violation| self.endpoint.violation_error(&path, violation))?;
             checked += events;
         }
         Ok(checked)
     }
 }
 
-impl Drop for Audience {
+impl Drop for WatcherGroup {
     fn drop(&mut self) {
         self.done.cancel();
     }
 }
 
 /// The error for a watcher that exited before it was stopped.
-fn early(ended: Option<Result<Ended, RunError>>) -> RunError {
+fn early_exit_error(ended: Option<Result<FinishedWatcher, RunError>>) -> RunError {
     match ended {
         Some(Err(error)) => error,
         Some(Ok(_)) | None => RunError::Stopped,
@@ -192,9 +203,14 @@ fn early(ended: Option<Result<Ended, RunError>>) -> RunError {
 }
 
 /// The achieved fraction of the schedule: the lower of the writes' and the deliveries'.
-fn held(written: &Written, deliveries: &Tally, wanted: u64) -> Held {
-    let Written { schedule, tally } = written;
+fn achieved(written: &WriteResults, deliveries: &Tally, expected: u64) -> AchievedFraction {
+    let WriteResults { schedule, tally } = written;
     let planned = schedule.time_for(schedule.len());
-    let came = deliveries.count() as f64 / wanted.max(1) as f64;
-    Held(tally.held(schedule).0.min(came * deliveries.pace(planned)))
+    let delivered = deliveries.count() as f64 / expected.max(1) as f64;
+    AchievedFraction(tally.achieved(schedule).0.min(delivered * deliveries.pace(planned)))
 }
+
+#[doc(hidden)]
+pub use self::{
+    SyncMode as Begin, WatchSpec as Watch, WatcherGroup as Audience, WriteFlow as Flow, WriteMix as Mix,
+};

@@ -4,31 +4,29 @@
 use std::fmt;
 use std::str::FromStr;
 
-use weir_core::ObjectKey;
-
-use super::check::Truth;
-use super::collection::{Kind, Scope, nth_range};
+use super::check::ExpectedState;
+use super::collection::{ResourceKind, Scope, shard_scopes};
 use super::report::Row;
 use super::run::{Endpoint, RunError};
 use super::schedule::Plan;
-use super::watchers::{Audience, Begin, Flow, Mix, Watch};
+use super::watchers::{SyncMode, WatchSpec, WatcherGroup, WriteFlow, WriteMix};
 
 /// Settings for one watch measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatchSettings {
     /// The resource.
-    pub kind: Kind,
+    pub kind: ResourceKind,
     /// Number of watchers.
     pub count: usize,
     /// The scope of each watch.
-    pub watched: Watched,
+    pub watched: WatchScope,
     /// How each watch starts.
-    pub begin: Begin,
+    pub begin: SyncMode,
 }
 
 /// The scope of each watch. Nodes, names and ranges are assigned round-robin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Watched {
+pub enum WatchScope {
     /// The whole collection.
     Whole,
     /// The pods of one node.
@@ -42,7 +40,7 @@ pub enum Watched {
 /// Error for an unrecognized watch scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected one of  whole, node, name, shard:N")]
-pub struct UnknownWatch;
+pub struct UnknownWatchScope;
 
 // === impl WatchSettings ===
 
@@ -50,24 +48,21 @@ impl WatchSettings {
     /// Measures one row.
     pub async fn run(&self, endpoint: &Endpoint, plan: Plan) -> Result<Row, RunError> {
         let writer = endpoint.writer(self.kind).await?;
-        let scopes = writer.with_truth(|truth| self.scopes(truth))?;
+        let scopes = writer.with_expected(|expected| self.scopes(expected))?;
         let client = endpoint.client_with(endpoint.manner.wire.connections_for(self.count));
         let scopes = scopes.into_iter().cycle().take(self.count);
-        let watches = scopes.map(|scope| Watch::new(&client, &writer, scope)).collect();
-        let audience = Audience::open(endpoint, watches, self.begin).await?;
-        audience.deliveries(&self.to_string(), Mix::new([Flow::of_all(&writer)])?, plan).await
+        let watches = scopes.map(|scope| WatchSpec::new(&client, &writer, scope)).collect();
+        let watchers = WatcherGroup::open(endpoint, watches, self.begin).await?;
+        watchers.deliveries(&self.to_string(), WriteMix::new([WriteFlow::all_objects(&writer)])?, plan).await
     }
 
     /// The scopes to assign to watchers.
-    fn scopes(&self, truth: &Truth) -> Result<Vec<Scope>, RunError> {
+    fn scopes(&self, expected: &ExpectedState) -> Result<Vec<Scope>, RunError> {
         let scopes: Vec<_> = match self.watched {
-            Watched::Whole => vec![Scope::All],
-            Watched::Node => {
-                let nodes = truth.distinct(|_, node, _| node.to_owned());
-                nodes.into_iter().map(Scope::Node).collect()
-            }
-            Watched::Name => truth.keys().into_iter().map(|key: ObjectKey| Scope::Name(key)).collect(),
-            Watched::Shard(of) => (0..u64::from(of)).map(|n| Scope::Shard(nth_range(n, of.into()))).collect(),
+            WatchScope::Whole => vec![Scope::All],
+            WatchScope::Node => expected.node_scopes().collect(),
+            WatchScope::Name => expected.keys().into_iter().map(Scope::Name).collect(),
+            WatchScope::Shard(count) => shard_scopes(count),
         };
         if scopes.is_empty() {
             return Err(RunError::Unfit(format!("{} cannot be watched by {}", self.kind, self.watched)));
@@ -81,32 +76,32 @@ impl fmt::Display for WatchSettings {
         let Self { kind, count, watched, begin } = self;
         write!(f, "{count} watches of {kind} {watched}")?;
         match begin {
-            Begin::Now => Ok(()),
-            Begin::List | Begin::WatchList => write!(f, " {begin}"),
+            SyncMode::Now => Ok(()),
+            SyncMode::List | SyncMode::WatchList => write!(f, " {begin}"),
         }
     }
 }
 
-// === impl Watched ===
+// === impl WatchScope ===
 
-impl FromStr for Watched {
-    type Err = UnknownWatch;
+impl FromStr for WatchScope {
+    type Err = UnknownWatchScope;
 
-    fn from_str(text: &str) -> Result<Self, UnknownWatch> {
+    fn from_str(text: &str) -> Result<Self, UnknownWatchScope> {
         match text.split_once(':') {
             None if text == "whole" => Ok(Self::Whole),
             None if text == "node" => Ok(Self::Node),
             None if text == "name" => Ok(Self::Name),
             Some(("shard", of)) => {
                 let of = of.parse().ok().filter(|of| *of > 0);
-                of.map(Self::Shard).ok_or(UnknownWatch)
+                of.map(Self::Shard).ok_or(UnknownWatchScope)
             }
-            _ => Err(UnknownWatch),
+            _ => Err(UnknownWatchScope),
         }
     }
 }
 
-impl fmt::Display for Watched {
+impl fmt::Display for WatchScope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Whole => f.write_str("whole"),
@@ -117,6 +112,9 @@ impl fmt::Display for Watched {
     }
 }
 
+#[doc(hidden)]
+pub use self::{UnknownWatchScope as UnknownWatch, WatchScope as Watched};
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -124,10 +122,10 @@ mod tests {
     #[test]
     fn watch_scopes_round_trip_and_invalid_ones_are_rejected() {
         for text in ["whole", "node", "name", "shard:16"] {
-            assert_eq!(text.parse::<Watched>().unwrap().to_string(), text);
+            assert_eq!(text.parse::<WatchScope>().unwrap().to_string(), text);
         }
         for text in ["", "shard", "shard:0", "whole:1", "all"] {
-            assert!(text.parse::<Watched>().is_err(), "{text}");
+            assert!(text.parse::<WatchScope>().is_err(), "{text}");
         }
     }
 }

@@ -14,10 +14,10 @@ use tokio::time::Instant;
 use weir_core::{ObjectKey, ResourceVersion};
 
 pub use self::patch::Patch;
-use super::check::{Truth, Wrong};
-use super::client::{Ask, Client, RequestError};
-use super::collection::Kind;
-use super::decode::ObjectRead;
+use super::check::{ExpectedState, Violation};
+use super::client::{ApiRequest, LoadClient, RequestError};
+use super::collection::ResourceKind;
+use super::decode::DecodedObject;
 
 /// A monotonic instant paired with the wall clock, for converting between them.
 #[derive(Clone, Copy, Debug)]
@@ -31,24 +31,24 @@ pub struct Clock {
 pub struct Writer(Arc<Shared>);
 
 struct Shared {
-    client: Client,
-    kind: Kind,
+    client: LoadClient,
+    kind: ResourceKind,
     keys: Vec<ObjectKey>,
     clock: Clock,
-    truth: Mutex<Truth>,
-    under_way: Mutex<UnderWay>,
+    expected: Mutex<ExpectedState>,
+    in_flight: Mutex<InFlightWrites>,
     /// The lowest in-flight write number. All writes below it have finished.
     lowest: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
-struct UnderWay {
+struct InFlightWrites {
     next: u64,
     numbers: BTreeSet<u64>,
 }
 
 /// Guard that marks a write as finished on drop, including on cancellation.
-struct Began<'a> {
+struct WriteGuard<'a> {
     shared: &'a Shared,
     number: u64,
 }
@@ -82,15 +82,15 @@ impl Clock {
 // === impl Writer ===
 
 impl Writer {
-    /// Creates a writer for the objects in `truth`.
-    pub fn new(client: Client, truth: Truth) -> Self {
+    /// Creates a writer for the objects in `expected`.
+    pub fn new(client: LoadClient, expected: ExpectedState) -> Self {
         Self(Arc::new(Shared {
             client,
-            kind: truth.kind(),
-            keys: truth.keys(),
+            kind: expected.kind(),
+            keys: expected.keys(),
             clock: Clock::start(),
-            truth: Mutex::new(truth),
-            under_way: Mutex::new(UnderWay::default()),
+            expected: Mutex::new(expected),
+            in_flight: Mutex::new(InFlightWrites::default()),
             lowest: watch::Sender::new(0),
         }))
     }
@@ -99,61 +99,64 @@ impl Writer {
     pub async fn write(&self, number: u64, due: Instant) -> Result<ResourceVersion, RequestError> {
         let shared = &*self.0;
         let key = &shared.keys[usize::try_from(number).unwrap_or_default() % shared.keys.len()];
-        self.write_to((key, Patch::Annotations), number, due).await
+        self.patch_object(key, Patch::Annotations, number, due).await
     }
 
     /// Patches one object.
-    pub async fn write_to(
+    pub async fn patch_object(
         &self,
-        (key, patch): (&ObjectKey, Patch),
+        key: &ObjectKey,
+        patch: Patch,
         number: u64,
         due: Instant,
     ) -> Result<ResourceVersion, RequestError> {
         let shared = &*self.0;
-        let _began = shared.begin();
-        let ask = patch.ask(&shared.kind.object(key), number, shared.clock.nanos(due));
-        let body = shared.client.fetch(&ask).await?;
-        let read = ObjectRead::parse(&body).map_err(|error| RequestError::Unreadable(Box::new(error)));
-        let ObjectRead { rv, .. } = read?;
+        let _guard = shared.begin();
+        let request = patch.request(&shared.kind.object(key), number, shared.clock.nanos(due));
+        let body = shared.client.fetch(&request).await?;
+        let read = DecodedObject::parse(&body).map_err(|error| RequestError::Unreadable(Box::new(error)));
+        let DecodedObject { rv, .. } = read?;
         // Record the write before the guard drops, so that callers of `settled` see it.
-        shared.truth.lock().wrote(key, rv);
+        shared.expected.lock().record_write(key, rv);
         Ok(rv)
     }
 
     /// Waits until every write started so far has finished.
     pub async fn settled(&self) {
-        let next = self.0.under_way.lock().next;
+        let next = self.0.in_flight.lock().next;
         // Cannot fail: `self` owns the sender.
         let _ = self.0.lowest.subscribe().wait_for(|lowest| *lowest >= next).await;
     }
 
     /// Reads the expected state.
-    pub fn with_truth<T>(&self, look: impl FnOnce(&Truth) -> T) -> T {
-        look(&self.0.truth.lock())
+    pub fn with_expected<T>(&self, read: impl FnOnce(&ExpectedState) -> T) -> T {
+        read(&self.0.expected.lock())
     }
 
     /// Runs `check` against the expected state. Before reporting a missing or out-of-scope object, fetches it
     /// to see whether another client deleted or relabeled it, as the pod garbage collector does with pods on
     /// nonexistent nodes. Such objects are excluded and the check is repeated.
-    pub async fn judge(&self, check: impl Fn(&Truth) -> Result<(), Wrong>) -> Result<(), Wrong> {
+    pub async fn verify(
+        &self,
+        check: impl Fn(&ExpectedState) -> Result<(), Violation>,
+    ) -> Result<(), Violation> {
         loop {
-            match self.with_truth(&check) {
-                Err(Wrong::Lacking { key, .. } | Wrong::OutOfScope { key })
-                    if self.is_another(&key).await =>
+            match self.with_expected(&check) {
+                Err(Violation::Lacking { key, .. } | Violation::OutOfScope { key })
+                    if self.was_replaced(&key).await =>
                 {
-                    self.0.truth.lock().forget(&key);
+                    self.0.expected.lock().exclude(&key);
                 }
-                judged => return judged,
+                verified => return verified,
             }
         }
     }
 
     /// Whether an object was deleted or its selectable attributes changed.
-    async fn is_another(&self, key: &ObjectKey) -> bool {
-        match self.0.client.fetch(&Ask::get(self.0.kind.object(key))).await {
-            Ok(body) => {
-                ObjectRead::parse(&body).is_ok_and(|object| self.with_truth(|truth| truth.differs(&object)))
-            }
+    async fn was_replaced(&self, key: &ObjectKey) -> bool {
+        match self.0.client.fetch(&ApiRequest::get(self.0.kind.object(key))).await {
+            Ok(body) => DecodedObject::parse(&body)
+                .is_ok_and(|object| self.with_expected(|expected| expected.differs(&object))),
             Err(error) => {
                 matches!(error, RequestError::Refused { status: StatusCode::NOT_FOUND, .. })
             }
@@ -164,21 +167,21 @@ impl Writer {
 // === impl Shared ===
 
 impl Shared {
-    fn begin(&self) -> Began<'_> {
-        let mut under_way = self.under_way.lock();
-        let number = under_way.next;
-        under_way.next += 1;
-        under_way.numbers.insert(number);
-        Began { shared: self, number }
+    fn begin(&self) -> WriteGuard<'_> {
+        let mut in_flight = self.in_flight.lock();
+        let number = in_flight.next;
+        in_flight.next += 1;
+        in_flight.numbers.insert(number);
+        WriteGuard { shared: self, number }
     }
 }
 
-impl Drop for Began<'_> {
+impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
         let lowest = {
-            let mut under_way = self.shared.under_way.lock();
-            under_way.numbers.remove(&self.number);
-            under_way.numbers.first().copied().unwrap_or(under_way.next)
+            let mut in_flight = self.shared.in_flight.lock();
+            in_flight.numbers.remove(&self.number);
+            in_flight.numbers.first().copied().unwrap_or(in_flight.next)
         };
         self.shared.lowest.send_if_modified(|known| {
             let is_higher = lowest > *known;

@@ -2,64 +2,64 @@
 
 use std::time::Duration;
 
-use weir_bench::load::client::{Encoding, Manner, Wire};
-use weir_bench::load::collection::Kind;
+use weir_bench::load::client::{ClientOptions, Encoding, HttpVersion};
+use weir_bench::load::collection::ResourceKind;
 use weir_bench::load::fill::{FillSettings, fill};
 use weir_bench::load::report::Row;
 use weir_bench::load::run::Endpoint;
 use weir_bench::load::schedule::{Plan, Rate};
 use weir_bench::load::servers::ServerPid;
-use weir_bench::load::target::{Reach, Source, Target};
+use weir_bench::load::target::{AllowedTargets, Target, TargetSource};
 use weir_core::GroupVersionResource;
 use weir_daemon::Lifecycle;
 use weir_sim::{ClusterConfig, Handle, Listen, ResourceInfo, Scope, Sim, SimConfig};
 
-pub(crate) struct Bed {
+pub(crate) struct Fixture {
     pub(crate) sim: Sim,
     pub(crate) endpoint: Endpoint,
     _handle: Handle,
 }
 
-impl Bed {
+impl Fixture {
     pub(crate) async fn start() -> Self {
-        Self::with(Wire::Http2).await
+        Self::with(HttpVersion::Http2).await
     }
 
-    pub(crate) async fn with(wire: Wire) -> Self {
+    pub(crate) async fn with(wire: HttpVersion) -> Self {
         let resources = vec![
-            of_cluster("storage.k8s.io", "csidrivers", "CSIDriver"),
-            of_cluster("node.k8s.io", "runtimeclasses", "RuntimeClass"),
+            cluster_scoped("storage.k8s.io", "csidrivers", "CSIDriver"),
+            cluster_scoped("node.k8s.io", "runtimeclasses", "RuntimeClass"),
         ];
         let cluster = ClusterConfig { instances: 1, resources, ..ClusterConfig::default() };
         let sim = Sim::new(SimConfig { cluster, ..SimConfig::default() });
         let handle = sim.serve(0, Listen::default()).await.unwrap();
         let url = format!("http://{}", handle.addr()).parse().unwrap();
-        let source = Source::Server { url, token: Some("admin".to_owned()), ca_file: None };
+        let source = TargetSource::Server { url, token: Some("admin".to_owned()), ca_file: None };
         let endpoint = Endpoint {
             name: "sim".to_owned(),
-            target: Target::load(&source, Reach::Loopback).await.unwrap(),
+            target: Target::load(&source, AllowedTargets::Loopback).await.unwrap(),
             writes: None,
             pids: vec![ServerPid(std::process::id())],
-            manner: Manner { wire, connections: 2, encoding: Encoding::Gzip },
+            manner: ClientOptions { wire, connections: 2, encoding: Encoding::Gzip },
             lifecycle: Lifecycle::new(),
         };
         Self { sim, endpoint, _handle: handle }
     }
 
-    pub(crate) async fn filled(kind: Kind, count: usize) -> Self {
+    pub(crate) async fn filled(kind: ResourceKind, count: usize) -> Self {
         Self::filled_with(&[kind], count).await
     }
 
-    pub(crate) async fn filled_with(kinds: &[Kind], count: usize) -> Self {
-        let bed = Self::start().await;
+    pub(crate) async fn filled_with(kinds: &[ResourceKind], count: usize) -> Self {
+        let fixture = Self::start().await;
         for kind in kinds {
-            fill(&bed.endpoint, settings(*kind, count)).await.unwrap();
+            fill(&fixture.endpoint, settings(*kind, count)).await.unwrap();
         }
-        bed
+        fixture
     }
 }
 
-pub(crate) fn settings(kind: Kind, count: usize) -> FillSettings {
+pub(crate) fn settings(kind: ResourceKind, count: usize) -> FillSettings {
     FillSettings { kind, count, size: 3_000, namespaces: 3, nodes: 5, under_way: 4 }
 }
 
@@ -69,10 +69,10 @@ pub(crate) fn plan(count: u64) -> Plan {
     Plan { most: Some(count), ..steady }
 }
 
-pub(crate) fn figure(row: &Row, what: &str) -> f64 {
-    row.figures.iter().find(|figure| figure.what == what).unwrap().value
+pub(crate) fn figure(row: &Row, name: &str) -> f64 {
+    row.figures.iter().find(|figure| figure.what == name).unwrap().value
 }
 
-fn of_cluster(group: &str, plural: &str, kind: &str) -> ResourceInfo {
+fn cluster_scoped(group: &str, plural: &str, kind: &str) -> ResourceInfo {
     ResourceInfo::built_in(GroupVersionResource::new(group, "v1", plural), kind, Scope::Cluster)
 }

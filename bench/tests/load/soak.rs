@@ -2,19 +2,21 @@
 
 use std::time::Duration;
 
-use weir_bench::load::measure::{Endpoints, Measure};
+use weir_bench::load::measure::{Endpoints, Scenario};
 use weir_bench::load::report::Report;
 use weir_bench::load::run::RunError;
 use weir_bench::load::schedule::Rate;
 use weir_bench::load::soak::SoakSettings;
-use weir_bench::load::watchers::Begin;
+use weir_bench::load::watchers::SyncMode;
 
-use crate::common::{Bed, figure, plan};
-use crate::controllers::{KINDS, three};
+use crate::common::{Fixture, figure, plan};
+use crate::controllers::{KINDS, three_controllers};
 
 async fn soak(endpoints: Endpoints) -> Result<Report, RunError> {
-    let (lists, lap) = (Rate::new(200.0).unwrap(), Duration::from_secs(20));
-    let soak = Measure::Soak(SoakSettings { controllers: three(Begin::WatchList), lists, lap });
+    let lists = Rate::new(200.0).unwrap();
+    let lap = Duration::from_secs(20);
+    let soak =
+        Scenario::Soak(SoakSettings { controllers: three_controllers(SyncMode::WatchList), lists, lap });
     let mut report = Report::begin(Vec::new());
     soak.run(&endpoints, plan(18), &mut report).await?;
     Ok(report)
@@ -22,8 +24,8 @@ async fn soak(endpoints: Endpoints) -> Result<Report, RunError> {
 
 #[tokio::test]
 async fn each_iteration_is_a_row() {
-    let bed = Bed::filled_with(&KINDS, 10).await;
-    let Report { rows, .. } = soak(Endpoints::One(bed.endpoint.clone())).await.unwrap();
+    let fixture = Fixture::filled_with(&KINDS, 10).await;
+    let Report { rows, .. } = soak(Endpoints::One(fixture.endpoint.clone())).await.unwrap();
     let counts: Vec<_> = rows.iter().map(|row| (row.count, figure(row, "lists"), row.failed())).collect();
     assert_eq!(counts, [(3 * 6, 6.0, 0); 3]);
     let resident = |lap: usize| rows[lap].servers[0].rss_bytes as f64 / 1e6;
@@ -32,8 +34,8 @@ async fn each_iteration_is_a_row() {
 
 #[tokio::test]
 async fn two_endpoints_alternate_each_iteration() {
-    let bed = Bed::filled_with(&KINDS, 10).await;
-    let endpoints = Endpoints::Two { a: bed.endpoint.clone(), b: bed.endpoint.clone(), rounds: 1 };
+    let fixture = Fixture::filled_with(&KINDS, 10).await;
+    let endpoints = Endpoints::Two { a: fixture.endpoint.clone(), b: fixture.endpoint.clone(), rounds: 1 };
     let report = soak(endpoints).await.unwrap();
     let laps: Vec<_> = report.rows.iter().map(|row| row.what.split_once(", lap ").unwrap().1).collect();
     assert_eq!(laps, ["1", "1", "2", "2", "3", "3"]);
@@ -42,8 +44,8 @@ async fn two_endpoints_alternate_each_iteration() {
 
 #[tokio::test]
 async fn incorrect_response_fails_the_soak() {
-    let bed = Bed::filled_with(&KINDS, 10).await;
-    bed.sim.instance(0).lose_next(bed.sim.resource("pods").unwrap());
-    let ended = soak(Endpoints::One(bed.endpoint.clone())).await;
-    assert!(matches!(ended, Err(RunError::Wrong { .. })), "{ended:?}");
+    let fixture = Fixture::filled_with(&KINDS, 10).await;
+    fixture.sim.instance(0).lose_next(fixture.sim.resource("pods").unwrap());
+    let result = soak(Endpoints::One(fixture.endpoint.clone())).await;
+    assert!(matches!(result, Err(RunError::Wrong { .. })), "{result:?}");
 }

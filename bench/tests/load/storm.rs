@@ -3,21 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_bench::load::collection::Kind;
+use weir_bench::load::collection::ResourceKind;
 use weir_bench::load::fill::fill;
-use weir_bench::load::lists::{Between, Form, ListSettings, Shape, Version};
-use weir_bench::load::measure::{Endpoints, Measure};
+use weir_bench::load::lists::{BeforeList, ListConsistency, ListEncoding, ListSettings, ListShape};
+use weir_bench::load::measure::{Endpoints, Scenario};
 use weir_bench::load::report::{Report, comparisons, html, table};
-use weir_bench::load::run::{Endpoint, RunError, Writes};
+use weir_bench::load::run::{Endpoint, RunError, WriteTarget};
 use weir_bench::load::storm::StormSettings;
 use weir_sim::{Fits, User};
 
-use crate::common::{Bed, plan, settings};
+use crate::common::{Fixture, plan, settings};
 
 fn storm(by_node: bool, tokens: &[&str]) -> StormSettings {
     let tokens = tokens.iter().map(|token| (*token).to_owned()).collect();
     StormSettings {
-        kind: Kind::Pods,
+        kind: ResourceKind::Pods,
         clients: 20,
         by_node,
         tokens,
@@ -28,16 +28,16 @@ fn storm(by_node: bool, tokens: &[&str]) -> StormSettings {
 
 #[tokio::test]
 async fn all_clients_sync_after_retries() {
-    let bed = Bed::filled(Kind::Pods, 10).await;
-    bed.sim.with_users(|users| users.set("other", User::admin("other")));
+    let fixture = Fixture::filled(ResourceKind::Pods, 10).await;
+    fixture.sim.with_users(|users| users.set("other", User::admin("other")));
     // One 429 for each client of the storm.
-    bed.sim.instance(0).refuse(Fits::both("watch", bed.sim.resource("pods").unwrap()), 20, 429);
-    bed.sim.take_requests();
-    let row = storm(true, &["admin", "other"]).run(&bed.endpoint).await.unwrap();
+    fixture.sim.instance(0).refuse(Fits::both("watch", fixture.sim.resource("pods").unwrap()), 20, 429);
+    fixture.sim.take_requests();
+    let row = storm(true, &["admin", "other"]).run(&fixture.endpoint).await.unwrap();
     assert_eq!((row.count, row.checked, row.failed()), (20, 20, 0));
     let retries = row.figures.iter().find(|figure| figure.what == "retries").unwrap();
     assert_eq!(retries.value, 20.0);
-    let requests = bed.sim.take_requests();
+    let requests = fixture.sim.take_requests();
     let watches = |user: &str| {
         requests.iter().filter(|line| line.verb == "watch" && line.code == 200 && line.user == user).count()
     };
@@ -46,34 +46,36 @@ async fn all_clients_sync_after_retries() {
 
 #[tokio::test]
 async fn unauthenticated_client_fails_the_storm() {
-    let bed = Bed::filled(Kind::Pods, 10).await;
-    let ended = storm(false, &["nobody"]).run(&bed.endpoint).await;
-    assert!(matches!(ended, Err(RunError::Request { .. })), "{ended:?}");
+    let fixture = Fixture::filled(ResourceKind::Pods, 10).await;
+    let result = storm(false, &["nobody"]).run(&fixture.endpoint).await;
+    assert!(matches!(result, Err(RunError::Request { .. })), "{result:?}");
 }
 
 #[tokio::test]
 async fn two_endpoints_alternate_each_round() {
-    let (one, other) = (Bed::start().await, Bed::start().await);
-    for bed in [&one, &other] {
-        fill(&bed.endpoint, settings(Kind::Pods, 10)).await.unwrap();
-        bed.sim.take_requests();
+    let one = Fixture::start().await;
+    let other = Fixture::start().await;
+    for fixture in [&one, &other] {
+        fill(&fixture.endpoint, settings(ResourceKind::Pods, 10)).await.unwrap();
+        fixture.sim.take_requests();
     }
     let lists = ListSettings {
-        kind: Kind::Pods,
-        shape: Shape::Node,
-        form: Form::Json,
-        version: Version::Any,
-        between: Between::Nothing,
+        kind: ResourceKind::Pods,
+        shape: ListShape::Node,
+        form: ListEncoding::Json,
+        version: ListConsistency::Any,
+        between: BeforeList::Nothing,
     };
     let endpoints = Endpoints::Two { a: one.endpoint.clone(), b: other.endpoint.clone(), rounds: 3 };
     let mut report = Report::begin(vec!["test".to_owned()]);
-    Measure::Lists(lists).run(&endpoints, plan(30), &mut report).await.unwrap();
+    Scenario::Lists(lists).run(&endpoints, plan(30), &mut report).await.unwrap();
     assert_eq!(report.rows.len(), 6);
     assert!(report.rows.iter().all(|row| row.count == 10));
     let figures: Vec<_> = report.comparisons[0].ratios.iter().map(|ratio| ratio.figure).collect();
     assert!(figures.contains(&"p50 ms") && figures.contains(&"RSS MB"), "{figures:?}");
-    for bed in [&one, &other] {
-        let lists = bed.sim.take_requests().iter().filter(|line| line.uri.contains("spec.nodeName")).count();
+    for fixture in [&one, &other] {
+        let lists =
+            fixture.sim.take_requests().iter().filter(|line| line.uri.contains("spec.nodeName")).count();
         // Each round starts with an unmeasured warm-up list.
         assert_eq!(lists, 3 * (10 + 1));
     }
@@ -86,22 +88,25 @@ async fn two_endpoints_alternate_each_round() {
 
 #[tokio::test]
 async fn compared_endpoints_share_one_write_target() {
-    let bed = Bed::filled(Kind::Pods, 10).await;
-    bed.sim.with_users(|users| users.set("writer", User::admin("writer")));
-    let b = Endpoint { target: bed.endpoint.target.as_token("writer").unwrap(), ..bed.endpoint.clone() };
-    let writes = Writes { target: b.target.clone(), pids: b.pids.clone() };
-    let a = Endpoint { writes: Some(Arc::new(writes)), ..bed.endpoint.clone() };
-    let lists = ListSettings {
-        kind: Kind::Pods,
-        shape: Shape::Full,
-        form: Form::Json,
-        version: Version::Consistent,
-        between: Between::Write,
+    let fixture = Fixture::filled(ResourceKind::Pods, 10).await;
+    fixture.sim.with_users(|users| users.set("writer", User::admin("writer")));
+    let b = Endpoint {
+        target: fixture.endpoint.target.with_token("writer").unwrap(),
+        ..fixture.endpoint.clone()
     };
-    bed.sim.take_requests();
+    let writes = WriteTarget { target: b.target.clone(), pids: b.pids.clone() };
+    let a = Endpoint { writes: Some(Arc::new(writes)), ..fixture.endpoint.clone() };
+    let lists = ListSettings {
+        kind: ResourceKind::Pods,
+        shape: ListShape::Full,
+        form: ListEncoding::Json,
+        version: ListConsistency::Consistent,
+        between: BeforeList::Write,
+    };
+    fixture.sim.take_requests();
     let mut report = Report::begin(vec!["test".to_owned()]);
-    Measure::Lists(lists).run(&Endpoints::Two { a, b, rounds: 2 }, plan(20), &mut report).await.unwrap();
-    let writers: Vec<_> = bed
+    Scenario::Lists(lists).run(&Endpoints::Two { a, b, rounds: 2 }, plan(20), &mut report).await.unwrap();
+    let writers: Vec<_> = fixture
         .sim
         .take_requests()
         .into_iter()

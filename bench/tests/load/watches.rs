@@ -2,27 +2,27 @@
 
 use std::num::NonZeroU32;
 
-use weir_bench::load::check::Wrong;
-use weir_bench::load::client::Wire;
-use weir_bench::load::collection::Kind;
+use weir_bench::load::check::Violation;
+use weir_bench::load::client::HttpVersion;
+use weir_bench::load::collection::ResourceKind;
 use weir_bench::load::fill::fill;
 use weir_bench::load::run::RunError;
 use weir_bench::load::schedule::Plan;
-use weir_bench::load::watchers::Begin;
-use weir_bench::load::watches::{WatchSettings, Watched};
+use weir_bench::load::watchers::SyncMode;
+use weir_bench::load::watches::{WatchScope, WatchSettings};
 
-use crate::common::{Bed, plan, settings};
+use crate::common::{Fixture, plan, settings};
 
 const WHOLE: WatchSettings =
-    WatchSettings { kind: Kind::Pods, count: 6, watched: Watched::Whole, begin: Begin::Now };
+    WatchSettings { kind: ResourceKind::Pods, count: 6, watched: WatchScope::Whole, begin: SyncMode::Now };
 
 #[tokio::test]
 async fn every_write_reaches_every_unfiltered_watcher() {
-    let bed = Bed::filled(Kind::Pods, 10).await;
-    for begin in [Begin::Now, Begin::WatchList] {
-        let row = WatchSettings { begin, ..WHOLE }.run(&bed.endpoint, plan(20)).await.unwrap();
+    let fixture = Fixture::filled(ResourceKind::Pods, 10).await;
+    for begin in [SyncMode::Now, SyncMode::WatchList] {
+        let row = WatchSettings { begin, ..WHOLE }.run(&fixture.endpoint, plan(20)).await.unwrap();
         assert_eq!((row.count, row.failed()), (120, 0), "{}", row.what);
-        let initial = if begin == Begin::WatchList { 6 * (10 + 1) } else { 0 };
+        let initial = if begin == SyncMode::WatchList { 6 * (10 + 1) } else { 0 };
         assert!(row.checked >= 120 + initial, "{}: {}", row.what, row.checked);
         assert_eq!(row.latency.count, 120);
     }
@@ -30,33 +30,33 @@ async fn every_write_reaches_every_unfiltered_watcher() {
 
 #[tokio::test]
 async fn scoped_watchers_receive_only_their_scope() {
-    let bed = Bed::filled(Kind::Pods, 10).await;
+    let fixture = Fixture::filled(ResourceKind::Pods, 10).await;
     // Ten pods on five nodes and ten watchers, so each write reaches two.
-    let nodes = WatchSettings { count: 10, watched: Watched::Node, ..WHOLE };
-    assert_eq!(nodes.run(&bed.endpoint, plan(20)).await.unwrap().count, 40);
-    let names = WatchSettings { count: 10, watched: Watched::Name, ..WHOLE };
-    assert_eq!(names.run(&bed.endpoint, plan(20)).await.unwrap().count, 20);
+    let nodes = WatchSettings { count: 10, watched: WatchScope::Node, ..WHOLE };
+    assert_eq!(nodes.run(&fixture.endpoint, plan(20)).await.unwrap().count, 40);
+    let names = WatchSettings { count: 10, watched: WatchScope::Name, ..WHOLE };
+    assert_eq!(names.run(&fixture.endpoint, plan(20)).await.unwrap().count, 20);
 }
 
 #[tokio::test]
 async fn bursts_are_delivered_over_http1() {
-    let bed = Bed::with(Wire::Http1).await;
-    fill(&bed.endpoint, settings(Kind::Secrets, 5)).await.unwrap();
+    let fixture = Fixture::with(HttpVersion::Http1).await;
+    fill(&fixture.endpoint, settings(ResourceKind::Secrets, 5)).await.unwrap();
     let burst = NonZeroU32::new(8).unwrap();
     // With HTTP/1.1 each watch takes a connection, more than there are for other requests.
-    let watches = WatchSettings { kind: Kind::Secrets, ..WHOLE };
-    let row = watches.run(&bed.endpoint, Plan { burst, ..plan(16) }).await.unwrap();
+    let watches = WatchSettings { kind: ResourceKind::Secrets, ..WHOLE };
+    let row = watches.run(&fixture.endpoint, Plan { burst, ..plan(16) }).await.unwrap();
     assert_eq!((row.count, row.failed()), (96, 0));
 }
 
 #[tokio::test]
 async fn aborted_watch_resumes_from_its_last_revision() {
-    let bed = Bed::filled(Kind::Pods, 10).await;
-    let pods = bed.sim.resource("pods").unwrap();
+    let fixture = Fixture::filled(ResourceKind::Pods, 10).await;
+    let pods = fixture.sim.resource("pods").unwrap();
     for events in 1..4 {
-        bed.sim.instance(0).cut_after(pods, events);
+        fixture.sim.instance(0).cut_after(pods, events);
     }
-    let row = WHOLE.run(&bed.endpoint, plan(30)).await.unwrap();
+    let row = WHOLE.run(&fixture.endpoint, plan(30)).await.unwrap();
     assert_eq!(row.count, 180);
     let reopened = row.figures.iter().find(|figure| figure.what.starts_with("streams")).unwrap();
     assert_eq!(reopened.value, 3.0);
@@ -64,17 +64,17 @@ async fn aborted_watch_resumes_from_its_last_revision() {
 
 #[tokio::test]
 async fn lost_event_fails_the_run() {
-    let bed = Bed::filled(Kind::Pods, 10).await;
-    bed.sim.instance(0).lose_next(bed.sim.resource("pods").unwrap());
-    let ended = WHOLE.run(&bed.endpoint, plan(10)).await;
-    let Err(RunError::Wrong { wrong, .. }) = ended else { panic!("{ended:?}") };
-    assert!(matches!(*wrong, Wrong::Gap { .. }), "{wrong}");
+    let fixture = Fixture::filled(ResourceKind::Pods, 10).await;
+    fixture.sim.instance(0).lose_next(fixture.sim.resource("pods").unwrap());
+    let result = WHOLE.run(&fixture.endpoint, plan(10)).await;
+    let Err(RunError::Wrong { wrong: violation, .. }) = result else { panic!("{result:?}") };
+    assert!(matches!(*violation, Violation::Gap { .. }), "{violation}");
 }
 
 #[tokio::test]
 async fn ignored_shard_selector_fails_the_run() {
-    let bed = Bed::filled(Kind::Pods, 10).await;
-    let shards = WatchSettings { watched: Watched::Shard(2), ..WHOLE };
-    let ended = shards.run(&bed.endpoint, plan(10)).await;
-    assert!(matches!(ended, Err(RunError::Wrong { .. })), "{ended:?}");
+    let fixture = Fixture::filled(ResourceKind::Pods, 10).await;
+    let shards = WatchSettings { watched: WatchScope::Shard(2), ..WHOLE };
+    let result = shards.run(&fixture.endpoint, plan(10)).await;
+    assert!(matches!(result, Err(RunError::Wrong { .. })), "{result:?}");
 }

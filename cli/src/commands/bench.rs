@@ -14,7 +14,7 @@ mod watches;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use weir_bench::load::measure::{Endpoints, Measure};
+use weir_bench::load::measure::{Endpoints, Scenario};
 use weir_bench::load::report::{Report, comparisons, html, table};
 use weir_bench::load::run::RunError;
 use weir_bench::load::schedule::Plan;
@@ -111,39 +111,39 @@ fn write(option: &str, path: &Path, text: &str) -> Result<(), CliError> {
 
 impl BenchCommand {
     async fn run(self, endpoints: &Endpoints, report: &mut Report) -> Result<(), CliError> {
-        let (measures, plan) = match self {
+        let (scenarios, plan) = match self {
             Self::Fill(arguments) => {
                 // Compared endpoints serve the same objects, so filling one is enough.
                 let (Endpoints::One(endpoint) | Endpoints::Two { a: endpoint, .. }) = endpoints;
                 return arguments.run(endpoint).await;
             }
-            Self::Lists(arguments) => arguments.measures(),
-            Self::Watches(arguments) => arguments.measures(),
-            Self::Storm(arguments) => arguments.measures()?,
-            Self::Controllers(arguments) => arguments.measures()?,
-            Self::Kubelets(arguments) => arguments.measures()?,
-            Self::Soak(arguments) => arguments.measures()?,
+            Self::Lists(arguments) => arguments.scenarios(),
+            Self::Watches(arguments) => arguments.scenarios(),
+            Self::Storm(arguments) => arguments.scenarios()?,
+            Self::Controllers(arguments) => arguments.scenarios()?,
+            Self::Kubelets(arguments) => arguments.scenarios()?,
+            Self::Soak(arguments) => arguments.scenarios()?,
         };
-        run(&measures, plan, endpoints, report).await
+        run(&scenarios, plan, endpoints, report).await
     }
 }
 
 async fn run(
-    measures: &[Measure],
+    scenarios: &[Scenario],
     plan: Plan,
     endpoints: &Endpoints,
     report: &mut Report,
 ) -> Result<(), CliError> {
     let sides = if matches!(endpoints, Endpoints::One(_)) { 1 } else { 2 };
-    for (done, measure) in measures.iter().enumerate() {
-        let progress = Progress { done, all: measures.len(), each: plan.duration * sides };
-        progress.shown_during(measure.run(endpoints, plan, report)).await.map_err(fault)?;
+    for (done, scenario) in scenarios.iter().enumerate() {
+        let progress = Progress { done, total: scenarios.len(), planned: plan.duration * sides };
+        progress.show_while(scenario.run(endpoints, plan, report)).await.map_err(classify_error)?;
     }
     Ok(())
 }
 
 /// Classifies a run error as a usage error or a failure.
-fn fault(error: RunError) -> CliError {
+fn classify_error(error: RunError) -> CliError {
     match error {
         RunError::Unfit(_) | RunError::Process(_) | RunError::Target(_) => {
             CliError::usage("weir bench", error)

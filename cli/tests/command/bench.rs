@@ -13,7 +13,7 @@ fn bench(arguments: &[&str]) -> Command {
     command
 }
 
-fn said(bytes: &[u8]) -> String {
+fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
@@ -22,22 +22,25 @@ fn rows_are_printed_and_written() {
     let mut weir = Running::start("bench", &["--pods", "10", "--changes", "1"]);
     weir.ready();
     let path = |name: &str| weir.directory.join(name).to_str().unwrap().to_owned();
-    let (kubeconfig, json, page) = (path("kubeconfig"), path("rows.json"), path("rows.html"));
+    let kubeconfig = path("kubeconfig");
+    let json = path("rows.json");
+    let page = path("rows.html");
     let target = ["--kubeconfig", &*kubeconfig];
     let filled = bench(&target)
         .args(["fill", "--kind", "configmaps,pods,services", "--count", "20"])
         .output()
         .unwrap();
-    assert!(filled.status.success(), "{}", said(&filled.stderr));
-    assert!(said(&filled.stdout).starts_with("configmaps: 20 created"), "{}", said(&filled.stdout));
+    assert!(filled.status.success(), "{}", text(&filled.stderr));
+    assert!(text(&filled.stdout).starts_with("configmaps: 20 created"), "{}", text(&filled.stdout));
 
-    let (pid, count) = (weir.child.id().to_string(), ["--rate", "50", "--count", "20"]);
+    let pid = weir.child.id().to_string();
+    let count = ["--rate", "50", "--count", "20"];
     let lists =
         ["lists", "--kind", "configmaps", "--shape", "full,paged:7", "--write-between", "--pid", &pid];
     let listed =
         bench(&target).args(lists).args(count).args(["--json", &json, "--html", &page]).output().unwrap();
-    assert!(listed.status.success(), "{}", said(&listed.stderr));
-    let rows = said(&listed.stdout);
+    assert!(listed.status.success(), "{}", text(&listed.stderr));
+    let rows = text(&listed.stdout);
     assert_eq!(rows.lines().filter(|line| line.contains("| configmaps ")).count(), 2, "{rows}");
     let report: serde_json::Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
     assert_eq!(
@@ -48,16 +51,16 @@ fn rows_are_printed_and_written() {
 
     let watches = ["watches", "--kind", "configmaps", "--watchers", "3", "--of", "whole,shard:2"];
     let watched = bench(&target).args(watches).args(count).output().unwrap();
-    assert!(watched.status.success(), "{}", said(&watched.stderr));
+    assert!(watched.status.success(), "{}", text(&watched.stderr));
     let stormed = bench(&target).args(["storm", "--clients", "5", "--by-node"]).output().unwrap();
-    assert!(stormed.status.success(), "{}", said(&stormed.stderr));
+    assert!(stormed.status.success(), "{}", text(&stormed.stderr));
     for command in [
         "controllers --kind pods,services",
         "kubelets --nodes 3 --mounts 0",
         "soak --kind pods --list-rate 50 --lap 30m",
     ] {
         let output = bench(&target).args(command.split(' ')).args(count).output().unwrap();
-        assert!(output.status.success(), "{command}: {}", said(&output.stderr));
+        assert!(output.status.success(), "{command}: {}", text(&output.stderr));
     }
     weir.tell(Signal::TERM);
     weir.ended();
@@ -85,7 +88,7 @@ fn h2c_listener_serves_authenticated_clients_on_loopback_only() {
 #[test]
 fn usage_errors_are_explained() {
     let kubeconfig = "/nonexistent/kubeconfig";
-    for (arguments, words) in [
+    for (arguments, expected) in [
         (&["--server", "https://192.0.2.1", "lists"][..], "--i-own-this-cluster"),
         (&["--server", "ftp://127.0.0.1", "lists"], "is not a server URL"),
         (&["--kubeconfig", kubeconfig, "fill"], "--kubeconfig: "),
@@ -97,9 +100,9 @@ fn usage_errors_are_explained() {
         (&["lists", "--rate", "0"], "the rate must be above 0"),
     ] {
         let output = bench(arguments).output().unwrap();
-        let said = said(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "{arguments:?}: {said}");
-        assert!(said.contains(words), "{arguments:?}: {said}");
+        let stderr = text(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{arguments:?}: {stderr}");
+        assert!(stderr.contains(expected), "{arguments:?}: {stderr}");
     }
 }
 
@@ -111,5 +114,5 @@ fn unreachable_server_exits_with_code_1() {
     let free = socket.local_addr().unwrap();
     let output = bench(&["--server", &format!("http://{free}"), "lists"]).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
-    assert!(said(&output.stderr).contains("cannot connect"), "{}", said(&output.stderr));
+    assert!(text(&output.stderr).contains("cannot connect"), "{}", text(&output.stderr));
 }

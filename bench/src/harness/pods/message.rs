@@ -4,11 +4,13 @@ use serde_json::Value;
 use weir_core::protobuf::Message;
 
 /// Converts a pod's JSON to protobuf.
-pub(super) fn of_json(json: &str) -> Vec<u8> {
+pub(super) fn from_json(json: &str) -> Vec<u8> {
     let pod: Value = serde_json::from_str(json).expect("a generated pod is valid JSON");
-    let (metadata, spec, status) = (&pod["metadata"], &pod["spec"], &pod["status"]);
-    let message = Message::default().nested(1, &of_metadata(metadata));
-    message.nested(2, &of_spec(spec)).nested(3, &of_status(status)).into_bytes()
+    let metadata = &pod["metadata"];
+    let spec = &pod["spec"];
+    let status = &pod["status"];
+    let message = Message::default().nested(1, &encode_metadata(metadata));
+    message.nested(2, &encode_spec(spec)).nested(3, &encode_status(status)).into_bytes()
 }
 
 fn text(message: Message, number: u32, value: &Value) -> Message {
@@ -19,7 +21,7 @@ fn each(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-fn of_metadata(metadata: &Value) -> Message {
+fn encode_metadata(metadata: &Value) -> Message {
     let message = text(Message::default(), 1, &metadata["name"]).text(2, "");
     let message = text(text(message, 3, &metadata["namespace"]).text(4, ""), 5, &metadata["uid"]);
     let created = Message::default().number(1, 1_796_025_600).number(2, 0);
@@ -29,7 +31,7 @@ fn of_metadata(metadata: &Value) -> Message {
     })
 }
 
-fn of_spec(spec: &Value) -> Message {
+fn encode_spec(spec: &Value) -> Message {
     let container = |container: &Value| {
         let message = text(text(Message::default(), 1, &container["name"]), 2, &container["image"]);
         each(&container["env"]).fold(message, |message, setting| {
@@ -42,7 +44,7 @@ fn of_spec(spec: &Value) -> Message {
     text(text(message, 10, &spec["nodeName"]), 19, &spec["schedulerName"])
 }
 
-fn of_status(status: &Value) -> Message {
+fn encode_status(status: &Value) -> Message {
     let message = text(text(Message::default(), 1, &status["phase"]), 6, &status["podIP"]);
     each(&status["podIPs"])
         .fold(message, |message, address| message.nested(12, &text(Message::default(), 1, &address["ip"])))

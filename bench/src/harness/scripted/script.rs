@@ -16,7 +16,7 @@ pub const LISTED_AT: ResourceVersion = ResourceVersion::new(1_000_000_000);
 const STRIDE: u64 = 7_919;
 
 /// Approximate chunk size for events that are ready together.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// A namespaced resource of version v1.
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +29,7 @@ pub struct Resource {
 
 /// Dimensions of a collection. Its objects have a pod's body, whatever their kind.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
+pub struct CollectionShape {
     /// Number of objects; a multiple of `nodes`.
     pub objects: u64,
     /// Approximate size of each in bytes; at least about 300.
@@ -42,7 +42,7 @@ pub struct Shape {
 #[derive(Debug)]
 pub struct Script {
     resource: Resource,
-    shape: Shape,
+    shape: CollectionShape,
     type_fields: String,
     settings: String,
     released: watch::Sender<u64>,
@@ -51,14 +51,16 @@ pub struct Script {
 
 /// Verifies the event stream of one watcher.
 #[derive(Clone, Debug)]
-pub struct Expected {
+pub struct StreamVerifier {
     line_bytes: usize,
     /// Byte range of the revision within a line.
     digits: Range<usize>,
     step: u64,
     next: u64,
-    /// Bytes received of the current line, and the revision parsed from them so far.
-    read: (usize, u64),
+    /// Bytes received of the current line.
+    offset: usize,
+    /// The revision parsed from those bytes so far.
+    partial_rv: u64,
 }
 
 // === impl Resource ===
@@ -87,7 +89,7 @@ impl Resource {
 
 impl Script {
     /// Creates a script with no updates released.
-    pub fn new(resource: Resource, shape: Shape) -> Self {
+    pub fn new(resource: Resource, shape: CollectionShape) -> Self {
         const SETTING: &str = r#",{"name":"SETTING","value":"0123456789abcdef0123456789abcdef"}"#;
         let version = resource.mirror().resource.api_version();
         let type_fields = format!(r#""kind":"{}","apiVersion":"{version}","#, resource.kind);
@@ -122,23 +124,26 @@ impl Script {
 
     /// The watch path for a watcher, and the verifier for its stream. If there are several nodes, watchers
     /// are assigned to them round-robin.
-    pub fn watch(&self, watcher: u64) -> (String, Expected) {
-        let (nodes, collection) = (self.shape.nodes, self.resource.mirror().resource.collection_path());
+    pub fn watch(&self, watcher: u64) -> (String, StreamVerifier) {
+        let nodes = self.shape.nodes;
+        let collection = self.resource.mirror().resource.collection_path();
         let first = watcher % nodes;
         let mut path = format!("{collection}?watch=true&resourceVersion={LISTED_AT}");
         if nodes > 1 {
             path += &format!("&fieldSelector=spec.nodeName%3Dnode-{:05}", first * STRIDE % nodes);
         }
-        let (mut line, next) = (String::new(), revision(first));
+        let mut line = String::new();
+        let next = revision(first);
         self.push_line(&mut line, first);
         let start = line.find(&format!("\"{next}\"")).expect("an event has its revision") + 1;
         let digits = start..start + next.to_string().len();
-        (path, Expected { line_bytes: line.len(), digits, step: nodes, next, read: (0, 0) })
+        (path, StreamVerifier { line_bytes: line.len(), digits, step: nodes, next, offset: 0, partial_rv: 0 })
     }
 
     /// A page of the list before the first update.
     pub(super) fn page(&self, from: u64, limit: u64) -> String {
-        let (end, mut items) = (from.saturating_add(limit).min(self.shape.objects), String::new());
+        let end = from.saturating_add(limit).min(self.shape.objects);
+        let mut items = String::new();
         for number in from..end {
             items.push_str(if number == from { "{" } else { ",{" });
             self.push_fields(&mut items, number, LISTED_AT.get());
@@ -158,8 +163,9 @@ impl Script {
         let mut released = self.released.subscribe();
         let end = *released.wait_for(|released| *released > from).await.expect("self owns the sender");
         self.is_frozen.subscribe().wait_for(|is_frozen| !is_frozen).await.expect("self owns the sender");
-        let (mut lines, mut next) = (String::new(), from);
-        while next < end && lines.len() < PIECE_BYTES {
+        let mut lines = String::new();
+        let mut next = from;
+        while next < end && lines.len() < CHUNK_BYTES {
             self.push_line(&mut lines, next);
             next += 1;
         }
@@ -167,7 +173,8 @@ impl Script {
     }
 
     fn list(&self, rv: u64, more: &str, items: &str) -> String {
-        let (kind, version) = (self.resource.kind, self.resource.mirror().resource.api_version());
+        let kind = self.resource.kind;
+        let version = self.resource.mirror().resource.api_version();
         let metadata = format!(r#"{{"resourceVersion":"{rv}"{more}}}"#);
         format!(r#"{{"kind":"{kind}List","apiVersion":"{version}","metadata":{metadata},"items":[{items}]}}"#)
     }
@@ -198,29 +205,36 @@ impl Script {
     }
 }
 
-// === impl Expected ===
+// === impl StreamVerifier ===
 
-impl Expected {
+impl StreamVerifier {
     /// Verifies a chunk of the stream and returns the number of events completed in it. Fails on an event
     /// with the wrong revision or length.
-    pub fn take(&mut self, mut piece: &[u8]) -> Result<u64> {
+    pub fn verify(&mut self, mut chunk: &[u8]) -> Result<u64> {
         let mut events = 0;
-        while !piece.is_empty() {
-            let (at, rv) = self.read;
-            let (part, rest) = piece.split_at(piece.len().min(self.line_bytes - at));
-            let within = |place: usize| place.saturating_sub(at).min(part.len());
+        while !chunk.is_empty() {
+            let at = self.offset;
+            let (part, rest) = chunk.split_at(chunk.len().min(self.line_bytes - at));
+            let within = |index: usize| index.saturating_sub(at).min(part.len());
             let digits = &part[within(self.digits.start)..within(self.digits.end)];
-            let rv = digits.iter().fold(rv, |rv, digit| rv * 10 + u64::from(digit.wrapping_sub(b'0')));
-            (self.read, piece) = ((at + part.len(), rv), rest);
-            if self.read.0 == self.line_bytes {
-                let is_right = rv == self.next && part.ends_with(b"\n");
+            let rv = digits
+                .iter()
+                .fold(self.partial_rv, |rv, digit| rv * 10 + u64::from(digit.wrapping_sub(b'0')));
+            self.offset += part.len();
+            self.partial_rv = rv;
+            chunk = rest;
+            if self.offset == self.line_bytes {
+                let is_expected = rv == self.next && part.ends_with(b"\n");
                 ensure!(
-                    is_right,
+                    is_expected,
                     "expected revision {}, got: {:.300}",
                     self.next,
                     String::from_utf8_lossy(part)
                 );
-                (self.read, self.next, events) = ((0, 0), self.next + self.step, events + 1);
+                self.offset = 0;
+                self.partial_rv = 0;
+                self.next += self.step;
+                events += 1;
             }
         }
         Ok(events)
@@ -236,24 +250,25 @@ mod tests {
     use super::*;
 
     /// Feeds these updates to the verifier for the second of four nodes.
-    fn heard(updates: &[u64], piece_bytes: usize) -> Result<u64> {
-        let script = Script::new(Resource::PODS, Shape { objects: 100, bytes: 1_000, nodes: 4 });
-        let (mut lines, (_, mut expected)) = (String::new(), script.watch(1));
+    fn verify_updates(updates: &[u64], chunk_bytes: usize) -> Result<u64> {
+        let script = Script::new(Resource::PODS, CollectionShape { objects: 100, bytes: 1_000, nodes: 4 });
+        let mut lines = String::new();
+        let (_, mut expected) = script.watch(1);
         updates.iter().for_each(|update| script.push_line(&mut lines, *update));
-        lines.as_bytes().chunks(piece_bytes).map(|piece| expected.take(piece)).sum()
+        lines.as_bytes().chunks(chunk_bytes).map(|chunk| expected.verify(chunk)).sum()
     }
 
     #[test]
     fn events_are_counted_across_chunk_boundaries() {
-        for piece_bytes in [1, 7, 1_000, 10_000] {
-            assert_eq!(heard(&[1, 5, 9], piece_bytes).unwrap(), 3);
+        for chunk_bytes in [1, 7, 1_000, 10_000] {
+            assert_eq!(verify_updates(&[1, 5, 9], chunk_bytes).unwrap(), 3);
         }
     }
 
     #[test]
     fn gaps_duplicates_and_other_nodes_events_are_rejected() {
         for updates in [[1, 9], [1, 1], [1, 2]] {
-            assert!(heard(&updates, 7).is_err(), "{updates:?}");
+            assert!(verify_updates(&updates, 7).is_err(), "{updates:?}");
         }
     }
 }

@@ -6,102 +6,102 @@ use std::sync::Arc;
 
 use weir_core::{ObjectKey, ResourceVersion, fnv1a64};
 
-use crate::load::collection::{Kind, Scope};
-use crate::load::decode::ObjectRead;
+use crate::load::collection::{ResourceKind, Scope};
+use crate::load::decode::DecodedObject;
 
 /// The expected state of a collection.
 #[derive(Clone, Debug)]
-pub struct Truth {
-    kind: Kind,
-    from: ResourceVersion,
+pub struct ExpectedState {
+    kind: ResourceKind,
+    listed_at: ResourceVersion,
     newest: ResourceVersion,
-    objects: BTreeMap<ObjectKey, Known>,
-    forgotten: BTreeSet<ObjectKey>,
-    writes: BTreeMap<ResourceVersion, Write>,
+    objects: BTreeMap<ObjectKey, ObjectHistory>,
+    excluded: BTreeSet<ObjectKey>,
+    writes: BTreeMap<ResourceVersion, AcknowledgedWrite>,
 }
 
 /// An acknowledged write.
 #[derive(Clone, Debug)]
-pub struct Write {
+pub struct AcknowledgedWrite {
     /// The object written.
     pub key: ObjectKey,
-    facts: Option<Arc<Facts>>,
+    attributes: Option<Arc<Attributes>>,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Known {
-    facts: Arc<Facts>,
+pub(super) struct ObjectHistory {
+    attributes: Arc<Attributes>,
     /// In ascending order, starting with the revision in the initial list.
     versions: Vec<ResourceVersion>,
 }
 
 /// The attributes that scopes select on. The generator's writes never change them.
 #[derive(Debug)]
-struct Facts {
+struct Attributes {
     uid_hash: u64,
     node: String,
     tier: String,
 }
 
-// === impl Truth ===
+// === impl ExpectedState ===
 
-impl Truth {
+impl ExpectedState {
     /// Builds the expected state from a list at revision `from`, ignoring objects that the generator did not
     /// create.
-    pub fn new(kind: Kind, from: ResourceVersion, objects: Vec<ObjectRead>) -> Self {
+    pub fn new(kind: ResourceKind, from: ResourceVersion, objects: Vec<DecodedObject>) -> Self {
         let own = objects.into_iter().filter(|object| kind.is_own(&object.key));
-        let known = own.map(|ObjectRead { key, rv, uid, node, tier }| {
-            let facts = Arc::new(Facts { uid_hash: fnv1a64(uid.as_bytes()), node, tier });
-            (key, Known { facts, versions: vec![rv] })
+        let objects = own.map(|DecodedObject { key, rv, uid, node, tier }| {
+            let attributes = Arc::new(Attributes { uid_hash: fnv1a64(uid.as_bytes()), node, tier });
+            (key, ObjectHistory { attributes, versions: vec![rv] })
         });
         Self {
             kind,
-            from,
+            listed_at: from,
             newest: from,
-            objects: known.collect(),
-            forgotten: BTreeSet::new(),
+            objects: objects.collect(),
+            excluded: BTreeSet::new(),
             writes: BTreeMap::new(),
         }
     }
 
     /// Records an acknowledged write.
-    pub fn wrote(&mut self, key: &ObjectKey, rv: ResourceVersion) {
+    pub fn record_write(&mut self, key: &ObjectKey, rv: ResourceVersion) {
         self.newest = self.newest.max(rv);
-        let facts = self.objects.get_mut(key).map(|known| {
-            let place = known.versions.partition_point(|version| *version < rv);
-            known.versions.insert(place, rv);
-            known.facts.clone()
+        let attributes = self.objects.get_mut(key).map(|history| {
+            let index = history.versions.partition_point(|version| *version < rv);
+            history.versions.insert(index, rv);
+            history.attributes.clone()
         });
-        self.writes.insert(rv, Write { key: key.clone(), facts });
+        self.writes.insert(rv, AcknowledgedWrite { key: key.clone(), attributes });
     }
 
     /// Excludes an object from verification, because another client deleted or changed it.
-    pub fn forget(&mut self, key: &ObjectKey) {
+    pub fn exclude(&mut self, key: &ObjectKey) {
         self.objects.remove(key);
-        self.forgotten.insert(key.clone());
+        self.excluded.insert(key.clone());
     }
 
     /// Whether the object's UID, node or tier has changed since the initial list.
-    pub fn differs(&self, object: &ObjectRead) -> bool {
-        self.objects.get(&object.key).is_some_and(|known| {
-            let Facts { uid_hash, node, tier } = &*known.facts;
+    pub fn differs(&self, object: &DecodedObject) -> bool {
+        self.objects.get(&object.key).is_some_and(|history| {
+            let Attributes { uid_hash, node, tier } = &*history.attributes;
             *uid_hash != fnv1a64(object.uid.as_bytes()) || *node != object.node || *tier != object.tier
         })
     }
 
     /// Whether the object is excluded from verification.
-    pub(super) fn is_forgotten(&self, key: &ObjectKey) -> bool {
-        self.forgotten.contains(key)
+    pub(super) fn is_excluded(&self, key: &ObjectKey) -> bool {
+        self.excluded.contains(key)
     }
 
     /// The kind.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> ResourceKind {
         self.kind
     }
 
     /// The revision of the initial list. Earlier states are unknown.
-    pub fn from(&self) -> ResourceVersion {
-        self.from
+    pub fn listed_at(&self) -> ResourceVersion {
+        self.listed_at
     }
 
     /// The newest revision that is known to exist.
@@ -126,17 +126,26 @@ impl Truth {
 
     /// The keys of the pods on these nodes, sorted.
     pub fn keys_on(&self, nodes: &BTreeSet<&str>) -> Vec<ObjectKey> {
-        let bound = self.objects.iter().filter(|(_, known)| nodes.contains(known.facts.node.as_str()));
+        let bound =
+            self.objects.iter().filter(|(_, history)| nodes.contains(history.attributes.node.as_str()));
         bound.map(|(key, _)| key.clone()).collect()
     }
 
     /// The distinct non-empty values of `of(key, node, tier)`, sorted.
     pub fn distinct(&self, of: fn(&ObjectKey, &str, &str) -> String) -> Vec<String> {
-        let values = self.objects.iter().map(|(key, known)| of(key, &known.facts.node, &known.facts.tier));
+        let values = self
+            .objects
+            .iter()
+            .map(|(key, history)| of(key, &history.attributes.node, &history.attributes.tier));
         let mut values: Vec<_> = values.filter(|value| !value.is_empty()).collect();
         values.sort_unstable();
         values.dedup();
         values
+    }
+
+    /// One scope for each node that has objects, sorted by name.
+    pub(crate) fn node_scopes(&self) -> impl Iterator<Item = Scope> {
+        self.distinct(|_, node, _| node.to_owned()).into_iter().map(Scope::Node)
     }
 
     /// The writes in `(after, to]`, in order.
@@ -144,44 +153,44 @@ impl Truth {
         &self,
         after: ResourceVersion,
         to: ResourceVersion,
-    ) -> impl DoubleEndedIterator<Item = (ResourceVersion, &Write)> {
+    ) -> impl DoubleEndedIterator<Item = (ResourceVersion, &AcknowledgedWrite)> {
         // `BTreeMap::range` panics on an inverted range.
         let writes = self.writes.range((Excluded(after), Included(to.max(after.next()))));
         writes.filter(move |(rv, _)| **rv <= to).map(|(rv, write)| (*rv, write))
     }
 
     /// All writes.
-    pub fn all_writes(&self) -> impl DoubleEndedIterator<Item = (ResourceVersion, &Write)> {
+    pub fn all_writes(&self) -> impl DoubleEndedIterator<Item = (ResourceVersion, &AcknowledgedWrite)> {
         self.writes(ResourceVersion::ZERO, self.newest)
     }
 
     /// Whether an object is in `scope`. Unknown objects pass.
     pub fn is_in(&self, scope: &Scope, key: &ObjectKey) -> bool {
-        self.objects.get(key).is_none_or(|known| known.facts.are_in(scope, key))
+        self.objects.get(key).is_none_or(|history| history.attributes.is_in(scope, key))
     }
 
     /// The objects in `scope`.
     pub(super) fn within<'a>(
         &'a self,
         scope: &'a Scope,
-    ) -> impl Iterator<Item = (&'a ObjectKey, &'a Known)> + 'a {
-        self.objects.iter().filter(move |(key, known)| known.facts.are_in(scope, key))
+    ) -> impl Iterator<Item = (&'a ObjectKey, &'a ObjectHistory)> + 'a {
+        self.objects.iter().filter(move |(key, history)| history.attributes.is_in(scope, key))
     }
 }
 
-// === impl Write ===
+// === impl AcknowledgedWrite ===
 
-impl Write {
+impl AcknowledgedWrite {
     /// Whether the written object is in `scope`.
     pub fn is_in(&self, scope: &Scope) -> bool {
-        self.facts.as_ref().is_none_or(|facts| facts.are_in(scope, &self.key))
+        self.attributes.as_ref().is_none_or(|attributes| attributes.is_in(scope, &self.key))
     }
 }
 
-// === impl Facts ===
+// === impl Attributes ===
 
-impl Facts {
-    fn are_in(&self, scope: &Scope, key: &ObjectKey) -> bool {
+impl Attributes {
+    fn is_in(&self, scope: &Scope, key: &ObjectKey) -> bool {
         match scope {
             Scope::All => true,
             Scope::Namespace(namespace) => key.namespace() == namespace,
@@ -193,9 +202,9 @@ impl Facts {
     }
 }
 
-// === impl Known ===
+// === impl ObjectHistory ===
 
-impl Known {
+impl ObjectHistory {
     /// The newest known revision at or before `at`, or the first if all are later.
     pub(super) fn version_at(&self, at: ResourceVersion) -> ResourceVersion {
         let after = self.versions.partition_point(|version| *version <= at);

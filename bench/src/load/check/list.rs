@@ -2,9 +2,9 @@
 
 use weir_core::ResourceVersion;
 
-use super::{Truth, Wrong};
+use super::{ExpectedState, Violation};
 use crate::load::collection::Scope;
-use crate::load::decode::ListRead;
+use crate::load::decode::DecodedList;
 
 /// The revisions acceptable for a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,55 +17,66 @@ pub enum Freshness {
     Exactly(ResourceVersion),
 }
 
-// === impl Truth ===
+// === impl ExpectedState ===
 
-impl Truth {
+impl ExpectedState {
     /// Verifies a complete list, with its pages concatenated. A list older than the initial read is checked
     /// only for freshness and internal consistency, because the state at that time is unknown.
-    pub fn check_list(&self, list: &ListRead, scope: &Scope, freshness: Freshness) -> Result<(), Wrong> {
+    pub fn check_list(
+        &self,
+        list: &DecodedList,
+        scope: &Scope,
+        freshness: Freshness,
+    ) -> Result<(), Violation> {
         let at = list.rv;
         match freshness {
-            Freshness::AtLeast(known) if at < known => return Err(Wrong::Stale { at, known }),
-            Freshness::Exactly(asked) if at != asked => return Err(Wrong::NotExact { at, asked }),
+            Freshness::AtLeast(known) if at < known => return Err(Violation::Stale { at, known }),
+            Freshness::Exactly(requested) if at != requested => {
+                return Err(Violation::NotExact { at, asked: requested });
+            }
             Freshness::Any | Freshness::AtLeast(_) | Freshness::Exactly(_) => {}
         }
         if let Some(item) = list.items.iter().find(|item| item.rv > at) {
-            return Err(Wrong::Newer { at, key: item.key.clone(), rv: item.rv });
+            return Err(Violation::Newer { at, key: item.key.clone(), rv: item.rv });
         }
         let pairs = list.items.windows(2);
         if let Some([_, second]) = pairs.into_iter().find(|pair| pair[0].key.as_str() >= pair[1].key.as_str())
         {
-            return Err(Wrong::Order { at, key: second.key.clone() });
+            return Err(Violation::Order { at, key: second.key.clone() });
         }
-        if at < self.from() { Ok(()) } else { self.check_content(list, scope) }
+        if at < self.listed_at() { Ok(()) } else { self.check_content(list, scope) }
     }
 
     /// Compares the list with the expected objects. Both are in key order.
-    fn check_content(&self, list: &ListRead, scope: &Scope) -> Result<(), Wrong> {
+    fn check_content(&self, list: &DecodedList, scope: &Scope) -> Result<(), Violation> {
         let at = list.rv;
-        let is_judged = |key| self.kind().is_own(key) && !self.is_forgotten(key);
-        let mut items = list.items.iter().filter(|item| is_judged(&item.key)).peekable();
-        for (key, known) in self.within(scope) {
-            let lacking = || Wrong::Lacking { at, key: key.clone() };
-            let item = items.next().ok_or_else(lacking)?;
+        let is_verified = |key| self.kind().is_own(key) && !self.is_excluded(key);
+        let mut items = list.items.iter().filter(|item| is_verified(&item.key)).peekable();
+        for (key, history) in self.within(scope) {
+            let missing = || Violation::Lacking { at, key: key.clone() };
+            let item = items.next().ok_or_else(missing)?;
             if item.key.as_str() > key.as_str() {
-                return Err(lacking());
+                return Err(missing());
             }
             if item.key.as_str() < key.as_str() {
-                return Err(self.not_asked_for(&item.key, at));
+                return Err(self.unexpected_item(&item.key, at));
             }
-            let wanted = known.version_at(at);
+            let expected = history.version_at(at);
             // A newer item (up to the list's revision) comes from an unrecorded write: one by another
             // program, or one whose response was lost.
-            if item.rv < wanted {
-                return Err(Wrong::Content { at, key: key.clone(), got: item.rv, wanted });
+            if item.rv < expected {
+                return Err(Violation::Content { at, key: key.clone(), got: item.rv, wanted: expected });
             }
         }
-        items.next().map_or(Ok(()), |item| Err(self.not_asked_for(&item.key, at)))
+        items.next().map_or(Ok(()), |item| Err(self.unexpected_item(&item.key, at)))
     }
 
-    fn not_asked_for(&self, key: &weir_core::ObjectKey, at: ResourceVersion) -> Wrong {
+    fn unexpected_item(&self, key: &weir_core::ObjectKey, at: ResourceVersion) -> Violation {
         let exists = self.within(&Scope::All).any(|(known, _)| known == key);
-        if exists { Wrong::OutOfScope { key: key.clone() } } else { Wrong::Invented { at, key: key.clone() } }
+        if exists {
+            Violation::OutOfScope { key: key.clone() }
+        } else {
+            Violation::Invented { at, key: key.clone() }
+        }
     }
 }

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use weir_core::{ObjectKey, ResourceVersion};
 
-use super::{Freshness, Truth, Wrong};
+use super::{ExpectedState, Freshness, Violation};
 use crate::load::collection::Scope;
-use crate::load::decode::{Event, EventKind, ItemRead, ListRead};
+use crate::load::decode::{DecodedItem, DecodedList, Event, EventKind};
 
 /// Where a watch begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WatchBegin {
+pub enum WatchStart {
     /// With the changes after a revision.
     After(ResourceVersion),
     /// With initial events, ended by a bookmark.
@@ -24,14 +24,14 @@ pub struct WatchCheck {
     scope: Scope,
     from: ResourceVersion,
     last: ResourceVersion,
-    stage: Stage,
+    phase: WatchPhase,
     /// The initial state, as a list.
-    initial: Option<ListRead>,
+    initial: Option<DecodedList>,
     seen: Vec<ResourceVersion>,
 }
 
 #[derive(Clone, Debug)]
-enum Stage {
+enum WatchPhase {
     /// Receiving initial events, which need not be in revision order.
     Initial(BTreeMap<ObjectKey, ResourceVersion>),
     Live,
@@ -41,12 +41,12 @@ enum Stage {
 
 impl WatchCheck {
     /// Creates the state for a new watch.
-    pub fn new(scope: Scope, begin: WatchBegin) -> Self {
-        let (from, stage) = match begin {
-            WatchBegin::After(from) => (from, Stage::Live),
-            WatchBegin::Initial => (ResourceVersion::ZERO, Stage::Initial(BTreeMap::new())),
+    pub fn new(scope: Scope, begin: WatchStart) -> Self {
+        let (from, phase) = match begin {
+            WatchStart::After(from) => (from, WatchPhase::Live),
+            WatchStart::Initial => (ResourceVersion::ZERO, WatchPhase::Initial(BTreeMap::new())),
         };
-        Self { scope, from, last: from, stage, initial: None, seen: Vec::new() }
+        Self { scope, from, last: from, phase, initial: None, seen: Vec::new() }
     }
 
     /// The revision to resume from.
@@ -56,7 +56,7 @@ impl WatchCheck {
 
     /// Whether the initial events are over.
     pub fn is_live(&self) -> bool {
-        matches!(self.stage, Stage::Live)
+        matches!(self.phase, WatchPhase::Live)
     }
 
     /// The watch's scope.
@@ -65,25 +65,28 @@ impl WatchCheck {
     }
 
     /// Discards incomplete initial events after the stream broke; the server will resend them.
-    pub fn begin_again(&mut self) {
-        if let Stage::Initial(objects) = &mut self.stage {
+    pub fn restart(&mut self) {
+        if let WatchPhase::Initial(objects) = &mut self.phase {
             objects.clear();
         }
     }
 
     /// Records a list as the initial state. The watch continues from its revision.
-    pub fn take_list(&mut self, list: ListRead) {
-        (self.from, self.last, self.stage) = (list.rv, list.rv, Stage::Live);
+    pub fn record_list(&mut self, list: DecodedList) {
+        self.from = list.rv;
+        self.last = list.rv;
+        self.phase = WatchPhase::Live;
         self.initial = Some(list);
     }
 
     /// Records an event and checks its order. ERROR events are left to the caller.
-    pub fn take(&mut self, event: &Event) -> Result<(), Wrong> {
-        let (rv, last) = (event.rv, self.last);
+    pub fn record(&mut self, event: &Event) -> Result<(), Violation> {
+        let rv = event.rv;
+        let last = self.last;
         match (&event.kind, &event.key) {
             (EventKind::Bookmark { ends_initial }, _) => {
                 if rv < last {
-                    return Err(Wrong::BookmarkBackwards { rv, last });
+                    return Err(Violation::BookmarkBackwards { rv, last });
                 }
                 self.last = rv;
                 if *ends_initial {
@@ -91,26 +94,31 @@ impl WatchCheck {
                 }
                 Ok(())
             }
-            (EventKind::Added | EventKind::Modified | EventKind::Deleted, Some(key)) => self.object(key, rv),
+            (EventKind::Added | EventKind::Modified | EventKind::Deleted, Some(key)) => {
+                self.record_object(key, rv)
+            }
             (EventKind::Error(_), _) | (_, None) => Ok(()),
         }
     }
 
     fn end_initial(&mut self, rv: ResourceVersion) {
-        let Stage::Initial(objects) = std::mem::replace(&mut self.stage, Stage::Live) else { return };
-        let items = objects.into_iter().map(|(key, rv)| ItemRead { key, rv }).collect();
-        (self.from, self.initial) = (rv, Some(ListRead { rv, next: String::new(), items }));
+        let WatchPhase::Initial(objects) = std::mem::replace(&mut self.phase, WatchPhase::Live) else {
+            return;
+        };
+        let items = objects.into_iter().map(|(key, rv)| DecodedItem { key, rv }).collect();
+        self.from = rv;
+        self.initial = Some(DecodedList { rv, next: String::new(), items });
     }
 
-    fn object(&mut self, key: &ObjectKey, rv: ResourceVersion) -> Result<(), Wrong> {
-        if let Stage::Initial(objects) = &mut self.stage {
+    fn record_object(&mut self, key: &ObjectKey, rv: ResourceVersion) -> Result<(), Violation> {
+        if let WatchPhase::Initial(objects) = &mut self.phase {
             return match objects.insert(key.clone(), rv) {
-                Some(_) => Err(Wrong::Repeated { key: key.clone() }),
+                Some(_) => Err(Violation::Repeated { key: key.clone() }),
                 None => Ok(()),
             };
         }
         if rv <= self.last {
-            return Err(Wrong::Backwards { key: key.clone(), rv, last: self.last });
+            return Err(Violation::Backwards { key: key.clone(), rv, last: self.last });
         }
         self.last = rv;
         self.seen.push(rv);
@@ -119,17 +127,18 @@ impl WatchCheck {
 
     /// Verifies the received events against all writes up to the last revision. Call it once all writes are
     /// acknowledged.
-    pub fn finish(&self, truth: &Truth) -> Result<(), Wrong> {
+    pub fn finish(&self, expected: &ExpectedState) -> Result<(), Violation> {
         if let Some(initial) = &self.initial {
-            truth.check_list(initial, &self.scope, Freshness::Any)?;
+            expected.check_list(initial, &self.scope, Freshness::Any)?;
         }
-        for (rv, write) in truth.writes(self.from, self.last) {
-            let (is_wanted, was_seen) = (write.is_in(&self.scope), self.seen.binary_search(&rv).is_ok());
-            if is_wanted && !was_seen {
-                return Err(Wrong::Gap { from: self.from, to: self.last, key: write.key.clone(), rv });
+        for (rv, write) in expected.writes(self.from, self.last) {
+            let is_expected = write.is_in(&self.scope);
+            let was_seen = self.seen.binary_search(&rv).is_ok();
+            if is_expected && !was_seen {
+                return Err(Violation::Gap { from: self.from, to: self.last, key: write.key.clone(), rv });
             }
-            if !is_wanted && was_seen {
-                return Err(Wrong::OutOfScope { key: write.key.clone() });
+            if !is_expected && was_seen {
+                return Err(Violation::OutOfScope { key: write.key.clone() });
             }
         }
         Ok(())

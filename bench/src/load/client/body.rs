@@ -9,39 +9,39 @@ use http::header::CONTENT_ENCODING;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 
-use super::{ANSWER_LIMIT, Lease, RequestError};
+use super::{PooledConnection, RESPONSE_TIMEOUT, RequestError};
 
 /// A response body.
-pub struct Body {
+pub struct ResponseBody {
     incoming: Incoming,
     inflate: Option<MultiGzDecoder<Vec<u8>>>,
     wire_bytes: u64,
-    lease: Option<Lease>,
+    pooled: Option<PooledConnection>,
 }
 
-// === impl Body ===
+// === impl ResponseBody ===
 
-impl Body {
-    pub(super) fn new(response: Response<Incoming>, lease: Option<Lease>) -> Self {
+impl ResponseBody {
+    pub(super) fn new(response: Response<Incoming>, pooled: Option<PooledConnection>) -> Self {
         let encoding = response.headers().get(CONTENT_ENCODING);
         let is_gzip = encoding.is_some_and(|encoding| encoding.as_bytes() == b"gzip");
         let inflate = is_gzip.then(|| MultiGzDecoder::new(Vec::new()));
-        Self { incoming: response.into_body(), inflate, wire_bytes: 0, lease }
+        Self { incoming: response.into_body(), inflate, wire_bytes: 0, pooled }
     }
 
     /// The next chunk; `None` at the end. Cancel safe.
     pub async fn next(&mut self) -> Result<Option<Bytes>, RequestError> {
         while let Some(frame) = self.incoming.frame().await {
-            let Ok(piece) = frame.map_err(RequestError::Body)?.into_data() else { continue };
-            self.wire_bytes += piece.len() as u64;
-            let Some(inflate) = &mut self.inflate else { return Ok(Some(piece)) };
-            let plain = inflated(inflate, &piece).map_err(RequestError::Inflate)?;
+            let Ok(chunk) = frame.map_err(RequestError::Body)?.into_data() else { continue };
+            self.wire_bytes += chunk.len() as u64;
+            let Some(inflate) = &mut self.inflate else { return Ok(Some(chunk)) };
+            let plain = decompress(inflate, &chunk).map_err(RequestError::Inflate)?;
             if !plain.is_empty() {
                 return Ok(Some(plain.into()));
             }
         }
-        if let Some(lease) = self.lease.take() {
-            lease.give_back();
+        if let Some(pooled) = self.pooled.take() {
+            pooled.release();
         }
         let Some(inflate) = self.inflate.take() else { return Ok(None) };
         let rest = inflate.finish().map_err(RequestError::Inflate)?;
@@ -54,33 +54,33 @@ impl Body {
     }
 
     /// Reads the whole body. Also returns its size on the wire.
-    pub async fn all(mut self) -> Result<(Bytes, u64), RequestError> {
-        let whole = self.gather(usize::MAX);
-        let whole = tokio::time::timeout(ANSWER_LIMIT, whole).await;
-        let whole = whole.map_err(|_| RequestError::Late(ANSWER_LIMIT))??;
+    pub async fn read_to_end(mut self) -> Result<(Bytes, u64), RequestError> {
+        let whole = self.read_at_least(usize::MAX);
+        let whole = tokio::time::timeout(RESPONSE_TIMEOUT, whole).await;
+        let whole = whole.map_err(|_| RequestError::Late(RESPONSE_TIMEOUT))??;
         Ok((whole.freeze(), self.wire_bytes))
     }
 
     /// Reads until the body ends or at least `bytes` bytes have arrived.
     pub(super) async fn up_to(mut self, bytes: usize) -> Result<Bytes, RequestError> {
-        let part = tokio::time::timeout(ANSWER_LIMIT, self.gather(bytes)).await;
-        Ok(part.map_err(|_| RequestError::Late(ANSWER_LIMIT))??.freeze())
+        let part = tokio::time::timeout(RESPONSE_TIMEOUT, self.read_at_least(bytes)).await;
+        Ok(part.map_err(|_| RequestError::Late(RESPONSE_TIMEOUT))??.freeze())
     }
 
-    async fn gather(&mut self, bytes: usize) -> Result<BytesMut, RequestError> {
-        let mut gathered = BytesMut::new();
-        while gathered.len() < bytes {
-            let Some(piece) = self.next().await? else { break };
-            gathered.extend_from_slice(&piece);
+    async fn read_at_least(&mut self, bytes: usize) -> Result<BytesMut, RequestError> {
+        let mut buffer = BytesMut::new();
+        while buffer.len() < bytes {
+            let Some(chunk) = self.next().await? else { break };
+            buffer.extend_from_slice(&chunk);
         }
-        Ok(gathered)
+        Ok(buffer)
     }
 }
 
 /// Decompresses a chunk completely. A compressed WatchList is a series of gzip members and the next chunk may
 /// take long to arrive, so no output may stay buffered in the decoder.
-fn inflated(inflate: &mut MultiGzDecoder<Vec<u8>>, piece: &[u8]) -> std::io::Result<Vec<u8>> {
-    inflate.write_all(piece)?;
+fn decompress(inflate: &mut MultiGzDecoder<Vec<u8>>, chunk: &[u8]) -> std::io::Result<Vec<u8>> {
+    inflate.write_all(chunk)?;
     inflate.flush()?;
     Ok(std::mem::take(inflate.get_mut()))
 }
@@ -95,12 +95,13 @@ mod tests {
     #[test]
     fn each_gzip_member_is_decoded_as_soon_as_it_arrives() {
         let mut inflate = MultiGzDecoder::new(Vec::new());
-        for (line, piece_bytes) in [("initial\n".repeat(20_000), 4_096), ("next\n".to_owned(), 3)] {
+        for (line, chunk_bytes) in [("initial\n".repeat(20_000), 4_096), ("next\n".to_owned(), 3)] {
             let mut member = GzEncoder::new(Vec::new(), Compression::fast());
             member.write_all(line.as_bytes()).unwrap();
             let member = member.finish().unwrap();
-            let pieces = member.chunks(piece_bytes).flat_map(|piece| inflated(&mut inflate, piece).unwrap());
-            assert!(pieces.collect::<Vec<_>>() == line.as_bytes());
+            let chunks =
+                member.chunks(chunk_bytes).flat_map(|chunk| decompress(&mut inflate, chunk).unwrap());
+            assert!(chunks.collect::<Vec<_>>() == line.as_bytes());
         }
     }
 }

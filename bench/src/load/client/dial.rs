@@ -1,4 +1,4 @@
-//! Dials a target. Each connection runs in a lifecycle task until its client hangs up.
+//! Dials a target. Each connection runs in a lifecycle task until its client disconnects.
 
 use std::io;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use weir_daemon::Lifecycle;
 use weir_upstream::TaskExecutor;
 
 use super::RequestError;
-use crate::load::target::{Target, Trust};
+use crate::load::target::{Target, TlsSettings};
 
-pub(super) type Sender1 = http1::SendRequest<Full<Bytes>>;
-pub(super) type Sender2 = http2::SendRequest<Full<Bytes>>;
+pub(super) type Http1Sender = http1::SendRequest<Full<Bytes>>;
+pub(super) type Http2Sender = http2::SendRequest<Full<Bytes>>;
 
 /// A byte stream, with or without TLS.
 trait Stream: Read + Write + Send + Unpin {}
@@ -27,21 +27,21 @@ trait Stream: Read + Write + Send + Unpin {}
 impl<S: Read + Write + Send + Unpin> Stream for S {}
 
 /// client-go's HTTP/2 windows: 4 MiB per stream, effectively unlimited per connection.
-const STREAM_WINDOW: u32 = 4 << 20;
-const CONNECTION_WINDOW: u32 = 1 << 30;
+pub(crate) const STREAM_WINDOW: u32 = 4 << 20;
+pub(crate) const CONNECTION_WINDOW: u32 = 1 << 30;
 
 /// Timeout for the TCP and TLS handshakes together.
-const CONNECT_LIMIT: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Opens an HTTP/1.1 connection.
 pub(super) async fn http1(
     target: &Target,
     lifecycle: &Lifecycle,
-    hung_up: &CancellationToken,
-) -> Result<Sender1, RequestError> {
+    disconnected: &CancellationToken,
+) -> Result<Http1Sender, RequestError> {
     let stream = connect(target, b"http/1.1").await?;
     let (sender, connection) = http1::handshake(stream).await.map_err(RequestError::Connection)?;
-    lifecycle.spawn("connection", until(hung_up, async move { drop(connection.await) }));
+    lifecycle.spawn("connection", drive_until(disconnected, async move { drop(connection.await) }));
     Ok(sender)
 }
 
@@ -49,8 +49,8 @@ pub(super) async fn http1(
 pub(super) async fn http2(
     target: &Target,
     lifecycle: &Lifecycle,
-    hung_up: &CancellationToken,
-) -> Result<Sender2, RequestError> {
+    disconnected: &CancellationToken,
+) -> Result<Http2Sender, RequestError> {
     let stream = connect(target, b"h2").await?;
     let mut builder = http2::Builder::new(TaskExecutor::until_stop(lifecycle.clone(), "stream"));
     builder
@@ -59,31 +59,32 @@ pub(super) async fn http2(
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
     let (sender, connection) = builder.handshake(stream).await.map_err(RequestError::Connection)?;
-    lifecycle.spawn("connection", until(hung_up, async move { drop(connection.await) }));
+    lifecycle.spawn("connection", drive_until(disconnected, async move { drop(connection.await) }));
     Ok(sender)
 }
 
-/// Drives a connection until its client hangs up. Connection errors surface through its in-flight requests.
-fn until(
-    hung_up: &CancellationToken,
+/// Drives a connection until its client disconnects. Connection errors surface through in-flight requests.
+fn drive_until(
+    disconnected: &CancellationToken,
     connection: impl Future<Output = ()> + Send + 'static,
 ) -> impl Future<Output = ()> + Send + 'static {
-    let (hung_up, connection) = (hung_up.clone().cancelled_owned(), Box::pin(connection));
+    let disconnected = disconnected.clone().cancelled_owned();
+    let connection = Box::pin(connection);
     async move {
         tokio::select! {
             biased;
-            () = hung_up => {}
+            () = disconnected => {}
             () = connection => {}
         }
     }
 }
 
 async fn connect(target: &Target, protocol: &[u8]) -> Result<Box<dyn Stream>, RequestError> {
-    let connected = tokio::time::timeout(CONNECT_LIMIT, async {
+    let connected = tokio::time::timeout(CONNECT_TIMEOUT, async {
         let stream = TcpStream::connect(target.addresses()).await?;
         stream.set_nodelay(true)?;
-        match target.trust() {
-            Some(trust) => encrypt(stream, trust, protocol).await,
+        match target.tls() {
+            Some(tls) => encrypt(stream, tls, protocol).await,
             None => Ok(Box::new(TokioIo::new(stream)) as Box<dyn Stream>),
         }
     });
@@ -91,9 +92,9 @@ async fn connect(target: &Target, protocol: &[u8]) -> Result<Box<dyn Stream>, Re
     connected.map_err(|source| RequestError::Connect { authority: target.authority().to_owned(), source })
 }
 
-async fn encrypt(stream: TcpStream, trust: &Trust, protocol: &[u8]) -> io::Result<Box<dyn Stream>> {
-    let mut config = trust.config.clone();
+async fn encrypt(stream: TcpStream, tls: &TlsSettings, protocol: &[u8]) -> io::Result<Box<dyn Stream>> {
+    let mut config = tls.config.clone();
     config.alpn_protocols = vec![protocol.to_vec()];
-    let stream = TlsConnector::from(Arc::new(config)).connect(trust.name.clone(), stream).await?;
+    let stream = TlsConnector::from(Arc::new(config)).connect(tls.name.clone(), stream).await?;
     Ok(Box::new(TokioIo::new(stream)))
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::{Method, StatusCode};
 
-use crate::load::decode::ReadError;
+use crate::load::decode::DecodeError;
 
 /// A failed request.
 #[derive(Debug, thiserror::Error)]
@@ -44,7 +44,7 @@ pub enum RequestError {
     Ended,
     /// The response to a write cannot be decoded as an object.
     #[error("cannot decode the response to a write")]
-    Unreadable(#[source] Box<ReadError>),
+    Unreadable(#[source] Box<DecodeError>),
     /// The body was truncated.
     #[error("the response body was truncated")]
     Body(#[source] hyper::Error),

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use weir_core::{ObjectKey, ResourceVersion};
 
-use super::{ReadError, revision, status_message};
+use super::{DecodeError, revision, status_message};
 use crate::load::collection::{DUE_ANNOTATION, NUMBER_ANNOTATION};
 
 /// The fields of a watch event that are verified.
@@ -48,14 +48,14 @@ pub enum EventKind {
 
 /// Splits a byte stream into lines.
 #[derive(Debug, Default)]
-pub struct Lines(BytesMut);
+pub struct LineBuffer(BytesMut);
 
 /// Cache of recently parsed lines. It can be small because only a few writes are being delivered at a time.
 #[derive(Debug, Default)]
-pub struct Memo(Mutex<Kept>);
+pub struct EventCache(Mutex<CacheState>);
 
 #[derive(Debug, Default)]
-struct Kept {
+struct CacheState {
     lines: VecDeque<(Bytes, Arc<Event>)>,
     /// The revision that the event of each write was first seen at.
     writes: HashMap<(u64, u64), ResourceVersion>,
@@ -87,8 +87,8 @@ struct RawMetadata {
     annotations: HashMap<String, String>,
 }
 
-/// 64 events of 7 KB are half a megabyte.
-const MEMO_LINES: usize = 64;
+/// Size of the cache: 64 events of 7 KB are half a megabyte.
+const MAX_CACHED_LINES: usize = 64;
 
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
@@ -96,7 +96,7 @@ const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
 impl Event {
     /// Decodes one line.
-    pub fn parse(line: &[u8]) -> Result<Self, ReadError> {
+    pub fn parse(line: &[u8]) -> Result<Self, DecodeError> {
         let RawEvent { kind, object } = serde_json::from_slice(line)?;
         if kind == "ERROR" {
             let message = status_message(object.get().as_bytes());
@@ -112,22 +112,23 @@ impl Event {
                 let ends_initial = metadata.annotations.contains_key(INITIAL_EVENTS_END);
                 EventKind::Bookmark { ends_initial }
             }
-            _ => return Err(ReadError::EventType(kind)),
+            _ => return Err(DecodeError::EventType(kind)),
         };
         let is_bookmark = matches!(kind, EventKind::Bookmark { .. });
         let key = (!is_bookmark).then(|| ObjectKey::new(&metadata.namespace, &metadata.name));
         let annotated = |name| metadata.annotations.get(name).and_then(|number| number.parse().ok());
-        let (due_nanos, number) = (annotated(DUE_ANNOTATION), annotated(NUMBER_ANNOTATION));
+        let due_nanos = annotated(DUE_ANNOTATION);
+        let number = annotated(NUMBER_ANNOTATION);
         Ok(Self { kind, key, rv: revision(&metadata.resource_version)?, due_nanos, number })
     }
 }
 
-// === impl Lines ===
+// === impl LineBuffer ===
 
-impl Lines {
+impl LineBuffer {
     /// Appends a chunk.
-    pub fn push(&mut self, piece: &[u8]) {
-        self.0.extend_from_slice(piece);
+    pub fn push(&mut self, chunk: &[u8]) {
+        self.0.extend_from_slice(chunk);
     }
 
     /// Number of buffered bytes not yet returned as a line.
@@ -136,7 +137,7 @@ impl Lines {
     }
 }
 
-impl Iterator for Lines {
+impl Iterator for LineBuffer {
     type Item = Bytes;
 
     /// The next complete line; `None` until more data is pushed.
@@ -148,34 +149,34 @@ impl Iterator for Lines {
     }
 }
 
-// === impl Memo ===
+// === impl EventCache ===
 
-impl Memo {
+impl EventCache {
     /// Decodes a line, using the cache. If another client changed the object after a write, that event still
     /// carries the write's annotations, so its scheduled time is cleared.
-    pub fn read(&self, line: &Bytes) -> Result<Arc<Event>, ReadError> {
-        if let Some(event) = self.0.lock().known(line) {
+    pub fn read(&self, line: &Bytes) -> Result<Arc<Event>, DecodeError> {
+        if let Some(event) = self.0.lock().get(line) {
             return Ok(event);
         }
         let mut event = Event::parse(line)?;
-        let mut kept = self.0.lock();
+        let mut state = self.0.lock();
         if let (Some(due), Some(number)) = (event.due_nanos, event.number)
-            && *kept.writes.entry((due, number)).or_insert(event.rv) != event.rv
+            && *state.writes.entry((due, number)).or_insert(event.rv) != event.rv
         {
             event.due_nanos = None;
         }
         let event = Arc::new(event);
-        kept.lines.truncate(MEMO_LINES - 1);
+        state.lines.truncate(MAX_CACHED_LINES - 1);
         // Copy the line, because a slice would keep its whole buffer alive.
-        kept.lines.push_front((Bytes::copy_from_slice(line), event.clone()));
+        state.lines.push_front((Bytes::copy_from_slice(line), event.clone()));
         Ok(event)
     }
 }
 
-// === impl Kept ===
+// === impl CacheState ===
 
-impl Kept {
-    fn known(&self, line: &Bytes) -> Option<Arc<Event>> {
-        self.lines.iter().find(|(known, _)| known == line).map(|(_, event)| event.clone())
+impl CacheState {
+    fn get(&self, line: &Bytes) -> Option<Arc<Event>> {
+        self.lines.iter().find(|(cached, _)| cached == line).map(|(_, event)| event.clone())
     }
 }

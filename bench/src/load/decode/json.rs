@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use serde::Deserialize;
 use weir_core::{ObjectKey, ResourceVersion};
 
-use super::{ItemRead, ListRead, ObjectRead, ReadError, revision};
+use super::{DecodeError, DecodedItem, DecodedList, DecodedObject, revision};
 
 #[derive(Deserialize)]
 struct RawList<'a, T> {
@@ -73,30 +73,30 @@ struct RawSpec {
     node_name: String,
 }
 
-pub(super) fn list(body: &[u8]) -> Result<ListRead, ReadError> {
+pub(super) fn list(body: &[u8]) -> Result<DecodedList, DecodeError> {
     let RawList { metadata, items } = serde_json::from_slice::<RawList<'_, RawItem<'_>>>(body)?;
     let items = items.unwrap_or_default().into_iter().map(|RawItem { metadata }| {
         let key = ObjectKey::new(&metadata.namespace, &metadata.name);
-        Ok(ItemRead { key, rv: revision(&metadata.resource_version)? })
+        Ok(DecodedItem { key, rv: revision(&metadata.resource_version)? })
     });
-    let items = items.collect::<Result<_, ReadError>>()?;
-    Ok(ListRead { rv: revision(&metadata.resource_version)?, next: metadata.next.into_owned(), items })
+    let items = items.collect::<Result<_, DecodeError>>()?;
+    Ok(DecodedList { rv: revision(&metadata.resource_version)?, next: metadata.next.into_owned(), items })
 }
 
-pub(super) fn object(body: &[u8]) -> Result<ObjectRead, ReadError> {
-    facts(serde_json::from_slice(body)?)
+pub(super) fn object(body: &[u8]) -> Result<DecodedObject, DecodeError> {
+    convert_object(serde_json::from_slice(body)?)
 }
 
-pub(super) fn objects(body: &[u8]) -> Result<(ResourceVersion, Vec<ObjectRead>), ReadError> {
+pub(super) fn objects(body: &[u8]) -> Result<(ResourceVersion, Vec<DecodedObject>), DecodeError> {
     let RawList { metadata, items } = serde_json::from_slice::<RawList<'_, RawObject>>(body)?;
-    let items = items.unwrap_or_default().into_iter().map(facts).collect::<Result<_, _>>()?;
+    let items = items.unwrap_or_default().into_iter().map(convert_object).collect::<Result<_, _>>()?;
     Ok((revision(&metadata.resource_version)?, items))
 }
 
-fn facts(raw: RawObject) -> Result<ObjectRead, ReadError> {
+fn convert_object(raw: RawObject) -> Result<DecodedObject, DecodeError> {
     let RawObject { metadata, spec } = raw;
     let key = ObjectKey::new(&metadata.namespace, &metadata.name);
     let rv = revision(&metadata.resource_version)?;
     let RawObjectMetadata { uid, labels, .. } = metadata;
-    Ok(ObjectRead { key, rv, uid, node: spec.node_name, tier: labels.tier })
+    Ok(DecodedObject { key, rv, uid, node: spec.node_name, tier: labels.tier })
 }

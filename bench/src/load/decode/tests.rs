@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use weir_core::{ObjectKey, ResourceVersion};
 
-use super::{Event, EventKind, ItemRead, Lines, ListRead, Memo, ObjectRead, ReadError};
+use super::{DecodeError, DecodedItem, DecodedList, DecodedObject, Event, EventCache, EventKind, LineBuffer};
 
-fn item(namespace: &str, name: &str, rv: u64) -> ItemRead {
-    ItemRead { key: ObjectKey::new(namespace, name), rv: ResourceVersion::new(rv) }
+fn item(namespace: &str, name: &str, rv: u64) -> DecodedItem {
+    DecodedItem { key: ObjectKey::new(namespace, name), rv: ResourceVersion::new(rv) }
 }
 
 /// Encodes a length-delimited field.
@@ -37,17 +37,17 @@ fn protobuf_list() -> Vec<u8> {
 fn lists_are_read_from_json_and_protobuf_alike() {
     let json = r#"{"kind":"PodList","metadata":{"resourceVersion":"9","continue":"token"},
         "items":[{"metadata":{"name":"a","namespace":"ns","resourceVersion":"7","uid":"u"},"spec":{}}]}"#;
-    let read = ListRead::parse(json.as_bytes()).unwrap();
+    let read = DecodedList::parse(json.as_bytes()).unwrap();
     assert_eq!(read.items, [item("ns", "a", 7)]);
     assert_eq!((read.rv, read.next.as_str()), (ResourceVersion::new(9), "token"));
-    assert_eq!(ListRead::parse(&protobuf_list()).unwrap(), read);
+    assert_eq!(DecodedList::parse(&protobuf_list()).unwrap(), read);
 }
 
 #[test]
 fn an_empty_list_has_null_or_no_items() {
     for items in [r#","items":null"#, r#","items":[]"#, ""] {
         let json = format!(r#"{{"metadata":{{"resourceVersion":"9"}}{items}}}"#);
-        assert!(ListRead::parse(json.as_bytes()).unwrap().items.is_empty());
+        assert!(DecodedList::parse(json.as_bytes()).unwrap().items.is_empty());
     }
 }
 
@@ -55,16 +55,16 @@ fn an_empty_list_has_null_or_no_items() {
 fn truncated_response_is_an_error_at_every_length() {
     let whole = protobuf_list();
     for length in 5..whole.len() {
-        assert!(ListRead::parse(&whole[..length]).is_err(), "{length} of {}", whole.len());
+        assert!(DecodedList::parse(&whole[..length]).is_err(), "{length} of {}", whole.len());
     }
-    assert!(ListRead::parse(br#"{"metadata":{"resourceVersion":"9"},"items":[{"#).is_err());
+    assert!(DecodedList::parse(br#"{"metadata":{"resourceVersion":"9"},"items":[{"#).is_err());
 }
 
 #[test]
 fn objects_expose_their_selectable_attributes() {
     let json = r#"{"metadata":{"name":"a","namespace":"n","resourceVersion":"3","uid":"u","labels":{"tier":"x"}},
         "spec":{"nodeName":"node-1"}}"#;
-    let read = ObjectRead::parse(json.as_bytes()).unwrap();
+    let read = DecodedObject::parse(json.as_bytes()).unwrap();
     assert_eq!((read.uid.as_str(), read.node.as_str(), read.tier.as_str()), ("u", "node-1", "x"));
 }
 
@@ -78,10 +78,12 @@ fn events_are_decoded_across_chunk_boundaries() {
         r#"{"type":"ERROR","object":{"kind":"Status","message":"too old","code":410}}"#,
         "\n",
     );
-    let (memo, mut lines, mut events) = (Memo::default(), Lines::default(), Vec::new());
-    for piece in text.as_bytes().chunks(7) {
-        lines.push(piece);
-        events.extend(lines.by_ref().map(|line| memo.read(&line).unwrap()));
+    let event_cache = EventCache::default();
+    let mut lines = LineBuffer::default();
+    let mut events = Vec::new();
+    for chunk in text.as_bytes().chunks(7) {
+        lines.push(chunk);
+        events.extend(lines.by_ref().map(|line| event_cache.read(&line).unwrap()));
     }
     assert_eq!(lines.pending(), 0);
     let kinds: Vec<_> = events.iter().map(|event| event.kind.clone()).collect();
@@ -92,7 +94,7 @@ fn events_are_decoded_across_chunk_boundaries() {
 
 #[test]
 fn cache_distinguishes_different_lines() {
-    let memo = Memo::default();
+    let event_cache = EventCache::default();
     let line = |rv: u32| {
         let line = format!(
             r#"{{"type":"MODIFIED","object":{{"metadata":{{"name":"a","resourceVersion":"{rv}"}}}}}}"#
@@ -100,22 +102,22 @@ fn cache_distinguishes_different_lines() {
         Bytes::from(line)
     };
     for rv in (1..200).chain(1..200) {
-        assert_eq!(memo.read(&line(rv)).unwrap().rv, ResourceVersion::new(rv.into()));
+        assert_eq!(event_cache.read(&line(rv)).unwrap().rv, ResourceVersion::new(rv.into()));
     }
     let unknown = Event::parse(br#"{"type":"MOVED","object":{"metadata":{}}}"#);
-    assert!(matches!(unknown, Err(ReadError::EventType(_))));
+    assert!(matches!(unknown, Err(DecodeError::EventType(_))));
 }
 
 #[test]
 fn inherited_annotations_do_not_count_as_a_delivery() {
-    let memo = Memo::default();
+    let event_cache = EventCache::default();
     let line = |rv: u32| {
         let annotations = r#""bench.weir.dev/due":"42","bench.weir.dev/number":"7""#;
         let metadata = format!(r#""name":"a","resourceVersion":"{rv}","annotations":{{{annotations}}}"#);
         Bytes::from(format!(r#"{{"type":"MODIFIED","object":{{"metadata":{{{metadata}}}}}}}"#))
     };
-    assert_eq!(memo.read(&line(3)).unwrap().due_nanos, Some(42));
-    assert_eq!(memo.read(&line(4)).unwrap().due_nanos, None);
+    assert_eq!(event_cache.read(&line(3)).unwrap().due_nanos, Some(42));
+    assert_eq!(event_cache.read(&line(4)).unwrap().due_nanos, None);
     // The first event again, as a lagging watcher receives it.
-    assert_eq!(memo.read(&line(3)).unwrap().due_nanos, Some(42));
+    assert_eq!(event_cache.read(&line(3)).unwrap().due_nanos, Some(42));
 }

@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use weir_core::ObjectKey;
 
 use super::{FillSettings, node};
-use crate::load::collection::{DUE_ANNOTATION, Kind, NUMBER_ANNOTATION, TIERS};
+use crate::load::collection::{DUE_ANNOTATION, NUMBER_ANNOTATION, ResourceKind, TIERS};
 
 /// An object's create body, and its status patch if it needs one.
-pub(super) struct Made {
+pub(super) struct ObjectBodies {
     pub(super) object: Bytes,
     pub(super) status: Option<Bytes>,
 }
@@ -24,19 +24,19 @@ const REPLICAS: usize = 10;
 /// Approximate size of one environment variable of a pod.
 const SETTING_BYTES: usize = 90;
 
-// === impl Made ===
+// === impl ObjectBodies ===
 
-impl Made {
+impl ObjectBodies {
     pub(super) fn new(settings: FillSettings, key: &ObjectKey, number: usize) -> Self {
         let (mut object, status) = match settings.kind {
-            Kind::Pods => (pod(settings, number), Some(pod_status(number))),
-            Kind::ConfigMaps => (json!({"kind": "ConfigMap"}), None),
-            Kind::Secrets => (json!({"kind": "Secret", "type": "Opaque"}), None),
-            Kind::Services => (service(number), None),
-            Kind::Nodes => (json!({"kind": "Node", "spec": {"podCIDR": "10.0.0.0/24"}}), None),
-            Kind::Leases => (lease(number), None),
-            Kind::CsiDrivers => (json!({"kind": "CSIDriver", "spec": {}}), None),
-            Kind::RuntimeClasses => (json!({"kind": "RuntimeClass", "handler": "runc"}), None),
+            ResourceKind::Pods => (pod(settings, number), Some(pod_status(number))),
+            ResourceKind::ConfigMaps => (json!({"kind": "ConfigMap"}), None),
+            ResourceKind::Secrets => (json!({"kind": "Secret", "type": "Opaque"}), None),
+            ResourceKind::Services => (service(number), None),
+            ResourceKind::Nodes => (json!({"kind": "Node", "spec": {"podCIDR": "10.0.0.0/24"}}), None),
+            ResourceKind::Leases => (lease(number), None),
+            ResourceKind::CsiDrivers => (json!({"kind": "CSIDriver", "spec": {}}), None),
+            ResourceKind::RuntimeClasses => (json!({"kind": "RuntimeClass", "handler": "runc"}), None),
         };
         object["apiVersion"] = settings.kind.api_version().into();
         let metadata = &mut object["metadata"];
@@ -66,9 +66,9 @@ fn length(value: &Value) -> usize {
 }
 
 /// Pads an object by about `missing` bytes, in the field that usually dominates its kind's size.
-fn pad(object: &mut Value, kind: Kind, missing: usize) {
+fn pad(object: &mut Value, kind: ResourceKind, missing: usize) {
     match kind {
-        Kind::Pods => {
+        ResourceKind::Pods => {
             let setting = |number: usize| {
                 let value =
                     format!("https://service-{number:03}.example.com:8443/path/{:016x}", number * 977);
@@ -78,9 +78,13 @@ fn pad(object: &mut Value, kind: Kind, missing: usize) {
             object["spec"]["containers"][0]["env"] = settings.into();
         }
         // Already base64: it is valid as long as its length is a multiple of four.
-        Kind::Secrets => object["data"]["value"] = "d2Vp".repeat(missing / 4).into(),
-        Kind::ConfigMaps => object["data"]["value"] = "weir ".repeat(missing / 5).into(),
-        Kind::Services | Kind::Nodes | Kind::Leases | Kind::CsiDrivers | Kind::RuntimeClasses => {
+        ResourceKind::Secrets => object["data"]["value"] = "d2Vp".repeat(missing / 4).into(),
+        ResourceKind::ConfigMaps => object["data"]["value"] = "weir ".repeat(missing / 5).into(),
+        ResourceKind::Services
+        | ResourceKind::Nodes
+        | ResourceKind::Leases
+        | ResourceKind::CsiDrivers
+        | ResourceKind::RuntimeClasses => {
             object["metadata"]["annotations"]["example.com/notes"] = "weir ".repeat(missing / 5).into();
         }
     }
@@ -98,8 +102,8 @@ fn service(number: usize) -> Value {
 }
 
 fn pod(settings: FillSettings, number: usize) -> Value {
-    let (owner, hash) =
-        (number / REPLICAS, format!("{:09x}", (number / REPLICAS) * 2_654_435_761 % 0xf_ffff_ffff));
+    let owner = number / REPLICAS;
+    let hash = format!("{:09x}", owner * 2_654_435_761 % 0xf_ffff_ffff);
     let owners = json!([{
         "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": format!("web-{owner:05}-{hash}"),
         "uid": format!("00000000-0000-4000-8000-{owner:012x}"), "controller": true, "blockOwnerDeletion": true,

@@ -3,27 +3,27 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::Kind;
-use crate::load::client::forms;
+use super::ResourceKind;
+use crate::load::client::media_types;
 
 /// Settings for one list measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListSettings {
     /// The resource.
-    pub kind: Kind,
+    pub kind: ResourceKind,
     /// The subset to list.
-    pub shape: Shape,
+    pub shape: ListShape,
     /// The response encoding.
-    pub form: Form,
+    pub form: ListEncoding,
     /// The consistency mode.
-    pub version: Version,
+    pub version: ListConsistency,
     /// The action before each list.
-    pub between: Between,
+    pub between: BeforeList,
 }
 
 /// The subset of a collection to list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shape {
+pub enum ListShape {
     /// The whole collection.
     Full,
     /// The whole collection, in pages of this size.
@@ -42,7 +42,7 @@ pub enum Shape {
 
 /// Response encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum ListEncoding {
     /// JSON.
     Json,
     /// Protobuf.
@@ -55,7 +55,7 @@ pub enum Form {
 
 /// Consistency mode of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Version {
+pub enum ListConsistency {
     /// Must reflect every write acknowledged before the request.
     Consistent,
     /// Any revision, as with `resourceVersion=0`.
@@ -66,7 +66,7 @@ pub enum Version {
 
 /// The action before each list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Between {
+pub enum BeforeList {
     /// Nothing.
     Nothing,
     /// A write to an object of the collection.
@@ -76,58 +76,59 @@ pub enum Between {
 /// Error for an unrecognized option value; it lists the valid ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected one of  {0}")]
-pub struct Unknown(pub(crate) &'static str);
+pub struct UnknownValue(pub(crate) &'static str);
 
-// === impl Form ===
+// === impl ListEncoding ===
 
-impl Form {
+impl ListEncoding {
     /// The `Accept` header for this encoding.
     pub(super) fn accept(self) -> &'static str {
         match self {
-            Self::Json => forms::JSON,
-            Self::Protobuf => forms::PROTOBUF,
-            Self::Metadata => forms::METADATA,
-            Self::MetadataProtobuf => forms::METADATA_PROTOBUF,
+            Self::Json => media_types::JSON,
+            Self::Protobuf => media_types::PROTOBUF,
+            Self::Metadata => media_types::METADATA,
+            Self::MetadataProtobuf => media_types::METADATA_PROTOBUF,
         }
     }
 }
 
-impl FromStr for Form {
-    type Err = Unknown;
+impl FromStr for ListEncoding {
+    type Err = UnknownValue;
 
-    fn from_str(text: &str) -> Result<Self, Unknown> {
+    fn from_str(text: &str) -> Result<Self, UnknownValue> {
         match text {
             "json" => Ok(Self::Json),
             "protobuf" => Ok(Self::Protobuf),
             "metadata" => Ok(Self::Metadata),
             "metadata-protobuf" => Ok(Self::MetadataProtobuf),
-            _ => Err(Unknown("json, protobuf, metadata, metadata-protobuf")),
+            _ => Err(UnknownValue("json, protobuf, metadata, metadata-protobuf")),
         }
     }
 }
 
-// === impl Version ===
+// === impl ListConsistency ===
 
-impl FromStr for Version {
-    type Err = Unknown;
+impl FromStr for ListConsistency {
+    type Err = UnknownValue;
 
-    fn from_str(text: &str) -> Result<Self, Unknown> {
+    fn from_str(text: &str) -> Result<Self, UnknownValue> {
         match text {
             "consistent" => Ok(Self::Consistent),
             "any" => Ok(Self::Any),
             "exact" => Ok(Self::Exact),
-            _ => Err(Unknown("consistent, any, exact")),
+            _ => Err(UnknownValue("consistent, any, exact")),
         }
     }
 }
 
-// === impl Shape ===
+// === impl ListShape ===
 
-impl FromStr for Shape {
-    type Err = Unknown;
+impl FromStr for ListShape {
+    type Err = UnknownValue;
 
-    fn from_str(text: &str) -> Result<Self, Unknown> {
-        const WORDS: Unknown = Unknown("full, paged:N, namespace, node, same-node, label, sharded:N");
+    fn from_str(text: &str) -> Result<Self, UnknownValue> {
+        const WORDS: UnknownValue =
+            UnknownValue("full, paged:N, namespace, node, same-node, label, sharded:N");
         let (word, number) = text.split_once(':').unwrap_or((text, ""));
         let number = || number.parse::<u32>().ok().filter(|number| *number > 0).ok_or(WORDS);
         match word {
@@ -144,7 +145,7 @@ impl FromStr for Shape {
     }
 }
 
-impl fmt::Display for Shape {
+impl fmt::Display for ListShape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Full => f.write_str("full"),
@@ -163,20 +164,20 @@ impl fmt::Display for Shape {
 impl fmt::Display for ListSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let form = match self.form {
-            Form::Json => "json",
-            Form::Protobuf => "protobuf",
-            Form::Metadata => "metadata",
-            Form::MetadataProtobuf => "metadata-protobuf",
+            ListEncoding::Json => "json",
+            ListEncoding::Protobuf => "protobuf",
+            ListEncoding::Metadata => "metadata",
+            ListEncoding::MetadataProtobuf => "metadata-protobuf",
         };
         let version = match self.version {
-            Version::Consistent => "consistent",
-            Version::Any => "any",
-            Version::Exact => "exact",
+            ListConsistency::Consistent => "consistent",
+            ListConsistency::Any => "any",
+            ListConsistency::Exact => "exact",
         };
         write!(f, "{} {} {form} {version}", self.kind, self.shape)?;
         match self.between {
-            Between::Nothing => Ok(()),
-            Between::Write => f.write_str(", writes"),
+            BeforeList::Nothing => Ok(()),
+            BeforeList::Write => f.write_str(", writes"),
         }
     }
 }
@@ -188,10 +189,10 @@ mod tests {
     #[test]
     fn shapes_round_trip_and_invalid_ones_are_rejected() {
         for text in ["full", "paged:500", "namespace", "node", "label", "sharded:16"] {
-            assert_eq!(text.parse::<Shape>().unwrap().to_string(), text);
+            assert_eq!(text.parse::<ListShape>().unwrap().to_string(), text);
         }
         for text in ["", "paged", "paged:0", "sharded:x", "full:3", "all"] {
-            assert!(text.parse::<Shape>().is_err(), "{text}");
+            assert!(text.parse::<ListShape>().is_err(), "{text}");
         }
     }
 }

@@ -38,9 +38,9 @@ pub struct Ratio {
 }
 
 /// Extracts a metric from a row; `None` if it was not measured.
-type Figure = fn(&Row) -> Option<f64>;
+type Metric = fn(&Row) -> Option<f64>;
 
-const FIGURES: [(&str, Figure); 5] = [
+const METRICS: [(&str, Metric); 5] = [
     ("p50 ms", |row| Some(row.latency.p50)),
     ("p99 ms", |row| Some(row.latency.p99)),
     ("CPU ms each", Row::cpu_each),
@@ -54,7 +54,7 @@ impl Comparison {
     /// Compares the rounds of one measurement; `None` if there are none.
     pub fn of(pairs: &[(Row, Row)]) -> Option<Self> {
         let (a, b) = pairs.first()?;
-        let ratios = FIGURES.into_iter().filter_map(|(name, figure)| Ratio::of((name, figure), pairs));
+        let ratios = METRICS.into_iter().filter_map(|(name, figure)| Ratio::of(name, figure, pairs));
         Some(Self {
             what: a.what.clone(),
             a: a.endpoint.clone(),
@@ -68,7 +68,7 @@ impl Comparison {
 // === impl Ratio ===
 
 impl Ratio {
-    fn of((name, figure): (&'static str, Figure), pairs: &[(Row, Row)]) -> Option<Self> {
+    fn of(name: &'static str, figure: Metric, pairs: &[(Row, Row)]) -> Option<Self> {
         let values = pairs.iter().map(|(a, b)| Some((figure(a)?, figure(b)?)));
         let values: Vec<_> = values.collect::<Option<_>>()?;
         if values.iter().any(|(_, b)| *b <= 0.0) {
@@ -88,22 +88,25 @@ impl Ratio {
 
 fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
-    let (half, is_odd) = (values.len() / 2, values.len() % 2 == 1);
+    let half = values.len() / 2;
+    let is_odd = values.len() % 2 == 1;
     if is_odd { values[half] } else { (values[half - 1] + values[half]) / 2.0 }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::latency::Ranks;
-    use crate::load::schedule::Held;
+    use crate::load::latency::Percentiles;
+    use crate::load::schedule::AchievedFraction;
     use crate::load::servers::{ServerPid, Usage};
 
     fn row(p50: f64, cpu_seconds: f64) -> Row {
-        let latency = Ranks { p50, p99: 2.0 * p50, ..Ranks::default() };
+        let latency = Percentiles { p50, p99: 2.0 * p50, ..Percentiles::default() };
         let usage = Usage { pid: ServerPid(1), name: String::new(), cpu_seconds, rss_bytes: 1 };
-        let mut row = Row::empty("e", Held(1.0));
-        (row.latency, row.servers, row.count) = (latency, vec![usage], 10);
+        let mut row = Row::empty("e", AchievedFraction(1.0));
+        row.latency = latency;
+        row.servers = vec![usage];
+        row.count = 10;
         row
     }
 
@@ -131,7 +134,7 @@ mod tests {
     #[test]
     fn void_round_voids_the_comparison_and_unmeasured_metrics_have_no_ratio() {
         let mut void = row(1.0, 1.0);
-        void.hold(Held(0.5));
+        void.set_achieved(AchievedFraction(0.5));
         void.servers.clear();
         let comparison = Comparison::of(&[(void, row(1.0, 1.0))]).unwrap();
         assert!(comparison.void);

@@ -49,20 +49,18 @@ fn section(page: &mut String, row: &Row) {
         if row.void { " <span class=\"void\">VOID: the planned rate was not achieved</span>" } else { "" };
     let _ = write!(page, "<section><h2>{}: {}{void}</h2>", escape(&row.endpoint), escape(&row.what));
     let curve: Vec<_> =
-        row.curve.iter().enumerate().map(|(place, (_, value))| (place as f64, *value)).collect();
+        row.curve.iter().enumerate().map(|(index, (_, value))| (index as f64, *value)).collect();
     plot(
         page,
         "latency in ms by percentile, 0 to 100, with the tail expanded",
         &[Line { class: "one", points: &curve }],
     );
-    let by_second = |value: fn(&super::Second) -> f64| -> Vec<(f64, f64)> {
+    let by_second = |value: fn(&super::TimelinePoint) -> f64| -> Vec<(f64, f64)> {
         row.timeline.iter().map(|second| (second.second as f64, value(second))).collect()
     };
-    let (p50, p99, count) = (
-        by_second(|second| second.p50),
-        by_second(|second| second.p99),
-        by_second(|second| second.count as f64),
-    );
+    let p50 = by_second(|second| second.p50);
+    let p99 = by_second(|second| second.p99);
+    let count = by_second(|second| second.count as f64);
     let lines = [Line { class: "one", points: &p50 }, Line { class: "two", points: &p99 }];
     plot(page, "latency in ms by second: p50 blue, p99 orange", &lines);
     plot(page, &format!("{} per second", row.unit), &[Line { class: "one", points: &count }]);
@@ -74,14 +72,15 @@ fn servers(page: &mut String, row: &Row) {
     let cores: Vec<_> = row.samples.iter().map(|sample| (sample.second, sample.cores)).collect();
     let rss: Vec<_> =
         row.samples.iter().map(|sample| (sample.second, sample.rss_bytes as f64 / 1e6)).collect();
-    for (what, points) in [("cores used", &cores), ("MB resident", &rss)] {
+    for (label, points) in [("cores used", &cores), ("MB resident", &rss)] {
         if !points.is_empty() {
-            plot(page, &format!("{what} by second, including setup"), &[Line { class: "one", points }]);
+            plot(page, &format!("{label} by second, including setup"), &[Line { class: "one", points }]);
         }
     }
     page.push_str("<ul>");
     for usage in &row.servers {
-        let (cpu, rss) = (usage.cpu_seconds, usage.rss_bytes as f64 / 1e6);
+        let cpu = usage.cpu_seconds;
+        let rss = usage.rss_bytes as f64 / 1e6;
         let name = escape(&usage.name);
         let _ =
             write!(page, "<li>{name} ({}): {cpu:.2} s of CPU time, {rss:.0} MB resident</li>", usage.pid.0);
@@ -97,12 +96,14 @@ fn plot(page: &mut String, caption: &str, lines: &[Line<'_>]) {
     for Line { class, points } in lines {
         let _ = write!(page, "<polyline class=\"{class}\" points=\"");
         for (x, y) in *points {
-            let (x, y) = (MARGIN + x / right * (WIDTH - 10.0), 10.0 + (1.0 - y / top) * HEIGHT);
+            let x = MARGIN + x / right * (WIDTH - 10.0);
+            let y = 10.0 + (1.0 - y / top) * HEIGHT;
             let _ = write!(page, "{x:.1},{y:.1} ");
         }
         page.push_str("\"/>");
     }
-    let (left, bottom) = (MARGIN - 4.0, HEIGHT + 14.0);
+    let left = MARGIN - 4.0;
+    let bottom = HEIGHT + 14.0;
     let _ = write!(
         page,
         "<text x=\"{left}\" y=\"18\" text-anchor=\"end\">{top:.3}</text>\
@@ -118,12 +119,12 @@ fn escape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::schedule::Held;
+    use crate::load::schedule::AchievedFraction;
 
     #[test]
     fn page_is_self_contained_and_escapes_markup() {
         let mut report = Report::begin(vec!["weir".to_owned(), "--x=<script>".to_owned()]);
-        let mut row = Row::empty("a<b>", Held(0.5));
+        let mut row = Row::empty("a<b>", AchievedFraction(0.5));
         row.curve = vec![(0.0, 1.0), (50.0, 2.0), (100.0, 8.0)];
         report.rows.push(row);
         let page = html(&report);

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use super::Row;
 use super::compare::{Comparison, Ratio};
 
-const HEADS: [&str; 13] = [
+const ROW_HEADERS: [&str; 13] = [
     "endpoint",
     "scenario",
     "rate",
@@ -21,11 +21,11 @@ const HEADS: [&str; 13] = [
     "failed",
 ];
 
-const COMPARED: [&str; 7] = ["scenario", "metric", "A", "B", "A / B", "lowest", "highest"];
+const COMPARISON_HEADERS: [&str; 7] = ["scenario", "metric", "A", "B", "A / B", "lowest", "highest"];
 
 /// Renders the rows, followed by notes on void rows, extra metrics and failures.
 pub fn table(rows: &[Row]) -> String {
-    let mut lines = vec![HEADS.map(str::to_owned).to_vec()];
+    let mut lines = vec![ROW_HEADERS.map(str::to_owned).to_vec()];
     lines.extend(rows.iter().map(cells));
     let mut text = aligned(&lines);
     notes(&mut text, rows);
@@ -34,13 +34,13 @@ pub fn table(rows: &[Row]) -> String {
 
 /// Renders A/B comparisons: the median and range of the per-round ratios.
 pub fn comparisons(all: &[Comparison]) -> String {
-    let mut lines = vec![COMPARED.map(str::to_owned).to_vec()];
-    for Comparison { what, ratios, void, .. } in all {
-        let what = if *void { format!("{what} VOID") } else { what.clone() };
+    let mut lines = vec![COMPARISON_HEADERS.map(str::to_owned).to_vec()];
+    for Comparison { what: name, ratios, void, .. } in all {
+        let name = if *void { format!("{name} VOID") } else { name.clone() };
         lines.extend(ratios.iter().map(|ratio| {
             let Ratio { figure, a, b, median, lowest, highest } = ratio;
             let numbers = [a, b, median, lowest, highest].map(|number| format!("{number:.3}"));
-            [vec![what.clone(), (*figure).to_owned()], numbers.to_vec()].concat()
+            [vec![name.clone(), (*figure).to_owned()], numbers.to_vec()].concat()
         }));
     }
     aligned(&lines)
@@ -64,12 +64,12 @@ fn aligned(lines: &[Vec<String>]) -> String {
 }
 
 fn cells(row: &Row) -> Vec<String> {
-    let held = format!("{:.0} %", row.held.0 * 100.0);
+    let achieved = format!("{:.0} %", row.held.0 * 100.0);
     vec![
         row.endpoint.clone(),
         row.what.clone(),
         row.planned_rate.map_or_else(String::new, |rate| format!("{rate:.1}/s")),
-        if row.void { format!("{held} VOID") } else { held },
+        if row.void { format!("{achieved} VOID") } else { achieved },
         row.count.to_string(),
         milliseconds(row.latency.p50),
         milliseconds(row.latency.p99),
@@ -95,21 +95,21 @@ fn line(text: &mut String, cells: &[String], widths: &[usize]) {
 
 fn notes(text: &mut String, rows: &[Row]) {
     for row in rows {
-        let Row { endpoint, what, .. } = row;
+        let Row { endpoint, what: name, .. } = row;
         if row.void {
             let _ = writeln!(
                 text,
-                "VOID: {endpoint}, {what}: the planned rate was not achieved, so the results do not apply to it"
+                "VOID: {endpoint}, {name}: the planned rate was not achieved, so the results do not apply to it"
             );
         }
         let figures =
             row.figures.iter().map(|figure| format!("{} {}", figure.what, milliseconds(figure.value)));
         let figures: Vec<_> = figures.collect();
         if !figures.is_empty() {
-            let _ = writeln!(text, "{endpoint}, {what}: {}", figures.join("; "));
+            let _ = writeln!(text, "{endpoint}, {name}: {}", figures.join("; "));
         }
         for failure in &row.failures {
-            let _ = writeln!(text, "{endpoint}, {what}: failed {} times: {}", failure.count, failure.what);
+            let _ = writeln!(text, "{endpoint}, {name}: failed {} times: {}", failure.count, failure.what);
         }
     }
 }

@@ -8,17 +8,17 @@ use std::time::Duration;
 use serde::Deserialize;
 use weir_shard_node::feed::list::PAGE;
 
-use crate::load::collection::{Kind, query_parameter};
+use crate::load::collection::{ResourceKind, query_parameter};
 use crate::load::report::Figure;
 
 /// Grace period for audit events, which are written shortly after the response.
-const SETTLE: Duration = Duration::from_millis(200);
+const FLUSH_DELAY: Duration = Duration::from_millis(200);
 
 /// An audit log, read from a given offset.
 pub(super) struct AuditLog(File);
 
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Seen {
+struct RequestCounts {
     lists: u32,
     watches: u32,
     proofs: u32,
@@ -50,44 +50,46 @@ impl AuditLog {
     /// Opens the log, skipping the requests completed so far.
     pub(super) async fn from_now(path: &Path) -> io::Result<Self> {
         let mut file = File::open(path)?;
-        tokio::time::sleep(SETTLE).await;
+        tokio::time::sleep(FLUSH_DELAY).await;
         file.seek(SeekFrom::End(0))?;
         Ok(Self(file))
     }
 
     /// Counts the requests for `kind`, and all reviews, since the log was opened.
-    pub(super) async fn figures(self, kind: Kind) -> io::Result<[Figure; 4]> {
-        tokio::time::sleep(SETTLE).await;
-        let Seen { lists, watches, proofs, reviews } = Seen::read(BufReader::new(self.0), &kind.to_string())?;
+    pub(super) async fn figures(self, kind: ResourceKind) -> io::Result<[Figure; 4]> {
+        tokio::time::sleep(FLUSH_DELAY).await;
+        let RequestCounts { lists, watches, proofs, reviews } =
+            RequestCounts::read(BufReader::new(self.0), &kind.to_string())?;
         let counts = [
             ("upstream lists", lists),
             ("upstream watches", watches),
             ("upstream proofs", proofs),
             ("upstream reviews", reviews),
         ];
-        Ok(counts.map(|(what, count)| Figure { what, value: count.into() }))
+        Ok(counts.map(|(name, count)| Figure { what: name, value: count.into() }))
     }
 }
 
-// === impl Seen ===
+// === impl RequestCounts ===
 
-impl Seen {
+impl RequestCounts {
     /// Counts the events in `log`, ignoring a partially written last line.
     fn read(mut log: impl BufRead, resource: &str) -> io::Result<Self> {
-        let (mut seen, mut line) = (Self::default(), Vec::new());
+        let mut counts = Self::default();
+        let mut line = Vec::new();
         while log.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
-            seen.count(&serde_json::from_slice(&line)?, resource);
+            counts.count(&serde_json::from_slice(&line)?, resource);
             line.clear();
         }
-        Ok(seen)
+        Ok(counts)
     }
 
     /// A watch counts when it begins, a list with its first page.
     fn count(&mut self, event: &Event, resource: &str) {
-        let about = event.object_ref.resource.as_str();
+        let object_resource = event.object_ref.resource.as_str();
         match (event.verb.as_str(), event.stage.as_str()) {
-            ("create", "ResponseComplete") if about.ends_with("reviews") => self.reviews += 1,
-            _ if about != resource || event.parameter("continue").is_some() => {}
+            ("create", "ResponseComplete") if object_resource.ends_with("reviews") => self.reviews += 1,
+            _ if object_resource != resource || event.parameter("continue").is_some() => {}
             ("watch", "ResponseStarted") => self.watches += 1,
             ("list", "ResponseComplete") if event.is_proof() => self.proofs += 1,
             ("list", "ResponseComplete") => self.lists += 1,
@@ -118,7 +120,8 @@ mod tests {
 
     #[test]
     fn each_request_is_counted_once_in_its_category() {
-        let (feed, done) = ("weir/1.0 (feed)", "ResponseComplete");
+        let feed = "weir/1.0 (feed)";
+        let done = "ResponseComplete";
         let lines = [
             ("list", "RequestReceived", "pods", "limit=500", feed),
             ("list", done, "pods", "limit=500", feed),
@@ -132,16 +135,17 @@ mod tests {
             ("create", done, "selfsubjectaccessreviews", "", "weir/1.0 (review)"),
         ];
         let lines = lines.map(|(verb, stage, resource, query, agent)| {
-            let (uri, about) = (format!("/api/v1/{resource}?{query}"), json!({"resource": resource}));
-            json!({"verb": verb, "stage": stage, "requestURI": uri, "userAgent": agent, "objectRef": about})
+            let uri = format!("/api/v1/{resource}?{query}");
+            let object_resource = json!({"resource": resource});
+            json!({"verb": verb, "stage": stage, "requestURI": uri, "userAgent": agent, "objectRef": object_resource})
                 .to_string()
         });
-        let seen = Seen::read((lines.join("\n") + "\n{\"verb").as_bytes(), "pods").unwrap();
-        assert_eq!(seen, Seen { lists: 2, watches: 1, proofs: 2, reviews: 1 });
+        let counts = RequestCounts::read((lines.join("\n") + "\n{\"verb").as_bytes(), "pods").unwrap();
+        assert_eq!(counts, RequestCounts { lists: 2, watches: 1, proofs: 2, reviews: 1 });
     }
 
     #[test]
     fn non_audit_log_is_an_error() {
-        assert!(Seen::read(&b"{\"msg\":\"serving\"}\n"[..], "pods").is_err());
+        assert!(RequestCounts::read(&b"{\"msg\":\"serving\"}\n"[..], "pods").is_err());
     }
 }

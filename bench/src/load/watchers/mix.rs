@@ -4,12 +4,12 @@
 use tokio::time::Instant;
 use weir_core::ObjectKey;
 
-use crate::load::check::Truth;
+use crate::load::check::ExpectedState;
 use crate::load::run::{Outcome, RunError};
 use crate::load::writer::{Patch, Writer};
 
 /// One kind of write.
-pub struct Flow {
+pub struct WriteFlow {
     /// The writer.
     pub writer: Writer,
     /// The objects to write, round-robin.
@@ -20,26 +20,32 @@ pub struct Flow {
     pub weight: f64,
 }
 
-/// Weighted flows, each with its number of writes so far.
-pub struct Mix(Vec<(Flow, usize)>);
+/// Weighted flows.
+pub struct WriteMix(Vec<FlowState>);
 
-// === impl Flow ===
+struct FlowState {
+    flow: WriteFlow,
+    /// Number of writes started.
+    written: usize,
+}
 
-impl Flow {
+// === impl WriteFlow ===
+
+impl WriteFlow {
     /// A flow that patches the annotations of all the writer's objects.
-    pub fn of_all(writer: &Writer) -> Self {
-        let keys = writer.with_truth(Truth::keys);
+    pub fn all_objects(writer: &Writer) -> Self {
+        let keys = writer.with_expected(ExpectedState::keys);
         Self { writer: writer.clone(), keys, patch: Patch::Annotations, weight: 1.0 }
     }
 }
 
-// === impl Mix ===
+// === impl WriteMix ===
 
-impl Mix {
+impl WriteMix {
     /// Combines the flows that have objects. Fails if none has.
-    pub fn new(flows: impl IntoIterator<Item = Flow>) -> Result<Self, RunError> {
+    pub fn new(flows: impl IntoIterator<Item = WriteFlow>) -> Result<Self, RunError> {
         let flows = flows.into_iter().filter(|flow| !flow.keys.is_empty());
-        let flows: Vec<_> = flows.map(|flow| (flow, 0)).collect();
+        let flows: Vec<_> = flows.map(|flow| FlowState { flow, written: 0 }).collect();
         if flows.is_empty() {
             return Err(RunError::Unfit("there are no objects to write to".to_owned()));
         }
@@ -48,7 +54,7 @@ impl Mix {
 
     /// The sum of the weights.
     pub fn weight(&self) -> f64 {
-        self.0.iter().map(|(flow, _)| flow.weight).sum()
+        self.0.iter().map(|state| state.flow.weight).sum()
     }
 
     /// Performs the next write, from the flow that is furthest behind its share.
@@ -57,14 +63,15 @@ impl Mix {
         number: u64,
         since: Instant,
     ) -> impl Future<Output = Result<Outcome, RunError>> + use<> {
-        let turn = |(flow, written): &(Flow, usize)| (*written as f64 + 0.5) / flow.weight;
-        let next = self.0.iter_mut().min_by(|a, b| turn(a).total_cmp(&turn(b)));
-        let (flow, written) = next.expect("a mix has at least one flow");
+        let virtual_time = |state: &FlowState| (state.written as f64 + 0.5) / state.flow.weight;
+        let next = self.0.iter_mut().min_by(|a, b| virtual_time(a).total_cmp(&virtual_time(b)));
+        let FlowState { flow, written } = next.expect("a mix has at least one flow");
         let key = flow.keys[*written % flow.keys.len()].clone();
-        let (writer, patch) = (flow.writer.clone(), flow.patch);
+        let writer = flow.writer.clone();
+        let patch = flow.patch;
         *written += 1;
         async move {
-            if let Err(error) = writer.write_to((&key, patch), number, since).await {
+            if let Err(error) = writer.patch_object(&key, patch, number, since).await {
                 return Ok(Outcome::Failed(error));
             }
             let at = Instant::now();

@@ -1,23 +1,25 @@
 //! One watcher: reads a watch stream and resumes it when it ends.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use super::spec::{Begin, Watch};
-use super::stats::Hearing;
-use crate::load::check::{WatchBegin, WatchCheck};
-use crate::load::client::{Ask, Body, Client, RequestError};
-use crate::load::decode::{EventKind, Lines, ListRead};
+use super::spec::{SyncMode, WatchSpec};
+use super::stats::WatchStats;
+use crate::load::check::{WatchCheck, WatchStart};
+use crate::load::client::{ApiRequest, LoadClient, RequestError, ResponseBody};
+use crate::load::collection::with_query;
+use crate::load::decode::{DecodedList, EventKind, LineBuffer};
 use crate::load::run::{Endpoint, RunError};
 
 /// A watch client.
 pub(super) struct Watcher {
     endpoint: Endpoint,
-    client: Client,
-    hearing: Arc<Hearing>,
+    client: LoadClient,
+    stats: Arc<WatchStats>,
     path: String,
-    begin: Begin,
+    begin: SyncMode,
     check: WatchCheck,
     number: usize,
     /// Whether it has been counted as open.
@@ -29,7 +31,7 @@ pub(super) struct Watcher {
 }
 
 /// A watcher's final state, for verification.
-pub(super) struct Ended {
+pub(super) struct FinishedWatcher {
     pub(super) number: usize,
     pub(super) check: WatchCheck,
     pub(super) path: String,
@@ -39,13 +41,16 @@ pub(super) struct Ended {
 /// How a stream ended.
 enum StreamEnd {
     /// The stream timed out or its connection broke; the watcher resumes.
-    Over,
+    Closed,
     /// The watcher was stopped.
-    Told,
+    Stopped,
 }
 
 /// Maximum number of consecutive retries without an event.
-const TRIES: usize = 20;
+const MAX_RETRIES: usize = 20;
+
+/// Backoff before a watcher reconnects.
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(200);
 
 // === impl Watcher ===
 
@@ -53,19 +58,20 @@ impl Watcher {
     /// Creates a watcher without sending a request.
     pub(super) fn new(
         endpoint: &Endpoint,
-        hearing: &Arc<Hearing>,
-        (number, watch): (usize, &Watch),
-        begin: Begin,
+        stats: &Arc<WatchStats>,
+        number: usize,
+        watch: &WatchSpec,
+        begin: SyncMode,
     ) -> Self {
-        let (kind, newest) = watch.writer.with_truth(|truth| (truth.kind(), truth.newest()));
+        let (kind, newest) = watch.writer.with_expected(|expected| (expected.kind(), expected.newest()));
         let from = match begin {
-            Begin::Now => WatchBegin::After(newest),
-            Begin::List | Begin::WatchList => WatchBegin::Initial,
+            SyncMode::Now => WatchStart::After(newest),
+            SyncMode::List | SyncMode::WatchList => WatchStart::Initial,
         };
         Self {
             endpoint: endpoint.clone(),
             client: watch.client.clone(),
-            hearing: hearing.clone(),
+            stats: stats.clone(),
             path: watch.scope.path(kind),
             begin,
             check: WatchCheck::new(watch.scope.clone(), from),
@@ -77,59 +83,62 @@ impl Watcher {
     }
 
     /// Watches until `done` is cancelled.
-    pub(super) async fn run(mut self, done: &CancellationToken) -> Result<Ended, RunError> {
-        let (mut events, mut tried, mut is_known) = (0, 0, false);
+    pub(super) async fn run(mut self, done: &CancellationToken) -> Result<FinishedWatcher, RunError> {
+        let mut events = 0;
+        let mut retries = 0;
+        let mut has_connected = false;
         loop {
             let before = events;
-            match self.ask().await? {
+            match self.connect().await? {
                 Ok(body) => {
-                    if is_known {
-                        self.hearing.reopened_one();
+                    if has_connected {
+                        self.stats.record_resume();
                     }
-                    is_known = true;
-                    self.open(&body);
-                    if let StreamEnd::Told = self.read(body, &mut events, done).await? {
+                    has_connected = true;
+                    self.mark_open(&body);
+                    if let StreamEnd::Stopped = self.read(body, &mut events, done).await? {
                         let Self { number, check, path, .. } = self;
-                        return Ok(Ended { number, check, path, events });
+                        return Ok(FinishedWatcher { number, check, path, events });
                     }
                 }
-                Err(error) if error.is_final() => return Err(request("watch", error)),
-                Err(error) if tried == TRIES => return Err(request("watch", error)),
+                Err(source) if source.is_final() || retries == MAX_RETRIES => {
+                    return Err(RunError::Request { what: "watch", source });
+                }
                 Err(_) => {}
             }
-            tried = if events > before { 0 } else { tried + 1 };
-            tokio::time::sleep(Hearing::PAUSE).await;
+            retries = if events > before { 0 } else { retries + 1 };
+            tokio::time::sleep(RECONNECT_BACKOFF).await;
         }
     }
 
     /// Opens the next stream, after the initial list if one is needed. The inner error is a failed request.
-    async fn ask(&mut self) -> Result<Result<Body, RequestError>, RunError> {
-        let _turn = self.hearing.opening.clone().acquire_owned().await;
-        if self.begin == Begin::List && !self.check.is_live() {
-            let ask = self.get("resourceVersion=0");
-            let listed = async { self.client.send(&ask).await?.body.all().await };
+    async fn connect(&mut self) -> Result<Result<ResponseBody, RequestError>, RunError> {
+        let _permit = self.stats.opening.clone().acquire_owned().await;
+        if self.begin == SyncMode::List && !self.check.is_live() {
+            let request = self.request("resourceVersion=0");
+            let listed = async { self.client.send(&request).await?.body.read_to_end().await };
             let (body, wire_bytes) = match listed.await {
                 Ok(listed) => listed,
                 Err(error) => return Ok(Err(error)),
             };
-            let list =
-                ListRead::parse(&body).map_err(|source| self.endpoint.unreadable(&ask.path, source))?;
-            self.check.take_list(list);
-            (self.bytes, self.listed_wire_bytes) = (body.len() as u64, wire_bytes);
+            let list = DecodedList::parse(&body)
+                .map_err(|source| self.endpoint.decode_error(&request.path, source))?;
+            self.check.record_list(list);
+            self.bytes = body.len() as u64;
+            self.listed_wire_bytes = wire_bytes;
         }
-        Ok(self.client.send(&self.get(&self.query())).await.map(|answer| answer.body))
+        Ok(self.client.send(&self.request(&self.query())).await.map(|response| response.body))
     }
 
-    fn get(&self, query: &str) -> Ask {
-        let and = if self.path.ends_with('?') { "" } else { "&" };
-        Ask::get(format!("{}{and}{query}", self.path))
+    fn request(&self, query: &str) -> ApiRequest {
+        ApiRequest::get(with_query(&self.path, query))
     }
 
     /// Counts the watcher as open once it has its initial state.
-    fn open(&mut self, body: &Body) {
+    fn mark_open(&mut self, body: &ResponseBody) {
         if !self.is_open && self.check.is_live() {
             self.is_open = true;
-            self.hearing.opened(self.bytes, self.listed_wire_bytes + body.wire_bytes());
+            self.stats.record_sync(self.bytes, self.listed_wire_bytes + body.wire_bytes());
         }
     }
 
@@ -144,45 +153,41 @@ impl Watcher {
 
     async fn read(
         &mut self,
-        mut body: Body,
+        mut body: ResponseBody,
         events: &mut u64,
         done: &CancellationToken,
     ) -> Result<StreamEnd, RunError> {
-        let mut lines = Lines::default();
+        let mut lines = LineBuffer::default();
         loop {
-            let piece = tokio::select! {
+            let chunk = tokio::select! {
                 biased;
-                () = done.cancelled() => return Ok(StreamEnd::Told),
+                () = done.cancelled() => return Ok(StreamEnd::Stopped),
                 () = self.endpoint.lifecycle.token().cancelled() => return Err(RunError::Stopped),
-                piece = body.next() => piece,
+                chunk = body.next() => chunk,
             };
             // A broken connection counts as a normal end, and a partial last line is discarded.
-            let Ok(Some(piece)) = piece else { return Ok(self.over()) };
-            self.bytes += piece.len() as u64;
-            lines.push(&piece);
+            let Ok(Some(chunk)) = chunk else { return Ok(self.on_stream_end()) };
+            self.bytes += chunk.len() as u64;
+            lines.push(&chunk);
             for line in lines.by_ref() {
-                let event = self.hearing.memo.read(&line);
-                let event = event.map_err(|source| self.endpoint.unreadable(&self.path, source))?;
+                let event = self.stats.event_cache.read(&line);
+                let event = event.map_err(|source| self.endpoint.decode_error(&self.path, source))?;
                 if let EventKind::Error(message) = &event.kind {
-                    let what = format!("{} ended after {}: {message}", self.path, self.check.last());
-                    return Err(RunError::Unfit(what));
+                    let message = format!("{} ended after {}: {message}", self.path, self.check.last());
+                    return Err(RunError::Unfit(message));
                 }
-                let taken = self.check.take(&event);
-                taken.map_err(|wrong| self.endpoint.wrong(&self.path, wrong))?;
-                self.open(&body);
+                let recorded = self.check.record(&event);
+                recorded.map_err(|violation| self.endpoint.violation_error(&self.path, violation))?;
+                self.mark_open(&body);
                 *events += 1;
-                self.hearing.take(self.number, &event, line.len());
+                self.stats.record(self.number, &event, line.len());
             }
         }
     }
 
     /// Handles the end of a stream. Incomplete initial events are discarded and requested again.
-    fn over(&mut self) -> StreamEnd {
-        self.check.begin_again();
-        StreamEnd::Over
+    fn on_stream_end(&mut self) -> StreamEnd {
+        self.check.restart();
+        StreamEnd::Closed
     }
-}
-
-fn request(what: &'static str, source: RequestError) -> RunError {
-    RunError::Request { what, source }
 }

@@ -3,7 +3,7 @@
 
 use serde_json::json;
 
-use crate::load::client::Ask;
+use crate::load::client::ApiRequest;
 use crate::load::collection::{DUE_ANNOTATION, NUMBER_ANNOTATION};
 
 /// The change that a write makes besides its time and number annotations.
@@ -23,7 +23,7 @@ pub enum Patch {
 
 impl Patch {
     /// The request for the object at a path.
-    pub(super) fn ask(self, path: &str, number: u64, due_nanos: u64) -> Ask {
+    pub(super) fn request(self, path: &str, number: u64, due_nanos: u64) -> ApiRequest {
         let message = format!("write {number}");
         let (subresource, mut patch) = match self {
             Self::Annotations => ("", json!({})),
@@ -36,13 +36,14 @@ impl Patch {
         };
         patch["metadata"]["annotations"] =
             json!({DUE_ANNOTATION: due_nanos.to_string(), NUMBER_ANNOTATION: number.to_string()});
-        Ask::patch(format!("{path}{subresource}"), patch.to_string())
+        ApiRequest::patch(format!("{path}{subresource}"), patch.to_string())
     }
 }
 
 /// Formats the time of day on a fixed date. Nothing reads these leases, so the date does not matter.
 fn time_of_day(nanos: u64) -> String {
-    let (seconds, micros) = (nanos / 1_000_000_000, nanos / 1_000 % 1_000_000);
+    let seconds = nanos / 1_000_000_000;
+    let micros = nanos / 1_000 % 1_000_000;
     format!(
         "2026-01-01T{:02}:{:02}:{:02}.{micros:06}Z",
         seconds / 3_600 % 24,

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use http::Uri;
-use weir_bench::load::client::{Encoding, Manner, Wire};
+use weir_bench::load::client::{ClientOptions, Encoding, HttpVersion};
 use weir_bench::load::measure::Endpoints;
-use weir_bench::load::run::{Endpoint, Writes};
+use weir_bench::load::run::{Endpoint, WriteTarget};
 use weir_bench::load::schedule::{Plan, Rate};
 use weir_bench::load::servers::ServerPid;
-use weir_bench::load::target::{Reach, Source, Target};
+use weir_bench::load::target::{AllowedTargets, Target, TargetSource};
 use weir_daemon::Lifecycle;
 
 use crate::args::parse;
@@ -52,7 +52,7 @@ pub(super) struct TargetArguments {
     gzip: bool,
     /// Server process whose CPU time and memory to report; repeatable. With --compare, use a:PID and b:PID.
     #[arg(long, value_name = "PID", global = true)]
-    pid: Vec<SidedPid>,
+    pid: Vec<PidArgument>,
     /// Kubeconfigs of two endpoints to measure alternately. Prints the ratios of A to B.
     #[arg(long, value_names = ["A", "B"], num_args = 2, global = true, conflicts_with_all = ["kubeconfig", "server", "context"])]
     compare: Vec<PathBuf>,
@@ -70,7 +70,7 @@ pub(super) struct TargetArguments {
 
 /// A server process and the compared endpoint that it belongs to.
 #[derive(Clone, Copy, Debug)]
-struct SidedPid {
+struct PidArgument {
     side: Side,
     pid: ServerPid,
 }
@@ -86,7 +86,7 @@ enum Side {
 /// Error for an invalid `--pid`.
 #[derive(Debug, thiserror::Error)]
 #[error("expected a process ID, prefixed with a: or b: when using --compare")]
-struct NoPid;
+struct InvalidPid;
 
 /// The rate and duration of the load.
 #[derive(Clone, Debug, Args)]
@@ -124,76 +124,83 @@ impl TargetArguments {
             ));
         }
         if let [a, b] = &*self.compare {
-            return self.compared((a, b), lifecycle).await;
+            return self.compared(a, b, lifecycle).await;
         }
-        let source = match &self.server {
+        let (option, source) = match &self.server {
             Some(url) => {
-                let (token, ca_file) = (self.token.clone(), self.ca.clone());
-                ("--server", Source::Server { url: url.clone(), token, ca_file })
+                let token = self.token.clone();
+                let ca_file = self.ca.clone();
+                ("--server", TargetSource::Server { url: url.clone(), token, ca_file })
             }
             None => {
-                let (path, context) = (self.kubeconfig.clone(), self.context.clone());
-                ("--kubeconfig", Source::Kubeconfig { path, context })
+                let path = self.kubeconfig.clone();
+                let context = self.context.clone();
+                ("--kubeconfig", TargetSource::Kubeconfig { path, context })
             }
         };
-        Ok(Endpoints::One(self.endpoint(source, Side::Only, lifecycle).await?))
+        Ok(Endpoints::One(self.endpoint(option, source, Side::Only, lifecycle).await?))
     }
 
-    async fn compared(&self, (a, b): (&Path, &Path), lifecycle: &Lifecycle) -> Result<Endpoints, CliError> {
-        let source = |path: &Path| Source::Kubeconfig { path: Some(path.to_owned()), context: None };
-        let mut a = self.endpoint(("--compare", source(a)), Side::A, lifecycle).await?;
-        let mut b = self.endpoint(("--compare", source(b)), Side::B, lifecycle).await?;
-        (a.name, b.name) = (format!("A {}", a.name), format!("B {}", b.name));
-        let writes = |taker: &Endpoint, pids: &[ServerPid]| {
-            Some(Arc::new(Writes { target: taker.target.clone(), pids: pids.to_vec() }))
+    async fn compared(&self, a: &Path, b: &Path, lifecycle: &Lifecycle) -> Result<Endpoints, CliError> {
+        let source = |path: &Path| TargetSource::Kubeconfig { path: Some(path.to_owned()), context: None };
+        let mut a = self.endpoint("--compare", source(a), Side::A, lifecycle).await?;
+        let mut b = self.endpoint("--compare", source(b), Side::B, lifecycle).await?;
+        a.name = format!("A {}", a.name);
+        b.name = format!("B {}", b.name);
+        let writes = |target: &Target, pids: &[ServerPid]| {
+            Some(Arc::new(WriteTarget { target: target.clone(), pids: pids.to_vec() }))
         };
         if let Some(side) = self.writes {
-            let taker = if side == Side::A { &a } else { &b };
-            (a.writes, b.writes) = (writes(taker, &b.pids), writes(taker, &a.pids));
+            let target = if side == Side::A { &a.target } else { &b.target };
+            a.writes = writes(target, &b.pids);
+            b.writes = writes(target, &a.pids);
         }
         if let Some(path) = &self.writes_to {
-            let taker = self.endpoint(("--writes-to", source(path)), Side::Only, lifecycle).await?;
-            (a.writes, b.writes) = (writes(&taker, &[]), writes(&taker, &[]));
+            let third = self.endpoint("--writes-to", source(path), Side::Only, lifecycle).await?;
+            a.writes = writes(&third.target, &[]);
+            b.writes = writes(&third.target, &[]);
         }
         Ok(Endpoints::Two { a, b, rounds: self.rounds })
     }
 
     async fn endpoint(
         &self,
-        (option, source): (&str, Source),
+        option: &str,
+        source: TargetSource,
         side: Side,
         lifecycle: &Lifecycle,
     ) -> Result<Endpoint, CliError> {
-        let reach = if self.i_own_this_cluster { Reach::Anywhere } else { Reach::Loopback };
-        let manner = Manner {
-            wire: if self.http1 { Wire::Http1 } else { Wire::Http2 },
+        let allowed =
+            if self.i_own_this_cluster { AllowedTargets::Anywhere } else { AllowedTargets::Loopback };
+        let options = ClientOptions {
+            wire: if self.http1 { HttpVersion::Http1 } else { HttpVersion::Http2 },
             connections: self.connections.get(),
             encoding: if self.gzip { Encoding::Gzip } else { Encoding::Identity },
         };
         let own = self.pid.iter().filter(|pid| pid.side == side);
-        let pids: Vec<_> = own.map(|sided| sided.pid).collect();
+        let pids: Vec<_> = own.map(|argument| argument.pid).collect();
         for pid in &pids {
-            pid.used().map_err(|error| CliError::usage("--pid", error))?;
+            pid.usage().map_err(|error| CliError::usage("--pid", error))?;
         }
-        let target = Target::load(&source, reach).await.map_err(|error| CliError::usage(option, error))?;
+        let target = Target::load(&source, allowed).await.map_err(|error| CliError::usage(option, error))?;
         let name = target.authority().to_owned();
-        Ok(Endpoint { name, target, pids, writes: None, manner, lifecycle: lifecycle.clone() })
+        Ok(Endpoint { name, target, pids, writes: None, manner: options, lifecycle: lifecycle.clone() })
     }
 }
 
-// === impl SidedPid ===
+// === impl PidArgument ===
 
-impl FromStr for SidedPid {
-    type Err = NoPid;
+impl FromStr for PidArgument {
+    type Err = InvalidPid;
 
-    fn from_str(text: &str) -> Result<Self, NoPid> {
+    fn from_str(text: &str) -> Result<Self, InvalidPid> {
         let (side, pid) = match text.split_once(':') {
             Some(("a", pid)) => (Side::A, pid),
             Some(("b", pid)) => (Side::B, pid),
-            Some(_) => return Err(NoPid),
+            Some(_) => return Err(InvalidPid),
             None => (Side::Only, text),
         };
-        Ok(Self { side, pid: ServerPid(pid.parse().map_err(|_| NoPid)?) })
+        Ok(Self { side, pid: ServerPid(pid.parse().map_err(|_| InvalidPid)?) })
     }
 }
 
@@ -222,7 +229,7 @@ impl TokenArguments {
 }
 
 /// Parses a non-zero interval.
-pub(super) fn period(text: &str) -> Result<Duration, String> {
-    let period = parse::duration(text)?;
-    if period.is_zero() { Err("the interval must be longer than zero".to_owned()) } else { Ok(period) }
+pub(super) fn parse_interval(text: &str) -> Result<Duration, String> {
+    let interval = parse::duration(text)?;
+    if interval.is_zero() { Err("the interval must be longer than zero".to_owned()) } else { Ok(interval) }
 }

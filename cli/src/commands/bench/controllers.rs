@@ -1,11 +1,11 @@
 //! `weir bench controllers`: two rows for each `--begin` mode.
 
 use clap::Args;
-use weir_bench::load::collection::Kind;
+use weir_bench::load::collection::ResourceKind;
 use weir_bench::load::controllers::ControllerSettings;
-use weir_bench::load::measure::Measure;
+use weir_bench::load::measure::Scenario;
 use weir_bench::load::schedule::Plan;
-use weir_bench::load::watchers::Begin;
+use weir_bench::load::watchers::SyncMode;
 
 use super::arguments::{PlanArguments, TokenArguments};
 use crate::error::CliError;
@@ -23,11 +23,11 @@ pub(super) struct ControllerArguments {
         value_delimiter = ',',
         default_value = "pods,configmaps,secrets,services"
     )]
-    kind: Vec<Kind>,
+    kind: Vec<ResourceKind>,
     /// How informers sync: watchlist, list, or now (no initial state). Several modes are measured in
     /// sequence.
     #[arg(long, value_name = "BEGIN,…", value_delimiter = ',', default_value = "watchlist")]
-    begin: Vec<Begin>,
+    begin: Vec<SyncMode>,
     #[command(flatten)]
     tokens: TokenArguments,
     #[command(flatten)]
@@ -38,22 +38,23 @@ pub(super) struct ControllerArguments {
 
 impl ControllerArguments {
     /// One measurement per `--begin` mode.
-    pub(super) fn measures(&self) -> Result<(Vec<Measure>, Plan), CliError> {
-        self.measures_as(Measure::Controllers)
+    pub(super) fn scenarios(&self) -> Result<(Vec<Scenario>, Plan), CliError> {
+        self.scenarios_with(Scenario::Controllers)
     }
 
-    /// Like [`Self::measures`], for any scenario built on controller settings.
-    pub(super) fn measures_as(
+    /// Like [`Self::scenarios`], for any scenario built on controller settings.
+    pub(super) fn scenarios_with(
         &self,
-        measure: impl Fn(ControllerSettings) -> Measure,
-    ) -> Result<(Vec<Measure>, Plan), CliError> {
+        scenario: impl Fn(ControllerSettings) -> Scenario,
+    ) -> Result<(Vec<Scenario>, Plan), CliError> {
         let kinds = &self.kind;
-        if let Some(twice) = (0..kinds.len()).find(|index| kinds[..*index].contains(&kinds[*index])) {
-            return Err(CliError::Usage(format!("--kind: {} is listed twice", kinds[twice])));
+        if let Some(duplicate) = (0..kinds.len()).find(|index| kinds[..*index].contains(&kinds[*index])) {
+            return Err(CliError::Usage(format!("--kind: {} is listed twice", kinds[duplicate])));
         }
-        let (count, tokens) = (self.controllers as usize, self.tokens.read()?);
+        let count = self.controllers as usize;
+        let tokens = self.tokens.read()?;
         let settings =
             |begin| ControllerSettings { count, kinds: kinds.clone(), begin, tokens: tokens.clone() };
-        Ok((self.begin.iter().copied().map(settings).map(measure).collect(), self.plan.plan()))
+        Ok((self.begin.iter().copied().map(settings).map(scenario).collect(), self.plan.plan()))
     }
 }

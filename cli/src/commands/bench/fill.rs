@@ -1,11 +1,11 @@
 //! `weir bench fill`: populates a cluster with benchmark objects.
 
 use clap::Args;
-use weir_bench::load::collection::Kind;
-use weir_bench::load::fill::{FillSettings, fill};
+use weir_bench::load::collection::ResourceKind;
+use weir_bench::load::fill::{FillSettings, FillSummary, fill};
 use weir_bench::load::run::Endpoint;
 
-use super::fault;
+use super::classify_error;
 use crate::error::CliError;
 use crate::process::print_line;
 
@@ -14,7 +14,7 @@ use crate::process::print_line;
 pub(super) struct FillArguments {
     /// Resources to create: pods, configmaps, secrets, services, nodes, leases, csidrivers, runtimeclasses.
     #[arg(long, value_name = "KIND,…", value_delimiter = ',', default_value = "pods")]
-    kind: Vec<Kind>,
+    kind: Vec<ResourceKind>,
     /// Number of objects of each resource.
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     count: u32,
@@ -46,9 +46,12 @@ impl FillArguments {
                 nodes: self.nodes as usize,
                 under_way: self.under_way.into(),
             };
-            let filled = fill(endpoint, settings).await.map_err(fault)?;
-            let (created, existed, took) = (filled.created, filled.existed, filled.took.as_secs_f64());
-            print_line(&format!("{kind}: {created} created in {took:.1} s, {existed} already existed"));
+            let FillSummary { created, existed, took } =
+                fill(endpoint, settings).await.map_err(classify_error)?;
+            print_line(&format!(
+                "{kind}: {created} created in {:.1} s, {existed} already existed",
+                took.as_secs_f64()
+            ));
         }
         Ok(())
     }

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use clap::Args;
 use weir_bench::load::kubelets::KubeletSettings;
-use weir_bench::load::measure::Measure;
+use weir_bench::load::measure::Scenario;
 use weir_bench::load::schedule::{Plan, Rate};
-use weir_bench::load::watchers::Begin;
+use weir_bench::load::watchers::SyncMode;
 
-use super::arguments::{PlanArguments, TokenArguments, period};
+use super::arguments::{PlanArguments, TokenArguments, parse_interval};
 use crate::error::CliError;
 
 /// Arguments of `weir bench kubelets`.
@@ -25,12 +25,12 @@ pub(super) struct KubeletArguments {
     /// How informers sync: watchlist, list, or now (no initial state). Several modes are measured in
     /// sequence.
     #[arg(long, value_name = "BEGIN,…", value_delimiter = ',', default_value = "watchlist")]
-    begin: Vec<Begin>,
+    begin: Vec<SyncMode>,
     /// Interval between a kubelet's lease renewals.
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = period)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_interval)]
     lease_every: Duration,
     /// Interval between a kubelet's node status updates.
-    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = period)]
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_interval)]
     status_every: Duration,
     /// Updates per second for each of services, mounted config maps and mounted secrets.
     #[arg(long, value_name = "N", default_value = "1")]
@@ -45,7 +45,7 @@ pub(super) struct KubeletArguments {
 
 impl KubeletArguments {
     /// One measurement per `--begin` mode.
-    pub(super) fn measures(&self) -> Result<(Vec<Measure>, Plan), CliError> {
+    pub(super) fn scenarios(&self) -> Result<(Vec<Scenario>, Plan), CliError> {
         let tokens = self.tokens.read()?;
         let settings = |begin| KubeletSettings {
             count: self.nodes as usize,
@@ -56,6 +56,6 @@ impl KubeletArguments {
             changes: self.change_rate,
             tokens: tokens.clone(),
         };
-        Ok((self.begin.iter().copied().map(settings).map(Measure::Kubelets).collect(), self.plan.plan()))
+        Ok((self.begin.iter().copied().map(settings).map(Scenario::Kubelets).collect(), self.plan.plan()))
     }
 }

@@ -1,9 +1,9 @@
 //! `weir bench lists`: a row for each combination of shape, form and freshness.
 
 use clap::Args;
-use weir_bench::load::collection::Kind;
-use weir_bench::load::lists::{Between, Form, ListSettings, Shape, Version};
-use weir_bench::load::measure::Measure;
+use weir_bench::load::collection::ResourceKind;
+use weir_bench::load::lists::{BeforeList, ListConsistency, ListEncoding, ListSettings, ListShape};
+use weir_bench::load::measure::Scenario;
 use weir_bench::load::schedule::Plan;
 
 use super::arguments::PlanArguments;
@@ -13,16 +13,16 @@ use super::arguments::PlanArguments;
 pub(super) struct ListArguments {
     /// Resource to list: pods, configmaps, secrets, services or nodes.
     #[arg(long, value_name = "KIND", default_value = "pods")]
-    kind: Kind,
+    kind: ResourceKind,
     /// Subsets to list, one row each: full, paged:N, namespace, node, same-node, label, sharded:N.
     #[arg(long, value_name = "SHAPE,…", value_delimiter = ',', default_value = "full")]
-    shape: Vec<Shape>,
+    shape: Vec<ListShape>,
     /// Response encodings, one row each: json, protobuf, metadata, metadata-protobuf.
     #[arg(long, value_name = "FORM,…", value_delimiter = ',', default_value = "json")]
-    form: Vec<Form>,
+    form: Vec<ListEncoding>,
     /// Consistency modes, one row each: consistent (no resourceVersion), any (resourceVersion=0), exact.
     #[arg(long, value_name = "FRESHNESS,…", value_delimiter = ',', default_value = "consistent")]
-    freshness: Vec<Version>,
+    freshness: Vec<ListConsistency>,
     /// Update an object before each list, which defeats response caching. A consistent list must contain the
     /// update.
     #[arg(long)]
@@ -35,16 +35,23 @@ pub(super) struct ListArguments {
 
 impl ListArguments {
     /// A measurement for each row.
-    pub(super) fn measures(&self) -> (Vec<Measure>, Plan) {
-        (self.rows().into_iter().map(Measure::Lists).collect(), self.plan.plan())
+    pub(super) fn scenarios(&self) -> (Vec<Scenario>, Plan) {
+        (self.rows().into_iter().map(Scenario::Lists).collect(), self.plan.plan())
     }
 
     fn rows(&self) -> Vec<ListSettings> {
-        let (kind, mut rows) = (self.kind, Vec::new());
-        let between = if self.write_between { Between::Write } else { Between::Nothing };
+        let kind = self.kind;
+        let mut rows = Vec::new();
+        let between = if self.write_between { BeforeList::Write } else { BeforeList::Nothing };
         for shape in self.shape.iter().copied() {
             for form in self.form.iter().copied() {
-                let row = |version: &Version| ListSettings { kind, shape, form, version: *version, between };
+                let row = |version: &ListConsistency| ListSettings {
+                    kind,
+                    shape,
+                    form,
+                    version: *version,
+                    between,
+                };
                 rows.extend(self.freshness.iter().map(row));
             }
         }

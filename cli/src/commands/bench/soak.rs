@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
-use weir_bench::load::measure::Measure;
+use weir_bench::load::measure::Scenario;
 use weir_bench::load::schedule::{Plan, Rate};
 use weir_bench::load::soak::SoakSettings;
 
-use super::arguments::period;
+use super::arguments::parse_interval;
 use super::controllers::ControllerArguments;
 use crate::error::CliError;
 
@@ -16,7 +16,7 @@ use crate::error::CliError;
 #[command(mut_arg("duration", |duration| duration.default_value("1h").help("Total duration of all iterations")))]
 pub(super) struct SoakArguments {
     /// Duration of one iteration, after which the controllers are verified and replaced. Each is one row.
-    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = period)]
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_interval)]
     lap: Duration,
     /// Lists per second of the first resource in --kind.
     #[arg(long, value_name = "N", default_value = "0.2")]
@@ -29,8 +29,10 @@ pub(super) struct SoakArguments {
 
 impl SoakArguments {
     /// One soak test per `--begin` mode.
-    pub(super) fn measures(&self) -> Result<(Vec<Measure>, Plan), CliError> {
-        let (lists, lap) = (self.list_rate, self.lap);
-        self.controllers.measures_as(|controllers| Measure::Soak(SoakSettings { controllers, lists, lap }))
+    pub(super) fn scenarios(&self) -> Result<(Vec<Scenario>, Plan), CliError> {
+        let lists = self.list_rate;
+        let lap = self.lap;
+        self.controllers
+            .scenarios_with(|controllers| Scenario::Soak(SoakSettings { controllers, lists, lap }))
     }
 }

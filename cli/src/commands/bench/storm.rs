@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use weir_bench::load::collection::Kind;
-use weir_bench::load::measure::Measure;
+use weir_bench::load::collection::ResourceKind;
+use weir_bench::load::measure::Scenario;
 use weir_bench::load::schedule::{Plan, Rate};
 use weir_bench::load::storm::StormSettings;
 
@@ -19,7 +19,7 @@ use crate::error::CliError;
 pub(super) struct StormArguments {
     /// Resource to watch: pods, configmaps, secrets, services or nodes.
     #[arg(long, value_name = "KIND", default_value = "pods")]
-    kind: Kind,
+    kind: ResourceKind,
     /// Number of clients, each with its own connection.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=50_000))]
     clients: u32,
@@ -41,12 +41,12 @@ pub(super) struct StormArguments {
 
 impl StormArguments {
     /// The one measurement; a storm has no schedule.
-    pub(super) fn measures(self) -> Result<(Vec<Measure>, Plan), CliError> {
+    pub(super) fn scenarios(self) -> Result<(Vec<Scenario>, Plan), CliError> {
         let tokens = self.tokens.read()?;
         let Self { kind, clients, by_node, limit, audit_log, .. } = self;
         let settings = StormSettings { kind, clients: clients as usize, by_node, tokens, limit, audit_log };
         let rate = Rate::new(f64::from(clients)).map_err(|error| CliError::usage("--clients", error))?;
         let plan = Plan { rate, duration: limit, most: None, burst: NonZeroU32::MIN };
-        Ok((vec![Measure::Storm(settings)], plan))
+        Ok((vec![Scenario::Storm(settings)], plan))
     }
 }

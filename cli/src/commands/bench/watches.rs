@@ -3,11 +3,11 @@
 use std::num::NonZeroU32;
 
 use clap::Args;
-use weir_bench::load::collection::Kind;
-use weir_bench::load::measure::Measure;
+use weir_bench::load::collection::ResourceKind;
+use weir_bench::load::measure::Scenario;
 use weir_bench::load::schedule::Plan;
-use weir_bench::load::watchers::Begin;
-use weir_bench::load::watches::{WatchSettings, Watched};
+use weir_bench::load::watchers::SyncMode;
+use weir_bench::load::watches::{WatchScope, WatchSettings};
 
 use super::arguments::PlanArguments;
 
@@ -16,14 +16,14 @@ use super::arguments::PlanArguments;
 pub(super) struct WatchArguments {
     /// Resource to watch: pods, configmaps, secrets, services or nodes.
     #[arg(long, value_name = "KIND", default_value = "pods")]
-    kind: Kind,
+    kind: ResourceKind,
     /// Number of watchers.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     watchers: u32,
     /// Watch scopes, one row each: whole, node, name, shard:N. Nodes, names and ranges are assigned
     /// round-robin.
     #[arg(long, value_name = "PART,…", value_delimiter = ',', default_value = "whole")]
-    of: Vec<Watched>,
+    of: Vec<WatchScope>,
     /// Start with the initial state (sendInitialEvents) instead of at the current resourceVersion.
     #[arg(long)]
     watch_list: bool,
@@ -38,12 +38,13 @@ pub(super) struct WatchArguments {
 
 impl WatchArguments {
     /// A measurement for each row.
-    pub(super) fn measures(&self) -> (Vec<Measure>, Plan) {
+    pub(super) fn scenarios(&self) -> (Vec<Scenario>, Plan) {
         let plan = Plan { burst: self.burst, ..self.plan.plan() };
-        let begin = if self.watch_list { Begin::WatchList } else { Begin::Now };
-        let (kind, count) = (self.kind, self.watchers as usize);
+        let begin = if self.watch_list { SyncMode::WatchList } else { SyncMode::Now };
+        let kind = self.kind;
+        let count = self.watchers as usize;
         let row =
-            |watched: &Watched| Measure::Watches(WatchSettings { kind, count, watched: *watched, begin });
+            |watched: &WatchScope| Scenario::Watches(WatchSettings { kind, count, watched: *watched, begin });
         (self.of.iter().map(row).collect(), plan)
     }
 }
