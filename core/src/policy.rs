@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::mirror::{MirrorEncoding, MirrorId};
 use crate::resource::{GroupResource, GroupVersionResource};
 
 /// Resources that are mirrored only if configured explicitly, because they have high churn and few watchers,
@@ -26,6 +27,11 @@ impl MirrorPolicy {
             return !EXCLUDED_BY_DEFAULT.contains(&resource.to_string().as_str());
         }
         self.named.contains(&resource)
+    }
+
+    /// Whether a mirror runs even while it is unused: the JSON mirror of a configured resource.
+    pub fn pins(&self, id: &MirrorId) -> bool {
+        id.encoding == MirrorEncoding::JSON && self.named.contains(&id.group_resource())
     }
 }
 

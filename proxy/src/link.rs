@@ -8,14 +8,14 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::Notify;
 use weir_core::interest::{Interest, Scope};
 use weir_core::message::{
-    CountRequest, Counted, InterestEvent, LogRequest, SnapshotChunk, SnapshotRequest, SnapshotStart, ToNode,
-    Unanswered,
+    CountRequest, InterestEvent, LogRequest, ObjectCount, ShardReadError, SnapshotChunk, SnapshotRequest,
+    SnapshotStart, ToNode,
 };
 use weir_core::selector::LabelSelector;
 use weir_core::statement::Statement;
 use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet};
 use weir_shard_node::shard::SessionId;
-use weir_shard_node::shard::cell::{NodeCell, Outbox};
+use weir_shard_node::shard::cell::{Outbox, ShardCell};
 
 use crate::peers::peer::remote::{RemoteMirror, ReplicaStatus, SessionEvent};
 
@@ -34,7 +34,7 @@ pub enum Link {
 /// A node in this process, and its message queue for the proxy.
 #[derive(Clone, Debug)]
 pub struct LocalLink {
-    cell: Arc<NodeCell>,
+    cell: Arc<ShardCell>,
     outbox: Arc<OnceLock<Arc<Outbox>>>,
 }
 
@@ -42,7 +42,7 @@ pub struct LocalLink {
 
 impl Link {
     /// Creates a link to a node in this process.
-    pub fn local(cell: Arc<NodeCell>) -> Self {
+    pub fn local(cell: Arc<ShardCell>) -> Self {
         Self::Local(LocalLink { cell, outbox: Arc::default() })
     }
 
@@ -50,7 +50,7 @@ impl Link {
     pub fn standing(&self) -> Option<ReplicaStatus> {
         match self {
             Self::Local(LocalLink { cell, .. }) => {
-                let (history, window) = cell.standing()?;
+                let (history, window) = cell.history_and_window()?;
                 Some(ReplicaStatus { slots: cell.slots(), history, window })
             }
             Self::Remote(mirror) => mirror.standing(),
@@ -82,7 +82,7 @@ impl Link {
     }
 
     /// Reads a chunk of a snapshot.
-    pub async fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, Unanswered> {
+    pub async fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, ShardReadError> {
         match self {
             Self::Local(LocalLink { cell, .. }) => cell.snapshot(request),
             Self::Remote(mirror) => Box::pin(mirror.snapshot(request)).await,
@@ -96,7 +96,7 @@ impl Link {
         slots: &SlotSet,
         key: &ObjectKey,
         at: ResourceVersion,
-    ) -> Result<Option<Arc<Object>>, Unanswered> {
+    ) -> Result<Option<Arc<Object>>, ShardReadError> {
         let mirror = match self {
             Self::Local(LocalLink { cell, .. }) => return cell.get(history, key, at),
             Self::Remote(mirror) => mirror,
@@ -116,7 +116,7 @@ impl Link {
     }
 
     /// Reads a chunk of an interest's log.
-    pub async fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, Unanswered> {
+    pub async fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, ShardReadError> {
         match self {
             Self::Local(LocalLink { cell, .. }) => cell.log(request),
             Self::Remote(mirror) => Box::pin(mirror.log(request)).await,
@@ -124,7 +124,7 @@ impl Link {
     }
 
     /// Counts the objects of an interest at a revision.
-    pub async fn count(&self, request: CountRequest) -> Result<Counted, Unanswered> {
+    pub async fn count(&self, request: CountRequest) -> Result<ObjectCount, ShardReadError> {
         match self {
             Self::Local(LocalLink { cell, .. }) => cell.count(request),
             Self::Remote(mirror) => Box::pin(mirror.count(&request)).await,
@@ -136,7 +136,7 @@ impl Link {
 
 impl LocalLink {
     /// The local node, for synchronous calls.
-    pub fn cell(&self) -> &Arc<NodeCell> {
+    pub fn cell(&self) -> &Arc<ShardCell> {
         &self.cell
     }
 

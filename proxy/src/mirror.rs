@@ -41,11 +41,11 @@ use crate::shards::Shards;
 
 /// How long old revisions are rejected after a restore. client-go retries within 30 s, and revisions of the
 /// old and new history are indistinguishable.
-const REFUSE_AFTER_RESTORE: Duration = Duration::from_secs(75);
+const RESTORE_FENCE_DURATION: Duration = Duration::from_secs(75);
 
-/// The timeout and polling interval for waiting until replicas reach the highest revision already served.
-const BEHIND_LIMIT: Duration = Duration::from_secs(1);
-const BEHIND_LOOK: Duration = Duration::from_millis(10);
+/// How long a read waits for replicas to reach the highest revision already served.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The cached copy of one resource in one encoding.
 #[derive(Debug)]
@@ -55,20 +55,20 @@ pub struct Mirror {
     fanout: Arc<Fanout>,
     proofs: Proofs,
     /// The highest revision that has been served.
-    shown: AtomicU64,
+    highest_served: AtomicU64,
     /// The highest revision that upstream is known to have reached.
-    proved: AtomicU64,
-    refused: Mutex<Option<Refused>>,
-    remaining: RemainingCounts,
-    past: CompactionEstimate,
-    points: PointReads,
+    highest_proved: AtomicU64,
+    restore_fence: Mutex<Option<RestoreFence>>,
+    remaining_counts: RemainingCounts,
+    compaction: CompactionEstimate,
+    point_reads: PointReads,
     /// The latest mismatch for the consistency check to examine.
-    suspected: watch::Sender<Option<UpstreamSample>>,
+    mismatch: watch::Sender<Option<UpstreamSample>>,
 }
 
 /// The revisions that may predate a restore, and how long they are rejected.
 #[derive(Clone, Copy, Debug)]
-struct Refused {
+struct RestoreFence {
     up_to: ResourceVersion,
     until: Instant,
 }
@@ -76,23 +76,25 @@ struct Refused {
 // === impl Mirror ===
 
 impl Mirror {
-    pub(crate) fn new(
+    fn new(
         spec: Arc<MirrorSpec>,
         feed: Feed,
-        (fanout, proofs, past): (Arc<Fanout>, Proofs, CompactionEstimate),
+        fanout: Arc<Fanout>,
+        proofs: Proofs,
+        compaction: CompactionEstimate,
     ) -> Self {
         Self {
             spec,
             feed,
             fanout,
             proofs,
-            shown: AtomicU64::new(0),
-            proved: AtomicU64::new(0),
-            refused: Mutex::default(),
-            remaining: RemainingCounts::default(),
-            past,
-            points: PointReads::default(),
-            suspected: watch::Sender::new(None),
+            highest_served: AtomicU64::new(0),
+            highest_proved: AtomicU64::new(0),
+            restore_fence: Mutex::default(),
+            remaining_counts: RemainingCounts::default(),
+            compaction,
+            point_reads: PointReads::default(),
+            mismatch: watch::Sender::new(None),
         }
     }
 
@@ -133,7 +135,7 @@ impl Mirror {
 
     /// The rate limiter for single-object probes.
     pub fn point_reads(&self) -> &PointReads {
-        &self.points
+        &self.point_reads
     }
 
     /// The proof metrics and timeout.
@@ -155,74 +157,65 @@ impl Mirror {
     /// served.
     pub fn newest(&self) -> Option<ResourceVersion> {
         let newest = self.window()?.frontier;
-        let shown = self.shown.fetch_max(newest.get(), Ordering::AcqRel);
-        (shown <= newest.get()).then_some(newest)
+        let served = self.highest_served.fetch_max(newest.get(), Ordering::AcqRel);
+        (served <= newest.get()).then_some(newest)
     }
 
     /// Like [`Mirror::newest`], but waits up to 1 s if the remaining replicas are behind a revision already
     /// served.
     pub async fn wait_for_newest(&self) -> Option<ResourceVersion> {
-        let deadline = Instant::now() + BEHIND_LIMIT;
+        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         loop {
             let newest = self.newest();
             if newest.is_some() || self.window().is_none() || Instant::now() >= deadline {
                 return newest;
             }
-            tokio::time::sleep(BEHIND_LOOK).await;
+            tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await;
         }
     }
 
     /// The cache of `remainingItemCount` values.
     pub fn remaining_counts(&self) -> &RemainingCounts {
-        &self.remaining
+        &self.remaining_counts
     }
 
     /// The frontier's recent history, for estimating upstream's compaction.
     pub fn compaction(&self) -> &CompactionEstimate {
-        &self.past
+        &self.compaction
     }
 
     /// Samples the frontier periodically. Runs until dropped.
-    pub(crate) async fn keep_past(&self) {
+    async fn sample_frontier(&self) {
         loop {
             if let Some(window) = self.window() {
-                self.past.sample(window.frontier);
+                self.compaction.sample(window.frontier);
             }
-            tokio::time::sleep(self.past.sample_interval()).await;
+            tokio::time::sleep(self.compaction.sample_interval()).await;
         }
     }
 
     /// Records that upstream has reached `revision`.
     pub fn record_proved(&self, revision: ResourceVersion) {
-        self.proved.fetch_max(revision.get(), Ordering::AcqRel);
+        self.highest_proved.fetch_max(revision.get(), Ordering::AcqRel);
     }
 
     /// The highest revision that upstream is known to have reached.
     pub fn highest_proved(&self) -> ResourceVersion {
-        ResourceVersion::new(self.proved.load(Ordering::Acquire))
+        ResourceVersion::new(self.highest_proved.load(Ordering::Acquire))
     }
 
     /// Reports a mismatch with upstream to the consistency check. The mirror may merely be behind.
-    pub fn report_mismatch(&self, suspicion: UpstreamSample) {
-        self.suspected.send_replace(Some(suspicion));
-    }
-
-    fn suspicions(&self) -> watch::Receiver<Option<UpstreamSample>> {
-        self.suspected.subscribe()
+    pub fn report_mismatch(&self, sample: UpstreamSample) {
+        self.mismatch.send_replace(Some(sample));
     }
 
     /// Whether a watch may resume from `after`. False if the revision may predate a recent restore.
     pub fn may_resume(&self, after: ResourceVersion) -> bool {
-        self.refused.lock().is_none_or(|refused| after > refused.up_to || Instant::now() >= refused.until)
-    }
-
-    /// Ends all current and future watches.
-    pub(crate) fn end(&self) {
-        self.fanout.end();
+        self.restore_fence.lock().is_none_or(|fence| after > fence.up_to || Instant::now() >= fence.until)
     }
 
     /// Resets revision state after each restore and rejects old revisions for a while. Runs until dropped.
-    pub(crate) async fn follow_restores(self: Arc<Self>) {
+    async fn follow_restores(&self) {
         let mut restored = self.fanout.restored();
         let mut times = restored.borrow().times;
         while restored.changed().await.is_ok() {
@@ -230,12 +223,13 @@ impl Mirror {
             let up_to = restore.up_to;
             if restore.times != times {
                 times = restore.times;
-                self.shown.store(0, Ordering::Release);
-                self.proved.store(0, Ordering::Release);
-                self.remaining.clear();
-                self.past.clear();
+                self.highest_served.store(0, Ordering::Release);
+                self.highest_proved.store(0, Ordering::Release);
+                self.remaining_counts.clear();
+                self.compaction.clear();
             }
-            *self.refused.lock() = Some(Refused { up_to, until: Instant::now() + REFUSE_AFTER_RESTORE });
+            *self.restore_fence.lock() =
+                Some(RestoreFence { up_to, until: Instant::now() + RESTORE_FENCE_DURATION });
         }
     }
 }

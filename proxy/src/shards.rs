@@ -11,7 +11,9 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use futures_util::future::try_join_all;
 use weir_core::interest::Interest;
-use weir_core::message::{CountRequest, Counted, InterestEvent, LogRequest, SnapshotStart, Unanswered};
+use weir_core::message::{
+    CountRequest, InterestEvent, LogRequest, ObjectCount, ShardReadError, SnapshotStart,
+};
 use weir_core::statement::Statement;
 use weir_core::window::Window;
 use weir_core::{History, Object, ObjectKey, ResourceVersion, Slot, SlotSet};
@@ -40,7 +42,7 @@ impl Shards {
     }
 
     /// Creates one shard per local node.
-    pub fn local(cells: Vec<Arc<weir_shard_node::shard::cell::NodeCell>>) -> Self {
+    pub fn local(cells: Vec<Arc<weir_shard_node::shard::cell::ShardCell>>) -> Self {
         let shards = Self::new(cells.iter().map(|cell| cell.slots()).collect());
         for (index, cell) in cells.into_iter().enumerate() {
             shards.add(NodeIndex(index), &Link::local(cell));
@@ -136,18 +138,18 @@ impl Shards {
     }
 
     /// Tries a shard's replicas in order until one succeeds.
-    async fn ask<T, F: Future<Output = Result<T, Unanswered>>>(
+    async fn ask<T, F: Future<Output = Result<T, ShardReadError>>>(
         &self,
         (slots, at): (&SlotSet, ResourceVersion),
         question: impl Fn(Link) -> F,
-    ) -> Result<T, Unanswered> {
-        let mut refusal = Unanswered::Empty;
+    ) -> Result<T, ShardReadError> {
+        let mut refusal = ShardReadError::Empty;
         for link in self.replicas(slots, at) {
             match question(link).await {
                 Ok(answer) => return Ok(answer),
                 // `TooOld` is more informative than a lost node, so it takes precedence.
                 Err(unanswered) => {
-                    if !matches!(refusal, Unanswered::TooOld { .. }) {
+                    if !matches!(refusal, ShardReadError::TooOld { .. }) {
                         refusal = unanswered;
                     }
                 }
@@ -163,8 +165,8 @@ impl Shards {
         interest: &Arc<Interest>,
         at: ResourceVersion,
         from: Option<SnapshotStart>,
-    ) -> Result<Snapshot, Unanswered> {
-        let history = self.history().ok_or(Unanswered::Empty)?;
+    ) -> Result<Snapshot, ShardReadError> {
+        let history = self.history().ok_or(ShardReadError::Empty)?;
         Snapshot::open(self, interest.clone(), (history, at, from), interest.slots()).await
     }
 
@@ -175,16 +177,20 @@ impl Shards {
         interest: &Arc<Interest>,
         at: ResourceVersion,
         slot: Option<Slot>,
-    ) -> Result<Snapshot, Unanswered> {
-        let history = self.history().ok_or(Unanswered::Empty)?;
+    ) -> Result<Snapshot, ShardReadError> {
+        let history = self.history().ok_or(ShardReadError::Empty)?;
         let slots = slot.map_or(SlotSet::ALL, |slot| SlotSet::run(slot, slot));
         Snapshot::open(self, interest.clone(), (history, at, None), interest.slots().intersection(&slots))
             .await
     }
 
     /// One object as it was at `at`.
-    pub async fn get(&self, key: &ObjectKey, at: ResourceVersion) -> Result<Option<Arc<Object>>, Unanswered> {
-        let history = self.history().ok_or(Unanswered::Empty)?;
+    pub async fn get(
+        &self,
+        key: &ObjectKey,
+        at: ResourceVersion,
+    ) -> Result<Option<Arc<Object>>, ShardReadError> {
+        let history = self.history().ok_or(ShardReadError::Empty)?;
         let of_shard = |slots| {
             self.ask((slots, at), move |link| async move { link.get_object(history, slots, key, at).await })
         };
@@ -199,8 +205,8 @@ impl Shards {
         at: ResourceVersion,
         from: Option<&SnapshotStart>,
         at_most: usize,
-    ) -> Result<Counted, Unanswered> {
-        let history = self.history().ok_or(Unanswered::Empty)?;
+    ) -> Result<ObjectCount, ShardReadError> {
+        let history = self.history().ok_or(ShardReadError::Empty)?;
         let of_shard = |slots: &SlotSet| {
             let request = CountRequest {
                 history,
@@ -226,7 +232,7 @@ impl Shards {
         &self,
         shard: ShardIndex,
         request: &LogRequest,
-    ) -> Result<Statement<InterestEvent>, Unanswered> {
+    ) -> Result<Statement<InterestEvent>, ShardReadError> {
         let answer =
             self.ask((&self.0.slots[shard.0], request.after), |link| async move { link.log(request).await });
         answer.await

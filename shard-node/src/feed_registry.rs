@@ -29,8 +29,8 @@ pub use metrics::FeedRegistryMetrics;
 pub use subscription::{FeedUpdate, LocalSubscription, SubscriberLagged};
 
 use crate::feed::consistency::Replicas;
+use crate::feed::freshness;
 use crate::feed::freshness::tick::{Tick, TickNamespace};
-use crate::feed::freshness::{self, Prober};
 use crate::feed::handle::FeedHandle;
 use crate::feed::health::error_chain;
 use crate::feed::metrics::FeedMetrics;
@@ -97,6 +97,29 @@ pub struct FeedRegistry {
     replicas: Option<Arc<dyn Replicas>>,
     feeds: Mutex<HashMap<MirrorId, watch::Sender<State>>>,
     abandoned: AbandonedFeeds,
+}
+
+// === impl RunningFeed ===
+
+impl RunningFeed {
+    /// Discovers a mirror's resource, starting at `first_instance` of upstream, and creates its feed. The caller
+    /// runs the reflector.
+    pub(crate) async fn discover(
+        upstream: &Upstream,
+        id: &MirrorId,
+        first_instance: usize,
+        metrics: &FeedMetrics,
+        tick: Option<&TickNamespace>,
+    ) -> Result<(Self, Reflector), DiscoveryError> {
+        let spec = Arc::new(starting::readable(upstream, id, first_instance).await?);
+        let counters = metrics.of(&id.resource);
+        let tick = tick.and_then(|namespace| Tick::of(&spec, namespace, &counters));
+        let (probes, prober) = freshness::probe_channel(tick);
+        let handle = Arc::new(FeedHandle::new(probes).with_counters(counters));
+        let reflector =
+            Reflector::for_feed(upstream.clone(), spec.clone(), handle.clone(), prober, first_instance);
+        Ok((Self { spec, handle }, reflector))
+    }
 }
 
 // === impl FeedRegistry ===
@@ -235,36 +258,28 @@ impl FeedRegistry {
     /// Runs a feed from its first subscriber until it is idle, and then removes its registry entry.
     async fn run(&self, id: &MirrorId) {
         let first = self.first_instance(id);
-        let spec = match starting::readable(&self.upstream, id, first).await {
-            Ok(spec) => Arc::new(spec),
-            Err(refused) => return self.refuse(id, refused).await,
+        let discovery =
+            RunningFeed::discover(&self.upstream, id, first, &self.feed_metrics, self.tick.as_ref());
+        let (feed, reflector) = match discovery.await {
+            Ok(discovered) => discovered,
+            Err(error) => return self.refuse(id, error).await,
         };
-        let counters = self.feed_metrics.of(&id.resource);
-        let tick = self.tick.as_ref().and_then(|namespace| Tick::of(&spec, namespace, &counters));
-        let (questions, asking) = freshness::probe_channel(tick);
-        let handle = Arc::new(FeedHandle::new(questions).with_counters(counters));
+        let handle = feed.handle.clone();
         if let Some(replicas) = &self.replicas {
             handle.consistency().add_replicas(replicas.clone());
         }
-        let running = Arc::new(RunningFeed { spec, handle });
-        self.set(id, State::Running(running.clone()));
+        self.set(id, State::Running(Arc::new(feed)));
         info!(resource = %id, "feed started");
-        let _one = counted(&self.metrics.running);
-        self.read(id, &running, (asking, first)).await;
-        info!(resource = %id, "feed ended");
-    }
-
-    async fn read(&self, id: &MirrorId, running: &RunningFeed, (asking, first): (Prober, usize)) {
-        let RunningFeed { spec, handle } = running;
-        let reader = Reflector::for_feed(self.upstream.clone(), spec.clone(), handle.clone(), asking, first);
+        let _running = counted(&self.metrics.running);
         tokio::select! {
             biased;
-            () = self.idle(id, handle) => {}
+            () = self.idle(id, &handle) => {}
             () = self.abandoned.until_contains(id) => drop(self.feeds.lock().remove(id)),
             // The resource is gone or has changed; the next subscriber repeats discovery.
-            () = reader.run() => drop(self.feeds.lock().remove(id)),
+            () = reflector.run() => drop(self.feeds.lock().remove(id)),
         }
         handle.end();
+        info!(resource = %id, "feed ended");
     }
 
     /// Waits until the feed has been idle for the limit, and removes it under the same lock.

@@ -17,40 +17,38 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
-use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
-use weir_core::mirror::MirrorEncoding;
 use weir_core::policy::MirrorPolicy;
 use weir_core::{MirrorId, SlotSet, WindowBounds};
 use weir_daemon::Lifecycle;
 use weir_daemon::members::{Members, NodeAddress};
 use weir_daemon::memory_pressure::{MemoryPressure, RequestClass};
 use weir_daemon::peer::Dialer;
-use weir_proto::session::{MirrorNumber, Unmirrored};
+use weir_proto::session::{MirrorNumber, UnmirroredReason};
 use weir_upstream::Upstream;
 
 pub use hosted::HostedMirror;
 pub use metrics::HostMetrics;
 
 use self::replicas::NodeReplicas;
+use crate::assembly::Assembly;
 use crate::feed::freshness::tick::TickNamespace;
-use crate::feed_registry::Feeds;
-use crate::follower::{FollowLimits, Follower, Told};
+use crate::feed_registry::FeedRegistry;
+use crate::follower::{FeedFollower, FollowMetrics, FollowTimeouts, FollowerState};
 use crate::memory::AbandonedMirrors;
-use crate::peers::Nodes;
-use crate::shard::cell::NodeCell;
+use crate::peers::PeerNodes;
+use crate::shard::cell::ShardCell;
 
 /// How long the refusal of a mirror is cached.
-const REFUSED_FOR: Duration = Duration::from_secs(5);
+const REFUSAL_TTL: Duration = Duration::from_secs(5);
 
 /// How long a mirror keeps running without sessions. Proxies have already waited as long before detaching.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// How many times per idle period a mirror is checked for sessions. A session that comes and goes between two
+/// How many times per idle timeout a mirror is checked for sessions. A session that comes and goes between two
 /// checks is missed.
-const LOOKS_AT_IDLE: u32 = 60;
+const IDLE_CHECKS_PER_TIMEOUT: u32 = 60;
 
 /// The configuration and dependencies of a [`Host`].
 pub struct HostParts {
@@ -73,7 +71,7 @@ pub struct HostParts {
     /// How long a mirror keeps running without sessions, unless the configuration names it.
     pub idle: Duration,
     /// The timeouts of feed subscriptions.
-    pub limits: FollowLimits,
+    pub limits: FollowTimeouts,
     /// The metrics to update.
     pub metrics: HostMetrics,
     /// The namespace of the tick objects; `None` disables ticks.
@@ -87,20 +85,20 @@ pub struct Host {
     slots: SlotSet,
     bounds: WindowBounds,
     policy: MirrorPolicy,
-    idle: Duration,
-    limits: FollowLimits,
-    metrics: HostMetrics,
-    feeds: Arc<Feeds>,
-    nodes: Arc<Nodes>,
+    idle_timeout: Duration,
+    follow_timeouts: FollowTimeouts,
+    follow_metrics: FollowMetrics,
+    feeds: Arc<FeedRegistry>,
+    nodes: Arc<PeerNodes>,
     /// The epoch of the stores' clock.
     started: Instant,
-    mirrors: Mutex<Mirrors>,
-    admission: MemoryPressure,
+    mirrors: Mutex<MirrorTable>,
+    memory_pressure: MemoryPressure,
     abandoned: AbandonedMirrors,
 }
 
 #[derive(Debug, Default)]
-struct Mirrors {
+struct MirrorTable {
     entries: HashMap<MirrorId, Entry>,
     last_number: u32,
 }
@@ -109,11 +107,10 @@ struct Mirrors {
 #[derive(Clone, Debug)]
 struct Entry {
     number: MirrorNumber,
-    cell: Arc<NodeCell>,
-    told: Arc<Told>,
-    stop: CancellationToken,
+    assembly: Arc<Assembly>,
+    follower: Arc<FollowerState>,
     /// When the mirror was last requested, or last seen to have a session.
-    used: Instant,
+    last_used: Instant,
 }
 
 // === impl Host ===
@@ -123,23 +120,21 @@ impl Host {
     pub fn new(parts: HostParts) -> Arc<Self> {
         let HostParts { upstream, lifecycle, members, dialer, own, slots, .. } = parts;
         let HostParts { bounds, policy, idle, limits, metrics, tick, .. } = parts;
-        let counters = (metrics.feed.clone(), metrics.feeds.clone());
-        let feeds = Feeds::new(upstream, lifecycle.clone(), counters).ticking_in(tick);
-        let nodes = Arc::new(Nodes::new(own, members, dialer));
-        let (started, mirrors) = (Instant::now(), Mutex::default());
+        let feeds = FeedRegistry::with_metrics(upstream, lifecycle.clone(), metrics.feed, metrics.feeds)
+            .with_tick_namespace(tick);
         Arc::new_cyclic(|host| Self {
             lifecycle,
             slots,
             bounds,
             policy,
-            idle,
-            limits,
-            metrics,
+            idle_timeout: idle,
+            follow_timeouts: limits,
+            follow_metrics: metrics.follow,
             feeds: Arc::new(feeds.with_replicas(Arc::new(NodeReplicas(host.clone())))),
-            nodes,
-            started,
-            mirrors,
-            admission: MemoryPressure::default(),
+            nodes: Arc::new(PeerNodes::new(own, members, dialer)),
+            started: Instant::now(),
+            mirrors: Mutex::default(),
+            memory_pressure: MemoryPressure::default(),
             abandoned: AbandonedMirrors::default(),
         })
     }
@@ -155,46 +150,47 @@ impl Host {
     }
 
     /// The feeds that run here.
-    pub fn feeds(&self) -> &Arc<Feeds> {
+    pub fn feeds(&self) -> &Arc<FeedRegistry> {
         &self.feeds
     }
 
     /// The load-shedding state that the memory limiter sets. While it rejects lists, only configured mirrors
     /// can start.
     pub fn memory_pressure(&self) -> &MemoryPressure {
-        &self.admission
+        &self.memory_pressure
     }
 
     /// The other nodes.
-    pub fn nodes(&self) -> &Arc<Nodes> {
+    pub fn nodes(&self) -> &Arc<PeerNodes> {
         &self.nodes
     }
 
     /// Returns a mirror, starting it if necessary and if the memory limit allows. Waits until a feed has
     /// described the resource or refused it.
-    pub async fn attach(self: &Arc<Self>, id: &MirrorId) -> Result<Arc<HostedMirror>, Unmirrored> {
+    pub async fn attach(self: &Arc<Self>, id: &MirrorId) -> Result<Arc<HostedMirror>, UnmirroredReason> {
         if !self.policy.allows(&id.resource) {
-            return Err(Unmirrored::Forbidden);
+            return Err(UnmirroredReason::Forbidden);
         }
-        if self.admission.refuses(RequestClass::Lists) && !self.is_started(id) && !self.is_kept(id) {
+        if self.memory_pressure.refuses(RequestClass::Lists) && !self.is_started(id) && !self.policy.pins(id)
+        {
             warn!(resource = %id, "memory limit reached, not mirrored");
-            return Err(Unmirrored::Forbidden);
+            return Err(UnmirroredReason::Forbidden);
         }
         while !self.lifecycle.is_stopping() {
             if self.is_abandoned(id) {
-                return Err(Unmirrored::Forbidden);
+                return Err(UnmirroredReason::Forbidden);
             }
-            let entry = self.enter(id);
-            let mut spec = entry.told.spec.subscribe();
+            let entry = self.get_or_start(id);
+            let mut spec = entry.follower.spec.subscribe();
             tokio::select! {
                 biased;
                 // The sender lives in the entry.
-                _ = spec.wait_for(Option::is_some) => return entry.hosted().unwrap_or(Err(Unmirrored::NotServed)),
+                _ = spec.wait_for(Option::is_some) => return entry.hosted().unwrap_or(Err(UnmirroredReason::NotServed)),
                 // The mirror was stopped meanwhile; start a new one.
-                () = entry.stop.cancelled() => {}
+                () = entry.assembly.token().cancelled() => {}
             }
         }
-        Err(Unmirrored::NotServed)
+        Err(UnmirroredReason::NotServed)
     }
 
     /// Returns a mirror if it is running and its resource has been described.
@@ -216,87 +212,97 @@ impl Host {
 
     /// Stops a mirror. Its number is never reused.
     pub fn end(&self, id: &MirrorId) {
-        self.end_where(id, |_| true);
+        self.end_if(id, |_| true);
     }
 
     /// Returns a mirror's entry. If there is none, creates it and starts following a feed.
-    fn enter(self: &Arc<Self>, id: &MirrorId) -> Entry {
+    fn get_or_start(self: &Arc<Self>, id: &MirrorId) -> Entry {
         let mut mirrors = self.mirrors.lock();
         if let Some(entry) = mirrors.entries.get_mut(id) {
-            entry.used = Instant::now();
+            entry.last_used = Instant::now();
             return entry.clone();
         }
         mirrors.last_number += 1;
-        let number = MirrorNumber::new(mirrors.last_number).expect("counted from 1 on");
-        let cell = Arc::new(NodeCell::new(self.slots, self.bounds));
-        let follower = Follower::new(
-            id.clone(),
-            (cell.clone(), self.started),
-            (self.feeds.clone(), self.nodes.clone()),
-            (self.limits, self.metrics.follow.clone()),
-        );
-        let (told, stop) = (follower.told(), self.lifecycle.token().child_token());
-        let entry = Entry { number, cell, told, stop: stop.clone(), used: Instant::now() };
+        let number = MirrorNumber::new(mirrors.last_number).expect("mirror numbers start at 1");
+        let stop = self.lifecycle.token().child_token();
+        let assembly =
+            Assembly::new(id.clone(), &[self.slots], self.bounds, self.started, self.lifecycle.clone(), stop);
+        let metrics = self.follow_metrics.clone();
+        let follower =
+            assembly.follower(0, self.feeds.clone(), self.nodes.clone(), self.follow_timeouts, metrics);
+        let entry = Entry {
+            number,
+            assembly: Arc::new(assembly),
+            follower: follower.state(),
+            last_used: Instant::now(),
+        };
         mirrors.entries.insert(id.clone(), entry.clone());
         drop(mirrors);
-        let (host, id) = (self.clone(), id.clone());
-        self.lifecycle.spawn(format!("mirror of {id}"), async move {
-            let followed = async {
-                tokio::select! {
-                    biased;
-                    () = host.unused(&id, number) => {}
-                    () = host.follow(&id, number, follower) => {}
-                }
-            };
-            // Whether cancelled or completed, the mirror is gone.
-            let _ = stop.run_until_cancelled(followed).await;
+        let host = self.clone();
+        let id = id.clone();
+        entry.assembly.spawn(format!("mirror of {id}"), async move {
+            tokio::select! {
+                biased;
+                () = host.until_idle(&id, number) => {}
+                () = host.follow(&id, number, follower) => {}
+            }
         });
         entry
     }
 
-    /// Follows feeds until the mirror is refused, and evicts the refusal after `REFUSED_FOR`.
-    async fn follow(&self, id: &MirrorId, number: MirrorNumber, follower: Follower) {
+    /// Follows feeds until the mirror is refused, and evicts the refusal after `REFUSAL_TTL`.
+    async fn follow(&self, id: &MirrorId, number: MirrorNumber, follower: FeedFollower) {
         follower.run().await;
         info!(resource = %id, "not mirrored");
-        sleep(REFUSED_FOR).await;
-        self.end_where(id, |entry| entry.number == number);
+        sleep(REFUSAL_TTL).await;
+        self.end_if(id, |entry| entry.number == number);
     }
 
     /// Waits until the mirror has had no session for the idle timeout, and removes it under the same lock.
-    async fn unused(&self, id: &MirrorId, number: MirrorNumber) {
-        if self.is_kept(id) {
+    async fn until_idle(&self, id: &MirrorId, number: MirrorNumber) {
+        if self.policy.pins(id) {
             return std::future::pending().await;
         }
-        let mut looks = interval((self.idle / LOOKS_AT_IDLE).max(Duration::from_millis(1)));
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut checks =
+            interval((self.idle_timeout / IDLE_CHECKS_PER_TIMEOUT).max(Duration::from_millis(1)));
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            looks.tick().await;
+            checks.tick().await;
             let is_idle = |entry: &mut Entry| {
-                if entry.cell.sessions() > 0 {
-                    entry.used = Instant::now();
+                if entry.cell().sessions() > 0 {
+                    entry.last_used = Instant::now();
                 }
-                entry.number == number && entry.used.elapsed() >= self.idle
+                entry.number == number && entry.last_used.elapsed() >= self.idle_timeout
             };
-            if self.end_where(id, is_idle) {
-                info!(resource = %id, "mirror ended, no session carries it");
+            if self.end_if(id, is_idle) {
+                info!(resource = %id, "mirror ended at the idle timeout");
                 return;
             }
         }
     }
 
-    /// Whether the configuration names the mirror, which exempts it from the idle timeout.
-    fn is_kept(&self, id: &MirrorId) -> bool {
-        id.encoding == MirrorEncoding::JSON && self.policy.named.contains(&id.group_resource())
+    /// Whether the mirror was abandoned at the memory limit and may not load again yet.
+    fn is_abandoned(&self, id: &MirrorId) -> bool {
+        self.abandoned.retry_at(id).is_some()
     }
 
-    /// Stops a mirror if `is_meant` accepts its entry. Returns whether it was stopped.
-    fn end_where(&self, id: &MirrorId, is_meant: impl FnOnce(&mut Entry) -> bool) -> bool {
+    /// The reason why a mirror that had sessions is no longer hosted.
+    pub(crate) fn end_reason(&self, id: &MirrorId) -> UnmirroredReason {
+        if self.is_abandoned(id) {
+            return UnmirroredReason::Forbidden;
+        }
+        let entry = self.mirrors.lock().entries.get(id).cloned();
+        entry.and_then(|entry| entry.hosted()?.err()).unwrap_or(UnmirroredReason::NotServed)
+    }
+
+    /// Stops a mirror if `should_end` accepts its entry. Returns whether it was stopped.
+    fn end_if(&self, id: &MirrorId, should_end: impl FnOnce(&mut Entry) -> bool) -> bool {
         let mut mirrors = self.mirrors.lock();
-        if !mirrors.entries.get_mut(id).is_some_and(is_meant) {
+        if !mirrors.entries.get_mut(id).is_some_and(should_end) {
             return false;
         }
         if let Some(entry) = mirrors.entries.remove(id) {
-            entry.stop.cancel();
+            entry.assembly.token().cancel();
         }
         true
     }
@@ -305,32 +311,29 @@ impl Host {
 // === impl Entry ===
 
 impl Entry {
+    /// The store of this node's shard.
+    fn cell(&self) -> &Arc<ShardCell> {
+        &self.assembly.cells()[0]
+    }
+
     /// The mirror or its refusal; `None` until a feed has responded.
-    fn hosted(&self) -> Option<Result<Arc<HostedMirror>, Unmirrored>> {
-        let Self { number, cell, told, stop: _, used: _ } = self;
-        let spec = told.spec.borrow().clone()?;
+    fn hosted(&self) -> Option<Result<Arc<HostedMirror>, UnmirroredReason>> {
+        let spec = self.follower.spec.borrow().clone()?;
+        let facts = self.follower.facts.subscribe();
         Some(spec.map(|spec| {
-            Arc::new(HostedMirror {
-                number: *number,
-                spec,
-                facts: told.facts.subscribe(),
-                cell: cell.clone(),
-            })
+            Arc::new(HostedMirror { number: self.number, spec, facts, cell: self.cell().clone() })
         }))
     }
 
     /// Waits until the store has content or the mirror is refused.
-    async fn settled(&self) {
-        let (mut spec, mut has_content) = (self.told.spec.subscribe(), self.told.has_content.subscribe());
+    async fn until_settled(&self) {
+        let mut spec = self.follower.spec.subscribe();
+        let mut has_content = self.follower.has_content.subscribe();
         // The senders live in the entry.
         tokio::select! {
             _ = has_content.wait_for(|has_content| *has_content) => {}
             _ = spec.wait_for(|spec| matches!(spec, Some(Err(_)))) => {}
         }
-    }
-
-    fn watch(&self) -> watch::Receiver<bool> {
-        self.told.has_content.subscribe()
     }
 }
 

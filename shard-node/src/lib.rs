@@ -13,6 +13,7 @@
 //! * [`peers`] tracks the other shard nodes, and [`warm`] copies a replica from one of them.
 //! * [`rpc`] serves proxies and other nodes.
 
+pub mod assembly;
 mod compat;
 pub mod feed;
 pub mod feed_registry;

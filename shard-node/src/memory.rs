@@ -30,8 +30,8 @@ use weir_daemon::memory_pressure::MemoryPressure;
 pub use self::abandoned::AbandonedMirrors;
 pub use self::footprint::Footprint;
 pub use self::metrics::MemoryMetrics;
-use crate::shard::cell::NodeCell;
-use crate::store::{Holdings, TREE_BYTES};
+use crate::shard::cell::ShardCell;
+use crate::store::{StoreStats, TREE_BYTES};
 
 /// The interval at which memory use is checked.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ const CUT_AT_ONCE: usize = 2_000;
 /// The owner of the limited memory: the mirrors of a shard node, or of a process with both proxy and shards.
 pub trait MemoryHolder {
     /// The shards of all mirrors.
-    fn cells(&self) -> Vec<Arc<NodeCell>>;
+    fn cells(&self) -> Vec<Arc<ShardCell>>;
     /// Accounted bytes outside the shards.
     fn other_bytes(&self) -> usize;
     /// Drops cached responses. Returns the bytes freed.
@@ -101,9 +101,9 @@ pub struct MemoryLimiter<H> {
     started: Instant,
 }
 
-// === impl Holdings ===
+// === impl StoreStats ===
 
-impl Holdings {
+impl StoreStats {
     /// The bytes that count against the memory limit.
     pub fn accounted(&self) -> usize {
         let Self { live_objects, live_bytes, log_events: _, log_bytes, index_bytes } = self;
@@ -143,7 +143,7 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
     /// Sums the accounted bytes and frees any excess over the limit.
     pub fn check(&self) {
         let cells = self.holder.cells();
-        let held = cells.iter().map(|cell| cell.holdings().accounted()).sum::<usize>();
+        let held = cells.iter().map(|cell| cell.stats().accounted()).sum::<usize>();
         let held = held + self.loading_bytes() + self.holder.other_bytes();
         self.metrics.accounted.set(i64::try_from(held).unwrap_or(i64::MAX));
         let mut over = held.saturating_sub(self.limit);
@@ -165,7 +165,7 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
         }
     }
 
-    fn take(&self, step: Step, cells: &[Arc<NodeCell>], wanted: usize) -> usize {
+    fn take(&self, step: Step, cells: &[Arc<ShardCell>], wanted: usize) -> usize {
         match step {
             Step::Answers => self.holder.drop_answers(),
             Step::Windows => self.cut(cells, &AGES, wanted),
@@ -185,23 +185,18 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
         let mut mirrors = self.holder.footprints();
         mirrors.retain(is_candidate);
         mirrors.sort_by_key(|mirror| Reverse(mirror.total()));
-        let mut freed = 0;
-        for mirror in mirrors {
-            if freed >= wanted {
-                break;
-            }
+        free_until(wanted, mirrors, |mirror| {
             error!(
                 resource = %mirror.id, bytes = mirror.total(), limit = self.limit,
                 "mirror does not fit in the memory limit and is passed through; raise --memory-limit or add shards"
             );
             self.holder.abandon(&mirror.id);
-            freed += mirror.total();
-        }
-        freed
+            mirror.total()
+        })
     }
 
     /// Cuts all windows to each age in turn until `wanted` bytes are freed. Returns the bytes freed.
-    fn cut(&self, cells: &[Arc<NodeCell>], ages: &[u64], wanted: usize) -> usize {
+    fn cut(&self, cells: &[Arc<ShardCell>], ages: &[u64], wanted: usize) -> usize {
         let mut freed = 0;
         for age in ages {
             for cell in cells {
@@ -230,8 +225,15 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
     }
 }
 
+/// Frees `candidates` in order until `wanted` bytes are freed. `free` and this function return the bytes freed.
+pub fn free_until<T>(wanted: usize, candidates: Vec<T>, mut free: impl FnMut(T) -> usize) -> usize {
+    candidates
+        .into_iter()
+        .fold(0, |freed, candidate| if freed < wanted { freed + free(candidate) } else { freed })
+}
+
 /// Drops events older than `age` from a log, in batches, until `wanted` bytes are freed.
-fn cut(cell: &NodeCell, (age, now): (Duration, Duration), wanted: usize) -> usize {
+fn cut(cell: &ShardCell, (age, now): (Duration, Duration), wanted: usize) -> usize {
     let mut freed = 0;
     while freed < wanted {
         let (events, bytes) = cell.cut((age, now), CUT_AT_ONCE);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use weir_core::interest::Interest;
-use weir_core::message::{Counted, SnapshotStart, Unanswered};
+use weir_core::message::{ObjectCount, ShardReadError, SnapshotStart};
 use weir_core::policy::MirrorPolicy;
 use weir_core::{History, MirrorId, Object, ObjectKey, ResourceVersion, SlotSet};
 use weir_daemon::Lifecycle;
@@ -220,7 +220,7 @@ impl Shards {
         interest: &Arc<Interest>,
         (at, from): (ResourceVersion, Option<&SnapshotStart>),
         limit: usize,
-    ) -> Result<Counted, Unanswered> {
+    ) -> Result<ObjectCount, ShardReadError> {
         self.count_from(interest, at, from, limit).await
     }
 }
@@ -232,7 +232,7 @@ impl Link {
         (history, slots): (History, &SlotSet),
         key: &ObjectKey,
         at: ResourceVersion,
-    ) -> Result<Option<Arc<Object>>, Unanswered> {
+    ) -> Result<Option<Arc<Object>>, ShardReadError> {
         self.get_object(history, slots, key, at).await
     }
 }

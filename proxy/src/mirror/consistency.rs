@@ -49,7 +49,7 @@ pub struct UpstreamSample {
 }
 
 /// The consistency checker of one mirror.
-pub(crate) struct SelfCheck {
+pub(crate) struct ConsistencyChecker {
     mirror: Arc<Mirror>,
     suspected: watch::Receiver<Option<UpstreamSample>>,
     every: Duration,
@@ -86,11 +86,11 @@ pub fn everything_in(scope: Scope) -> Arc<Interest> {
     Arc::new(Interest::new(scope, Default::default(), Vec::new(), None))
 }
 
-// === impl SelfCheck ===
+// === impl ConsistencyChecker ===
 
-impl SelfCheck {
+impl ConsistencyChecker {
     pub(crate) fn new(mirror: Arc<Mirror>, every: Duration, counts: CheckCounts) -> Self {
-        Self { suspected: mirror.suspicions(), mirror, every, counts, rebuilds: Rebuilds::new() }
+        Self { suspected: mirror.mismatch.subscribe(), mirror, every, counts, rebuilds: Rebuilds::new() }
     }
 
     /// Checks periodically and on reported mismatches. Runs until dropped.

@@ -111,7 +111,7 @@ impl Feed {
     /// Invalidates `history`: each reachable feed starts a new one unless it already has.
     pub async fn invalidate(&self, history: History) {
         match self {
-            Self::Local(feed) => feed.doubt(history),
+            Self::Local(feed) => feed.invalidate(history),
             Self::Remote(feed) => feed.invalidate(history).await,
         }
     }

@@ -10,7 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::{Notify, watch};
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_core::{MirrorId, SlotSet};
-use weir_proto::session::Unmirrored;
+use weir_proto::session::UnmirroredReason;
 
 use crate::hub::fanout::Fanout;
 use crate::link::Link;
@@ -19,25 +19,22 @@ use crate::peers::Peers;
 use crate::peers::peer::Peer;
 use crate::peers::peer::remote::RemoteMirror;
 
-/// A mirror's spec, once a node has sent it.
-pub(super) type Spec = Option<Arc<MirrorSpec>>;
-
 /// The state of one mirror as reported by the nodes.
-pub(super) struct Told {
+pub(super) struct NodeTracker {
     id: MirrorId,
     peers: Arc<Peers>,
     fanout: Arc<Fanout>,
-    spec: watch::Sender<Spec>,
+    spec: watch::Sender<Option<Arc<MirrorSpec>>>,
     facts: watch::Sender<Option<Arc<MirrorFacts>>>,
     /// Notified when a node rejects the mirror or reports a different spec.
-    doubt: Notify,
+    needs_check: Notify,
     /// Whether a node has reported a different spec.
-    is_changed: AtomicBool,
+    is_spec_changed: AtomicBool,
 }
 
-// === impl Told ===
+// === impl NodeTracker ===
 
-impl Told {
+impl NodeTracker {
     pub(super) fn new(id: &MirrorId, peers: &Arc<Peers>, fanout: &Arc<Fanout>) -> Self {
         Self {
             id: id.clone(),
@@ -45,13 +42,14 @@ impl Told {
             fanout: fanout.clone(),
             spec: watch::Sender::new(None),
             facts: watch::Sender::new(None),
-            doubt: Notify::new(),
-            is_changed: AtomicBool::new(false),
+            needs_check: Notify::new(),
+            is_spec_changed: AtomicBool::new(false),
         }
     }
 
-    pub(super) fn spec(&self) -> watch::Receiver<Spec> {
-        self.spec.subscribe()
+    /// Waits for the first spec from any node.
+    pub(super) async fn first_spec(&self) -> Option<Arc<MirrorSpec>> {
+        self.spec.subscribe().wait_for(Option::is_some).await.ok()?.clone()
     }
 
     pub(super) fn facts(&self) -> watch::Receiver<Option<Arc<MirrorFacts>>> {
@@ -60,9 +58,9 @@ impl Told {
 
     /// Tracks the nodes until the mirror changes or is gone. Fails if a mirror that is not ready is rejected
     /// by all replicas of a shard.
-    pub(super) async fn follow(self, is_ready: impl Fn() -> bool) -> Result<(), Unmirrored> {
+    pub(super) async fn run(&self, is_ready: impl Fn() -> bool) -> Result<(), UnmirroredReason> {
         let mut changed = self.peers.changed();
-        let mut telling = FuturesUnordered::new();
+        let mut listeners = FuturesUnordered::new();
         let mut known: BTreeSet<usize> = BTreeSet::new();
         loop {
             let peers = self.peers.all();
@@ -72,20 +70,20 @@ impl Told {
             for peer in peers.iter().filter(|peer| !known.contains(&peer.index())) {
                 let mirror = peer.mirror(&self.id, self.fanout.wake());
                 self.fanout.shards().add(NodeIndex(peer.index()), &Link::Remote(mirror.clone()));
-                telling.push(self.listen(mirror));
+                listeners.push(self.listen(mirror));
             }
             known = peers.iter().map(|peer| peer.index()).collect();
             tokio::select! {
                 biased;
                 Ok(()) = changed.changed() => {}
-                Some(()) = telling.next() => {}
-                () = self.doubt.notified() => {
+                Some(()) = listeners.next() => {}
+                () = self.needs_check.notified() => {
                     let refusal = self.fanout.shards().slots().iter().find_map(|shard| self.refusal(shard));
                     if let Some(reason) = refusal.filter(|_| !is_ready()) {
                         return Err(reason);
                     }
                     // Only `Forbidden` ends a ready mirror: a shard's remaining nodes may just lack memory.
-                    if refusal == Some(Unmirrored::Forbidden) || self.is_gone() {
+                    if refusal == Some(UnmirroredReason::Forbidden) || self.is_gone() {
                         return Ok(());
                     }
                 }
@@ -94,9 +92,9 @@ impl Told {
     }
 
     /// The reason why a shard's replicas reject the mirror, if all of them do.
-    fn refusal(&self, shard: &SlotSet) -> Option<Unmirrored> {
+    fn refusal(&self, shard: &SlotSet) -> Option<UnmirroredReason> {
         let peers = self.peers.all();
-        let replicas = peers.iter().filter(|peer| peer.slots().is_some_and(|held| held.covers(shard)));
+        let replicas = peers.iter().filter(|peer| peer.slots().is_some_and(|slots| slots.covers(shard)));
         let reasons = replicas.map(|peer| *peer.mirror(&self.id, self.fanout.wake()).refused().borrow());
         reasons.reduce(Option::and)?
     }
@@ -106,16 +104,16 @@ impl Told {
     fn is_gone(&self) -> bool {
         let peers = self.peers.all();
         let refuses = |peer: &Arc<Peer>| peer.mirror(&self.id, self.fanout.wake()).was_refused();
-        let mut up = peers.iter().filter(|peer| peer.is_up()).peekable();
-        self.is_changed.load(Ordering::Relaxed) || up.peek().is_some() && up.all(refuses)
+        let mut connected = peers.iter().filter(|peer| peer.is_up()).peekable();
+        self.is_spec_changed.load(Ordering::Relaxed) || connected.peek().is_some() && connected.all(refuses)
     }
 
-    fn learn(&self, spec: Arc<MirrorSpec>) {
+    fn record_spec(&self, spec: Arc<MirrorSpec>) {
         self.spec.send_if_modified(|known| match known {
             Some(known) => {
                 if !known.is_same(&spec) {
-                    self.is_changed.store(true, Ordering::Relaxed);
-                    self.doubt.notify_one();
+                    self.is_spec_changed.store(true, Ordering::Relaxed);
+                    self.needs_check.notify_one();
                 }
                 false
             }
@@ -128,24 +126,26 @@ impl Told {
 
     /// Copies one node's spec, facts and rejections until the node is gone.
     async fn listen(&self, mirror: Arc<RemoteMirror>) {
-        let (mut spec, mut facts, mut refused) = (mirror.spec(), mirror.facts(), mirror.refused());
+        let mut spec = mirror.spec();
+        let mut facts = mirror.facts();
+        let mut refused = mirror.refused();
         // The remote mirror owns the senders, so holding it would keep the channels open.
         drop(mirror);
         // The node may have responded before this subscription.
         spec.mark_changed();
         loop {
-            let told = tokio::select! {
-                told = spec.changed() => told,
-                told = facts.changed() => told,
-                told = refused.changed() => told,
+            let changed = tokio::select! {
+                changed = spec.changed() => changed,
+                changed = facts.changed() => changed,
+                changed = refused.changed() => changed,
             };
-            if told.is_err() {
+            if changed.is_err() {
                 return;
             }
             let refused = *refused.borrow_and_update();
             match (spec.borrow_and_update().clone(), refused) {
-                (_, Some(_)) => self.doubt.notify_one(),
-                (Some(spec), None) => self.learn(spec),
+                (_, Some(_)) => self.needs_check.notify_one(),
+                (Some(spec), None) => self.record_spec(spec),
                 (None, None) => {}
             }
             if let Some(facts) = facts.borrow_and_update().clone() {
@@ -153,9 +153,4 @@ impl Told {
             }
         }
     }
-}
-
-/// Waits for the first spec from any node. `None` if node tracking has stopped.
-pub(super) async fn first(mut spec: watch::Receiver<Spec>) -> Spec {
-    spec.wait_for(Option::is_some).await.ok()?.clone()
 }

@@ -1,39 +1,39 @@
 //! The registry of a process's mirrors: which resources may be mirrored, and the state of each mirror.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dashmap::DashMap;
+use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::warn;
-use weir_core::mirror::Health;
-use weir_core::mirror::MirrorEncoding;
+use weir_core::mirror::{Health, MirrorEncoding};
 use weir_core::policy::MirrorPolicy;
 use weir_core::{GroupResource, GroupVersionResource, MirrorId, WindowBounds};
 use weir_daemon::Lifecycle;
-use weir_proto::session::Unmirrored;
+use weir_proto::session::UnmirroredReason;
+use weir_shard_node::assembly::Assembly;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_shard_node::feed::metrics::FeedMetrics;
-use weir_shard_node::feed_registry::starting::{self, NotDescribed};
+use weir_shard_node::feed_registry::starting::{self, DiscoveryError};
 use weir_shard_node::liveness::probe::UpstreamProbe;
+use weir_shard_node::memory::AbandonedMirrors;
 use weir_upstream::Upstream;
 
 use super::Mirror;
 use super::body_cache::BodyCache;
-use super::compaction::{COMPACTION_INTERVAL, CompactionEstimate};
+use super::compaction::COMPACTION_INTERVAL;
 use super::consistency::CHECK_INTERVAL;
 use super::consistency::counts::CheckMetrics;
-use super::demand::Demand;
-use super::memory::MirrorMemory;
+use super::demand::ListDemand;
 use super::proofs::{PROOF_TIMEOUT, ProofMetrics};
 use super::usage::{MirrorUsage, UsageGuard};
 use crate::peers::Peers;
 
 /// The retry delay when discovery of a configured resource fails.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const DISCOVERY_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The idle timeout of a mirror that was started on demand. It exceeds the interval of clients that poll with
 /// lists.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -71,12 +71,12 @@ pub enum MirrorState {
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// No node mirrors the resource.
-    #[error("mirror {resource}: the nodes say {reason:?}")]
+    #[error("mirror {resource}: the shard nodes refuse it ({reason:?})")]
     Unmirrored {
         /// The resource.
         resource: GroupResource,
         /// The nodes' reason.
-        reason: Unmirrored,
+        reason: UnmirroredReason,
     },
     /// The resource cannot be mirrored.
     #[error("mirror {resource}")]
@@ -85,7 +85,7 @@ pub enum StartError {
         resource: GroupResource,
         /// The discovery error.
         #[source]
-        source: NotDescribed,
+        source: DiscoveryError,
     },
 }
 
@@ -97,32 +97,72 @@ pub struct Mirrors {
     pub(super) lifecycle: Lifecycle,
     policy: MirrorPolicy,
     pub(super) backing: Backing,
-    pub(super) started: Instant,
-    /// The idle timeout.
-    pub(super) idle: Duration,
-    pub(super) proof_limit: Duration,
-    pub(super) counts: (ProofMetrics, CheckMetrics),
+    /// The epoch of the local shards' clock.
+    started: Instant,
+    pub(super) idle_timeout: Duration,
+    pub(super) proof_timeout: Duration,
+    pub(super) check_interval: Duration,
+    pub(super) compaction_interval: Duration,
+    pub(super) proof_metrics: ProofMetrics,
+    pub(super) check_metrics: CheckMetrics,
     /// The metrics of local feeds, if any.
-    pub(super) feeds: FeedMetrics,
-    pub(super) check_every: Duration,
-    remembered: Duration,
-    pub(super) bodies: BodyCache,
-    pub(super) memory: MirrorMemory,
-    mirrors: DashMap<MirrorId, Entry>,
-    demand: Demand,
+    pub(super) feed_metrics: FeedMetrics,
+    body_cache: BodyCache,
+    pub(super) abandoned: AbandonedMirrors,
+    mirrors: DashMap<MirrorId, Arc<Entry>>,
+    demand: ListDemand,
 }
 
 /// The registry entry of a started mirror.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Entry {
+    pub(super) id: MirrorId,
     pub(super) state: watch::Sender<MirrorState>,
     pub(super) health: watch::Sender<Health>,
-    /// Whether the last attempt to start it ended with an error that a later attempt may not meet.
-    pub(super) may_start_later: Arc<AtomicBool>,
-    /// Whether that error may be a memory limit. Shard nodes report one as `Forbidden`, like a missing
-    /// permission.
-    pub(super) is_over_limit: Arc<AtomicBool>,
     pub(super) usage: Arc<MirrorUsage>,
+    /// The mirror's stores if they are local, from before its first list.
+    pub(super) assembly: OnceLock<Arc<Assembly>>,
+    /// The reason for the latest [`MirrorState::Refused`].
+    refusal: Mutex<Option<Refusal>>,
+}
+
+/// The reason why a mirror is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Refusal {
+    /// The resource cannot be mirrored.
+    Unsupported,
+    /// Discovery failed because of weir's credentials, permissions or connection.
+    Transient,
+    /// The mirror exceeds a memory limit, or may: shard nodes report a missing permission in the same way.
+    MemoryLimit,
+}
+
+// === impl Entry ===
+
+impl Entry {
+    fn new(id: MirrorId) -> Self {
+        Self {
+            id,
+            state: watch::Sender::new(MirrorState::Loading),
+            health: watch::Sender::default(),
+            usage: Arc::default(),
+            assembly: OnceLock::new(),
+            refusal: Mutex::default(),
+        }
+    }
+
+    /// The mirror, if it has loaded.
+    pub(super) fn ready(&self) -> Option<Arc<Mirror>> {
+        match &*self.state.borrow() {
+            MirrorState::Ready(mirror) => Some(mirror.clone()),
+            MirrorState::Loading | MirrorState::Refused | MirrorState::Over => None,
+        }
+    }
+
+    pub(super) fn refuse(&self, refusal: Refusal) {
+        *self.refusal.lock() = Some(refusal);
+        self.state.send_replace(MirrorState::Refused);
+    }
 }
 
 // === impl MirrorState ===
@@ -142,12 +182,11 @@ impl MirrorState {
 // === impl StartError ===
 
 impl StartError {
-    /// Whether the cause lies in weir's credentials, permissions or memory, or in the connection, and not in
-    /// the resource.
-    pub(super) fn is_temporary(&self) -> bool {
+    pub(super) fn refusal(&self) -> Refusal {
         match self {
-            Self::Unmirrored { reason, .. } => *reason == Unmirrored::Forbidden,
-            Self::Describe { source, .. } => !source.is_answer(),
+            Self::Unmirrored { reason: UnmirroredReason::Forbidden, .. } => Refusal::MemoryLimit,
+            Self::Describe { source, .. } if !source.is_definitive() => Refusal::Transient,
+            Self::Unmirrored { .. } | Self::Describe { .. } => Refusal::Unsupported,
         }
     }
 }
@@ -169,70 +208,61 @@ impl Mirrors {
             policy,
             backing,
             started: Instant::now(),
-            idle: IDLE_TIMEOUT,
-            proof_limit: PROOF_TIMEOUT,
-            counts: Default::default(),
-            feeds: FeedMetrics::default(),
-            check_every: CHECK_INTERVAL,
-            remembered: COMPACTION_INTERVAL,
-            bodies: BodyCache::default(),
-            memory: MirrorMemory::default(),
+            idle_timeout: IDLE_TIMEOUT,
+            proof_timeout: PROOF_TIMEOUT,
+            check_interval: CHECK_INTERVAL,
+            compaction_interval: COMPACTION_INTERVAL,
+            proof_metrics: ProofMetrics::default(),
+            check_metrics: CheckMetrics::default(),
+            feed_metrics: FeedMetrics::default(),
+            body_cache: BodyCache::default(),
+            abandoned: AbandonedMirrors::default(),
             mirrors: DashMap::new(),
-            demand: Demand::default(),
+            demand: ListDemand::default(),
         }
     }
 
     /// Sets the interval of consistency checks.
     #[must_use]
-    pub fn with_check_interval(self, check_every: Duration) -> Self {
-        Self { check_every, ..self }
+    pub fn with_check_interval(self, check_interval: Duration) -> Self {
+        Self { check_interval, ..self }
     }
 
     /// Sets the proof timeout, after which a request is passed through.
     #[must_use]
-    pub fn with_proof_timeout(self, proof_limit: Duration) -> Self {
-        Self { proof_limit, ..self }
+    pub fn with_proof_timeout(self, proof_timeout: Duration) -> Self {
+        Self { proof_timeout, ..self }
     }
 
     /// Sets upstream's compaction interval.
     #[must_use]
-    pub fn with_compaction_interval(self, remembered: Duration) -> Self {
-        Self { remembered, ..self }
-    }
-
-    /// Creates the compaction estimate for a new mirror.
-    pub(super) fn past(&self) -> CompactionEstimate {
-        CompactionEstimate::new(self.remembered)
-    }
-
-    /// Registers the metrics of proofs, consistency checks and local feeds.
-    pub fn register(&self, registry: &mut Registry) {
-        let (proofs, checks) = &self.counts;
-        proofs.register(registry);
-        checks.register(registry);
-        if let Backing::Local { .. } = &self.backing {
-            self.feeds.register(registry);
-        }
+    pub fn with_compaction_interval(self, compaction_interval: Duration) -> Self {
+        Self { compaction_interval, ..self }
     }
 
     /// Sets the idle timeout.
     #[must_use]
-    pub fn with_idle_timeout(self, idle: Duration) -> Self {
-        Self { idle, ..self }
+    pub fn with_idle_timeout(self, idle_timeout: Duration) -> Self {
+        Self { idle_timeout, ..self }
+    }
+
+    /// Registers the metrics of proofs, consistency checks and local feeds.
+    pub fn register(&self, registry: &mut Registry) {
+        self.proof_metrics.register(registry);
+        self.check_metrics.register(registry);
+        if let Backing::Local { .. } = &self.backing {
+            self.feed_metrics.register(registry);
+        }
     }
 
     /// The mirrors that are ready.
     pub fn ready(&self) -> Vec<Arc<Mirror>> {
-        let ready = self.mirrors.iter().filter_map(|entry| match &*entry.state.borrow() {
-            MirrorState::Ready(mirror) => Some(mirror.clone()),
-            MirrorState::Loading | MirrorState::Refused | MirrorState::Over => None,
-        });
-        ready.collect()
+        self.mirrors.iter().filter_map(|entry| entry.ready()).collect()
     }
 
     /// The cache of compressed list bodies.
     pub fn body_cache(&self) -> &BodyCache {
-        &self.bodies
+        &self.body_cache
     }
 
     /// The epoch of the local shards' clock.
@@ -240,18 +270,14 @@ impl Mirrors {
         self.started
     }
 
-    /// Whether a mirror is exempt from the idle timeout: the JSON mirror of a configured resource.
+    /// Whether a mirror is exempt from the idle timeout.
     pub(crate) fn is_pinned(&self, id: &MirrorId) -> bool {
-        id.encoding == MirrorEncoding::JSON && self.is_named(id)
-    }
-
-    fn is_named(&self, id: &MirrorId) -> bool {
-        self.policy.named.contains(&id.group_resource())
+        self.policy.pins(id)
     }
 
     /// All registry entries.
-    pub(super) fn entries(&self) -> Vec<(MirrorId, Entry)> {
-        self.mirrors.iter().map(|entry| (entry.key().clone(), entry.value().clone())).collect()
+    pub(super) fn entries(&self) -> Vec<Arc<Entry>> {
+        self.mirrors.iter().map(|entry| entry.value().clone()).collect()
     }
 
     /// The number of registry entries.
@@ -274,7 +300,7 @@ impl Mirrors {
 
     /// Whether the mirror has been started or its resource is configured.
     pub fn is_started(&self, id: &MirrorId) -> bool {
-        self.mirrors.contains_key(id) || self.is_named(id)
+        self.mirrors.contains_key(id) || self.policy.named.contains(&id.group_resource())
     }
 
     /// Whether the mirror's last start failed. Calling this counts as use, which keeps the retries going.
@@ -288,12 +314,13 @@ impl Mirrors {
     /// Whether a refused mirror has failed to start, as opposed to being of a resource that cannot be
     /// mirrored.
     pub(crate) fn may_start_later(&self, id: &MirrorId) -> bool {
-        self.mirrors.get(id).is_some_and(|entry| entry.may_start_later.load(Ordering::Acquire))
+        let refusal = self.mirrors.get(id).and_then(|entry| *entry.refusal.lock());
+        matches!(refusal, Some(Refusal::Transient | Refusal::MemoryLimit))
     }
 
     /// Records a list of a resource without a mirror, and returns whether a mirror is now worthwhile.
     pub fn record_list(&self, id: &MirrorId) -> bool {
-        self.demand.list(id)
+        self.demand.record(id)
     }
 
     /// Subscribes to a mirror's state. `None` if it has not been started.
@@ -313,7 +340,7 @@ impl Mirrors {
         let _ = health.wait_for(|health| *health == Health::Stale).await;
     }
 
-    /// How many mirrors are stale.
+    /// The number of stale mirrors.
     pub fn stale(&self) -> usize {
         self.mirrors.iter().filter(|entry| *entry.health.borrow() == Health::Stale).count()
     }
@@ -321,47 +348,36 @@ impl Mirrors {
     /// Starts a mirror if necessary. Returns its state and a guard that keeps it from becoming idle.
     pub async fn acquire(self: &Arc<Self>, id: &MirrorId) -> (watch::Receiver<MirrorState>, UsageGuard) {
         loop {
-            let Entry { state, usage, .. } = self.enter(id);
-            let mut receiver = state.subscribe();
-            drop(state);
-            if let Some(in_use) = usage.acquire() {
-                return (receiver, in_use);
+            let entry = self.get_or_start(id);
+            let mut state = entry.state.subscribe();
+            if let Some(guard) = entry.usage.acquire() {
+                return (state, guard);
             }
+            drop(entry);
             // The entry is being removed. A closed channel means that it already was.
-            let _ = receiver.wait_for(|state| matches!(state, MirrorState::Over)).await;
+            let _ = state.wait_for(|state| matches!(state, MirrorState::Over)).await;
         }
     }
 
-    fn enter(self: &Arc<Self>, id: &MirrorId) -> Entry {
+    fn get_or_start(self: &Arc<Self>, id: &MirrorId) -> Arc<Entry> {
         if let Some(entry) = self.mirrors.get(id) {
             return entry.clone();
         }
-        let mut is_new = false;
-        let entry = self.mirrors.entry(id.clone()).or_insert_with(|| {
-            is_new = true;
-            Entry {
-                state: watch::Sender::new(MirrorState::Loading),
-                health: watch::Sender::default(),
-                may_start_later: Arc::default(),
-                is_over_limit: Arc::default(),
-                usage: Arc::default(),
-            }
-        });
-        let entry = entry.clone();
-        if is_new {
-            let life = self.clone().live(id.clone(), entry.clone());
+        let new = Arc::new(Entry::new(id.clone()));
+        let entry = self.mirrors.entry(id.clone()).or_insert_with(|| new.clone()).clone();
+        if Arc::ptr_eq(&entry, &new) {
+            let task = self.clone().run_mirror(new);
             let stop = self.lifecycle.token().clone();
             self.lifecycle.spawn(format!("mirror of {id}"), async move {
-                // Cancellation and completion need the same handling: none.
-                let _ = stop.run_until_cancelled(life).await;
+                stop.run_until_cancelled(task).await;
             });
         }
         entry
     }
 
     /// Unregisters a mirror that has ended.
-    pub(super) fn remove(&self, id: &MirrorId, entry: &Entry) {
-        self.mirrors.remove_if(id, |_, known| Arc::ptr_eq(&known.usage, &entry.usage));
+    pub(super) fn remove(&self, entry: &Arc<Entry>) {
+        self.mirrors.remove_if(&entry.id, |_, current| Arc::ptr_eq(current, entry));
         entry.state.send_replace(MirrorState::Over);
     }
 
@@ -369,17 +385,17 @@ impl Mirrors {
     /// the memory limit.
     pub async fn start_configured(self: &Arc<Self>) -> Result<(), StartError> {
         let mut starting = Vec::new();
-        for named in &self.policy.named {
-            let id = self.described(named).await?;
-            self.enter(&id);
+        for resource in &self.policy.named {
+            let id = self.discover(resource).await?;
+            self.get_or_start(&id);
             starting.push(id);
         }
         for id in starting {
             loop {
-                let entry = self.enter(&id);
+                let entry = self.get_or_start(&id);
                 let is_settled = |state: &MirrorState| match state {
                     MirrorState::Loading => false,
-                    MirrorState::Refused => entry.is_over_limit.load(Ordering::Acquire),
+                    MirrorState::Refused => *entry.refusal.lock() == Some(Refusal::MemoryLimit),
                     MirrorState::Ready(_) | MirrorState::Over => true,
                 };
                 let mut state = entry.state.subscribe();
@@ -396,23 +412,23 @@ impl Mirrors {
 
     /// Discovers a configured resource's preferred version. Retries until upstream gives a definitive
     /// response.
-    async fn described(&self, named: &GroupResource) -> Result<MirrorId, StartError> {
+    async fn discover(&self, resource: &GroupResource) -> Result<MirrorId, StartError> {
         loop {
-            let described = async {
-                let resource = starting::preferred(&self.upstream, named).await?;
-                let id = resource.mirrored_as(MirrorEncoding::JSON);
+            let discovery = async {
+                let preferred = starting::preferred(&self.upstream, resource).await?;
+                let id = preferred.mirrored_as(MirrorEncoding::JSON);
                 starting::describe(&self.upstream, &id).await?;
                 Ok(id)
             };
-            match described.await {
+            match discovery.await {
                 Ok(id) => return Ok(id),
-                Err(source @ NotDescribed::Describe(_)) if source.is_answer() => {
-                    return Err(StartError::Describe { resource: named.clone(), source });
+                Err(source @ DiscoveryError::Describe(_)) if source.is_definitive() => {
+                    return Err(StartError::Describe { resource: resource.clone(), source });
                 }
                 // weir may start before upstream is up or its RBAC roles exist.
                 Err(error) => {
-                    warn!(resource = %named, error = &error as &dyn std::error::Error, "not described yet");
-                    tokio::time::sleep(ASK_AGAIN).await;
+                    warn!(%resource, error = &error as &dyn std::error::Error, "cannot discover the resource, retrying");
+                    tokio::time::sleep(DISCOVERY_RETRY_INTERVAL).await;
                 }
             }
         }

@@ -13,16 +13,16 @@ use tokio_util::sync::CancellationToken;
 /// The user count and idle time of a mirror.
 #[derive(Debug)]
 pub struct MirrorUsage {
-    state: Mutex<State>,
-    over: CancellationToken,
+    state: Mutex<UsageState>,
+    ended: CancellationToken,
 }
 
 #[derive(Debug)]
-struct State {
+struct UsageState {
     users: usize,
     /// When a user last started or finished.
-    changed: Instant,
-    is_over: bool,
+    last_used: Instant,
+    has_ended: bool,
 }
 
 /// A guard that keeps a mirror from becoming idle.
@@ -34,73 +34,73 @@ pub struct UsageGuard(Arc<MirrorUsage>);
 impl MirrorUsage {
     /// Creates the state of a new mirror, without users.
     pub fn new() -> Self {
-        let state = State { users: 0, changed: Instant::now(), is_over: false };
-        Self { state: Mutex::new(state), over: CancellationToken::new() }
+        let state = UsageState { users: 0, last_used: Instant::now(), has_ended: false };
+        Self { state: Mutex::new(state), ended: CancellationToken::new() }
     }
 
     /// Adds a user. `None` if the mirror has ended.
     pub fn acquire(self: &Arc<Self>) -> Option<UsageGuard> {
         let mut state = self.state.lock();
-        if state.is_over {
+        if state.has_ended {
             return None;
         }
         state.users += 1;
-        state.changed = Instant::now();
+        state.last_used = Instant::now();
         Some(UsageGuard(self.clone()))
     }
 
     /// When the mirror became idle. `None` while it is in use.
     pub fn idle_since(&self) -> Option<Instant> {
         let state = self.state.lock();
-        (state.users == 0).then_some(state.changed)
+        (state.users == 0).then_some(state.last_used)
     }
 
-    /// Resolves when the mirror ends. Ends it once it has been idle for `limit`, if given.
-    pub async fn until_idle(&self, limit: Option<Duration>) {
-        let Some(limit) = limit else { return self.over.cancelled().await };
-        while let Some(left) = self.left(limit) {
+    /// Resolves when the mirror ends. Ends it once it has been idle for `timeout`, if given.
+    pub async fn until_idle(&self, timeout: Option<Duration>) {
+        let Some(timeout) = timeout else { return self.ended.cancelled().await };
+        while let Some(remaining) = self.check_idle(timeout) {
             tokio::select! {
-                () = self.over.cancelled() => return,
-                () = tokio::time::sleep(left) => {}
+                () = self.ended.cancelled() => return,
+                () = tokio::time::sleep(remaining) => {}
             }
         }
     }
 
-    /// Whether the mirror has been told to end.
-    pub(super) fn is_over(&self) -> bool {
-        self.over.is_cancelled()
+    /// Whether the mirror has ended or is ending.
+    pub(super) fn has_ended(&self) -> bool {
+        self.ended.is_cancelled()
     }
 
     /// Ends the mirror even if it is in use.
     pub fn end(&self) {
-        self.state.lock().is_over = true;
-        self.over.cancel();
+        self.state.lock().has_ended = true;
+        self.ended.cancel();
     }
 
     /// Ends the mirror if it is unused, and returns whether it did.
     pub fn end_if_unused(&self) -> bool {
         let mut state = self.state.lock();
-        if state.users > 0 || state.is_over {
+        if state.users > 0 || state.has_ended {
             return false;
         }
-        state.is_over = true;
+        state.has_ended = true;
         drop(state);
-        self.over.cancel();
+        self.ended.cancel();
         true
     }
 
     /// The minimum time until the idle timeout. Once that expires, ends the mirror and returns `None`.
-    fn left(&self, limit: Duration) -> Option<Duration> {
+    fn check_idle(&self, timeout: Duration) -> Option<Duration> {
         let mut state = self.state.lock();
         if state.users > 0 {
-            return Some(limit.max(Duration::from_millis(1)));
+            return Some(timeout.max(Duration::from_millis(1)));
         }
-        let left = limit.saturating_sub(state.changed.elapsed());
-        if left.is_zero() {
-            state.is_over = true;
-            self.over.cancel();
+        let remaining = timeout.saturating_sub(state.last_used.elapsed());
+        if remaining.is_zero() {
+            state.has_ended = true;
+            self.ended.cancel();
         }
-        (!left.is_zero()).then_some(left)
+        (!remaining.is_zero()).then_some(remaining)
     }
 }
 
@@ -124,7 +124,7 @@ impl Drop for UsageGuard {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.users -= 1;
-        state.changed = Instant::now();
+        state.last_used = Instant::now();
     }
 }
 
@@ -135,24 +135,25 @@ pub use self::{MirrorUsage as Usage, UsageGuard as InUse};
 mod tests {
     use super::*;
 
-    const LIMIT: Duration = Duration::from_secs(900);
+    const TIMEOUT: Duration = Duration::from_secs(900);
 
     #[tokio::test(start_paused = true)]
     async fn a_mirror_ends_at_the_idle_timeout() {
-        let (usage, began) = (Arc::new(MirrorUsage::new()), Instant::now());
+        let usage = Arc::new(MirrorUsage::new());
+        let started = Instant::now();
         let first = usage.acquire().unwrap();
         let used = async {
-            tokio::time::sleep(2 * LIMIT).await;
+            tokio::time::sleep(2 * TIMEOUT).await;
             let second = first.clone();
             drop(first);
-            tokio::time::sleep(LIMIT / 2).await;
-            assert!(usage.idle_since().is_none() && !usage.over.is_cancelled(), "the second uses it");
+            tokio::time::sleep(TIMEOUT / 2).await;
+            assert!(usage.idle_since().is_none() && !usage.ended.is_cancelled(), "the second uses it");
             drop(second);
-            tokio::time::sleep(LIMIT / 2).await;
+            tokio::time::sleep(TIMEOUT / 2).await;
             drop(usage.acquire().unwrap());
         };
-        tokio::join!(usage.until_idle(Some(LIMIT)), used);
-        assert_eq!(began.elapsed(), 2 * LIMIT + LIMIT / 2 + LIMIT / 2 + LIMIT);
+        tokio::join!(usage.until_idle(Some(TIMEOUT)), used);
+        assert_eq!(started.elapsed(), 2 * TIMEOUT + TIMEOUT / 2 + TIMEOUT / 2 + TIMEOUT);
         assert!(usage.acquire().is_none(), "an ended mirror accepts no users");
     }
 

@@ -16,51 +16,51 @@ use weir_shard_node::liveness::{Content, Liveness, Observation};
 use crate::hub::fanout::Fanout;
 use crate::peers::Peers;
 
-const INTERVAL: Duration = Duration::from_millis(250);
+const OBSERVATION_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Where the feeds of a mirror run.
-pub(super) enum Feeds {
+pub(super) enum ReportSource {
     Local(Arc<FeedHandle>),
     Nodes(Arc<Peers>),
 }
 
 /// Declares one mirror stale, and live again.
-pub(super) struct Watchdog {
-    pub(super) id: MirrorId,
-    pub(super) feeds: Feeds,
-    pub(super) fanout: Arc<Fanout>,
-    pub(super) probe: Arc<UpstreamProbe>,
+pub(super) struct Watchdog<'a> {
+    pub(super) id: &'a MirrorId,
+    /// Publishes the result to requests.
+    pub(super) health: &'a watch::Sender<Health>,
+    pub(super) source: ReportSource,
+    pub(super) fanout: &'a Fanout,
+    pub(super) probe: &'a Arc<UpstreamProbe>,
 }
 
-// === impl Watchdog ===
-
-impl Watchdog {
-    /// Publishes the result in `published`, where requests read it. Runs until dropped.
-    pub(super) async fn run(self, published: &watch::Sender<Health>) {
+impl Watchdog<'_> {
+    /// Runs until dropped.
+    pub(super) async fn run(self) {
         let mut liveness = Liveness::default();
         loop {
-            let began = Instant::now();
-            sleep(INTERVAL).await;
-            let seen = Observation {
+            let started = Instant::now();
+            sleep(OBSERVATION_INTERVAL).await;
+            let observation = Observation {
                 feeds: &self.reports(),
                 content: self.content(),
-                has_unreported_feed: matches!(&self.feeds, Feeds::Nodes(peers) if peers.has_unreported_feeds()),
+                has_unreported_feed: matches!(&self.source, ReportSource::Nodes(peers) if peers.has_unreported_feeds()),
                 upstream_answers: liveness.needs_probe().then(|| self.probe.answers()).flatten(),
             };
-            let health = liveness.observe(began.elapsed(), &seen);
-            self.publish(published, health, liveness.cause(&seen));
+            let health = liveness.observe(started.elapsed(), &observation);
+            self.publish(health, liveness.cause(&observation));
         }
     }
 
     fn reports(&self) -> Vec<FeedReport> {
-        match &self.feeds {
-            Feeds::Local(feed) => vec![feed.report()],
-            Feeds::Nodes(peers) => peers.feed_reports(&self.id),
+        match &self.source {
+            ReportSource::Local(feed) => vec![feed.report()],
+            ReportSource::Nodes(peers) => peers.feed_reports(self.id),
         }
     }
 
     fn content(&self) -> Content {
-        if matches!(&self.feeds, Feeds::Nodes(peers) if !peers.unavailable_shards().is_empty()) {
+        if matches!(&self.source, ReportSource::Nodes(peers) if !peers.unavailable_shards().is_empty()) {
             return Content::MissingShard;
         }
         let frontier = *self.fanout.frontier().borrow();
@@ -70,22 +70,22 @@ impl Watchdog {
         }
     }
 
-    fn publish(&self, published: &watch::Sender<Health>, health: Health, cause: &str) {
-        let before = *published.borrow();
-        if health == before {
+    fn publish(&self, health: Health, cause: &str) {
+        let previous = *self.health.borrow();
+        if health == previous {
             return;
         }
         // The order keeps a client from opening a watch that would end at once.
         if health == Health::Stale {
             error!(resource = %self.id, cause, "mirror is stale; its watches end and its reads pass through");
-            published.send_replace(health);
+            self.health.send_replace(health);
             self.fanout.set_stale(true);
             return;
         }
-        if before == Health::Stale {
+        if previous == Health::Stale {
             info!(resource = %self.id, "mirror serves again");
             self.fanout.set_stale(false);
         }
-        published.send_replace(health);
+        self.health.send_replace(health);
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use weir_core::interest::Interest;
-use weir_core::message::{SnapshotChunk, SnapshotRequest, SnapshotStart, Unanswered};
+use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
 use weir_core::{History, Object, ResourceVersion, SlotSet};
 
 use super::Shards;
@@ -75,7 +75,7 @@ impl Snapshot {
         interest: Arc<Interest>,
         (history, at, from): (History, ResourceVersion, Option<SnapshotStart>),
         wanted: SlotSet,
-    ) -> Result<Self, Unanswered> {
+    ) -> Result<Self, ShardReadError> {
         let slots = shards.slots().iter().map(|of| (*of, of.intersection(&wanted)));
         let parts = slots.filter(|(_, slots)| !slots.is_empty()).map(|(of, slots)| Part {
             of,
@@ -97,7 +97,7 @@ impl Snapshot {
     }
 
     /// The next objects in key order, at most `max`; empty at the end.
-    pub async fn next(&mut self, max: usize) -> Result<Vec<Arc<Object>>, Unanswered> {
+    pub async fn next(&mut self, max: usize) -> Result<Vec<Arc<Object>>, ShardReadError> {
         let mut objects = Vec::new();
         while objects.len() < max {
             let batch = self.take(max - objects.len(), usize::MAX).await?;
@@ -110,12 +110,16 @@ impl Snapshot {
     }
 
     /// The next batch of objects in key order. Empty at the end.
-    pub async fn next_batch(&mut self) -> Result<Vec<Arc<Object>>, Unanswered> {
+    pub async fn next_batch(&mut self) -> Result<Vec<Arc<Object>>, ShardReadError> {
         self.take(BATCH_OBJECTS, BATCH_BYTES).await
     }
 
     /// Takes buffered objects up to the limits. Waits for shards only if none can be returned.
-    async fn take(&mut self, max_objects: usize, max_bytes: usize) -> Result<Vec<Arc<Object>>, Unanswered> {
+    async fn take(
+        &mut self,
+        max_objects: usize,
+        max_bytes: usize,
+    ) -> Result<Vec<Arc<Object>>, ShardReadError> {
         let (mut objects, mut bytes) = (Vec::new(), 0);
         while objects.len() < max_objects && bytes < max_bytes {
             if self.parts.iter().any(Part::is_dry) {
@@ -137,7 +141,7 @@ impl Snapshot {
     }
 
     /// Concurrently reads the next chunk of each shard whose buffer is empty.
-    async fn fill(&mut self) -> Result<(), Unanswered> {
+    async fn fill(&mut self) -> Result<(), ShardReadError> {
         let Self { shards, interest, at, history, parts } = self;
         let request = SnapshotRequest {
             history: *history,
@@ -165,7 +169,7 @@ impl Part {
     }
 
     /// Reads chunks until one contains an object or the shard is exhausted.
-    async fn fill(&mut self, shards: &Shards, mut request: SnapshotRequest) -> Result<(), Unanswered> {
+    async fn fill(&mut self, shards: &Shards, mut request: SnapshotRequest) -> Result<(), ShardReadError> {
         request.slots = self.slots;
         while self.ready.is_empty() {
             let Ahead::From(from) = &self.next else { return Ok(()) };
@@ -189,7 +193,7 @@ impl Part {
         &mut self,
         shards: &Shards,
         request: &mut SnapshotRequest,
-    ) -> Result<SnapshotChunk, Unanswered> {
+    ) -> Result<SnapshotChunk, ShardReadError> {
         if let Some(link) = &self.link {
             request.max_objects = self.max_of(link);
             match link.snapshot(request).await {

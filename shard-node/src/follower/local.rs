@@ -9,24 +9,24 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::warn;
-use weir_core::message::{FeedMessage, Unanswered};
+use weir_core::message::{FeedMessage, ShardReadError};
 use weir_core::statement::Gap;
 
 use crate::feed::consistency::{ChecksumQuery, REPLICA_POLL_INTERVAL, ReplicaChecksum, Replicas};
 use crate::feed::handle::FeedHandle;
-use crate::feed::ring::{Next, Standing, SubscriberId};
+use crate::feed::ring::{ResumePosition, RingPoll, SubscriberId};
 use crate::feed::subscription::Subscription;
-use crate::shard::cell::{NodeCell, Outline};
+use crate::shard::cell::{ShardCell, StoreStatus};
 
 /// The interval at which a quiet window is trimmed; its shortest age bound is 75 s.
 const TRIM_EVERY: Duration = Duration::from_secs(5);
 
 /// A shard in this process, as a feed compares it with upstream.
 #[derive(Debug)]
-pub(crate) struct LocalReplica(pub(crate) Arc<NodeCell>);
+pub(crate) struct LocalReplica(pub(crate) Arc<ShardCell>);
 
 /// Delivers messages until dropped. `started` is the epoch of the store's clock.
-pub async fn run(feed: Arc<FeedHandle>, node: Arc<NodeCell>, id: SubscriberId, started: Instant) {
+pub async fn run(feed: Arc<FeedHandle>, node: Arc<ShardCell>, id: SubscriberId, started: Instant) {
     feed.consistency().add_replicas(Arc::new(LocalReplica(node.clone())));
     let subscription = Subscription::new(feed, id, standing(&node));
     let mut trim = tokio::time::interval(TRIM_EVERY);
@@ -36,15 +36,15 @@ pub async fn run(feed: Arc<FeedHandle>, node: Arc<NodeCell>, id: SubscriberId, s
             biased;
             _ = trim.tick() => node.trim(started.elapsed()),
             next = subscription.next() => match next {
-                Next::Message(message) => {
+                RingPoll::Message(message) => {
                     if !take(&node, &message, started).await {
-                        subscription.again(standing(&node));
+                        subscription.resubscribe(standing(&node));
                     }
                 }
-                Next::Nothing => {}
-                Next::Behind => {
+                RingPoll::Nothing => {}
+                RingPoll::Behind => {
                     warn!(subscriber = id.0, "feed went past a shard, subscribing again");
-                    subscription.again(standing(&node));
+                    subscription.resubscribe(standing(&node));
                 }
             }
         }
@@ -52,13 +52,13 @@ pub async fn run(feed: Arc<FeedHandle>, node: Arc<NodeCell>, id: SubscriberId, s
 }
 
 /// The history, position and writer from which a shard subscribes.
-pub fn standing(node: &NodeCell) -> Standing {
-    let Outline { history, window, writer, source: _ } = node.outline();
-    Standing { history, after: window.map(|window| window.frontier), writer }
+pub fn standing(node: &ShardCell) -> ResumePosition {
+    let StoreStatus { history, window, writer, source: _ } = node.status();
+    ResumePosition { history, after: window.map(|window| window.frontier), writer }
 }
 
 /// Applies a message. Returns false if the shard has to resubscribe.
-async fn take(node: &NodeCell, message: &FeedMessage, started: Instant) -> bool {
+async fn take(node: &ShardCell, message: &FeedMessage, started: Instant) -> bool {
     if let FeedMessage::Written(written) = message {
         return node.on_written(written).await;
     }
@@ -90,7 +90,7 @@ impl Replicas for LocalReplica {
                     Ok(checksum) => {
                         return Some(ReplicaChecksum { slots: cell.slots(), checksum: Some(checksum) });
                     }
-                    Err(Unanswered::NotReached { .. }) => tokio::time::sleep(REPLICA_POLL_INTERVAL).await,
+                    Err(ShardReadError::NotReached { .. }) => tokio::time::sleep(REPLICA_POLL_INTERVAL).await,
                     Err(_) => return None,
                 }
             }

@@ -10,7 +10,7 @@ use weir_core::MirrorId;
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_proto::session::MirrorNumber;
 
-use crate::shard::cell::NodeCell;
+use crate::shard::cell::ShardCell;
 
 /// One mirror of this process.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ pub struct HostedMirror {
     /// Details of upstream's responses that weir reproduces; `None` before the first list.
     pub facts: watch::Receiver<Option<Arc<MirrorFacts>>>,
     /// The mirror's store and sessions.
-    pub cell: Arc<NodeCell>,
+    pub cell: Arc<ShardCell>,
 }
 
 // === impl HostedMirror ===

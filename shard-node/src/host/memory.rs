@@ -4,33 +4,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use weir_core::MirrorId;
-use weir_proto::session::Unmirrored;
 
 use super::{Entry, Host};
-use crate::memory::{Footprint, MemoryHolder};
-use crate::shard::cell::NodeCell;
-
-// === impl Host ===
-
-impl Host {
-    /// Whether the mirror was abandoned at the memory limit and may not load again yet.
-    pub(super) fn is_abandoned(&self, id: &MirrorId) -> bool {
-        self.abandoned.retry_at(id).is_some()
-    }
-
-    /// Why a mirror that sessions carried is no longer hosted.
-    pub(crate) fn end_reason(&self, id: &MirrorId) -> Unmirrored {
-        if self.is_abandoned(id) {
-            return Unmirrored::Forbidden;
-        }
-        let entry = self.mirrors.lock().entries.get(id).cloned();
-        entry.and_then(|entry| entry.hosted()?.err()).unwrap_or(Unmirrored::NotServed)
-    }
-}
+use crate::memory::{Footprint, MemoryHolder, free_until};
+use crate::shard::cell::ShardCell;
 
 impl MemoryHolder for Host {
-    fn cells(&self) -> Vec<Arc<NodeCell>> {
-        self.mirrors.lock().entries.values().map(|entry| entry.cell.clone()).collect()
+    fn cells(&self) -> Vec<Arc<ShardCell>> {
+        self.mirrors.lock().entries.values().map(|entry| entry.cell().clone()).collect()
     }
 
     fn other_bytes(&self) -> usize {
@@ -42,36 +23,28 @@ impl MemoryHolder for Host {
     }
 
     fn end_idle(&self, wanted: usize) -> usize {
-        let is_unused = |entry: &Entry| entry.cell.sessions() == 0;
+        let is_unused = |entry: &Entry| entry.cell().sessions() == 0;
         let mirrors = self.mirrors.lock();
-        let unused = mirrors.entries.iter().filter(|(id, entry)| is_unused(entry) && !self.is_kept(id));
-        let mut unused: Vec<_> = unused.map(|(id, entry)| (entry.used, entry.number, id.clone())).collect();
+        let unused = mirrors.entries.iter().filter(|(id, entry)| is_unused(entry) && !self.policy.pins(id));
+        let mut unused: Vec<_> =
+            unused.map(|(id, entry)| (entry.last_used, entry.number, id.clone())).collect();
         drop(mirrors);
         unused.sort();
-        let mut freed = 0;
-        for (_, number, id) in unused {
-            if freed >= wanted {
-                break;
-            }
+        free_until(wanted, unused, |(_, number, id)| {
             let mut bytes = 0;
             // A session may have attached meanwhile.
-            let is_meant = |entry: &mut Entry| {
-                bytes = entry.cell.holdings().accounted();
+            let has_ended = self.end_if(&id, |entry| {
+                bytes = entry.assembly.footprint().stored();
                 entry.number == number && is_unused(entry) && bytes > 0
-            };
-            if self.end_where(&id, is_meant) {
-                freed += bytes;
-            }
-        }
-        freed
+            });
+            if has_ended { bytes } else { 0 }
+        })
     }
 
     fn footprints(&self) -> Vec<Footprint> {
         let entries = self.mirrors.lock().entries.clone();
-        let mut footprints = HashMap::new();
-        for (id, entry) in entries {
-            footprints.entry(id.clone()).or_insert_with(|| Footprint::new(id)).add_shard(&entry.cell);
-        }
+        let mut footprints: HashMap<_, _> =
+            entries.into_iter().map(|(id, entry)| (id, entry.assembly.footprint())).collect();
         for feed in self.feeds.listing() {
             let id = &feed.spec.id;
             let footprint = footprints.entry(id.clone()).or_insert_with(|| Footprint::new(id.clone()));

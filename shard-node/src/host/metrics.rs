@@ -3,7 +3,7 @@
 use prometheus_client::registry::Registry;
 
 use crate::feed::metrics::FeedMetrics;
-use crate::feed_registry::FeedsMetrics;
+use crate::feed_registry::FeedRegistryMetrics;
 use crate::follower::FollowMetrics;
 
 /// The metrics of a shard node's mirrors and feeds. Clones share the same values.
@@ -12,7 +12,7 @@ pub struct HostMetrics {
     /// Metrics of the feeds' upstream reads.
     pub feed: FeedMetrics,
     /// Metrics of the feed registry.
-    pub feeds: FeedsMetrics,
+    pub feeds: FeedRegistryMetrics,
     /// Metrics of the mirrors' subscriptions.
     pub follow: FollowMetrics,
 }

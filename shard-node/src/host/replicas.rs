@@ -8,13 +8,13 @@ use tokio::time::sleep;
 use weir_core::SlotSet;
 use weir_core::interest::Scope;
 use weir_daemon::members::NodeAddress;
-use weir_proto::read::{Count, CountAnswer};
+use weir_proto::read::{Count, CountResponse};
 use weir_proto::{MirrorRange, NamedInterest, extensions, wire};
 
 use super::Host;
 use crate::feed::consistency::{ChecksumQuery, REPLICA_POLL_INTERVAL, ReplicaChecksum, Replicas};
 use crate::follower::local::LocalReplica;
-use crate::peers::Nodes;
+use crate::peers::PeerNodes;
 
 /// The replicas on all nodes.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub(super) struct NodeReplicas(pub(super) Weak<Host>);
 
 /// A request for the checksum of another node.
 struct ChecksumRequest {
-    nodes: Arc<Nodes>,
+    nodes: Arc<PeerNodes>,
     address: NodeAddress,
     query: ChecksumQuery,
 }
@@ -56,11 +56,11 @@ impl ChecksumRequest {
             history: self.query.history,
         };
         let request = extensions::checksum_request(wire::Count::from(&count));
-        let response = self.nodes.shard(&self.address).await.ok()?.count(request).await.ok()?;
+        let response = self.nodes.shard_client(&self.address).await.ok()?.count(request).await.ok()?;
         let checksum = extensions::checksum_of(&response);
-        match CountAnswer::try_from(response.into_inner()).ok()? {
-            CountAnswer::Counted(_) => Some(ReplicaChecksum { slots, checksum }),
-            CountAnswer::Unanswered(_) => None,
+        match CountResponse::try_from(response.into_inner()).ok()? {
+            CountResponse::Counted(_) => Some(ReplicaChecksum { slots, checksum }),
+            CountResponse::Unanswered(_) => None,
         }
     }
 
@@ -69,8 +69,8 @@ impl ChecksumRequest {
         loop {
             let windows =
                 self.nodes.windows(&self.address, std::slice::from_ref(&self.query.mirror)).await.ok()?;
-            let held = windows.mirrors.iter().find(|held| held.mirror == self.query.mirror)?;
-            if held.window?.frontier >= self.query.revision {
+            let replica = windows.mirrors.iter().find(|replica| replica.mirror == self.query.mirror)?;
+            if replica.window?.frontier >= self.query.revision {
                 return Some(windows.slots);
             }
             sleep(REPLICA_POLL_INTERVAL).await;

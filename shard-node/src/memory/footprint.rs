@@ -2,14 +2,14 @@
 
 use weir_core::MirrorId;
 
-use crate::shard::cell::NodeCell;
+use crate::shard::cell::ShardCell;
 
 /// The accounted bytes of one mirror.
 #[derive(Clone, Debug)]
 pub struct Footprint {
     pub(super) id: MirrorId,
     /// Bytes in its stores.
-    pub(super) stored: usize,
+    stored: usize,
     /// Bytes of lists that are being read.
     pub(super) loading: usize,
 }
@@ -21,14 +21,19 @@ impl Footprint {
     }
 
     /// Adds one of the mirror's shards.
-    pub fn add_shard(&mut self, cell: &NodeCell) {
-        self.stored += cell.holdings().accounted();
+    pub fn add_shard(&mut self, cell: &ShardCell) {
+        self.stored += cell.stats().accounted();
         self.loading += cell.staged_bytes();
     }
 
     /// Adds bytes of a list that have not reached a shard yet.
     pub fn add_loading(&mut self, bytes: usize) {
         self.loading += bytes;
+    }
+
+    /// The bytes in the mirror's stores, without lists that are being read.
+    pub fn stored(&self) -> usize {
+        self.stored
     }
 
     pub(super) fn total(&self) -> usize {

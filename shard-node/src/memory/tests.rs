@@ -13,14 +13,14 @@ use crate::testing::{Pod, rv};
 
 /// Two mirrors: one in use, one not.
 struct Mirrors {
-    used: Arc<NodeCell>,
-    unused: Mutex<Option<Arc<NodeCell>>>,
+    used: Arc<ShardCell>,
+    unused: Mutex<Option<Arc<ShardCell>>>,
     others: usize,
     answers: AtomicUsize,
 }
 
 impl MemoryHolder for Mirrors {
-    fn cells(&self) -> Vec<Arc<NodeCell>> {
+    fn cells(&self) -> Vec<Arc<ShardCell>> {
         self.unused.lock().iter().chain([&self.used]).cloned().collect()
     }
 
@@ -33,14 +33,14 @@ impl MemoryHolder for Mirrors {
     }
 
     fn end_idle(&self, _: usize) -> usize {
-        self.unused.lock().take().map_or(0, |cell| cell.holdings().accounted())
+        self.unused.lock().take().map_or(0, |cell| cell.stats().accounted())
     }
 }
 
 /// A shard with one pod that was changed at the given times, in seconds.
-fn cell(seconds: &[u64]) -> Arc<NodeCell> {
+fn cell(seconds: &[u64]) -> Arc<ShardCell> {
     let pod = Pod { padding: 10_000, ..Pod::new("ns", "pod", "uid") };
-    let cell = NodeCell::new(SlotSet::ALL, WindowBounds::default());
+    let cell = ShardCell::new(SlotSet::ALL, WindowBounds::default());
     let objects = vec![pod.object(1)];
     let list = ListChunk { list: ListId(1), at: rv(1), seq: 0, is_last: true, objects };
     cell.on_feed(FeedMessage::List(list), Duration::ZERO).unwrap();
@@ -57,11 +57,11 @@ fn keeper(limit: usize, mirrors: &Arc<Mirrors>, admission: &MemoryPressure) -> M
 }
 
 fn held(mirrors: &Mirrors) -> usize {
-    mirrors.cells().iter().map(|cell| cell.holdings().accounted()).sum()
+    mirrors.cells().iter().map(|cell| cell.stats().accounted()).sum()
 }
 
-fn events(cell: &NodeCell) -> usize {
-    cell.holdings().log_events
+fn events(cell: &ShardCell) -> usize {
+    cell.stats().log_events
 }
 
 /// Two mirrors: one with changes that are 500, 100, 50 and 0 s old, and one with a change that is 300 s old.
@@ -111,14 +111,14 @@ async fn memory_is_freed_in_order_and_requests_are_refused_last() {
         "then events younger than 75 s are dropped, oldest first"
     );
     keep(1);
-    let left = mirrors.used.holdings();
+    let left = mirrors.used.stats();
     assert_eq!((left.log_events, left.live_objects, taken()), (0, 1, [3, 1, 2, 1, 0]));
     assert!(admission.refuses(RequestClass::Lists) && !admission.refuses(RequestClass::Watches));
     keep(1);
     assert!(admission.refuses(RequestClass::Watches) && taken()[4] == 1);
     keep(1);
     assert_eq!(taken(), [3, 1, 2, 1, 1], "there is no further class to reject");
-    assert_eq!(mirrors.used.holdings().live_objects, 1);
+    assert_eq!(mirrors.used.stats().live_objects, 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -171,7 +171,7 @@ async fn memory_outside_the_shards_counts() {
 }
 
 /// Mirrors that are all in use, by resource name.
-struct UsedMirrors(Mutex<Vec<(&'static str, Arc<NodeCell>)>>);
+struct UsedMirrors(Mutex<Vec<(&'static str, Arc<ShardCell>)>>);
 
 impl UsedMirrors {
     fn names(&self) -> Vec<&'static str> {
@@ -180,7 +180,7 @@ impl UsedMirrors {
 }
 
 impl MemoryHolder for UsedMirrors {
-    fn cells(&self) -> Vec<Arc<NodeCell>> {
+    fn cells(&self) -> Vec<Arc<ShardCell>> {
         self.0.lock().iter().map(|(_, cell)| cell.clone()).collect()
     }
 
@@ -212,14 +212,14 @@ impl MemoryHolder for UsedMirrors {
 }
 
 /// Gives a shard the first chunk of a list, with one pod of about `bytes` bytes.
-fn list_into(cell: &NodeCell, bytes: usize, is_last: bool) {
+fn list_into(cell: &ShardCell, bytes: usize, is_last: bool) {
     let objects = vec![Pod { padding: bytes, ..Pod::new("ns", "pod", "uid") }.object(1)];
     let chunk = ListChunk { list: ListId(1), at: rv(1), seq: 0, is_last, objects };
     cell.on_feed(FeedMessage::List(chunk), Duration::ZERO).unwrap();
 }
 
-fn empty_cell() -> Arc<NodeCell> {
-    Arc::new(NodeCell::new(SlotSet::ALL, WindowBounds::default()))
+fn empty_cell() -> Arc<ShardCell> {
+    Arc::new(ShardCell::new(SlotSet::ALL, WindowBounds::default()))
 }
 
 #[tokio::test(start_paused = true)]

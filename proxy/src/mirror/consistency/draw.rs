@@ -11,16 +11,16 @@ use weir_core::selector::LabelSelector;
 use weir_core::shard_selector::ShardSelector;
 use weir_shard_node::feed::freshness::scope::Detail;
 
-use super::{SelfCheck, UpstreamSample};
+use super::{ConsistencyChecker, UpstreamSample};
 
 /// The maximum attempts to find a namespace that is small enough.
 const DRAWS: usize = 4;
 /// The expected number of objects in a sampled hash range, which is then empty about once in 3,000 times.
 const IN_RANGE: u128 = 8;
 
-// === impl SelfCheck ===
+// === impl ConsistencyChecker ===
 
-impl SelfCheck {
+impl ConsistencyChecker {
     /// Lists a sampled scope from upstream. Custom resources are compared by digest too, if a scope is small
     /// enough. Built-in objects change bytes at the same resourceVersion only on an upstream upgrade, which
     /// feeds detect.
