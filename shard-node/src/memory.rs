@@ -37,19 +37,19 @@ use crate::store::{StoreStats, TREE_BYTES};
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the limit is checked while a list is loading, which can take hundreds of megabytes in a second.
-const CHECK_LOADING_EVERY: Duration = Duration::from_millis(50);
+const LOADING_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The apiserver serves revisions of the last 75 s. Windows are cut below that only when no unused or loading
+/// The apiserver serves revisions of the last 75 s. Windows are trimmed below that only when no unused or loading
 /// mirror is left to stop.
-const PROMISED: Duration = Duration::from_secs(75);
+const UPSTREAM_WINDOW: Duration = Duration::from_secs(75);
 
-/// The ages in seconds to which windows are cut, in order. The longest window is ten minutes.
-const AGES: [u64; 9] = [570, 480, 400, 330, 270, 210, 160, 120, 75];
-/// The ages in seconds to which windows are cut below [`PROMISED`].
-const YOUNG_AGES: [u64; 4] = [45, 20, 5, 0];
+/// The ages in seconds to which windows are trimmed, in order. The longest window is ten minutes.
+const TRIM_AGES: [u64; 9] = [570, 480, 400, 330, 270, 210, 160, 120, 75];
+/// The ages in seconds to which windows are trimmed below [`UPSTREAM_WINDOW`].
+const YOUNG_TRIM_AGES: [u64; 4] = [45, 20, 5, 0];
 
-/// The most events dropped from a log per lock acquisition.
-const CUT_AT_ONCE: usize = 2_000;
+/// The maximum events dropped from a log per lock acquisition.
+const MAX_EVICTED_EVENTS: usize = 2_000;
 
 /// The owner of the limited memory: the mirrors of a shard node, or of a process with both proxy and shards.
 pub trait MemoryHolder {
@@ -72,8 +72,8 @@ pub trait MemoryHolder {
 
 /// A way to free memory, in the order in which they are tried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
-    Answers,
+enum ReclaimStep {
+    CachedResponses,
     Windows,
     IdleMirrors,
     LoadingMirrors,
@@ -81,13 +81,13 @@ enum Step {
     LoadedMirrors,
 }
 
-const STEPS: [Step; 6] = [
-    Step::Answers,
-    Step::Windows,
-    Step::IdleMirrors,
-    Step::LoadingMirrors,
-    Step::YoungWindows,
-    Step::LoadedMirrors,
+const RECLAIM_STEPS: [ReclaimStep; 6] = [
+    ReclaimStep::CachedResponses,
+    ReclaimStep::Windows,
+    ReclaimStep::IdleMirrors,
+    ReclaimStep::LoadingMirrors,
+    ReclaimStep::YoungWindows,
+    ReclaimStep::LoadedMirrors,
 ];
 
 /// Keeps the accounted memory of a [`MemoryHolder`] below a limit.
@@ -95,7 +95,7 @@ const STEPS: [Step; 6] = [
 pub struct MemoryLimiter<H> {
     limit: usize,
     holder: Arc<H>,
-    admission: MemoryPressure,
+    pressure: MemoryPressure,
     metrics: MemoryMetrics,
     /// The epoch of the stores' clock.
     started: Instant,
@@ -119,23 +119,23 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
         limit: usize,
         holder: Arc<H>,
         started: Instant,
-        admission: MemoryPressure,
+        pressure: MemoryPressure,
         metrics: MemoryMetrics,
     ) -> Self {
         metrics.limit.set(i64::try_from(limit).unwrap_or(i64::MAX));
-        Self { limit, holder, admission, metrics, started }
+        Self { limit, holder, pressure, metrics, started }
     }
 
-    /// Checks the limit at this interval, and more often while a list is loading. Runs until dropped.
-    pub async fn run(self, every: Duration) {
-        let mut ticks = interval(every.min(CHECK_LOADING_EVERY));
+    /// Checks the limit every `check_interval`, and more often while a list is loading. Runs until dropped.
+    pub async fn run(self, check_interval: Duration) {
+        let mut ticks = interval(check_interval.min(LOADING_CHECK_INTERVAL));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut next_check = Instant::now();
         loop {
             let now = ticks.tick().await;
             if now >= next_check || self.loading_bytes() > 0 {
                 self.check();
-                next_check = now + every;
+                next_check = now + check_interval;
             }
         }
     }
@@ -143,36 +143,36 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
     /// Sums the accounted bytes and frees any excess over the limit.
     pub fn check(&self) {
         let cells = self.holder.cells();
-        let held = cells.iter().map(|cell| cell.stats().accounted()).sum::<usize>();
-        let held = held + self.loading_bytes() + self.holder.other_bytes();
-        self.metrics.accounted.set(i64::try_from(held).unwrap_or(i64::MAX));
-        let mut over = held.saturating_sub(self.limit);
-        for step in STEPS {
-            if over == 0 {
+        let stored = cells.iter().map(|cell| cell.stats().accounted()).sum::<usize>();
+        let accounted = stored + self.loading_bytes() + self.holder.other_bytes();
+        self.metrics.accounted.set(i64::try_from(accounted).unwrap_or(i64::MAX));
+        let mut excess = accounted.saturating_sub(self.limit);
+        for step in RECLAIM_STEPS {
+            if excess == 0 {
                 break;
             }
-            let freed = self.take(step, &cells, over);
-            over = over.saturating_sub(freed);
+            let freed = self.reclaim(step, &cells, excess);
+            excess = excess.saturating_sub(freed);
             if freed > 0 {
-                warn!(?step, freed, held, limit = self.limit, "memory limit reached, gave up something");
-                self.metrics.of(step).inc();
+                warn!(?step, freed, accounted, limit = self.limit, "memory limit reached, freed memory");
+                self.metrics.reclaims(step).inc();
             }
         }
-        if over > 0 {
-            self.refuse(held);
-        } else if held <= self.limit - self.limit / 20 {
-            self.admit(held);
+        if excess > 0 {
+            self.tighten(accounted);
+        } else if accounted <= self.limit - self.limit / 20 {
+            self.relax(accounted);
         }
     }
 
-    fn take(&self, step: Step, cells: &[Arc<ShardCell>], wanted: usize) -> usize {
+    fn reclaim(&self, step: ReclaimStep, cells: &[Arc<ShardCell>], wanted: usize) -> usize {
         match step {
-            Step::Answers => self.holder.drop_answers(),
-            Step::Windows => self.cut(cells, &AGES, wanted),
-            Step::IdleMirrors => self.holder.end_idle(wanted),
-            Step::LoadingMirrors => self.abandon(|mirror| mirror.loading > 0, wanted),
-            Step::YoungWindows => self.cut(cells, &YOUNG_AGES, wanted),
-            Step::LoadedMirrors => self.abandon(|mirror| mirror.total() > 0, wanted),
+            ReclaimStep::CachedResponses => self.holder.drop_answers(),
+            ReclaimStep::Windows => self.trim_windows(cells, &TRIM_AGES, wanted),
+            ReclaimStep::IdleMirrors => self.holder.end_idle(wanted),
+            ReclaimStep::LoadingMirrors => self.abandon(|mirror| mirror.loading > 0, wanted),
+            ReclaimStep::YoungWindows => self.trim_windows(cells, &YOUNG_TRIM_AGES, wanted),
+            ReclaimStep::LoadedMirrors => self.abandon(|mirror| mirror.total() > 0, wanted),
         }
     }
 
@@ -195,12 +195,12 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
         })
     }
 
-    /// Cuts all windows to each age in turn until `wanted` bytes are freed. Returns the bytes freed.
-    fn cut(&self, cells: &[Arc<ShardCell>], ages: &[u64], wanted: usize) -> usize {
+    /// Trims all windows to each age in turn until `wanted` bytes are freed. Returns the bytes freed.
+    fn trim_windows(&self, cells: &[Arc<ShardCell>], ages: &[u64], wanted: usize) -> usize {
         let mut freed = 0;
         for age in ages {
             for cell in cells {
-                freed += cut(cell, (Duration::from_secs(*age), self.started.elapsed()), wanted - freed);
+                freed += trim_window(cell, Duration::from_secs(*age), self.started.elapsed(), wanted - freed);
                 if freed >= wanted {
                     return freed;
                 }
@@ -210,17 +210,22 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
     }
 
     /// Rejects one more class of requests, because nothing is left to free.
-    fn refuse(&self, held: usize) {
-        if let Some(refused) = self.admission.tighten() {
-            self.metrics.refusing(refused).inc();
-            warn!(?refused, held, limit = self.limit, "memory limit reached, refusing what is new");
+    fn tighten(&self, accounted: usize) {
+        if let Some(class) = self.pressure.tighten() {
+            self.metrics.rejections(class).inc();
+            warn!(?class, accounted, limit = self.limit, "memory limit reached, rejecting new requests");
         }
     }
 
     /// Accepts one class of requests again.
-    fn admit(&self, held: usize) {
-        if let Some(refused) = self.admission.relax() {
-            info!(admitted = ?refused, held, limit = self.limit, "below the memory limit again");
+    fn relax(&self, accounted: usize) {
+        if let Some(class) = self.pressure.relax() {
+            info!(
+                ?class,
+                accounted,
+                limit = self.limit,
+                "below the memory limit, accepting new requests again"
+            );
         }
     }
 }
@@ -233,19 +238,22 @@ pub fn free_until<T>(wanted: usize, candidates: Vec<T>, mut free: impl FnMut(T) 
 }
 
 /// Drops events older than `age` from a log, in batches, until `wanted` bytes are freed.
-fn cut(cell: &ShardCell, (age, now): (Duration, Duration), wanted: usize) -> usize {
+fn trim_window(cell: &ShardCell, age: Duration, now: Duration, wanted: usize) -> usize {
     let mut freed = 0;
     while freed < wanted {
-        let (events, bytes) = cell.cut((age, now), CUT_AT_ONCE);
-        freed += bytes;
-        if events < CUT_AT_ONCE {
+        let evicted = cell.evict_events(age, now, MAX_EVICTED_EVENTS);
+        freed += evicted.bytes;
+        if evicted.events < MAX_EVICTED_EVENTS {
             break;
         }
     }
     freed
 }
 
-const _: () = assert!(AGES[AGES.len() - 1] == PROMISED.as_secs() && YOUNG_AGES[0] < PROMISED.as_secs());
+const _: () = assert!(
+    TRIM_AGES[TRIM_AGES.len() - 1] == UPSTREAM_WINDOW.as_secs()
+        && YOUNG_TRIM_AGES[0] < UPSTREAM_WINDOW.as_secs()
+);
 
 #[doc(hidden)]
 pub mod admission {

@@ -15,50 +15,56 @@ use weir_core::ResourceVersion;
 pub const COMPACTION_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// Samples per compaction interval. At most two more are kept, one of them older than the interval.
-const NOTES: u32 = 10;
+const SAMPLES_PER_INTERVAL: u32 = 10;
 
 /// Timestamped samples of a mirror's frontier.
 #[derive(Debug)]
 pub struct CompactionEstimate {
-    remembered: Duration,
-    notes: Mutex<VecDeque<(Instant, ResourceVersion)>>,
+    interval: Duration,
+    samples: Mutex<VecDeque<Sample>>,
+}
+
+#[derive(Debug)]
+struct Sample {
+    taken_at: Instant,
+    frontier: ResourceVersion,
 }
 
 // === impl CompactionEstimate ===
 
 impl CompactionEstimate {
-    /// Creates an empty record for an upstream whose compaction interval is `remembered`.
-    pub fn new(remembered: Duration) -> Self {
-        Self { remembered, notes: Mutex::default() }
+    /// Creates an empty record for upstream's compaction `interval`.
+    pub fn new(interval: Duration) -> Self {
+        Self { interval, samples: Mutex::default() }
     }
 
     /// The interval between samples.
     pub fn sample_interval(&self) -> Duration {
-        self.remembered / NOTES
+        self.interval / SAMPLES_PER_INTERVAL
     }
 
     /// Records the current frontier.
     pub fn sample(&self, frontier: ResourceVersion) {
-        let mut notes = self.notes.lock();
-        notes.push_back((Instant::now(), frontier));
+        let mut samples = self.samples.lock();
+        samples.push_back(Sample { taken_at: Instant::now(), frontier });
         // The newest sample that is old enough supersedes all earlier ones.
-        while notes.get(1).is_some_and(|note| self.counts(note)) {
-            notes.pop_front();
+        while samples.get(1).is_some_and(|sample| self.is_old(sample)) {
+            samples.pop_front();
         }
     }
 
     /// Whether `at` was superseded so long ago that upstream may have compacted it.
     pub fn may_be_compacted(&self, at: ResourceVersion) -> bool {
-        self.notes.lock().iter().any(|note| self.counts(note) && at < note.1)
+        self.samples.lock().iter().any(|sample| self.is_old(sample) && at < sample.frontier)
     }
 
     /// Discards all samples, after a restore.
     pub fn clear(&self) {
-        self.notes.lock().clear();
+        self.samples.lock().clear();
     }
 
-    fn counts(&self, (noted, _): &(Instant, ResourceVersion)) -> bool {
-        noted.elapsed() >= self.remembered
+    fn is_old(&self, sample: &Sample) -> bool {
+        sample.taken_at.elapsed() >= self.interval
     }
 }
 
@@ -75,30 +81,30 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_revision_is_old_one_compaction_interval_after_the_frontier_passed_it() {
-        let past = CompactionEstimate::new(COMPACTION_INTERVAL);
-        past.sample(rv(10));
+        let estimate = CompactionEstimate::new(COMPACTION_INTERVAL);
+        estimate.sample(rv(10));
         tokio::time::advance(COMPACTION_INTERVAL - Duration::from_secs(1)).await;
-        past.sample(rv(20));
-        assert!(!past.may_be_compacted(rv(1)), "not for long enough");
+        estimate.sample(rv(20));
+        assert!(!estimate.may_be_compacted(rv(1)), "not for long enough");
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert!(past.may_be_compacted(rv(9)));
-        assert!(!past.may_be_compacted(rv(10)), "it was not superseded by then");
-        assert!(!past.may_be_compacted(rv(19)), "it was superseded a second ago");
+        assert!(estimate.may_be_compacted(rv(9)));
+        assert!(!estimate.may_be_compacted(rv(10)), "it was not superseded by then");
+        assert!(!estimate.may_be_compacted(rv(19)), "it was superseded a second ago");
         tokio::time::advance(COMPACTION_INTERVAL).await;
-        assert!(past.may_be_compacted(rv(19)) && !past.may_be_compacted(rv(20)));
-        past.clear();
-        assert!(!past.may_be_compacted(rv(1)));
+        assert!(estimate.may_be_compacted(rv(19)) && !estimate.may_be_compacted(rv(20)));
+        estimate.clear();
+        assert!(!estimate.may_be_compacted(rv(1)));
     }
 
     #[tokio::test(start_paused = true)]
     async fn samples_are_bounded() {
-        let past = CompactionEstimate::new(COMPACTION_INTERVAL);
+        let estimate = CompactionEstimate::new(COMPACTION_INTERVAL);
         for revision in 0..100 {
-            past.sample(rv(revision));
-            tokio::time::advance(past.sample_interval()).await;
+            estimate.sample(rv(revision));
+            tokio::time::advance(estimate.sample_interval()).await;
         }
-        assert!(past.notes.lock().len() <= NOTES as usize + 2);
+        assert!(estimate.samples.lock().len() <= SAMPLES_PER_INTERVAL as usize + 2);
         // The last sample is 30 s old, and the one that counts is nine samples before it.
-        assert!(past.may_be_compacted(rv(89)) && !past.may_be_compacted(rv(90)));
+        assert!(estimate.may_be_compacted(rv(89)) && !estimate.may_be_compacted(rv(90)));
     }
 }

@@ -6,8 +6,8 @@
 //! revisions past events that they never received and must not resume from them.
 
 pub mod counts;
-mod draw;
 mod rebuilds;
+mod sampling;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,24 +15,23 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{error, warn};
-use weir_core::interest::MAX_COMPARED_SCOPE;
-use weir_core::interest::{Interest, Scope};
+use weir_core::interest::{Interest, MAX_COMPARED_SCOPE, Scope};
 use weir_core::{History, ResourceVersion, Slot};
 use weir_shard_node::feed::freshness::scope::{Detail, ScopeContent};
 
 use self::counts::CheckCounts;
-use self::rebuilds::Rebuilds;
+use self::rebuilds::RebuildBackoff;
 use super::Mirror;
 
 /// The interval of periodic checks. Listing the metadata of 1,000 objects costs upstream about 2 ms.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 /// The minimum delay before a check that a mismatch triggers. On a busy mirror, every other comparison
 /// reports one.
-const APART: Duration = Duration::from_secs(10);
+const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The timeout for the mirror to reach the list's revision.
-const COME_LIMIT: Duration = Duration::from_secs(30);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The polling interval while nodes drop an invalidated history.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const REBUILD_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Upstream's content of a scope, which the mirror may not match.
 #[derive(Clone, Debug)]
@@ -51,34 +50,34 @@ pub struct UpstreamSample {
 /// The consistency checker of one mirror.
 pub(crate) struct ConsistencyChecker {
     mirror: Arc<Mirror>,
-    suspected: watch::Receiver<Option<UpstreamSample>>,
-    every: Duration,
+    mismatches: watch::Receiver<Option<UpstreamSample>>,
+    interval: Duration,
     counts: CheckCounts,
-    rebuilds: Rebuilds,
+    rebuilds: RebuildBackoff,
 }
 
 /// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Found {
+enum CheckResult {
     Equal,
     /// This many objects differ.
     Differs(usize),
-    /// Inconclusive: the revision is outside the mirror's window, or its history changed.
-    Nothing,
+    /// The revision is outside the mirror's window, or its history changed.
+    Inconclusive,
 }
 
-/// Counts the objects in `part` that differ between upstream's `held` and the mirror at `at`. `None` if the
+/// Counts the objects in `part` that differ between upstream's `content` and the mirror at `at`. `None` if the
 /// mirror cannot serve that revision. With a `slot`, only that slot is read.
 pub async fn count_differing(
     mirror: &Mirror,
     part: &Arc<Interest>,
     slot: Option<Slot>,
     at: ResourceVersion,
-    held: &ScopeContent,
+    content: &ScopeContent,
 ) -> Option<usize> {
     let mut snapshot = mirror.shards().snapshot_in(part, at, slot).await.ok()?;
-    let objects = snapshot.next(MAX_COMPARED_SCOPE.max(held.entries().len()) + 1).await.ok()?;
-    held.differing(objects.iter().map(|object| &**object))
+    let objects = snapshot.next(MAX_COMPARED_SCOPE.max(content.entries().len()) + 1).await.ok()?;
+    content.differing(objects.iter().map(|object| &**object))
 }
 
 /// An interest in all objects of a scope.
@@ -89,59 +88,62 @@ pub fn everything_in(scope: Scope) -> Arc<Interest> {
 // === impl ConsistencyChecker ===
 
 impl ConsistencyChecker {
-    pub(crate) fn new(mirror: Arc<Mirror>, every: Duration, counts: CheckCounts) -> Self {
-        Self { suspected: mirror.mismatch.subscribe(), mirror, every, counts, rebuilds: Rebuilds::new() }
+    pub(crate) fn new(mirror: Arc<Mirror>, interval: Duration, counts: CheckCounts) -> Self {
+        Self {
+            mismatches: mirror.mismatch.subscribe(),
+            mirror,
+            interval,
+            counts,
+            rebuilds: RebuildBackoff::new(),
+        }
     }
 
     /// Checks periodically and on reported mismatches. Runs until dropped.
     pub(crate) async fn run(mut self) {
-        let mut reasons_from = Instant::now();
-        let mut next_round = self.next_round();
+        let mut not_before = Instant::now();
+        let mut next_check = self.next_check();
         loop {
-            let suspicion = tokio::select! {
+            let sample = tokio::select! {
                 biased;
-                () = sleep_until(next_round) => {
-                    next_round = self.next_round();
-                    self.lead_on().await;
-                    let sample = self.ask().await;
+                () = sleep_until(next_check) => {
+                    next_check = self.next_check();
+                    self.invalidate_old_histories().await;
+                    let sample = self.sample().await;
                     if !sample.as_ref().is_some_and(|sample| sample.scope == Scope::default()) {
                         self.compare_whole_mirror().await;
                     }
                     sample
                 }
-                suspicion = next_of(&mut self.suspected, reasons_from) => suspicion,
+                sample = next_mismatch(&mut self.mismatches, not_before) => sample,
             };
-            if let Some(suspicion) = suspicion {
-                self.judge(&suspicion).await;
-                if let Some(wider) = self.widened(suspicion).await {
-                    self.judge(&wider).await;
+            if let Some(sample) = sample {
+                self.check(&sample).await;
+                if let Some(wider) = self.widen(sample).await {
+                    self.check(&wider).await;
                 }
-                reasons_from = Instant::now() + APART;
+                not_before = Instant::now() + MIN_CHECK_INTERVAL;
             }
         }
     }
 
-    async fn widened(
-        &self,
-        UpstreamSample { history, within, .. }: UpstreamSample,
-    ) -> Option<UpstreamSample> {
+    async fn widen(&self, UpstreamSample { history, within, .. }: UpstreamSample) -> Option<UpstreamSample> {
         let scope = within.filter(|_| self.mirror.shards().history() == Some(history))?;
         let held = self.mirror.feed().scope(scope.clone(), Detail::Metadata).await?;
         Some(UpstreamSample { history, scope, held, within: None })
     }
 
     /// The time of the next periodic check, jittered to spread mirrors and proxies.
-    fn next_round(&self) -> Instant {
-        Instant::now() + self.every.mul_f64(rand::random_range(0.75..1.25))
+    fn next_check(&self) -> Instant {
+        Instant::now() + self.interval.mul_f64(rand::random_range(0.75..1.25))
     }
 
-    async fn judge(&mut self, suspicion: &UpstreamSample) {
-        let differing = match self.check(suspicion).await {
-            Found::Nothing => return,
-            Found::Equal => 0,
-            Found::Differs(count) => count,
+    async fn check(&mut self, sample: &UpstreamSample) {
+        let differing = match self.compare(sample).await {
+            CheckResult::Inconclusive => return,
+            CheckResult::Equal => 0,
+            CheckResult::Differs(count) => count,
         };
-        self.record(suspicion.history, suspicion.held.revision(), differing).await;
+        self.record(sample.history, sample.held.revision(), differing).await;
     }
 
     /// Checks a mirror that is too large for one response. The feed compares checksums, so the count that is
@@ -161,46 +163,47 @@ impl ConsistencyChecker {
             return;
         }
         self.counts.failures.inc();
-        if !self.rebuilds.take() {
-            error!(%resource, %at, differing, "mirror differs from upstream again, leaving it for a while");
+        if !self.rebuilds.on_failure() {
+            error!(%resource, %at, differing, "mirror differs from upstream again, backing off before the next rebuild");
             return;
         }
-        warn!(%resource, %at, differing, "mirror differs from upstream, building it anew");
+        warn!(%resource, %at, differing, "mirror differs from upstream, rebuilding it");
         self.rebuild(history).await;
     }
 
     /// Compares at the mirror's current revision, where equality suffices, and otherwise at upstream's.
-    async fn check(&self, suspicion: &UpstreamSample) -> Found {
-        let UpstreamSample { history, scope, held, within: _ } = suspicion;
-        let (mirror, at) = (&*self.mirror, held.revision());
+    async fn compare(&self, sample: &UpstreamSample) -> CheckResult {
+        let UpstreamSample { history, scope, held: content, within: _ } = sample;
+        let mirror = &*self.mirror;
+        let at = content.revision();
         let part = everything_in(scope.clone());
         if let Some(newest) = mirror.newest().filter(|newest| *newest < at)
-            && count_differing(mirror, &part, None, newest, held).await == Some(0)
+            && count_differing(mirror, &part, None, newest, content).await == Some(0)
         {
-            return Found::Equal;
+            return CheckResult::Equal;
         }
-        let come = async {
+        let catch_up = async {
             // Ignore a failed probe: the mirror may still reach the revision.
             let _ = mirror.feed().newest(true).await;
             mirror.reached(at).await;
         };
-        if timeout(COME_LIMIT, come).await.is_err() {
-            return Found::Nothing;
+        if timeout(CATCH_UP_TIMEOUT, catch_up).await.is_err() {
+            return CheckResult::Inconclusive;
         }
-        let differing = count_differing(mirror, &part, None, at, held).await;
+        let differing = count_differing(mirror, &part, None, at, content).await;
         match differing.filter(|_| mirror.shards().history() == Some(*history)) {
-            Some(0) => Found::Equal,
-            Some(count) => Found::Differs(count),
-            None => Found::Nothing,
+            Some(0) => CheckResult::Equal,
+            Some(count) => CheckResult::Differs(count),
+            None => CheckResult::Inconclusive,
         }
     }
 
     /// Invalidates `history` on all feeds until no node holds it. Retries because a node's feed may be
     /// missing or unreachable.
     async fn rebuild(&self, history: History) {
-        let mut looks = tokio::time::interval(LOOK_EVERY);
+        let mut polls = tokio::time::interval(REBUILD_POLL_INTERVAL);
         loop {
-            looks.tick().await;
+            polls.tick().await;
             if self.mirror.shards().oldest_history() > Some(history) {
                 return;
             }
@@ -209,7 +212,7 @@ impl ConsistencyChecker {
     }
 
     /// Repeats the invalidation if some nodes still hold an old history, since they cannot serve.
-    async fn lead_on(&self) {
+    async fn invalidate_old_histories(&self) {
         let shards = self.mirror.shards();
         let (Some(history), Some(oldest)) = (shards.history(), shards.oldest_history()) else { return };
         if oldest < history {
@@ -218,15 +221,15 @@ impl ConsistencyChecker {
     }
 }
 
-/// Waits until `from`, then for the next mismatch. A newer mismatch supersedes a pending one.
-async fn next_of(
-    suspected: &mut watch::Receiver<Option<UpstreamSample>>,
-    from: Instant,
+/// Waits until `not_before`, then for the next mismatch. A newer mismatch supersedes a pending one.
+async fn next_mismatch(
+    mismatches: &mut watch::Receiver<Option<UpstreamSample>>,
+    not_before: Instant,
 ) -> Option<UpstreamSample> {
-    sleep_until(from).await;
+    sleep_until(not_before).await;
     // The sender lives in the mirror that is checked, so the channel cannot close.
-    let _ = suspected.changed().await;
-    suspected.borrow_and_update().clone()
+    let _ = mismatches.changed().await;
+    mismatches.borrow_and_update().clone()
 }
 
 #[doc(hidden)]

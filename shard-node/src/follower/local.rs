@@ -19,32 +19,32 @@ use crate::feed::subscription::Subscription;
 use crate::shard::cell::{ShardCell, StoreStatus};
 
 /// The interval at which a quiet window is trimmed; its shortest age bound is 75 s.
-const TRIM_EVERY: Duration = Duration::from_secs(5);
+const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A shard in this process, as a feed compares it with upstream.
 #[derive(Debug)]
 pub(crate) struct LocalReplica(pub(crate) Arc<ShardCell>);
 
 /// Delivers messages until dropped. `started` is the epoch of the store's clock.
-pub async fn run(feed: Arc<FeedHandle>, node: Arc<ShardCell>, id: SubscriberId, started: Instant) {
-    feed.consistency().add_replicas(Arc::new(LocalReplica(node.clone())));
-    let subscription = Subscription::new(feed, id, standing(&node));
-    let mut trim = tokio::time::interval(TRIM_EVERY);
+pub async fn run(feed: Arc<FeedHandle>, cell: Arc<ShardCell>, id: SubscriberId, started: Instant) {
+    feed.consistency().add_replicas(Arc::new(LocalReplica(cell.clone())));
+    let subscription = Subscription::new(feed, id, standing(&cell));
+    let mut trim = tokio::time::interval(TRIM_INTERVAL);
     trim.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             biased;
-            _ = trim.tick() => node.trim(started.elapsed()),
+            _ = trim.tick() => cell.trim(started.elapsed()),
             next = subscription.next() => match next {
                 RingPoll::Message(message) => {
-                    if !take(&node, &message, started).await {
-                        subscription.resubscribe(standing(&node));
+                    if !apply(&cell, &message, started).await {
+                        subscription.resubscribe(standing(&cell));
                     }
                 }
                 RingPoll::Nothing => {}
                 RingPoll::Behind => {
-                    warn!(subscriber = id.0, "feed went past a shard, subscribing again");
-                    subscription.resubscribe(standing(&node));
+                    warn!(subscriber = id.0, "shard fell behind the feed's ring, resubscribing");
+                    subscription.resubscribe(standing(&cell));
                 }
             }
         }
@@ -52,24 +52,24 @@ pub async fn run(feed: Arc<FeedHandle>, node: Arc<ShardCell>, id: SubscriberId, 
 }
 
 /// The history, position and writer from which a shard subscribes.
-pub fn standing(node: &ShardCell) -> ResumePosition {
-    let StoreStatus { history, window, writer, source: _ } = node.status();
+pub fn standing(cell: &ShardCell) -> ResumePosition {
+    let StoreStatus { history, window, writer, source: _ } = cell.status();
     ResumePosition { history, after: window.map(|window| window.frontier), writer }
 }
 
 /// Applies a message. Returns false if the shard has to resubscribe.
-async fn take(node: &ShardCell, message: &FeedMessage, started: Instant) -> bool {
+async fn apply(cell: &ShardCell, message: &FeedMessage, started: Instant) -> bool {
     if let FeedMessage::Written(written) = message {
-        return node.on_written(written).await;
+        return cell.on_written(written).await;
     }
-    let taken = node.on_feed(message.narrowed(&node.slots()), started.elapsed());
-    if let Err(Gap { position, after }) = taken {
-        warn!(%position, %after, "feed has a gap, subscribing again");
+    let applied = cell.on_feed(message.narrowed(&cell.slots()), started.elapsed());
+    if let Err(Gap { position, after }) = applied {
+        warn!(%position, %after, "feed has a gap, resubscribing");
         return false;
     }
     match message {
         FeedMessage::List(chunk) if chunk.is_last => {
-            node.window().is_some_and(|window| window.frontier >= chunk.at)
+            cell.window().is_some_and(|window| window.frontier >= chunk.at)
         }
         FeedMessage::List(_)
         | FeedMessage::Statement(_)

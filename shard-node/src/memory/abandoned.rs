@@ -9,18 +9,19 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use weir_core::MirrorId;
+use weir_daemon::backoff::Backoff;
 
-const FIRST_BACKOFF: Duration = Duration::from_secs(60);
+const MIN_BACKOFF: Duration = Duration::from_secs(60);
 const MAX_BACKOFF: Duration = Duration::from_secs(16 * 60);
 
 /// The backoff of each abandoned mirror. An entry is evicted once its backoff has been over for 16 minutes.
 #[derive(Debug, Default)]
-pub struct AbandonedMirrors(Mutex<HashMap<MirrorId, Backoff>>);
+pub struct AbandonedMirrors(Mutex<HashMap<MirrorId, Retry>>);
 
-#[derive(Clone, Copy, Debug)]
-struct Backoff {
-    length: Duration,
-    until: Instant,
+#[derive(Debug)]
+struct Retry {
+    backoff: Backoff,
+    at: Instant,
 }
 
 impl AbandonedMirrors {
@@ -28,14 +29,15 @@ impl AbandonedMirrors {
     pub fn record(&self, id: &MirrorId) {
         let now = Instant::now();
         let mut mirrors = self.0.lock();
-        mirrors.retain(|_, backoff| now < backoff.until + MAX_BACKOFF);
-        let length = mirrors.get(id).map_or(FIRST_BACKOFF, |last| MAX_BACKOFF.min(2 * last.length));
-        mirrors.insert(id.clone(), Backoff { length, until: now + length });
+        mirrors.retain(|_, retry| now < retry.at + MAX_BACKOFF);
+        let first = || Retry { backoff: Backoff::new(MIN_BACKOFF, MAX_BACKOFF), at: now };
+        let retry = mirrors.entry(id.clone()).or_insert_with(first);
+        retry.at = now + retry.backoff.next_delay();
     }
 
     /// The end of the mirror's backoff; `None` if it may load now.
     pub fn retry_at(&self, id: &MirrorId) -> Option<Instant> {
-        self.0.lock().get(id).map(|backoff| backoff.until).filter(|until| Instant::now() < *until)
+        self.0.lock().get(id).map(|retry| retry.at).filter(|at| Instant::now() < *at)
     }
 }
 

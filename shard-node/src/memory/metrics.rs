@@ -4,14 +4,14 @@ use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use prometheus_client::registry::Registry;
 use weir_daemon::memory_pressure::RequestClass;
 
-use super::Step;
+use super::ReclaimStep;
 
 /// The limit, the accounted bytes, and how often each step was taken. Clones share the same values.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryMetrics {
     pub(super) limit: Gauge,
     pub(super) accounted: Gauge,
-    pub(super) answers: Counter,
+    pub(super) responses: Counter,
     pub(super) windows: Counter,
     pub(super) idle_mirrors: Counter,
     pub(super) young_windows: Counter,
@@ -28,7 +28,7 @@ impl MemoryMetrics {
         let Self {
             limit,
             accounted,
-            answers,
+            responses,
             windows,
             idle_mirrors,
             young_windows,
@@ -43,7 +43,7 @@ impl MemoryMetrics {
             registry.register(name, help, counter.clone());
         };
         let help = "Times that shared gzip lists were dropped at the memory limit";
-        add("memory_answers_dropped", help, answers);
+        add("memory_answers_dropped", help, responses);
         add("memory_windows_cut", "Times that windows were trimmed at the memory limit", windows);
         add(
             "memory_mirrors_ended",
@@ -52,27 +52,23 @@ impl MemoryMetrics {
         );
         let help = "Times that windows were trimmed below 75 s at the memory limit";
         add("memory_young_windows_cut", help, young_windows);
-        add(
-            "memory_mirrors_abandoned",
-            "How often mirrors that did not fit in the memory limit were abandoned",
-            abandoned,
-        );
+        add("memory_mirrors_abandoned", "Times that mirrors were abandoned at the memory limit", abandoned);
         add("memory_lists_refused", "Times that the memory limit began to reject new lists", lists);
         add("memory_watches_refused", "Times that the memory limit began to reject new watches", watches);
     }
 
-    pub(super) fn of(&self, step: Step) -> &Counter {
+    pub(super) fn reclaims(&self, step: ReclaimStep) -> &Counter {
         match step {
-            Step::Answers => &self.answers,
-            Step::Windows => &self.windows,
-            Step::IdleMirrors => &self.idle_mirrors,
-            Step::YoungWindows => &self.young_windows,
-            Step::LoadingMirrors | Step::LoadedMirrors => &self.abandoned,
+            ReclaimStep::CachedResponses => &self.responses,
+            ReclaimStep::Windows => &self.windows,
+            ReclaimStep::IdleMirrors => &self.idle_mirrors,
+            ReclaimStep::YoungWindows => &self.young_windows,
+            ReclaimStep::LoadingMirrors | ReclaimStep::LoadedMirrors => &self.abandoned,
         }
     }
 
-    pub(super) fn refusing(&self, refused: RequestClass) -> &Counter {
-        match refused {
+    pub(super) fn rejections(&self, class: RequestClass) -> &Counter {
+        match class {
             RequestClass::Lists => &self.lists,
             RequestClass::Watches => &self.watches,
         }

@@ -12,24 +12,24 @@ use super::*;
 use crate::testing::{Pod, rv};
 
 /// Two mirrors: one in use, one not.
-struct Mirrors {
+struct TwoMirrors {
     used: Arc<ShardCell>,
     unused: Mutex<Option<Arc<ShardCell>>>,
-    others: usize,
-    answers: AtomicUsize,
+    other_bytes: usize,
+    responses: AtomicUsize,
 }
 
-impl MemoryHolder for Mirrors {
+impl MemoryHolder for TwoMirrors {
     fn cells(&self) -> Vec<Arc<ShardCell>> {
         self.unused.lock().iter().chain([&self.used]).cloned().collect()
     }
 
     fn other_bytes(&self) -> usize {
-        self.others + self.answers.load(Ordering::Relaxed)
+        self.other_bytes + self.responses.load(Ordering::Relaxed)
     }
 
     fn drop_answers(&self) -> usize {
-        self.answers.swap(0, Ordering::Relaxed)
+        self.responses.swap(0, Ordering::Relaxed)
     }
 
     fn end_idle(&self, _: usize) -> usize {
@@ -45,18 +45,18 @@ fn cell(seconds: &[u64]) -> Arc<ShardCell> {
     let list = ListChunk { list: ListId(1), at: rv(1), seq: 0, is_last: true, objects };
     cell.on_feed(FeedMessage::List(list), Duration::ZERO).unwrap();
     for (at, second) in (2..).zip(seconds) {
-        let said = Statement::new(SourceId(1), rv(at - 1), rv(at), vec![pod.put(at)]).unwrap();
-        cell.on_feed(FeedMessage::Statement(said), Duration::from_secs(*second)).unwrap();
+        let statement = Statement::new(SourceId(1), rv(at - 1), rv(at), vec![pod.put(at)]).unwrap();
+        cell.on_feed(FeedMessage::Statement(statement), Duration::from_secs(*second)).unwrap();
     }
     Arc::new(cell)
 }
 
-fn keeper(limit: usize, mirrors: &Arc<Mirrors>, admission: &MemoryPressure) -> MemoryLimiter<Mirrors> {
+fn limiter(limit: usize, mirrors: &Arc<TwoMirrors>, pressure: &MemoryPressure) -> MemoryLimiter<TwoMirrors> {
     let started = Instant::now();
-    MemoryLimiter::for_holder(limit, mirrors.clone(), started, admission.clone(), MemoryMetrics::default())
+    MemoryLimiter::for_holder(limit, mirrors.clone(), started, pressure.clone(), MemoryMetrics::default())
 }
 
-fn held(mirrors: &Mirrors) -> usize {
+fn accounted(mirrors: &TwoMirrors) -> usize {
     mirrors.cells().iter().map(|cell| cell.stats().accounted()).sum()
 }
 
@@ -65,12 +65,18 @@ fn events(cell: &ShardCell) -> usize {
 }
 
 /// Two mirrors: one with changes that are 500, 100, 50 and 0 s old, and one with a change that is 300 s old.
-async fn mirrors() -> (Arc<Mirrors>, Instant) {
-    let (used, unused) = (cell(&[0, 400, 450, 500]), cell(&[200]));
+async fn mirrors() -> (Arc<TwoMirrors>, Instant) {
+    let used = cell(&[0, 400, 450, 500]);
+    let unused = cell(&[200]);
     let started = Instant::now();
     tokio::time::advance(Duration::from_secs(500)).await;
     (
-        Arc::new(Mirrors { used, unused: Mutex::new(Some(unused)), others: 0, answers: AtomicUsize::new(0) }),
+        Arc::new(TwoMirrors {
+            used,
+            unused: Mutex::new(Some(unused)),
+            other_bytes: 0,
+            responses: AtomicUsize::new(0),
+        }),
         started,
     )
 }
@@ -78,46 +84,46 @@ async fn mirrors() -> (Arc<Mirrors>, Instant) {
 #[tokio::test(start_paused = true)]
 async fn memory_is_freed_in_order_and_requests_are_refused_last() {
     let (mirrors, started) = mirrors().await;
-    let admission = MemoryPressure::default();
+    let pressure = MemoryPressure::default();
     let metrics = MemoryMetrics::default();
-    let keep = |limit: usize| {
-        let keeper =
-            MemoryLimiter::for_holder(limit, mirrors.clone(), started, admission.clone(), metrics.clone());
-        keeper.check();
+    let enforce = |limit: usize| {
+        let limiter =
+            MemoryLimiter::for_holder(limit, mirrors.clone(), started, pressure.clone(), metrics.clone());
+        limiter.check();
     };
-    let taken = || {
+    let steps = || {
         let MemoryMetrics { windows, idle_mirrors, young_windows, lists, watches, .. } = &metrics;
         [windows, idle_mirrors, young_windows, lists, watches]
             .map(prometheus_client::metrics::counter::Counter::get)
     };
-    let whole = held(&mirrors);
-    keep(whole);
-    assert_eq!((held(&mirrors), taken()), (whole, [0; 5]), "within the limit");
-    keep(whole - 1);
-    assert_eq!((events(&mirrors.used), taken()), (3, [1, 0, 0, 0, 0]), "the oldest change of all");
+    let total = accounted(&mirrors);
+    enforce(total);
+    assert_eq!((accounted(&mirrors), steps()), (total, [0; 5]), "within the limit");
+    enforce(total - 1);
+    assert_eq!((events(&mirrors.used), steps()), (3, [1, 0, 0, 0, 0]), "the oldest change of all");
     let unused = mirrors.unused.lock().clone().unwrap();
     assert_eq!(events(&unused), 1, "a younger one of another mirror stays");
-    keep(held(&mirrors) - 1);
+    enforce(accounted(&mirrors) - 1);
     assert_eq!((events(&unused), events(&mirrors.used)), (0, 3));
-    keep(held(&mirrors) - 1);
-    assert_eq!((events(&mirrors.used), taken()), (2, [3, 0, 0, 0, 0]), "events younger than 75 s are kept");
-    keep(held(&mirrors) - 1);
+    enforce(accounted(&mirrors) - 1);
+    assert_eq!((events(&mirrors.used), steps()), (2, [3, 0, 0, 0, 0]), "events younger than 75 s are kept");
+    enforce(accounted(&mirrors) - 1);
     assert!(mirrors.unused.lock().is_none(), "then the unused mirror is stopped");
-    assert_eq!((events(&mirrors.used), taken()), (2, [3, 1, 0, 0, 0]));
-    keep(held(&mirrors) - 1);
+    assert_eq!((events(&mirrors.used), steps()), (2, [3, 1, 0, 0, 0]));
+    enforce(accounted(&mirrors) - 1);
     assert_eq!(
-        (events(&mirrors.used), taken()),
+        (events(&mirrors.used), steps()),
         (1, [3, 1, 1, 0, 0]),
         "then events younger than 75 s are dropped, oldest first"
     );
-    keep(1);
+    enforce(1);
     let left = mirrors.used.stats();
-    assert_eq!((left.log_events, left.live_objects, taken()), (0, 1, [3, 1, 2, 1, 0]));
-    assert!(admission.refuses(RequestClass::Lists) && !admission.refuses(RequestClass::Watches));
-    keep(1);
-    assert!(admission.refuses(RequestClass::Watches) && taken()[4] == 1);
-    keep(1);
-    assert_eq!(taken(), [3, 1, 2, 1, 1], "there is no further class to reject");
+    assert_eq!((left.log_events, left.live_objects, steps()), (0, 1, [3, 1, 2, 1, 0]));
+    assert!(pressure.refuses(RequestClass::Lists) && !pressure.refuses(RequestClass::Watches));
+    enforce(1);
+    assert!(pressure.refuses(RequestClass::Watches) && steps()[4] == 1);
+    enforce(1);
+    assert_eq!(steps(), [3, 1, 2, 1, 1], "there is no further class to reject");
     assert_eq!(mirrors.used.stats().live_objects, 1);
 }
 
@@ -125,9 +131,9 @@ async fn memory_is_freed_in_order_and_requests_are_refused_last() {
 async fn cached_responses_are_dropped_first() {
     let (mirrors, started) = mirrors().await;
     let metrics = MemoryMetrics::default();
-    let whole = held(&mirrors);
-    mirrors.answers.store(1_000, Ordering::Relaxed);
-    let keep = |limit| {
+    let total = accounted(&mirrors);
+    mirrors.responses.store(1_000, Ordering::Relaxed);
+    let enforce = |limit| {
         MemoryLimiter::for_holder(
             limit,
             mirrors.clone(),
@@ -136,38 +142,42 @@ async fn cached_responses_are_dropped_first() {
             metrics.clone(),
         )
         .check();
-        (held(&mirrors), metrics.answers.get(), metrics.windows.get())
+        (accounted(&mirrors), metrics.responses.get(), metrics.windows.get())
     };
-    assert_eq!(keep(whole + 1_000), (whole, 0, 0), "within the limit");
-    assert_eq!(keep(whole + 999), (whole, 1, 0));
-    assert_eq!(mirrors.answers.load(Ordering::Relaxed), 0);
-    let (left, dropped, cut) = keep(whole - 1);
-    assert!(left < whole && (dropped, cut) == (1, 1), "there are none left");
+    assert_eq!(enforce(total + 1_000), (total, 0, 0), "within the limit");
+    assert_eq!(enforce(total + 999), (total, 1, 0));
+    assert_eq!(mirrors.responses.load(Ordering::Relaxed), 0);
+    let (left, dropped, cut) = enforce(total - 1);
+    assert!(left < total && (dropped, cut) == (1, 1), "there are none left");
 }
 
 #[tokio::test(start_paused = true)]
 async fn load_shedding_ends_step_by_step_well_below_the_limit() {
     let (mirrors, _) = mirrors().await;
-    let admission = MemoryPressure::default();
+    let pressure = MemoryPressure::default();
     for _ in 0..3 {
-        keeper(0, &mirrors, &admission).check();
+        limiter(0, &mirrors, &pressure).check();
     }
-    let left = held(&mirrors);
-    keeper(left, &mirrors, &admission).check();
-    assert!(admission.refuses(RequestClass::Watches), "at the limit nothing changes");
-    keeper(2 * left, &mirrors, &admission).check();
-    assert!(!admission.refuses(RequestClass::Watches) && admission.refuses(RequestClass::Lists));
-    keeper(2 * left, &mirrors, &admission).check();
-    assert!(!admission.refuses(RequestClass::Lists));
+    let left = accounted(&mirrors);
+    limiter(left, &mirrors, &pressure).check();
+    assert!(pressure.refuses(RequestClass::Watches), "at the limit nothing changes");
+    limiter(2 * left, &mirrors, &pressure).check();
+    assert!(!pressure.refuses(RequestClass::Watches) && pressure.refuses(RequestClass::Lists));
+    limiter(2 * left, &mirrors, &pressure).check();
+    assert!(!pressure.refuses(RequestClass::Lists));
 }
 
 #[tokio::test(start_paused = true)]
 async fn memory_outside_the_shards_counts() {
-    let admission = MemoryPressure::default();
-    let mirrors =
-        Mirrors { used: cell(&[0]), unused: Mutex::default(), others: 1 << 30, answers: AtomicUsize::new(0) };
-    keeper(1 << 29, &Arc::new(mirrors), &admission).check();
-    assert!(admission.refuses(RequestClass::Lists));
+    let pressure = MemoryPressure::default();
+    let mirrors = TwoMirrors {
+        used: cell(&[0]),
+        unused: Mutex::default(),
+        other_bytes: 1 << 30,
+        responses: AtomicUsize::new(0),
+    };
+    limiter(1 << 29, &Arc::new(mirrors), &pressure).check();
+    assert!(pressure.refuses(RequestClass::Lists));
 }
 
 /// Mirrors that are all in use, by resource name.
@@ -224,30 +234,33 @@ fn empty_cell() -> Arc<ShardCell> {
 
 #[tokio::test(start_paused = true)]
 async fn a_loading_mirror_is_abandoned_between_two_checks_and_costs_the_others_nothing() {
-    let (busy, large, loading) = (cell(&[0]), empty_cell(), empty_cell());
+    let busy = cell(&[0]);
+    let large = empty_cell();
+    let loading = empty_cell();
     list_into(&large, 60_000, true);
     let mirrors = vec![("busy", busy.clone()), ("large", large), ("loading", loading.clone())];
     let mirrors = Arc::new(UsedMirrors(Mutex::new(mirrors)));
-    let (admission, metrics) = (MemoryPressure::default(), MemoryMetrics::default());
-    let keeper = MemoryLimiter::for_holder(
+    let pressure = MemoryPressure::default();
+    let metrics = MemoryMetrics::default();
+    let limiter = MemoryLimiter::for_holder(
         100_000,
         mirrors.clone(),
         Instant::now(),
-        admission.clone(),
+        pressure.clone(),
         metrics.clone(),
     );
     let load = async {
         tokio::time::sleep(CHECK_INTERVAL / 10).await;
         list_into(&loading, 25_000, false);
-        tokio::time::sleep(2 * CHECK_LOADING_EVERY).await;
+        tokio::time::sleep(2 * LOADING_CHECK_INTERVAL).await;
     };
     tokio::select! {
-        () = keeper.run(CHECK_INTERVAL) => unreachable!("the keeper runs until it is dropped"),
+        () = limiter.run(CHECK_INTERVAL) => unreachable!("the limiter runs until it is dropped"),
         () = load => {}
     }
     assert_eq!(mirrors.names(), ["busy", "large"]);
     assert_eq!((events(&busy), metrics.abandoned.get()), (1, 1));
-    assert!(!admission.refuses(RequestClass::Lists));
+    assert!(!pressure.refuses(RequestClass::Lists));
 }
 
 #[tokio::test(start_paused = true)]
@@ -255,15 +268,15 @@ async fn the_largest_loaded_mirror_is_abandoned_before_any_request_is_refused() 
     let large = empty_cell();
     list_into(&large, 60_000, true);
     let mirrors = Arc::new(UsedMirrors(Mutex::new(vec![("small", cell(&[])), ("large", large)])));
-    let admission = MemoryPressure::default();
+    let pressure = MemoryPressure::default();
     MemoryLimiter::for_holder(
         65_000,
         mirrors.clone(),
         Instant::now(),
-        admission.clone(),
+        pressure.clone(),
         MemoryMetrics::default(),
     )
     .check();
     assert_eq!(mirrors.names(), ["small"]);
-    assert!(!admission.refuses(RequestClass::Lists));
+    assert!(!pressure.refuses(RequestClass::Lists));
 }

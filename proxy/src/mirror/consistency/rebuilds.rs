@@ -4,40 +4,38 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weir_daemon::backoff::Backoff;
 
-/// The initial backoff.
-const FIRST_APART: Duration = Duration::from_secs(60);
-/// The maximum backoff. It also resets after this long without a failure.
-const LONGEST_APART: Duration = Duration::from_secs(3_600);
+const MIN_BACKOFF: Duration = Duration::from_secs(60);
+/// The backoff also resets after this long without a failure.
+const MAX_BACKOFF: Duration = Duration::from_secs(3_600);
 
 /// The rebuild backoff of one mirror.
 #[derive(Debug)]
-pub(super) struct Rebuilds {
-    last: Option<Instant>,
-    failed: Option<Instant>,
-    apart: Duration,
+pub(super) struct RebuildBackoff {
+    backoff: Backoff,
+    last_failure: Option<Instant>,
+    not_before: Instant,
 }
 
-// === impl Rebuilds ===
-
-impl Rebuilds {
+impl RebuildBackoff {
     pub(super) fn new() -> Self {
-        Self { last: None, failed: None, apart: FIRST_APART }
+        Self {
+            backoff: Backoff::new(MIN_BACKOFF, MAX_BACKOFF),
+            last_failure: None,
+            not_before: Instant::now(),
+        }
     }
 
-    /// Records a failed check. Returns whether to rebuild now, and if so records the rebuild.
-    pub(super) fn take(&mut self) -> bool {
+    /// Records a failed check. Returns whether to rebuild now, and if so starts the next backoff.
+    pub(super) fn on_failure(&mut self) -> bool {
         let now = Instant::now();
-        let since = |then: Option<Instant>| then.map(|then| now.duration_since(then));
-        let failed_before = since(self.failed.replace(now));
-        if failed_before.is_none_or(|before| before >= LONGEST_APART) {
-            self.apart = FIRST_APART;
-        } else if since(self.last).is_some_and(|rebuilt| rebuilt < self.apart) {
+        if self.last_failure.replace(now).is_none_or(|previous| now - previous >= MAX_BACKOFF) {
+            self.backoff.reset();
+        } else if now < self.not_before {
             return false;
-        } else {
-            self.apart = LONGEST_APART.min(self.apart * 2);
         }
-        self.last = Some(now);
+        self.not_before = now + self.backoff.next_delay();
         true
     }
 }
@@ -49,10 +47,10 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     /// The minutes in which a mirror that fails every minute is rebuilt.
-    async fn rebuilt(rebuilds: &mut Rebuilds, minutes: u32) -> Vec<u32> {
+    async fn rebuilt(rebuilds: &mut RebuildBackoff, minutes: u32) -> Vec<u32> {
         let mut rebuilt = Vec::new();
         for minute in 0..minutes {
-            if rebuilds.take() {
+            if rebuilds.on_failure() {
                 rebuilt.push(minute);
             }
             tokio::time::advance(MINUTE).await;
@@ -62,9 +60,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn repeated_failures_back_off_exponentially() {
-        let mut rebuilds = Rebuilds::new();
+        let mut rebuilds = RebuildBackoff::new();
         assert_eq!(rebuilt(&mut rebuilds, 250).await, [0, 1, 3, 7, 15, 31, 63, 123, 183, 243]);
-        tokio::time::advance(LONGEST_APART).await;
+        tokio::time::advance(MAX_BACKOFF).await;
         assert_eq!(rebuilt(&mut rebuilds, 6).await, [0, 1, 3], "an hour without a failure");
     }
 }

@@ -1,4 +1,4 @@
-//! Draws the sample that the periodic check compares object by object: the whole collection if it is small,
+//! Chooses the sample that the periodic check compares object by object: the whole collection if it is small,
 //! otherwise the namespace of a random object. Any larger mirror is also compared as a whole, by checksums.
 
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use weir_shard_node::feed::freshness::scope::Detail;
 use super::{ConsistencyChecker, UpstreamSample};
 
 /// The maximum attempts to find a namespace that is small enough.
-const DRAWS: usize = 4;
+const MAX_ATTEMPTS: usize = 4;
 /// The expected number of objects in a sampled hash range, which is then empty about once in 3,000 times.
-const IN_RANGE: u128 = 8;
+const OBJECTS_PER_RANGE: u128 = 8;
 
 // === impl ConsistencyChecker ===
 
@@ -24,15 +24,15 @@ impl ConsistencyChecker {
     /// Lists a sampled scope from upstream. Custom resources are compared by digest too, if a scope is small
     /// enough. Built-in objects change bytes at the same resourceVersion only on an upstream upgrade, which
     /// feeds detect.
-    pub(super) async fn ask(&self) -> Option<UpstreamSample> {
+    pub(super) async fn sample(&self) -> Option<UpstreamSample> {
         let details: &[Detail] = match self.mirror.spec().form {
             JsonForm::BuiltIn => &[Detail::Metadata],
             JsonForm::Custom => &[Detail::Bytes, Detail::Metadata],
         };
         let history = self.mirror.shards().history()?;
         for detail in details {
-            for _ in 0..DRAWS {
-                let Some(namespace) = self.draw(detail.max_objects()).await else { break };
+            for _ in 0..MAX_ATTEMPTS {
+                let Some(namespace) = self.sample_namespace(detail.max_objects()).await else { break };
                 let scope = Scope { namespace, name: None };
                 if let Some(held) = self.mirror.feed().scope(scope.clone(), *detail).await {
                     return Some(UpstreamSample { history, scope, held, within: None });
@@ -44,8 +44,9 @@ impl ConsistencyChecker {
 
     /// Samples a namespace. `Some(None)` means the whole resource, which has at most `max_objects`; `None`
     /// means that sampling failed.
-    async fn draw(&self, max_objects: usize) -> Option<Option<Arc<str>>> {
-        let (shards, at) = (self.mirror.shards(), self.mirror.newest()?);
+    async fn sample_namespace(&self, max_objects: usize) -> Option<Option<Arc<str>>> {
+        let shards = self.mirror.shards();
+        let at = self.mirror.newest()?;
         let all = Arc::new(Interest::all_of(Scope::default()));
         let count = shards.count_from(&all, at, None, usize::MAX).await.ok()?.objects;
         if count <= max_objects {
@@ -54,16 +55,17 @@ impl ConsistencyChecker {
         if !self.mirror.spec().is_namespaced {
             return None;
         }
-        let some = Interest::new(Scope::default(), LabelSelector::everything(), Vec::new(), some_of(count));
-        let mut snapshot = shards.snapshot(&Arc::new(some), at, None).await.ok()?;
-        let drawn: Vec<Arc<Object>> = snapshot.next(1).await.ok()?;
-        Some(Some(drawn.first()?.key().namespace().into()))
+        let interest =
+            Interest::new(Scope::default(), LabelSelector::everything(), Vec::new(), random_range(count));
+        let mut snapshot = shards.snapshot(&Arc::new(interest), at, None).await.ok()?;
+        let sampled: Vec<Arc<Object>> = snapshot.next(1).await.ok()?;
+        Some(Some(sampled.first()?.key().namespace().into()))
     }
 }
 
-/// A random hash range that is expected to hold `IN_RANGE` of `count` objects.
-fn some_of(count: usize) -> Option<ShardSelector> {
-    let width = (HashRange::END / count.max(1) as u128 * IN_RANGE).min(HashRange::END);
+/// A random hash range that is expected to hold `OBJECTS_PER_RANGE` of `count` objects.
+fn random_range(count: usize) -> Option<ShardSelector> {
+    let width = (HashRange::END / count.max(1) as u128 * OBJECTS_PER_RANGE).min(HashRange::END);
     let start = rand::random_range(0..=HashRange::END - width);
     let end = start + width;
     ShardSelector::parse(&format!("shardRange(object.metadata.uid, '0x{start:x}', '0x{end:x}')")).ok()
@@ -77,11 +79,11 @@ mod tests {
     fn a_range_holds_a_few_of_the_objects_wherever_it_lies() {
         for count in [1, 7, 8, 9, 1_001, 5_000_000] {
             for _ in 0..100 {
-                let selector = some_of(count).unwrap();
+                let selector = random_range(count).unwrap();
                 let [range] = selector.ranges() else { panic!("one range") };
                 let width = range.end() - u128::from(range.start());
                 let share = HashRange::END / width;
-                assert_eq!(share, (count as u128 / IN_RANGE).max(1), "{count}: {selector}");
+                assert_eq!(share, (count as u128 / OBJECTS_PER_RANGE).max(1), "{count}: {selector}");
             }
         }
     }
