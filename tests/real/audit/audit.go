@@ -35,9 +35,9 @@ type Entry struct {
 	ResponseStatus struct {
 		Code int `json:"code"`
 	} `json:"responseStatus"`
-	Received time.Time `json:"requestReceivedTimestamp"`
-	Reached  time.Time `json:"stageTimestamp"` // when the request reached the stage
-	Instance string    `json:"-"`              // the apiserver that logged it
+	Received  time.Time `json:"requestReceivedTimestamp"`
+	StageTime time.Time `json:"stageTimestamp"` // when the request reached the stage
+	Instance  string    `json:"-"`              // the apiserver that logged it
 }
 
 // Filter selects entries. A zero field matches anything. Since applies to the time a request was received.
@@ -71,7 +71,7 @@ func NewLog(instances ...*cluster.Instance) *Log {
 	return l
 }
 
-func (f Filter) takes(e Entry) bool {
+func (f Filter) matches(e Entry) bool {
 	return strings.HasPrefix(e.UserAgent, f.AgentPrefix) &&
 		(f.User == "" || f.User == e.User.Username) &&
 		(f.Resource == "" || f.Resource == e.ObjectRef.Resource) &&
@@ -90,7 +90,7 @@ func (l *Log) Select(filter Filter) ([]Entry, error) {
 			return nil, fmt.Errorf("%s: %w", f.instance.Audit, err)
 		}
 		for _, e := range f.entries {
-			if filter.takes(e) {
+			if filter.matches(e) {
 				selected = append(selected, e)
 			}
 		}

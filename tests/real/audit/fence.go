@@ -14,17 +14,17 @@ import (
 )
 
 const (
-	// sendLimit is the total timeout for the requests of one fence.
-	sendLimit = 20 * time.Second
-	// logLimit is the timeout for a completed request to appear in the audit log.
-	logLimit = 10 * time.Second
+	// sendTimeout is the total timeout for the requests of one fence.
+	sendTimeout = 20 * time.Second
+	// logTimeout is the timeout for a completed request to appear in the audit log.
+	logTimeout = 10 * time.Second
 )
 
 // Fence sends a marker request to every instance and waits until it is logged, so that earlier responses are
 // logged too. No earlier request's user agent may start with agent.
 func (l *Log) Fence(t testing.TB, agent string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), sendLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), sendTimeout)
 	defer cancel()
 	for _, f := range l.files {
 		c := client.New(f.instance.Direct(), cluster.AdminToken, agent)
@@ -32,10 +32,10 @@ func (l *Log) Fence(t testing.TB, agent string) {
 			t.Fatalf("fence at %s: %v", f.instance.Name, err)
 		}
 		c.Close()
-		wait.Eventually(t, "the fence in the log of "+f.instance.Name, logLimit, func() error {
+		wait.Eventually(t, "the fence in the log of "+f.instance.Name, logTimeout, func() error {
 			found, err := l.Select(Filter{AgentPrefix: agent, Instance: f.instance.Name})
 			if err == nil && len(found) == 0 {
-				err = errors.New("not there")
+				err = errors.New("not logged yet")
 			}
 			return err
 		})

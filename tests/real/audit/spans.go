@@ -29,24 +29,24 @@ func spans(entries []Entry) []Span {
 	var all []Span
 	for _, e := range entries {
 		id := request{e.Instance, e.ID}
-		place, seen := known[id]
+		index, seen := known[id]
 		if !seen {
-			place = len(all)
-			known[id] = place
+			index = len(all)
+			known[id] = index
 			all = append(all, Span{Entry: e})
 		}
 		if e.Stage == complete {
-			all[place].End = e.Reached
+			all[index].End = e.StageTime
 		}
 	}
 	return all
 }
 
-// AtOnce returns the peak number of concurrent spans. A span that ends as another begins does not overlap it.
-func AtOnce(spans []Span) int {
+// PeakConcurrency returns the peak number of concurrent spans. A span that ends as another begins does not overlap it.
+func PeakConcurrency(spans []Span) int {
 	type step struct {
-		at time.Time
-		by int
+		at    time.Time
+		delta int
 	}
 	var steps []step
 	for _, s := range spans {
@@ -55,11 +55,11 @@ func AtOnce(spans []Span) int {
 			steps = append(steps, step{s.End, -1})
 		}
 	}
-	slices.SortFunc(steps, func(a, b step) int { return cmp.Or(a.at.Compare(b.at), cmp.Compare(a.by, b.by)) })
-	now, most := 0, 0
+	slices.SortFunc(steps, func(a, b step) int { return cmp.Or(a.at.Compare(b.at), cmp.Compare(a.delta, b.delta)) })
+	inFlight, peak := 0, 0
 	for _, s := range steps {
-		now += s.by
-		most = max(most, now)
+		inFlight += s.delta
+		peak = max(peak, inFlight)
 	}
-	return most
+	return peak
 }

@@ -12,10 +12,10 @@ var began = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 // entry returns an audit entry. received and reached are in seconds.
 func entry(instance, id, stage string, received, reached int) Entry {
 	at := func(seconds int) time.Time { return began.Add(time.Duration(seconds) * time.Second) }
-	return Entry{ID: id, Instance: instance, Stage: stage, Received: at(received), Reached: at(reached)}
+	return Entry{ID: id, Instance: instance, Stage: stage, Received: at(received), StageTime: at(reached)}
 }
 
-func TestRequestsAtOnceAreCounted(t *testing.T) {
+func TestPeakConcurrency(t *testing.T) {
 	const started = "ResponseStarted"
 	entries := []Entry{
 		entry("a", "1", complete, 0, 2),
@@ -31,8 +31,8 @@ func TestRequestsAtOnceAreCounted(t *testing.T) {
 		t.Errorf("%d requests, want 6", len(all))
 	}
 	for _, c := range []struct{ from, to, want int }{{0, 6, 3}, {3, 6, 2}, {0, 1, 1}, {0, 0, 0}} {
-		if got := AtOnce(all[c.from:c.to]); got != c.want {
-			t.Errorf("requests %d to %d: %d at once, want %d", c.from, c.to, got, c.want)
+		if got := PeakConcurrency(all[c.from:c.to]); got != c.want {
+			t.Errorf("requests %d to %d: peak concurrency %d, want %d", c.from, c.to, got, c.want)
 		}
 	}
 }

@@ -8,10 +8,10 @@ import (
 
 // The prefix and suffixes of the user agents of weir's own requests. The version between them is not matched.
 const (
-	feedMark   = "(feed)"
-	reviewMark = "(review)"
-	proofMark  = "(proof)"
-	ownPrefix  = "weir/"
+	feedSuffix   = "(feed)"
+	reviewSuffix = "(review)"
+	proofSuffix  = "(proof)"
+	ownPrefix    = "weir/"
 )
 
 // Source identifies the originator of an upstream request.
@@ -32,11 +32,11 @@ func (e Entry) Source() Source {
 		return Client
 	}
 	switch {
-	case strings.HasSuffix(e.UserAgent, feedMark):
+	case strings.HasSuffix(e.UserAgent, feedSuffix):
 		return Feed
-	case strings.HasSuffix(e.UserAgent, reviewMark):
+	case strings.HasSuffix(e.UserAgent, reviewSuffix):
 		return Review
-	case strings.HasSuffix(e.UserAgent, proofMark):
+	case strings.HasSuffix(e.UserAgent, proofSuffix):
 		return Proof
 	default:
 		return Client
@@ -62,9 +62,9 @@ func (e Entry) IsComparison() bool {
 	return e.Source() == Feed && e.Verb == "list" && found && isExact
 }
 
-// IsOfItsOwnAccord reports whether the entry is one of weir's optional RBAC lists, which let it detect
+// IsOptionalRBACList reports whether the entry is one of weir's optional RBAC lists, which let it detect
 // revoked permissions immediately. weir attempts them without checking its access and keeps working if they
 // are denied.
-func (e Entry) IsOfItsOwnAccord() bool {
+func (e Entry) IsOptionalRBACList() bool {
 	return e.Verb == "list" && strings.HasPrefix(e.URI, "/apis/rbac.authorization.k8s.io/v1/")
 }

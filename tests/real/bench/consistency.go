@@ -37,14 +37,14 @@ func runConsistency(ctx context.Context, s settings) error {
 
 // withMirrors runs a benchmark against a weir that mirrors three collections of different sizes.
 func withMirrors(ctx context.Context, s settings, configMaps int, benchmark func(*testbed, context.Context, *cluster.Weir) error) error {
-	options := cluster.Options{Lone: s.apiservers == 1, AuditRules: `{"level":"Metadata","verbs":["get","list","watch"]}`}
+	options := cluster.Options{SingleAPIServer: s.apiservers == 1, AuditRules: `{"level":"Metadata","verbs":["get","list","watch"]}`}
 	return withTestbed(ctx, s, options, func(b *testbed, ctx context.Context) error {
 		err := errors.Join(b.fillTo(ctx, "services", serviceCount, 1), b.fillTo(ctx, "secrets", secretCount, kubeletNamespaces),
 			b.fillTo(ctx, "configmaps", configMaps, configMapNamespaces), b.fill(ctx, unmirrored, 50, "--size", 0, "--namespaces", 1))
 		if err != nil {
 			return err
 		}
-		weir, err := b.StartMeasuredAs(ctx, s.topology, []string{"services", "secrets", "configmaps"})
+		weir, err := b.StartMeasuredTopology(ctx, s.topology, []string{"services", "secrets", "configmaps"})
 		if err != nil {
 			return err
 		}

@@ -57,11 +57,11 @@ func runCPU(ctx context.Context, s settings) error {
 		command, layout = command+" VERSUS_TOPOLOGY="+s.topology, "4 shard nodes and a proxy"
 	}
 	options := cluster.Options{
-		Lone: true, Unseeded: true, Gated: s.more,
+		SingleAPIServer: true, Unseeded: true, Gated: s.more,
 		Flags: []string{"--feature-gates", "ShardedListAndWatch=true"},
 		// Auditing the generator's user would count against the apiserver.
 		AuditRules: `{"level":"None","users":["admin"]},{"level":"Metadata","verbs":["list","watch"]}`,
-		Callers:    stormUsers(),
+		Users:      stormUsers(),
 	}
 	start := time.Now()
 	heading := fmt.Sprintf("`%s` on %s; %d pods on %d nodes, weir as %s.\n", command, machine(), s.pods, nodes, layout)
@@ -84,7 +84,7 @@ func runCPU(ctx context.Context, s settings) error {
 }
 
 func (b *testbed) compareDefault(ctx context.Context, results table) error {
-	weir, err := b.StartMeasuredAs(ctx, b.topology, []string{"pods"})
+	weir, err := b.StartMeasuredTopology(ctx, b.topology, []string{"pods"})
 	if err != nil {
 		return err
 	}

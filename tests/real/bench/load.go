@@ -63,7 +63,7 @@ func (s *samples) record(due time.Time, header http.Header, err error) {
 		return
 	}
 	s.latency = append(s.latency, latency)
-	s.sources[cmp.Or(strings.TrimPrefix(header.Get(client.AnsweredBy), "mirror; "), "apiserver")]++
+	s.sources[cmp.Or(strings.TrimPrefix(header.Get(client.AnsweredByHeader), "mirror; "), "apiserver")]++
 }
 
 // err returns an error if any request failed.

@@ -23,12 +23,12 @@ func (b *testbed) memoryPerPod(ctx context.Context, results table) error {
 		}
 		defer weir.Kill()
 		pids[n] = weir.Process().PID()
-		admin := newClient(weir.Endpoint(0), cluster.AdminToken).Accepting(encoding)
+		admin := newClient(weir.Endpoint(0), cluster.AdminToken).WithAccept(encoding)
 		// Mirroring a small resource first makes the shared code resident.
 		if err := loadMirror(ctx, admin, "namespaces", "status.phase"); err != nil {
 			return err
 		}
-		if baselines[n], err = cluster.Resident(pids[n]); err != nil {
+		if baselines[n], err = cluster.ResidentBytes(pids[n]); err != nil {
 			return err
 		}
 		// Selecting by node also builds the index that kubelets need.
@@ -39,7 +39,7 @@ func (b *testbed) memoryPerPod(ctx context.Context, results table) error {
 	}
 	addRows := func(state string, goal float64, void bool) error {
 		for n, encoding := range encodings {
-			resident, err := cluster.Resident(pids[n])
+			resident, err := cluster.ResidentBytes(pids[n])
 			if err != nil {
 				return err
 			}

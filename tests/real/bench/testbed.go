@@ -27,7 +27,7 @@ type testbed struct {
 
 // withTestbed runs a benchmark on a new control plane.
 func withTestbed(ctx context.Context, s settings, options cluster.Options, benchmark func(*testbed, context.Context) error) error {
-	options.Bare, options.DefaultHistory = true, true
+	options.NoWeir, options.DefaultHistory = true, true
 	c, err := cluster.Start(ctx, options)
 	if err != nil {
 		return err
@@ -107,7 +107,7 @@ func (b *testbed) meter(weir *cluster.Weir, load func() error) (usage, error) {
 	add := func(sign time.Duration) {
 		for c, group := range pids {
 			for _, pid := range group {
-				cpu, err := cluster.ProcessorTime(pid)
+				cpu, err := cluster.CPUTime(pid)
 				used.cpu[c] += sign * cpu
 				errs = append(errs, err)
 			}

@@ -33,20 +33,20 @@ type Client struct {
 	http   *http.Client
 }
 
-// Answer is one complete response.
-type Answer struct {
+// Response is one complete response.
+type Response struct {
 	Status int
 	Header http.Header
 	Body   []byte
 }
 
-// AnsweredBy is the header in which weir reports the response source.
-const AnsweredBy = "Weir-Answered-By"
+// AnsweredByHeader is the header in which weir reports the response source.
+const AnsweredByHeader = "Weir-Answered-By"
 
 // FromMirror reports whether weir served the response from a mirror, with or without a freshness proof.
 func FromMirror(header http.Header) bool {
-	who, _, _ := strings.Cut(header.Get(AnsweredBy), "; ")
-	return who == "mirror"
+	source, _, _ := strings.Cut(header.Get(AnsweredByHeader), "; ")
+	return source == "mirror"
 }
 
 // Request describes an HTTP request. Zero fields are omitted.
@@ -57,19 +57,19 @@ type Request struct {
 	Body   []byte
 }
 
-// requestLimit is the timeout for a non-streaming request. kube-apiserver's own is 60 s.
-const requestLimit = 70 * time.Second
+// requestTimeout is the timeout for a non-streaming request. kube-apiserver's own is 60 s.
+const requestTimeout = 70 * time.Second
 
 // New returns a client with its own connection pool. An empty token makes it anonymous.
 func New(endpoint Endpoint, token, agent string) *Client {
 	return newClient(endpoint, token, agent, &tls.Config{})
 }
 
-// NewShowing returns a client that presents the certificate regardless of the CAs that the server advertises.
+// NewWithCertificate returns a client that presents the certificate regardless of the CAs that the server advertises.
 // The token may be empty.
-func NewShowing(endpoint Endpoint, certificate tls.Certificate, token, agent string) *Client {
-	show := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &certificate, nil }
-	return newClient(endpoint, token, agent, &tls.Config{GetClientCertificate: show})
+func NewWithCertificate(endpoint Endpoint, certificate tls.Certificate, token, agent string) *Client {
+	getCertificate := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &certificate, nil }
+	return newClient(endpoint, token, agent, &tls.Config{GetClientCertificate: getCertificate})
 }
 
 func newClient(endpoint Endpoint, token, agent string, config *tls.Config) *Client {
@@ -82,14 +82,14 @@ func newClient(endpoint Endpoint, token, agent string, config *tls.Config) *Clie
 		MaxIdleConnsPerHost: 64,
 	}
 	// Do not follow redirects: tests must see them.
-	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	return &Client{endpoint, agent, token, "application/json", &http.Client{Transport: transport, CheckRedirect: stay}}
+	noRedirect := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	return &Client{endpoint, agent, token, "application/json", &http.Client{Transport: transport, CheckRedirect: noRedirect}}
 }
 
-// Accepting returns a copy of the client with a different Accept header.
-func (c *Client) Accepting(form string) *Client {
+// WithAccept returns a copy of the client with a different Accept header.
+func (c *Client) WithAccept(mediaType string) *Client {
 	other := *c
-	other.accept = form
+	other.accept = mediaType
 	return &other
 }
 
@@ -124,56 +124,56 @@ func (c *Client) Open(ctx context.Context, r Request) (*http.Response, error) {
 }
 
 // Send sends a request and reads the whole response.
-func (c *Client) Send(ctx context.Context, r Request) (Answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestLimit)
+func (c *Client) Send(ctx context.Context, r Request) (Response, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	response, err := c.Open(ctx, r)
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
-	return Answer{response.StatusCode, response.Header, body}, err
+	return Response{response.StatusCode, response.Header, body}, err
 }
 
 // Must is like Send, but fails the test on error.
-func (c *Client) Must(t testing.TB, r Request) Answer {
+func (c *Client) Must(t testing.TB, r Request) Response {
 	t.Helper()
-	answer, err := c.Send(t.Context(), r)
+	response, err := c.Send(t.Context(), r)
 	if err != nil {
 		t.Fatalf("%s: %s %s: %v", c.Endpoint.Name, r.Method, r.Path, err)
 	}
-	return answer
+	return response
 }
 
 // Get sends a GET request and fails the test unless the status is 200.
-func (c *Client) Get(t testing.TB, path string) Answer {
+func (c *Client) Get(t testing.TB, path string) Response {
 	t.Helper()
-	answer := c.Must(t, Request{Path: path})
-	if answer.Status != http.StatusOK {
-		t.Fatalf("%s: GET %s: %d\n%s", c.Endpoint.Name, path, answer.Status, Excerpt(answer.Body))
+	response := c.Must(t, Request{Path: path})
+	if response.Status != http.StatusOK {
+		t.Fatalf("%s: GET %s: %d\n%s", c.Endpoint.Name, path, response.Status, Excerpt(response.Body))
 	}
-	return answer
+	return response
 }
 
 // Write sends a JSON body (PATCH: as a merge patch) and expects success.
-func (c *Client) Write(ctx context.Context, method, path string, body []byte) (Answer, error) {
-	content := "application/json"
+func (c *Client) Write(ctx context.Context, method, path string, body []byte) (Response, error) {
+	contentType := "application/json"
 	if method == http.MethodPatch {
-		content = "application/merge-patch+json"
+		contentType = "application/merge-patch+json"
 	}
-	answer, err := c.Send(ctx, Request{method, path, http.Header{"Content-Type": {content}}, body})
-	if err == nil && answer.Status >= 300 {
-		err = fmt.Errorf("%s: %s %s: %d %s", c.Endpoint.Name, method, path, answer.Status, Excerpt(answer.Body))
+	response, err := c.Send(ctx, Request{method, path, http.Header{"Content-Type": {contentType}}, body})
+	if err == nil && response.Status >= 300 {
+		err = fmt.Errorf("%s: %s %s: %d %s", c.Endpoint.Name, method, path, response.Status, Excerpt(response.Body))
 	}
-	return answer, err
+	return response, err
 }
 
 // Excerpt truncates a body for test output.
 func Excerpt(body []byte) string {
-	const most = 600
-	if len(body) <= most {
+	const maxBytes = 600
+	if len(body) <= maxBytes {
 		return string(body)
 	}
-	return fmt.Sprintf("%s… (%d bytes)", body[:most], len(body))
+	return fmt.Sprintf("%s… (%d bytes)", body[:maxBytes], len(body))
 }

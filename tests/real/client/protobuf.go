@@ -56,7 +56,7 @@ func ReadFrame(body io.Reader) (Frame, error) {
 	}
 	event := make([]byte, binary.BigEndian.Uint32(length))
 	if _, err := io.ReadFull(body, event); err != nil {
-		return Frame{}, fmt.Errorf("a frame of %d bytes is cut: %w", len(event), io.ErrUnexpectedEOF)
+		return Frame{}, fmt.Errorf("truncated frame of %d bytes: %w", len(event), io.ErrUnexpectedEOF)
 	}
 	message := metav1.WatchEvent{}
 	if err := message.Unmarshal(event); err != nil {

@@ -32,13 +32,13 @@ func Stall(endpoint Endpoint, token, path string) (io.Closer, error) {
 	return tcp, nil
 }
 
-func stall(tcp *net.TCPConn, name string, authority []byte, request string) error {
-	const room = 4 << 10
-	if err := tcp.SetReadBuffer(room); err != nil {
+func stall(tcp *net.TCPConn, name string, ca []byte, request string) error {
+	const receiveBuffer = 4 << 10
+	if err := tcp.SetReadBuffer(receiveBuffer); err != nil {
 		return err
 	}
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(authority)
+	roots.AppendCertsFromPEM(ca)
 	connection := tls.Client(tcp, &tls.Config{RootCAs: roots, ServerName: name, NextProtos: []string{"http/1.1"}})
 	if _, err := io.WriteString(connection, request); err != nil {
 		return err

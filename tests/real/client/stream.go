@@ -23,35 +23,35 @@ type Event struct {
 	At     time.Time       `json:"-"` // when it was read
 }
 
-// ErrQuiet means that no event arrived before the timeout. The stream is still open.
-var ErrQuiet = errors.New("no event in time")
+// ErrNoEvent means that no event arrived before the timeout. The stream is still open.
+var ErrNoEvent = errors.New("timed out waiting for an event")
 
 // Stream is an open watch. A goroutine buffers its events until the stream ends or Close is called.
 type Stream struct {
 	Header http.Header
 
 	events chan Event
-	end    error // why events was closed; valid only afterwards
+	err    error // why events was closed; valid only afterwards
 	cancel context.CancelFunc
 }
 
-// Refused is the error for a watch request whose status is not 200.
-type Refused struct{ Answer Answer }
+// StatusError is the error for a watch request whose status is not 200.
+type StatusError struct{ Answer Response }
 
-func (r *Refused) Error() string {
-	return fmt.Sprintf("watch refused: %d %s", r.Answer.Status, Excerpt(r.Answer.Body))
+func (r *StatusError) Error() string {
+	return fmt.Sprintf("watch failed with status %d %s", r.Answer.Status, Excerpt(r.Answer.Body))
 }
 
-// backlog is the default event buffer size. It exceeds what any test leaves unread on one stream.
-const backlog = 1 << 14
+// defaultBufferSize is the default event buffer size. It exceeds what any test leaves unread on one stream.
+const defaultBufferSize = 1 << 14
 
-// Watch opens a watch. It returns *Refused if the status is not 200.
+// Watch opens a watch. It returns *StatusError if the status is not 200.
 func (c *Client) Watch(ctx context.Context, path string) (*Stream, error) {
-	return c.WatchAhead(ctx, path, backlog)
+	return c.WatchBuffered(ctx, path, defaultBufferSize)
 }
 
-// WatchAhead is like Watch, but buffers at most ahead events and stops reading while the buffer is full.
-func (c *Client) WatchAhead(ctx context.Context, path string, ahead int) (*Stream, error) {
+// WatchBuffered is like Watch, but buffers at most bufferSize events and stops reading while the buffer is full.
+func (c *Client) WatchBuffered(ctx context.Context, path string, bufferSize int) (*Stream, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	response, err := c.Open(ctx, Request{Path: path})
 	if err != nil {
@@ -62,9 +62,9 @@ func (c *Client) WatchAhead(ctx context.Context, path string, ahead int) (*Strea
 		defer cancel()
 		defer response.Body.Close()
 		body, _ := io.ReadAll(response.Body)
-		return nil, &Refused{Answer{response.StatusCode, response.Header, body}}
+		return nil, &StatusError{Response{response.StatusCode, response.Header, body}}
 	}
-	s := &Stream{Header: response.Header, events: make(chan Event, ahead), cancel: cancel}
+	s := &Stream{Header: response.Header, events: make(chan Event, bufferSize), cancel: cancel}
 	go s.read(ctx, response.Body)
 	return s, nil
 }
@@ -89,18 +89,18 @@ func (s *Stream) read(ctx context.Context, body io.ReadCloser) {
 		if len(line) > 0 {
 			event := Event{At: time.Now(), Line: bytes.TrimSuffix(line, []byte("\n"))}
 			if err := json.Unmarshal(line, &event); err != nil {
-				s.end = fmt.Errorf("unreadable event %q: %w", Excerpt(line), err)
+				s.err = fmt.Errorf("malformed event %q: %w", Excerpt(line), err)
 				return
 			}
 			select {
 			case s.events <- event:
 			case <-ctx.Done():
-				s.end = ctx.Err()
+				s.err = ctx.Err()
 				return
 			}
 		}
 		if err != nil {
-			s.end = err
+			s.err = err
 			return
 		}
 	}
@@ -109,35 +109,35 @@ func (s *Stream) read(ctx context.Context, body io.ReadCloser) {
 // Close cancels the watch.
 func (s *Stream) Close() { s.cancel() }
 
-// Next waits for one event. It returns io.EOF after a clean end and ErrQuiet on timeout.
-func (s *Stream) Next(limit time.Duration) (Event, error) {
-	timer := time.NewTimer(limit)
+// Next waits for one event. It returns io.EOF after a clean end and ErrNoEvent on timeout.
+func (s *Stream) Next(timeout time.Duration) (Event, error) {
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
 	case event, open := <-s.events:
 		if !open {
-			return Event{}, s.end
+			return Event{}, s.err
 		}
 		return event, nil
 	case <-timer.C:
-		return Event{}, ErrQuiet
+		return Event{}, ErrNoEvent
 	}
 }
 
 // Must is like Next, but fails the test on error.
-func (s *Stream) Must(t testing.TB, limit time.Duration) Event {
+func (s *Stream) Must(t testing.TB, timeout time.Duration) Event {
 	t.Helper()
-	event, err := s.Next(limit)
+	event, err := s.Next(timeout)
 	if err != nil {
 		t.Fatalf("watch: %v", err)
 	}
 	return event
 }
 
-// Rest reads events until the server ends the stream or the limit expires.
-func (s *Stream) Rest(limit time.Duration) ([]Event, error) {
+// ReadAll reads events until the server ends the stream or the timeout expires.
+func (s *Stream) ReadAll(timeout time.Duration) ([]Event, error) {
 	var events []Event
-	deadline := time.Now().Add(limit)
+	deadline := time.Now().Add(timeout)
 	for {
 		event, err := s.Next(time.Until(deadline))
 		if errors.Is(err, io.EOF) {
@@ -150,12 +150,12 @@ func (s *Stream) Rest(limit time.Duration) ([]Event, error) {
 	}
 }
 
-// Take reads n events, each within the limit.
-func (s *Stream) Take(t testing.TB, n int, limit time.Duration) []Event {
+// Take reads n events, each within the timeout.
+func (s *Stream) Take(t testing.TB, n int, timeout time.Duration) []Event {
 	t.Helper()
 	events := make([]Event, 0, n)
 	for len(events) < n {
-		event, err := s.Next(limit)
+		event, err := s.Next(timeout)
 		if err != nil {
 			t.Fatalf("watch: %v after %d of %d events", err, len(events), n)
 		}

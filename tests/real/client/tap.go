@@ -29,7 +29,7 @@ type Exchange struct {
 }
 
 // Wrap is a rest.Config.WrapTransport function that installs the tap.
-func (t *Tap) Wrap(next http.RoundTripper) http.RoundTripper { return tapped{t, next} }
+func (t *Tap) Wrap(next http.RoundTripper) http.RoundTripper { return tapTransport{t, next} }
 
 // Exchanges returns all exchanges so far, in response order.
 func (t *Tap) Exchanges() []*Exchange {
@@ -53,8 +53,8 @@ func (e *Exchange) Events() ([]Event, error) {
 	body := e.Body()
 	var events []Event
 	for {
-		line, rest, whole := bytes.Cut(body, []byte("\n"))
-		if !whole {
+		line, rest, complete := bytes.Cut(body, []byte("\n"))
+		if !complete {
 			return events, nil
 		}
 		event := Event{Line: line}
@@ -65,17 +65,17 @@ func (e *Exchange) Events() ([]Event, error) {
 	}
 }
 
-type tapped struct {
+type tapTransport struct {
 	tap  *Tap
 	next http.RoundTripper
 }
 
-func (t tapped) RoundTrip(request *http.Request) (*http.Response, error) {
+func (t tapTransport) RoundTrip(request *http.Request) (*http.Response, error) {
 	exchange := &Exchange{Path: request.URL.Path, Query: request.URL.Query()}
 	response, err := t.next.RoundTrip(request)
 	if err == nil {
 		exchange.Status, exchange.Header = response.StatusCode, response.Header
-		response.Body = teed{response.Body, exchange}
+		response.Body = tapBody{response.Body, exchange}
 	}
 	t.tap.mu.Lock()
 	defer t.tap.mu.Unlock()
@@ -83,12 +83,12 @@ func (t tapped) RoundTrip(request *http.Request) (*http.Response, error) {
 	return response, err
 }
 
-type teed struct {
+type tapBody struct {
 	io.ReadCloser
 	exchange *Exchange
 }
 
-func (t teed) Read(p []byte) (int, error) {
+func (t tapBody) Read(p []byte) (int, error) {
 	n, err := t.ReadCloser.Read(p)
 	t.exchange.mu.Lock()
 	defer t.exchange.mu.Unlock()

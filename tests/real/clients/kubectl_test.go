@@ -46,7 +46,7 @@ func runKubectl(s *story, who *follower) (program, error) {
 				if err := w.watch(ctx, k); err != nil {
 					w.tale.tell(shown{Kind: k.plural, What: failed, Why: err.Error()})
 				}
-				wait.Pause(ctx, 100*time.Millisecond)
+				wait.Sleep(ctx, 100*time.Millisecond)
 			}
 		})
 	}
@@ -138,7 +138,7 @@ func (s *story) waitFor(ctx context.Context, chapter int) (*waiter, error) {
 	w.command = plane.Kubectl(ctx, kubeconfig, "wait", "-v=6", "-n", s.space, fmt.Sprintf("--for=jsonpath={.metadata.annotations.chapter}=%d", chapter),
 		"configmap/mark", "--timeout", storyLimit.String())
 	// Disable the inconsistency detector, which would retry its list at a compacted revision forever.
-	w.command.Env = append(w.command.Env, modes.Detector+"=")
+	w.command.Env = append(w.command.Env, modes.InconsistencyDetectorEnv+"=")
 	out, err := w.command.StderrPipe()
 	if err != nil {
 		return nil, err

@@ -21,7 +21,7 @@ import (
 var plane *cluster.Cluster
 
 func TestMain(m *testing.M) {
-	modes.Detecting()
+	modes.EnableInconsistencyDetector()
 	klog.SetLogger(klog.Logger{}) // silence the clients' reconnect logging
 	log.SetLogger(klog.Logger{})
 	os.Exit(cluster.Run(m, start))
@@ -35,12 +35,12 @@ func start(ctx context.Context) (*cluster.Cluster, error) {
 	}
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
-		Mirrors:  []string{"configmaps", "gauges.metering.weir.test"},
-		Topology: cluster.Topology{Shards: 2, Replicas: 1, Proxies: 2},
-		Lone:     true,
-		Plain:    modes.IsPlain(),
-		Fault:    os.Getenv("WEIR_FAULT"),
-		Callers:  callers,
+		Mirrors:         []string{"configmaps", "gauges.metering.weir.test"},
+		Topology:        cluster.Topology{Shards: 2, Replicas: 1, Proxies: 2},
+		SingleAPIServer: true,
+		Plain:           modes.IsPlain(),
+		Fault:           os.Getenv("WEIR_FAULT"),
+		Users:           callers,
 		// A generous proof timeout keeps the response source independent of machine load.
 		Arguments: []string{"--proof-limit", "3s"},
 	})

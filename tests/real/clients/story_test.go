@@ -194,7 +194,7 @@ func (s *story) awaitShown() {
 // part cuts the clients off, keeps writing, compacts etcd, and restarts weir and the apiservers to clear
 // their history.
 func (s *story) part(ctx context.Context) error {
-	s.front.Silence(true)
+	s.front.Stall(true)
 	done := make(chan struct{})
 	close(done)
 	if err := s.writer.until(ctx, done, changes); err != nil {
@@ -233,7 +233,7 @@ func (s *story) part(ctx context.Context) error {
 func (s *story) recover(context.Context) error {
 	s.leadTo(0)
 	s.front.Cut()
-	s.front.Silence(false)
+	s.front.Stall(false)
 	s.settle()
 	return nil
 }
@@ -281,7 +281,7 @@ func (s *story) leadTo(proxy int) {
 	if err != nil {
 		panic(err) // the harness built this URL
 	}
-	s.front.Pin(to.Host)
+	s.front.SetTarget(to.Host)
 }
 
 // endpoint returns the endpoint that the clients connect to.

@@ -132,7 +132,7 @@ func (w *writer) change(ctx context.Context, k kind, number int) error {
 	w.count++
 	meta := fmt.Sprintf(`"labels":{"side":%q},"annotations":{"count":"%d"}`, after.side, w.count)
 	const remove = 5
-	var answer client.Answer
+	var answer client.Response
 	var err error
 	switch {
 	case before.side == "":

@@ -19,10 +19,10 @@ import (
 
 // Instance is one kube-apiserver behind a TCP relay. Its address changes on restart; the relay's is stable.
 type Instance struct {
-	Name  string
-	Relay *Relay
-	Audit string // audit log path, appended to across restarts
-	Store *Relay // between the instance and etcd; nil without Options.Lagging
+	Name      string
+	Relay     *Relay
+	Audit     string // audit log path, appended to across restarts
+	EtcdRelay *Relay // between the instance and etcd; nil without Options.Lagging
 
 	cluster *Cluster
 	program string
@@ -39,8 +39,8 @@ const (
 	Oldest = "kube-apiserver-oldest"
 )
 
-// startLimit is the startup timeout for one process. An apiserver needs 20 s on a cold, busy machine.
-const startLimit = 90 * time.Second
+// startTimeout is the startup timeout for one process. An apiserver needs 20 s on a cold, busy machine.
+const startTimeout = 90 * time.Second
 
 // auditMegabytes exceeds the audit output of any run. Rotation at the default 100 MB would hide earlier
 // entries.
@@ -104,7 +104,7 @@ func (i *Instance) startOnce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	process, err := start(command{name: i.Name, binary: i.cluster.binary(i.program), args: i.arguments(port), dir: i.cluster.Dir})
+	process, err := start(command{name: i.Name, binary: i.cluster.Program(i.program), args: i.arguments(port), dir: i.cluster.Dir})
 	if err != nil {
 		return err
 	}
@@ -113,7 +113,7 @@ func (i *Instance) startOnce(ctx context.Context) error {
 		process.Kill()
 		return fmt.Errorf("%s: %w\n%s", i.Name, err, process.Tail())
 	}
-	i.Relay.Pin(i.address)
+	i.Relay.SetTarget(i.address)
 	if i.cluster.seeded {
 		return i.warm(ctx)
 	}
@@ -126,10 +126,10 @@ func (i *Instance) warm(ctx context.Context) error {
 	admin := client.New(i.Direct(), AdminToken, "weir-suite/start")
 	defer admin.Close()
 	for _, path := range []string{"/apis/metering.weir.test/v1/gauges", "/apis/metering.weir.test/v1/depots"} {
-		err := poll(ctx, startLimit, func() error {
-			answer, err := admin.Send(ctx, client.Request{Path: path})
-			if err == nil && answer.Status != http.StatusOK {
-				err = fmt.Errorf("%s: %s: %d", i.Name, path, answer.Status)
+		err := poll(ctx, startTimeout, func() error {
+			response, err := admin.Send(ctx, client.Request{Path: path})
+			if err == nil && response.Status != http.StatusOK {
+				err = fmt.Errorf("%s: %s: %d", i.Name, path, response.Status)
 			}
 			return err
 		})
@@ -140,10 +140,10 @@ func (i *Instance) warm(ctx context.Context) error {
 	return nil
 }
 
-// storeURL returns the etcd URL that the instance connects to.
-func (i *Instance) storeURL() string {
-	if i.Store != nil {
-		return "http://" + i.Store.Addr()
+// etcdURL returns the etcd URL that the instance connects to.
+func (i *Instance) etcdURL() string {
+	if i.EtcdRelay != nil {
+		return "http://" + i.EtcdRelay.Addr()
 	}
 	return i.cluster.etcd.url
 }
@@ -151,7 +151,7 @@ func (i *Instance) storeURL() string {
 func (i *Instance) arguments(port int) []string {
 	file := i.cluster.pki.file
 	args := []string{
-		"--etcd-servers", i.storeURL(),
+		"--etcd-servers", i.etcdURL(),
 		"--bind-address", "127.0.0.1", "--secure-port", fmt.Sprint(port),
 		"--tls-cert-file", file("server.crt"), "--tls-private-key-file", file("server.key"),
 		"--client-ca-file", file("ca.crt"),
@@ -169,8 +169,8 @@ func (i *Instance) arguments(port int) []string {
 		"--endpoint-reconciler-type", "none",
 		"--max-requests-inflight", "4000", "--max-mutating-requests-inflight", "2000",
 	}
-	if apart := i.cluster.apart; apart != nil {
-		args = append(args, "--etcd-servers-overrides", i.cluster.options.Apart+"#"+apart.url)
+	if apart := i.cluster.separateEtcd; apart != nil {
+		args = append(args, "--etcd-servers-overrides", i.cluster.options.SeparateEtcd+"#"+apart.url)
 	}
 	if i.program == Oldest {
 		// weir serves streaming lists before every release. This one needs the gate to have something to compare with.
@@ -203,40 +203,40 @@ func (c *Cluster) authorization() []string {
 func (i *Instance) awaitReady(ctx context.Context) error {
 	admin := client.New(i.Direct(), AdminToken, "weir-suite/start")
 	defer admin.Close()
-	return poll(ctx, startLimit, func() error {
+	return poll(ctx, startTimeout, func() error {
 		select {
 		case <-i.process.Done():
-			return stop{errors.New("ended while it started")}
+			return permanentError{errors.New("exited during startup")}
 		default:
 		}
-		answer, err := admin.Send(ctx, client.Request{Path: "/readyz"})
+		response, err := admin.Send(ctx, client.Request{Path: "/readyz"})
 		if err != nil {
 			return err
 		}
-		if answer.Status != http.StatusOK {
-			return fmt.Errorf("/readyz: %d", answer.Status)
+		if response.Status != http.StatusOK {
+			return fmt.Errorf("/readyz: %d", response.Status)
 		}
 		return nil
 	})
 }
 
-// stop wraps an error that poll must not retry.
-type stop struct{ error }
+// permanentError wraps an error that poll must not retry.
+type permanentError struct{ error }
 
-// poll retries attempt until it succeeds or the limit expires, and then returns the last error.
-func poll(ctx context.Context, limit time.Duration, attempt func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+// poll retries attempt until it succeeds or the timeout expires, and then returns the last error.
+func poll(ctx context.Context, timeout time.Duration, attempt func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for {
 		err := attempt()
-		if err == nil || errors.As(err, new(stop)) {
+		if err == nil || errors.As(err, new(permanentError)) {
 			return err
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("not within %s: %w", limit, err)
+			return fmt.Errorf("timed out after %s: %w", timeout, err)
 		case <-tick.C:
 		}
 	}
@@ -251,11 +251,8 @@ func freePort() (int, error) {
 	return listener.Addr().(*net.TCPAddr).Port, nil
 }
 
-// binary returns the path of a program built by build.sh.
-func (c *Cluster) binary(name string) string { return filepath.Join(c.bin, name) }
-
-// Program returns the path of a program built by build.sh, for tests that run it themselves.
-func (c *Cluster) Program(name string) string { return c.binary(name) }
+// Program returns the path of a program built by build.sh.
+func (c *Cluster) Program(name string) string { return filepath.Join(c.bin, name) }
 
 // file is a path in the cluster's directory.
 func (c *Cluster) file(name string) string { return filepath.Join(c.Dir, name) }
@@ -268,7 +265,7 @@ func (c *Cluster) writeConfiguration() error {
 		ReaderToken + `,reader,4,"readers"`,
 		ControllersToken + `,system:kube-controller-manager,5`,
 	}
-	tokens = append(tokens, c.options.Callers...)
+	tokens = append(tokens, c.options.Users...)
 	if err := os.WriteFile(c.file("authorization.yaml"), []byte(c.options.Authorization), 0o600); err != nil {
 		return err
 	}

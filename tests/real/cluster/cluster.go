@@ -36,23 +36,23 @@ type Options struct {
 	Topology Topology
 	// Gated adds an apiserver with the ShardedListAndWatch feature gate enabled. weir does not use it.
 	Gated bool
-	// Witness sends the suite's own reads and writes to the gated apiserver, so that faults can be injected
+	// ObserveAtGated sends the suite's own reads and writes to the gated apiserver, so that faults can be injected
 	// into all others. It implies Gated.
-	Witness bool
+	ObserveAtGated bool
 	// Plain substitutes the gated apiserver for weir, to validate the suite's expectations.
 	Plain bool
 	// Fault names an entry of Faults to inject into the substitute's responses.
 	Fault string
-	// Apart is a resource, as GROUP/RESOURCE, stored in a separate etcd with independent revisions.
-	Apart string
-	// Lagging puts a relay between instance A and etcd, Instance.Store, so that A can be made to lag behind B.
+	// SeparateEtcd is a resource, as GROUP/RESOURCE, stored in a separate etcd with independent revisions.
+	SeparateEtcd string
+	// Lagging puts a relay between instance A and etcd, Instance.EtcdRelay, so that A can be made to lag behind B.
 	Lagging bool
 	// Backup copies etcd's data before weir starts, for Restore.
 	Backup bool
-	// Bare skips starting weir, so that the caller can prepare the cluster first.
-	Bare bool
-	// Lone starts a single apiserver as both A and B, for tests that a second one cannot affect.
-	Lone bool
+	// NoWeir skips starting weir, so that the caller can prepare the cluster first.
+	NoWeir bool
+	// SingleAPIServer starts a single apiserver as both A and B, for tests that a second one cannot affect.
+	SingleAPIServer bool
 	// Unseeded skips creating the seed objects. Use Apply to create others.
 	Unseeded bool
 	// DefaultHistory leaves the apiservers' watch history and compaction at their defaults, as benchmarks need them.
@@ -63,8 +63,8 @@ type Options struct {
 	Flags []string
 	// AuditRules are the apiservers' audit policy rules, as JSON. The default logs every request's metadata.
 	AuditRules string
-	// Callers are extra lines for the apiservers' token file: token,name,uid,"group,…".
-	Callers []string
+	// Users are extra lines for the apiservers' token file: token,name,uid,"group,…".
+	Users []string
 	// Authorization is an AuthorizationConfiguration that replaces the Node and RBAC authorizers.
 	Authorization string
 }
@@ -76,15 +76,15 @@ type Cluster struct {
 	Instances []*Instance
 	A, B      *Instance
 	Gated     *Instance
-	// Weir is the server under test; nil with Options.Bare.
+	// Weir is the server under test; nil with Options.NoWeir.
 	Weir *Weir
 
-	bin     string
-	pki     *pki
-	etcd    *store
-	apart   *store // etcd for Options.Apart, or nil
-	options Options
-	seeded  bool
+	bin          string
+	pki          *pki
+	etcd         *etcdServer
+	separateEtcd *etcdServer // etcd for Options.SeparateEtcd, or nil
+	options      Options
+	seeded       bool
 }
 
 // Start starts a cluster. On error it stops the processes it has started.
@@ -113,13 +113,13 @@ func (c *Cluster) start(ctx context.Context) error {
 	if err := c.writeConfiguration(); err != nil {
 		return err
 	}
-	c.etcd = &store{name: "etcd"}
+	c.etcd = &etcdServer{name: "etcd"}
 	if err := c.etcd.start(ctx, c); err != nil {
 		return err
 	}
-	if c.options.Apart != "" {
-		c.apart = &store{name: "apart"}
-		if err := c.apart.start(ctx, c); err != nil {
+	if c.options.SeparateEtcd != "" {
+		c.separateEtcd = &etcdServer{name: "apart"}
+		if err := c.separateEtcd.start(ctx, c); err != nil {
 			return err
 		}
 	}
@@ -144,14 +144,14 @@ func (c *Cluster) start(ctx context.Context) error {
 		}
 	}
 	if c.options.Backup {
-		if err := c.saveData(ctx); err != nil {
+		if err := c.Backup(ctx); err != nil {
 			return err
 		}
 	}
-	if c.options.Bare {
+	if c.options.NoWeir {
 		return nil
 	}
-	c.Weir, err = c.StartAs(ctx, "weir", c.options.Topology, c.options.Mirrors)
+	c.Weir, err = c.StartTopology(ctx, "weir", c.options.Topology, c.options.Mirrors)
 	return err
 }
 
@@ -172,7 +172,7 @@ func (c *Cluster) addInstances() error {
 		return err
 	}
 	c.B, c.Instances = c.A, []*Instance{c.A}
-	if !c.options.Lone {
+	if !c.options.SingleAPIServer {
 		if c.B, err = c.newInstance("b"); err != nil {
 			return err
 		}
@@ -182,12 +182,12 @@ func (c *Cluster) addInstances() error {
 		c.A.program, c.B.program = Oldest, Oldest
 	}
 	if c.options.Lagging {
-		if c.A.Store, err = NewRelay(); err != nil {
+		if c.A.EtcdRelay, err = NewRelay(); err != nil {
 			return err
 		}
-		c.A.Store.Pin(strings.TrimPrefix(c.etcd.url, "http://"))
+		c.A.EtcdRelay.SetTarget(strings.TrimPrefix(c.etcd.url, "http://"))
 	}
-	if !c.options.Gated && !c.options.Plain && !c.options.Witness {
+	if !c.options.Gated && !c.options.Plain && !c.options.ObserveAtGated {
 		return nil
 	}
 	if c.Gated, err = c.newInstance("gated", "--feature-gates", "ShardedListAndWatch=true"); err != nil {
@@ -215,11 +215,11 @@ func (c *Cluster) Close() {
 			instance.process.Kill()
 		}
 		instance.Relay.Close()
-		if instance.Store != nil {
-			instance.Store.Close()
+		if instance.EtcdRelay != nil {
+			instance.EtcdRelay.Close()
 		}
 	}
-	for _, etcd := range []*store{c.etcd, c.apart} {
+	for _, etcd := range []*etcdServer{c.etcd, c.separateEtcd} {
 		if etcd != nil && etcd.process != nil {
 			etcd.process.Kill()
 		}
@@ -231,7 +231,7 @@ func (c *Cluster) Close() {
 
 // Upstream returns a client for the suite's own reads and writes. No faults are injected into its apiserver.
 func (c *Cluster) Upstream(token, agent string) *client.Client {
-	if c.options.Witness {
+	if c.options.ObserveAtGated {
 		return client.New(c.Gated.Direct(), token, agent)
 	}
 	return client.New(c.B.Direct(), token, agent)
@@ -239,7 +239,7 @@ func (c *Cluster) Upstream(token, agent string) *client.Client {
 
 // Kubectl returns a command that runs the real kubectl with the given kubeconfig.
 func (c *Cluster) Kubectl(ctx context.Context, kubeconfig string, args ...string) *exec.Cmd {
-	command := exec.CommandContext(ctx, c.binary("kubectl"), append([]string{"--kubeconfig", kubeconfig}, args...)...)
+	command := exec.CommandContext(ctx, c.Program("kubectl"), append([]string{"--kubeconfig", kubeconfig}, args...)...)
 	command.Env = append(os.Environ(), "HOME="+c.Dir)
 	return command
 }
@@ -249,9 +249,9 @@ func (c *Cluster) WriteKubeconfig(name string, endpoint client.Endpoint, token s
 	return c.writeKubeconfig(name, endpoint, fmt.Sprintf("{token: %q}", token))
 }
 
-// WriteShowing is like WriteKubeconfig, but authenticates with a client certificate.
-func (c *Cluster) WriteShowing(name string, endpoint client.Endpoint, shown Shown) (string, error) {
-	certificate, err := c.Certificate(shown)
+// WriteCertificateKubeconfig is like WriteKubeconfig, but authenticates with a client certificate.
+func (c *Cluster) WriteCertificateKubeconfig(name string, endpoint client.Endpoint, subject ClientCertificate) (string, error) {
+	certificate, err := c.Certificate(subject)
 	if err != nil {
 		return "", err
 	}
@@ -259,14 +259,14 @@ func (c *Cluster) WriteShowing(name string, endpoint client.Endpoint, shown Show
 	if err != nil {
 		return "", err
 	}
-	shownFile, keyFile := c.file(name+".crt"), c.file(name+".key")
+	certFile, keyFile := c.file(name+".crt"), c.file(name+".key")
 	if err := errors.Join(
-		os.WriteFile(shownFile, encode("CERTIFICATE", certificate.Certificate[0]), 0o600),
+		os.WriteFile(certFile, encode("CERTIFICATE", certificate.Certificate[0]), 0o600),
 		os.WriteFile(keyFile, encode("PRIVATE KEY", key), 0o600),
 	); err != nil {
 		return "", err
 	}
-	return c.writeKubeconfig(name, endpoint, fmt.Sprintf("{client-certificate: %q, client-key: %q}", shownFile, keyFile))
+	return c.writeKubeconfig(name, endpoint, fmt.Sprintf("{client-certificate: %q, client-key: %q}", certFile, keyFile))
 }
 
 // writeKubeconfig writes a kubeconfig whose user entry is the given YAML.

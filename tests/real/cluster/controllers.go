@@ -11,39 +11,39 @@ import (
 // ControllersToken authenticates as system:kube-controller-manager, with that user's default permissions.
 const ControllersToken = "suite-controllers"
 
-// AllControllers starts kube-controller-manager (built only in long mode) against the endpoint, as the admin,
+// StartControllerManager starts kube-controller-manager (built only in long mode) against the endpoint, as the admin,
 // with the given --controllers values. It does not wait for readiness. The caller stops the process.
-func (c *Cluster) AllControllers(endpoint client.Endpoint, controllers ...string) (*Process, error) {
+func (c *Cluster) StartControllerManager(endpoint client.Endpoint, controllers ...string) (*Process, error) {
 	return c.startManager(endpoint, AdminToken, controllers)
 }
 
-// Collectors starts the garbage collector and the namespace controller, each with its own service account as
-// in most clusters. If whole is set (long mode), they run in the real kube-controller-manager. The caller
+// StartGarbageCollector starts the garbage collector and the namespace controller, each with its own service account as
+// in most clusters. If realManager is set (long mode), they run in the real kube-controller-manager. The caller
 // stops the process.
-func (c *Cluster) Collectors(endpoint client.Endpoint, whole bool) (*Process, error) {
-	if whole {
+func (c *Cluster) StartGarbageCollector(endpoint client.Endpoint, realManager bool) (*Process, error) {
+	if realManager {
 		names := []string{"garbage-collector-controller", "namespace-controller"}
 		return c.startManager(endpoint, ControllersToken, names, "--use-service-account-credentials")
 	}
 	return c.startControllers(endpoint)
 }
 
-// Keepers starts the controllers of Collectors plus those that create each namespace's default objects. The
+// StartNamespaceControllers starts the controllers of StartGarbageCollector plus those that create each namespace's default objects. The
 // caller stops the process.
-func (c *Cluster) Keepers(endpoint client.Endpoint) (*Process, error) {
+func (c *Cluster) StartNamespaceControllers(endpoint client.Endpoint) (*Process, error) {
 	return c.startControllers(endpoint, "--root-ca-file", c.pki.file("ca.crt"))
 }
 
-func (c *Cluster) startControllers(endpoint client.Endpoint, more ...string) (*Process, error) {
+func (c *Cluster) startControllers(endpoint client.Endpoint, extraArgs ...string) (*Process, error) {
 	const name = "controllers"
 	kubeconfig, err := c.WriteKubeconfig(name, endpoint, ControllersToken)
 	if err != nil {
 		return nil, err
 	}
-	return start(command{name: name, binary: c.binary(name), args: append([]string{"--kubeconfig", kubeconfig}, more...), dir: c.Dir})
+	return start(command{name: name, binary: c.Program(name), args: append([]string{"--kubeconfig", kubeconfig}, extraArgs...), dir: c.Dir})
 }
 
-func (c *Cluster) startManager(endpoint client.Endpoint, token string, controllers []string, more ...string) (*Process, error) {
+func (c *Cluster) startManager(endpoint client.Endpoint, token string, controllers []string, extraArgs ...string) (*Process, error) {
 	const name = "kube-controller-manager"
 	kubeconfig, err := c.WriteKubeconfig(name, endpoint, token)
 	if err != nil {
@@ -58,5 +58,5 @@ func (c *Cluster) startManager(endpoint client.Endpoint, token string, controlle
 		// The default client rate limits would slow the tests down.
 		"--kube-api-qps", "300", "--kube-api-burst", "600",
 	}
-	return start(command{name: name, binary: c.binary(name), args: append(args, more...), dir: c.Dir})
+	return start(command{name: name, binary: c.Program(name), args: append(args, extraArgs...), dir: c.Dir})
 }

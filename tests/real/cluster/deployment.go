@@ -61,7 +61,7 @@ func (f *Fleet) serveArguments(m *Member) []string {
 		"--tls-cert-file", file("server.crt"), "--tls-private-key-file", file("server.key"),
 		"--drain", fleetDrain.String(),
 	}
-	for _, upstream := range f.cluster.behindRelays() {
+	for _, upstream := range f.cluster.relayEndpoints() {
 		args = append(args, "--upstream", upstream.URL)
 	}
 	if len(f.mirrors) > 0 {

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// store is an etcd instance.
-type store struct {
+// etcdServer is an etcd instance.
+type etcdServer struct {
 	name    string
 	url     string // reused across restarts if possible: the apiservers have no other etcd URL
 	process *Process
@@ -21,7 +21,7 @@ type store struct {
 // Etcd is the running etcd.
 func (c *Cluster) Etcd() *Process { return c.etcd.process }
 
-func (s *store) start(ctx context.Context, c *Cluster) error {
+func (s *etcdServer) start(ctx context.Context, c *Cluster) error {
 	var err error
 	for range 3 {
 		if err = s.startOnce(ctx, c); err == nil || ctx.Err() != nil {
@@ -31,7 +31,7 @@ func (s *store) start(ctx context.Context, c *Cluster) error {
 	return err
 }
 
-func (s *store) startOnce(ctx context.Context, c *Cluster) error {
+func (s *etcdServer) startOnce(ctx context.Context, c *Cluster) error {
 	if s.url == "" {
 		port, err := freePort()
 		if err != nil {
@@ -39,7 +39,7 @@ func (s *store) startOnce(ctx context.Context, c *Cluster) error {
 		}
 		s.url = fmt.Sprintf("http://127.0.0.1:%d", port)
 	}
-	process, err := start(command{name: s.name, binary: c.binary("etcd"), dir: c.Dir, args: []string{
+	process, err := start(command{name: s.name, binary: c.Program("etcd"), dir: c.Dir, args: []string{
 		"--data-dir", c.file(s.name + ".data"),
 		"--listen-client-urls", s.url, "--advertise-client-urls", s.url,
 		"--listen-peer-urls", "http://127.0.0.1:0",
@@ -57,11 +57,11 @@ func (s *store) startOnce(ctx context.Context, c *Cluster) error {
 	return nil
 }
 
-func (s *store) await(ctx context.Context) error {
-	return poll(ctx, startLimit, func() error {
+func (s *etcdServer) await(ctx context.Context) error {
+	return poll(ctx, startTimeout, func() error {
 		select {
 		case <-s.process.Done():
-			return stop{errors.New("ended while it started")}
+			return permanentError{errors.New("exited during startup")}
 		default:
 		}
 		response, err := http.Get(s.url + "/health")
@@ -79,9 +79,9 @@ func (s *store) await(ctx context.Context) error {
 // etcdGrace is etcd's graceful shutdown timeout.
 const etcdGrace = 10 * time.Second
 
-// saveData stops etcd, copies its data and restarts it. The apiservers only see a delay.
-func (c *Cluster) saveData(ctx context.Context) error {
-	c.etcd.process.End(etcdGrace)
+// Backup stops etcd, copies its data for Restore, and restarts it. The apiservers only see a delay.
+func (c *Cluster) Backup(ctx context.Context) error {
+	c.etcd.process.Shutdown(etcdGrace)
 	if err := os.CopyFS(c.file("etcd.saved"), os.DirFS(c.file("etcd.data"))); err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func (c *Cluster) Restore(ctx context.Context) error {
 	for _, instance := range c.Instances {
 		instance.process.Kill()
 	}
-	c.etcd.process.End(etcdGrace)
+	c.etcd.process.Shutdown(etcdGrace)
 	if err := os.RemoveAll(c.file("etcd.data")); err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ func (c *Cluster) NewExpiringCredential(name string, lifetime time.Duration) (*E
 		return nil, err
 	}
 	user := fmt.Sprintf("{client-certificate: %q, client-key: %q}", c.pki.file(name+".crt"), c.pki.file(name+".key"))
-	kubeconfig, err := c.writeKubeconfig(name, c.A.behindRelay(), user)
+	kubeconfig, err := c.writeKubeconfig(name, c.A.Relayed(), user)
 	if err != nil {
 		return nil, err
 	}

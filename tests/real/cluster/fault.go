@@ -5,11 +5,8 @@ package cluster
 import (
 	"bufio"
 	"bytes"
-	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
@@ -26,7 +23,7 @@ var Faults = map[string]Fault{
 	"repeat":         {Line: func(n int, line string) string { return line + unless(n%4 != 3, line) }},
 	"early bookmark": {Line: raiseBookmark},
 	"short list":     {List: dropLastItem},
-	"stale list":     {List: keepFirst()},
+	"stale list":     {List: replayFirst()},
 	"whole shards":   {Query: func(q url.Values) { q.Del("shardSelector") }},
 	"bare deletion":  {Line: func(_ int, line string) string { return unless(strings.HasPrefix(line, `{"type":"DELETED"`), line) }},
 	"late end":       {Line: func(_ int, line string) string { return unless(strings.Contains(line, "initial-events-end"), line) }},
@@ -62,58 +59,43 @@ func dropLastItem(_ string, body []byte) []byte {
 	return append(bytes.Clone(body[:last]), body[end:]...)
 }
 
-// keepFirst returns a List hook that always replays the first body seen for each path.
-func keepFirst() func(string, []byte) []byte {
-	var kept sync.Map
+// replayFirst returns a List hook that always replays the first body seen for each path.
+func replayFirst() func(string, []byte) []byte {
+	var bodies sync.Map
 	return func(path string, body []byte) []byte {
-		first, _ := kept.LoadOrStore(path, body)
+		first, _ := bodies.LoadOrStore(path, body)
 		return first.([]byte)
 	}
 }
 
 // serveFault starts a reverse proxy that injects the named fault. It runs until the test process exits.
-func (c *Cluster) serveFault(name string, behind client.Endpoint) (client.Endpoint, error) {
+func (c *Cluster) serveFault(name string, upstream client.Endpoint) (client.Endpoint, error) {
 	fault, known := Faults[name]
 	if !known {
-		return client.Endpoint{}, fmt.Errorf("no fault %q", name)
+		return client.Endpoint{}, fmt.Errorf("unknown fault %q", name)
 	}
-	certificate, err := tls.LoadX509KeyPair(c.pki.file("server.crt"), c.pki.file("server.key"))
-	if err != nil {
-		return client.Endpoint{}, err
-	}
-	pool := x509.NewCertPool()
-	pool.AppendCertsFromPEM(behind.CA)
-	target, err := url.Parse(behind.URL)
-	if err != nil {
-		return client.Endpoint{}, err
-	}
-	proxy := &httputil.ReverseProxy{
-		Rewrite: func(r *httputil.ProxyRequest) {
-			r.SetURL(target)
-			if query := r.In.URL.Query(); fault.Query != nil && query.Has("shardSelector") {
+	server, err := c.serveReverseProxy(upstream, func(proxy *httputil.ReverseProxy) http.Handler {
+		proxy.ModifyResponse = fault.corrupt
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if query := r.URL.Query(); fault.Query != nil && query.Has("shardSelector") {
 				fault.Query(query)
-				r.Out.URL.RawQuery = query.Encode()
+				r.URL.RawQuery = query.Encode()
 			}
-		},
-		Transport:      &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool}, ForceAttemptHTTP2: true, DisableCompression: true},
-		ModifyResponse: fault.distort,
-		FlushInterval:  -1,
-	}
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+			proxy.ServeHTTP(w, r)
+		})
+	})
 	if err != nil {
 		return client.Endpoint{}, err
 	}
-	server := &http.Server{Handler: proxy, TLSConfig: &tls.Config{Certificates: []tls.Certificate{certificate}}}
-	go server.ServeTLS(listener, "", "")
-	return client.Endpoint{Name: "faulty", URL: "https://" + listener.Addr().String(), CA: behind.CA}, nil
+	return client.Endpoint{Name: "faulty", URL: "https://" + server.Addr, CA: upstream.CA}, nil
 }
 
-func (f Fault) distort(response *http.Response) error {
+func (f Fault) corrupt(response *http.Response) error {
 	query := response.Request.URL.Query()
 	switch streamed := query.Has("watch"); {
 	case response.StatusCode != http.StatusOK || query.Get("resourceVersion") == "":
 	case streamed && f.Line != nil:
-		response.Body = distortLines(response.Body, f.Line)
+		response.Body = corruptLines(response.Body, f.Line)
 	case !streamed && f.List != nil && query.Get("resourceVersion") == "0":
 		body, err := io.ReadAll(response.Body)
 		if err != nil {
@@ -127,7 +109,7 @@ func (f Fault) distort(response *http.Response) error {
 	return nil
 }
 
-func distortLines(body io.ReadCloser, change func(int, string) string) io.ReadCloser {
+func corruptLines(body io.ReadCloser, change func(int, string) string) io.ReadCloser {
 	reader, writer := io.Pipe()
 	go func() {
 		defer body.Close()

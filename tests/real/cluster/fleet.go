@@ -21,8 +21,8 @@ type Topology struct {
 	// Relays puts a relay in front of each node and makes the apiservers' relays identify their clients, so
 	// that faults can be injected between any two processes.
 	Relays bool
-	// Sees reports whether observer is configured with node's address. If nil, every process gets all nodes.
-	Sees func(observer, node *Member) bool
+	// KnowsNode reports whether observer is configured with node's address. If nil, every process gets all nodes.
+	KnowsNode func(observer, node *Member) bool
 }
 
 // Processes returns the total number of shard nodes and proxies.
@@ -67,7 +67,7 @@ func (c *Cluster) StartFleet(ctx context.Context, name string, topology Topology
 // prepare creates the certificates, members and relays, and then the command lines that refer to them.
 func (f *Fleet) prepare(ctx context.Context) error {
 	var err error
-	if f.upstream, err = f.cluster.WriteKubeconfig(f.name+"-upstream", f.cluster.A.behindRelay(), WeirToken); err != nil {
+	if f.upstream, err = f.cluster.WriteKubeconfig(f.name+"-upstream", f.cluster.A.Relayed(), WeirToken); err != nil {
 		return err
 	}
 	certs := exec.CommandContext(ctx, WeirBinary(), "certs", "--out", f.certificate(""), "--shards", fmt.Sprint(f.topology.Shards))
@@ -104,7 +104,7 @@ func (f *Fleet) prepare(ctx context.Context) error {
 func (f *Fleet) add(m *Member) error {
 	m.fleet = f
 	for _, field := range []*string{&m.listen, &m.admin} {
-		port, err := keptPort()
+		port, err := stablePort()
 		if err != nil {
 			return err
 		}
@@ -113,12 +113,12 @@ func (f *Fleet) add(m *Member) error {
 	if m.Proxy || !f.topology.Relays {
 		return nil
 	}
-	port, err := keptPort()
+	port, err := stablePort()
 	if err != nil {
 		return err
 	}
 	if m.relay, err = listenRelay(address(port), f.owner); err == nil {
-		m.relay.Pin(m.listen)
+		m.relay.SetTarget(m.listen)
 	}
 	return err
 }
@@ -148,7 +148,7 @@ func (f *Fleet) arguments(m *Member) []string {
 		"--peer-cert", f.certificate(identity + ".crt"), "--peer-key", f.certificate(identity + ".key"),
 		"--kubeconfig", f.upstream,
 	}
-	for _, upstream := range f.cluster.behindRelays() {
+	for _, upstream := range f.cluster.relayEndpoints() {
 		args = append(args, "--upstream", upstream.URL)
 	}
 	if len(f.mirrors) > 0 {
@@ -161,18 +161,18 @@ func (f *Fleet) arguments(m *Member) []string {
 		args = append(args, f.cluster.pki.certificateArguments()...)
 		args = append(args, f.cluster.options.Arguments...)
 	} else {
-		args = append(args, "--shard", f.place(m), "--advertise", m.advertised())
+		args = append(args, "--shard", f.shardFlag(m), "--advertise", m.advertised())
 	}
 	for _, node := range f.Nodes {
-		if f.topology.Sees == nil || f.topology.Sees(m, node) {
-			args = append(args, "--node", f.place(node)+"="+node.advertised())
+		if f.topology.KnowsNode == nil || f.topology.KnowsNode(m, node) {
+			args = append(args, "--node", f.shardFlag(node)+"="+node.advertised())
 		}
 	}
 	return args
 }
 
-// place formats a node's shard as INDEX/COUNT for the command line.
-func (f *Fleet) place(node *Member) string {
+// shardFlag formats a node's shard as INDEX/COUNT for the command line.
+func (f *Fleet) shardFlag(node *Member) string {
 	return fmt.Sprintf("%d/%d", node.Shard, f.topology.Shards)
 }
 
@@ -191,7 +191,7 @@ func (f *Fleet) Replicas(shard int) []*Member {
 func (f *Fleet) AwaitReady(ctx context.Context) error {
 	group, sub := errgroup.WithContext(ctx)
 	for _, member := range f.Members() {
-		group.Go(func() error { return member.AwaitReady(sub, weirLimit) })
+		group.Go(func() error { return member.AwaitReady(sub, weirStartTimeout) })
 	}
 	return group.Wait()
 }

@@ -13,8 +13,8 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// TestTheReferenceKeepsItsHistory resumes a watch after the default history window has passed and the ring has filled.
-func TestTheReferenceKeepsItsHistory(t *testing.T) {
+// TestAPIServerKeepsWatchHistory resumes a watch after the default history window has passed and the ring has filled.
+func TestAPIServerKeepsWatchHistory(t *testing.T) {
 	if !modes.IsLong() {
 		t.Skip("long mode only")
 	}
@@ -23,7 +23,7 @@ func TestTheReferenceKeepsItsHistory(t *testing.T) {
 		defaultWindow = 75 * time.Second
 		defaultRing   = 100
 	)
-	c, err := Start(t.Context(), Options{Lone: true, Unseeded: true, Bare: true})
+	c, err := Start(t.Context(), Options{SingleAPIServer: true, Unseeded: true, NoWeir: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,11 +31,11 @@ func TestTheReferenceKeepsItsHistory(t *testing.T) {
 	admin := c.Upstream(AdminToken, "history")
 	defer admin.Close()
 	create := func(n int) client.Object {
-		answer, err := admin.Write(t.Context(), http.MethodPost, path, fmt.Appendf(nil, `{"metadata":{"name":"m%d"}}`, n))
+		response, err := admin.Write(t.Context(), http.MethodPost, path, fmt.Appendf(nil, `{"metadata":{"name":"m%d"}}`, n))
 		if err != nil {
 			t.Fatal(err)
 		}
-		object, err := client.ParseObject(answer.Body)
+		object, err := client.ParseObject(response.Body)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -43,7 +43,7 @@ func TestTheReferenceKeepsItsHistory(t *testing.T) {
 	}
 	from := create(0).Metadata.ResourceVersion
 	create(1)
-	wait.Pause(t.Context(), defaultWindow+time.Second)
+	wait.Sleep(t.Context(), defaultWindow+time.Second)
 	for n := range 2 * defaultRing {
 		create(2 + n)
 	}

@@ -15,17 +15,24 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// Relayed is the instance's endpoint as weir sees it. Unlike Direct, it survives a restart of the instance.
-func (i *Instance) Relayed() client.Endpoint { return i.behindRelay() }
-
 // Intercept puts an HTTP middleware between the instance and its relay, for faults that hit single requests. It applies to
 // new connections, until the instance restarts or the caller closes the server. Client certificates do not pass through it.
-func (i *Instance) Intercept(middleware func(apiserver http.Handler) http.Handler) (io.Closer, error) {
-	certificate, err := i.cluster.ServerCertificate()
+func (i *Instance) Intercept(middleware func(apiserver *httputil.ReverseProxy) http.Handler) (io.Closer, error) {
+	server, err := i.cluster.serveReverseProxy(i.Direct(), middleware)
 	if err != nil {
 		return nil, err
 	}
-	target, err := url.Parse(i.Direct().URL)
+	i.Relay.SetTarget(server.Addr)
+	return server, nil
+}
+
+// serveReverseProxy serves a middleware around a reverse proxy, with the apiservers' certificate.
+func (c *Cluster) serveReverseProxy(upstream client.Endpoint, middleware func(*httputil.ReverseProxy) http.Handler) (*http.Server, error) {
+	certificate, err := c.ServerCertificate()
+	if err != nil {
+		return nil, err
+	}
+	target, err := url.Parse(upstream.URL)
 	if err != nil {
 		return nil, err
 	}
@@ -34,20 +41,20 @@ func (i *Instance) Intercept(middleware func(apiserver http.Handler) http.Handle
 		return nil, err
 	}
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(i.cluster.pki.ca)
+	roots.AppendCertsFromPEM(upstream.CA)
 	discard := log.New(io.Discard, "", 0) // tests cut connections on purpose
-	apiserver := &httputil.ReverseProxy{
+	proxy := &httputil.ReverseProxy{
 		Rewrite:       func(r *httputil.ProxyRequest) { r.SetURL(target) },
 		Transport:     &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, ForceAttemptHTTP2: true, DisableCompression: true},
 		FlushInterval: -1,
 		ErrorLog:      discard,
 	}
 	server := &http.Server{
-		Handler:   middleware(apiserver),
+		Addr:      listener.Addr().String(),
+		Handler:   middleware(proxy),
 		TLSConfig: &tls.Config{Certificates: []tls.Certificate{certificate}},
 		ErrorLog:  discard,
 	}
 	go server.ServeTLS(listener, "", "")
-	i.Relay.Pin(listener.Addr().String())
 	return server, nil
 }

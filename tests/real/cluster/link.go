@@ -23,13 +23,13 @@ func (d Direction) String() string { return [...]string{"to the server", "to the
 type Link struct {
 	Client string
 
-	relay   *Relay
-	refused bool
-	silent  [2]bool
-	delay   [2]time.Duration
-	open    map[net.Conn]struct{}
-	moved   [2]int // bytes
-	harmed  int    // bytes stalled or delayed
+	relay    *Relay
+	refused  bool
+	stalled  [2]bool
+	delay    [2]time.Duration
+	open     map[net.Conn]struct{}
+	relayed  [2]int // bytes
+	affected int    // bytes stalled or delayed
 }
 
 func (r *Relay) newLink(client string) *Link {
@@ -39,9 +39,9 @@ func (r *Relay) newLink(client string) *Link {
 // Refuse sets whether the relay immediately closes the client's new connections.
 func (l *Link) Refuse(refused bool) { l.relay.set(func() { l.refused = refused }) }
 
-// Silence stalls or resumes traffic in one direction.
-func (l *Link) Silence(direction Direction, silent bool) {
-	l.relay.set(func() { l.silent[direction] = silent })
+// Stall stalls or resumes traffic in one direction.
+func (l *Link) Stall(direction Direction, stalled bool) {
+	l.relay.set(func() { l.stalled[direction] = stalled })
 }
 
 // Delay adds latency in both directions.
@@ -51,7 +51,7 @@ func (l *Link) Delay(delay time.Duration) {
 
 // Heal clears all injected faults.
 func (l *Link) Heal() {
-	l.relay.set(func() { l.refused, l.silent, l.delay = false, [2]bool{}, [2]time.Duration{} })
+	l.relay.set(func() { l.refused, l.stalled, l.delay = false, [2]bool{}, [2]time.Duration{} })
 }
 
 // Cut closes the client's open connections and returns their number.
@@ -71,40 +71,40 @@ func (l *Link) Open() int {
 	return len(l.open)
 }
 
-// Harmed returns the number of bytes stalled or delayed so far.
-func (l *Link) Harmed() int {
+// AffectedBytes returns the number of bytes stalled or delayed so far.
+func (l *Link) AffectedBytes() int {
 	l.relay.mu.Lock()
 	defer l.relay.mu.Unlock()
-	return l.harmed
+	return l.affected
 }
 
-// Moved returns the number of bytes relayed in a direction so far.
-func (l *Link) Moved(direction Direction) int {
+// RelayedBytes returns the number of bytes relayed in a direction so far.
+func (l *Link) RelayedBytes(direction Direction) int {
 	l.relay.mu.Lock()
 	defer l.relay.mu.Unlock()
-	return l.moved[direction]
+	return l.relayed[direction]
 }
 
-// lateness counts n bytes and returns the latency to add to them.
-func (l *Link) lateness(direction Direction, n int) time.Duration {
+// delayFor counts n bytes and returns the latency to add to them.
+func (l *Link) delayFor(direction Direction, n int) time.Duration {
 	l.relay.mu.Lock()
 	defer l.relay.mu.Unlock()
-	l.moved[direction] += n
-	late := l.delay[direction] + l.relay.all.delay[direction]
-	if late > 0 {
-		l.harmed += n
+	l.relayed[direction] += n
+	delay := l.delay[direction] + l.relay.all.delay[direction]
+	if delay > 0 {
+		l.affected += n
 	}
-	return late
+	return delay
 }
 
-// awaitSpeech blocks while the direction is stalled.
-func (l *Link) awaitSpeech(direction Direction, n int) {
+// waitWhileStalled blocks while the direction is stalled.
+func (l *Link) waitWhileStalled(direction Direction, n int) {
 	l.relay.mu.Lock()
 	defer l.relay.mu.Unlock()
-	if l.silent[direction] || l.relay.all.silent[direction] {
-		l.harmed += n
+	if l.stalled[direction] || l.relay.all.stalled[direction] {
+		l.affected += n
 	}
-	for l.silent[direction] || l.relay.all.silent[direction] {
+	for l.stalled[direction] || l.relay.all.stalled[direction] {
 		l.relay.changed.Wait()
 	}
 }

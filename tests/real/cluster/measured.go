@@ -13,21 +13,21 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// StartMeasuredAs starts weir as one process if topology is empty, or as 4 shard nodes and a proxy if it is
+// StartMeasuredTopology starts weir as one process if topology is empty, or as 4 shard nodes and a proxy if it is
 // "processes".
-func (c *Cluster) StartMeasuredAs(ctx context.Context, topology string, mirrors []string) (*Weir, error) {
+func (c *Cluster) StartMeasuredTopology(ctx context.Context, topology string, mirrors []string) (*Weir, error) {
 	switch topology {
 	case "":
 		return c.StartMeasured(ctx, "weir", mirrors)
 	case "processes":
-		return c.StartAs(ctx, "weir", Topology{Shards: 4, Replicas: 1, Proxies: 1}, mirrors)
+		return c.StartTopology(ctx, "weir", Topology{Shards: 4, Replicas: 1, Proxies: 1}, mirrors)
 	}
 	return nil, fmt.Errorf("the topology %q is neither empty nor processes", topology)
 }
 
 // StartWithH2C starts a single-process weir with an additional h2c listener, and returns that endpoint too.
 func (c *Cluster) StartWithH2C(ctx context.Context, mirrors []string) (*Weir, client.Endpoint, error) {
-	port, err := keptPort()
+	port, err := stablePort()
 	if err != nil {
 		return nil, client.Endpoint{}, err
 	}
@@ -58,12 +58,12 @@ func (w *Weir) PIDs() []int {
 func (i *Instance) RequestCount(ctx context.Context, labels string) (int, error) {
 	admin := client.New(i.Direct(), AdminToken, "weir-suite/metrics")
 	defer admin.Close()
-	answer, err := admin.Write(ctx, http.MethodGet, "/metrics", nil)
+	response, err := admin.Write(ctx, http.MethodGet, "/metrics", nil)
 	if err != nil {
 		return 0, err
 	}
 	sum := 0
-	for _, series := range regexp.MustCompile(`(?m)^apiserver_request_total\{.*`+labels+`.*\} (\S+)$`).FindAllSubmatch(answer.Body, -1) {
+	for _, series := range regexp.MustCompile(`(?m)^apiserver_request_total\{.*`+labels+`.*\} (\S+)$`).FindAllSubmatch(response.Body, -1) {
 		count, err := strconv.ParseFloat(string(series[1]), 64)
 		if err != nil {
 			return 0, err

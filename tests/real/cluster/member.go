@@ -31,8 +31,8 @@ type Member struct {
 	process *Process
 }
 
-// drainLimit is the timeout for a graceful shutdown: the member's drain period plus slack for a busy machine.
-const drainLimit = 20 * time.Second
+// drainTimeout is the timeout for a graceful shutdown: the member's drain period plus slack for a busy machine.
+const drainTimeout = 20 * time.Second
 
 // Start starts the member's process without waiting for readiness.
 func (m *Member) Start() error {
@@ -72,7 +72,7 @@ func (m *Member) Pause() error { return m.Process().Stop() }
 // Continue resumes a paused member (SIGCONT).
 func (m *Member) Continue() error { return m.Process().Continue() }
 
-// Terminate sends SIGTERM and waits for the member to exit. After drainLimit it kills the member and returns
+// Terminate sends SIGTERM and waits for the member to exit. After drainTimeout it kills the member and returns
 // an error.
 func (m *Member) Terminate() error {
 	process := m.Process()
@@ -82,15 +82,15 @@ func (m *Member) Terminate() error {
 	select {
 	case <-process.Done():
 		return nil
-	case <-time.After(drainLimit):
+	case <-time.After(drainTimeout):
 		process.Kill()
-		return fmt.Errorf("%s: did not end within %s\n%s", m.Name, drainLimit, process.Tail())
+		return fmt.Errorf("%s: did not exit within %s\n%s", m.Name, drainTimeout, process.Tail())
 	}
 }
 
 // Ready checks /readyz once.
 func (m *Member) Ready(ctx context.Context) error {
-	status, body, err := ask(ctx, m.admin, "/readyz")
+	status, body, err := adminGet(ctx, m.admin, "/readyz")
 	if err == nil && status != http.StatusOK {
 		err = fmt.Errorf("%s: /readyz: %d %s", m.Name, status, client.Excerpt(bytes.TrimSpace(body)))
 	}
@@ -98,12 +98,12 @@ func (m *Member) Ready(ctx context.Context) error {
 }
 
 // AwaitReady waits until the member is ready. It fails immediately if the process exits.
-func (m *Member) AwaitReady(ctx context.Context, limit time.Duration) error {
+func (m *Member) AwaitReady(ctx context.Context, timeout time.Duration) error {
 	process := m.Process()
-	err := poll(ctx, limit, func() error {
+	err := poll(ctx, timeout, func() error {
 		select {
 		case <-process.Done():
-			return stop{errors.New("ended before it was ready")}
+			return permanentError{errors.New("exited before it was ready")}
 		default:
 			return m.Ready(ctx)
 		}

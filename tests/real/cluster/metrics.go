@@ -52,7 +52,7 @@ func parseMetrics(text io.Reader) (Metrics, error) {
 			end = strings.IndexByte(line, ' ')
 		}
 		if end <= 0 {
-			return nil, fmt.Errorf("unreadable metric %q", line)
+			return nil, fmt.Errorf("malformed metric %q", line)
 		}
 		fields := strings.Fields(line[end:])
 		if len(fields) == 0 {
@@ -69,7 +69,7 @@ func parseMetrics(text io.Reader) (Metrics, error) {
 
 // readMetrics scrapes an admin endpoint.
 func readMetrics(ctx context.Context, admin string) (Metrics, error) {
-	status, body, err := ask(ctx, admin, "/metrics")
+	status, body, err := adminGet(ctx, admin, "/metrics")
 	if err != nil {
 		return nil, err
 	}
@@ -79,13 +79,13 @@ func readMetrics(ctx context.Context, admin string) (Metrics, error) {
 	return parseMetrics(bytes.NewReader(body))
 }
 
-// adminLimit is the timeout for one request to an admin endpoint.
-const adminLimit = 2 * time.Second
+// adminTimeout is the timeout for one request to an admin endpoint.
+const adminTimeout = 2 * time.Second
 
-var adminClient = &http.Client{Timeout: adminLimit, Transport: &http.Transport{DisableKeepAlives: true}}
+var adminClient = &http.Client{Timeout: adminTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
 
-// ask sends a GET request to an admin endpoint.
-func ask(ctx context.Context, admin, path string) (int, []byte, error) {
+// adminGet sends a GET request to an admin endpoint.
+func adminGet(ctx context.Context, admin, path string) (int, []byte, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+admin+path, nil)
 	if err != nil {
 		return 0, nil, err

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestMetricsAreReadAndSummed(t *testing.T) {
+func TestParseAndSumMetrics(t *testing.T) {
 	const text = `# HELP weir_failovers Changes of a replica.
 # TYPE weir_failovers counter
 weir_failovers_total{shard="0",why="a } in a label"} 3
@@ -25,9 +25,9 @@ weir_holes 0
 		t.Errorf("the sum is %v, want 7", got)
 	}
 	if !m.Has("weir_holes") || m.Has("weir_hole") {
-		t.Errorf("names are matched in part: %v", m)
+		t.Errorf("a prefix matched a metric name: %v", m)
 	}
 	if _, err := parseMetrics(strings.NewReader("weir_holes\n")); err == nil {
-		t.Error("a metric without a value was read")
+		t.Error("a metric without a value was accepted")
 	}
 }

@@ -17,12 +17,12 @@ import (
 
 // owner returns the name of the process that holds the remote end of a loopback connection, or "".
 func owner(connection net.Conn, processes map[string]int) string {
-	far, isTCP := connection.RemoteAddr().(*net.TCPAddr)
-	near, isToo := connection.LocalAddr().(*net.TCPAddr)
-	if !isTCP || !isToo {
+	remote, remoteIsTCP := connection.RemoteAddr().(*net.TCPAddr)
+	local, localIsTCP := connection.LocalAddr().(*net.TCPAddr)
+	if !remoteIsTCP || !localIsTCP {
 		return ""
 	}
-	inode, err := socketBetween(far.Port, near.Port)
+	inode, err := socketBetween(remote.Port, local.Port)
 	if err != nil {
 		return ""
 	}
@@ -39,8 +39,8 @@ func owner(connection net.Conn, processes map[string]int) string {
 const (
 	sockDiag         = 4  // the netlink family
 	sockDiagByFamily = 20 // the message type
-	questionLength   = 56
-	answerInode      = 68
+	requestLength    = 56
+	responseInode    = 68
 	noCookie         = 0xffffffff
 )
 
@@ -51,32 +51,32 @@ func socketBetween(from, to int) (uint32, error) {
 		return 0, err
 	}
 	defer syscall.Close(fd)
-	message := make([]byte, syscall.NLMSG_HDRLEN+questionLength)
+	message := make([]byte, syscall.NLMSG_HDRLEN+requestLength)
 	native := binary.NativeEndian
 	native.PutUint32(message, uint32(len(message)))
 	native.PutUint16(message[4:], sockDiagByFamily)
 	native.PutUint16(message[6:], syscall.NLM_F_REQUEST)
-	question := message[syscall.NLMSG_HDRLEN:]
-	question[0], question[1] = syscall.AF_INET, syscall.IPPROTO_TCP
-	native.PutUint32(question[4:], ^uint32(0)) // in any state
-	binary.BigEndian.PutUint16(question[8:], uint16(from))
-	binary.BigEndian.PutUint16(question[10:], uint16(to))
-	copy(question[12:], net.IPv4(127, 0, 0, 1).To4())
-	copy(question[28:], net.IPv4(127, 0, 0, 1).To4())
-	native.PutUint32(question[48:], noCookie)
-	native.PutUint32(question[52:], noCookie)
+	query := message[syscall.NLMSG_HDRLEN:]
+	query[0], query[1] = syscall.AF_INET, syscall.IPPROTO_TCP
+	native.PutUint32(query[4:], ^uint32(0)) // in any state
+	binary.BigEndian.PutUint16(query[8:], uint16(from))
+	binary.BigEndian.PutUint16(query[10:], uint16(to))
+	copy(query[12:], net.IPv4(127, 0, 0, 1).To4())
+	copy(query[28:], net.IPv4(127, 0, 0, 1).To4())
+	native.PutUint32(query[48:], noCookie)
+	native.PutUint32(query[52:], noCookie)
 	if err := syscall.Sendto(fd, message, 0, &syscall.SockaddrNetlink{Family: syscall.AF_NETLINK}); err != nil {
 		return 0, err
 	}
-	answer := make([]byte, os.Getpagesize())
-	n, _, err := syscall.Recvfrom(fd, answer, 0)
+	response := make([]byte, os.Getpagesize())
+	n, _, err := syscall.Recvfrom(fd, response, 0)
 	if err != nil {
 		return 0, err
 	}
-	if n < syscall.NLMSG_HDRLEN+answerInode+4 || native.Uint16(answer[4:]) != sockDiagByFamily {
+	if n < syscall.NLMSG_HDRLEN+responseInode+4 || native.Uint16(response[4:]) != sockDiagByFamily {
 		return 0, fmt.Errorf("no socket from port %d to port %d", from, to)
 	}
-	return native.Uint32(answer[syscall.NLMSG_HDRLEN+answerInode:]), nil
+	return native.Uint32(response[syscall.NLMSG_HDRLEN+responseInode:]), nil
 }
 
 func hasOpen(pid int, socket string) bool {

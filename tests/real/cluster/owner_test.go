@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestTheOwnerOfAConnectionIsFound(t *testing.T) {
+func TestOwnerOfConnection(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -28,6 +28,6 @@ func TestTheOwnerOfAConnectionIsFound(t *testing.T) {
 		t.Errorf("the owner is %q, want us", name)
 	}
 	if name := owner(accepted, map[string]int{"parent": os.Getppid()}); name != "" {
-		t.Errorf("the owner is %q, but it was not named", name)
+		t.Errorf("the owner is %q, want none for an unlisted process", name)
 	}
 }

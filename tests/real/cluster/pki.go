@@ -23,11 +23,11 @@ import (
 // pki is a directory with one cluster's certificates: ca, server, front-proxy-ca, proxy (front proxy), and
 // sa.key, which signs service account tokens. The CA keys are never written to disk.
 type pki struct {
-	dir     string
-	ca      []byte // CA certificate, PEM
-	clients authority
-	proxies authority
-	others  authority // an untrusted CA
+	dir       string
+	ca        []byte // CA certificate, PEM
+	clients   authority
+	proxies   authority
+	untrusted authority // an untrusted CA
 }
 
 type authority struct {
@@ -40,18 +40,18 @@ func makePKI(dir string) (*pki, error) {
 		return nil, err
 	}
 	p := &pki{dir: dir}
-	for _, one := range []struct {
+	for _, ca := range []struct {
 		file string
 		to   *authority
-	}{{"ca.crt", &p.clients}, {"front-proxy-ca.crt", &p.proxies}, {"other-ca.crt", &p.others}} {
+	}{{"ca.crt", &p.clients}, {"front-proxy-ca.crt", &p.proxies}, {"other-ca.crt", &p.untrusted}} {
 		root, encoded, err := makeAuthority()
 		if err != nil {
 			return nil, err
 		}
-		if err := os.WriteFile(p.file(one.file), encoded, 0o600); err != nil {
+		if err := os.WriteFile(p.file(ca.file), encoded, 0o600); err != nil {
 			return nil, err
 		}
-		if *one.to = root; p.ca == nil {
+		if *ca.to = root; p.ca == nil {
 			p.ca = encoded
 		}
 	}
@@ -112,13 +112,13 @@ func (p *pki) issue(root authority, name string, usage x509.ExtKeyUsage) error {
 	return p.writeKey(name+".key", key)
 }
 
-// Shown describes a client certificate.
-type Shown struct {
+// ClientCertificate describes a client certificate.
+type ClientCertificate struct {
 	Name   string
 	Groups []string
 	UID    string // "" for none
-	// Of is the issuing CA. The default is the client CA.
-	Of      Authority
+	// Issuer is the issuing CA. The default is the client CA.
+	Issuer  Authority
 	Expired bool
 }
 
@@ -127,17 +127,17 @@ type Authority int
 
 // The client CA, the front-proxy CA, and an untrusted CA.
 const (
-	OfClients Authority = iota
-	OfProxies
-	OfNobody
+	ClientCA Authority = iota
+	FrontProxyCA
+	UntrustedCA
 )
 
 // uidAttribute is the subject attribute from which kube-apiserver reads the user's UID.
 var uidAttribute = asn1.ObjectIdentifier{1, 3, 6, 1, 4, 1, 57683, 2}
 
 // Certificate issues a client certificate.
-func (c *Cluster) Certificate(s Shown) (tls.Certificate, error) {
-	root := []authority{c.pki.clients, c.pki.proxies, c.pki.others}[s.Of]
+func (c *Cluster) Certificate(s ClientCertificate) (tls.Certificate, error) {
+	root := []authority{c.pki.clients, c.pki.proxies, c.pki.untrusted}[s.Issuer]
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return tls.Certificate{}, err
@@ -161,8 +161,8 @@ func (c *Cluster) Reissue(name string) error {
 	return c.pki.issue(c.pki.clients, name, x509.ExtKeyUsageServerAuth)
 }
 
-// Spoil replaces a serving key with one that does not match the certificate.
-func (c *Cluster) Spoil(name string) error {
+// CorruptKey replaces a serving key with one that does not match the certificate.
+func (c *Cluster) CorruptKey(name string) error {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return err

@@ -14,30 +14,30 @@ import (
 // A restarted process needs its port to be free. The kernel assigns ephemeral ports to outgoing connections,
 // so ports that must survive a restart come from below that range.
 const (
-	lowestKept  = 20000
-	highestKept = 32000
+	minStablePort = 20000
+	maxStablePort = 32000
 )
 
-var keptPorts struct {
+var stablePorts struct {
 	sync.Mutex
-	given map[int]bool
+	allocated map[int]bool
 }
 
-// keptPort returns a free port outside the ephemeral range. It never returns the same port twice.
-func keptPort() (int, error) {
+// stablePort returns a free port outside the ephemeral range. It never returns the same port twice.
+func stablePort() (int, error) {
 	low, high, err := ephemeralPorts()
 	if err != nil {
 		return 0, err
 	}
-	keptPorts.Lock()
-	defer keptPorts.Unlock()
-	if keptPorts.given == nil {
-		keptPorts.given = map[int]bool{}
+	stablePorts.Lock()
+	defer stablePorts.Unlock()
+	if stablePorts.allocated == nil {
+		stablePorts.allocated = map[int]bool{}
 	}
 	const attempts = 1000
 	for range attempts {
-		port := lowestKept + rand.IntN(highestKept-lowestKept)
-		if port >= low && port <= high || keptPorts.given[port] {
+		port := minStablePort + rand.IntN(maxStablePort-minStablePort)
+		if port >= low && port <= high || stablePorts.allocated[port] {
 			continue
 		}
 		listener, err := net.Listen("tcp", address(port))
@@ -45,10 +45,10 @@ func keptPort() (int, error) {
 			continue
 		}
 		listener.Close()
-		keptPorts.given[port] = true
+		stablePorts.allocated[port] = true
 		return port, nil
 	}
-	return 0, errors.New("no free port outside of the kernel's own range")
+	return 0, errors.New("no free port outside the ephemeral range")
 }
 
 func address(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }

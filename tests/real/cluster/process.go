@@ -87,8 +87,8 @@ func (p *Process) Kill() {
 	<-p.done
 }
 
-// End sends SIGTERM, and SIGKILL if the process has not exited within the grace period.
-func (p *Process) End(grace time.Duration) {
+// Shutdown sends SIGTERM, and SIGKILL if the process has not exited within the grace period.
+func (p *Process) Shutdown(grace time.Duration) {
 	_ = p.terminate()
 	select {
 	case <-p.done:

@@ -47,8 +47,8 @@ func listenRelay(address string, identify func(net.Conn) string) (*Relay, error)
 // Addr is the relay's own address.
 func (r *Relay) Addr() string { return r.listener.Addr().String() }
 
-// Pin routes new connections to target. Open connections are unaffected.
-func (r *Relay) Pin(target string) { r.set(func() { r.target = target }) }
+// SetTarget routes new connections to target. Open connections are unaffected.
+func (r *Relay) SetTarget(target string) { r.set(func() { r.target = target }) }
 
 // Identify sets the function that maps new connections to client names.
 func (r *Relay) Identify(identify func(net.Conn) string) { r.set(func() { r.identify = identify }) }
@@ -56,10 +56,10 @@ func (r *Relay) Identify(identify func(net.Conn) string) { r.set(func() { r.iden
 // Refuse sets whether the relay immediately closes new connections.
 func (r *Relay) Refuse(refused bool) { r.all.Refuse(refused) }
 
-// Silence stalls or resumes traffic in both directions.
-func (r *Relay) Silence(silent bool) {
-	r.all.Silence(ToServer, silent)
-	r.all.Silence(ToClient, silent)
+// Stall stalls or resumes traffic in both directions.
+func (r *Relay) Stall(stalled bool) {
+	r.all.Stall(ToServer, stalled)
+	r.all.Stall(ToClient, stalled)
 }
 
 // Delay adds latency in both directions.
@@ -173,7 +173,7 @@ func (l *Link) copy(direction Direction, to, from net.Conn) {
 		defer from.Close()
 		for c := range queue {
 			time.Sleep(time.Until(c.due))
-			l.awaitSpeech(direction, len(c.bytes))
+			l.waitWhileStalled(direction, len(c.bytes))
 			if _, err := to.Write(c.bytes); err != nil {
 				from.Close()
 				for range queue { // the reader must not stay blocked on a full queue
@@ -186,7 +186,7 @@ func (l *Link) copy(direction Direction, to, from net.Conn) {
 		buffer := make([]byte, relayChunk)
 		n, err := from.Read(buffer)
 		if n > 0 {
-			queue <- chunk{time.Now().Add(l.lateness(direction, n)), buffer[:n]}
+			queue <- chunk{time.Now().Add(l.delayFor(direction, n)), buffer[:n]}
 		}
 		if err != nil {
 			return

@@ -45,23 +45,23 @@ func echo(t *testing.T) (string, *atomic.Int64) {
 	return listener.Addr().String(), &lines
 }
 
-// caller is one client behind a relay.
-type caller struct {
+// relayClient is one client behind a relay.
+type relayClient struct {
 	t *testing.T
 	net.Conn
 }
 
-func (c caller) say() {
+func (c relayClient) send() {
 	c.t.Helper()
 	if _, err := c.Write([]byte("x\n")); err != nil {
 		c.t.Fatal(err)
 	}
 }
 
-// hears reports whether a reply arrives within the timeout.
-func (c caller) hears(within time.Duration) bool {
+// receives reports whether a reply arrives within the timeout.
+func (c relayClient) receives(timeout time.Duration) bool {
 	c.t.Helper()
-	if err := c.SetReadDeadline(time.Now().Add(within)); err != nil {
+	if err := c.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		c.t.Fatal(err)
 	}
 	n, err := c.Read(make([]byte, 2))
@@ -72,94 +72,94 @@ func (c caller) hears(within time.Duration) bool {
 }
 
 const (
-	soon  = 10 * time.Second
-	aLull = 200 * time.Millisecond
+	replyTimeout = 10 * time.Second
+	shortDelay   = 200 * time.Millisecond
 )
 
-// twoCallers connects two clients, which the relay names by connection order.
-func twoCallers(t *testing.T) (*Relay, *atomic.Int64, [2]caller) {
+// connectTwoClients connects two clients, which the relay names by connection order.
+func connectTwoClients(t *testing.T) (*Relay, *atomic.Int64, [2]relayClient) {
 	t.Helper()
-	var callers atomic.Int64
-	relay, err := listenRelay("127.0.0.1:0", func(net.Conn) string { return [...]string{"one", "other"}[callers.Add(1)-1] })
+	var accepted atomic.Int64
+	relay, err := listenRelay("127.0.0.1:0", func(net.Conn) string { return [...]string{"one", "other"}[accepted.Add(1)-1] })
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(relay.Close)
 	target, lines := echo(t)
-	relay.Pin(target)
-	var both [2]caller
-	for i := range both {
+	relay.SetTarget(target)
+	var clients [2]relayClient
+	for i := range clients {
 		connection, err := net.Dial("tcp", relay.Addr())
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { connection.Close() })
-		both[i] = caller{t, connection}
-		both[i].say()
-		if !both[i].hears(soon) {
-			t.Fatal("the relay relays nothing")
+		clients[i] = relayClient{t, connection}
+		clients[i].send()
+		if !clients[i].receives(replyTimeout) {
+			t.Fatal("no reply through the relay")
 		}
 	}
-	return relay, lines, both
+	return relay, lines, clients
 }
 
-func TestOneDirectionOfOneLinkIsSilenced(t *testing.T) {
-	relay, lines, both := twoCallers(t)
+func TestStallAffectsOneDirectionOfOneLink(t *testing.T) {
+	relay, lines, clients := connectTwoClients(t)
 	link := relay.Link("one")
 	before := lines.Load()
-	link.Silence(ToClient, true)
-	both[0].say()
-	if both[0].hears(aLull) {
-		t.Error("a silenced answer came")
+	link.Stall(ToClient, true)
+	clients[0].send()
+	if clients[0].receives(shortDelay) {
+		t.Error("a reply passed the stalled direction")
 	}
-	err := poll(t.Context(), soon, func() error {
+	err := poll(t.Context(), replyTimeout, func() error {
 		if lines.Load() != before+1 {
-			return errors.New("the other direction is silent too")
+			return errors.New("the other direction is stalled too")
 		}
 		return nil
 	})
 	if err != nil {
 		t.Error(err)
 	}
-	both[1].say()
-	if !both[1].hears(soon) {
-		t.Error("the other link is silent too")
+	clients[1].send()
+	if !clients[1].receives(replyTimeout) {
+		t.Error("the other link is stalled too")
 	}
 	link.Heal()
-	if !both[0].hears(soon) || link.Harmed() != 2 {
-		t.Errorf("the answer did not come afterwards, or %d bytes were held instead of 2", link.Harmed())
+	if !clients[0].receives(replyTimeout) || link.AffectedBytes() != 2 {
+		t.Errorf("no reply after healing, or %d bytes were stalled, want 2", link.AffectedBytes())
 	}
-	link.Silence(ToServer, true)
+	link.Stall(ToServer, true)
 	before = lines.Load()
-	both[0].say()
-	if both[0].hears(aLull) || lines.Load() != before {
-		t.Error("a silenced question arrived")
+	clients[0].send()
+	if clients[0].receives(shortDelay) || lines.Load() != before {
+		t.Error("a request passed the stalled direction")
 	}
 }
 
-func TestOneLinkIsCut(t *testing.T) {
-	relay, _, both := twoCallers(t)
+func TestCutAffectsOneLink(t *testing.T) {
+	relay, _, clients := connectTwoClients(t)
 	if n := relay.Link("one").Cut(); n != 1 {
 		t.Errorf("%d connections were cut, want 1", n)
 	}
-	if both[0].hears(soon) {
-		t.Error("a cut connection says something")
+	if clients[0].receives(replyTimeout) {
+		t.Error("received a reply on a cut connection")
 	}
-	both[1].say()
-	if !both[1].hears(soon) {
+	clients[1].send()
+	if !clients[1].receives(replyTimeout) {
 		t.Error("the other link was cut too")
 	}
 }
 
-func TestOneLinkIsLate(t *testing.T) {
-	relay, _, both := twoCallers(t)
-	relay.Link("one").Delay(aLull)
-	asked := time.Now()
-	both[0].say()
-	if !both[0].hears(soon) {
-		t.Fatal("nothing came")
+func TestDelayAppliesInBothDirections(t *testing.T) {
+	relay, _, clients := connectTwoClients(t)
+	relay.Link("one").Delay(shortDelay)
+	sent := time.Now()
+	clients[0].send()
+	if !clients[0].receives(replyTimeout) {
+		t.Fatal("no reply")
 	}
-	if took := time.Since(asked); took < 2*aLull {
-		t.Errorf("question and answer took %s, want at least %s", took, 2*aLull)
+	if elapsed := time.Since(sent); elapsed < 2*shortDelay {
+		t.Errorf("the round trip took %s, want at least %s", elapsed, 2*shortDelay)
 	}
 }

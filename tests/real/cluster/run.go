@@ -16,16 +16,16 @@ import (
 func Run(tests interface{ Run() int }, start func(context.Context) (*Cluster, error)) int {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
-	began := time.Now()
+	started := time.Now()
 	plane, err := start(ctx)
 	if plane != nil {
 		defer plane.Close()
 	}
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "start of the control plane:", err)
+		fmt.Fprintln(os.Stderr, "cannot start the control plane:", err)
 		return 1
 	}
-	fmt.Fprintf(os.Stderr, "control plane ready in %.1f s, plain=%v, logs in %s\n", time.Since(began).Seconds(), plane.options.Plain, plane.Dir)
+	fmt.Fprintf(os.Stderr, "control plane ready in %.1f s, plain=%v, logs in %s\n", time.Since(started).Seconds(), plane.options.Plain, plane.Dir)
 	go func() {
 		<-ctx.Done()
 		plane.Close()

@@ -43,8 +43,8 @@ func (c *Cluster) Apply(ctx context.Context, manifest string) error {
 	if err != nil {
 		return err
 	}
-	const limit = 30 * time.Second
-	err = poll(ctx, limit, func() error {
+	const timeout = 30 * time.Second
+	err = poll(ctx, timeout, func() error {
 		apply := c.Kubectl(ctx, kubeconfig, "apply", "--server-side", "--force-conflicts", "-f", manifest)
 		if out, err := apply.CombinedOutput(); err != nil {
 			return fmt.Errorf("kubectl apply: %w\n%s", err, out)
@@ -78,8 +78,8 @@ func (c *Cluster) seed(ctx context.Context) error {
 		if parsed.Metadata.Namespace != "" {
 			path = fmt.Sprintf(path, parsed.Metadata.Namespace)
 		}
-		const limit = 30 * time.Second
-		err = poll(ctx, limit, func() error {
+		const timeout = 30 * time.Second
+		err = poll(ctx, timeout, func() error {
 			_, err := admin.Write(ctx, http.MethodPost, path, object)
 			return err
 		})

@@ -37,8 +37,8 @@ type Weir struct {
 	admin   string   // admin address, or ""
 }
 
-// serving configures one `weir serve` process.
-type serving struct {
+// serveConfig configures one `weir serve` process.
+type serveConfig struct {
 	name      string
 	mirrors   []string
 	upstreams []client.Endpoint
@@ -51,12 +51,12 @@ type serving struct {
 	arguments []string
 }
 
-// smallest is the topology of an additional weir: the fewest processes with both roles and more than one
+// minimalTopology is the topology of an additional weir: the fewest processes with both roles and more than one
 // shard.
-var smallest = Topology{Shards: 2, Replicas: 1, Proxies: 1}
+var minimalTopology = Topology{Shards: 2, Replicas: 1, Proxies: 1}
 
-// ChosenTopology is the topology that WEIR_TOPOLOGY names: one process by default, or "processes".
-func ChosenTopology() Topology {
+// TopologyFromEnv is the topology that WEIR_TOPOLOGY names: one process by default, or "processes".
+func TopologyFromEnv() Topology {
 	switch name := os.Getenv("WEIR_TOPOLOGY"); name {
 	case "":
 		return Topology{}
@@ -70,26 +70,26 @@ func ChosenTopology() Topology {
 // readyLine is the prefix of the line that weir prints once it is listening and its mirrors are ready.
 const readyLine = "ready: "
 
-// weirLimit is weir's startup timeout, including mirroring the seed objects.
-const weirLimit = 60 * time.Second
+// weirStartTimeout is weir's startup timeout, including mirroring the seed objects.
+const weirStartTimeout = 60 * time.Second
 
 // StartWeir starts an additional weir in front of the same apiservers. The caller stops it. In plain mode all
 // callers share the substitute apiserver.
 func (c *Cluster) StartWeir(ctx context.Context, name string, mirrors []string) (*Weir, error) {
 	topology := c.options.Topology
 	if topology.Shards > 0 {
-		topology = smallest
+		topology = minimalTopology
 	}
-	return c.StartAs(ctx, name, topology, mirrors)
+	return c.StartTopology(ctx, name, topology, mirrors)
 }
 
-// StartAs is like StartWeir, with an explicit topology.
-func (c *Cluster) StartAs(ctx context.Context, name string, topology Topology, mirrors []string) (*Weir, error) {
+// StartTopology is like StartWeir, with an explicit topology.
+func (c *Cluster) StartTopology(ctx context.Context, name string, topology Topology, mirrors []string) (*Weir, error) {
 	if c.options.Plain {
-		return c.standIn()
+		return c.substitute()
 	}
 	if topology.Shards == 0 {
-		return c.startServe(ctx, serving{name: name, mirrors: mirrors, upstreams: c.behindRelays()})
+		return c.startServe(ctx, serveConfig{name: name, mirrors: mirrors, upstreams: c.relayEndpoints()})
 	}
 	fleet, err := c.StartFleet(ctx, name, topology, mirrors)
 	if err != nil {
@@ -102,24 +102,24 @@ func (c *Cluster) StartAs(ctx context.Context, name string, topology Topology, m
 	return w, nil
 }
 
-// StartOwn starts a single-process weir that uses the credentials in kubeconfig.
-func (c *Cluster) StartOwn(ctx context.Context, name, kubeconfig string, mirrors []string) (*Weir, error) {
-	return c.startServe(ctx, serving{name: name, mirrors: mirrors, upstreams: c.behindRelays(), kubeconfig: kubeconfig})
+// StartWithKubeconfig starts a single-process weir that uses the credentials in kubeconfig.
+func (c *Cluster) StartWithKubeconfig(ctx context.Context, name, kubeconfig string, mirrors []string) (*Weir, error) {
+	return c.startServe(ctx, serveConfig{name: name, mirrors: mirrors, upstreams: c.relayEndpoints(), kubeconfig: kubeconfig})
 }
 
-// behindRelays returns the relay endpoints of the apiservers that weir reads from.
-func (c *Cluster) behindRelays() []client.Endpoint {
-	behind := []client.Endpoint{c.A.behindRelay()}
+// relayEndpoints returns the relay endpoints of the apiservers that weir reads from.
+func (c *Cluster) relayEndpoints() []client.Endpoint {
+	upstream := []client.Endpoint{c.A.Relayed()}
 	if c.B != c.A {
-		behind = append(behind, c.B.behindRelay())
+		upstream = append(upstream, c.B.Relayed())
 	}
-	return behind
+	return upstream
 }
 
 // StartMeasured starts a single-process weir for benchmarks, with metrics enabled and optional extra flags.
 // It bypasses the relays, which would distort the results.
 func (c *Cluster) StartMeasured(ctx context.Context, name string, mirrors []string, arguments ...string) (*Weir, error) {
-	port, err := keptPort()
+	port, err := stablePort()
 	if err != nil {
 		return nil, err
 	}
@@ -127,20 +127,20 @@ func (c *Cluster) StartMeasured(ctx context.Context, name string, mirrors []stri
 	if c.B != c.A {
 		direct = append(direct, c.B.Direct())
 	}
-	return c.startServe(ctx, serving{name: name, mirrors: mirrors, upstreams: direct, admin: address(port), arguments: arguments})
+	return c.startServe(ctx, serveConfig{name: name, mirrors: mirrors, upstreams: direct, admin: address(port), arguments: arguments})
 }
 
-// StartEverywhere starts a single-process weir that listens on all addresses with its own serving
+// StartOnAllAddresses starts a single-process weir that listens on all addresses with its own serving
 // certificate, which Reissue replaces.
-func (c *Cluster) StartEverywhere(ctx context.Context, name string, mirrors []string) (*Weir, error) {
+func (c *Cluster) StartOnAllAddresses(ctx context.Context, name string, mirrors []string) (*Weir, error) {
 	if err := c.Reissue(name); err != nil {
 		return nil, err
 	}
-	behind := []client.Endpoint{c.A.behindRelay(), c.B.behindRelay()}
-	return c.startServe(ctx, serving{name: name, mirrors: mirrors, upstreams: behind, certificate: name})
+	upstream := []client.Endpoint{c.A.Relayed(), c.B.Relayed()}
+	return c.startServe(ctx, serveConfig{name: name, mirrors: mirrors, upstreams: upstream, certificate: name})
 }
 
-func (c *Cluster) startServe(ctx context.Context, s serving) (*Weir, error) {
+func (c *Cluster) startServe(ctx context.Context, s serveConfig) (*Weir, error) {
 	kubeconfig := s.kubeconfig
 	if kubeconfig == "" {
 		var err error
@@ -194,9 +194,9 @@ func (c *Cluster) startServe(ctx context.Context, s serving) (*Weir, error) {
 	return w, nil
 }
 
-// standIn returns the apiserver substituted for weir, behind a fault-injecting proxy if Options.Fault is set.
-func (c *Cluster) standIn() (*Weir, error) {
-	endpoint := c.Gated.behindRelay()
+// substitute returns the apiserver substituted for weir, behind a fault-injecting proxy if Options.Fault is set.
+func (c *Cluster) substitute() (*Weir, error) {
+	endpoint := c.Gated.Relayed()
 	if c.options.Fault != "" {
 		var err error
 		if endpoint, err = c.serveFault(c.options.Fault, endpoint); err != nil {
@@ -206,8 +206,8 @@ func (c *Cluster) standIn() (*Weir, error) {
 	return &Weir{Endpoints: []client.Endpoint{endpoint}, Plain: true}, nil
 }
 
-// behindRelay returns the endpoint of the instance's relay.
-func (i *Instance) behindRelay() client.Endpoint {
+// Relayed returns the endpoint of the instance's relay. Unlike Direct, it survives a restart of the instance.
+func (i *Instance) Relayed() client.Endpoint {
 	return client.Endpoint{Name: i.Name, URL: "https://" + i.Relay.Addr(), CA: i.cluster.pki.ca}
 }
 
@@ -238,7 +238,7 @@ func (w *Weir) Kill() {
 func (w *Weir) close() {
 	if w.process != nil {
 		const grace = 5 * time.Second
-		w.process.End(grace)
+		w.process.Shutdown(grace)
 	}
 	if w.Fleet != nil {
 		w.Fleet.Close()
@@ -273,9 +273,9 @@ func awaitLine(ctx context.Context, process *Process, stdout io.Reader) error {
 	case <-ready:
 		return nil
 	case <-process.Done():
-		return errors.New("ended before it was ready")
-	case <-time.After(weirLimit):
-		return fmt.Errorf("no line %q within %s", readyLine, weirLimit)
+		return errors.New("exited before it was ready")
+	case <-time.After(weirStartTimeout):
+		return fmt.Errorf("no line %q within %s", readyLine, weirStartTimeout)
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -300,7 +300,7 @@ func readEndpoint(path string) (client.Endpoint, error) {
 		return client.Endpoint{}, err
 	}
 	if len(config.Clusters) == 0 {
-		return client.Endpoint{}, fmt.Errorf("%s names no cluster", path)
+		return client.Endpoint{}, fmt.Errorf("%s has no cluster entry", path)
 	}
 	found := config.Clusters[0].Cluster
 	endpoint := client.Endpoint{Name: "weir", URL: strings.TrimSuffix(found.Server, "/")}

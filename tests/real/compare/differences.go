@@ -10,9 +10,9 @@ import (
 )
 
 // Differences describes how got differs from want. It returns nil if they are equal.
-func Differences(want, got Normal) []string {
+func Differences(want, got Normalized) []string {
 	if want.Status != got.Status {
-		return []string{fmt.Sprintf("status %d, want %d\n got: %s\nwant: %s", got.Status, want.Status, cut(got.Text()), cut(want.Text()))}
+		return []string{fmt.Sprintf("status %d, want %d\n got: %s\nwant: %s", got.Status, want.Status, truncate(got.Text()), truncate(want.Text()))}
 	}
 	var found []string
 	names := map[string]bool{}
@@ -28,7 +28,7 @@ func Differences(want, got Normal) []string {
 		}
 	}
 	if got.Body != want.Body {
-		found = append(found, "body: "+apart(got.Body, want.Body))
+		found = append(found, "body: "+firstDifference(got.Body, want.Body))
 	}
 	found = append(found, eventDifferences(want.Events, got.Events)...)
 	if got.Ended != want.Ended {
@@ -41,30 +41,30 @@ func eventDifferences(want, got []string) []string {
 	for i := range max(len(want), len(got)) {
 		switch {
 		case i >= len(got):
-			return []string{fmt.Sprintf("%d events, want %d; the first that lacks: %s", len(got), len(want), cut(want[i]))}
+			return []string{fmt.Sprintf("%d events, want %d; first missing: %s", len(got), len(want), truncate(want[i]))}
 		case i >= len(want):
-			return []string{fmt.Sprintf("%d events, want %d; the first beyond: %s", len(got), len(want), cut(got[i]))}
+			return []string{fmt.Sprintf("%d events, want %d; first extra: %s", len(got), len(want), truncate(got[i]))}
 		case got[i] != want[i]:
-			return []string{fmt.Sprintf("event %d: %s", i, apart(got[i], want[i]))}
+			return []string{fmt.Sprintf("event %d: %s", i, firstDifference(got[i], want[i]))}
 		}
 	}
 	return nil
 }
 
-// apart formats two strings around their first difference.
-func apart(got, want string) string {
+// firstDifference formats two strings around their first difference.
+func firstDifference(got, want string) string {
 	same := 0
 	for same < len(got) && same < len(want) && got[same] == want[same] {
 		same++
 	}
 	from := max(0, same-80)
-	return fmt.Sprintf("from byte %d\n got: …%s\nwant: …%s", same, cut(got[from:]), cut(want[from:]))
+	return fmt.Sprintf("from byte %d\n got: …%s\nwant: …%s", same, truncate(got[from:]), truncate(want[from:]))
 }
 
-func cut(text string) string {
-	const most = 400
-	if len(text) > most {
-		text = text[:most] + "…"
+func truncate(text string) string {
+	const maxBytes = 400
+	if len(text) > maxBytes {
+		text = text[:maxBytes] + "…"
 	}
 	return strings.ToValidUTF8(strings.ReplaceAll(text, "\x00", "␀"), "�")
 }

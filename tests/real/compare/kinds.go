@@ -16,7 +16,7 @@ type Kind struct {
 }
 
 // KindOf returns the kind of a JSON or protobuf response, or false if it has none, as for an empty stream.
-func KindOf(s Sighting) (Kind, bool) {
+func KindOf(s Response) (Kind, bool) {
 	isProtobuf := strings.Contains(s.Header.Get("Content-Type"), "protobuf")
 	var kind Kind
 	switch {
@@ -66,6 +66,6 @@ func firstInFrames(body []byte) Kind {
 }
 
 func kindInProtobuf(object []byte) Kind {
-	said := first(bytes.TrimPrefix(object, protobufStart), envelopeType)
-	return Kind{string(first(said, typeMetaVersion)), string(first(said, typeMetaKind))}
+	typeMeta := first(bytes.TrimPrefix(object, protobufStart), envelopeType)
+	return Kind{string(first(typeMeta, typeMetaVersion)), string(first(typeMeta, typeMetaKind))}
 }

@@ -63,43 +63,43 @@ func first(message []byte, number protowire.Number) []byte {
 }
 
 // protobufList renders the metadata of a list or Status as masked text and keeps the other fields verbatim.
-func protobufList(body []byte, pin uint64) ([]byte, uint64) {
+func protobufList(body []byte, pinnedRV uint64) ([]byte, uint64) {
 	envelope := body[len(protobufStart):]
 	kind := string(first(first(envelope, envelopeType), typeMetaKind))
 	if !strings.HasSuffix(kind, "List") && kind != "Status" {
 		return body, 0
 	}
-	var shown bytes.Buffer
+	var masked bytes.Buffer
 	revision := uint64(0)
 	for _, outer := range fields(envelope) {
 		if outer.number != envelopeRaw {
-			fmt.Fprintf(&shown, "%d=%q ", outer.number, outer.value)
+			fmt.Fprintf(&masked, "%d=%q ", outer.number, outer.value)
 			continue
 		}
 		for _, inner := range fields(outer.value) {
 			if inner.number != listMeta {
-				shown.Write(inner.whole)
+				masked.Write(inner.whole)
 				continue
 			}
 			var text string
-			text, revision = protobufMeta(inner.value, pin)
-			shown.WriteString(text)
+			text, revision = protobufMeta(inner.value, pinnedRV)
+			masked.WriteString(text)
 		}
 	}
-	return shown.Bytes(), revision
+	return masked.Bytes(), revision
 }
 
-func protobufMeta(meta []byte, pin uint64) (string, uint64) {
+func protobufMeta(meta []byte, pinnedRV uint64) (string, uint64) {
 	revision, _ := strconv.ParseUint(string(first(meta, metaRevision)), 10, 64)
 	text := ""
 	for _, f := range fields(meta) {
 		switch f.number {
 		case metaRevision:
 			if len(f.value) > 0 {
-				text += "revision=" + stillRevision(string(f.value), pin) + " "
+				text += "revision=" + maskRevision(string(f.value), pinnedRV) + " "
 			}
 		case metaContinue:
-			text += "continue=" + StillToken(string(f.value), pin) + " "
+			text += "continue=" + MaskToken(string(f.value), pinnedRV) + " "
 		case metaRemaining:
 			text += fmt.Sprintf("remaining=%x ", f.whole)
 		default:
@@ -115,9 +115,9 @@ func protobufEvent(frame []byte) (string, bool) {
 	switch string(first(frame, eventType)) {
 	case "BOOKMARK":
 		kind := first(bytes.TrimPrefix(object, protobufStart), envelopeType)
-		return fmt.Sprintf("BOOKMARK %q at the end of the state", kind), bytes.Contains(object, []byte(endOfState))
+		return fmt.Sprintf("BOOKMARK %q at the end of the state", kind), bytes.Contains(object, []byte(initialEventsEnd))
 	case "ERROR":
-		return still(string(frame)), true
+		return maskMessage(string(frame)), true
 	default:
 		return string(frame), true
 	}

@@ -54,7 +54,7 @@ func ParseRulings(table string) ([]Ruling, error) {
 }
 
 // Allows reports whether the ruling covers this difference.
-func (r Ruling) Allows(request string, want, got Normal) bool {
+func (r Ruling) Allows(request string, want, got Normalized) bool {
 	if !matches(r.Request, request) || !matches(r.Upstream, want.Text()) || !matches(r.Weir, got.Text()) {
 		return false
 	}

@@ -119,14 +119,14 @@ func TestWhatLivesIsNotCollected(t *testing.T) {
 
 // lag alternates between a random etcd delay for instance A, held for 500 ms, and freezing it briefly.
 func lag(ctx context.Context, t testing.TB, random *rand.Rand) {
-	defer plane.A.Store.Delay(0)
+	defer plane.A.EtcdRelay.Delay(0)
 	for ctx.Err() == nil {
-		plane.A.Store.Delay(time.Duration(random.IntN(100)) * time.Millisecond)
-		wait.Pause(ctx, 500*time.Millisecond)
+		plane.A.EtcdRelay.Delay(time.Duration(random.IntN(100)) * time.Millisecond)
+		wait.Sleep(ctx, 500*time.Millisecond)
 		if err := plane.A.Process().Stop(); err != nil {
 			t.Error(err)
 		}
-		wait.Pause(ctx, time.Duration(random.IntN(500))*time.Millisecond)
+		wait.Sleep(ctx, time.Duration(random.IntN(500))*time.Millisecond)
 		if err := plane.A.Process().Continue(); err != nil {
 			t.Error(err)
 		}

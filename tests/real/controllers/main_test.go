@@ -18,7 +18,7 @@ import (
 var plane *cluster.Cluster
 
 func TestMain(m *testing.M) {
-	modes.AtOnce(12)
+	modes.SetParallelism(12)
 	os.Exit(cluster.Run(behindWeir{m}, start))
 }
 
@@ -32,7 +32,7 @@ func start(ctx context.Context) (*cluster.Cluster, error) {
 type behindWeir struct{ tests *testing.M }
 
 func (b behindWeir) Run() int {
-	manager, err := plane.Collectors(plane.Weir.Endpoint(0), modes.IsLong())
+	manager, err := plane.StartGarbageCollector(plane.Weir.Endpoint(0), modes.IsLong())
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "start of the controllers:", err)
 		return 1

@@ -25,7 +25,7 @@ var readPath = regexp.MustCompile(`^/(?:api|apis/([^/]+))/(v[^/]+)(?:/watch)?(?:
 // must serve lists, watches and gets with a resourceVersion whenever upstream returns objects of a mirrored
 // resource in a supported encoding and weir can authorize the client.
 func (p *pair) wrongHand(ctx context.Context, r row, request compare.Request, pair pairOf) string {
-	by := pair.got.Header.Get(client.AnsweredBy)
+	by := pair.got.Header.Get(client.AnsweredByHeader)
 	if p.weir.Plain || client.FromMirror(pair.got.Header) || !p.isMirrored(r, request) {
 		return ""
 	}
@@ -81,8 +81,8 @@ func TestWhoAnsweredIsNoticed(t *testing.T) {
 	} {
 		r := row{id: t.Name(), method: http.MethodGet, path: c.path, auth: "admin", header: http.Header{"Accept": {c.accept}}}
 		request := compare.Request{Method: r.method, Path: r.path, Header: r.header}
-		want := compare.Sighting{Status: http.StatusOK, Header: http.Header{"Content-Type": {c.media}}, Body: []byte(c.body), IsStream: request.IsWatch()}
-		got := compare.Sighting{Header: http.Header{client.AnsweredBy: {"passed; " + c.why}}}
+		want := compare.Response{Status: http.StatusOK, Header: http.Header{"Content-Type": {c.media}}, Body: []byte(c.body), IsStream: request.IsWatch()}
+		got := compare.Response{Header: http.Header{client.AnsweredByHeader: {"passed; " + c.why}}}
 		if fault := p.wrongHand(t.Context(), r, request, pairOf{want: want, got: got}); (fault != "") != c.isWrong {
 			t.Errorf("%s as %s, passed for %s: %q", c.path, c.accept, c.why, fault)
 		}
@@ -165,7 +165,7 @@ func (p *pair) backwards(request compare.Request, both pairOf, floor uint64) []s
 	if revision < floor {
 		faults = append(faults, fmt.Sprintf("list at %d, and one at %d was shown before", revision, floor))
 	}
-	if both.got.Header.Get(client.AnsweredBy) == "mirror; comparison" {
+	if both.got.Header.Get(client.AnsweredByHeader) == "mirror; comparison" {
 		return faults // the content is the mirror's, but the revision is ahead of it
 	}
 	p.mu.Lock()

@@ -32,7 +32,7 @@ var (
 
 // unlikeNoted describes how upstream's response differs from the row's recorded note, or returns "". A
 // difference means that prepare did not create the state that the row tests.
-func unlikeNoted(r row, want compare.Sighting) string {
+func unlikeNoted(r row, want compare.Response) string {
 	if noted := notedStatus.FindStringSubmatch(r.note); noted != nil && noted[1] != strconv.Itoa(want.Status) {
 		return fmt.Sprintf("upstream answers %d, noted is %s", want.Status, r.note)
 	}

@@ -28,7 +28,7 @@ const (
 )
 
 // alike compares both servers' responses to a request and returns weir's.
-func alike(t *testing.T, p *pair, path, accept string) compare.Sighting {
+func alike(t *testing.T, p *pair, path, accept string) compare.Response {
 	t.Helper()
 	r := row{id: t.Name(), method: http.MethodGet, path: path, auth: "admin", header: http.Header{"Accept": {accept}}}
 	if err := p.judge(t.Context(), r); err != nil {
@@ -41,7 +41,7 @@ func alike(t *testing.T, p *pair, path, accept string) compare.Sighting {
 	if r.path, err = p.expand(t.Context(), path); err != nil {
 		t.Fatal(err)
 	}
-	seen, err := compare.See(t.Context(), judged, compare.Request{Method: r.method, Path: r.path, Header: r.header}, attempts[1])
+	seen, err := compare.Fetch(t.Context(), judged, compare.Request{Method: r.method, Path: r.path, Header: r.header}, attempts[1])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -198,7 +198,7 @@ func TestNG11_CBORIsUpstreams(t *testing.T) {
 		alike(t, p, path, "application/cbor")
 		alike(t, p, path, "application/cbor-seq,application/json")
 	}
-	var answers [2]client.Answer
+	var answers [2]client.Response
 	for i, endpoint := range []client.Endpoint{plane.A.Direct(), plane.Weir.Endpoint(0)} {
 		c, err := p.client(endpoint, "admin")
 		if err != nil {

@@ -29,7 +29,7 @@ var forms = []string{
 
 // extentOf returns the extent of an upstream response. For an empty stream it uses that of another stream
 // with the same Accept header.
-func (p *pair) extentOf(ctx context.Context, r row, answer compare.Sighting) (extent, error) {
+func (p *pair) extentOf(ctx context.Context, r row, answer compare.Response) (extent, error) {
 	media, _, _ := strings.Cut(answer.Header.Get("Content-Type"), ";")
 	if answer.Status != http.StatusOK || media != "application/json" && media != client.Protobuf {
 		return nothing, nil
@@ -77,7 +77,7 @@ func (p *pair) streamed(ctx context.Context, accept string, isCustom bool) (exte
 		return nothing, err
 	}
 	request := compare.Request{Method: http.MethodGet, Path: path + "?watch=1&resourceVersion=0&timeoutSeconds=1", Header: http.Header{"Accept": {accept}}}
-	answer, err := compare.See(ctx, upstream, request, attempts[0])
+	answer, err := compare.Fetch(ctx, upstream, request, attempts[0])
 	if err != nil {
 		return nothing, err
 	}

@@ -47,7 +47,7 @@ var since, before uint64
 const expired = 2
 
 func TestMain(m *testing.M) {
-	modes.AtOnce(workers)
+	modes.SetParallelism(workers)
 	os.Exit(run(m))
 }
 
@@ -62,7 +62,7 @@ func run(m *testing.M) int {
 	}
 	defer behind.End()
 	plane, err = cluster.Start(ctx, cluster.Options{
-		Lone: true, Gated: true, Bare: true, Unseeded: true, Plain: modes.IsPlain(),
+		SingleAPIServer: true, Gated: true, NoWeir: true, Unseeded: true, Plain: modes.IsPlain(),
 		Flags: behind.Flags,
 		// Tests send many unauthenticated requests, and proofs are slow on a busy machine.
 		Arguments: []string{"--client-limits", "off", "--proof-limit", "3s"},
@@ -109,7 +109,7 @@ func prepare(ctx context.Context) error {
 	if err := restarts.Wait(); err != nil {
 		return err
 	}
-	if plane.Weir, err = plane.StartAs(ctx, "weir", cluster.ChosenTopology(), mirrors); err != nil {
+	if plane.Weir, err = plane.StartTopology(ctx, "weir", cluster.TopologyFromEnv(), mirrors); err != nil {
 		return err
 	}
 	if err := warm(ctx); err != nil {
@@ -155,7 +155,7 @@ func warm(ctx context.Context) error {
 				return wait.Within(loading, func() error {
 					answer, err := admin.Send(sub, client.Request{Path: path + "?watch=1&timeoutSeconds=1", Header: http.Header{"Accept": {accept}}})
 					if err == nil && !plane.Weir.Plain && !client.FromMirror(answer.Header) {
-						err = fmt.Errorf("%s as %s: %d, answered by %q", path, accept, answer.Status, answer.Header.Get(client.AnsweredBy))
+						err = fmt.Errorf("%s as %s: %d, answered by %q", path, accept, answer.Status, answer.Header.Get(client.AnsweredByHeader))
 					}
 					return err
 				})
@@ -227,7 +227,7 @@ type meta struct {
 	Continue        string `json:"continue"`
 }
 
-func listMeta(answer client.Answer) (meta, error) {
+func listMeta(answer client.Response) (meta, error) {
 	var list struct {
 		Metadata meta `json:"metadata"`
 	}

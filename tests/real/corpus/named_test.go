@@ -70,8 +70,8 @@ func compareComponents(t *testing.T, p *pair) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var still [2]compare.Normal
-	for i, answer := range []compare.Sighting{want, got} {
+	var still [2]compare.Normalized
+	for i, answer := range []compare.Response{want, got} {
 		var list map[string]json.RawMessage
 		var items []json.RawMessage
 		if err := json.Unmarshal(answer.Body, &list); err != nil {

@@ -84,11 +84,11 @@ func (p *pair) client(endpoint client.Endpoint, auth string) (*client.Client, er
 	case "none":
 		c = client.New(endpoint, "", agent)
 	case "cert":
-		certificate, err := plane.Certificate(cluster.Shown{Name: name, Groups: []string{"devs"}})
+		certificate, err := plane.Certificate(cluster.ClientCertificate{Name: name, Groups: []string{"devs"}})
 		if err != nil {
 			return nil, err
 		}
-		c = client.NewShowing(endpoint, certificate, "", agent)
+		c = client.NewWithCertificate(endpoint, certificate, "", agent)
 	default:
 		return nil, fmt.Errorf("nobody is %q", auth)
 	}
@@ -98,10 +98,10 @@ func (p *pair) client(endpoint client.Endpoint, auth string) (*client.Client, er
 
 // judge compares the responses to a row. The error says how they differ.
 func (p *pair) judge(ctx context.Context, r row) error {
-	return p.retries.run(func(patience compare.Patience) error { return p.look(ctx, r, patience) })
+	return p.retries.run(func(patience compare.WatchTimeouts) error { return p.look(ctx, r, patience) })
 }
 
-func (p *pair) look(ctx context.Context, r row, patience compare.Patience) error {
+func (p *pair) look(ctx context.Context, r row, patience compare.WatchTimeouts) error {
 	path, err := p.expand(ctx, r.path)
 	if err != nil {
 		return fmt.Errorf("%s: %w", r, err)
@@ -124,29 +124,29 @@ func (p *pair) look(ctx context.Context, r row, patience compare.Patience) error
 	}
 	both := pairOf{want, got, w, g}
 	if stale := p.backwards(request, both, floor); len(stale) > 0 {
-		return fmt.Errorf("%s (%s)\n%w: %s", r, got.Header.Get(client.AnsweredBy), errStale, strings.Join(stale, "\n"))
+		return fmt.Errorf("%s (%s)\n%w: %s", r, got.Header.Get(client.AnsweredByHeader), errStale, strings.Join(stale, "\n"))
 	}
 	if fault := p.wrongHand(ctx, r, request, both); fault != "" {
 		faults = append(faults, fault)
 	}
 	if len(faults) > 0 {
-		return fmt.Errorf("%s (%s)\n%s", r, got.Header.Get(client.AnsweredBy), strings.Join(faults, "\n"))
+		return fmt.Errorf("%s (%s)\n%s", r, got.Header.Get(client.AnsweredByHeader), strings.Join(faults, "\n"))
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.by[got.Header.Get(client.AnsweredBy)]++
+	p.by[got.Header.Get(client.AnsweredByHeader)]++
 	return nil
 }
 
 // pairOf holds both responses, raw and normalized.
 type pairOf struct {
-	want, got           compare.Sighting
-	wantStill, gotStill compare.Normal
+	want, got           compare.Response
+	wantStill, gotStill compare.Normalized
 }
 
 // both sends the request to both servers. Watches run concurrently. Other requests go to upstream first, so
 // that a consistent read from weir must be at least as new as upstream's.
-func (p *pair) both(ctx context.Context, r row, request compare.Request, patience compare.Patience) (want, got compare.Sighting, err error) {
+func (p *pair) both(ctx context.Context, r row, request compare.Request, patience compare.WatchTimeouts) (want, got compare.Response, err error) {
 	model, err := p.client(modelOf(request).Direct(), r.auth)
 	if err != nil {
 		return want, got, err
@@ -155,7 +155,7 @@ func (p *pair) both(ctx context.Context, r row, request compare.Request, patienc
 	if err != nil {
 		return want, got, err
 	}
-	ask := func(of *client.Client, to *compare.Sighting) func() error {
+	ask := func(of *client.Client, to *compare.Response) func() error {
 		return func() error {
 			seen, err := askPatiently(ctx, of, request, patience)
 			*to = seen
@@ -175,10 +175,10 @@ func (p *pair) both(ctx context.Context, r row, request compare.Request, patienc
 }
 
 // askPatiently sends the request and retries after a 429, honouring Retry-After.
-func askPatiently(ctx context.Context, of *client.Client, request compare.Request, patience compare.Patience) (compare.Sighting, error) {
+func askPatiently(ctx context.Context, of *client.Client, request compare.Request, patience compare.WatchTimeouts) (compare.Response, error) {
 	const most = 5
 	for n := 1; ; n++ {
-		seen, err := compare.See(ctx, of, request, patience)
+		seen, err := compare.Fetch(ctx, of, request, patience)
 		if err != nil {
 			return seen, fmt.Errorf("%s: %w", of.Endpoint.Name, err)
 		}
@@ -186,7 +186,7 @@ func askPatiently(ctx context.Context, of *client.Client, request compare.Reques
 		if seen.Status != http.StatusTooManyRequests || later != nil || n == most {
 			return seen, nil
 		}
-		wait.Pause(ctx, time.Duration(seconds)*time.Second)
+		wait.Sleep(ctx, time.Duration(seconds)*time.Second)
 	}
 }
 
@@ -201,7 +201,7 @@ func modelOf(request compare.Request) *cluster.Instance {
 // ofInstance matches discovery paths, whose address and ordering differ between apiservers.
 var ofInstance = regexp.MustCompile(`^/(?:api|apis(?:/[^/?]+){0,2})/?(?:\?|$)`)
 
-func (p *pair) isRuled(r row, want, got compare.Normal) bool {
+func (p *pair) isRuled(r row, want, got compare.Normalized) bool {
 	if p.weir.Plain {
 		return ofInstance.MatchString(r.path)
 	}

@@ -72,7 +72,7 @@ func (r *reader) events() []string { return r.normal().Events }
 // in later events whose encoding it reuses from another watch.
 var columns = regexp.MustCompile(`"columnDefinitions":\[.*?\],"rows":`)
 
-func (r *reader) normal() compare.Normal {
+func (r *reader) normal() compare.Normalized {
 	normal := compare.Normalize(r.sighting(), 0)
 	for i := 1; i < len(normal.Events); i++ {
 		normal.Events[i] = columns.ReplaceAllString(normal.Events[i], `"columnDefinitions":null,"rows":`)
@@ -80,10 +80,10 @@ func (r *reader) normal() compare.Normal {
 	return normal
 }
 
-func (r *reader) sighting() compare.Sighting {
+func (r *reader) sighting() compare.Response {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return compare.Sighting{Status: r.status, Header: r.header, Body: bytes.Clone(r.body), IsStream: true, Ended: r.ended}
+	return compare.Response{Status: r.status, Header: r.header, Body: bytes.Clone(r.body), IsStream: true, Ended: r.ended}
 }
 
 // compare waits up to settleLimit until both streams are idle and equal.
@@ -103,10 +103,10 @@ func (o *stream) compare() error {
 			}
 		}
 		if faults := compare.Differences(want, got); len(faults) > 0 {
-			return fmt.Errorf("%s (%s)\n%s", o.row, o.got.header.Get(client.AnsweredBy), strings.Join(faults, "\n"))
+			return fmt.Errorf("%s (%s)\n%s", o.row, o.got.header.Get(client.AnsweredByHeader), strings.Join(faults, "\n"))
 		}
 		if o.isWrongHand() {
-			return fmt.Errorf("%s: answered by %q", o.row, o.got.header.Get(client.AnsweredBy))
+			return fmt.Errorf("%s: answered by %q", o.row, o.got.header.Get(client.AnsweredByHeader))
 		}
 		return nil
 	})

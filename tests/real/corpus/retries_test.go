@@ -15,10 +15,10 @@ import (
 
 // attempts holds the watch timeouts for each attempt to compare a request. The two servers are queried in
 // sequence, so the apiserver's own writes or a late event can cause a transient difference.
-var attempts = []compare.Patience{
-	{Quiet: 400 * time.Millisecond, Late: 2 * time.Second},
-	{Quiet: 1500 * time.Millisecond, Late: 3 * time.Second},
-	{Quiet: 4 * time.Second, Late: 5 * time.Second},
+var attempts = []compare.WatchTimeouts{
+	{Idle: 400 * time.Millisecond, Grace: 2 * time.Second},
+	{Idle: 1500 * time.Millisecond, Grace: 3 * time.Second},
+	{Idle: 4 * time.Second, Grace: 5 * time.Second},
 }
 
 // errStale marks a list that is older than it may be. Timing cannot explain that, so it is never retried.
@@ -34,7 +34,7 @@ type retries struct {
 	retried []error // the first difference of each
 }
 
-func (r *retries) run(attempt func(compare.Patience) error) error {
+func (r *retries) run(attempt func(compare.WatchTimeouts) error) error {
 	var first, err error
 	for _, patience := range attempts {
 		if err = attempt(patience); err == nil || errors.Is(err, errStale) {
@@ -66,8 +66,8 @@ func (r *retries) excess() error {
 }
 
 // failsOnce is a comparison that finds a difference the first time only.
-func failsOnce(difference error) func(compare.Patience) error {
-	return func(compare.Patience) error {
+func failsOnce(difference error) func(compare.WatchTimeouts) error {
+	return func(compare.WatchTimeouts) error {
 		err := difference
 		difference = nil
 		return err

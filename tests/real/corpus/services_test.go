@@ -60,8 +60,8 @@ func TestPF05_ServicesAnswerThroughTheirProxy(t *testing.T) {
 	}
 }
 
-func seen(answer client.Answer) compare.Sighting {
-	return compare.Sighting{Status: answer.Status, Header: answer.Header, Body: answer.Body, Ended: true}
+func seen(answer client.Response) compare.Response {
+	return compare.Response{Status: answer.Status, Header: answer.Header, Body: answer.Body, Ended: true}
 }
 
 // serveApp creates a Service, Pod and EndpointSlice that point to the backend.

@@ -120,7 +120,7 @@ func (s *streaming) round(t *testing.T) {
 			t.Fatal(err)
 		}
 		opened = append(opened, one)
-		wait.Pause(ctx, writing/streamsPerRound)
+		wait.Sleep(ctx, writing/streamsPerRound)
 	}
 	if err := writers.Wait(); err != nil {
 		t.Fatal(err)
@@ -172,7 +172,7 @@ func (s *streaming) write(until, ctx context.Context, which int, random *rand.Ra
 }
 
 // note records a write's revision as a resume point.
-func (s *streaming) note(answer client.Answer) {
+func (s *streaming) note(answer client.Response) {
 	object, err := client.ParseObject(answer.Body)
 	if err != nil || answer.Status >= 300 {
 		return

@@ -67,7 +67,7 @@ func TestSurface(t *testing.T) {
 		t.Fatal(err)
 	}
 	endpoints := readSurface(t)
-	weir, err := plane.StartAs(t.Context(), "everything", cluster.Topology{}, nil)
+	weir, err := plane.StartTopology(t.Context(), "everything", cluster.Topology{}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -171,7 +171,7 @@ func begin(t *testing.T, p *pair, endpoints []endpoint) []string {
 			return wait.Within(loading, func() error {
 				answer, err := judged.Send(t.Context(), client.Request{Path: path})
 				if err == nil && (answer.Status != http.StatusOK || !p.weir.Plain && !client.FromMirror(answer.Header)) {
-					err = fmt.Errorf("%s: %d, answered by %q", path, answer.Status, answer.Header.Get(client.AnsweredBy))
+					err = fmt.Errorf("%s: %d, answered by %q", path, answer.Status, answer.Header.Get(client.AnsweredByHeader))
 				}
 				return err
 			})

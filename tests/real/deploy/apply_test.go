@@ -123,7 +123,7 @@ func watched(t *testing.T, admin *client.Client, group string) []string {
 	return names
 }
 
-func decode(t *testing.T, answer client.Answer, into any) {
+func decode(t *testing.T, answer client.Response, into any) {
 	t.Helper()
 	if err := json.Unmarshal(answer.Body, into); err != nil {
 		t.Fatalf("%v\n%s", err, client.Excerpt(answer.Body))

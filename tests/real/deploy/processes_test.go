@@ -322,7 +322,7 @@ func awaitMirrored(t *testing.T, p *plane, proxy *client.Client) {
 		for !client.FromMirror(answer.Header) && time.Now().Before(deadline) {
 			answer = proxy.Must(t, client.Request{Path: path})
 		}
-		by := answer.Header.Get(client.AnsweredBy)
+		by := answer.Header.Get(client.AnsweredByHeader)
 		if answer.Status != http.StatusOK || !client.FromMirror(answer.Header) {
 			t.Fatalf("%s: %d, by %q\n%s", path, answer.Status, by, client.Excerpt(answer.Body))
 		}
@@ -365,13 +365,13 @@ func judgeUnmirrored(t *testing.T, proxy *client.Client) {
 	t.Helper()
 	for _, query := range []string{"?watch=1&timeoutSeconds=1", ""} {
 		answer := proxy.Get(t, "/apis/rbac.authorization.k8s.io/v1/clusterroles"+query)
-		if by := answer.Header.Get(client.AnsweredBy); !strings.HasPrefix(by, "passed; ") {
+		if by := answer.Header.Get(client.AnsweredByHeader); !strings.HasPrefix(by, "passed; ") {
 			t.Errorf("clusterroles%s: answered by %q", query, by)
 		}
 	}
 }
 
-func names(t *testing.T, answer client.Answer) []string {
+func names(t *testing.T, answer client.Response) []string {
 	t.Helper()
 	var list struct{ Items []client.Object }
 	if err := json.Unmarshal(answer.Body, &list); err != nil {

@@ -140,7 +140,7 @@ func TestTheRoleOfProxiesIsTheOneThatWeirPrints(t *testing.T) {
 		t.Fatal(err)
 	}
 	documents := bytes.Split(out, []byte("\n---\n"))
-	sameRights(t, m.role, must(roles.Printed(exec.Command(cluster.WeirBinary(), "rbac")))(t)[m.role.Name])
+	sameRights(t, m.role, must(roles.FromCommand(exec.Command(cluster.WeirBinary(), "rbac")))(t)[m.role.Name])
 	var printed rbacv1.ClusterRoleBinding
 	if err := yaml.UnmarshalStrict(documents[len(documents)-1], &printed); err != nil {
 		t.Fatal(err)

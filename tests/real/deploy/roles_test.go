@@ -21,22 +21,22 @@ func TestRolesAreThoseThatWeirPrints(t *testing.T) {
 		written[role.Name] = role
 	}
 	var mirrored []string
-	for _, right := range roles.Apart(written["weir-mirrored"].Rules) {
+	for _, right := range roles.Split(written["weir-mirrored"].Rules) {
 		mirrored = append(mirrored, strings.TrimSuffix(right.Resource+"."+right.Group, "."))
 	}
-	general := must(roles.Printed(exec.Command(cluster.WeirBinary(), "rbac")))(t)
-	special := must(roles.Printed(exec.Command(cluster.WeirBinary(), "rbac", "--mirror", strings.Join(mirrored, ","))))(t)
+	general := must(roles.FromCommand(exec.Command(cluster.WeirBinary(), "rbac")))(t)
+	special := must(roles.FromCommand(exec.Command(cluster.WeirBinary(), "rbac", "--mirror", strings.Join(mirrored, ","))))(t)
 	sameRights(t, written["weir-shard"], general["weir-shard"])
 	sameRights(t, written["weir-mirrored"], special["weir-mirrored"])
 }
 
 func sameRights(t *testing.T, written, printed rbacv1.ClusterRole) {
 	t.Helper()
-	count := map[roles.Right]int{}
-	for _, right := range roles.Apart(written.Rules) {
+	count := map[roles.Permission]int{}
+	for _, right := range roles.Split(written.Rules) {
 		count[right] |= 1
 	}
-	for _, right := range roles.Apart(printed.Rules) {
+	for _, right := range roles.Split(printed.Rules) {
 		count[right] |= 2
 	}
 	if len(count) == 0 {

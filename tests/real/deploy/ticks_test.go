@@ -52,7 +52,7 @@ func TestTicksNeedNoMoreThanTheRightsOfTheFile(t *testing.T) {
 			if _, err := admin.Write(t.Context(), http.MethodPost, "/api/v1/namespaces/"+namespace+"/secrets", secret); err != nil {
 				t.Fatal(err)
 			}
-			if weir.Get(t, path).Header.Get(client.AnsweredBy) == "mirror; tick" {
+			if weir.Get(t, path).Header.Get(client.AnsweredByHeader) == "mirror; tick" {
 				byTick++
 			}
 		}
@@ -127,7 +127,7 @@ func judgeTicks(t *testing.T, p *plane, since time.Time) {
 	}
 	times := map[string][]time.Time{}
 	for _, entry := range entries {
-		if entry.ResponseStatus.Code == http.StatusForbidden && !entry.IsOfItsOwnAccord() {
+		if entry.ResponseStatus.Code == http.StatusForbidden && !entry.IsOptionalRBACList() {
 			t.Errorf("upstream refused %s", entry.URI)
 		}
 		if slices.Contains([]string{"get", "list", "watch"}, entry.Verb) {

@@ -67,9 +67,9 @@ func startControllers(ctx context.Context) (*cluster.Process, error) {
 	var manager *cluster.Process
 	var err error
 	if modes.IsLong() {
-		manager, err = plane.AllControllers(plane.Weir.Endpoint(0), "*", "-node-lifecycle-controller")
+		manager, err = plane.StartControllerManager(plane.Weir.Endpoint(0), "*", "-node-lifecycle-controller")
 	} else {
-		manager, err = plane.Keepers(plane.Weir.Endpoint(0))
+		manager, err = plane.StartNamespaceControllers(plane.Weir.Endpoint(0))
 	}
 	if err != nil {
 		return nil, err

@@ -61,7 +61,7 @@ func TestRF05_OneBrokenKindStopsNoOther(t *testing.T) {
 		defer c.Close()
 		for _, k := range kinds {
 			header := c.Get(t, k.in("")+"?resourceVersion=0").Header
-			if by := header.Get(client.AnsweredBy); !client.FromMirror(header) {
+			if by := header.Get(client.AnsweredByHeader); !client.FromMirror(header) {
 				t.Errorf("%s: %s beside a broken kind is answered by %q", endpoint.Name, k.plural, by)
 			}
 		}
@@ -104,7 +104,7 @@ func assertBrokenAsUpstream(t *testing.T, endpoint client.Endpoint) {
 	c := client.New(endpoint, cluster.AdminToken, "faults-broken/"+t.Name())
 	defer c.Close()
 	got := c.Must(t, client.Request{Path: wrecks})
-	if by := got.Header.Get(client.AnsweredBy); !strings.HasPrefix(by, "passed; ") {
+	if by := got.Header.Get(client.AnsweredByHeader); !strings.HasPrefix(by, "passed; ") {
 		t.Errorf("%s: the broken kind is answered by %q", endpoint.Name, by)
 	}
 	var given []int

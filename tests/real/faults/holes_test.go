@@ -105,14 +105,14 @@ func (l *load) assertWholeOrRefused(t *testing.T, c *client.Client, k kind) int 
 }
 
 // isRefusal reports whether the response is a 429 or 504 Status.
-func isRefusal(answer client.Answer) bool {
+func isRefusal(answer client.Response) bool {
 	var status client.Status
 	return (answer.Status == http.StatusTooManyRequests || answer.Status == http.StatusGatewayTimeout) &&
 		json.Unmarshal(answer.Body, &status) == nil && status.Kind == "Status" && status.Code == answer.Status
 }
 
 // assertCount compares the object count of a list in any form with the recorded history at its revision.
-func (l *load) assertCount(t *testing.T, k kind, query string, answer client.Answer) {
+func (l *load) assertCount(t *testing.T, k kind, query string, answer client.Response) {
 	t.Helper()
 	var list struct {
 		client.List
@@ -166,7 +166,7 @@ func (l *load) assertStateOrRefused(t *testing.T, c *client.Client, k kind) int 
 	if err := truth.Await(events[len(events)-1].Meta().RV(), patience); err != nil {
 		t.Error(err)
 	}
-	for _, fault := range record.CheckWatch(truth.History, record.All, record.Watched{Initial: true, Events: events}) {
+	for _, fault := range record.CheckWatch(truth.History, record.All, record.ObservedWatch{Initial: true, Events: events}) {
 		t.Errorf("the state of %s: %s", k.plural, fault)
 	}
 	return 0
@@ -177,7 +177,7 @@ func (l *load) assertStateOrRefused(t *testing.T, c *client.Client, k kind) int 
 func TestDS01_TwoNodesThatSeeOnlyEachOther(t *testing.T) {
 	own, err := plane.StartFleet(t.Context(), "pair", cluster.Topology{
 		Shards: 1, Replicas: 2, Proxies: 1,
-		Sees: func(observer, node *cluster.Member) bool { return observer != node },
+		KnowsNode: func(observer, node *cluster.Member) bool { return observer != node },
 	}, mirrors)
 	if err != nil {
 		t.Fatal(err)
@@ -185,7 +185,7 @@ func TestDS01_TwoNodesThatSeeOnlyEachOther(t *testing.T) {
 	defer own.Close()
 	const length = 5 * time.Second
 	l := startLoad(t, []client.Endpoint{own.Proxies[0].Endpoint()}, 8, gentle)
-	wait.Pause(t.Context(), length)
+	wait.Sleep(t.Context(), length)
 	wait.Eventually(t, "a list of every form", patience, func() error {
 		for _, one := range l.listers {
 			if one.lists() == 0 {

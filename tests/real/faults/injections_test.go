@@ -123,12 +123,12 @@ func (i *incident) link(observers []*cluster.Member) *cluster.Link {
 func (i *incident) busy(links []*cluster.Link) *cluster.Link {
 	moved := map[*cluster.Link]int{}
 	for _, link := range links {
-		moved[link] = -link.Moved(cluster.ToClient)
+		moved[link] = -link.RelayedBytes(cluster.ToClient)
 	}
-	wait.Pause(i.ctx, glance)
+	wait.Sleep(i.ctx, glance)
 	most := 0
 	for _, link := range links {
-		moved[link] += link.Moved(cluster.ToClient)
+		moved[link] += link.RelayedBytes(cluster.ToClient)
 		most = max(most, moved[link])
 	}
 	var busy []*cluster.Link
@@ -181,7 +181,7 @@ func (i *incident) freeze(node *cluster.Member, counters ...string) (string, err
 	if err := node.Pause(); err != nil {
 		return node.Name, err
 	}
-	wait.Pause(i.ctx, frozen)
+	wait.Sleep(i.ctx, frozen)
 	err := node.Continue()
 	return node.Name, errors.Join(err, i.seen(counted(fleet, i.before, counters...)))
 }
@@ -193,7 +193,7 @@ func (i *incident) freezeProxy() (string, error) {
 	if err := proxy.Pause(); err != nil {
 		return proxy.Name, err
 	}
-	wait.Pause(i.ctx, frozen)
+	wait.Sleep(i.ctx, frozen)
 	err := error(nil)
 	if least := i.load.leastQuiet(number); least < frozen/2 {
 		err = fmt.Errorf("%w: a client of it was told something %s ago", errMissed, least)
@@ -216,15 +216,15 @@ func (i *incident) delay(link *cluster.Link) (string, error) {
 		return "", fmt.Errorf("%w: no open link", errMissed)
 	}
 	defer link.Heal()
-	before := link.Harmed()
+	before := link.AffectedBytes()
 	link.Delay(late)
-	wait.Pause(i.ctx, slow)
+	wait.Sleep(i.ctx, slow)
 	return link.String(), i.harmed(link, before)
 }
 
 func (i *incident) harmed(link *cluster.Link, before int) error {
 	return i.seen(func(context.Context) error {
-		if link.Harmed() == before {
+		if link.AffectedBytes() == before {
 			return errors.New("not one byte went that way")
 		}
 		return nil
@@ -238,9 +238,9 @@ func (i *incident) silence(link *cluster.Link, direction cluster.Direction, coun
 		return "", fmt.Errorf("%w: no open link", errMissed)
 	}
 	defer link.Heal()
-	before := link.Harmed()
-	link.Silence(direction, true)
-	wait.Pause(i.ctx, frozen)
+	before := link.AffectedBytes()
+	link.Stall(direction, true)
+	wait.Sleep(i.ctx, frozen)
 	if len(counters) == 0 {
 		return link.String(), i.harmed(link, before)
 	}

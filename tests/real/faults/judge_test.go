@@ -64,31 +64,31 @@ func (w *watcher) ripe(known uint64) (part, bool) {
 }
 
 // judgePart returns a part's violations and the revision after it.
-func (w *watcher) judgePart(p part) ([]record.Fault, uint64) {
+func (w *watcher) judgePart(p part) ([]record.Violation, uint64) {
 	switch {
 	case p.list != nil:
 		return append(w.backwards(p.list.RV()), checkItems(w.truth, w.match, p.list.RV(), *p.list)...), p.list.RV()
 	case p.initial:
 		end := p.events[len(p.events)-1].Meta().RV()
-		return append(w.backwards(end), record.CheckWatch(w.truth, w.match, record.Watched{Initial: true, Events: p.events})...), end
+		return append(w.backwards(end), record.CheckWatch(w.truth, w.match, record.ObservedWatch{Initial: true, Events: p.events})...), end
 	default:
 		at := w.position
 		for _, event := range p.events {
 			at = max(at, event.Meta().RV())
 		}
-		return record.CheckWatch(w.truth, w.match, record.Watched{After: w.position, Events: p.events}), at
+		return record.CheckWatch(w.truth, w.match, record.ObservedWatch{After: w.position, Events: p.events}), at
 	}
 }
 
 // backwards reports a state that is older than a revision the client has already received.
-func (w *watcher) backwards(rv uint64) []record.Fault {
+func (w *watcher) backwards(rv uint64) []record.Violation {
 	if rv >= w.position {
 		return nil
 	}
-	return []record.Fault{{Rule: record.Progress, Detail: fmt.Sprintf("a state at %d was given after %d", rv, w.position)}}
+	return []record.Violation{{Rule: record.Progress, Detail: fmt.Sprintf("a state at %d was given after %d", rv, w.position)}}
 }
 
-func checkItems(truth *record.History, match record.Matcher, rv uint64, list client.List) []record.Fault {
+func checkItems(truth *record.History, match record.Matcher, rv uint64, list client.List) []record.Violation {
 	var items [][]byte
 	for _, item := range list.Items {
 		items = append(items, item)

@@ -60,7 +60,7 @@ const interval = 150 * time.Millisecond
 func (l *lister) run(ctx context.Context) {
 	for turn := 0; ctx.Err() == nil; turn++ {
 		l.list(ctx, turn)
-		wait.Pause(ctx, interval)
+		wait.Sleep(ctx, interval)
 	}
 	for _, c := range l.clients {
 		c.Close()

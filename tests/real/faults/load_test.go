@@ -120,7 +120,7 @@ func (l *load) keepJudging(ctx context.Context) {
 	}
 	var marks []mark
 	for ctx.Err() == nil {
-		wait.Pause(ctx, time.Second)
+		wait.Sleep(ctx, time.Second)
 		oldest := ^uint64(0)
 		for _, w := range l.watchers {
 			w.judge()
@@ -133,7 +133,7 @@ func (l *load) keepJudging(ctx context.Context) {
 			continue
 		}
 		for _, truth := range l.truth {
-			truth.Forget(marks[0].rv)
+			truth.Compact(marks[0].rv)
 		}
 		marks = marks[1:]
 	}

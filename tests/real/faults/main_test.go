@@ -46,9 +46,9 @@ func run(m *testing.M) int {
 	began := time.Now()
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
-		Mirrors:  mirrors,
-		Witness:  modes.IsLong(), // long mode restarts both other apiservers
-		Topology: cluster.Topology{Shards: shards, Replicas: replicas, Proxies: proxies, Relays: true},
+		Mirrors:        mirrors,
+		ObserveAtGated: modes.IsLong(), // long mode restarts both other apiservers
+		Topology:       cluster.Topology{Shards: shards, Replicas: replicas, Proxies: proxies, Relays: true},
 	})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "start of the control plane:", err)

@@ -91,7 +91,7 @@ func TestKilledShardGap(t *testing.T) {
 		node := fleet.Node(i%shards, i%replicas)
 		killed := time.Now()
 		node.Kill()
-		wait.Pause(t.Context(), after)
+		wait.Sleep(t.Context(), after)
 		if err := node.Start(); err != nil {
 			t.Fatal(err)
 		}
@@ -126,7 +126,7 @@ func TestDS04_HungReplicaIsLeft(t *testing.T) {
 		if err := node.Pause(); err != nil {
 			t.Fatal(err)
 		}
-		wait.Pause(t.Context(), moment)
+		wait.Sleep(t.Context(), moment)
 		for _, w := range l.watchers {
 			known := l.acknowledged(w.kind)
 			if w.space != "" || w.selector != "" || w.slow {
@@ -197,7 +197,7 @@ func TestLoadAloneCausesNoFailOver(t *testing.T) {
 			_ = spinner.Wait()
 		}()
 	}
-	wait.Pause(t.Context(), length)
+	wait.Sleep(t.Context(), length)
 	now := read(t.Context(), fleet)
 	if grown := now.growth(before); len(grown) > 0 || len(now) < len(fleet.Members()) {
 		t.Errorf("%d of %d processes answered; these counters grew under load alone: %v", len(now), len(fleet.Members()), grown)

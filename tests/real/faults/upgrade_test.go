@@ -38,7 +38,7 @@ func TestUpgradeAndBack(t *testing.T) {
 		for _, instance := range []*cluster.Instance{plane.A, plane.B} {
 			// Real upgrades take longer than this. A restarted apiserver has no earlier history, and weir
 			// advances an idle mirror within this time.
-			wait.Pause(t.Context(), 45*time.Second)
+			wait.Sleep(t.Context(), 45*time.Second)
 			if err := instance.RestartAs(t.Context(), program); err != nil {
 				t.Fatal(err)
 			}
@@ -162,7 +162,7 @@ func assertUpstreams(t *testing.T, endpoint client.Endpoint, program string) {
 				return err
 			}
 			if !client.FromMirror(ours.Header) {
-				return fmt.Errorf("%d by %q", ours.Status, ours.Header.Get(client.AnsweredBy))
+				return fmt.Errorf("%d by %q", ours.Status, ours.Header.Get(client.AnsweredByHeader))
 			}
 			list, err := client.ParseList(ours.Body)
 			if err != nil {

@@ -30,7 +30,7 @@ func (i *incident) delayUpstream() (string, error) {
 	defer instance.Relay.Delay(0)
 	before := harmedReaders(instance)
 	instance.Relay.Delay(2 * late)
-	wait.Pause(i.ctx, slow)
+	wait.Sleep(i.ctx, slow)
 	return instance.Name, i.seen(func(context.Context) error {
 		if harmedReaders(instance) == before {
 			return errors.New("not one byte of it was late")
@@ -42,7 +42,7 @@ func (i *incident) delayUpstream() (string, error) {
 func harmedReaders(instance *cluster.Instance) int {
 	harmed := 0
 	for _, node := range fleet.Nodes {
-		harmed += instance.Relay.Link(node.Name).Harmed()
+		harmed += instance.Relay.Link(node.Name).AffectedBytes()
 	}
 	return harmed
 }
@@ -90,7 +90,7 @@ func (i *incident) compact() (string, error) {
 	if err := plane.Compact(i.ctx, now); err != nil {
 		return "", err
 	}
-	has, err := plane.Has(i.ctx, now-young)
+	has, err := plane.HasRevision(i.ctx, now-young)
 	if err == nil && has {
 		err = fmt.Errorf("%w: etcd still has revision %d", errMissed, now-young)
 	}

@@ -99,7 +99,7 @@ func (w *watcher) run(ctx context.Context) {
 		w.note(func(s *seen) { s.Latest = err })
 		if unreachable(err) {
 			attempt++
-			wait.Pause(ctx, retry)
+			wait.Sleep(ctx, retry)
 		} else {
 			attempt = w.home
 		}
@@ -126,7 +126,7 @@ func (w *watcher) begin(ctx context.Context, proxy int) (bool, error) {
 		return false, err
 	}
 	if answer.Status != http.StatusOK {
-		return false, w.refusal(&client.Refused{Answer: answer})
+		return false, w.refusal(&client.StatusError{Answer: answer})
 	}
 	list, err := client.ParseList(answer.Body)
 	if err != nil {
@@ -151,7 +151,7 @@ func (w *watcher) stream(ctx context.Context, proxy int, path string, initial bo
 	head, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timer := time.AfterFunc(reach, cancel)
-	stream, err := w.clients[proxy].WatchAhead(head, path, ahead)
+	stream, err := w.clients[proxy].WatchBuffered(head, path, ahead)
 	timer.Stop()
 	if err != nil {
 		return !initial, w.refusal(err)
@@ -170,7 +170,7 @@ func (w *watcher) read(ctx context.Context, stream *client.Stream, initial bool)
 			return true, broken{errors.New("went home")}
 		}
 		event, err := stream.Next(time.Second)
-		if errors.Is(err, client.ErrQuiet) && ctx.Err() == nil {
+		if errors.Is(err, client.ErrNoEvent) && ctx.Err() == nil {
 			continue
 		}
 		if err != nil {
@@ -195,7 +195,7 @@ func (w *watcher) read(ctx context.Context, stream *client.Stream, initial bool)
 			w.told(event)
 		}
 		if w.slow && time.Now().After(resting) {
-			wait.Pause(ctx, rest)
+			wait.Sleep(ctx, rest)
 			resting = time.Now().Add(burst)
 		}
 	}
@@ -212,7 +212,7 @@ func (w *watcher) ended(event client.Event) error {
 }
 
 func (w *watcher) refusal(err error) error {
-	var refused *client.Refused
+	var refused *client.StatusError
 	if !errors.As(err, &refused) {
 		return err
 	}

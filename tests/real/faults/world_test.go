@@ -81,7 +81,7 @@ func (w *world) ackedAt(rv uint64) (time.Time, bool) {
 	return at, known
 }
 
-func (w *world) acknowledge(k kind, answer client.Answer) error {
+func (w *world) acknowledge(k kind, answer client.Response) error {
 	object, err := client.ParseObject(answer.Body)
 	if err != nil {
 		return err

@@ -80,7 +80,7 @@ func coldStart(t *testing.T, topology cluster.Topology) {
 			mustWrite(t, http.MethodPost, k.in(space), k.object(fmt.Sprintf("cold-%d", i), 0))
 		}
 	}
-	weir, err := plane.StartAs(t.Context(), fmt.Sprintf("cold-%d", serial.Add(1)), topology, nil)
+	weir, err := plane.StartTopology(t.Context(), fmt.Sprintf("cold-%d", serial.Add(1)), topology, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,7 +129,7 @@ func rush(t *testing.T, weir *cluster.Weir, number int, role, mark string, end f
 		})
 	}
 	for c.in.Load() < int64(number) && ctx.Err() == nil && len(failed) == 0 {
-		wait.Pause(ctx, 50*time.Millisecond)
+		wait.Sleep(ctx, 50*time.Millisecond)
 	}
 	end()
 	group.Wait()
@@ -164,7 +164,7 @@ func assertNoHerd(t *testing.T, weir *cluster.Weir, role string, since time.Time
 
 func atMost(t *testing.T, what string, most int, all []audit.Span) {
 	t.Helper()
-	got := audit.AtOnce(all)
+	got := audit.PeakConcurrency(all)
 	t.Logf("%5d %s, %d at once", len(all), what, got)
 	if got > most {
 		t.Errorf("%s: %d at once, want %d at most", what, got, most)

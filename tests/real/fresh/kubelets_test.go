@@ -72,7 +72,7 @@ func TestKubeletsOfAFleetCostUpstreamProofsOnly(t *testing.T) {
 	others := gather(t, gauges)
 	for name, topology := range topologies {
 		t.Run(name, func(t *testing.T) {
-			weir, err := plane.StartAs(t.Context(), fmt.Sprintf("kubelets-%d", serial.Add(1)), topology, kubeletNames)
+			weir, err := plane.StartTopology(t.Context(), fmt.Sprintf("kubelets-%d", serial.Add(1)), topology, kubeletNames)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -151,7 +151,7 @@ func startNodes(t *testing.T, weir *cluster.Weir, role string, spaces []string) 
 				}
 			})
 		}
-		wait.Pause(t.Context(), kubeletEvery)
+		wait.Sleep(t.Context(), kubeletEvery)
 	}
 	group.Wait()
 	close(failed)
@@ -169,10 +169,10 @@ func (f *following) begin(ctx context.Context, c *client.Client) error {
 	for {
 		var err error
 		f.held = map[string]uint64{}
-		f.stream, err = c.WatchAhead(ctx, f.path("watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&"), ahead)
-		var refused *client.Refused
+		f.stream, err = c.WatchBuffered(ctx, f.path("watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&"), ahead)
+		var refused *client.StatusError
 		if errors.As(err, &refused) && refused.Answer.Status == http.StatusTooManyRequests && time.Since(began) < streamLimit {
-			wait.Pause(ctx, time.Second)
+			wait.Sleep(ctx, time.Second)
 			continue
 		}
 		if err != nil {

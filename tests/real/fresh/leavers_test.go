@@ -23,7 +23,7 @@ func TestDS04_NodesThatStoodStillAreAskedAgain(t *testing.T) {
 		stoodStill = 1500 * time.Millisecond
 	)
 	topology := topologies["processes"]
-	weir, err := plane.StartAs(t.Context(), fmt.Sprintf("still-%d", serial.Add(1)), topology, []string{configMaps.plural})
+	weir, err := plane.StartTopology(t.Context(), fmt.Sprintf("still-%d", serial.Add(1)), topology, []string{configMaps.plural})
 	if err != nil {
 		t.Fatal(err)
 	}

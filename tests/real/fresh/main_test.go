@@ -55,7 +55,7 @@ func run(m *testing.M) int {
 	defer plane.Close()
 	forms = []*form{{"one process", topologies["one process"], plane.Weir}}
 	if !modes.IsPlain() {
-		fleet, err := plane.StartAs(ctx, "fleet", topologies["processes"], nil)
+		fleet, err := plane.StartTopology(ctx, "fleet", topologies["processes"], nil)
 		if err != nil {
 			fmt.Fprintln(os.Stderr, "start of the fleet:", err)
 			return 1

@@ -46,7 +46,7 @@ type crush struct {
 func (c *crush) answered(what string, header http.Header) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.by[what+" by "+header.Get(client.AnsweredBy)]++
+	c.by[what+" by "+header.Get(client.AnsweredByHeader)]++
 }
 
 // live runs until the awaited object is seen.
@@ -89,7 +89,7 @@ func (n *newcomer) open(ctx context.Context, query, what string) (*http.Response
 		return nil, fmt.Errorf("told to come again, not when: %w", err)
 	}
 	n.crush.toldLater.Add(1)
-	wait.Pause(ctx, time.Duration(seconds)*time.Second)
+	wait.Sleep(ctx, time.Duration(seconds)*time.Second)
 	return nil, ctx.Err()
 }
 

@@ -24,7 +24,7 @@ type pairs struct {
 	space    string
 	upstream *client.Client
 	reader   *client.Client
-	holder   *cluster.Holder
+	holder   *cluster.WatchStaller
 	truth    *record.Recorder
 	streams  []*opened
 	rounds   int
@@ -34,7 +34,7 @@ type pairs struct {
 type opened struct {
 	name   string
 	stream *client.Stream
-	asked  record.Watched
+	asked  record.ObservedWatch
 }
 
 // byComparison is the response source of a list that weir proved fresh by comparing its mirror with upstream.
@@ -58,7 +58,7 @@ func (p *pairs) path(format string, args ...any) string {
 	return p.kind.in(p.space) + "?" + fmt.Sprintf(format, args...)
 }
 
-func (p *pairs) watch(t testing.TB, name string, w record.Watched, format string, args ...any) *opened {
+func (p *pairs) watch(t testing.TB, name string, w record.ObservedWatch, format string, args ...any) *opened {
 	t.Helper()
 	o := &opened{name, p.reader.MustWatch(t, p.path("watch=1&allowWatchBookmarks=true&"+format, args...)), w}
 	p.streams = append(p.streams, o)
@@ -69,9 +69,9 @@ func (p *pairs) watch(t testing.TB, name string, w record.Watched, format string
 // a watch from the list's revision, and a streaming list. It returns the list's response source.
 func (p *pairs) readBehindTheStreams(t testing.TB) string {
 	t.Helper()
-	p.holder.Silence(true)
-	defer p.holder.Silence(false)
-	before := p.holder.Held()
+	p.holder.Stall(true)
+	defer p.holder.Stall(false)
+	before := p.holder.StalledBytes()
 	last := p.pair(t)
 	answer := p.reader.Get(t, p.path(""))
 	list, err := client.ParseList(answer.Body)
@@ -81,16 +81,16 @@ func (p *pairs) readBehindTheStreams(t testing.TB) string {
 	if list.RV() < last || len(list.Items) != 1 {
 		t.Errorf("%s: a list at %d with %d objects, want one object at %d or later", p.kind.plural, list.RV(), len(list.Items), last)
 	}
-	p.watch(t, "watch from the list", record.Watched{After: list.RV()}, "resourceVersion=%d", list.RV())
-	p.watch(t, "stream", record.Watched{Initial: true}, "sendInitialEvents=true&resourceVersionMatch=NotOlderThan")
+	p.watch(t, "watch from the list", record.ObservedWatch{After: list.RV()}, "resourceVersion=%d", list.RV())
+	p.watch(t, "stream", record.ObservedWatch{Initial: true}, "sendInitialEvents=true&resourceVersionMatch=NotOlderThan")
 	p.pair(t)
 	wait.Eventually(t, "bytes of a stream that had to wait", 10*time.Second, func() error {
-		if p.holder.Held() == before {
+		if p.holder.StalledBytes() == before {
 			return errors.New("none")
 		}
 		return nil
 	})
-	by := answer.Header.Get(client.AnsweredBy)
+	by := answer.Header.Get(client.AnsweredByHeader)
 	if by != byComparison && !strings.HasPrefix(by, "passed; ") {
 		t.Errorf("%s: %q answered while all streams were held back", p.kind.plural, by)
 	}
@@ -138,14 +138,14 @@ func tellPairs(t *testing.T, f *form, k kind) {
 	first := mustWrite(t, http.MethodPost, k.in(p.space), k.object("stays", 0))
 	p.truth = record.StartAt(t, p.upstream, k.in(p.space), first)
 	var err error
-	p.holder, err = plane.A.Hold(func(path string) bool { return strings.Contains(path, "/"+k.plural) })
+	p.holder, err = plane.A.NewWatchStaller(func(path string) bool { return strings.Contains(path, "/"+k.plural) })
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(p.holder.Close)
 	mirrorEverywhere(t, k, first)
 	feedFromA(t, k)
-	p.watch(t, "watch from before", record.Watched{After: first}, "resourceVersion=%d", first)
+	p.watch(t, "watch from before", record.ObservedWatch{After: first}, "resourceVersion=%d", first)
 	const rounds = 6
 	by := map[string]int{}
 	for range rounds {

@@ -25,7 +25,7 @@ func openProtobuf(ctx context.Context, c *client.Client, path string) (io.ReadCl
 	if err != nil {
 		return nil, shown{}, err
 	}
-	got := shown{0, map[string]uint64{}, response.Header.Get(client.AnsweredBy)}
+	got := shown{0, map[string]uint64{}, response.Header.Get(client.AnsweredByHeader)}
 	if response.StatusCode != http.StatusOK {
 		response.Body.Close()
 		return nil, got, fmt.Errorf("%s: %s", response.Status, path)

@@ -113,7 +113,7 @@ func writeElsewhere(t testing.TB, until time.Time) uint64 {
 	for turn := 1; time.Now().Before(until); turn++ {
 		rv := mustWrite(t, http.MethodPatch, gauges.in(space)+"/other", gauges.object("other", turn))
 		all = append(all, written{rv, time.Now()})
-		wait.Pause(t.Context(), time.Second)
+		wait.Sleep(t.Context(), time.Second)
 	}
 	young := all[0]
 	for _, w := range all {
@@ -146,7 +146,7 @@ func forget(t testing.TB, space string) {
 	if err := plane.Compact(t.Context(), now); err != nil {
 		t.Fatal(err)
 	}
-	has, err := plane.Has(t.Context(), now-1)
+	has, err := plane.HasRevision(t.Context(), now-1)
 	if err == nil && has {
 		err = errors.New("it is still there")
 	}
@@ -167,7 +167,7 @@ func goOn(t testing.TB, k kind, space string, idlers []*idler) {
 		clients = append(clients, c)
 		i.stream = c.MustWatch(t, fmt.Sprintf("%s?watch=1&allowWatchBookmarks=true&resourceVersion=%d", k.in(space), i.mark))
 		if !client.FromMirror(i.stream.Header) {
-			t.Errorf("%s: %q went on with a quiet watch", i.form.name, i.stream.Header.Get(client.AnsweredBy))
+			t.Errorf("%s: %q went on with a quiet watch", i.form.name, i.stream.Header.Get(client.AnsweredByHeader))
 		}
 	}
 	rv := mustWrite(t, http.MethodPost, k.in(space), k.object("next", 0))

@@ -48,13 +48,13 @@ var staleReadings = []reading{{"list at any revision", listed(inLane, "resourceV
 func (r reading) again(ctx context.Context, c *client.Client, l *lane) (got shown, refusals int, err error) {
 	for refusals < 5 {
 		got, err = r.read(ctx, c, l)
-		var refused *client.Refused
+		var refused *client.StatusError
 		isRefused := errors.As(err, &refused) && refused.Answer.Status == http.StatusTooManyRequests
 		if !isRefused && (err == nil || !strings.HasPrefix(err.Error(), "429 ")) {
 			return got, refusals, err
 		}
 		refusals++
-		wait.Pause(ctx, time.Second)
+		wait.Sleep(ctx, time.Second)
 	}
 	return got, refusals, err
 }
@@ -69,13 +69,13 @@ func listed(path func(*lane) string, query string) func(context.Context, *client
 	return func(ctx context.Context, c *client.Client, l *lane) (shown, error) {
 		answer, err := c.Send(ctx, client.Request{Path: path(l) + "?" + query})
 		if err != nil {
-			return shown{by: answer.Header.Get(client.AnsweredBy)}, err
+			return shown{by: answer.Header.Get(client.AnsweredByHeader)}, err
 		}
 		if answer.Status != http.StatusOK {
-			return shown{by: answer.Header.Get(client.AnsweredBy)}, fmt.Errorf("%d %s", answer.Status, client.Excerpt(answer.Body))
+			return shown{by: answer.Header.Get(client.AnsweredByHeader)}, fmt.Errorf("%d %s", answer.Status, client.Excerpt(answer.Body))
 		}
 		list, err := client.ParseList(answer.Body)
-		got := shown{list.RV(), map[string]uint64{}, answer.Header.Get(client.AnsweredBy)}
+		got := shown{list.RV(), map[string]uint64{}, answer.Header.Get(client.AnsweredByHeader)}
 		for _, item := range list.Items {
 			object, err := client.ParseObject(item)
 			if err != nil {
@@ -109,12 +109,12 @@ func streamed(path func(*lane) string, selector func(*lane) string) func(context
 		if selector != nil {
 			query += "&" + selector(l)
 		}
-		stream, err := c.WatchAhead(ctx, path(l)+query, ahead)
+		stream, err := c.WatchBuffered(ctx, path(l)+query, ahead)
 		if err != nil {
 			return shown{}, err
 		}
 		defer stream.Close()
-		got := shown{0, map[string]uint64{}, stream.Header.Get(client.AnsweredBy)}
+		got := shown{0, map[string]uint64{}, stream.Header.Get(client.AnsweredByHeader)}
 		for {
 			event, err := stream.Next(streamLimit)
 			if err != nil {
@@ -136,12 +136,12 @@ func streamed(path func(*lane) string, selector func(*lane) string) func(context
 
 // watched opens a watch without an initial-events-end bookmark, and reads one event per expected object.
 func watched(ctx context.Context, c *client.Client, l *lane) (shown, error) {
-	stream, err := c.WatchAhead(ctx, l.collection()+"?watch=1", ahead)
+	stream, err := c.WatchBuffered(ctx, l.collection()+"?watch=1", ahead)
 	if err != nil {
 		return shown{}, err
 	}
 	defer stream.Close()
-	got := shown{0, map[string]uint64{}, stream.Header.Get(client.AnsweredBy)}
+	got := shown{0, map[string]uint64{}, stream.Header.Get(client.AnsweredByHeader)}
 	for range l.held {
 		event, err := stream.Next(streamLimit)
 		if err != nil {

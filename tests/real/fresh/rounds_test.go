@@ -67,7 +67,7 @@ func (r *rounds) run(t testing.TB) {
 func (r *rounds) ask(t testing.TB, c *client.Client, how reading, round int) {
 	got, refused, err := how.again(t.Context(), c, r.lane)
 	if r.isCut && err != nil && strings.Contains(err.Error(), "kube-apiserver cannot be reached") {
-		wait.Pause(t.Context(), time.Second) // its Retry-After
+		wait.Sleep(t.Context(), time.Second) // its Retry-After
 		got, _, err = how.again(t.Context(), c, r.lane)
 		refused++
 	}
@@ -226,8 +226,8 @@ func TestCS01_AnswersAreFreshWhateverIsBehindTheAddress(t *testing.T) {
 func TestStaleAnswersAreNoticed(t *testing.T) {
 	judgesWeirItself(t)
 	all := lanes(t, newSeed(), configMaps)
-	plane.A.Store.Delay(mostLag)
-	defer plane.A.Store.Delay(0)
+	plane.A.EtcdRelay.Delay(mostLag)
+	defer plane.A.EtcdRelay.Delay(0)
 	const few = 10
 	r := newRounds(t, all[0], few, staleReadings)
 	r.run(t)

@@ -114,7 +114,7 @@ func pages(ctx context.Context, c *client.Client, s *shelf) error {
 
 // resume watches from the first object's revision.
 func resume(ctx context.Context, c *client.Client, s *shelf) error {
-	watch, err := c.WatchAhead(ctx, fmt.Sprintf("%s?watch=1&resourceVersion=%d", s.kind.in(s.space), s.from), shelved)
+	watch, err := c.WatchBuffered(ctx, fmt.Sprintf("%s?watch=1&resourceVersion=%d", s.kind.in(s.space), s.from), shelved)
 	if err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func resume(ctx context.Context, c *client.Client, s *shelf) error {
 // stream reads the namespace with a streaming list.
 func stream(ctx context.Context, c *client.Client, s *shelf) error {
 	query := "?watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true"
-	watch, err := c.WatchAhead(ctx, s.kind.in(s.space)+query, shelved)
+	watch, err := c.WatchBuffered(ctx, s.kind.in(s.space)+query, shelved)
 	if err != nil {
 		return err
 	}

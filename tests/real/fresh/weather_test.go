@@ -29,10 +29,10 @@ func between(random *rand.Rand, least, most time.Duration) time.Duration {
 
 // lagging changes instance A's etcd delay every 500 ms, and freezes the instance every fourth time.
 func lagging(ctx context.Context, t testing.TB, random *rand.Rand) {
-	defer plane.A.Store.Delay(0)
+	defer plane.A.EtcdRelay.Delay(0)
 	for turn := 0; ctx.Err() == nil; turn++ {
-		plane.A.Store.Delay(between(random, leastLag, mostLag))
-		wait.Pause(ctx, 500*time.Millisecond)
+		plane.A.EtcdRelay.Delay(between(random, leastLag, mostLag))
+		wait.Sleep(ctx, 500*time.Millisecond)
 		if turn%4 == 3 {
 			standStill(ctx, t, random)
 		}
@@ -43,7 +43,7 @@ func lagging(ctx context.Context, t testing.TB, random *rand.Rand) {
 func frozen(ctx context.Context, t testing.TB, random *rand.Rand) {
 	for ctx.Err() == nil {
 		standStill(ctx, t, random)
-		wait.Pause(ctx, between(random, leastStop, mostStop))
+		wait.Sleep(ctx, between(random, leastStop, mostStop))
 	}
 }
 
@@ -51,7 +51,7 @@ func standStill(ctx context.Context, t testing.TB, random *rand.Rand) {
 	if err := plane.A.Process().Stop(); err != nil {
 		t.Error(err)
 	}
-	wait.Pause(ctx, between(random, leastStop, mostStop))
+	wait.Sleep(ctx, between(random, leastStop, mostStop))
 	if err := plane.A.Process().Continue(); err != nil {
 		t.Error(err)
 	}
@@ -72,13 +72,13 @@ func slowlyBalanced(ctx context.Context, t testing.TB, random *rand.Rand) {
 }
 
 func balance(ctx context.Context, t testing.TB, stay func() time.Duration) {
-	plane.A.Store.Delay(mostLag)
+	plane.A.EtcdRelay.Delay(mostLag)
 	plane.B.Relay.Refuse(true)
 	plane.B.Relay.Cut()
 	defer func() {
-		plane.A.Store.Delay(0)
+		plane.A.EtcdRelay.Delay(0)
 		plane.B.Relay.Refuse(false)
-		plane.A.Relay.Pin(plane.A.Address())
+		plane.A.Relay.SetTarget(plane.A.Address())
 		plane.A.Relay.Cut()
 	}()
 	cut := 0
@@ -87,9 +87,9 @@ func balance(ctx context.Context, t testing.TB, stay func() time.Duration) {
 		if turn%2 == 0 {
 			target = plane.B
 		}
-		plane.A.Relay.Pin(target.Address())
+		plane.A.Relay.SetTarget(target.Address())
 		cut += plane.A.Relay.Cut()
-		wait.Pause(ctx, stay())
+		wait.Sleep(ctx, stay())
 	}
 	if cut == 0 && !modes.IsPlain() {
 		t.Error("not one connection was moved")

@@ -64,7 +64,7 @@ func mirrorAt(t testing.TB, endpoint client.Endpoint, k kind, rv uint64) {
 		}
 		list, err := client.ParseList(answer.Body)
 		if err == nil && (!client.FromMirror(answer.Header) || list.RV() < rv) {
-			err = fmt.Errorf("%q at %d", answer.Header.Get(client.AnsweredBy), list.RV())
+			err = fmt.Errorf("%q at %d", answer.Header.Get(client.AnsweredByHeader), list.RV())
 		}
 		return err
 	})
@@ -80,7 +80,7 @@ func assertAtHome(t testing.TB, weir *cluster.Weir, k kind) {
 			err := wait.Within(limit, func() error {
 				answer, err := c.Send(t.Context(), client.Request{Path: k.in("") + query})
 				if err == nil && !client.FromMirror(answer.Header) {
-					err = fmt.Errorf("%d by %q", answer.Status, answer.Header.Get(client.AnsweredBy))
+					err = fmt.Errorf("%d by %q", answer.Status, answer.Header.Get(client.AnsweredByHeader))
 				}
 				return err
 			})

@@ -37,7 +37,7 @@ func TestAKindInAnEtcdOfItsOwn(t *testing.T) {
 		write(t, p.upstream, http.MethodPost, namespace+kinds[i], fmt.Sprintf(`{"metadata":{"name":%q}}`, name))
 		list := p.weir.Get(t, namespace+kinds[i])
 		if !isMirrored(list) || !bytes.Contains(list.Body, []byte(name)) {
-			t.Fatalf("%s: by %q, without %s: %s", kinds[i], list.Header.Get(client.AnsweredBy), name, client.Excerpt(list.Body))
+			t.Fatalf("%s: by %q, without %s: %s", kinds[i], list.Header.Get(client.AnsweredByHeader), name, client.Excerpt(list.Body))
 		}
 		if want, got := theirs[i].Must(t, patience), ours[i].Must(t, patience); !bytes.Equal(want.Line, got.Line) {
 			t.Errorf("%s: watched\n%s\nupstream\n%s", kinds[i], got.Line, want.Line)
@@ -57,9 +57,9 @@ func (p pair) samePages(t *testing.T, path, query string) {
 	for {
 		theirs, ours := p.upstream.Get(t, path+query), p.weir.Get(t, path+query)
 		kind := theirs.Header.Get("Content-Type")
-		want, got := compare.StillList(kind, theirs.Body), compare.StillList(kind, ours.Body)
+		want, got := compare.MaskList(kind, theirs.Body), compare.MaskList(kind, ours.Body)
 		if !isMirrored(ours) || !bytes.Equal(want, got) {
-			t.Errorf("%s%s: by %q\n%s\nupstream\n%s", path, query, ours.Header.Get(client.AnsweredBy), got, want)
+			t.Errorf("%s%s: by %q\n%s\nupstream\n%s", path, query, ours.Header.Get(client.AnsweredByHeader), got, want)
 		}
 		next := metadata(t, ours).Continue
 		if next == "" {
@@ -69,12 +69,12 @@ func (p pair) samePages(t *testing.T, path, query string) {
 	}
 }
 
-func revision(t *testing.T, list client.Answer) string {
+func revision(t *testing.T, list client.Response) string {
 	t.Helper()
 	return metadata(t, list).ResourceVersion
 }
 
-func metadata(t *testing.T, answer client.Answer) client.ListMeta {
+func metadata(t *testing.T, answer client.Response) client.ListMeta {
 	t.Helper()
 	var list client.List
 	if err := json.Unmarshal(answer.Body, &list); err != nil {

@@ -56,7 +56,7 @@ func register(t *testing.T, admin *client.Client, group string, port int) {
 }
 
 // soon sends a GET request with the patience timeout.
-func soon(t *testing.T, c *client.Client, path string) (client.Answer, error) {
+func soon(t *testing.T, c *client.Client, path string) (client.Response, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -67,7 +67,7 @@ func soon(t *testing.T, c *client.Client, path string) (client.Answer, error) {
 // start, serve the other groups normally, and return the same status as upstream for this one.
 func TestRL09_ADeadGroupHoldsUpNobody(t *testing.T) {
 	const group = "dead.weir.test"
-	plane, err := cluster.Start(t.Context(), cluster.Options{Lone: true, Unseeded: true, Bare: true, Plain: modes.IsPlain()})
+	plane, err := cluster.Start(t.Context(), cluster.Options{SingleAPIServer: true, Unseeded: true, NoWeir: true, Plain: modes.IsPlain()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +83,7 @@ func TestRL09_ADeadGroupHoldsUpNobody(t *testing.T) {
 		}
 		return err
 	})
-	plane.Weir, err = plane.StartAs(t.Context(), "weir", cluster.Topology{}, []string{"configmaps"})
+	plane.Weir, err = plane.StartTopology(t.Context(), "weir", cluster.Topology{}, []string{"configmaps"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,6 +109,6 @@ func TestRL09_ADeadGroupHoldsUpNobody(t *testing.T) {
 	}
 	list, err := soon(t, weir, "/api/v1/configmaps?resourceVersion=0")
 	if err != nil || !plane.Weir.Plain && !client.FromMirror(list.Header) {
-		t.Errorf("config maps: %v, by %q", err, list.Header.Get(client.AnsweredBy))
+		t.Errorf("config maps: %v, by %q", err, list.Header.Get(client.AnsweredByHeader))
 	}
 }

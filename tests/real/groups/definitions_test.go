@@ -107,7 +107,7 @@ func (p pair) alike(t *testing.T, path, holds string) {
 		}
 		got, err := soon(t, p.weir, path)
 		kind := want.Header.Get("Content-Type")
-		if g, w := compare.StillList(kind, got.Body), compare.StillList(kind, want.Body); got.Status != want.Status || !bytes.Equal(g, w) {
+		if g, w := compare.MaskList(kind, got.Body), compare.MaskList(kind, want.Body); got.Status != want.Status || !bytes.Equal(g, w) {
 			return fmt.Errorf("%v %d %s\nupstream %d %s", err, got.Status, g, want.Status, w)
 		}
 		return nil
@@ -168,7 +168,7 @@ func (p pair) inform(t *testing.T) (holdsAll func()) {
 func TestRL01_RL02_ACustomKindLives(t *testing.T) {
 	t.Parallel()
 	p := both(t)
-	asTables := pair{p.upstream.Accepting(tables), p.weir.Accepting(tables)}
+	asTables := pair{p.upstream.WithAccept(tables), p.weir.WithAccept(tables)}
 	now := definition{scope: "Namespaced", versions: []string{"v1"}, stored: "v1", field: ".spec.color", column: "Place"}
 	write(t, p.upstream, http.MethodPost, definitions, now.String())
 	p.create(t, first+here, "one", "red")
@@ -208,7 +208,7 @@ func TestRL01_RL02_ACustomKindLives(t *testing.T) {
 
 	write(t, p.upstream, http.MethodDelete, definitions+"/lamps.life.weir.test", "")
 	for _, watch := range watches {
-		if events, err := watch.stream.Rest(patience); err != nil {
+		if events, err := watch.stream.ReadAll(patience); err != nil {
 			t.Errorf("%s does not end: %v after %d events", watch.path, err, len(events))
 		}
 	}

@@ -22,7 +22,7 @@ func TestMain(m *testing.M) { os.Exit(cluster.Run(m, start)) }
 func start(ctx context.Context) (*cluster.Cluster, error) {
 	var err error
 	shared, err = cluster.Start(ctx, cluster.Options{
-		Apart: "/configmaps", Unseeded: true, Plain: modes.IsPlain(), Arguments: []string{"--proof-limit", "3s"},
+		SeparateEtcd: "/configmaps", Unseeded: true, Plain: modes.IsPlain(), Arguments: []string{"--proof-limit", "3s"},
 	})
 	return shared, err
 }
@@ -38,7 +38,7 @@ func both(t *testing.T) pair {
 }
 
 // isMirrored reports whether a mirror served the response. It is always true in plain mode.
-func isMirrored(answer client.Answer) bool {
+func isMirrored(answer client.Response) bool {
 	return shared.Weir.Plain || client.FromMirror(answer.Header)
 }
 
@@ -51,7 +51,7 @@ func (p pair) mirrored(t *testing.T, path string) {
 		}
 		answer, err := soon(t, p.weir, path+"?resourceVersion=0")
 		if err == nil && !isMirrored(answer) {
-			err = fmt.Errorf("%d by %q", answer.Status, answer.Header.Get(client.AnsweredBy))
+			err = fmt.Errorf("%d by %q", answer.Status, answer.Header.Get(client.AnsweredByHeader))
 		}
 		return err
 	})

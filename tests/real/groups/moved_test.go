@@ -65,9 +65,9 @@ func write(t *testing.T, admin *client.Client, method, path, body string) {
 }
 
 // until lists things until the response has the status and contains holds.
-func until(t *testing.T, what string, c *client.Client, status int, holds string) client.Answer {
+func until(t *testing.T, what string, c *client.Client, status int, holds string) client.Response {
 	t.Helper()
-	var last client.Answer
+	var last client.Response
 	wait.Eventually(t, what, patience, func() error {
 		answer, err := soon(t, c, movedThings+"?resourceVersion=0")
 		if err == nil && (answer.Status != status || !bytes.Contains(answer.Body, []byte(holds))) {
@@ -83,7 +83,7 @@ func until(t *testing.T, what string, c *client.Client, status int, holds string
 // remains, stops that server, and moves the group back. weir must drop its mirror and end its watches as soon
 // as upstream stops serving the CRD.
 func TestRL05_AGroupMovesBetweenServers(t *testing.T) {
-	plane, err := cluster.Start(t.Context(), cluster.Options{Lone: true, Unseeded: true, Bare: true, Plain: modes.IsPlain()})
+	plane, err := cluster.Start(t.Context(), cluster.Options{SingleAPIServer: true, Unseeded: true, NoWeir: true, Plain: modes.IsPlain()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +93,7 @@ func TestRL05_AGroupMovesBetweenServers(t *testing.T) {
 	write(t, upstream, http.MethodPost, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definitionOfThings)
 	until(t, "upstream serves things", upstream, http.StatusOK, `"items"`)
 	write(t, upstream, http.MethodPost, movedThings, `{"apiVersion":"moved.weir.test/v1","kind":"Thing","metadata":{"name":"ours"}}`)
-	plane.Weir, err = plane.StartAs(t.Context(), "weir", cluster.Topology{}, []string{"configmaps", "things." + movedGroup})
+	plane.Weir, err = plane.StartTopology(t.Context(), "weir", cluster.Topology{}, []string{"configmaps", "things." + movedGroup})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,7 +101,7 @@ func TestRL05_AGroupMovesBetweenServers(t *testing.T) {
 	t.Cleanup(weir.Close)
 	list := until(t, "weir serves things", weir, http.StatusOK, `"ours"`)
 	if !plane.Weir.Plain && !client.FromMirror(list.Header) {
-		t.Fatalf("things: by %q", list.Header.Get(client.AnsweredBy))
+		t.Fatalf("things: by %q", list.Header.Get(client.AnsweredByHeader))
 	}
 	watch := weir.MustWatch(t, movedThings+"?watch=1&resourceVersion=0")
 	watch.Must(t, patience)
@@ -116,11 +116,11 @@ func TestRL05_AGroupMovesBetweenServers(t *testing.T) {
 	for _, query := range []string{"", "?resourceVersion=0", "?limit=1"} {
 		ours, theirs := weir.Get(t, movedThings+query), upstream.Get(t, movedThings+query)
 		if !bytes.Equal(ours.Body, theirs.Body) || client.FromMirror(ours.Header) {
-			t.Errorf("things%s: by %q\n%s\nupstream\n%s", query, ours.Header.Get(client.AnsweredBy), ours.Body, theirs.Body)
+			t.Errorf("things%s: by %q\n%s\nupstream\n%s", query, ours.Header.Get(client.AnsweredByHeader), ours.Body, theirs.Body)
 		}
 	}
 	if !plane.Weir.Plain { // upstream leaves the watch open but idle
-		if events, err := watch.Rest(patience); err != nil || len(events) > 1 {
+		if events, err := watch.ReadAll(patience); err != nil || len(events) > 1 {
 			t.Errorf("the watch: %v after %v", err, events)
 		}
 	}
@@ -129,7 +129,7 @@ func TestRL05_AGroupMovesBetweenServers(t *testing.T) {
 	until(t, "upstream misses the other server", upstream, http.StatusServiceUnavailable, "")
 	until(t, "weir misses the other server", weir, http.StatusServiceUnavailable, "")
 	if answer, err := soon(t, weir, "/api/v1/configmaps?resourceVersion=0"); err != nil || !plane.Weir.Plain && !client.FromMirror(answer.Header) {
-		t.Errorf("config maps: %v, by %q", err, answer.Header.Get(client.AnsweredBy))
+		t.Errorf("config maps: %v, by %q", err, answer.Header.Get(client.AnsweredByHeader))
 	}
 
 	write(t, upstream, http.MethodDelete, apiService, "")

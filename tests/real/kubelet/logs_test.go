@@ -111,7 +111,7 @@ func TestUG06_OptionsOfLogsArriveAsTheyAre(t *testing.T) {
 	weir, upstream := caller(t), direct(t)
 	for _, query := range []string{"", "?limitBytes=10&tailLines=3", "?previous=true&timestamps=true", "?sinceSeconds=5&container=main"} {
 		header := http.Header{"Accept-Encoding": {"gzip"}, "Accept": {"*/*"}}
-		var answers []client.Answer
+		var answers []client.Response
 		var asked []string
 		for _, c := range []*client.Client{weir, upstream} {
 			before := len(backend.Requests())

@@ -121,9 +121,9 @@ func kubectlWith(t testing.TB, env []string) kubectl {
 }
 
 // kubectlShowing returns a kubectl that authenticates with a client certificate.
-func kubectlShowing(t testing.TB, env []string, shown cluster.Shown) kubectl {
+func kubectlShowing(t testing.TB, env []string, shown cluster.ClientCertificate) kubectl {
 	t.Helper()
-	path, err := plane.WriteShowing(fmt.Sprintf("kubectl-%d", serial.Add(1)), plane.Weir.Endpoint(0), shown)
+	path, err := plane.WriteCertificateKubeconfig(fmt.Sprintf("kubectl-%d", serial.Add(1)), plane.Weir.Endpoint(0), shown)
 	if err != nil {
 		t.Fatal(err)
 	}

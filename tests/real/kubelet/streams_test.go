@@ -83,7 +83,7 @@ func TestAU13_StreamsOfSomebodyWithACertificate(t *testing.T) {
 	for _, transport := range transports {
 		t.Run(transport.name, func(t *testing.T) {
 			user := "shown-for-" + transport.name
-			k := kubectlShowing(t, transport.env, cluster.Shown{Name: user, Groups: []string{"system:masters"}})
+			k := kubectlShowing(t, transport.env, cluster.ClientCertificate{Name: user, Groups: []string{"system:masters"}})
 			name, path := pod(t)
 			if out := k.must("heard", "exec", "-i", name, "--", "cat"); out != "heard" {
 				t.Errorf("exec printed %q", out)
@@ -248,7 +248,7 @@ func resident(t *testing.T) int64 {
 	if plane.Weir.Process() == nil {
 		return 0
 	}
-	bytes, err := cluster.Resident(plane.Weir.Process().PID())
+	bytes, err := cluster.ResidentBytes(plane.Weir.Process().PID())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,24 +30,24 @@ func Pick[T any](short, long T) T {
 // IsOldest reports whether weir runs against the oldest supported Kubernetes release.
 func IsOldest() bool { return os.Getenv("WEIR_RELEASE") == "oldest" }
 
-// Detector makes client-go's reflectors compare their store with an Exact list and panic on a difference. client-go reads
+// InconsistencyDetectorEnv makes client-go's reflectors compare their store with an Exact list and panic on a difference. client-go reads
 // it while it is loaded, so it has to be there before the process starts.
-const Detector = "KUBE_WATCHLIST_INCONSISTENCY_DETECTOR"
+const InconsistencyDetectorEnv = "KUBE_WATCHLIST_INCONSISTENCY_DETECTOR"
 
-// Detecting enables client-go's watch-list inconsistency detector, re-executing the process if necessary.
-func Detecting() {
-	if os.Getenv(Detector) != "" {
+// EnableInconsistencyDetector enables client-go's watch-list inconsistency detector, re-executing the process if necessary.
+func EnableInconsistencyDetector() {
+	if os.Getenv(InconsistencyDetectorEnv) != "" {
 		return
 	}
-	os.Setenv(Detector, "true")
+	os.Setenv(InconsistencyDetectorEnv, "true")
 	err := syscall.Exec("/proc/self/exe", os.Args, os.Environ())
-	fmt.Fprintln(os.Stderr, "restart with", Detector, err)
+	fmt.Fprintln(os.Stderr, "cannot re-execute with", InconsistencyDetectorEnv, err)
 	os.Exit(1)
 }
 
-// AtOnce sets -test.parallel unless the command line overrides it, because most tests wait on timers and
+// SetParallelism sets -test.parallel unless the command line overrides it, because most tests wait on timers and
 // streams rather than the CPU. Call it before the tests run.
-func AtOnce(tests int) {
+func SetParallelism(tests int) {
 	if flag.Parse(); flag.Lookup("test.parallel").Value.String() == strconv.Itoa(runtime.GOMAXPROCS(0)) {
 		flag.Set("test.parallel", strconv.Itoa(tests))
 	}
@@ -64,7 +64,7 @@ var Seed = sync.OnceValue(func() uint64 {
 	if text := os.Getenv("WEIR_SEED"); text != "" {
 		var err error
 		if seed, err = strconv.ParseUint(text, 10, 64); err != nil {
-			panic(fmt.Sprintf("WEIR_SEED is no number: %v", err))
+			panic(fmt.Sprintf("WEIR_SEED is not a number: %v", err))
 		}
 	}
 	fmt.Fprintf(os.Stderr, "WEIR_SEED=%d\n", seed)

@@ -18,7 +18,7 @@ const (
 	Order        Rule = "order"        // revisions of one watch strictly increase
 	Repeat       Rule = "repeat"       // no event is delivered twice
 	Completeness Rule = "completeness" // no event is missed
-	Truth        Rule = "truth"        // an event's type and bytes match the recorded change
+	Content      Rule = "content"      // an event's type and bytes match the recorded change
 	Position     Rule = "position"     // no event at or before the requested revision
 	Bookmark     Rule = "bookmark"     // a bookmark follows all events up to its revision
 	Exactness    Rule = "exactness"    // a list equals the collection at the list's revision
@@ -26,16 +26,16 @@ const (
 	Progress     Rule = "progress"     // the revisions that one client sees never decrease
 )
 
-// Fault is a violation of a Rule.
-type Fault struct {
+// Violation is a violation of a Rule.
+type Violation struct {
 	Rule   Rule
 	Detail string
 }
 
-func (f Fault) String() string { return string(f.Rule) + ": " + f.Detail }
+func (f Violation) String() string { return string(f.Rule) + ": " + f.Detail }
 
-// Watched holds the events that one watch received.
-type Watched struct {
+// ObservedWatch holds the events that one watch received.
+type ObservedWatch struct {
 	// After is the revision that the watch started from; ignored when it began with initial events.
 	After uint64
 	// Initial is set if the watch began with initial events, ended by the annotated bookmark.
@@ -46,183 +46,183 @@ type Watched struct {
 }
 
 // CheckWatch checks a watch of the matching objects against the history.
-func CheckWatch(h *History, match Matcher, w Watched) []Fault {
+func CheckWatch(h *History, match Matcher, w ObservedWatch) []Violation {
 	live := w.Events
 	after := w.After
-	var faults []Fault
+	var violations []Violation
 	if w.Initial {
 		end := slices.IndexFunc(w.Events, func(e client.Event) bool { return e.Type == "BOOKMARK" && e.Meta().EndsInitialEvents() })
 		if end < 0 {
-			return []Fault{{Completeness, "no bookmark ended the initial events"}}
+			return []Violation{{Completeness, "no bookmark ended the initial events"}}
 		}
 		after = w.Events[end].Meta().RV()
 		live = w.Events[end+1:]
-		faults = checkInitial(h, match, after, w.Events[:end])
+		violations = checkInitial(h, match, after, w.Events[:end])
 	}
 	upTo := w.UpTo
 	if len(live) > 0 {
 		upTo = max(upTo, live[len(live)-1].Meta().RV())
 	}
-	return append(faults, newFollower(h, match, after, upTo).check(live)...)
+	return append(violations, newWatchChecker(h, match, after, upTo).check(live)...)
 }
 
-func checkInitial(h *History, match Matcher, rv uint64, events []client.Event) []Fault {
-	var faults []Fault
+func checkInitial(h *History, match Matcher, rv uint64, events []client.Event) []Violation {
+	var violations []Violation
 	var items [][]byte
 	for _, event := range events {
 		if event.Type != "ADDED" {
-			faults = append(faults, Fault{Truth, fmt.Sprintf("%s %s among the initial events", event.Type, event.Meta().Key())})
+			violations = append(violations, Violation{Content, fmt.Sprintf("%s %s among the initial events", event.Type, event.Meta().Key())})
 		}
 		items = append(items, event.Object)
 	}
-	return append(faults, checkState(h, match, rv, items)...)
+	return append(violations, checkState(h, match, rv, items)...)
 }
 
-// follower checks one stream against the expected events, in order.
-type follower struct {
-	wanted   []Wanted
-	at       map[uint64]int // index into wanted, by revision
-	given    []bool
-	after    uint64
-	position uint64 // highest revision of any event or bookmark
-	marked   uint64 // highest revision of any bookmark
+// watchChecker checks one stream against the expected events, in order.
+type watchChecker struct {
+	expected   []ExpectedEvent
+	indexByRV  map[uint64]int // index into expected, by revision
+	delivered  []bool
+	after      uint64
+	position   uint64 // highest revision of any event or bookmark
+	bookmarked uint64 // highest revision of any bookmark
 }
 
-func newFollower(h *History, match Matcher, after, upTo uint64) *follower {
-	f := &follower{wanted: h.Events(match, after, upTo), at: map[uint64]int{}, after: after, position: after}
-	for i, w := range f.wanted {
-		f.at[w.Item.RV()] = i
+func newWatchChecker(h *History, match Matcher, after, upTo uint64) *watchChecker {
+	f := &watchChecker{expected: h.Events(match, after, upTo), indexByRV: map[uint64]int{}, after: after, position: after}
+	for i, w := range f.expected {
+		f.indexByRV[w.Item.RV()] = i
 	}
-	f.given = make([]bool, len(f.wanted))
+	f.delivered = make([]bool, len(f.expected))
 	return f
 }
 
-func (f *follower) check(events []client.Event) []Fault {
-	var faults []Fault
+func (f *watchChecker) check(events []client.Event) []Violation {
+	var violations []Violation
 	for _, event := range events {
-		faults = append(faults, f.step(event)...)
+		violations = append(violations, f.step(event)...)
 	}
 	if missing := f.missing(^uint64(0)); len(missing) > 0 {
-		faults = append(faults, Fault{Completeness, fmt.Sprintf("%d of %d changes after %d did not come: %s",
-			len(missing), len(f.wanted), f.after, describe(missing))})
+		violations = append(violations, Violation{Completeness, fmt.Sprintf("%d of %d changes after %d are missing: %s",
+			len(missing), len(f.expected), f.after, describe(missing))})
 	}
-	return faults
+	return violations
 }
 
-func (f *follower) step(event client.Event) []Fault {
+func (f *watchChecker) step(event client.Event) []Violation {
 	meta := event.Meta()
 	rv := meta.RV()
 	if event.Type == "BOOKMARK" {
 		return f.bookmark(rv)
 	}
-	var faults []Fault
-	place, known := f.at[rv]
+	var violations []Violation
+	index, known := f.indexByRV[rv]
 	name := fmt.Sprintf("%s %s at %d", event.Type, meta.Key(), rv)
 	switch {
 	case rv <= f.after:
-		return []Fault{{Position, fmt.Sprintf("%s came to a watch from %d", name, f.after)}}
-	case known && f.given[place]:
-		return []Fault{{Repeat, name}}
-	case rv <= f.marked:
-		faults = append(faults, Fault{Bookmark, fmt.Sprintf("%s came after a bookmark at %d", name, f.marked)})
+		return []Violation{{Position, fmt.Sprintf("%s was delivered to a watch from %d", name, f.after)}}
+	case known && f.delivered[index]:
+		return []Violation{{Repeat, name}}
+	case rv <= f.bookmarked:
+		violations = append(violations, Violation{Bookmark, fmt.Sprintf("%s arrived after a bookmark at %d", name, f.bookmarked)})
 	case rv <= f.position:
-		faults = append(faults, Fault{Order, fmt.Sprintf("%s came after %d", name, f.position)})
+		violations = append(violations, Violation{Order, fmt.Sprintf("%s arrived after %d", name, f.position)})
 	}
 	f.position = max(f.position, rv)
 	if !known {
-		return append(faults, Fault{Truth, name + " never happened, or not to these objects"})
+		return append(violations, Violation{Content, name + " is not in the history of the matching objects"})
 	}
-	f.given[place] = true
-	return append(faults, f.wanted[place].compare(event)...)
+	f.delivered[index] = true
+	return append(violations, f.expected[index].compare(event)...)
 }
 
-func (f *follower) bookmark(rv uint64) []Fault {
-	var faults []Fault
+func (f *watchChecker) bookmark(rv uint64) []Violation {
+	var violations []Violation
 	if rv < f.position {
-		faults = append(faults, Fault{Order, fmt.Sprintf("a bookmark at %d came after %d", rv, f.position)})
+		violations = append(violations, Violation{Order, fmt.Sprintf("a bookmark at %d arrived after %d", rv, f.position)})
 	}
 	if missing := f.missing(rv); len(missing) > 0 {
-		faults = append(faults, Fault{Bookmark, fmt.Sprintf("a bookmark at %d came before %s", rv, describe(missing))})
+		violations = append(violations, Violation{Bookmark, fmt.Sprintf("a bookmark at %d arrived before %s", rv, describe(missing))})
 	}
-	f.position, f.marked = max(f.position, rv), max(f.marked, rv)
-	return faults
+	f.position, f.bookmarked = max(f.position, rv), max(f.bookmarked, rv)
+	return violations
 }
 
-func (f *follower) missing(upTo uint64) []Wanted {
-	var missing []Wanted
-	for i, w := range f.wanted {
-		if !f.given[i] && w.Item.RV() <= upTo {
+func (f *watchChecker) missing(upTo uint64) []ExpectedEvent {
+	var missing []ExpectedEvent
+	for i, w := range f.expected {
+		if !f.delivered[i] && w.Item.RV() <= upTo {
 			missing = append(missing, w)
 		}
 	}
 	return missing
 }
 
-func (w Wanted) compare(event client.Event) []Fault {
+func (w ExpectedEvent) compare(event client.Event) []Violation {
 	name := fmt.Sprintf("%s %s at %s", w.Type, w.Item.Key(), w.Item.Metadata.ResourceVersion)
 	if event.Type != w.Type {
-		return []Fault{{Truth, fmt.Sprintf("%s came as %s", name, event.Type)}}
+		return []Violation{{Content, fmt.Sprintf("%s was delivered as %s", name, event.Type)}}
 	}
 	item, err := NewItem(event.Object)
 	if err != nil {
-		return []Fault{{Truth, fmt.Sprintf("%s: %v", name, err)}}
+		return []Violation{{Content, fmt.Sprintf("%s: %v", name, err)}}
 	}
 	if !bytes.Equal(item.Bytes, w.Item.Bytes) {
-		return []Fault{{Truth, fmt.Sprintf("%s has other bytes\n got: %s\nwant: %s", name, item.Bytes, w.Item.Bytes)}}
+		return []Violation{{Content, fmt.Sprintf("%s differs\n got: %s\nwant: %s", name, item.Bytes, w.Item.Bytes)}}
 	}
 	return nil
 }
 
-func describe(wanted []Wanted) string {
-	const most = 3
+func describe(expected []ExpectedEvent) string {
+	const maxShown = 3
 	text := ""
-	for _, w := range wanted[:min(len(wanted), most)] {
+	for _, w := range expected[:min(len(expected), maxShown)] {
 		text += fmt.Sprintf(" %s %s at %s;", w.Type, w.Item.Key(), w.Item.Metadata.ResourceVersion)
 	}
-	if len(wanted) > most {
+	if len(expected) > maxShown {
 		text += " …"
 	}
 	return text
 }
 
 // CheckList checks a complete list (all pages) of the matching objects against the history.
-func CheckList(h *History, match Matcher, rv uint64, items [][]byte) []Fault {
+func CheckList(h *History, match Matcher, rv uint64, items [][]byte) []Violation {
 	return checkState(h, match, rv, items)
 }
 
-func checkState(h *History, match Matcher, rv uint64, items [][]byte) []Fault {
-	wanted, err := h.Snapshot(match, rv)
+func checkState(h *History, match Matcher, rv uint64, items [][]byte) []Violation {
+	expected, err := h.Snapshot(match, rv)
 	if err != nil {
-		return []Fault{{Exactness, err.Error()}}
+		return []Violation{{Exactness, err.Error()}}
 	}
-	for i := range min(len(wanted), len(items)) {
+	for i := range min(len(expected), len(items)) {
 		item, err := NewItem(items[i])
 		if err != nil {
-			return []Fault{{Exactness, err.Error()}}
+			return []Violation{{Exactness, err.Error()}}
 		}
-		if !bytes.Equal(item.Bytes, wanted[i].Bytes) {
-			return []Fault{{Exactness, fmt.Sprintf("item %d at revision %d\n got: %s\nwant: %s", i, rv, item.Bytes, wanted[i].Bytes)}}
+		if !bytes.Equal(item.Bytes, expected[i].Bytes) {
+			return []Violation{{Exactness, fmt.Sprintf("item %d at revision %d\n got: %s\nwant: %s", i, rv, item.Bytes, expected[i].Bytes)}}
 		}
 	}
-	if len(items) != len(wanted) {
-		return []Fault{{Exactness, fmt.Sprintf("%d items at revision %d, want %d", len(items), rv, len(wanted))}}
+	if len(items) != len(expected) {
+		return []Violation{{Exactness, fmt.Sprintf("%d items at revision %d, want %d", len(items), rv, len(expected))}}
 	}
 	return nil
 }
 
 // CheckFresh checks that a list is not older than a write acknowledged before the list was requested.
-func CheckFresh(acknowledged, rv uint64) []Fault {
+func CheckFresh(acknowledged, rv uint64) []Violation {
 	if rv < acknowledged {
-		return []Fault{{Freshness, fmt.Sprintf("a list at %d was asked for after the write at %d", rv, acknowledged)}}
+		return []Violation{{Freshness, fmt.Sprintf("a list at %d was requested after the write at %d", rv, acknowledged)}}
 	}
 	return nil
 }
 
 // CheckProgress checks that the revisions one client saw, in request order, never decrease.
-func CheckProgress(revisions []uint64) []Fault {
+func CheckProgress(revisions []uint64) []Violation {
 	for i := 1; i < len(revisions); i++ {
 		if revisions[i] < revisions[i-1] {
-			return []Fault{{Progress, fmt.Sprintf("%d was shown after %d", revisions[i], revisions[i-1])}}
+			return []Violation{{Progress, fmt.Sprintf("%d was observed after %d", revisions[i], revisions[i-1])}}
 		}
 	}
 	return nil

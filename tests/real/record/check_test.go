@@ -10,9 +10,9 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// story returns a history with a, b and c at revision 10. Then 11 modifies a, 12 changes b's color, 13
+// sampleHistory returns a history with a, b and c at revision 10. Then 11 modifies a, 12 changes b's color, 13
 // creates d, 14 deletes a and 15 modifies c.
-func story(t *testing.T) *History {
+func sampleHistory(t *testing.T) *History {
 	t.Helper()
 	list := client.List{Kind: "ConfigMapList", Metadata: client.ListMeta{ResourceVersion: "10"}}
 	for i, name := range []string{"a", "b", "c"} {
@@ -22,7 +22,7 @@ func story(t *testing.T) *History {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, e := range told() {
+	for _, e := range sampleEvents() {
 		if err := h.Add(e); err != nil {
 			t.Fatal(err)
 		}
@@ -30,7 +30,7 @@ func story(t *testing.T) *History {
 	return h
 }
 
-func told() []client.Event {
+func sampleEvents() []client.Event {
 	return []client.Event{
 		event("MODIFIED", "a", "red", 11),
 		event("MODIFIED", "b", "blue", 12),
@@ -58,92 +58,92 @@ func bookmark(rv int, end bool) client.Event {
 
 func red(o client.Object) bool { return o.Metadata.Labels["color"] == "red" }
 
-func rules(faults []Fault) []Rule {
+func rules(violations []Violation) []Rule {
 	var found []Rule
-	for _, f := range faults {
+	for _, f := range violations {
 		found = append(found, f.Rule)
 	}
 	return found
 }
 
-func expect(t *testing.T, faults []Fault, want ...Rule) {
+func expect(t *testing.T, violations []Violation, want ...Rule) {
 	t.Helper()
-	if got := rules(faults); !slices.Equal(got, want) {
-		t.Errorf("faults %v, want rules %v", faults, want)
+	if got := rules(violations); !slices.Equal(got, want) {
+		t.Errorf("violations %v, want rules %v", violations, want)
 	}
 }
 
-func TestRightWatchHasNoFault(t *testing.T) {
-	h := story(t)
-	expect(t, CheckWatch(h, All, Watched{After: 10, UpTo: 15, Events: told()}))
-	resumed := append([]client.Event{bookmark(12, false)}, told()[2:]...)
-	expect(t, CheckWatch(h, All, Watched{After: 12, UpTo: 15, Events: resumed}))
+func TestCorrectWatchHasNoViolation(t *testing.T) {
+	h := sampleHistory(t)
+	expect(t, CheckWatch(h, All, ObservedWatch{After: 10, UpTo: 15, Events: sampleEvents()}))
+	resumed := append([]client.Event{bookmark(12, false)}, sampleEvents()[2:]...)
+	expect(t, CheckWatch(h, All, ObservedWatch{After: 12, UpTo: 15, Events: resumed}))
 }
 
-func TestSelectorTurnsChangesIntoArrivalsAndDepartures(t *testing.T) {
-	h := story(t)
+func TestSelectorTurnsModifiedIntoAddedAndDeleted(t *testing.T) {
+	h := sampleHistory(t)
 	left := event("DELETED", "b", "red", 12) // the previous object, at the revision where it stopped matching
-	right := []client.Event{told()[0], left, told()[2], told()[3], told()[4]}
-	expect(t, CheckWatch(h, red, Watched{After: 10, UpTo: 15, Events: right}))
+	right := []client.Event{sampleEvents()[0], left, sampleEvents()[2], sampleEvents()[3], sampleEvents()[4]}
+	expect(t, CheckWatch(h, red, ObservedWatch{After: 10, UpTo: 15, Events: right}))
 	wrong := slices.Clone(right)
 	wrong[1] = event("DELETED", "b", "blue", 12)
-	expect(t, CheckWatch(h, red, Watched{After: 10, UpTo: 15, Events: wrong}), Truth)
+	expect(t, CheckWatch(h, red, ObservedWatch{After: 10, UpTo: 15, Events: wrong}), Content)
 }
 
 func TestCatchesDroppedEvent(t *testing.T) {
-	h := story(t)
-	expect(t, CheckWatch(h, All, Watched{After: 10, Events: slices.Delete(told(), 1, 2)}), Completeness)
-	expect(t, CheckWatch(h, All, Watched{After: 10, UpTo: 15, Events: told()[:4]}), Completeness)
-	expect(t, CheckWatch(h, All, Watched{After: 10, UpTo: 15}), Completeness)
+	h := sampleHistory(t)
+	expect(t, CheckWatch(h, All, ObservedWatch{After: 10, Events: slices.Delete(sampleEvents(), 1, 2)}), Completeness)
+	expect(t, CheckWatch(h, All, ObservedWatch{After: 10, UpTo: 15, Events: sampleEvents()[:4]}), Completeness)
+	expect(t, CheckWatch(h, All, ObservedWatch{After: 10, UpTo: 15}), Completeness)
 }
 
 func TestCatchesRepeatedEvent(t *testing.T) {
-	h := story(t)
-	expect(t, CheckWatch(h, All, Watched{After: 10, Events: slices.Insert(told(), 3, told()[1])}), Repeat)
+	h := sampleHistory(t)
+	expect(t, CheckWatch(h, All, ObservedWatch{After: 10, Events: slices.Insert(sampleEvents(), 3, sampleEvents()[1])}), Repeat)
 }
 
 func TestCatchesReorderedEvents(t *testing.T) {
-	h := story(t)
-	events := told()
+	h := sampleHistory(t)
+	events := sampleEvents()
 	events[1], events[2] = events[2], events[1]
-	expect(t, CheckWatch(h, All, Watched{After: 10, Events: events}), Order)
+	expect(t, CheckWatch(h, All, ObservedWatch{After: 10, Events: events}), Order)
 }
 
 func TestCatchesStaleEvent(t *testing.T) {
-	h := story(t)
-	expect(t, CheckWatch(h, All, Watched{After: 11, Events: told()}), Position)
+	h := sampleHistory(t)
+	expect(t, CheckWatch(h, All, ObservedWatch{After: 11, Events: sampleEvents()}), Position)
 }
 
 func TestCatchesChangedEvent(t *testing.T) {
-	h := story(t)
-	events := told()
+	h := sampleHistory(t)
+	events := sampleEvents()
 	events[2] = event("MODIFIED", "d", "red", 13)
-	expect(t, CheckWatch(h, All, Watched{After: 10, Events: events}), Truth)
+	expect(t, CheckWatch(h, All, ObservedWatch{After: 10, Events: events}), Content)
 	events[2] = event("ADDED", "d", "green", 13)
-	expect(t, CheckWatch(h, All, Watched{After: 10, Events: events}), Truth)
-	invented := append(told()[:4], event("MODIFIED", "c", "red", 99))
-	expect(t, CheckWatch(h, All, Watched{After: 10, Events: invented}), Truth, Completeness)
+	expect(t, CheckWatch(h, All, ObservedWatch{After: 10, Events: events}), Content)
+	invented := append(sampleEvents()[:4], event("MODIFIED", "c", "red", 99))
+	expect(t, CheckWatch(h, All, ObservedWatch{After: 10, Events: invented}), Content, Completeness)
 }
 
-func TestCatchesBookmarkThatPromisesTooMuch(t *testing.T) {
-	h := story(t)
-	expect(t, CheckWatch(h, All, Watched{After: 10, Events: slices.Insert(told(), 1, bookmark(12, false))}), Bookmark, Bookmark)
-	expect(t, CheckWatch(h, All, Watched{After: 10, UpTo: 11, Events: []client.Event{told()[0], bookmark(13, false)}}), Bookmark, Completeness)
-	expect(t, CheckWatch(h, All, Watched{After: 10, Events: slices.Insert(told(), 2, bookmark(11, false))}), Order)
+func TestCatchesEarlyBookmark(t *testing.T) {
+	h := sampleHistory(t)
+	expect(t, CheckWatch(h, All, ObservedWatch{After: 10, Events: slices.Insert(sampleEvents(), 1, bookmark(12, false))}), Bookmark, Bookmark)
+	expect(t, CheckWatch(h, All, ObservedWatch{After: 10, UpTo: 11, Events: []client.Event{sampleEvents()[0], bookmark(13, false)}}), Bookmark, Completeness)
+	expect(t, CheckWatch(h, All, ObservedWatch{After: 10, Events: slices.Insert(sampleEvents(), 2, bookmark(11, false))}), Order)
 }
 
 func TestInitialEventsAreASnapshot(t *testing.T) {
-	h := story(t)
+	h := sampleHistory(t)
 	initial := []client.Event{event("ADDED", "b", "blue", 12), event("ADDED", "c", "red", 9), event("ADDED", "d", "red", 13), bookmark(14, true)}
-	right := append(slices.Clone(initial), told()[4])
-	expect(t, CheckWatch(h, All, Watched{Initial: true, UpTo: 15, Events: right}))
-	expect(t, CheckWatch(h, All, Watched{Initial: true, UpTo: 15, Events: initial}), Completeness)
-	expect(t, CheckWatch(h, All, Watched{Initial: true, Events: initial[:3]}), Completeness)
-	expect(t, CheckWatch(h, All, Watched{Initial: true, UpTo: 15, Events: slices.Delete(slices.Clone(right), 0, 1)}), Exactness)
+	right := append(slices.Clone(initial), sampleEvents()[4])
+	expect(t, CheckWatch(h, All, ObservedWatch{Initial: true, UpTo: 15, Events: right}))
+	expect(t, CheckWatch(h, All, ObservedWatch{Initial: true, UpTo: 15, Events: initial}), Completeness)
+	expect(t, CheckWatch(h, All, ObservedWatch{Initial: true, Events: initial[:3]}), Completeness)
+	expect(t, CheckWatch(h, All, ObservedWatch{Initial: true, UpTo: 15, Events: slices.Delete(slices.Clone(right), 0, 1)}), Exactness)
 }
 
-func TestCatchesListMixedOfTwoRevisions(t *testing.T) {
-	h := story(t)
+func TestCatchesListThatMixesRevisions(t *testing.T) {
+	h := sampleHistory(t)
 	at12 := [][]byte{object("a", "red", 11), object("b", "blue", 12), object("c", "red", 9)}
 	expect(t, CheckList(h, All, 12, at12))
 	mixed := slices.Clone(at12)
@@ -163,11 +163,11 @@ func TestCatchesStaleList(t *testing.T) {
 	expect(t, CheckProgress([]uint64{1, 5, 4}), Progress)
 }
 
-func TestAHistoryForgetsItsBeginningOnly(t *testing.T) {
-	whole, short := story(t), story(t)
-	short.Forget(13)
+func TestCompactKeepsLaterRevisions(t *testing.T) {
+	whole, short := sampleHistory(t), sampleHistory(t)
+	short.Compact(13)
 	if _, err := short.Snapshot(All, 12); err == nil {
-		t.Error("a forgotten revision has a snapshot")
+		t.Error("a compacted revision has a snapshot")
 	}
 	for rv := uint64(13); rv <= 15; rv++ {
 		want, err := whole.Snapshot(All, rv)
@@ -178,8 +178,8 @@ func TestAHistoryForgetsItsBeginningOnly(t *testing.T) {
 		for _, item := range want {
 			items = append(items, item.Bytes)
 		}
-		if faults := CheckList(short, All, rv, items); len(faults) > 0 {
-			t.Errorf("at %d: %v", rv, faults)
+		if violations := CheckList(short, All, rv, items); len(violations) > 0 {
+			t.Errorf("at %d: %v", rv, violations)
 		}
 	}
 	if got, want := short.Changes(13, 15), whole.Changes(13, 15); len(got) != 2 || len(want) != 2 || got[0].RV != want[0].RV {

@@ -32,13 +32,13 @@ type Change struct {
 
 // History is a collection at one revision and every change since. It grows while a recorder feeds it.
 type History struct {
-	mu      sync.Mutex
-	moved   chan struct{} // closed and replaced when upTo moves
-	from    uint64
-	upTo    uint64
-	base    map[string]*Item
-	now     map[string]*Item
-	changes []Change
+	mu       sync.Mutex
+	advanced chan struct{} // closed and replaced when upTo moves
+	from     uint64
+	upTo     uint64
+	base     map[string]*Item
+	current  map[string]*Item
+	changes  []Change
 }
 
 // Matcher reports whether an object matches a client's request.
@@ -47,8 +47,8 @@ type Matcher func(client.Object) bool
 // All matches every object.
 func All(client.Object) bool { return true }
 
-// Wanted is an event that a client must receive.
-type Wanted struct {
+// ExpectedEvent is an event that a client must receive.
+type ExpectedEvent struct {
 	Type string
 	Item Item
 }
@@ -64,9 +64,9 @@ func NewItem(raw []byte) (*Item, error) {
 	return &Item{object, typeMeta.ReplaceAll(bytes.Clone(raw), []byte("{"))}, nil
 }
 
-// at returns the item with its resourceVersion replaced, as upstream does when an object stops matching a
+// withRevision returns the item with its resourceVersion replaced, as upstream does when an object stops matching a
 // selector.
-func (i Item) at(rv uint64) Item {
+func (i Item) withRevision(rv uint64) Item {
 	revision := func(rv any) []byte { return fmt.Appendf(nil, `"resourceVersion":"%v"`, rv) }
 	i.Bytes = bytes.Replace(i.Bytes, revision(i.Metadata.ResourceVersion), revision(rv), 1)
 	i.Metadata.ResourceVersion = fmt.Sprint(rv)
@@ -75,13 +75,13 @@ func (i Item) at(rv uint64) Item {
 
 // NewHistory starts from a list.
 func NewHistory(list client.List) (*History, error) {
-	h := &History{moved: make(chan struct{}), from: list.RV(), upTo: list.RV(), base: map[string]*Item{}, now: map[string]*Item{}}
+	h := &History{advanced: make(chan struct{}), from: list.RV(), upTo: list.RV(), base: map[string]*Item{}, current: map[string]*Item{}}
 	for _, raw := range list.Items {
 		item, err := NewItem(raw)
 		if err != nil {
 			return nil, err
 		}
-		h.base[item.Key()], h.now[item.Key()] = item, item
+		h.base[item.Key()], h.current[item.Key()] = item, item
 	}
 	return h, nil
 }
@@ -96,43 +96,43 @@ func (h *History) Add(event client.Event) error {
 	defer h.mu.Unlock()
 	rv := item.RV()
 	if rv < h.upTo || (rv == h.upTo && event.Type != "BOOKMARK") {
-		return fmt.Errorf("the truth went from %d to %d", h.upTo, rv)
+		return fmt.Errorf("upstream's revision did not advance: %d, then %d", h.upTo, rv)
 	}
 	key := item.Key()
-	change := Change{RV: rv, Before: h.now[key]}
+	change := Change{RV: rv, Before: h.current[key]}
 	switch event.Type {
 	case "ADDED", "MODIFIED":
 		change.After = item
-		h.now[key] = item
+		h.current[key] = item
 		h.changes = append(h.changes, change)
 	case "DELETED":
 		change.Last = item
-		delete(h.now, key)
+		delete(h.current, key)
 		h.changes = append(h.changes, change)
 	case "BOOKMARK":
 	default:
-		return fmt.Errorf("the truth holds %s", event.Line)
+		return fmt.Errorf("unexpected upstream event %s", event.Line)
 	}
 	h.upTo = rv
-	close(h.moved)
-	h.moved = make(chan struct{})
+	close(h.advanced)
+	h.advanced = make(chan struct{})
 	return nil
 }
 
 // Await waits until the history reaches a revision.
-func (h *History) Await(rv uint64, limit time.Duration) error {
-	deadline := time.After(limit)
+func (h *History) Await(rv uint64, timeout time.Duration) error {
+	deadline := time.After(timeout)
 	for {
 		h.mu.Lock()
-		upTo, moved := h.upTo, h.moved
+		upTo, advanced := h.upTo, h.advanced
 		h.mu.Unlock()
 		if upTo >= rv {
 			return nil
 		}
 		select {
-		case <-moved:
+		case <-advanced:
 		case <-deadline:
-			return fmt.Errorf("the truth stands at %d, short of %d, after %s", upTo, rv, limit)
+			return fmt.Errorf("the history is at revision %d, want %d within %s", upTo, rv, timeout)
 		}
 	}
 }
@@ -161,8 +161,8 @@ func (h *History) Changes(after, upTo uint64) []Change {
 
 func byRevision(change Change, rv uint64) int { return cmp.Compare(change.RV, rv) }
 
-// Forget compacts the history so that it starts at the given revision.
-func (h *History) Forget(before uint64) {
+// Compact compacts the history so that it starts at the given revision.
+func (h *History) Compact(before uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	before = min(before, h.upTo)
@@ -186,7 +186,7 @@ func (h *History) Forget(before uint64) {
 // Snapshot is the collection at a revision, in key order.
 func (h *History) Snapshot(match Matcher, rv uint64) ([]Item, error) {
 	if from, upTo := h.Bounds(); rv < from || rv > upTo {
-		return nil, fmt.Errorf("revision %d is outside the record, %d to %d", rv, from, upTo)
+		return nil, fmt.Errorf("revision %d is outside the history, %d to %d", rv, from, upTo)
 	}
 	h.mu.Lock()
 	state := maps.Clone(h.base)
@@ -209,30 +209,30 @@ func (h *History) Snapshot(match Matcher, rv uint64) ([]Item, error) {
 }
 
 // Events returns the events in (after, upTo] that a watch of the matching objects must deliver.
-func (h *History) Events(match Matcher, after, upTo uint64) []Wanted {
-	var wanted []Wanted
+func (h *History) Events(match Matcher, after, upTo uint64) []ExpectedEvent {
+	var expected []ExpectedEvent
 	for _, change := range h.Changes(after, upTo) {
-		if w, any := change.seenBy(match); any {
-			wanted = append(wanted, w)
+		if w, ok := change.toEvent(match); ok {
+			expected = append(expected, w)
 		}
 	}
-	return wanted
+	return expected
 }
 
-// seenBy converts the change to a watch event: DELETED if the object stops matching, ADDED if it starts to.
-func (c Change) seenBy(match Matcher) (Wanted, bool) {
+// toEvent converts the change to a watch event: DELETED if the object stops matching, ADDED if it starts to.
+func (c Change) toEvent(match Matcher) (ExpectedEvent, bool) {
 	before := c.Before != nil && match(c.Before.Object)
 	after := c.After != nil && match(c.After.Object)
 	switch {
 	case before && after:
-		return Wanted{"MODIFIED", *c.After}, true
+		return ExpectedEvent{"MODIFIED", *c.After}, true
 	case after:
-		return Wanted{"ADDED", *c.After}, true
+		return ExpectedEvent{"ADDED", *c.After}, true
 	case before && c.After == nil:
-		return Wanted{"DELETED", *c.Last}, true
+		return ExpectedEvent{"DELETED", *c.Last}, true
 	case before:
-		return Wanted{"DELETED", c.Before.at(c.RV)}, true
+		return ExpectedEvent{"DELETED", c.Before.withRevision(c.RV)}, true
 	default:
-		return Wanted{}, false
+		return ExpectedEvent{}, false
 	}
 }

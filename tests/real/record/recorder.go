@@ -63,7 +63,7 @@ func follow(t testing.TB, upstream *client.Client, path string, list client.List
 		<-done
 		select {
 		case err := <-r.failed:
-			t.Errorf("the record of %s is broken: %v", path, err)
+			t.Errorf("recording %s failed: %v", path, err)
 		default:
 		}
 	})
@@ -83,14 +83,14 @@ func (r *Recorder) follow(ctx context.Context, upstream *client.Client) error {
 		if err != nil {
 			return err
 		}
-		if err := r.take(stream); err != nil {
+		if err := r.consume(stream); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (r *Recorder) take(stream *client.Stream) error {
+func (r *Recorder) consume(stream *client.Stream) error {
 	defer stream.Close()
 	for {
 		event, err := stream.Next(time.Hour)

@@ -76,7 +76,7 @@ func TestAU05_NodesReadByTheirSelectors(t *testing.T) {
 					t.Fatalf("%s: upstream says %d", what, want.Status)
 				}
 				if !plane.Weir.Plain && client.FromMirror(got.Header) != mayRead {
-					t.Errorf("%s: %s is %q", what, client.AnsweredBy, got.Header.Get(client.AnsweredBy))
+					t.Errorf("%s: %s is %q", what, client.AnsweredByHeader, got.Header.Get(client.AnsweredByHeader))
 				}
 			}
 		}

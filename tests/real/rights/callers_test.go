@@ -20,7 +20,7 @@ type caller struct {
 	token  string
 	header http.Header
 	// certificate is an optional client certificate, presented in addition to the token.
-	certificate *cluster.Shown
+	certificate *cluster.ClientCertificate
 	// isJudged is set if weir can authorize the caller with an access review, so mirrors must serve its
 	// allowed reads.
 	isJudged bool

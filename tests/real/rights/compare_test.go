@@ -19,7 +19,7 @@ var comparedHeaders = []string{
 }
 
 // sameAnswer returns an error if weir's response differs from upstream's.
-func sameAnswer(got, want client.Answer) error {
+func sameAnswer(got, want client.Response) error {
 	if got.Status != want.Status {
 		return fmt.Errorf("status %d, upstream %d\n got: %s\nwant: %s", got.Status, want.Status, client.Excerpt(got.Body), client.Excerpt(want.Body))
 	}
@@ -48,7 +48,7 @@ const endOfState = `"k8s.io/initial-events-end":"true"`
 
 // still masks the parts of a body that change without writes: list revisions, continue tokens, events after
 // the initial ones, and the apiserver's address. Error bodies are left unchanged.
-func still(answer client.Answer) []byte {
+func still(answer client.Response) []byte {
 	kind := answer.Header.Get("Content-Type")
 	switch {
 	case answer.Status != http.StatusOK:
@@ -58,7 +58,7 @@ func still(answer client.Answer) []byte {
 	case strings.Contains(kind, "stream=watch"):
 		return withoutBookmarks(answer.Body)
 	case strings.Contains(kind, "protobuf"), strings.Contains(kind, "yaml"):
-		return compare.StillList(kind, answer.Body)
+		return compare.MaskList(kind, answer.Body)
 	case !strings.HasPrefix(kind, "application/json"):
 		return token.ReplaceAll(longNumber.ReplaceAll(answer.Body, []byte("#")), []byte("#"))
 	}

@@ -56,7 +56,7 @@ func tokenIsRefused(t *testing.T, token, taken string) {
 	weir, upstream := through(t, token), direct(t, token)
 	request := client.Request{Path: "/api/v1/namespaces/lock/configmaps?resourceVersion=0"}
 	if answer := weir.Get(t, request.Path); !plane.Weir.Plain && !client.FromMirror(answer.Header) {
-		t.Fatalf("%s is %q", client.AnsweredBy, answer.Header.Get(client.AnsweredBy))
+		t.Fatalf("%s is %q", client.AnsweredByHeader, answer.Header.Get(client.AnsweredByHeader))
 	}
 	if _, err := direct(t, cluster.AdminToken).Write(t.Context(), http.MethodDelete, taken, nil); err != nil {
 		t.Fatal(err)
@@ -108,7 +108,7 @@ func TestAU10_OwnTokenIsReadAgain(t *testing.T) {
 	_, newToken := boundToken(t, own)
 	file := filepath.Join(t.TempDir(), "token")
 	replace(t, file, oldToken)
-	weir, err := plane.StartOwn(t.Context(), "rotating", tokenFileKubeconfig(t, file), []string{"configmaps"})
+	weir, err := plane.StartWithKubeconfig(t.Context(), "rotating", tokenFileKubeconfig(t, file), []string{"configmaps"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,7 +123,7 @@ func TestAU10_OwnTokenIsReadAgain(t *testing.T) {
 	collection := "/api/v1/namespaces/" + space + "/configmaps"
 	stream := watcher.MustWatch(t, collection+"?watch=1&resourceVersion=0")
 	if !client.FromMirror(stream.Header) {
-		t.Fatalf("the watch is not the mirror's: %q", stream.Header.Get(client.AnsweredBy))
+		t.Fatalf("the watch is not the mirror's: %q", stream.Header.Get(client.AnsweredByHeader))
 	}
 	replace(t, file, newToken)
 	if _, err := admin.Write(t.Context(), http.MethodDelete, oldSecret, nil); err != nil {
@@ -146,7 +146,7 @@ func TestAU10_OwnTokenIsReadAgain(t *testing.T) {
 			t.Fatalf("event %s", event.Line)
 		}
 	}
-	if event, err := stream.Next(time.Second); !errors.Is(err, client.ErrQuiet) {
+	if event, err := stream.Next(time.Second); !errors.Is(err, client.ErrNoEvent) {
 		t.Errorf("the watch goes on with %s, %v", event.Line, err)
 	}
 	onlyWatched(t, name, since)

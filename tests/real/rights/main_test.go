@@ -45,7 +45,7 @@ authorizers:
 `
 
 func TestMain(m *testing.M) {
-	modes.AtOnce(12)
+	modes.SetParallelism(12)
 	os.Exit(run(m))
 }
 
@@ -66,7 +66,7 @@ func start(ctx context.Context, dir string) (*cluster.Cluster, error) {
 	}
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
-		Mirrors: mirrors, Plain: modes.IsPlain(), Callers: tokens(),
+		Mirrors: mirrors, Plain: modes.IsPlain(), Users: tokens(),
 		Arguments:     []string{"--proof-limit", "3s"},
 		Authorization: fmt.Sprintf(authorization, kubeconfig),
 	})

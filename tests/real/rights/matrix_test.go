@@ -73,8 +73,8 @@ func askAll(t *testing.T, c caller, asked []question) *tally {
 }
 
 // both sends a request to weir and to upstream, and returns weir's response first.
-func both(t *testing.T, request client.Request, weir, upstream *client.Client, weirFirst bool) (got, want client.Answer, err error) {
-	ask := func(c *client.Client, answer *client.Answer) error {
+func both(t *testing.T, request client.Request, weir, upstream *client.Client, weirFirst bool) (got, want client.Response, err error) {
+	ask := func(c *client.Client, answer *client.Response) error {
 		// A watch of one second can time out amid its initial events on a busy machine, at either server.
 		const attempts = 3
 		for attempt := 1; ; attempt++ {
@@ -92,13 +92,13 @@ func both(t *testing.T, request client.Request, weir, upstream *client.Client, w
 }
 
 // lacksEndOfState reports whether a streaming list ended before the bookmark that follows its initial events.
-func lacksEndOfState(request client.Request, answer client.Answer) bool {
+func lacksEndOfState(request client.Request, answer client.Response) bool {
 	isStreamingList := strings.Contains(request.Path, "sendInitialEvents=true") && strings.Contains(request.Path, "allowWatchBookmarks=true")
 	return isStreamingList && answer.Status == http.StatusOK && !bytes.Contains(answer.Body, []byte("k8s.io/initial-events-end"))
 }
 
 // judge checks the content and source of weir's response.
-func (n *tally) judge(c caller, q question, got, want client.Answer) error {
+func (n *tally) judge(c caller, q question, got, want client.Response) error {
 	isYes := want.Status == http.StatusOK
 	fromMirror := client.FromMirror(got.Header)
 	if isYes {
@@ -119,7 +119,7 @@ func (n *tally) judge(c caller, q question, got, want client.Answer) error {
 	if err := sameAnswer(got, want); err != nil {
 		return err
 	}
-	by := got.Header.Get(client.AnsweredBy)
+	by := got.Header.Get(client.AnsweredByHeader)
 	switch {
 	case fromMirror && (!c.isJudged || !isYes && got.Status < http.StatusBadRequest):
 		return fmt.Errorf("the mirror answered: %q", by)
@@ -137,7 +137,7 @@ func isRefusal(status int) bool {
 
 // compareSharded checks the response to a shard selector, which this upstream does not support. weir never
 // forwards one: it serves the callers it can authorize and returns 429 to the others.
-func compareSharded(got client.Answer, mayRead bool) error {
+func compareSharded(got client.Response, mayRead bool) error {
 	wanted := http.StatusTooManyRequests
 	if mayRead {
 		wanted = http.StatusOK

@@ -27,7 +27,7 @@ import (
 var mirroredByRole = []string{"configmaps", "nodes", "deployments.apps", "gauges.metering.weir.test"}
 
 // identity is the only optional permission. Without it weir works but cannot detect a replaced cluster.
-var identity = roles.Right{Verb: "get", Resource: "namespaces", Name: "kube-system"}
+var identity = roles.Permission{Verb: "get", Resource: "namespaces", Name: "kube-system"}
 
 // TestRolesThatWeirPrintsAreEnoughAndNotTooMuch starts weir with exactly the permissions that `weir rbac`
 // prints, and then without each one in turn. weir must then be denied a request, and fail to become or stay
@@ -36,11 +36,11 @@ func TestRolesThatWeirPrintsAreEnoughAndNotTooMuch(t *testing.T) {
 	if plane.Weir.Plain {
 		t.Skip("an apiserver needs no roles")
 	}
-	printed, err := roles.Printed(plane.WeirCommand(t.Context(), "rbac", "--mirror", strings.Join(mirroredByRole, ",")))
+	printed, err := roles.FromCommand(plane.WeirCommand(t.Context(), "rbac", "--mirror", strings.Join(mirroredByRole, ",")))
 	if err != nil {
 		t.Fatal(err)
 	}
-	all := append(roles.Apart(printed["weir-shard"].Rules), roles.Apart(printed["weir-mirrored"].Rules)...)
+	all := append(roles.Split(printed["weir-shard"].Rules), roles.Split(printed["weir-mirrored"].Rules)...)
 	const least = 15
 	if len(all) < least {
 		t.Fatalf("weir prints %v", all)
@@ -70,7 +70,7 @@ func shardAccount(number int) string { return fmt.Sprint("shard-", number) }
 func shardUser(number int) string { return "system:serviceaccount:lock:" + shardAccount(number) }
 
 // rulesWithout returns rules for all permissions except the one at index left.
-func rulesWithout(all []roles.Right, left int) []rbacv1.PolicyRule {
+func rulesWithout(all []roles.Permission, left int) []rbacv1.PolicyRule {
 	var rules []rbacv1.PolicyRule
 	for number, right := range all {
 		if number != left {
@@ -88,7 +88,7 @@ func startShard(ctx context.Context, t *testing.T, number int) (*cluster.Weir, e
 	if err != nil {
 		t.Fatal(err)
 	}
-	return plane.StartOwn(ctx, shardAccount(number), kubeconfig, mirroredByRole)
+	return plane.StartWithKubeconfig(ctx, shardAccount(number), kubeconfig, mirroredByRole)
 }
 
 func worksWithAll(t *testing.T, number int) {
@@ -105,18 +105,18 @@ func worksWithAll(t *testing.T, number int) {
 	} {
 		for _, form := range []string{"", "&watch=1&timeoutSeconds=1"} {
 			if answer := admin.Get(t, path+form); !client.FromMirror(answer.Header) {
-				t.Errorf("%s%s: %s is %q", path, form, client.AnsweredBy, answer.Header.Get(client.AnsweredBy))
+				t.Errorf("%s%s: %s is %q", path, form, client.AnsweredByHeader, answer.Header.Get(client.AnsweredByHeader))
 			}
 		}
 	}
 	for _, e := range asked(t, number) {
-		if e.ResponseStatus.Code == http.StatusForbidden && !e.IsOfItsOwnAccord() {
+		if e.ResponseStatus.Code == http.StatusForbidden && !e.IsOptionalRBACList() {
 			t.Errorf("weir asks for what it has no right to: %s", e)
 		}
 	}
 }
 
-func failsWithout(t *testing.T, number int, right roles.Right) {
+func failsWithout(t *testing.T, number int, right roles.Permission) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var weir *cluster.Weir
@@ -152,7 +152,7 @@ func failsWithout(t *testing.T, number int, right roles.Right) {
 }
 
 // isAbout reports whether the audited request needs the permission.
-func isAbout(e audit.Entry, right roles.Right) bool {
+func isAbout(e audit.Entry, right roles.Permission) bool {
 	if right.Path != "" {
 		matches, _ := path.Match(right.Path, e.URI)
 		return matches

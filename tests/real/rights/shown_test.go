@@ -13,9 +13,11 @@ import (
 // another user's token or an invalid one, and untrusted or expired. weir itself rejects an invalid
 // certificate that comes without a token.
 func shown() []caller {
-	of := func(name string, groups ...string) *cluster.Shown { return &cluster.Shown{Name: name, Groups: groups} }
-	untrusted := &cluster.Shown{Name: "lister", Of: cluster.OfNobody}
-	expired := &cluster.Shown{Name: "lister", Expired: true}
+	of := func(name string, groups ...string) *cluster.ClientCertificate {
+		return &cluster.ClientCertificate{Name: name, Groups: groups}
+	}
+	untrusted := &cluster.ClientCertificate{Name: "lister", Issuer: cluster.UntrustedCA}
+	expired := &cluster.ClientCertificate{Name: "lister", Expired: true}
 	return []caller{
 		{name: "shown spaced", certificate: of("spaced", "devs"), isJudged: true},
 		{name: "shown borrower", certificate: of("borrower", "devs"), isJudged: true},
@@ -50,8 +52,8 @@ func (c caller) clients(t *testing.T) (weir, upstream *client.Client) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	weir = client.NewShowing(plane.Weir.Endpoint(0), certificate, c.token, "rights-through/"+t.Name())
-	upstream = client.NewShowing(plane.B.Direct(), certificate, c.token, "rights-direct/"+t.Name())
+	weir = client.NewWithCertificate(plane.Weir.Endpoint(0), certificate, c.token, "rights-through/"+t.Name())
+	upstream = client.NewWithCertificate(plane.B.Direct(), certificate, c.token, "rights-direct/"+t.Name())
 	t.Cleanup(weir.Close)
 	t.Cleanup(upstream.Close)
 	return weir, upstream

@@ -37,7 +37,7 @@ func TestAU07_WatchesEndWithTheRightsOfTheirReaders(t *testing.T) {
 			const path = "/api/v1/namespaces/lock/configmaps?watch=1&resourceVersion=0&timeoutSeconds=600"
 			watch, other := through(t, token).MustWatch(t, path), through(t, cluster.ReaderToken).MustWatch(t, path)
 			if !client.FromMirror(watch.Header) {
-				t.Fatalf("%s is %q", client.AnsweredBy, watch.Header.Get(client.AnsweredBy))
+				t.Fatalf("%s is %q", client.AnsweredByHeader, watch.Header.Get(client.AnsweredByHeader))
 			}
 			taken := secret
 			if form == "right" {
@@ -47,7 +47,7 @@ func TestAU07_WatchesEndWithTheRightsOfTheirReaders(t *testing.T) {
 				t.Fatal(err)
 			}
 			const soon = 40 * time.Second
-			events, err := watch.Rest(soon)
+			events, err := watch.ReadAll(soon)
 			if err != nil {
 				t.Fatalf("after %d events the watch ends with %v, not cleanly", len(events), err)
 			}

@@ -11,13 +11,13 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Right is a single permission: one verb on a non-resource URL, a resource, or a named object.
-type Right struct {
+// Permission is a single permission: one verb on a non-resource URL, a resource, or a named object.
+type Permission struct {
 	Verb, Path, Group, Resource, Name string
 }
 
-// Printed runs a `weir rbac` command and returns the ClusterRoles it prints, by name.
-func Printed(command *exec.Cmd) (map[string]rbacv1.ClusterRole, error) {
+// FromCommand runs a `weir rbac` command and returns the ClusterRoles it prints, by name.
+func FromCommand(command *exec.Cmd) (map[string]rbacv1.ClusterRole, error) {
 	out, err := command.Output()
 	if err != nil {
 		return nil, fmt.Errorf("%v: %w", command.Args, err)
@@ -35,9 +35,9 @@ func Printed(command *exec.Cmd) (map[string]rbacv1.ClusterRole, error) {
 	return found, nil
 }
 
-// Apart splits rules into individual permissions.
-func Apart(rules []rbacv1.PolicyRule) []Right {
-	var all []Right
+// Split splits rules into individual permissions.
+func Split(rules []rbacv1.PolicyRule) []Permission {
+	var all []Permission
 	for _, rule := range rules {
 		names := rule.ResourceNames
 		if len(names) == 0 {
@@ -45,12 +45,12 @@ func Apart(rules []rbacv1.PolicyRule) []Right {
 		}
 		for _, verb := range rule.Verbs {
 			for _, path := range rule.NonResourceURLs {
-				all = append(all, Right{Verb: verb, Path: path})
+				all = append(all, Permission{Verb: verb, Path: path})
 			}
 			for _, group := range rule.APIGroups {
 				for _, resource := range rule.Resources {
 					for _, name := range names {
-						all = append(all, Right{Verb: verb, Group: group, Resource: resource, Name: name})
+						all = append(all, Permission{Verb: verb, Group: group, Resource: resource, Name: name})
 					}
 				}
 			}
@@ -60,7 +60,7 @@ func Apart(rules []rbacv1.PolicyRule) []Right {
 }
 
 // Rule converts the permission to a PolicyRule.
-func (r Right) Rule() rbacv1.PolicyRule {
+func (r Permission) Rule() rbacv1.PolicyRule {
 	if r.Path != "" {
 		return rbacv1.PolicyRule{Verbs: []string{r.Verb}, NonResourceURLs: []string{r.Path}}
 	}
@@ -72,7 +72,7 @@ func (r Right) Rule() rbacv1.PolicyRule {
 }
 
 // String formats the permission for use as a test name.
-func (r Right) String() string {
+func (r Permission) String() string {
 	if r.Path != "" {
 		return r.Verb + " " + r.Path
 	}

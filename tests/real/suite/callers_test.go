@@ -81,7 +81,7 @@ func assertMirror(t testing.TB, path string, header http.Header) {
 		return
 	}
 	if !client.FromMirror(header) {
-		t.Errorf("%s: %s is %q, want mirror", path, client.AnsweredBy, header.Get(client.AnsweredBy))
+		t.Errorf("%s: %s is %q, want mirror", path, client.AnsweredByHeader, header.Get(client.AnsweredByHeader))
 	}
 }
 
@@ -91,13 +91,13 @@ func assertPassed(t testing.TB, path string, header http.Header) {
 	if plane.Weir.Plain {
 		return
 	}
-	if by := header.Get(client.AnsweredBy); !strings.HasPrefix(by, "passed; ") {
-		t.Errorf("%s: %s is %q, want passed; and a reason", path, client.AnsweredBy, by)
+	if by := header.Get(client.AnsweredByHeader); !strings.HasPrefix(by, "passed; ") {
+		t.Errorf("%s: %s is %q, want passed; and a reason", path, client.AnsweredByHeader, by)
 	}
 }
 
 // getMirrored is like Get, and asserts that a mirror served the response.
-func getMirrored(t testing.TB, c *client.Client, path string) client.Answer {
+func getMirrored(t testing.TB, c *client.Client, path string) client.Response {
 	t.Helper()
 	answer := c.Get(t, path)
 	assertMirror(t, path, answer.Header)

@@ -22,15 +22,15 @@ const whoPath = "/apis/authentication.k8s.io/v1/selfsubjectreviews"
 // pair holds one user's clients for weir and for upstream.
 type pair struct{ weir, upstream *client.Client }
 
-func showing(t *testing.T, shown cluster.Shown, token string) pair {
+func showing(t *testing.T, shown cluster.ClientCertificate, token string) pair {
 	t.Helper()
 	certificate, err := plane.Certificate(shown)
 	if err != nil {
 		t.Fatal(err)
 	}
 	p := pair{
-		client.NewShowing(endpoint(t), certificate, token, agent(t, "shown")),
-		client.NewShowing(plane.B.Direct(), certificate, token, agent(t, "direct")),
+		client.NewWithCertificate(endpoint(t), certificate, token, agent(t, "shown")),
+		client.NewWithCertificate(plane.B.Direct(), certificate, token, agent(t, "direct")),
 	}
 	t.Cleanup(p.weir.Close)
 	t.Cleanup(p.upstream.Close)
@@ -63,16 +63,16 @@ func who(t *testing.T, c *client.Client, header http.Header) any {
 }
 
 // shownByClients are the valid and invalid client certificates under test.
-var shownByClients = map[string]cluster.Shown{
+var shownByClients = map[string]cluster.ClientCertificate{
 	"admin":       {Name: "shown-admin", Groups: []string{"system:masters"}},
 	"developer":   {Name: "shown-dev", Groups: []string{"devs", "a,b", "system:readers"}, UID: "7-7"},
 	"named":       {Name: "Jörg: von und zu", Groups: []string{"größe"}},
 	"nameless":    {Groups: []string{"system:masters"}},
 	"anonymous":   {Name: "system:anonymous"},
 	"expired":     {Name: "shown-admin", Groups: []string{"system:masters"}, Expired: true},
-	"untrusted":   {Name: "shown-admin", Groups: []string{"system:masters"}, Of: cluster.OfNobody},
-	"of a proxy":  {Name: "shown-admin", Groups: []string{"system:masters"}, Of: cluster.OfProxies},
-	"as a proxy":  {Name: "proxy", Groups: []string{"system:masters"}, Of: cluster.OfClients},
+	"untrusted":   {Name: "shown-admin", Groups: []string{"system:masters"}, Issuer: cluster.UntrustedCA},
+	"of a proxy":  {Name: "shown-admin", Groups: []string{"system:masters"}, Issuer: cluster.FrontProxyCA},
+	"as a proxy":  {Name: "proxy", Groups: []string{"system:masters"}, Issuer: cluster.ClientCA},
 	"node":        {Name: "system:node:shown", Groups: []string{"system:nodes"}},
 	"of a reader": {Name: "reader", Groups: []string{"readers"}},
 }

@@ -48,7 +48,7 @@ var (
 func (f form) has(path string) bool { return f != messages || !strings.Contains(path, gauges.root) }
 
 // getIn sends a GET request with the given Accept header.
-func getIn(t testing.TB, c *client.Client, accept, path string) client.Answer {
+func getIn(t testing.TB, c *client.Client, accept, path string) client.Response {
 	t.Helper()
 	answer, err := c.Send(t.Context(), client.Request{Path: path, Header: http.Header{"Accept": {accept}}})
 	if err != nil {
@@ -58,7 +58,7 @@ func getIn(t testing.TB, c *client.Client, accept, path string) client.Answer {
 }
 
 // getMirroredIn is like getIn, and asserts that a mirror served the response.
-func getMirroredIn(t testing.TB, weir *client.Client, accept, path string) client.Answer {
+func getMirroredIn(t testing.TB, weir *client.Client, accept, path string) client.Response {
 	t.Helper()
 	answer := getIn(t, weir, accept, path)
 	assertMirror(t, path, answer.Header)
@@ -87,7 +87,7 @@ func mirroredIn(t testing.TB, f form, collection string) *client.Client {
 	wait.Eventually(t, collection+" is mirrored as "+f.name, time.Minute, func() error {
 		answer := getIn(t, first, f.list, collection+"?resourceVersion=0")
 		if answer.Status != http.StatusOK || (!client.FromMirror(answer.Header) && !plane.Weir.Plain) {
-			return fmt.Errorf("%d, %s", answer.Status, answer.Header.Get(client.AnsweredBy))
+			return fmt.Errorf("%d, %s", answer.Status, answer.Header.Get(client.AnsweredByHeader))
 		}
 		return nil
 	})
@@ -128,8 +128,8 @@ func compareLists(t *testing.T, f form, path string) {
 		_, token = f.around(t, theirs.Body)
 		if modes.IsOldest() {
 			// Kubernetes 1.31 serves these pages from etcd, whose continue tokens have no leading slash.
-			ours.Body = compare.StillList(ours.Header.Get("Content-Type"), ours.Body)
-			theirs.Body = compare.StillList(theirs.Header.Get("Content-Type"), theirs.Body)
+			ours.Body = compare.MaskList(ours.Header.Get("Content-Type"), ours.Body)
+			theirs.Body = compare.MaskList(theirs.Header.Get("Content-Type"), theirs.Body)
 		}
 		assertSameAnswer(t, page, ours, theirs)
 		page = path + "&limit=7&continue=" + url.QueryEscape(token)

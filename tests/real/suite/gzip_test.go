@@ -25,7 +25,7 @@ func packed(path, accept string) client.Request {
 }
 
 // unpack returns the decompressed body. A gzip body must consist of exactly one member.
-func unpack(t testing.TB, answer client.Answer) []byte {
+func unpack(t testing.TB, answer client.Response) []byte {
 	t.Helper()
 	if answer.Header.Get("Content-Encoding") == "" {
 		return answer.Body

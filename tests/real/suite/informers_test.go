@@ -289,11 +289,11 @@ func (in *informer) judgeWatch(t *testing.T, truth *record.History, e *client.Ex
 		t.Errorf("%s: %s", in.name, events[len(events)-1].Line)
 		events = events[:len(events)-1]
 	}
-	w := record.Watched{Events: events, Initial: e.Query.Get("sendInitialEvents") == "true", After: client.RV(e.Query.Get("resourceVersion"))}
+	w := record.ObservedWatch{Events: events, Initial: e.Query.Get("sendInitialEvents") == "true", After: client.RV(e.Query.Get("resourceVersion"))}
 	report(t, in.name, record.CheckWatch(truth, in.matches(label), w))
 }
 
-func report(t testing.TB, who string, faults []record.Fault) {
+func report(t testing.TB, who string, faults []record.Violation) {
 	t.Helper()
 	for _, fault := range faults {
 		t.Errorf("%s: %s", who, fault)

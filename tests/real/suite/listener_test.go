@@ -37,7 +37,7 @@ func TestANewCertificateIsForNewConnectionsAndOpenWatchesGoOn(t *testing.T) {
 		t.Skip("an apiserver's own certificates are not ours to replace")
 	}
 	const name = "replaced"
-	w, err := plane.StartEverywhere(t.Context(), name, []string{"configmaps"})
+	w, err := plane.StartOnAllAddresses(t.Context(), name, []string{"configmaps"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +54,7 @@ func TestANewCertificateIsForNewConnectionsAndOpenWatchesGoOn(t *testing.T) {
 	stream := watchMirrored(t, reader, fmt.Sprintf("%s?watch=1&resourceVersion=%d", configMaps.in(space), revision))
 	defer stream.Close()
 
-	if err := plane.Spoil(name); err != nil {
+	if err := plane.CorruptKey(name); err != nil {
 		t.Fatal(err)
 	}
 	warned := func() error {

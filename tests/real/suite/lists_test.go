@@ -169,7 +169,7 @@ func TestCS08_GetFromTheMirrorEqualsUpstream(t *testing.T) {
 }
 
 // assertSameAnswer compares the status, comparedHeaders and body bytes of two responses.
-func assertSameAnswer(t testing.TB, what string, got, want client.Answer) {
+func assertSameAnswer(t testing.TB, what string, got, want client.Response) {
 	t.Helper()
 	if got.Status != want.Status {
 		t.Errorf("%s: status %d, upstream %d\n got: %s\nwant: %s", what, got.Status, want.Status, client.Excerpt(got.Body), client.Excerpt(want.Body))

@@ -27,8 +27,8 @@ var mirrors = []string{
 }
 
 func TestMain(m *testing.M) {
-	modes.Detecting()
-	modes.AtOnce(32)
+	modes.EnableInconsistencyDetector()
+	modes.SetParallelism(32)
 	klog.SetLogger(klog.Logger{}) // silence client-go's reconnect logging
 	os.Exit(cluster.Run(m, startPlane))
 }
@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 func startPlane(ctx context.Context) (*cluster.Cluster, error) {
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
-		Mirrors: mirrors, Topology: cluster.ChosenTopology(), Gated: true, Plain: modes.IsPlain(), Fault: os.Getenv("WEIR_FAULT"),
+		Mirrors: mirrors, Topology: cluster.TopologyFromEnv(), Gated: true, Plain: modes.IsPlain(), Fault: os.Getenv("WEIR_FAULT"),
 		// A generous proof timeout keeps the response source independent of machine load.
 		Arguments: []string{"--proof-limit", "3s"},
 	})

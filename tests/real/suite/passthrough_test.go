@@ -70,7 +70,7 @@ func TestPF04_BodiesThatAreTooLargeAreUpstreamsToRefuse(t *testing.T) {
 	space := namespace(t)
 	weir, upstream := through(t, cluster.AdminToken), direct(t, cluster.AdminToken)
 	for _, size := range []int{1_000_000, 4 << 20} {
-		var answers []client.Answer
+		var answers []client.Response
 		for i, c := range []*client.Client{weir, upstream} {
 			body := fmt.Appendf(nil, `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"large-%d-%d"},"data":{"a":%q}}`, size, i, strings.Repeat("x", size))
 			header := http.Header{"Content-Type": {"application/json"}}
@@ -129,7 +129,7 @@ func TestPF05_PassedAnswersAreUpstreams(t *testing.T) {
 }
 
 // movingParts masks a list's resourceVersions and continue token, which may differ between two requests.
-func movingParts(a client.Answer) client.Answer {
+func movingParts(a client.Response) client.Response {
 	if strings.HasPrefix(string(a.Body), `{"kind":"PodList"`) || strings.Contains(string(a.Body[:min(len(a.Body), 40)]), "List") {
 		a.Body = withoutToken(revision.ReplaceAll(a.Body, []byte(`"resourceVersion":"…"`)))
 	}

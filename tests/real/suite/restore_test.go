@@ -37,7 +37,7 @@ type disaster struct {
 func TestCS05_RestoredBackupEndsTheOldHistory(t *testing.T) {
 	plain := modes.IsPlain()
 	own, err := cluster.Start(t.Context(), cluster.Options{
-		Mirrors: []string{"configmaps", "gauges.metering.weir.test"}, Topology: cluster.ChosenTopology(), Plain: plain, Backup: true,
+		Mirrors: []string{"configmaps", "gauges.metering.weir.test"}, Topology: cluster.TopologyFromEnv(), Plain: plain, Backup: true,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -90,7 +90,7 @@ func (d *disaster) assertEnded(stream *client.Stream) {
 	var last client.Event
 	for deadline := time.Now().Add(detection); ; {
 		event, err := stream.Next(time.Until(deadline))
-		if errors.Is(err, client.ErrQuiet) {
+		if errors.Is(err, client.ErrNoEvent) {
 			d.t.Errorf("a watch of the old history is still open after %s", detection)
 			return
 		}
@@ -152,7 +152,7 @@ func awaitMirrorOf(t testing.TB, plain bool, c *client.Client, path string, rv u
 	wait.Eventually(t, path, patience, func() error {
 		answer := c.Get(t, path+"?resourceVersion=0")
 		if !plain && !client.FromMirror(answer.Header) {
-			return fmt.Errorf("%s is %q", client.AnsweredBy, answer.Header.Get(client.AnsweredBy))
+			return fmt.Errorf("%s is %q", client.AnsweredByHeader, answer.Header.Get(client.AnsweredByHeader))
 		}
 		if list = parseList(t, answer.Body); list.RV() < rv {
 			return fmt.Errorf("at %d", list.RV())

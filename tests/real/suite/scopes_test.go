@@ -53,7 +53,7 @@ func TestSE05_NamespacesWithACommonPrefix(t *testing.T) {
 			t.Fatal(err)
 		}
 		events := watchMirrored(t, weir, fmt.Sprintf("%s?watch=1&resourceVersion=%d", k.in(short), from)).Take(t, 1, patience)
-		report(t, k.plural, record.CheckWatch(recorder.History, record.All, record.Watched{After: from, UpTo: last, Events: events}))
+		report(t, k.plural, record.CheckWatch(recorder.History, record.All, record.ObservedWatch{After: from, UpTo: last, Events: events}))
 		if list := awaitMirror(t, weir, k.in(short), last); len(list.Items) != 2 {
 			t.Errorf("%s: %d objects in %s, want two", k.plural, len(list.Items), short)
 		}

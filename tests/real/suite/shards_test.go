@@ -137,7 +137,7 @@ var shardInfo = regexp.MustCompile(`,?"shardInfo":\{"selector":"[^"]*"\}`)
 func withoutShardInfo(body []byte) []byte { return shardInfo.ReplaceAll(body, nil) }
 
 // assertShardInfo asserts that weir reports the applied selector, also for custom resources.
-func assertShardInfo(t testing.TB, answer client.Answer, r shardRange) {
+func assertShardInfo(t testing.TB, answer client.Response, r shardRange) {
 	t.Helper()
 	if plane.Weir.Plain {
 		return

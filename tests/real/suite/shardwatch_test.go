@@ -38,7 +38,7 @@ func TestSH05_ShardedWatchesPartitionTheLog(t *testing.T) {
 			for r, stream := range live {
 				wanted := recorder.Events(r.takes, from, last)
 				events := stream.Take(t, len(wanted), patience)
-				report(t, r.String(), record.CheckWatch(recorder.History, r.takes, record.Watched{After: from, UpTo: last, Events: events}))
+				report(t, r.String(), record.CheckWatch(recorder.History, r.takes, record.ObservedWatch{After: from, UpTo: last, Events: events}))
 			}
 			awaitMirror(t, weir, k.in(space), last)
 			for r := range live {
@@ -77,7 +77,7 @@ func replayShard(t *testing.T, recorder *record.Recorder, k kind, space string, 
 	defer stream.Close()
 	wanted := recorder.Events(r.takes, middle, last)
 	events := stream.Take(t, len(wanted), patience)
-	report(t, "resume "+r.String(), record.CheckWatch(recorder.History, r.takes, record.Watched{After: middle, UpTo: last, Events: events}))
+	report(t, "resume "+r.String(), record.CheckWatch(recorder.History, r.takes, record.ObservedWatch{After: middle, UpTo: last, Events: events}))
 
 	state := watchMirrored(t, weir, k.in(space)+"?watch=1&resourceVersion=0&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true"+r.query())
 	defer state.Close()

@@ -49,12 +49,12 @@ func assertSameStream(t testing.TB, query string, weir, upstream *client.Client)
 	var group errgroup.Group
 	stream := watchMirrored(t, weir, query)
 	group.Go(func() (err error) {
-		got, err = stream.Rest(patience)
+		got, err = stream.ReadAll(patience)
 		return err
 	})
 	reference := upstream.MustWatch(t, query)
 	group.Go(func() (err error) {
-		want, err = reference.Rest(patience)
+		want, err = reference.ReadAll(patience)
 		return err
 	})
 	if err := group.Wait(); err != nil {
@@ -198,7 +198,7 @@ func TestBadRequestsAreRefusedAsUpstreamDoes(t *testing.T) {
 
 // assertSameRefusal compares two error responses. Kubernetes 1.31 responds to a malformed resourceVersion with 500, where
 // later releases and weir respond with 400.
-func assertSameRefusal(t testing.TB, what string, got, want client.Answer) {
+func assertSameRefusal(t testing.TB, what string, got, want client.Response) {
 	t.Helper()
 	isMalformedRevision := want.Status == http.StatusInternalServerError && bytes.Contains(want.Body, []byte("strconv.ParseUint"))
 	if !modes.IsOldest() || !isMalformedRevision || got.Status != http.StatusBadRequest {
@@ -214,7 +214,7 @@ func TestWatchWithABadRevisionIsABadRequest(t *testing.T) {
 		want = 500
 	}
 	_, err := through(t, cluster.AdminToken).Watch(t.Context(), configMaps.in("lock")+"?watch=1&resourceVersion=abc")
-	var refused *client.Refused
+	var refused *client.StatusError
 	if !errors.As(err, &refused) || refused.Answer.Status != want {
 		t.Errorf("got %v, want %d", err, want)
 	}

@@ -58,7 +58,7 @@ func (f *followed) judge(t testing.TB, last uint64, limit time.Duration) {
 		}
 		events = append(events, event)
 	}
-	report(t, f.kind.plural, record.CheckWatch(f.truth.History, record.All, record.Watched{After: f.from, UpTo: last, Events: events}))
+	report(t, f.kind.plural, record.CheckWatch(f.truth.History, record.All, record.ObservedWatch{After: f.from, UpTo: last, Events: events}))
 	f.from = last
 }
 
@@ -173,7 +173,7 @@ func TestCS07_RevisionAheadOfWeirIsWaitedFor(t *testing.T) {
 		if err := recorder.Await(last, patience); err != nil {
 			t.Fatal(err)
 		}
-		report(t, k.plural, record.CheckWatch(recorder.History, record.All, record.Watched{After: after, UpTo: last, Events: events}))
+		report(t, k.plural, record.CheckWatch(recorder.History, record.All, record.ObservedWatch{After: after, UpTo: last, Events: events}))
 		for _, instance := range plane.Instances[:2] {
 			instance.Relay.Delay(0)
 		}
@@ -306,5 +306,5 @@ func assertAllOrExpired(t testing.TB, recorder *record.Recorder, stream *client.
 	}
 	wanted := recorder.Events(record.All, after, last)
 	events := append([]client.Event{first}, stream.Take(t, len(wanted)-1, patience)...)
-	report(t, "watch", record.CheckWatch(recorder.History, record.All, record.Watched{After: after, UpTo: last, Events: events}))
+	report(t, "watch", record.CheckWatch(recorder.History, record.All, record.ObservedWatch{After: after, UpTo: last, Events: events}))
 }

@@ -88,7 +88,7 @@ func resume(t *testing.T, weir *client.Client, recorder *record.Recorder, path, 
 	defer stream.Close()
 	wanted := recorder.Events(labelled(color), after, last)
 	events := stream.Take(t, len(wanted), patience)
-	for _, fault := range record.CheckWatch(recorder.History, labelled(color), record.Watched{After: after, UpTo: last, Events: events}) {
+	for _, fault := range record.CheckWatch(recorder.History, labelled(color), record.ObservedWatch{After: after, UpTo: last, Events: events}) {
 		t.Errorf("%s: %s", query, fault)
 	}
 }
@@ -152,7 +152,7 @@ func TestWR13_RecreatedObjectIsAnotherObject(t *testing.T) {
 			t.Fatal(err)
 		}
 		events := stream.Take(t, 2*rounds-1, patience)
-		for _, fault := range record.CheckWatch(recorder.History, record.All, record.Watched{After: from, UpTo: last, Events: events}) {
+		for _, fault := range record.CheckWatch(recorder.History, record.All, record.ObservedWatch{After: from, UpTo: last, Events: events}) {
 			t.Error(fault)
 		}
 		list := awaitMirror(t, weir, k.in(space), last)
@@ -188,7 +188,7 @@ func TestCT02_WatchEndsWhenItsTimeIsUp(t *testing.T) {
 	rv := parseList(t, getMirrored(t, weir, configMaps.in("dry")+"?resourceVersion=0").Body).RV()
 	began := time.Now()
 	query := fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=2&allowWatchBookmarks=true", configMaps.in("dry"), rv)
-	events, err := watchMirrored(t, weir, query).Rest(patience)
+	events, err := watchMirrored(t, weir, query).ReadAll(patience)
 	if took := time.Since(began); err != nil || took < 1900*time.Millisecond || took > 4*time.Second {
 		t.Errorf("ended after %s with %v, want a clean end after 2 s", took, err)
 	}
@@ -216,7 +216,7 @@ func TestBW08_BW09_BookmarksComeBeforeTheEnd(t *testing.T) {
 			filtered := watchMirrored(t, weir, query+"&allowWatchBookmarks=true&labelSelector=color%3Dnone")
 			moved := write(t, upstream, http.MethodPost, k.in(elsewhere), k.object("other", ""))
 
-			events, err := asked.Rest(patience)
+			events, err := asked.ReadAll(patience)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -236,14 +236,14 @@ func TestBW08_BW09_BookmarksComeBeforeTheEnd(t *testing.T) {
 			if err := recorder.Await(last, patience); err != nil {
 				t.Fatal(err)
 			}
-			for _, fault := range record.CheckWatch(recorder.History, record.All, record.Watched{After: from, UpTo: last, Events: events}) {
+			for _, fault := range record.CheckWatch(recorder.History, record.All, record.ObservedWatch{After: from, UpTo: last, Events: events}) {
 				t.Error(fault)
 			}
-			nothing, err := filtered.Rest(patience)
+			nothing, err := filtered.ReadAll(patience)
 			if marks := bookmarksOf(nothing); err != nil || len(marks) == 0 || marks[0].Meta().RV() < moved {
 				t.Errorf("a watch that matches nothing got %d bookmarks, want one at %d or later (%v)", len(marks), moved, err)
 			}
-			quiet, err := unasked.Rest(patience)
+			quiet, err := unasked.ReadAll(patience)
 			if err != nil || len(bookmarksOf(quiet)) > 0 {
 				t.Errorf("%d bookmarks for a client that asked for none (%v)", len(bookmarksOf(quiet)), err)
 			}

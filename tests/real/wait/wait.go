@@ -9,21 +9,21 @@ import (
 	"time"
 )
 
-// between is the polling interval. An attempt that takes longer is followed immediately by the next.
-const between = 20 * time.Millisecond
+// pollInterval is the polling interval. An attempt that takes longer is followed immediately by the next.
+const pollInterval = 20 * time.Millisecond
 
-// Eventually retries attempt until it succeeds, and fails the test if the limit expires first.
-func Eventually(t testing.TB, what string, limit time.Duration, attempt func() error) {
+// Eventually retries attempt until it succeeds, and fails the test if the timeout expires first.
+func Eventually(t testing.TB, description string, timeout time.Duration, attempt func() error) {
 	t.Helper()
-	if err := Within(limit, attempt); err != nil {
-		t.Fatalf("%s: not within %s: %v", what, limit, err)
+	if err := Within(timeout, attempt); err != nil {
+		t.Fatalf("%s: timed out after %s: %v", description, timeout, err)
 	}
 }
 
 // Within is like Eventually, but returns the last error instead of failing the test.
-func Within(limit time.Duration, attempt func() error) error {
-	deadline := time.Now().Add(limit)
-	tick := time.NewTicker(between)
+func Within(timeout time.Duration, attempt func() error) error {
+	deadline := time.Now().Add(timeout)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
 		err := attempt()
@@ -34,9 +34,9 @@ func Within(limit time.Duration, attempt func() error) error {
 	}
 }
 
-// Pause sleeps for length or until ctx is done.
-func Pause(ctx context.Context, length time.Duration) {
-	timer := time.NewTimer(length)
+// Sleep sleeps for the duration or until ctx is done.
+func Sleep(ctx context.Context, duration time.Duration) {
+	timer := time.NewTimer(duration)
 	defer timer.Stop()
 	select {
 	case <-timer.C:

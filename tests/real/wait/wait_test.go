@@ -1,4 +1,4 @@
-// Tests of polling and pausing.
+// Tests of polling and sleeping.
 
 package wait
 
@@ -12,9 +12,9 @@ import (
 
 var errEarly = errors.New("too early")
 
-// from returns an attempt that succeeds once length has elapsed.
-func from(length time.Duration) func() error {
-	due := time.Now().Add(length)
+// succeedsAfter returns an attempt that succeeds once the duration has elapsed.
+func succeedsAfter(duration time.Duration) func() error {
+	due := time.Now().Add(duration)
 	return func() error {
 		if time.Now().Before(due) {
 			return errEarly
@@ -23,32 +23,32 @@ func from(length time.Duration) func() error {
 	}
 }
 
-func TestWithinSucceedsUpToItsLimitAndGivesTheLastFailureAfterIt(t *testing.T) {
-	const limit = time.Second
+func TestWithinRetriesUntilTimeoutThenReturnsLastError(t *testing.T) {
+	const timeout = time.Second
 	synctest.Test(t, func(t *testing.T) {
-		if err := Within(limit, from(limit)); err != nil {
-			t.Errorf("what succeeds at the limit fails with %v", err)
+		if err := Within(timeout, succeedsAfter(timeout)); err != nil {
+			t.Errorf("success at the timeout: got %v, want nil", err)
 		}
-		began := time.Now()
-		if err := Within(limit, from(2*limit)); !errors.Is(err, errEarly) {
-			t.Errorf("what comes too late ends with %v", err)
+		start := time.Now()
+		if err := Within(timeout, succeedsAfter(2*timeout)); !errors.Is(err, errEarly) {
+			t.Errorf("success after the timeout: got %v, want errEarly", err)
 		}
-		if took := time.Since(began); took < limit || took > limit+between {
-			t.Errorf("it is given up after %s, the limit is %s", took, limit)
+		if elapsed := time.Since(start); elapsed < timeout || elapsed > timeout+pollInterval {
+			t.Errorf("gave up after %s, want %s", elapsed, timeout)
 		}
 	})
 }
 
-func TestPauseLastsItsLengthOrEndsWithTheContext(t *testing.T) {
-	const length = time.Minute
+func TestSleepEndsAfterDurationOrWithContext(t *testing.T) {
+	const duration = time.Minute
 	synctest.Test(t, func(t *testing.T) {
-		for _, life := range []time.Duration{length / 2, 2 * length} {
-			ctx, cancel := context.WithTimeout(t.Context(), life)
-			began := time.Now()
-			Pause(ctx, length)
+		for _, contextTimeout := range []time.Duration{duration / 2, 2 * duration} {
+			ctx, cancel := context.WithTimeout(t.Context(), contextTimeout)
+			start := time.Now()
+			Sleep(ctx, duration)
 			cancel()
-			if took := time.Since(began); took != min(life, length) {
-				t.Errorf("a pause of %s took %s while the context lived for %s", length, took, life)
+			if elapsed := time.Since(start); elapsed != min(contextTimeout, duration) {
+				t.Errorf("Sleep(%s) took %s with a context timeout of %s", duration, elapsed, contextTimeout)
 			}
 		}
 	})

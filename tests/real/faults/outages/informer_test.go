@@ -65,7 +65,7 @@ func (i *informer) run(ctx context.Context) {
 				i.position = 0
 			}
 		})
-		wait.Pause(ctx, backoff)
+		wait.Sleep(ctx, backoff)
 	}
 }
 
@@ -91,7 +91,7 @@ func (i *informer) listAndWatch(ctx context.Context) error {
 			return err
 		}
 		if event.Type == "ERROR" {
-			return refusal{client.Answer{Status: event.Status().Code, Header: stream.Header, Body: event.Object}}
+			return refusal{client.Response{Status: event.Status().Code, Header: stream.Header, Body: event.Object}}
 		}
 		i.update(func() { i.apply(event) })
 	}

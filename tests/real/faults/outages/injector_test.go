@@ -3,6 +3,7 @@ package outages
 import (
 	"fmt"
 	"net/http"
+	"net/http/httputil"
 	"path"
 	"strings"
 	"sync"
@@ -25,7 +26,7 @@ type target struct{ identity, plural string }
 func (r *rig) inject() *injector {
 	r.t.Helper()
 	in := &injector{faults: map[string]fault{}, hits: map[target]int{}}
-	server, err := r.plane.A.Intercept(func(apiserver http.Handler) http.Handler {
+	server, err := r.plane.A.Intercept(func(apiserver *httputil.ReverseProxy) http.Handler {
 		return http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
 			if !in.apply(response, request) {
 				apiserver.ServeHTTP(response, request)

@@ -24,7 +24,7 @@ func TestOutageApiserversRestartInTurn(t *testing.T) {
 	group := r.startInformers(5, quiet...)
 
 	for _, instance := range r.plane.Instances {
-		wait.Pause(t.Context(), 3*time.Second)
+		wait.Sleep(t.Context(), 3*time.Second)
 		r.must(instance.Restart(t.Context()))
 	}
 	r.connect()
@@ -39,7 +39,7 @@ func TestOutageApiserversRestartInTurn(t *testing.T) {
 // Behind a load balancer, a feed's new connection may reach an apiserver that has just restarted and answers 410, while the
 // next one reaches an apiserver that still has the log.
 func TestOutageBalancerPicksRestartedApiserver(t *testing.T) {
-	r := newRig(t, cluster.Options{Lone: true})
+	r := newRig(t, cluster.Options{SingleAPIServer: true})
 	faults := r.inject()
 	r.start(configMaps)
 	group := r.startInformers(5, configMaps)
@@ -98,7 +98,7 @@ func expectCachedReadsWithoutApiserver(t *testing.T, remove, restore func(*clust
 		// soon is three times the 5 s within which weir promises events.
 		soon = 15 * time.Second
 	)
-	r := newRig(t, cluster.Options{Lone: true})
+	r := newRig(t, cluster.Options{SingleAPIServer: true})
 	resources := []resource{configMaps, serviceAccounts, limitRanges, budgets, podTemplates} // each feed has its own backoff
 	r.create(configMaps, "before")
 	r.start(resources...)
@@ -126,7 +126,7 @@ func expectCachedReadsWithoutApiserver(t *testing.T, remove, restore func(*clust
 	r.must(remove(r.plane.A))
 	end := time.Now().Add(outage)
 
-	wait.Pause(t.Context(), decisionTTL+time.Second)
+	wait.Sleep(t.Context(), decisionTTL+time.Second)
 	r.verify("the mirror answers a cached list", func(w *weir) error {
 		_, err := cachedList(w)
 		return err
@@ -135,11 +135,11 @@ func expectCachedReadsWithoutApiserver(t *testing.T, remove, restore func(*clust
 		ctx, cancel := context.WithTimeout(t.Context(), promptly)
 		defer cancel()
 		if result, err := list(ctx, w.client, configMaps.path()+consistent); err == nil {
-			return fmt.Errorf("answered by %q", result.header.Get(client.AnsweredBy))
+			return fmt.Errorf("answered by %q", result.header.Get(client.AnsweredByHeader))
 		}
 		return nil
 	})
-	wait.Pause(t.Context(), time.Until(end))
+	wait.Sleep(t.Context(), time.Until(end))
 	r.verify("a cached list warns of its age", warns(true))
 	r.verify("watches stay open and weir stays ready", func(w *weir) error {
 		return errors.Join(group[w].watch(mirror), w.proxy().Ready(t.Context()))

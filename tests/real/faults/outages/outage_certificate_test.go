@@ -15,7 +15,7 @@ import (
 // When weir's own certificate expires, clients with good credentials get the apiserver's responses until it is renewed.
 func TestOutageOwnCertificateExpires(t *testing.T) {
 	const lifetime = 30 * time.Second // enough for weir to start and for the watches to open
-	r := newRig(t, cluster.Options{Lone: true})
+	r := newRig(t, cluster.Options{SingleAPIServer: true})
 	credential, err := r.plane.NewExpiringCredential("expiring", lifetime)
 	r.must(err)
 	r.startWith(cluster.Deployment{Kubeconfig: credential.Kubeconfig, Mirrors: mirrorFlags(configMaps)}, topologies...)
@@ -43,9 +43,9 @@ func (r *rig) awaitExpiry(credential *cluster.ExpiringCredential, lifetime time.
 	r.t.Helper()
 	certificate, err := credential.Load()
 	r.must(err)
-	holder := client.NewShowing(r.plane.A.Direct(), certificate, "", "outages-direct")
+	holder := client.NewWithCertificate(r.plane.A.Direct(), certificate, "", "outages-direct")
 	defer holder.Close()
-	wait.Pause(r.t.Context(), time.Until(certificate.Leaf.NotAfter))
+	wait.Sleep(r.t.Context(), time.Until(certificate.Leaf.NotAfter))
 	wait.Eventually(r.t, "the apiserver rejects the certificate", lifetime, func() error {
 		response, err := holder.Send(r.t.Context(), client.Request{Path: configMaps.path()})
 		if err == nil && response.Status != http.StatusUnauthorized {

@@ -13,7 +13,7 @@ import (
 // The liveness rule: a mirror whose feed has no working watch, while the apiserver answers other requests, is stale whatever
 // the cause. Each resource here has another cause, which lasts until the test removes it.
 func TestOutageFeedFailsForever(t *testing.T) {
-	r := newRig(t, cluster.Options{Lone: true})
+	r := newRig(t, cluster.Options{SingleAPIServer: true})
 	causes := map[resource]fault{
 		configMaps:      when(isWatch, refuse(http.StatusInternalServerError)),
 		serviceAccounts: when(isWatch, throttle(30)),
@@ -61,7 +61,7 @@ func TestOutageFeedFailsForever(t *testing.T) {
 // A feed fails at each step of its start. The watches that wait for the mirror pass through, and the mirror starts by itself
 // once the fault is gone.
 func TestOutageFeedFailsWhileLoading(t *testing.T) {
-	r := newRig(t, cluster.Options{Lone: true})
+	r := newRig(t, cluster.Options{SingleAPIServer: true})
 	causes := map[resource]fault{
 		configMaps:      when(isFirstPage, refuse(http.StatusInternalServerError)),
 		limitRanges:     when(isFirstPage, accept(`{"kind":"LimitRangeList","items":[`)),

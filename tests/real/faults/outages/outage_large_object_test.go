@@ -15,7 +15,7 @@ import (
 // The apiserver writes six bytes of JSON for each "<", so an object that fits into etcd can exceed 8 MiB on the wire. Weir
 // carries it in events, across a reconnect, from replica to replica, and in a first list.
 func TestOutageLargeObject(t *testing.T) {
-	r := newRig(t, cluster.Options{Lone: true})
+	r := newRig(t, cluster.Options{SingleAPIServer: true})
 	recorder := record.Start(t, r.upstream, podTemplates.path())
 	r.start(podTemplates)
 	open := r.watchAll(mirror, podTemplates)
@@ -43,7 +43,7 @@ func TestOutageLargeObject(t *testing.T) {
 
 	r.must(recorder.Await(last, patience))
 	r.check("the events are the apiserver's", func(w *weir) error {
-		return asError(record.CheckWatch(recorder.History, record.All, record.Watched{After: from, UpTo: last, Events: *events[w]}))
+		return asError(record.CheckWatch(recorder.History, record.All, record.ObservedWatch{After: from, UpTo: last, Events: *events[w]}))
 	})
 	listsExactly := func(w *weir) error { return r.expectRecordedList(w, recorder, last) }
 	r.check("the mirror's list is the apiserver's", listsExactly)
@@ -83,7 +83,7 @@ func (r *rig) expectRecordedList(w *weir, recorder *record.Recorder, last uint64
 	return asError(record.CheckList(recorder.History, record.All, last, items))
 }
 
-func asError(faults []record.Fault) error {
+func asError(faults []record.Violation) error {
 	if len(faults) == 0 {
 		return nil
 	}

@@ -14,7 +14,7 @@ import (
 func TestOutageResourceExceedsMemoryLimit(t *testing.T) {
 	const limit = 16 << 20
 	const elsewhere = "ballast"
-	r := newRig(t, cluster.Options{Lone: true})
+	r := newRig(t, cluster.Options{SingleAPIServer: true})
 	r.create(namespaces, elsewhere)
 	r.fill(configMaps.in(elsewhere).with(fmt.Sprintf(`"data":{"text":%q}`, strings.Repeat("x", 500_000))), 200)
 	r.create(configMaps, "small")

@@ -31,7 +31,7 @@ func TestOutageProxyMovesToNewShards(t *testing.T) {
 // expectNoWatcherStranded replaces weir's mirrors under 200 informers, four times as many as the fallback limiter passes.
 func expectNoWatcherStranded(t *testing.T, p topology, replace func(*rig, *weir)) {
 	quiet, busy := configMaps, serviceAccounts
-	r := newRig(t, cluster.Options{Lone: true})
+	r := newRig(t, cluster.Options{SingleAPIServer: true})
 	r.create(quiet, "first")
 	r.keepBusy(busy)
 	r.startWith(cluster.Deployment{Mirrors: mirrorFlags(quiet, busy)}, p)

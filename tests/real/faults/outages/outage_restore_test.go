@@ -16,7 +16,7 @@ import (
 // deletion, which the new one does not contradict, so only a comparison of all objects shows the difference.
 func TestOutageRestoreOvertakesLargeMirror(t *testing.T) {
 	const size = 1010 // above the 1,000 objects that are compared to prove a single list fresh
-	r := newRig(t, cluster.Options{Lone: true})
+	r := newRig(t, cluster.Options{SingleAPIServer: true})
 	r.fill(nodes, size)
 	r.create(secrets, "counter")
 	r.must(r.plane.Backup(t.Context()))
@@ -64,7 +64,7 @@ func (r *rig) expectOnlyExactLists(w *weir, want []string) error {
 	const wanted = 10
 	var failure error
 	deadline := time.Now().Add(recovery)
-	for mirrored := 0; mirrored < wanted; wait.Pause(r.t.Context(), pollInterval) {
+	for mirrored := 0; mirrored < wanted; wait.Sleep(r.t.Context(), pollInterval) {
 		if time.Now().After(deadline) {
 			return fmt.Errorf("the mirror answered %d of %d lists within %s: %w", mirrored, wanted, recovery, failure)
 		}
@@ -74,7 +74,7 @@ func (r *rig) expectOnlyExactLists(w *weir, want []string) error {
 			continue
 		}
 		if err := sameNames(result.names, want); err != nil {
-			return fmt.Errorf("answered by %q: %w", result.header.Get(client.AnsweredBy), err)
+			return fmt.Errorf("answered by %q: %w", result.header.Get(client.AnsweredByHeader), err)
 		}
 		if failure = mirror.answered(result.header); failure == nil {
 			mirrored++

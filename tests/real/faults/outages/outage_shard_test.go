@@ -33,7 +33,7 @@ func TestOutageShardHangs(t *testing.T) {
 }
 
 func expectServiceWithoutShard(t *testing.T, remove, restore func(replicas []*cluster.Member) error) {
-	r := newRig(t, cluster.Options{Lone: true})
+	r := newRig(t, cluster.Options{SingleAPIServer: true})
 	r.fill(configMaps, 20)
 	r.startWith(cluster.Deployment{Mirrors: mirrorFlags(configMaps)}, processes)
 	replicas := r.weirs[0].fleet.Replicas(0)

@@ -24,7 +24,7 @@ const (
 )
 
 func (want source) answered(header http.Header) error {
-	value := header.Get(client.AnsweredBy)
+	value := header.Get(client.AnsweredByHeader)
 	if got, _, _ := strings.Cut(value, ";"); source(got) != want {
 		return fmt.Errorf("answered by %q, want %q", value, want)
 	}
@@ -49,14 +49,14 @@ type listing struct {
 }
 
 // refusal is a response other than 200.
-type refusal struct{ client.Answer }
+type refusal struct{ client.Response }
 
 func (r refusal) Error() string {
-	return fmt.Sprintf("status %d, answered by %q: %s", r.Status, r.Header.Get(client.AnsweredBy), client.Excerpt(r.Body))
+	return fmt.Sprintf("status %d, answered by %q: %s", r.Status, r.Header.Get(client.AnsweredByHeader), client.Excerpt(r.Body))
 }
 
 // get sends a request that must be answered with 200.
-func get(ctx context.Context, c *client.Client, path string) (client.Answer, error) {
+func get(ctx context.Context, c *client.Client, path string) (client.Response, error) {
 	response, err := c.Send(ctx, client.Request{Path: path})
 	if err == nil && response.Status != http.StatusOK {
 		err = refusal{response}
@@ -91,7 +91,7 @@ func (r *rig) expectList(w *weir, path string, from source, names ...string) err
 	}
 	for _, name := range names {
 		if !slices.Contains(result.names, name) {
-			return fmt.Errorf("the list, answered by %q, lacks %q", result.header.Get(client.AnsweredBy), name)
+			return fmt.Errorf("the list, answered by %q, lacks %q", result.header.Get(client.AnsweredByHeader), name)
 		}
 	}
 	return from.answered(result.header)
@@ -103,7 +103,7 @@ func openWatch(ctx context.Context, c *client.Client, path string) (*client.Stre
 	timeout := time.AfterFunc(patience, cancel)
 	defer timeout.Stop()
 	stream, err := c.Watch(ctx, path)
-	if refused := new(client.Refused); errors.As(err, &refused) {
+	if refused := new(client.StatusError); errors.As(err, &refused) {
 		return nil, refusal{refused.Answer}
 	}
 	return stream, err
@@ -169,8 +169,8 @@ func delivers(stream *client.Stream, name string) error {
 
 // endsCleanly checks that the server ends a watch without an error, so that its client resumes and does not list again.
 func endsCleanly(stream *client.Stream) error {
-	events, err := stream.Rest(patience)
-	if errors.Is(err, client.ErrQuiet) {
+	events, err := stream.ReadAll(patience)
+	if errors.Is(err, client.ErrNoEvent) {
 		return fmt.Errorf("the watch is still open after %s", patience)
 	}
 	for _, event := range events {

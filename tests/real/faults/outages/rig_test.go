@@ -74,9 +74,9 @@ type rig struct {
 func newRig(t *testing.T, options cluster.Options) *rig {
 	t.Helper()
 	requireLong(t)
-	options.Bare, options.Unseeded = true, true
+	options.NoWeir, options.Unseeded = true, true
 	for _, p := range topologies {
-		options.Callers = append(options.Callers,
+		options.Users = append(options.Users,
 			fmt.Sprintf(`%[1]s,%[1]s,%[1]s,"system:masters"`, p.identity()),
 			fmt.Sprintf(`%[1]s,%[1]s,%[1]s`, p.user()))
 	}
@@ -204,7 +204,7 @@ func poll(ctx context.Context, limit time.Duration, attempt func() error) error 
 	err := wait.Within(limit, func() error {
 		err := attempt()
 		if err != nil {
-			wait.Pause(ctx, pollInterval)
+			wait.Sleep(ctx, pollInterval)
 		}
 		return err
 	})
@@ -262,7 +262,7 @@ func (r *rig) keepBusy(res resource) {
 					break
 				}
 			}
-			wait.Pause(ctx, 200*time.Millisecond)
+			wait.Sleep(ctx, 200*time.Millisecond)
 		}
 	})
 }

@@ -27,8 +27,8 @@ type Request struct {
 	Header http.Header
 }
 
-// Sighting is a response before normalization.
-type Sighting struct {
+// Response is a response before normalization.
+type Response struct {
 	Status int
 	Header http.Header
 	Body   []byte // decompressed
@@ -36,19 +36,19 @@ type Sighting struct {
 	IsStream, Ended bool
 }
 
-// Patience holds the timeouts for reading a watch.
-type Patience struct {
-	// Quiet is the idle time after which a stream is considered complete.
-	Quiet time.Duration
-	// Late is the grace period after the request's timeoutSeconds.
-	Late time.Duration
+// WatchTimeouts holds the timeouts for reading a watch.
+type WatchTimeouts struct {
+	// Idle is the idle time after which a stream is considered complete.
+	Idle time.Duration
+	// Grace is the grace period after the request's timeoutSeconds.
+	Grace time.Duration
 }
 
 const (
-	// answerLimit is the timeout for a non-streaming response. kube-apiserver's own is 60 s.
-	answerLimit = 70 * time.Second
-	// longest is the largest timeoutSeconds for which See waits for the server to end a watch.
-	longest = 5 * time.Second
+	// responseTimeout is the timeout for a non-streaming response. kube-apiserver's own is 60 s.
+	responseTimeout = 70 * time.Second
+	// maxAwaitedTimeout is the largest timeoutSeconds for which Fetch waits for the server to end a watch.
+	maxAwaitedTimeout = 5 * time.Second
 )
 
 // resourcePath captures the part of a path after the group and version.
@@ -95,11 +95,11 @@ func firstOption(query, name string) (string, bool) {
 	return "", false
 }
 
-// length returns the request's timeoutSeconds, and whether it is short enough to wait for.
-func (r Request) length() (time.Duration, bool) {
+// timeoutSeconds returns the request's timeoutSeconds, and whether it is short enough to wait for.
+func (r Request) timeoutSeconds() (time.Duration, bool) {
 	seconds, err := strconv.Atoi(r.Option("timeoutSeconds"))
 	length := time.Duration(seconds) * time.Second
-	return length, err == nil && seconds > 0 && length <= longest
+	return length, err == nil && seconds > 0 && length <= maxAwaitedTimeout
 }
 
 // String formats the request for test output.
@@ -111,53 +111,53 @@ func (r Request) String() string {
 	return text
 }
 
-// See sends the request and reads the response. It reads a stream until it ends or goes idle.
-func See(ctx context.Context, c *client.Client, r Request, patience Patience) (Sighting, error) {
-	limit := answerLimit
+// Fetch sends the request and reads the response. It reads a stream until it ends or goes idle.
+func Fetch(ctx context.Context, c *client.Client, r Request, timeouts WatchTimeouts) (Response, error) {
+	timeout := responseTimeout
 	if r.IsWatch() {
-		limit = patience.Quiet
-		if length, isShort := r.length(); isShort {
-			limit = length + patience.Late
+		timeout = timeouts.Idle
+		if length, isShort := r.timeoutSeconds(); isShort {
+			timeout = length + timeouts.Grace
 		}
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	opened := time.AfterFunc(answerLimit, cancel)
+	opened := time.AfterFunc(responseTimeout, cancel)
 	response, err := c.Open(ctx, client.Request{Method: r.Method, Path: r.Path, Header: r.Header})
 	opened.Stop()
 	if err != nil {
-		return Sighting{}, err
+		return Response{}, err
 	}
 	defer response.Body.Close()
-	timer := time.AfterFunc(limit, cancel)
+	timer := time.AfterFunc(timeout, cancel)
 	defer timer.Stop()
-	s := Sighting{Status: response.StatusCode, Header: response.Header}
+	s := Response{Status: response.StatusCode, Header: response.Header}
 	s.IsStream = r.IsWatch() && s.Status == http.StatusOK
-	body, err := io.ReadAll(&restarting{response.Body, timer, limit})
+	body, err := io.ReadAll(&idleTimeoutReader{response.Body, timer, timeout})
 	s.Ended = err == nil
 	if err != nil && !s.IsStream {
-		return s, fmt.Errorf("the answer did not end: %w", err)
+		return s, fmt.Errorf("incomplete response: %w", err)
 	}
-	s.Body, err = decompressed(response.Header, body)
+	s.Body, err = decompress(response.Header, body)
 	return s, err
 }
 
-// restarting resets an idle timer on every read, so that a long response is not cut short.
-type restarting struct {
+// idleTimeoutReader resets an idle timer on every read, so that a long response is not cut short.
+type idleTimeoutReader struct {
 	io.Reader
-	timer *time.Timer
-	limit time.Duration
+	timer   *time.Timer
+	timeout time.Duration
 }
 
-func (r *restarting) Read(p []byte) (int, error) {
+func (r *idleTimeoutReader) Read(p []byte) (int, error) {
 	n, err := r.Reader.Read(p)
-	r.timer.Reset(r.limit)
+	r.timer.Reset(r.timeout)
 	return n, err
 }
 
-// decompressed decodes a gzip body with any number of members. It accepts truncation, as in a cancelled
+// decompress decodes a gzip body with any number of members. It accepts truncation, as in a cancelled
 // watch.
-func decompressed(header http.Header, body []byte) ([]byte, error) {
+func decompress(header http.Header, body []byte) ([]byte, error) {
 	if header.Get("Content-Encoding") != "gzip" || len(body) == 0 {
 		return body, nil
 	}

@@ -21,19 +21,19 @@ const (
 	systemTime = 15 - afterName - 1
 )
 
-// ProcessorTime returns a process's user and system CPU time, summed over all threads.
-func ProcessorTime(pid int) (time.Duration, error) {
+// CPUTime returns a process's user and system CPU time, summed over all threads.
+func CPUTime(pid int) (time.Duration, error) {
 	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, err
 	}
-	return parseProcessorTime(raw)
+	return parseCPUTime(raw)
 }
 
-func parseProcessorTime(stat []byte) (time.Duration, error) {
+func parseCPUTime(stat []byte) (time.Duration, error) {
 	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
 	if len(fields) <= systemTime {
-		return 0, fmt.Errorf("unreadable stat %q", stat)
+		return 0, fmt.Errorf("malformed stat %q", stat)
 	}
 	var used time.Duration
 	for _, field := range fields[userTime : systemTime+1] {
@@ -46,8 +46,8 @@ func parseProcessorTime(stat []byte) (time.Duration, error) {
 	return used, nil
 }
 
-// Resident returns a process's resident set size in bytes.
-func Resident(pid int) (int64, error) {
+// ResidentBytes returns a process's resident set size in bytes.
+func ResidentBytes(pid int) (int64, error) {
 	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0, err

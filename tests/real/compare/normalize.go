@@ -14,8 +14,8 @@ import (
 	"strings"
 )
 
-// Normal is a response with the parts masked that may differ between two correct responses.
-type Normal struct {
+// Normalized is a response with the parts masked that may differ between two correct responses.
+type Normalized struct {
 	Status int
 	// Headers holds the compared headers, with multiple values joined.
 	Headers map[string]string
@@ -28,8 +28,8 @@ type Normal struct {
 	Revision uint64
 }
 
-// moving masks the parts of error messages that depend on the server's progress rather than the request.
-var moving = []struct {
+// messageMasks masks the parts of error messages that depend on the server's progress rather than the request.
+var messageMasks = []struct {
 	pattern *regexp.Regexp
 	still   string
 }{
@@ -49,30 +49,30 @@ var (
 	yamlToken    = regexp.MustCompile(`(?m)^(  continue: )(\S+)()$`)
 	yamlList     = regexp.MustCompile(`(?m)^(?:items:|kind: Status$)`)
 	// Ages appear in the cells of Tables, including Table bookmarks.
-	jsonAge  = regexp.MustCompile(`"(?:\d+[ydhms])+( ago)?"`)
-	yamlAge  = regexp.MustCompile(`(?m)^(\s*- )(?:\d+[ydhms])+$`)
-	isTable  = regexp.MustCompile(`"?kind"?: ?"?Table\b`)
-	tokenRV  = regexp.MustCompile(`"rv":(-?\d+)`)
-	ownShare = []string{"Audit-Id", "Date", "Content-Length", "Transfer-Encoding", "X-Kubernetes-Pf-Flowschema-Uid", "X-Kubernetes-Pf-Prioritylevel-Uid"}
+	jsonAge        = regexp.MustCompile(`"(?:\d+[ydhms])+( ago)?"`)
+	yamlAge        = regexp.MustCompile(`(?m)^(\s*- )(?:\d+[ydhms])+$`)
+	isTable        = regexp.MustCompile(`"?kind"?: ?"?Table\b`)
+	tokenRV        = regexp.MustCompile(`"rv":(-?\d+)`)
+	ignoredHeaders = []string{"Audit-Id", "Date", "Content-Length", "Transfer-Encoding", "X-Kubernetes-Pf-Flowschema-Uid", "X-Kubernetes-Pf-Prioritylevel-Uid"}
 )
 
-// endOfState is the annotation of the only bookmark that is not periodic.
-const endOfState = "k8s.io/initial-events-end"
+// initialEventsEnd is the annotation of the only bookmark that is not periodic.
+const initialEventsEnd = "k8s.io/initial-events-end"
 
-// Normalize masks the parts of a response that may differ. A list revision equal to pin is kept, also in
+// Normalize masks the parts of a response that may differ. A list revision equal to pinnedRV is kept, also in
 // continue tokens: the request specified it, so any other is wrong.
-func Normalize(s Sighting, pin uint64) Normal {
-	n := Normal{Status: s.Status, Headers: headers(s.Header), Ended: s.Ended}
-	kind := s.Header.Get("Content-Type")
+func Normalize(s Response, pinnedRV uint64) Normalized {
+	n := Normalized{Status: s.Status, Headers: headers(s.Header), Ended: s.Ended}
+	contentType := s.Header.Get("Content-Type")
 	if s.IsStream {
-		n.Events = Events(kind, s.Body)
+		n.Events = Events(contentType, s.Body)
 		return n
 	}
-	body, revision := list(kind, s.Body, pin)
+	body, revision := list(contentType, s.Body, pinnedRV)
 	n.Revision = revision
 	n.Body = string(body)
 	if s.Status != http.StatusOK {
-		n.Body = still(n.Body)
+		n.Body = maskMessage(n.Body)
 	}
 	if strings.Contains(n.Body, tooLarge) && n.Headers["Retry-After"] != "" {
 		n.Headers["Retry-After"] = "#"
@@ -81,50 +81,50 @@ func Normalize(s Sighting, pin uint64) Normal {
 }
 
 // Text formats the response for matching rulings and for test output.
-func (n Normal) Text() string {
+func (n Normalized) Text() string {
 	return strconv.Itoa(n.Status) + " " + n.Body + strings.Join(n.Events, "\n")
 }
 
 func headers(all http.Header) map[string]string {
 	compared := map[string]string{}
 	for name, values := range all {
-		if !slices.Contains(ownShare, name) && !strings.HasPrefix(name, "Weir-") {
+		if !slices.Contains(ignoredHeaders, name) && !strings.HasPrefix(name, "Weir-") {
 			compared[name] = strings.Join(values, ", ")
 		}
 	}
 	return compared
 }
 
-func still(text string) string {
-	for _, m := range moving {
+func maskMessage(text string) string {
+	for _, m := range messageMasks {
 		text = m.pattern.ReplaceAllString(text, m.still)
 	}
 	return text
 }
 
-// StillList masks the revision and continue token of a list or Status body, which change even without writes
+// MaskList masks the revision and continue token of a list or Status body, which change even without writes
 // to the collection. Protobuf length prefixes that depend on them are removed too.
-func StillList(contentType string, body []byte) []byte {
-	shown, _ := list(contentType, body, 0)
-	return shown
+func MaskList(contentType string, body []byte) []byte {
+	masked, _ := list(contentType, body, 0)
+	return masked
 }
 
 // list masks the revision and continue token in the metadata of a list or of a Status, which may carry a
 // token. It also returns the revision.
-func list(kind string, body []byte, pin uint64) ([]byte, uint64) {
+func list(contentType string, body []byte, pinnedRV uint64) ([]byte, uint64) {
 	switch {
 	case bytes.HasPrefix(body, protobufStart):
-		return protobufList(body, pin)
-	case strings.Contains(kind, "json"):
-		return jsonList(body, pin)
-	case strings.Contains(kind, "yaml"):
-		return yamlBody(body, pin)
+		return protobufList(body, pinnedRV)
+	case strings.Contains(contentType, "json"):
+		return jsonList(body, pinnedRV)
+	case strings.Contains(contentType, "yaml"):
+		return yamlBody(body, pinnedRV)
 	default:
 		return body, 0
 	}
 }
 
-func jsonList(body []byte, pin uint64) ([]byte, uint64) {
+func jsonList(body []byte, pinnedRV uint64) ([]byte, uint64) {
 	members := jsonMembers(body)
 	meta, hasMeta := members["metadata"]
 	isList := false
@@ -135,12 +135,12 @@ func jsonList(body []byte, pin uint64) ([]byte, uint64) {
 	if !hasMeta || !isList {
 		return body, 0
 	}
-	text, revision := pinned(string(body[meta.from:meta.to]), jsonRevision, jsonToken, pin)
-	before, behind := body[:meta.from], body[meta.to:]
+	text, revision := maskListMeta(string(body[meta.from:meta.to]), jsonRevision, jsonToken, pinnedRV)
+	before, after := body[:meta.from], body[meta.to:]
 	if _, isTable := members["rows"]; isTable {
-		before, behind = jsonAge.ReplaceAll(before, []byte(`"age$1"`)), jsonAge.ReplaceAll(behind, []byte(`"age$1"`))
+		before, after = jsonAge.ReplaceAll(before, []byte(`"age$1"`)), jsonAge.ReplaceAll(after, []byte(`"age$1"`))
 	}
-	return slices.Concat(before, []byte(text), behind), revision
+	return slices.Concat(before, []byte(text), after), revision
 }
 
 type span struct{ from, to int }
@@ -167,42 +167,42 @@ func jsonMembers(body []byte) map[string]span {
 	return members
 }
 
-func yamlBody(body []byte, pin uint64) ([]byte, uint64) {
+func yamlBody(body []byte, pinnedRV uint64) ([]byte, uint64) {
 	if isTable.Match(body) {
 		body = yamlAge.ReplaceAll(body, []byte("${1}age"))
 	} else if !yamlList.Match(body) {
 		return body, 0
 	}
-	text, revision := pinned(string(body), yamlRevision, yamlToken, pin)
+	text, revision := maskListMeta(string(body), yamlRevision, yamlToken, pinnedRV)
 	return []byte(text), revision
 }
 
-// pinned masks the revision and continue token in meta, and returns the result and the revision.
-func pinned(meta string, revisions, tokens *regexp.Regexp, pin uint64) (string, uint64) {
+// maskListMeta masks the revision and continue token in meta, and returns the result and the revision.
+func maskListMeta(meta string, revisions, tokens *regexp.Regexp, pinnedRV uint64) (string, uint64) {
 	revision := uint64(0)
 	if found := revisions.FindStringSubmatch(meta); found != nil {
 		revision, _ = strconv.ParseUint(found[2], 10, 64)
 	}
 	meta = revisions.ReplaceAllStringFunc(meta, func(text string) string {
 		parts := revisions.FindStringSubmatch(text)
-		return parts[1] + stillRevision(parts[2], pin) + parts[3]
+		return parts[1] + maskRevision(parts[2], pinnedRV) + parts[3]
 	})
 	return tokens.ReplaceAllStringFunc(meta, func(text string) string {
 		parts := tokens.FindStringSubmatch(text)
-		return parts[1] + StillToken(parts[2], pin) + parts[3]
+		return parts[1] + MaskToken(parts[2], pinnedRV) + parts[3]
 	}), revision
 }
 
-func stillRevision(revision string, pin uint64) string {
-	if number, err := strconv.ParseUint(revision, 10, 64); err == nil && number == pin && pin != 0 {
+func maskRevision(revision string, pinnedRV uint64) string {
+	if number, err := strconv.ParseUint(revision, 10, 64); err == nil && number == pinnedRV && pinnedRV != 0 {
 		return revision
 	}
 	return "#"
 }
 
-// StillToken decodes a continue token and strips the optional leading slash of its key. It masks the revision
-// unless that equals pin or is negative (latest).
-func StillToken(token string, pin uint64) string {
+// MaskToken decodes a continue token and strips the optional leading slash of its key. It masks the revision
+// unless that equals pinnedRV or is negative (latest).
+func MaskToken(token string, pinnedRV uint64) string {
 	plain, err := base64.RawURLEncoding.DecodeString(token)
 	if err != nil {
 		return token
@@ -213,20 +213,20 @@ func StillToken(token string, pin uint64) string {
 		if strings.HasPrefix(number, "-") {
 			return rv
 		}
-		return `"rv":` + stillRevision(number, pin)
+		return `"rv":` + maskRevision(number, pinnedRV)
 	})
 }
 
 // Events splits a stream into normalized events. A trailing partial event is kept, so that it is compared.
-func Events(kind string, body []byte) []string {
-	if strings.Contains(kind, "protobuf") {
+func Events(contentType string, body []byte) []string {
+	if strings.Contains(contentType, "protobuf") {
 		return protobufEvents(body)
 	}
 	var all []string
 	for line := range bytes.Lines(body) {
 		text := string(line)
 		if strings.HasPrefix(text, `{"type":"BOOKMARK"`) {
-			if !strings.Contains(text, endOfState) {
+			if !strings.Contains(text, initialEventsEnd) {
 				continue
 			}
 			text = jsonRevision.ReplaceAllString(text, "${1}#${3}")
@@ -235,7 +235,7 @@ func Events(kind string, body []byte) []string {
 			text = jsonAge.ReplaceAllString(text, `"age$1"`)
 		}
 		if strings.HasPrefix(text, `{"type":"ERROR"`) {
-			text = still(text)
+			text = maskMessage(text)
 		}
 		all = append(all, text)
 	}
@@ -249,7 +249,7 @@ func protobufEvents(body []byte) []string {
 		if len(body) < 4+length {
 			break
 		}
-		if text, counts := protobufEvent(body[4 : 4+length]); counts {
+		if text, compared := protobufEvent(body[4 : 4+length]); compared {
 			all = append(all, text)
 		}
 		body = body[4+length:]
