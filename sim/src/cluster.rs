@@ -3,7 +3,7 @@
 //! It is synchronous and has no clock: a read that must block returns [`Step::Wait`], and the caller retries.
 //! Tests drive it directly; the HTTP server holds it behind a lock.
 
-mod upheaval;
+mod inject;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::log::{Log, LogEvent};
 use crate::object::{Object, StoreKey};
 use crate::read::{ListQuery, ListVersion, Page, Patience, Reader, Step};
 use crate::seed::Seed;
-use crate::watching::{Then, Watch, WatchItem, WatchQuery};
+use crate::watch::{Then, Watch, WatchItem, WatchQuery};
 use crate::write::{Op, Writer, Written};
 
 /// Configuration of a [`Cluster`].
@@ -263,7 +263,7 @@ impl Cluster {
         let Op::Create { namespace: Some(namespace), .. } = op else { return Ok(()) };
         let Some(namespaces) = self.resource("namespaces") else { return Ok(()) };
         let found = self.log.get(namespaces, &StoreKey::new(None, namespace), self.log.head());
-        let refuse = || crate::refusal::not_found(self.catalog.info(namespaces), namespace);
+        let refuse = || crate::errors::not_found(self.catalog.info(namespaces), namespace);
         found.map(|_| ()).ok_or_else(refuse)
     }
 

@@ -9,10 +9,10 @@ use weir_core::continue_token::{ContinueToken, KeySpelling, TokenVersion};
 use weir_core::{ResourceVersion, Status};
 
 use crate::catalog::{ResourceId, ResourceInfo};
+use crate::errors::{self, TooOld};
 use crate::instance::Instance;
 use crate::log::Log;
 use crate::object::{Object, StoreKey};
-use crate::refusal::{self, TooOld};
 use crate::selection::Selection;
 
 /// Outcome of a read that may have to wait.
@@ -192,7 +192,7 @@ impl Reader<'_> {
     ) -> Result<Step<Arc<Object>>, Status> {
         let needs = version.needs();
         if !self.info.is_cached() && needs > self.log.head() {
-            return Err(refusal::too_new(needs, self.log.head(), 0));
+            return Err(errors::too_new(needs, self.log.head(), 0));
         }
         let is_direct = version == ListVersion::Direct || !self.info.is_cached();
         if !is_direct {
@@ -206,7 +206,7 @@ impl Reader<'_> {
         }
         let at = if is_direct { self.log.head() } else { self.instance.applied() };
         let object = self.log.get(resource, key, at).map(|object| self.written(object));
-        object.map(Step::Ready).ok_or_else(|| refusal::not_found(self.info, key.name()))
+        object.map(Step::Ready).ok_or_else(|| errors::not_found(self.info, key.name()))
     }
 
     /// Requests a progress notification if the resource's cache has not reached `version`.
@@ -217,13 +217,13 @@ impl Reader<'_> {
     }
 
     pub(crate) fn too_new(&self, resource: ResourceId, wanted: ResourceVersion) -> Status {
-        refusal::too_new(wanted, self.instance.shown(self.log, resource), 1)
+        errors::too_new(wanted, self.instance.shown(self.log, resource), 1)
     }
 
     fn list_uncached(&self, query: &ListQuery) -> Result<Page, Status> {
         let needs = query.version.needs();
         if needs > self.log.head() {
-            return Err(refusal::too_new(needs, self.log.head(), 0));
+            return Err(errors::too_new(needs, self.log.head(), 0));
         }
         match query.version.exact() {
             Some(at) => self.list_log_at(query, at),
@@ -245,7 +245,7 @@ impl Reader<'_> {
         if at >= self.log.compacted() {
             return Ok(self.page(query, at, (query.limit, KeySpelling::Bare)));
         }
-        Err(refusal::expired(match query.version {
+        Err(errors::expired(match query.version {
             ListVersion::Token { .. } => {
                 let token = ContinueToken { rv: TokenVersion::Latest, start: query.start.clone() };
                 TooOld::Page { fresh: token.encode(KeySpelling::Bare) }

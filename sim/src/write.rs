@@ -9,10 +9,10 @@ use weir_core::Status;
 
 use crate::catalog::{ResourceId, ResourceInfo};
 use crate::clock;
+use crate::errors;
 use crate::json::Node;
 use crate::log::{EventType, Log, LogEvent};
 use crate::object::{Object, StoreKey};
-use crate::refusal;
 use crate::seed::Seed;
 
 /// One write.
@@ -126,7 +126,7 @@ impl Writer<'_> {
         }
         let key = StoreKey::new(namespace.as_deref(), &name);
         if self.find(&key).is_some() {
-            return Err(refusal::already_exists(self.info, &name));
+            return Err(errors::already_exists(self.info, &name));
         }
         let rv = self.log.head().next();
         let has_spec = tree.get("spec").is_some();
@@ -170,11 +170,11 @@ impl Writer<'_> {
             format!("Precondition failed: {what} in precondition: {wanted}, {what} in object meta: {has}")
         };
         if let Some(uid) = only_if.uid.as_deref().filter(|uid| *uid != current.uid()) {
-            return Err(refusal::conflict(self.info, key.name(), &fault("UID", uid, current.uid())));
+            return Err(errors::conflict(self.info, key.name(), &fault("UID", uid, current.uid())));
         }
         let own_rv = current.rv().to_string();
         if let Some(rv) = only_if.rv.as_deref().filter(|rv| *rv != own_rv) {
-            return Err(refusal::conflict(self.info, key.name(), &fault("ResourceVersion", rv, &own_rv)));
+            return Err(errors::conflict(self.info, key.name(), &fault("ResourceVersion", rv, &own_rv)));
         }
         let mut tree = current.tree();
         if !has_finalizers(&tree) {
@@ -202,7 +202,7 @@ impl Writer<'_> {
     }
 
     fn current(&self, key: &StoreKey) -> Result<Arc<Object>, Status> {
-        self.find(key).ok_or_else(|| refusal::not_found(self.info, key.name()))
+        self.find(key).ok_or_else(|| errors::not_found(self.info, key.name()))
     }
 
     fn name_for(&mut self, tree: &Node) -> Result<String, Status> {
@@ -211,11 +211,11 @@ impl Writer<'_> {
             let name = text("name");
             let is_clean = !name.contains('/') && !name.contains('%') && name != "." && name != "..";
             let fault = ("metadata.name", "Invalid value: may not be a path");
-            return is_clean.then(|| name.to_owned()).ok_or_else(|| refusal::invalid(self.info, name, fault));
+            return is_clean.then(|| name.to_owned()).ok_or_else(|| errors::invalid(self.info, name, fault));
         }
         if text("generateName").is_empty() {
             let fault = ("metadata.name", "Required value: name or generateName is required");
-            return Err(refusal::invalid(self.info, "", fault));
+            return Err(errors::invalid(self.info, "", fault));
         }
         Ok(format!("{}{}", text("generateName"), self.seed.suffix()))
     }
@@ -236,11 +236,11 @@ impl Writer<'_> {
                 "Precondition failed: UID in precondition: {uid}, UID in object meta: {}",
                 current.uid()
             );
-            return Err(refusal::conflict(self.info, name, &why));
+            return Err(errors::conflict(self.info, name, &why));
         }
         let rv = text("resourceVersion");
         if !rv.is_empty() && rv.parse() != Ok(current.rv()) {
-            return Err(refusal::modified_since(self.info, name));
+            return Err(errors::modified_since(self.info, name));
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use crate::instance::Pace;
 use crate::log::EventType;
 use crate::read::AnyState;
 use crate::selection::Selection;
-use crate::watching::{Bookmarks, EndMark, WatchFrom};
+use crate::watch::{Bookmarks, EndMark, WatchFrom};
 use weir_core::GroupVersionResource;
 use weir_core::continue_token::{ContinueToken, KeySpelling, TokenVersion};
 use weir_core::selector::{FieldSelector, LabelSelector};

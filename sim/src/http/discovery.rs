@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::exchange::Exchange;
-use super::form::Form;
-use super::respond::Answer;
+use super::format::Form;
+use super::handler::Exchange;
+use super::response::Answer;
 use crate::catalog::{Catalog, ResourceInfo};
 use crate::json::{Node, object};
 

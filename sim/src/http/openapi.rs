@@ -1,9 +1,9 @@
 //! Minimal OpenAPI v3: enough to advertise server-side field validation, so that kubectl skips client-side
 //! validation. There are no schemas, because the simulator accepts any field.
 
-use super::exchange::Exchange;
-use super::form::Form;
-use super::respond::Answer;
+use super::format::Form;
+use super::handler::Exchange;
+use super::response::Answer;
 use crate::catalog::ResourceInfo;
 use crate::json::{Node, object};
 

@@ -10,9 +10,9 @@ use weir_core::query::Query;
 use weir_core::selector::{CustomFields, FieldSelector, FieldTable};
 use weir_core::{ResourceVersion, Status};
 
-use super::exchange::ResourceCall;
-use super::form::{Form, View};
-use super::respond::Answer;
+use super::format::{Form, View};
+use super::handler::ResourceCall;
+use super::response::Answer;
 use super::route::PathForm;
 use crate::fault::Effect;
 use crate::fields;
@@ -89,7 +89,7 @@ pub(super) async fn get(call: &ResourceCall) -> Result<Answer, Status> {
     let exchange = &call.exchange;
     let form = Form::negotiate(&exchange.parts.headers, &exchange.query, &call.info)?;
     if call.target.subresource.as_deref().is_some_and(|subresource| subresource != "status") {
-        return Err(crate::refusal::no_such_resource());
+        return Err(crate::errors::no_such_resource());
     }
     let version = match exchange.query.get("resourceVersion").unwrap_or_default() {
         "" => ListVersion::Direct,

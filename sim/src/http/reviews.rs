@@ -3,13 +3,13 @@
 use http::Method;
 use weir_core::Status;
 
-use super::exchange::Exchange;
-use super::form::Form;
-use super::respond::Answer;
+use super::format::Form;
+use super::handler::Exchange;
+use super::response::Answer;
 use super::route::Target;
 use crate::clock;
+use crate::errors;
 use crate::json::{Node, object};
-use crate::refusal;
 use crate::users::{Attributes, ResourceAttributes, User};
 
 const WHO: (&str, &str) = ("authentication.k8s.io", "selfsubjectreviews");
@@ -25,7 +25,7 @@ pub(super) fn is_review(target: &Target) -> bool {
 /// Serves a review.
 pub(super) fn answer(exchange: &Exchange, target: &Target) -> Answer {
     if exchange.parts.method != Method::POST || target.name.is_some() || target.namespace.is_some() {
-        return Answer::Failure(refusal::method_not_allowed());
+        return Answer::Failure(errors::method_not_allowed());
     }
     let form = Form::plain(&exchange.parts.headers, &exchange.query);
     let tree = match &*target.gvr.resource {

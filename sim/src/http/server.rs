@@ -23,7 +23,7 @@ use tokio_util::task::TaskTracker;
 use tracing::debug;
 
 use super::access::Shown;
-use super::exchange;
+use super::handler;
 use crate::fault::InstanceId;
 use crate::sim::Sim;
 
@@ -173,7 +173,7 @@ impl Server {
             if let Some(shown) = &shown {
                 request.extensions_mut().insert(shown.clone());
             }
-            exchange::answer(sim.clone(), id, request)
+            handler::answer(sim.clone(), id, request)
         });
         let mut go_away = self.go_away.subscribe();
         let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));

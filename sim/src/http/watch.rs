@@ -12,15 +12,15 @@ use weir_core::options::WatchTimeout;
 use weir_core::status::Details;
 
 use super::body::{self, Broken, Flow};
-use super::exchange::{self, ResourceCall};
-use super::form::{self, Form, View};
+use super::format::{self, Form, View};
+use super::handler::{self, ResourceCall};
 use super::reads::{self, Options};
-use super::respond::Answer;
+use super::response::Answer;
 use super::route::PathForm;
 use crate::fault::Effect;
 use crate::log::EventType;
 use crate::read::ListVersion;
-use crate::watching::{Bookmarks, Then, Watch, WatchFrom, WatchItem, WatchQuery};
+use crate::watch::{Bookmarks, Then, Watch, WatchFrom, WatchItem, WatchQuery};
 
 /// Maximum number of events coalesced into one write.
 const ITEMS_PER_WRITE: usize = 64;
@@ -69,7 +69,7 @@ pub(super) async fn watch(call: ResourceCall, options: Options) -> Result<Answer
         (Ok(watch), None) => watch,
         (Err(status), _) | (Ok(_), Some(status)) => {
             let line =
-                format!("{{\"type\":\"ERROR\",\"object\":{}}}\n", form::status_tree(&status).to_text());
+                format!("{{\"type\":\"ERROR\",\"object\":{}}}\n", format::status_tree(&status).to_text());
             return Ok(Answer::Stream(body::lines(line)));
         }
     };
@@ -147,7 +147,7 @@ impl Stream {
         let (sim, id) = (self.call.exchange.sim.clone(), self.call.exchange.id);
         loop {
             self.changes.borrow_and_update();
-            exchange::unmuted(&sim, id, self.call.resource).await;
+            handler::unmuted(&sim, id, self.call.resource).await;
             match self.end {
                 EndAfter::Broken(0) => return Some((Err(body::broken().await), None)),
                 EndAfter::Clean(0) => return None,

@@ -12,7 +12,7 @@ use crate::catalog::ResourceInfo;
 use crate::json::{Node, object};
 use crate::object::Object;
 use crate::read::Page;
-use crate::watching::EndMark;
+use crate::watch::EndMark;
 
 /// The negotiated response format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

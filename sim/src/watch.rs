@@ -10,11 +10,11 @@ use std::sync::Arc;
 use weir_core::{ResourceVersion, Status};
 
 use crate::catalog::ResourceId;
+use crate::errors::{self, TooOld};
 use crate::instance::StreamEnd;
 use crate::log::{EventType, LogEvent};
 use crate::object::Object;
 use crate::read::{ListVersion, Patience, Reader, Step};
-use crate::refusal::{self, TooOld};
 use crate::selection::Selection;
 
 /// Where a watch starts.
@@ -190,7 +190,7 @@ impl Reader<'_> {
         if from < lowest {
             let is_cached = self.info.is_cached();
             let too_old = if is_cached { TooOld::Watch { from, lowest } } else { TooOld::UncachedWatch };
-            return Err(refusal::expired(too_old));
+            return Err(errors::expired(too_old));
         }
         let replayed = self.log.newest(query.resource, from, self.reach());
         Ok(self.watch(query, from, replayed.unwrap_or(from)))
@@ -219,7 +219,7 @@ impl Reader<'_> {
         if at < needs {
             return match patience {
                 Patience::Waits if self.info.is_cached() => Ok(Step::Wait(needs)),
-                Patience::Waits | Patience::Exhausted => Err(refusal::too_new(needs, at, 1)),
+                Patience::Waits | Patience::Exhausted => Err(errors::too_new(needs, at, 1)),
             };
         }
         let mut watch = self.watch(query, at, at);

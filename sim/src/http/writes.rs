@@ -7,22 +7,22 @@ use http::header::CONTENT_TYPE;
 use weir_core::status::Details;
 use weir_core::{ResourceVersion, Status};
 
-use super::exchange::ResourceCall;
-use super::form::Form;
+use super::format::Form;
+use super::handler::ResourceCall;
 use super::reads::Options;
-use super::respond::Answer;
+use super::response::Answer;
+use crate::errors;
 use crate::json::{Node, object};
 use crate::log::EventType;
 use crate::object::{Object, StoreKey};
 use crate::read::{ListQuery, ListVersion, Page, Patience, Step};
-use crate::refusal;
 use crate::write::{Op, Preconditions, Written};
 
 /// Creates an object.
 pub(super) fn create(call: &ResourceCall) -> Result<Answer, Status> {
     let body = json_body(call)?;
     if call.info.is_namespaced() && call.target.namespace.is_none() {
-        return Err(refusal::method_not_allowed());
+        return Err(errors::method_not_allowed());
     }
     check_kind(call, &body)?;
     let given = body.text_at(&["metadata", "namespace"]).unwrap_or_default();
@@ -132,14 +132,14 @@ fn current(call: &ResourceCall) -> Result<std::sync::Arc<Object>, Status> {
         let log = cluster.log();
         log.get(resource, &key, log.head()).cloned()
     });
-    found.ok_or_else(|| refusal::not_found(&call.info, key.name()))
+    found.ok_or_else(|| errors::not_found(&call.info, key.name()))
 }
 
 fn is_status(call: &ResourceCall) -> Result<bool, Status> {
     match call.target.subresource.as_deref() {
         None => Ok(false),
         Some("status") => Ok(true),
-        Some(_) => Err(refusal::no_such_resource()),
+        Some(_) => Err(errors::no_such_resource()),
     }
 }
 
@@ -206,6 +206,6 @@ fn success(details: &Details) -> Node {
         ("apiVersion", Node::from("v1")),
         ("metadata", Node::object()),
         ("status", Node::from("Success")),
-        ("details", super::form::details_tree(details)),
+        ("details", super::format::details_tree(details)),
     ])
 }

@@ -4,15 +4,15 @@
 mod access;
 mod body;
 mod discovery;
-mod exchange;
-mod form;
-mod objects;
+mod format;
+mod handler;
 mod openapi;
 mod reads;
-mod respond;
+mod response;
 mod reviews;
 mod route;
 mod server;
-mod streams;
+mod watch;
+mod writes;
 
 pub use server::{Handle, Listen};

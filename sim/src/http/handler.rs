@@ -19,14 +19,14 @@ use weir_core::query::Query;
 use weir_core::status::DEADLINE_BODY;
 
 use super::body::{Body, Flow};
-use super::respond::{self, Answer, Common};
+use super::response::{self, Answer, Common};
 use super::route::{PathForm, Route, Target};
-use super::{access, discovery, objects, openapi, reads, reviews, streams};
+use super::{access, discovery, openapi, reads, reviews, watch, writes};
 use crate::catalog::{ResourceId, ResourceInfo};
 use crate::cluster::Cluster;
+use crate::errors;
 use crate::fault::InstanceId;
 use crate::read::{Patience, Step};
-use crate::refusal;
 use crate::sim::{RequestLine, Sim};
 use crate::users::{self, User};
 
@@ -83,8 +83,8 @@ pub(super) async fn answer(
         let asked = (wanted.verb(), resource);
         let warning = resource.and_then(|id| cluster.catalog().info(id).deprecation.clone());
         let rules = cluster.rules(id);
-        let fault = rules.take(asked, respond::refusal);
-        let truncate_at = rules.take(asked, respond::truncation);
+        let fault = rules.take(asked, response::refusal);
+        let truncate_at = rules.take(asked, response::truncation);
         let flow = Flow { bytes_per_second: rules.bytes_per_second(asked), truncate_at };
         (fault, flow, Common::new(&parts, &query, warning))
     });
@@ -121,7 +121,7 @@ impl Exchange {
             Ok(limit) => limit,
             Err(status) => return Answer::Failure(status),
         };
-        let late = || Answer::Text(504, respond::PLAIN, DEADLINE_BODY.to_owned());
+        let late = || Answer::Text(504, response::PLAIN, DEADLINE_BODY.to_owned());
         // Below the timer's resolution.
         if limit < Duration::from_millis(1) {
             return late();
@@ -134,7 +134,7 @@ impl Exchange {
         match route {
             Route::Resource(target) => self.resource(target).await,
             Route::Version if is_get => discovery::version(&self),
-            Route::Health if is_get => Answer::Text(200, respond::PLAIN, "ok".to_owned()),
+            Route::Health if is_get => Answer::Text(200, response::PLAIN, "ok".to_owned()),
             Route::CoreVersions if is_get => discovery::core_versions(&self),
             Route::Groups if is_get => discovery::groups(&self),
             Route::Group(group) if is_get => discovery::group(&self, &group),
@@ -142,7 +142,7 @@ impl Exchange {
             Route::OpenApi if is_get => openapi::index(&self),
             Route::OpenApiOf(root) if is_get => openapi::document(&self, &root),
             Route::Unknown if self.parts.uri.path().starts_with("/api/") => {
-                Answer::Failure(refusal::no_such_resource())
+                Answer::Failure(errors::no_such_resource())
             }
             Route::Unknown => Answer::not_found(),
             Route::Version
@@ -152,7 +152,7 @@ impl Exchange {
             | Route::Group(_)
             | Route::OpenApi
             | Route::OpenApiOf(_)
-            | Route::Resources(..) => Answer::Failure(refusal::method_not_allowed()),
+            | Route::Resources(..) => Answer::Failure(errors::method_not_allowed()),
         }
     }
 
@@ -168,13 +168,13 @@ impl Exchange {
             found.ok_or(is_group_built_in)
         });
         match found {
-            Err(true) => Answer::Failure(refusal::no_such_resource()),
+            Err(true) => Answer::Failure(errors::no_such_resource()),
             Err(false) => Answer::not_found(),
             Ok((_, info)) if !is_right_scope(&info, &target) => {
                 if info.is_custom() {
                     Answer::not_found()
                 } else {
-                    Answer::Failure(refusal::no_such_resource())
+                    Answer::Failure(errors::no_such_resource())
                 }
             }
             Ok((resource, info)) => ResourceCall { exchange: self, target, resource, info }.answer().await,
@@ -199,7 +199,7 @@ impl Exchange {
         }
         match self.sim.ask(|cluster| ask(cluster, Patience::Exhausted))? {
             Step::Ready(answer) => Ok(answer),
-            Step::Wait(rv) => Err(refusal::too_new(rv, rv, 1)),
+            Step::Wait(rv) => Err(errors::too_new(rv, rv, 1)),
         }
     }
 }
@@ -218,16 +218,16 @@ impl ResourceCall {
         let result = match (method, has_name) {
             (Method::GET, true) if !is_watch_path => reads::get(&self).await,
             (Method::GET, _) => match reads::Options::read(&self) {
-                Ok(options) if options.is_watch => streams::watch(self, options).await,
+                Ok(options) if options.is_watch => watch::watch(self, options).await,
                 Ok(options) => reads::list(&self, options).await,
                 Err(status) => Err(status),
             },
-            (Method::POST, false) => objects::create(&self),
-            (Method::PUT, true) => objects::update(&self),
-            (Method::PATCH, true) => objects::patch(&self),
-            (Method::DELETE, true) => objects::delete(&self),
-            (Method::DELETE, false) => objects::delete_all(&self),
-            _ => Err(refusal::method_not_allowed()),
+            (Method::POST, false) => writes::create(&self),
+            (Method::PUT, true) => writes::update(&self),
+            (Method::PATCH, true) => writes::patch(&self),
+            (Method::DELETE, true) => writes::delete(&self),
+            (Method::DELETE, false) => writes::delete_all(&self),
+            _ => Err(errors::method_not_allowed()),
         };
         result.unwrap_or_else(Answer::Failure)
     }

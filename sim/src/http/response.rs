@@ -10,7 +10,7 @@ use weir_core::query::Query;
 use weir_core::status::Details;
 
 use super::body::{self, Body, Flow};
-use super::form::Form;
+use super::format::Form;
 use crate::fault::Effect;
 
 /// A handler's result, before the common headers are added.
