@@ -8,6 +8,7 @@ mod format;
 mod handler;
 mod openapi;
 mod reads;
+mod request;
 mod response;
 mod reviews;
 mod route;

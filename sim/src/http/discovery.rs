@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::format::Form;
-use super::handler::Exchange;
+use super::request::Exchange;
 use super::response::Answer;
 use crate::catalog::{Catalog, ResourceInfo};
 use crate::json::{Node, object};
@@ -40,7 +39,7 @@ pub(super) fn core_versions(exchange: &Exchange) -> Answer {
         ("versions", Node::Array(vec![Node::from("v1")])),
         ("serverAddressByClientCIDRs", Node::Array(Vec::new())),
     ]);
-    shown(exchange, &tree)
+    exchange.json_reply(200, &tree)
 }
 
 /// `/apis`.
@@ -52,7 +51,7 @@ pub(super) fn groups(exchange: &Exchange) -> Answer {
         ("apiVersion", Node::from("v1")),
         ("groups", Node::Array(groups)),
     ]);
-    shown(exchange, &tree)
+    exchange.json_reply(200, &tree)
 }
 
 /// `/apis/GROUP`.
@@ -63,7 +62,7 @@ pub(super) fn group(exchange: &Exchange, name: &str) -> Answer {
     for (key, value) in group_tree(name, version).pairs() {
         tree.set(key, value.clone());
     }
-    shown(exchange, &tree)
+    exchange.json_reply(200, &tree)
 }
 
 /// `/api/v1` and `/apis/GROUP/VERSION`.
@@ -85,12 +84,7 @@ pub(super) fn resources(exchange: &Exchange, group: &str, version: &str) -> Answ
     }
     tree.set("groupVersion", Node::from(group_version));
     tree.set("resources", Node::Array(resources));
-    shown(exchange, &tree)
-}
-
-fn shown(exchange: &Exchange, tree: &Node) -> Answer {
-    let form = Form::plain(&exchange.parts.headers, &exchange.query);
-    Answer::json(200, form.text(tree))
+    exchange.json_reply(200, &tree)
 }
 
 /// The named groups with their version.

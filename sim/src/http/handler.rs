@@ -7,9 +7,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use http::header::USER_AGENT;
-use http::request::Parts;
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
@@ -19,6 +17,7 @@ use weir_core::query::Query;
 use weir_core::status::DEADLINE_BODY;
 
 use super::body::{Body, Flow};
+use super::request::{Exchange, ResourceCall, thawed};
 use super::response::{self, Answer, Common};
 use super::route::{PathForm, Route, Target};
 use super::{access, discovery, openapi, reads, reviews, watch, writes};
@@ -26,27 +25,8 @@ use crate::catalog::{ResourceId, ResourceInfo};
 use crate::cluster::Cluster;
 use crate::errors;
 use crate::fault::InstanceId;
-use crate::read::{Patience, Step};
 use crate::sim::{RequestLine, Sim};
-use crate::users::{self, User};
-
-/// An authorized request and its context.
-pub(super) struct Exchange {
-    pub(super) sim: Sim,
-    pub(super) id: InstanceId,
-    pub(super) parts: Parts,
-    pub(super) body: Bytes,
-    pub(super) query: Query,
-    pub(super) user: User,
-}
-
-/// A request for a served resource.
-pub(super) struct ResourceCall {
-    pub(super) exchange: Exchange,
-    pub(super) target: Target,
-    pub(super) resource: ResourceId,
-    pub(super) info: Arc<ResourceInfo>,
-}
+use crate::users;
 
 /// kube-apiserver's request body limit.
 const BODY_BYTES: usize = 3 * 1_024 * 1_024;
@@ -180,28 +160,6 @@ impl Exchange {
             Ok((resource, info)) => ResourceCall { exchange: self, target, resource, info }.answer().await,
         }
     }
-
-    /// Retries `ask` on every cluster change until it is ready or the wait times out.
-    pub(super) async fn patiently<T>(
-        &self,
-        mut ask: impl FnMut(&mut Cluster, Patience) -> Result<Step<T>, Status>,
-    ) -> Result<T, Status> {
-        let mut changes = self.sim.changes();
-        let deadline = tokio::time::Instant::now() + self.sim.timing().patience;
-        loop {
-            changes.borrow_and_update();
-            if let Step::Ready(answer) = self.sim.ask(|cluster| ask(cluster, Patience::Waits))? {
-                return Ok(answer);
-            }
-            if tokio::time::timeout_at(deadline, changes.changed()).await.is_err() {
-                break;
-            }
-        }
-        match self.sim.ask(|cluster| ask(cluster, Patience::Exhausted))? {
-            Step::Ready(answer) => Ok(answer),
-            Step::Wait(rv) => Err(errors::too_new(rv, rv, 1)),
-        }
-    }
 }
 
 // === impl ResourceCall ===
@@ -230,29 +188,6 @@ impl ResourceCall {
             _ => Err(errors::method_not_allowed()),
         };
         result.unwrap_or_else(Answer::Failure)
-    }
-}
-
-/// Waits while an instance is frozen.
-pub(super) async fn thawed(sim: &Sim, id: InstanceId) {
-    until(sim, |cluster| !cluster.rules(id).is_frozen).await;
-}
-
-/// Waits while an instance is frozen or its watches of `resource` are muted.
-pub(super) async fn unmuted(sim: &Sim, id: InstanceId, resource: ResourceId) {
-    let speaks = |cluster: &mut Cluster| {
-        let rules = cluster.rules(id);
-        !rules.is_frozen && !rules.muted.contains(&resource)
-    };
-    until(sim, speaks).await;
-}
-
-async fn until(sim: &Sim, is_so: impl Fn(&mut Cluster) -> bool) {
-    let mut changes = sim.changes();
-    while !sim.ask(&is_so) {
-        if changes.changed().await.is_err() {
-            return;
-        }
     }
 }
 

@@ -1,8 +1,7 @@
 //! Minimal OpenAPI v3: enough to advertise server-side field validation, so that kubectl skips client-side
 //! validation. There are no schemas, because the simulator accepts any field.
 
-use super::format::Form;
-use super::handler::Exchange;
+use super::request::Exchange;
 use super::response::Answer;
 use crate::catalog::ResourceInfo;
 use crate::json::{Node, object};
@@ -17,7 +16,7 @@ pub(super) fn index(exchange: &Exchange) -> Answer {
         let url = object([("serverRelativeURL", Node::from(format!("/openapi/v3/{root}")))]);
         (root, url)
     });
-    shown(exchange, &object([("paths", Node::Object(paths.collect()))]))
+    exchange.json_reply(200, &object([("paths", Node::Object(paths.collect()))]))
 }
 
 /// `/openapi/v3/ROOT`: the document of one group and version.
@@ -31,7 +30,7 @@ pub(super) fn document(exchange: &Exchange, wanted: &str) -> Answer {
     }
     let info = object([("title", Node::from("Kubernetes")), ("version", Node::from("v1.37.2"))]);
     let tree = object([("openapi", Node::from("3.0.0")), ("info", info), ("paths", Node::Object(paths))]);
-    shown(exchange, &tree)
+    exchange.json_reply(200, &tree)
 }
 
 /// The path of a group version, without the leading slash.
@@ -61,8 +60,4 @@ fn patch_path(info: &ResourceInfo) -> (String, Node) {
         ("x-kubernetes-group-version-kind", kind),
     ]);
     (path, object([("patch", patch)]))
-}
-
-fn shown(exchange: &Exchange, tree: &Node) -> Answer {
-    Answer::json(200, Form::plain(&exchange.parts.headers, &exchange.query).text(tree))
 }

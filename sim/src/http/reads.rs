@@ -11,7 +11,7 @@ use weir_core::selector::{CustomFields, FieldSelector, FieldTable};
 use weir_core::{ResourceVersion, Status};
 
 use super::format::{Form, View};
-use super::handler::ResourceCall;
+use super::request::ResourceCall;
 use super::response::Answer;
 use super::route::PathForm;
 use crate::fault::Effect;

@@ -3,8 +3,7 @@
 use http::Method;
 use weir_core::Status;
 
-use super::format::Form;
-use super::handler::Exchange;
+use super::request::Exchange;
 use super::response::Answer;
 use super::route::Target;
 use crate::clock;
@@ -27,13 +26,13 @@ pub(super) fn answer(exchange: &Exchange, target: &Target) -> Answer {
     if exchange.parts.method != Method::POST || target.name.is_some() || target.namespace.is_some() {
         return Answer::Failure(errors::method_not_allowed());
     }
-    let form = Form::plain(&exchange.parts.headers, &exchange.query);
+
     let tree = match &*target.gvr.resource {
         resource if resource == WHO.1 => Ok(who(exchange)),
         resource if resource == MAY_THEY.1 => may_they(exchange),
         _ => may(exchange, "SelfSubjectAccessReview", |_| Ok(exchange.user.clone())),
     };
-    tree.map_or_else(Answer::Failure, |tree| Answer::json(201, form.text(&tree)))
+    tree.map_or_else(Answer::Failure, |tree| exchange.json_reply(201, &tree))
 }
 
 fn who(exchange: &Exchange) -> Node {

@@ -13,8 +13,8 @@ use weir_core::status::Details;
 
 use super::body::{self, Broken, Flow};
 use super::format::{self, Form, View};
-use super::handler::{self, ResourceCall};
 use super::reads::{self, Options};
+use super::request::{ResourceCall, unmuted};
 use super::response::Answer;
 use super::route::PathForm;
 use crate::fault::Effect;
@@ -147,7 +147,7 @@ impl Stream {
         let (sim, id) = (self.call.exchange.sim.clone(), self.call.exchange.id);
         loop {
             self.changes.borrow_and_update();
-            handler::unmuted(&sim, id, self.call.resource).await;
+            unmuted(&sim, id, self.call.resource).await;
             match self.end {
                 EndAfter::Broken(0) => return Some((Err(body::broken().await), None)),
                 EndAfter::Clean(0) => return None,

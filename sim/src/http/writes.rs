@@ -8,8 +8,8 @@ use weir_core::status::Details;
 use weir_core::{ResourceVersion, Status};
 
 use super::format::Form;
-use super::handler::ResourceCall;
 use super::reads::Options;
+use super::request::ResourceCall;
 use super::response::Answer;
 use crate::errors;
 use crate::json::{Node, object};
@@ -80,8 +80,7 @@ pub(super) fn delete(call: &ResourceCall) -> Result<Answer, Status> {
     if !is_gone {
         return shown(call, 200, &written.object);
     }
-    let form = Form::plain(&call.exchange.parts.headers, &call.exchange.query);
-    Ok(Answer::json(200, form.text(&deleted(call, &written.object))))
+    Ok(call.exchange.json_reply(200, &deleted(call, &written.object)))
 }
 
 /// Deletes all objects that the options select.
