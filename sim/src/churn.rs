@@ -235,7 +235,7 @@ impl Churn {
 
     fn look_again(&mut self, cluster: &Cluster) {
         let log = cluster.log();
-        let pods = log.scan(self.ids.pods, ("", ""), log.head());
+        let pods = log.objects_at(self.ids.pods, "", "", log.head());
         self.pods = pods.map(|object| object.key().clone()).collect();
     }
 

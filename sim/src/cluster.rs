@@ -11,15 +11,15 @@ use std::sync::Arc;
 use weir_core::{GroupResource, ResourceVersion, Status};
 
 use crate::catalog::{Catalog, ResourceId, ResourceInfo};
-use crate::fault::{FaultPlan, InstanceId, Rules, Upheaval};
+use crate::fault::{FaultPlan, InstanceId, LogDisruption, Rules};
 use crate::instance::{Instance, StreamEnd};
 use crate::json::{Node, object};
 use crate::log::{Log, LogEvent};
 use crate::object::{Object, StoreKey};
-use crate::read::{ListQuery, ListVersion, Page, Patience, Reader, Step};
+use crate::read::{ListQuery, ListVersion, Page, Reader, Step, WaitState};
 use crate::seed::Seed;
-use crate::watch::{Then, Watch, WatchItem, WatchQuery};
-use crate::write::{Op, Writer, Written};
+use crate::watch::{Watch, WatchItem, WatchQuery, WatchState};
+use crate::write::{Op, WriteOutcome, Writer};
 
 /// Configuration of a [`Cluster`].
 #[derive(Debug, Clone)]
@@ -46,7 +46,7 @@ pub enum Record {
     /// An event was written.
     Event(Arc<LogEvent>),
     /// The log was compacted, restored or rewritten.
-    Upheaval(Upheaval),
+    Upheaval(LogDisruption),
 }
 
 /// A simulated cluster.
@@ -166,7 +166,7 @@ impl Cluster {
     /// # Errors
     ///
     /// 404, 409 or 422, with kube-apiserver's messages.
-    pub fn apply(&mut self, op: Op) -> Result<Written, Status> {
+    pub fn apply(&mut self, op: Op) -> Result<WriteOutcome, Status> {
         self.check_namespace(&op)?;
         let resource = op.resource();
         let Self { log, seed, catalog, .. } = self;
@@ -178,7 +178,7 @@ impl Cluster {
     }
 
     /// Sends a progress notification to all instances, as etcd does.
-    pub fn notice_progress(&mut self) {
+    pub fn notify_progress(&mut self) {
         self.instances.iter_mut().for_each(Instance::notice_all);
     }
 
@@ -191,7 +191,7 @@ impl Cluster {
         &mut self,
         id: InstanceId,
         query: &ListQuery,
-        patience: Patience,
+        patience: WaitState,
     ) -> Result<Step<Page>, Status> {
         self.reader(id, query.resource).list(query.resource, query, patience)
     }
@@ -201,13 +201,15 @@ impl Cluster {
     /// # Errors
     ///
     /// 404 for a missing object, 504 for a revision that the instance has not reached.
-    pub fn get(
+    pub fn get_object(
         &mut self,
-        (id, resource): (InstanceId, ResourceId),
-        (key, version): (&StoreKey, ListVersion),
-        patience: Patience,
+        id: InstanceId,
+        resource: ResourceId,
+        key: &StoreKey,
+        version: ListVersion,
+        patience: WaitState,
     ) -> Result<Step<Arc<Object>>, Status> {
-        self.reader(id, resource).get(resource, (key, version), patience)
+        self.reader(id, resource).get(resource, key, version, patience)
     }
 
     /// Opens a watch on an instance.
@@ -219,16 +221,21 @@ impl Cluster {
         &mut self,
         id: InstanceId,
         query: &WatchQuery,
-        patience: Patience,
+        patience: WaitState,
     ) -> Result<Step<Watch>, Status> {
         let capacity = self.config.watch_history;
         self.reader(id, query.resource).open_watch(query, capacity, patience)
     }
 
     /// Returns up to `max` further items of a watch, and the watch's state after them.
-    pub fn read_on(&mut self, id: InstanceId, watch: &mut Watch, max: usize) -> (Vec<WatchItem>, Then) {
+    pub fn poll_watch(
+        &mut self,
+        id: InstanceId,
+        watch: &mut Watch,
+        max: usize,
+    ) -> (Vec<WatchItem>, WatchState) {
         let capacity = self.config.watch_history;
-        self.reader(id, watch.query().resource).read_on(watch, max, capacity)
+        self.reader(id, watch.query().resource).poll_watch(watch, max, capacity)
     }
 
     /// The bookmark that a watch would be sent now, if one is due.
@@ -278,7 +285,7 @@ impl Cluster {
             instance.follow(&self.log);
         }
         if self.config.progress_every > 0 && self.written.is_multiple_of(self.config.progress_every) {
-            self.notice_progress();
+            self.notify_progress();
         }
         self.forget_old_events();
         self.run_plan();

@@ -31,12 +31,12 @@ pub(crate) enum TooOld {
 
 /// 404 for an object.
 pub(crate) fn not_found(info: &ResourceInfo, name: &str) -> Status {
-    about(info, name, (404, "NotFound"), format!("{info} \"{name}\" not found"))
+    about(info, name, 404, "NotFound", format!("{info} \"{name}\" not found"))
 }
 
 /// 409 for a name that is taken.
 pub(crate) fn already_exists(info: &ResourceInfo, name: &str) -> Status {
-    about(info, name, (409, "AlreadyExists"), format!("{info} \"{name}\" already exists"))
+    about(info, name, 409, "AlreadyExists", format!("{info} \"{name}\" already exists"))
 }
 
 /// 409 for a write with a stale resourceVersion.
@@ -49,17 +49,13 @@ pub(crate) fn modified_since(info: &ResourceInfo, name: &str) -> Status {
 /// 409 Conflict with the given explanation.
 pub(crate) fn conflict(info: &ResourceInfo, name: &str, why: &str) -> Status {
     let message = format!("Operation cannot be fulfilled on {info} \"{name}\": {why}");
-    about(info, name, (409, "Conflict"), message)
+    about(info, name, 409, "Conflict", message)
 }
 
 /// 422 for an object with one invalid field.
-pub(crate) fn invalid(
-    info: &ResourceInfo,
-    name: &str,
-    (field, fault): (&'static str, &'static str),
-) -> Status {
+pub(crate) fn invalid(info: &ResourceInfo, name: &str, field: &'static str, fault: &'static str) -> Status {
     let message = format!("{} \"{name}\" is invalid: {field}: {fault}", kind_dot_group(info));
-    let mut status = about(info, name, (422, "Invalid"), message);
+    let mut status = about(info, name, 422, "Invalid", message);
     if let Some(details) = &mut status.details {
         details.kind = info.kind.clone().into();
         let reason = if fault.starts_with("Required") { "FieldValueRequired" } else { "FieldValueInvalid" };
@@ -112,7 +108,7 @@ pub(crate) fn method_not_allowed() -> Status {
     Status { details: Some(Details::default()), ..status }
 }
 
-fn about(info: &ResourceInfo, name: &str, (code, reason): (u16, &'static str), message: String) -> Status {
+fn about(info: &ResourceInfo, name: &str, code: u16, reason: &'static str, message: String) -> Status {
     let details = Details {
         name: name.to_owned().into(),
         group: info.gvr.group.to_string().into(),

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use weir_core::ResourceVersion;
 
 use crate::catalog::ResourceId;
-use crate::instance::Pace;
+use crate::instance::InstanceLag;
 use crate::json::Node;
 use crate::release::Release;
 use crate::seed::Seed;
@@ -21,7 +21,7 @@ pub struct InstanceId(pub usize);
 #[derive(Debug, Clone)]
 pub enum Fault {
     /// Sets how far an instance lags behind the log.
-    Pace(InstanceId, Pace),
+    Pace(InstanceId, InstanceLag),
     /// Ends all watches of an instance cleanly.
     EndStreams(InstanceId),
     /// Aborts all watches of an instance.
@@ -57,7 +57,7 @@ pub enum Fault {
     /// Stalls or resumes an instance's watches of one resource.
     Mute(InstanceId, ResourceId, Frozen),
     /// Limits an instance's matching response bodies to this many bytes per second; `None` removes the limit.
-    Throttle(InstanceId, Fits, Option<u32>),
+    Throttle(InstanceId, RequestFilter, Option<u32>),
 }
 
 /// Whether an instance is suspended, like a process after SIGSTOP.
@@ -71,7 +71,7 @@ pub enum Frozen {
 
 /// Selects the requests that a rule matches.
 #[derive(Debug, Clone, Default)]
-pub struct Fits {
+pub struct RequestFilter {
     /// Only this authorization verb (`list`, `watch`, `get`, `create` …).
     pub verb: Option<&'static str>,
     /// Only this resource.
@@ -82,7 +82,7 @@ pub struct Fits {
 #[derive(Debug, Clone)]
 pub struct Rule {
     /// The requests to match.
-    pub fits: Fits,
+    pub fits: RequestFilter,
     /// Number of requests to affect.
     pub times: u32,
     /// The effect on each.
@@ -119,7 +119,7 @@ pub(crate) struct Rules {
     pub(crate) lose_next: Vec<ResourceId>,
     pub(crate) is_frozen: bool,
     pub(crate) muted: Vec<ResourceId>,
-    throttled: Option<(Fits, u32)>,
+    throttled: Option<(RequestFilter, u32)>,
 }
 
 /// A schedule of faults, each due after a given number of events.
@@ -141,9 +141,9 @@ pub struct PlanShape {
     pub faults: usize,
 }
 
-// === impl Fits ===
+// === impl RequestFilter ===
 
-impl Fits {
+impl RequestFilter {
     /// Matches every request for a resource.
     pub fn resource(resource: ResourceId) -> Self {
         Self { verb: None, resource: Some(resource) }
@@ -171,19 +171,20 @@ impl Rules {
         self.rules.push(rule);
     }
 
-    pub(crate) fn throttle(&mut self, fits: Fits, bytes_per_second: Option<u32>) {
+    pub(crate) fn throttle(&mut self, fits: RequestFilter, bytes_per_second: Option<u32>) {
         self.throttled = bytes_per_second.map(|rate| (fits, rate));
     }
 
     /// The response rate limit for a request, if any.
-    pub(crate) fn bytes_per_second(&self, (verb, resource): (&str, Option<ResourceId>)) -> Option<u32> {
+    pub(crate) fn bytes_per_second(&self, verb: &str, resource: Option<ResourceId>) -> Option<u32> {
         self.throttled.as_ref().filter(|(fits, _)| fits.covers(verb, resource)).map(|(_, rate)| *rate)
     }
 
     /// Consumes one use of the first matching rule whose effect `of` accepts, and returns the result of `of`.
     pub(crate) fn take<T>(
         &mut self,
-        (verb, resource): (&str, Option<ResourceId>),
+        verb: &str,
+        resource: Option<ResourceId>,
         of: impl Fn(Effect) -> Option<T>,
     ) -> Option<T> {
         let fitting = |rule: &&mut Rule| rule.fits.covers(verb, resource) && of(rule.effect).is_some();
@@ -195,8 +196,8 @@ impl Rules {
     }
 
     /// Consumes one use of a matching rule with effect `wanted`. Returns whether there was one.
-    pub(crate) fn take_one(&mut self, asked: (&str, Option<ResourceId>), wanted: Effect) -> bool {
-        self.take(asked, |effect| (effect == wanted).then_some(())).is_some()
+    pub(crate) fn take_one(&mut self, verb: &str, resource: Option<ResourceId>, wanted: Effect) -> bool {
+        self.take(verb, resource, |effect| (effect == wanted).then_some(())).is_some()
     }
 }
 
@@ -241,11 +242,14 @@ fn random_fault(seed: &mut Seed, shape: &PlanShape) -> Option<Fault> {
     let resource = *seed.pick(&shape.resources)?;
     let few = u32::try_from(seed.below(20)).unwrap_or(0);
     let rule = |verb, effect| {
-        Some(Fault::Rule(instance, Rule { fits: Fits::both(verb, resource), times: 1 + few % 3, effect }))
+        Some(Fault::Rule(
+            instance,
+            Rule { fits: RequestFilter::both(verb, resource), times: 1 + few % 3, effect },
+        ))
     };
     match seed.below(13) {
-        0 => Some(Fault::Pace(instance, Pace::Behind(u64::from(few)))),
-        1 => Some(Fault::Pace(instance, Pace::Current)),
+        0 => Some(Fault::Pace(instance, InstanceLag::Behind(u64::from(few)))),
+        1 => Some(Fault::Pace(instance, InstanceLag::Current)),
         2 => Some(Fault::EndStreams(instance)),
         3 => Some(Fault::Restart(instance)),
         4 => Some(Fault::ForgetHistory(instance, resource)),
@@ -262,7 +266,7 @@ fn random_fault(seed: &mut Seed, shape: &PlanShape) -> Option<Fault> {
 
 /// A change to the log other than an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Upheaval {
+pub enum LogDisruption {
     /// Revisions below this one became unreadable.
     Compacted(ResourceVersion),
     /// A backup was restored; the log continued from this revision as a new history.

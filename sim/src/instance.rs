@@ -14,7 +14,7 @@ use crate::release::Release;
 
 /// How an instance follows the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Pace {
+pub enum InstanceLag {
     /// Applies every event immediately.
     Current,
     /// Lags by this many revisions.
@@ -42,7 +42,7 @@ pub struct Instance {
     floors: HashMap<ResourceId, ResourceVersion>,
     ends: HashMap<ResourceId, u64>,
     lost: BTreeSet<ResourceVersion>,
-    pace: Pace,
+    pace: InstanceLag,
     release: Release,
     epoch: u64,
     last_end: StreamEnd,
@@ -61,7 +61,7 @@ impl Instance {
             floors: HashMap::new(),
             ends: HashMap::new(),
             lost: BTreeSet::new(),
-            pace: Pace::Current,
+            pace: InstanceLag::Current,
             release: Release::default(),
             epoch: 0,
             last_end: StreamEnd::Clean,
@@ -79,7 +79,7 @@ impl Instance {
     }
 
     /// How it follows the log.
-    pub fn pace(&self) -> Pace {
+    pub fn pace(&self) -> InstanceLag {
         self.pace
     }
 
@@ -89,7 +89,7 @@ impl Instance {
     }
 
     /// The revision that its watch cache reports for a resource.
-    pub fn shown(&self, log: &Log, resource: ResourceId) -> ResourceVersion {
+    pub fn cache_revision(&self, log: &Log, resource: ResourceId) -> ResourceVersion {
         let noticed = self.noticed_of.get(&resource).copied().unwrap_or(self.noticed).max(self.noticed);
         log.newest(resource, noticed, self.applied).unwrap_or(noticed)
     }
@@ -121,15 +121,17 @@ impl Instance {
     /// Advances through the log as far as its pace allows. Never moves backward.
     pub(crate) fn follow(&mut self, log: &Log) {
         let to = match self.pace {
-            Pace::Current => log.head(),
-            Pace::Behind(revisions) => ResourceVersion::new(log.head().get().saturating_sub(revisions)),
-            Pace::Held => self.applied,
+            InstanceLag::Current => log.head(),
+            InstanceLag::Behind(revisions) => {
+                ResourceVersion::new(log.head().get().saturating_sub(revisions))
+            }
+            InstanceLag::Held => self.applied,
         };
         self.applied = self.applied.max(to);
     }
 
     /// Sets the pace and advances accordingly.
-    pub(crate) fn set_pace(&mut self, pace: Pace, log: &Log) {
+    pub(crate) fn set_pace(&mut self, pace: InstanceLag, log: &Log) {
         self.pace = pace;
         self.follow(log);
     }

@@ -167,7 +167,7 @@ impl Node {
         match self {
             Self::Object(pairs) => pairs,
             Self::Null | Self::Bool(_) | Self::Number(_) | Self::String(_) | Self::Array(_) => {
-                unreachable!("made an object just above")
+                unreachable!("the value was replaced by an object")
             }
         }
     }
@@ -179,24 +179,14 @@ impl Node {
             Self::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
             Self::Number(number) => out.push_str(&number.to_string()),
             Self::String(text) => write_string(text, out),
-            Self::Array(elements) => write_all(
-                out,
-                indent,
-                ['[', ']'],
-                (elements, |element, out| {
-                    element.write(out, deeper);
-                }),
-            ),
-            Self::Object(pairs) => write_all(
-                out,
-                indent,
-                ['{', '}'],
-                (pairs, |(key, value), out| {
-                    write_string(key, out);
-                    out.push_str(if indent.is_some() { ": " } else { ":" });
-                    value.write(out, deeper);
-                }),
-            ),
+            Self::Array(elements) => write_all(out, indent, ['[', ']'], elements, |element, out| {
+                element.write(out, deeper);
+            }),
+            Self::Object(pairs) => write_all(out, indent, ['{', '}'], pairs, |(key, value), out| {
+                write_string(key, out);
+                out.push_str(if indent.is_some() { ": " } else { ":" });
+                value.write(out, deeper);
+            }),
         }
     }
 }
@@ -296,7 +286,8 @@ fn write_all<T>(
     out: &mut String,
     indent: Option<usize>,
     [open, close]: [char; 2],
-    (parts, write): (&[T], impl Fn(&T, &mut String)),
+    parts: &[T],
+    write: impl Fn(&T, &mut String),
 ) {
     out.push(open);
     for (index, part) in parts.iter().enumerate() {

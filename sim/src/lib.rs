@@ -12,6 +12,7 @@ mod catalog;
 mod churn;
 mod clock;
 mod cluster;
+mod compat;
 mod errors;
 mod fault;
 mod fields;
@@ -32,17 +33,34 @@ mod write;
 pub use catalog::{Caching, Catalog, Origin, ResourceId, ResourceInfo, Scope};
 pub use churn::{AWKWARD_NAMES, Churn, ChurnHandle, ChurnShape, gauges};
 pub use cluster::{Cluster, ClusterConfig, Record};
-pub use fault::{Effect, Fault, FaultPlan, Fits, Frozen, InstanceId, PlanShape, Rule, Upheaval};
+pub use fault::{
+    Effect, Fault, FaultPlan, Frozen, InstanceId, LogDisruption, PlanShape, RequestFilter, Rule,
+};
 pub use http::{Handle, Listen};
-pub use instance::{Instance, Pace, StreamEnd};
+pub use instance::{Instance, InstanceLag, StreamEnd};
 pub use json::{Node, object};
 pub use log::{EventType, History, Log, LogEvent};
 pub use object::{Object, StoreKey};
-pub use read::{AnyState, ListQuery, ListVersion, NextPage, Page, Patience, Step};
+pub use read::{AnyState, ListQuery, ListVersion, NextPage, Page, Step, WaitState};
 pub use release::Release;
 pub use seed::Seed;
 pub use selection::Selection;
 pub use sim::{InstanceHandle, RequestLine, Sim, SimConfig, Timing};
-pub use users::{Attributes, ResourceAttributes, Right, User, Users};
-pub use watch::{Bookmarks, EndMark, Then, Watch, WatchFrom, WatchItem, WatchQuery};
-pub use write::{Op, Preconditions, Written};
+pub use users::{Attributes, PolicyRule, ResourceAttributes, User, Users};
+pub use watch::{Bookmarks, EndMark, Watch, WatchFrom, WatchItem, WatchQuery, WatchState};
+pub use write::{Op, Preconditions, WriteOutcome};
+
+#[doc(hidden)]
+pub use InstanceLag as Pace;
+#[doc(hidden)]
+pub use LogDisruption as Upheaval;
+#[doc(hidden)]
+pub use PolicyRule as Right;
+#[doc(hidden)]
+pub use RequestFilter as Fits;
+#[doc(hidden)]
+pub use WaitState as Patience;
+#[doc(hidden)]
+pub use WatchState as Then;
+#[doc(hidden)]
+pub use WriteOutcome as Written;

@@ -112,10 +112,11 @@ impl Log {
     }
 
     /// The objects at revision `at` whose keys start with `prefix` and are at least `from`, in key order.
-    pub fn scan<'a>(
+    pub fn objects_at<'a>(
         &'a self,
         resource: ResourceId,
-        (prefix, from): (&'a str, &'a str),
+        prefix: &'a str,
+        from: &'a str,
         at: ResourceVersion,
     ) -> impl Iterator<Item = &'a Arc<Object>> {
         let range = (Bound::Included(from.max(prefix)), Bound::Unbounded);

@@ -26,7 +26,7 @@ pub enum Step<T> {
 
 /// Whether the caller can still wait for a lagging instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Patience {
+pub enum WaitState {
     /// The wait has not timed out.
     Waits,
     /// The wait has timed out.
@@ -154,18 +154,18 @@ impl Reader<'_> {
         &mut self,
         resource: ResourceId,
         query: &ListQuery,
-        patience: Patience,
+        patience: WaitState,
     ) -> Result<Step<Page>, Status> {
         let needs = query.version.needs();
         if !self.info.is_cached() {
             return self.list_uncached(query).map(Step::Ready);
         }
         self.catch_up(resource, query.version);
-        if self.instance.shown(self.log, resource) < needs {
+        if self.instance.cache_revision(self.log, resource) < needs {
             return match (patience, query.version) {
-                (Patience::Waits, _) => Ok(Step::Wait(needs)),
-                (Patience::Exhausted, ListVersion::Consistent(_)) => Ok(Step::Ready(self.current(query))),
-                (Patience::Exhausted, _) => Err(self.too_new(resource, needs)),
+                (WaitState::Waits, _) => Ok(Step::Wait(needs)),
+                (WaitState::Exhausted, ListVersion::Consistent(_)) => Ok(Step::Ready(self.current(query))),
+                (WaitState::Exhausted, _) => Err(self.too_new(resource, needs)),
             };
         }
         if let Some(at) = query.version.exact() {
@@ -174,9 +174,9 @@ impl Reader<'_> {
         if query.version == ListVersion::Direct {
             return Ok(Step::Ready(self.current(query)));
         }
-        let at = self.instance.shown(self.log, resource);
+        let at = self.instance.cache_revision(self.log, resource);
         let limit = query.limit.filter(|_| query.version != ListVersion::Any);
-        Ok(Step::Ready(self.page(query, at, (limit, KeySpelling::Slash))))
+        Ok(Step::Ready(self.page(query, at, limit, KeySpelling::Slash)))
     }
 
     /// Serves a get; `version` is never exact.
@@ -187,8 +187,9 @@ impl Reader<'_> {
     pub(crate) fn get(
         &mut self,
         resource: ResourceId,
-        (key, version): (&StoreKey, ListVersion),
-        patience: Patience,
+        key: &StoreKey,
+        version: ListVersion,
+        patience: WaitState,
     ) -> Result<Step<Arc<Object>>, Status> {
         let needs = version.needs();
         if !self.info.is_cached() && needs > self.log.head() {
@@ -197,10 +198,10 @@ impl Reader<'_> {
         let is_direct = version == ListVersion::Direct || !self.info.is_cached();
         if !is_direct {
             self.catch_up(resource, version);
-            if self.instance.shown(self.log, resource) < needs {
+            if self.instance.cache_revision(self.log, resource) < needs {
                 return match patience {
-                    Patience::Waits => Ok(Step::Wait(needs)),
-                    Patience::Exhausted => Err(self.too_new(resource, needs)),
+                    WaitState::Waits => Ok(Step::Wait(needs)),
+                    WaitState::Exhausted => Err(self.too_new(resource, needs)),
                 };
             }
         }
@@ -211,13 +212,13 @@ impl Reader<'_> {
 
     /// Requests a progress notification if the resource's cache has not reached `version`.
     pub(crate) fn catch_up(&mut self, resource: ResourceId, version: ListVersion) {
-        if self.instance.shown(self.log, resource) < version.needs() {
+        if self.instance.cache_revision(self.log, resource) < version.needs() {
             self.instance.notice(resource);
         }
     }
 
     pub(crate) fn too_new(&self, resource: ResourceId, wanted: ResourceVersion) -> Status {
-        errors::too_new(wanted, self.instance.shown(self.log, resource), 1)
+        errors::too_new(wanted, self.instance.cache_revision(self.log, resource), 1)
     }
 
     fn list_uncached(&self, query: &ListQuery) -> Result<Page, Status> {
@@ -238,12 +239,12 @@ impl Reader<'_> {
         }
         let ignores_limit = matches!(query.version, ListVersion::Token { any: AnyState::Asked, .. });
         let limit = query.limit.filter(|_| !ignores_limit);
-        Ok(self.page(query, at, (limit, KeySpelling::Slash)))
+        Ok(self.page(query, at, limit, KeySpelling::Slash))
     }
 
     fn list_log_at(&self, query: &ListQuery, at: ResourceVersion) -> Result<Page, Status> {
         if at >= self.log.compacted() {
-            return Ok(self.page(query, at, (query.limit, KeySpelling::Bare)));
+            return Ok(self.page(query, at, query.limit, KeySpelling::Bare));
         }
         Err(errors::expired(match query.version {
             ListVersion::Token { .. } => {
@@ -273,18 +274,19 @@ impl Reader<'_> {
     }
 
     fn current(&self, query: &ListQuery) -> Page {
-        self.page(query, self.log.head(), (query.limit, KeySpelling::Bare))
+        self.page(query, self.log.head(), query.limit, KeySpelling::Bare)
     }
 
     fn page(
         &self,
         query: &ListQuery,
         at: ResourceVersion,
-        (limit, spelling): (Option<usize>, KeySpelling),
+        limit: Option<usize>,
+        spelling: KeySpelling,
     ) -> Page {
         let prefix = query.prefix();
         let from = format!("{prefix}{}", query.start);
-        let mut candidates = self.log.scan(query.resource, (&prefix, &from), at);
+        let mut candidates = self.log.objects_at(query.resource, &prefix, &from, at);
         let wanted = candidates.by_ref().filter(|object| query.selection.matches(object));
         let wanted = wanted.take(limit.unwrap_or(usize::MAX));
         let items: Vec<_> = wanted.map(|object| self.written(object)).collect();

@@ -13,12 +13,12 @@ use weir_core::Status;
 
 use crate::catalog::ResourceId;
 use crate::cluster::{Cluster, ClusterConfig, Record};
-use crate::fault::{Effect, Fault, Fits, Frozen, InstanceId, Rule};
-use crate::instance::Pace;
+use crate::fault::{Effect, Fault, Frozen, InstanceId, RequestFilter, Rule};
+use crate::instance::InstanceLag;
 use crate::json::Node;
 use crate::release::Release;
 use crate::users::{User, Users};
-use crate::write::{Op, Written};
+use crate::write::{Op, WriteOutcome};
 
 /// Configuration of a [`Sim`].
 #[derive(Debug, Clone)]
@@ -151,7 +151,7 @@ impl Sim {
     /// # Errors
     ///
     /// 404, 409 or 422, with kube-apiserver's messages.
-    pub fn apply(&self, op: Op) -> Result<Written, Status> {
+    pub fn apply(&self, op: Op) -> Result<WriteOutcome, Status> {
         self.with(|cluster| cluster.apply(op))
     }
 
@@ -220,8 +220,8 @@ impl Sim {
         question(&mut self.0.cluster.lock())
     }
 
-    pub(crate) fn who(&self, authorization: Option<&str>) -> Option<User> {
-        self.0.users.lock().who(authorization)
+    pub(crate) fn authenticate(&self, authorization: Option<&str>) -> Option<User> {
+        self.0.users.lock().authenticate(authorization)
     }
 
     pub(crate) fn note(&self, line: RequestLine) {
@@ -251,17 +251,17 @@ impl InstanceHandle {
 
     /// Makes the instance lag by `revisions`.
     pub fn delay(&self, revisions: u64) {
-        self.inject(Fault::Pace(self.id, Pace::Behind(revisions)));
+        self.inject(Fault::Pace(self.id, InstanceLag::Behind(revisions)));
     }
 
     /// Stops the instance from applying events. It keeps serving requests.
     pub fn hold(&self) {
-        self.inject(Fault::Pace(self.id, Pace::Held));
+        self.inject(Fault::Pace(self.id, InstanceLag::Held));
     }
 
     /// Removes any lag.
     pub fn catch_up(&self) {
-        self.inject(Fault::Pace(self.id, Pace::Current));
+        self.inject(Fault::Pace(self.id, InstanceLag::Current));
     }
 
     /// Stops the instance from responding, like SIGSTOP.
@@ -305,7 +305,7 @@ impl InstanceHandle {
     }
 
     /// Rejects the next `times` matching requests with 429, as while the watch cache is initializing.
-    pub fn not_ready(&self, fits: Fits, times: u32) {
+    pub fn not_ready(&self, fits: RequestFilter, times: u32) {
         self.inject(Fault::Rule(self.id, Rule { fits, times, effect: Effect::NotReady }));
     }
 
@@ -320,42 +320,54 @@ impl InstanceHandle {
     }
 
     /// Rejects the next `times` matching requests with status `code`.
-    pub fn refuse(&self, fits: Fits, times: u32, code: u16) {
+    pub fn refuse(&self, fits: RequestFilter, times: u32, code: u16) {
         self.inject(Fault::Rule(self.id, Rule { fits, times, effect: Effect::Refuse(code) }));
     }
 
     /// Aborts the next watch of a resource after `events` events.
     pub fn cut_after(&self, resource: ResourceId, events: u32) {
         let effect = Effect::CutAfter(events);
-        self.inject(Fault::Rule(self.id, Rule { fits: Fits::both("watch", resource), times: 1, effect }));
+        self.inject(Fault::Rule(
+            self.id,
+            Rule { fits: RequestFilter::both("watch", resource), times: 1, effect },
+        ));
     }
 
     /// Accepts the next `times` watches of a resource and ends each with an ERROR event that carries `code`
     /// and `retry_after` (in seconds).
-    pub fn fail_with(&self, resource: ResourceId, times: u32, (code, retry_after): (u16, u32)) {
+    pub fn fail_watches(&self, resource: ResourceId, times: u32, code: u16, retry_after: u32) {
         let effect = Effect::FailWith(code, retry_after);
-        self.inject(Fault::Rule(self.id, Rule { fits: Fits::both("watch", resource), times, effect }));
+        self.inject(Fault::Rule(
+            self.id,
+            Rule { fits: RequestFilter::both("watch", resource), times, effect },
+        ));
     }
 
     /// Splits the next watch of a resource into chunks of `bytes` bytes.
     pub fn in_pieces(&self, resource: ResourceId, bytes: usize) {
         let effect = Effect::InPieces(bytes);
-        self.inject(Fault::Rule(self.id, Rule { fits: Fits::both("watch", resource), times: 1, effect }));
+        self.inject(Fault::Rule(
+            self.id,
+            Rule { fits: RequestFilter::both("watch", resource), times: 1, effect },
+        ));
     }
 
     /// Aborts the body of the next list of a resource after `bytes` bytes.
     pub fn truncate_at(&self, resource: ResourceId, bytes: usize) {
         let effect = Effect::TruncateAt(bytes);
-        self.inject(Fault::Rule(self.id, Rule { fits: Fits::both("list", resource), times: 1, effect }));
+        self.inject(Fault::Rule(
+            self.id,
+            Rule { fits: RequestFilter::both("list", resource), times: 1, effect },
+        ));
     }
 
     /// Rate limits all response bodies; `None` removes the limit.
     pub fn throttle(&self, bytes_per_second: Option<u32>) {
-        self.throttle_only(Fits::default(), bytes_per_second);
+        self.throttle_only(RequestFilter::default(), bytes_per_second);
     }
 
     /// Rate limits only the responses to matching requests. Replaces any earlier limit.
-    pub fn throttle_only(&self, fits: Fits, bytes_per_second: Option<u32>) {
+    pub fn throttle_only(&self, fits: RequestFilter, bytes_per_second: Option<u32>) {
         self.inject(Fault::Throttle(self.id, fits, bytes_per_second));
     }
 

@@ -21,12 +21,12 @@ pub struct User {
     /// Extra attributes.
     pub extra: BTreeMap<String, Vec<String>>,
     /// The permissions.
-    pub rights: Vec<Right>,
+    pub rights: Vec<PolicyRule>,
 }
 
 /// A permission rule. `*` matches any verb, group, resource or namespace.
 #[derive(Debug, Clone, Default)]
-pub struct Right {
+pub struct PolicyRule {
     /// Verbs: `get`, `list`, `watch`, `create` …
     pub verbs: Vec<String>,
     /// API groups; the empty string is the core group.
@@ -106,7 +106,7 @@ impl User {
 
     /// Adds a permission.
     #[must_use]
-    pub fn may(mut self, right: Right) -> Self {
+    pub fn with_rule(mut self, right: PolicyRule) -> Self {
         self.rights.push(right);
         self
     }
@@ -177,9 +177,9 @@ impl Attributes {
     }
 }
 
-// === impl Right ===
+// === impl PolicyRule ===
 
-impl Right {
+impl PolicyRule {
     /// Allows `verbs` on `resources` of `group`, cluster-wide.
     pub fn new(verbs: &[&str], group: &str, resources: &[&str]) -> Self {
         let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
@@ -267,7 +267,7 @@ impl Users {
 
     /// Authenticates an `Authorization` header: anonymous without a bearer token, `None` for an unknown
     /// token.
-    pub fn who(&self, authorization: Option<&str>) -> Option<User> {
+    pub fn authenticate(&self, authorization: Option<&str>) -> Option<User> {
         let bearer = authorization.and_then(|text| {
             let (scheme, token) = text.split_once(' ')?;
             let is_one =

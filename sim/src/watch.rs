@@ -14,7 +14,7 @@ use crate::errors::{self, TooOld};
 use crate::instance::StreamEnd;
 use crate::log::{EventType, LogEvent};
 use crate::object::Object;
-use crate::read::{ListVersion, Patience, Reader, Step};
+use crate::read::{ListVersion, Reader, Step, WaitState};
 use crate::selection::Selection;
 
 /// Where a watch starts.
@@ -84,7 +84,7 @@ pub enum EndMark {
 
 /// State of a watch after a batch of events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Then {
+pub enum WatchState {
     /// More events are ready.
     More,
     /// No events until the instance advances.
@@ -137,7 +137,7 @@ impl Reader<'_> {
         &mut self,
         query: &WatchQuery,
         capacity: usize,
-        patience: Patience,
+        patience: WaitState,
     ) -> Result<Step<Watch>, Status> {
         match query.from {
             WatchFrom::After(from) => self.resume(query, from, capacity).map(Step::Ready),
@@ -146,23 +146,28 @@ impl Reader<'_> {
     }
 
     /// Returns up to `max` further items, and the watch's state after them.
-    pub(crate) fn read_on(&self, watch: &mut Watch, max: usize, capacity: usize) -> (Vec<WatchItem>, Then) {
+    pub(crate) fn poll_watch(
+        &self,
+        watch: &mut Watch,
+        max: usize,
+        capacity: usize,
+    ) -> (Vec<WatchItem>, WatchState) {
         let resource = watch.query.resource;
         if watch.epoch != self.instance.epoch_of(resource) {
             let then = match self.instance.last_end() {
-                StreamEnd::Clean => Then::Ended,
-                StreamEnd::Broken => Then::Broken,
+                StreamEnd::Clean => WatchState::Ended,
+                StreamEnd::Broken => WatchState::Broken,
             };
             return (Vec::new(), then);
         }
         if watch.position < self.floor(resource, capacity) {
-            return (Vec::new(), Then::Ended);
+            return (Vec::new(), WatchState::Ended);
         }
         let mut items = self.initial_items(watch, max);
         let to = self.reach();
         for event in self.log.events(resource, watch.position, to) {
             if items.len() >= max {
-                return (items, Then::More);
+                return (items, WatchState::More);
             }
             watch.position = event.rv;
             if !self.instance.has_lost(event.rv) {
@@ -170,16 +175,16 @@ impl Reader<'_> {
             }
         }
         if items.len() >= max && !watch.initial.is_empty() {
-            return (items, Then::More);
+            return (items, WatchState::More);
         }
         watch.position = watch.position.max(to);
-        (items, Then::Idle)
+        (items, WatchState::Idle)
     }
 
     /// The bookmark that is due now, if its revision is past where the watch began.
     pub(crate) fn bookmark(&self, watch: &Watch) -> Option<WatchItem> {
         let resource = watch.query.resource;
-        let rv = self.instance.shown(self.log, resource);
+        let rv = self.instance.cache_revision(self.log, resource);
         let is_complete = self.log.newest(resource, watch.position, rv).is_none();
         let is_due = self.info.is_cached() && is_complete && watch.initial.is_empty() && rv > watch.baseline;
         is_due.then_some(WatchItem::Bookmark { rv, marks_end: EndMark::No })
@@ -200,7 +205,7 @@ impl Reader<'_> {
         &mut self,
         query: &WatchQuery,
         version: ListVersion,
-        patience: Patience,
+        patience: WaitState,
     ) -> Result<Step<Watch>, Status> {
         let needs = match version {
             ListVersion::NotOlderThan(rv) | ListVersion::Consistent(rv) => rv,
@@ -212,20 +217,20 @@ impl Reader<'_> {
             self.catch_up(query.resource, version);
         }
         let at = if self.info.is_cached() {
-            self.instance.shown(self.log, query.resource)
+            self.instance.cache_revision(self.log, query.resource)
         } else {
             self.log.head()
         };
         if at < needs {
             return match patience {
-                Patience::Waits if self.info.is_cached() => Ok(Step::Wait(needs)),
-                Patience::Waits | Patience::Exhausted => Err(errors::too_new(needs, at, 1)),
+                WaitState::Waits if self.info.is_cached() => Ok(Step::Wait(needs)),
+                WaitState::Waits | WaitState::Exhausted => Err(errors::too_new(needs, at, 1)),
             };
         }
         let mut watch = self.watch(query, at, at);
         if matches!(query.from, WatchFrom::Initial(_)) {
             let prefix = query.namespace.as_ref().map_or_else(String::new, |own| format!("{own}/"));
-            let state = self.log.scan(query.resource, (&prefix, &prefix), at);
+            let state = self.log.objects_at(query.resource, &prefix, &prefix, at);
             watch.initial = state.filter(|object| query.selection.matches(object)).map(Arc::clone).collect();
             watch.end_mark = (query.bookmarks == Bookmarks::WithEndMark).then_some(at);
         }

@@ -67,7 +67,7 @@ pub struct Preconditions {
 
 /// Result of a write.
 #[derive(Debug, Clone)]
-pub struct Written {
+pub struct WriteOutcome {
     /// The object to return in the response.
     pub object: Arc<Object>,
     /// The logged event; `None` for a no-op write.
@@ -105,7 +105,7 @@ impl Writer<'_> {
     /// # Errors
     ///
     /// 404, 409 or 422, with kube-apiserver's messages.
-    pub(crate) fn write(&mut self, op: Op) -> Result<Written, Status> {
+    pub(crate) fn write(&mut self, op: Op) -> Result<WriteOutcome, Status> {
         match op {
             Op::Create { namespace, body, .. } => self.create(namespace, body),
             Op::Update { key, body, .. } => self.update(&key, body),
@@ -118,7 +118,7 @@ impl Writer<'_> {
         }
     }
 
-    fn create(&mut self, namespace: Option<String>, mut tree: Node) -> Result<Written, Status> {
+    fn create(&mut self, namespace: Option<String>, mut tree: Node) -> Result<WriteOutcome, Status> {
         let name = self.name_for(&tree)?;
         if !tree.text_at(&["metadata", "resourceVersion"]).unwrap_or_default().is_empty() {
             let message = "resourceVersion should not be set on objects to be created";
@@ -144,14 +144,14 @@ impl Writer<'_> {
         Ok(self.append(EventType::Added, tree))
     }
 
-    fn update(&mut self, key: &StoreKey, mut tree: Node) -> Result<Written, Status> {
+    fn update(&mut self, key: &StoreKey, mut tree: Node) -> Result<WriteOutcome, Status> {
         let current = self.current(key)?;
         let own = current.tree();
         self.check_identity(&current, &tree)?;
         keep_server_fields(&own, &mut tree);
         tree.entry("metadata").set("resourceVersion", Node::from(current.rv().to_string()));
         if Object::from_tree(self.info, tree.clone()).bytes() == current.bytes() {
-            return Ok(Written { object: current, event: None });
+            return Ok(WriteOutcome { object: current, event: None });
         }
         if own.get("spec") != tree.get("spec") && own.at(&["metadata", "generation"]).is_some() {
             let generation = own.at(&["metadata", "generation"]).map_or(0, generation);
@@ -159,12 +159,12 @@ impl Writer<'_> {
         }
         if is_terminating(&own) && !has_finalizers(&tree) {
             let event = self.append(EventType::Deleted, own).event;
-            return Ok(Written { object: Arc::new(Object::from_tree(self.info, tree)), event });
+            return Ok(WriteOutcome { object: Arc::new(Object::from_tree(self.info, tree)), event });
         }
         Ok(self.append(EventType::Modified, tree))
     }
 
-    fn delete(&mut self, key: &StoreKey, only_if: &Preconditions) -> Result<Written, Status> {
+    fn delete(&mut self, key: &StoreKey, only_if: &Preconditions) -> Result<WriteOutcome, Status> {
         let current = self.current(key)?;
         let fault = |what: &str, wanted: &str, has: &str| {
             format!("Precondition failed: {what} in precondition: {wanted}, {what} in object meta: {has}")
@@ -181,7 +181,7 @@ impl Writer<'_> {
             return Ok(self.append(EventType::Deleted, tree));
         }
         if is_terminating(&tree) {
-            return Ok(Written { object: current, event: None });
+            return Ok(WriteOutcome { object: current, event: None });
         }
         let now = clock::timestamp(self.log.head().next());
         let metadata = tree.entry("metadata");
@@ -190,11 +190,11 @@ impl Writer<'_> {
         Ok(self.append(EventType::Modified, tree))
     }
 
-    fn append(&mut self, event: EventType, mut tree: Node) -> Written {
+    fn append(&mut self, event: EventType, mut tree: Node) -> WriteOutcome {
         let rv = self.log.head().next();
         tree.entry("metadata").set("resourceVersion", Node::from(rv.to_string()));
         let event = self.log.append(self.resource, event, Object::from_tree(self.info, tree));
-        Written { object: Arc::clone(&event.object), event: Some(event) }
+        WriteOutcome { object: Arc::clone(&event.object), event: Some(event) }
     }
 
     fn find(&self, key: &StoreKey) -> Option<Arc<Object>> {
@@ -210,12 +210,14 @@ impl Writer<'_> {
         if !text("name").is_empty() {
             let name = text("name");
             let is_clean = !name.contains('/') && !name.contains('%') && name != "." && name != "..";
-            let fault = ("metadata.name", "Invalid value: may not be a path");
-            return is_clean.then(|| name.to_owned()).ok_or_else(|| errors::invalid(self.info, name, fault));
+            let detail = "Invalid value: may not be a path";
+            return is_clean
+                .then(|| name.to_owned())
+                .ok_or_else(|| errors::invalid(self.info, name, "metadata.name", detail));
         }
         if text("generateName").is_empty() {
-            let fault = ("metadata.name", "Required value: name or generateName is required");
-            return Err(errors::invalid(self.info, "", fault));
+            let detail = "Required value: name or generateName is required";
+            return Err(errors::invalid(self.info, "", "metadata.name", detail));
         }
         Ok(format!("{}{}", text("generateName"), self.seed.suffix()))
     }

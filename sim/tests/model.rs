@@ -9,8 +9,8 @@ mod tests {
     use weir_core::ResourceVersion;
     use weir_sim::{
         Bookmarks, Churn, ChurnShape, Cluster, ClusterConfig, EventType, Fault, FaultPlan, InstanceId,
-        ListQuery, ListVersion, Pace, Patience, PlanShape, Record, ResourceId, Seed, Selection, Step,
-        StoreKey, Then, Watch, WatchFrom, WatchItem, WatchQuery,
+        InstanceLag, ListQuery, ListVersion, PlanShape, Record, ResourceId, Seed, Selection, Step, StoreKey,
+        WaitState, Watch, WatchFrom, WatchItem, WatchQuery, WatchState,
     };
 
     const STEPS: u64 = 400;
@@ -54,7 +54,7 @@ mod tests {
                 limit: None,
                 start: String::new(),
             };
-            let Ok(Step::Ready(page)) = cluster.list(self.at, &query, Patience::Waits) else {
+            let Ok(Step::Ready(page)) = cluster.list(self.at, &query, WaitState::Waits) else {
                 panic!("a list of any state is answered at once")
             };
             self.state = page.items.iter().map(|item| (item.key().clone(), item.bytes().to_vec())).collect();
@@ -66,17 +66,17 @@ mod tests {
 
         fn run(&mut self, cluster: &mut Cluster, max: usize) {
             let Some(watch) = &mut self.watch else { return self.open(cluster) };
-            let (items, then) = cluster.read_on(self.at, watch, max);
+            let (items, then) = cluster.poll_watch(self.at, watch, max);
             for item in items {
                 self.take(item);
             }
-            if then == Then::Idle
+            if then == WatchState::Idle
                 && let Some(watch) = &self.watch
                 && let Some(bookmark) = cluster.bookmark(self.at, watch)
             {
                 self.take(bookmark);
             }
-            if matches!(then, Then::Ended | Then::Broken) {
+            if matches!(then, WatchState::Ended | WatchState::Broken) {
                 self.watch = None;
             }
         }
@@ -89,7 +89,7 @@ mod tests {
                 from: WatchFrom::After(self.position),
                 bookmarks: Bookmarks::Plain,
             };
-            match cluster.watch(self.at, &query, Patience::Waits) {
+            match cluster.watch(self.at, &query, WaitState::Waits) {
                 Ok(Step::Ready(watch)) => self.watch = Some(watch),
                 Ok(Step::Wait(rv)) => panic!("a resume waits for {rv}"),
                 Err(status) => {
@@ -157,7 +157,7 @@ mod tests {
         }
         cluster.set_plan(FaultPlan::default());
         for id in [InstanceId(0), InstanceId(1)] {
-            cluster.inject(Fault::Pace(id, Pace::Current));
+            cluster.inject(Fault::Pace(id, InstanceLag::Current));
         }
         for reflector in &mut reflectors {
             // At most two terminated watches and one relist can remain.
@@ -165,7 +165,7 @@ mod tests {
                 reflector.run(&mut cluster, usize::MAX);
             }
             let head = cluster.log().head();
-            let current = cluster.log().scan(reflector.resource, ("", ""), head);
+            let current = cluster.log().objects_at(reflector.resource, "", "", head);
             let expected: BTreeMap<_, _> =
                 current.map(|object| (object.key().clone(), object.bytes().to_vec())).collect();
             assert_eq!(reflector.state, expected);

@@ -57,7 +57,7 @@ pub(super) fn node(seed: &mut Seed, name: &str) -> Node {
         ("architecture", text("amd64")),
     ]);
     object([
-        ("metadata", metadata(name, (labels, "kubelet", &["spec", "status"]))),
+        ("metadata", metadata(name, labels, "kubelet", &["spec", "status"])),
         ("spec", object([("podCIDR", text(&format!("10.{}.0.0/24", seed.below(255))))])),
         (
             "status",
@@ -77,7 +77,7 @@ pub(super) fn node(seed: &mut Seed, name: &str) -> Node {
 pub(super) fn pod(seed: &mut Seed, app: &str, node: &str) -> Node {
     let hash = seed.text(10);
     let labels = object([("app", text(app)), ("pod-template-hash", text(&hash)), ("tier", text(tier(seed)))]);
-    let mut metadata = metadata("", (labels, "kube-controller-manager", &["spec", "status"]));
+    let mut metadata = metadata("", labels, "kube-controller-manager", &["spec", "status"]);
     metadata.remove("name");
     metadata.set("generateName", text(&format!("{app}-{hash}-")));
     let owner = object([
@@ -139,7 +139,7 @@ pub(super) fn heartbeat(seed: &mut Seed) -> Node {
 /// A config map.
 pub(super) fn config_map(seed: &mut Seed, name: &str) -> Node {
     let labels = object([("app", text(name)), ("tier", text(tier(seed)))]);
-    object([("metadata", metadata(name, (labels, "kubectl", &["data"]))), ("data", settings(seed))])
+    object([("metadata", metadata(name, labels, "kubectl", &["data"])), ("data", settings(seed))])
 }
 
 /// New settings of a config map, as a merge patch.
@@ -152,7 +152,7 @@ pub(super) fn gauge(seed: &mut Seed, name: &str) -> Node {
     let labels = object([("app", text("meter")), ("tier", text(tier(seed)))]);
     let unit = *seed.pick(&["ms", "bytes", "requests"]).unwrap_or(&"ms");
     object([
-        ("metadata", metadata(name, (labels, "meter", &["spec", "status"]))),
+        ("metadata", metadata(name, labels, "meter", &["spec", "status"])),
         ("spec", object([("unit", text(unit)), ("every", Node::from(seed.below(60) as u64))])),
     ])
 }
@@ -202,7 +202,7 @@ fn condition(kind: &str, reason: &str) -> Node {
     object([("type", text(kind)), ("status", text("True")), ("reason", text(reason))])
 }
 
-fn metadata(name: &str, (labels, manager, parts): (Node, &str, &[&str])) -> Node {
+fn metadata(name: &str, labels: Node, manager: &str, parts: &[&str]) -> Node {
     let owned = labels.pairs().iter().map(|(key, _)| (format!("f:{key}"), Node::object())).collect();
     let mut fields = object([("f:metadata", object([("f:labels", Node::Object(owned))]))]);
     for part in parts {

@@ -51,7 +51,7 @@ fn objects_have_the_size_of_real_ones() {
     }
     let head = cluster.log().head();
     let pods: Vec<_> =
-        cluster.log().scan(churn.ids.pods, ("", ""), head).map(|pod| pod.bytes().len()).collect();
+        cluster.log().objects_at(churn.ids.pods, "", "", head).map(|pod| pod.bytes().len()).collect();
     let mean = pods.iter().sum::<usize>() / pods.len();
     assert!((2_000..6_000).contains(&mean), "{mean}");
     assert!((20..60).contains(&pods.len()), "{}", pods.len());

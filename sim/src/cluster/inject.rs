@@ -2,7 +2,7 @@
 
 use super::{Cluster, Record};
 use crate::catalog::ResourceId;
-use crate::fault::{Fault, FaultPlan, Frozen, Upheaval};
+use crate::fault::{Fault, FaultPlan, Frozen, LogDisruption};
 use crate::instance::{Instance, StreamEnd};
 use crate::json::Node;
 use crate::object::Object;
@@ -30,7 +30,7 @@ impl Cluster {
             Fault::Compact => self.compact(self.log.head()),
             Fault::Backup => self.backup = Some(self.log.clone()),
             Fault::Restore => self.restore(),
-            Fault::AddDefault { resource, path, value } => self.add_default(resource, (&path, &value)),
+            Fault::AddDefault { resource, path, value } => self.add_default(resource, &path, &value),
             Fault::Rule(id, rule) => self.rules[id.0].add(rule),
             Fault::Freeze(id, frozen) => self.rules[id.0].is_frozen = frozen == Frozen::Yes,
             Fault::Mute(id, resource, Frozen::Yes) => self.rules[id.0].muted.push(resource),
@@ -50,19 +50,19 @@ impl Cluster {
     pub(super) fn compact(&mut self, at: ResourceVersion) {
         let needed = self.instances.iter().map(Instance::applied).min().unwrap_or(at);
         self.log.compact(at, needed);
-        self.record.push_back(Record::Upheaval(Upheaval::Compacted(at)));
+        self.record.push_back(Record::Upheaval(LogDisruption::Compacted(at)));
     }
 
     fn restore(&mut self) {
         let Some(backup) = &self.backup else { return };
         self.log.restore(backup);
-        self.record.push_back(Record::Upheaval(Upheaval::Restored(self.log.head())));
+        self.record.push_back(Record::Upheaval(LogDisruption::Restored(self.log.head())));
         for instance in &mut self.instances {
             instance.restart(&self.log);
         }
     }
 
-    fn add_default(&mut self, resource: ResourceId, (path, value): (&[String], &Node)) {
+    fn add_default(&mut self, resource: ResourceId, path: &[String], value: &Node) {
         let info = self.catalog.info(resource).clone();
         self.log.rewrite(resource, |object| {
             let mut tree = object.tree();
@@ -72,7 +72,7 @@ impl Cluster {
             instance.end_streams_of(resource);
             instance.forget_history(resource);
         }
-        self.record.push_back(Record::Upheaval(Upheaval::Rewritten(resource)));
+        self.record.push_back(Record::Upheaval(LogDisruption::Rewritten(resource)));
     }
 }
 

@@ -4,8 +4,8 @@ mod faults;
 mod watches;
 
 use super::*;
-use crate::fault::{Effect, Fault, Fits, Rule};
-use crate::instance::Pace;
+use crate::fault::{Effect, Fault, RequestFilter, Rule};
+use crate::instance::InstanceLag;
 use crate::log::EventType;
 use crate::read::AnyState;
 use crate::selection::Selection;
@@ -37,20 +37,20 @@ impl Cluster {
         self.apply(op).unwrap().object
     }
 
-    fn patch(&mut self, resource: &str, name: &str, patch: &str) -> Result<Written, Status> {
+    fn patch(&mut self, resource: &str, name: &str, patch: &str) -> Result<WriteOutcome, Status> {
         let resource = self.resource(resource).unwrap();
         let key = StoreKey::new(Some("default"), name);
         self.apply(Op::Patch { resource, key, patch: node(patch) })
     }
 
-    fn remove(&mut self, resource: &str, name: &str) -> Written {
+    fn remove(&mut self, resource: &str, name: &str) -> WriteOutcome {
         let resource = self.resource(resource).unwrap();
         let key = StoreKey::new(Some("default"), name);
         self.apply(Op::Delete { resource, key, only_if: Default::default() }).unwrap()
     }
 
     fn listed(&mut self, id: InstanceId, version: ListVersion, limit: Option<usize>) -> Page {
-        match self.list_step(id, version, (limit, "")).unwrap() {
+        match self.list_step(id, version, limit, "").unwrap() {
             Step::Ready(page) => page,
             Step::Wait(rv) => panic!("waits for {rv}"),
         }
@@ -60,7 +60,8 @@ impl Cluster {
         &mut self,
         id: InstanceId,
         version: ListVersion,
-        (limit, start): (Option<usize>, &str),
+        limit: Option<usize>,
+        start: &str,
     ) -> Result<Step<Page>, Status> {
         let resource = self.resource("configmaps").unwrap();
         let query = ListQuery {
@@ -71,7 +72,7 @@ impl Cluster {
             limit,
             start: start.to_owned(),
         };
-        self.list(id, &query, Patience::Waits)
+        self.list(id, &query, WaitState::Waits)
     }
 
     fn open(&mut self, id: InstanceId, from: WatchFrom, labels: &str) -> Result<Watch, Status> {
@@ -86,14 +87,14 @@ impl Cluster {
             from,
             bookmarks: Bookmarks::WithEndMark,
         };
-        match self.watch(id, &query, Patience::Exhausted)? {
+        match self.watch(id, &query, WaitState::Exhausted)? {
             Step::Ready(watch) => Ok(watch),
             Step::Wait(rv) => panic!("waits for {rv}"),
         }
     }
 
     fn said(&mut self, id: InstanceId, watch: &mut Watch) -> Vec<String> {
-        let (items, _) = self.read_on(id, watch, usize::MAX);
+        let (items, _) = self.poll_watch(id, watch, usize::MAX);
         items
             .iter()
             .map(|item| match item {
@@ -220,22 +221,22 @@ fn lists_are_in_storage_key_order() {
 fn lagging_instance_waits_or_serves_stale_state() {
     let mut cluster = cluster();
     let old = cluster.put("configmaps", "a", "").rv();
-    cluster.inject(Fault::Pace(SECOND, Pace::Held));
+    cluster.inject(Fault::Pace(SECOND, InstanceLag::Held));
     let new = cluster.put("configmaps", "b", "").rv();
     assert_eq!(names(&cluster.listed(FIRST, ListVersion::Any, None)), ["a", "b"]);
     let past = cluster.listed(SECOND, ListVersion::Any, None);
     assert_eq!((names(&past), past.rv), (vec!["a"], old));
     assert!(
-        matches!(cluster.list_step(SECOND, ListVersion::Consistent(new), (None, "")), Ok(Step::Wait(rv)) if rv == new)
+        matches!(cluster.list_step(SECOND, ListVersion::Consistent(new), None, ""), Ok(Step::Wait(rv)) if rv == new)
     );
-    cluster.inject(Fault::Pace(SECOND, Pace::Current));
+    cluster.inject(Fault::Pace(SECOND, InstanceLag::Current));
     assert_eq!(names(&cluster.listed(SECOND, ListVersion::Consistent(new), None)), ["a", "b"]);
 }
 
 #[test]
 fn delayed_instance_lags_by_the_given_revisions() {
     let mut cluster = cluster();
-    cluster.inject(Fault::Pace(FIRST, Pace::Behind(2)));
+    cluster.inject(Fault::Pace(FIRST, InstanceLag::Behind(2)));
     for name in ["a", "b", "c"] {
         cluster.put("configmaps", name, "");
     }
@@ -266,7 +267,7 @@ fn pages_come_from_one_snapshot() {
     cluster.remove("configmaps", "d");
     cluster.put("configmaps", "bb", "");
     let token = ListVersion::Token { at: head, any: AnyState::NotAsked };
-    let Ok(Step::Ready(rest)) = cluster.list_step(FIRST, token, (Some(3), &next.token.start)) else {
+    let Ok(Step::Ready(rest)) = cluster.list_step(FIRST, token, Some(3), &next.token.start) else {
         panic!("no page")
     };
     assert_eq!((names(&rest), rest.rv, &rest.next), (vec!["c", "d", "e"], head, &None));
@@ -289,10 +290,10 @@ fn compaction_makes_exact_reads_and_tokens_410() {
     cluster.put("configmaps", "b", "");
     assert_eq!(names(&cluster.listed(FIRST, ListVersion::Exact(old), None)), ["a"]);
     cluster.inject(Fault::Compact);
-    let status = cluster.list_step(FIRST, ListVersion::Exact(old), (None, "")).unwrap_err();
+    let status = cluster.list_step(FIRST, ListVersion::Exact(old), None, "").unwrap_err();
     assert_eq!((status.code, &*status.reason, status.continue_token), (410, "Expired", None));
     let token = ListVersion::Token { at: old, any: AnyState::NotAsked };
-    let status = cluster.list_step(FIRST, token, (None, "default/a\0")).unwrap_err();
+    let status = cluster.list_step(FIRST, token, None, "default/a\0").unwrap_err();
     let fresh = ContinueToken::decode(&status.continue_token.unwrap()).unwrap();
     assert_eq!((fresh.rv, fresh.start.as_str()), (TokenVersion::Latest, "default/a\0"));
 }
@@ -301,7 +302,7 @@ fn compaction_makes_exact_reads_and_tokens_410() {
 fn compaction_keeps_versions_that_a_lagging_instance_needs() {
     let mut cluster = cluster();
     cluster.put("configmaps", "a", "");
-    cluster.inject(Fault::Pace(SECOND, Pace::Held));
+    cluster.inject(Fault::Pace(SECOND, InstanceLag::Held));
     cluster.remove("configmaps", "a");
     cluster.inject(Fault::Compact);
     assert_eq!(names(&cluster.listed(SECOND, ListVersion::Any, None)), ["a"]);

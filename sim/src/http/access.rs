@@ -20,22 +20,22 @@ use crate::users::{self, Attributes, ResourceAttributes, User};
 
 /// The connection's client certificate in DER, stored in the extensions of each request.
 #[derive(Clone, Debug)]
-pub(super) struct Shown(pub(super) Vec<u8>);
+pub(super) struct ClientCertificate(pub(super) Vec<u8>);
 
 /// Authenticates a request and returns the effective user, after impersonation.
 ///
 /// # Errors
 ///
 /// 401 for an unknown token, 400 for malformed impersonation headers, 403 for forbidden impersonation.
-pub(super) fn who(sim: &Sim, parts: &Parts, wanted: &Attributes) -> Result<User, Status> {
+pub(super) fn authenticate(sim: &Sim, parts: &Parts, wanted: &Attributes) -> Result<User, Status> {
     let header = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok());
-    let user = fronted(sim, parts).or_else(|| sim.who(header(AUTHORIZATION.as_str())));
+    let user = front_proxy_user(sim, parts).or_else(|| sim.authenticate(header(AUTHORIZATION.as_str())));
     let user = user.ok_or_else(|| Status::new(401, "Unauthorized", "Unauthorized"))?;
     let values = parts.headers.get_all("impersonate-group").iter();
     let groups: Vec<_> = values.filter_map(|value| value.to_str().ok()).map(str::to_owned).collect();
     let Some(name) = header("impersonate-user").filter(|name| !name.is_empty()) else {
-        let is_half = !groups.is_empty() || parts.headers.contains_key("impersonate-uid");
-        return if is_half { Err(nobody_named(&groups)) } else { Ok(user) };
+        let is_incomplete = !groups.is_empty() || parts.headers.contains_key("impersonate-uid");
+        return if is_incomplete { Err(missing_impersonated_user(&groups)) } else { Ok(user) };
     };
     if !user.is_master() {
         return Err(users::forbidden(&user, &wanted.with_verb_prefix("impersonate-on:user-info:")));
@@ -48,8 +48,8 @@ pub(super) fn who(sim: &Sim, parts: &Parts, wanted: &Attributes) -> Result<User,
 }
 
 /// The user named by a trusted front proxy's headers.
-fn fronted(sim: &Sim, parts: &Parts) -> Option<User> {
-    let Shown(certificate) = parts.extensions.get()?;
+fn front_proxy_user(sim: &Sim, parts: &Parts) -> Option<User> {
+    let ClientCertificate(certificate) = parts.extensions.get()?;
     if !sim.with_users(|users| users.is_front_proxy(certificate)) {
         return None;
     }
@@ -66,7 +66,7 @@ fn fronted(sim: &Sim, parts: &Parts) -> Option<User> {
     Some(user)
 }
 
-fn nobody_named(groups: &[String]) -> Status {
+fn missing_impersonated_user(groups: &[String]) -> Status {
     let groups: Vec<_> = groups.iter().map(|group| format!("{group:?}")).collect();
     Status::bad_request(format!(
         "requested &user.DefaultInfo{{Name:\"\", UID:\"\", Groups:[]string{{{}}}, \
@@ -94,7 +94,8 @@ pub(super) fn attributes(parts: &Parts, route: &Route, query: &Query) -> Attribu
         ("DELETE", false) => "deletecollection",
         _ => "",
     };
-    let is_narrowed = target.form == PathForm::Plain && ["list", "watch", "deletecollection"].contains(&verb);
+    let has_selectors =
+        target.form == PathForm::Plain && ["list", "watch", "deletecollection"].contains(&verb);
     let named =
         reads::named_by_selector(query).filter(|_| ["list", "watch", "deletecollection"].contains(&verb));
     let own_namespace = (target.gvr.group.is_empty() && &*target.gvr.resource == "namespaces")
@@ -107,7 +108,7 @@ pub(super) fn attributes(parts: &Parts, route: &Route, query: &Query) -> Attribu
         subresource: target.subresource.clone().unwrap_or_default(),
         namespace: target.namespace.clone().or(own_namespace).unwrap_or_default(),
         name: target.name.clone().or(named).unwrap_or_default(),
-        fields: if is_narrowed {
+        fields: if has_selectors {
             ResourceAttributes::terms(query.get("fieldSelector").unwrap_or_default())
         } else {
             Vec::new()

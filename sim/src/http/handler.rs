@@ -46,7 +46,7 @@ pub(super) async fn answer(
     let route = Route::parse(parts.uri.path());
     let header = |name| parts.headers.get(name).and_then(|value| value.to_str().ok());
     let wanted = access::attributes(&parts, &route, &query);
-    let user = access::who(&sim, &parts, &wanted);
+    let user = access::authenticate(&sim, &parts, &wanted);
     let mut line = RequestLine {
         instance: id,
         verb: wanted.verb().to_owned(),
@@ -60,12 +60,12 @@ pub(super) async fn answer(
     }
     let (fault, flow, common) = sim.ask(|cluster| {
         let resource = resource_of(cluster, &route);
-        let asked = (wanted.verb(), resource);
+        let verb = wanted.verb();
         let warning = resource.and_then(|id| cluster.catalog().info(id).deprecation.clone());
         let rules = cluster.rules(id);
-        let fault = rules.take(asked, response::refusal);
-        let truncate_at = rules.take(asked, response::truncation);
-        let flow = Flow { bytes_per_second: rules.bytes_per_second(asked), truncate_at };
+        let fault = rules.take(verb, resource, response::refusal);
+        let truncate_at = rules.take(verb, resource, response::truncation);
+        let flow = Flow { bytes_per_second: rules.bytes_per_second(verb, resource), truncate_at };
         (fault, flow, Common::new(&parts, &query, warning))
     });
     let answer = match (fault, user) {

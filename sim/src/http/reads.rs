@@ -79,8 +79,11 @@ pub(super) async fn list(call: &ResourceCall, options: Options) -> Result<Answer
     };
     let id = call.exchange.id;
     let mut page = call.exchange.patiently(|cluster, patience| cluster.list(id, &query, patience)).await?;
-    let asked = ("list", Some(call.resource));
-    page.says_more = call.exchange.sim.ask(|cluster| cluster.rules(id).take_one(asked, Effect::SayMore));
+
+    page.says_more = call
+        .exchange
+        .sim
+        .ask(|cluster| cluster.rules(id).take_one("list", Some(call.resource), Effect::SayMore));
     Ok(Answer::json(200, options.form.list(&call.info, &page)))
 }
 
@@ -106,8 +109,12 @@ pub(super) async fn get(call: &ResourceCall) -> Result<Answer, Status> {
     }
     let key =
         StoreKey::new(call.target.namespace.as_deref(), call.target.name.as_deref().unwrap_or_default());
-    let at = (exchange.id, call.resource);
-    let object = exchange.patiently(|cluster, patience| cluster.get(at, (&key, version), patience)).await?;
+
+    let object = exchange
+        .patiently(|cluster, patience| {
+            cluster.get_object(exchange.id, call.resource, &key, version, patience)
+        })
+        .await?;
     if form.view == View::MetadataList {
         let object = go_type(call, "");
         let text = format!(

@@ -15,7 +15,7 @@ use crate::cluster::Cluster;
 use crate::errors;
 use crate::fault::InstanceId;
 use crate::json::Node;
-use crate::read::{Patience, Step};
+use crate::read::{Step, WaitState};
 use crate::sim::Sim;
 use crate::users::User;
 
@@ -48,20 +48,20 @@ impl Exchange {
     /// Retries `ask` on every cluster change until it is ready or the wait times out.
     pub(super) async fn patiently<T>(
         &self,
-        mut ask: impl FnMut(&mut Cluster, Patience) -> Result<Step<T>, Status>,
+        mut ask: impl FnMut(&mut Cluster, WaitState) -> Result<Step<T>, Status>,
     ) -> Result<T, Status> {
         let mut changes = self.sim.changes();
         let deadline = tokio::time::Instant::now() + self.sim.timing().patience;
         loop {
             changes.borrow_and_update();
-            if let Step::Ready(answer) = self.sim.ask(|cluster| ask(cluster, Patience::Waits))? {
+            if let Step::Ready(answer) = self.sim.ask(|cluster| ask(cluster, WaitState::Waits))? {
                 return Ok(answer);
             }
             if tokio::time::timeout_at(deadline, changes.changed()).await.is_err() {
                 break;
             }
         }
-        match self.sim.ask(|cluster| ask(cluster, Patience::Exhausted))? {
+        match self.sim.ask(|cluster| ask(cluster, WaitState::Exhausted))? {
             Step::Ready(answer) => Ok(answer),
             Step::Wait(rv) => Err(errors::too_new(rv, rv, 1)),
         }

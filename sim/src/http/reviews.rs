@@ -11,31 +11,31 @@ use crate::errors;
 use crate::json::{Node, object};
 use crate::users::{Attributes, ResourceAttributes, User};
 
-const WHO: (&str, &str) = ("authentication.k8s.io", "selfsubjectreviews");
-const MAY: (&str, &str) = ("authorization.k8s.io", "selfsubjectaccessreviews");
-const MAY_THEY: (&str, &str) = ("authorization.k8s.io", "subjectaccessreviews");
-
 /// Whether a path names one of the reviews.
 pub(super) fn is_review(target: &Target) -> bool {
-    let named = (&*target.gvr.group, &*target.gvr.resource);
-    &*target.gvr.version == "v1" && [WHO, MAY, MAY_THEY].contains(&named)
+    let gvr = &target.gvr;
+    matches!(
+        (&*gvr.group, &*gvr.version, &*gvr.resource),
+        ("authentication.k8s.io", "v1", "selfsubjectreviews")
+            | ("authorization.k8s.io", "v1", "selfsubjectaccessreviews" | "subjectaccessreviews")
+    )
 }
 
 /// Serves a review.
-pub(super) fn answer(exchange: &Exchange, target: &Target) -> Answer {
+pub(super) fn serve(exchange: &Exchange, target: &Target) -> Answer {
     if exchange.parts.method != Method::POST || target.name.is_some() || target.namespace.is_some() {
         return Answer::Failure(errors::method_not_allowed());
     }
 
     let tree = match &*target.gvr.resource {
-        resource if resource == WHO.1 => Ok(who(exchange)),
-        resource if resource == MAY_THEY.1 => may_they(exchange),
-        _ => may(exchange, "SelfSubjectAccessReview", |_| Ok(exchange.user.clone())),
+        "selfsubjectreviews" => Ok(self_subject_review(exchange)),
+        "subjectaccessreviews" => subject_access_review(exchange),
+        _ => access_review(exchange, "SelfSubjectAccessReview", |_| Ok(exchange.user.clone())),
     };
     tree.map_or_else(Answer::Failure, |tree| exchange.json_reply(201, &tree))
 }
 
-fn who(exchange: &Exchange) -> Node {
+fn self_subject_review(exchange: &Exchange) -> Node {
     let user = &exchange.user;
     let now = exchange.sim.ask(|cluster| clock::timestamp(cluster.log().head()));
     let mut info = object([("username", Node::from(user.name.as_str()))]);
@@ -44,9 +44,10 @@ fn who(exchange: &Exchange) -> Node {
     }
     info.set("groups", Node::Array(user.all_groups().into_iter().map(Node::from).collect()));
     if !user.extra.is_empty() {
-        let values =
-            |values: &Vec<String>| Node::Array(values.iter().map(|one| Node::from(one.as_str())).collect());
-        let extra = user.extra.iter().map(|(key, of_key)| (key.clone(), values(of_key)));
+        let values = |values: &Vec<String>| {
+            Node::Array(values.iter().map(|value| Node::from(value.as_str())).collect())
+        };
+        let extra = user.extra.iter().map(|(key, list)| (key.clone(), values(list)));
         info.set("extra", Node::Object(extra.collect()));
     }
     object([
@@ -58,24 +59,24 @@ fn who(exchange: &Exchange) -> Node {
 }
 
 /// Evaluates a SubjectAccessReview for the user and groups in its spec.
-fn may_they(exchange: &Exchange) -> Result<Node, Status> {
-    may(exchange, "SubjectAccessReview", |spec| {
+fn subject_access_review(exchange: &Exchange) -> Result<Node, Status> {
+    access_review(exchange, "SubjectAccessReview", |spec| {
         let texts =
             |node: &Node| node.elements().iter().filter_map(Node::as_text).map(str::to_owned).collect();
         let groups: Vec<String> = spec.get("groups").map(texts).unwrap_or_default();
         let name = spec.text_at(&["user"]).unwrap_or_default();
         if name.is_empty() && groups.is_empty() {
-            return Err(nobody());
+            return Err(missing_subject());
         }
         let known = exchange.sim.with_users(|users| users.named(name));
         Ok(User { groups, ..known.unwrap_or_else(|| User::named(name)) })
     })
 }
 
-fn may(
+fn access_review(
     exchange: &Exchange,
     kind: &str,
-    of: impl FnOnce(&Node) -> Result<User, Status>,
+    subject_of: impl FnOnce(&Node) -> Result<User, Status>,
 ) -> Result<Node, Status> {
     let body = Node::parse(&exchange.body).map_err(|error| Status::bad_request(error.to_string()))?;
     let spec = body.get("spec").cloned().unwrap_or_else(Node::object);
@@ -99,7 +100,7 @@ fn may(
         }
         (Some(_), Some(_)) | (None, None) => return Err(not_exactly_one()),
     };
-    let is_allowed = of(&spec)?.is_allowed(&wanted);
+    let is_allowed = subject_of(&spec)?.is_allowed(&wanted);
     Ok(object([
         ("kind", Node::from(kind)),
         ("apiVersion", Node::from("authorization.k8s.io/v1")),
@@ -114,7 +115,7 @@ fn fields(resource: &Node) -> Vec<String> {
     ResourceAttributes::terms(resource.text_at(&["fieldSelector", "rawSelector"]).unwrap_or_default())
 }
 
-fn nobody() -> Status {
+fn missing_subject() -> Status {
     let message = ".authorization.k8s.io \"\" is invalid: spec.user: Invalid value: \"\": at least one of user or group must be specified";
     Status::new(422, "Invalid", message)
 }

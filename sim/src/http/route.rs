@@ -73,13 +73,13 @@ impl Route {
             ["apis", group] => Self::Group(group.to_owned()),
             ["api", version] => Self::Resources(String::new(), version.to_owned()),
             ["apis", group, version] => Self::Resources(group.to_owned(), version.to_owned()),
-            ["api", version, ref rest @ ..] => Self::resource(("", version), rest),
-            ["apis", group, version, ref rest @ ..] => Self::resource((group, version), rest),
+            ["api", version, ref rest @ ..] => Self::resource("", version, rest),
+            ["apis", group, version, ref rest @ ..] => Self::resource(group, version, rest),
             _ => Self::Unknown,
         }
     }
 
-    fn resource((group, version): (&str, &str), rest: &[&str]) -> Self {
+    fn resource(group: &str, version: &str, rest: &[&str]) -> Self {
         let (form, rest) = match rest {
             ["watch", rest @ ..] => (PathForm::Watch, rest),
             rest => (PathForm::Plain, rest),

@@ -22,7 +22,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
-use super::access::Shown;
+use super::access::ClientCertificate;
 use super::handler;
 use crate::fault::InstanceId;
 use crate::sim::Sim;
@@ -46,7 +46,7 @@ pub struct Handle {
 }
 
 /// kube-apiserver's HTTP/2 limits.
-const STREAMS_PER_CONNECTION: u32 = 100;
+const MAX_CONCURRENT_STREAMS: u32 = 100;
 const FRAME_BYTES: u32 = 262_144;
 
 // === impl Handle ===
@@ -125,12 +125,12 @@ impl Server {
             };
             match accepted {
                 Ok((stream, _)) => {
-                    let one = self.clone();
+                    let server = self.clone();
                     self.tasks.spawn(async move {
                         tokio::select! {
                             biased;
-                            () = one.stop.cancelled() => {}
-                            () = one.connection(stream) => {}
+                            () = server.stop.cancelled() => {}
+                            () = server.connection(stream) => {}
                         }
                     });
                 }
@@ -145,33 +145,34 @@ impl Server {
             debug!(%error, "nodelay failed");
         }
         match &self.tls {
-            None => self.speak(stream, None).await,
+            None => self.serve_http(stream, None).await,
             Some(tls) => match tls.accept(stream).await {
                 Ok(stream) => {
-                    let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-                    let shown = shown.map(|certificate| Shown(certificate.to_vec()));
-                    self.speak(stream, shown).await;
+                    let client_certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+                    let client_certificate =
+                        client_certificate.map(|certificate| ClientCertificate(certificate.to_vec()));
+                    self.serve_http(stream, client_certificate).await;
                 }
                 Err(error) => debug!(%error, "tls handshake failed"),
             },
         }
     }
 
-    async fn speak<S>(&self, stream: S, shown: Option<Shown>)
+    async fn serve_http<S>(&self, stream: S, client_certificate: Option<ClientCertificate>)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let executor = Tracked { tasks: self.tasks.clone(), stop: self.stop.clone() };
+        let executor = TrackedExecutor { tasks: self.tasks.clone(), stop: self.stop.clone() };
         let mut builder = auto::Builder::new(executor);
         builder
             .http2()
-            .max_concurrent_streams(STREAMS_PER_CONNECTION)
+            .max_concurrent_streams(MAX_CONCURRENT_STREAMS)
             .initial_stream_window_size(FRAME_BYTES)
             .max_frame_size(FRAME_BYTES);
         let (sim, id) = (&self.sim, self.id);
         let service = service_fn(|mut request: Request<Incoming>| {
-            if let Some(shown) = &shown {
-                request.extensions_mut().insert(shown.clone());
+            if let Some(client_certificate) = &client_certificate {
+                request.extensions_mut().insert(client_certificate.clone());
             }
             handler::answer(sim.clone(), id, request)
         });
@@ -192,14 +193,14 @@ impl Server {
 
 /// Executor for hyper's HTTP/2 stream tasks that lets the handle track and cancel them.
 #[derive(Clone)]
-struct Tracked {
+struct TrackedExecutor {
     tasks: TaskTracker,
     stop: CancellationToken,
 }
 
-// === impl Tracked ===
+// === impl TrackedExecutor ===
 
-impl<F> Executor<F> for Tracked
+impl<F> Executor<F> for TrackedExecutor
 where
     F: Future + Send + 'static,
     F::Output: Send,

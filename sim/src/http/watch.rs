@@ -20,7 +20,7 @@ use super::route::PathForm;
 use crate::fault::Effect;
 use crate::log::EventType;
 use crate::read::ListVersion;
-use crate::watch::{Bookmarks, Then, Watch, WatchFrom, WatchItem, WatchQuery};
+use crate::watch::{Bookmarks, Watch, WatchFrom, WatchItem, WatchQuery, WatchState};
 
 /// Maximum number of events coalesced into one write.
 const ITEMS_PER_WRITE: usize = 64;
@@ -60,10 +60,10 @@ pub(super) async fn watch(call: ResourceCall, options: Options) -> Result<Answer
     }
     let opened = call.exchange.patiently(|cluster, patience| cluster.watch(id, &query, patience)).await;
     let sim = call.exchange.sim.clone();
-    let asked = ("watch", Some(call.resource));
+    let resource = Some(call.resource);
     let (planted, piece) = sim.ask(|cluster| {
         let rules = cluster.rules(id);
-        (rules.take(asked, Effect::failure), rules.take(asked, Effect::piece))
+        (rules.take("watch", resource, Effect::failure), rules.take("watch", resource, Effect::piece))
     });
     let watch = match (opened, planted) {
         (Ok(watch), None) => watch,
@@ -75,9 +75,9 @@ pub(super) async fn watch(call: ResourceCall, options: Options) -> Result<Answer
     };
     let (end, says_synced, rate) = sim.ask(|cluster| {
         let rules = cluster.rules(id);
-        let end = rules.take(asked, Effect::end).unwrap_or(EndAfter::Never);
-        let says_synced = rules.take_one(asked, Effect::SaySynced);
-        (end, says_synced, rules.bytes_per_second(asked))
+        let end = rules.take("watch", resource, Effect::end).unwrap_or(EndAfter::Never);
+        let says_synced = rules.take_one("watch", resource, Effect::SaySynced);
+        (end, says_synced, rules.bytes_per_second("watch", resource))
     });
     let length = match timeout {
         WatchTimeout::After(length) => length,
@@ -154,15 +154,15 @@ impl Stream {
                 EndAfter::Broken(_) | EndAfter::Clean(_) | EndAfter::Never => {}
             }
             let max = self.end.most(ITEMS_PER_WRITE);
-            let (items, then) = sim.ask(|cluster| cluster.read_on(id, &mut self.watch, max));
+            let (items, then) = sim.ask(|cluster| cluster.poll_watch(id, &mut self.watch, max));
             if !items.is_empty() {
                 return self.write(&items).await;
             }
             match then {
-                Then::More => continue,
-                Then::Ended => return None,
-                Then::Broken => return Some((Err(body::broken().await), None)),
-                Then::Idle => {}
+                WatchState::More => continue,
+                WatchState::Ended => return None,
+                WatchState::Broken => return Some((Err(body::broken().await), None)),
+                WatchState::Idle => {}
             }
             let deadline = self.deadline;
             let bookmark_at = self.bookmark_at.unwrap_or(deadline);

@@ -15,8 +15,8 @@ use crate::errors;
 use crate::json::{Node, object};
 use crate::log::EventType;
 use crate::object::{Object, StoreKey};
-use crate::read::{ListQuery, ListVersion, Page, Patience, Step};
-use crate::write::{Op, Preconditions, Written};
+use crate::read::{ListQuery, ListVersion, Page, Step, WaitState};
+use crate::write::{Op, Preconditions, WriteOutcome};
 
 /// Creates an object.
 pub(super) fn create(call: &ResourceCall) -> Result<Answer, Status> {
@@ -32,7 +32,7 @@ pub(super) fn create(call: &ResourceCall) -> Result<Answer, Status> {
     }
     let namespace = call.target.namespace.clone();
     let written = apply(call, Op::Create { resource: call.resource, namespace, body })?;
-    shown(call, 201, &written.object)
+    object_reply(call, 201, &written.object)
 }
 
 /// Replaces an object, or its status.
@@ -49,7 +49,7 @@ pub(super) fn update(call: &ResourceCall) -> Result<Answer, Status> {
         body = tree;
     }
     let written = apply(call, Op::Update { resource: call.resource, key: key(call), body })?;
-    shown(call, 200, &written.object)
+    object_reply(call, 200, &written.object)
 }
 
 /// Applies a merge patch to an object, or to its status.
@@ -69,7 +69,7 @@ pub(super) fn patch(call: &ResourceCall) -> Result<Answer, Status> {
         }
     }
     let written = apply(call, Op::Patch { resource: call.resource, key: key(call), patch })?;
-    shown(call, 200, &written.object)
+    object_reply(call, 200, &written.object)
 }
 
 /// Deletes an object.
@@ -78,7 +78,7 @@ pub(super) fn delete(call: &ResourceCall) -> Result<Answer, Status> {
     let written = apply(call, Op::Delete { resource: call.resource, key: key(call), only_if })?;
     let is_gone = written.event.as_ref().is_some_and(|event| event.event == EventType::Deleted);
     if !is_gone {
-        return shown(call, 200, &written.object);
+        return object_reply(call, 200, &written.object);
     }
     Ok(call.exchange.json_reply(200, &deleted(call, &written.object)))
 }
@@ -95,7 +95,7 @@ pub(super) fn delete_all(call: &ResourceCall) -> Result<Answer, Status> {
         start: String::new(),
     };
     let (sim, id) = (&call.exchange.sim, call.exchange.id);
-    let Step::Ready(found) = sim.ask(|cluster| cluster.list(id, &query, Patience::Exhausted))? else {
+    let Step::Ready(found) = sim.ask(|cluster| cluster.list(id, &query, WaitState::Exhausted))? else {
         return Err(Status::new(500, "InternalError", "the current state needs no wait"));
     };
     let mut items = Vec::new();
@@ -112,11 +112,11 @@ pub(super) fn delete_all(call: &ResourceCall) -> Result<Answer, Status> {
     Ok(Answer::json(200, options.form.list(&call.info, &page)))
 }
 
-fn apply(call: &ResourceCall, op: Op) -> Result<Written, Status> {
+fn apply(call: &ResourceCall, op: Op) -> Result<WriteOutcome, Status> {
     call.exchange.sim.apply(op)
 }
 
-fn shown(call: &ResourceCall, code: u16, object: &Object) -> Result<Answer, Status> {
+fn object_reply(call: &ResourceCall, code: u16, object: &Object) -> Result<Answer, Status> {
     let form = Form::negotiate(&call.exchange.parts.headers, &call.exchange.query, &call.info)?;
     Ok(Answer::json(code, form.object(object)))
 }
@@ -162,16 +162,17 @@ fn json_body(call: &ResourceCall) -> Result<Node, Status> {
 }
 
 fn parse(call: &ResourceCall) -> Result<Node, Status> {
-    let fault =
-        |why: String| Status::bad_request(format!("couldn't get version/kind; json parse error: {why}"));
-    let node = Node::parse(&call.exchange.body).map_err(|error| fault(error.to_string()))?;
-    if matches!(node, Node::Object(_)) { Ok(node) } else { Err(fault("not an object".to_owned())) }
+    let parse_error = |reason: String| {
+        Status::bad_request(format!("couldn't get version/kind; json parse error: {reason}"))
+    };
+    let node = Node::parse(&call.exchange.body).map_err(|error| parse_error(error.to_string()))?;
+    if matches!(node, Node::Object(_)) { Ok(node) } else { Err(parse_error("not an object".to_owned())) }
 }
 
 fn check_kind(call: &ResourceCall, body: &Node) -> Result<(), Status> {
     let (kind, api_version) = (call.info.kind.as_str(), call.info.gvr.api_version());
-    let fits = |key, own: &str| body.text_at(&[key]).is_none_or(|given| given.is_empty() || given == own);
-    if fits("kind", kind) && fits("apiVersion", &api_version) {
+    let matches = |key, own: &str| body.text_at(&[key]).is_none_or(|given| given.is_empty() || given == own);
+    if matches("kind", kind) && matches("apiVersion", &api_version) {
         return Ok(());
     }
     let message = format!("the object provided is unrecognized (must be of type {kind} of {api_version})");

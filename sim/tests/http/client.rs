@@ -52,10 +52,10 @@ impl Client {
 
     pub(crate) async fn send(&self, method: &str, path: &str, body: &str) -> Answer {
         let kind = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
-        self.send_with(method, path, (&format!("Content-Type: {kind}\r\n"), body)).await
+        self.send_with(method, path, &format!("Content-Type: {kind}\r\n"), body).await
     }
 
-    pub(crate) async fn send_with(&self, method: &str, path: &str, (headers, body): (&str, &str)) -> Answer {
+    pub(crate) async fn send_with(&self, method: &str, path: &str, headers: &str, body: &str) -> Answer {
         let mut stream = TcpStream::connect(self.addr).await.unwrap();
         let token = match self.token.as_str() {
             "" => String::new(),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use weir_core::ResourceVersion;
 use weir_core::continue_token::{ContinueToken, KeySpelling, TokenVersion};
-use weir_sim::{Fault, Node, Op, Right, User};
+use weir_sim::{Fault, Node, Op, PolicyRule, User};
 
 use crate::fixture::Fixture;
 
@@ -13,10 +13,10 @@ const REFUSALS: &str = include_str!("../data/refusals.tsv");
 async fn fixture() -> Fixture {
     let fixture = Fixture::with(|config| {
         config.timing.patience = Duration::ZERO;
-        let read = |resources: &[&str]| Right::new(&["get", "list", "watch"], "", resources);
+        let read = |resources: &[&str]| PolicyRule::new(&["get", "list", "watch"], "", resources);
         let bob = User { groups: vec!["devs".to_owned()], ..User::named("bob") }
-            .may(read(&["pods", "configmaps"]).in_namespace("orchard"))
-            .may(read(&["secrets"]).in_namespace("harbor").named("dock-key"));
+            .with_rule(read(&["pods", "configmaps"]).in_namespace("orchard"))
+            .with_rule(read(&["secrets"]).in_namespace("harbor").named("dock-key"));
         config.users.push(("bob".to_owned(), bob));
     })
     .await;
@@ -61,7 +61,7 @@ async fn errors_match_a_real_apiserver() {
         };
         let header = if header == "-" { String::new() } else { header.replace(" | ", "\r\n") + "\r\n" };
         let client = fixture.client(0).with_token(if auth == "none" { "" } else { auth });
-        let answer = client.send_with("GET", &expand(path, head), (&header, "")).await;
+        let answer = client.send_with("GET", &expand(path, head), &header, "").await;
         let got_code = answer.code.to_string();
         let text = answer.body().await.0;
         let status: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();

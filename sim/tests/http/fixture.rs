@@ -1,7 +1,7 @@
 //! The fixture shared by the HTTP tests.
 
 use weir_core::GroupVersionResource;
-use weir_sim::{ClusterConfig, Handle, Listen, Node, Op, ResourceInfo, Right, Sim, SimConfig, User};
+use weir_sim::{ClusterConfig, Handle, Listen, Node, Op, PolicyRule, ResourceInfo, Sim, SimConfig, User};
 
 use crate::client::Client;
 
@@ -27,8 +27,8 @@ impl Fixture {
             },
             ..SimConfig::default()
         };
-        let reader = Right::new(&["get", "list", "watch"], "", &["configmaps"]).in_namespace("default");
-        config.users.push(("bob-token".to_owned(), User::named("bob").may(reader)));
+        let reader = PolicyRule::new(&["get", "list", "watch"], "", &["configmaps"]).in_namespace("default");
+        config.users.push(("bob-token".to_owned(), User::named("bob").with_rule(reader)));
         change(&mut config);
         let sim = Sim::new(config);
         let mut handles = Vec::new();

@@ -141,12 +141,12 @@ async fn response_format_is_negotiated() {
         "{pretty}"
     );
     let accept = "Accept: application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1\r\n";
-    let text = client.send_with("GET", "/api/v1/configmaps", (accept, "")).await.body().await.0;
+    let text = client.send_with("GET", "/api/v1/configmaps", accept, "").await.body().await.0;
     assert!(
         text.starts_with("{\"kind\":\"PartialObjectMetadataList\",\"apiVersion\":\"meta.k8s.io/v1\""),
         "{text}"
     );
-    let answer = client.send_with("GET", "/api/v1/configmaps", ("Accept: text/html\r\n", "")).await;
+    let answer = client.send_with("GET", "/api/v1/configmaps", "Accept: text/html\r\n", "").await;
     assert_eq!(answer.code, 406);
     assert!(answer.body().await.0.starts_with("{\n"));
 }
@@ -155,7 +155,7 @@ async fn response_format_is_negotiated() {
 async fn injected_errors_stop_after_their_count() {
     let fixture = Fixture::start().await;
     let pods = fixture.sim.resource("pods").unwrap();
-    fixture.sim.instance(0).refuse(weir_sim::Fits::both("list", pods), 2, 429);
+    fixture.sim.instance(0).refuse(weir_sim::RequestFilter::both("list", pods), 2, 429);
     let client = fixture.client(0);
     assert_eq!(client.text("/api/v1/configmaps").await.0, 200);
     for _ in 0..2 {
@@ -215,7 +215,7 @@ async fn timeout_parameter_is_honored() {
 #[tokio::test]
 async fn initializing_cache_returns_a_429_status() {
     let fixture = Fixture::start().await;
-    fixture.sim.instance(0).not_ready(weir_sim::Fits::verb("watch"), 1);
+    fixture.sim.instance(0).not_ready(weir_sim::RequestFilter::verb("watch"), 1);
     let (code, text) = fixture.client(0).text("/api/v1/pods?watch=1&timeoutSeconds=1").await;
     let expected = "{\"kind\":\"Status\",\"apiVersion\":\"v1\",\"metadata\":{},\"status\":\"Failure\",\
         \"message\":\"storage is (re)initializing\",\"reason\":\"TooManyRequests\",\
@@ -256,15 +256,15 @@ async fn events_have_no_cache() {
 #[tokio::test]
 async fn only_system_masters_may_impersonate() {
     let fixture = Fixture::start().await;
-    let as_bob = ("Impersonate-User: bob\r\n", "");
+    let as_bob = "Impersonate-User: bob\r\n";
     let allowed = "/api/v1/namespaces/default/configmaps";
-    assert_eq!(fixture.client(0).send_with("GET", allowed, as_bob).await.code, 200);
-    assert_eq!(fixture.client(0).send_with("GET", "/api/v1/nodes", as_bob).await.code, 403);
+    assert_eq!(fixture.client(0).send_with("GET", allowed, as_bob, "").await.code, 200);
+    assert_eq!(fixture.client(0).send_with("GET", "/api/v1/nodes", as_bob, "").await.code, 403);
     let bob = fixture.client(0).with_token("bob-token");
-    let text = bob.send_with("GET", allowed, as_bob).await.body().await.0;
+    let text = bob.send_with("GET", allowed, as_bob, "").await.body().await.0;
     assert!(text.contains("cannot impersonate-on:user-info:list resource \\\"configmaps\\\""), "{text}");
-    let group_only = ("Impersonate-Group: devs\r\n", "");
-    assert_eq!(fixture.client(0).send_with("GET", allowed, group_only).await.code, 400);
+    let group_only = "Impersonate-Group: devs\r\n";
+    assert_eq!(fixture.client(0).send_with("GET", allowed, group_only, "").await.code, 400);
 }
 
 #[tokio::test]

@@ -45,7 +45,7 @@ async fn bookmarks_come_when_the_revision_has_moved() {
     let path = format!("/api/v1/pods?watch=1&resourceVersion={head}&allowWatchBookmarks=true");
     let mut watch = fixture.client(0).get(&path).await;
     let rv = fixture.create("configmaps", "web");
-    fixture.sim.with(weir_sim::Cluster::notice_progress);
+    fixture.sim.with(weir_sim::Cluster::notify_progress);
     let bookmark = format!(
         "{{\"type\":\"BOOKMARK\",\"object\":{{\"kind\":\"Pod\",\"apiVersion\":\"v1\",\"metadata\":\
          {{\"resourceVersion\":\"{rv}\"}},\"spec\":{{\"containers\":null}},\"status\":{{}}}}}}"

@@ -64,8 +64,8 @@ async fn a_collection_is_deleted_by_selector() {
 async fn invalid_request_bodies_are_rejected() {
     let fixture = Fixture::start().await;
     let client = fixture.client(0);
-    let yaml = ("Content-Type: application/yaml\r\n", "a: b");
-    assert_eq!(client.send_with("POST", CONFIG_MAPS, yaml).await.code, 415);
+    let yaml = "Content-Type: application/yaml\r\n";
+    assert_eq!(client.send_with("POST", CONFIG_MAPS, yaml, "a: b").await.code, 415);
     assert_eq!(client.send("POST", CONFIG_MAPS, "{").await.code, 400);
     assert_eq!(client.send("POST", CONFIG_MAPS, "{}").await.code, 422);
     assert_eq!(client.send("POST", CONFIG_MAPS, r#"{"kind":"Pod"}"#).await.code, 400);

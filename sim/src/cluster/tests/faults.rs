@@ -34,7 +34,8 @@ fn a_new_default_changes_bytes_at_the_same_revision() {
     let path = vec!["spec".to_owned(), "unit".to_owned()];
     cluster.inject(Fault::AddDefault { resource, path, value: Node::from("ms") });
     let key = StoreKey::new(Some("default"), "g");
-    let Ok(Step::Ready(after)) = cluster.get((FIRST, resource), (&key, ListVersion::Any), Patience::Waits)
+    let Ok(Step::Ready(after)) =
+        cluster.get_object(FIRST, resource, &key, ListVersion::Any, WaitState::Waits)
     else {
         panic!("no object")
     };
@@ -59,20 +60,20 @@ fn a_lost_event_is_missing_from_one_instance_only() {
 fn plan_triggers_on_event_count() {
     let mut cluster = cluster();
     let written = cluster.written();
-    cluster.set_plan(FaultPlan::new([(written + 2, Fault::Pace(FIRST, Pace::Held))]));
+    cluster.set_plan(FaultPlan::new([(written + 2, Fault::Pace(FIRST, InstanceLag::Held))]));
     cluster.put("configmaps", "a", "");
-    assert_eq!(cluster.instance(FIRST).pace(), Pace::Current);
+    assert_eq!(cluster.instance(FIRST).pace(), InstanceLag::Current);
     let at = cluster.put("configmaps", "b", "").rv();
     cluster.put("configmaps", "c", "");
-    assert_eq!((cluster.instance(FIRST).pace(), cluster.instance(FIRST).applied()), (Pace::Held, at));
+    assert_eq!((cluster.instance(FIRST).pace(), cluster.instance(FIRST).applied()), (InstanceLag::Held, at));
 }
 
 #[test]
 fn rule_expires_after_its_count() {
     let mut cluster = cluster();
-    let rule = Rule { fits: Fits::verb("list"), times: 2, effect: Effect::Refuse(500) };
+    let rule = Rule { fits: RequestFilter::verb("list"), times: 2, effect: Effect::Refuse(500) };
     cluster.inject(Fault::Rule(FIRST, rule));
-    let mut refused = |verb| cluster.rules(FIRST).take((verb, None), Some);
+    let mut refused = |verb| cluster.rules(FIRST).take(verb, None, Some);
     assert_eq!(refused("watch"), None);
     assert_eq!(refused("list"), Some(Effect::Refuse(500)));
     assert_eq!(refused("list"), Some(Effect::Refuse(500)));
@@ -88,7 +89,7 @@ fn bounded_log_returns_410_for_dropped_revisions() {
     }
     assert!(cluster.record().count() <= 21);
     assert_eq!(cluster.open(FIRST, WatchFrom::After(first), "").unwrap_err().code, 410);
-    assert_eq!(cluster.list_step(FIRST, ListVersion::Exact(first), (None, "")).unwrap_err().code, 410);
+    assert_eq!(cluster.list_step(FIRST, ListVersion::Exact(first), None, "").unwrap_err().code, 410);
     assert_eq!(cluster.listed(FIRST, ListVersion::Any, None).items.len(), 1);
 }
 

@@ -39,12 +39,12 @@ fn initial_events_in_small_batches_are_complete_and_ordered() {
     cluster.put("configmaps", "d", "");
     let mut said = Vec::new();
     loop {
-        let (items, then) = cluster.read_on(FIRST, &mut watch, 1);
+        let (items, then) = cluster.poll_watch(FIRST, &mut watch, 1);
         said.extend(items.into_iter().map(|item| match item {
             WatchItem::Change { object, .. } => object.key().name().to_owned(),
             WatchItem::Bookmark { marks_end, .. } => format!("{marks_end:?}"),
         }));
-        if then == Then::Idle {
+        if then == WatchState::Idle {
             break;
         }
     }
@@ -76,7 +76,7 @@ fn object_leaving_a_selector_is_sent_with_its_last_matching_state() {
     let start = cluster.log().head();
     let mut watch = cluster.open(FIRST, WatchFrom::After(start), "app=web").unwrap();
     cluster.patch("configmaps", "a", r#"{"metadata":{"labels":{"app":"db"}}}"#).unwrap();
-    let (items, _) = cluster.read_on(FIRST, &mut watch, 10);
+    let (items, _) = cluster.poll_watch(FIRST, &mut watch, 10);
     let [WatchItem::Change { event: EventType::Deleted, object }] = &items[..] else { panic!("{items:?}") };
     assert_eq!(object.rv(), start.next());
     assert_eq!(object.labels()["app"], "web");
@@ -89,7 +89,9 @@ fn restarted_instance_returns_410_for_earlier_revisions() {
     let head = cluster.put("configmaps", "b", "").rv();
     let mut open = cluster.open(SECOND, WatchFrom::After(old), "").unwrap();
     cluster.inject(Fault::Restart(SECOND));
-    assert!(matches!(cluster.read_on(SECOND, &mut open, 10), (items, Then::Broken) if items.is_empty()));
+    assert!(
+        matches!(cluster.poll_watch(SECOND, &mut open, 10), (items, WatchState::Broken) if items.is_empty())
+    );
     let status = cluster.open(SECOND, WatchFrom::After(old), "").unwrap_err();
     assert_eq!((status.code, &*status.message), (410, &*format!("too old resource version: {old} ({head})")));
     assert!(cluster.open(SECOND, WatchFrom::After(head), "").is_ok());
@@ -108,7 +110,7 @@ fn an_overwritten_history_is_410_and_ends_slow_watches() {
     let status = cluster.open(FIRST, WatchFrom::After(first), "").unwrap_err();
     assert_eq!(status.message, format!("too old resource version: {first} ({lowest})"));
     assert!(cluster.open(FIRST, WatchFrom::After(lowest), "").is_ok());
-    assert_eq!(cluster.read_on(FIRST, &mut slow, 10).1, Then::Ended);
+    assert_eq!(cluster.poll_watch(FIRST, &mut slow, 10).1, WatchState::Ended);
 }
 
 #[test]
@@ -146,6 +148,6 @@ fn bookmarks_never_pass_undelivered_events() {
         other => panic!("{other:?}"),
     };
     assert_eq!(promised(cluster.bookmark(FIRST, &watch)), own);
-    cluster.notice_progress();
+    cluster.notify_progress();
     assert_eq!(promised(cluster.bookmark(FIRST, &watch)), foreign);
 }
