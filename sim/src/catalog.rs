@@ -144,7 +144,7 @@ impl Catalog {
 
     /// The resource of that group, version and plural name.
     pub fn find_version(&self, gvr: &GroupVersionResource) -> Option<ResourceId> {
-        self.position(|own| own == gvr).filter(|id| !self.unserved.contains(id))
+        self.position(|candidate| candidate == gvr).filter(|id| !self.unserved.contains(id))
     }
 
     /// Stops or resumes serving a resource.
@@ -177,8 +177,8 @@ impl Catalog {
         self.resources.is_empty()
     }
 
-    fn position(&self, is_it: impl Fn(&GroupVersionResource) -> bool) -> Option<ResourceId> {
-        self.resources.iter().position(|info| is_it(&info.gvr)).map(ResourceId)
+    fn position(&self, predicate: impl Fn(&GroupVersionResource) -> bool) -> Option<ResourceId> {
+        self.resources.iter().position(|info| predicate(&info.gvr)).map(ResourceId)
     }
 }
 
@@ -209,7 +209,7 @@ impl BuiltIn {
         }
     }
 
-    const fn of(mut self, group: &'static str) -> Self {
+    const fn in_group(mut self, group: &'static str) -> Self {
         self.group = group;
         self
     }
@@ -264,14 +264,14 @@ const BUILT_IN: &[BuiltIn] = &[
     BuiltIn::core("secrets", "Secret", ""),
     BuiltIn::core("serviceaccounts", "ServiceAccount", "sa"),
     BuiltIn::core("services", "Service", "svc").tail(r#","spec":{},"status":{"loadBalancer":{}}"#),
-    BuiltIn::core("deployments", "Deployment", "deploy").of("apps").tail(DEPLOYMENT),
+    BuiltIn::core("deployments", "Deployment", "deploy").in_group("apps").tail(DEPLOYMENT),
     BuiltIn::core("jobs", "Job", "")
-        .of("batch")
+        .in_group("batch")
         .tail(r#","spec":{"template":{"metadata":{},"spec":{"containers":null}}},"status":{}"#),
-    BuiltIn::core("leases", "Lease", "").of("coordination.k8s.io").tail(r#","spec":{}"#),
+    BuiltIn::core("leases", "Lease", "").in_group("coordination.k8s.io").tail(r#","spec":{}"#),
     BuiltIn::core("clusterroles", "ClusterRole", "")
-        .of("rbac.authorization.k8s.io")
+        .in_group("rbac.authorization.k8s.io")
         .cluster()
         .tail(r#","rules":null"#),
-    BuiltIn::core("roles", "Role", "").of("rbac.authorization.k8s.io").tail(r#","rules":null"#),
+    BuiltIn::core("roles", "Role", "").in_group("rbac.authorization.k8s.io").tail(r#","rules":null"#),
 ];

@@ -41,10 +41,10 @@ pub struct ChurnShape {
 pub struct Churn {
     shape: ChurnShape,
     seed: Seed,
-    ids: Ids,
+    ids: ResourceIds,
     namespaces: Vec<String>,
     pods: Vec<StoreKey>,
-    absent: VecDeque<(ResourceId, StoreKey)>,
+    deleted_names: VecDeque<(ResourceId, StoreKey)>,
 }
 
 /// Handle of a churn that runs in the background. Dropping it stops the churn.
@@ -55,7 +55,7 @@ pub struct ChurnHandle {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Ids {
+struct ResourceIds {
     namespaces: ResourceId,
     nodes: ResourceId,
     pods: ResourceId,
@@ -81,7 +81,7 @@ pub const AWKWARD_NAMES: [&str; 10] = [
 const APPS: [&str; 5] = ["shop", "search", "mail", "ledger", "thumbs"];
 
 /// Maximum number of deleted names waiting to be recreated. Beyond it, the oldest is recreated immediately.
-const ABSENT_NAMES: usize = 32;
+const MAX_DELETED_NAMES: usize = 32;
 
 // === impl ChurnShape ===
 
@@ -98,7 +98,7 @@ impl Churn {
     pub fn fill(cluster: &mut Cluster, seed: u64, shape: ChurnShape) -> Self {
         let gauges = cluster.register(gauges());
         let built_in = |name| cluster.resource(name).expect("a built-in resource");
-        let ids = Ids {
+        let ids = ResourceIds {
             namespaces: built_in("namespaces"),
             nodes: built_in("nodes"),
             pods: built_in("pods"),
@@ -109,7 +109,7 @@ impl Churn {
             namespaces: (0..shape.namespaces.max(1)).map(|index| format!("team-{index}")).collect(),
             seed: Seed::new(seed),
             pods: Vec::new(),
-            absent: VecDeque::new(),
+            deleted_names: VecDeque::new(),
             shape,
             ids,
         };
@@ -126,7 +126,7 @@ impl Churn {
             73..81 => self.patch_numbered(cluster, self.ids.config_maps),
             81..90 => self.patch_numbered(cluster, self.ids.gauges),
             90..95 => self.remove_numbered(cluster),
-            _ => self.bring_back(cluster),
+            _ => self.recreate_deleted(cluster),
         }
     }
 
@@ -136,7 +136,7 @@ impl Churn {
                 Op::Create { resource: self.ids.namespaces, namespace: None, body: bodies::namespace(&name) };
             self.write(cluster, op);
         }
-        let Ids { nodes, config_maps, gauges, .. } = self.ids;
+        let ResourceIds { nodes, config_maps, gauges, .. } = self.ids;
         for resource in [nodes, config_maps, gauges] {
             for index in 0..self.count(resource) {
                 let key = self.numbered(resource, index);
@@ -176,7 +176,7 @@ impl Churn {
         let written = cluster.apply(Op::Create { resource: self.ids.pods, namespace, body });
         match written {
             Ok(written) => self.pods.push(written.object.key().clone()),
-            Err(_) => self.look_again(cluster),
+            Err(_) => self.relist_pods(cluster),
         }
     }
 
@@ -198,15 +198,15 @@ impl Churn {
         let index = self.seed.below(self.count(resource));
         let key = self.numbered(resource, index);
         self.delete(cluster, resource, key.clone());
-        self.absent.push_back((resource, key));
-        if self.absent.len() > ABSENT_NAMES {
-            self.bring_back(cluster);
+        self.deleted_names.push_back((resource, key));
+        if self.deleted_names.len() > MAX_DELETED_NAMES {
+            self.recreate_deleted(cluster);
         }
     }
 
     /// Recreates the oldest deleted object under the same name, or patches a pod if there is none.
-    fn bring_back(&mut self, cluster: &mut Cluster) {
-        match self.absent.pop_front() {
+    fn recreate_deleted(&mut self, cluster: &mut Cluster) {
+        match self.deleted_names.pop_front() {
             Some((resource, key)) => self.create(cluster, resource, &key),
             None => self.patch_pod(cluster),
         }
@@ -229,11 +229,11 @@ impl Churn {
     /// Applies `op` and relists pods if it fails, which suggests another writer or a restored backup.
     fn write(&mut self, cluster: &mut Cluster, op: Op) {
         if cluster.apply(op).is_err() {
-            self.look_again(cluster);
+            self.relist_pods(cluster);
         }
     }
 
-    fn look_again(&mut self, cluster: &Cluster) {
+    fn relist_pods(&mut self, cluster: &Cluster) {
         let log = cluster.log();
         let pods = log.objects_at(self.ids.pods, "", "", log.head());
         self.pods = pods.map(|object| object.key().clone()).collect();
@@ -267,7 +267,8 @@ impl Sim {
     pub fn run_churn(&self, mut churn: Churn, interval: Duration) -> ChurnHandle {
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
-        let (sim, stopped) = (self.clone(), stop.clone());
+        let sim = self.clone();
+        let stopped = stop.clone();
         tasks.spawn(async move {
             let mut ticks = tokio::time::interval(interval);
             loop {

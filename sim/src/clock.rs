@@ -13,9 +13,11 @@ const REVISIONS_PER_SECOND: u64 = 20;
 /// The time at which revision `rv` was written, in RFC 3339 format with whole seconds.
 pub(crate) fn timestamp(rv: ResourceVersion) -> String {
     let seconds = START.saturating_add(rv.get() / REVISIONS_PER_SECOND);
-    let (days, second) = (seconds / 86_400, seconds % 86_400);
+    let days = seconds / 86_400;
+    let second = seconds % 86_400;
     let (year, month, day) = date(days);
-    let (hour, minute) = (second / 3_600, second / 60 % 60);
+    let hour = second / 3_600;
+    let minute = second / 60 % 60;
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{:02}Z", second % 60)
 }
 

@@ -16,10 +16,10 @@ use crate::instance::{Instance, StreamEnd};
 use crate::json::{Node, object};
 use crate::log::{Log, LogEvent};
 use crate::object::{Object, StoreKey};
-use crate::read::{ListQuery, ListVersion, Page, Reader, Step, WaitState};
+use crate::read::{InstanceReader, ListQuery, ListVersion, Page, Step, WaitState};
 use crate::seed::Seed;
 use crate::watch::{Watch, WatchItem, WatchQuery, WatchState};
-use crate::write::{Op, WriteOutcome, Writer};
+use crate::write::{LogWriter, Op, WriteOutcome};
 
 /// Configuration of a [`Cluster`].
 #[derive(Debug, Clone)]
@@ -170,7 +170,7 @@ impl Cluster {
         self.check_namespace(&op)?;
         let resource = op.resource();
         let Self { log, seed, catalog, .. } = self;
-        let written = Writer { log, seed, resource, info: catalog.info(resource) }.write(op)?;
+        let written = LogWriter { log, seed, resource, info: catalog.info(resource) }.write(op)?;
         if let Some(event) = &written.event {
             self.publish(event);
         }
@@ -179,7 +179,7 @@ impl Cluster {
 
     /// Sends a progress notification to all instances, as etcd does.
     pub fn notify_progress(&mut self) {
-        self.instances.iter_mut().for_each(Instance::notice_all);
+        self.instances.iter_mut().for_each(Instance::notify_all);
     }
 
     /// Serves a list from an instance.
@@ -187,13 +187,8 @@ impl Cluster {
     /// # Errors
     ///
     /// 410 for a compacted revision, 504 for one that the instance has not reached.
-    pub fn list(
-        &mut self,
-        id: InstanceId,
-        query: &ListQuery,
-        patience: WaitState,
-    ) -> Result<Step<Page>, Status> {
-        self.reader(id, query.resource).list(query.resource, query, patience)
+    pub fn list(&mut self, id: InstanceId, query: &ListQuery, wait: WaitState) -> Result<Step<Page>, Status> {
+        self.reader(id, query.resource).list(query.resource, query, wait)
     }
 
     /// Serves a get from an instance.
@@ -207,9 +202,9 @@ impl Cluster {
         resource: ResourceId,
         key: &StoreKey,
         version: ListVersion,
-        patience: WaitState,
+        wait: WaitState,
     ) -> Result<Step<Arc<Object>>, Status> {
-        self.reader(id, resource).get(resource, key, version, patience)
+        self.reader(id, resource).get(resource, key, version, wait)
     }
 
     /// Opens a watch on an instance.
@@ -221,10 +216,10 @@ impl Cluster {
         &mut self,
         id: InstanceId,
         query: &WatchQuery,
-        patience: WaitState,
+        wait: WaitState,
     ) -> Result<Step<Watch>, Status> {
         let capacity = self.config.watch_history;
-        self.reader(id, query.resource).open_watch(query, capacity, patience)
+        self.reader(id, query.resource).open_watch(query, capacity, wait)
     }
 
     /// Returns up to `max` further items of a watch, and the watch's state after them.
@@ -248,9 +243,9 @@ impl Cluster {
         &mut self.rules[id.0]
     }
 
-    fn reader(&mut self, id: InstanceId, resource: ResourceId) -> Reader<'_> {
+    fn reader(&mut self, id: InstanceId, resource: ResourceId) -> InstanceReader<'_> {
         let Self { log, instances, catalog, .. } = self;
-        Reader { log, instance: &mut instances[id.0], info: catalog.info(resource) }
+        InstanceReader { log, instance: &mut instances[id.0], info: catalog.info(resource) }
     }
 
     fn create_namespaces(&mut self) {
@@ -270,8 +265,8 @@ impl Cluster {
         let Op::Create { namespace: Some(namespace), .. } = op else { return Ok(()) };
         let Some(namespaces) = self.resource("namespaces") else { return Ok(()) };
         let found = self.log.get(namespaces, &StoreKey::new(None, namespace), self.log.head());
-        let refuse = || crate::errors::not_found(self.catalog.info(namespaces), namespace);
-        found.map(|_| ()).ok_or_else(refuse)
+        let not_found = || crate::errors::not_found(self.catalog.info(namespaces), namespace);
+        found.map(|_| ()).ok_or_else(not_found)
     }
 
     fn publish(&mut self, event: &Arc<LogEvent>) {
@@ -287,12 +282,12 @@ impl Cluster {
         if self.config.progress_every > 0 && self.written.is_multiple_of(self.config.progress_every) {
             self.notify_progress();
         }
-        self.forget_old_events();
+        self.trim_old_events();
         self.run_plan();
     }
 
     /// Trims the record to `kept_events` once it is twice that long, and compacts the log to match.
-    fn forget_old_events(&mut self) {
+    fn trim_old_events(&mut self) {
         let Some(kept) = self.config.kept_events.filter(|kept| self.record.len() >= 2 * kept.max(&1)) else {
             return;
         };

@@ -10,7 +10,7 @@ use crate::catalog::ResourceInfo;
 
 /// The kind of request that gets 410 Expired.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum TooOld {
+pub(crate) enum ExpiredRequest {
     /// A list at a compacted revision.
     List,
     /// A continuation of a list at a compacted revision.
@@ -31,52 +31,56 @@ pub(crate) enum TooOld {
 
 /// 404 for an object.
 pub(crate) fn not_found(info: &ResourceInfo, name: &str) -> Status {
-    about(info, name, 404, "NotFound", format!("{info} \"{name}\" not found"))
+    object_error(info, name, 404, "NotFound", format!("{info} \"{name}\" not found"))
 }
 
 /// 409 for a name that is taken.
 pub(crate) fn already_exists(info: &ResourceInfo, name: &str) -> Status {
-    about(info, name, 409, "AlreadyExists", format!("{info} \"{name}\" already exists"))
+    object_error(info, name, 409, "AlreadyExists", format!("{info} \"{name}\" already exists"))
 }
 
 /// 409 for a write with a stale resourceVersion.
 pub(crate) fn modified_since(info: &ResourceInfo, name: &str) -> Status {
-    let advice =
+    let explanation =
         "the object has been modified; please apply your changes to the latest version and try again";
-    conflict(info, name, advice)
+    conflict(info, name, explanation)
 }
 
 /// 409 Conflict with the given explanation.
-pub(crate) fn conflict(info: &ResourceInfo, name: &str, why: &str) -> Status {
-    let message = format!("Operation cannot be fulfilled on {info} \"{name}\": {why}");
-    about(info, name, 409, "Conflict", message)
+pub(crate) fn conflict(info: &ResourceInfo, name: &str, explanation: &str) -> Status {
+    let message = format!("Operation cannot be fulfilled on {info} \"{name}\": {explanation}");
+    object_error(info, name, 409, "Conflict", message)
 }
 
 /// 422 for an object with one invalid field.
-pub(crate) fn invalid(info: &ResourceInfo, name: &str, field: &'static str, fault: &'static str) -> Status {
-    let message = format!("{} \"{name}\" is invalid: {field}: {fault}", kind_dot_group(info));
-    let mut status = about(info, name, 422, "Invalid", message);
+pub(crate) fn invalid(info: &ResourceInfo, name: &str, field: &'static str, detail: &'static str) -> Status {
+    let message = format!("{} \"{name}\" is invalid: {field}: {detail}", kind_dot_group(info));
+    let mut status = object_error(info, name, 422, "Invalid", message);
     if let Some(details) = &mut status.details {
         details.kind = info.kind.clone().into();
-        let reason = if fault.starts_with("Required") { "FieldValueRequired" } else { "FieldValueInvalid" };
-        details.causes = vec![Cause { reason: reason.into(), message: fault.into(), field: field.into() }];
+        let reason = if detail.starts_with("Required") { "FieldValueRequired" } else { "FieldValueInvalid" };
+        details.causes = vec![Cause { reason: reason.into(), message: detail.into(), field: field.into() }];
     }
     status
 }
 
 /// 410 with the message for the kind of request.
-pub(crate) fn expired(what: TooOld) -> Status {
+pub(crate) fn expired(request: ExpiredRequest) -> Status {
     const PAGE: &str = "The provided continue parameter is too old to display a consistent list result. You can \
         start a new list without the continue parameter, or use the continue token in this response to retrieve \
         the remainder of the results. Continuing with the provided token results in an inconsistent list - \
         objects that were created, modified, or deleted between the time the first chunk was returned and now may \
         show up in the list.";
     let gone = |message: String| Status::new(410, "Expired", message);
-    match what {
-        TooOld::List => gone("The resourceVersion for the provided list is too old.".to_owned()),
-        TooOld::Page { fresh } => Status { continue_token: Some(fresh), ..gone(PAGE.to_owned()) },
-        TooOld::Watch { from, lowest } => gone(format!("too old resource version: {from} ({lowest})")),
-        TooOld::UncachedWatch => gone("The resourceVersion for the provided watch is too old.".to_owned()),
+    match request {
+        ExpiredRequest::List => gone("The resourceVersion for the provided list is too old.".to_owned()),
+        ExpiredRequest::Page { fresh } => Status { continue_token: Some(fresh), ..gone(PAGE.to_owned()) },
+        ExpiredRequest::Watch { from, lowest } => {
+            gone(format!("too old resource version: {from} ({lowest})"))
+        }
+        ExpiredRequest::UncachedWatch => {
+            gone("The resourceVersion for the provided watch is too old.".to_owned())
+        }
     }
 }
 
@@ -108,7 +112,7 @@ pub(crate) fn method_not_allowed() -> Status {
     Status { details: Some(Details::default()), ..status }
 }
 
-fn about(info: &ResourceInfo, name: &str, code: u16, reason: &'static str, message: String) -> Status {
+fn object_error(info: &ResourceInfo, name: &str, code: u16, reason: &'static str, message: String) -> Status {
     let details = Details {
         name: name.to_owned().into(),
         group: info.gvr.group.to_string().into(),

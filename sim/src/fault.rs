@@ -171,28 +171,28 @@ impl Rules {
         self.rules.push(rule);
     }
 
-    pub(crate) fn throttle(&mut self, fits: RequestFilter, bytes_per_second: Option<u32>) {
-        self.throttled = bytes_per_second.map(|rate| (fits, rate));
+    pub(crate) fn throttle(&mut self, filter: RequestFilter, bytes_per_second: Option<u32>) {
+        self.throttled = bytes_per_second.map(|rate| (filter, rate));
     }
 
     /// The response rate limit for a request, if any.
     pub(crate) fn bytes_per_second(&self, verb: &str, resource: Option<ResourceId>) -> Option<u32> {
-        self.throttled.as_ref().filter(|(fits, _)| fits.covers(verb, resource)).map(|(_, rate)| *rate)
+        self.throttled.as_ref().filter(|(filter, _)| filter.covers(verb, resource)).map(|(_, rate)| *rate)
     }
 
-    /// Consumes one use of the first matching rule whose effect `of` accepts, and returns the result of `of`.
+    /// Consumes one use of the first matching rule whose effect `select` accepts, and returns the result of `select`.
     pub(crate) fn take<T>(
         &mut self,
         verb: &str,
         resource: Option<ResourceId>,
-        of: impl Fn(Effect) -> Option<T>,
+        select: impl Fn(Effect) -> Option<T>,
     ) -> Option<T> {
-        let fitting = |rule: &&mut Rule| rule.fits.covers(verb, resource) && of(rule.effect).is_some();
-        let rule = self.rules.iter_mut().find(fitting)?;
+        let is_match = |rule: &&mut Rule| rule.fits.covers(verb, resource) && select(rule.effect).is_some();
+        let rule = self.rules.iter_mut().find(is_match)?;
         rule.times = rule.times.saturating_sub(1);
-        let taken = of(rule.effect);
+        let selected = select(rule.effect);
         self.rules.retain(|rule| rule.times > 0);
-        taken
+        selected
     }
 
     /// Consumes one use of a matching rule with effect `wanted`. Returns whether there was one.
@@ -240,27 +240,27 @@ impl FaultPlan {
 fn random_fault(seed: &mut Seed, shape: &PlanShape) -> Option<Fault> {
     let instance = InstanceId(seed.below(shape.instances));
     let resource = *seed.pick(&shape.resources)?;
-    let few = u32::try_from(seed.below(20)).unwrap_or(0);
+    let count = u32::try_from(seed.below(20)).unwrap_or(0);
     let rule = |verb, effect| {
         Some(Fault::Rule(
             instance,
-            Rule { fits: RequestFilter::both(verb, resource), times: 1 + few % 3, effect },
+            Rule { fits: RequestFilter::both(verb, resource), times: 1 + count % 3, effect },
         ))
     };
     match seed.below(13) {
-        0 => Some(Fault::Pace(instance, InstanceLag::Behind(u64::from(few)))),
+        0 => Some(Fault::Pace(instance, InstanceLag::Behind(u64::from(count)))),
         1 => Some(Fault::Pace(instance, InstanceLag::Current)),
         2 => Some(Fault::EndStreams(instance)),
         3 => Some(Fault::Restart(instance)),
         4 => Some(Fault::ForgetHistory(instance, resource)),
         5 => Some(Fault::Compact),
-        6 => rule("watch", Effect::CutAfter(few)),
-        7 => rule("watch", Effect::EndAfter(few)),
-        8 => rule("list", Effect::TruncateAt(100 * few as usize)),
+        6 => rule("watch", Effect::CutAfter(count)),
+        7 => rule("watch", Effect::EndAfter(count)),
+        8 => rule("list", Effect::TruncateAt(100 * count as usize)),
         9 => Some(Fault::CutStreams(instance)),
         10 => rule("watch", Effect::NotReady),
-        11 => rule("list", Effect::Refuse(if few.is_multiple_of(2) { 429 } else { 500 })),
-        _ => rule("watch", Effect::Refuse(if few.is_multiple_of(2) { 429 } else { 401 })),
+        11 => rule("list", Effect::Refuse(if count.is_multiple_of(2) { 429 } else { 500 })),
+        _ => rule("watch", Effect::Refuse(if count.is_multiple_of(2) { 429 } else { 401 })),
     }
 }
 

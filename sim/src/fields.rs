@@ -24,7 +24,7 @@ const EVENTS: &[Path] = &[
 ];
 
 /// Whether events support this field label. Core's table omits events because they are never mirrored.
-pub(crate) fn is_of_events(label: &str) -> bool {
+pub(crate) fn is_event_field(label: &str) -> bool {
     ["metadata.name", "metadata.namespace"].contains(&label) || EVENTS.iter().any(|(own, _)| *own == label)
 }
 

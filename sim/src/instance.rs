@@ -37,8 +37,8 @@ pub enum StreamEnd {
 pub struct Instance {
     applied: ResourceVersion,
     started: ResourceVersion,
-    noticed: ResourceVersion,
-    noticed_of: HashMap<ResourceId, ResourceVersion>,
+    notified: ResourceVersion,
+    notified_by_resource: HashMap<ResourceId, ResourceVersion>,
     floors: HashMap<ResourceId, ResourceVersion>,
     ends: HashMap<ResourceId, u64>,
     lost: BTreeSet<ResourceVersion>,
@@ -56,8 +56,8 @@ impl Instance {
         Self {
             applied: log.head(),
             started: log.head(),
-            noticed: log.head(),
-            noticed_of: HashMap::new(),
+            notified: log.head(),
+            notified_by_resource: HashMap::new(),
             floors: HashMap::new(),
             ends: HashMap::new(),
             lost: BTreeSet::new(),
@@ -90,8 +90,9 @@ impl Instance {
 
     /// The revision that its watch cache reports for a resource.
     pub fn cache_revision(&self, log: &Log, resource: ResourceId) -> ResourceVersion {
-        let noticed = self.noticed_of.get(&resource).copied().unwrap_or(self.noticed).max(self.noticed);
-        log.newest(resource, noticed, self.applied).unwrap_or(noticed)
+        let notified =
+            self.notified_by_resource.get(&resource).copied().unwrap_or(self.notified).max(self.notified);
+        log.newest(resource, notified, self.applied).unwrap_or(notified)
     }
 
     /// The lowest revision after which its watch history of a resource is complete, given `capacity` events
@@ -137,20 +138,20 @@ impl Instance {
     }
 
     /// Applies a progress notification for one resource, as requested by a consistent read.
-    pub(crate) fn notice(&mut self, resource: ResourceId) {
-        self.noticed_of.insert(resource, self.applied);
+    pub(crate) fn notify(&mut self, resource: ResourceId) {
+        self.notified_by_resource.insert(resource, self.applied);
     }
 
     /// Applies a progress notification for all resources, as etcd sends periodically.
-    pub(crate) fn notice_all(&mut self) {
-        self.noticed = self.applied;
-        self.noticed_of.clear();
+    pub(crate) fn notify_all(&mut self) {
+        self.notified = self.applied;
+        self.notified_by_resource.clear();
     }
 
     /// Ends all open watches.
-    pub(crate) fn end_streams(&mut self, how: StreamEnd) {
+    pub(crate) fn end_streams(&mut self, end: StreamEnd) {
         self.epoch += 1;
-        self.last_end = how;
+        self.last_end = end;
     }
 
     /// Cleanly ends all open watches of a resource.
@@ -177,8 +178,11 @@ impl Instance {
 
     /// Restarts at the log's current revision, aborting all watches and discarding the watch history.
     pub(crate) fn restart(&mut self, log: &Log) {
-        let (pace, release, epoch) = (self.pace, self.release, self.epoch + 1);
-        let (ends, last_end) = (std::mem::take(&mut self.ends), StreamEnd::Broken);
+        let pace = self.pace;
+        let release = self.release;
+        let epoch = self.epoch + 1;
+        let ends = std::mem::take(&mut self.ends);
+        let last_end = StreamEnd::Broken;
         *self = Self { pace, release, epoch, ends, last_end, ..Self::starting_on(log) };
     }
 }

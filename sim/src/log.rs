@@ -87,7 +87,8 @@ impl LogEvent {
 impl Log {
     /// An empty log at revision `head`.
     pub fn starting_at(head: ResourceVersion) -> Self {
-        let (compacted, dropped) = (ResourceVersion::ZERO, ResourceVersion::ZERO);
+        let compacted = ResourceVersion::ZERO;
+        let dropped = ResourceVersion::ZERO;
         Self { history: History(0), head, compacted, dropped, tables: Vec::new() }
     }
 
@@ -136,7 +137,8 @@ impl Log {
     ) -> impl DoubleEndedIterator<Item = &Arc<LogEvent>> {
         let events = self.table(resource).map(|table| &table.events);
         let bound = |rv| events.map_or(0, |events| events.partition_point(|event| event.rv <= rv));
-        let (first, last) = (bound(after), bound(to.max(after)));
+        let first = bound(after);
+        let last = bound(to.max(after));
         events.into_iter().flat_map(move |events| events.range(first..last))
     }
 
@@ -159,7 +161,8 @@ impl Log {
     pub fn append(&mut self, resource: ResourceId, event: EventType, object: Object) -> Arc<LogEvent> {
         let rv = self.head.next();
         debug_assert_eq!(object.rv(), rv, "an object is written under its own revision");
-        let (history, object) = (self.history, Arc::new(object));
+        let history = self.history;
+        let object = Arc::new(object);
         let table = self.table_mut(resource);
         let versions = table.versions.entry(object.key().clone()).or_default();
         let previous = versions.last().and_then(|version| version.object.clone());
@@ -176,7 +179,7 @@ impl Log {
         self.compacted = self.compacted.max(at.min(self.head));
         let keep_from = self.compacted.min(needed);
         for table in &mut self.tables {
-            table.versions.retain(|_, versions| Version::forget(versions, keep_from));
+            table.versions.retain(|_, versions| Version::compact(versions, keep_from));
         }
     }
 
@@ -226,10 +229,10 @@ impl Version {
     }
 
     /// Drops versions that are not visible at or after `keep_from`. Returns false if the key can be removed.
-    fn forget(versions: &mut Vec<Self>, keep_from: ResourceVersion) -> bool {
+    fn compact(versions: &mut Vec<Self>, keep_from: ResourceVersion) -> bool {
         let count = versions.partition_point(|version| version.rv <= keep_from);
         versions.drain(..count.saturating_sub(1));
-        let is_gone = |version: &Self| version.rv <= keep_from && version.object.is_none();
-        !(versions.len() == 1 && is_gone(&versions[0]))
+        let is_deleted = |version: &Self| version.rv <= keep_from && version.object.is_none();
+        !(versions.len() == 1 && is_deleted(&versions[0]))
     }
 }

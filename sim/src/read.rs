@@ -9,7 +9,7 @@ use weir_core::continue_token::{ContinueToken, KeySpelling, TokenVersion};
 use weir_core::{ResourceVersion, Status};
 
 use crate::catalog::{ResourceId, ResourceInfo};
-use crate::errors::{self, TooOld};
+use crate::errors::{self, ExpiredRequest};
 use crate::instance::Instance;
 use crate::log::Log;
 use crate::object::{Object, StoreKey};
@@ -107,7 +107,7 @@ pub struct Page {
 
 /// An instance and its log, borrowed for one read.
 #[derive(Debug)]
-pub(crate) struct Reader<'a> {
+pub(crate) struct InstanceReader<'a> {
     pub(crate) log: &'a Log,
     pub(crate) instance: &'a mut Instance,
     pub(crate) info: &'a ResourceInfo,
@@ -117,7 +117,7 @@ pub(crate) struct Reader<'a> {
 
 impl ListVersion {
     /// The lowest revision that an instance must have reached.
-    fn needs(self) -> ResourceVersion {
+    fn min_revision(self) -> ResourceVersion {
         match self {
             Self::Any | Self::Direct => ResourceVersion::ZERO,
             Self::NotOlderThan(rv) | Self::Consistent(rv) | Self::Exact(rv) | Self::Token { at: rv, .. } => {
@@ -142,9 +142,9 @@ impl ListQuery {
     }
 }
 
-// === impl Reader ===
+// === impl InstanceReader ===
 
-impl Reader<'_> {
+impl InstanceReader<'_> {
     /// Serves a list.
     ///
     /// # Errors
@@ -154,18 +154,18 @@ impl Reader<'_> {
         &mut self,
         resource: ResourceId,
         query: &ListQuery,
-        patience: WaitState,
+        wait: WaitState,
     ) -> Result<Step<Page>, Status> {
-        let needs = query.version.needs();
+        let min_revision = query.version.min_revision();
         if !self.info.is_cached() {
             return self.list_uncached(query).map(Step::Ready);
         }
         self.catch_up(resource, query.version);
-        if self.instance.cache_revision(self.log, resource) < needs {
-            return match (patience, query.version) {
-                (WaitState::Waits, _) => Ok(Step::Wait(needs)),
+        if self.instance.cache_revision(self.log, resource) < min_revision {
+            return match (wait, query.version) {
+                (WaitState::Waits, _) => Ok(Step::Wait(min_revision)),
                 (WaitState::Exhausted, ListVersion::Consistent(_)) => Ok(Step::Ready(self.current(query))),
-                (WaitState::Exhausted, _) => Err(self.too_new(resource, needs)),
+                (WaitState::Exhausted, _) => Err(self.too_new(resource, min_revision)),
             };
         }
         if let Some(at) = query.version.exact() {
@@ -189,31 +189,31 @@ impl Reader<'_> {
         resource: ResourceId,
         key: &StoreKey,
         version: ListVersion,
-        patience: WaitState,
+        wait: WaitState,
     ) -> Result<Step<Arc<Object>>, Status> {
-        let needs = version.needs();
-        if !self.info.is_cached() && needs > self.log.head() {
-            return Err(errors::too_new(needs, self.log.head(), 0));
+        let min_revision = version.min_revision();
+        if !self.info.is_cached() && min_revision > self.log.head() {
+            return Err(errors::too_new(min_revision, self.log.head(), 0));
         }
         let is_direct = version == ListVersion::Direct || !self.info.is_cached();
         if !is_direct {
             self.catch_up(resource, version);
-            if self.instance.cache_revision(self.log, resource) < needs {
-                return match patience {
-                    WaitState::Waits => Ok(Step::Wait(needs)),
-                    WaitState::Exhausted => Err(self.too_new(resource, needs)),
+            if self.instance.cache_revision(self.log, resource) < min_revision {
+                return match wait {
+                    WaitState::Waits => Ok(Step::Wait(min_revision)),
+                    WaitState::Exhausted => Err(self.too_new(resource, min_revision)),
                 };
             }
         }
         let at = if is_direct { self.log.head() } else { self.instance.applied() };
-        let object = self.log.get(resource, key, at).map(|object| self.written(object));
+        let object = self.log.get(resource, key, at).map(|object| self.as_served(object));
         object.map(Step::Ready).ok_or_else(|| errors::not_found(self.info, key.name()))
     }
 
     /// Requests a progress notification if the resource's cache has not reached `version`.
     pub(crate) fn catch_up(&mut self, resource: ResourceId, version: ListVersion) {
-        if self.instance.cache_revision(self.log, resource) < version.needs() {
-            self.instance.notice(resource);
+        if self.instance.cache_revision(self.log, resource) < version.min_revision() {
+            self.instance.notify(resource);
         }
     }
 
@@ -222,9 +222,9 @@ impl Reader<'_> {
     }
 
     fn list_uncached(&self, query: &ListQuery) -> Result<Page, Status> {
-        let needs = query.version.needs();
-        if needs > self.log.head() {
-            return Err(errors::too_new(needs, self.log.head(), 0));
+        let min_revision = query.version.min_revision();
+        if min_revision > self.log.head() {
+            return Err(errors::too_new(min_revision, self.log.head(), 0));
         }
         match query.version.exact() {
             Some(at) => self.list_log_at(query, at),
@@ -249,28 +249,29 @@ impl Reader<'_> {
         Err(errors::expired(match query.version {
             ListVersion::Token { .. } => {
                 let token = ContinueToken { rv: TokenVersion::Latest, start: query.start.clone() };
-                TooOld::Page { fresh: token.encode(KeySpelling::Bare) }
+                ExpiredRequest::Page { fresh: token.encode(KeySpelling::Bare) }
             }
             ListVersion::Any
             | ListVersion::NotOlderThan(_)
             | ListVersion::Consistent(_)
             | ListVersion::Exact(_)
-            | ListVersion::Direct => TooOld::List,
+            | ListVersion::Direct => ExpiredRequest::List,
         }))
     }
 
     /// Whether the cache has a snapshot for `at`. Its initial list and each event create one; compaction
     /// drops older ones.
     fn has_snapshot(&self, resource: ResourceId, at: ResourceVersion) -> bool {
-        let (started, compacted) = (self.instance.started(), self.log.compacted());
+        let started = self.instance.started();
+        let compacted = self.log.compacted();
         let first = (started >= compacted).then_some(started).filter(|first| *first <= at);
         let after = ResourceVersion::new(started.max(compacted).get().saturating_sub(1));
         first.or_else(|| self.log.newest(resource, after, at)).is_some()
     }
 
     /// An object as the instance's release serializes it.
-    pub(crate) fn written(&self, object: &Arc<Object>) -> Arc<Object> {
-        self.instance.release().writes(self.info, object)
+    pub(crate) fn as_served(&self, object: &Arc<Object>) -> Arc<Object> {
+        self.instance.release().serialize(self.info, object)
     }
 
     fn current(&self, query: &ListQuery) -> Page {
@@ -289,7 +290,7 @@ impl Reader<'_> {
         let mut candidates = self.log.objects_at(query.resource, &prefix, &from, at);
         let wanted = candidates.by_ref().filter(|object| query.selection.matches(object));
         let wanted = wanted.take(limit.unwrap_or(usize::MAX));
-        let items: Vec<_> = wanted.map(|object| self.written(object)).collect();
+        let items: Vec<_> = wanted.map(|object| self.as_served(object)).collect();
         let left = if limit == Some(items.len()) { candidates.count() as u64 } else { 0 };
         let last = items.last().filter(|_| left > 0);
         let next = last.map(|last| NextPage {

@@ -39,10 +39,10 @@ impl Release {
     }
 
     /// An object as this release serializes it.
-    pub(crate) fn writes(self, info: &ResourceInfo, object: &Arc<Object>) -> Arc<Object> {
+    pub(crate) fn serialize(self, info: &ResourceInfo, object: &Arc<Object>) -> Arc<Object> {
         let [part, field] = NEW_FIELD;
-        let knows_all = self == Self::V1_37 || info.kind != "Pod";
-        if knows_all || object.tree().at(&NEW_FIELD).is_none() {
+        let is_unaffected = self == Self::V1_37 || info.kind != "Pod";
+        if is_unaffected || object.tree().at(&NEW_FIELD).is_none() {
             return Arc::clone(object);
         }
         let mut tree = object.tree();

@@ -57,7 +57,8 @@ mod tests {
 
     #[test]
     fn uids_are_version_4_and_deterministic() {
-        let (mut one, mut other) = (Seed::new(7), Seed::new(7));
+        let mut one = Seed::new(7);
+        let mut other = Seed::new(7);
         for _ in 0..100 {
             let uid = one.uid();
             assert_eq!(uid, other.uid());

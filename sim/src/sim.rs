@@ -79,7 +79,7 @@ struct Shared {
     cluster: Mutex<Cluster>,
     users: Mutex<Users>,
     requests: Mutex<VecDeque<RequestLine>>,
-    /// User agents that have sent `Accept-Encoding`; at most [`REQUEST_LINES`], later ones are not recorded.
+    /// User agents that have sent `Accept-Encoding`; at most [`MAX_LOGGED_REQUESTS`], later ones are not recorded.
     encoding_agents: Mutex<HashSet<String>>,
     changed: watch::Sender<u64>,
     timing: Timing,
@@ -87,7 +87,7 @@ struct Shared {
 
 /// Capacity of the request log, about 10 MB. The oldest entries are evicted, so tests that assert on requests
 /// should drain it with [`Sim::take_requests`].
-const REQUEST_LINES: usize = 65_536;
+const MAX_LOGGED_REQUESTS: usize = 65_536;
 
 // === impl SimConfig ===
 
@@ -142,8 +142,8 @@ impl Sim {
     }
 
     /// Reads the cluster without waking waiting requests.
-    pub fn read<T>(&self, look: impl FnOnce(&Cluster) -> T) -> T {
-        look(&self.0.cluster.lock())
+    pub fn read<T>(&self, read: impl FnOnce(&Cluster) -> T) -> T {
+        read(&self.0.cluster.lock())
     }
 
     /// Applies one write.
@@ -178,12 +178,12 @@ impl Sim {
 
     /// The retained events, compactions, restores and rewrites, oldest first.
     pub fn log(&self) -> Vec<Record> {
-        self.ask(|cluster| cluster.record().cloned().collect())
+        self.lock_cluster(|cluster| cluster.record().cloned().collect())
     }
 
     /// Looks up a resource by a name such as `pods` or `deployments.apps`.
     pub fn resource(&self, name: &str) -> Option<ResourceId> {
-        self.ask(|cluster| cluster.resource(name))
+        self.lock_cluster(|cluster| cluster.resource(name))
     }
 
     /// Returns the fault injection handle of an instance.
@@ -207,29 +207,29 @@ impl Sim {
         self.0.encoding_agents.lock().contains(user_agent)
     }
 
-    pub(crate) fn note_accept_encoding(&self, user_agent: &str) {
+    pub(crate) fn record_accept_encoding(&self, user_agent: &str) {
         let mut agents = self.0.encoding_agents.lock();
-        if agents.len() < REQUEST_LINES {
+        if agents.len() < MAX_LOGGED_REQUESTS {
             agents.insert(user_agent.to_owned());
         }
     }
 
-    /// Runs `question` on the cluster without waking waiting requests. It must not change state that they
+    /// Runs `action` on the cluster without waking waiting requests. It must not change state that they
     /// wait for.
-    pub(crate) fn ask<T>(&self, question: impl FnOnce(&mut Cluster) -> T) -> T {
-        question(&mut self.0.cluster.lock())
+    pub(crate) fn lock_cluster<T>(&self, action: impl FnOnce(&mut Cluster) -> T) -> T {
+        action(&mut self.0.cluster.lock())
     }
 
     pub(crate) fn authenticate(&self, authorization: Option<&str>) -> Option<User> {
         self.0.users.lock().authenticate(authorization)
     }
 
-    pub(crate) fn note(&self, line: RequestLine) {
+    pub(crate) fn log_request(&self, entry: RequestLine) {
         let mut requests = self.0.requests.lock();
-        if requests.len() == REQUEST_LINES {
+        if requests.len() == MAX_LOGGED_REQUESTS {
             requests.pop_front();
         }
-        requests.push_back(line);
+        requests.push_back(entry);
     }
 
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
@@ -305,8 +305,8 @@ impl InstanceHandle {
     }
 
     /// Rejects the next `times` matching requests with 429, as while the watch cache is initializing.
-    pub fn not_ready(&self, fits: RequestFilter, times: u32) {
-        self.inject(Fault::Rule(self.id, Rule { fits, times, effect: Effect::NotReady }));
+    pub fn not_ready(&self, filter: RequestFilter, times: u32) {
+        self.inject(Fault::Rule(self.id, Rule { fits: filter, times, effect: Effect::NotReady }));
     }
 
     /// Discards its watch history of a resource.
@@ -320,8 +320,8 @@ impl InstanceHandle {
     }
 
     /// Rejects the next `times` matching requests with status `code`.
-    pub fn refuse(&self, fits: RequestFilter, times: u32, code: u16) {
-        self.inject(Fault::Rule(self.id, Rule { fits, times, effect: Effect::Refuse(code) }));
+    pub fn refuse(&self, filter: RequestFilter, times: u32, code: u16) {
+        self.inject(Fault::Rule(self.id, Rule { fits: filter, times, effect: Effect::Refuse(code) }));
     }
 
     /// Aborts the next watch of a resource after `events` events.
@@ -367,8 +367,8 @@ impl InstanceHandle {
     }
 
     /// Rate limits only the responses to matching requests. Replaces any earlier limit.
-    pub fn throttle_only(&self, fits: RequestFilter, bytes_per_second: Option<u32>) {
-        self.inject(Fault::Throttle(self.id, fits, bytes_per_second));
+    pub fn throttle_only(&self, filter: RequestFilter, bytes_per_second: Option<u32>) {
+        self.inject(Fault::Throttle(self.id, filter, bytes_per_second));
     }
 
     fn inject(&self, fault: Fault) {

@@ -106,8 +106,8 @@ impl User {
 
     /// Adds a permission.
     #[must_use]
-    pub fn with_rule(mut self, right: PolicyRule) -> Self {
-        self.rights.push(right);
+    pub fn with_rule(mut self, rule: PolicyRule) -> Self {
+        self.rights.push(rule);
         self
     }
 
@@ -118,8 +118,8 @@ impl User {
     /// All groups, in the order in which a review shows them.
     pub(crate) fn all_groups(&self) -> Vec<String> {
         let mut groups = self.groups.clone();
-        let is_told = groups.iter().any(|group| group == "system:authenticated");
-        if !self.is_anonymous() && !is_told {
+        let is_listed = groups.iter().any(|group| group == "system:authenticated");
+        if !self.is_anonymous() && !is_listed {
             groups.push("system:authenticated".to_owned());
         }
         groups
@@ -130,18 +130,18 @@ impl User {
         self.groups.iter().any(|group| group == "system:masters")
     }
 
-    /// Whether this user is authorized for `wanted`.
-    pub fn is_allowed(&self, wanted: &Attributes) -> bool {
+    /// Whether this user is authorized for `attributes`.
+    pub fn is_allowed(&self, attributes: &Attributes) -> bool {
         if self.is_master() {
             return true;
         }
-        match wanted {
+        match attributes {
             Attributes::Path { verb, path } => verb == "get" && self.may_read_path(path),
-            Attributes::Resource(wanted) => {
+            Attributes::Resource(attributes) => {
                 let is_review =
-                    ["selfsubjectreviews", "selfsubjectaccessreviews"].contains(&&*wanted.resource);
-                let is_basic = is_review && wanted.verb == "create" && !self.is_anonymous();
-                is_basic || self.rights.iter().any(|right| right.covers(wanted))
+                    ["selfsubjectreviews", "selfsubjectaccessreviews"].contains(&&*attributes.resource);
+                let is_basic = is_review && attributes.verb == "create" && !self.is_anonymous();
+                is_basic || self.rights.iter().any(|rule| rule.covers(attributes))
             }
         }
     }
@@ -161,7 +161,7 @@ impl Attributes {
     /// The verb.
     pub fn verb(&self) -> &str {
         match self {
-            Self::Resource(wanted) => &wanted.verb,
+            Self::Resource(attributes) => &attributes.verb,
             Self::Path { verb, .. } => verb,
         }
     }
@@ -170,7 +170,7 @@ impl Attributes {
     pub(crate) fn with_verb_prefix(&self, prefix: &str) -> Self {
         let mut prefixed = self.clone();
         match &mut prefixed {
-            Self::Resource(wanted) => wanted.verb.insert_str(0, prefix),
+            Self::Resource(attributes) => attributes.verb.insert_str(0, prefix),
             Self::Path { verb, .. } => verb.insert_str(0, prefix),
         }
         prefixed
@@ -207,18 +207,18 @@ impl PolicyRule {
         self
     }
 
-    fn covers(&self, wanted: &ResourceAttributes) -> bool {
+    fn covers(&self, attributes: &ResourceAttributes) -> bool {
         let has = |list: &[String], value: &str| list.iter().any(|own| own == "*" || own == value);
-        let resource = match &*wanted.subresource {
-            "" => wanted.resource.clone(),
-            subresource => format!("{}/{subresource}", wanted.resource),
+        let resource = match &*attributes.subresource {
+            "" => attributes.resource.clone(),
+            subresource => format!("{}/{subresource}", attributes.resource),
         };
-        has(&self.verbs, &wanted.verb)
-            && has(&self.groups, &wanted.group)
+        has(&self.verbs, &attributes.verb)
+            && has(&self.groups, &attributes.group)
             && has(&self.resources, &resource)
-            && (self.namespaces.is_empty() || has(&self.namespaces, &wanted.namespace))
-            && (self.names.is_empty() || self.names.contains(&wanted.name))
-            && self.selecting.iter().all(|term| wanted.fields.contains(term))
+            && (self.namespaces.is_empty() || has(&self.namespaces, &attributes.namespace))
+            && (self.names.is_empty() || self.names.contains(&attributes.name))
+            && self.selecting.iter().all(|term| attributes.fields.contains(term))
     }
 }
 
@@ -270,38 +270,38 @@ impl Users {
     pub fn authenticate(&self, authorization: Option<&str>) -> Option<User> {
         let bearer = authorization.and_then(|text| {
             let (scheme, token) = text.split_once(' ')?;
-            let is_one =
+            let is_bearer =
                 scheme.eq_ignore_ascii_case("bearer") && !token.is_empty() && !token.starts_with(' ');
-            is_one.then_some(token)
+            is_bearer.then_some(token)
         });
         bearer.map_or_else(|| Some(User::anonymous()), |token| self.by_token.get(token).cloned())
     }
 }
 
 /// 403 with kube-apiserver's message.
-pub(crate) fn forbidden(user: &User, wanted: &Attributes) -> Status {
-    let refuse = |message: String, details: Details| Status {
+pub(crate) fn forbidden(user: &User, attributes: &Attributes) -> Status {
+    let forbidden_status = |message: String, details: Details| Status {
         details: Some(details),
         ..Status::new(403, "Forbidden", message)
     };
-    let wanted = match wanted {
+    let attributes = match attributes {
         Attributes::Path { verb, path } => {
             let message = format!("forbidden: User \"{}\" cannot {verb} path \"{path}\"", user.name);
-            return refuse(message, Details::default());
+            return forbidden_status(message, Details::default());
         }
-        Attributes::Resource(wanted) => wanted,
+        Attributes::Resource(attributes) => attributes,
     };
-    let ResourceAttributes { verb, group, resource, subresource, namespace, name, fields: _ } = wanted;
+    let ResourceAttributes { verb, group, resource, subresource, namespace, name, fields: _ } = attributes;
     let dotted = if group.is_empty() { resource.clone() } else { format!("{resource}.{group}") };
     let object = if name.is_empty() { dotted } else { format!("{dotted} \"{name}\"") };
     let full = if subresource.is_empty() { resource.clone() } else { format!("{resource}/{subresource}") };
-    let place = if namespace.is_empty() {
+    let scope = if namespace.is_empty() {
         "at the cluster scope".to_owned()
     } else {
         format!("in the namespace \"{namespace}\"")
     };
     let message = format!(
-        "{object} is forbidden: User \"{}\" cannot {verb} resource \"{full}\" in API group \"{group}\" {place}",
+        "{object} is forbidden: User \"{}\" cannot {verb} resource \"{full}\" in API group \"{group}\" {scope}",
         user.name
     );
     let details = Details {
@@ -310,5 +310,5 @@ pub(crate) fn forbidden(user: &User, wanted: &Attributes) -> Status {
         kind: resource.clone().into(),
         ..Details::default()
     };
-    refuse(message, details)
+    forbidden_status(message, details)
 }

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use weir_core::{ResourceVersion, Status};
 
 use crate::catalog::ResourceId;
-use crate::errors::{self, TooOld};
+use crate::errors::{self, ExpiredRequest};
 use crate::instance::StreamEnd;
 use crate::log::{EventType, LogEvent};
 use crate::object::Object;
-use crate::read::{ListVersion, Reader, Step, WaitState};
+use crate::read::{InstanceReader, ListVersion, Step, WaitState};
 use crate::selection::Selection;
 
 /// Where a watch starts.
@@ -119,15 +119,15 @@ impl Watch {
         self.query.bookmarks != Bookmarks::None
     }
 
-    fn sees(&self, object: &Object) -> bool {
+    fn matches(&self, object: &Object) -> bool {
         let in_namespace = self.query.namespace.as_deref().is_none_or(|own| own == object.key().namespace());
         in_namespace && self.query.selection.matches(object)
     }
 }
 
-// === impl Reader ===
+// === impl InstanceReader ===
 
-impl Reader<'_> {
+impl InstanceReader<'_> {
     /// Opens a watch. `capacity` bounds the instance's history, in events.
     ///
     /// # Errors
@@ -137,11 +137,11 @@ impl Reader<'_> {
         &mut self,
         query: &WatchQuery,
         capacity: usize,
-        patience: WaitState,
+        wait: WaitState,
     ) -> Result<Step<Watch>, Status> {
         match query.from {
             WatchFrom::After(from) => self.resume(query, from, capacity).map(Step::Ready),
-            WatchFrom::Initial(version) | WatchFrom::Now(version) => self.begin(query, version, patience),
+            WatchFrom::Initial(version) | WatchFrom::Now(version) => self.begin(query, version, wait),
         }
     }
 
@@ -154,24 +154,24 @@ impl Reader<'_> {
     ) -> (Vec<WatchItem>, WatchState) {
         let resource = watch.query.resource;
         if watch.epoch != self.instance.epoch_of(resource) {
-            let then = match self.instance.last_end() {
+            let state = match self.instance.last_end() {
                 StreamEnd::Clean => WatchState::Ended,
                 StreamEnd::Broken => WatchState::Broken,
             };
-            return (Vec::new(), then);
+            return (Vec::new(), state);
         }
         if watch.position < self.floor(resource, capacity) {
             return (Vec::new(), WatchState::Ended);
         }
         let mut items = self.initial_items(watch, max);
-        let to = self.reach();
+        let to = self.visible_head();
         for event in self.log.events(resource, watch.position, to) {
             if items.len() >= max {
                 return (items, WatchState::More);
             }
             watch.position = event.rv;
             if !self.instance.has_lost(event.rv) {
-                items.extend(self.shown_to(watch, event));
+                items.extend(self.filter_event(watch, event));
             }
         }
         if items.len() >= max && !watch.initial.is_empty() {
@@ -194,10 +194,14 @@ impl Reader<'_> {
         let lowest = self.floor(query.resource, capacity);
         if from < lowest {
             let is_cached = self.info.is_cached();
-            let too_old = if is_cached { TooOld::Watch { from, lowest } } else { TooOld::UncachedWatch };
+            let too_old = if is_cached {
+                ExpiredRequest::Watch { from, lowest }
+            } else {
+                ExpiredRequest::UncachedWatch
+            };
             return Err(errors::expired(too_old));
         }
-        let replayed = self.log.newest(query.resource, from, self.reach());
+        let replayed = self.log.newest(query.resource, from, self.visible_head());
         Ok(self.watch(query, from, replayed.unwrap_or(from)))
     }
 
@@ -205,9 +209,9 @@ impl Reader<'_> {
         &mut self,
         query: &WatchQuery,
         version: ListVersion,
-        patience: WaitState,
+        wait: WaitState,
     ) -> Result<Step<Watch>, Status> {
-        let needs = match version {
+        let min_revision = match version {
             ListVersion::NotOlderThan(rv) | ListVersion::Consistent(rv) => rv,
             ListVersion::Any | ListVersion::Exact(_) | ListVersion::Token { .. } | ListVersion::Direct => {
                 ResourceVersion::ZERO
@@ -221,10 +225,10 @@ impl Reader<'_> {
         } else {
             self.log.head()
         };
-        if at < needs {
-            return match patience {
-                WaitState::Waits if self.info.is_cached() => Ok(Step::Wait(needs)),
-                WaitState::Waits | WaitState::Exhausted => Err(errors::too_new(needs, at, 1)),
+        if at < min_revision {
+            return match wait {
+                WaitState::Waits if self.info.is_cached() => Ok(Step::Wait(min_revision)),
+                WaitState::Waits | WaitState::Exhausted => Err(errors::too_new(min_revision, at, 1)),
             };
         }
         let mut watch = self.watch(query, at, at);
@@ -250,7 +254,7 @@ impl Reader<'_> {
 
     fn initial_items(&self, watch: &mut Watch, max: usize) -> Vec<WatchItem> {
         let count = watch.initial.len().min(max);
-        let added = |object| WatchItem::Change { event: EventType::Added, object: self.written(&object) };
+        let added = |object| WatchItem::Change { event: EventType::Added, object: self.as_served(&object) };
         let mut items: Vec<_> = watch.initial.drain(..count).map(added).collect();
         if watch.initial.is_empty()
             && let Some(rv) = watch.end_mark.take()
@@ -262,9 +266,9 @@ impl Reader<'_> {
 
     /// Filters an event for a watch. An object that starts to match is ADDED; one that stops matching is
     /// DELETED.
-    fn shown_to(&self, watch: &Watch, event: &LogEvent) -> Option<WatchItem> {
-        let matched = event.previous.as_ref().filter(|previous| watch.sees(previous));
-        let matches = event.event != EventType::Deleted && watch.sees(&event.object);
+    fn filter_event(&self, watch: &Watch, event: &LogEvent) -> Option<WatchItem> {
+        let matched = event.previous.as_ref().filter(|previous| watch.matches(previous));
+        let matches = event.event != EventType::Deleted && watch.matches(&event.object);
         let (event, object) = match (matched, matches) {
             (None, false) => return None,
             (None, true) => (EventType::Added, Arc::clone(&event.object)),
@@ -274,10 +278,10 @@ impl Reader<'_> {
             }
             (Some(previous), false) => (EventType::Deleted, Arc::new(previous.at(self.info, event.rv))),
         };
-        Some(WatchItem::Change { event, object: self.written(&object) })
+        Some(WatchItem::Change { event, object: self.as_served(&object) })
     }
 
-    fn reach(&self) -> ResourceVersion {
+    fn visible_head(&self) -> ResourceVersion {
         if self.info.is_cached() { self.instance.applied() } else { self.log.head() }
     }
 

@@ -76,7 +76,7 @@ pub struct WriteOutcome {
 
 /// The log and context, borrowed for one write.
 #[derive(Debug)]
-pub(crate) struct Writer<'a> {
+pub(crate) struct LogWriter<'a> {
     pub(crate) log: &'a mut Log,
     pub(crate) seed: &'a mut Seed,
     pub(crate) resource: ResourceId,
@@ -97,9 +97,9 @@ impl Op {
     }
 }
 
-// === impl Writer ===
+// === impl LogWriter ===
 
-impl Writer<'_> {
+impl LogWriter<'_> {
     /// Applies a write.
     ///
     /// # Errors
@@ -146,19 +146,19 @@ impl Writer<'_> {
 
     fn update(&mut self, key: &StoreKey, mut tree: Node) -> Result<WriteOutcome, Status> {
         let current = self.current(key)?;
-        let own = current.tree();
+        let stored = current.tree();
         self.check_identity(&current, &tree)?;
-        keep_server_fields(&own, &mut tree);
+        keep_server_fields(&stored, &mut tree);
         tree.entry("metadata").set("resourceVersion", Node::from(current.rv().to_string()));
         if Object::from_tree(self.info, tree.clone()).bytes() == current.bytes() {
             return Ok(WriteOutcome { object: current, event: None });
         }
-        if own.get("spec") != tree.get("spec") && own.at(&["metadata", "generation"]).is_some() {
-            let generation = own.at(&["metadata", "generation"]).map_or(0, generation);
+        if stored.get("spec") != tree.get("spec") && stored.at(&["metadata", "generation"]).is_some() {
+            let generation = stored.at(&["metadata", "generation"]).map_or(0, generation);
             tree.entry("metadata").set("generation", Node::from(generation + 1));
         }
-        if is_terminating(&own) && !has_finalizers(&tree) {
-            let event = self.append(EventType::Deleted, own).event;
+        if is_terminating(&stored) && !has_finalizers(&tree) {
+            let event = self.append(EventType::Deleted, stored).event;
             return Ok(WriteOutcome { object: Arc::new(Object::from_tree(self.info, tree)), event });
         }
         Ok(self.append(EventType::Modified, tree))
@@ -166,15 +166,17 @@ impl Writer<'_> {
 
     fn delete(&mut self, key: &StoreKey, only_if: &Preconditions) -> Result<WriteOutcome, Status> {
         let current = self.current(key)?;
-        let fault = |what: &str, wanted: &str, has: &str| {
-            format!("Precondition failed: {what} in precondition: {wanted}, {what} in object meta: {has}")
+        let explain = |field: &str, expected: &str, actual: &str| {
+            format!(
+                "Precondition failed: {field} in precondition: {expected}, {field} in object meta: {actual}"
+            )
         };
         if let Some(uid) = only_if.uid.as_deref().filter(|uid| *uid != current.uid()) {
-            return Err(errors::conflict(self.info, key.name(), &fault("UID", uid, current.uid())));
+            return Err(errors::conflict(self.info, key.name(), &explain("UID", uid, current.uid())));
         }
-        let own_rv = current.rv().to_string();
-        if let Some(rv) = only_if.rv.as_deref().filter(|rv| *rv != own_rv) {
-            return Err(errors::conflict(self.info, key.name(), &fault("ResourceVersion", rv, &own_rv)));
+        let stored_rv = current.rv().to_string();
+        if let Some(rv) = only_if.rv.as_deref().filter(|rv| *rv != stored_rv) {
+            return Err(errors::conflict(self.info, key.name(), &explain("ResourceVersion", rv, &stored_rv)));
         }
         let mut tree = current.tree();
         if !has_finalizers(&tree) {
@@ -234,11 +236,11 @@ impl Writer<'_> {
         }
         let uid = text("uid");
         if !uid.is_empty() && uid != current.uid() {
-            let why = format!(
+            let explanation = format!(
                 "Precondition failed: UID in precondition: {uid}, UID in object meta: {}",
                 current.uid()
             );
-            return Err(errors::conflict(self.info, name, &why));
+            return Err(errors::conflict(self.info, name, &explanation));
         }
         let rv = text("resourceVersion");
         if !rv.is_empty() && rv.parse() != Ok(current.rv()) {
@@ -248,8 +250,8 @@ impl Writer<'_> {
     }
 }
 
-/// Copies the metadata fields that clients cannot change from the stored object `own` into `tree`.
-fn keep_server_fields(own: &Node, tree: &mut Node) {
+/// Copies the metadata fields that clients cannot change from the stored object `stored` into `tree`.
+fn keep_server_fields(stored: &Node, tree: &mut Node) {
     const KEPT: [&str; 7] = [
         "name",
         "namespace",
@@ -261,7 +263,7 @@ fn keep_server_fields(own: &Node, tree: &mut Node) {
     ];
     let metadata = tree.entry("metadata");
     for field in KEPT {
-        match own.at(&["metadata", field]) {
+        match stored.at(&["metadata", field]) {
             Some(value) => metadata.set(field, value.clone()),
             None => drop(metadata.remove(field)),
         }

@@ -17,7 +17,7 @@ mod tests {
 
     /// A reflector for one resource on one instance.
     struct Reflector {
-        at: InstanceId,
+        instance: InstanceId,
         resource: ResourceId,
         state: BTreeMap<StoreKey, Vec<u8>>,
         listed: ResourceVersion,
@@ -30,9 +30,9 @@ mod tests {
     // === impl Reflector ===
 
     impl Reflector {
-        fn start(cluster: &mut Cluster, at: InstanceId, resource: ResourceId) -> Self {
+        fn start(cluster: &mut Cluster, instance: InstanceId, resource: ResourceId) -> Self {
             let mut reflector = Self {
-                at,
+                instance,
                 resource,
                 state: BTreeMap::new(),
                 listed: ResourceVersion::ZERO,
@@ -54,8 +54,8 @@ mod tests {
                 limit: None,
                 start: String::new(),
             };
-            let Ok(Step::Ready(page)) = cluster.list(self.at, &query, WaitState::Waits) else {
-                panic!("a list of any state is answered at once")
+            let Ok(Step::Ready(page)) = cluster.list(self.instance, &query, WaitState::Waits) else {
+                panic!("a list at resourceVersion=0 never waits")
             };
             self.state = page.items.iter().map(|item| (item.key().clone(), item.bytes().to_vec())).collect();
             (self.listed, self.position) = (page.rv, page.rv);
@@ -66,17 +66,17 @@ mod tests {
 
         fn run(&mut self, cluster: &mut Cluster, max: usize) {
             let Some(watch) = &mut self.watch else { return self.open(cluster) };
-            let (items, then) = cluster.poll_watch(self.at, watch, max);
+            let (items, state) = cluster.poll_watch(self.instance, watch, max);
             for item in items {
-                self.take(item);
+                self.apply(item);
             }
-            if then == WatchState::Idle
+            if state == WatchState::Idle
                 && let Some(watch) = &self.watch
-                && let Some(bookmark) = cluster.bookmark(self.at, watch)
+                && let Some(bookmark) = cluster.bookmark(self.instance, watch)
             {
-                self.take(bookmark);
+                self.apply(bookmark);
             }
-            if matches!(then, WatchState::Ended | WatchState::Broken) {
+            if matches!(state, WatchState::Ended | WatchState::Broken) {
                 self.watch = None;
             }
         }
@@ -89,7 +89,7 @@ mod tests {
                 from: WatchFrom::After(self.position),
                 bookmarks: Bookmarks::Plain,
             };
-            match cluster.watch(self.at, &query, WaitState::Waits) {
+            match cluster.watch(self.instance, &query, WaitState::Waits) {
                 Ok(Step::Ready(watch)) => self.watch = Some(watch),
                 Ok(Step::Wait(rv)) => panic!("a resume waits for {rv}"),
                 Err(status) => {
@@ -99,7 +99,7 @@ mod tests {
             }
         }
 
-        fn take(&mut self, item: WatchItem) {
+        fn apply(&mut self, item: WatchItem) {
             match item {
                 WatchItem::Bookmark { rv, .. } => {
                     assert!(rv >= self.position, "a bookmark at {rv} after {}", self.position);
@@ -122,7 +122,11 @@ mod tests {
         }
     }
 
-    fn truth(cluster: &Cluster, resource: ResourceId, after: ResourceVersion) -> Vec<ResourceVersion> {
+    fn expected_revisions(
+        cluster: &Cluster,
+        resource: ResourceId,
+        after: ResourceVersion,
+    ) -> Vec<ResourceVersion> {
         let own = cluster.record().filter_map(|entry| match entry {
             Record::Event(event) if event.resource == resource && event.rv > after => Some(event.rv),
             Record::Event(_) | Record::Upheaval(_) => None,
@@ -137,22 +141,23 @@ mod tests {
         let mut churn = Churn::fill(&mut cluster, seed, ChurnShape { pods: 10, ..ChurnShape::default() });
         let names = ["pods", "configmaps", "gauges.metering.weir.test"];
         let resources = names.map(|name| cluster.resource(name).unwrap()).to_vec();
-        let mut chance = Seed::new(seed);
+        let mut rng = Seed::new(seed);
         let shape = PlanShape {
             instances: 2,
             resources: resources.clone(),
             events: cluster.written() + STEPS,
             faults: 30,
         };
-        cluster.set_plan(FaultPlan::random(&mut chance, &shape));
-        let places =
-            [InstanceId(0), InstanceId(1)].into_iter().flat_map(|at| resources.iter().map(move |r| (at, *r)));
+        cluster.set_plan(FaultPlan::random(&mut rng, &shape));
+        let targets = [InstanceId(0), InstanceId(1)]
+            .into_iter()
+            .flat_map(|instance| resources.iter().map(move |r| (instance, *r)));
         let mut reflectors: Vec<_> =
-            places.map(|(at, resource)| Reflector::start(&mut cluster, at, resource)).collect();
+            targets.map(|(instance, resource)| Reflector::start(&mut cluster, instance, resource)).collect();
         for _ in 0..STEPS {
             churn.step(&mut cluster);
-            let index = chance.below(reflectors.len());
-            let max = 1 + chance.below(5);
+            let index = rng.below(reflectors.len());
+            let max = 1 + rng.below(5);
             reflectors[index].run(&mut cluster, max);
         }
         cluster.set_plan(FaultPlan::default());
@@ -169,7 +174,7 @@ mod tests {
             let expected: BTreeMap<_, _> =
                 current.map(|object| (object.key().clone(), object.bytes().to_vec())).collect();
             assert_eq!(reflector.state, expected);
-            assert_eq!(reflector.seen, truth(&cluster, reflector.resource, reflector.listed));
+            assert_eq!(reflector.seen, expected_revisions(&cluster, reflector.resource, reflector.listed));
         }
         reflectors.iter().map(|reflector| reflector.lists).sum()
     }

@@ -37,8 +37,8 @@ fn churn_adds_modifies_deletes_and_recreates_objects() {
     for event in events.iter().filter(|event| event.event == EventType::Added) {
         uids.entry((event.resource, event.key())).or_default().push(event.uid());
     }
-    let come_back = uids.values().filter(|uids| uids.len() > 1).count();
-    assert!(come_back >= 15, "{come_back}");
+    let recreated = uids.values().filter(|uids| uids.len() > 1).count();
+    assert!(recreated >= 15, "{recreated}");
     assert!(uids.values().all(|uids| uids.windows(2).all(|pair| pair[0] != pair[1])));
 }
 
@@ -84,7 +84,7 @@ async fn background_churn_runs_until_stopped() {
         changes.changed().await.unwrap();
     }
     handle.stop().await;
-    let head = sim.ask(|cluster| cluster.log().head());
+    let head = sim.lock_cluster(|cluster| cluster.log().head());
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(sim.ask(|cluster| cluster.log().head()), head);
+    assert_eq!(sim.lock_cluster(|cluster| cluster.log().head()), head);
 }

@@ -37,7 +37,7 @@ impl Cluster {
             Fault::Mute(id, resource, Frozen::No) => {
                 self.rules[id.0].muted.retain(|muted| *muted != resource);
             }
-            Fault::Throttle(id, fits, rate) => self.rules[id.0].throttle(fits, rate),
+            Fault::Throttle(id, filter, rate) => self.rules[id.0].throttle(filter, rate),
         }
     }
 

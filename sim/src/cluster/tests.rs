@@ -49,7 +49,7 @@ impl Cluster {
         self.apply(Op::Delete { resource, key, only_if: Default::default() }).unwrap()
     }
 
-    fn listed(&mut self, id: InstanceId, version: ListVersion, limit: Option<usize>) -> Page {
+    fn list_page(&mut self, id: InstanceId, version: ListVersion, limit: Option<usize>) -> Page {
         match self.list_step(id, version, limit, "").unwrap() {
             Step::Ready(page) => page,
             Step::Wait(rv) => panic!("waits for {rv}"),
@@ -93,7 +93,7 @@ impl Cluster {
         }
     }
 
-    fn said(&mut self, id: InstanceId, watch: &mut Watch) -> Vec<String> {
+    fn poll_events(&mut self, id: InstanceId, watch: &mut Watch) -> Vec<String> {
         let (items, _) = self.poll_watch(id, watch, usize::MAX);
         items
             .iter()
@@ -123,7 +123,7 @@ fn same_seed_produces_the_same_log() {
         for name in ["b", "a"] {
             cluster.put("configmaps", name, "");
         }
-        let page = cluster.listed(FIRST, ListVersion::Any, None);
+        let page = cluster.list_page(FIRST, ListVersion::Any, None);
         page.items.iter().map(|object| object.bytes().clone()).collect::<Vec<_>>()
     };
     assert_eq!(run(7), run(7));
@@ -168,12 +168,12 @@ fn conflicting_writes_and_missing_targets_are_rejected() {
     let mut cluster = cluster();
     cluster.put("configmaps", "web", "");
     let resource = cluster.resource("configmaps").unwrap();
-    let again = Op::Create {
+    let duplicate = Op::Create {
         resource,
         namespace: Some("default".into()),
         body: node(r#"{"metadata":{"name":"web"}}"#),
     };
-    let status = cluster.apply(again).unwrap_err();
+    let status = cluster.apply(duplicate).unwrap_err();
     assert_eq!((status.code, &*status.message), (409, "configmaps \"web\" already exists"));
     let status = cluster.patch("configmaps", "web", r#"{"metadata":{"resourceVersion":"7"}}"#).unwrap_err();
     assert_eq!((status.code, &*status.reason), (409, "Conflict"));
@@ -199,8 +199,8 @@ fn finalizers_delay_deletion() {
     assert_eq!(gone.event, EventType::Deleted);
     assert!(String::from_utf8_lossy(gone.object.bytes()).contains("weir.test/hold"));
     let head = cluster.log().head().get();
-    let said = cluster.said(FIRST, &mut watch);
-    assert_eq!(said, [format!("MODIFIED web {}", head - 1), format!("DELETED web {head}")]);
+    let events = cluster.poll_events(FIRST, &mut watch);
+    assert_eq!(events, [format!("MODIFIED web {}", head - 1), format!("DELETED web {head}")]);
 }
 
 #[test]
@@ -214,7 +214,7 @@ fn lists_are_in_storage_key_order() {
         let body = node(&format!(r#"{{"metadata":{{"name":"in-{namespace}"}}}}"#));
         cluster.apply(Op::Create { resource: config_maps, namespace: Some(namespace.into()), body }).unwrap();
     }
-    assert_eq!(names(&cluster.listed(FIRST, ListVersion::Any, None)), ["in-a-b", "in-a"]);
+    assert_eq!(names(&cluster.list_page(FIRST, ListVersion::Any, None)), ["in-a-b", "in-a"]);
 }
 
 #[test]
@@ -223,14 +223,14 @@ fn lagging_instance_waits_or_serves_stale_state() {
     let old = cluster.put("configmaps", "a", "").rv();
     cluster.inject(Fault::Pace(SECOND, InstanceLag::Held));
     let new = cluster.put("configmaps", "b", "").rv();
-    assert_eq!(names(&cluster.listed(FIRST, ListVersion::Any, None)), ["a", "b"]);
-    let past = cluster.listed(SECOND, ListVersion::Any, None);
+    assert_eq!(names(&cluster.list_page(FIRST, ListVersion::Any, None)), ["a", "b"]);
+    let past = cluster.list_page(SECOND, ListVersion::Any, None);
     assert_eq!((names(&past), past.rv), (vec!["a"], old));
     assert!(
         matches!(cluster.list_step(SECOND, ListVersion::Consistent(new), None, ""), Ok(Step::Wait(rv)) if rv == new)
     );
     cluster.inject(Fault::Pace(SECOND, InstanceLag::Current));
-    assert_eq!(names(&cluster.listed(SECOND, ListVersion::Consistent(new), None)), ["a", "b"]);
+    assert_eq!(names(&cluster.list_page(SECOND, ListVersion::Consistent(new), None)), ["a", "b"]);
 }
 
 #[test]
@@ -240,7 +240,7 @@ fn delayed_instance_lags_by_the_given_revisions() {
     for name in ["a", "b", "c"] {
         cluster.put("configmaps", name, "");
     }
-    assert_eq!(names(&cluster.listed(FIRST, ListVersion::Any, None)), ["a"]);
+    assert_eq!(names(&cluster.list_page(FIRST, ListVersion::Any, None)), ["a"]);
 }
 
 #[test]
@@ -248,9 +248,9 @@ fn idle_resource_reports_an_old_revision_until_a_consistent_read() {
     let mut cluster = cluster();
     let own = cluster.put("configmaps", "a", "").rv();
     let foreign = cluster.put("secrets", "s", "").rv();
-    assert_eq!(cluster.listed(FIRST, ListVersion::Any, None).rv, own);
-    assert_eq!(cluster.listed(FIRST, ListVersion::Consistent(foreign), None).rv, foreign);
-    assert_eq!(cluster.listed(FIRST, ListVersion::Any, None).rv, foreign);
+    assert_eq!(cluster.list_page(FIRST, ListVersion::Any, None).rv, own);
+    assert_eq!(cluster.list_page(FIRST, ListVersion::Consistent(foreign), None).rv, foreign);
+    assert_eq!(cluster.list_page(FIRST, ListVersion::Any, None).rv, foreign);
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn pages_come_from_one_snapshot() {
         cluster.put("configmaps", name, "");
     }
     let head = cluster.log().head();
-    let first = cluster.listed(FIRST, ListVersion::Consistent(head), Some(2));
+    let first = cluster.list_page(FIRST, ListVersion::Consistent(head), Some(2));
     assert_eq!((names(&first), first.remaining), (vec!["a", "b"], Some(3)));
     let next = first.next.unwrap();
     assert_eq!((&next.token, next.spelling), (&ContinueToken::after("default/b", head), KeySpelling::Slash));
@@ -279,7 +279,7 @@ fn resource_version_zero_ignores_the_limit() {
     for name in ["a", "b", "c"] {
         cluster.put("configmaps", name, "");
     }
-    let page = cluster.listed(FIRST, ListVersion::Any, Some(1));
+    let page = cluster.list_page(FIRST, ListVersion::Any, Some(1));
     assert_eq!((page.items.len(), page.next), (3, None));
 }
 
@@ -288,7 +288,7 @@ fn compaction_makes_exact_reads_and_tokens_410() {
     let mut cluster = cluster();
     let old = cluster.put("configmaps", "a", "").rv();
     cluster.put("configmaps", "b", "");
-    assert_eq!(names(&cluster.listed(FIRST, ListVersion::Exact(old), None)), ["a"]);
+    assert_eq!(names(&cluster.list_page(FIRST, ListVersion::Exact(old), None)), ["a"]);
     cluster.inject(Fault::Compact);
     let status = cluster.list_step(FIRST, ListVersion::Exact(old), None, "").unwrap_err();
     assert_eq!((status.code, &*status.reason, status.continue_token), (410, "Expired", None));
@@ -305,6 +305,6 @@ fn compaction_keeps_versions_that_a_lagging_instance_needs() {
     cluster.inject(Fault::Pace(SECOND, InstanceLag::Held));
     cluster.remove("configmaps", "a");
     cluster.inject(Fault::Compact);
-    assert_eq!(names(&cluster.listed(SECOND, ListVersion::Any, None)), ["a"]);
-    assert_eq!(names(&cluster.listed(FIRST, ListVersion::Any, None)), Vec::<&str>::new());
+    assert_eq!(names(&cluster.list_page(SECOND, ListVersion::Any, None)), ["a"]);
+    assert_eq!(names(&cluster.list_page(FIRST, ListVersion::Any, None)), Vec::<&str>::new());
 }

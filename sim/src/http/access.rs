@@ -27,7 +27,7 @@ pub(super) struct ClientCertificate(pub(super) Vec<u8>);
 /// # Errors
 ///
 /// 401 for an unknown token, 400 for malformed impersonation headers, 403 for forbidden impersonation.
-pub(super) fn authenticate(sim: &Sim, parts: &Parts, wanted: &Attributes) -> Result<User, Status> {
+pub(super) fn authenticate(sim: &Sim, parts: &Parts, attributes: &Attributes) -> Result<User, Status> {
     let header = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok());
     let user = front_proxy_user(sim, parts).or_else(|| sim.authenticate(header(AUTHORIZATION.as_str())));
     let user = user.ok_or_else(|| Status::new(401, "Unauthorized", "Unauthorized"))?;
@@ -38,7 +38,7 @@ pub(super) fn authenticate(sim: &Sim, parts: &Parts, wanted: &Attributes) -> Res
         return if is_incomplete { Err(missing_impersonated_user(&groups)) } else { Ok(user) };
     };
     if !user.is_master() {
-        return Err(users::forbidden(&user, &wanted.with_verb_prefix("impersonate-on:user-info:")));
+        return Err(users::forbidden(&user, &attributes.with_verb_prefix("impersonate-on:user-info:")));
     }
     let mut impersonated = sim.with_users(|users| users.named(name)).unwrap_or_else(|| User::named(name));
     if !groups.is_empty() {
@@ -96,8 +96,7 @@ pub(super) fn attributes(parts: &Parts, route: &Route, query: &Query) -> Attribu
     };
     let has_selectors =
         target.form == PathForm::Plain && ["list", "watch", "deletecollection"].contains(&verb);
-    let named =
-        reads::named_by_selector(query).filter(|_| ["list", "watch", "deletecollection"].contains(&verb));
+    let named = reads::selected_name(query).filter(|_| ["list", "watch", "deletecollection"].contains(&verb));
     let own_namespace = (target.gvr.group.is_empty() && &*target.gvr.resource == "namespaces")
         .then(|| target.name.clone())
         .flatten();

@@ -12,16 +12,16 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
 
 /// A response body.
-pub(crate) type Body = UnsyncBoxBody<Bytes, Broken>;
+pub(crate) type Body = UnsyncBoxBody<Bytes, BodyAborted>;
 
 /// Body error that aborts the connection or stream.
 #[derive(Debug, thiserror::Error)]
-#[error("the simulated connection breaks here")]
-pub(crate) struct Broken;
+#[error("the body was aborted by an injected fault")]
+pub(crate) struct BodyAborted;
 
 /// Faults applied to a body.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Flow {
+pub(crate) struct BodyFaults {
     /// Rate limit, if any.
     pub(crate) bytes_per_second: Option<u32>,
     /// Aborts the body after this many bytes.
@@ -29,14 +29,14 @@ pub(crate) struct Flow {
 }
 
 /// Longer bodies are sent chunked, without `Content-Length`, as kube-apiserver sends them.
-const LONGEST_WITH_LENGTH: usize = 2_048;
+const MAX_UNCHUNKED_BYTES: usize = 2_048;
 
 /// Bytes per write. Buffering depends on how fast the client reads, not on this value.
 const CHUNK_BYTES: usize = 16 * 1_024;
 
-// === impl Flow ===
+// === impl BodyFaults ===
 
-impl Flow {
+impl BodyFaults {
     /// Time to send `bytes` at the rate limit, if there is one.
     pub(crate) fn duration(self, bytes: usize) -> Option<Duration> {
         self.bytes_per_second.map(|rate| Duration::from_secs_f64(bytes as f64 / f64::from(rate.max(1))))
@@ -48,34 +48,34 @@ impl Flow {
     }
 }
 
-/// A body from a complete string, subject to `flow`.
-pub(crate) fn whole(text: String, flow: Flow) -> Body {
+/// A body from a complete string, subject to `faults`.
+pub(crate) fn complete(text: String, faults: BodyFaults) -> Body {
     let bytes = Bytes::from(text);
-    let is_plain = flow.bytes_per_second.is_none() && flow.truncate_at.is_none();
-    if is_plain && bytes.len() <= LONGEST_WITH_LENGTH {
+    let is_plain = faults.bytes_per_second.is_none() && faults.truncate_at.is_none();
+    if is_plain && bytes.len() <= MAX_UNCHUNKED_BYTES {
         return Full::new(bytes).map_err(|never| match never {}).boxed_unsync();
     }
-    let end = flow.truncate_at.unwrap_or(bytes.len()).min(bytes.len());
+    let end = faults.truncate_at.unwrap_or(bytes.len()).min(bytes.len());
     let rest = bytes.slice(..end);
     let chunks = stream::unfold(rest, move |mut rest| async move {
         if rest.is_empty() {
             return None;
         }
-        let chunk = rest.split_to(rest.len().min(flow.chunk()));
-        if let Some(time) = flow.duration(chunk.len()) {
+        let chunk = rest.split_to(rest.len().min(faults.chunk()));
+        if let Some(time) = faults.duration(chunk.len()) {
             tokio::time::sleep(time).await;
         }
         Some((Ok(Frame::data(chunk)), rest))
     });
-    let broken = stream::iter(flow.truncate_at).then(|_| async { Err(broken().await) });
-    StreamBody::new(chunks.chain(broken)).boxed_unsync()
+    let tail = stream::iter(faults.truncate_at).then(|_| async { Err(abort().await) });
+    StreamBody::new(chunks.chain(tail)).boxed_unsync()
 }
 
 /// Returns the error that aborts a body. Yields first so that hyper can flush: it discards unsent data when a
 /// body fails.
-pub(crate) async fn broken() -> Broken {
+pub(crate) async fn abort() -> BodyAborted {
     tokio::task::yield_now().await;
-    Broken
+    BodyAborted
 }
 
 /// A body from a complete string, sent without `Content-Length` like every watch body.
@@ -85,16 +85,16 @@ pub(crate) fn lines(text: String) -> Body {
 }
 
 /// Splits `body` into chunks of at most `size` bytes.
-pub(crate) fn in_pieces(body: Body, size: usize) -> Body {
+pub(crate) fn rechunk(body: Body, size: usize) -> Body {
     streamed((body, Bytes::new()), move |(mut body, mut rest)| async move {
         while rest.is_empty() {
             match body.frame().await? {
                 Ok(frame) => rest = frame.into_data().unwrap_or_default(),
-                Err(broken) => return Some((Err(broken), (body, rest))),
+                Err(error) => return Some((Err(error), (body, rest))),
             }
         }
-        let piece = rest.split_to(rest.len().min(size));
-        Some((Ok(Frame::data(piece)), (body, rest)))
+        let chunk = rest.split_to(rest.len().min(size));
+        Some((Ok(Frame::data(chunk)), (body, rest)))
     })
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn streamed<S, F, R>(state: S, next: F) -> Body
 where
     S: Send + 'static,
     F: FnMut(S) -> R + Send + 'static,
-    R: Future<Output = Option<(Result<Frame<Bytes>, Broken>, S)>> + Send + 'static,
+    R: Future<Output = Option<(Result<Frame<Bytes>, BodyAborted>, S)>> + Send + 'static,
 {
     StreamBody::new(stream::unfold(state, next)).boxed_unsync()
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::request::Exchange;
-use super::response::Answer;
+use super::request::AuthorizedRequest;
+use super::response::Reply;
 use crate::catalog::{Catalog, ResourceInfo};
 use crate::json::{Node, object};
 
@@ -16,8 +16,8 @@ const REVIEW_GROUPS: [(&str, &str, &str); 2] = [
 ];
 
 /// `/version`, always pretty-printed.
-pub(super) fn version(exchange: &Exchange) -> Answer {
-    let release = exchange.sim.ask(|cluster| cluster.instance(exchange.id).release());
+pub(super) fn version(request: &AuthorizedRequest) -> Reply {
+    let release = request.sim.lock_cluster(|cluster| cluster.instance(request.id).release());
     let tree = object([
         ("major", Node::from("1")),
         ("minor", Node::from(release.minor())),
@@ -29,45 +29,45 @@ pub(super) fn version(exchange: &Exchange) -> Answer {
         ("compiler", Node::from("rustc")),
         ("platform", Node::from("linux/amd64")),
     ]);
-    Answer::json(200, tree.to_pretty())
+    Reply::json(200, tree.to_pretty())
 }
 
 /// `/api`.
-pub(super) fn core_versions(exchange: &Exchange) -> Answer {
+pub(super) fn core_versions(request: &AuthorizedRequest) -> Reply {
     let tree = object([
         ("kind", Node::from("APIVersions")),
         ("versions", Node::Array(vec![Node::from("v1")])),
         ("serverAddressByClientCIDRs", Node::Array(Vec::new())),
     ]);
-    exchange.json_reply(200, &tree)
+    request.json_reply(200, &tree)
 }
 
 /// `/apis`.
-pub(super) fn groups(exchange: &Exchange) -> Answer {
-    let groups = exchange.sim.ask(|cluster| group_versions(cluster.catalog()));
+pub(super) fn groups(request: &AuthorizedRequest) -> Reply {
+    let groups = request.sim.lock_cluster(|cluster| group_versions(cluster.catalog()));
     let groups = groups.iter().map(|(name, version)| group_tree(name, version)).collect();
     let tree = object([
         ("kind", Node::from("APIGroupList")),
         ("apiVersion", Node::from("v1")),
         ("groups", Node::Array(groups)),
     ]);
-    exchange.json_reply(200, &tree)
+    request.json_reply(200, &tree)
 }
 
 /// `/apis/GROUP`.
-pub(super) fn group(exchange: &Exchange, name: &str) -> Answer {
-    let groups = exchange.sim.ask(|cluster| group_versions(cluster.catalog()));
-    let Some(version) = groups.get(name) else { return Answer::not_found() };
+pub(super) fn group(request: &AuthorizedRequest, name: &str) -> Reply {
+    let groups = request.sim.lock_cluster(|cluster| group_versions(cluster.catalog()));
+    let Some(version) = groups.get(name) else { return Reply::not_found() };
     let mut tree = object([("kind", Node::from("APIGroup")), ("apiVersion", Node::from("v1"))]);
     for (key, value) in group_tree(name, version).pairs() {
         tree.set(key, value.clone());
     }
-    exchange.json_reply(200, &tree)
+    request.json_reply(200, &tree)
 }
 
 /// `/api/v1` and `/apis/GROUP/VERSION`.
-pub(super) fn resources(exchange: &Exchange, group: &str, version: &str) -> Answer {
-    let mut resources: Vec<Node> = exchange.sim.ask(|cluster| {
+pub(super) fn resources(request: &AuthorizedRequest, group: &str, version: &str) -> Reply {
+    let mut resources: Vec<Node> = request.sim.lock_cluster(|cluster| {
         let all = cluster.catalog().all().map(|(_, info)| info);
         let own = all.filter(|info| &*info.gvr.group == group && &*info.gvr.version == version);
         own.flat_map(resource_trees).collect()
@@ -75,7 +75,7 @@ pub(super) fn resources(exchange: &Exchange, group: &str, version: &str) -> Answ
     let reviews = REVIEW_GROUPS.iter().filter(|(own, ..)| *own == group && version == "v1");
     resources.extend(reviews.map(|(_, plural, kind)| review_tree(plural, kind)));
     if resources.is_empty() {
-        return Answer::not_found();
+        return Reply::not_found();
     }
     let group_version = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
     let mut tree = object([("kind", Node::from("APIResourceList"))]);
@@ -84,7 +84,7 @@ pub(super) fn resources(exchange: &Exchange, group: &str, version: &str) -> Answ
     }
     tree.set("groupVersion", Node::from(group_version));
     tree.set("resources", Node::Array(resources));
-    exchange.json_reply(200, &tree)
+    request.json_reply(200, &tree)
 }
 
 /// The named groups with their version.

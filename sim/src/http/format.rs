@@ -16,7 +16,7 @@ use crate::watch::EndMark;
 
 /// The negotiated response format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Form {
+pub(crate) struct ResponseFormat {
     pub(crate) view: View,
     pub(crate) layout: Layout,
     errors: Layout,
@@ -48,9 +48,9 @@ const NOT_ROUTED: &str = "406: Not Acceptable\n\nAvailable representations: appl
 const NOT_ACCEPTABLE: &str = "only the following media types are accepted: application/json, application/yaml, \
     application/vnd.kubernetes.protobuf";
 
-// === impl Form ===
+// === impl ResponseFormat ===
 
-impl Form {
+impl ResponseFormat {
     /// The default format, for errors before negotiation and for responses with no other representation.
     pub(crate) fn plain(headers: &HeaderMap, query: &Query) -> Self {
         let layout = layout(headers, query);
@@ -137,7 +137,7 @@ impl Form {
     }
 
     /// Encodes the object of an ADDED, MODIFIED or DELETED event.
-    pub(crate) fn watched(self, object: &Object) -> String {
+    pub(crate) fn event_object(self, object: &Object) -> String {
         match self.view {
             View::Whole => String::from_utf8_lossy(object.bytes()).into_owned(),
             View::Metadata | View::MetadataList => object.metadata_only().to_text(),
@@ -192,11 +192,11 @@ pub(crate) fn details_tree(details: &Details) -> Node {
     set(&mut tree, "kind", &details.kind);
     set(&mut tree, "uid", &details.uid);
     let causes = details.causes.iter().map(|cause| {
-        let mut one = Node::object();
-        set(&mut one, "reason", &cause.reason);
-        set(&mut one, "message", &cause.message);
-        set(&mut one, "field", &cause.field);
-        one
+        let mut entry = Node::object();
+        set(&mut entry, "reason", &cause.reason);
+        set(&mut entry, "message", &cause.message);
+        set(&mut entry, "field", &cause.field);
+        entry
     });
     let causes: Vec<_> = causes.collect();
     if !causes.is_empty() {

@@ -16,9 +16,9 @@ use weir_core::options::request_timeout;
 use weir_core::query::Query;
 use weir_core::status::DEADLINE_BODY;
 
-use super::body::{Body, Flow};
-use super::request::{Exchange, ResourceCall, thawed};
-use super::response::{self, Answer, Common};
+use super::body::{Body, BodyFaults};
+use super::request::{AuthorizedRequest, ResourceRequest, wait_while_frozen};
+use super::response::{self, Reply, ResponseContext};
 use super::route::{PathForm, Route, Target};
 use super::{access, discovery, openapi, reads, reviews, watch, writes};
 use crate::catalog::{ResourceId, ResourceInfo};
@@ -29,92 +29,94 @@ use crate::sim::{RequestLine, Sim};
 use crate::users;
 
 /// kube-apiserver's request body limit.
-const BODY_BYTES: usize = 3 * 1_024 * 1_024;
+const MAX_REQUEST_BODY_BYTES: usize = 3 * 1_024 * 1_024;
 
 /// kube-apiserver's timeout for requests other than watches.
-const LONGEST_REQUEST: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Handles one request.
-pub(super) async fn answer(
+pub(super) async fn handle(
     sim: Sim,
     id: InstanceId,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
-    thawed(&sim, id).await;
+    wait_while_frozen(&sim, id).await;
     let (parts, incoming) = request.into_parts();
     let query = Query::parse(parts.uri.query().unwrap_or_default());
     let route = Route::parse(parts.uri.path());
     let header = |name| parts.headers.get(name).and_then(|value| value.to_str().ok());
-    let wanted = access::attributes(&parts, &route, &query);
-    let user = access::authenticate(&sim, &parts, &wanted);
-    let mut line = RequestLine {
+    let attributes = access::attributes(&parts, &route, &query);
+    let user = access::authenticate(&sim, &parts, &attributes);
+    let mut entry = RequestLine {
         instance: id,
-        verb: wanted.verb().to_owned(),
+        verb: attributes.verb().to_owned(),
         uri: parts.uri.to_string(),
         user_agent: header(USER_AGENT).unwrap_or_default().to_owned(),
         user: user.as_ref().map(|user| user.name.clone()).unwrap_or_default(),
         code: 0,
     };
     if parts.headers.contains_key(http::header::ACCEPT_ENCODING) {
-        sim.note_accept_encoding(&line.user_agent);
+        sim.record_accept_encoding(&entry.user_agent);
     }
-    let (fault, flow, common) = sim.ask(|cluster| {
+    let (fault, faults, context) = sim.lock_cluster(|cluster| {
         let resource = resource_of(cluster, &route);
-        let verb = wanted.verb();
+        let verb = attributes.verb();
         let warning = resource.and_then(|id| cluster.catalog().info(id).deprecation.clone());
         let rules = cluster.rules(id);
-        let fault = rules.take(verb, resource, response::refusal);
+        let fault = rules.take(verb, resource, response::injected_error);
         let truncate_at = rules.take(verb, resource, response::truncation);
-        let flow = Flow { bytes_per_second: rules.bytes_per_second(verb, resource), truncate_at };
-        (fault, flow, Common::new(&parts, &query, warning))
+        let faults = BodyFaults { bytes_per_second: rules.bytes_per_second(verb, resource), truncate_at };
+        (fault, faults, ResponseContext::new(&parts, &query, warning))
     });
-    let answer = match (fault, user) {
-        (Some(refusal), _) => refusal,
-        (None, Err(status)) => Answer::Failure(status),
-        (None, Ok(user)) if !user.is_allowed(&wanted) => Answer::Failure(users::forbidden(&user, &wanted)),
-        (None, Ok(user)) => match Limited::new(incoming, BODY_BYTES).collect().await {
+    let reply = match (fault, user) {
+        (Some(injected), _) => injected,
+        (None, Err(status)) => Reply::Failure(status),
+        (None, Ok(user)) if !user.is_allowed(&attributes) => {
+            Reply::Failure(users::forbidden(&user, &attributes))
+        }
+        (None, Ok(user)) => match Limited::new(incoming, MAX_REQUEST_BODY_BYTES).collect().await {
             Err(_) => {
-                Answer::Failure(Status::new(413, "RequestEntityTooLarge", "Request entity is too large"))
+                Reply::Failure(Status::new(413, "RequestEntityTooLarge", "Request entity is too large"))
             }
             Ok(body) => {
                 let body = body.to_bytes();
-                let exchange = Exchange { sim: sim.clone(), id, parts, body, query, user };
-                exchange.answer_in_time(route, wanted.verb()).await
+                let request = AuthorizedRequest { sim: sim.clone(), id, parts, body, query, user };
+                request.dispatch_with_timeout(route, attributes.verb()).await
             }
         },
     };
-    let response = common.respond(answer, flow);
-    line.code = response.status().as_u16();
-    sim.note(line);
+    let response = context.respond(reply, faults);
+    entry.code = response.status().as_u16();
+    sim.log_request(entry);
     Ok(response)
 }
 
-// === impl Exchange ===
+// === impl AuthorizedRequest ===
 
-impl Exchange {
+impl AuthorizedRequest {
     /// Handles the request within its `timeout` parameter. Watches have their own timeout.
-    async fn answer_in_time(self, route: Route, verb: &str) -> Answer {
+    async fn dispatch_with_timeout(self, route: Route, verb: &str) -> Reply {
         if verb == "watch" {
-            return self.answer(route).await;
+            return self.dispatch(route).await;
         }
-        let limit = match request_timeout(&self.query, LONGEST_REQUEST) {
-            Ok(limit) => limit,
-            Err(status) => return Answer::Failure(status),
+        let timeout = match request_timeout(&self.query, REQUEST_TIMEOUT) {
+            Ok(timeout) => timeout,
+            Err(status) => return Reply::Failure(status),
         };
-        let late = || Answer::Text(504, response::PLAIN, DEADLINE_BODY.to_owned());
+        let timed_out = || Reply::Text(504, response::PLAIN, DEADLINE_BODY.to_owned());
         // Below the timer's resolution.
-        if limit < Duration::from_millis(1) {
-            return late();
+        if timeout < Duration::from_millis(1) {
+            return timed_out();
         }
-        tokio::time::timeout(limit, self.answer(route)).await.unwrap_or_else(|_| late())
+        tokio::time::timeout(timeout, self.dispatch(route)).await.unwrap_or_else(|_| timed_out())
     }
 
-    async fn answer(self, route: Route) -> Answer {
+    async fn dispatch(self, route: Route) -> Reply {
         let is_get = self.parts.method == Method::GET;
         match route {
             Route::Resource(target) => self.resource(target).await,
             Route::Version if is_get => discovery::version(&self),
-            Route::Health if is_get => Answer::Text(200, response::PLAIN, "ok".to_owned()),
+            Route::Health if is_get => Reply::Text(200, response::PLAIN, "ok".to_owned()),
             Route::CoreVersions if is_get => discovery::core_versions(&self),
             Route::Groups if is_get => discovery::groups(&self),
             Route::Group(group) if is_get => discovery::group(&self, &group),
@@ -122,9 +124,9 @@ impl Exchange {
             Route::OpenApi if is_get => openapi::index(&self),
             Route::OpenApiOf(root) if is_get => openapi::document(&self, &root),
             Route::Unknown if self.parts.uri.path().starts_with("/api/") => {
-                Answer::Failure(errors::no_such_resource())
+                Reply::Failure(errors::no_such_resource())
             }
-            Route::Unknown => Answer::not_found(),
+            Route::Unknown => Reply::not_found(),
             Route::Version
             | Route::Health
             | Route::CoreVersions
@@ -132,15 +134,15 @@ impl Exchange {
             | Route::Group(_)
             | Route::OpenApi
             | Route::OpenApiOf(_)
-            | Route::Resources(..) => Answer::Failure(errors::method_not_allowed()),
+            | Route::Resources(..) => Reply::Failure(errors::method_not_allowed()),
         }
     }
 
-    async fn resource(self, target: Target) -> Answer {
+    async fn resource(self, target: Target) -> Reply {
         if reviews::is_review(&target) {
-            return reviews::answer(&self, &target);
+            return reviews::serve(&self, &target);
         }
-        let found = self.sim.ask(|cluster| {
+        let found = self.sim.lock_cluster(|cluster| {
             let catalog = cluster.catalog();
             let found = catalog.find_version(&target.gvr).map(|id| (id, Arc::new(catalog.info(id).clone())));
             let is_group_built_in =
@@ -148,35 +150,35 @@ impl Exchange {
             found.ok_or(is_group_built_in)
         });
         match found {
-            Err(true) => Answer::Failure(errors::no_such_resource()),
-            Err(false) => Answer::not_found(),
+            Err(true) => Reply::Failure(errors::no_such_resource()),
+            Err(false) => Reply::not_found(),
             Ok((_, info)) if !is_right_scope(&info, &target) => {
                 if info.is_custom() {
-                    Answer::not_found()
+                    Reply::not_found()
                 } else {
-                    Answer::Failure(errors::no_such_resource())
+                    Reply::Failure(errors::no_such_resource())
                 }
             }
-            Ok((resource, info)) => ResourceCall { exchange: self, target, resource, info }.answer().await,
+            Ok((resource, info)) => ResourceRequest { inner: self, target, resource, info }.dispatch().await,
         }
     }
 }
 
-// === impl ResourceCall ===
+// === impl ResourceRequest ===
 
-impl ResourceCall {
-    async fn answer(self) -> Answer {
+impl ResourceRequest {
+    async fn dispatch(self) -> Reply {
         let has_name = self.target.name.is_some();
         let is_watch_path = self.target.form == PathForm::Watch;
-        let method = match self.exchange.parts.method.clone() {
+        let method = match self.inner.parts.method.clone() {
             // Custom resources are dispatched by verb, so HEAD acts as GET. hyper drops the body.
             Method::HEAD if self.info.is_custom() => Method::GET,
             method => method,
         };
         let result = match (method, has_name) {
             (Method::GET, true) if !is_watch_path => reads::get(&self).await,
-            (Method::GET, _) => match reads::Options::read(&self) {
-                Ok(options) if options.is_watch => watch::watch(self, options).await,
+            (Method::GET, _) => match reads::ValidatedOptions::read(&self) {
+                Ok(options) if options.is_watch => watch::serve(self, options).await,
                 Ok(options) => reads::list(&self, options).await,
                 Err(status) => Err(status),
             },
@@ -187,7 +189,7 @@ impl ResourceCall {
             (Method::DELETE, false) => writes::delete_all(&self),
             _ => Err(errors::method_not_allowed()),
         };
-        result.unwrap_or_else(Answer::Failure)
+        result.unwrap_or_else(Reply::Failure)
     }
 }
 

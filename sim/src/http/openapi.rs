@@ -1,36 +1,36 @@
 //! Minimal OpenAPI v3: enough to advertise server-side field validation, so that kubectl skips client-side
 //! validation. There are no schemas, because the simulator accepts any field.
 
-use super::request::Exchange;
-use super::response::Answer;
+use super::request::AuthorizedRequest;
+use super::response::Reply;
 use crate::catalog::ResourceInfo;
 use crate::json::{Node, object};
 
 /// `/openapi/v3`: the index of per-group-version documents.
-pub(super) fn index(exchange: &Exchange) -> Answer {
+pub(super) fn index(request: &AuthorizedRequest) -> Reply {
     let mut roots: Vec<_> =
-        exchange.sim.read(|cluster| cluster.catalog().all().map(|(_, info)| root(info)).collect());
+        request.sim.read(|cluster| cluster.catalog().all().map(|(_, info)| root(info)).collect());
     roots.sort();
     roots.dedup();
     let paths = roots.into_iter().map(|root| {
         let url = object([("serverRelativeURL", Node::from(format!("/openapi/v3/{root}")))]);
         (root, url)
     });
-    exchange.json_reply(200, &object([("paths", Node::Object(paths.collect()))]))
+    request.json_reply(200, &object([("paths", Node::Object(paths.collect()))]))
 }
 
 /// `/openapi/v3/ROOT`: the document of one group and version.
-pub(super) fn document(exchange: &Exchange, wanted: &str) -> Answer {
-    let paths: Vec<_> = exchange.sim.read(|cluster| {
+pub(super) fn document(request: &AuthorizedRequest, requested_root: &str) -> Reply {
+    let paths: Vec<_> = request.sim.read(|cluster| {
         let all = cluster.catalog().all().map(|(_, info)| info);
-        all.filter(|info| root(info) == wanted).map(patch_path).collect()
+        all.filter(|info| root(info) == requested_root).map(patch_path).collect()
     });
     if paths.is_empty() {
-        return Answer::not_found();
+        return Reply::not_found();
     }
     let info = object([("title", Node::from("Kubernetes")), ("version", Node::from("v1.37.2"))]);
     let tree = object([("openapi", Node::from("3.0.0")), ("info", info), ("paths", Node::Object(paths))]);
-    exchange.json_reply(200, &tree)
+    request.json_reply(200, &tree)
 }
 
 /// The path of a group version, without the leading slash.

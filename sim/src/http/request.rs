@@ -7,8 +7,8 @@ use http::request::Parts;
 use weir_core::Status;
 use weir_core::query::Query;
 
-use super::format::Form;
-use super::response::Answer;
+use super::format::ResponseFormat;
+use super::response::Reply;
 use super::route::Target;
 use crate::catalog::{ResourceId, ResourceInfo};
 use crate::cluster::Cluster;
@@ -20,7 +20,7 @@ use crate::sim::Sim;
 use crate::users::User;
 
 /// An authorized request and its context.
-pub(super) struct Exchange {
+pub(super) struct AuthorizedRequest {
     pub(super) sim: Sim,
     pub(super) id: InstanceId,
     pub(super) parts: Parts,
@@ -30,61 +30,61 @@ pub(super) struct Exchange {
 }
 
 /// A request for a served resource.
-pub(super) struct ResourceCall {
-    pub(super) exchange: Exchange,
+pub(super) struct ResourceRequest {
+    pub(super) inner: AuthorizedRequest,
     pub(super) target: Target,
     pub(super) resource: ResourceId,
     pub(super) info: Arc<ResourceInfo>,
 }
 
-// === impl Exchange ===
+// === impl AuthorizedRequest ===
 
-impl Exchange {
+impl AuthorizedRequest {
     /// A JSON response, indented if the client prefers that.
-    pub(super) fn json_reply(&self, code: u16, tree: &Node) -> Answer {
-        Answer::json(code, Form::plain(&self.parts.headers, &self.query).text(tree))
+    pub(super) fn json_reply(&self, code: u16, tree: &Node) -> Reply {
+        Reply::json(code, ResponseFormat::plain(&self.parts.headers, &self.query).text(tree))
     }
 
-    /// Retries `ask` on every cluster change until it is ready or the wait times out.
-    pub(super) async fn patiently<T>(
+    /// Retries `attempt` on every cluster change until it is ready or the wait times out.
+    pub(super) async fn retry_until_ready<T>(
         &self,
-        mut ask: impl FnMut(&mut Cluster, WaitState) -> Result<Step<T>, Status>,
+        mut attempt: impl FnMut(&mut Cluster, WaitState) -> Result<Step<T>, Status>,
     ) -> Result<T, Status> {
         let mut changes = self.sim.changes();
         let deadline = tokio::time::Instant::now() + self.sim.timing().patience;
         loop {
             changes.borrow_and_update();
-            if let Step::Ready(answer) = self.sim.ask(|cluster| ask(cluster, WaitState::Waits))? {
-                return Ok(answer);
+            if let Step::Ready(value) = self.sim.lock_cluster(|cluster| attempt(cluster, WaitState::Waits))? {
+                return Ok(value);
             }
             if tokio::time::timeout_at(deadline, changes.changed()).await.is_err() {
                 break;
             }
         }
-        match self.sim.ask(|cluster| ask(cluster, WaitState::Exhausted))? {
-            Step::Ready(answer) => Ok(answer),
+        match self.sim.lock_cluster(|cluster| attempt(cluster, WaitState::Exhausted))? {
+            Step::Ready(value) => Ok(value),
             Step::Wait(rv) => Err(errors::too_new(rv, rv, 1)),
         }
     }
 }
 
 /// Waits while an instance is frozen.
-pub(super) async fn thawed(sim: &Sim, id: InstanceId) {
-    until(sim, |cluster| !cluster.rules(id).is_frozen).await;
+pub(super) async fn wait_while_frozen(sim: &Sim, id: InstanceId) {
+    wait_until(sim, |cluster| !cluster.rules(id).is_frozen).await;
 }
 
 /// Waits while an instance is frozen or its watches of `resource` are muted.
-pub(super) async fn unmuted(sim: &Sim, id: InstanceId, resource: ResourceId) {
-    let speaks = |cluster: &mut Cluster| {
+pub(super) async fn wait_while_muted(sim: &Sim, id: InstanceId, resource: ResourceId) {
+    let can_send = |cluster: &mut Cluster| {
         let rules = cluster.rules(id);
         !rules.is_frozen && !rules.muted.contains(&resource)
     };
-    until(sim, speaks).await;
+    wait_until(sim, can_send).await;
 }
 
-async fn until(sim: &Sim, is_so: impl Fn(&mut Cluster) -> bool) {
+async fn wait_until(sim: &Sim, condition: impl Fn(&mut Cluster) -> bool) {
     let mut changes = sim.changes();
-    while !sim.ask(&is_so) {
+    while !sim.lock_cluster(&condition) {
         if changes.changed().await.is_err() {
             return;
         }

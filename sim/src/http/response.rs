@@ -9,12 +9,12 @@ use weir_core::Status;
 use weir_core::query::Query;
 use weir_core::status::Details;
 
-use super::body::{self, Body, Flow};
-use super::format::Form;
+use super::body::{self, Body, BodyFaults};
+use super::format::ResponseFormat;
 use crate::fault::Effect;
 
 /// A handler's result, before the common headers are added.
-pub(super) enum Answer {
+pub(super) enum Reply {
     /// Status code, media type and body.
     Text(u16, &'static str, String),
     /// An error.
@@ -24,8 +24,8 @@ pub(super) enum Answer {
 }
 
 /// Per-request data needed to build any response.
-pub(super) struct Common {
-    errors: Form,
+pub(super) struct ResponseContext {
+    errors: ResponseFormat,
     audit_id: HeaderValue,
     warning: Option<HeaderValue>,
 }
@@ -36,9 +36,9 @@ pub(super) const PLAIN: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 
-// === impl Answer ===
+// === impl Reply ===
 
-impl Answer {
+impl Reply {
     /// A JSON response.
     pub(super) fn json(code: u16, text: String) -> Self {
         Self::Text(code, JSON, text)
@@ -50,30 +50,30 @@ impl Answer {
     }
 }
 
-// === impl Common ===
+// === impl ResponseContext ===
 
-impl Common {
+impl ResponseContext {
     /// Extracts the error format and audit ID from a request.
     pub(super) fn new(parts: &Parts, query: &Query, warning: Option<String>) -> Self {
         let warning = warning.map(|text| format!("299 - \"{text}\""));
         Self {
-            errors: Form::plain(&parts.headers, query),
+            errors: ResponseFormat::plain(&parts.headers, query),
             audit_id: audit_id(parts),
             warning: warning.and_then(|text| HeaderValue::from_str(&text).ok()),
         }
     }
 
     /// Builds the response.
-    pub(super) fn respond(self, answer: Answer, flow: Flow) -> Response<Body> {
+    pub(super) fn respond(self, reply: Reply, faults: BodyFaults) -> Response<Body> {
         let Self { errors, audit_id, warning } = self;
-        let (code, content_type, body, retry_after) = match answer {
-            Answer::Text(code, content_type, text) => {
-                (code, content_type, body::whole(text, flow), u32::from(code == 429))
+        let (code, content_type, body, retry_after) = match reply {
+            Reply::Text(code, content_type, text) => {
+                (code, content_type, body::complete(text, faults), u32::from(code == 429))
             }
-            Answer::Stream(body) => (200, JSON, body, 0),
-            Answer::Failure(status) => {
+            Reply::Stream(body) => (200, JSON, body, 0),
+            Reply::Failure(status) => {
                 let retry_after = status.details.as_ref().map_or(0, |details| details.retry_after_seconds);
-                (status.code, JSON, body::whole(errors.error(&status), flow), retry_after)
+                (status.code, JSON, body::complete(errors.error(&status), faults), retry_after)
             }
         };
         let mut response = Response::new(body);
@@ -94,20 +94,20 @@ impl Common {
 
 /// The response for an injected error: kube-apiserver's message for 429 and 401, an internal error for other
 /// codes.
-pub(super) fn refusal(effect: Effect) -> Option<Answer> {
+pub(super) fn injected_error(effect: Effect) -> Option<Reply> {
     match effect {
         Effect::Refuse(429) => {
-            Some(Answer::Text(429, PLAIN, "Too many requests, please try again later.\n".to_owned()))
+            Some(Reply::Text(429, PLAIN, "Too many requests, please try again later.\n".to_owned()))
         }
-        Effect::Refuse(401) => Some(Answer::Failure(Status::new(401, "Unauthorized", "Unauthorized"))),
+        Effect::Refuse(401) => Some(Reply::Failure(Status::new(401, "Unauthorized", "Unauthorized"))),
         Effect::Refuse(code) => {
             let message = "Internal error occurred: a simulated fault";
-            Some(Answer::Failure(Status::new(code, "InternalError", message)))
+            Some(Reply::Failure(Status::new(code, "InternalError", message)))
         }
         Effect::NotReady => {
             let status = Status::new(429, "TooManyRequests", "storage is (re)initializing");
             let details = Details { retry_after_seconds: 1, ..Details::default() };
-            Some(Answer::Failure(Status { details: Some(details), ..status }))
+            Some(Reply::Failure(Status { details: Some(details), ..status }))
         }
         Effect::CutAfter(_)
         | Effect::EndAfter(_)
@@ -129,9 +129,9 @@ pub(super) fn truncation(effect: Effect) -> Option<usize> {
 
 /// The client's `Audit-ID`, or a new one that is unique in this process.
 fn audit_id(parts: &Parts) -> HeaderValue {
-    static ANSWERED: AtomicU64 = AtomicU64::new(0);
+    static NEXT_AUDIT_ID: AtomicU64 = AtomicU64::new(0);
     parts.headers.get(AUDIT_ID).cloned().unwrap_or_else(|| {
-        let number = ANSWERED.fetch_add(1, Ordering::Relaxed);
+        let number = NEXT_AUDIT_ID.fetch_add(1, Ordering::Relaxed);
         let text = format!("00000000-0000-4000-8000-{number:012x}");
         HeaderValue::from_str(&text).unwrap_or_else(|_| HeaderValue::from_static("0"))
     })

@@ -3,8 +3,8 @@
 use http::Method;
 use weir_core::Status;
 
-use super::request::Exchange;
-use super::response::Answer;
+use super::request::AuthorizedRequest;
+use super::response::Reply;
 use super::route::Target;
 use crate::clock;
 use crate::errors;
@@ -22,22 +22,22 @@ pub(super) fn is_review(target: &Target) -> bool {
 }
 
 /// Serves a review.
-pub(super) fn serve(exchange: &Exchange, target: &Target) -> Answer {
-    if exchange.parts.method != Method::POST || target.name.is_some() || target.namespace.is_some() {
-        return Answer::Failure(errors::method_not_allowed());
+pub(super) fn serve(request: &AuthorizedRequest, target: &Target) -> Reply {
+    if request.parts.method != Method::POST || target.name.is_some() || target.namespace.is_some() {
+        return Reply::Failure(errors::method_not_allowed());
     }
 
     let tree = match &*target.gvr.resource {
-        "selfsubjectreviews" => Ok(self_subject_review(exchange)),
-        "subjectaccessreviews" => subject_access_review(exchange),
-        _ => access_review(exchange, "SelfSubjectAccessReview", |_| Ok(exchange.user.clone())),
+        "selfsubjectreviews" => Ok(self_subject_review(request)),
+        "subjectaccessreviews" => subject_access_review(request),
+        _ => access_review(request, "SelfSubjectAccessReview", |_| Ok(request.user.clone())),
     };
-    tree.map_or_else(Answer::Failure, |tree| exchange.json_reply(201, &tree))
+    tree.map_or_else(Reply::Failure, |tree| request.json_reply(201, &tree))
 }
 
-fn self_subject_review(exchange: &Exchange) -> Node {
-    let user = &exchange.user;
-    let now = exchange.sim.ask(|cluster| clock::timestamp(cluster.log().head()));
+fn self_subject_review(request: &AuthorizedRequest) -> Node {
+    let user = &request.user;
+    let now = request.sim.lock_cluster(|cluster| clock::timestamp(cluster.log().head()));
     let mut info = object([("username", Node::from(user.name.as_str()))]);
     if !user.uid.is_empty() {
         info.set("uid", Node::from(user.uid.as_str()));
@@ -59,8 +59,8 @@ fn self_subject_review(exchange: &Exchange) -> Node {
 }
 
 /// Evaluates a SubjectAccessReview for the user and groups in its spec.
-fn subject_access_review(exchange: &Exchange) -> Result<Node, Status> {
-    access_review(exchange, "SubjectAccessReview", |spec| {
+fn subject_access_review(request: &AuthorizedRequest) -> Result<Node, Status> {
+    access_review(request, "SubjectAccessReview", |spec| {
         let texts =
             |node: &Node| node.elements().iter().filter_map(Node::as_text).map(str::to_owned).collect();
         let groups: Vec<String> = spec.get("groups").map(texts).unwrap_or_default();
@@ -68,20 +68,21 @@ fn subject_access_review(exchange: &Exchange) -> Result<Node, Status> {
         if name.is_empty() && groups.is_empty() {
             return Err(missing_subject());
         }
-        let known = exchange.sim.with_users(|users| users.named(name));
+        let known = request.sim.with_users(|users| users.named(name));
         Ok(User { groups, ..known.unwrap_or_else(|| User::named(name)) })
     })
 }
 
 fn access_review(
-    exchange: &Exchange,
+    request: &AuthorizedRequest,
     kind: &str,
     subject_of: impl FnOnce(&Node) -> Result<User, Status>,
 ) -> Result<Node, Status> {
-    let body = Node::parse(&exchange.body).map_err(|error| Status::bad_request(error.to_string()))?;
+    let body = Node::parse(&request.body).map_err(|error| Status::bad_request(error.to_string()))?;
     let spec = body.get("spec").cloned().unwrap_or_else(Node::object);
-    let (resource, path) = (spec.get("resourceAttributes"), spec.get("nonResourceAttributes"));
-    let wanted = match (resource, path) {
+    let resource = spec.get("resourceAttributes");
+    let path = spec.get("nonResourceAttributes");
+    let attributes = match (resource, path) {
         (Some(resource), None) => {
             let text = |key| resource.text_at(&[key]).unwrap_or_default().to_owned();
             Attributes::Resource(ResourceAttributes {
@@ -100,7 +101,7 @@ fn access_review(
         }
         (Some(_), Some(_)) | (None, None) => return Err(not_exactly_one()),
     };
-    let is_allowed = subject_of(&spec)?.is_allowed(&wanted);
+    let is_allowed = subject_of(&spec)?.is_allowed(&attributes);
     Ok(object([
         ("kind", Node::from(kind)),
         ("apiVersion", Node::from("authorization.k8s.io/v1")),

@@ -169,12 +169,13 @@ impl Server {
             .max_concurrent_streams(MAX_CONCURRENT_STREAMS)
             .initial_stream_window_size(FRAME_BYTES)
             .max_frame_size(FRAME_BYTES);
-        let (sim, id) = (&self.sim, self.id);
+        let sim = &self.sim;
+        let id = self.id;
         let service = service_fn(|mut request: Request<Incoming>| {
             if let Some(client_certificate) = &client_certificate {
                 request.extensions_mut().insert(client_certificate.clone());
             }
-            handler::answer(sim.clone(), id, request)
+            handler::handle(sim.clone(), id, request)
         });
         let mut go_away = self.go_away.subscribe();
         let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));

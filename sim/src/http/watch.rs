@@ -11,11 +11,11 @@ use weir_core::Status;
 use weir_core::options::WatchTimeout;
 use weir_core::status::Details;
 
-use super::body::{self, Broken, Flow};
-use super::format::{self, Form, View};
-use super::reads::{self, Options};
-use super::request::{ResourceCall, unmuted};
-use super::response::Answer;
+use super::body::{self, BodyAborted, BodyFaults};
+use super::format::{self, ResponseFormat, View};
+use super::reads::{self, ValidatedOptions};
+use super::request::{ResourceRequest, wait_while_muted};
+use super::response::Reply;
 use super::route::PathForm;
 use crate::fault::Effect;
 use crate::log::EventType;
@@ -23,20 +23,20 @@ use crate::read::ListVersion;
 use crate::watch::{Bookmarks, Watch, WatchFrom, WatchItem, WatchQuery, WatchState};
 
 /// Maximum number of events coalesced into one write.
-const ITEMS_PER_WRITE: usize = 64;
+const MAX_ITEMS_PER_WRITE: usize = 64;
 
 /// State of one watch response.
-struct Stream {
-    call: ResourceCall,
+struct WatchStream {
+    request: ResourceRequest,
     watch: Watch,
-    form: Form,
+    form: ResponseFormat,
     changes: Receiver<u64>,
     deadline: Instant,
     bookmark_at: Option<Instant>,
     end: EndAfter,
     /// Whether an injected `SYNCED` event is pending.
-    says_synced: bool,
-    flow: Flow,
+    sends_synced: bool,
+    faults: BodyFaults,
 }
 
 /// An injected early end of a watch.
@@ -51,33 +51,33 @@ enum EndAfter {
 }
 
 /// Serves a watch. Errors after the resourceVersion is parsed are sent as an ERROR event.
-pub(super) async fn watch(call: ResourceCall, options: Options) -> Result<Answer, Status> {
-    let query = watch_query(&call, &options)?;
-    let id = call.exchange.id;
+pub(super) async fn serve(request: ResourceRequest, options: ValidatedOptions) -> Result<Reply, Status> {
+    let query = watch_query(&request, &options)?;
+    let id = request.inner.id;
     let timeout = WatchTimeout::of(options.list.timeout_seconds);
     if timeout == WatchTimeout::Over {
-        return Ok(Answer::Stream(body::lines(String::new())));
+        return Ok(Reply::Stream(body::lines(String::new())));
     }
-    let opened = call.exchange.patiently(|cluster, patience| cluster.watch(id, &query, patience)).await;
-    let sim = call.exchange.sim.clone();
-    let resource = Some(call.resource);
-    let (planted, piece) = sim.ask(|cluster| {
+    let opened = request.inner.retry_until_ready(|cluster, wait| cluster.watch(id, &query, wait)).await;
+    let sim = request.inner.sim.clone();
+    let resource = Some(request.resource);
+    let (injected_error, chunk_bytes) = sim.lock_cluster(|cluster| {
         let rules = cluster.rules(id);
-        (rules.take("watch", resource, Effect::failure), rules.take("watch", resource, Effect::piece))
+        (rules.take("watch", resource, Effect::failure), rules.take("watch", resource, Effect::chunk_bytes))
     });
-    let watch = match (opened, planted) {
+    let watch = match (opened, injected_error) {
         (Ok(watch), None) => watch,
         (Err(status), _) | (Ok(_), Some(status)) => {
             let line =
                 format!("{{\"type\":\"ERROR\",\"object\":{}}}\n", format::status_tree(&status).to_text());
-            return Ok(Answer::Stream(body::lines(line)));
+            return Ok(Reply::Stream(body::lines(line)));
         }
     };
-    let (end, says_synced, rate) = sim.ask(|cluster| {
+    let (end, sends_synced, rate) = sim.lock_cluster(|cluster| {
         let rules = cluster.rules(id);
         let end = rules.take("watch", resource, Effect::end).unwrap_or(EndAfter::Never);
-        let says_synced = rules.take_one("watch", resource, Effect::SaySynced);
-        (end, says_synced, rules.bytes_per_second("watch", resource))
+        let sends_synced = rules.take_one("watch", resource, Effect::SaySynced);
+        (end, sends_synced, rules.bytes_per_second("watch", resource))
     });
     let length = match timeout {
         WatchTimeout::After(length) => length,
@@ -85,34 +85,34 @@ pub(super) async fn watch(call: ResourceCall, options: Options) -> Result<Answer
     };
     // Cap the timeout so that the deadline cannot overflow `Instant`.
     let century = Duration::from_secs(3_153_600_000);
-    let mut stream = Stream {
+    let mut stream = WatchStream {
         changes: sim.changes(),
         deadline: Instant::now() + length.min(century),
         bookmark_at: None,
-        flow: Flow { bytes_per_second: rate, truncate_at: None },
+        faults: BodyFaults { bytes_per_second: rate, truncate_at: None },
         form: options.form,
-        call,
+        request,
         watch,
         end,
-        says_synced,
+        sends_synced,
     };
     stream.bookmark_at = stream.first_bookmark();
-    let body = body::streamed(Some(stream), |stream| async move { Stream::next(stream?).await });
-    Ok(Answer::Stream(match piece {
-        Some(bytes) => body::in_pieces(body, bytes),
+    let body = body::streamed(Some(stream), |stream| async move { WatchStream::next(stream?).await });
+    Ok(Reply::Stream(match chunk_bytes {
+        Some(bytes) => body::rechunk(body, bytes),
         None => body,
     }))
 }
 
-fn watch_query(call: &ResourceCall, options: &Options) -> Result<WatchQuery, Status> {
+fn watch_query(request: &ResourceRequest, options: &ValidatedOptions) -> Result<WatchQuery, Status> {
     let list = &options.list;
     let text = &*list.resource_version;
-    let head = call.exchange.sim.ask(|cluster| cluster.log().head());
+    let head = request.inner.sim.lock_cluster(|cluster| cluster.log().head());
     let rv = match text {
         "" => None,
-        text => Some(reads::parse_version(text).map_err(|why| Status::new(500, "", why))?),
+        text => Some(reads::parse_version(text).map_err(|message| Status::new(500, "", message))?),
     };
-    let is_legacy_path = call.target.form == PathForm::Watch && !list.watch;
+    let is_legacy_path = request.target.form == PathForm::Watch && !list.watch;
     let freshness = match rv {
         None if is_legacy_path => ListVersion::Any,
         None => ListVersion::Consistent(head),
@@ -131,37 +131,38 @@ fn watch_query(call: &ResourceCall, options: &Options) -> Result<WatchQuery, Sta
         (true, Some(false) | None) => Bookmarks::Plain,
     };
     Ok(WatchQuery {
-        resource: call.resource,
-        namespace: options.namespace(call),
+        resource: request.resource,
+        namespace: options.namespace(request),
         selection: options.selection.clone(),
         from,
         bookmarks,
     })
 }
 
-// === impl Stream ===
+// === impl WatchStream ===
 
-impl Stream {
+impl WatchStream {
     /// Returns the next body frame and the remaining stream, which is `None` after an abort.
-    async fn next(mut self) -> Option<(Result<Frame<Bytes>, Broken>, Option<Self>)> {
-        let (sim, id) = (self.call.exchange.sim.clone(), self.call.exchange.id);
+    async fn next(mut self) -> Option<(Result<Frame<Bytes>, BodyAborted>, Option<Self>)> {
+        let sim = self.request.inner.sim.clone();
+        let id = self.request.inner.id;
         loop {
             self.changes.borrow_and_update();
-            unmuted(&sim, id, self.call.resource).await;
+            wait_while_muted(&sim, id, self.request.resource).await;
             match self.end {
-                EndAfter::Broken(0) => return Some((Err(body::broken().await), None)),
+                EndAfter::Broken(0) => return Some((Err(body::abort().await), None)),
                 EndAfter::Clean(0) => return None,
                 EndAfter::Broken(_) | EndAfter::Clean(_) | EndAfter::Never => {}
             }
-            let max = self.end.most(ITEMS_PER_WRITE);
-            let (items, then) = sim.ask(|cluster| cluster.poll_watch(id, &mut self.watch, max));
+            let max = self.end.limit(MAX_ITEMS_PER_WRITE);
+            let (items, state) = sim.lock_cluster(|cluster| cluster.poll_watch(id, &mut self.watch, max));
             if !items.is_empty() {
                 return self.write(&items).await;
             }
-            match then {
+            match state {
                 WatchState::More => continue,
                 WatchState::Ended => return None,
-                WatchState::Broken => return Some((Err(body::broken().await), None)),
+                WatchState::Broken => return Some((Err(body::abort().await), None)),
                 WatchState::Idle => {}
             }
             let deadline = self.deadline;
@@ -171,7 +172,7 @@ impl Stream {
                 () = tokio::time::sleep_until(deadline) => return None,
                 () = tokio::time::sleep_until(bookmark_at) => {
                     self.bookmark_at = self.next_bookmark();
-                    let bookmark = sim.ask(|cluster| cluster.bookmark(id, &self.watch));
+                    let bookmark = sim.lock_cluster(|cluster| cluster.bookmark(id, &self.watch));
                     if let Some(bookmark) = bookmark {
                         return self.write(&[bookmark]).await;
                     }
@@ -181,17 +182,20 @@ impl Stream {
         }
     }
 
-    async fn write(mut self, items: &[WatchItem]) -> Option<(Result<Frame<Bytes>, Broken>, Option<Self>)> {
+    async fn write(
+        mut self,
+        items: &[WatchItem],
+    ) -> Option<(Result<Frame<Bytes>, BodyAborted>, Option<Self>)> {
         if self.form.view == View::MetadataList {
             return None;
         }
         let mut text: String = items.iter().map(|item| self.line(item)).collect();
         let changes = items.iter().filter(|item| matches!(item, WatchItem::Change { .. })).count();
         self.end.count(changes);
-        if changes > 0 && std::mem::take(&mut self.says_synced) {
+        if changes > 0 && std::mem::take(&mut self.sends_synced) {
             text += "{\"type\":\"SYNCED\",\"object\":{\"metadata\":{}}}\n";
         }
-        if let Some(time) = self.flow.duration(text.len()) {
+        if let Some(time) = self.faults.duration(text.len()) {
             tokio::time::sleep(time).await;
         }
         Some((Ok(Frame::data(Bytes::from(text))), Some(self)))
@@ -199,13 +203,17 @@ impl Stream {
 
     fn line(&self, item: &WatchItem) -> String {
         let (event, object) = match item {
-            WatchItem::Change { event: EventType::Added, object } => ("ADDED", self.form.watched(object)),
-            WatchItem::Change { event: EventType::Modified, object } => {
-                ("MODIFIED", self.form.watched(object))
+            WatchItem::Change { event: EventType::Added, object } => {
+                ("ADDED", self.form.event_object(object))
             }
-            WatchItem::Change { event: EventType::Deleted, object } => ("DELETED", self.form.watched(object)),
+            WatchItem::Change { event: EventType::Modified, object } => {
+                ("MODIFIED", self.form.event_object(object))
+            }
+            WatchItem::Change { event: EventType::Deleted, object } => {
+                ("DELETED", self.form.event_object(object))
+            }
             WatchItem::Bookmark { rv, marks_end } => {
-                ("BOOKMARK", self.form.bookmark(&self.call.info, *rv, *marks_end))
+                ("BOOKMARK", self.form.bookmark(&self.request.info, *rv, *marks_end))
             }
         };
         format!("{{\"type\":\"{event}\",\"object\":{object}}}\n")
@@ -213,7 +221,7 @@ impl Stream {
 
     /// Time of the first periodic bookmark. It comes earlier for a watch with an initial-events-end bookmark.
     fn first_bookmark(&self) -> Option<Instant> {
-        let timing = self.call.exchange.sim.timing();
+        let timing = self.request.inner.sim.timing();
         let at = self.next_bookmark()?;
         let is_marked = self.watch.query().bookmarks == Bookmarks::WithEndMark;
         Some(if is_marked { at.min(Instant::now() + timing.first_bookmark) } else { at })
@@ -222,7 +230,7 @@ impl Stream {
     /// Time of the next bookmark: one period from now, but at least `last_bookmark` before the deadline.
     /// `None` once that point has passed.
     fn next_bookmark(&self) -> Option<Instant> {
-        let timing = self.call.exchange.sim.timing();
+        let timing = self.request.inner.sim.timing();
         let now = Instant::now();
         let last = self.deadline.checked_sub(timing.last_bookmark)?;
         (self.watch.has_bookmarks() && last > now).then(|| last.min(now + timing.bookmark_period))
@@ -232,10 +240,10 @@ impl Stream {
 // === impl EndAfter ===
 
 impl EndAfter {
-    fn most(self, most: usize) -> usize {
+    fn limit(self, max: usize) -> usize {
         match self {
-            Self::Never => most,
-            Self::Clean(left) | Self::Broken(left) => most.min(left as usize),
+            Self::Never => max,
+            Self::Clean(left) | Self::Broken(left) => max.min(left as usize),
         }
     }
 
@@ -262,11 +270,11 @@ impl Effect {
 
     fn failure(self) -> Option<Status> {
         let Self::FailWith(code, retry_after_seconds) = self else { return None };
-        let status = Status::new(code, "Planted", "said in the stream");
+        let status = Status::new(code, "Injected", "a simulated watch error");
         Some(status.with_details(Details { retry_after_seconds, ..Details::default() }))
     }
 
-    fn piece(self) -> Option<usize> {
+    fn chunk_bytes(self) -> Option<usize> {
         let Self::InPieces(bytes) = self else { return None };
         Some(bytes)
     }

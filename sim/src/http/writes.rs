@@ -7,10 +7,10 @@ use http::header::CONTENT_TYPE;
 use weir_core::status::Details;
 use weir_core::{ResourceVersion, Status};
 
-use super::format::Form;
-use super::reads::Options;
-use super::request::ResourceCall;
-use super::response::Answer;
+use super::format::ResponseFormat;
+use super::reads::ValidatedOptions;
+use super::request::ResourceRequest;
+use super::response::Reply;
 use crate::errors;
 use crate::json::{Node, object};
 use crate::log::EventType;
@@ -19,47 +19,47 @@ use crate::read::{ListQuery, ListVersion, Page, Step, WaitState};
 use crate::write::{Op, Preconditions, WriteOutcome};
 
 /// Creates an object.
-pub(super) fn create(call: &ResourceCall) -> Result<Answer, Status> {
-    let body = json_body(call)?;
-    if call.info.is_namespaced() && call.target.namespace.is_none() {
+pub(super) fn create(request: &ResourceRequest) -> Result<Reply, Status> {
+    let body = json_body(request)?;
+    if request.info.is_namespaced() && request.target.namespace.is_none() {
         return Err(errors::method_not_allowed());
     }
-    check_kind(call, &body)?;
+    check_kind(request, &body)?;
     let given = body.text_at(&["metadata", "namespace"]).unwrap_or_default();
-    if !given.is_empty() && call.target.namespace.as_deref().is_some_and(|own| own != given) {
+    if !given.is_empty() && request.target.namespace.as_deref().is_some_and(|own| own != given) {
         let message = "the namespace of the provided object does not match the namespace sent on the request";
         return Err(Status::bad_request(message));
     }
-    let namespace = call.target.namespace.clone();
-    let written = apply(call, Op::Create { resource: call.resource, namespace, body })?;
-    object_reply(call, 201, &written.object)
+    let namespace = request.target.namespace.clone();
+    let written = apply(request, Op::Create { resource: request.resource, namespace, body })?;
+    object_reply(request, 201, &written.object)
 }
 
 /// Replaces an object, or its status.
-pub(super) fn update(call: &ResourceCall) -> Result<Answer, Status> {
-    let mut body = json_body(call)?;
-    check_kind(call, &body)?;
-    if is_status(call)? {
+pub(super) fn update(request: &ResourceRequest) -> Result<Reply, Status> {
+    let mut body = json_body(request)?;
+    check_kind(request, &body)?;
+    if is_status(request)? {
         let rv = body.at(&["metadata", "resourceVersion"]).cloned();
-        let mut tree = current(call)?.tree();
+        let mut tree = current(request)?.tree();
         tree.set("status", body.remove("status").unwrap_or_else(Node::object));
         if let Some(rv) = rv {
             tree.entry("metadata").set("resourceVersion", rv);
         }
         body = tree;
     }
-    let written = apply(call, Op::Update { resource: call.resource, key: key(call), body })?;
-    object_reply(call, 200, &written.object)
+    let written = apply(request, Op::Update { resource: request.resource, key: key(request), body })?;
+    object_reply(request, 200, &written.object)
 }
 
 /// Applies a merge patch to an object, or to its status.
-pub(super) fn patch(call: &ResourceCall) -> Result<Answer, Status> {
+pub(super) fn patch(request: &ResourceRequest) -> Result<Reply, Status> {
     const MERGE: &str = "application/merge-patch+json";
-    if media_type(call) != MERGE {
+    if media_type(request) != MERGE {
         return Err(unsupported(MERGE));
     }
-    let mut patch = parse(call)?;
-    if is_status(call)? {
+    let mut patch = parse(request)?;
+    if is_status(request)? {
         let parts = ["status", "metadata"].map(|part| (part, patch.remove(part)));
         patch = Node::object();
         for (name, part) in parts {
@@ -68,40 +68,43 @@ pub(super) fn patch(call: &ResourceCall) -> Result<Answer, Status> {
             }
         }
     }
-    let written = apply(call, Op::Patch { resource: call.resource, key: key(call), patch })?;
-    object_reply(call, 200, &written.object)
+    let written = apply(request, Op::Patch { resource: request.resource, key: key(request), patch })?;
+    object_reply(request, 200, &written.object)
 }
 
 /// Deletes an object.
-pub(super) fn delete(call: &ResourceCall) -> Result<Answer, Status> {
-    let only_if = preconditions(call)?;
-    let written = apply(call, Op::Delete { resource: call.resource, key: key(call), only_if })?;
+pub(super) fn delete(request: &ResourceRequest) -> Result<Reply, Status> {
+    let only_if = preconditions(request)?;
+    let written = apply(request, Op::Delete { resource: request.resource, key: key(request), only_if })?;
     let is_gone = written.event.as_ref().is_some_and(|event| event.event == EventType::Deleted);
     if !is_gone {
-        return object_reply(call, 200, &written.object);
+        return object_reply(request, 200, &written.object);
     }
-    Ok(call.exchange.json_reply(200, &deleted(call, &written.object)))
+    Ok(request.inner.json_reply(200, &deleted(request, &written.object)))
 }
 
 /// Deletes all objects that the options select.
-pub(super) fn delete_all(call: &ResourceCall) -> Result<Answer, Status> {
-    let options = Options::read(call)?;
+pub(super) fn delete_all(request: &ResourceRequest) -> Result<Reply, Status> {
+    let options = ValidatedOptions::read(request)?;
     let query = ListQuery {
-        resource: call.resource,
-        namespace: options.namespace(call),
+        resource: request.resource,
+        namespace: options.namespace(request),
         selection: options.selection.clone(),
         version: ListVersion::Direct,
         limit: None,
         start: String::new(),
     };
-    let (sim, id) = (&call.exchange.sim, call.exchange.id);
-    let Step::Ready(found) = sim.ask(|cluster| cluster.list(id, &query, WaitState::Exhausted))? else {
-        return Err(Status::new(500, "InternalError", "the current state needs no wait"));
+    let sim = &request.inner.sim;
+    let id = request.inner.id;
+    let Step::Ready(found) = sim.lock_cluster(|cluster| cluster.list(id, &query, WaitState::Exhausted))?
+    else {
+        return Err(Status::new(500, "InternalError", "a direct list cannot wait"));
     };
     let mut items = Vec::new();
     for object in found.items {
-        let (key, only_if) = (object.key().clone(), Preconditions::default());
-        match sim.apply(Op::Delete { resource: call.resource, key, only_if }) {
+        let key = object.key().clone();
+        let only_if = Preconditions::default();
+        match sim.apply(Op::Delete { resource: request.resource, key, only_if }) {
             Ok(written) => items.push(written.object),
             Err(status) if status.code == 404 => {}
             Err(status) => return Err(status),
@@ -109,41 +112,42 @@ pub(super) fn delete_all(call: &ResourceCall) -> Result<Answer, Status> {
     }
     let rv = items.last().map_or(ResourceVersion::ZERO, |object| object.rv());
     let page = Page { items, rv, next: None, remaining: None, says_more: false };
-    Ok(Answer::json(200, options.form.list(&call.info, &page)))
+    Ok(Reply::json(200, options.form.list(&request.info, &page)))
 }
 
-fn apply(call: &ResourceCall, op: Op) -> Result<WriteOutcome, Status> {
-    call.exchange.sim.apply(op)
+fn apply(request: &ResourceRequest, op: Op) -> Result<WriteOutcome, Status> {
+    request.inner.sim.apply(op)
 }
 
-fn object_reply(call: &ResourceCall, code: u16, object: &Object) -> Result<Answer, Status> {
-    let form = Form::negotiate(&call.exchange.parts.headers, &call.exchange.query, &call.info)?;
-    Ok(Answer::json(code, form.object(object)))
+fn object_reply(request: &ResourceRequest, code: u16, object: &Object) -> Result<Reply, Status> {
+    let form = ResponseFormat::negotiate(&request.inner.parts.headers, &request.inner.query, &request.info)?;
+    Ok(Reply::json(code, form.object(object)))
 }
 
-fn key(call: &ResourceCall) -> StoreKey {
-    StoreKey::new(call.target.namespace.as_deref(), call.target.name.as_deref().unwrap_or_default())
+fn key(request: &ResourceRequest) -> StoreKey {
+    StoreKey::new(request.target.namespace.as_deref(), request.target.name.as_deref().unwrap_or_default())
 }
 
-fn current(call: &ResourceCall) -> Result<std::sync::Arc<Object>, Status> {
-    let (key, resource) = (key(call), call.resource);
-    let found = call.exchange.sim.ask(|cluster| {
+fn current(request: &ResourceRequest) -> Result<std::sync::Arc<Object>, Status> {
+    let key = key(request);
+    let resource = request.resource;
+    let found = request.inner.sim.lock_cluster(|cluster| {
         let log = cluster.log();
         log.get(resource, &key, log.head()).cloned()
     });
-    found.ok_or_else(|| errors::not_found(&call.info, key.name()))
+    found.ok_or_else(|| errors::not_found(&request.info, key.name()))
 }
 
-fn is_status(call: &ResourceCall) -> Result<bool, Status> {
-    match call.target.subresource.as_deref() {
+fn is_status(request: &ResourceRequest) -> Result<bool, Status> {
+    match request.target.subresource.as_deref() {
         None => Ok(false),
         Some("status") => Ok(true),
         Some(_) => Err(errors::no_such_resource()),
     }
 }
 
-fn media_type(call: &ResourceCall) -> &str {
-    let header = call.exchange.parts.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+fn media_type(request: &ResourceRequest) -> &str {
+    let header = request.inner.parts.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     header.and_then(|text| text.split(';').next()).unwrap_or_default().trim()
 }
 
@@ -154,23 +158,24 @@ fn unsupported(accepted: &'static str) -> Status {
     Status::new(415, "UnsupportedMediaType", message)
 }
 
-fn json_body(call: &ResourceCall) -> Result<Node, Status> {
-    match media_type(call) {
-        "" | "application/json" => parse(call),
+fn json_body(request: &ResourceRequest) -> Result<Node, Status> {
+    match media_type(request) {
+        "" | "application/json" => parse(request),
         _ => Err(unsupported("application/json")),
     }
 }
 
-fn parse(call: &ResourceCall) -> Result<Node, Status> {
+fn parse(request: &ResourceRequest) -> Result<Node, Status> {
     let parse_error = |reason: String| {
         Status::bad_request(format!("couldn't get version/kind; json parse error: {reason}"))
     };
-    let node = Node::parse(&call.exchange.body).map_err(|error| parse_error(error.to_string()))?;
+    let node = Node::parse(&request.inner.body).map_err(|error| parse_error(error.to_string()))?;
     if matches!(node, Node::Object(_)) { Ok(node) } else { Err(parse_error("not an object".to_owned())) }
 }
 
-fn check_kind(call: &ResourceCall, body: &Node) -> Result<(), Status> {
-    let (kind, api_version) = (call.info.kind.as_str(), call.info.gvr.api_version());
+fn check_kind(request: &ResourceRequest, body: &Node) -> Result<(), Status> {
+    let kind = request.info.kind.as_str();
+    let api_version = request.info.gvr.api_version();
     let matches = |key, own: &str| body.text_at(&[key]).is_none_or(|given| given.is_empty() || given == own);
     if matches("kind", kind) && matches("apiVersion", &api_version) {
         return Ok(());
@@ -179,17 +184,17 @@ fn check_kind(call: &ResourceCall, body: &Node) -> Result<(), Status> {
     Err(Status::bad_request(message))
 }
 
-fn preconditions(call: &ResourceCall) -> Result<Preconditions, Status> {
-    if call.exchange.body.is_empty() {
+fn preconditions(request: &ResourceRequest) -> Result<Preconditions, Status> {
+    if request.inner.body.is_empty() {
         return Ok(Preconditions::default());
     }
-    let options = parse(call)?;
+    let options = parse(request)?;
     let text = |key| options.text_at(&["preconditions", key]).map(str::to_owned);
     Ok(Preconditions { uid: text("uid"), rv: text("resourceVersion") })
 }
 
-fn deleted(call: &ResourceCall, object: &Object) -> Node {
-    let gvr = &call.info.gvr;
+fn deleted(request: &ResourceRequest, object: &Object) -> Node {
+    let gvr = &request.info.gvr;
     let details = Details {
         name: object.key().name().to_owned().into(),
         group: gvr.group.to_string().into(),

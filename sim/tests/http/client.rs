@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// Generous timeout that turns a hang into a failure.
-const LIMIT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A client of one instance.
 pub(crate) struct Client {
@@ -19,7 +19,7 @@ pub(crate) struct Client {
 }
 
 /// A response whose body may still be streaming.
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) code: u16,
     pub(crate) headers: HashMap<String, String>,
     stream: BufReader<TcpStream>,
@@ -28,7 +28,7 @@ pub(crate) struct Answer {
 
 /// How a body ended.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum BodyEnd {
     Whole,
     Broken,
 }
@@ -40,22 +40,22 @@ impl Client {
         Self { addr: self.addr, token: token.to_owned() }
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Answer {
+    pub(crate) async fn get(&self, path: &str) -> Response {
         self.send("GET", path, "").await
     }
 
     pub(crate) async fn text(&self, path: &str) -> (u16, String) {
-        let answer = self.get(path).await;
-        let code = answer.code;
-        (code, answer.body().await.0)
+        let response = self.get(path).await;
+        let code = response.code;
+        (code, response.body().await.0)
     }
 
-    pub(crate) async fn send(&self, method: &str, path: &str, body: &str) -> Answer {
+    pub(crate) async fn send(&self, method: &str, path: &str, body: &str) -> Response {
         let kind = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
         self.send_with(method, path, &format!("Content-Type: {kind}\r\n"), body).await
     }
 
-    pub(crate) async fn send_with(&self, method: &str, path: &str, headers: &str, body: &str) -> Answer {
+    pub(crate) async fn send_with(&self, method: &str, path: &str, headers: &str, body: &str) -> Response {
         let mut stream = TcpStream::connect(self.addr).await.unwrap();
         let token = match self.token.as_str() {
             "" => String::new(),
@@ -66,13 +66,13 @@ impl Client {
             body.len()
         );
         stream.write_all(request.as_bytes()).await.unwrap();
-        timeout(LIMIT, Answer::read(BufReader::new(stream))).await.expect("response timed out")
+        timeout(TIMEOUT, Response::read(BufReader::new(stream))).await.expect("response timed out")
     }
 }
 
-// === impl Answer ===
+// === impl Response ===
 
-impl Answer {
+impl Response {
     async fn read(mut stream: BufReader<TcpStream>) -> Self {
         let mut line = String::new();
         stream.read_line(&mut line).await.unwrap();
@@ -89,14 +89,14 @@ impl Answer {
     }
 
     /// The rest of the body, and how it ended.
-    pub(crate) async fn body(mut self) -> (String, End) {
-        timeout(LIMIT, async {
+    pub(crate) async fn body(mut self) -> (String, BodyEnd) {
+        timeout(TIMEOUT, async {
             let end = match self.headers.get("content-length") {
                 Some(length) => {
                     let mut bytes = vec![0; length.parse().unwrap()];
                     let is_whole = self.stream.read_exact(&mut bytes).await.is_ok();
                     self.pending = bytes;
-                    if is_whole { End::Whole } else { End::Broken }
+                    if is_whole { BodyEnd::Whole } else { BodyEnd::Broken }
                 }
                 None => loop {
                     if let Some(end) = self.chunk().await {
@@ -111,8 +111,8 @@ impl Answer {
     }
 
     /// The next line of a chunked body, or how the body ended.
-    pub(crate) async fn line(&mut self) -> Result<String, End> {
-        timeout(LIMIT, async {
+    pub(crate) async fn line(&mut self) -> Result<String, BodyEnd> {
+        timeout(TIMEOUT, async {
             loop {
                 if let Some(end) = self.pending.iter().position(|byte| *byte == b'\n') {
                     let line = self.pending.drain(..=end).collect();
@@ -127,17 +127,17 @@ impl Answer {
         .expect("no line in time")
     }
 
-    async fn chunk(&mut self) -> Option<End> {
+    async fn chunk(&mut self) -> Option<BodyEnd> {
         let mut size = String::new();
         if self.stream.read_line(&mut size).await.unwrap_or(0) == 0 {
-            return Some(End::Broken);
+            return Some(BodyEnd::Broken);
         }
         let size = usize::from_str_radix(size.trim(), 16).unwrap();
         let mut chunk = vec![0; size + 2];
         if self.stream.read_exact(&mut chunk).await.is_err() {
-            return Some(End::Broken);
+            return Some(BodyEnd::Broken);
         }
         self.pending.extend_from_slice(&chunk[..size]);
-        (size == 0).then_some(End::Whole)
+        (size == 0).then_some(BodyEnd::Whole)
     }
 }

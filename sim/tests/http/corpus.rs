@@ -8,7 +8,7 @@ use weir_sim::{Fault, Node, Op, PolicyRule, User};
 
 use crate::fixture::Fixture;
 
-const REFUSALS: &str = include_str!("../data/refusals.tsv");
+const RECORDED_ERRORS: &str = include_str!("../data/refusals.tsv");
 
 async fn fixture() -> Fixture {
     let fixture = Fixture::with(|config| {
@@ -53,23 +53,24 @@ fn expand(path: &str, head: u64) -> String {
 async fn errors_match_a_real_apiserver() {
     let fixture = fixture().await;
     let head = fixture.head();
-    let mut faults = Vec::new();
-    let rows = REFUSALS.lines().filter(|line| !line.starts_with('#'));
+    let mut mismatches = Vec::new();
+    let rows = RECORDED_ERRORS.lines().filter(|line| !line.starts_with('#'));
     for row in rows {
         let [name, path, header, auth, code, reason] = row.split('\t').collect::<Vec<_>>()[..] else {
             panic!("six columns: {row}")
         };
         let header = if header == "-" { String::new() } else { header.replace(" | ", "\r\n") + "\r\n" };
         let client = fixture.client(0).with_token(if auth == "none" { "" } else { auth });
-        let answer = client.send_with("GET", &expand(path, head), &header, "").await;
-        let got_code = answer.code.to_string();
-        let text = answer.body().await.0;
+        let response = client.send_with("GET", &expand(path, head), &header, "").await;
+        let got_code = response.code.to_string();
+        let text = response.body().await.0;
         let status: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
         let got_reason = status["reason"].as_str().unwrap_or("-");
         if (got_code.as_str(), got_reason) != (code, reason) {
-            faults.push(format!("{name} {path}: {got_code} {got_reason} instead of {code} {reason}: {text}"));
+            mismatches
+                .push(format!("{name} {path}: {got_code} {got_reason} instead of {code} {reason}: {text}"));
         }
     }
-    assert!(faults.is_empty(), "{}", faults.join("\n"));
-    assert!(REFUSALS.lines().count() > 150);
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
+    assert!(RECORDED_ERRORS.lines().count() > 150);
 }

@@ -97,8 +97,8 @@ async fn serves_with_the_given_tls_config() {
     let stream = TlsConnector::from(Arc::new(client)).connect(name, stream).await.unwrap();
     assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
     let (mut sender, _driver) = connect(stream).await;
-    let answer = sender.send_request(request("/api/v1/namespaces/kube-system")).await.unwrap();
-    assert_eq!(answer.status(), 200);
-    let body = answer.into_body().collect().await.unwrap().to_bytes();
+    let response = sender.send_request(request("/api/v1/namespaces/kube-system")).await.unwrap();
+    assert_eq!(response.status(), 200);
+    let body = response.into_body().collect().await.unwrap().to_bytes();
     assert!(body.starts_with(b"{\"kind\":\"Namespace\""));
 }

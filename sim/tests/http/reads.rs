@@ -1,6 +1,6 @@
 //! Tests of lists, gets, discovery and error responses.
 
-use crate::client::End;
+use crate::client::BodyEnd;
 use crate::fixture::Fixture;
 
 #[tokio::test]
@@ -87,17 +87,18 @@ async fn authentication_and_authorization_precede_validation() {
     let expected = "{\"kind\":\"Status\",\"apiVersion\":\"v1\",\"metadata\":{},\"status\":\"Failure\",\
         \"message\":\"Unauthorized\",\"reason\":\"Unauthorized\",\"code\":401}\n";
     assert_eq!((code, text.as_str()), (401, expected));
-    let nobody = fixture.client(0).with_token("");
-    assert_eq!(nobody.text("/readyz").await, (200, "ok".to_owned()));
-    assert_eq!(nobody.text("/apis").await.0, 403);
+    let anonymous = fixture.client(0).with_token("");
+    assert_eq!(anonymous.text("/readyz").await, (200, "ok".to_owned()));
+    assert_eq!(anonymous.text("/apis").await.0, 403);
 }
 
 #[tokio::test]
 async fn self_reviews_report_identity_and_access() {
     let fixture = Fixture::start().await;
     let bob = fixture.client(0).with_token("bob-token");
-    let answer = bob.send("POST", "/apis/authentication.k8s.io/v1/selfsubjectreviews", "{}").await;
-    let (code, text) = (answer.code, answer.body().await.0);
+    let response = bob.send("POST", "/apis/authentication.k8s.io/v1/selfsubjectreviews", "{}").await;
+    let code = response.code;
+    let text = response.body().await.0;
     assert_eq!(code, 201);
     assert!(
         text.contains(r#""userInfo":{"username":"bob","uid":"uid-bob","groups":["system:authenticated"]}"#),
@@ -146,9 +147,9 @@ async fn response_format_is_negotiated() {
         text.starts_with("{\"kind\":\"PartialObjectMetadataList\",\"apiVersion\":\"meta.k8s.io/v1\""),
         "{text}"
     );
-    let answer = client.send_with("GET", "/api/v1/configmaps", "Accept: text/html\r\n", "").await;
-    assert_eq!(answer.code, 406);
-    assert!(answer.body().await.0.starts_with("{\n"));
+    let response = client.send_with("GET", "/api/v1/configmaps", "Accept: text/html\r\n", "").await;
+    assert_eq!(response.code, 406);
+    assert!(response.body().await.0.starts_with("{\n"));
 }
 
 #[tokio::test]
@@ -159,8 +160,8 @@ async fn injected_errors_stop_after_their_count() {
     let client = fixture.client(0);
     assert_eq!(client.text("/api/v1/configmaps").await.0, 200);
     for _ in 0..2 {
-        let answer = client.get("/api/v1/pods").await;
-        assert_eq!((answer.code, answer.headers["retry-after"].as_str()), (429, "1"));
+        let response = client.get("/api/v1/pods").await;
+        assert_eq!((response.code, response.headers["retry-after"].as_str()), (429, "1"));
     }
     assert_eq!(client.text("/api/v1/pods").await.0, 200);
     assert_eq!(fixture.client(1).text("/api/v1/pods").await.0, 200);
@@ -175,8 +176,8 @@ async fn a_truncated_body_is_visibly_broken() {
     fixture.create("configmaps", "web");
     fixture.sim.instance(0).truncate_at(config_maps, 50);
     let (text, end) = fixture.client(0).get("/api/v1/configmaps").await.body().await;
-    assert_eq!((text.len(), end), (50, End::Broken));
-    assert_eq!(fixture.client(0).get("/api/v1/configmaps").await.body().await.1, End::Whole);
+    assert_eq!((text.len(), end), (50, BodyEnd::Broken));
+    assert_eq!(fixture.client(0).get("/api/v1/configmaps").await.body().await.1, BodyEnd::Whole);
 }
 
 #[tokio::test]
@@ -187,19 +188,19 @@ async fn a_consistent_read_waits_for_the_instance() {
     let (_, past) = fixture.client(1).text("/api/v1/configmaps?resourceVersion=0").await;
     assert!(past.ends_with("\"items\":[]}\n"), "{past}");
     let client = fixture.client(1);
-    let mut late = tokio::task::JoinSet::new();
-    late.spawn(async move { client.text("/api/v1/configmaps").await });
+    let mut pending = tokio::task::JoinSet::new();
+    pending.spawn(async move { client.text("/api/v1/configmaps").await });
     fixture.sim.instance(1).catch_up();
-    assert!(late.join_next().await.unwrap().unwrap().1.contains("\"name\":\"web\""));
+    assert!(pending.join_next().await.unwrap().unwrap().1.contains("\"name\":\"web\""));
 }
 
 #[tokio::test]
 async fn unreached_revision_returns_504() {
     let fixture = Fixture::with(|config| config.timing.patience = std::time::Duration::ZERO).await;
     let head = fixture.head();
-    let answer = fixture.client(0).get("/api/v1/pods?resourceVersion=99999").await;
-    assert_eq!((answer.code, answer.headers["retry-after"].as_str()), (504, "1"));
-    let text = answer.body().await.0;
+    let response = fixture.client(0).get("/api/v1/pods?resourceVersion=99999").await;
+    assert_eq!((response.code, response.headers["retry-after"].as_str()), (504, "1"));
+    let text = response.body().await.0;
     assert!(text.contains(&format!("Too large resource version: 99999, current: {head}")), "{text}");
 }
 
@@ -226,9 +227,9 @@ async fn initializing_cache_returns_a_429_status() {
 #[tokio::test]
 async fn a_deprecated_resource_comes_with_a_warning() {
     let fixture = Fixture::start().await;
-    let answer = fixture.client(0).get("/api/v1/endpoints").await;
+    let response = fixture.client(0).get("/api/v1/endpoints").await;
     let text = "299 - \"v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice\"";
-    assert_eq!(answer.headers["warning"], text);
+    assert_eq!(response.headers["warning"], text);
     assert!(!fixture.client(0).get("/api/v1/pods").await.headers.contains_key("warning"));
 }
 
@@ -238,7 +239,7 @@ async fn a_throttled_body_arrives_whole() {
     fixture.create("configmaps", "web");
     fixture.sim.instance(0).throttle(Some(20_000));
     let (text, end) = fixture.client(0).get("/api/v1/configmaps").await.body().await;
-    assert_eq!(end, End::Whole);
+    assert_eq!(end, BodyEnd::Whole);
     assert!(text.ends_with("]}\n"), "{text}");
 }
 

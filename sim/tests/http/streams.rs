@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::client::End;
+use crate::client::BodyEnd;
 use crate::fixture::Fixture;
 
 fn kind_of(line: &str) -> &str {
@@ -66,7 +66,7 @@ async fn an_old_revision_is_an_error_event() {
          \"Failure\",\"message\":\"too old resource version: {old} ({head})\",\"reason\":\"Expired\",\"code\":410}}}}"
     );
     assert_eq!((watch.code, watch.line().await.unwrap()), (200, error));
-    assert_eq!(watch.line().await, Err(End::Whole));
+    assert_eq!(watch.line().await, Err(BodyEnd::Whole));
     let mut other = fixture.client(1).get(&path).await;
     assert_eq!(kind_of(&other.line().await.unwrap()), "ADDED");
 }
@@ -75,9 +75,9 @@ async fn an_old_revision_is_an_error_event() {
 async fn watch_ends_silently_at_its_timeout() {
     let fixture = Fixture::start().await;
     let mut watch = fixture.client(0).get("/api/v1/pods?watch=1&timeoutSeconds=1").await;
-    assert_eq!(watch.line().await, Err(End::Whole));
+    assert_eq!(watch.line().await, Err(BodyEnd::Whole));
     let mut over = fixture.client(0).get("/api/v1/configmaps?watch=1&timeoutSeconds=-1").await;
-    assert_eq!((over.code, over.line().await), (200, Err(End::Whole)));
+    assert_eq!((over.code, over.line().await), (200, Err(BodyEnd::Whole)));
 }
 
 #[tokio::test]
@@ -94,7 +94,7 @@ async fn watch_is_aborted_after_the_given_event_count() {
     for _ in 0..2 {
         assert_eq!(kind_of(&watch.line().await.unwrap()), "ADDED");
     }
-    assert_eq!(watch.line().await, Err(End::Broken));
+    assert_eq!(watch.line().await, Err(BodyEnd::Broken));
 }
 
 #[tokio::test]
@@ -106,9 +106,9 @@ async fn restart_aborts_watches_and_a_held_instance_sends_no_events() {
     fixture.create("configmaps", "a");
     assert_eq!(kind_of(&watches[0].line().await.unwrap()), "ADDED");
     fixture.sim.instance(1).restart();
-    assert_eq!(watches[1].line().await, Err(End::Broken));
+    assert_eq!(watches[1].line().await, Err(BodyEnd::Broken));
     fixture.sim.instance(0).end_streams();
-    assert_eq!(watches[0].line().await, Err(End::Whole));
+    assert_eq!(watches[0].line().await, Err(BodyEnd::Whole));
 }
 
 #[tokio::test]
@@ -116,12 +116,12 @@ async fn frozen_instance_responds_after_thaw() {
     let fixture = Fixture::start().await;
     fixture.sim.instance(0).freeze();
     let client = fixture.client(0);
-    let mut late = tokio::task::JoinSet::new();
-    late.spawn(async move { client.text("/version").await });
+    let mut pending = tokio::task::JoinSet::new();
+    pending.spawn(async move { client.text("/version").await });
     assert_eq!(fixture.client(1).text("/version").await.0, 200);
-    assert!(late.try_join_next().is_none());
+    assert!(pending.try_join_next().is_none());
     fixture.sim.instance(0).thaw();
-    assert_eq!(late.join_next().await.unwrap().unwrap().0, 200);
+    assert_eq!(pending.join_next().await.unwrap().unwrap().0, 200);
 }
 
 #[tokio::test]
@@ -130,7 +130,7 @@ async fn instance_shutdown_aborts_its_watches() {
     let path = format!("/api/v1/configmaps?watch=1&resourceVersion={}", fixture.head());
     let mut watch = fixture.client(0).get(&path).await;
     fixture.handles.remove(0).shutdown().await;
-    assert_eq!(watch.line().await, Err(End::Broken));
+    assert_eq!(watch.line().await, Err(BodyEnd::Broken));
 }
 
 #[tokio::test]

@@ -54,8 +54,8 @@ async fn a_collection_is_deleted_by_selector() {
         let body = format!(r#"{{"metadata":{{"name":"{name}","labels":{{"app":"{app}"}}}}}}"#);
         assert_eq!(client.send("POST", CONFIG_MAPS, &body).await.code, 201);
     }
-    let answer = client.send("DELETE", &format!("{CONFIG_MAPS}?labelSelector=app%3Dweb"), "").await;
-    assert_eq!(answer.code, 200);
+    let response = client.send("DELETE", &format!("{CONFIG_MAPS}?labelSelector=app%3Dweb"), "").await;
+    assert_eq!(response.code, 200);
     let (_, left) = client.text(CONFIG_MAPS).await;
     assert!(left.contains("\"name\":\"b\"") && !left.contains("\"name\":\"a\""), "{left}");
 }

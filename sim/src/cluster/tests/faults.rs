@@ -11,7 +11,7 @@ fn a_restored_backup_is_another_history() {
     cluster.put("configmaps", "c", "");
     cluster.inject(Fault::Restore);
     assert_eq!(cluster.log().head(), kept);
-    assert_eq!(names(&cluster.listed(FIRST, ListVersion::Any, None)), ["a"]);
+    assert_eq!(names(&cluster.list_page(FIRST, ListVersion::Any, None)), ["a"]);
     let other = cluster.put("configmaps", "d", "");
     assert_eq!(other.rv(), kept.next());
     let histories: Vec<_> = cluster
@@ -52,8 +52,8 @@ fn a_lost_event_is_missing_from_one_instance_only() {
     cluster.inject(Fault::LoseNext(SECOND, resource));
     cluster.put("configmaps", "a", "");
     let rv = cluster.put("configmaps", "b", "").rv();
-    assert_eq!(cluster.said(FIRST, &mut watches[0]).len(), 2);
-    assert_eq!(cluster.said(SECOND, &mut watches[1]), [format!("ADDED b {rv}")]);
+    assert_eq!(cluster.poll_events(FIRST, &mut watches[0]).len(), 2);
+    assert_eq!(cluster.poll_events(SECOND, &mut watches[1]), [format!("ADDED b {rv}")]);
 }
 
 #[test]
@@ -73,11 +73,11 @@ fn rule_expires_after_its_count() {
     let mut cluster = cluster();
     let rule = Rule { fits: RequestFilter::verb("list"), times: 2, effect: Effect::Refuse(500) };
     cluster.inject(Fault::Rule(FIRST, rule));
-    let mut refused = |verb| cluster.rules(FIRST).take(verb, None, Some);
-    assert_eq!(refused("watch"), None);
-    assert_eq!(refused("list"), Some(Effect::Refuse(500)));
-    assert_eq!(refused("list"), Some(Effect::Refuse(500)));
-    assert_eq!(refused("list"), None);
+    let mut take_effect = |verb| cluster.rules(FIRST).take(verb, None, Some);
+    assert_eq!(take_effect("watch"), None);
+    assert_eq!(take_effect("list"), Some(Effect::Refuse(500)));
+    assert_eq!(take_effect("list"), Some(Effect::Refuse(500)));
+    assert_eq!(take_effect("list"), None);
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn bounded_log_returns_410_for_dropped_revisions() {
     assert!(cluster.record().count() <= 21);
     assert_eq!(cluster.open(FIRST, WatchFrom::After(first), "").unwrap_err().code, 410);
     assert_eq!(cluster.list_step(FIRST, ListVersion::Exact(first), None, "").unwrap_err().code, 410);
-    assert_eq!(cluster.listed(FIRST, ListVersion::Any, None).items.len(), 1);
+    assert_eq!(cluster.list_page(FIRST, ListVersion::Any, None).items.len(), 1);
 }
 
 #[test]
@@ -99,16 +99,16 @@ fn same_seed_produces_the_same_faults() {
         let mut cluster = Cluster::new(ClusterConfig { seed, ..Default::default() });
         let resources = vec![cluster.resource("configmaps").unwrap()];
         let shape = crate::fault::PlanShape { instances: 2, resources, events: 100, faults: 60 };
-        let mut chance = Seed::new(seed);
-        cluster.set_plan(FaultPlan::random(&mut chance, &shape));
+        let mut rng = Seed::new(seed);
+        cluster.set_plan(FaultPlan::random(&mut rng, &shape));
         let mut states = Vec::new();
         for number in 0..100 {
             cluster.put("configmaps", &format!("c-{number}"), "");
-            let one = |id: InstanceId| {
+            let state_of = |id: InstanceId| {
                 let instance = cluster.instance(id);
                 (instance.pace(), instance.applied(), instance.started(), instance.last_end())
             };
-            states.push((one(FIRST), one(SECOND), cluster.log().compacted()));
+            states.push((state_of(FIRST), state_of(SECOND), cluster.log().compacted()));
         }
         states
     };

@@ -8,10 +8,10 @@ fn a_watch_resumes_after_its_revision() {
     let first = cluster.put("configmaps", "a", "").rv();
     let second = cluster.put("configmaps", "b", "").rv();
     let mut watch = cluster.open(FIRST, WatchFrom::After(first), "").unwrap();
-    assert_eq!(cluster.said(FIRST, &mut watch), [format!("ADDED b {second}")]);
-    assert!(cluster.said(FIRST, &mut watch).is_empty());
+    assert_eq!(cluster.poll_events(FIRST, &mut watch), [format!("ADDED b {second}")]);
+    assert!(cluster.poll_events(FIRST, &mut watch).is_empty());
     let third = cluster.remove("configmaps", "a").event.unwrap().rv;
-    assert_eq!(cluster.said(FIRST, &mut watch), [format!("DELETED a {third}")]);
+    assert_eq!(cluster.poll_events(FIRST, &mut watch), [format!("DELETED a {third}")]);
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn watch_list_ends_initial_events_with_a_bookmark() {
         format!("ADDED b {}", head.get() - 1),
         format!("BOOKMARK Initial {head}"),
     ];
-    assert_eq!(cluster.said(FIRST, &mut watch), expected);
+    assert_eq!(cluster.poll_events(FIRST, &mut watch), expected);
 }
 
 #[test]
@@ -37,18 +37,18 @@ fn initial_events_in_small_batches_are_complete_and_ordered() {
     }
     let mut watch = cluster.open(FIRST, WatchFrom::Initial(ListVersion::Any), "").unwrap();
     cluster.put("configmaps", "d", "");
-    let mut said = Vec::new();
+    let mut events = Vec::new();
     loop {
-        let (items, then) = cluster.poll_watch(FIRST, &mut watch, 1);
-        said.extend(items.into_iter().map(|item| match item {
+        let (items, state) = cluster.poll_watch(FIRST, &mut watch, 1);
+        events.extend(items.into_iter().map(|item| match item {
             WatchItem::Change { object, .. } => object.key().name().to_owned(),
             WatchItem::Bookmark { marks_end, .. } => format!("{marks_end:?}"),
         }));
-        if then == WatchState::Idle {
+        if state == WatchState::Idle {
             break;
         }
     }
-    assert_eq!(said, ["a", "b", "c", "Initial", "d"]);
+    assert_eq!(events, ["a", "b", "c", "Initial", "d"]);
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn selector_transitions_become_added_and_deleted_events() {
         format!("MODIFIED a {}", head + 2),
         format!("DELETED a {}", head + 3),
     ];
-    assert_eq!(cluster.said(FIRST, &mut watch), expected);
+    assert_eq!(cluster.poll_events(FIRST, &mut watch), expected);
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn watch_from_a_future_revision_skips_earlier_events() {
     let mut watch = cluster.open(FIRST, WatchFrom::After(rv(head + 1)), "").unwrap();
     cluster.put("configmaps", "a", "");
     cluster.put("configmaps", "b", "");
-    assert_eq!(cluster.said(FIRST, &mut watch), [format!("ADDED b {}", head + 2)]);
+    assert_eq!(cluster.poll_events(FIRST, &mut watch), [format!("ADDED b {}", head + 2)]);
 }
 
 #[test]
@@ -141,13 +141,13 @@ fn bookmarks_never_pass_undelivered_events() {
     assert!(cluster.bookmark(FIRST, &watch).is_none(), "the revision has not advanced");
     let own = cluster.put("configmaps", "a", "").rv();
     assert!(cluster.bookmark(FIRST, &watch).is_none(), "an event is still undelivered");
-    cluster.said(FIRST, &mut watch);
+    cluster.poll_events(FIRST, &mut watch);
     let foreign = cluster.put("secrets", "s", "").rv();
-    let promised = |item| match item {
+    let bookmark_revision = |item| match item {
         Some(WatchItem::Bookmark { rv, marks_end: EndMark::No }) => rv,
         other => panic!("{other:?}"),
     };
-    assert_eq!(promised(cluster.bookmark(FIRST, &watch)), own);
+    assert_eq!(bookmark_revision(cluster.bookmark(FIRST, &watch)), own);
     cluster.notify_progress();
-    assert_eq!(promised(cluster.bookmark(FIRST, &watch)), foreign);
+    assert_eq!(bookmark_revision(cluster.bookmark(FIRST, &watch)), foreign);
 }
