@@ -7,7 +7,6 @@
 
 mod api_service;
 pub mod consistency;
-mod decode;
 pub mod discovery;
 mod error;
 mod facts;
@@ -15,7 +14,6 @@ pub mod freshness;
 pub mod handle;
 pub(crate) mod health;
 pub mod list;
-mod list_memory;
 pub mod metrics;
 mod page_retry;
 pub mod plan;

@@ -16,10 +16,10 @@ use weir_core::object::watch_line::WatchKind;
 use weir_core::{GroupVersionResource, RequestTarget};
 use weir_upstream::Connection;
 
-use super::decode::Unread;
 use super::error::ReadError;
 use super::request::{self, RequestError};
 use super::watch::WatchError;
+use super::watch::decode::Unread;
 
 /// The path of the APIService collection.
 const COLLECTION: &str = "/apis/apiregistration.k8s.io/v1/apiservices";

@@ -18,7 +18,7 @@ use super::freshness::ProbeClient;
 use super::freshness::scope::{Detail, ScopeContent};
 use super::health::FeedHealth;
 use super::list::PageSize;
-use super::list_memory::PageBytes;
+use super::list::memory::PageBytes;
 use super::metrics::FeedCounters;
 use super::ring::{self, ResumePosition, Ring, RingBounds, RingPoll, SubscriberDemand, SubscriberId};
 use super::subscription::Subscription;
@@ -225,6 +225,27 @@ impl FeedHandle {
     /// Invalidates a history: the reader drops it and starts the next one, unless it already has.
     pub fn invalidate(&self, history: History) {
         self.change(|ring| ring.invalidate(history));
+    }
+
+    // --- memory
+
+    /// The bytes received so far of list pages that are still being read.
+    pub fn unfinished_page_bytes(&self) -> usize {
+        self.page_bytes.get()
+    }
+
+    /// The bytes of unfinished pages, and of the list chunks that the ring keeps for all shards.
+    pub(crate) fn list_bytes(&self) -> usize {
+        self.unfinished_page_bytes() + self.look(Ring::list_bytes)
+    }
+
+    /// Drops the list chunks that all current subscribers have read, so a late one needs a new list. Returns the bytes freed.
+    pub(crate) fn drop_read_chunks(&self) -> usize {
+        self.change(|ring| {
+            let before = ring.list_bytes();
+            ring.has_list_room(usize::MAX);
+            before - ring.list_bytes()
+        })
     }
 
     // --- shutdown

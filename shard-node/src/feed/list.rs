@@ -4,6 +4,8 @@
 //! The restart uses larger pages. Otherwise a list that outlasts its revision would restart forever, whereas
 //! a single page is consistent however long it takes.
 
+pub(super) mod memory;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -17,10 +19,10 @@ use weir_core::object::list_reader::{ListEnvelope, ListError, ListReader};
 use weir_core::{Object, RequestTarget, ResourceVersion};
 use weir_upstream::Connection;
 
+use self::memory::PageBytes;
 use super::error::{ReadError, within};
 use super::facts;
 use super::handle::FeedHandle;
-use super::list_memory::PageBytes;
 use super::page_retry::PageRetry;
 use super::request::{self, RequestError};
 use super::ring::Ring;

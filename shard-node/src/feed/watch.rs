@@ -1,6 +1,8 @@
 //! Reads a watch and turns its events into statements. Events that arrive together form one statement, so a
 //! burst costs one step in every later stage.
 
+pub(super) mod decode;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +18,7 @@ use weir_core::{Object, RequestTarget, ResourceVersion};
 use weir_proto::limits::MAX_OBJECT_BYTES;
 use weir_upstream::Connection;
 
-use super::decode::{Unread, UnreadableEvent};
+use self::decode::{Unread, UnreadableEvent};
 use super::request::{self, RequestError};
 use super::ring::statement_of;
 use super::verify::NOBODY;

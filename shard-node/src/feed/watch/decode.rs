@@ -11,11 +11,11 @@ use weir_core::object::watch_frame::WatchFrame;
 use weir_core::object::watch_line::{WatchKind, WatchLine};
 use weir_core::resource_version::NotAResourceVersion;
 
-use super::watch::WatchError;
+use super::WatchError;
 
 /// A buffer of received watch bytes that have not been decoded yet.
 #[derive(Debug)]
-pub(super) struct Unread {
+pub(crate) struct Unread {
     format: Format,
     bytes: BytesMut,
     /// The number of bytes already searched for a newline.
@@ -24,7 +24,7 @@ pub(super) struct Unread {
 
 /// A sequence of complete events.
 #[derive(Debug)]
-pub(super) struct Events {
+pub(crate) struct Events {
     format: Format,
     bytes: Bytes,
 }
@@ -80,22 +80,22 @@ struct Metadata {
 
 impl Unread {
     /// Creates an empty buffer.
-    pub(super) fn new(format: Format) -> Self {
+    pub(crate) fn new(format: Format) -> Self {
         Self { format, bytes: BytesMut::new(), searched: 0 }
     }
 
     /// Appends received bytes.
-    pub(super) fn push(&mut self, data: &[u8]) {
+    pub(crate) fn push(&mut self, data: &[u8]) {
         self.bytes.extend_from_slice(data);
     }
 
     /// The number of buffered bytes.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.bytes.len()
     }
 
     /// Takes all complete events; `None` if there are none.
-    pub(super) fn take(&mut self) -> Option<Events> {
+    pub(crate) fn take(&mut self) -> Option<Events> {
         let end = match self.format {
             Format::Json => {
                 let new = &self.bytes[self.searched..];
@@ -120,7 +120,7 @@ impl Unread {
 
 impl Events {
     /// Yields each event's type and object bytes.
-    pub(super) fn iter(&self) -> impl Iterator<Item = Result<(WatchKind, &[u8]), WatchError>> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Result<(WatchKind, &[u8]), WatchError>> {
         let mut rest = &self.bytes[..];
         std::iter::from_fn(move || {
             loop {
@@ -137,7 +137,7 @@ impl Events {
     }
 
     /// The revision of a bookmark's object.
-    pub(super) fn version_of(&self, object: &[u8]) -> Result<ResourceVersion, WatchError> {
+    pub(crate) fn version_of(&self, object: &[u8]) -> Result<ResourceVersion, WatchError> {
         let read = || -> Result<ResourceVersion, UnreadableEvent> {
             let bookmark = match self.format {
                 Format::Json => serde_json::from_slice::<Bookmark>(object)?,
@@ -149,7 +149,7 @@ impl Events {
     }
 
     /// Converts the Status of an ERROR event to an error.
-    pub(super) fn error_of(&self, object: &[u8]) -> WatchError {
+    pub(crate) fn error_of(&self, object: &[u8]) -> WatchError {
         let read = || -> Result<ErrorStatus, UnreadableEvent> {
             Ok(match self.format {
                 Format::Json => serde_json::from_slice(object)?,

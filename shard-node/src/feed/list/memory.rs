@@ -4,12 +4,9 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::handle::FeedHandle;
-use super::ring::Ring;
-
 /// The bytes received so far of the pages that a feed is reading.
 #[derive(Debug, Default)]
-pub(super) struct PageBytes(AtomicUsize);
+pub(crate) struct PageBytes(AtomicUsize);
 
 /// One page's part of [`PageBytes`], which is subtracted on drop.
 pub(super) struct PageCharge<'a> {
@@ -18,6 +15,10 @@ pub(super) struct PageCharge<'a> {
 }
 
 impl PageBytes {
+    pub(crate) fn get(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+
     /// Starts counting a page.
     pub(super) fn charge(&self) -> PageCharge<'_> {
         PageCharge { total: self, bytes: 0 }
@@ -34,26 +35,5 @@ impl PageCharge<'_> {
 impl Drop for PageCharge<'_> {
     fn drop(&mut self) {
         self.total.0.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
-
-impl FeedHandle {
-    /// The bytes received so far of list pages that are still being read.
-    pub fn unfinished_page_bytes(&self) -> usize {
-        self.page_bytes().0.load(Ordering::Relaxed)
-    }
-
-    /// The bytes of unfinished pages, and of the list chunks that the ring keeps for all shards.
-    pub(crate) fn list_bytes(&self) -> usize {
-        self.unfinished_page_bytes() + self.look(Ring::list_bytes)
-    }
-
-    /// Drops the list chunks that all current subscribers have read, so a late one needs a new list. Returns the bytes freed.
-    pub(crate) fn drop_read_chunks(&self) -> usize {
-        self.change(|ring| {
-            let before = ring.list_bytes();
-            ring.has_list_room(usize::MAX);
-            before - ring.list_bytes()
-        })
     }
 }
