@@ -14,6 +14,7 @@ pub mod freshness;
 pub mod handle;
 pub(crate) mod health;
 pub mod list;
+mod list_loader;
 pub mod metrics;
 mod page_retry;
 pub mod plan;

@@ -13,24 +13,16 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep, timeout};
-use tracing::{info, warn};
+use tokio::time::{Instant, timeout};
 use weir_core::mirror::MirrorSpec;
 use weir_core::{History, ResourceVersion};
 use weir_upstream::Instance;
 
 pub(crate) use self::replicas::{ChecksumQuery, REPLICA_POLL_INTERVAL, ReplicaChecksum, Replicas};
 use super::error::ReadError;
-use super::handle::FeedHandle;
 
 /// How long a proof waits for a pending comparison; no caller waits longer for a proof.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(3);
-/// The backoff after a failed comparison doubles between these bounds.
-const MIN_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
-/// A periodic comparison is reused for this multiple of its duration, so that any number of proxies keep
-/// upstream busy with it for at most 1 % of the time.
-const REUSE_FACTOR: u32 = 100;
 
 /// The result of comparing a whole mirror with upstream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,31 +40,31 @@ pub struct Comparison {
 #[derive(Debug)]
 pub(crate) struct Consistency {
     /// The revision at which contact broke, until the shards have been compared.
-    pending: watch::Sender<Option<ResourceVersion>>,
+    pub(super) pending: watch::Sender<Option<ResourceVersion>>,
     /// Content from before this revision does not descend from the feed's list, and has not been compared.
     unverified_below: Mutex<ResourceVersion>,
-    source: Mutex<Option<ListSource>>,
+    pub(super) source: Mutex<Option<ListSource>>,
     replicas: Mutex<Vec<Arc<dyn Replicas>>>,
     /// Admits one periodic comparison at a time.
-    periodic: Semaphore,
-    cached: Mutex<Option<CachedComparison>>,
+    pub(super) periodic: Semaphore,
+    pub(super) cached: Mutex<Option<CachedComparison>>,
 }
 
 /// The instance and resource that a comparison lists.
 #[derive(Clone, Debug)]
-struct ListSource {
+pub(super) struct ListSource {
     instance: Arc<Instance>,
-    spec: Arc<MirrorSpec>,
+    pub(super) spec: Arc<MirrorSpec>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct CachedComparison {
-    comparison: Comparison,
-    expires: Instant,
+pub(super) struct CachedComparison {
+    pub(super) comparison: Comparison,
+    pub(super) expires: Instant,
 }
 
 #[derive(Debug, thiserror::Error)]
-enum CompareError {
+pub(super) enum CompareError {
     #[error("a shard has no replica that holds revision {0}")]
     ShardUnavailable(ResourceVersion),
     #[error("list the metadata")]
@@ -159,92 +151,8 @@ impl Consistency {
         }
     }
 
-    /// Makes the pending comparisons. Runs until dropped.
-    pub(super) async fn run(&self, feed: &FeedHandle) {
-        let mut pending = self.pending.subscribe();
-        loop {
-            let revision = *pending.borrow_and_update();
-            let verify = async {
-                if let Some(revision) = revision {
-                    Box::pin(self.verify(feed, revision)).await;
-                }
-                std::future::pending::<()>().await;
-            };
-            tokio::select! {
-                biased;
-                // The sender lives in `self`, so the channel cannot close.
-                _ = pending.changed() => {}
-                () = verify => {}
-            }
-        }
-    }
-
-    /// Compares at the feed's position, or returns a recent result. `None` if no comparison is possible now.
-    pub(super) async fn compare_now(&self, feed: &FeedHandle) -> Option<Comparison> {
-        let _permit = self.periodic.acquire().await.ok()?;
-        let history = feed.history();
-        let cached = *self.cached.lock();
-        if let Some(CachedComparison { comparison, expires }) = cached
-            && comparison.history == history
-            && Instant::now() < expires
-        {
-            return Some(comparison);
-        }
-        let source = self.source.lock().clone()?;
-        let started = Instant::now();
-        let comparison = match self.compare(&source, history, feed.position()?).await {
-            Ok(comparison) => comparison,
-            Err(error) => {
-                let error: &dyn std::error::Error = &error;
-                warn!(resource = %source.spec.id, error, "periodic comparison with upstream failed");
-                return None;
-            }
-        };
-        let expires = Instant::now() + started.elapsed() * REUSE_FACTOR;
-        *self.cached.lock() = Some(CachedComparison { comparison, expires });
-        Some(comparison)
-    }
-
-    /// Compares until there is a result. After a difference, proofs stay withheld until the feed relists.
-    async fn verify(&self, feed: &FeedHandle, mut revision: ResourceVersion) {
-        let history = feed.history();
-        let mut backoff = MIN_BACKOFF;
-        loop {
-            let Some(source) = self.source.lock().clone() else { return };
-            let resource = &source.spec.id;
-            if feed.position() < Some(revision) {
-                feed.catch_up().await;
-            }
-            let error = match self.compare(&source, history, revision).await {
-                Ok(Comparison { differing_replicas: 0, .. }) => {
-                    info!(%resource, %revision, "mirror is equal to upstream after a break in contact");
-                    return self.release_proofs();
-                }
-                Ok(_) => {
-                    warn!(%resource, %revision, "mirror differs from upstream after a break in contact");
-                    return feed.invalidate(history);
-                }
-                Err(error) => error,
-            };
-            warn!(
-                %resource,
-                error = &error as &dyn std::error::Error,
-                "cannot compare the mirror with upstream; proofs are withheld"
-            );
-            let needs_newer_revision = error.needs_newer_revision();
-            if needs_newer_revision {
-                feed.catch_up().await;
-            }
-            sleep(backoff.max(error.retry_after())).await;
-            backoff = MAX_BACKOFF.min(backoff * 2);
-            if needs_newer_revision {
-                revision = feed.position().unwrap_or(revision).max(revision);
-            }
-        }
-    }
-
     /// Asks the shards first, so that upstream is not listed while one of them is unavailable.
-    async fn compare(
+    pub(super) async fn compare(
         &self,
         source: &ListSource,
         history: History,
@@ -266,14 +174,14 @@ impl Consistency {
 
 impl CompareError {
     /// Whether a shard or upstream may have dropped the revision for good.
-    fn needs_newer_revision(&self) -> bool {
+    pub(super) fn needs_newer_revision(&self) -> bool {
         match self {
             Self::ShardUnavailable(_) => true,
             Self::List(error) => error.code() == Some(410),
         }
     }
 
-    fn retry_after(&self) -> Duration {
+    pub(super) fn retry_after(&self) -> Duration {
         match self {
             Self::ShardUnavailable(_) => Duration::ZERO,
             Self::List(error) => error.retry_after(),

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use http::HeaderMap;
 use http_body_util::BodyExt;
 use tracing::warn;
 use weir_core::mirror::{BookmarkTemplate, MirrorFacts, MirrorSpec};
@@ -14,12 +13,6 @@ use super::handle::FeedHandle;
 use super::list::ListingError;
 use super::request::{self, RequestError};
 use super::verify;
-
-/// The `Warning` headers of a response.
-pub(super) fn warnings(headers: &HeaderMap) -> Vec<Arc<str>> {
-    let warnings = headers.get_all("warning").iter().filter_map(|value| value.to_str().ok());
-    warnings.map(Arc::from).collect()
-}
 
 /// Builds the facts from a list's envelope and upstream's own bookmark for this resource.
 pub(super) async fn with_list(
@@ -54,7 +47,7 @@ async fn without_list(connection: &Connection, spec: &MirrorSpec) -> Result<Mirr
     let encoding = spec.id.encoding;
     let path = verify::empty_list(spec).to_string();
     let response = request::get_as(connection, &path, &encoding.accept_list()).await?;
-    let warnings = warnings(response.headers());
+    let warnings = request::warnings(response.headers());
     let body = response.into_body().collect().await.map_err(ListingError::Body)?;
     let mut reader = ListReader::new(encoding.format);
     reader.push(&body.to_bytes());

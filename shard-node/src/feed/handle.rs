@@ -1,5 +1,7 @@
 //! The state that a feed's reader and subscribers share: the ring and its wakeups.
 
+mod compare;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -13,7 +15,7 @@ use weir_core::mirror::MirrorFacts;
 use weir_core::{History, ResourceVersion, SourceId};
 use weir_proto::liveness::FeedReport;
 
-use super::consistency::{Comparison, Consistency};
+use super::consistency::Consistency;
 use super::freshness::ProbeClient;
 use super::freshness::scope::{Detail, ScopeContent};
 use super::health::FeedHealth;
@@ -21,7 +23,6 @@ use super::list::PageSize;
 use super::list::memory::PageBytes;
 use super::metrics::FeedCounters;
 use super::ring::{self, ResumePosition, Ring, RingBounds, RingPoll, SubscriberDemand, SubscriberId};
-use super::subscription::Subscription;
 
 /// The capacity of a feed's ring.
 const BOUNDS: RingBounds = RingBounds {
@@ -148,10 +149,9 @@ impl FeedHandle {
 
     // --- subscribers
 
-    /// Opens a subscription, which unsubscribes on drop.
-    pub fn open(self: &Arc<Self>, standing: ResumePosition) -> Subscription {
-        let id = SubscriberId(self.next_id.fetch_add(1, Ordering::Relaxed));
-        Subscription::new(self.clone(), id, standing)
+    /// Allocates an id for a new subscriber.
+    pub(super) fn next_subscriber_id(&self) -> SubscriberId {
+        SubscriberId(self.next_id.fetch_add(1, Ordering::Relaxed))
     }
 
     /// The number of subscribers.
@@ -209,12 +209,6 @@ impl FeedHandle {
     /// Whether a tick is likely to succeed; see [`ProbeClient::can_tick`].
     pub fn can_tick(&self) -> bool {
         self.questions.can_tick()
-    }
-
-    /// Compares all keys, uids and revisions of the shards with upstream, or returns a recent result. `None` if a
-    /// shard or upstream is unavailable.
-    pub async fn compare(&self) -> Option<Comparison> {
-        Box::pin(self.consistency.compare_now(self)).await
     }
 
     /// The comparisons of the shards with upstream.

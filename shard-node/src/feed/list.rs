@@ -8,7 +8,6 @@ pub(super) mod memory;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use http_body_util::BodyExt;
 use tracing::info;
@@ -20,12 +19,7 @@ use weir_core::{Object, RequestTarget, ResourceVersion};
 use weir_upstream::Connection;
 
 use self::memory::PageBytes;
-use super::error::{ReadError, within};
-use super::facts;
-use super::handle::FeedHandle;
-use super::page_retry::PageRetry;
 use super::request::{self, RequestError};
-use super::ring::Ring;
 
 /// The initial number of objects per page, and the size of the chunks passed to subscribers.
 pub const PAGE_SIZE: usize = 500;
@@ -80,75 +74,14 @@ pub struct ListPager<'a> {
     spec: &'a MirrorSpec,
     list: ListId,
     size: usize,
-    seq: u32,
+    /// The sequence number of the next chunk.
+    pub(super) seq: u32,
     /// Whether the list is at a requested, exact revision.
     is_exact: bool,
     at: Option<ResourceVersion>,
-    next: Option<String>,
+    pub(super) next: Option<String>,
     /// Counts the page that is being read against the memory limit.
-    page_bytes: Option<&'a PageBytes>,
-}
-
-/// Reads a complete list into the ring, fetching pages as subscribers make room.
-#[derive(Debug)]
-pub(super) struct WholeList {
-    pub(super) connection: Arc<Connection>,
-    pub(super) spec: Arc<MirrorSpec>,
-    pub(super) feed: Arc<FeedHandle>,
-    /// The timeout for a page of the initial size.
-    pub(super) answer: Duration,
-}
-
-/// A summary of a completed list.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Listed {
-    /// Its revision.
-    pub(super) at: ResourceVersion,
-    /// The number of objects.
-    pub(super) objects: usize,
-}
-
-// === impl WholeList ===
-
-impl WholeList {
-    /// Reads the list, calling `seen` for every object.
-    pub(super) async fn read(self, list: ListId, mut seen: impl FnMut(&Object)) -> Result<Listed, ReadError> {
-        let Self { connection, spec, feed, answer } = self;
-        let size = feed.page_size().get();
-        let mut listing = ListPager::start(&connection, &spec, list, size);
-        listing.page_bytes = Some(feed.page_bytes());
-        // Scale the timeout with the page size.
-        let patience = answer * u32::try_from(size / PAGE_SIZE).unwrap_or(1);
-        let mut retry = PageRetry::new(&connection, &spec, feed.look(Ring::release));
-        let mut objects = 0;
-        loop {
-            let page = within(patience, listing.next_page_on(retry.connection())).await?;
-            if listing.seq > 0 && page.as_ref().is_err_and(ListingError::is_expired) {
-                feed.page_size().grow();
-            }
-            let Some(Page { chunks, envelope, warnings }) = retry.check(page).await? else { continue };
-            if chunks.first().is_some_and(|chunk| chunk.seq == 0) {
-                feed.counters().lists.inc();
-            }
-            // The last chunk makes the mirror ready, so the facts come first.
-            while listing.next.is_none() {
-                let facts = facts::with_list(retry.connection(), &spec, (&envelope, warnings.clone()));
-                let facts = within(answer, facts).await?.map_err(ListingError::from);
-                if let Some(facts) = retry.check(facts).await? {
-                    feed.set_facts(facts);
-                    break;
-                }
-            }
-            for chunk in chunks {
-                objects += chunk.objects.len();
-                chunk.objects.iter().for_each(|object| seen(object));
-                feed.push_list(chunk).await;
-            }
-            if listing.next.is_none() {
-                return Ok(Listed { at: envelope.resource_version, objects });
-            }
-        }
-    }
+    pub(super) page_bytes: Option<&'a PageBytes>,
 }
 
 // === impl PageSize ===
@@ -160,12 +93,12 @@ impl Default for PageSize {
 }
 
 impl PageSize {
-    fn get(&self) -> usize {
+    pub(super) fn get(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }
 
     /// Increases the page size for subsequent lists.
-    fn grow(&self) {
+    pub(super) fn grow(&self) {
         let longer = self.get().saturating_mul(LONGER).min(LONGEST);
         info!(objects = longer, "pages of a list are longer, since upstream forgot its revision");
         self.0.store(longer, Ordering::Relaxed);
@@ -176,7 +109,7 @@ impl PageSize {
 
 impl ListingError {
     /// Whether the list's revision has been compacted.
-    fn is_expired(&self) -> bool {
+    pub(super) fn is_expired(&self) -> bool {
         matches!(self, Self::Request(error) if error.code() == Some(410))
     }
 }
@@ -211,7 +144,7 @@ impl<'a> ListPager<'a> {
         .to_string();
         let accept = self.spec.id.encoding.accept_list();
         let response = request::get_as(connection, &path, &accept).await?;
-        let warnings = facts::warnings(response.headers());
+        let warnings = request::warnings(response.headers());
         let (objects, envelope) = self.read(response.into_body()).await?;
         let got = envelope.resource_version;
         let expected = *self.at.get_or_insert(got);

@@ -30,7 +30,7 @@ use super::error::{ReadError, Served, within};
 use super::facts;
 use super::freshness::Prober;
 use super::handle::FeedHandle;
-use super::list::{Listed, WholeList};
+use super::list_loader::{Listed, WholeList};
 use super::plan::{FeedPlan, FeedStep, InstanceIndex};
 use super::ring::{Ring, SubscriberDemand};
 use super::side_requests::{Beside, Turn};
@@ -122,7 +122,7 @@ impl Reflector {
             biased;
             () = feed.keep_house() => {}
             () = feed.keep_young(look_every) => {}
-            () = feed.consistency().run(&feed) => {}
+            () = feed.run_pending_comparisons() => {}
             () = Box::pin(restarts::keep_up(&feed, &spec, &upstream)) => {}
             () = read => {}
         }

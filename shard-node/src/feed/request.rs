@@ -1,9 +1,10 @@
 //! A feed's upstream requests: builds paths, and turns responses other than 200 into errors.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, Response, StatusCode, header};
+use http::{HeaderMap, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use serde::Deserialize;
@@ -119,6 +120,12 @@ pub fn collection(resource: &GroupVersionResource, namespace: Option<&str>, quer
 /// The path of one object.
 pub fn object(resource: &GroupVersionResource, namespace: &str, name: &str) -> String {
     RequestTarget::collection(resource, Some(namespace)).with_segment(name).to_string()
+}
+
+/// The `Warning` headers of a response.
+pub(super) fn warnings(headers: &HeaderMap) -> Vec<Arc<str>> {
+    let warnings = headers.get_all("warning").iter().filter_map(|value| value.to_str().ok());
+    warnings.map(Arc::from).collect()
 }
 
 async fn answered(

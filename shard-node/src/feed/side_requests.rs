@@ -23,7 +23,7 @@ use self::wanted::{Busy, wanted};
 use super::error::{ReadError, within};
 use super::freshness::{CATCH_UP_SECONDS, ProbeResponse};
 use super::handle::FeedHandle;
-use super::list::{Listed, WholeList};
+use super::list_loader::{Listed, WholeList};
 use super::ring::{self, Ring, SubscriberDemand};
 use super::verify::{REVISION_RECHECK, newest_revision};
 use super::watch::FeedWatch;

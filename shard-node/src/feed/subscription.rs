@@ -13,6 +13,13 @@ pub struct Subscription {
     id: SubscriberId,
 }
 
+impl FeedHandle {
+    /// Opens a subscription, which unsubscribes on drop.
+    pub fn open(self: &Arc<Self>, standing: ResumePosition) -> Subscription {
+        Subscription::new(self.clone(), self.next_subscriber_id(), standing)
+    }
+}
+
 // === impl Subscription ===
 
 impl Subscription {

@@ -1,0 +1,78 @@
+//! Loads a complete list into a feed's ring, with retries and at the pace of its subscribers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use weir_core::message::ListId;
+use weir_core::mirror::MirrorSpec;
+use weir_core::{Object, ResourceVersion};
+use weir_upstream::Connection;
+
+use super::error::{ReadError, within};
+use super::facts;
+use super::handle::FeedHandle;
+use super::list::{ListPager, ListingError, PAGE_SIZE, Page};
+use super::page_retry::PageRetry;
+use super::ring::Ring;
+
+/// Reads a complete list into the ring, fetching pages as subscribers make room.
+#[derive(Debug)]
+pub(super) struct WholeList {
+    pub(super) connection: Arc<Connection>,
+    pub(super) spec: Arc<MirrorSpec>,
+    pub(super) feed: Arc<FeedHandle>,
+    /// The timeout for a page of the initial size.
+    pub(super) answer: Duration,
+}
+
+/// A summary of a completed list.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Listed {
+    /// Its revision.
+    pub(super) at: ResourceVersion,
+    /// The number of objects.
+    pub(super) objects: usize,
+}
+
+// === impl WholeList ===
+
+impl WholeList {
+    /// Reads the list, calling `seen` for every object.
+    pub(super) async fn read(self, list: ListId, mut seen: impl FnMut(&Object)) -> Result<Listed, ReadError> {
+        let Self { connection, spec, feed, answer } = self;
+        let size = feed.page_size().get();
+        let mut listing = ListPager::start(&connection, &spec, list, size);
+        listing.page_bytes = Some(feed.page_bytes());
+        // Scale the timeout with the page size.
+        let patience = answer * u32::try_from(size / PAGE_SIZE).unwrap_or(1);
+        let mut retry = PageRetry::new(&connection, &spec, feed.look(Ring::release));
+        let mut objects = 0;
+        loop {
+            let page = within(patience, listing.next_page_on(retry.connection())).await?;
+            if listing.seq > 0 && page.as_ref().is_err_and(ListingError::is_expired) {
+                feed.page_size().grow();
+            }
+            let Some(Page { chunks, envelope, warnings }) = retry.check(page).await? else { continue };
+            if chunks.first().is_some_and(|chunk| chunk.seq == 0) {
+                feed.counters().lists.inc();
+            }
+            // The last chunk makes the mirror ready, so the facts come first.
+            while listing.next.is_none() {
+                let facts = facts::with_list(retry.connection(), &spec, (&envelope, warnings.clone()));
+                let facts = within(answer, facts).await?.map_err(ListingError::from);
+                if let Some(facts) = retry.check(facts).await? {
+                    feed.set_facts(facts);
+                    break;
+                }
+            }
+            for chunk in chunks {
+                objects += chunk.objects.len();
+                chunk.objects.iter().for_each(|object| seen(object));
+                feed.push_list(chunk).await;
+            }
+            if listing.next.is_none() {
+                return Ok(Listed { at: envelope.resource_version, objects });
+            }
+        }
+    }
+}
