@@ -39,6 +39,11 @@ impl Backoff {
     }
 }
 
+/// Shortens a single delay at random by up to half.
+pub fn jittered(delay: Duration) -> Duration {
+    Backoff::with_jitter(delay, delay).next_delay()
+}
+
 fn builder(min: Duration, max: Duration) -> ExponentialBuilder {
     ExponentialBuilder::new().with_min_delay(min).with_max_delay(max).without_max_times()
 }

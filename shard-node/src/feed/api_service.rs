@@ -3,17 +3,18 @@
 //! A CRD and an aggregated server can both claim one group version, and the APIService decides between them.
 //! When it switches, upstream ends no watch and the CRD remains; only the APIService changes.
 
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::BodyExt;
-use rand::Rng;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tracing::debug;
 use weir_core::mirror::{Format, JsonForm, MirrorSpec};
 use weir_core::object::watch_line::WatchKind;
 use weir_core::{GroupVersionResource, RequestTarget};
+use weir_daemon::backoff::{Backoff, jittered};
 use weir_upstream::Connection;
 
 use super::error::ReadError;
@@ -27,11 +28,15 @@ const COLLECTION: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 /// The `timeoutSeconds` of each watch.
 const SECONDS: u32 = 540;
 
-/// The delay between watches, and the maximum backoff after failures.
-const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// The delay between watches.
+const REWATCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The backoff after a failed watch doubles between these bounds.
+const MIN_BACKOFF: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 /// The retry delay after a 403 or 404, neither of which is transient.
-const REFUSED: Duration = Duration::from_secs(600);
+const REFUSED_BACKOFF: Duration = Duration::from_secs(600);
 
 /// The largest accepted event, in bytes.
 const MAX_EVENT: usize = 4 << 20;
@@ -88,21 +93,25 @@ pub(super) async fn moved(connection: Arc<Connection>, spec: Arc<MirrorSpec>) ->
     if spec.form == JsonForm::BuiltIn {
         return std::future::pending().await;
     }
-    let (mut pause, longest) = PAUSES;
+    let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
     loop {
-        match watch(&connection, &spec.id.resource).await {
+        let delay = match watch(&connection, &spec.id.resource).await {
             Ok(Ended::Moved) => return ReadError::Changed,
-            Ok(Ended::Again) => pause = PAUSES.0,
-            Err(error) => {
-                let is_refusal =
-                    matches!(&error, WatchError::Request(error) if matches!(error.code(), Some(403 | 404)));
-                let error: &dyn std::error::Error = &error;
-                debug!(resource = %spec.id.resource, error, ?pause, "who serves it is not told");
-                pause = if is_refusal { REFUSED } else { (pause * 2).min(longest) };
+            Ok(Ended::Again) => {
+                backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
+                jittered(REWATCH_INTERVAL)
             }
-        }
-        let wait = pause.mul_f64(rand::rng().random_range(0.5..1.0));
-        tokio::time::sleep(wait).await;
+            Err(error) => {
+                debug!(resource = %spec.id.resource, error = &error as &dyn Error, "cannot watch the APIService");
+                if matches!(&error, WatchError::Request(error) if matches!(error.code(), Some(403 | 404))) {
+                    backoff = Backoff::with_jitter(MAX_BACKOFF, MAX_BACKOFF);
+                    jittered(REFUSED_BACKOFF)
+                } else {
+                    backoff.next_delay()
+                }
+            }
+        };
+        tokio::time::sleep(delay).await;
     }
 }
 

@@ -21,6 +21,7 @@ use weir_core::mirror::{JsonForm, MirrorSpec};
 use weir_core::release::Release;
 use weir_core::statement::Statement;
 use weir_core::{History, ResourceVersion};
+use weir_daemon::backoff::jittered;
 use weir_upstream::{Connection, Role, Upstream};
 
 use self::continuity::{Contact, Continuity};
@@ -153,7 +154,7 @@ impl Reflector {
                 return;
             }
             let cap = self.plan.max_backoff(std::mem::take(&mut self.failed_list));
-            let wait = longest.min(cap).mul_f64(rand::rng().random_range(0.5..1.0));
+            let wait = jittered(longest.min(cap));
             if longest <= cap || self.next_warning <= Instant::now() {
                 self.next_warning = Instant::now() + WARNING_INTERVAL;
                 self.report(instance, &error, wait);

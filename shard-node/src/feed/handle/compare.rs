@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 use weir_core::ResourceVersion;
+use weir_daemon::backoff::Backoff;
 
 use super::FeedHandle;
 use crate::feed::consistency::{CachedComparison, Comparison};
@@ -71,7 +72,7 @@ impl FeedHandle {
     /// Compares until there is a result. After a difference, proofs stay withheld until the feed relists.
     async fn verify(&self, mut revision: ResourceVersion) {
         let history = self.history();
-        let mut backoff = MIN_BACKOFF;
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         loop {
             let Some(source) = self.consistency.source.lock().clone() else { return };
             let resource = &source.spec.id;
@@ -98,8 +99,7 @@ impl FeedHandle {
             if needs_newer_revision {
                 self.catch_up().await;
             }
-            sleep(backoff.max(error.retry_after())).await;
-            backoff = MAX_BACKOFF.min(backoff * 2);
+            sleep(backoff.next_delay().max(error.retry_after())).await;
             if needs_newer_revision {
                 revision = self.position().unwrap_or(revision).max(revision);
             }
