@@ -44,7 +44,7 @@ use starting::DiscoveryError;
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often subscribers are counted.
-const IDLE_CHECK: Duration = Duration::from_secs(1);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A running feed.
 #[derive(Debug)]
@@ -62,26 +62,26 @@ pub enum FeedStartError {
     #[error("not mirrored: {0:?}")]
     Unmirrored(Unmirrored),
     /// Discovery of the resource failed on every upstream instance.
-    #[error("upstream could not be asked")]
+    #[error("discovery failed on every upstream instance")]
     Unreachable,
     /// The process is shutting down.
-    #[error("the process stops")]
+    #[error("the process is shutting down")]
     Stopping,
 }
 
 /// The startup state of a feed.
 #[derive(Clone, Debug)]
-enum State {
+enum FeedState {
     Starting,
     Running(Arc<RunningFeed>),
-    Refused { why: FeedStartError, error: String },
+    Refused { reason: FeedStartError, error: String },
 }
 
 /// The result of looking up a feed for a subscriber.
-enum Found {
+enum FeedLookup {
     Subscribed(LocalSubscription),
     Refused(FeedStartError),
-    Starting(watch::Receiver<State>),
+    Starting(watch::Receiver<FeedState>),
 }
 
 /// The feeds of this process.
@@ -92,10 +92,10 @@ pub struct FeedRegistry {
     lifecycle: Lifecycle,
     feed_metrics: FeedMetrics,
     metrics: FeedRegistryMetrics,
-    idle_limit: Duration,
+    idle_timeout: Duration,
     tick: Option<TickNamespace>,
     replicas: Option<Arc<dyn Replicas>>,
-    feeds: Mutex<HashMap<MirrorId, watch::Sender<State>>>,
+    feeds: Mutex<HashMap<MirrorId, watch::Sender<FeedState>>>,
     abandoned: AbandonedFeeds,
 }
 
@@ -139,7 +139,7 @@ impl FeedRegistry {
             lifecycle,
             feed_metrics,
             metrics,
-            idle_limit: IDLE_TIMEOUT,
+            idle_timeout: IDLE_TIMEOUT,
             tick: None,
             replicas: None,
             abandoned: AbandonedFeeds::default(),
@@ -149,8 +149,8 @@ impl FeedRegistry {
 
     /// Sets how long a feed keeps running without subscribers.
     #[must_use]
-    pub fn with_idle_timeout(self, idle_limit: Duration) -> Self {
-        Self { idle_limit, ..self }
+    pub fn with_idle_timeout(self, idle_timeout: Duration) -> Self {
+        Self { idle_timeout, ..self }
     }
 
     /// Sets the namespace in which feeds look for tick objects.
@@ -174,14 +174,14 @@ impl FeedRegistry {
     pub async fn subscribe(
         self: &Arc<Self>,
         id: &MirrorId,
-        standing: ResumePosition,
+        position: ResumePosition,
     ) -> Result<LocalSubscription, FeedStartError> {
         loop {
-            match self.find(id, standing) {
-                Found::Subscribed(subscription) => return Ok(subscription),
-                Found::Refused(why) => return Err(why),
-                Found::Starting(mut state) => {
-                    let started = state.wait_for(|state| !matches!(state, State::Starting));
+            match self.lookup(id, position) {
+                FeedLookup::Subscribed(subscription) => return Ok(subscription),
+                FeedLookup::Refused(reason) => return Err(reason),
+                FeedLookup::Starting(mut state) => {
+                    let started = state.wait_for(|state| !matches!(state, FeedState::Starting));
                     // An inner error means that the feed is already gone; the next lookup starts another.
                     let stop = self.lifecycle.token();
                     stop.run_until_cancelled(started).await.ok_or(FeedStartError::Stopping)?.ok();
@@ -193,12 +193,12 @@ impl FeedRegistry {
     /// The feed of a mirror, if one runs.
     pub fn running(&self, id: &MirrorId) -> Option<Arc<RunningFeed>> {
         match &*self.feeds.lock().get(id)?.borrow() {
-            State::Running(running) => Some(running.clone()),
-            State::Starting | State::Refused { .. } => None,
+            FeedState::Running(running) => Some(running.clone()),
+            FeedState::Starting | FeedState::Refused { .. } => None,
         }
     }
 
-    /// Whether the apiserver answers other requests; see [`UpstreamProbe::answers`].
+    /// Whether the apiserver responds to other requests; see [`UpstreamProbe::answers`].
     pub(crate) fn upstream_answers(&self) -> Option<bool> {
         self.probe.answers()
     }
@@ -216,7 +216,7 @@ impl FeedRegistry {
 
     /// The number of running feeds.
     pub fn len(&self) -> usize {
-        let is_running = |state: &&watch::Sender<State>| matches!(*state.borrow(), State::Running(_));
+        let is_running = |state: &&watch::Sender<FeedState>| matches!(*state.borrow(), FeedState::Running(_));
         self.feeds.lock().values().filter(is_running).count()
     }
 
@@ -226,33 +226,34 @@ impl FeedRegistry {
     }
 
     /// Subscribes under the lock, so that a feed about to stop either sees the subscriber or is not found.
-    fn find(self: &Arc<Self>, id: &MirrorId, standing: ResumePosition) -> Found {
+    fn lookup(self: &Arc<Self>, id: &MirrorId, position: ResumePosition) -> FeedLookup {
         if self.abandoned.contains(id) {
-            return Found::Refused(FeedStartError::Unmirrored(Unmirrored::Forbidden));
+            return FeedLookup::Refused(FeedStartError::Unmirrored(Unmirrored::Forbidden));
         }
         let mut feeds = self.feeds.lock();
         if let Some(sender) = feeds.get(id) {
             let state = sender.borrow().clone();
             return match state {
-                State::Starting => Found::Starting(sender.subscribe()),
-                State::Running(running) => {
+                FeedState::Starting => FeedLookup::Starting(sender.subscribe()),
+                FeedState::Running(running) => {
                     self.metrics.subscriptions.inc();
-                    Found::Subscribed(LocalSubscription::new(running, standing))
+                    FeedLookup::Subscribed(LocalSubscription::new(running, position))
                 }
-                State::Refused { why, .. } => Found::Refused(why),
+                FeedState::Refused { reason, .. } => FeedLookup::Refused(reason),
             };
         }
-        let sender = watch::Sender::new(State::Starting);
+        let sender = watch::Sender::new(FeedState::Starting);
         let receiver = sender.subscribe();
         feeds.insert(id.clone(), sender);
         drop(feeds);
-        let (feeds, id) = (self.clone(), id.clone());
+        let registry = self.clone();
+        let id = id.clone();
         let stop = self.lifecycle.token().clone();
         self.lifecycle.spawn(format!("feed of {id}"), async move {
             // Cancellation and completion need no different handling.
-            let _ = stop.run_until_cancelled(feeds.run(&id)).await;
+            let _ = stop.run_until_cancelled(registry.run(&id)).await;
         });
-        Found::Starting(receiver)
+        FeedLookup::Starting(receiver)
     }
 
     /// Runs a feed from its first subscriber until it is idle, and then removes its registry entry.
@@ -262,18 +263,18 @@ impl FeedRegistry {
             RunningFeed::discover(&self.upstream, id, first, &self.feed_metrics, self.tick.as_ref());
         let (feed, reflector) = match discovery.await {
             Ok(discovered) => discovered,
-            Err(error) => return self.refuse(id, error).await,
+            Err(error) => return self.cache_failure(id, error).await,
         };
         let handle = feed.handle.clone();
         if let Some(replicas) = &self.replicas {
             handle.consistency().add_replicas(replicas.clone());
         }
-        self.set(id, State::Running(Arc::new(feed)));
+        self.set_state(id, FeedState::Running(Arc::new(feed)));
         info!(resource = %id, "feed started");
-        let _running = counted(&self.metrics.running);
+        let _running = gauge_guard(&self.metrics.running);
         tokio::select! {
             biased;
-            () = self.idle(id, &handle) => {}
+            () = self.until_idle(id, &handle) => {}
             () = self.abandoned.until_contains(id) => drop(self.feeds.lock().remove(id)),
             // The resource is gone or has changed; the next subscriber repeats discovery.
             () = reflector.run() => drop(self.feeds.lock().remove(id)),
@@ -282,16 +283,16 @@ impl FeedRegistry {
         info!(resource = %id, "feed ended");
     }
 
-    /// Waits until the feed has been idle for the limit, and removes it under the same lock.
-    async fn idle(&self, id: &MirrorId, handle: &FeedHandle) {
-        let mut busy = Instant::now();
-        let mut check = tokio::time::interval(IDLE_CHECK);
+    /// Waits until the feed has been idle for the timeout, and removes it under the same lock.
+    async fn until_idle(&self, id: &MirrorId, handle: &FeedHandle) {
+        let mut last_used = Instant::now();
+        let mut check = tokio::time::interval(IDLE_CHECK_INTERVAL);
         loop {
             check.tick().await;
             let mut feeds = self.feeds.lock();
             if handle.subscribers() > 0 {
-                busy = Instant::now();
-            } else if busy.elapsed() >= self.idle_limit {
+                last_used = Instant::now();
+            } else if last_used.elapsed() >= self.idle_timeout {
                 feeds.remove(id);
                 return;
             }
@@ -299,14 +300,14 @@ impl FeedRegistry {
     }
 
     /// Caches a failure to start, and evicts it when it expires.
-    async fn refuse(&self, id: &MirrorId, refused: DiscoveryError) {
-        warn!(resource = %id, error = &refused as &dyn std::error::Error, "no feed");
-        self.set(id, State::Refused { why: refused.why(), error: error_chain(&refused) });
-        tokio::time::sleep(refused.lasts()).await;
+    async fn cache_failure(&self, id: &MirrorId, error: DiscoveryError) {
+        warn!(resource = %id, error = &error as &dyn std::error::Error, "cannot start the feed");
+        self.set_state(id, FeedState::Refused { reason: error.start_error(), error: error_chain(&error) });
+        tokio::time::sleep(error.ttl()).await;
         self.feeds.lock().remove(id);
     }
 
-    fn set(&self, id: &MirrorId, state: State) {
+    fn set_state(&self, id: &MirrorId, state: FeedState) {
         if let Some(sender) = self.feeds.lock().get(id) {
             sender.send_replace(state);
         }
@@ -320,9 +321,9 @@ impl FeedRegistry {
     }
 }
 
-// === impl State ===
+// === impl FeedState ===
 
-impl State {
+impl FeedState {
     fn report(&self) -> FeedReport {
         match self {
             Self::Starting => FeedReport::default(),
@@ -335,15 +336,15 @@ impl State {
 }
 
 /// Increments a gauge and returns a guard that decrements it on drop.
-fn counted(gauge: &Gauge) -> impl Drop + use<> {
-    struct Counted(Gauge);
-    impl Drop for Counted {
+fn gauge_guard(gauge: &Gauge) -> impl Drop + use<> {
+    struct GaugeGuard(Gauge);
+    impl Drop for GaugeGuard {
         fn drop(&mut self) {
             self.0.dec();
         }
     }
     gauge.inc();
-    Counted(gauge.clone())
+    GaugeGuard(gauge.clone())
 }
 
 #[doc(hidden)]

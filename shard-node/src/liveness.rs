@@ -1,4 +1,4 @@
-//! The liveness rule: a mirror that has had no working watch for 10 s, while the apiserver answers other requests, is stale.
+//! The liveness rule: a mirror that has had no working watch for 10 s, while the apiserver responds to other requests, is stale.
 //!
 //! The rule looks at results, not at failures. A feed reports that it had a working watch at some time and how far it had read.
 //! Once the mirror has reached that position, it is confirmed as of that time. Without confirmations it ages, so a fault

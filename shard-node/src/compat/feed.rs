@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use weir_core::interest::Scope;
 use weir_core::message::ListId;
 use weir_core::mirror::MirrorSpec;
 use weir_core::release::{Imprint, Release};
@@ -11,17 +12,28 @@ use weir_daemon::Lifecycle;
 use weir_upstream::{Connection, Upstream};
 
 use crate::feed::freshness::Prober;
+use crate::feed::freshness::scope::{self, Detail, ScopeContent};
 use crate::feed::freshness::tick::TickNamespace;
 use crate::feed::handle::FeedHandle;
 use crate::feed::list::ListPager;
 use crate::feed::metrics::{FeedCounters, FeedMetrics};
 use crate::feed::reflector::{Reflector, ReflectorTimeouts};
+use crate::feed::request::RequestError;
 use crate::feed::ring::{ReleasePrerequisite, ResumePosition, Ring, SubscriberDemand};
 use crate::feed::subscription::Subscription;
 use crate::feed::verify::HistoryEvidence;
 use crate::feed::watch::WatchError;
 use crate::feed_registry::starting::DiscoveryError;
 use crate::feed_registry::{FeedRegistry, FeedRegistryMetrics};
+
+#[doc(hidden)]
+pub async fn read_scope(
+    connection: &Connection,
+    spec: &MirrorSpec,
+    (scope, detail): (&Scope, Detail),
+) -> Result<ScopeContent, RequestError> {
+    scope::fetch(connection, spec, scope, detail).await
+}
 
 impl Reflector {
     #[doc(hidden)]

@@ -20,13 +20,13 @@ use weir_upstream::Connection;
 use super::error::ReadError;
 use super::request::{self, RequestError};
 use super::watch::WatchError;
-use super::watch::decode::Unread;
+use super::watch::decode::EventBuffer;
 
 /// The path of the APIService collection.
-const COLLECTION: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
+const COLLECTION_PATH: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 
 /// The `timeoutSeconds` of each watch.
-const SECONDS: u32 = 540;
+const WATCH_TIMEOUT_SECONDS: u32 = 540;
 
 /// The delay between watches.
 const REWATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(60);
 const REFUSED_BACKOFF: Duration = Duration::from_secs(600);
 
 /// The largest accepted event, in bytes.
-const MAX_EVENT: usize = 4 << 20;
+const MAX_EVENT_BYTES: usize = 4 << 20;
 
 /// An APIService, which routes the requests for a group version.
 #[derive(Deserialize)]
@@ -55,11 +55,11 @@ struct ApiServiceSpec {
 }
 
 /// The reason why an APIService watch ended.
-enum Ended {
+enum ApiServiceWatchEnd {
     /// An aggregated server now serves the group version.
-    Moved,
+    Aggregated,
     /// The watch timed out or was closed.
-    Again,
+    Closed,
 }
 
 // === impl ApiService ===
@@ -74,30 +74,29 @@ impl ApiService {
 /// Whether an aggregated API server serves a resource.
 pub(super) async fn is_aggregated(
     connection: &Connection,
-    wanted: &GroupVersionResource,
+    resource: &GroupVersionResource,
 ) -> Result<bool, RequestError> {
-    if wanted.group.is_empty() {
+    if resource.group.is_empty() {
         return Ok(false);
     }
-    let path = RequestTarget::from_escaped_path(COLLECTION).with_segment(&name(wanted)).to_string();
-    match request::get_json::<ApiService>(connection, &path).await {
-        Ok(service) => Ok(service.is_aggregated()),
-        Err(error) if error.code() == Some(404) => Ok(false),
-        Err(error) => Err(error),
-    }
+    let path = RequestTarget::from_escaped_path(COLLECTION_PATH)
+        .with_segment(&api_service_name(resource))
+        .to_string();
+    let service = request::ignore_not_found(request::get_json::<ApiService>(connection, &path).await)?;
+    Ok(service.is_some_and(|service| service.is_aggregated()))
 }
 
 /// Resolves when an aggregated server takes over a custom resource; never for a built-in one. If weir may not
 /// watch APIServices, the change is noticed only when the main watch ends.
-pub(super) async fn moved(connection: Arc<Connection>, spec: Arc<MirrorSpec>) -> ReadError {
+pub(super) async fn until_aggregated(connection: Arc<Connection>, spec: Arc<MirrorSpec>) -> ReadError {
     if spec.form == JsonForm::BuiltIn {
         return std::future::pending().await;
     }
     let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
     loop {
         let delay = match watch(&connection, &spec.id.resource).await {
-            Ok(Ended::Moved) => return ReadError::Changed,
-            Ok(Ended::Again) => {
+            Ok(ApiServiceWatchEnd::Aggregated) => return ReadError::ResourceChanged,
+            Ok(ApiServiceWatchEnd::Closed) => {
                 backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
                 jittered(REWATCH_INTERVAL)
             }
@@ -116,42 +115,45 @@ pub(super) async fn moved(connection: Arc<Connection>, spec: Arc<MirrorSpec>) ->
 }
 
 /// Runs one watch, which starts with the APIService's current state.
-async fn watch(connection: &Connection, wanted: &GroupVersionResource) -> Result<Ended, WatchError> {
-    let path = RequestTarget::from_escaped_path(COLLECTION)
+async fn watch(
+    connection: &Connection,
+    resource: &GroupVersionResource,
+) -> Result<ApiServiceWatchEnd, WatchError> {
+    let path = RequestTarget::from_escaped_path(COLLECTION_PATH)
         .with_param("watch", true)
         .with_param("resourceVersion", 0)
-        .with_param("timeoutSeconds", SECONDS)
-        .with_name_selector(&name(wanted))
+        .with_param("timeoutSeconds", WATCH_TIMEOUT_SECONDS)
+        .with_name_selector(&api_service_name(resource))
         .to_string();
     let mut body = request::get(connection, &path).await?.into_body();
-    let mut unread = Unread::new(Format::Json);
+    let mut buffer = EventBuffer::new(Format::Json);
     while let Some(frame) = body.frame().await {
         if let Ok(data) = frame.map_err(WatchError::Body)?.into_data() {
-            unread.push(&data);
+            buffer.push(&data);
         }
-        if unread.len() > MAX_EVENT {
+        if buffer.len() > MAX_EVENT_BYTES {
             return Err(WatchError::LongEvent);
         }
-        let Some(events) = unread.take() else { continue };
+        let Some(events) = buffer.take() else { continue };
         for event in events.iter() {
             match event? {
-                (WatchKind::Added | WatchKind::Modified, object) if says_aggregated(object) => {
-                    return Ok(Ended::Moved);
+                (WatchKind::Added | WatchKind::Modified, object) if is_aggregated_object(object) => {
+                    return Ok(ApiServiceWatchEnd::Aggregated);
                 }
-                (WatchKind::Error, object) => return Err(events.error_of(object)),
+                (WatchKind::Error, object) => return Err(events.status_error(object)),
                 _ => {}
             }
         }
     }
-    Ok(Ended::Again)
+    Ok(ApiServiceWatchEnd::Closed)
 }
 
-fn says_aggregated(object: &[u8]) -> bool {
+fn is_aggregated_object(object: &[u8]) -> bool {
     serde_json::from_slice::<ApiService>(object).is_ok_and(|service| service.is_aggregated())
 }
 
-fn name(wanted: &GroupVersionResource) -> String {
-    format!("{}.{}", wanted.version, wanted.group)
+fn api_service_name(resource: &GroupVersionResource) -> String {
+    format!("{}.{}", resource.version, resource.group)
 }
 
 #[cfg(test)]
@@ -163,12 +165,15 @@ mod tests {
         let local = r#"{"spec":{"group":"metering.test","version":"v1","groupPriorityMinimum":1000}}"#;
         let other = r#"{"spec":{"group":"metering.test","service":{"namespace":"a","name":"b","port":443}}}"#;
         let none = r#"{"spec":{"service":null}}"#;
-        let said = [local, other, none, "{}", "x"].map(|object| says_aggregated(object.as_bytes()));
-        assert_eq!(said, [false, true, false, false, false]);
+        let results = [local, other, none, "{}", "x"].map(|object| is_aggregated_object(object.as_bytes()));
+        assert_eq!(results, [false, true, false, false, false]);
     }
 
     #[test]
     fn an_api_service_is_named_after_its_version_and_group() {
-        assert_eq!(name(&GroupVersionResource::new("metering.test", "v1", "gauges")), "v1.metering.test");
+        assert_eq!(
+            api_service_name(&GroupVersionResource::new("metering.test", "v1", "gauges")),
+            "v1.metering.test"
+        );
     }
 }

@@ -67,7 +67,7 @@ pub(super) struct CachedComparison {
 pub(super) enum CompareError {
     #[error("a shard has no replica that holds revision {0}")]
     ShardUnavailable(ResourceVersion),
-    #[error("list the metadata")]
+    #[error("cannot list the metadata")]
     List(#[from] ReadError),
 }
 
@@ -151,7 +151,7 @@ impl Consistency {
         }
     }
 
-    /// Asks the shards first, so that upstream is not listed while one of them is unavailable.
+    /// Queries the shards first, so that upstream is not listed while one of them is unavailable.
     pub(super) async fn compare(
         &self,
         source: &ListSource,
@@ -160,13 +160,18 @@ impl Consistency {
     ) -> Result<Comparison, CompareError> {
         let replicas = self.replicas.lock().clone();
         let query = ChecksumQuery { mirror: source.spec.id.clone(), history, revision };
-        let held = replicas::checksums(&replicas, &query).await;
-        let held = held.ok_or(CompareError::ShardUnavailable(revision))?;
-        let listed = Box::pin(upstream::checksums(&source.instance, &source.spec, revision)).await?;
+        let replica_checksums = replicas::checksums(&replicas, &query).await;
+        let replica_checksums = replica_checksums.ok_or(CompareError::ShardUnavailable(revision))?;
+        let upstream_checksums =
+            Box::pin(upstream::checksums(&source.instance, &source.spec, revision)).await?;
         let differs = |replica: &&ReplicaChecksum| {
-            replica.checksum.is_some_and(|checksum| checksum != listed.of(&replica.slots))
+            replica.checksum.is_some_and(|checksum| checksum != upstream_checksums.sum(&replica.slots))
         };
-        Ok(Comparison { history, revision, differing_replicas: held.iter().filter(differs).count() })
+        Ok(Comparison {
+            history,
+            revision,
+            differing_replicas: replica_checksums.iter().filter(differs).count(),
+        })
     }
 }
 

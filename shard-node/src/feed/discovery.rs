@@ -35,10 +35,10 @@ pub enum DescribeError {
     #[error("{0} is served by an aggregated API server")]
     Aggregated(GroupResource),
     /// Its selectable fields cannot be derived from its objects.
-    #[error("{0} selects by fields that its objects don't show")]
+    #[error("{0} has selectable fields that cannot be derived from its objects")]
     Fields(GroupResource),
     /// Its fields are too many or too deeply nested, or the encoding is not supported.
-    #[error("no schema for {id}")]
+    #[error("cannot build a schema for {id}")]
     Schema {
         /// The mirror.
         id: MirrorId,
@@ -51,11 +51,11 @@ pub enum DescribeError {
 #[derive(Deserialize)]
 struct ApiGroup {
     #[serde(rename = "preferredVersion")]
-    preferred: Preferred,
+    preferred: PreferredVersion,
 }
 
 #[derive(Deserialize)]
-struct Preferred {
+struct PreferredVersion {
     version: String,
 }
 
@@ -74,27 +74,27 @@ struct ApiResource {
 }
 
 #[derive(Deserialize)]
-struct Definition {
+struct Crd {
     #[serde(default)]
-    metadata: DefinitionMetadata,
-    spec: DefinitionSpec,
+    metadata: CrdMetadata,
+    spec: CrdSpec,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct DefinitionMetadata {
+struct CrdMetadata {
     uid: String,
     generation: u64,
 }
 
 #[derive(Deserialize)]
-struct DefinitionSpec {
-    versions: Vec<DefinitionVersion>,
+struct CrdSpec {
+    versions: Vec<CrdVersion>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct DefinitionVersion {
+struct CrdVersion {
     name: String,
     #[serde(default)]
     selectable_fields: Vec<SelectableField>,
@@ -115,44 +115,45 @@ struct VersionInfo {
 /// The version of a resource that upstream prefers.
 pub async fn preferred(
     connection: &Connection,
-    wanted: &GroupResource,
+    resource: &GroupResource,
 ) -> Result<GroupVersionResource, DescribeError> {
-    if wanted.group.is_empty() {
-        return Ok(GroupVersionResource::new("", "v1", &wanted.resource));
+    if resource.group.is_empty() {
+        return Ok(GroupVersionResource::new("", "v1", &resource.resource));
     }
-    let path = RequestTarget::group(&wanted.group).to_string();
-    let group: ApiGroup = found(request::get_json(connection, &path).await)?
-        .ok_or_else(|| DescribeError::Unknown(wanted.clone()))?;
-    Ok(GroupVersionResource::new(&wanted.group, &group.preferred.version, &wanted.resource))
+    let path = RequestTarget::group(&resource.group).to_string();
+    let group: ApiGroup = request::ignore_not_found(request::get_json(connection, &path).await)?
+        .ok_or_else(|| DescribeError::Unknown(resource.clone()))?;
+    Ok(GroupVersionResource::new(&resource.group, &group.preferred.version, &resource.resource))
 }
 
 /// Discovers everything that a feed needs to know before it reads a resource.
 pub async fn describe(connection: &Connection, id: &MirrorId) -> Result<MirrorSpec, DescribeError> {
-    let wanted = &id.resource;
-    let named = wanted.group_resource();
-    let version_path = RequestTarget::group_version(wanted).to_string();
-    let served: Option<ResourceList> = found(request::get_json(connection, &version_path).await)?;
-    let resource = served
-        .and_then(|served| served.resources.into_iter().find(|resource| *resource.name == *wanted.resource))
-        .ok_or_else(|| DescribeError::Unknown(named.clone()))?;
-    if !["list", "watch"].iter().all(|verb| resource.verbs.iter().any(|has| has == verb)) {
-        return Err(DescribeError::NoWatch(named));
+    let resource = &id.resource;
+    let group_resource = resource.group_resource();
+    let version_path = RequestTarget::group_version(resource).to_string();
+    let served: Option<ResourceList> =
+        request::ignore_not_found(request::get_json(connection, &version_path).await)?;
+    let api_resource = served
+        .and_then(|served| served.resources.into_iter().find(|found| *found.name == *resource.resource))
+        .ok_or_else(|| DescribeError::Unknown(group_resource.clone()))?;
+    if !["list", "watch"].iter().all(|verb| api_resource.verbs.iter().any(|supported| supported == verb)) {
+        return Err(DescribeError::NoWatch(group_resource));
     }
-    if api_service::is_aggregated(connection, wanted).await? {
-        return Err(DescribeError::Aggregated(named));
+    if api_service::is_aggregated(connection, resource).await? {
+        return Err(DescribeError::Aggregated(group_resource));
     }
-    let custom = custom_fields(connection, wanted, resource.namespaced).await?;
-    let table =
-        FieldTable::of(wanted, custom.as_ref()).ok_or_else(|| DescribeError::Fields(named.clone()))?;
+    let custom = custom_fields(connection, resource, api_resource.namespaced).await?;
+    let table = FieldTable::of(resource, custom.as_ref())
+        .ok_or_else(|| DescribeError::Fields(group_resource.clone()))?;
     let schema = ObjectSchema::of(table, id.encoding);
     let schema = schema.map_err(|source| DescribeError::Schema { id: id.clone(), source })?;
     Ok(MirrorSpec {
         id: id.clone(),
         kind: match id.encoding.extent {
-            Extent::Whole => resource.kind.into(),
+            Extent::Whole => api_resource.kind.into(),
             Extent::Metadata => METADATA_KIND.into(),
         },
-        is_namespaced: resource.namespaced,
+        is_namespaced: api_resource.namespaced,
         form: if custom.is_some() { JsonForm::Custom } else { JsonForm::BuiltIn },
         schema: Arc::new(schema),
     })
@@ -163,14 +164,14 @@ pub async fn describe(connection: &Connection, id: &MirrorId) -> Result<MirrorSp
 pub async fn try_reading(connection: &Connection, spec: &MirrorSpec) -> Result<(), DescribeError> {
     let encoding = spec.id.encoding;
     let list = verify::empty_list(spec);
-    let listed = request::get_as(connection, &list.to_string(), &encoding.accept_list()).await;
-    match listed {
+    let response = request::get_as(connection, &list.to_string(), &encoding.accept_list()).await;
+    match response {
         Err(error) if error.code() == Some(406) => {
             return Err(DescribeError::Schema { id: spec.id.clone(), source: SchemaError::NoProtobuf });
         }
         // Every resource supports JSON.
-        Err(error) if encoding.format == Format::Json && is_passing(&error) => {}
-        listed => drop(listed?),
+        Err(error) if encoding.format == Format::Json && is_transient(&error) => {}
+        response => drop(response?),
     }
     let watch = list
         .with_param("watch", true)
@@ -178,15 +179,15 @@ pub async fn try_reading(connection: &Connection, spec: &MirrorSpec) -> Result<(
         .with_param("timeoutSeconds", 1)
         .to_string();
     match request::get_as(connection, &watch, &encoding.accept_watch()).await {
-        Err(error) if is_passing(&error) => {}
-        watched => drop(watched?),
+        Err(error) if is_transient(&error) => {}
+        response => drop(response?),
     }
     Ok(())
 }
 
 /// Whether an error status is unrelated to permissions: upstream is overloaded, or is still initializing the
 /// watch cache of a new resource.
-fn is_passing(error: &RequestError) -> bool {
+fn is_transient(error: &RequestError) -> bool {
     error.code().is_some_and(|code| code != 403)
 }
 
@@ -201,57 +202,44 @@ pub(super) async fn release(
         Err(error) if matches!(error.code(), Some(403 | 404)) => return Ok(None),
         Err(error) => return Err(error),
     };
-    let definition = match spec.form {
+    let crd = match spec.form {
         JsonForm::BuiltIn => None,
-        JsonForm::Custom => edition(connection, &spec.id.resource).await?,
+        JsonForm::Custom => crd_generation(connection, &spec.id.resource).await?,
     };
-    Ok(Some(Release::named(&format!("{git_version}{}", definition.unwrap_or_default()))))
+    Ok(Some(Release::named(&format!("{git_version}{}", crd.unwrap_or_default()))))
 }
 
 /// Identifies the current definition of a custom resource. `None` for a built-in one.
-async fn edition(
+async fn crd_generation(
     connection: &Connection,
-    wanted: &GroupVersionResource,
+    resource: &GroupVersionResource,
 ) -> Result<Option<String>, RequestError> {
-    let definition = definition(connection, wanted).await?;
-    Ok(definition.map(|Definition { metadata, .. }| format!(" {}/{}", metadata.uid, metadata.generation)))
+    let crd = get_crd(connection, resource).await?;
+    Ok(crd.map(|Crd { metadata, .. }| format!(" {}/{}", metadata.uid, metadata.generation)))
 }
 
-async fn definition(
+async fn get_crd(
     connection: &Connection,
-    wanted: &GroupVersionResource,
-) -> Result<Option<Definition>, RequestError> {
+    resource: &GroupVersionResource,
+) -> Result<Option<Crd>, RequestError> {
     let path = RequestTarget::from_escaped_path("/apis/apiextensions.k8s.io/v1/customresourcedefinitions")
-        .with_segment(&wanted.group_resource().to_string())
+        .with_segment(&resource.group_resource().to_string())
         .to_string();
-    match request::get_json(connection, &path).await {
-        Ok(definition) => Ok(Some(definition)),
-        Err(error) if error.code() == Some(404) => Ok(None),
-        Err(error) => Err(error),
-    }
+    request::ignore_not_found(request::get_json(connection, &path).await)
 }
 
 /// The selectable fields of a custom resource; `None` for a built-in one.
 async fn custom_fields(
     connection: &Connection,
-    wanted: &GroupVersionResource,
+    resource: &GroupVersionResource,
     is_namespaced: bool,
 ) -> Result<Option<CustomFields>, DescribeError> {
-    if !wanted.group.contains('.') {
+    if !resource.group.contains('.') {
         return Ok(None);
     }
-    Ok(definition(connection, wanted).await?.map(|definition| {
-        let version = definition.spec.versions.into_iter().find(|version| *version.name == *wanted.version);
+    Ok(get_crd(connection, resource).await?.map(|crd| {
+        let version = crd.spec.versions.into_iter().find(|version| *version.name == *resource.version);
         let fields = version.map(|version| version.selectable_fields).unwrap_or_default();
         CustomFields { is_namespaced, json_paths: fields.into_iter().map(|field| field.json_path).collect() }
     }))
-}
-
-/// Maps a 404 to `None`.
-fn found<T>(answer: Result<T, RequestError>) -> Result<Option<T>, DescribeError> {
-    match answer {
-        Ok(value) => Ok(Some(value)),
-        Err(error) if error.code() == Some(404) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
 }

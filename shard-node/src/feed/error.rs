@@ -15,7 +15,7 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 /// The reason why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReadError {
-    #[error("connect to upstream")]
+    #[error("cannot connect to upstream")]
     Connect(#[from] ConnectError),
     #[error(transparent)]
     Request(#[from] RequestError),
@@ -23,32 +23,37 @@ pub(super) enum ReadError {
     List(#[from] ListingError),
     #[error(transparent)]
     Watch(#[from] WatchError),
-    #[error("no answer within {0:?}")]
-    Silent(Duration),
-    #[error("upstream is at {revision}, the feed or a subscriber was at {frontier} when it was asked")]
-    WentBack { revision: ResourceVersion, frontier: ResourceVersion },
-    #[error("upstream describes the resource otherwise than when the feed began")]
-    Changed,
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+    #[error(
+        "upstream is at revision {revision}, but the feed or a subscriber had already reached {frontier}"
+    )]
+    RevisionRegressed { revision: ResourceVersion, frontier: ResourceVersion },
+    #[error("the resource's definition has changed since the feed started")]
+    ResourceChanged,
     #[error("upstream no longer serves the resource")]
-    Unserved,
+    NotServed,
 }
 
 /// The evidence that a failure gives about the resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Served {
+pub(super) enum ResourceStatus {
     /// No response was received.
     Unknown,
     /// Upstream responded, and the resource exists.
-    Yes,
+    Exists,
     /// The resource does not exist.
-    No,
+    NotFound,
     /// Weir may not read it.
     Forbidden,
 }
 
 /// Applies a timeout to a request.
-pub(super) async fn within<T>(limit: Duration, answer: impl Future<Output = T>) -> Result<T, ReadError> {
-    tokio::time::timeout(limit, answer).await.map_err(|_| ReadError::Silent(limit))
+pub(super) async fn with_timeout<T>(
+    timeout: Duration,
+    request: impl Future<Output = T>,
+) -> Result<T, ReadError> {
+    tokio::time::timeout(timeout, request).await.map_err(|_| ReadError::Timeout(timeout))
 }
 
 // === impl ReadError ===
@@ -56,14 +61,10 @@ pub(super) async fn within<T>(limit: Duration, answer: impl Future<Output = T>) 
 impl ReadError {
     /// Whether upstream no longer has the events after the requested revision, or they cannot be decoded.
     pub(super) fn is_expired(&self) -> bool {
-        match self {
-            Self::Watch(error) => error.is_expired() || error.requires_relist(),
-            Self::Connect(_) | Self::Request(_) | Self::List(_) | Self::Silent(_) => false,
-            Self::WentBack { .. } | Self::Changed | Self::Unserved => false,
-        }
+        matches!(self, Self::Watch(error) if error.is_expired() || error.requires_relist())
     }
 
-    /// How long the instance has asked not to be sent another request.
+    /// How long the instance has asked clients to wait before the next request.
     pub(super) fn retry_after(&self) -> Duration {
         let retry_after = match self {
             Self::Watch(error) => error.retry_after(),
@@ -92,19 +93,12 @@ impl ReadError {
     }
 
     /// The evidence that this error gives about the resource.
-    pub(super) fn served(&self) -> Served {
-        match self {
-            Self::Unserved => Served::No,
-            Self::Request(error)
-            | Self::List(ListingError::Request(error))
-            | Self::Watch(WatchError::Request(error)) => match error.code() {
-                Some(404) => Served::No,
-                Some(403) => Served::Forbidden,
-                Some(_) => Served::Yes,
-                None => Served::Unknown,
-            },
-            Self::Connect(_) | Self::Silent(_) => Served::Unknown,
-            Self::List(_) | Self::Watch(_) | Self::WentBack { .. } | Self::Changed => Served::Yes,
+    pub(super) fn resource_status(&self) -> ResourceStatus {
+        match (self, self.request_error().map(RequestError::code)) {
+            (Self::NotServed, _) | (_, Some(Some(404))) => ResourceStatus::NotFound,
+            (_, Some(Some(403))) => ResourceStatus::Forbidden,
+            (Self::Connect(_) | Self::Timeout(_), _) | (_, Some(None)) => ResourceStatus::Unknown,
+            _ => ResourceStatus::Exists,
         }
     }
 }

@@ -15,19 +15,24 @@ use super::request::{self, RequestError};
 use super::verify;
 
 /// Builds the facts from a list's envelope and upstream's own bookmark for this resource.
-pub(super) async fn with_list(
+pub(super) async fn from_list(
     connection: &Connection,
     spec: &MirrorSpec,
-    (envelope, warnings): (&ListEnvelope, Vec<Arc<str>>),
+    envelope: &ListEnvelope,
+    warnings: Vec<Arc<str>>,
 ) -> Result<MirrorFacts, RequestError> {
     let template = super::watch::end_bookmark(connection, spec).await?;
     // Compose the bookmark if upstream does not support `sendInitialEvents`.
     let bookmark = template.unwrap_or_else(|| BookmarkTemplate::composed(spec));
     if envelope.says_more {
-        warn!(resource = %spec.id, "upstream's lists say more than is known here, and are passed through");
+        warn!(resource = %spec.id, "upstream's lists have unknown fields; passing lists through");
     }
-    let (list_kind, lists_say_more) = (envelope.kind.as_str().into(), envelope.says_more);
-    Ok(MirrorFacts { list_kind, warnings, lists_say_more, bookmark })
+    Ok(MirrorFacts {
+        list_kind: envelope.kind.as_str().into(),
+        warnings,
+        lists_say_more: envelope.says_more,
+        bookmark,
+    })
 }
 
 /// Learns the facts if the feed has none, as when it starts with a watch.
@@ -37,13 +42,13 @@ pub(super) async fn learn(
     spec: &MirrorSpec,
 ) -> Result<(), ListingError> {
     if feed.facts().borrow().is_none() {
-        feed.set_facts(without_list(connection, spec).await?);
+        feed.set_facts(from_empty_list(connection, spec).await?);
     }
     Ok(())
 }
 
 /// Learns the facts from an empty list.
-async fn without_list(connection: &Connection, spec: &MirrorSpec) -> Result<MirrorFacts, ListingError> {
+async fn from_empty_list(connection: &Connection, spec: &MirrorSpec) -> Result<MirrorFacts, ListingError> {
     let encoding = spec.id.encoding;
     let path = verify::empty_list(spec).to_string();
     let response = request::get_as(connection, &path, &encoding.accept_list()).await?;
@@ -53,5 +58,5 @@ async fn without_list(connection: &Connection, spec: &MirrorSpec) -> Result<Mirr
     reader.push(&body.to_bytes());
     while reader.next_item()?.is_some() {}
     let envelope = reader.finish()?;
-    Ok(with_list(connection, spec, (&envelope, warnings)).await?)
+    Ok(from_list(connection, spec, &envelope, warnings).await?)
 }

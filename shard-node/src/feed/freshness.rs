@@ -29,59 +29,68 @@ use weir_core::interest::Scope;
 use weir_core::mirror::MirrorSpec;
 use weir_upstream::Connection;
 
-use self::cache::Recent;
-use self::pacing::Pacing;
+use self::cache::ScopeCache;
+use self::pacing::ProbePacer;
+use self::probe::Probe;
 pub use self::probe::ProbeResponse;
-use self::probe::Question;
 use self::scope::{Detail, ScopeContent};
 use self::tick::Tick;
-use self::waiters::{Ask, MAX_WAITING, Topic, Waiting};
+use self::waiters::{MAX_WAITERS, ProbeRequest, ProbeTopic, Waiters};
 use super::watch::WatchError;
 
-/// The most probes in flight. Callers for further scopes are rejected, and are served once the feed catches
+/// The maximum number of probes in flight. Callers for further scopes are rejected, and are served once the feed catches
 /// up.
-const MAX_SCOPES: usize = 256;
+const MAX_PROBES_IN_FLIGHT: usize = 256;
 /// The watch timeout that yields a bookmark soonest: upstream sends one 2 s before a watch ends, and none if
 /// the timeout is 2 s or less.
-pub(super) const CATCH_UP_SECONDS: u32 = 3;
+pub(super) const CATCH_UP_TIMEOUT_SECONDS: u32 = 3;
 /// An instance that fails every probe for this long has lost etcd. Its open watches stay silent without
 /// ending.
-const FAILING_FOR: Duration = Duration::from_secs(10);
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest `Retry-After` that is honored.
-const LONGEST_REST: Duration = Duration::from_secs(30);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 /// The number of objects at which a list costs upstream milliseconds.
-const LONG_LIST: usize = 500;
+const LONG_LIST_OBJECTS: usize = 500;
 
 /// The callers' half of the probe channel.
 #[derive(Clone, Debug)]
 pub struct ProbeClient {
-    asks: mpsc::Sender<Ask>,
+    requests: mpsc::Sender<ProbeRequest>,
     tick: Option<Arc<Tick>>,
 }
 
 /// The feed's half of the probe channel, which batches callers and sends the probes.
 pub struct Prober {
-    asks: mpsc::Receiver<Ask>,
-    waiting: Waiting,
-    under_way: FuturesUnordered<UnderWay>,
+    requests: mpsc::Receiver<ProbeRequest>,
+    waiters: Waiters,
+    in_flight: FuturesUnordered<InFlightProbe>,
     /// The topics of the probes in flight, and when each was sent.
-    topics: HashMap<Topic, Instant>,
-    pacing: Pacing<Topic>,
-    recent: Recent,
+    sent_at: HashMap<ProbeTopic, Instant>,
+    pacer: ProbePacer<ProbeTopic>,
+    cache: ScopeCache,
     tick: Option<Arc<Tick>>,
     /// The time since which every probe has failed.
-    failing: Option<Instant>,
+    failing_since: Option<Instant>,
 }
 
-type UnderWay = Pin<Box<dyn Future<Output = Result<ProbeResponse, WatchError>> + Send>>;
+type InFlightProbe = Pin<Box<dyn Future<Output = Result<ProbeResponse, WatchError>> + Send>>;
 
 /// Creates both halves of the probe channel, for a mirror with or without a tick.
 pub fn probe_channel(tick: Option<Tick>) -> (ProbeClient, Prober) {
-    let (sender, asks) = mpsc::channel(MAX_WAITING);
+    let (sender, requests) = mpsc::channel(MAX_WAITERS);
     let tick = tick.map(Arc::new);
-    let questions = ProbeClient { asks: sender, tick: tick.clone() };
-    let (waiting, under_way, topics, pacing, recent) = Default::default();
-    (questions, Prober { asks, waiting, under_way, topics, pacing, recent, tick, failing: None })
+    let client = ProbeClient { requests: sender, tick: tick.clone() };
+    let prober = Prober {
+        requests,
+        waiters: Waiters::default(),
+        in_flight: FuturesUnordered::new(),
+        sent_at: HashMap::new(),
+        pacer: ProbePacer::default(),
+        cache: ScopeCache::default(),
+        tick,
+        failing_since: None,
+    };
+    (client, prober)
 }
 
 // === impl ProbeClient ===
@@ -91,32 +100,34 @@ impl ProbeClient {
     /// no connection, loses it, or has too many callers. With `catch_up`, the feed also advances to that
     /// revision.
     pub async fn newest(&self, catch_up: bool) -> Option<ResourceVersion> {
-        let (answer, answered) = oneshot::channel();
-        self.asks.try_send(Ask::Newest { answer, catch_up }).ok()?;
-        answered.await.ok()
+        let (reply, response) = oneshot::channel();
+        self.requests.try_send(ProbeRequest::Newest { reply, catch_up }).ok()?;
+        response.await.ok()
     }
 
     /// Returns the content of a scope at upstream's newest revision, from a probe sent after this call
     /// started. `None` as for [`ProbeClient::newest`], or if the scope is too large to compare.
     pub async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
-        let (answer, answered) = oneshot::channel();
-        self.asks.try_send(Ask::Scope { answer, scope, detail }).ok()?;
-        answered.await.ok()
+        let (reply, response) = oneshot::channel();
+        self.requests.try_send(ProbeRequest::Scope { reply, scope, detail }).ok()?;
+        response.await.ok()
     }
 
     /// Returns the revision of a tick sent after this call started. Once the feed reaches it, the feed has
     /// every write that was acknowledged before the call. `None` as for [`ProbeClient::newest`], or if ticks
     /// are unavailable.
     pub async fn tick(&self) -> Option<ResourceVersion> {
-        let (answer, answered) = oneshot::channel();
-        let can_ask = self.can_tick() && self.asks.try_send(Ask::Tick { answer }).is_ok();
-        can_ask.then_some(())?;
-        answered.await.ok()
+        let (reply, response) = oneshot::channel();
+        if !self.can_tick() {
+            return None;
+        }
+        self.requests.try_send(ProbeRequest::Tick { reply }).ok()?;
+        response.await.ok()
     }
 
     /// Whether ticks are enabled and none has failed recently.
     pub fn can_tick(&self) -> bool {
-        self.tick.as_ref().is_some_and(|tick| tick.works())
+        self.tick.as_ref().is_some_and(|tick| tick.is_available())
     }
 }
 
@@ -130,190 +141,196 @@ impl Prober {
         spec: &Arc<MirrorSpec>,
         frontier: ResourceVersion,
     ) -> Result<ProbeResponse, WatchError> {
-        self.pacing.reached(frontier);
+        self.pacer.on_frontier(frontier);
         loop {
-            while let Some((topic, asks)) = self.due().or_else(|| self.confirmation()) {
-                let (connection, spec) = (connection.clone(), spec.clone());
+            while let Some((topic, requests)) = self.take_due().or_else(|| self.take_confirmation()) {
+                let connection = connection.clone();
+                let spec = spec.clone();
                 let tick = self.tick.clone();
-                self.ask(Question { topic, connection, spec, frontier, tick }, asks);
+                self.send(Probe { topic, connection, spec, frontier, tick }, requests);
             }
             let next_due = self.next_due();
             tokio::select! {
                 biased;
-                Some(answered) = self.under_way.next() => {
-                    let answered = answered?;
-                    if let Some(since) = self.topics.remove(&answered.topic) {
-                        self.note(&answered, since);
+                Some(response) = self.in_flight.next() => {
+                    let response = response?;
+                    if let Some(sent_at) = self.sent_at.remove(&response.topic) {
+                        self.update_pacing(&response, sent_at);
                     }
-                    self.remember(&answered);
-                    self.judge(&answered)?;
-                    return Ok(answered);
+                    self.update_cache(&response);
+                    self.check_failures(&response)?;
+                    return Ok(response);
                 }
-                ask = self.asks.recv() => match ask {
-                    Some(ask) => self.waiting.push(ask),
+                request = self.requests.recv() => match request {
+                    Some(request) => self.waiters.push(request),
                     None => std::future::pending().await,
                 },
-                () = until(next_due) => {}
+                () = sleep_until_due(next_due) => {}
             }
         }
     }
 
     /// Rejects all waiting callers, because the feed has lost its connection.
     pub fn refuse(&mut self) {
-        self.waiting.clear();
-        self.under_way.clear();
-        self.failing = None;
-        self.topics.clear();
-        self.recent = Recent::default();
-        while self.asks.try_recv().is_ok() {}
+        self.waiters.clear();
+        self.in_flight.clear();
+        self.failing_since = None;
+        self.sent_at.clear();
+        self.cache = ScopeCache::default();
+        while self.requests.try_recv().is_ok() {}
     }
 
     /// Rejects all callers until dropped, while the feed cannot send probes.
     pub async fn refuse_for_now(&mut self) {
         self.refuse();
-        while self.asks.recv().await.is_some() {}
+        while self.requests.recv().await.is_some() {}
         std::future::pending::<()>().await;
     }
 
     /// Takes a topic that is due and has no probe in flight, with its callers.
-    fn due(&mut self) -> Option<(Topic, Vec<Ask>)> {
-        while let Ok(ask) = self.asks.try_recv() {
-            self.waiting.push(ask);
+    fn take_due(&mut self) -> Option<(ProbeTopic, Vec<ProbeRequest>)> {
+        while let Ok(request) = self.requests.try_recv() {
+            self.waiters.push(request);
         }
-        if !self.tick.as_ref().is_some_and(|tick| tick.works()) {
-            self.waiting.take(&Topic::Tick);
+        if !self.tick.as_ref().is_some_and(|tick| tick.is_available()) {
+            self.waiters.take(&ProbeTopic::Tick);
         }
         let now = Instant::now();
         loop {
-            let is_due = |topic: &&Topic| {
-                !self.topics.contains_key(topic) && self.not_before(topic).is_none_or(|due| due <= now)
+            let is_due = |topic: &&ProbeTopic| {
+                !self.sent_at.contains_key(topic) && self.not_before(topic).is_none_or(|due| due <= now)
             };
-            let topic = self.waiting.topics().find(is_due)?.clone();
-            let asks = self.waiting.take(&topic);
-            if !asks.is_empty() {
-                return Some((topic, asks));
+            let topic = self.waiters.topics().find(is_due)?.clone();
+            let requests = self.waiters.take(&topic);
+            if !requests.is_empty() {
+                return Some((topic, requests));
             }
         }
     }
 
     /// A probe that confirms cached scopes, if a caller waits for one and the revision is probably unchanged.
-    fn confirmation(&mut self) -> Option<(Topic, Vec<Ask>)> {
-        let is_served = |topic| self.recent.has(topic) && !self.topics.contains_key(topic);
-        let is_due = !self.topics.contains_key(&Topic::Confirmation)
-            && self.not_before(&Topic::Confirmation).is_none_or(|due| due <= Instant::now())
-            && self.pacing.may_stand_still()
-            && self.waiting.topics().any(is_served);
+    fn take_confirmation(&mut self) -> Option<(ProbeTopic, Vec<ProbeRequest>)> {
+        let is_cached = |topic| self.cache.contains(topic) && !self.sent_at.contains_key(topic);
+        let is_due = !self.sent_at.contains_key(&ProbeTopic::Confirmation)
+            && self.not_before(&ProbeTopic::Confirmation).is_none_or(|due| due <= Instant::now())
+            && self.pacer.is_revision_likely_unchanged()
+            && self.waiters.topics().any(is_cached);
         is_due.then(|| {
-            self.waiting.mark();
-            (Topic::Confirmation, Vec::new())
+            self.waiters.mark();
+            (ProbeTopic::Confirmation, Vec::new())
         })
     }
 
     /// Updates the cache, and serves confirmed scopes to the callers that arrived before the confirmation was
     /// sent.
-    fn remember(&mut self, answered: &ProbeResponse) {
-        if answered.topic == Topic::Confirmation {
-            let revision = answered.revision.filter(|revision| *revision >= answered.frontier);
-            for (topic, content) in self.recent.confirm(revision) {
-                self.waiting.take_marked(topic).into_iter().for_each(|ask| ask.tell(content));
+    fn update_cache(&mut self, response: &ProbeResponse) {
+        if response.topic == ProbeTopic::Confirmation {
+            let revision = response.revision.filter(|revision| *revision >= response.frontier);
+            for (topic, content) in self.cache.confirm(revision) {
+                self.waiters.take_marked(topic).into_iter().for_each(|request| request.send_content(content));
             }
         }
-        self.recent.seen(answered.revision.unwrap_or_default());
-        if let Some(content) = &answered.content {
-            self.recent.keep(&answered.topic, content);
+        self.cache.on_revision(response.revision.unwrap_or_default());
+        if let Some(content) = &response.content {
+            self.cache.insert(&response.topic, content);
         }
     }
 
     /// The earliest time to send a probe that has callers and is not in flight.
     fn next_due(&self) -> Option<Instant> {
-        let waiting = self.waiting.topics().filter(|topic| !self.topics.contains_key(topic));
+        let topics = self.waiters.topics().filter(|topic| !self.sent_at.contains_key(topic));
         // An unrestricted topic is waiting only because its restriction has just expired, so it is due now.
         let now = Instant::now();
-        waiting.map(|topic| self.not_before(topic).unwrap_or(now)).min()
+        topics.map(|topic| self.not_before(topic).unwrap_or(now)).min()
     }
 
     /// The earliest time to probe a topic, which may be in the past. `None` means any time.
-    fn not_before(&self, topic: &Topic) -> Option<Instant> {
+    fn not_before(&self, topic: &ProbeTopic) -> Option<Instant> {
         match topic {
-            // `of_same` applies only after a rejection.
-            Topic::Newest => self.pacing.of_revision().max(self.pacing.of_same(topic)),
+            // `own_due` applies only after a rejection.
+            ProbeTopic::Newest => self.pacer.revision_due().max(self.pacer.own_due(topic)),
             // A probe for one object is not shared with callers for other objects, so it need not wait for
             // them.
-            topic if topic.is_named() => self.pacing.of_same(topic),
-            Topic::Confirmation => self.pacing.of_same(topic).max(self.pacing.of_same(&Topic::Newest)),
-            Topic::Scope(..) if self.topics.contains_key(&Topic::Confirmation) => {
-                self.pacing.of_scope_early(topic)
+            topic if topic.is_named() => self.pacer.own_due(topic),
+            ProbeTopic::Confirmation => {
+                self.pacer.own_due(topic).max(self.pacer.own_due(&ProbeTopic::Newest))
             }
-            Topic::Scope(..) => self.pacing.of_scope(topic),
-            Topic::Tick => self.tick.as_ref().map(|tick| tick.due()),
+            ProbeTopic::Scope(..) if self.sent_at.contains_key(&ProbeTopic::Confirmation) => {
+                self.pacer.scope_due_early(topic)
+            }
+            ProbeTopic::Scope(..) => self.pacer.scope_due(topic),
+            ProbeTopic::Tick => self.tick.as_ref().map(|tick| tick.due()),
         }
     }
 
     /// Records a probe's latency for pacing. Ticks are writes, which never wait for a progress notification.
-    fn note(&mut self, answered: &ProbeResponse, since: Instant) {
-        if let Some(refusal) = &answered.refusal {
-            self.pacing.left(answered.topic.clone(), since);
-            self.pacing.rest(&answered.topic, refusal.retry_after.min(LONGEST_REST));
+    fn update_pacing(&mut self, response: &ProbeResponse, sent_at: Instant) {
+        if let Some(rejection) = &response.rejection {
+            self.pacer.schedule_next(response.topic.clone(), sent_at);
+            self.pacer.back_off(&response.topic, rejection.retry_after.min(MAX_RETRY_AFTER));
         }
-        let Some(revision) = answered.revision else { return };
-        let topic = &answered.topic;
-        let is_long = answered.content.as_ref().is_some_and(|content| content.entries().len() >= LONG_LIST);
-        trace!(?topic, took = ?since.elapsed(), %revision, "answered");
+        let Some(revision) = response.revision else { return };
+        let topic = &response.topic;
+        let is_long =
+            response.content.as_ref().is_some_and(|content| content.entries().len() >= LONG_LIST_OBJECTS);
+        trace!(?topic, latency = ?sent_at.elapsed(), %revision, "probe completed");
         match topic {
-            Topic::Newest => self.pacing.answered(None, (since, revision)),
-            topic if topic.is_named() => self.pacing.left(topic.clone(), since),
-            Topic::Scope(..) if is_long => self.pacing.answered_at_length(topic.clone(), (since, revision)),
-            Topic::Scope(..) => self.pacing.answered(Some(topic.clone()), (since, revision)),
-            Topic::Confirmation | Topic::Tick => {}
+            ProbeTopic::Newest => self.pacer.on_response(None, sent_at, revision),
+            topic if topic.is_named() => self.pacer.schedule_next(topic.clone(), sent_at),
+            ProbeTopic::Scope(..) if is_long => {
+                self.pacer.on_long_list_response(topic.clone(), sent_at, revision)
+            }
+            ProbeTopic::Scope(..) => self.pacer.on_response(Some(topic.clone()), sent_at, revision),
+            ProbeTopic::Confirmation | ProbeTopic::Tick => {}
         }
     }
 
-    /// Fails the connection if its probes have failed for `FAILING_FOR`. A single failure affects only its
+    /// Fails the connection if its probes have failed for `FAILURE_TIMEOUT`. A single failure affects only its
     /// callers.
-    fn judge(&mut self, answered: &ProbeResponse) -> Result<(), WatchError> {
-        let is_failure = answered.refusal.as_ref().is_some_and(|refusal| refusal.is_failure);
-        if !is_failure {
-            self.failing = self.failing.filter(|_| answered.revision.is_none());
+    fn check_failures(&mut self, response: &ProbeResponse) -> Result<(), WatchError> {
+        let is_server_error = response.rejection.as_ref().is_some_and(|rejection| rejection.is_server_error);
+        if !is_server_error {
+            self.failing_since = self.failing_since.filter(|_| response.revision.is_none());
             return Ok(());
         }
-        if self.failing.get_or_insert_with(Instant::now).elapsed() < FAILING_FOR {
+        if self.failing_since.get_or_insert_with(Instant::now).elapsed() < FAILURE_TIMEOUT {
             return Ok(());
         }
         Err(WatchError::Failing)
     }
 
     /// Sends one probe for all callers of the topic.
-    fn ask(&mut self, question: Question, asks: Vec<Ask>) {
-        if matches!(question.topic, Topic::Scope(..)) {
-            if self.topics.len() >= MAX_SCOPES {
+    fn send(&mut self, probe: Probe, requests: Vec<ProbeRequest>) {
+        if matches!(probe.topic, ProbeTopic::Scope(..)) {
+            if self.sent_at.len() >= MAX_PROBES_IN_FLIGHT {
                 // Dropping the callers' senders rejects them.
                 return;
             }
-            if !question.topic.is_named() {
-                self.pacing.asked_for_scope();
+            if !probe.topic.is_named() {
+                self.pacer.on_scope_probe_sent();
             }
         }
-        self.topics.insert(question.topic.clone(), Instant::now());
-        self.under_way.push(Box::pin(question.send(asks)));
+        self.sent_at.insert(probe.topic.clone(), Instant::now());
+        self.in_flight.push(Box::pin(probe.send(requests)));
     }
 }
 
-async fn until(moment: Option<Instant>) {
-    match moment {
-        Some(moment) => sleep_until(moment).await,
+async fn sleep_until_due(due: Option<Instant>) {
+    match due {
+        Some(due) => sleep_until(due).await,
         None => std::future::pending().await,
     }
 }
 
 impl std::fmt::Debug for Prober {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { asks: _, waiting, under_way, topics, pacing: _, recent: _, tick, failing } = self;
-        f.debug_struct("Asking")
-            .field("waiting", waiting)
-            .field("under_way", &under_way.len())
-            .field("topics", topics)
+        let Self { requests: _, waiters, in_flight, sent_at, pacer: _, cache: _, tick, failing_since } = self;
+        f.debug_struct("Prober")
+            .field("waiters", waiters)
+            .field("in_flight", &in_flight.len())
+            .field("sent_at", sent_at)
             .field("tick", tick)
-            .field("failing", failing)
+            .field("failing_since", failing_since)
             .finish()
     }
 }

@@ -1,4 +1,4 @@
-//! The state that a feed's reader and subscribers share: the ring and its wakeups.
+//! The state that a feed's reflector and subscribers share: the ring and its wakeups.
 
 mod compare;
 
@@ -25,7 +25,7 @@ use super::metrics::FeedCounters;
 use super::ring::{self, ResumePosition, Ring, RingBounds, RingPoll, SubscriberDemand, SubscriberId};
 
 /// The capacity of a feed's ring.
-const BOUNDS: RingBounds = RingBounds {
+const DEFAULT_BOUNDS: RingBounds = RingBounds {
     // At 1,000 changes a second of 4 KiB each, a subscriber may lag by 16 s.
     log_bytes: 64 << 20,
     // A list of up to 70,000 pods of 7 KiB is kept whole for subscribers that arrive shortly after. For a
@@ -34,27 +34,27 @@ const BOUNDS: RingBounds = RingBounds {
 };
 
 /// The interval at which expired content is dropped from the ring.
-const TICK: Duration = Duration::from_secs(1);
+const RING_CLOCK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the feed waits for the response that starts a catch-up of its own.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The first subscriber id that the feed assigns. Lower ids are for callers that choose their own.
-const FIRST_GIVEN_ID: u64 = 1 << 32;
+const FIRST_ASSIGNED_ID: u64 = 1 << 32;
 
-/// A feed, shared between its reader and its subscribers.
+/// A feed, shared between its reflector and its subscribers.
 #[derive(Debug)]
 pub struct FeedHandle {
     ring: Mutex<Ring>,
     /// Counts changes of the ring, so that a subscriber can wait for more.
     changed: watch::Sender<u64>,
     /// Notified when a subscriber has read or unsubscribed.
-    read: Notify,
+    room_freed: Notify,
     /// Notified when a subscriber has new demand.
-    wants_more: Notify,
+    new_demand: Notify,
     source: watch::Sender<Option<SourceId>>,
     facts: watch::Sender<Option<Arc<MirrorFacts>>>,
-    questions: ProbeClient,
+    probes: ProbeClient,
     counters: FeedCounters,
     health: FeedHealth,
     consistency: Consistency,
@@ -68,19 +68,19 @@ pub struct FeedHandle {
 // === impl FeedHandle ===
 
 impl FeedHandle {
-    /// Creates an empty feed. Its reader serves the probes sent through `questions`.
-    pub fn new(questions: ProbeClient) -> Self {
-        Self::bounded(questions, BOUNDS)
+    /// Creates an empty feed. Its reflector serves the probes sent through `probes`.
+    pub fn new(probes: ProbeClient) -> Self {
+        Self::bounded(probes, DEFAULT_BOUNDS)
     }
 
     /// Like [`FeedHandle::new`], with custom ring bounds.
-    pub fn bounded(questions: ProbeClient, bounds: RingBounds) -> Self {
+    pub fn bounded(probes: ProbeClient, bounds: RingBounds) -> Self {
         Self {
-            questions,
+            probes,
             ring: Mutex::new(Ring::new(bounds)),
             changed: watch::Sender::new(0),
-            read: Notify::new(),
-            wants_more: Notify::new(),
+            room_freed: Notify::new(),
+            new_demand: Notify::new(),
             source: watch::Sender::new(None),
             facts: watch::Sender::new(None),
             counters: FeedCounters::default(),
@@ -89,7 +89,7 @@ impl FeedHandle {
             event_batches: AtomicU64::new(0),
             page_size: PageSize::default(),
             page_bytes: PageBytes::default(),
-            next_id: AtomicU64::new(FIRST_GIVEN_ID),
+            next_id: AtomicU64::new(FIRST_ASSIGNED_ID),
         }
     }
 
@@ -108,10 +108,10 @@ impl FeedHandle {
     pub fn report(&self) -> FeedReport {
         // The position is read last, so it covers everything that had arrived at the reported time.
         let report = self.health.report();
-        self.look(|ring| FeedReport { history: ring.history(), position: ring.position(), ..report })
+        self.with_ring(|ring| FeedReport { history: ring.history(), position: ring.position(), ..report })
     }
 
-    /// Where the reader records its watches and failures.
+    /// Where the reflector records its watches and failures.
     pub(super) fn health(&self) -> &FeedHealth {
         &self.health
     }
@@ -159,17 +159,17 @@ impl FeedHandle {
         self.ring.lock().subscribers()
     }
 
-    /// Subscribes or resubscribes from a position. The reader fetches whatever the ring no longer holds.
-    pub fn subscribe(&self, id: SubscriberId, standing: ResumePosition) {
-        self.change(|ring| ring.subscribe(id, standing));
+    /// Subscribes or resubscribes from a position. The reflector fetches whatever the ring no longer holds.
+    pub fn subscribe(&self, id: SubscriberId, position: ResumePosition) {
+        self.update_ring(|ring| ring.subscribe(id, position));
         // The subscriber may have stopped reading a list or backfill, which makes room.
-        self.read.notify_waiters();
+        self.room_freed.notify_waiters();
     }
 
     /// Removes a subscriber, so that no list or backfill waits for it.
     pub fn unsubscribe(&self, id: SubscriberId) {
-        self.change(|ring| ring.unsubscribe(id));
-        self.read.notify_waiters();
+        self.update_ring(|ring| ring.unsubscribe(id));
+        self.room_freed.notify_waiters();
     }
 
     /// Waits for a subscriber's next message. Cancel safe.
@@ -177,13 +177,13 @@ impl FeedHandle {
         let mut changed = self.changed.subscribe();
         loop {
             changed.mark_unchanged();
-            let next = self.take(id);
+            let next = self.poll_ring(id);
             if let RingPoll::Nothing = next {
                 // The sender lives in self, so the channel cannot close.
                 let _ = changed.changed().await;
                 continue;
             }
-            self.read.notify_waiters();
+            self.room_freed.notify_waiters();
             return next;
         }
     }
@@ -193,22 +193,22 @@ impl FeedHandle {
     /// Probes the feed's own instance for its newest revision, after this call starts; see
     /// [`ProbeClient::newest`].
     pub async fn newest(&self, catch_up: bool) -> Option<ResourceVersion> {
-        self.consistency.when_verified(|| self.questions.newest(catch_up)).await
+        self.consistency.when_verified(|| self.probes.newest(catch_up)).await
     }
 
     /// Lists the current content of a scope upstream; see [`ProbeClient::scope`].
     pub async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
-        self.consistency.when_verified(|| self.questions.scope(scope.clone(), detail)).await
+        self.consistency.when_verified(|| self.probes.scope(scope.clone(), detail)).await
     }
 
     /// The revision of a tick that was sent after this call started; see [`ProbeClient::tick`].
     pub async fn tick(&self) -> Option<ResourceVersion> {
-        self.consistency.when_verified(|| self.questions.tick()).await
+        self.consistency.when_verified(|| self.probes.tick()).await
     }
 
     /// Whether a tick is likely to succeed; see [`ProbeClient::can_tick`].
     pub fn can_tick(&self) -> bool {
-        self.questions.can_tick()
+        self.probes.can_tick()
     }
 
     /// The comparisons of the shards with upstream.
@@ -216,9 +216,9 @@ impl FeedHandle {
         &self.consistency
     }
 
-    /// Invalidates a history: the reader drops it and starts the next one, unless it already has.
+    /// Invalidates a history: the reflector drops it and starts the next one, unless it already has.
     pub fn invalidate(&self, history: History) {
-        self.change(|ring| ring.invalidate(history));
+        self.update_ring(|ring| ring.invalidate(history));
     }
 
     // --- memory
@@ -230,12 +230,12 @@ impl FeedHandle {
 
     /// The bytes of unfinished pages, and of the list chunks that the ring keeps for all shards.
     pub(crate) fn list_bytes(&self) -> usize {
-        self.unfinished_page_bytes() + self.look(Ring::list_bytes)
+        self.unfinished_page_bytes() + self.with_ring(Ring::list_bytes)
     }
 
     /// Drops the list chunks that all current subscribers have read, so a late one needs a new list. Returns the bytes freed.
     pub(crate) fn drop_read_chunks(&self) -> usize {
-        self.change(|ring| {
+        self.update_ring(|ring| {
             let before = ring.list_bytes();
             ring.has_list_room(usize::MAX);
             before - ring.list_bytes()
@@ -246,38 +246,41 @@ impl FeedHandle {
 
     /// Drops all subscribers, because the feed has stopped.
     pub fn end(&self) {
-        self.change(Ring::end);
+        self.update_ring(Ring::end);
     }
 
-    // --- the reader
+    // --- the reflector
 
-    /// Modifies the ring and wakes the subscribers, and the reader if there is new demand.
-    pub(super) fn change<T>(&self, change: impl FnOnce(&mut Ring) -> T) -> T {
+    /// Modifies the ring and wakes the subscribers, and the reflector if there is new demand.
+    pub(super) fn update_ring<T>(&self, update: impl FnOnce(&mut Ring) -> T) -> T {
         let mut ring = self.ring.lock();
-        let result = change(&mut ring);
-        let wants_more = ring.take_new_demand();
+        let result = update(&mut ring);
+        let has_new_demand = ring.take_new_demand();
         drop(ring);
         self.changed.send_modify(|count| *count = count.wrapping_add(1));
-        if wants_more {
-            self.wants_more.notify_one();
+        if has_new_demand {
+            self.new_demand.notify_one();
         }
         result
     }
 
     /// Reads the ring under its lock.
-    pub(super) fn look<T>(&self, look: impl FnOnce(&Ring) -> T) -> T {
-        look(&self.ring.lock())
+    pub(super) fn with_ring<T>(&self, read: impl FnOnce(&Ring) -> T) -> T {
+        read(&self.ring.lock())
     }
 
     /// Waits until the subscribers have demand that `can_start` accepts.
-    pub(super) async fn wanted(&self, can_start: impl Fn(&SubscriberDemand) -> bool) -> SubscriberDemand {
+    pub(super) async fn wait_for_demand(
+        &self,
+        can_start: impl Fn(&SubscriberDemand) -> bool,
+    ) -> SubscriberDemand {
         loop {
-            let more = self.wants_more.notified();
-            let wanted = self.look(Ring::demand);
-            if can_start(&wanted) {
-                return wanted;
+            let notified = self.new_demand.notified();
+            let demand = self.with_ring(Ring::demand);
+            if can_start(&demand) {
+                return demand;
             }
-            more.await;
+            notified.await;
         }
     }
 
@@ -287,13 +290,13 @@ impl FeedHandle {
         let message = FeedMessage::List(chunk);
         let bytes = ring::bytes_of(&message);
         let FeedMessage::List(chunk) = message else { return };
-        self.until(|ring| ring.has_list_room(bytes)).await;
-        self.change(|ring| ring.push_list(chunk));
+        self.wait_until(|ring| ring.has_list_room(bytes)).await;
+        self.update_ring(|ring| ring.push_list(chunk));
     }
 
     /// Waits until `bytes` of a backfill fit in the ring.
-    pub(super) async fn backfill_room(&self, bytes: usize) {
-        self.until(|ring| ring.has_backfill_room(bytes)).await;
+    pub(super) async fn wait_for_backfill_room(&self, bytes: usize) {
+        self.wait_until(|ring| ring.has_backfill_room(bytes)).await;
     }
 
     pub(super) fn set_source(&self, source: Option<SourceId>) {
@@ -307,7 +310,7 @@ impl FeedHandle {
 
     /// Starts a catch-up, also while proofs are withheld. It may fail silently; callers repeat it.
     pub(super) async fn catch_up(&self) {
-        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, self.questions.newest(true)).await;
+        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, self.probes.newest(true)).await;
     }
 
     /// Counts a statement with events.
@@ -315,58 +318,58 @@ impl FeedHandle {
         self.event_batches.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A count that stands still while the resource is quiet.
+    /// A count that stays constant while the resource is quiet.
     pub(super) fn event_batches(&self) -> u64 {
         self.event_batches.load(Ordering::Relaxed)
     }
 
     /// Advances an idle frontier periodically; runs until dropped. Upstream sends a watch only one bookmark a
     /// minute, and clients can resume only from the last revision that they were sent.
-    pub(super) async fn keep_young(&self, look_every: Duration) {
-        let mut before = None;
+    pub(super) async fn advance_idle_frontier(&self, interval: Duration) {
+        let mut previous = None;
         loop {
-            tokio::time::sleep(look_every.mul_f64(rand::random_range(0.9..1.1))).await;
+            tokio::time::sleep(interval.mul_f64(rand::random_range(0.9..1.1))).await;
             let position = self.position();
-            if position.is_some() && position == before {
+            if position.is_some() && position == previous {
                 // Ignore failures: the next round tries again.
-                let _ = self.questions.newest(true).await;
+                let _ = self.probes.newest(true).await;
             }
-            before = position;
+            previous = position;
         }
     }
 
     /// Advances the ring's clock periodically; runs until dropped.
-    pub(super) async fn keep_house(&self) {
+    pub(super) async fn run_ring_clock(&self) {
         let started = Instant::now();
-        let mut tick = tokio::time::interval(TICK);
+        let mut tick = tokio::time::interval(RING_CLOCK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tick.tick().await;
-            self.change(|ring| ring.pass_time(started.elapsed()));
-            self.read.notify_waiters();
+            self.update_ring(|ring| ring.pass_time(started.elapsed()));
+            self.room_freed.notify_waiters();
         }
     }
 
-    fn take(&self, id: SubscriberId) -> RingPoll {
+    fn poll_ring(&self, id: SubscriberId) -> RingPoll {
         let mut ring = self.ring.lock();
         let next = ring.next(id);
-        let wants_more = ring.take_new_demand();
+        let has_new_demand = ring.take_new_demand();
         drop(ring);
-        if wants_more {
-            self.wants_more.notify_one();
+        if has_new_demand {
+            self.new_demand.notify_one();
             // The subscriber may have stopped reading a list or backfill, which makes room.
-            self.read.notify_waiters();
+            self.room_freed.notify_waiters();
         }
         next
     }
 
-    async fn until(&self, is_so: impl Fn(&mut Ring) -> bool) {
+    async fn wait_until(&self, condition: impl Fn(&mut Ring) -> bool) {
         loop {
-            let read = self.read.notified();
-            if is_so(&mut self.ring.lock()) {
+            let freed = self.room_freed.notified();
+            if condition(&mut self.ring.lock()) {
                 return;
             }
-            read.await;
+            freed.await;
         }
     }
 }

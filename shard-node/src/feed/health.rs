@@ -11,28 +11,32 @@ use weir_proto::liveness::{FeedPhase, FeedReport};
 use weir_upstream::Connection;
 
 /// A watch that has sent nothing works once it has stayed open for this long.
-const WORKS_AFTER: Duration = Duration::from_secs(5);
+const QUIET_WATCH_DELAY: Duration = Duration::from_secs(5);
 
 /// How long a ping may be outstanding on the connection of a watch that counts as working.
-const ROUND_TRIP: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A feed counts as listing for this long after a page, which covers the time until the watch after the list works.
-const LISTING_FOR: Duration = Duration::from_secs(10);
+const LISTING_PERIOD: Duration = Duration::from_secs(10);
 
 /// Errors quote upstream, and every report repeats the last one.
 const MAX_ERROR_CHARS: usize = 512;
 
 /// Whether one feed has a working watch.
 #[derive(Debug, Default)]
-pub(super) struct FeedHealth(Mutex<State>);
+pub(super) struct FeedHealth {
+    state: Mutex<HealthState>,
+}
 
 /// Marks the main watch as open until it is dropped.
 #[derive(Debug)]
 #[must_use = "dropping it marks the watch as closed"]
-pub(super) struct OpenWatch<'a>(&'a FeedHealth);
+pub(super) struct OpenWatch<'a> {
+    health: &'a FeedHealth,
+}
 
 #[derive(Debug, Default)]
-struct State {
+struct HealthState {
     /// When the open watch began to work, or will; `None` if no watch is open.
     works_from: Option<Instant>,
     /// The connection of the open watch.
@@ -56,35 +60,35 @@ pub(crate) fn error_chain(error: &(dyn Error + 'static)) -> String {
 impl FeedHealth {
     /// Upstream accepted the main watch.
     pub(super) fn on_watch_opened(&self) -> OpenWatch<'_> {
-        self.0.lock().works_from = Some(Instant::now() + WORKS_AFTER);
-        OpenWatch(self)
+        self.state.lock().works_from = Some(Instant::now() + QUIET_WATCH_DELAY);
+        OpenWatch { health: self }
     }
 
     /// An event or a bookmark arrived.
     pub(super) fn on_event(&self) {
-        if let Some(works_from) = &mut self.0.lock().works_from {
+        if let Some(works_from) = &mut self.state.lock().works_from {
             *works_from = Instant::now();
         }
     }
 
     /// A page of a list arrived.
     pub(super) fn on_page(&self) {
-        self.0.lock().last_page = Some(Instant::now());
+        self.state.lock().last_page = Some(Instant::now());
     }
 
     /// An attempt to read failed.
     pub(super) fn on_failure(&self, error: &(dyn Error + 'static)) {
         let error = error_chain(error);
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.error = Some(error);
         state.last_page = None;
     }
 
     /// The report, without history and position.
     pub(super) fn report(&self) -> FeedReport {
-        let state = self.0.lock();
-        if let Some(silence) = state.open_watch_worked() {
-            let phase = if silence < ROUND_TRIP { FeedPhase::Working } else { FeedPhase::Connecting };
+        let state = self.state.lock();
+        if let Some(silence) = state.since_open_watch_worked() {
+            let phase = if silence < PING_TIMEOUT { FeedPhase::Working } else { FeedPhase::Connecting };
             return FeedReport { phase, since_working: Some(silence), ..FeedReport::default() };
         }
         let phase = state.phase_without_working_watch();
@@ -96,37 +100,37 @@ impl FeedHealth {
 // === impl OpenWatch ===
 
 impl OpenWatch<'_> {
-    /// Counts the watch as working only while its connection answers pings. A hung apiserver and a network that drops packets
+    /// Counts the watch as working only while its connection responds to pings. A hung apiserver and a network that drops packets
     /// both leave a watch open.
     pub(super) fn with_connection(self, connection: Arc<Connection>) -> Self {
-        self.0.0.lock().connection = Some(connection);
+        self.health.state.lock().connection = Some(connection);
         self
     }
 }
 
 impl Drop for OpenWatch<'_> {
     fn drop(&mut self) {
-        let mut state = self.0.0.lock();
-        if let Some(silence) = state.open_watch_worked() {
-            *state = State { worked_until: Some(Instant::now() - silence), ..State::default() };
+        let mut state = self.health.state.lock();
+        if let Some(silence) = state.since_open_watch_worked() {
+            *state = HealthState { worked_until: Some(Instant::now() - silence), ..HealthState::default() };
         }
         state.works_from = None;
         state.connection = None;
     }
 }
 
-// === impl State ===
+// === impl HealthState ===
 
-impl State {
+impl HealthState {
     /// How long ago the open watch last worked; `None` if there is none, or it has not worked yet.
-    fn open_watch_worked(&self) -> Option<Duration> {
+    fn since_open_watch_worked(&self) -> Option<Duration> {
         let silence = self.connection.as_deref().map(Connection::unresponsive_for).unwrap_or_default();
         (self.works_from? + silence <= Instant::now()).then_some(silence)
     }
 
     fn phase_without_working_watch(&self) -> FeedPhase {
         match self.works_from {
-            _ if self.last_page.is_some_and(|page| page.elapsed() < LISTING_FOR) => FeedPhase::Listing,
+            _ if self.last_page.is_some_and(|page| page.elapsed() < LISTING_PERIOD) => FeedPhase::Listing,
             Some(_) => FeedPhase::Opening,
             None if self.error.is_some() => FeedPhase::Failing,
             None => FeedPhase::Connecting,

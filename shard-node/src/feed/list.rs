@@ -24,8 +24,8 @@ use super::request::{self, RequestError};
 /// The initial number of objects per page, and the size of the chunks passed to subscribers.
 pub const PAGE_SIZE: usize = 500;
 /// The factor by which the page size grows after a list has expired, and the largest page size.
-const LONGER: usize = 10;
-const LONGEST: usize = 500_000;
+const PAGE_GROWTH_FACTOR: usize = 10;
+const MAX_PAGE_SIZE: usize = 500_000;
 
 /// The reason why a list failed.
 #[derive(Debug, thiserror::Error)]
@@ -34,16 +34,16 @@ pub enum ListingError {
     #[error(transparent)]
     Request(#[from] RequestError),
     /// Reading the body failed.
-    #[error("read a page of the list")]
+    #[error("cannot read a list page")]
     Body(#[source] hyper::Error),
     /// The body is not a list.
-    #[error("understand a page of the list")]
+    #[error("invalid list page")]
     Page(#[from] ListError),
     /// An item cannot be parsed.
-    #[error("keep an item of the list")]
+    #[error("cannot parse a list item")]
     Object(#[from] ObjectError),
     /// Two pages of one list have different revisions.
-    #[error("a page at {got} in a list at {expected}")]
+    #[error("a page has revision {got}, but its list has revision {expected}")]
     Mixed {
         /// The first page's revision.
         expected: ResourceVersion,
@@ -79,7 +79,7 @@ pub struct ListPager<'a> {
     /// Whether the list is at a requested, exact revision.
     is_exact: bool,
     at: Option<ResourceVersion>,
-    pub(super) next: Option<String>,
+    pub(super) continue_token: Option<String>,
     /// Counts the page that is being read against the memory limit.
     pub(super) page_bytes: Option<&'a PageBytes>,
 }
@@ -99,9 +99,9 @@ impl PageSize {
 
     /// Increases the page size for subsequent lists.
     pub(super) fn grow(&self) {
-        let longer = self.get().saturating_mul(LONGER).min(LONGEST);
-        info!(objects = longer, "pages of a list are longer, since upstream forgot its revision");
-        self.0.store(longer, Ordering::Relaxed);
+        let size = self.get().saturating_mul(PAGE_GROWTH_FACTOR).min(MAX_PAGE_SIZE);
+        info!(objects = size, "list expired between pages; increasing the page size");
+        self.0.store(size, Ordering::Relaxed);
     }
 }
 
@@ -119,7 +119,17 @@ impl ListingError {
 impl<'a> ListPager<'a> {
     /// Starts a list. Its resourceVersion is unset, so upstream returns its most recent state.
     pub fn start(connection: &'a Connection, spec: &'a MirrorSpec, list: ListId, size: usize) -> Self {
-        Self { connection, spec, list, size, seq: 0, is_exact: false, at: None, next: None, page_bytes: None }
+        Self {
+            connection,
+            spec,
+            list,
+            size,
+            seq: 0,
+            is_exact: false,
+            at: None,
+            continue_token: None,
+            page_bytes: None,
+        }
     }
 
     /// Lists at exactly the revision `at`.
@@ -136,7 +146,7 @@ impl<'a> ListPager<'a> {
     /// Reads the next page over this connection. After an error, the next call requests the same page.
     pub(super) async fn next_page_on(&mut self, connection: &Connection) -> Result<Page, ListingError> {
         let target = RequestTarget::collection(&self.spec.id.resource, None).with_param("limit", self.size);
-        let path = match (&self.next, self.at.filter(|_| self.is_exact)) {
+        let path = match (&self.continue_token, self.at.filter(|_| self.is_exact)) {
             (Some(token), _) => target.with_param("continue", token),
             (None, Some(at)) => target.with_exact_revision(at),
             (None, None) => target,
@@ -151,7 +161,7 @@ impl<'a> ListPager<'a> {
         if got != expected {
             return Err(ListingError::Mixed { expected, got });
         }
-        self.next.clone_from(&envelope.continue_token);
+        self.continue_token.clone_from(&envelope.continue_token);
         Ok(Page { chunks: self.chunks(got, objects), envelope, warnings })
     }
 
@@ -159,9 +169,9 @@ impl<'a> ListPager<'a> {
         let mut objects = objects.into_iter().peekable();
         let mut chunks = Vec::new();
         while chunks.is_empty() || objects.peek().is_some() {
-            let part = objects.by_ref().take(PAGE_SIZE).collect();
-            let is_last = self.next.is_none() && objects.peek().is_none();
-            chunks.push(ListChunk { list: self.list, at, seq: self.seq, is_last, objects: part });
+            let batch = objects.by_ref().take(PAGE_SIZE).collect();
+            let is_last = self.continue_token.is_none() && objects.peek().is_none();
+            chunks.push(ListChunk { list: self.list, at, seq: self.seq, is_last, objects: batch });
             self.seq += 1;
         }
         chunks

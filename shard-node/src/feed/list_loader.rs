@@ -8,7 +8,7 @@ use weir_core::mirror::MirrorSpec;
 use weir_core::{Object, ResourceVersion};
 use weir_upstream::Connection;
 
-use super::error::{ReadError, within};
+use super::error::{ReadError, with_timeout};
 use super::facts;
 use super::handle::FeedHandle;
 use super::list::{ListPager, ListingError, PAGE_SIZE, Page};
@@ -17,39 +17,43 @@ use super::ring::Ring;
 
 /// Reads a complete list into the ring, fetching pages as subscribers make room.
 #[derive(Debug)]
-pub(super) struct WholeList {
+pub(super) struct ListLoader {
     pub(super) connection: Arc<Connection>,
     pub(super) spec: Arc<MirrorSpec>,
     pub(super) feed: Arc<FeedHandle>,
     /// The timeout for a page of the initial size.
-    pub(super) answer: Duration,
+    pub(super) timeout: Duration,
 }
 
 /// A summary of a completed list.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Listed {
+pub(super) struct ListSummary {
     /// Its revision.
-    pub(super) at: ResourceVersion,
+    pub(super) revision: ResourceVersion,
     /// The number of objects.
     pub(super) objects: usize,
 }
 
-// === impl WholeList ===
+// === impl ListLoader ===
 
-impl WholeList {
-    /// Reads the list, calling `seen` for every object.
-    pub(super) async fn read(self, list: ListId, mut seen: impl FnMut(&Object)) -> Result<Listed, ReadError> {
-        let Self { connection, spec, feed, answer } = self;
+impl ListLoader {
+    /// Reads the list, calling `on_object` for every object.
+    pub(super) async fn load(
+        self,
+        list: ListId,
+        mut on_object: impl FnMut(&Object),
+    ) -> Result<ListSummary, ReadError> {
+        let Self { connection, spec, feed, timeout } = self;
         let size = feed.page_size().get();
-        let mut listing = ListPager::start(&connection, &spec, list, size);
-        listing.page_bytes = Some(feed.page_bytes());
+        let mut pager = ListPager::start(&connection, &spec, list, size);
+        pager.page_bytes = Some(feed.page_bytes());
         // Scale the timeout with the page size.
-        let patience = answer * u32::try_from(size / PAGE_SIZE).unwrap_or(1);
-        let mut retry = PageRetry::new(&connection, &spec, feed.look(Ring::release));
+        let page_timeout = timeout * u32::try_from(size / PAGE_SIZE).unwrap_or(1);
+        let mut retry = PageRetry::new(&connection, &spec, feed.with_ring(Ring::release));
         let mut objects = 0;
         loop {
-            let page = within(patience, listing.next_page_on(retry.connection())).await?;
-            if listing.seq > 0 && page.as_ref().is_err_and(ListingError::is_expired) {
+            let page = with_timeout(page_timeout, pager.next_page_on(retry.connection())).await?;
+            if pager.seq > 0 && page.as_ref().is_err_and(ListingError::is_expired) {
                 feed.page_size().grow();
             }
             let Some(Page { chunks, envelope, warnings }) = retry.check(page).await? else { continue };
@@ -57,9 +61,9 @@ impl WholeList {
                 feed.counters().lists.inc();
             }
             // The last chunk makes the mirror ready, so the facts come first.
-            while listing.next.is_none() {
-                let facts = facts::with_list(retry.connection(), &spec, (&envelope, warnings.clone()));
-                let facts = within(answer, facts).await?.map_err(ListingError::from);
+            while pager.continue_token.is_none() {
+                let facts = facts::from_list(retry.connection(), &spec, &envelope, warnings.clone());
+                let facts = with_timeout(timeout, facts).await?.map_err(ListingError::from);
                 if let Some(facts) = retry.check(facts).await? {
                     feed.set_facts(facts);
                     break;
@@ -67,11 +71,11 @@ impl WholeList {
             }
             for chunk in chunks {
                 objects += chunk.objects.len();
-                chunk.objects.iter().for_each(|object| seen(object));
+                chunk.objects.iter().for_each(|object| on_object(object));
                 feed.push_list(chunk).await;
             }
-            if listing.next.is_none() {
-                return Ok(Listed { at: envelope.resource_version, objects });
+            if pager.continue_token.is_none() {
+                return Ok(ListSummary { revision: envelope.resource_version, objects });
             }
         }
     }

@@ -1,6 +1,6 @@
-//! Repeats a page of a list with its continue token, so that a GOAWAY or a 429 does not cost the pages before it.
+//! Retries a page of a list with its continue token, so that a GOAWAY or a 429 does not cost the pages before it.
 //!
-//! The first page is not repeated here: nothing is lost yet, and another instance may serve it sooner.
+//! The first page is not retried here: nothing is lost yet, and another instance may serve it sooner.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use weir_core::release::Release;
 use weir_upstream::{Connection, Role};
 
 use super::discovery;
-use super::error::{ReadError, within};
+use super::error::{ReadError, with_timeout};
 use super::list::ListingError;
 
-/// How often one page is repeated before the list fails; client-go has the same limit.
+/// How often one page is retried before the list fails; client-go has the same limit.
 const MAX_RETRIES: u32 = 10;
 /// The backoff before reconnecting grows by this much with each retry of a page.
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
@@ -71,7 +71,7 @@ impl<'a> PageRetry<'a> {
             return Err(error);
         }
         let error: &dyn std::error::Error = &error;
-        info!(resource = %self.spec.id, error, "repeating a page of a list");
+        info!(resource = %self.spec.id, error, "retrying a list page");
         Ok(None)
     }
 
@@ -79,7 +79,7 @@ impl<'a> PageRetry<'a> {
     async fn reconnect(&mut self) -> Result<bool, ReadError> {
         let connection = self.original.instance().connect(Role::Feed).await?;
         if let Some(expected) = self.release {
-            match within(RELEASE_TIMEOUT, discovery::release(&connection, self.spec)).await? {
+            match with_timeout(RELEASE_TIMEOUT, discovery::release(&connection, self.spec)).await? {
                 Ok(Some(release)) if release != expected => return Ok(false),
                 Ok(_) => {}
                 // The next attempt fails on the old connection, and reconnects again.

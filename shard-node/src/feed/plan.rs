@@ -11,19 +11,19 @@ use std::time::Duration;
 use weir_core::ResourceVersion;
 
 /// The initial backoff.
-const FIRST_WAIT: Duration = Duration::from_millis(100);
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
 /// The maximum backoff.
-const LONGEST_WAIT: Duration = Duration::from_secs(30);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// While failures cost upstream little, every instance is tried within this time, so that events resume soon after
 /// an outage.
-const RECONNECT_ROUND: Duration = Duration::from_secs(2);
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(2);
 /// After a failed list the backoff may grow to this multiple of the list's duration.
 const LIST_BACKOFF_FACTOR: u32 = 10;
 /// How many more connections to a single address are tried after a 410. With two apiservers behind a load balancer
 /// that picks at random, all six reach the same one once in 64 times.
-const BALANCER_RETRIES: u32 = 5;
+const MAX_BALANCER_RETRIES: u32 = 5;
 /// How long 403s must persist before they count: a starting apiserver has not loaded RBAC yet.
-const FORBIDDEN_FOR: Duration = Duration::from_secs(5);
+const FORBIDDEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One of upstream's instances, in the order of the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -51,23 +51,23 @@ pub enum FeedStep {
 pub struct FeedPlan {
     instances: usize,
     current: InstanceIndex,
-    aim: Aim,
+    goal: ReadGoal,
     expired: BTreeSet<(InstanceIndex, ResourceVersion)>,
     failures: u32,
     /// Connections that were tried again after a 410, since the last progress.
     balancer_retries: u32,
     /// The instances that have returned 404 since the resource was last served.
-    unserved: BTreeSet<InstanceIndex>,
+    not_found: BTreeSet<InstanceIndex>,
     /// The instances whose release differs from the one that serialized the content; `tried` holds those that
     /// have failed since that was found.
-    strangers: BTreeSet<InstanceIndex>,
+    other_release: BTreeSet<InstanceIndex>,
     tried: BTreeSet<InstanceIndex>,
-    forbidden: Option<Forbidden>,
+    forbidden: Option<ForbiddenRun>,
 }
 
 /// A run of 403s during which no instance has allowed the read.
 #[derive(Clone, Copy, Debug)]
-struct Forbidden {
+struct ForbiddenRun {
     since: Duration,
     /// The number of failures before the first 403.
     before: u32,
@@ -77,7 +77,7 @@ struct Forbidden {
 
 /// The read that the feed needs next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Aim {
+enum ReadGoal {
     /// None, until a subscriber reports its position.
     Undecided,
     /// A list.
@@ -96,12 +96,12 @@ impl FeedPlan {
         Self {
             instances,
             current: InstanceIndex(first % instances),
-            aim: Aim::Undecided,
+            goal: ReadGoal::Undecided,
             expired: BTreeSet::new(),
             failures: 0,
             balancer_retries: 0,
-            unserved: BTreeSet::new(),
-            strangers: BTreeSet::new(),
+            not_found: BTreeSet::new(),
+            other_release: BTreeSet::new(),
             tried: BTreeSet::new(),
             forbidden: None,
         }
@@ -109,10 +109,10 @@ impl FeedPlan {
 
     /// The next step; `None` until the starting point is known.
     pub fn next(&self) -> Option<FeedStep> {
-        let after = match self.aim {
-            Aim::Undecided => return None,
-            Aim::List => return Some(FeedStep::List { instance: self.current }),
-            Aim::Log(after) => after,
+        let after = match self.goal {
+            ReadGoal::Undecided => return None,
+            ReadGoal::List => return Some(FeedStep::List { instance: self.current }),
+            ReadGoal::Log(after) => after,
         };
         let mut order = (0..self.instances).map(|i| InstanceIndex((self.current.0 + i) % self.instances));
         Some(match order.find(|instance| !self.expired.contains(&(*instance, after))) {
@@ -123,21 +123,21 @@ impl FeedPlan {
 
     /// Starts an empty feed with a watch, because a subscriber has everything up to `after`.
     pub fn begin_at(&mut self, after: ResourceVersion) {
-        self.aim = Aim::Log(after);
+        self.goal = ReadGoal::Log(after);
     }
 
     /// Starts an empty feed with a list.
     pub fn begin_with_list(&mut self) {
-        self.aim = Aim::List;
+        self.goal = ReadGoal::List;
     }
 
     /// Records that `instance` has delivered everything up to `at`.
     pub fn on_progress(&mut self, instance: InstanceIndex, at: ResourceVersion) {
         self.current = instance;
-        if self.aim != Aim::Log(at) {
+        if self.goal != ReadGoal::Log(at) {
             self.expired.clear();
         }
-        self.aim = Aim::Log(at);
+        self.goal = ReadGoal::Log(at);
         self.failures = 0;
         self.balancer_retries = 0;
         self.on_served();
@@ -145,8 +145,8 @@ impl FeedPlan {
 
     /// Records that an instance serves the resource.
     pub fn on_served(&mut self) {
-        self.unserved.clear();
-        self.strangers.clear();
+        self.not_found.clear();
+        self.other_release.clear();
         self.tried.clear();
         self.forbidden = None;
     }
@@ -156,11 +156,11 @@ impl FeedPlan {
     /// more before the new release is accepted.
     pub fn on_another_release(&mut self, instance: InstanceIndex) -> bool {
         let Some(after) = self.position() else { return false };
-        self.strangers.insert(instance);
-        let may_serve = |one: &InstanceIndex| {
-            !self.strangers.contains(one)
-                && !self.tried.contains(one)
-                && !self.expired.contains(&(*one, after))
+        self.other_release.insert(instance);
+        let may_serve = |candidate: &InstanceIndex| {
+            !self.other_release.contains(candidate)
+                && !self.tried.contains(candidate)
+                && !self.expired.contains(&(*candidate, after))
         };
         let others = (1..self.instances).map(|i| InstanceIndex((instance.0 + i) % self.instances));
         let next = others.into_iter().find(may_serve);
@@ -170,19 +170,19 @@ impl FeedPlan {
 
     /// Records a response, even an error, that shows the resource exists. It may still be unreadable there.
     pub fn on_known(&mut self) {
-        self.unserved.clear();
+        self.not_found.clear();
         self.forbidden = None;
     }
 
     /// Records a 403 from the instance that has just failed. `now` is the time since the feed started.
     pub fn on_forbidden(&mut self, now: Duration) {
         let before = self.failures.saturating_sub(1);
-        self.forbidden.get_or_insert(Forbidden { since: now, before, until: now }).until = now;
+        self.forbidden.get_or_insert(ForbiddenRun { since: now, before, until: now }).until = now;
     }
 
     /// Records a 404 from an instance.
     pub fn on_unserved(&mut self, instance: InstanceIndex) {
-        self.unserved.insert(instance);
+        self.not_found.insert(instance);
     }
 
     /// Whether the resource, or weir's permission to read it, is gone: every instance has failed since it was
@@ -192,11 +192,11 @@ impl FeedPlan {
         let have_all_failed = |before: u32| {
             usize::try_from(self.failures.saturating_sub(before)).is_ok_and(|failed| failed >= self.instances)
         };
-        let is_unserved = !self.unserved.is_empty() && have_all_failed(0);
-        let is_forbidden = self.forbidden.is_some_and(|Forbidden { since, before, until }| {
-            until - since >= FORBIDDEN_FOR && have_all_failed(before)
+        let is_not_found = !self.not_found.is_empty() && have_all_failed(0);
+        let is_forbidden = self.forbidden.is_some_and(|ForbiddenRun { since, before, until }| {
+            until - since >= FORBIDDEN_TIMEOUT && have_all_failed(before)
         });
-        is_unserved || is_forbidden
+        is_not_found || is_forbidden
     }
 
     /// Records that the instance cannot serve a watch from `after`.
@@ -209,25 +209,26 @@ impl FeedPlan {
     pub fn on_failed(&mut self, instance: InstanceIndex) -> Duration {
         self.current = InstanceIndex((instance.0 + 1) % self.instances);
         self.failures = self.failures.saturating_add(1);
-        if !self.strangers.is_empty() {
+        if !self.other_release.is_empty() {
             self.tried.insert(instance);
         }
-        // The backoff doubles per round over the instances, not per failure.
+        // The backoff doubles per round over the instances, not per failure. `Backoff` cannot
+        // express that.
         let rounds = self.failures / u32::try_from(self.instances).unwrap_or(1);
-        FIRST_WAIT.saturating_mul(1 << rounds.min(12)).min(LONGEST_WAIT)
+        MIN_BACKOFF.saturating_mul(1 << rounds.min(12)).min(MAX_BACKOFF)
     }
 
-    /// The cap on the wait that [`FeedPlan::on_failed`] returned, for an attempt that spent this long on a list.
-    pub(super) fn max_backoff(&self, listing: Duration) -> Duration {
-        let reconnect = RECONNECT_ROUND / u32::try_from(self.instances).unwrap_or(u32::MAX);
-        reconnect.max(listing.saturating_mul(LIST_BACKOFF_FACTOR))
+    /// The cap on the backoff that [`FeedPlan::on_failed`] returned, for an attempt that spent this long on a list.
+    pub(super) fn max_backoff(&self, list_duration: Duration) -> Duration {
+        let reconnect = RECONNECT_INTERVAL / u32::try_from(self.instances).unwrap_or(u32::MAX);
+        reconnect.max(list_duration.saturating_mul(LIST_BACKOFF_FACTOR))
     }
 
     /// Replaces a list that a 410 forced by a watch on a new connection, a few times. A single address may be a
     /// load balancer, behind which another apiserver still has the log. Returns whether it did.
     pub(super) fn retry_behind_balancer(&mut self) -> bool {
         let may_retry =
-            self.instances == 1 && self.position().is_some() && self.balancer_retries < BALANCER_RETRIES;
+            self.instances == 1 && self.position().is_some() && self.balancer_retries < MAX_BALANCER_RETRIES;
         if may_retry {
             self.balancer_retries += 1;
             self.expired.clear();
@@ -237,15 +238,15 @@ impl FeedPlan {
 
     /// Resets the plan after upstream's history was rolled back.
     pub fn on_restored(&mut self) {
-        self.aim = Aim::Undecided;
+        self.goal = ReadGoal::Undecided;
         self.expired.clear();
     }
 
     /// The revision up to which the feed has read.
     pub fn position(&self) -> Option<ResourceVersion> {
-        match self.aim {
-            Aim::Log(after) => Some(after),
-            Aim::Undecided | Aim::List => None,
+        match self.goal {
+            ReadGoal::Log(after) => Some(after),
+            ReadGoal::Undecided | ReadGoal::List => None,
         }
     }
 }

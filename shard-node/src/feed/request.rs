@@ -14,16 +14,16 @@ use weir_upstream::{Connection, SendError};
 
 /// The size limit of responses that are read whole: discovery, single objects and errors. After a reconnect a feed
 /// reads its newest object in a list, so this is the largest object and 1 MiB for the list around it.
-const MAX_SMALL_BODY: usize = MAX_OBJECT_BYTES + (1 << 20);
+const MAX_SMALL_BODY_BYTES: usize = MAX_OBJECT_BYTES + (1 << 20);
 
 /// The `Accept` value for one object's metadata, in JSON.
-const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
+const ACCEPT_METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
 
 /// The reason why an upstream request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
     /// No response was received.
-    #[error("ask upstream for {path}")]
+    #[error("request for {path} failed")]
     Send {
         /// The request path.
         path: String,
@@ -46,7 +46,7 @@ pub enum RequestError {
         retry_after: Duration,
     },
     /// The body was truncated or too large.
-    #[error("read the answer to {path}")]
+    #[error("cannot read the response to {path}")]
     Body {
         /// The request path.
         path: String,
@@ -55,7 +55,7 @@ pub enum RequestError {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The body is not the expected JSON.
-    #[error("understand the answer to {path}")]
+    #[error("cannot decode the response to {path}")]
     Json {
         /// The request path.
         path: String,
@@ -67,7 +67,7 @@ pub enum RequestError {
 
 #[derive(Deserialize, Default)]
 #[serde(default)]
-struct Refusal {
+struct ErrorStatus {
     reason: String,
     message: String,
 }
@@ -83,7 +83,7 @@ pub async fn get_as(
     path: &str,
     accept: &str,
 ) -> Result<Response<Incoming>, RequestError> {
-    answered(connection, path, Request::get(path).header(header::ACCEPT, accept).body(Bytes::new())).await
+    send(connection, path, Request::get(path).header(header::ACCEPT, accept).body(Bytes::new())).await
 }
 
 /// Applies a JSON merge patch to an object, and decodes the metadata in the response.
@@ -94,11 +94,9 @@ pub async fn patch_metadata<T: for<'a> Deserialize<'a>>(
 ) -> Result<T, RequestError> {
     let request = Request::patch(path)
         .header(header::CONTENT_TYPE, "application/merge-patch+json")
-        .header(header::ACCEPT, METADATA)
+        .header(header::ACCEPT, ACCEPT_METADATA)
         .body(patch.into());
-    let response = answered(connection, path, request).await?;
-    let body = small_body(path, response).await?;
-    serde_json::from_slice(&body).map_err(|source| RequestError::Json { path: path.to_owned(), source })
+    decode_json(path, send(connection, path, request).await?).await
 }
 
 /// Sends a GET and decodes the JSON response.
@@ -106,9 +104,7 @@ pub async fn get_json<T: for<'a> Deserialize<'a>>(
     connection: &Connection,
     path: &str,
 ) -> Result<T, RequestError> {
-    let response = get(connection, path).await?;
-    let body = small_body(path, response).await?;
-    serde_json::from_slice(&body).map_err(|source| RequestError::Json { path: path.to_owned(), source })
+    decode_json(path, get(connection, path).await?).await
 }
 
 /// The path of a collection, in one namespace or in all, followed by a query that is already escaped. Prefer
@@ -122,13 +118,22 @@ pub fn object(resource: &GroupVersionResource, namespace: &str, name: &str) -> S
     RequestTarget::collection(resource, Some(namespace)).with_segment(name).to_string()
 }
 
+/// Maps a 404 to `None`.
+pub(super) fn ignore_not_found<T>(result: Result<T, RequestError>) -> Result<Option<T>, RequestError> {
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(error) if error.code() == Some(404) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
 /// The `Warning` headers of a response.
 pub(super) fn warnings(headers: &HeaderMap) -> Vec<Arc<str>> {
     let warnings = headers.get_all("warning").iter().filter_map(|value| value.to_str().ok());
     warnings.map(Arc::from).collect()
 }
 
-async fn answered(
+async fn send(
     connection: &Connection,
     path: &str,
     request: http::Result<Request<Bytes>>,
@@ -144,13 +149,21 @@ async fn answered(
     let seconds =
         response.headers().get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
     let retry_after = Duration::from_secs(seconds.unwrap_or_default());
-    let body = small_body(path, response).await.unwrap_or_default();
-    let Refusal { reason, message } = serde_json::from_slice(&body).unwrap_or_default();
+    let body = collect_body(path, response).await.unwrap_or_default();
+    let ErrorStatus { reason, message } = serde_json::from_slice(&body).unwrap_or_default();
     Err(RequestError::Refused { path: path.to_owned(), code, reason, message, retry_after })
 }
 
-async fn small_body(path: &str, response: Response<Incoming>) -> Result<Bytes, RequestError> {
-    let body = Limited::new(response.into_body(), MAX_SMALL_BODY).collect().await;
+async fn decode_json<T: for<'a> Deserialize<'a>>(
+    path: &str,
+    response: Response<Incoming>,
+) -> Result<T, RequestError> {
+    let body = collect_body(path, response).await?;
+    serde_json::from_slice(&body).map_err(|source| RequestError::Json { path: path.to_owned(), source })
+}
+
+async fn collect_body(path: &str, response: Response<Incoming>) -> Result<Bytes, RequestError> {
+    let body = Limited::new(response.into_body(), MAX_SMALL_BODY_BYTES).collect().await;
     body.map(http_body_util::Collected::to_bytes)
         .map_err(|source| RequestError::Body { path: path.to_owned(), source })
 }

@@ -21,7 +21,7 @@ const CACHE_STARTUP: Duration = Duration::from_millis(500);
 
 /// Catches up every second while an instance is away and the resource is quiet, and once when the instance
 /// returns. Runs until dropped.
-pub(super) async fn keep_up(feed: &FeedHandle, spec: &MirrorSpec, upstream: &Upstream) {
+pub(super) async fn catch_up_during_restarts(feed: &FeedHandle, spec: &MirrorSpec, upstream: &Upstream) {
     let mut events = upstream.instance_events();
     let mut batches = feed.event_batches();
     loop {

@@ -25,10 +25,10 @@ use weir_core::{History, ResourceVersion};
 
 pub use demand::SubscriberDemand;
 pub use lists::LIST_RETENTION;
-use lists::Lists;
+use lists::ListBuffer;
 use log::Log;
 pub use release::ReleasePrerequisite;
-use release::Writing;
+use release::ReleaseState;
 pub use subscriber::{ResumePosition, SubscriberId};
 use subscriber::{Stage, Subscriber};
 
@@ -51,21 +51,21 @@ pub struct Ring {
     log: Log,
     backfill: Log,
     /// The position of the backfill in progress.
-    backfilled: Option<ResourceVersion>,
-    lists: Lists,
+    backfill_position: Option<ResourceVersion>,
+    lists: ListBuffer,
     subscribers: BTreeMap<SubscriberId, Subscriber>,
     history: History,
     /// The newest history that has been invalidated.
-    doubted: Option<History>,
-    writing: Writing,
+    invalidated: Option<History>,
+    serializer: ReleaseState,
     position: Option<ResourceVersion>,
     /// No instance can serve a watch from this revision or an earlier one.
-    lost: Option<ResourceVersion>,
+    expired_at: Option<ResourceVersion>,
     /// The highest revision that upstream is known to have reached.
-    vouched: ResourceVersion,
+    confirmed_revision: ResourceVersion,
     now: Duration,
     /// Whether subscribers have new demand.
-    wants_more: bool,
+    has_new_demand: bool,
 }
 
 /// The result of polling the ring for a subscriber.
@@ -87,17 +87,17 @@ impl Ring {
         Self {
             log: Log::new(bounds.log_bytes),
             backfill: Log::new(bounds.log_bytes),
-            backfilled: None,
-            lists: Lists::new(bounds.list_bytes),
+            backfill_position: None,
+            lists: ListBuffer::new(bounds.list_bytes),
             subscribers: BTreeMap::new(),
             history: History::FIRST,
-            doubted: None,
-            writing: Writing::default(),
+            invalidated: None,
+            serializer: ReleaseState::default(),
             position: None,
-            lost: None,
-            vouched: ResourceVersion::ZERO,
+            expired_at: None,
+            confirmed_revision: ResourceVersion::ZERO,
             now: Duration::ZERO,
-            wants_more: false,
+            has_new_demand: false,
         }
     }
 
@@ -118,7 +118,7 @@ impl Ring {
 
     /// The highest position of any subscriber in the current history.
     pub fn highest_subscriber_position(&self) -> Option<ResourceVersion> {
-        self.present().filter_map(|subscriber| subscriber.reached).max()
+        self.current_subscribers().filter_map(|subscriber| subscriber.reached).max()
     }
 
     // --- input from upstream
@@ -126,11 +126,11 @@ impl Ring {
     /// Records that the main watch starts at `at`: after a list, or at the first subscribers' position.
     pub fn begin(&mut self, at: ResourceVersion) {
         self.position = self.position.max(Some(at));
-        if self.lost == Some(at) {
+        if self.expired_at == Some(at) {
             // The list is at the lost revision, so nothing was written: subscribers there can resume without
             // the list.
-            self.lost = Some(ResourceVersion::new(at.get().saturating_sub(1)));
-            self.place_where(|_, subscriber| subscriber.reached == Some(at), Self::place);
+            self.expired_at = Some(ResourceVersion::new(at.get().saturating_sub(1)));
+            self.reassign_where(|_, subscriber| subscriber.reached == Some(at), Self::assign_stage);
         }
     }
 
@@ -145,35 +145,35 @@ impl Ring {
     pub fn start_history(&mut self, history: History) {
         self.log.clear();
         self.backfill.clear();
-        self.backfilled = None;
+        self.backfill_position = None;
         self.lists.clear();
-        self.writing = Writing::default();
+        self.serializer = ReleaseState::default();
         self.history = history;
         self.position = None;
-        self.lost = None;
-        self.vouched = ResourceVersion::ZERO;
+        self.expired_at = None;
+        self.confirmed_revision = ResourceVersion::ZERO;
         let mut subscribers = std::mem::take(&mut self.subscribers);
-        subscribers.values_mut().for_each(|subscriber| self.place_anew(subscriber));
+        subscribers.values_mut().for_each(|subscriber| self.assign_initial_stage(subscriber));
         self.subscribers = subscribers;
-        self.wants_more = true;
+        self.has_new_demand = true;
     }
 
-    /// Invalidates a history, which requests the next one from the reader. Has no effect for a past history.
+    /// Invalidates a history, which requests the next one from the reflector. Has no effect for a past history.
     pub fn invalidate(&mut self, history: History) {
-        self.doubted = self.doubted.max(Some(history));
-        self.wants_more = true;
+        self.invalidated = self.invalidated.max(Some(history));
+        self.has_new_demand = true;
     }
 
     /// Records that no instance can serve a watch from `after`. Subscribers at or before it need a list,
     /// unless the ring still covers their position.
     pub fn mark_expired(&mut self, after: ResourceVersion) {
-        self.lost = self.lost.max(Some(after));
-        self.place_where(|_, subscriber| subscriber.is_backfilled(), Self::place);
+        self.expired_at = self.expired_at.max(Some(after));
+        self.reassign_where(|_, subscriber| subscriber.needs_backfill(), Self::assign_stage);
     }
 
     /// Records that upstream has reached `revision`.
     pub fn confirm_revision(&mut self, revision: ResourceVersion) {
-        self.vouched = self.vouched.max(revision);
+        self.confirmed_revision = self.confirmed_revision.max(revision);
     }
 
     /// Records that a backfill starts at `after`.
@@ -182,32 +182,32 @@ impl Ring {
             // Readers of the old backfill continue when the new one reaches their position.
             self.backfill.clear();
         }
-        self.backfilled = Some(after);
+        self.backfill_position = Some(after);
     }
 
     /// Appends a backfill statement. Returns true if the backfill has reached the main watch or has no
     /// readers.
     pub fn push_backfill(&mut self, statement: Statement<Change>) -> bool {
-        self.backfilled = self.backfilled.max(Some(statement.to()));
+        self.backfill_position = self.backfill_position.max(Some(statement.to()));
         self.backfill.push(statement);
-        let is_done = self.backfilled >= self.position || self.backfill_readers().next().is_none();
-        self.backfilled.take_if(|_| is_done);
+        let is_done = self.backfill_position >= self.position || self.backfill_readers().next().is_none();
+        self.backfill_position.take_if(|_| is_done);
         is_done
     }
 
     /// Records that the backfill ended or failed. Any remaining gap appears as demand again.
     pub fn end_backfill(&mut self) {
-        self.backfilled = None;
+        self.backfill_position = None;
     }
 
     /// Records a 410 for the backfill: subscribers at or before its position need a list.
     pub fn expire_backfill(&mut self) {
-        let Some(expired) = self.backfilled.take() else { return };
+        let Some(expired) = self.backfill_position.take() else { return };
         let is_expired = |ring: &Self, subscriber: &Subscriber| {
-            let is_expired = |at| at <= expired && !ring.leads_from(at) && !ring.is_level(at);
-            subscriber.is_backfilled() && subscriber.reached.is_some_and(is_expired)
+            let is_expired = |at| at <= expired && !ring.continues_from(at) && !ring.is_caught_up(at);
+            subscriber.needs_backfill() && subscriber.reached.is_some_and(is_expired)
         };
-        self.place_where(is_expired, Self::lead_to_list);
+        self.reassign_where(is_expired, Self::assign_list);
     }
 
     /// Whether `bytes` of a backfill may be added: they fit, or the fastest reader has read everything.
@@ -225,10 +225,10 @@ impl Ring {
         let needs_list = |ring: &Self, subscriber: &Subscriber| match subscriber.stage {
             Stage::NextList => true,
             // Any log that remains for them ends at the lost revision.
-            Stage::Log | Stage::Backfill => subscriber.reached <= ring.lost,
-            Stage::List(_) | Stage::Passed => false,
+            Stage::Log | Stage::Backfill => subscriber.reached <= ring.expired_at,
+            Stage::List(_) | Stage::Lagged => false,
         };
-        self.place_where(needs_list, Self::lead_to_list);
+        self.reassign_where(needs_list, Self::assign_list);
     }
 
     /// Whether `bytes` of a list may be added. If not, its readers have to make room first.
@@ -250,9 +250,9 @@ impl Ring {
 
     /// Abandons the list in progress.
     pub fn give_up_list(&mut self) {
-        let Some(list) = self.lists.give_up() else { return };
-        let reads_it = |_: &Self, subscriber: &Subscriber| subscriber.reads(list);
-        self.place_where(reads_it, Self::place);
+        let Some(list) = self.lists.abandon() else { return };
+        let is_reader = |_: &Self, subscriber: &Subscriber| subscriber.reads(list);
+        self.reassign_where(is_reader, Self::assign_stage);
     }
 
     /// Abandons the backfill and the list in progress, after the connection was lost.
@@ -264,14 +264,15 @@ impl Ring {
     /// Advances the clock: drops stalled subscribers, expired lists, and old statements that all have read.
     pub fn pass_time(&mut self, now: Duration) {
         self.now = now;
-        self.pass_idle();
+        self.drop_stalled();
         let readers = self.list_readers();
         self.lists.pass_time(now, &readers);
-        let (mut read, mut backfilled) = (ResourceVersion::MAX, ResourceVersion::MAX);
-        for subscriber in self.present() {
+        let mut read = ResourceVersion::MAX;
+        let mut backfilled = ResourceVersion::MAX;
+        for subscriber in self.current_subscribers() {
             let reached = subscriber.reached.unwrap_or(ResourceVersion::MAX);
             read = read.min(reached);
-            if subscriber.is_backfilled() {
+            if subscriber.needs_backfill() {
                 backfilled = backfilled.min(reached);
             }
         }
@@ -284,12 +285,12 @@ impl Ring {
 
 impl Subscriber {
     /// Whether it is waiting for or reading a backfill.
-    fn is_backfilled(&self) -> bool {
+    fn needs_backfill(&self) -> bool {
         self.stage == Stage::Backfill
     }
 
     fn reads(&self, list: ListId) -> bool {
-        matches!(self.stage, Stage::List(place) if place.list == list)
+        matches!(self.stage, Stage::List(cursor) if cursor.list == list)
     }
 }
 

@@ -5,8 +5,6 @@
 //! At most one of each is in flight. None blocks the main watch, and a failure ends that watch only if the
 //! connection accepts no more requests.
 
-mod wanted;
-
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,94 +17,97 @@ use weir_core::statement::Statement;
 use weir_core::{History, ResourceVersion};
 use weir_upstream::Connection;
 
-use self::wanted::{Busy, wanted};
-use super::error::{ReadError, within};
-use super::freshness::{CATCH_UP_SECONDS, ProbeResponse};
+use super::error::{ReadError, with_timeout};
+use super::freshness::{CATCH_UP_TIMEOUT_SECONDS, ProbeResponse};
 use super::handle::FeedHandle;
-use super::list_loader::{Listed, WholeList};
+use super::list_loader::{ListLoader, ListSummary};
 use super::ring::{self, Ring, SubscriberDemand};
-use super::verify::{REVISION_RECHECK, newest_revision};
+use super::verify::{REVISION_RECHECK_DELAY, newest_revision};
 use super::watch::FeedWatch;
 
 /// The backoff after a failed side request.
-const PAUSE: Duration = Duration::from_secs(1);
+const FAILURE_BACKOFF: Duration = Duration::from_secs(1);
 
-type Answer<T> = Pin<Box<dyn Future<Output = Result<T, ReadError>> + Send>>;
+type InFlight<T> = Pin<Box<dyn Future<Output = Result<T, ReadError>> + Send>>;
 
 /// A list for late subscribers that is in flight.
-pub(super) type LateList = Answer<Listed>;
+pub(super) type LateList = InFlight<ListSummary>;
 
 /// The side requests in flight on one connection.
-pub(super) struct Beside {
+pub(super) struct SideRequests {
     connection: Arc<Connection>,
     spec: Arc<MirrorSpec>,
     feed: Arc<FeedHandle>,
     /// The timeout for an upstream response.
-    answer: Duration,
+    timeout: Duration,
     catch_up: Option<CatchUp>,
     backfill: Option<Backfill>,
     list: Option<LateList>,
-    ahead: Option<Answer<Ahead>>,
+    revision_check: Option<InFlight<RevisionCheck>>,
     /// The end of the current backoff.
     not_before: Instant,
+}
+
+/// The watch of a catch-up or a backfill.
+enum SideWatch {
+    Opening(InFlight<FeedWatch>),
+    Open(FeedWatch),
 }
 
 /// A watch that brings late subscribers up to the main watch. Its timeout is short, because on a quiet
 /// resource only the end of a watch produces a prompt bookmark. If a gap remains, another backfill starts.
 struct Backfill {
-    opening: Option<Answer<FeedWatch>>,
-    open: Option<FeedWatch>,
+    watch: SideWatch,
     /// A statement that is waiting for room in the ring.
-    waiting: Option<Statement<Change>>,
-    has_said: bool,
+    pending_statement: Option<Statement<Change>>,
+    has_advanced: bool,
 }
 
 /// A short watch that advances the feed to upstream's current revision. Its bookmark arrives after about 1 s.
 struct CatchUp {
-    opening: Option<Answer<FeedWatch>>,
-    open: Option<FeedWatch>,
+    watch: SideWatch,
     /// Whether its bookmark has arrived; a later revision then needs another watch.
     has_bookmark: bool,
     /// The highest revision that a caller is waiting for.
-    wanted: ResourceVersion,
+    target: ResourceVersion,
 }
 
 /// Upstream's newest revision, read because a subscriber or the feed seemed to be ahead of it.
 #[derive(Clone, Copy, Debug)]
-struct Ahead {
+struct RevisionCheck {
     expected: ResourceVersion,
     revision: ResourceVersion,
 }
 
-/// A result of the side requests that the reader has to handle.
-pub(super) enum Turn {
+/// A result of the side requests that the reflector has to handle.
+pub(super) enum SideOutcome {
     /// The catch-up watch produced a statement.
-    Said(Statement<Change>),
+    Statement(Statement<Change>),
     /// A subscriber knows of a history that the feed has missed.
-    History(History),
+    NewHistory(History),
     /// A subscriber holds objects that another apiserver release serialized.
-    Rewritten,
+    ReleaseMismatch,
 }
 
-// === impl Beside ===
+// === impl SideRequests ===
 
-impl Beside {
+impl SideRequests {
     /// Creates an idle set of side requests for a connection.
     pub(super) fn new(
         connection: Arc<Connection>,
         spec: Arc<MirrorSpec>,
         feed: Arc<FeedHandle>,
-        answer: Duration,
+        timeout: Duration,
     ) -> Self {
         Self {
             connection,
             spec,
             feed,
-            answer,
+            timeout,
             catch_up: None,
             backfill: None,
             list: None,
-            ahead: None,
+            revision_check: None,
             not_before: Instant::now(),
         }
     }
@@ -116,11 +117,11 @@ impl Beside {
         self.catch_up = None;
         self.backfill = None;
         self.list = None;
-        self.ahead = None;
-        self.feed.change(Ring::disconnect);
+        self.revision_check = None;
+        self.feed.update_ring(Ring::disconnect);
     }
 
-    /// Takes the list for late subscribers, to continue it beside the next connection's watch.
+    /// Takes the list for late subscribers, to continue it alongside the next connection's watch.
     pub(super) fn take_late_list(&mut self) -> Option<LateList> {
         self.list.take()
     }
@@ -132,27 +133,33 @@ impl Beside {
 
     /// Starts a catch-up watch, unless one is still waiting for its bookmark. That bookmark may cover the
     /// newer writes too, and a watch that restarted for every caller would never get one.
-    fn catch_up(&mut self, after: ResourceVersion, wanted: ResourceVersion) {
+    fn catch_up(&mut self, after: ResourceVersion, target: ResourceVersion) {
         if let Some(catch_up) = self.catch_up.as_mut().filter(|catch_up| !catch_up.has_bookmark) {
-            catch_up.wanted = catch_up.wanted.max(wanted);
+            catch_up.target = catch_up.target.max(target);
             return;
         }
-        let (connection, spec, answer) = (self.connection.clone(), self.spec.clone(), self.answer);
-        let opening = Box::pin(async move {
-            let opening = FeedWatch::open(&connection, &spec, after, CATCH_UP_SECONDS);
-            Ok(within(answer, opening).await??)
-        });
-        self.catch_up = Some(CatchUp { opening: Some(opening), open: None, has_bookmark: false, wanted });
+        let watch = self.open_watch(after);
+        self.catch_up = Some(CatchUp { watch, has_bookmark: false, target });
+    }
+
+    fn open_watch(&self, after: ResourceVersion) -> SideWatch {
+        let connection = self.connection.clone();
+        let spec = self.spec.clone();
+        let timeout = self.timeout;
+        SideWatch::Opening(Box::pin(async move {
+            Ok(with_timeout(timeout, FeedWatch::open(&connection, &spec, after, CATCH_UP_TIMEOUT_SECONDS))
+                .await??)
+        }))
     }
 
     /// Handles a probe's result: rechecks a revision below the frontier, and starts a requested catch-up.
-    pub(super) fn on_answered(&mut self, answered: &ProbeResponse) {
-        if answered.is_refusal() {
+    pub(super) fn on_probe_response(&mut self, response: &ProbeResponse) {
+        if response.is_refusal() {
             self.feed.counters().refused_questions.inc();
         }
-        let ProbeResponse { revision: Some(revision), frontier, catches_up, .. } = *answered else { return };
+        let ProbeResponse { revision: Some(revision), frontier, catches_up, .. } = *response else { return };
         if revision < frontier {
-            self.check_revision(frontier, REVISION_RECHECK);
+            self.check_revision(frontier, REVISION_RECHECK_DELAY);
         }
         if catches_up {
             self.catch_up(frontier, revision);
@@ -160,52 +167,63 @@ impl Beside {
     }
 
     /// Handles a statement of the catch-up watch, and starts another watch if its bookmark falls short.
-    fn on_caught_up(&mut self, said: &Statement<Change>) {
-        let Some(catch_up) = self.catch_up.as_mut().filter(|_| said.events().is_empty()) else { return };
-        let had = std::mem::replace(&mut catch_up.has_bookmark, true);
-        let (reached, wanted) = (said.to(), catch_up.wanted);
-        if !had && reached < wanted {
-            self.catch_up(reached, wanted);
+    fn on_caught_up(&mut self, statement: &Statement<Change>) {
+        let Some(catch_up) = self.catch_up.as_mut().filter(|_| statement.events().is_empty()) else { return };
+        let had_bookmark = std::mem::replace(&mut catch_up.has_bookmark, true);
+        let reached = statement.to();
+        let target = catch_up.target;
+        if !had_bookmark && reached < target {
+            self.catch_up(reached, target);
         }
     }
 
-    /// Drives the side requests until there is a result for the reader. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<Turn, ReadError> {
+    /// Drives the side requests until there is a result for the reflector. Cancel safe.
+    pub(super) async fn next(&mut self) -> Result<SideOutcome, ReadError> {
         loop {
-            let busy = Busy {
-                backfill: self.backfill.is_some(),
-                list: self.list.is_some(),
-                ahead: self.ahead.is_some(),
+            let is_backfill_idle = self.backfill.is_none();
+            let is_list_idle = self.list.is_none();
+            let is_check_idle = self.revision_check.is_none();
+            let can_start = |demand: &SubscriberDemand| {
+                let SubscriberDemand { history, log, list, ahead, rewritten } = *demand;
+                history.is_some()
+                    || rewritten
+                    || (log.is_some() && is_backfill_idle)
+                    || (list && is_list_idle)
+                    || (ahead.is_some() && is_check_idle)
+            };
+            let demand = async {
+                tokio::time::sleep_until(self.not_before).await;
+                self.feed.wait_for_demand(can_start).await
             };
             // Not biased, so that no branch starves another.
             tokio::select! {
-                wanted = wanted(&self.feed, busy, self.not_before) => {
-                    if let Some(history) = wanted.history {
-                        return Ok(Turn::History(history));
+                demand = demand => {
+                    if let Some(history) = demand.history {
+                        return Ok(SideOutcome::NewHistory(history));
                     }
-                    if wanted.rewritten {
-                        return Ok(Turn::Rewritten);
+                    if demand.rewritten {
+                        return Ok(SideOutcome::ReleaseMismatch);
                     }
-                    self.start(wanted);
+                    self.start(demand);
                 }
-                said = next_of(&mut self.catch_up) => match said {
+                result = next_of_catch_up(&mut self.catch_up) => match result {
                     Ok(Some(statement)) => {
                         self.on_caught_up(&statement);
-                        return Ok(Turn::Said(statement));
+                        return Ok(SideOutcome::Statement(statement));
                     }
                     Err(error) if error.is_connection_closed() => return Err(error),
                     // The main watch will deliver what the catch-up watch did not.
                     Ok(None) | Err(_) => self.catch_up = None,
                 },
-                said = next_of_backfill(&mut self.backfill, &self.feed) => self.on_backfill(said)?,
-                listed = answer_of(&mut self.list) => self.on_list(listed)?,
-                answered = answer_of(&mut self.ahead) => self.on_ahead(answered)?,
+                result = next_of_backfill(&mut self.backfill, &self.feed) => self.on_backfill(result)?,
+                result = result_of(&mut self.list) => self.on_list(result)?,
+                result = result_of(&mut self.revision_check) => self.on_revision_check(result)?,
             }
         }
     }
 
-    fn start(&mut self, wanted: SubscriberDemand) {
-        let SubscriberDemand { history: _, log, list, ahead, rewritten: _ } = wanted;
+    fn start(&mut self, demand: SubscriberDemand) {
+        let SubscriberDemand { history: _, log, list, ahead, rewritten: _ } = demand;
         if let (Some(after), None) = (log, &self.backfill) {
             self.start_backfill(after);
         }
@@ -219,51 +237,49 @@ impl Beside {
 
     /// Checks after `delay` that upstream has reached `expected`, unless such a check is in flight.
     fn check_revision(&mut self, expected: ResourceVersion, delay: Duration) {
-        if self.ahead.is_some() {
+        if self.revision_check.is_some() {
             return;
         }
-        let (connection, spec, answer) = (self.connection.clone(), self.spec.clone(), self.answer);
-        self.ahead = Some(Box::pin(async move {
+        let connection = self.connection.clone();
+        let spec = self.spec.clone();
+        let timeout = self.timeout;
+        self.revision_check = Some(Box::pin(async move {
             tokio::time::sleep(delay).await;
-            let revision = within(answer, newest_revision(&connection, &spec)).await??;
-            Ok(Ahead { expected, revision })
+            let revision = with_timeout(timeout, newest_revision(&connection, &spec)).await??;
+            Ok(RevisionCheck { expected, revision })
         }));
     }
 
     fn start_backfill(&mut self, after: ResourceVersion) {
         debug!(resource = %self.spec.id.resource, %after, "backfilling for late subscribers");
-        self.feed.change(|ring| ring.begin_backfill(after));
+        self.feed.update_ring(|ring| ring.begin_backfill(after));
         self.feed.counters().backfills.inc();
         self.feed.consistency().on_backfill(after, self.feed.position().unwrap_or(after));
-        let (connection, spec, answer) = (self.connection.clone(), self.spec.clone(), self.answer);
-        let opening = Box::pin(async move {
-            let opening = FeedWatch::open(&connection, &spec, after, CATCH_UP_SECONDS);
-            Ok(within(answer, opening).await??)
-        });
-        self.backfill = Some(Backfill { opening: Some(opening), open: None, waiting: None, has_said: false });
+        let watch = self.open_watch(after);
+        self.backfill = Some(Backfill { watch, pending_statement: None, has_advanced: false });
     }
 
-    fn on_backfill(&mut self, said: Result<Option<Statement<Change>>, ReadError>) -> Result<(), ReadError> {
+    fn on_backfill(&mut self, result: Result<Option<Statement<Change>>, ReadError>) -> Result<(), ReadError> {
         let Some(backfill) = &mut self.backfill else { return Ok(()) };
-        match said {
+        match result {
             Ok(Some(statement)) => {
-                backfill.has_said |= statement.to() > statement.after();
-                if self.feed.change(|ring| ring.push_backfill(statement)) {
+                backfill.has_advanced |= statement.to() > statement.after();
+                if self.feed.update_ring(|ring| ring.push_backfill(statement)) {
                     self.backfill = None;
                 }
                 return Ok(());
             }
-            Ok(None) if backfill.has_said => self.feed.change(Ring::end_backfill),
+            Ok(None) if backfill.has_advanced => self.feed.update_ring(Ring::end_backfill),
             Ok(None) => {
-                self.feed.change(Ring::end_backfill);
-                self.not_before = Instant::now() + PAUSE;
+                self.feed.update_ring(Ring::end_backfill);
+                self.not_before = Instant::now() + FAILURE_BACKOFF;
             }
             Err(error) if error.is_expired() => {
-                info!(resource = %self.spec.id.resource, "log of a late subscriber expired at this instance");
-                self.feed.change(Ring::expire_backfill);
+                info!(resource = %self.spec.id.resource, "backfill expired at this instance");
+                self.feed.update_ring(Ring::expire_backfill);
             }
             Err(error) => {
-                self.feed.change(Ring::end_backfill);
+                self.feed.update_ring(Ring::end_backfill);
                 self.back_off("backfill", error)?;
             }
         }
@@ -273,42 +289,42 @@ impl Beside {
 
     fn start_list(&mut self) {
         let id = ListId(rand::random());
-        self.feed.change(|ring| ring.begin_list(id));
+        self.feed.update_ring(|ring| ring.begin_list(id));
         self.feed.counters().late_lists.inc();
-        let list = WholeList {
+        let list = ListLoader {
             connection: self.connection.clone(),
             spec: self.spec.clone(),
             feed: self.feed.clone(),
-            answer: self.answer,
+            timeout: self.timeout,
         };
-        self.list = Some(Box::pin(list.read(id, |_| {})));
+        self.list = Some(Box::pin(list.load(id, |_| {})));
     }
 
-    fn on_list(&mut self, listed: Result<Listed, ReadError>) -> Result<(), ReadError> {
+    fn on_list(&mut self, result: Result<ListSummary, ReadError>) -> Result<(), ReadError> {
         self.list = None;
-        match listed {
-            Ok(Listed { at, objects }) => {
+        match result {
+            Ok(ListSummary { revision: at, objects }) => {
                 info!(resource = %self.spec.id.resource, %at, objects, "listed for late subscribers");
                 Ok(())
             }
             Err(error) => {
-                self.feed.change(Ring::give_up_list);
+                self.feed.update_ring(Ring::give_up_list);
                 self.back_off("list for late subscribers", error)
             }
         }
     }
 
-    fn on_ahead(&mut self, answered: Result<Ahead, ReadError>) -> Result<(), ReadError> {
-        self.ahead = None;
-        let Ahead { expected, revision } = match answered {
-            Ok(answered) => answered,
+    fn on_revision_check(&mut self, result: Result<RevisionCheck, ReadError>) -> Result<(), ReadError> {
+        self.revision_check = None;
+        let RevisionCheck { expected, revision } = match result {
+            Ok(check) => check,
             Err(error) => return self.back_off("revision check", error),
         };
         if revision < expected {
             // The next connection's checks decide whether this is a restore.
-            return Err(ReadError::WentBack { revision, frontier: expected });
+            return Err(ReadError::RevisionRegressed { revision, frontier: expected });
         }
-        self.feed.change(|ring| ring.confirm_revision(revision));
+        self.feed.update_ring(|ring| ring.confirm_revision(revision));
         Ok(())
     }
 
@@ -317,47 +333,52 @@ impl Beside {
         if error.is_connection_closed() {
             return Err(error);
         }
-        self.not_before = Instant::now() + error.retry_after().max(PAUSE);
+        self.not_before = Instant::now() + error.retry_after().max(FAILURE_BACKOFF);
         let error: &dyn std::error::Error = &error;
-        warn!(resource = %self.spec.id.resource, request, error, "side request of a feed failed");
+        warn!(resource = %self.spec.id.resource, request, error, "feed's side request failed");
         Ok(())
     }
 }
 
-/// The next statement of the catch-up watch; pending forever if there is none.
-async fn next_of(catch_up: &mut Option<CatchUp>) -> Result<Option<Statement<Change>>, ReadError> {
-    let Some(CatchUp { opening, open, .. }) = catch_up else { return std::future::pending().await };
-    if let Some(answer) = opening {
-        *open = Some(answer.await?);
-        *opening = None;
+// === impl SideWatch ===
+
+impl SideWatch {
+    /// The next statement; `None` at the end of the watch. Cancel safe.
+    async fn next(&mut self) -> Result<Option<Statement<Change>>, ReadError> {
+        loop {
+            match self {
+                Self::Opening(opening) => *self = Self::Open(opening.await?),
+                Self::Open(watch) => return Ok(watch.next().await?),
+            }
+        }
     }
-    let Some(watching) = open else { return Ok(None) };
-    Ok(watching.next().await?)
+}
+
+/// The next statement of the catch-up watch; pending forever if there is none.
+async fn next_of_catch_up(catch_up: &mut Option<CatchUp>) -> Result<Option<Statement<Change>>, ReadError> {
+    let Some(CatchUp { watch, .. }) = catch_up else { return std::future::pending().await };
+    watch.next().await
 }
 
 async fn next_of_backfill(
     backfill: &mut Option<Backfill>,
     feed: &FeedHandle,
 ) -> Result<Option<Statement<Change>>, ReadError> {
-    let Some(Backfill { opening, open, waiting, has_said: _ }) = backfill else {
+    let Some(Backfill { watch, pending_statement, .. }) = backfill else {
         return std::future::pending().await;
     };
-    if let Some(answer) = opening {
-        *open = Some(answer.await?);
-        *opening = None;
+    if pending_statement.is_none() {
+        *pending_statement = watch.next().await?;
     }
-    let Some(watching) = open else { return std::future::pending().await };
-    if waiting.is_none() {
-        *waiting = watching.next().await?;
-    }
-    let Some(statement) = waiting else { return Ok(None) };
-    feed.backfill_room(ring::bytes_of_statement(statement)).await;
-    Ok(waiting.take())
+    let Some(statement) = pending_statement else { return Ok(None) };
+    feed.wait_for_backfill_room(ring::bytes_of_statement(statement)).await;
+    Ok(pending_statement.take())
 }
 
-async fn answer_of<T>(answer: &mut Option<Answer<T>>) -> Result<T, ReadError> {
-    match answer {
-        Some(answer) => answer.await,
+/// The result of a request; pending forever if there is none.
+async fn result_of<T>(request: &mut Option<InFlight<T>>) -> Result<T, ReadError> {
+    match request {
+        Some(request) => request.await,
         None => std::future::pending().await,
     }
 }

@@ -15,8 +15,8 @@ pub struct Subscription {
 
 impl FeedHandle {
     /// Opens a subscription, which unsubscribes on drop.
-    pub fn open(self: &Arc<Self>, standing: ResumePosition) -> Subscription {
-        Subscription::new(self.clone(), self.next_subscriber_id(), standing)
+    pub fn open(self: &Arc<Self>, position: ResumePosition) -> Subscription {
+        Subscription::new(self.clone(), self.next_subscriber_id(), position)
     }
 }
 
@@ -24,8 +24,8 @@ impl FeedHandle {
 
 impl Subscription {
     /// Subscribes with an id that must be unique within the feed.
-    pub fn new(feed: Arc<FeedHandle>, id: SubscriberId, standing: ResumePosition) -> Self {
-        feed.subscribe(id, standing);
+    pub fn new(feed: Arc<FeedHandle>, id: SubscriberId, position: ResumePosition) -> Self {
+        feed.subscribe(id, position);
         Self { feed, id }
     }
 
@@ -35,8 +35,8 @@ impl Subscription {
     }
 
     /// Resubscribes from the subscriber's current position, after [`RingPoll::Behind`] or a gap.
-    pub fn resubscribe(&self, standing: ResumePosition) {
-        self.feed.subscribe(self.id, standing);
+    pub fn resubscribe(&self, position: ResumePosition) {
+        self.feed.subscribe(self.id, position);
     }
 
     /// The feed.

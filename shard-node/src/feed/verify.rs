@@ -17,22 +17,22 @@ use weir_upstream::Connection;
 use super::request::{self, RequestError};
 
 /// A name and namespace that no object should have. One that did would only make the request more expensive.
-pub(super) const NOBODY: &str = "weir-asks-for-nobody";
+pub(super) const UNUSED_NAME: &str = "weir-asks-for-nobody";
 
 /// How long to wait before reading a revision again that was too low. kine (k3s with several servers) can report
 /// a revision that lags behind one that a watch has delivered.
-pub(super) const REVISION_RECHECK: Duration = Duration::from_secs(2);
+pub(super) const REVISION_RECHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// The evidence that a feed keeps about the history it has read.
 #[derive(Clone, Debug, Default)]
 pub struct HistoryEvidence {
     cluster: Option<String>,
-    newest: Option<Newest>,
+    newest: Option<NewestChange>,
 }
 
 /// The newest change that was read.
 #[derive(Clone, Debug)]
-struct Newest {
+struct NewestChange {
     rv: ResourceVersion,
     kind: ChangeKind,
     key: ObjectKey,
@@ -58,14 +58,14 @@ pub enum HistoryVerdict {
 }
 
 #[derive(Deserialize)]
-struct Listed {
+struct ListResponse {
     metadata: Metadata,
     #[serde(default)]
-    items: Option<Vec<Item>>,
+    items: Option<Vec<ListItem>>,
 }
 
 #[derive(Deserialize)]
-struct Item {
+struct ListItem {
     metadata: Metadata,
 }
 
@@ -81,18 +81,18 @@ struct Metadata {
 impl HistoryEvidence {
     /// Records a change.
     pub fn on_change(&mut self, change: &Change) {
-        self.remember(change.rv(), change.kind, &change.object);
+        self.record(change.rv(), change.kind, &change.object);
     }
 
     /// Records a listed object.
     pub fn on_listed(&mut self, object: &Object) {
-        self.remember(object.rv(), ChangeKind::Put, object);
+        self.record(object.rv(), ChangeKind::Put, object);
     }
 
     /// Merges the evidence from a list once it is complete. The newest change is compared at exactly the
     /// feed's position, so a change beyond that would look like a different history.
-    pub fn merge(&mut self, seen: Self) {
-        let Self { cluster, newest } = seen;
+    pub fn merge(&mut self, listed: Self) {
+        let Self { cluster, newest } = listed;
         self.cluster = self.cluster.take().or(cluster);
         self.newest = newest.or(self.newest.take());
     }
@@ -102,9 +102,10 @@ impl HistoryEvidence {
         *self = Self::default();
     }
 
-    fn remember(&mut self, rv: ResourceVersion, kind: ChangeKind, object: &Object) {
+    fn record(&mut self, rv: ResourceVersion, kind: ChangeKind, object: &Object) {
         if self.newest.as_ref().is_none_or(|newest| newest.rv <= rv) {
-            self.newest = Some(Newest { rv, kind, key: object.key().clone(), uid: object.uid().to_owned() });
+            self.newest =
+                Some(NewestChange { rv, kind, key: object.key().clone(), uid: object.uid().to_owned() });
         }
     }
 
@@ -116,27 +117,28 @@ impl HistoryEvidence {
         known: KnownRevisions,
     ) -> Result<HistoryVerdict, RequestError> {
         let cluster = cluster_identity(connection).await?;
-        let is_other = matches!((&self.cluster, &cluster), (Some(known), Some(found)) if known != found);
+        let is_other_cluster =
+            matches!((&self.cluster, &cluster), (Some(known), Some(found)) if known != found);
         self.cluster = cluster.or(self.cluster.take());
         let Some(highest) = known.read.max(known.by_subscribers) else {
             return Ok(HistoryVerdict::SameHistory);
         };
-        if is_other {
-            warn!(resource = %spec.id.resource, "upstream is another cluster than before");
+        if is_other_cluster {
+            warn!(resource = %spec.id.resource, "upstream's cluster identity has changed");
             return Ok(HistoryVerdict::Restored);
         }
-        let mut now = newest_revision(connection, spec).await?;
-        if now < highest {
-            tokio::time::sleep(REVISION_RECHECK).await;
-            now = newest_revision(connection, spec).await?;
+        let mut revision = newest_revision(connection, spec).await?;
+        if revision < highest {
+            tokio::time::sleep(REVISION_RECHECK_DELAY).await;
+            revision = newest_revision(connection, spec).await?;
         }
-        if now < highest {
-            warn!(resource = %spec.id.resource, %now, known = %highest, "upstream's revision went back");
+        if revision < highest {
+            warn!(resource = %spec.id.resource, %revision, known = %highest, "upstream's revision has regressed");
             return Ok(HistoryVerdict::Restored);
         }
         let Some(frontier) = known.read else { return Ok(HistoryVerdict::SameHistory) };
         if self.newest_differs(connection, spec, frontier).await? {
-            warn!(resource = %spec.id.resource, %frontier, "upstream has other content at the frontier");
+            warn!(resource = %spec.id.resource, %frontier, "upstream's content at the frontier has changed");
             return Ok(HistoryVerdict::Restored);
         }
         Ok(HistoryVerdict::SameHistory)
@@ -155,12 +157,12 @@ impl HistoryEvidence {
             .with_name_selector(newest.key.name())
             .with_exact_revision(frontier)
             .to_string();
-        let listed: Listed = match request::get_json(connection, &path).await {
-            Ok(listed) => listed,
+        let response: ListResponse = match request::get_json(connection, &path).await {
+            Ok(response) => response,
             Err(error) if matches!(error.code(), Some(410 | 504)) => return Ok(false),
             Err(error) => return Err(error),
         };
-        let found = listed.items.unwrap_or_default().pop().map(|item| item.metadata);
+        let found = response.items.unwrap_or_default().pop().map(|item| item.metadata);
         Ok(match newest.kind {
             ChangeKind::Put => found.is_none_or(|found| {
                 found.uid != newest.uid || found.resource_version != newest.rv.to_string()
@@ -172,7 +174,7 @@ impl HistoryEvidence {
 
 /// The uid of the kube-system namespace, which identifies the cluster; `None` if it is forbidden or missing.
 async fn cluster_identity(connection: &Connection) -> Result<Option<String>, RequestError> {
-    match request::get_json::<Item>(connection, "/api/v1/namespaces/kube-system").await {
+    match request::get_json::<ListItem>(connection, "/api/v1/namespaces/kube-system").await {
         Ok(namespace) => Ok(Some(namespace.metadata.uid).filter(|uid| !uid.is_empty())),
         Err(error) if matches!(error.code(), Some(403 | 404)) => Ok(None),
         Err(error) => Err(error),
@@ -185,15 +187,15 @@ pub async fn newest_revision(
     connection: &Connection,
     spec: &MirrorSpec,
 ) -> Result<ResourceVersion, RequestError> {
-    let listed: Listed = request::get_json(connection, &empty_list(spec).to_string()).await?;
-    Ok(listed.metadata.resource_version.parse().unwrap_or_default())
+    let response: ListResponse = request::get_json(connection, &empty_list(spec).to_string()).await?;
+    Ok(response.metadata.resource_version.parse().unwrap_or_default())
 }
 
 /// A list that matches no object.
 pub(super) fn empty_list(spec: &MirrorSpec) -> RequestTarget {
-    RequestTarget::collection(&spec.id.resource, spec.is_namespaced.then_some(NOBODY))
+    RequestTarget::collection(&spec.id.resource, spec.is_namespaced.then_some(UNUSED_NAME))
         .with_param("limit", 1)
-        .with_name_selector(NOBODY)
+        .with_name_selector(UNUSED_NAME)
 }
 
 #[doc(hidden)]

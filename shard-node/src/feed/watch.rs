@@ -18,13 +18,13 @@ use weir_core::{Object, RequestTarget, ResourceVersion};
 use weir_proto::limits::MAX_OBJECT_BYTES;
 use weir_upstream::Connection;
 
-use self::decode::{Unread, UnreadableEvent};
+use self::decode::{EventBuffer, UnreadableEvent};
 use super::request::{self, RequestError};
 use super::ring::statement_of;
-use super::verify::NOBODY;
+use super::verify::UNUSED_NAME;
 
 /// The largest accepted event: the largest object plus its envelope.
-const MAX_EVENT: usize = MAX_OBJECT_BYTES + (64 << 10);
+const MAX_EVENT_BYTES: usize = MAX_OBJECT_BYTES + (64 << 10);
 
 /// The reason why a watch failed.
 #[derive(Debug, thiserror::Error)]
@@ -33,19 +33,19 @@ pub enum WatchError {
     #[error(transparent)]
     Request(#[from] RequestError),
     /// Reading the body failed.
-    #[error("read the watch")]
+    #[error("cannot read the watch")]
     Body(#[source] hyper::Error),
     /// A JSON line is not a watch event.
-    #[error("understand a line of the watch")]
+    #[error("invalid JSON watch event")]
     Line(#[from] WatchLineError),
     /// A protobuf frame is not a watch event.
-    #[error("understand a frame of the watch")]
+    #[error("invalid protobuf watch event")]
     Frame(#[from] WatchFrameError),
     /// An event whose object is too large to be mirrored.
-    #[error("an object of more than {MAX_OBJECT_BYTES} bytes")]
+    #[error("an object is larger than {MAX_OBJECT_BYTES} bytes")]
     LongEvent,
     /// An object cannot be parsed. It is never skipped.
-    #[error("keep the object of an event")]
+    #[error("cannot parse the object of a watch event")]
     Object(#[from] ObjectError),
     /// The events' revisions do not increase.
     #[error("events out of order")]
@@ -61,10 +61,10 @@ pub enum WatchError {
         retry_after: Duration,
     },
     /// Upstream has failed every freshness probe for a while.
-    #[error("upstream answers no question")]
+    #[error("upstream fails every freshness probe")]
     Failing,
     /// An ERROR event without a Status, or a bookmark without a revision.
-    #[error("an ERROR event or a bookmark that cannot be read")]
+    #[error("cannot decode an ERROR event or a bookmark")]
     Unreadable(#[source] UnreadableEvent),
 }
 
@@ -75,22 +75,22 @@ pub struct FeedWatch {
     spec: Arc<MirrorSpec>,
     source: SourceId,
     position: ResourceVersion,
-    unread: Unread,
+    buffer: EventBuffer,
 }
 
 // === impl FeedWatch ===
 
 impl FeedWatch {
-    /// Opens a watch after `after` that upstream ends after `seconds`.
+    /// Opens a watch after `after` that upstream ends after `timeout_seconds`.
     pub async fn open(
         connection: &Connection,
         spec: &Arc<MirrorSpec>,
         after: ResourceVersion,
-        seconds: u32,
+        timeout_seconds: u32,
     ) -> Result<Self, WatchError> {
         let path = watch_target(spec)
             .with_param("resourceVersion", after)
-            .with_param("timeoutSeconds", seconds)
+            .with_param("timeoutSeconds", timeout_seconds)
             .to_string();
         let response = request::get_as(connection, &path, &spec.id.encoding.accept_watch()).await?;
         // Over HTTP/1.1 each request may use a different connection, and the source identifies the
@@ -101,7 +101,7 @@ impl FeedWatch {
             spec: spec.clone(),
             source,
             position: after,
-            unread: Unread::new(spec.id.encoding.format),
+            buffer: EventBuffer::new(spec.id.encoding.format),
         })
     }
 
@@ -116,19 +116,19 @@ impl FeedWatch {
             if let Some(statement) = self.take_events()? {
                 return Ok(Some(statement));
             }
-            if self.unread.len() > MAX_EVENT {
+            if self.buffer.len() > MAX_EVENT_BYTES {
                 return Err(WatchError::LongEvent);
             }
             let Some(frame) = self.body.frame().await else { return Ok(None) };
             if let Ok(data) = frame.map_err(WatchError::Body)?.into_data() {
-                self.unread.push(&data);
+                self.buffer.push(&data);
             }
         }
     }
 
     /// Combines all buffered complete events into one statement.
     fn take_events(&mut self) -> Result<Option<Statement<Change>>, WatchError> {
-        let Some(events) = self.unread.take() else { return Ok(None) };
+        let Some(events) = self.buffer.take() else { return Ok(None) };
         let mut changes = Vec::new();
         let mut bookmark = None;
         for event in events.iter() {
@@ -136,8 +136,8 @@ impl FeedWatch {
             match kind {
                 WatchKind::Added | WatchKind::Modified => changes.push(self.change(object, ChangeKind::Put)?),
                 WatchKind::Deleted => changes.push(self.change(object, ChangeKind::Delete)?),
-                WatchKind::Bookmark => bookmark = Some(events.version_of(object)?),
-                WatchKind::Error => return Err(events.error_of(object)),
+                WatchKind::Bookmark => bookmark = Some(events.bookmark_revision(object)?),
+                WatchKind::Error => return Err(events.status_error(object)),
             }
         }
         let statement = statement_of(self.source, self.position, changes, bookmark)?;
@@ -173,14 +173,7 @@ impl WatchError {
         match self {
             Self::Ended { retry_after, .. } => *retry_after,
             Self::Request(error) => error.retry_after(),
-            Self::Body(_)
-            | Self::Line(_)
-            | Self::Frame(_)
-            | Self::LongEvent
-            | Self::Failing
-            | Self::Object(_)
-            | Self::Order(_)
-            | Self::Unreadable(_) => Duration::ZERO,
+            _ => Duration::ZERO,
         }
     }
 
@@ -189,14 +182,7 @@ impl WatchError {
         match self {
             Self::Ended { code, .. } => *code == 410,
             Self::Request(error) => error.code() == Some(410),
-            Self::Body(_)
-            | Self::Line(_)
-            | Self::Frame(_)
-            | Self::LongEvent
-            | Self::Failing
-            | Self::Object(_)
-            | Self::Order(_)
-            | Self::Unreadable(_) => false,
+            _ => false,
         }
     }
 }
@@ -217,7 +203,7 @@ pub async fn end_bookmark(
     let path = watch_target(spec)
         .with_param("sendInitialEvents", true)
         .with_param("resourceVersionMatch", "NotOlderThan")
-        .with_name_selector(NOBODY)
+        .with_name_selector(UNUSED_NAME)
         .with_param("timeoutSeconds", 3)
         .to_string();
     let encoding = spec.id.encoding;
@@ -226,10 +212,10 @@ pub async fn end_bookmark(
         Err(error) if error.code().is_some() => return Ok(None),
         Err(error) => return Err(error),
     };
-    let mut unread = Unread::new(encoding.format);
+    let mut buffer = EventBuffer::new(encoding.format);
     while let Some(Ok(frame)) = body.frame().await {
-        unread.push(&frame.into_data().unwrap_or_default());
-        let Some(events) = unread.take() else { continue };
+        buffer.push(&frame.into_data().unwrap_or_default());
+        let Some(events) = buffer.take() else { continue };
         let first = events.iter().next().and_then(Result::ok);
         let bookmark = first.filter(|(kind, _)| *kind == WatchKind::Bookmark);
         return Ok(

@@ -1,4 +1,4 @@
-//! The feeds of a shard node as the memory limit sees them. A feed lists for all shards, so it can exceed the limit of its
+//! Applies the memory limit to a shard node's feeds. A feed lists for all shards, so it can exceed the limit of its
 //! node before that node's own shard does.
 
 use std::sync::Arc;

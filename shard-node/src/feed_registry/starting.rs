@@ -15,40 +15,40 @@ use weir_upstream::{ConnectError, Connection, Role, Upstream};
 use super::FeedStartError;
 use crate::feed::discovery::{self, DescribeError};
 
-/// The timeout for one instance. Remote subscribers wait meanwhile; see `FIRST_ANSWER_LIMIT` in `remote`.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// The timeout for one instance. Remote subscribers wait meanwhile, so `follower`'s timeout must be longer.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long the result "cannot be mirrored" is cached.
-const REFUSED_FOR: Duration = Duration::from_secs(5);
+const UNMIRRORED_TTL: Duration = Duration::from_secs(5);
 /// How long a failure to reach upstream is cached.
-const UNREACHABLE_FOR: Duration = Duration::from_millis(500);
+const UNREACHABLE_TTL: Duration = Duration::from_millis(500);
 
 /// A discovery request in flight to one instance.
-type Asked<'a, T> = BoxFuture<'a, Result<T, DescribeError>>;
+type DiscoveryFuture<'a, T> = BoxFuture<'a, Result<T, DescribeError>>;
 
 /// The reason why discovery failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DiscoveryError {
     /// An instance cannot be reached.
-    #[error("connect to upstream")]
+    #[error("cannot connect to upstream")]
     Connect(#[from] ConnectError),
     /// The request failed, or the resource cannot be mirrored.
     #[error(transparent)]
     Describe(#[from] DescribeError),
     /// The instance timed out.
-    #[error("upstream has not answered within {ANSWER_LIMIT:?}")]
+    #[error("upstream did not respond within {DISCOVERY_TIMEOUT:?}")]
     Silent,
     /// No upstream instance is known.
-    #[error("no instance of upstream is known")]
+    #[error("no upstream instance is known")]
     NoInstance,
 }
 
 /// Discovers the resource of a mirror.
 pub async fn describe(upstream: &Upstream, id: &MirrorId) -> Result<MirrorSpec, DiscoveryError> {
-    let ask = |connection: Connection| -> Asked<'_, MirrorSpec> {
+    let discover = |connection: Connection| -> DiscoveryFuture<'_, MirrorSpec> {
         Box::pin(async move { discovery::describe(&connection, id).await })
     };
-    anywhere(upstream, 0, (&id.group_resource(), ask)).await
+    try_instances(upstream, 0, &id.group_resource(), discover).await
 }
 
 /// Discovers the resource and checks that weir can read it, starting at the instance with index `first`.
@@ -57,14 +57,14 @@ pub async fn readable(
     id: &MirrorId,
     first: usize,
 ) -> Result<MirrorSpec, DiscoveryError> {
-    let ask = |connection: Connection| -> Asked<'_, MirrorSpec> {
+    let discover = |connection: Connection| -> DiscoveryFuture<'_, MirrorSpec> {
         Box::pin(async move {
             let spec = discovery::describe(&connection, id).await?;
             discovery::try_reading(&connection, &spec).await?;
             Ok(spec)
         })
     };
-    anywhere(upstream, first, (&id.group_resource(), ask)).await
+    try_instances(upstream, first, &id.group_resource(), discover).await
 }
 
 /// Discovers the preferred version of a resource.
@@ -72,35 +72,36 @@ pub async fn preferred(
     upstream: &Upstream,
     resource: &GroupResource,
 ) -> Result<GroupVersionResource, DiscoveryError> {
-    let ask = |connection: Connection| -> Asked<'_, GroupVersionResource> {
+    let discover = |connection: Connection| -> DiscoveryFuture<'_, GroupVersionResource> {
         Box::pin(async move { discovery::preferred(&connection, resource).await })
     };
-    anywhere(upstream, 0, (resource, ask)).await
+    try_instances(upstream, 0, resource, discover).await
 }
 
 /// Tries each instance until one gives a definitive response, including "not found". A 403 is not definitive:
 /// an apiserver that is starting may return it, and one instance that grants access is enough.
-async fn anywhere<'a, T>(
+async fn try_instances<'a, T>(
     upstream: &Upstream,
     first: usize,
-    (resource, ask): (&GroupResource, impl Fn(Connection) -> Asked<'a, T>),
+    resource: &GroupResource,
+    discover: impl Fn(Connection) -> DiscoveryFuture<'a, T>,
 ) -> Result<T, DiscoveryError> {
     let instances = upstream.instances();
-    let mut failed = DiscoveryError::NoInstance;
-    for turn in 0..instances.len() {
-        let instance = &instances[(first + turn) % instances.len()];
-        let asked = async { Ok(ask(instance.connect(Role::Feed).await?).await?) };
-        let error = match timeout(ANSWER_LIMIT, asked).await.unwrap_or(Err(DiscoveryError::Silent)) {
-            Ok(answer) => return Ok(answer),
+    let mut last_error = DiscoveryError::NoInstance;
+    for offset in 0..instances.len() {
+        let instance = &instances[(first + offset) % instances.len()];
+        let attempt = async { Ok(discover(instance.connect(Role::Feed).await?).await?) };
+        let error = match timeout(DISCOVERY_TIMEOUT, attempt).await.unwrap_or(Err(DiscoveryError::Silent)) {
+            Ok(value) => return Ok(value),
             Err(error) if error.is_definitive() => return Err(error),
             Err(error) => error,
         };
-        debug!(%resource, instance = instance.name(), error = &error as &dyn std::error::Error, "not described");
-        if !failed.is_forbidden() {
-            failed = error;
+        debug!(%resource, instance = instance.name(), error = &error as &dyn std::error::Error, "discovery failed");
+        if !last_error.is_forbidden() {
+            last_error = error;
         }
     }
-    Err(failed)
+    Err(last_error)
 }
 
 // === impl DiscoveryError ===
@@ -108,32 +109,32 @@ async fn anywhere<'a, T>(
 impl DiscoveryError {
     /// Whether this is a definitive response from upstream, as opposed to a failure that a retry may clear.
     pub fn is_definitive(&self) -> bool {
-        matches!(self.why(), FeedStartError::Unmirrored(_)) && !self.is_forbidden()
+        matches!(self.start_error(), FeedStartError::Unmirrored(_)) && !self.is_forbidden()
     }
 
     /// Whether discovery or the read was forbidden. It may be allowed later.
     fn is_forbidden(&self) -> bool {
-        self.why() == FeedStartError::Unmirrored(Unmirrored::Forbidden)
+        self.start_error() == FeedStartError::Unmirrored(Unmirrored::Forbidden)
     }
 
     /// The reason reported to subscribers.
-    pub(super) fn why(&self) -> FeedStartError {
+    pub(super) fn start_error(&self) -> FeedStartError {
         match self {
-            Self::Describe(error) => of_description(error),
+            Self::Describe(error) => to_start_error(error),
             Self::Connect(_) | Self::Silent | Self::NoInstance => FeedStartError::Unreachable,
         }
     }
 
     /// How long this failure is cached.
-    pub(super) fn lasts(&self) -> Duration {
-        match self.why() {
-            FeedStartError::Unmirrored(_) => REFUSED_FOR,
-            FeedStartError::Unreachable | FeedStartError::Stopping => UNREACHABLE_FOR,
+    pub(super) fn ttl(&self) -> Duration {
+        match self.start_error() {
+            FeedStartError::Unmirrored(_) => UNMIRRORED_TTL,
+            FeedStartError::Unreachable | FeedStartError::Stopping => UNREACHABLE_TTL,
         }
     }
 }
 
-fn of_description(error: &DescribeError) -> FeedStartError {
+fn to_start_error(error: &DescribeError) -> FeedStartError {
     match error {
         DescribeError::Request(error) if error.code() == Some(403) => {
             FeedStartError::Unmirrored(Unmirrored::Forbidden)

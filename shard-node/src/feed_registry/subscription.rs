@@ -21,7 +21,7 @@ pub enum FeedUpdate {
 
 /// The subscriber fell behind the feed's ring, and has to resubscribe from its own position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the feed went past the subscriber")]
+#[error("the subscriber fell behind the feed's buffer")]
 pub struct SubscriberLagged;
 
 /// A subscription held by a local subscriber or by the stream to a remote one. Unsubscribes on drop.
@@ -35,11 +35,11 @@ pub struct LocalSubscription {
 // === impl LocalSubscription ===
 
 impl LocalSubscription {
-    pub(super) fn new(feed: Arc<RunningFeed>, standing: ResumePosition) -> Self {
+    pub(super) fn new(feed: Arc<RunningFeed>, position: ResumePosition) -> Self {
         let mut facts = feed.handle.facts();
         // Deliver the current facts as the first update.
         facts.mark_changed();
-        Self { subscription: feed.handle.open(standing), facts, feed }
+        Self { subscription: feed.handle.open(position), facts, feed }
     }
 
     /// The feed.

@@ -1,7 +1,7 @@
-//! Finds out whether the apiserver answers other requests than those of a feed.
+//! Finds out whether the apiserver responds to requests other than a feed's.
 //!
 //! The probe is `GET /livez` without credentials, over the connections of passed requests, so nothing that is wrong with weir's
-//! own identity affects it. Any status below 500 is an answer, also 401 where anonymous requests are disabled. A 5xx comes from a
+//! own identity affects it. Any status below 500 counts as a response, even 401 where anonymous requests are disabled. A 5xx comes from a
 //! load balancer without a backend, or from an apiserver that is starting or has lost etcd.
 
 use std::sync::Arc;
@@ -17,9 +17,9 @@ use weir_daemon::Lifecycle;
 use weir_upstream::{Affinity, RequestBody, Role, Upstream};
 
 /// The time from the end of one probe to the next.
-const INTERVAL: Duration = Duration::from_secs(1);
-const TIMEOUT: Duration = Duration::from_secs(3);
-/// Longer than [`INTERVAL`] and [`TIMEOUT`] together, so there is always a result while probes are wanted.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Longer than [`PROBE_INTERVAL`] and [`PROBE_TIMEOUT`] together, so there is always a result while probes are needed.
 const RESULT_TTL: Duration = Duration::from_secs(5);
 
 /// Probes the apiserver on demand, for all mirrors of a process together.
@@ -27,13 +27,19 @@ const RESULT_TTL: Duration = Duration::from_secs(5);
 pub struct UpstreamProbe {
     upstream: Upstream,
     lifecycle: Lifecycle,
-    state: Mutex<State>,
+    state: Mutex<ProbeState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    last: Option<(Instant, bool)>,
+struct ProbeState {
+    last: Option<ProbeResult>,
     is_in_flight: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct ProbeResult {
+    at: Instant,
+    responded: bool,
 }
 
 // === impl UpstreamProbe ===
@@ -44,25 +50,26 @@ impl UpstreamProbe {
         Arc::new(Self { upstream, lifecycle, state: Mutex::default() })
     }
 
-    /// Whether any instance answered the last probe; `None` without a recent one. Starts the next probe if it is due.
+    /// Whether any instance responded to the last probe; `None` without a recent one. Starts the next probe if it is due.
     pub fn answers(self: &Arc<Self>) -> Option<bool> {
         let mut state = self.state.lock();
         let last = state.last;
-        let is_due = !state.is_in_flight && last.is_none_or(|(at, _)| at.elapsed() >= INTERVAL);
+        let is_due = !state.is_in_flight && last.is_none_or(|last| last.at.elapsed() >= PROBE_INTERVAL);
         state.is_in_flight |= is_due;
         drop(state);
         if is_due {
             self.lifecycle.spawn("upstream probe", self.clone().probe());
         }
-        last.filter(|(at, _)| at.elapsed() < RESULT_TTL).map(|(_, answers)| answers)
+        last.filter(|last| last.at.elapsed() < RESULT_TTL).map(|last| last.responded)
     }
 
     async fn probe(self: Arc<Self>) {
         let instances = 0..self.upstream.instances().len() as u64;
         let probes: FuturesUnordered<_> = instances.map(|index| self.probe_at(Affinity(index))).collect();
-        let any = timeout(TIMEOUT, probes.any(std::future::ready));
-        let answers = self.lifecycle.token().run_until_cancelled(any).await == Some(Ok(true));
-        *self.state.lock() = State { last: Some((Instant::now(), answers)), is_in_flight: false };
+        let any = timeout(PROBE_TIMEOUT, probes.any(std::future::ready));
+        let responded = self.lifecycle.token().run_until_cancelled(any).await == Some(Ok(true));
+        *self.state.lock() =
+            ProbeState { last: Some(ProbeResult { at: Instant::now(), responded }), is_in_flight: false };
     }
 
     async fn probe_at(&self, instance: Affinity) -> bool {

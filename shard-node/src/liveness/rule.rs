@@ -6,23 +6,23 @@ use weir_core::mirror::Health;
 use weir_core::{History, ResourceVersion};
 use weir_proto::liveness::{FeedPhase, FeedReport};
 
-/// A mirror is stale after this long without a working watch, counted while the apiserver answers.
-const STALE_AFTER: Duration = Duration::from_secs(10);
-/// Replaces [`STALE_AFTER`] while the mirror loads or a feed is about to have a working watch. With the delay
+/// A mirror is stale after this long without a working watch, counted while the apiserver responds.
+const STALE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Replaces [`STALE_TIMEOUT`] while the mirror loads or a feed is about to have a working watch. With the delay
 /// of reports, clients' watches end within 15 s.
-const STALE_AT_THE_LATEST: Duration = Duration::from_secs(13);
-/// A stale mirror serves again below this age. The gap to [`STALE_AFTER`] keeps a lagging mirror from flapping.
-const RECOVERED_BELOW: Duration = Duration::from_secs(5);
+const MAX_STALE_TIMEOUT: Duration = Duration::from_secs(13);
+/// A stale mirror serves again below this age. The gap to [`STALE_TIMEOUT`] keeps a lagging mirror from flapping.
+const RECOVERY_AGE: Duration = Duration::from_secs(5);
 /// How long a shard may have no node: enough to reconnect, and short enough for watches to end within 10 s.
-const MISSING_SHARD_LIMIT: Duration = Duration::from_secs(5);
-/// How long a subscriber stays with a failing feed. The next feed's watch then works before [`STALE_AT_THE_LATEST`].
-const LEAVE_AFTER: Duration = Duration::from_secs(4);
+const MISSING_SHARD_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a subscriber stays with a failing feed. The next feed's watch then works before [`MAX_STALE_TIMEOUT`].
+const FAILING_FEED_TIMEOUT: Duration = Duration::from_secs(4);
 /// The age that a healthy mirror can have, because reports and frontiers are sent periodically.
 const NORMAL_AGE: Duration = Duration::from_secs(2);
 /// Replaces [`NORMAL_AGE`] while the feed renews its watch, which takes 5 s to work on a quiet resource.
 const RENEWAL_AGE: Duration = Duration::from_secs(7);
-/// The most that one observation counts toward staleness. A process that was paused has to observe before it decides.
-const LONGEST_STEP: Duration = Duration::from_secs(1);
+/// The maximum that one observation counts toward staleness. A process that was paused has to observe before it decides.
+const MAX_STEP: Duration = Duration::from_secs(1);
 
 /// The state of a mirror's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub struct Observation<'a> {
     pub feeds: &'a [FeedReport],
     /// Whether a node of an earlier release, which does not report, may run a feed. Such a feed is assumed to work.
     pub has_unreported_feed: bool,
-    /// Whether the apiserver answers other requests; `None` if that is not known.
+    /// Whether the apiserver responds to other requests; `None` if that is not known.
     pub upstream_answers: Option<bool>,
 }
 
@@ -53,11 +53,11 @@ pub struct Observation<'a> {
 pub struct Liveness {
     /// The time since the mirror was last known to be current, or since observation began.
     age: Duration,
-    /// The part of `age` in which the apiserver answered. It runs backward while the apiserver does not, so feeds get their
+    /// The part of `age` in which the apiserver responded. It runs backward while the apiserver does not, so feeds get their
     /// full time after an outage, while a single lost probe costs little.
     overdue: Duration,
     missing_for: Duration,
-    /// Reported positions that the mirror has not reached: one per feed and observation, for [`STALE_AFTER`] at most.
+    /// Reported positions that the mirror has not reached: one per feed and observation, for [`STALE_TIMEOUT`] at most.
     pending: Vec<Checkpoint>,
     /// The furthest position that the mirror has had.
     position: Option<(History, ResourceVersion)>,
@@ -82,16 +82,16 @@ struct Checkpoint {
 
 impl Liveness {
     /// Applies the rule. `elapsed` is the time since the previous call; call it several times a second.
-    pub fn observe(&mut self, elapsed: Duration, seen: &Observation<'_>) -> Health {
-        self.pass_time(elapsed, seen);
-        self.confirm(seen);
-        self.overdue = self.overdue.min(self.age).min(STALE_AT_THE_LATEST);
-        let error = seen.feeds.iter().find_map(|feed| feed.error.clone());
+    pub fn observe(&mut self, elapsed: Duration, observation: &Observation<'_>) -> Health {
+        self.pass_time(elapsed, observation);
+        self.confirm(observation);
+        self.overdue = self.overdue.min(self.age).min(MAX_STALE_TIMEOUT);
+        let error = observation.feeds.iter().find_map(|feed| feed.error.clone());
         self.error = error.or(self.error.take().filter(|_| self.age >= NORMAL_AGE));
-        self.is_stale = self.missing_for >= MISSING_SHARD_LIMIT
-            || if self.is_stale { !self.may_serve_again(seen) } else { self.has_expired(seen) };
-        self.note_position(elapsed, seen.content);
-        self.health(seen)
+        self.is_stale = self.missing_for >= MISSING_SHARD_TIMEOUT
+            || if self.is_stale { !self.may_serve_again(observation) } else { self.has_expired(observation) };
+        self.record_position(elapsed, observation.content);
+        self.health(observation)
     }
 
     /// Applies the rule to the one feed that a subscriber follows. Returns whether the subscriber should try another.
@@ -101,58 +101,58 @@ impl Liveness {
         feed: &FeedReport,
         upstream_answers: Option<bool>,
     ) -> bool {
-        let seen = Observation {
+        let observation = Observation {
             content: Content::At(feed.history, feed.position.unwrap_or_default()),
             feeds: std::slice::from_ref(feed),
             has_unreported_feed: false,
             upstream_answers,
         };
-        self.observe(elapsed, &seen);
+        self.observe(elapsed, &observation);
         let limit = match feed.phase {
             // Another feed would have to start the same list again.
             FeedPhase::Working | FeedPhase::Listing => return false,
-            FeedPhase::Failing => LEAVE_AFTER,
-            FeedPhase::Connecting | FeedPhase::Opening => STALE_AFTER,
+            FeedPhase::Failing => FAILING_FEED_TIMEOUT,
+            FeedPhase::Connecting | FeedPhase::Opening => STALE_TIMEOUT,
         };
         upstream_answers == Some(true) && self.overdue >= limit
     }
 
-    /// Whether the next observation has to say if the apiserver answers. A healthy mirror causes no probes.
+    /// Whether the next observation has to say if the apiserver responds. A healthy mirror causes no probes.
     pub fn needs_probe(&self) -> bool {
         self.age >= if self.error.is_some() { NORMAL_AGE } else { RENEWAL_AGE }
     }
 
     /// Why the mirror is not confirmed, for the log.
-    pub fn cause(&self, seen: &Observation<'_>) -> &str {
-        if seen.content == Content::MissingShard {
+    pub fn cause(&self, observation: &Observation<'_>) -> &str {
+        if observation.content == Content::MissingShard {
             "no node holds one of its shards"
-        } else if seen.has_feed(FeedPhase::Working) {
+        } else if observation.has_feed(FeedPhase::Working) {
             "a feed works, but its events do not reach this process"
         } else if let Some(error) = &self.error {
             error
-        } else if seen.has_feed(FeedPhase::Listing) {
+        } else if observation.has_feed(FeedPhase::Listing) {
             "the feed is listing"
-        } else if seen.feeds.is_empty() {
+        } else if observation.feeds.is_empty() {
             "no shard node reports a feed"
         } else {
             "the apiserver does not respond to the feed, or ends its watches at once"
         }
     }
 
-    fn health(&self, seen: &Observation<'_>) -> Health {
+    fn health(&self, observation: &Observation<'_>) -> Health {
         if self.is_stale {
             return Health::Stale;
         }
         // A mirror that has just been listed is not old, although its watch does not count as working yet.
         let age = self.age.min(self.since_advance.unwrap_or(Duration::MAX));
-        let limit = if seen.upstream_answers == Some(false) { NORMAL_AGE } else { STALE_AFTER };
+        let limit = if observation.upstream_answers == Some(false) { NORMAL_AGE } else { STALE_TIMEOUT };
         match self.position {
             Some(position) if age >= limit => Health::Outdated { age, position },
             Some(_) | None => Health::Live,
         }
     }
 
-    fn note_position(&mut self, elapsed: Duration, content: Content) {
+    fn record_position(&mut self, elapsed: Duration, content: Content) {
         self.since_advance = self.since_advance.map(|since| since + elapsed);
         let Content::At(history, frontier) = content else { return };
         let position = (history, frontier);
@@ -162,26 +162,26 @@ impl Liveness {
         self.position = self.position.max(Some(position));
     }
 
-    fn pass_time(&mut self, elapsed: Duration, seen: &Observation<'_>) {
+    fn pass_time(&mut self, elapsed: Duration, observation: &Observation<'_>) {
         self.age = self.age.saturating_add(elapsed);
         self.pending.iter_mut().for_each(|checkpoint| checkpoint.age += elapsed);
-        let step = elapsed.min(LONGEST_STEP);
-        self.overdue = match seen.upstream_answers {
+        let step = elapsed.min(MAX_STEP);
+        self.overdue = match observation.upstream_answers {
             Some(false) => self.overdue.saturating_sub(step),
             Some(true) | None => self.overdue + step,
         };
-        self.missing_for = match seen.content {
+        self.missing_for = match observation.content {
             Content::MissingShard => self.missing_for + step,
             Content::Empty | Content::At(..) => Duration::ZERO,
         };
     }
 
     /// Lowers the age to that of the newest checkpoint that the mirror has reached.
-    fn confirm(&mut self, seen: &Observation<'_>) {
-        let has_content = matches!(seen.content, Content::At(..));
+    fn confirm(&mut self, observation: &Observation<'_>) {
+        let has_content = matches!(observation.content, Content::At(..));
         self.was_loaded |= has_content;
-        self.pending.extend(seen.feeds.iter().filter_map(Checkpoint::of));
-        let reached = self.pending.iter().filter(|checkpoint| checkpoint.is_reached_by(seen.content));
+        self.pending.extend(observation.feeds.iter().filter_map(Checkpoint::of));
+        let reached = self.pending.iter().filter(|checkpoint| checkpoint.is_reached_by(observation.content));
         if let Some(age) = reached.map(|checkpoint| checkpoint.age).min() {
             // A proxy that starts may find a mirror that has been aging on the nodes for long.
             if !std::mem::replace(&mut self.was_confirmed, true) {
@@ -192,29 +192,32 @@ impl Liveness {
         }
         // The first list may take any time, as long as pages arrive and it has not failed.
         let is_listing = |feed: &FeedReport| feed.phase == FeedPhase::Listing && feed.error.is_none();
-        let is_loading = !self.was_loaded && seen.feeds.iter().any(is_listing);
-        if is_loading || (seen.has_unreported_feed && (has_content || !self.was_loaded)) {
+        let is_loading = !self.was_loaded && observation.feeds.iter().any(is_listing);
+        if is_loading || (observation.has_unreported_feed && (has_content || !self.was_loaded)) {
             self.age = Duration::ZERO;
         }
-        let useful_below = self.age.min(STALE_AFTER);
+        let useful_below = self.age.min(STALE_TIMEOUT);
         self.pending.retain(|checkpoint| checkpoint.age < useful_below);
     }
 
-    fn has_expired(&self, seen: &Observation<'_>) -> bool {
+    fn has_expired(&self, observation: &Observation<'_>) -> bool {
         let limit = if !self.was_loaded && self.error.is_some() {
             // The first list has failed, and watches are waiting for it.
             NORMAL_AGE
-        } else if !self.was_loaded || seen.has_feed(FeedPhase::Opening) || seen.has_feed(FeedPhase::Listing) {
-            STALE_AT_THE_LATEST
+        } else if !self.was_loaded
+            || observation.has_feed(FeedPhase::Opening)
+            || observation.has_feed(FeedPhase::Listing)
+        {
+            MAX_STALE_TIMEOUT
         } else {
-            STALE_AFTER
+            STALE_TIMEOUT
         };
-        seen.upstream_answers == Some(true) && self.overdue >= limit
+        observation.upstream_answers == Some(true) && self.overdue >= limit
     }
 
-    fn may_serve_again(&self, seen: &Observation<'_>) -> bool {
-        let is_cut_off = seen.upstream_answers == Some(false) && self.overdue < STALE_AFTER;
-        matches!(seen.content, Content::At(..)) && (self.age < RECOVERED_BELOW || is_cut_off)
+    fn may_serve_again(&self, observation: &Observation<'_>) -> bool {
+        let is_cut_off = observation.upstream_answers == Some(false) && self.overdue < STALE_TIMEOUT;
+        matches!(observation.content, Content::At(..)) && (self.age < RECOVERY_AGE || is_cut_off)
     }
 }
 

@@ -14,9 +14,9 @@ use weir_core::{Checksum, History, MirrorId, ResourceVersion, SlotSet};
 pub(crate) const REPLICA_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// How long the shards may take to reach the revision and to scan their objects.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const CHECKSUM_TIMEOUT: Duration = Duration::from_secs(10);
 /// Once every shard has responded, slower replicas get as long again, and at least this long.
-const MIN_GRACE: Duration = Duration::from_millis(100);
+const MIN_GRACE_PERIOD: Duration = Duration::from_millis(100);
 
 /// The state of a mirror that is compared.
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ pub(super) async fn checksums(
         requests.extend(replicas.checksums(query));
     }
     let started = Instant::now();
-    let mut deadline = started + TIMEOUT;
+    let mut deadline = started + CHECKSUM_TIMEOUT;
     let mut covered = SlotSet::EMPTY;
     let mut checksums = Vec::new();
     while let Ok(Some(response)) = timeout_at(deadline, requests.next()).await {
@@ -59,7 +59,7 @@ pub(super) async fn checksums(
         covered = covered.union(&checksum.slots);
         checksums.push(checksum);
         if covered == SlotSet::ALL {
-            deadline = deadline.min(Instant::now() + started.elapsed().max(MIN_GRACE));
+            deadline = deadline.min(Instant::now() + started.elapsed().max(MIN_GRACE_PERIOD));
         }
     }
     (covered == SlotSet::ALL).then_some(checksums)
@@ -71,9 +71,9 @@ mod tests {
 
     /// Replicas of two shards: the index of each one's shard, and the milliseconds that it takes.
     #[derive(Debug)]
-    struct Delayed(&'static [(usize, u64)]);
+    struct SlowReplicas(&'static [(usize, u64)]);
 
-    impl Replicas for Delayed {
+    impl Replicas for SlowReplicas {
         fn checksums(&self, _: &ChecksumQuery) -> Vec<BoxFuture<'static, Option<ReplicaChecksum>>> {
             let mut requests: Vec<BoxFuture<'static, _>> = Vec::new();
             for &(shard, millis) in self.0 {
@@ -86,7 +86,7 @@ mod tests {
         }
     }
 
-    async fn responses(replicas: Delayed) -> Option<usize> {
+    async fn responses(replicas: SlowReplicas) -> Option<usize> {
         let replicas: [Arc<dyn Replicas>; 1] = [Arc::new(replicas)];
         let mirror = MirrorId::json("", "v1", "pods");
         let query = ChecksumQuery { mirror, history: History::FIRST, revision: ResourceVersion::new(7) };
@@ -95,9 +95,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn every_shard_must_respond_but_not_every_replica() {
-        assert_eq!(responses(Delayed(&[(0, 1), (0, 2)])).await, None, "a shard has no replica");
-        assert_eq!(responses(Delayed(&[(0, 1), (1, 60_000)])).await, None, "its only replica hangs");
-        assert_eq!(responses(Delayed(&[(0, 1), (1, 2), (1, 50)])).await, Some(3));
-        assert_eq!(responses(Delayed(&[(0, 1), (1, 2), (1, 5_000)])).await, Some(2), "one replica hangs");
+        assert_eq!(responses(SlowReplicas(&[(0, 1), (0, 2)])).await, None, "a shard has no replica");
+        assert_eq!(responses(SlowReplicas(&[(0, 1), (1, 60_000)])).await, None, "its only replica hangs");
+        assert_eq!(responses(SlowReplicas(&[(0, 1), (1, 2), (1, 50)])).await, Some(3));
+        assert_eq!(
+            responses(SlowReplicas(&[(0, 1), (1, 2), (1, 5_000)])).await,
+            Some(2),
+            "one replica hangs"
+        );
     }
 }

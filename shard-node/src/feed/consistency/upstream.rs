@@ -11,7 +11,7 @@ use weir_core::object::list_reader::ListReader;
 use weir_core::{Checksum, RequestTarget, ResourceVersion, Slot, SlotSet};
 use weir_upstream::{Connection, Instance, Role};
 
-use crate::feed::error::{ReadError, within};
+use crate::feed::error::{ReadError, with_timeout};
 use crate::feed::freshness::scope::{self, Detail, Entry};
 use crate::feed::list::ListingError;
 use crate::feed::page_retry::PageRetry;
@@ -41,7 +41,7 @@ pub(super) async fn checksums(
     let mut path = list.clone().with_exact_revision(revision).to_string();
     let mut checksums = vec![Checksum::default(); Slot::COUNT];
     loop {
-        let page = within(PAGE_TIMEOUT, read_page(retry.connection(), &path, revision)).await?;
+        let page = with_timeout(PAGE_TIMEOUT, read_page(retry.connection(), &path, revision)).await?;
         let Some(page) = retry.check(page).await? else { continue };
         for entry in &page.entries {
             checksums[Slot::of_uid(&entry.uid).index()].insert(&entry.key, &entry.uid, entry.rv);
@@ -56,7 +56,7 @@ async fn read_page(
     path: &str,
     expected: ResourceVersion,
 ) -> Result<MetadataPage, ListingError> {
-    let response = request::get_as(connection, path, scope::METADATA).await?;
+    let response = request::get_as(connection, path, scope::ACCEPT_METADATA_LIST).await?;
     let mut reader = ListReader::new(scope::format_of(response.headers()));
     let mut body = response.into_body();
     let schema = ObjectSchema::bare();
@@ -80,7 +80,7 @@ async fn read_page(
 
 impl SlotChecksums {
     /// The checksum of the objects in these slots.
-    pub(super) fn of(&self, slots: &SlotSet) -> Checksum {
+    pub(super) fn sum(&self, slots: &SlotSet) -> Checksum {
         let slots = (0..=u8::MAX).map(Slot::new).filter(|slot| slots.contains(*slot));
         slots.map(|slot| self.0[slot.index()]).sum()
     }

@@ -12,24 +12,24 @@ use std::sync::Arc;
 use weir_core::ResourceVersion;
 
 use super::scope::{Detail, ScopeContent};
-use super::waiters::Topic;
+use super::waiters::ProbeTopic;
 
 /// 32 scopes × 1,000 entries (one may have 5,000) × ~150 bytes ≈ 5 MB. Callers for other scopes wait for a
 /// list.
-const KEPT: usize = 32;
+const MAX_CACHED_SCOPES: usize = 32;
 
 /// The cached scopes of one revision.
 #[derive(Debug, Default)]
-pub(crate) struct Recent {
+pub(crate) struct ScopeCache {
     revision: ResourceVersion,
-    contents: HashMap<Topic, Arc<ScopeContent>>,
+    contents: HashMap<ProbeTopic, Arc<ScopeContent>>,
 }
 
-// === impl Recent ===
+// === impl ScopeCache ===
 
-impl Recent {
+impl ScopeCache {
     /// Records upstream's revision, and clears the cache if it is newer.
-    pub(crate) fn seen(&mut self, revision: ResourceVersion) {
+    pub(crate) fn on_revision(&mut self, revision: ResourceVersion) {
         if revision > self.revision {
             *self = Self { revision, contents: HashMap::new() };
         }
@@ -37,15 +37,15 @@ impl Recent {
 
     /// Caches a response. Skips digests, which can change without a new revision, and single objects, which
     /// cost no more to read than the revision.
-    pub(crate) fn keep(&mut self, topic: &Topic, content: &Arc<ScopeContent>) {
-        self.seen(content.revision());
-        let is_worth_it = matches!(topic, Topic::Scope(_, Detail::Metadata)) && !topic.is_named();
-        if is_worth_it && content.revision() == self.revision && self.contents.len() < KEPT {
+    pub(crate) fn insert(&mut self, topic: &ProbeTopic, content: &Arc<ScopeContent>) {
+        self.on_revision(content.revision());
+        let is_cacheable = matches!(topic, ProbeTopic::Scope(_, Detail::Metadata)) && !topic.is_named();
+        if is_cacheable && content.revision() == self.revision && self.contents.len() < MAX_CACHED_SCOPES {
             self.contents.insert(topic.clone(), content.clone());
         }
     }
 
-    pub(crate) fn has(&self, topic: &Topic) -> bool {
+    pub(crate) fn contains(&self, topic: &ProbeTopic) -> bool {
         self.contents.contains_key(topic)
     }
 
@@ -54,7 +54,7 @@ impl Recent {
     pub(crate) fn confirm(
         &mut self,
         revision: Option<ResourceVersion>,
-    ) -> &HashMap<Topic, Arc<ScopeContent>> {
+    ) -> &HashMap<ProbeTopic, Arc<ScopeContent>> {
         if revision != Some(self.revision) {
             self.contents.clear();
         }
@@ -69,29 +69,33 @@ mod tests {
     use super::*;
     use crate::testing::rv;
 
-    fn kept(detail: Detail, at: u64) -> Recent {
-        let mut recent = Recent::default();
-        recent.seen(rv(7));
-        recent.keep(
-            &Topic::Scope(Scope::default(), detail),
+    fn cache_with(detail: Detail, at: u64) -> ScopeCache {
+        let mut cache = ScopeCache::default();
+        cache.on_revision(rv(7));
+        cache.insert(
+            &ProbeTopic::Scope(Scope::default(), detail),
             &Arc::new(ScopeContent::whole(rv(at), Vec::new())),
         );
-        recent
+        cache
     }
 
     #[test]
     fn only_the_same_revision_confirms_a_cached_scope() {
-        for (answer, holding) in [(Some(7), 1), (Some(8), 0), (Some(6), 0), (None, 0)] {
-            assert_eq!(kept(Detail::Metadata, 7).confirm(answer.map(rv)).len(), holding, "{answer:?}");
+        for (revision, expected) in [(Some(7), 1), (Some(8), 0), (Some(6), 0), (None, 0)] {
+            assert_eq!(
+                cache_with(Detail::Metadata, 7).confirm(revision.map(rv)).len(),
+                expected,
+                "{revision:?}"
+            );
         }
     }
 
     #[test]
     fn digests_and_outdated_content_are_not_cached() {
-        assert!(kept(Detail::Bytes, 7).confirm(Some(rv(7))).is_empty());
-        assert!(kept(Detail::Metadata, 6).confirm(Some(rv(7))).is_empty());
-        let mut recent = kept(Detail::Metadata, 7);
-        recent.seen(rv(8));
-        assert!(recent.confirm(Some(rv(8))).is_empty());
+        assert!(cache_with(Detail::Bytes, 7).confirm(Some(rv(7))).is_empty());
+        assert!(cache_with(Detail::Metadata, 6).confirm(Some(rv(7))).is_empty());
+        let mut cache = cache_with(Detail::Metadata, 7);
+        cache.on_revision(rv(8));
+        assert!(cache.confirm(Some(rv(8))).is_empty());
     }
 }

@@ -10,35 +10,35 @@ use weir_upstream::Connection;
 
 use super::scope::{self, ScopeContent};
 use super::tick::Tick;
-use super::waiters::{Ask, Topic};
+use super::waiters::{ProbeRequest, ProbeTopic};
 use crate::feed::request::RequestError;
 use crate::feed::verify::newest_revision;
 use crate::feed::watch::WatchError;
 
 /// The result of a probe, for the feed's own use.
 pub struct ProbeResponse {
-    pub(crate) topic: Topic,
+    pub(crate) topic: ProbeTopic,
     /// Upstream's revision in the response; `None` if it rejected the probe or the tick failed.
     pub revision: Option<ResourceVersion>,
     /// The feed's frontier when the probe was sent. A lower revision means a stale response or a rollback.
     pub frontier: ResourceVersion,
     /// Whether the feed is behind the revision and a caller requested a catch-up.
     pub catches_up: bool,
-    pub(crate) refusal: Option<Refusal>,
+    pub(crate) rejection: Option<ProbeRejection>,
     /// The complete content of the scope, for a scope probe.
     pub(crate) content: Option<Arc<ScopeContent>>,
 }
 
 /// Upstream's rejection of a probe.
-pub(crate) struct Refusal {
+pub(crate) struct ProbeRejection {
     /// Whether the status was a 5xx.
-    pub(crate) is_failure: bool,
+    pub(crate) is_server_error: bool,
     pub(crate) retry_after: Duration,
 }
 
 /// One probe.
-pub(crate) struct Question {
-    pub(crate) topic: Topic,
+pub(crate) struct Probe {
+    pub(crate) topic: ProbeTopic,
     pub(crate) connection: Arc<Connection>,
     pub(crate) spec: Arc<MirrorSpec>,
     pub(crate) frontier: ResourceVersion,
@@ -50,82 +50,82 @@ pub(crate) struct Question {
 impl ProbeResponse {
     /// Whether upstream rejected the probe.
     pub fn is_refusal(&self) -> bool {
-        self.refusal.is_some()
+        self.rejection.is_some()
     }
 }
 
-// === impl Question ===
+// === impl Probe ===
 
-impl Question {
+impl Probe {
     /// Sends the probe and responds to its callers.
-    pub(crate) async fn send(self, asks: Vec<Ask>) -> Result<ProbeResponse, WatchError> {
-        let unanswered = self.answered(None);
-        let is_of_scope = matches!(self.topic, Topic::Scope(..));
-        let answered = match self.topic {
-            Topic::Newest | Topic::Confirmation => self.newest(asks).await,
-            Topic::Scope(..) => self.scope(asks).await,
-            Topic::Tick => return Ok(self.tick(asks).await),
+    pub(crate) async fn send(self, requests: Vec<ProbeRequest>) -> Result<ProbeResponse, WatchError> {
+        let empty = self.response(None);
+        let is_scope_probe = matches!(self.topic, ProbeTopic::Scope(..));
+        let result = match self.topic {
+            ProbeTopic::Newest | ProbeTopic::Confirmation => self.newest(requests).await,
+            ProbeTopic::Scope(..) => self.scope(requests).await,
+            ProbeTopic::Tick => return Ok(self.tick(requests).await),
         };
-        match answered {
-            Err(error) if is_about_the_question(&error, is_of_scope) => {
-                let is_failure = error.code().is_some_and(|code| code >= 500);
-                let refusal = Some(Refusal { is_failure, retry_after: error.retry_after() });
+        match result {
+            Err(error) if affects_only_the_probe(&error, is_scope_probe) => {
+                let is_server_error = error.code().is_some_and(|code| code >= 500);
+                let rejection = Some(ProbeRejection { is_server_error, retry_after: error.retry_after() });
                 let error: &dyn std::error::Error = &error;
-                debug!(error, "a question was refused");
-                Ok(ProbeResponse { refusal, ..unanswered })
+                debug!(error, "upstream rejected a freshness probe");
+                Ok(ProbeResponse { rejection, ..empty })
             }
-            answered => Ok(answered?),
+            result => Ok(result?),
         }
     }
 
-    async fn scope(self, asks: Vec<Ask>) -> Result<ProbeResponse, RequestError> {
-        let Topic::Scope(scope, detail) = &self.topic else { return Ok(self.answered(None)) };
-        let content = scope::read(&self.connection, &self.spec, (scope, *detail)).await?;
-        let answered = self.answered(Some(content.revision()));
+    async fn scope(self, requests: Vec<ProbeRequest>) -> Result<ProbeResponse, RequestError> {
+        let ProbeTopic::Scope(scope, detail) = &self.topic else { return Ok(self.response(None)) };
+        let content = scope::fetch(&self.connection, &self.spec, scope, *detail).await?;
+        let response = self.response(Some(content.revision()));
         if !content.is_whole() || content.revision() < self.frontier {
-            return Ok(answered);
+            return Ok(response);
         }
         let content = Arc::new(content);
-        asks.into_iter().for_each(|ask| ask.tell(&content));
-        Ok(ProbeResponse { content: Some(content), ..answered })
+        requests.into_iter().for_each(|request| request.send_content(&content));
+        Ok(ProbeResponse { content: Some(content), ..response })
     }
 
     /// Writes a tick. A failure affects only its callers, not the connection.
-    async fn tick(self, asks: Vec<Ask>) -> ProbeResponse {
-        let Some(tick) = &self.tick else { return self.answered(None) };
+    async fn tick(self, requests: Vec<ProbeRequest>) -> ProbeResponse {
+        let Some(tick) = &self.tick else { return self.response(None) };
         let revision = tick.write(&self.connection).await;
-        for ask in asks {
-            if let (Ask::Tick { answer }, Some(revision)) = (ask, revision) {
-                let _ = answer.send(revision);
+        for request in requests {
+            if let (ProbeRequest::Tick { reply }, Some(revision)) = (request, revision) {
+                let _ = reply.send(revision);
             }
         }
-        self.answered(revision)
+        self.response(revision)
     }
 
-    async fn newest(self, asks: Vec<Ask>) -> Result<ProbeResponse, RequestError> {
+    async fn newest(self, requests: Vec<ProbeRequest>) -> Result<ProbeResponse, RequestError> {
         let revision = newest_revision(&self.connection, &self.spec).await?;
         if revision < self.frontier {
             // A stale response or a restored etcd; neither proves freshness.
-            return Ok(self.answered(Some(revision)));
+            return Ok(self.response(Some(revision)));
         }
         let mut catches_up = false;
-        for ask in asks {
-            if let Ask::Newest { answer, catch_up } = ask {
+        for request in requests {
+            if let ProbeRequest::Newest { reply, catch_up } = request {
                 catches_up |= catch_up;
-                let _ = answer.send(revision);
+                let _ = reply.send(revision);
             }
         }
         let catches_up = catches_up && revision > self.frontier;
-        Ok(ProbeResponse { catches_up, ..self.answered(Some(revision)) })
+        Ok(ProbeResponse { catches_up, ..self.response(Some(revision)) })
     }
 
-    fn answered(&self, revision: Option<ResourceVersion>) -> ProbeResponse {
+    fn response(&self, revision: Option<ResourceVersion>) -> ProbeResponse {
         ProbeResponse {
             topic: self.topic.clone(),
             revision,
             frontier: self.frontier,
             catches_up: false,
-            refusal: None,
+            rejection: None,
             content: None,
         }
     }
@@ -134,9 +134,9 @@ impl Question {
 /// Whether an error concerns only this probe, as opposed to the connection's credentials or the resource's
 /// existence or permissions. A scope probe can get a 404 because a selector names a namespace for a
 /// cluster-scoped resource.
-fn is_about_the_question(error: &RequestError, is_of_scope: bool) -> bool {
+fn affects_only_the_probe(error: &RequestError, is_scope_probe: bool) -> bool {
     match error.code() {
-        Some(404) => is_of_scope,
+        Some(404) => is_scope_probe,
         Some(code) => !matches!(code, 401 | 403),
         None => false,
     }

@@ -28,11 +28,11 @@ use crate::feed::request::{self, RequestError};
 pub const MAX_DIGESTED: usize = 200;
 
 /// The `Accept` value for metadata only. Protobuf costs upstream a third of JSON, which is the fallback.
-pub(crate) const METADATA: &str = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1, \
+pub(crate) const ACCEPT_METADATA_LIST: &str = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1, \
                         application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
 
 /// The timeout for the body. Scopes are small, so a slower body has stalled, possibly with its connection.
-const BODY_LIMIT: Duration = Duration::from_secs(30);
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The level of detail that is read for each object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -65,13 +65,14 @@ pub struct Entry {
 }
 
 /// An error in reading a body.
-type Fault = Box<dyn std::error::Error + Send + Sync>;
+type BodyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Reads a scope. If it exceeds the object limit, the result is incomplete.
-pub async fn read(
+pub async fn fetch(
     connection: &Connection,
     spec: &MirrorSpec,
-    (scope, detail): (&Scope, Detail),
+    scope: &Scope,
+    detail: Detail,
 ) -> Result<ScopeContent, RequestError> {
     let may_be_shared = detail == Detail::Metadata && *scope == Scope::default();
     let mut target = RequestTarget::collection(&spec.id.resource, scope.namespace.as_deref())
@@ -80,11 +81,11 @@ pub async fn read(
         target = target.with_name_selector(name);
     }
     let path = target.to_string();
-    let fault = |source| RequestError::Body { path: path.clone(), source };
+    let body_error = |source| RequestError::Body { path: path.clone(), source };
     let response = request::get_as(connection, &path, detail.accept()).await?;
     // The scope cannot be probed again until this read ends.
-    let read = tokio::time::timeout(BODY_LIMIT, content(response, detail)).await;
-    read.unwrap_or_else(|_| Err("it took too long".into())).map_err(fault)
+    let read = tokio::time::timeout(BODY_TIMEOUT, decode_list(response, detail)).await;
+    read.unwrap_or_else(|_| Err("timed out".into())).map_err(body_error)
 }
 
 /// The format of a list, by its `Content-Type`.
@@ -96,10 +97,12 @@ pub(crate) fn format_of(headers: &HeaderMap) -> Format {
     }
 }
 
-async fn content(response: Response<Incoming>, detail: Detail) -> Result<ScopeContent, Fault> {
+async fn decode_list(response: Response<Incoming>, detail: Detail) -> Result<ScopeContent, BodyError> {
     let format = format_of(response.headers());
-    let (mut body, schema) = (response.into_body(), ObjectSchema::bare());
-    let (mut reader, mut entries) = (ListReader::new(format), Vec::new());
+    let mut body = response.into_body();
+    let schema = ObjectSchema::bare();
+    let mut reader = ListReader::new(format);
+    let mut entries = Vec::new();
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame?.into_data() else { continue };
         reader.push(&data);
@@ -125,7 +128,7 @@ impl Detail {
 
     fn accept(self) -> &'static str {
         match self {
-            Self::Metadata => METADATA,
+            Self::Metadata => ACCEPT_METADATA_LIST,
             Self::Bytes => "application/json",
         }
     }
@@ -137,7 +140,7 @@ impl ScopeContent {
     /// Creates the complete content of a scope at a revision.
     pub fn whole(revision: ResourceVersion, mut entries: Vec<Entry>) -> Self {
         // Upstream lists in key order, but the comparison should not depend on that.
-        entries.sort_by(|one, other| one.key.cmp(&other.key));
+        entries.sort_by(|a, b| a.key.cmp(&b.key));
         Self { revision, entries, is_whole: true }
     }
 
@@ -160,8 +163,9 @@ impl ScopeContent {
     pub fn within(&self, scope: &Scope) -> Self {
         let prefix = scope.prefix();
         let first = self.entries.partition_point(|entry| entry.key.as_str() < prefix.as_str());
-        let near = self.entries[first..].iter().take_while(|entry| entry.key.as_str().starts_with(&prefix));
-        let entries = near.filter(|entry| scope.contains_key(&entry.key)).cloned();
+        let candidates =
+            self.entries[first..].iter().take_while(|entry| entry.key.as_str().starts_with(&prefix));
+        let entries = candidates.filter(|entry| scope.contains_key(&entry.key)).cloned();
         Self { entries: entries.collect(), ..*self }
     }
 
@@ -171,13 +175,14 @@ impl ScopeContent {
         if !self.is_whole {
             return None;
         }
-        let (mut entries, mut differing) = (self.entries.iter().peekable(), 0);
+        let mut entries = self.entries.iter().peekable();
+        let mut differing = 0;
         for object in objects {
             while entries.next_if(|entry| entry.key < *object.key()).is_some() {
                 differing += 1;
             }
             let entry = entries.next_if(|entry| entry.key == *object.key());
-            differing += usize::from(!entry.is_some_and(|entry| entry.is(object)));
+            differing += usize::from(!entry.is_some_and(|entry| entry.matches(object)));
         }
         Some(differing + entries.count())
     }
@@ -186,7 +191,7 @@ impl ScopeContent {
 // === impl Entry ===
 
 impl Entry {
-    pub(crate) fn read(item: &[u8], schema: &ObjectSchema, detail: Detail) -> Result<Self, Fault> {
+    pub(crate) fn read(item: &[u8], schema: &ObjectSchema, detail: Detail) -> Result<Self, BodyError> {
         let scanned = schema.scan(item)?;
         Ok(Self {
             key: ObjectKey::new(&scanned.namespace.value, &scanned.name.value),
@@ -196,13 +201,15 @@ impl Entry {
         })
     }
 
-    fn is(&self, object: &Object) -> bool {
+    fn matches(&self, object: &Object) -> bool {
         self.rv == object.rv()
             && *self.uid == *object.uid()
             && self.digest.is_none_or(|digest| digest == fnv1a64(object.bytes()))
     }
 }
 
+#[doc(hidden)]
+pub use crate::compat::feed::read_scope as read;
 #[doc(hidden)]
 pub use weir_core::interest::{MAX_COMPARED_COLLECTION as MAX_SHARED, MAX_COMPARED_SCOPE as MAX_OBJECTS};
 
@@ -229,22 +236,26 @@ mod tests {
 
     #[test]
     fn only_the_same_keys_uids_and_versions_are_equal() {
-        let held = [object("a", "1", 5), object("b", "2", 6)];
-        let entries = held.iter().map(|object| entry(object, None)).collect();
+        let stored = [object("a", "1", 5), object("b", "2", 6)];
+        let entries = stored.iter().map(|object| entry(object, None)).collect();
         let content = ScopeContent::whole(ResourceVersion::new(9), entries);
         let differing = |objects: &[Object]| content.differing(objects.iter());
-        assert_eq!(differing(&held), Some(0));
-        assert_eq!(differing(&held[..1]), Some(1), "one is missing");
+        assert_eq!(differing(&stored), Some(0));
+        assert_eq!(differing(&stored[..1]), Some(1), "one is missing");
         assert_eq!(differing(&[]), Some(2), "both are missing");
         let third = object("c", "3", 7);
-        assert_eq!(differing(&[held[0].clone(), held[1].clone(), third.clone()]), Some(1), "one too many");
-        assert_eq!(differing(&[held[0].clone(), object("b", "2", 7)]), Some(1), "another version");
-        assert_eq!(differing(&[held[0].clone(), object("b", "3", 6)]), Some(1), "recreated");
-        assert_eq!(differing(&[held[0].clone(), third]), Some(2), "one missing and one extra");
+        assert_eq!(
+            differing(&[stored[0].clone(), stored[1].clone(), third.clone()]),
+            Some(1),
+            "one too many"
+        );
+        assert_eq!(differing(&[stored[0].clone(), object("b", "2", 7)]), Some(1), "another version");
+        assert_eq!(differing(&[stored[0].clone(), object("b", "3", 6)]), Some(1), "recreated");
+        assert_eq!(differing(&[stored[0].clone(), third]), Some(2), "one missing and one extra");
         let named = Scope { namespace: Some("n".into()), name: Some("b".into()) };
-        assert_eq!(content.within(&named).differing(held[1..].iter()), Some(0), "a narrower scope");
-        let unread = ScopeContent { is_whole: false, ..content.clone() };
-        assert_eq!(unread.differing(held.iter()), None, "incomplete content");
+        assert_eq!(content.within(&named).differing(stored[1..].iter()), Some(0), "a narrower scope");
+        let incomplete = ScopeContent { is_whole: false, ..content.clone() };
+        assert_eq!(incomplete.differing(stored.iter()), None, "incomplete content");
     }
 
     #[test]
@@ -262,10 +273,11 @@ mod tests {
 
     #[test]
     fn digests_detect_different_bytes_at_the_same_version() {
-        let (held, other) = (object("a", "1", 5), fnv1a64(b"other"));
-        for (digest, differing) in [(None, 0), (Some(fnv1a64(held.bytes())), 0), (Some(other), 1)] {
-            let content = ScopeContent::whole(ResourceVersion::new(9), vec![entry(&held, digest)]);
-            assert_eq!(content.differing([&held].into_iter()), Some(differing), "{digest:?}");
+        let stored = object("a", "1", 5);
+        let other = fnv1a64(b"other");
+        for (digest, differing) in [(None, 0), (Some(fnv1a64(stored.bytes())), 0), (Some(other), 1)] {
+            let content = ScopeContent::whole(ResourceVersion::new(9), vec![entry(&stored, digest)]);
+            assert_eq!(content.differing([&stored].into_iter()), Some(differing), "{digest:?}");
         }
     }
 }

@@ -25,13 +25,13 @@ pub const NAME: &str = "weir-tick";
 /// The annotation that is written.
 const ANNOTATION: &str = "weir.dev/tick";
 /// The minimum interval between a feed's ticks: at most five a second, as each can reach every watcher.
-const APART: Duration = Duration::from_millis(200);
+const MIN_TICK_INTERVAL: Duration = Duration::from_millis(200);
 /// The backoff after a failed tick.
-const REST: Duration = Duration::from_secs(60);
+const FAILURE_BACKOFF: Duration = Duration::from_secs(60);
 /// The timeout for the write. By then its callers have been served another way.
-const ANSWER: Duration = Duration::from_secs(1);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum length of a namespace name.
-const MAX_NAMESPACE: usize = 63;
+const MAX_NAMESPACE_LENGTH: usize = 63;
 
 /// The namespace of the tick objects.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub struct TickNamespace(Arc<str>);
 /// The input is not a valid namespace name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a namespace has small letters, digits and '-', begins and ends with one of the former, and is at most 63 long"
+    "a namespace name has at most 63 lowercase letters, digits and '-', and starts and ends with a letter or digit"
 )]
 pub struct NotANamespace;
 
@@ -49,16 +49,16 @@ pub struct NotANamespace;
 pub struct Tick {
     path: String,
     counters: FeedCounters,
-    pace: Mutex<Pace>,
+    schedule: Mutex<TickSchedule>,
 }
 
 /// The earliest time for the next tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Pace {
+enum TickSchedule {
     /// No tick has failed recently.
-    Works { next: Instant },
+    Ready { next: Instant },
     /// The last one failed.
-    Rests { until: Instant },
+    BackingOff { until: Instant },
 }
 
 /// The reason why a tick failed.
@@ -66,14 +66,14 @@ enum Pace {
 enum TickError {
     #[error(transparent)]
     Request(#[from] RequestError),
-    #[error("no answer within {0:?}")]
-    Silent(#[from] tokio::time::error::Elapsed),
-    #[error("the answer does not show what was written")]
-    Unwritten,
+    #[error("the write timed out")]
+    Timeout(#[from] tokio::time::error::Elapsed),
+    #[error("the response lacks the written annotation")]
+    NotWritten,
 }
 
 #[derive(Deserialize)]
-struct Answer {
+struct PatchResponse {
     metadata: Metadata,
 }
 
@@ -91,13 +91,13 @@ impl FromStr for TickNamespace {
     type Err = NotANamespace;
 
     fn from_str(text: &str) -> Result<Self, NotANamespace> {
-        let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+        let is_alphanumeric = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
         let bytes = text.as_bytes();
         let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else { return Err(NotANamespace) };
-        let is_name = bytes.iter().all(|byte| is_plain(*byte) || *byte == b'-')
-            && is_plain(*first)
-            && is_plain(*last)
-            && bytes.len() <= MAX_NAMESPACE;
+        let is_name = bytes.iter().all(|byte| is_alphanumeric(*byte) || *byte == b'-')
+            && is_alphanumeric(*first)
+            && is_alphanumeric(*last)
+            && bytes.len() <= MAX_NAMESPACE_LENGTH;
         is_name.then(|| Self(text.into())).ok_or(NotANamespace)
     }
 }
@@ -114,44 +114,44 @@ impl Tick {
     /// Creates the tick of a mirror; `None` for a cluster-scoped resource.
     pub fn of(spec: &MirrorSpec, namespace: &TickNamespace, counters: &FeedCounters) -> Option<Self> {
         let object = RequestTarget::collection(&spec.id.resource, Some(&namespace.0)).with_segment(NAME);
-        let pace = Mutex::new(Pace::Works { next: Instant::now() });
+        let schedule = Mutex::new(TickSchedule::Ready { next: Instant::now() });
         // Use a fixed field manager, independent of the User-Agent.
         let path = object.with_param("fieldManager", "weir").to_string();
-        spec.is_namespaced.then(|| Self { path, counters: counters.clone(), pace })
+        spec.is_namespaced.then(|| Self { path, counters: counters.clone(), schedule })
     }
 
     /// Whether no tick has failed recently.
-    pub(crate) fn works(&self) -> bool {
-        match *self.pace.lock() {
-            Pace::Works { .. } => true,
-            Pace::Rests { until } => until <= Instant::now(),
+    pub(crate) fn is_available(&self) -> bool {
+        match *self.schedule.lock() {
+            TickSchedule::Ready { .. } => true,
+            TickSchedule::BackingOff { until } => until <= Instant::now(),
         }
     }
 
     /// The earliest time for the next tick.
     pub(crate) fn due(&self) -> Instant {
-        match *self.pace.lock() {
-            Pace::Works { next } => next,
-            Pace::Rests { until } => until,
+        match *self.schedule.lock() {
+            TickSchedule::Ready { next } => next,
+            TickSchedule::BackingOff { until } => until,
         }
     }
 
     /// Writes a tick and returns its revision. On failure, returns `None` and starts the backoff.
     pub(crate) async fn write(&self, connection: &Connection) -> Option<ResourceVersion> {
-        self.begin();
-        let written = match timeout(ANSWER, self.patch(connection)).await {
+        self.on_sent();
+        let written = match timeout(WRITE_TIMEOUT, self.patch(connection)).await {
             Ok(written) => written,
             Err(elapsed) => Err(elapsed.into()),
         };
         match written {
             Ok(revision) => {
-                debug!(path = self.path, %revision, "ticked");
+                debug!(path = self.path, %revision, "wrote a tick");
                 Some(revision)
             }
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
-                info!(path = self.path, error, rest = ?REST, "no tick");
-                self.fail();
+                info!(path = self.path, error, backoff = ?FAILURE_BACKOFF, "cannot write a tick");
+                self.on_failure();
                 None
             }
         }
@@ -160,29 +160,29 @@ impl Tick {
     async fn patch(&self, connection: &Connection) -> Result<ResourceVersion, TickError> {
         let value = format!("{:016x}", rand::random::<u64>());
         let patch = format!(r#"{{"metadata":{{"annotations":{{"{ANNOTATION}":"{value}"}}}}}}"#);
-        let answer: Answer = request::patch_metadata(connection, &self.path, patch).await?;
-        answer.written(&value)
+        let response: PatchResponse = request::patch_metadata(connection, &self.path, patch).await?;
+        response.revision_if_written(&value)
     }
 
-    fn begin(&self) {
+    fn on_sent(&self) {
         self.counters.ticks.inc();
-        *self.pace.lock() = Pace::Works { next: Instant::now() + APART };
+        *self.schedule.lock() = TickSchedule::Ready { next: Instant::now() + MIN_TICK_INTERVAL };
     }
 
-    fn fail(&self) {
+    fn on_failure(&self) {
         self.counters.failed_ticks.inc();
-        *self.pace.lock() = Pace::Rests { until: Instant::now() + REST };
+        *self.schedule.lock() = TickSchedule::BackingOff { until: Instant::now() + FAILURE_BACKOFF };
     }
 }
 
-// === impl Answer ===
+// === impl PatchResponse ===
 
-impl Answer {
-    fn written(&self, value: &str) -> Result<ResourceVersion, TickError> {
+impl PatchResponse {
+    fn revision_if_written(&self, value: &str) -> Result<ResourceVersion, TickError> {
         let Metadata { resource_version, annotations } = &self.metadata;
         let is_written = annotations.get(ANNOTATION).is_some_and(|found| found == value);
         let revision = resource_version.parse().ok().filter(|_| is_written);
-        revision.ok_or(TickError::Unwritten)
+        revision.ok_or(TickError::NotWritten)
     }
 }
 

@@ -9,132 +9,136 @@ use weir_core::interest::Scope;
 use super::scope::{Detail, ScopeContent};
 
 /// The most waiting callers. Each is a parked request; further ones are rejected and pass through.
-pub(crate) const MAX_WAITING: usize = 4_096;
+pub(crate) const MAX_WAITERS: usize = 4_096;
 
 /// The subject of a probe. At most one probe per topic is in flight.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Topic {
+pub(crate) enum ProbeTopic {
     Newest,
     Scope(Scope, Detail),
-    /// The newest revision, to confirm scopes cached in `recent`. Their callers keep waiting meanwhile.
+    /// The newest revision, to confirm scopes cached in `cache`. Their callers keep waiting meanwhile.
     Confirmation,
     Tick,
 }
 
 /// One caller's request and its response channel.
 #[derive(Debug)]
-pub(crate) enum Ask {
-    Newest { answer: oneshot::Sender<ResourceVersion>, catch_up: bool },
-    Scope { answer: oneshot::Sender<Arc<ScopeContent>>, scope: Scope, detail: Detail },
-    Tick { answer: oneshot::Sender<ResourceVersion> },
+pub(crate) enum ProbeRequest {
+    Newest { reply: oneshot::Sender<ResourceVersion>, catch_up: bool },
+    Scope { reply: oneshot::Sender<Arc<ScopeContent>>, scope: Scope, detail: Detail },
+    Tick { reply: oneshot::Sender<ResourceVersion> },
 }
 
 /// All waiting callers. There are typically hundreds of callers but only a few topics.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting(Vec<Callers>);
+pub(crate) struct Waiters(Vec<TopicWaiters>);
 
 /// The callers of one topic.
 #[derive(Debug)]
-struct Callers {
-    topic: Topic,
+struct TopicWaiters {
+    topic: ProbeTopic,
     /// The callers that were already waiting when the last confirmation was sent.
-    marked: Vec<Ask>,
-    later: Vec<Ask>,
+    marked: Vec<ProbeRequest>,
+    unmarked: Vec<ProbeRequest>,
 }
 
-// === impl Topic ===
+// === impl ProbeTopic ===
 
-impl Topic {
+impl ProbeTopic {
     /// Whether the topic is a single named object.
     pub(crate) fn is_named(&self) -> bool {
         matches!(self, Self::Scope(scope, _) if scope.name.is_some())
     }
 }
 
-// === impl Ask ===
+// === impl ProbeRequest ===
 
-impl Ask {
+impl ProbeRequest {
     /// Sends a scope's content to the caller, unless it has gone.
-    pub(crate) fn tell(self, content: &Arc<ScopeContent>) {
-        if let Self::Scope { answer, .. } = self {
-            let _ = answer.send(content.clone());
+    pub(crate) fn send_content(self, content: &Arc<ScopeContent>) {
+        if let Self::Scope { reply, .. } = self {
+            let _ = reply.send(content.clone());
         }
     }
 
-    fn is_about(&self, topic: &Topic) -> bool {
+    fn has_topic(&self, topic: &ProbeTopic) -> bool {
         match (self, topic) {
-            (Self::Newest { .. }, Topic::Newest) | (Self::Tick { .. }, Topic::Tick) => true,
-            (Self::Scope { scope, detail, .. }, Topic::Scope(other, of_other)) => {
-                scope == other && detail == of_other
+            (Self::Newest { .. }, ProbeTopic::Newest) | (Self::Tick { .. }, ProbeTopic::Tick) => true,
+            (Self::Scope { scope, detail, .. }, ProbeTopic::Scope(other, other_detail)) => {
+                scope == other && detail == other_detail
             }
             _ => false,
         }
     }
 
-    fn topic(&self) -> Topic {
+    fn topic(&self) -> ProbeTopic {
         match self {
-            Self::Newest { .. } => Topic::Newest,
-            Self::Scope { scope, detail, .. } => Topic::Scope(scope.clone(), *detail),
-            Self::Tick { .. } => Topic::Tick,
+            Self::Newest { .. } => ProbeTopic::Newest,
+            Self::Scope { scope, detail, .. } => ProbeTopic::Scope(scope.clone(), *detail),
+            Self::Tick { .. } => ProbeTopic::Tick,
         }
     }
 
-    fn is_gone(&self) -> bool {
+    fn is_cancelled(&self) -> bool {
         match self {
-            Self::Newest { answer, .. } | Self::Tick { answer } => answer.is_closed(),
-            Self::Scope { answer, .. } => answer.is_closed(),
+            Self::Newest { reply, .. } | Self::Tick { reply } => reply.is_closed(),
+            Self::Scope { reply, .. } => reply.is_closed(),
         }
     }
 }
 
-// === impl Waiting ===
+// === impl Waiters ===
 
-impl Waiting {
+impl Waiters {
     /// Adds a caller. At the limit, evicts the callers that have gone, and rejects this one if there are
     /// none.
-    pub(crate) fn push(&mut self, ask: Ask) {
-        if self.len() >= MAX_WAITING {
-            for Callers { marked, later, .. } in &mut self.0 {
-                marked.retain(|ask| !ask.is_gone());
-                later.retain(|ask| !ask.is_gone());
+    pub(crate) fn push(&mut self, request: ProbeRequest) {
+        if self.len() >= MAX_WAITERS {
+            for TopicWaiters { marked, unmarked, .. } in &mut self.0 {
+                marked.retain(|request| !request.is_cancelled());
+                unmarked.retain(|request| !request.is_cancelled());
             }
-            self.0.retain(|callers| callers.len() > 0);
-            if self.len() >= MAX_WAITING {
+            self.0.retain(|group| group.len() > 0);
+            if self.len() >= MAX_WAITERS {
                 return;
             }
         }
-        match self.0.iter_mut().find(|callers| ask.is_about(&callers.topic)) {
-            Some(callers) => callers.later.push(ask),
-            None => self.0.push(Callers { topic: ask.topic(), marked: Vec::new(), later: vec![ask] }),
+        match self.0.iter_mut().find(|group| request.has_topic(&group.topic)) {
+            Some(group) => group.unmarked.push(request),
+            None => self.0.push(TopicWaiters {
+                topic: request.topic(),
+                marked: Vec::new(),
+                unmarked: vec![request],
+            }),
         }
     }
 
     fn len(&self) -> usize {
-        self.0.iter().map(Callers::len).sum()
+        self.0.iter().map(TopicWaiters::len).sum()
     }
 
     /// The topics that have callers.
-    pub(crate) fn topics(&self) -> impl Iterator<Item = &Topic> {
-        self.0.iter().map(|callers| &callers.topic)
+    pub(crate) fn topics(&self) -> impl Iterator<Item = &ProbeTopic> {
+        self.0.iter().map(|group| &group.topic)
     }
 
     /// Takes the callers that are still waiting for a topic.
-    pub(crate) fn take(&mut self, topic: &Topic) -> Vec<Ask> {
-        let taken = self.0.extract_if(.., |callers| callers.topic == *topic);
-        let asks = taken.flat_map(|callers| callers.marked.into_iter().chain(callers.later));
-        asks.filter(|ask| !ask.is_gone()).collect()
+    pub(crate) fn take(&mut self, topic: &ProbeTopic) -> Vec<ProbeRequest> {
+        let taken = self.0.extract_if(.., |group| group.topic == *topic);
+        let requests = taken.flat_map(|group| group.marked.into_iter().chain(group.unmarked));
+        requests.filter(|request| !request.is_cancelled()).collect()
     }
 
     /// Marks all current callers.
     pub(crate) fn mark(&mut self) {
-        self.0.iter_mut().for_each(|callers| callers.marked.append(&mut callers.later));
+        self.0.iter_mut().for_each(|group| group.marked.append(&mut group.unmarked));
     }
 
     /// Takes the marked callers of a topic.
-    pub(crate) fn take_marked(&mut self, topic: &Topic) -> Vec<Ask> {
-        let callers = self.0.iter_mut().find(|callers| callers.topic == *topic);
-        let marked = callers.map(|callers| std::mem::take(&mut callers.marked));
-        self.0.retain(|callers| callers.len() > 0);
+    pub(crate) fn take_marked(&mut self, topic: &ProbeTopic) -> Vec<ProbeRequest> {
+        let group = self.0.iter_mut().find(|group| group.topic == *topic);
+        let marked = group.map(|group| std::mem::take(&mut group.marked));
+        self.0.retain(|group| group.len() > 0);
         marked.unwrap_or_default()
     }
 
@@ -144,11 +148,11 @@ impl Waiting {
     }
 }
 
-// === impl Callers ===
+// === impl TopicWaiters ===
 
-impl Callers {
+impl TopicWaiters {
     fn len(&self) -> usize {
-        self.marked.len() + self.later.len()
+        self.marked.len() + self.unmarked.len()
     }
 }
 
@@ -156,75 +160,76 @@ impl Callers {
 mod tests {
     use super::*;
 
-    fn newest() -> (Ask, oneshot::Receiver<ResourceVersion>) {
-        let (answer, answered) = oneshot::channel();
-        (Ask::Newest { answer, catch_up: false }, answered)
+    fn newest() -> (ProbeRequest, oneshot::Receiver<ResourceVersion>) {
+        let (reply, response) = oneshot::channel();
+        (ProbeRequest::Newest { reply, catch_up: false }, response)
     }
 
-    fn scope(name: &str) -> (Ask, oneshot::Receiver<Arc<ScopeContent>>) {
-        let (answer, answered) = oneshot::channel();
+    fn scope(name: &str) -> (ProbeRequest, oneshot::Receiver<Arc<ScopeContent>>) {
+        let (reply, response) = oneshot::channel();
         let scope = Scope { namespace: None, name: Some(name.into()) };
-        (Ask::Scope { answer, scope, detail: Detail::Metadata }, answered)
+        (ProbeRequest::Scope { reply, scope, detail: Detail::Metadata }, response)
     }
 
     #[test]
     fn callers_share_a_topic_and_topics_keep_their_order() {
-        let mut waiting = Waiting::default();
+        let mut waiters = Waiters::default();
         let (first, _a) = scope("b");
         let (second, _b) = newest();
         let (third, _c) = scope("b");
         let (fourth, _d) = scope("a");
-        [first, second, third, fourth].into_iter().for_each(|ask| waiting.push(ask));
-        let topics: Vec<Topic> = waiting.topics().cloned().collect();
+        [first, second, third, fourth].into_iter().for_each(|request| waiters.push(request));
+        let topics: Vec<ProbeTopic> = waiters.topics().cloned().collect();
         assert_eq!(topics.len(), 3);
-        assert!(topics[0].is_named() && topics[1] == Topic::Newest);
-        assert_eq!(waiting.take(&topics[0]).len(), 2);
-        assert_eq!(waiting.topics().cloned().collect::<Vec<_>>(), topics[1..]);
-        assert!(waiting.take(&topics[0]).is_empty());
+        assert!(topics[0].is_named() && topics[1] == ProbeTopic::Newest);
+        assert_eq!(waiters.take(&topics[0]).len(), 2);
+        assert_eq!(waiters.topics().cloned().collect::<Vec<_>>(), topics[1..]);
+        assert!(waiters.take(&topics[0]).is_empty());
     }
 
     #[test]
     fn waiters_are_bounded_and_departed_ones_make_room() {
-        let mut waiting = Waiting::default();
-        let mut answers: Vec<_> = (0..MAX_WAITING)
+        let mut waiters = Waiters::default();
+        let mut responses: Vec<_> = (0..MAX_WAITERS)
             .map(|_| newest())
-            .map(|(ask, answered)| {
-                waiting.push(ask);
-                answered
+            .map(|(request, response)| {
+                waiters.push(request);
+                response
             })
             .collect();
-        let (ask, mut refused) = newest();
-        waiting.push(ask);
+        let (request, mut refused) = newest();
+        waiters.push(request);
         assert_eq!(refused.try_recv(), Err(oneshot::error::TryRecvError::Closed));
-        answers.truncate(MAX_WAITING - 1);
-        let (ask, answered) = newest();
-        waiting.push(ask);
-        assert_eq!(waiting.take(&Topic::Newest).len(), MAX_WAITING);
-        drop((answers, answered));
+        responses.truncate(MAX_WAITERS - 1);
+        let (request, response) = newest();
+        waiters.push(request);
+        assert_eq!(waiters.take(&ProbeTopic::Newest).len(), MAX_WAITERS);
+        drop((responses, response));
     }
 
     #[test]
     fn g22_a_confirmation_does_not_serve_callers_that_arrived_after_it_was_sent() {
-        let mut waiting = Waiting::default();
-        let ((early, mut told), (late, mut untold)) = (scope("a"), scope("a"));
-        let (topic, content) =
-            (early.topic(), Arc::new(ScopeContent::whole(ResourceVersion::new(7), Vec::new())));
-        waiting.push(early);
-        waiting.mark();
-        waiting.push(late);
-        waiting.take_marked(&topic).into_iter().for_each(|ask| ask.tell(&content));
-        assert!(told.try_recv().is_ok() && untold.try_recv().is_err());
-        waiting.mark();
-        assert_eq!(waiting.take(&topic).len(), 1, "a marked caller still gets the next list");
+        let mut waiters = Waiters::default();
+        let (early, mut early_response) = scope("a");
+        let (late, mut late_response) = scope("a");
+        let topic = early.topic();
+        let content = Arc::new(ScopeContent::whole(ResourceVersion::new(7), Vec::new()));
+        waiters.push(early);
+        waiters.mark();
+        waiters.push(late);
+        waiters.take_marked(&topic).into_iter().for_each(|request| request.send_content(&content));
+        assert!(early_response.try_recv().is_ok() && late_response.try_recv().is_err());
+        waiters.mark();
+        assert_eq!(waiters.take(&topic).len(), 1, "a marked caller still gets the next list");
     }
 
     #[test]
     fn no_probe_is_sent_for_a_departed_caller() {
-        let mut waiting = Waiting::default();
-        let (ask, answered) = newest();
-        waiting.push(ask);
-        drop(answered);
-        assert!(waiting.take(&Topic::Newest).is_empty());
-        assert_eq!(waiting.topics().count(), 0);
+        let mut waiters = Waiters::default();
+        let (request, response) = newest();
+        waiters.push(request);
+        drop(response);
+        assert!(waiters.take(&ProbeTopic::Newest).is_empty());
+        assert_eq!(waiters.topics().count(), 0);
     }
 }

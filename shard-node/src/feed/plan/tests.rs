@@ -20,13 +20,13 @@ fn an_expired_position_is_tried_on_every_instance_before_a_relist() {
     plan.begin_with_list();
     assert_eq!(plan.next(), list(1));
     plan.on_progress(InstanceIndex(1), rv(7));
-    let mut asked = Vec::new();
+    let mut tried = Vec::new();
     while let Some(FeedStep::Watch { instance, after }) = plan.next() {
         assert_eq!(after, rv(7));
-        asked.push(instance.0);
+        tried.push(instance.0);
         plan.on_expired(instance, after);
     }
-    assert_eq!(asked, [1, 2, 0]);
+    assert_eq!(tried, [1, 2, 0]);
     assert_eq!(plan.next(), list(1));
     plan.on_progress(InstanceIndex(1), rv(9));
     assert_eq!(plan.next(), watch(1, 9));
@@ -50,17 +50,17 @@ fn a_feed_begins_where_its_subscribers_stand_and_lists_only_if_no_instance_has_t
 fn a_failed_instance_is_left_and_the_backoff_grows_to_a_cap() {
     let mut plan = FeedPlan::new(2, 0);
     plan.on_progress(InstanceIndex(0), rv(3));
-    let mut waits = Vec::new();
+    let mut delays = Vec::new();
     for _ in 0..40 {
         let Some(FeedStep::Watch { instance, .. }) = plan.next() else {
             panic!("a failure is no reason to list")
         };
-        waits.push(plan.on_failed(instance));
+        delays.push(plan.on_failed(instance));
     }
     assert_eq!(plan.next(), watch(0, 3));
-    assert!(waits.is_sorted() && waits[0] == FIRST_WAIT && waits[39] == LONGEST_WAIT, "{waits:?}");
+    assert!(delays.is_sorted() && delays[0] == MIN_BACKOFF && delays[39] == MAX_BACKOFF, "{delays:?}");
     plan.on_progress(InstanceIndex(0), rv(4));
-    assert_eq!(plan.on_failed(InstanceIndex(0)), FIRST_WAIT);
+    assert_eq!(plan.on_failed(InstanceIndex(0)), MIN_BACKOFF);
 }
 
 #[test]
@@ -109,8 +109,8 @@ fn an_instance_without_the_log_does_not_keep_a_release() {
 fn a_resource_is_gone_when_every_responding_instance_returns_404() {
     let mut plan = FeedPlan::new(2, 0);
     plan.on_progress(InstanceIndex(0), rv(3));
-    let fail = |plan: &mut FeedPlan, instance: usize, is_answer: bool| {
-        if is_answer {
+    let fail = |plan: &mut FeedPlan, instance: usize, responds: bool| {
+        if responds {
             plan.on_unserved(InstanceIndex(instance));
         }
         plan.on_failed(InstanceIndex(instance));
@@ -138,18 +138,18 @@ fn a_resource_is_gone_when_every_instance_has_forbidden_it_for_a_while() {
     plan.on_failed(InstanceIndex(0));
     plan.on_failed(InstanceIndex(1));
     assert!(!forbid(&mut plan, 0, Duration::ZERO));
-    assert!(!forbid(&mut plan, 1, FORBIDDEN_FOR / 2), "they may have started together");
+    assert!(!forbid(&mut plan, 1, FORBIDDEN_TIMEOUT / 2), "they may have started together");
     plan.on_served();
-    assert!(!forbid(&mut plan, 0, FORBIDDEN_FOR), "the other instance allowed it");
-    assert!(!forbid(&mut plan, 1, FORBIDDEN_FOR * 3 / 2));
-    assert!(forbid(&mut plan, 0, FORBIDDEN_FOR * 2));
+    assert!(!forbid(&mut plan, 0, FORBIDDEN_TIMEOUT), "the other instance allowed it");
+    assert!(!forbid(&mut plan, 1, FORBIDDEN_TIMEOUT * 3 / 2));
+    assert!(forbid(&mut plan, 0, FORBIDDEN_TIMEOUT * 2));
     plan.on_progress(InstanceIndex(1), rv(4));
     assert!(!plan.is_gone());
 }
 
 #[test]
 fn a_single_address_is_tried_on_several_connections_before_a_list() {
-    for (instances, expected) in [(1, 1 + BALANCER_RETRIES), (2, 2)] {
+    for (instances, expected) in [(1, 1 + MAX_BALANCER_RETRIES), (2, 2)] {
         let mut plan = FeedPlan::new(instances, 0);
         plan.begin_with_list();
         assert!(!plan.retry_behind_balancer(), "there is no position to resume from");
@@ -173,6 +173,6 @@ fn only_a_failed_list_lets_the_backoff_grow_beyond_two_seconds_a_round() {
     for instances in [1, 2, 5] {
         let plan = FeedPlan::new(instances as usize, 0);
         assert_eq!(plan.max_backoff(Duration::ZERO) * instances, Duration::from_secs(2));
-        assert_eq!(plan.max_backoff(Duration::from_secs(3)), LONGEST_WAIT);
+        assert_eq!(plan.max_backoff(Duration::from_secs(3)), MAX_BACKOFF);
     }
 }

@@ -13,7 +13,7 @@ use crate::feed::error::ReadError;
 use crate::feed::side_requests::LateList;
 use crate::feed::watch::FeedWatch;
 
-/// How long the old watch vouches for a new connection. An open stream alone does not show that its peer lives.
+/// How long the old watch counts as evidence for a new connection. An open stream alone does not show that its peer lives.
 const MAX_HANDOVER: Duration = Duration::from_secs(5);
 /// How long the old watch is read to see whether it has ended.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(10);
@@ -59,7 +59,7 @@ impl Continuity {
         self.previous.as_ref().is_some_and(|previous| previous.late_list.is_some())
     }
 
-    /// A connection failed. An apiserver that shuts down keeps its watches open, so they vouch for nothing once
+    /// A connection failed. An apiserver that shuts down keeps its watches open, so they prove nothing once
     /// a connection has been refused.
     pub(super) fn on_failure(&mut self, error: &ReadError) {
         let is_unreachable = matches!(error, ReadError::Connect(_));

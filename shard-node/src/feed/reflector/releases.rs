@@ -20,8 +20,8 @@ use weir_upstream::Connection;
 
 use super::Reflector;
 use crate::feed::discovery;
-use crate::feed::error::{ReadError, within};
-use crate::feed::freshness::CATCH_UP_SECONDS;
+use crate::feed::error::{ReadError, with_timeout};
+use crate::feed::freshness::CATCH_UP_TIMEOUT_SECONDS;
 use crate::feed::list::{ListPager, ListingError, PAGE_SIZE};
 use crate::feed::page_retry::PageRetry;
 use crate::feed::plan::InstanceIndex;
@@ -30,103 +30,109 @@ use crate::feed::verify::newest_revision;
 use crate::feed::watch::FeedWatch;
 
 /// How long to wait for a 410. An instance that accepts the watch sends nothing while the resource is quiet.
-const SAID_AT_ONCE: Duration = Duration::from_millis(500);
+const EXPIRY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The interval at which upstream is polled for a newer revision.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const REVISION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 // === impl Reflector ===
 
 impl Reflector {
     /// Learns the release behind a new connection. Returns false if another instance may still run the
     /// mirror's.
-    pub(super) async fn meets_release(
+    pub(super) async fn accepts_release(
         &mut self,
         connection: &Connection,
         instance: InstanceIndex,
     ) -> Result<bool, ReadError> {
         self.learn_release(connection).await?;
-        let Some(release) = self.serves else { return Ok(true) };
-        let is_another =
-            self.feed.look(|ring| ring.prerequisite_for(release)) == ReleasePrerequisite::Imprint;
-        Ok(!is_another || !self.plan.on_another_release(instance))
+        let Some(release) = self.release else { return Ok(true) };
+        let is_other_release =
+            self.feed.with_ring(|ring| ring.prerequisite_for(release)) == ReleasePrerequisite::Imprint;
+        Ok(!is_other_release || !self.plan.on_another_release(instance))
     }
 
     /// Prepares the subscribers for this release's events after the given position. Returns false if the plan
     /// has changed and the watch must not start.
-    pub(super) async fn agrees_on_release(
+    pub(super) async fn prepare_release(
         &mut self,
         connection: &Connection,
-        (instance, after): (InstanceIndex, ResourceVersion),
+        instance: InstanceIndex,
+        after: ResourceVersion,
     ) -> Result<bool, ReadError> {
         if self.spec.form == JsonForm::Custom {
             // A CRD change ends all watches of the resource but keeps the connection open.
             self.learn_release(connection).await?;
         }
-        let Some(release) = self.serves else { return Ok(true) };
-        let lacking = self.feed.look(|ring| ring.prerequisite_for(release));
-        if lacking == ReleasePrerequisite::Imprint && !has_log(connection, &self.spec, after).await? {
+        let Some(release) = self.release else { return Ok(true) };
+        let prerequisite = self.feed.with_ring(|ring| ring.prerequisite_for(release));
+        if prerequisite == ReleasePrerequisite::Imprint
+            && !can_resume_watch(connection, &self.spec, after).await?
+        {
             // The plan will try another instance or relist anyway.
             self.plan.on_expired(instance, after);
             return Ok(false);
         }
-        let held = self.feed.look(Ring::highest_subscriber_position).unwrap_or_default().max(after);
-        let imprint = match lacking {
+        let position = self.feed.with_ring(Ring::highest_subscriber_position).unwrap_or_default().max(after);
+        let digest = match prerequisite {
             ReleasePrerequisite::Nothing => None,
             ReleasePrerequisite::Imprint => {
-                imprint(connection, &self.spec, release, (held, self.limits.answer)).await?
+                compute_digest(connection, &self.spec, release, position, self.timeouts.answer).await?
             }
             ReleasePrerequisite::List => None,
         };
-        if lacking != ReleasePrerequisite::Nothing && imprint.is_none() {
-            self.relist_behind(connection, held).await?;
+        if prerequisite != ReleasePrerequisite::Nothing && digest.is_none() {
+            self.relist_after(connection, position).await?;
             return Ok(false);
         }
-        self.feed.change(|ring| ring.set_release(release, imprint));
+        self.feed.update_ring(|ring| ring.set_release(release, digest));
         Ok(true)
     }
 
     async fn learn_release(&mut self, connection: &Connection) -> Result<(), ReadError> {
-        let served = within(self.limits.answer, discovery::release(connection, &self.spec)).await??;
-        self.serves = served.or(self.serves);
+        let release =
+            with_timeout(self.timeouts.answer, discovery::release(connection, &self.spec)).await??;
+        self.release = release.or(self.release);
         Ok(())
     }
 
-    /// Plans a relist for all subscribers, once upstream's revision has passed `held`. Stores would ignore a
+    /// Plans a relist for all subscribers, once upstream's revision has passed `position`. Stores would ignore a
     /// list at the same revision, and shards with and without it would be indistinguishable. Any write is
     /// enough, and every cluster has one every few seconds.
-    async fn relist_behind(
+    async fn relist_after(
         &mut self,
         connection: &Connection,
-        held: ResourceVersion,
+        position: ResourceVersion,
     ) -> Result<(), ReadError> {
-        info!(resource = %self.spec.id, %held, "another release of upstream writes it otherwise");
-        let (spec, answer) = (self.spec.clone(), self.limits.answer);
-        let written = async {
-            while within(answer, newest_revision(connection, &spec)).await?? <= held {
-                tokio::time::sleep(LOOK_EVERY).await;
+        info!(resource = %self.spec.id, %position, "another apiserver release serializes the objects differently; relisting");
+        let advanced = async {
+            while with_timeout(self.timeouts.answer, newest_revision(connection, &self.spec)).await??
+                <= position
+            {
+                tokio::time::sleep(REVISION_POLL_INTERVAL).await;
             }
             Ok::<_, ReadError>(())
         };
         tokio::select! {
             biased;
-            () = self.asking.refuse_for_now() => {}
-            written = written => written?,
+            () = self.prober.refuse_for_now() => {}
+            advanced = advanced => advanced?,
         }
-        self.feed.change(|ring| ring.mark_expired(held));
+        self.feed.update_ring(|ring| ring.mark_expired(position));
         self.plan.begin_with_list();
         Ok(())
     }
 }
 
 /// Whether an instance can serve a watch from a position.
-async fn has_log(
+async fn can_resume_watch(
     connection: &Connection,
     spec: &Arc<MirrorSpec>,
     after: ResourceVersion,
 ) -> Result<bool, ReadError> {
-    let said = async { FeedWatch::open(connection, spec, after, CATCH_UP_SECONDS).await?.next().await };
-    match timeout(SAID_AT_ONCE, said).await {
+    let first_event =
+        async { FeedWatch::open(connection, spec, after, CATCH_UP_TIMEOUT_SECONDS).await?.next().await };
+    match timeout(EXPIRY_TIMEOUT, first_event).await {
         Ok(Err(error)) if error.is_expired() => Ok(false),
         Ok(Err(error)) => Err(error.into()),
         Ok(Ok(_)) | Err(_) => Ok(true),
@@ -135,25 +141,26 @@ async fn has_log(
 
 /// Computes the digest of the collection at a revision, as this connection's release serializes it. `None` if
 /// the revision is compacted or not reached yet. The timeout applies to each page.
-async fn imprint(
+async fn compute_digest(
     connection: &Connection,
     spec: &MirrorSpec,
     release: Release,
-    (at, answer): (ResourceVersion, Duration),
+    at: ResourceVersion,
+    page_timeout: Duration,
 ) -> Result<Option<Imprint>, ReadError> {
-    let mut listing = ListPager::start(connection, spec, ListId(0), PAGE_SIZE).exactly(at);
+    let mut pager = ListPager::start(connection, spec, ListId(0), PAGE_SIZE).exactly(at);
     let mut retry = PageRetry::new(connection, spec, Some(release));
-    let mut imprint = Imprint::new(at);
-    let mut is_whole = false;
-    while !is_whole {
-        let page = match within(answer, listing.next_page_on(retry.connection())).await? {
+    let mut digest = Imprint::new(at);
+    let mut is_complete = false;
+    while !is_complete {
+        let page = match with_timeout(page_timeout, pager.next_page_on(retry.connection())).await? {
             Err(ListingError::Request(error)) if matches!(error.code(), Some(410 | 504)) => return Ok(None),
             page => retry.check(page).await?,
         };
         let Some(page) = page else { continue };
-        is_whole = page.chunks.iter().any(|chunk| chunk.is_last);
-        page.chunks.iter().flat_map(|chunk| &chunk.objects).for_each(|object| imprint.add(object));
+        is_complete = page.chunks.iter().any(|chunk| chunk.is_last);
+        page.chunks.iter().flat_map(|chunk| &chunk.objects).for_each(|object| digest.add(object));
     }
-    info!(resource = %spec.id, %at, "another release of upstream writes from here on");
-    Ok(Some(imprint))
+    info!(resource = %spec.id, %at, "switching to another apiserver release");
+    Ok(Some(digest))
 }

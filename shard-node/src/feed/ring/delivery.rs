@@ -5,8 +5,8 @@ use std::sync::Arc;
 use weir_core::message::FeedMessage;
 use weir_core::release::Writer;
 
-use super::lists::Place;
-use super::log::Lead;
+use super::lists::ListCursor;
+use super::log::NextStatement;
 use super::subscriber::{ResumePosition, Stage, Subscriber, SubscriberId};
 use super::{Ring, RingPoll, STALL_TIMEOUT};
 
@@ -14,17 +14,23 @@ use super::{Ring, RingPoll, STALL_TIMEOUT};
 
 impl Ring {
     /// Adds a subscriber at its position. Whatever it needs that the ring lacks becomes demand for the
-    /// reader.
+    /// reflector.
     ///
     /// Revisions of different histories are not comparable. A subscriber with an older history is sent
     /// `Restored` first, and then counts as empty.
-    pub fn subscribe(&mut self, id: SubscriberId, standing: ResumePosition) {
-        let ResumePosition { history, after, writer } = standing;
-        let mut subscriber =
-            Subscriber { history, reached: after, writer, stage: Stage::Log, is_told: true, idle: None };
-        self.place_anew(&mut subscriber);
+    pub fn subscribe(&mut self, id: SubscriberId, position: ResumePosition) {
+        let ResumePosition { history, after, writer } = position;
+        let mut subscriber = Subscriber {
+            history,
+            reached: after,
+            writer,
+            stage: Stage::Log,
+            knows_history: true,
+            stalled_since: None,
+        };
+        self.assign_initial_stage(&mut subscriber);
         self.subscribers.insert(id, subscriber);
-        self.wants_more = true;
+        self.has_new_demand = true;
     }
 
     /// Removes a subscriber.
@@ -41,40 +47,40 @@ impl Ring {
     pub fn next(&mut self, id: SubscriberId) -> RingPoll {
         let Some(mut subscriber) = self.subscribers.get(&id).copied() else { return RingPoll::Behind };
         let before = subscriber.stage;
-        let next = self.step(&mut subscriber);
+        let next = self.advance(&mut subscriber);
         if let RingPoll::Message(_) = next {
-            subscriber.idle = None;
+            subscriber.stalled_since = None;
         }
-        self.wants_more |= subscriber.stage != before;
+        self.has_new_demand |= subscriber.stage != before;
         self.subscribers.insert(id, subscriber);
         next
     }
 
-    fn step(&self, subscriber: &mut Subscriber) -> RingPoll {
+    fn advance(&self, subscriber: &mut Subscriber) -> RingPoll {
         if subscriber.history > self.history {
             return RingPoll::Nothing;
         }
-        if !std::mem::replace(&mut subscriber.is_told, true) {
+        if !std::mem::replace(&mut subscriber.knows_history, true) {
             return RingPoll::Message(Arc::new(FeedMessage::Restored(self.history)));
         }
-        if let Some(message) = self.step_in_writing(subscriber) {
+        if let Some(message) = self.next_release_notice(subscriber) {
             return RingPoll::Message(message);
         }
-        if let Some(message) = self.step_in_log(subscriber) {
+        if let Some(message) = self.next_statement(subscriber) {
             return RingPoll::Message(message);
         }
         match subscriber.stage {
-            Stage::Passed => RingPoll::Behind,
+            Stage::Lagged => RingPoll::Behind,
             Stage::Backfill | Stage::NextList => RingPoll::Nothing,
-            Stage::List(place) => self.step_in_list(subscriber, place),
-            Stage::Log if subscriber.reached.is_some_and(|reached| self.is_level(reached)) => {
+            Stage::List(cursor) => self.next_chunk(subscriber, cursor),
+            Stage::Log if subscriber.reached.is_some_and(|reached| self.is_caught_up(reached)) => {
                 RingPoll::Nothing
             }
-            Stage::Log if subscriber.reached <= self.lost => {
-                self.lead_to_list(subscriber);
+            Stage::Log if subscriber.reached <= self.expired_at => {
+                self.assign_list(subscriber);
                 match subscriber.stage {
-                    Stage::List(place) => self.step_in_list(subscriber, place),
-                    Stage::Log | Stage::Backfill | Stage::NextList | Stage::Passed => RingPoll::Nothing,
+                    Stage::List(cursor) => self.next_chunk(subscriber, cursor),
+                    Stage::Log | Stage::Backfill | Stage::NextList | Stage::Lagged => RingPoll::Nothing,
                 }
             }
             Stage::Log => RingPoll::Behind,
@@ -83,81 +89,81 @@ impl Ring {
 
     /// The statement that continues from the subscriber's position. None in the middle of a list, after which
     /// the subscriber will be at the list's revision.
-    fn step_in_log(&self, subscriber: &mut Subscriber) -> Option<Arc<FeedMessage>> {
-        if matches!(subscriber.stage, Stage::List(Place { seq: 1.., .. }) | Stage::Passed) {
+    fn next_statement(&self, subscriber: &mut Subscriber) -> Option<Arc<FeedMessage>> {
+        if matches!(subscriber.stage, Stage::List(ListCursor { seq: 1.., .. }) | Stage::Lagged) {
             return None;
         }
         let reached = subscriber.reached?;
-        let from_main = self.log.lead_from(reached).map(|lead| (lead, Stage::Log));
-        let lead = from_main.or_else(|| Some((self.backfill.lead_from(reached)?, Stage::Backfill)));
-        let (Lead { message, to }, stage) = lead?;
+        let from_main = self.log.next_after(reached).map(|next| (next, Stage::Log));
+        let next = from_main.or_else(|| Some((self.backfill.next_after(reached)?, Stage::Backfill)));
+        let (NextStatement { message, to }, stage) = next?;
         subscriber.reached = Some(to);
-        let needs_list = matches!(subscriber.stage, Stage::List(_)) && Some(to) <= self.lost;
+        let needs_list = matches!(subscriber.stage, Stage::List(_)) && Some(to) <= self.expired_at;
         if !needs_list {
             subscriber.stage = stage;
         }
         Some(message)
     }
 
-    fn step_in_list(&self, subscriber: &mut Subscriber, place: Place) -> RingPoll {
-        let Some(message) = self.lists.chunk(place) else { return RingPoll::Nothing };
-        if place.seq == 0 && !self.lists.is_news(place.list, subscriber.reached) {
-            self.place_in_log(subscriber);
+    fn next_chunk(&self, subscriber: &mut Subscriber, cursor: ListCursor) -> RingPoll {
+        let Some(message) = self.lists.chunk(cursor) else { return RingPoll::Nothing };
+        if cursor.seq == 0 && !self.lists.is_newer_than(cursor.list, subscriber.reached) {
+            self.assign_log(subscriber);
             return RingPoll::Nothing;
         }
-        subscriber.stage = Stage::List(Place { seq: place.seq + 1, ..place });
+        subscriber.stage = Stage::List(ListCursor { seq: cursor.seq + 1, ..cursor });
         if let FeedMessage::List(chunk) = &**message
             && chunk.is_last
         {
             // Continue with the log. The ring may already have evicted the statements that follow the list.
             subscriber.reached = subscriber.reached.max(Some(chunk.at));
             subscriber.writer = Writer::Unknown;
-            self.place_in_log(subscriber);
+            self.assign_log(subscriber);
         }
         RingPoll::Message(message.clone())
     }
 
     /// Chooses the stage of a subscriber in the current history.
-    pub(super) fn place(&self, subscriber: &mut Subscriber) {
-        let is_led = subscriber.reached.is_some_and(|reached| self.log.leads_from(reached));
-        if !is_led && subscriber.reached <= self.lost {
-            self.lead_to_list(subscriber);
+    pub(super) fn assign_stage(&self, subscriber: &mut Subscriber) {
+        let is_covered = subscriber.reached.is_some_and(|reached| self.log.continues_from(reached));
+        if !is_covered && subscriber.reached <= self.expired_at {
+            self.assign_list(subscriber);
         } else {
-            self.place_in_log(subscriber);
+            self.assign_log(subscriber);
         }
     }
 
-    fn place_in_log(&self, subscriber: &mut Subscriber) {
-        let is_led = |reached| self.is_level(reached) || self.log.leads_from(reached);
-        let is_led = subscriber.reached.is_some_and(is_led);
-        subscriber.stage = if is_led { Stage::Log } else { Stage::Backfill };
+    fn assign_log(&self, subscriber: &mut Subscriber) {
+        let is_covered = |reached| self.is_caught_up(reached) || self.log.continues_from(reached);
+        let is_covered = subscriber.reached.is_some_and(is_covered);
+        subscriber.stage = if is_covered { Stage::Log } else { Stage::Backfill };
     }
 
-    pub(super) fn lead_to_list(&self, subscriber: &mut Subscriber) {
-        let beginning = self.lists.beginning(subscriber.reached);
-        subscriber.stage = beginning.map_or(Stage::NextList, Stage::List);
-        subscriber.idle = None;
+    pub(super) fn assign_list(&self, subscriber: &mut Subscriber) {
+        let start_cursor = self.lists.start_cursor(subscriber.reached);
+        subscriber.stage = start_cursor.map_or(Stage::NextList, Stage::List);
+        subscriber.stalled_since = None;
     }
 
-    /// Applies `place` to the subscribers in the current history that match `is_meant`.
-    pub(super) fn place_where(
+    /// Applies `assign` to the subscribers in the current history that match `filter`.
+    pub(super) fn reassign_where(
         &mut self,
-        is_meant: impl Fn(&Self, &Subscriber) -> bool,
-        place: impl Fn(&Self, &mut Subscriber),
+        filter: impl Fn(&Self, &Subscriber) -> bool,
+        assign: impl Fn(&Self, &mut Subscriber),
     ) {
         let mut subscribers = std::mem::take(&mut self.subscribers);
         for subscriber in subscribers.values_mut() {
-            if subscriber.history == self.history && is_meant(self, subscriber) {
-                place(self, subscriber);
+            if subscriber.history == self.history && filter(self, subscriber) {
+                assign(self, subscriber);
             }
         }
         self.subscribers = subscribers;
-        self.wants_more = true;
+        self.has_new_demand = true;
     }
 
-    /// Places a subscriber when it subscribes or the history changes. One with a newer history waits until
+    /// Assigns a stage to a subscriber when it subscribes or the history changes. One with a newer history waits until
     /// the feed has switched to it.
-    pub(super) fn place_anew(&self, subscriber: &mut Subscriber) {
+    pub(super) fn assign_initial_stage(&self, subscriber: &mut Subscriber) {
         if subscriber.history < self.history {
             let history = self.history;
             *subscriber = Subscriber {
@@ -165,28 +171,29 @@ impl Ring {
                 reached: None,
                 writer: Writer::Unknown,
                 stage: Stage::Log,
-                is_told: false,
-                idle: None,
+                knows_history: false,
+                stalled_since: None,
             };
         }
         if subscriber.history == self.history {
-            self.place(subscriber);
+            self.assign_stage(subscriber);
         }
     }
 
     /// Drops the subscribers that have left a list chunk or backfill statement unread for `STALL_TIMEOUT`.
-    pub(super) fn pass_idle(&mut self) {
-        let (now, lists, backfill) = (self.now, &self.lists, &self.backfill);
+    pub(super) fn drop_stalled(&mut self) {
         for subscriber in self.subscribers.values_mut() {
             let has_more = match subscriber.stage {
-                Stage::List(place) => lists.chunk(place).is_some(),
-                Stage::Backfill => subscriber.reached.is_some_and(|reached| backfill.leads_from(reached)),
-                Stage::Log | Stage::NextList | Stage::Passed => false,
+                Stage::List(cursor) => self.lists.chunk(cursor).is_some(),
+                Stage::Backfill => {
+                    subscriber.reached.is_some_and(|reached| self.backfill.continues_from(reached))
+                }
+                Stage::Log | Stage::NextList | Stage::Lagged => false,
             };
-            subscriber.idle = has_more.then(|| subscriber.idle.unwrap_or(now));
-            if subscriber.idle.is_some_and(|since| now.saturating_sub(since) >= STALL_TIMEOUT) {
-                subscriber.stage = Stage::Passed;
-                subscriber.idle = None;
+            subscriber.stalled_since = has_more.then(|| subscriber.stalled_since.unwrap_or(self.now));
+            if subscriber.stalled_since.is_some_and(|since| self.now.saturating_sub(since) >= STALL_TIMEOUT) {
+                subscriber.stage = Stage::Lagged;
+                subscriber.stalled_since = None;
             }
         }
     }

@@ -3,7 +3,7 @@
 use weir_core::{History, ResourceVersion};
 
 use super::Ring;
-use super::lists::Place;
+use super::lists::ListCursor;
 use super::subscriber::{Stage, Subscriber};
 
 /// The combined demand of all subscribers, excluding what a read in flight will supply.
@@ -26,70 +26,70 @@ pub struct SubscriberDemand {
 impl Ring {
     /// The demand that no read in flight will satisfy.
     pub fn demand(&self) -> SubscriberDemand {
-        let after_doubts = self.doubted.map(History::next).filter(|next| *next > self.history);
-        let mut wanted = SubscriberDemand {
-            history: after_doubts,
-            rewritten: self.is_rewritten(),
+        let after_invalidation = self.invalidated.map(History::next).filter(|next| *next > self.history);
+        let mut demand = SubscriberDemand {
+            history: after_invalidation,
+            rewritten: self.has_release_mismatch(),
             ..SubscriberDemand::default()
         };
-        let known = self.vouched.max(self.position.unwrap_or(ResourceVersion::MAX));
+        let known = self.confirmed_revision.max(self.position.unwrap_or(ResourceVersion::MAX));
         for subscriber in self.subscribers.values() {
             if subscriber.history != self.history {
                 let newer = Some(subscriber.history).filter(|history| *history > self.history);
-                wanted.history = wanted.history.max(newer);
+                demand.history = demand.history.max(newer);
                 continue;
             }
-            wanted.list |= subscriber.stage == Stage::NextList && !self.lists.is_reading();
+            demand.list |= subscriber.stage == Stage::NextList && !self.lists.is_fetching();
             let Some(reached) = subscriber.reached else { continue };
-            if subscriber.is_backfilled() && self.lacks_log_from(reached) {
-                wanted.log = Some(wanted.log.map_or(reached, |lowest| lowest.min(reached)));
+            if subscriber.needs_backfill() && self.has_gap_after(reached) {
+                demand.log = Some(demand.log.map_or(reached, |lowest| lowest.min(reached)));
             }
             if reached > known {
-                wanted.ahead = wanted.ahead.max(Some(reached));
+                demand.ahead = demand.ahead.max(Some(reached));
             }
         }
-        wanted
+        demand
     }
 
     /// Whether there has been new demand since the last call.
     pub fn take_new_demand(&mut self) -> bool {
-        std::mem::take(&mut self.wants_more)
+        std::mem::take(&mut self.has_new_demand)
     }
 
     /// The subscribers in the current history.
-    pub(super) fn present(&self) -> impl Iterator<Item = &Subscriber> {
+    pub(super) fn current_subscribers(&self) -> impl Iterator<Item = &Subscriber> {
         self.subscribers.values().filter(|subscriber| subscriber.history == self.history)
     }
 
     /// The positions of the subscribers that the current backfill serves. Others may need an earlier one.
     pub(super) fn backfill_readers(&self) -> impl Iterator<Item = ResourceVersion> {
-        let backfilled = self.present().filter(|subscriber| subscriber.is_backfilled());
+        let backfilled = self.current_subscribers().filter(|subscriber| subscriber.needs_backfill());
         let is_read_by = |reached: &ResourceVersion| {
-            self.backfilled.is_some_and(|at| *reached >= at) || self.backfill.leads_from(*reached)
+            self.backfill_position.is_some_and(|at| *reached >= at) || self.backfill.continues_from(*reached)
         };
         backfilled.filter_map(|subscriber| subscriber.reached).filter(is_read_by)
     }
 
-    pub(super) fn list_readers(&self) -> Vec<Place> {
-        let place = |subscriber: &Subscriber| match subscriber.stage {
-            Stage::List(place) => Some(place),
-            Stage::Log | Stage::Backfill | Stage::NextList | Stage::Passed => None,
+    pub(super) fn list_readers(&self) -> Vec<ListCursor> {
+        let cursor = |subscriber: &Subscriber| match subscriber.stage {
+            Stage::List(cursor) => Some(cursor),
+            Stage::Log | Stage::Backfill | Stage::NextList | Stage::Lagged => None,
         };
-        self.present().filter_map(place).collect()
+        self.current_subscribers().filter_map(cursor).collect()
     }
 
     /// Whether `position` is at or ahead of the main watch.
-    pub(super) fn is_level(&self, position: ResourceVersion) -> bool {
+    pub(super) fn is_caught_up(&self, position: ResourceVersion) -> bool {
         self.position.is_some_and(|main| position >= main)
     }
 
-    pub(super) fn leads_from(&self, position: ResourceVersion) -> bool {
-        self.log.leads_from(position) || self.backfill.leads_from(position)
+    pub(super) fn continues_from(&self, position: ResourceVersion) -> bool {
+        self.log.continues_from(position) || self.backfill.continues_from(position)
     }
 
-    pub(super) fn lacks_log_from(&self, position: ResourceVersion) -> bool {
-        let is_coming = self.backfilled.is_some_and(|at| at <= position);
-        !is_coming && !self.is_level(position) && !self.leads_from(position)
+    pub(super) fn has_gap_after(&self, position: ResourceVersion) -> bool {
+        let is_in_flight = self.backfill_position.is_some_and(|at| at <= position);
+        !is_in_flight && !self.is_caught_up(position) && !self.continues_from(position)
     }
 }
 

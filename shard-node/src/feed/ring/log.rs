@@ -14,12 +14,12 @@ use weir_core::statement::Statement;
 pub(super) struct Log {
     max_bytes: usize,
     bytes: usize,
-    said: VecDeque<Said>,
+    entries: VecDeque<LogEntry>,
 }
 
 /// One statement.
 #[derive(Debug)]
-struct Said {
+struct LogEntry {
     message: Arc<FeedMessage>,
     after: ResourceVersion,
     to: ResourceVersion,
@@ -28,7 +28,7 @@ struct Said {
 
 /// The statement that continues from a reader's position.
 #[derive(Debug)]
-pub(super) struct Lead {
+pub(super) struct NextStatement {
     /// The statement.
     pub(super) message: Arc<FeedMessage>,
     /// The statement's end revision.
@@ -39,45 +39,46 @@ pub(super) struct Lead {
 
 impl Log {
     pub(super) fn new(max_bytes: usize) -> Self {
-        Self { max_bytes, bytes: 0, said: VecDeque::new() }
+        Self { max_bytes, bytes: 0, entries: VecDeque::new() }
     }
 
     /// Appends a statement and evicts the oldest above the byte bound. Ignores one that does not advance the
     /// end.
     pub(super) fn push(&mut self, statement: Statement<Change>) {
-        let (after, to) = (statement.after(), statement.to());
-        if self.said.back().map_or(after, |last| last.to) >= to {
+        let after = statement.after();
+        let to = statement.to();
+        if self.entries.back().map_or(after, |last| last.to) >= to {
             return;
         }
         let message = FeedMessage::Statement(statement);
         let bytes = super::bytes_of(&message);
         self.bytes += bytes;
-        self.said.push_back(Said { message: Arc::new(message), after, to, bytes });
-        while self.bytes > self.max_bytes && self.said.len() > 1 {
+        self.entries.push_back(LogEntry { message: Arc::new(message), after, to, bytes });
+        while self.bytes > self.max_bytes && self.entries.len() > 1 {
             self.pop();
         }
     }
 
     /// The next statement for a reader that has everything up to `position`.
-    pub(super) fn lead_from(&self, position: ResourceVersion) -> Option<Lead> {
-        let index = self.said.partition_point(|said| said.to <= position);
-        let said = self.said.get(index).filter(|said| said.after <= position)?;
-        Some(Lead { message: said.message.clone(), to: said.to })
+    pub(super) fn next_after(&self, position: ResourceVersion) -> Option<NextStatement> {
+        let index = self.entries.partition_point(|entry| entry.to <= position);
+        let entry = self.entries.get(index).filter(|entry| entry.after <= position)?;
+        Some(NextStatement { message: entry.message.clone(), to: entry.to })
     }
 
     /// Whether a statement continues from `position`.
-    pub(super) fn leads_from(&self, position: ResourceVersion) -> bool {
-        self.lead_from(position).is_some()
+    pub(super) fn continues_from(&self, position: ResourceVersion) -> bool {
+        self.next_after(position).is_some()
     }
 
     /// The end revision of the last statement.
     pub(super) fn end(&self) -> Option<ResourceVersion> {
-        self.said.back().map(|said| said.to)
+        self.entries.back().map(|entry| entry.to)
     }
 
     /// Whether `bytes` can be added without evicting anything.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
-        self.said.is_empty() || self.bytes.saturating_add(bytes) <= self.max_bytes
+        self.entries.is_empty() || self.bytes.saturating_add(bytes) <= self.max_bytes
     }
 
     /// Whether at most half of the capacity is used.
@@ -87,20 +88,20 @@ impl Log {
 
     /// Drops the statements that end at or before `position`.
     pub(super) fn drop_up_to(&mut self, position: ResourceVersion) {
-        while self.said.front().is_some_and(|said| said.to <= position) {
+        while self.entries.front().is_some_and(|entry| entry.to <= position) {
             self.pop();
         }
     }
 
     /// Like `drop_up_to`, but keeps up to half of the capacity for later subscribers.
     pub(super) fn shrink(&mut self, position: ResourceVersion) {
-        while !self.is_half_empty() && self.said.front().is_some_and(|said| said.to <= position) {
+        while !self.is_half_empty() && self.entries.front().is_some_and(|entry| entry.to <= position) {
             self.pop();
         }
     }
 
     pub(super) fn clear(&mut self) {
-        self.said.clear();
+        self.entries.clear();
         self.bytes = 0;
     }
 
@@ -110,8 +111,8 @@ impl Log {
     }
 
     fn pop(&mut self) {
-        if let Some(said) = self.said.pop_front() {
-            self.bytes -= said.bytes;
+        if let Some(entry) = self.entries.pop_front() {
+            self.bytes -= entry.bytes;
         }
     }
 }

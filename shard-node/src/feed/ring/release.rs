@@ -1,6 +1,6 @@
 //! Tracks which apiserver release serializes the ring's events, and which subscribers hold another's objects.
 //!
-//! A subscriber is told of a new release only when it is at the digest's revision, because the events up to
+//! A subscriber is notified of a new release only when it is at the digest's revision, because the events up to
 //! there are part of the compared content. If its bytes differ, it reports that by resubscribing, and the
 //! feed relists for all subscribers.
 
@@ -10,15 +10,15 @@ use weir_core::message::FeedMessage;
 use weir_core::release::{Imprint, Release, Writer, Written};
 
 use super::Ring;
-use super::lists::Place;
+use super::lists::ListCursor;
 use super::subscriber::{Stage, Subscriber};
 
 /// The release that serializes the current events.
 #[derive(Debug, Default)]
-pub(super) struct Writing {
+pub(super) struct ReleaseState {
     release: Option<Release>,
     /// The digest of the collection when that release took over, for subscribers that had content then.
-    imprint: Option<Imprint>,
+    digest: Option<Imprint>,
 }
 
 /// The prerequisite for delivering a release's events.
@@ -38,56 +38,58 @@ impl Ring {
     /// Records the release that serializes all further events, with its digest of the earlier content.
     /// Without a digest, either no subscriber holds another release's objects or a list follows.
     pub fn set_release(&mut self, release: Release, imprint: Option<Imprint>) {
-        let before = self.writing.release.replace(release);
-        let is_another = before.is_some_and(|before| before != release);
-        if imprint.is_some() || is_another {
-            self.writing.imprint = imprint;
+        let before = self.serializer.release.replace(release);
+        let is_changed = before.is_some_and(|before| before != release);
+        if imprint.is_some() || is_changed {
+            self.serializer.digest = imprint;
         }
-        if !is_another {
+        if !is_changed {
             return;
         }
-        let wrote = before.map_or(Writer::Unknown, Writer::Release);
+        let previous_writer = before.map_or(Writer::Unknown, Writer::Release);
         for subscriber in
             self.subscribers.values_mut().filter(|subscriber| subscriber.writer == Writer::Unknown)
         {
-            subscriber.writer = wrote;
+            subscriber.writer = previous_writer;
         }
         // A new subscriber would attribute the old release's list to the new one.
         self.lists.clear();
-        self.place_where(|_, subscriber| matches!(subscriber.stage, Stage::List(_)), Self::place);
+        self.reassign_where(|_, subscriber| matches!(subscriber.stage, Stage::List(_)), Self::assign_stage);
     }
 
     /// The release that serialized the ring's content, if known.
     pub(crate) fn release(&self) -> Option<Release> {
-        self.writing.release
+        self.serializer.release
     }
 
     /// The prerequisite for delivering this release's events to the current subscribers.
     pub fn prerequisite_for(&self, release: Release) -> ReleasePrerequisite {
-        let stay = self.present().filter(|subscriber| subscriber.reached > self.lost);
-        stay.map(|subscriber| self.lacks(subscriber, release))
-            .max_by_key(|lacking| *lacking as u8)
+        let remaining = self.current_subscribers().filter(|subscriber| subscriber.reached > self.expired_at);
+        remaining
+            .map(|subscriber| self.prerequisite_of(subscriber, release))
+            .max_by_key(|prerequisite| *prerequisite as u8)
             .unwrap_or(ReleasePrerequisite::Nothing)
     }
 
     /// Whether a subscriber needs a digest or a list for the current release.
-    pub(super) fn is_rewritten(&self) -> bool {
-        self.writing
+    pub(super) fn has_release_mismatch(&self) -> bool {
+        self.serializer
             .release
             .is_some_and(|release| self.prerequisite_for(release) != ReleasePrerequisite::Nothing)
     }
 
-    fn lacks(&self, subscriber: &Subscriber, release: Release) -> ReleasePrerequisite {
+    fn prerequisite_of(&self, subscriber: &Subscriber, release: Release) -> ReleasePrerequisite {
         let writer = match subscriber.writer {
             Writer::Others => return ReleasePrerequisite::List,
             Writer::Release(writer) => Some(writer),
-            Writer::Unknown => self.writing.release,
+            Writer::Unknown => self.serializer.release,
         };
-        let is_led_there = || {
-            let imprint = self.writing.imprint.as_ref().filter(|_| self.writing.release == Some(release));
+        let will_get_digest = || {
+            let imprint =
+                self.serializer.digest.as_ref().filter(|_| self.serializer.release == Some(release));
             imprint.is_some_and(|imprint| subscriber.reached <= Some(imprint.at()))
         };
-        if writer.is_none_or(|writer| writer == release) || is_led_there() {
+        if writer.is_none_or(|writer| writer == release) || will_get_digest() {
             ReleasePrerequisite::Nothing
         } else {
             ReleasePrerequisite::Imprint
@@ -95,16 +97,17 @@ impl Ring {
     }
 
     /// The `Written` message, if the subscriber has reached the point where another release takes over.
-    pub(super) fn step_in_writing(&self, subscriber: &mut Subscriber) -> Option<Arc<FeedMessage>> {
-        let (release, reached) = (self.writing.release?, subscriber.reached?);
-        if matches!(subscriber.stage, Stage::List(Place { seq: 1.., .. }) | Stage::Passed) {
+    pub(super) fn next_release_notice(&self, subscriber: &mut Subscriber) -> Option<Arc<FeedMessage>> {
+        let release = self.serializer.release?;
+        let reached = subscriber.reached?;
+        if matches!(subscriber.stage, Stage::List(ListCursor { seq: 1.., .. }) | Stage::Lagged) {
             return None;
         }
         let imprint = match subscriber.writer {
             Writer::Others => return None,
             Writer::Release(writer) if writer == release => return None,
             Writer::Release(_) => {
-                let imprint = self.writing.imprint.as_ref();
+                let imprint = self.serializer.digest.as_ref();
                 Some(imprint.filter(|imprint| imprint.at() == reached)?.clone())
             }
             Writer::Unknown => None,

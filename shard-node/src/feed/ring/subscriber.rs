@@ -5,7 +5,7 @@ use std::time::Duration;
 use weir_core::release::Writer;
 use weir_core::{History, ResourceVersion};
 
-use super::lists::Place;
+use super::lists::ListCursor;
 
 /// Identifies a subscriber of one feed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -28,13 +28,13 @@ pub(super) struct Subscriber {
     pub(super) history: History,
     /// The revision up to which it has been sent everything; `None` if it is empty.
     pub(super) reached: Option<ResourceVersion>,
-    /// The release that serialized its content, as it reported or was last told.
+    /// The release that serialized its content, as it reported or was last notified.
     pub(super) writer: Writer,
     pub(super) stage: Stage,
     /// False while it still has to be sent `Restored`.
-    pub(super) is_told: bool,
+    pub(super) knows_history: bool,
     /// The time since which it has left a list chunk or backfill statement unread.
-    pub(super) idle: Option<Duration>,
+    pub(super) stalled_since: Option<Duration>,
 }
 
 /// The source that a subscriber reads or waits for.
@@ -47,9 +47,9 @@ pub(super) enum Stage {
     /// A list that has not started.
     NextList,
     /// A list. Until its first chunk, the subscriber reads any log that remains.
-    List(Place),
+    List(ListCursor),
     /// None: the subscriber fell behind and has to resubscribe.
-    Passed,
+    Lagged,
 }
 
 // === impl ResumePosition ===

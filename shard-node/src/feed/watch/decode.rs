@@ -15,7 +15,7 @@ use super::WatchError;
 
 /// A buffer of received watch bytes that have not been decoded yet.
 #[derive(Debug)]
-pub(crate) struct Unread {
+pub(crate) struct EventBuffer {
     format: Format,
     bytes: BytesMut,
     /// The number of bytes already searched for a newline.
@@ -24,7 +24,7 @@ pub(crate) struct Unread {
 
 /// A sequence of complete events.
 #[derive(Debug)]
-pub(crate) struct Events {
+pub(crate) struct EventBatch {
     format: Format,
     bytes: Bytes,
 }
@@ -39,7 +39,7 @@ pub enum UnreadableEvent {
     #[error(transparent)]
     Protobuf(#[from] prost::DecodeError),
     /// A bookmark without a valid resourceVersion.
-    #[error("a bookmark's resourceVersion")]
+    #[error("invalid resourceVersion in a bookmark")]
     Version(#[from] NotAResourceVersion),
 }
 
@@ -76,9 +76,9 @@ struct Metadata {
     resource_version: String,
 }
 
-// === impl Unread ===
+// === impl EventBuffer ===
 
-impl Unread {
+impl EventBuffer {
     /// Creates an empty buffer.
     pub(crate) fn new(format: Format) -> Self {
         Self { format, bytes: BytesMut::new(), searched: 0 }
@@ -95,7 +95,7 @@ impl Unread {
     }
 
     /// Takes all complete events; `None` if there are none.
-    pub(crate) fn take(&mut self) -> Option<Events> {
+    pub(crate) fn take(&mut self) -> Option<EventBatch> {
         let end = match self.format {
             Format::Json => {
                 let new = &self.bytes[self.searched..];
@@ -107,7 +107,7 @@ impl Unread {
         if end == 0 {
             return None;
         }
-        let events = Events { format: self.format, bytes: self.bytes.split_to(end).freeze() };
+        let events = EventBatch { format: self.format, bytes: self.bytes.split_to(end).freeze() };
         if self.bytes.is_empty() {
             // Release the allocation, which may be large.
             self.bytes = BytesMut::new();
@@ -116,9 +116,9 @@ impl Unread {
     }
 }
 
-// === impl Events ===
+// === impl EventBatch ===
 
-impl Events {
+impl EventBatch {
     /// Yields each event's type and object bytes.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Result<(WatchKind, &[u8]), WatchError>> {
         let mut rest = &self.bytes[..];
@@ -127,17 +127,17 @@ impl Events {
                 if rest.is_empty() {
                     return None;
                 }
-                let (event, behind) = rest.split_at(self.length_of(rest));
-                rest = behind;
+                let (event, remainder) = rest.split_at(self.first_event_length(rest));
+                rest = remainder;
                 if !event.trim_ascii().is_empty() {
-                    return Some(self.event(event));
+                    return Some(self.parse_event(event));
                 }
             }
         })
     }
 
     /// The revision of a bookmark's object.
-    pub(crate) fn version_of(&self, object: &[u8]) -> Result<ResourceVersion, WatchError> {
+    pub(crate) fn bookmark_revision(&self, object: &[u8]) -> Result<ResourceVersion, WatchError> {
         let read = || -> Result<ResourceVersion, UnreadableEvent> {
             let bookmark = match self.format {
                 Format::Json => serde_json::from_slice::<Bookmark>(object)?,
@@ -149,7 +149,7 @@ impl Events {
     }
 
     /// Converts the Status of an ERROR event to an error.
-    pub(crate) fn error_of(&self, object: &[u8]) -> WatchError {
+    pub(crate) fn status_error(&self, object: &[u8]) -> WatchError {
         let read = || -> Result<ErrorStatus, UnreadableEvent> {
             Ok(match self.format {
                 Format::Json => serde_json::from_slice(object)?,
@@ -166,7 +166,7 @@ impl Events {
         }
     }
 
-    fn length_of(&self, rest: &[u8]) -> usize {
+    fn first_event_length(&self, rest: &[u8]) -> usize {
         let length = match self.format {
             Format::Json => memchr::memchr(b'\n', rest).map(|at| at + 1),
             Format::Protobuf => WatchFrame::length(rest),
@@ -174,7 +174,7 @@ impl Events {
         length.filter(|length| *length <= rest.len()).unwrap_or(rest.len())
     }
 
-    fn event<'a>(&self, event: &'a [u8]) -> Result<(WatchKind, &'a [u8]), WatchError> {
+    fn parse_event<'a>(&self, event: &'a [u8]) -> Result<(WatchKind, &'a [u8]), WatchError> {
         Ok(match self.format {
             Format::Json => {
                 let line = WatchLine::parse(event)?;
@@ -208,10 +208,10 @@ mod tests {
         b"\0\0\0\x40\x0a\x08BOOKMARK\x12\x34\x0a\x32k8s\0\x0a\x0f\x0a\x02v1\x12\x09ConfigMap\
         \x12\x17\x0a\x15\x0a\0\x12\0\x1a\0\"\0*\0\x32\x0512345\x38\0\x42\0\x1a\0\"\0";
 
-    fn taken(format: Format, bytes: &[u8]) -> (Option<Events>, usize) {
-        let mut unread = Unread::new(format);
-        unread.push(bytes);
-        (unread.take(), unread.len())
+    fn take_events(format: Format, bytes: &[u8]) -> (Option<EventBatch>, usize) {
+        let mut buffer = EventBuffer::new(format);
+        buffer.push(bytes);
+        (buffer.take(), buffer.len())
     }
 
     #[test]
@@ -219,17 +219,17 @@ mod tests {
         let line =
             &b"{\"type\":\"BOOKMARK\",\"object\":{\"metadata\":{\"resourceVersion\":\"12345\"}}}\n"[..];
         for (encoding, event) in [(Format::Json, line), (Format::Protobuf, BOOKMARK)] {
-            let two_and_a_bit = [event, event, &event[..event.len() - 1]].concat();
-            let (events, left) = taken(encoding, &two_and_a_bit);
+            let stream = [event, event, &event[..event.len() - 1]].concat();
+            let (events, left) = take_events(encoding, &stream);
             let events = events.unwrap();
             assert_eq!(left, event.len() - 1);
             let read = events.iter().map(|event| {
                 let (kind, object) = event.unwrap();
-                (kind, events.version_of(object).unwrap().get())
+                (kind, events.bookmark_revision(object).unwrap().get())
             });
             assert_eq!(read.collect::<Vec<_>>(), [(WatchKind::Bookmark, 12_345); 2]);
             for short in 0..event.len() {
-                assert!(taken(encoding, &event[..short]).0.is_none(), "{short}");
+                assert!(take_events(encoding, &event[..short]).0.is_none(), "{short}");
             }
         }
     }
@@ -238,17 +238,22 @@ mod tests {
     #[test]
     fn wr14_an_error_in_the_stream_ends_it_with_its_code_in_either_format() {
         let too_old = weir_core::Status::watch_too_old(ResourceVersion::new(3), ResourceVersion::new(5));
-        let of = |code, reason| weir_core::Status::new(code, reason, "said in the stream");
-        for status in [too_old, of(429, "TooManyRequests"), of(500, "InternalError"), of(504, "Timeout")] {
+        let status_with = |code, reason| weir_core::Status::new(code, reason, "sent in the stream");
+        for status in [
+            too_old,
+            status_with(429, "TooManyRequests"),
+            status_with(500, "InternalError"),
+            status_with(504, "Timeout"),
+        ] {
             let frames = [
                 (Format::Json, status.to_watch_line().into_bytes()),
                 (Format::Protobuf, status.to_watch_frame()),
             ];
             for (format, bytes) in frames {
-                let events = taken(format, &bytes).0.unwrap();
+                let events = take_events(format, &bytes).0.unwrap();
                 let (kind, object) = events.iter().next().unwrap().unwrap();
                 assert_eq!(kind, WatchKind::Error);
-                let error = events.error_of(object);
+                let error = events.status_error(object);
                 assert!(matches!(error, WatchError::Ended { code, .. } if code == status.code), "{format:?}");
                 assert_eq!(error.is_expired(), status.code == 410, "{format:?}");
             }
@@ -276,20 +281,21 @@ mod tests {
             (Format::Json, texts.iter().flat_map(line).collect::<Vec<u8>>()),
             (Format::Protobuf, texts.iter().flat_map(frame).collect()),
         ] {
-            let whole = read_in_pieces(format, &all, all.len());
+            let whole = decode_in_chunks(format, &all, all.len());
             assert_eq!(whole.len(), texts.len());
             for size in [1, 7, 1_460, 65_537] {
-                assert!(read_in_pieces(format, &all, size) == whole, "{format:?} in pieces of {size}");
+                assert!(decode_in_chunks(format, &all, size) == whole, "{format:?} in pieces of {size}");
             }
         }
     }
 
     /// Decodes the objects of a stream that arrives in chunks of `size` bytes.
-    fn read_in_pieces(format: Format, all: &[u8], size: usize) -> Vec<Vec<u8>> {
-        let (mut unread, mut objects) = (Unread::new(format), Vec::new());
-        for piece in all.chunks(size) {
-            unread.push(piece);
-            if let Some(events) = unread.take() {
+    fn decode_in_chunks(format: Format, all: &[u8], size: usize) -> Vec<Vec<u8>> {
+        let mut buffer = EventBuffer::new(format);
+        let mut objects = Vec::new();
+        for chunk in all.chunks(size) {
+            buffer.push(chunk);
+            if let Some(events) = buffer.take() {
                 objects.extend(events.iter().map(|event| event.unwrap().1.to_vec()));
             }
         }
@@ -298,9 +304,9 @@ mod tests {
 
     #[test]
     fn a_frame_that_is_not_an_event_is_rejected() {
-        let events = taken(Format::Protobuf, b"\0\0\0\x02\x0a\0").0.unwrap();
+        let events = take_events(Format::Protobuf, b"\0\0\0\x02\x0a\0").0.unwrap();
         assert!(matches!(events.iter().next(), Some(Err(WatchError::Frame(_)))));
-        let empty = taken(Format::Protobuf, b"\0\0\0\0").0.unwrap();
+        let empty = take_events(Format::Protobuf, b"\0\0\0\0").0.unwrap();
         assert!(matches!(empty.iter().next(), Some(Err(WatchError::Frame(_)))));
     }
 }

@@ -42,12 +42,13 @@ async fn only_namespaced_resources_tick() {
 
 #[tokio::test(start_paused = true)]
 async fn ticks_are_never_more_than_five_a_second() {
-    let (tick, began) = (tick(), Instant::now());
+    let tick = tick();
+    let started = Instant::now();
     let mut sent = Vec::new();
-    while began.elapsed() < Duration::from_secs(10) {
+    while started.elapsed() < Duration::from_secs(10) {
         // Request a tick every millisecond.
         if tick.due() <= Instant::now() {
-            tick.begin();
+            tick.on_sent();
             sent.push(Instant::now());
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -62,29 +63,30 @@ async fn ticks_are_never_more_than_five_a_second() {
 #[tokio::test(start_paused = true)]
 async fn a_failed_tick_backs_off_for_a_minute() {
     let tick = tick();
-    tick.begin();
-    assert!(tick.works());
-    tick.fail();
-    assert_eq!((tick.works(), tick.due()), (false, Instant::now() + REST));
-    tokio::time::advance(REST - Duration::from_millis(1)).await;
-    assert!(!tick.works());
+    tick.on_sent();
+    assert!(tick.is_available());
+    tick.on_failure();
+    assert_eq!((tick.is_available(), tick.due()), (false, Instant::now() + FAILURE_BACKOFF));
+    tokio::time::advance(FAILURE_BACKOFF - Duration::from_millis(1)).await;
+    assert!(!tick.is_available());
     tokio::time::advance(Duration::from_millis(1)).await;
-    assert!(tick.works() && tick.due() <= Instant::now(), "the backoff has ended");
-    tick.begin();
-    assert_eq!(tick.due(), Instant::now() + APART);
+    assert!(tick.is_available() && tick.due() <= Instant::now(), "the backoff has ended");
+    tick.on_sent();
+    assert_eq!(tick.due(), Instant::now() + MIN_TICK_INTERVAL);
     assert_eq!((tick.counters.ticks.get(), tick.counters.failed_ticks.get()), (2, 1));
 }
 
 #[test]
 fn a_response_counts_only_if_it_contains_the_written_value() {
-    let answer = |metadata: &str| {
-        let answer: Answer = serde_json::from_str(&format!(r#"{{"metadata":{{{metadata}}}}}"#)).unwrap();
-        answer.written("new").ok()
+    let response = |metadata: &str| {
+        let response: PatchResponse =
+            serde_json::from_str(&format!(r#"{{"metadata":{{{metadata}}}}}"#)).unwrap();
+        response.revision_if_written("new").ok()
     };
-    let wrote = answer(r#""resourceVersion":"7","annotations":{"weir.dev/tick":"new","other":"x"}"#);
+    let wrote = response(r#""resourceVersion":"7","annotations":{"weir.dev/tick":"new","other":"x"}"#);
     assert_eq!(wrote, Some(ResourceVersion::new(7)));
     // If the annotation was changed or removed on the way, the write may have been a no-op.
-    assert_eq!(answer(r#""resourceVersion":"7","annotations":{"weir.dev/tick":"old"}"#), None);
-    assert_eq!(answer(r#""resourceVersion":"7""#), None);
-    assert_eq!(answer(r#""resourceVersion":"none","annotations":{"weir.dev/tick":"new"}"#), None);
+    assert_eq!(response(r#""resourceVersion":"7","annotations":{"weir.dev/tick":"old"}"#), None);
+    assert_eq!(response(r#""resourceVersion":"7""#), None);
+    assert_eq!(response(r#""resourceVersion":"none","annotations":{"weir.dev/tick":"new"}"#), None);
 }

@@ -6,8 +6,8 @@ use weir_core::release::{Imprint, Release, Writer, Written};
 use weir_core::{ResourceVersion, SlotSet};
 use weir_sim::Release as Version;
 
-use super::fed::{Fed, read_to};
-use super::{FIRST, NOTHING, ResumePosition, RingPoll, Subscription, next};
+use super::fixture::{FeedFixture, read_to};
+use super::{EMPTY, FIRST, ResumePosition, RingPoll, Subscription, next};
 
 const OLDER: &str = "v1.36.3+weir-sim";
 const NEWER: &str = "v1.37.2+weir-sim";
@@ -36,34 +36,34 @@ async fn written(subscription: &Subscription) -> Written {
 
 #[tokio::test]
 async fn a_new_release_is_compared_first_and_relisted_if_it_differs() {
-    let fed = Fed::start(40).await;
-    let one = fed.feed.open(NOTHING);
-    let (at, held) = listed(&one).await;
-    assert_eq!(written(&one).await, Written { release: Release::named(NEWER), imprint: None });
-    fed.connected().await;
-    assert_eq!(fed.lists(), 1);
+    let fixture = FeedFixture::start(40).await;
+    let subscriber = fixture.feed.open(EMPTY);
+    let (at, digest) = listed(&subscriber).await;
+    assert_eq!(written(&subscriber).await, Written { release: Release::named(NEWER), imprint: None });
+    fixture.wait_until_connected().await;
+    assert_eq!(fixture.lists(), 1);
     // The first restart keeps the release; the second changes the serialization.
     for (release, version, is_same) in [(Version::V1_37, NEWER, true), (Version::V1_36, OLDER, false)] {
-        fed.sim.instance(0).become_release(release);
+        fixture.sim.instance(0).become_release(release);
         if is_same {
-            fed.connected().await;
-            assert_eq!(fed.lists(), 0, "a restart alone causes no list");
+            fixture.wait_until_connected().await;
+            assert_eq!(fixture.lists(), 0, "a restart alone causes no list");
             continue;
         }
-        let Written { release, imprint } = written(&one).await;
-        let imprint = imprint.expect("an imprint of what was said before");
+        let Written { release, imprint } = written(&subscriber).await;
+        let imprint = imprint.expect("a digest of the earlier content");
         assert_eq!((release, imprint.at()), (Release::named(version), at));
-        assert!(!held.is_same_in(&SlotSet::ALL, &imprint));
-        assert_eq!(fed.lists(), 1);
+        assert!(!digest.is_same_in(&SlotSet::ALL, &imprint));
+        assert_eq!(fixture.lists(), 1);
     }
     // Nothing was written since, so a list would have the revision that the subscriber has.
-    one.resubscribe(ResumePosition { writer: Writer::Others, ..ResumePosition::at(FIRST, at) });
-    fed.write_others(1);
-    let (later, held) = listed(&one).await;
+    subscriber.resubscribe(ResumePosition { writer: Writer::Others, ..ResumePosition::at(FIRST, at) });
+    fixture.write_others(1);
+    let (later, digest) = listed(&subscriber).await;
     assert!(later > at);
-    assert_eq!(written(&one).await, Written { release: Release::named(OLDER), imprint: None });
-    assert_eq!(fed.lists(), 1);
-    fed.write(5);
-    assert_eq!(read_to(&one, fed.written()).await.lists, 0);
-    assert!(!held.is_same_in(&SlotSet::ALL, &Imprint::new(later)));
+    assert_eq!(written(&subscriber).await, Written { release: Release::named(OLDER), imprint: None });
+    assert_eq!(fixture.lists(), 1);
+    fixture.write(5);
+    assert_eq!(read_to(&subscriber, fixture.last_write()).await.lists, 0);
+    assert!(!digest.is_same_in(&SlotSet::ALL, &Imprint::new(later)));
 }

@@ -17,30 +17,30 @@ use weir_daemon::{Lifecycle, StopCause};
 use weir_sim::{Churn, ChurnShape, ClusterConfig, Record, Sim, SimConfig};
 
 /// The timeout of every wait.
-pub(super) const LIMIT: Duration = Duration::from_secs(20);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A feed in front of a simulated apiserver.
-pub(super) struct Fed {
+pub(super) struct FeedFixture {
     pub(super) sim: Sim,
     pub(super) feed: Arc<FeedHandle>,
     churn: Mutex<Churn>,
     lifecycle: Lifecycle,
-    first: ResourceVersion,
+    initial_revision: ResourceVersion,
     pub(super) servers: Servers,
 }
 
 /// A message that a subscriber received.
 #[derive(Debug)]
-pub(super) enum Got {
-    Said(Statement<Change>),
-    Part { list: ListId, seq: u32, end: Option<ResourceVersion> },
+pub(super) enum Received {
+    Statement(Statement<Change>),
+    Chunk { list: ListId, seq: u32, end: Option<ResourceVersion> },
     Restored(History),
     Behind,
 }
 
 /// A summary of the messages that a subscriber read.
 #[derive(Debug, Default)]
-pub(super) struct Read {
+pub(super) struct ReadSummary {
     /// The number of complete lists.
     pub(super) lists: usize,
     /// The start of the first statement.
@@ -48,57 +48,63 @@ pub(super) struct Read {
 }
 
 /// The minimum interval between ticks.
-pub(super) const APART: Duration = Duration::from_millis(200);
+pub(super) const MIN_TICK_INTERVAL: Duration = Duration::from_millis(200);
 
 fn pods() -> MirrorId {
     MirrorId::json("", "v1", "pods")
 }
 
 /// The next message, skipping `Written`.
-pub(super) async fn got(subscription: &Subscription) -> Got {
+pub(super) async fn receive(subscription: &Subscription) -> Received {
     loop {
         return match next(subscription).await {
-            RingPoll::Behind => Got::Behind,
-            RingPoll::Nothing => panic!("a subscription waits for something"),
+            RingPoll::Behind => Received::Behind,
+            RingPoll::Nothing => panic!("`next` waits for a message"),
             RingPoll::Message(message) => match &*message {
                 FeedMessage::Written(_) => continue,
-                FeedMessage::Statement(said) => Got::Said(said.clone()),
-                FeedMessage::List(part) => {
-                    Got::Part { list: part.list, seq: part.seq, end: part.is_last.then_some(part.at) }
-                }
-                FeedMessage::Restored(history) => Got::Restored(*history),
+                FeedMessage::Statement(statement) => Received::Statement(statement.clone()),
+                FeedMessage::List(chunk) => Received::Chunk {
+                    list: chunk.list,
+                    seq: chunk.seq,
+                    end: chunk.is_last.then_some(chunk.at),
+                },
+                FeedMessage::Restored(history) => Received::Restored(*history),
             },
         };
     }
 }
 
 /// Reads up to `end`, asserting that statements have no gaps and lists no missing chunks.
-pub(super) async fn read_to(subscription: &Subscription, end: ResourceVersion) -> Read {
-    let mut read = Read::default();
-    let (mut position, mut part) = (None, None);
+pub(super) async fn read_to(subscription: &Subscription, end: ResourceVersion) -> ReadSummary {
+    let mut read = ReadSummary::default();
+    let mut position = None;
+    let mut chunk = None;
     while position < Some(end) {
-        match got(subscription).await {
-            Got::Said(said) => {
-                read.first_after.get_or_insert(said.after());
-                assert!(position.is_none_or(|position| said.after() <= position && position < said.to()));
-                position = Some(said.to());
+        match receive(subscription).await {
+            Received::Statement(statement) => {
+                read.first_after.get_or_insert(statement.after());
+                assert!(
+                    position
+                        .is_none_or(|position| statement.after() <= position && position < statement.to())
+                );
+                position = Some(statement.to());
             }
-            Got::Part { list, seq, end } => {
-                assert_eq!(seq, part.filter(|(known, _)| *known == list).map_or(0, |(_, seq)| seq + 1));
-                part = Some((list, seq));
+            Received::Chunk { list, seq, end } => {
+                assert_eq!(seq, chunk.filter(|(known, _)| *known == list).map_or(0, |(_, seq)| seq + 1));
+                chunk = Some((list, seq));
                 read.lists += usize::from(end.is_some());
                 position = end.or(position);
             }
-            Got::Restored(_) => position = None,
-            Got::Behind => panic!("passed at {position:?}"),
+            Received::Restored(_) => position = None,
+            Received::Behind => panic!("fell behind at {position:?}"),
         }
     }
     read
 }
 
-// === impl Fed ===
+// === impl FeedFixture ===
 
-impl Fed {
+impl FeedFixture {
     pub(super) async fn start(seed: u64) -> Self {
         Self::bounded(seed, 1 << 20).await
     }
@@ -108,17 +114,17 @@ impl Fed {
         Self::with_timeouts(seed, log_bytes, ReflectorTimeouts::default()).await
     }
 
-    /// Starts a feed with custom reader timeouts.
-    pub(super) async fn with_timeouts(seed: u64, log_bytes: usize, limits: ReflectorTimeouts) -> Self {
-        Self::new(seed, log_bytes, limits, Topology::Http1).await
+    /// Starts a feed with custom timeouts.
+    pub(super) async fn with_timeouts(seed: u64, log_bytes: usize, timeouts: ReflectorTimeouts) -> Self {
+        Self::new(seed, log_bytes, timeouts, Topology::Http1).await
     }
 
-    /// With this way to upstream.
-    pub(super) async fn on(seed: u64, topology: Topology) -> Self {
+    /// Starts a feed with this topology.
+    pub(super) async fn with_topology(seed: u64, topology: Topology) -> Self {
         Self::new(seed, 1 << 20, ReflectorTimeouts::default(), topology).await
     }
 
-    async fn new(seed: u64, log_bytes: usize, limits: ReflectorTimeouts, topology: Topology) -> Self {
+    async fn new(seed: u64, log_bytes: usize, timeouts: ReflectorTimeouts, topology: Topology) -> Self {
         println!("seed {seed}");
         let cluster = ClusterConfig { seed, instances: topology.instances(), ..ClusterConfig::default() };
         let mut config = SimConfig { cluster, ..SimConfig::default() };
@@ -134,18 +140,24 @@ impl Fed {
         let spec = Arc::new(discovery::describe(&connection, &pods()).await.unwrap());
         let counters = FeedCounters::default();
         let tick = Tick::of(&spec, &"team-0".parse().unwrap(), &counters);
-        let (questions, asking) = freshness::probe_channel(tick);
+        let (probes, prober) = freshness::probe_channel(tick);
         let bounds = RingBounds { log_bytes, list_bytes: 1 << 20 };
-        let feed = Arc::new(FeedHandle::bounded(questions, bounds).with_counters(counters));
-        let reader = Reflector::for_feed(upstream, spec, feed.clone(), asking, 0).with_timeouts(limits);
+        let feed = Arc::new(FeedHandle::bounded(probes, bounds).with_counters(counters));
+        let reader = Reflector::for_feed(upstream, spec, feed.clone(), prober, 0).with_timeouts(timeouts);
         let stop = lifecycle.token().clone();
         lifecycle.spawn("feed", async move {
             let _ = stop.run_until_cancelled(reader.run()).await;
         });
-        let mut fed =
-            Self { sim, feed, churn: Mutex::new(churn), lifecycle, first: ResourceVersion::ZERO, servers };
-        fed.first = fed.written();
-        fed
+        let mut fixture = Self {
+            sim,
+            feed,
+            churn: Mutex::new(churn),
+            lifecycle,
+            initial_revision: ResourceVersion::ZERO,
+            servers,
+        };
+        fixture.initial_revision = fixture.last_write();
+        fixture
     }
 
     /// Makes `pods` changes to pods.
@@ -179,13 +191,13 @@ impl Fed {
     }
 
     /// The revision of the last change to a pod.
-    pub(super) fn written(&self) -> ResourceVersion {
+    pub(super) fn last_write(&self) -> ResourceVersion {
         *self.pod_changes().last().unwrap()
     }
 
     /// The revision of the last change to a pod before the feed started.
-    pub(super) fn first(&self) -> ResourceVersion {
-        self.first
+    pub(super) fn initial_revision(&self) -> ResourceVersion {
+        self.initial_revision
     }
 
     /// Advances the feed to upstream's current revision, while nothing is written.
@@ -197,7 +209,7 @@ impl Fed {
                 None => tokio::task::yield_now().await,
             }
         };
-        self.reached(now).await;
+        self.wait_for_position(now).await;
     }
 
     /// Creates the pod that ticks are written to.
@@ -216,15 +228,15 @@ impl Fed {
     }
 
     /// Waits until the feed can send probes.
-    pub(super) async fn connected(&self) {
+    pub(super) async fn wait_until_connected(&self) {
         while self.feed.newest(false).await.is_none() {
             tokio::task::yield_now().await;
         }
     }
 
     /// Waits until the feed has reached a revision.
-    pub(super) async fn reached(&self, revision: ResourceVersion) {
-        let deadline = Instant::now() + LIMIT;
+    pub(super) async fn wait_for_position(&self, revision: ResourceVersion) {
+        let deadline = Instant::now() + TIMEOUT;
         while self.feed.position() < Some(revision) {
             assert!(Instant::now() < deadline);
             tokio::task::yield_now().await;
@@ -237,7 +249,7 @@ impl Fed {
     }
 
     /// Makes changes that the feed cannot watch: its watch is cut and the history is dropped.
-    pub(super) fn hold(&self, change: impl FnOnce()) {
+    pub(super) fn write_unwatched(&self, change: impl FnOnce()) {
         let instance = self.sim.instance(0);
         instance.hold();
         change();
@@ -259,8 +271,12 @@ impl Fed {
         requests.iter().filter(|request| request.verb == "list" && is_list(&request.uri)).count()
     }
 
+    pub(super) fn counters(&self) -> &FeedCounters {
+        self.feed.counters()
+    }
+
     /// Lists, late lists, watches, backfills, restores.
-    pub(super) fn counted(&self) -> [u64; 5] {
+    pub(super) fn counts(&self) -> [u64; 5] {
         let counters = self.feed.counters();
         [&counters.lists, &counters.late_lists, &counters.watches, &counters.backfills, &counters.restores]
             .map(prometheus_client::metrics::counter::Counter::get)
@@ -276,10 +292,10 @@ impl Fed {
     }
 }
 
-impl Drop for Fed {
+impl Drop for FeedFixture {
     fn drop(&mut self) {
-        let is_well = !self.lifecycle.is_stopping();
+        let is_healthy = !self.lifecycle.is_stopping();
         self.lifecycle.stop(StopCause::Asked);
-        assert!(is_well || std::thread::panicking(), "a task of the feed panicked");
+        assert!(is_healthy || std::thread::panicking(), "a task of the feed panicked");
     }
 }

@@ -6,7 +6,7 @@ fn release(minor: u64) -> Release {
     Release::new(minor).unwrap()
 }
 
-fn set_release(after: u64, writer: Writer) -> ResumePosition {
+fn serialized_by(after: u64, writer: Writer) -> ResumePosition {
     ResumePosition { writer, ..at(after) }
 }
 
@@ -14,15 +14,15 @@ fn set_release(after: u64, writer: Writer) -> ResumePosition {
 fn a_subscriber_gets_the_digest_where_the_new_release_took_over() {
     let mut ring = ring([(2, 4)]);
     ring.set_release(release(36), None);
-    ring.subscribe(ME, at(4));
+    ring.subscribe(ONE, at(4));
     ring.subscribe(OTHER, at(2));
-    assert_eq!(read(&mut ring, ME), ["release 36"]);
+    assert_eq!(read(&mut ring, ONE), ["release 36"]);
     assert_eq!(ring.prerequisite_for(release(36)), ReleasePrerequisite::Nothing);
     assert_eq!(ring.prerequisite_for(release(37)), ReleasePrerequisite::Imprint);
     ring.set_release(release(37), Some(Imprint::new(rv(4))));
-    ring.push(said(4, 9));
+    ring.push(statement(4, 9));
     assert!(ring.demand().is_nothing());
-    assert_eq!(read(&mut ring, ME), ["release 37 at 4", "(4, 9]"]);
+    assert_eq!(read(&mut ring, ONE), ["release 37 at 4", "(4, 9]"]);
     assert_eq!(
         read(&mut ring, OTHER),
         ["(2, 4]", "release 37 at 4", "(4, 9]"],
@@ -30,7 +30,7 @@ fn a_subscriber_gets_the_digest_where_the_new_release_took_over() {
     );
     ring.set_release(release(37), None);
     assert_eq!(
-        [read(&mut ring, ME), read(&mut ring, OTHER)],
+        [read(&mut ring, ONE), read(&mut ring, OTHER)],
         [[""; 0]; 2],
         "a new watch of the same release is not announced"
     );
@@ -41,32 +41,32 @@ fn a_subscriber_with_another_releases_objects_needs_a_current_digest() {
     let mut ring = ring([(2, 9)]);
     ring.set_release(release(36), None);
     ring.set_release(release(37), Some(Imprint::new(rv(4))));
-    ring.subscribe(ME, set_release(9, Writer::Release(release(37))));
+    ring.subscribe(ONE, serialized_by(9, Writer::Release(release(37))));
     assert!(ring.demand().is_nothing());
-    ring.subscribe(OTHER, set_release(9, Writer::Release(release(36))));
+    ring.subscribe(OTHER, serialized_by(9, Writer::Release(release(36))));
     assert_eq!(ring.demand(), SubscriberDemand { rewritten: true, ..SubscriberDemand::default() });
     assert_eq!(read(&mut ring, OTHER), [""; 0]);
     ring.set_release(release(37), Some(Imprint::new(rv(9))));
     assert!(ring.demand().is_nothing());
     assert_eq!(read(&mut ring, OTHER), ["release 37 at 9"]);
-    assert_eq!(read(&mut ring, ME), [""; 0]);
+    assert_eq!(read(&mut ring, ONE), [""; 0]);
 }
 
 #[test]
 fn a_subscriber_with_different_bytes_causes_one_list_for_all() {
     let mut ring = ring([(2, 9)]);
     ring.set_release(release(37), None);
-    ring.subscribe(ME, set_release(9, Writer::Others));
-    ring.subscribe(OTHER, set_release(9, Writer::Release(release(37))));
+    ring.subscribe(ONE, serialized_by(9, Writer::Others));
+    ring.subscribe(OTHER, serialized_by(9, Writer::Release(release(37))));
     assert_eq!(
         (ring.demand().rewritten, ring.prerequisite_for(release(37))),
         (true, ReleasePrerequisite::List)
     );
     ring.mark_expired(rv(9));
-    list(&mut ring, (1, 12));
+    list(&mut ring, 1, 12);
     ring.begin(rv(12));
     assert!(ring.demand().is_nothing(), "the list is being delivered");
-    assert_eq!(read(&mut ring, ME), ["list 1 part 0", "release 37"]);
+    assert_eq!(read(&mut ring, ONE), ["list 1 part 0", "release 37"]);
     assert_eq!(read(&mut ring, OTHER), ["list 1 part 0", "release 37"]);
     assert!(ring.demand().is_nothing());
 }
@@ -75,10 +75,10 @@ fn a_subscriber_with_different_bytes_causes_one_list_for_all() {
 fn a_list_of_the_previous_release_is_discarded() {
     let mut ring = ring([(2, 4)]);
     ring.set_release(release(36), None);
-    ring.subscribe(ME, NOTHING);
-    list(&mut ring, (1, 9));
+    ring.subscribe(ONE, EMPTY);
+    list(&mut ring, 1, 9);
     ring.set_release(release(37), None);
-    ring.subscribe(OTHER, NOTHING);
-    assert_eq!([read(&mut ring, ME), read(&mut ring, OTHER)], [[""; 0]; 2]);
-    assert_eq!(ring.demand(), WANTS_LIST);
+    ring.subscribe(OTHER, EMPTY);
+    assert_eq!([read(&mut ring, ONE), read(&mut ring, OTHER)], [[""; 0]; 2]);
+    assert_eq!(ring.demand(), LIST_DEMAND);
 }

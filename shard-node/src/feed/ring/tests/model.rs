@@ -1,4 +1,4 @@
-//! A property test of the ring with an arbitrary reader and subscribers: every message continues from its
+//! A property test of the ring with an arbitrary reflector and subscribers: every message continues from its
 //! subscriber's position, and at quiescence every subscriber has everything.
 
 use proptest::prelude::*;
@@ -22,12 +22,12 @@ enum Step {
     Disconnect,
     Restore(u64),
     PassTime(u64),
-    Take(u64),
-    SubscribeAgain(u64),
+    Receive(u64),
+    Resubscribe(u64),
     /// The subscriber has lost everything.
     Empty(u64),
     /// Another feed advances the subscriber.
-    LeadElsewhere(u64),
+    AdvanceElsewhere(u64),
     Leave(u64),
 }
 
@@ -37,26 +37,26 @@ struct List {
     id: u64,
     at: u64,
     seq: u32,
-    parts: u32,
+    chunks: u32,
     /// Whether the main watch needs it.
     is_main: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Taker {
-    standing: ResumePosition,
+struct ModelSubscriber {
+    resume: ResumePosition,
     list: Option<(ListId, u32)>,
     is_subscribed: bool,
 }
 
 #[derive(Debug)]
-struct Play {
+struct RingModel {
     ring: Ring,
     /// Upstream's newest revision, by history.
     revisions: Vec<u64>,
     /// The history that the feed has verified.
     epoch: usize,
-    takers: Vec<Taker>,
+    subscribers: Vec<ModelSubscriber>,
     list: Option<List>,
     backfill: Option<u64>,
     must_list: bool,
@@ -65,7 +65,7 @@ struct Play {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let who = || 0..SUBSCRIBERS;
+    let id = || 0..SUBSCRIBERS;
     prop_oneof![
         4 => Just(Step::Write),
         6 => (1_u64..4).prop_map(Step::ReadMain),
@@ -76,22 +76,22 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::Disconnect),
         1 => (0_u64..4).prop_map(Step::Restore),
         1 => (0_u64..12).prop_map(Step::PassTime),
-        12 => who().prop_map(Step::Take),
-        2 => who().prop_map(Step::SubscribeAgain),
-        1 => who().prop_map(Step::Empty),
-        2 => who().prop_map(Step::LeadElsewhere),
-        1 => who().prop_map(Step::Leave),
+        12 => id().prop_map(Step::Receive),
+        2 => id().prop_map(Step::Resubscribe),
+        1 => id().prop_map(Step::Empty),
+        2 => id().prop_map(Step::AdvanceElsewhere),
+        1 => id().prop_map(Step::Leave),
     ]
 }
 
-impl Play {
+impl RingModel {
     fn new(log_bytes: usize, list_bytes: usize) -> Self {
-        let nobody = Taker { standing: NOTHING, list: None, is_subscribed: false };
+        let unsubscribed = ModelSubscriber { resume: EMPTY, list: None, is_subscribed: false };
         Self {
             ring: bounded(log_bytes, list_bytes),
             revisions: vec![5],
             epoch: 0,
-            takers: vec![nobody; SUBSCRIBERS as usize],
+            subscribers: vec![unsubscribed; SUBSCRIBERS as usize],
             list: None,
             backfill: None,
             must_list: false,
@@ -109,7 +109,7 @@ impl Play {
     }
 
     /// Up to `length` revisions of upstream's log after `after`. Every revision is a change.
-    fn said(&self, after: u64, length: u64) -> Statement<Change> {
+    fn log_after(&self, after: u64, length: u64) -> Statement<Change> {
         let to = self.revision().min(after + length);
         let pod = Pod { padding: 300, ..Pod::new("ns", "a", "u") };
         let changes = (after + 1..=to).map(|at| pod.put(at)).collect();
@@ -117,7 +117,7 @@ impl Play {
     }
 
     /// Runs one step. Returns false if it had nothing to do.
-    fn play(&mut self, step: Step) -> bool {
+    fn apply(&mut self, step: Step) -> bool {
         match step {
             Step::Write => *self.revisions.last_mut().unwrap() += 1,
             Step::ReadMain(length) => return self.read_main(length),
@@ -138,17 +138,17 @@ impl Play {
                 self.now += Duration::from_secs(seconds);
                 self.ring.pass_time(self.now);
             }
-            Step::Take(who) => return self.take(who),
-            Step::SubscribeAgain(who) => self.subscribe(who),
-            Step::Empty(who) => {
-                let history = self.takers[who as usize].standing.history;
-                self.takers[who as usize].standing = ResumePosition::nothing(history);
-                self.subscribe(who);
+            Step::Receive(id) => return self.receive(id),
+            Step::Resubscribe(id) => self.subscribe(id),
+            Step::Empty(id) => {
+                let history = self.subscribers[id as usize].resume.history;
+                self.subscribers[id as usize].resume = ResumePosition::nothing(history);
+                self.subscribe(id);
             }
-            Step::LeadElsewhere(who) => self.lead_elsewhere(who),
-            Step::Leave(who) => {
-                self.takers[who as usize].is_subscribed = false;
-                self.ring.unsubscribe(SubscriberId(who));
+            Step::AdvanceElsewhere(id) => self.advance_elsewhere(id),
+            Step::Leave(id) => {
+                self.subscribers[id as usize].is_subscribed = false;
+                self.ring.unsubscribe(SubscriberId(id));
             }
         }
         true
@@ -168,25 +168,25 @@ impl Play {
     }
 
     fn read_main(&mut self, length: u64) -> bool {
-        let wanted = self.ring.demand();
-        if self.epoch != self.newest() || wanted.history.is_some() {
+        let demand = self.ring.demand();
+        if self.epoch != self.newest() || demand.history.is_some() {
             self.start_history();
             return true;
         }
         if self.list.is_some_and(|list| list.is_main) {
             return self.read_page();
         }
-        match (self.ring.position(), wanted.log) {
+        match (self.ring.position(), demand.log) {
             (Some(position), _) if self.must_list => {
                 self.disconnect();
                 self.ring.mark_expired(position);
                 self.begin_list(true);
             }
             (Some(position), _) if position.get() < self.revision() => {
-                self.ring.push(self.said(position.get(), length));
+                self.ring.push(self.log_after(position.get(), length));
             }
             (None, Some(after)) => self.ring.begin(after),
-            (None, None) if wanted.list => self.begin_list(true),
+            (None, None) if demand.list => self.begin_list(true),
             (Some(_) | None, _) => return false,
         }
         true
@@ -198,7 +198,7 @@ impl Play {
         }
         match (self.backfill, self.ring.demand().log) {
             (Some(after), _) => {
-                let statement = self.said(after, length);
+                let statement = self.log_after(after, length);
                 if !self.ring.has_backfill_room(bytes_of_statement(&statement)) {
                     return false;
                 }
@@ -228,22 +228,22 @@ impl Play {
 
     fn begin_list(&mut self, is_main: bool) {
         self.lists += 1;
-        let parts = 1 + u32::try_from(self.lists % 4).unwrap();
-        self.list = Some(List { id: self.lists, at: self.revision(), seq: 0, parts, is_main });
+        let chunks = 1 + u32::try_from(self.lists % 4).unwrap();
+        self.list = Some(List { id: self.lists, at: self.revision(), seq: 0, chunks, is_main });
         self.ring.begin_list(ListId(self.lists));
     }
 
     fn read_page(&mut self) -> bool {
         let Some(list) = &mut self.list else { return false };
-        let List { id, at, seq, parts, is_main } = *list;
-        let is_last = seq + 1 == parts;
+        let List { id, at, seq, chunks, is_main } = *list;
+        let is_last = seq + 1 == chunks;
         let pod = Pod { padding: 300, ..Pod::new("ns", "a", "u") };
-        let part = ListChunk { objects: vec![pod.object(at)], ..chunk((id, at), seq, is_last) };
-        if !self.ring.has_list_room(bytes_of(&FeedMessage::List(part.clone()))) {
+        let next_chunk = ListChunk { objects: vec![pod.object(at)], ..chunk(id, at, seq, is_last) };
+        if !self.ring.has_list_room(bytes_of(&FeedMessage::List(next_chunk.clone()))) {
             return false;
         }
         list.seq += 1;
-        self.ring.push_list(part);
+        self.ring.push_list(next_chunk);
         if is_last {
             self.list = None;
         }
@@ -254,61 +254,70 @@ impl Play {
         true
     }
 
-    fn subscribe(&mut self, who: u64) {
-        let taker = &mut self.takers[who as usize];
-        taker.list = None;
-        taker.is_subscribed = true;
-        self.ring.subscribe(SubscriberId(who), taker.standing);
+    fn subscribe(&mut self, id: u64) {
+        let subscriber = &mut self.subscribers[id as usize];
+        subscriber.list = None;
+        subscriber.is_subscribed = true;
+        self.ring.subscribe(SubscriberId(id), subscriber.resume);
     }
 
     /// Moves a subscriber to a position in the newest history, as another feed would.
-    fn lead_elsewhere(&mut self, who: u64) {
-        let (newest, taker) = (self.newest(), &mut self.takers[who as usize]);
+    fn advance_elsewhere(&mut self, id: u64) {
+        let newest = self.newest();
+        let subscriber = &mut self.subscribers[id as usize];
         let history = History::new(newest as u64);
-        let known = taker.standing.after.filter(|_| taker.standing.history == history);
+        let known = subscriber.resume.after.filter(|_| subscriber.resume.history == history);
         let end = self.revisions[newest];
         let reached = known.map_or(end / 2, |at| (at.get() + end).div_ceil(2)).max(1);
-        taker.standing = ResumePosition::at(history, rv(reached));
-        self.subscribe(who);
+        subscriber.resume = ResumePosition::at(history, rv(reached));
+        self.subscribe(id);
     }
 
-    fn take(&mut self, who: u64) -> bool {
-        if !self.takers[who as usize].is_subscribed {
-            self.subscribe(who);
+    fn receive(&mut self, id: u64) -> bool {
+        if !self.subscribers[id as usize].is_subscribed {
+            self.subscribe(id);
             return true;
         }
-        let next = self.ring.next(SubscriberId(who));
-        let taker = &mut self.takers[who as usize];
-        let ResumePosition { history, after, writer: _ } = &mut taker.standing;
+        let next = self.ring.next(SubscriberId(id));
+        let subscriber = &mut self.subscribers[id as usize];
+        let ResumePosition { history, after, writer: _ } = &mut subscriber.resume;
         match next {
             RingPoll::Nothing => return false,
-            RingPoll::Behind => self.subscribe(who),
+            RingPoll::Behind => self.subscribe(id),
             RingPoll::Message(message) => match &*message {
                 FeedMessage::Restored(newer) => {
                     assert!(*newer > *history, "only a newer history is announced");
-                    taker.standing = ResumePosition::nothing(*newer);
-                    taker.list = None;
+                    subscriber.resume = ResumePosition::nothing(*newer);
+                    subscriber.list = None;
                 }
-                FeedMessage::Statement(said) => {
-                    let position = after.expect("a statement leads nobody on who has nothing");
+                FeedMessage::Statement(statement) => {
+                    let position = after.expect("an empty subscriber receives no statement");
                     assert_eq!(
-                        said.source().0,
+                        statement.source().0,
                         history.get(),
                         "the statement belongs to the subscriber's history"
                     );
-                    assert!(said.after() <= position && position < said.to(), "{said:?} at {position}");
-                    *after = Some(said.to());
+                    assert!(
+                        statement.after() <= position && position < statement.to(),
+                        "{statement:?} at {position}"
+                    );
+                    *after = Some(statement.to());
                 }
                 FeedMessage::Written(_) => panic!("no release was named"),
-                FeedMessage::List(part) => {
-                    let expected =
-                        taker.list.filter(|(list, _)| *list == part.list).map_or(0, |(_, seq)| seq);
-                    assert_eq!(part.seq, expected, "no part of a list is missing");
-                    taker.list = Some((part.list, part.seq + 1));
-                    if part.is_last {
-                        assert!(*after < Some(part.at), "the list is newer than the subscriber's position");
-                        *after = Some(part.at);
-                        taker.list = None;
+                FeedMessage::List(next_chunk) => {
+                    let expected = subscriber
+                        .list
+                        .filter(|(list, _)| *list == next_chunk.list)
+                        .map_or(0, |(_, seq)| seq);
+                    assert_eq!(next_chunk.seq, expected, "no part of a list is missing");
+                    subscriber.list = Some((next_chunk.list, next_chunk.seq + 1));
+                    if next_chunk.is_last {
+                        assert!(
+                            *after < Some(next_chunk.at),
+                            "the list is newer than the subscriber's position"
+                        );
+                        *after = Some(next_chunk.at);
+                        subscriber.list = None;
                     }
                 }
             },
@@ -316,32 +325,32 @@ impl Play {
         true
     }
 
-    /// Runs the reader and all subscribers until none makes progress.
-    fn come_to_rest(&mut self) {
+    /// Runs the reflector and all subscribers until none makes progress.
+    fn run_to_quiescence(&mut self) {
         for _ in 0..MAX_ROUNDS {
-            let mut is_news = false;
+            let mut has_progressed = false;
             for step in [Step::ReadMain(3), Step::ReadBackfill(3), Step::ReadList] {
-                is_news |= self.play(step);
+                has_progressed |= self.apply(step);
             }
-            for who in 0..SUBSCRIBERS {
-                is_news |= self.take(who);
+            for id in 0..SUBSCRIBERS {
+                has_progressed |= self.receive(id);
             }
-            is_news |= self.ring.take_new_demand();
-            if !is_news {
+            has_progressed |= self.ring.take_new_demand();
+            if !has_progressed {
                 return;
             }
         }
-        panic!("no rest after {MAX_ROUNDS} rounds: {self:#?}");
+        panic!("no quiescence after {MAX_ROUNDS} rounds: {self:#?}");
     }
 
-    fn judge(&mut self) {
+    fn assert_complete(&mut self) {
         assert!(self.ring.demand().is_nothing(), "{:?}", self.ring.demand());
-        for taker in &self.takers {
+        for subscriber in &self.subscribers {
             let everything = ResumePosition::at(History::new(self.newest() as u64), rv(self.revision()));
-            assert_eq!(taker.standing, everything, "{self:#?}");
+            assert_eq!(subscriber.resume, everything, "{self:#?}");
         }
         for _ in 0..2 {
-            self.play(Step::PassTime(20));
+            self.apply(Step::PassTime(20));
         }
         assert_eq!(
             (self.ring.lists.bytes(), self.ring.backfill.bytes()),
@@ -358,11 +367,11 @@ proptest! {
         list_bytes in prop_oneof![Just(1_usize), Just(1_000), Just(1 << 20)],
         steps in proptest::collection::vec(step(), 0..150),
     ) {
-        let mut play = Play::new(log_bytes, list_bytes);
+        let mut model = RingModel::new(log_bytes, list_bytes);
         for step in steps {
-            play.play(step);
+            model.apply(step);
         }
-        play.come_to_rest();
-        play.judge();
+        model.run_to_quiescence();
+        model.assert_complete();
     }
 }

@@ -1,0 +1,81 @@
+//! Tests of freshness probes that upstream rejects.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use weir_core::interest::Scope;
+use weir_sim::Fits;
+
+use super::fixture::{FeedFixture, TIMEOUT};
+use super::{FIRST, ResumePosition};
+use crate::feed::freshness::scope::Detail;
+
+#[tokio::test]
+async fn a_rejected_probe_affects_only_its_callers() {
+    for code in [400, 429, 500] {
+        let fixture = FeedFixture::start(40).await;
+        let _subscriber = fixture.feed.open(ResumePosition::at(FIRST, fixture.last_write()));
+        fixture.wait_until_connected().await;
+        fixture.sim.instance(0).refuse(Fits::verb("list"), 1, code);
+        let scope = Scope { namespace: Some("team-0".into()), name: None };
+        let (newest, content) =
+            tokio::join!(fixture.feed.newest(false), fixture.feed.scope(scope, Detail::Metadata));
+        assert!(newest.is_some() != content.is_some(), "{code}: exactly one probe is rejected");
+        let rejected_at = Instant::now();
+        assert!(fixture.feed.newest(false).await.is_some(), "{code}: the next probe succeeds");
+        // A 429 comes with `Retry-After: 1`.
+        let retry_after = u64::from(code == 429);
+        assert!(rejected_at.elapsed().as_secs() <= retry_after, "{code}: over the same connection");
+        assert_eq!(
+            (fixture.counters().watches.get(), fixture.counters().refused_questions.get()),
+            (1, 1),
+            "{code}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_rejected_probe_is_not_retried_immediately() {
+    let fixture = FeedFixture::start(41).await;
+    let _subscriber = fixture.feed.open(ResumePosition::at(FIRST, fixture.last_write()));
+    fixture.wait_until_connected().await;
+    fixture.sim.instance(0).refuse(Fits::verb("list"), u32::MAX, 429);
+    let started = Instant::now();
+    for _ in 0..4 {
+        assert_eq!(fixture.feed.newest(false).await, None);
+    }
+    assert!(started.elapsed().as_millis() >= 300, "{:?}", started.elapsed());
+}
+
+/// Such an instance has lost etcd: its watches stay open but silent.
+#[tokio::test]
+async fn an_instance_that_fails_every_probe_is_left() {
+    let fixture = FeedFixture::start(42).await;
+    let _subscriber = fixture.feed.open(ResumePosition::at(FIRST, fixture.last_write()));
+    fixture.wait_until_connected().await;
+    fixture.sim.instance(0).refuse(Fits::verb("list"), u32::MAX, 500);
+    tokio::time::pause();
+    let started = Instant::now();
+    while fixture.feed.source().is_some() {
+        assert_eq!(fixture.feed.newest(false).await, None);
+        assert!(started.elapsed().as_secs() < 30, "the feed did not leave the instance");
+    }
+    assert!(started.elapsed().as_secs() >= 10, "{:?}: a single failure is not enough", started.elapsed());
+}
+
+#[tokio::test]
+async fn cs01_a_cached_scope_is_reused_only_while_nothing_is_written() {
+    let fixture = FeedFixture::start(43).await;
+    let _subscriber = fixture.feed.open(ResumePosition::at(FIRST, fixture.last_write()));
+    fixture.wait_until_connected().await;
+    let probe =
+        async || fixture.feed.scope(Scope::default(), Detail::Metadata).await.expect("a small collection");
+    let confirmed = async { while !Arc::ptr_eq(&probe().await, &probe().await) {} };
+    tokio::time::timeout(TIMEOUT, confirmed)
+        .await
+        .expect("a caller right after a list is served from the cache");
+    for _ in 0..5 {
+        fixture.write(1);
+        assert!(probe().await.revision() >= fixture.last_write());
+    }
+}
