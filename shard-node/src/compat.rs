@@ -2,8 +2,8 @@
 
 #![expect(missing_docs, reason = "the items are documented under their current names")]
 
-mod follower;
 pub(crate) mod feed;
+mod follower;
 mod host;
 mod peers;
 mod shard;

@@ -2,7 +2,7 @@
 //!
 //! * [`ring`] buffers recent events, so that the upstream watch never waits for a subscriber.
 //! * [`plan`] decides which instance to read, and whether to list or watch.
-//! * [`reflector`] carries that out with [`list`] and [`watch`], and makes side requests for late subscribers.
+//! * [`reflector`] carries that out with [`list`] and [`watch`], and fetches for late subscribers.
 //! * [`verify`] checks on every new connection that upstream's history is unchanged.
 
 mod api_service;

@@ -22,7 +22,7 @@ use weir_core::MirrorId;
 use weir_core::mirror::MirrorSpec;
 use weir_daemon::Lifecycle;
 use weir_proto::liveness::{FeedPhase, FeedReport, FeedReports};
-use weir_proto::session::Unmirrored;
+use weir_proto::session::UnmirroredReason;
 use weir_upstream::Upstream;
 
 pub use metrics::FeedRegistryMetrics;
@@ -60,7 +60,7 @@ pub struct RunningFeed {
 pub enum FeedStartError {
     /// The resource cannot be mirrored.
     #[error("not mirrored: {0:?}")]
-    Unmirrored(Unmirrored),
+    Unmirrored(UnmirroredReason),
     /// Discovery of the resource failed on every upstream instance.
     #[error("discovery failed on every upstream instance")]
     Unreachable,
@@ -228,7 +228,7 @@ impl FeedRegistry {
     /// Subscribes under the lock, so that a feed about to stop either sees the subscriber or is not found.
     fn lookup(self: &Arc<Self>, id: &MirrorId, position: ResumePosition) -> FeedLookup {
         if self.abandoned.contains(id) {
-            return FeedLookup::Refused(FeedStartError::Unmirrored(Unmirrored::Forbidden));
+            return FeedLookup::Refused(FeedStartError::Unmirrored(UnmirroredReason::Forbidden));
         }
         let mut feeds = self.feeds.lock();
         if let Some(sender) = feeds.get(id) {

@@ -1,8 +1,10 @@
-//! The liveness rule: a mirror that has had no working watch for 10 s, while the apiserver responds to other requests, is stale.
+//! The liveness rule: a mirror that has had no working watch for 10 s, while the apiserver responds to other
+//! requests, is stale.
 //!
-//! The rule looks at results, not at failures. A feed reports that it had a working watch at some time and how far it had read.
-//! Once the mirror has reached that position, it is confirmed as of that time. Without confirmations it ages, so a fault
-//! anywhere between the apiserver and the mirror makes it stale, and no retry loop has to cooperate.
+//! The rule looks at results, not at failures. A feed reports that it had a working watch at some time and
+//! how far it had read. Once the mirror has reached that position, it is confirmed as of that time. Without
+//! confirmations it ages, so a fault anywhere between the apiserver and the mirror makes it stale, and no
+//! retry loop has to cooperate.
 //!
 //! [`Liveness`] is synchronous and is given the time. [`probe`] finds out whether the apiserver responds, and
 //! [`weir_daemon::peer::reports`] fetches the reports of feeds in other processes.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use weir_core::interest::Scope;
 use weir_core::message::ListId;
 use weir_core::mirror::MirrorSpec;
-use weir_core::release::{Imprint, Release};
+use weir_core::release::{MirrorDigest, Release};
 use weir_core::{History, ResourceVersion};
 use weir_daemon::Lifecycle;
 use weir_upstream::{Connection, Upstream};
@@ -131,7 +131,7 @@ impl Ring {
     }
 
     #[doc(hidden)]
-    pub fn written_by(&mut self, release: Release, digest: Option<Imprint>) {
+    pub fn written_by(&mut self, release: Release, digest: Option<MirrorDigest>) {
         self.set_release(release, digest);
     }
 

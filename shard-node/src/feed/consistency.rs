@@ -1,9 +1,9 @@
 //! Compares all keys, uids and resourceVersions that the shards hold with upstream's, and withholds proofs of
 //! freshness from a break in contact until that comparison has succeeded.
 //!
-//! A restored etcd can overtake the old revision before the feed reconnects, and then passes the cheap checks in
-//! [`verify`](super::verify). The comparison is made at the revision where contact broke, because a later write
-//! could hide a difference. Events flow meanwhile: the comparison has its own connection.
+//! A restored etcd can overtake the old revision before the feed reconnects, and then passes the cheap checks
+//! in [`verify`](super::verify). The comparison is made at the revision where contact broke, because a later
+//! write could hide a difference. Events flow meanwhile: the comparison has its own connection.
 
 mod replicas;
 mod upstream;
@@ -118,8 +118,8 @@ impl Consistency {
         *self.unverified_below.lock() = revision;
     }
 
-    /// A subscriber resumes from `after`. If that is before the feed's list, it got its content from another feed,
-    /// possibly before a restore, and is compared at the feed's `position`.
+    /// A subscriber resumes from `after`. If that is before the feed's list, it got its content from another
+    /// feed, possibly before a restore, and is compared at the feed's `position`.
     pub(super) fn on_backfill(&self, after: ResourceVersion, position: ResourceVersion) {
         let mut unverified_below = self.unverified_below.lock();
         if after < *unverified_below {

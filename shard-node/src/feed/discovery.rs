@@ -191,8 +191,8 @@ fn is_transient(error: &RequestError) -> bool {
     error.code().is_some_and(|code| code != 403)
 }
 
-/// The release that a connection serves, if upstream reports it. A custom resource's definition counts as part of
-/// the release: a new default in its schema changes every object at the same resourceVersion.
+/// The release that a connection serves, if upstream reports it. A custom resource's definition counts as
+/// part of the release: a new default in its schema changes every object at the same resourceVersion.
 pub(super) async fn release(
     connection: &Connection,
     spec: &MirrorSpec,

@@ -38,8 +38,8 @@ use self::tick::Tick;
 use self::waiters::{MAX_WAITERS, ProbeRequest, ProbeTopic, Waiters};
 use super::watch::WatchError;
 
-/// The maximum number of probes in flight. Callers for further scopes are rejected, and are served once the feed catches
-/// up.
+/// The maximum number of probes in flight. Callers for further scopes are rejected, and are served once the
+/// feed catches up.
 const MAX_PROBES_IN_FLIGHT: usize = 256;
 /// The watch timeout that yields a bookmark soonest: upstream sends one 2 s before a watch ends, and none if
 /// the timeout is 2 s or less.
@@ -278,15 +278,15 @@ impl Prober {
             ProbeTopic::Newest => self.pacer.on_response(None, sent_at, revision),
             topic if topic.is_named() => self.pacer.schedule_next(topic.clone(), sent_at),
             ProbeTopic::Scope(..) if is_long => {
-                self.pacer.on_long_list_response(topic.clone(), sent_at, revision)
+                self.pacer.on_long_list_response(topic.clone(), sent_at, revision);
             }
             ProbeTopic::Scope(..) => self.pacer.on_response(Some(topic.clone()), sent_at, revision),
             ProbeTopic::Confirmation | ProbeTopic::Tick => {}
         }
     }
 
-    /// Fails the connection if its probes have failed for `FAILURE_TIMEOUT`. A single failure affects only its
-    /// callers.
+    /// Fails the connection if its probes have failed for `FAILURE_TIMEOUT`. A single failure affects only
+    /// its callers.
     fn check_failures(&mut self, response: &ProbeResponse) -> Result<(), WatchError> {
         let is_server_error = response.rejection.as_ref().is_some_and(|rejection| rejection.is_server_error);
         if !is_server_error {

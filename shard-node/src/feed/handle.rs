@@ -188,7 +188,7 @@ impl FeedHandle {
         }
     }
 
-    // --- proofs of freshness; after a break in contact they wait until the shards have been compared with upstream
+    // --- proofs of freshness, which wait for a pending comparison with upstream
 
     /// Probes the feed's own instance for its newest revision, after this call starts; see
     /// [`ProbeClient::newest`].
@@ -233,7 +233,8 @@ impl FeedHandle {
         self.unfinished_page_bytes() + self.with_ring(Ring::list_bytes)
     }
 
-    /// Drops the list chunks that all current subscribers have read, so a late one needs a new list. Returns the bytes freed.
+    /// Drops the list chunks that all current subscribers have read, so a late one needs a new list. Returns
+    /// the bytes freed.
     pub(crate) fn drop_read_chunks(&self) -> usize {
         self.update_ring(|ring| {
             let before = ring.list_bytes();

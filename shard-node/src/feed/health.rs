@@ -1,5 +1,5 @@
-//! Records whether a feed has a working watch. Only an open watch can mark the feed as working, so a code path that records
-//! nothing leaves it marked as not working.
+//! Records whether a feed has a working watch. Only an open watch can mark the feed as working, so a code
+//! path that records nothing leaves it marked as not working.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ const QUIET_WATCH_DELAY: Duration = Duration::from_secs(5);
 /// How long a ping may be outstanding on the connection of a watch that counts as working.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A feed counts as listing for this long after a page, which covers the time until the watch after the list works.
+/// A feed counts as listing for this long after a page, which covers the time until the watch after the list
+/// works.
 const LISTING_PERIOD: Duration = Duration::from_secs(10);
 
 /// Errors quote upstream, and every report repeats the last one.
@@ -100,8 +101,8 @@ impl FeedHealth {
 // === impl OpenWatch ===
 
 impl OpenWatch<'_> {
-    /// Counts the watch as working only while its connection responds to pings. A hung apiserver and a network that drops packets
-    /// both leave a watch open.
+    /// Counts the watch as working only while its connection responds to pings. A hung apiserver and a
+    /// network that drops packets both leave a watch open.
     pub(super) fn with_connection(self, connection: Arc<Connection>) -> Self {
         self.health.state.lock().connection = Some(connection);
         self

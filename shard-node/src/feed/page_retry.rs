@@ -1,4 +1,5 @@
-//! Retries a page of a list with its continue token, so that a GOAWAY or a 429 does not cost the pages before it.
+//! Retries a page of a list with its continue token, so that a GOAWAY or a 429 does not cost the pages before
+//! it.
 //!
 //! The first page is not retried here: nothing is lost yet, and another instance may serve it sooner.
 

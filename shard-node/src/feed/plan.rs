@@ -14,13 +14,13 @@ use weir_core::ResourceVersion;
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 /// The maximum backoff.
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
-/// While failures cost upstream little, every instance is tried within this time, so that events resume soon after
-/// an outage.
+/// While failures cost upstream little, every instance is tried within this time, so that events resume soon
+/// after an outage.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(2);
 /// After a failed list the backoff may grow to this multiple of the list's duration.
 const LIST_BACKOFF_FACTOR: u32 = 10;
-/// How many more connections to a single address are tried after a 410. With two apiservers behind a load balancer
-/// that picks at random, all six reach the same one once in 64 times.
+/// How many more connections to a single address are tried after a 410. With two apiservers behind a load
+/// balancer that picks at random, all six reach the same one once in 64 times.
 const MAX_BALANCER_RETRIES: u32 = 5;
 /// How long 403s must persist before they count: a starting apiserver has not loaded RBAC yet.
 const FORBIDDEN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -218,14 +218,15 @@ impl FeedPlan {
         MIN_BACKOFF.saturating_mul(1 << rounds.min(12)).min(MAX_BACKOFF)
     }
 
-    /// The cap on the backoff that [`FeedPlan::on_failed`] returned, for an attempt that spent this long on a list.
+    /// The cap on the backoff that [`FeedPlan::on_failed`] returned, for an attempt that spent this long on a
+    /// list.
     pub(super) fn max_backoff(&self, list_duration: Duration) -> Duration {
         let reconnect = RECONNECT_INTERVAL / u32::try_from(self.instances).unwrap_or(u32::MAX);
         reconnect.max(list_duration.saturating_mul(LIST_BACKOFF_FACTOR))
     }
 
-    /// Replaces a list that a 410 forced by a watch on a new connection, a few times. A single address may be a
-    /// load balancer, behind which another apiserver still has the log. Returns whether it did.
+    /// Replaces a list that a 410 forced by a watch on a new connection, a few times. A single address may be
+    /// a load balancer, behind which another apiserver still has the log. Returns whether it did.
     pub(super) fn retry_behind_balancer(&mut self) -> bool {
         let may_retry =
             self.instances == 1 && self.position().is_some() && self.balancer_retries < MAX_BALANCER_RETRIES;

@@ -78,7 +78,8 @@ enum AfterWatch {
 // === impl Reflector ===
 
 impl Reflector {
-    /// Creates a reflector that starts at instance `first_instance`, which spreads mirrors over the instances.
+    /// Creates a reflector that starts at instance `first_instance`, which spreads mirrors over the
+    /// instances.
     pub fn for_feed(
         upstream: Upstream,
         spec: Arc<MirrorSpec>,
@@ -196,7 +197,7 @@ impl Reflector {
         let should_stop = self.plan.is_gone() || matches!(error, ReadError::ResourceChanged);
         if should_stop {
             let error: &dyn std::error::Error = error;
-            info!(resource = %self.spec.id.resource, instance = instance.0, error, "feed stopped: the resource is gone, forbidden or redefined");
+            info!(resource = %self.spec.id.resource, instance = instance.0, error, "stopping the feed");
         }
         should_stop
     }
@@ -217,7 +218,8 @@ impl Reflector {
 
     fn log_failure(&self, instance: InstanceIndex, error: &ReadError, delay: Duration) {
         let error: &dyn std::error::Error = error;
-        warn!(resource = %self.spec.id.resource, instance = instance.0, error, ?delay, "feed cannot read from upstream; retrying");
+        let resource = &self.spec.id.resource;
+        warn!(%resource, instance = instance.0, error, ?delay, "feed cannot read from upstream; retrying");
     }
 
     /// Reads over one connection until it fails, the plan chooses another instance, or the history changes.
@@ -426,7 +428,8 @@ impl Reflector {
             return Err(error.into());
         }
         let error: &dyn std::error::Error = &error;
-        info!(resource = %self.spec.id.resource, instance = instance.0, %after, error, "cannot resume the watch at this instance");
+        let resource = &self.spec.id.resource;
+        info!(%resource, instance = instance.0, %after, error, "cannot resume the watch at this instance");
         self.plan.on_expired(instance, after);
         Ok(AfterWatch::Continue)
     }

@@ -12,8 +12,8 @@ use weir_core::{GroupVersionResource, RequestTarget};
 use weir_proto::limits::MAX_OBJECT_BYTES;
 use weir_upstream::{Connection, SendError};
 
-/// The size limit of responses that are read whole: discovery, single objects and errors. After a reconnect a feed
-/// reads its newest object in a list, so this is the largest object and 1 MiB for the list around it.
+/// The size limit of responses that are read whole: discovery, single objects and errors. After a reconnect a
+/// feed reads its newest object in a list, so this is the largest object and 1 MiB for the list around it.
 const MAX_SMALL_BODY_BYTES: usize = MAX_OBJECT_BYTES + (1 << 20);
 
 /// The `Accept` value for one object's metadata, in JSON.

@@ -1,7 +1,7 @@
 //! Keeps a quiet feed's position recent while apiservers restart.
 //!
-//! A restarted apiserver answers 410 for every revision before its start. Without catch-ups a quiet feed would
-//! stay at such a revision, and would have to relist when its own instance restarts next.
+//! A restarted apiserver returns 410 for every revision before its start. Without catch-ups a quiet feed
+//! would stay at such a revision, and would have to relist when its own instance restarts next.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -158,7 +158,8 @@ impl Ring {
         self.has_new_demand = true;
     }
 
-    /// Invalidates a history, which requests the next one from the reflector. Has no effect for a past history.
+    /// Invalidates a history, which requests the next one from the reflector. Has no effect for a past
+    /// history.
     pub fn invalidate(&mut self, history: History) {
         self.invalidated = self.invalidated.max(Some(history));
         self.has_new_demand = true;
@@ -300,7 +301,7 @@ pub fn statement_of(
     after: ResourceVersion,
     changes: Vec<Change>,
     bookmark: Option<ResourceVersion>,
-) -> Result<Statement<Change>, weir_core::statement::Malformed> {
+) -> Result<Statement<Change>, weir_core::statement::MalformedStatement> {
     let last = changes.last().map_or(after, Event::rv);
     Statement::new(source, after, last.max(bookmark.unwrap_or(after)), changes)
 }

@@ -1,8 +1,9 @@
-//! The cheap checks for a restored etcd, made on every new connection before its events are delivered: a revision
-//! below the frontier, another cluster identity, or another newest object at exactly the frontier. The full
-//! comparison follows in the background, in `consistency`.
+//! The cheap checks for a restored etcd, made on every new connection before its events are delivered: a
+//! revision below the frontier, another cluster identity, or another newest object at exactly the frontier.
+//! The full comparison follows in the background, in `consistency`.
 //!
-//! Only consistent reads count, compared with the frontier known when they were sent: a lagging cache proves nothing.
+//! Only consistent reads count, compared with the frontier known when they were sent: a lagging cache proves
+//! nothing.
 
 use std::time::Duration;
 
@@ -19,8 +20,8 @@ use super::request::{self, RequestError};
 /// A name and namespace that no object should have. One that did would only make the request more expensive.
 pub(super) const UNUSED_NAME: &str = "weir-asks-for-nobody";
 
-/// How long to wait before reading a revision again that was too low. kine (k3s with several servers) can report
-/// a revision that lags behind one that a watch has delivered.
+/// How long to wait before reading a revision again that was too low. kine (k3s with several servers) can
+/// report a revision that lags behind one that a watch has delivered.
 pub(super) const REVISION_RECHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// The evidence that a feed keeps about the history it has read.

@@ -13,7 +13,7 @@ use weir_core::mirror::{BookmarkTemplate, MirrorSpec};
 use weir_core::object::ObjectError;
 use weir_core::object::watch_frame::WatchFrameError;
 use weir_core::object::watch_line::{WatchKind, WatchLineError};
-use weir_core::statement::{Malformed, SourceId, Statement};
+use weir_core::statement::{MalformedStatement, SourceId, Statement};
 use weir_core::{Object, RequestTarget, ResourceVersion};
 use weir_proto::limits::MAX_OBJECT_BYTES;
 use weir_upstream::Connection;
@@ -49,7 +49,7 @@ pub enum WatchError {
     Object(#[from] ObjectError),
     /// The events' revisions do not increase.
     #[error("events out of order")]
-    Order(#[from] Malformed),
+    Order(#[from] MalformedStatement),
     /// An ERROR event.
     #[error("upstream ended the watch: {code} {message}")]
     Ended {
@@ -157,7 +157,8 @@ impl FeedWatch {
 // === impl WatchError ===
 
 impl WatchError {
-    /// Whether an event can be neither kept nor skipped. A new watch would repeat it, so only a list gets past it.
+    /// Whether an event can be neither kept nor skipped. A new watch would repeat it, so only a list gets
+    /// past it.
     pub fn requires_relist(&self) -> bool {
         matches!(
             self,

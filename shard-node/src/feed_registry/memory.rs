@@ -1,5 +1,5 @@
-//! Applies the memory limit to a shard node's feeds. A feed lists for all shards, so it can exceed the limit of its
-//! node before that node's own shard does.
+//! Applies the memory limit to a shard node's feeds. A feed lists for all shards, so it can exceed the limit
+//! of its node before that node's own shard does.
 
 use std::sync::Arc;
 
@@ -41,8 +41,8 @@ impl FeedRegistry {
         running.filter(|feed| feed.handle.list_bytes() > 0).collect()
     }
 
-    /// Ends a feed if it holds part of a list, and refuses subscribers until its backoff has ended. A feed that only watches
-    /// goes on for the other nodes.
+    /// Ends a feed if it holds part of a list, and refuses subscribers until its backoff has ended. A feed
+    /// that only watches goes on for the other nodes.
     pub(crate) fn abandon_if_listing(&self, id: &MirrorId) {
         if self.running(id).is_some_and(|feed| feed.handle.list_bytes() > 0) {
             self.abandoned.mirrors.record(id);

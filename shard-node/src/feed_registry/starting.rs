@@ -9,7 +9,7 @@ use tracing::debug;
 use weir_core::mirror::MirrorSpec;
 use weir_core::object::SchemaError;
 use weir_core::{GroupResource, GroupVersionResource, MirrorId};
-use weir_proto::session::Unmirrored;
+use weir_proto::session::UnmirroredReason;
 use weir_upstream::{ConnectError, Connection, Role, Upstream};
 
 use super::FeedStartError;
@@ -114,7 +114,7 @@ impl DiscoveryError {
 
     /// Whether discovery or the read was forbidden. It may be allowed later.
     fn is_forbidden(&self) -> bool {
-        self.start_error() == FeedStartError::Unmirrored(Unmirrored::Forbidden)
+        self.start_error() == FeedStartError::Unmirrored(UnmirroredReason::Forbidden)
     }
 
     /// The reason reported to subscribers.
@@ -137,17 +137,17 @@ impl DiscoveryError {
 fn to_start_error(error: &DescribeError) -> FeedStartError {
     match error {
         DescribeError::Request(error) if error.code() == Some(403) => {
-            FeedStartError::Unmirrored(Unmirrored::Forbidden)
+            FeedStartError::Unmirrored(UnmirroredReason::Forbidden)
         }
         DescribeError::Request(_) => FeedStartError::Unreachable,
-        DescribeError::Unknown(_) => FeedStartError::Unmirrored(Unmirrored::NotServed),
-        DescribeError::NoWatch(_) => FeedStartError::Unmirrored(Unmirrored::NotWatchable),
-        DescribeError::Aggregated(_) => FeedStartError::Unmirrored(Unmirrored::Aggregated),
+        DescribeError::Unknown(_) => FeedStartError::Unmirrored(UnmirroredReason::NotServed),
+        DescribeError::NoWatch(_) => FeedStartError::Unmirrored(UnmirroredReason::NotWatchable),
+        DescribeError::Aggregated(_) => FeedStartError::Unmirrored(UnmirroredReason::Aggregated),
         DescribeError::Schema { source: SchemaError::NoProtobuf, .. } => {
-            FeedStartError::Unmirrored(Unmirrored::NotEncoded)
+            FeedStartError::Unmirrored(UnmirroredReason::NotEncoded)
         }
         DescribeError::Fields(_) | DescribeError::Schema { .. } => {
-            FeedStartError::Unmirrored(Unmirrored::Unselectable)
+            FeedStartError::Unmirrored(UnmirroredReason::Unselectable)
         }
     }
 }

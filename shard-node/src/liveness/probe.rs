@@ -1,8 +1,9 @@
 //! Finds out whether the apiserver responds to requests other than a feed's.
 //!
-//! The probe is `GET /livez` without credentials, over the connections of passed requests, so nothing that is wrong with weir's
-//! own identity affects it. Any status below 500 counts as a response, even 401 where anonymous requests are disabled. A 5xx comes from a
-//! load balancer without a backend, or from an apiserver that is starting or has lost etcd.
+//! The probe is `GET /livez` without credentials, over the connections of passed requests, so nothing that is
+//! wrong with weir's own identity affects it. Any status below 500 counts as a response, even 401 where
+//! anonymous requests are disabled. A 5xx comes from a load balancer without a backend, or from an apiserver
+//! that is starting or has lost etcd.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,8 @@ use weir_upstream::{Affinity, RequestBody, Role, Upstream};
 /// The time from the end of one probe to the next.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Longer than [`PROBE_INTERVAL`] and [`PROBE_TIMEOUT`] together, so there is always a result while probes are needed.
+/// Longer than [`PROBE_INTERVAL`] and [`PROBE_TIMEOUT`] together, so there is always a result while probes
+/// are needed.
 const RESULT_TTL: Duration = Duration::from_secs(5);
 
 /// Probes the apiserver on demand, for all mirrors of a process together.
@@ -50,7 +52,8 @@ impl UpstreamProbe {
         Arc::new(Self { upstream, lifecycle, state: Mutex::default() })
     }
 
-    /// Whether any instance responded to the last probe; `None` without a recent one. Starts the next probe if it is due.
+    /// Whether any instance responded to the last probe; `None` without a recent one. Starts the next probe
+    /// if it is due.
     pub fn answers(self: &Arc<Self>) -> Option<bool> {
         let mut state = self.state.lock();
         let last = state.last;

@@ -8,20 +8,23 @@ use weir_proto::liveness::{FeedPhase, FeedReport};
 
 /// A mirror is stale after this long without a working watch, counted while the apiserver responds.
 const STALE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Replaces [`STALE_TIMEOUT`] while the mirror loads or a feed is about to have a working watch. With the delay
-/// of reports, clients' watches end within 15 s.
+/// Replaces [`STALE_TIMEOUT`] while the mirror loads or a feed is about to have a working watch. With the
+/// delay of reports, clients' watches end within 15 s.
 const MAX_STALE_TIMEOUT: Duration = Duration::from_secs(13);
-/// A stale mirror serves again below this age. The gap to [`STALE_TIMEOUT`] keeps a lagging mirror from flapping.
+/// A stale mirror serves again below this age. The gap to [`STALE_TIMEOUT`] keeps a lagging mirror from
+/// flapping.
 const RECOVERY_AGE: Duration = Duration::from_secs(5);
 /// How long a shard may have no node: enough to reconnect, and short enough for watches to end within 10 s.
 const MISSING_SHARD_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a subscriber stays with a failing feed. The next feed's watch then works before [`MAX_STALE_TIMEOUT`].
+/// How long a subscriber stays with a failing feed. The next feed's watch then works before
+/// [`MAX_STALE_TIMEOUT`].
 const FAILING_FEED_TIMEOUT: Duration = Duration::from_secs(4);
 /// The age that a healthy mirror can have, because reports and frontiers are sent periodically.
 const NORMAL_AGE: Duration = Duration::from_secs(2);
 /// Replaces [`NORMAL_AGE`] while the feed renews its watch, which takes 5 s to work on a quiet resource.
 const RENEWAL_AGE: Duration = Duration::from_secs(7);
-/// The maximum that one observation counts toward staleness. A process that was paused has to observe before it decides.
+/// The maximum that one observation counts toward staleness. A process that was paused has to observe before
+/// it decides.
 const MAX_STEP: Duration = Duration::from_secs(1);
 
 /// The state of a mirror's content.
@@ -42,7 +45,8 @@ pub struct Observation<'a> {
     pub content: Content,
     /// The reports of its feeds, with `since_working` as of this moment.
     pub feeds: &'a [FeedReport],
-    /// Whether a node of an earlier release, which does not report, may run a feed. Such a feed is assumed to work.
+    /// Whether a node of an earlier release, which does not report, may run a feed. Such a feed is assumed to
+    /// work.
     pub has_unreported_feed: bool,
     /// Whether the apiserver responds to other requests; `None` if that is not known.
     pub upstream_answers: Option<bool>,
@@ -53,11 +57,12 @@ pub struct Observation<'a> {
 pub struct Liveness {
     /// The time since the mirror was last known to be current, or since observation began.
     age: Duration,
-    /// The part of `age` in which the apiserver responded. It runs backward while the apiserver does not, so feeds get their
-    /// full time after an outage, while a single lost probe costs little.
+    /// The part of `age` in which the apiserver responded. It runs backward while the apiserver does not, so
+    /// feeds get their full time after an outage, while a single lost probe costs little.
     overdue: Duration,
     missing_for: Duration,
-    /// Reported positions that the mirror has not reached: one per feed and observation, for [`STALE_TIMEOUT`] at most.
+    /// Reported positions that the mirror has not reached: one per feed and observation, for
+    /// [`STALE_TIMEOUT`] at most.
     pending: Vec<Checkpoint>,
     /// The furthest position that the mirror has had.
     position: Option<(History, ResourceVersion)>,
@@ -94,7 +99,8 @@ impl Liveness {
         self.health(observation)
     }
 
-    /// Applies the rule to the one feed that a subscriber follows. Returns whether the subscriber should try another.
+    /// Applies the rule to the one feed that a subscriber follows. Returns whether the subscriber should try
+    /// another.
     pub fn should_leave(
         &mut self,
         elapsed: Duration,

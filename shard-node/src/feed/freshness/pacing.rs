@@ -26,7 +26,8 @@ const TIMER_SLACK: Duration = Duration::from_millis(2);
 const SLOW_THRESHOLD: Duration = Duration::from_millis(25);
 /// A probe that was sent on schedule and is still this much slower shows that the schedule is wrong.
 const INEFFECTIVE_THRESHOLD: Duration = Duration::from_millis(80);
-/// The number of such probes in a row after which delaying is suspended; a single one can be slow for any reason.
+/// The number of such probes in a row after which delaying is suspended; a single one can be slow for any
+/// reason.
 const MAX_INEFFECTIVE_DELAYS: u32 = 3;
 /// How long after a slow response probes are delayed, if there are writes. Probes sent on schedule are fast,
 /// so they do not show whether the delay is still needed.
@@ -56,7 +57,8 @@ pub(crate) struct ProbePacer<K> {
     last_slow: Option<Instant>,
     /// The revision of the last slow response, until the feed has passed it.
     slow_revision: Option<ResourceVersion>,
-    /// When delaying last proved useless; `ineffective_delays` counts the consecutive probes that it did not help.
+    /// When delaying last proved useless; `ineffective_delays` counts the consecutive probes that it did not
+    /// help.
     suspended_at: Option<Instant>,
     ineffective_delays: u32,
     /// The latency of the fastest response, which approximates the round-trip time.

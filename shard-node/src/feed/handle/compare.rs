@@ -18,8 +18,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 const REUSE_FACTOR: u32 = 100;
 
 impl FeedHandle {
-    /// Compares all keys, uids and revisions of the shards with upstream, or returns a recent result. `None` if a
-    /// shard or upstream is unavailable.
+    /// Compares all keys, uids and revisions of the shards with upstream, or returns a recent result. `None`
+    /// if a shard or upstream is unavailable.
     pub async fn compare(&self) -> Option<Comparison> {
         Box::pin(self.compare_at_position()).await
     }

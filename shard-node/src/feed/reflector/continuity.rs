@@ -1,7 +1,7 @@
 //! Decides whether a new connection follows a break in contact with upstream.
 //!
-//! After a GOAWAY the old connection takes no requests, but its watch goes on. If that watch is still open when
-//! the new connection has been checked, no restore can lie between the two.
+//! After a GOAWAY the old connection takes no requests, but its watch goes on. If that watch is still open
+//! when the new connection has been checked, no restore can lie between the two.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use crate::feed::error::ReadError;
 use crate::feed::side_requests::LateList;
 use crate::feed::watch::FeedWatch;
 
-/// How long the old watch counts as evidence for a new connection. An open stream alone does not show that its peer lives.
+/// How long the old watch counts as evidence for a new connection. An open stream alone does not show that
+/// its peer lives.
 const MAX_HANDOVER: Duration = Duration::from_secs(5);
 /// How long the old watch is read to see whether it has ended.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(10);

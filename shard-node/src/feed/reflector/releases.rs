@@ -15,7 +15,7 @@ use tracing::info;
 use weir_core::ResourceVersion;
 use weir_core::message::ListId;
 use weir_core::mirror::{JsonForm, MirrorSpec};
-use weir_core::release::{Imprint, Release};
+use weir_core::release::{MirrorDigest, Release};
 use weir_upstream::Connection;
 
 use super::Reflector;
@@ -96,15 +96,15 @@ impl Reflector {
         Ok(())
     }
 
-    /// Plans a relist for all subscribers, once upstream's revision has passed `position`. Stores would ignore a
-    /// list at the same revision, and shards with and without it would be indistinguishable. Any write is
-    /// enough, and every cluster has one every few seconds.
+    /// Plans a relist for all subscribers, once upstream's revision has passed `position`. Stores would
+    /// ignore a list at the same revision, and shards with and without it would be indistinguishable. Any
+    /// write is enough, and every cluster has one every few seconds.
     async fn relist_after(
         &mut self,
         connection: &Connection,
         position: ResourceVersion,
     ) -> Result<(), ReadError> {
-        info!(resource = %self.spec.id, %position, "another apiserver release serializes the objects differently; relisting");
+        info!(resource = %self.spec.id, %position, "relisting for another apiserver release");
         let advanced = async {
             while with_timeout(self.timeouts.answer, newest_revision(connection, &self.spec)).await??
                 <= position
@@ -147,10 +147,10 @@ async fn compute_digest(
     release: Release,
     at: ResourceVersion,
     page_timeout: Duration,
-) -> Result<Option<Imprint>, ReadError> {
+) -> Result<Option<MirrorDigest>, ReadError> {
     let mut pager = ListPager::start(connection, spec, ListId(0), PAGE_SIZE).exactly(at);
     let mut retry = PageRetry::new(connection, spec, Some(release));
-    let mut digest = Imprint::new(at);
+    let mut digest = MirrorDigest::new(at);
     let mut is_complete = false;
     while !is_complete {
         let page = match with_timeout(page_timeout, pager.next_page_on(retry.connection())).await? {

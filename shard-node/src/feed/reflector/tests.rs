@@ -215,7 +215,7 @@ async fn a_feed_learns_of_a_new_history_from_a_subscriber() {
 }
 
 #[tokio::test]
-async fn a_subscriber_ahead_of_upstream_shows_that_its_history_is_over() {
+async fn a_subscriber_ahead_of_upstream_starts_a_new_history() {
     for is_late in [false, true] {
         let fixture = FeedFixture::start(11).await;
         let subscriber = is_late.then(|| fixture.feed.open(EMPTY));

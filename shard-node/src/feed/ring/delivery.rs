@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use weir_core::message::FeedMessage;
-use weir_core::release::Writer;
+use weir_core::release::ContentRelease;
 
 use super::lists::ListCursor;
 use super::log::NextStatement;
@@ -117,7 +117,7 @@ impl Ring {
         {
             // Continue with the log. The ring may already have evicted the statements that follow the list.
             subscriber.reached = subscriber.reached.max(Some(chunk.at));
-            subscriber.writer = Writer::Unknown;
+            subscriber.writer = ContentRelease::Unknown;
             self.assign_log(subscriber);
         }
         RingPoll::Message(message.clone())
@@ -161,15 +161,15 @@ impl Ring {
         self.has_new_demand = true;
     }
 
-    /// Assigns a stage to a subscriber when it subscribes or the history changes. One with a newer history waits until
-    /// the feed has switched to it.
+    /// Assigns a stage to a subscriber when it subscribes or the history changes. One with a newer history
+    /// waits until the feed has switched to it.
     pub(super) fn assign_initial_stage(&self, subscriber: &mut Subscriber) {
         if subscriber.history < self.history {
             let history = self.history;
             *subscriber = Subscriber {
                 history,
                 reached: None,
-                writer: Writer::Unknown,
+                writer: ContentRelease::Unknown,
                 stage: Stage::Log,
                 knows_history: false,
                 stalled_since: None,

@@ -1,13 +1,13 @@
 //! Tracks which apiserver release serializes the ring's events, and which subscribers hold another's objects.
 //!
-//! A subscriber is notified of a new release only when it is at the digest's revision, because the events up to
-//! there are part of the compared content. If its bytes differ, it reports that by resubscribing, and the
+//! A subscriber is notified of a new release only when it is at the digest's revision, because the events up
+//! to there are part of the compared content. If its bytes differ, it reports that by resubscribing, and the
 //! feed relists for all subscribers.
 
 use std::sync::Arc;
 
 use weir_core::message::FeedMessage;
-use weir_core::release::{Imprint, Release, Writer, Written};
+use weir_core::release::{ContentRelease, MirrorDigest, Release, ReleaseAnnouncement};
 
 use super::Ring;
 use super::lists::ListCursor;
@@ -18,7 +18,7 @@ use super::subscriber::{Stage, Subscriber};
 pub(super) struct ReleaseState {
     release: Option<Release>,
     /// The digest of the collection when that release took over, for subscribers that had content then.
-    digest: Option<Imprint>,
+    digest: Option<MirrorDigest>,
 }
 
 /// The prerequisite for delivering a release's events.
@@ -37,18 +37,18 @@ pub enum ReleasePrerequisite {
 impl Ring {
     /// Records the release that serializes all further events, with its digest of the earlier content.
     /// Without a digest, either no subscriber holds another release's objects or a list follows.
-    pub fn set_release(&mut self, release: Release, imprint: Option<Imprint>) {
+    pub fn set_release(&mut self, release: Release, digest: Option<MirrorDigest>) {
         let before = self.serializer.release.replace(release);
         let is_changed = before.is_some_and(|before| before != release);
-        if imprint.is_some() || is_changed {
-            self.serializer.digest = imprint;
+        if digest.is_some() || is_changed {
+            self.serializer.digest = digest;
         }
         if !is_changed {
             return;
         }
-        let previous_writer = before.map_or(Writer::Unknown, Writer::Release);
+        let previous_writer = before.map_or(ContentRelease::Unknown, ContentRelease::Release);
         for subscriber in
-            self.subscribers.values_mut().filter(|subscriber| subscriber.writer == Writer::Unknown)
+            self.subscribers.values_mut().filter(|subscriber| subscriber.writer == ContentRelease::Unknown)
         {
             subscriber.writer = previous_writer;
         }
@@ -80,14 +80,13 @@ impl Ring {
 
     fn prerequisite_of(&self, subscriber: &Subscriber, release: Release) -> ReleasePrerequisite {
         let writer = match subscriber.writer {
-            Writer::Others => return ReleasePrerequisite::List,
-            Writer::Release(writer) => Some(writer),
-            Writer::Unknown => self.serializer.release,
+            ContentRelease::Others => return ReleasePrerequisite::List,
+            ContentRelease::Release(writer) => Some(writer),
+            ContentRelease::Unknown => self.serializer.release,
         };
         let will_get_digest = || {
-            let imprint =
-                self.serializer.digest.as_ref().filter(|_| self.serializer.release == Some(release));
-            imprint.is_some_and(|imprint| subscriber.reached <= Some(imprint.at()))
+            let digest = self.serializer.digest.as_ref().filter(|_| self.serializer.release == Some(release));
+            digest.is_some_and(|digest| subscriber.reached <= Some(digest.at()))
         };
         if writer.is_none_or(|writer| writer == release) || will_get_digest() {
             ReleasePrerequisite::Nothing
@@ -103,16 +102,16 @@ impl Ring {
         if matches!(subscriber.stage, Stage::List(ListCursor { seq: 1.., .. }) | Stage::Lagged) {
             return None;
         }
-        let imprint = match subscriber.writer {
-            Writer::Others => return None,
-            Writer::Release(writer) if writer == release => return None,
-            Writer::Release(_) => {
-                let imprint = self.serializer.digest.as_ref();
-                Some(imprint.filter(|imprint| imprint.at() == reached)?.clone())
+        let digest = match subscriber.writer {
+            ContentRelease::Others => return None,
+            ContentRelease::Release(writer) if writer == release => return None,
+            ContentRelease::Release(_) => {
+                let digest = self.serializer.digest.as_ref();
+                Some(digest.filter(|digest| digest.at() == reached)?.clone())
             }
-            Writer::Unknown => None,
+            ContentRelease::Unknown => None,
         };
-        subscriber.writer = Writer::Release(release);
-        Some(Arc::new(FeedMessage::Written(Written { release, imprint })))
+        subscriber.writer = ContentRelease::Release(release);
+        Some(Arc::new(FeedMessage::Written(ReleaseAnnouncement { release, imprint: digest })))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use weir_core::release::Writer;
+use weir_core::release::ContentRelease;
 use weir_core::{History, ResourceVersion};
 
 use super::lists::ListCursor;
@@ -19,7 +19,7 @@ pub struct ResumePosition {
     /// It has everything of that history up to here; `None` if it has nothing.
     pub after: Option<ResourceVersion>,
     /// The apiserver release that serialized its content.
-    pub writer: Writer,
+    pub writer: ContentRelease,
 }
 
 /// The delivery state of a subscriber.
@@ -29,7 +29,7 @@ pub(super) struct Subscriber {
     /// The revision up to which it has been sent everything; `None` if it is empty.
     pub(super) reached: Option<ResourceVersion>,
     /// The release that serialized its content, as it reported or was last notified.
-    pub(super) writer: Writer,
+    pub(super) writer: ContentRelease,
     pub(super) stage: Stage,
     /// False while it still has to be sent `Restored`.
     pub(super) knows_history: bool,
@@ -57,11 +57,11 @@ pub(super) enum Stage {
 impl ResumePosition {
     /// A subscriber without content.
     pub const fn nothing(history: History) -> Self {
-        Self { history, after: None, writer: Writer::Unknown }
+        Self { history, after: None, writer: ContentRelease::Unknown }
     }
 
     /// A subscriber that has everything up to `after`.
     pub const fn at(history: History, after: ResourceVersion) -> Self {
-        Self { history, after: Some(after), writer: Writer::Unknown }
+        Self { history, after: Some(after), writer: ContentRelease::Unknown }
     }
 }

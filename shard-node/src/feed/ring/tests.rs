@@ -5,7 +5,7 @@ mod model;
 mod releases;
 
 use weir_core::SourceId;
-use weir_core::release::{Imprint, Release, Writer, Written};
+use weir_core::release::{ContentRelease, MirrorDigest, Release, ReleaseAnnouncement};
 
 use super::*;
 use crate::testing::{Pod, rv};
@@ -68,7 +68,7 @@ fn read(ring: &mut Ring, id: SubscriberId) -> Vec<String> {
                 FeedMessage::Statement(statement) => format!("({}, {}]", statement.after(), statement.to()),
                 FeedMessage::List(chunk) => format!("list {} part {}", chunk.list.0, chunk.seq),
                 FeedMessage::Restored(history) => format!("restored {history}"),
-                FeedMessage::Written(Written { release, imprint }) => {
+                FeedMessage::Written(ReleaseAnnouncement { release, imprint }) => {
                     let at = imprint.as_ref().map(|imprint| format!(" at {}", imprint.at()));
                     format!("release {}{}", release.get(), at.unwrap_or_default())
                 }

@@ -164,7 +164,7 @@ fn a_first_list_may_be_slow_but_not_fail_or_hang() {
 }
 
 #[test]
-fn a_mirror_that_aged_before_it_was_first_observed_is_stale_at_once() {
+fn a_mirror_that_aged_before_it_was_first_observed_is_stale_immediately() {
     let mut mirror = TestMirror { content: at(7), ..TestMirror::loading() };
     mirror.work_at(7);
     mirror.fail();
@@ -198,7 +198,7 @@ fn a_feed_on_a_node_of_an_earlier_release_is_assumed_to_work() {
 #[test]
 fn a_subscriber_leaves_a_feed_only_if_another_could_do_better() {
     use FeedPhase::{Connecting, Failing, Listing};
-    for (phase, answers, seconds) in [
+    for (phase, responds, seconds) in [
         (Failing, true, Some(4)),
         (Connecting, true, Some(10)),
         (Listing, true, None),
@@ -206,7 +206,7 @@ fn a_subscriber_leaves_a_feed_only_if_another_could_do_better() {
     ] {
         let mut liveness = Liveness::default();
         let feed = FeedReport { phase, ..FeedReport::default() };
-        let left = (1..60).find(|_| liveness.should_leave(SECOND, &feed, Some(answers)));
-        assert_eq!(left, seconds, "{phase:?}, {answers}");
+        let left = (1..60).find(|_| liveness.should_leave(SECOND, &feed, Some(responds)));
+        assert_eq!(left, seconds, "{phase:?}, {responds}");
     }
 }

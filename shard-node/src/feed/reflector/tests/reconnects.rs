@@ -172,7 +172,7 @@ async fn a_list_continues_on_a_new_connection_after_a_goaway() {
 #[tokio::test]
 async fn a_page_that_breaks_off_is_repeated_with_its_token() {
     let truncate = |fixture: &FeedFixture| {
-        fixture.sim.instance(0).truncate_at(fixture.sim.resource("pods").unwrap(), 5_000)
+        fixture.sim.instance(0).truncate_at(fixture.sim.resource("pods").unwrap(), 5_000);
     };
     let pages = list_with_fault(truncate).await;
     assert_eq!((pages.len(), &pages[1].uri), (4, &pages[2].uri));

@@ -2,7 +2,7 @@
 //! and the feed relists only if a subscriber's bytes differ.
 
 use weir_core::message::FeedMessage;
-use weir_core::release::{Imprint, Release, Writer, Written};
+use weir_core::release::{ContentRelease, MirrorDigest, Release, ReleaseAnnouncement};
 use weir_core::{ResourceVersion, SlotSet};
 use weir_sim::Release as Version;
 
@@ -13,14 +13,14 @@ const OLDER: &str = "v1.36.3+weir-sim";
 const NEWER: &str = "v1.37.2+weir-sim";
 
 /// Reads a list, and returns its revision and digest.
-async fn listed(subscription: &Subscription) -> (ResourceVersion, Imprint) {
+async fn listed(subscription: &Subscription) -> (ResourceVersion, MirrorDigest) {
     let mut objects = Vec::new();
     loop {
         let RingPoll::Message(message) = next(subscription).await else { panic!("the ring has room") };
         let FeedMessage::List(chunk) = &*message else { panic!("{message:?} instead of a list") };
         objects.extend(chunk.objects.iter().cloned());
         if chunk.is_last {
-            let mut imprint = Imprint::new(chunk.at);
+            let mut imprint = MirrorDigest::new(chunk.at);
             objects.iter().for_each(|object| imprint.add(object));
             return (chunk.at, imprint);
         }
@@ -28,7 +28,7 @@ async fn listed(subscription: &Subscription) -> (ResourceVersion, Imprint) {
 }
 
 /// The next message, which must announce a release.
-async fn written(subscription: &Subscription) -> Written {
+async fn written(subscription: &Subscription) -> ReleaseAnnouncement {
     let RingPoll::Message(message) = next(subscription).await else { panic!("the ring has room") };
     let FeedMessage::Written(written) = &*message else { panic!("{message:?} instead of a release") };
     written.clone()
@@ -39,7 +39,10 @@ async fn a_new_release_is_compared_first_and_relisted_if_it_differs() {
     let fixture = FeedFixture::start(40).await;
     let subscriber = fixture.feed.open(EMPTY);
     let (at, digest) = listed(&subscriber).await;
-    assert_eq!(written(&subscriber).await, Written { release: Release::named(NEWER), imprint: None });
+    assert_eq!(
+        written(&subscriber).await,
+        ReleaseAnnouncement { release: Release::named(NEWER), imprint: None }
+    );
     fixture.wait_until_connected().await;
     assert_eq!(fixture.lists(), 1);
     // The first restart keeps the release; the second changes the serialization.
@@ -50,20 +53,24 @@ async fn a_new_release_is_compared_first_and_relisted_if_it_differs() {
             assert_eq!(fixture.lists(), 0, "a restart alone causes no list");
             continue;
         }
-        let Written { release, imprint } = written(&subscriber).await;
+        let ReleaseAnnouncement { release, imprint } = written(&subscriber).await;
         let imprint = imprint.expect("a digest of the earlier content");
         assert_eq!((release, imprint.at()), (Release::named(version), at));
         assert!(!digest.is_same_in(&SlotSet::ALL, &imprint));
         assert_eq!(fixture.lists(), 1);
     }
     // Nothing was written since, so a list would have the revision that the subscriber has.
-    subscriber.resubscribe(ResumePosition { writer: Writer::Others, ..ResumePosition::at(FIRST, at) });
+    subscriber
+        .resubscribe(ResumePosition { writer: ContentRelease::Others, ..ResumePosition::at(FIRST, at) });
     fixture.write_others(1);
     let (later, digest) = listed(&subscriber).await;
     assert!(later > at);
-    assert_eq!(written(&subscriber).await, Written { release: Release::named(OLDER), imprint: None });
+    assert_eq!(
+        written(&subscriber).await,
+        ReleaseAnnouncement { release: Release::named(OLDER), imprint: None }
+    );
     assert_eq!(fixture.lists(), 1);
     fixture.write(5);
     assert_eq!(read_to(&subscriber, fixture.last_write()).await.lists, 0);
-    assert!(!digest.is_same_in(&SlotSet::ALL, &Imprint::new(later)));
+    assert!(!digest.is_same_in(&SlotSet::ALL, &MirrorDigest::new(later)));
 }

@@ -6,7 +6,7 @@ fn release(minor: u64) -> Release {
     Release::new(minor).unwrap()
 }
 
-fn serialized_by(after: u64, writer: Writer) -> ResumePosition {
+fn serialized_by(after: u64, writer: ContentRelease) -> ResumePosition {
     ResumePosition { writer, ..at(after) }
 }
 
@@ -19,7 +19,7 @@ fn a_subscriber_gets_the_digest_where_the_new_release_took_over() {
     assert_eq!(read(&mut ring, ONE), ["release 36"]);
     assert_eq!(ring.prerequisite_for(release(36)), ReleasePrerequisite::Nothing);
     assert_eq!(ring.prerequisite_for(release(37)), ReleasePrerequisite::Imprint);
-    ring.set_release(release(37), Some(Imprint::new(rv(4))));
+    ring.set_release(release(37), Some(MirrorDigest::new(rv(4))));
     ring.push(statement(4, 9));
     assert!(ring.demand().is_nothing());
     assert_eq!(read(&mut ring, ONE), ["release 37 at 4", "(4, 9]"]);
@@ -40,13 +40,13 @@ fn a_subscriber_gets_the_digest_where_the_new_release_took_over() {
 fn a_subscriber_with_another_releases_objects_needs_a_current_digest() {
     let mut ring = ring([(2, 9)]);
     ring.set_release(release(36), None);
-    ring.set_release(release(37), Some(Imprint::new(rv(4))));
-    ring.subscribe(ONE, serialized_by(9, Writer::Release(release(37))));
+    ring.set_release(release(37), Some(MirrorDigest::new(rv(4))));
+    ring.subscribe(ONE, serialized_by(9, ContentRelease::Release(release(37))));
     assert!(ring.demand().is_nothing());
-    ring.subscribe(OTHER, serialized_by(9, Writer::Release(release(36))));
+    ring.subscribe(OTHER, serialized_by(9, ContentRelease::Release(release(36))));
     assert_eq!(ring.demand(), SubscriberDemand { rewritten: true, ..SubscriberDemand::default() });
     assert_eq!(read(&mut ring, OTHER), [""; 0]);
-    ring.set_release(release(37), Some(Imprint::new(rv(9))));
+    ring.set_release(release(37), Some(MirrorDigest::new(rv(9))));
     assert!(ring.demand().is_nothing());
     assert_eq!(read(&mut ring, OTHER), ["release 37 at 9"]);
     assert_eq!(read(&mut ring, ONE), [""; 0]);
@@ -56,8 +56,8 @@ fn a_subscriber_with_another_releases_objects_needs_a_current_digest() {
 fn a_subscriber_with_different_bytes_causes_one_list_for_all() {
     let mut ring = ring([(2, 9)]);
     ring.set_release(release(37), None);
-    ring.subscribe(ONE, serialized_by(9, Writer::Others));
-    ring.subscribe(OTHER, serialized_by(9, Writer::Release(release(37))));
+    ring.subscribe(ONE, serialized_by(9, ContentRelease::Others));
+    ring.subscribe(OTHER, serialized_by(9, ContentRelease::Release(release(37))));
     assert_eq!(
         (ring.demand().rewritten, ring.prerequisite_for(release(37))),
         (true, ReleasePrerequisite::List)
