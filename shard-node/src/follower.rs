@@ -5,7 +5,6 @@
 //! So a feed can be left at any time, and two can be read concurrently.
 
 mod backoff;
-mod handover;
 pub mod local;
 mod metrics;
 mod stream;

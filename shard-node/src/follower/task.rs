@@ -1,6 +1,8 @@
 //! The task that follows feeds for one mirror: a warm start, then one feed after another. It ends when it is
 //! dropped, or when feeds report that the resource is gone or its spec has changed.
 
+mod handover;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +14,8 @@ use weir_daemon::members::NodeAddress;
 use weir_proto::liveness::{FeedPhase, FeedReport};
 use weir_proto::session::Unmirrored;
 
+use self::handover::{Chosen, Left};
 use super::backoff::Trials;
-use super::handover::{Chosen, Left};
 use super::stream::{FollowError, Stream, Wanted};
 use super::{FollowMetrics, FollowTimeouts, FollowerState};
 use crate::feed::ring::Standing;
@@ -48,20 +50,20 @@ pub struct FollowerParts {
 /// Keeps one mirror's shard subscribed to a feed.
 #[derive(Debug)]
 pub struct FeedFollower {
-    pub(super) mirror: MirrorId,
-    pub(super) cell: Arc<ShardCell>,
-    pub(super) feeds: Arc<Feeds>,
-    pub(super) nodes: Arc<PeerNodes>,
-    pub(super) state: Arc<FollowerState>,
-    pub(super) metrics: FollowMetrics,
-    pub(super) timeouts: FollowTimeouts,
-    pub(super) trials: Trials,
+    mirror: MirrorId,
+    cell: Arc<ShardCell>,
+    feeds: Arc<Feeds>,
+    nodes: Arc<PeerNodes>,
+    state: Arc<FollowerState>,
+    metrics: FollowMetrics,
+    timeouts: FollowTimeouts,
+    trials: Trials,
     /// Whether a list may replace the store's log, because no replica can supply the missing events.
-    pub(super) takes_lists: bool,
+    takes_lists: bool,
     /// The epoch of the store's clock.
-    pub(super) started: Instant,
+    started: Instant,
     /// When the node started waiting for its first content.
-    pub(super) empty_since: Instant,
+    empty_since: Instant,
 }
 
 /// Collects the feeds' refusals of a known mirror. One is not enough: that feed's apiserver may be lagging.
@@ -256,14 +258,14 @@ impl FeedFollower {
     }
 
     /// Whether a node is unreachable, or its feed is failing or has recently stalled.
-    pub(super) fn is_doubtful(&self, address: &NodeAddress) -> bool {
+    fn is_doubtful(&self, address: &NodeAddress) -> bool {
         self.trials.is_suspended(address)
             || self.nodes.is_down(address)
             || self.feed_report(address).is_some_and(|report| report.phase == FeedPhase::Failing)
     }
 
     /// A node's last report on its feed of this mirror.
-    pub(super) fn feed_report(&self, address: &NodeAddress) -> Option<FeedReport> {
+    fn feed_report(&self, address: &NodeAddress) -> Option<FeedReport> {
         if address == self.nodes.own_address() {
             return self.feeds.report(&self.mirror);
         }
@@ -276,7 +278,7 @@ impl FeedFollower {
     }
 
     /// Whether a feed's spec differs from the one that this node already follows.
-    pub(super) fn is_another(&self, spec: &MirrorSpec) -> bool {
+    fn is_another(&self, spec: &MirrorSpec) -> bool {
         matches!(&*self.state.spec.borrow(), Some(Ok(known)) if !known.is_same(spec))
     }
 

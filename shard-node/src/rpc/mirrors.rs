@@ -1,12 +1,15 @@
 //! The source of the service's mirrors: the host, or a fixed set in tests.
 
+#[cfg(test)]
+pub(super) mod fixed;
+
 use std::sync::Arc;
 
 use weir_core::{MirrorId, SlotSet};
 use weir_proto::session::Unmirrored;
 
 #[cfg(test)]
-use super::testing::fixed::Fixed;
+use self::fixed::Fixed;
 use crate::host::{Host, Hosted};
 
 /// The mirrors that are served. Clones share the same mirrors.

@@ -3,9 +3,9 @@
 //! One task does both, so nothing is read from a peer that has stopped reading. Its registrations then cannot
 //! grow, and its queue stays within their credit. Stores never wait for a session.
 
-mod carried;
+mod attached;
 mod flush;
-mod pace;
+mod schedule;
 #[cfg(test)]
 mod tests;
 
@@ -24,8 +24,8 @@ use weir_core::message::ToNode as NodeMessage;
 use weir_proto::session::{FromNode, MirrorNumber, Names, Open, Registration, ToNode, Unmirrored};
 use weir_proto::{Encoded, ProtocolError, Spoken, wire};
 
-use self::carried::{Carried, OpenError};
-use self::pace::{News, Pace};
+use self::attached::{Carried, OpenError};
+use self::schedule::{News, Pace};
 use super::Serving;
 use super::sender::{Lost, Out};
 use crate::host::Hosted;

@@ -1,8 +1,6 @@
 //! Test fixtures: a service over small mirrors, and a peer that acts as a proxy through the gRPC client, with
 //! or without a socket.
 
-pub(crate) mod fixed;
-
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,10 +23,10 @@ use weir_proto::{Encoded, Spoken, wire};
 use super::ShardService;
 use super::metrics::ShardServiceMetrics;
 use super::mirrors::ServedMirrors;
+use super::mirrors::fixed::Fixed;
 use crate::host::Hosted;
 use crate::shard::cell::ShardCell;
 use crate::testing::{rv, table};
-use fixed::Fixed;
 
 /// The timeout of every response, by the test's clock.
 const DEADLINE: Duration = Duration::from_secs(60);

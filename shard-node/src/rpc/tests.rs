@@ -1,8 +1,8 @@
 //! Tests of snapshots, logs, counts and windows from a peer's side.
 
-mod listing;
-mod replay;
-mod wired;
+mod list;
+mod log;
+mod server;
 
 use std::sync::Arc;
 
@@ -124,8 +124,8 @@ async fn nodes_and_proxies_may_read_and_unauthenticated_callers_may_not() {
         assert!(node.client().window(of(caller, request())).await.is_ok(), "{caller:?}");
     }
     let mut client = node.client();
-    let list = listing::question(10, usize::MAX);
-    let log = replay::question(&Interest::everything(), (10, 10));
+    let list = list::question(10, usize::MAX);
+    let log = log::question(&Interest::everything(), (10, 10));
     let count = Count::of(&mirror_id("pods"), &counting(10), &FieldTable::bare()).unwrap();
     let count = wire::Count::from(&count);
     let codes = [
@@ -142,7 +142,7 @@ async fn nodes_and_proxies_may_read_and_unauthenticated_callers_may_not() {
 async fn a_request_that_violates_the_protocol_is_rejected() {
     let (node, _pods) = Node::with_pods(Vec::new());
     let mut client = node.client();
-    let good = listing::question(10, usize::MAX);
+    let good = list::question(10, usize::MAX);
     let no_hello = wire::List { hello: None, ..good.clone() };
     let hello = Some(wire::Hello { oldest: 3, newest: 4 });
     let other = wire::List { hello, ..good.clone() };
@@ -159,5 +159,5 @@ async fn a_request_that_violates_the_protocol_is_rejected() {
         assert_eq!(client.list(of(Caller::Proxy, list)).await.err().unwrap().code(), code);
     }
     // The service still works.
-    assert_eq!(listing::list(&mut client, 10, usize::MAX).await.unwrap().len(), 0);
+    assert_eq!(list::list(&mut client, 10, usize::MAX).await.unwrap().len(), 0);
 }

@@ -1,9 +1,9 @@
 //! Tests of several shard nodes: shared feeds, failover when a node dies or stalls, and warm starts.
 
 #[cfg(test)]
-mod feeds;
+mod content;
 #[cfg(test)]
-mod held;
+mod feeds;
 #[cfg(test)]
 mod idle;
 #[cfg(test)]

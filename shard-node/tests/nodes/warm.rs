@@ -15,7 +15,7 @@ use weir_shard_node::shard::cell::ShardCell;
 use weir_shard_node::warm::{self, Donor};
 use weir_sim::Churn;
 
-use crate::held::{content, objects};
+use crate::content::{content, objects};
 use crate::world::{LIMITS, Node, Plan, World, pods, until};
 
 /// All events in (after, to].

@@ -209,7 +209,7 @@ impl World {
             let pods = node.pods().await;
             let has_come = || pods.cell.window().is_some_and(|window| window.frontier >= last);
             until(&format!("{} at {last}", node.address), has_come).await;
-            assert_eq!(crate::held::content(&pods, None), truth, "{}", node.address);
+            assert_eq!(crate::content::content(&pods, None), truth, "{}", node.address);
         }
     }
 }

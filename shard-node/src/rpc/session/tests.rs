@@ -1,6 +1,6 @@
 //! Tests of sessions from a proxy's side: order, pacing and termination. They run in paused time.
 
-mod hostile;
-mod life;
+mod lifecycle;
 mod order;
-mod paced;
+mod schedule;
+mod violations;

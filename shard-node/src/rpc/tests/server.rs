@@ -20,7 +20,7 @@ use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::{Encoded, Spoken, wire};
 
 use super::super::testing::{Mirror, Node, Peer, brief, mirror_id, open, schema};
-use super::listing::question;
+use super::list::question;
 use super::pods;
 use crate::shard::SessionId;
 use crate::testing::Pod;

@@ -16,9 +16,10 @@ use weir_core::release::Written;
 use weir_core::{History, ResourceVersion};
 use weir_daemon::members::NodeAddress;
 
-use super::stream::{FollowError, Heard, Stream, Wanted};
-use super::{FeedFollower, FollowTimeouts};
+use super::FeedFollower;
+use crate::follower::FollowTimeouts;
 use crate::follower::local::standing;
+use crate::follower::stream::{FollowError, Heard, Stream, Wanted};
 use crate::liveness::{FeedPhase, Liveness};
 
 /// The interval at which the feed's health is checked and a better feed is looked for.
