@@ -30,13 +30,13 @@ use weir_proto::wire::feed_client::FeedClient;
 use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::{ProtocolError, wire};
 
-use self::liveness::Pulse;
+use self::liveness::PeerLiveness;
 
 /// The interval at which every node is polled for its windows.
-const ROUND: Duration = Duration::from_millis(350);
+const POLL_INTERVAL: Duration = Duration::from_millis(350);
 
 /// The timeout of a window request that a caller waits for.
-const WINDOWS_LIMIT: Duration = Duration::from_secs(2);
+const WINDOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reason why a window request failed.
 #[derive(Debug, thiserror::Error)]
@@ -45,45 +45,45 @@ pub enum WindowRequestError {
     #[error(transparent)]
     Dial(#[from] DialError),
     /// The node returned an error, or the connection was lost.
-    #[error("ask for windows")]
+    #[error("window request failed")]
     Refused(#[source] Box<Status>),
     /// The response is malformed.
-    #[error("read windows")]
+    #[error("invalid window response")]
     Protocol(#[from] ProtocolError),
     /// The request timed out.
-    #[error("no answer within {WINDOWS_LIMIT:?}")]
+    #[error("no window response within {WINDOW_REQUEST_TIMEOUT:?}")]
     Late,
 }
 
 /// The other shard nodes.
 #[derive(Debug)]
 pub struct PeerNodes {
-    own: NodeAddress,
+    own_address: NodeAddress,
     members: Members,
     dialer: Dialer,
-    asked: Mutex<HashMap<NodeAddress, Channel>>,
-    pulse: Mutex<Pulse>,
+    channels: Mutex<HashMap<NodeAddress, Channel>>,
+    liveness: Mutex<PeerLiveness>,
     reports: Mutex<HashMap<NodeAddress, NodeReports>>,
 }
 
 // === impl PeerNodes ===
 
 impl PeerNodes {
-    /// Creates the view of the node whose address is `own`.
-    pub fn new(own: NodeAddress, members: Members, dialer: Dialer) -> Self {
+    /// Creates the view of the node whose address is `own_address`.
+    pub fn new(own_address: NodeAddress, members: Members, dialer: Dialer) -> Self {
         Self {
-            own,
+            own_address,
             members,
             dialer,
-            asked: Mutex::default(),
-            pulse: Mutex::default(),
+            channels: Mutex::default(),
+            liveness: Mutex::default(),
             reports: Mutex::default(),
         }
     }
 
     /// The address of this node.
     pub fn own_address(&self) -> &NodeAddress {
-        &self.own
+        &self.own_address
     }
 
     /// A receiver that is notified when the membership changes.
@@ -93,18 +93,18 @@ impl PeerNodes {
 
     /// All members except this node.
     pub fn others(&self) -> Vec<NodeAddress> {
-        self.named().iter().filter(|address| **address != self.own).cloned().collect()
+        self.member_addresses().iter().filter(|address| **address != self.own_address).cloned().collect()
     }
 
     /// All nodes in order of preference as the feed of a mirror. If this node is not a member it comes last,
     /// because no other node would choose it.
     pub fn feed_order(&self, mirror: &MirrorId) -> Vec<NodeAddress> {
-        let named = self.named();
-        let order = rendezvous::order(named.iter().map(NodeAddress::as_str), mirror);
-        let find = |text: &str| named.iter().find(|address| address.as_str() == text).cloned();
+        let members = self.member_addresses();
+        let order = rendezvous::order(members.iter().map(NodeAddress::as_str), mirror);
+        let find = |text: &str| members.iter().find(|address| address.as_str() == text).cloned();
         let mut order: Vec<_> = order.into_iter().filter_map(find).collect();
-        if !order.contains(&self.own) {
-            order.push(self.own.clone());
+        if !order.contains(&self.own_address) {
+            order.push(self.own_address.clone());
         }
         order
     }
@@ -122,17 +122,17 @@ impl PeerNodes {
 
     /// Whether a node hangs: it has not responded for several rounds in which the others did.
     pub fn is_hanging(&self, address: &NodeAddress) -> bool {
-        self.pulse.lock().is_hanging(address)
+        self.liveness.lock().is_hanging(address)
     }
 
     /// Whether the last poll of a node failed.
     pub fn is_down(&self, address: &NodeAddress) -> bool {
-        self.pulse.lock().is_down(address)
+        self.liveness.lock().is_down(address)
     }
 
     /// The newest history of a mirror on the other nodes and their highest frontier in it, as last reported.
     pub fn newest_position(&self, mirror: &MirrorId) -> Option<(History, ResourceVersion)> {
-        self.pulse.lock().newest(mirror)
+        self.liveness.lock().newest_position(mirror)
     }
 
     /// Requests a node's windows for the given mirrors, or for all of its mirrors if `mirrors` is empty.
@@ -141,27 +141,29 @@ impl PeerNodes {
         address: &NodeAddress,
         mirrors: &[MirrorId],
     ) -> Result<Windows, WindowRequestError> {
-        timeout(WINDOWS_LIMIT, self.ask(address, mirrors)).await.unwrap_or(Err(WindowRequestError::Late))
+        timeout(WINDOW_REQUEST_TIMEOUT, self.request_windows(address, mirrors))
+            .await
+            .unwrap_or(Err(WindowRequestError::Late))
     }
 
     /// Requests the windows of all other nodes concurrently, omitting nodes that fail or time out.
     pub async fn all_windows(&self, mirrors: &[MirrorId]) -> Vec<(NodeAddress, Windows)> {
-        let ask = |address| async move {
+        let request = |address| async move {
             let windows = self.windows(&address, mirrors).await.ok()?;
             Some((address, windows))
         };
-        let asked: FuturesUnordered<_> = self.others().into_iter().map(ask).collect();
-        asked.filter_map(std::future::ready).collect().await
+        let responses: FuturesUnordered<_> = self.others().into_iter().map(request).collect();
+        responses.filter_map(std::future::ready).collect().await
     }
 
     /// A client for snapshots, logs and windows, on the shared connection to a node.
     pub async fn shard_client(&self, address: &NodeAddress) -> Result<ShardClient<Channel>, DialError> {
-        let known = self.asked.lock().get(address).cloned();
-        let channel = match known {
+        let cached = self.channels.lock().get(address).cloned();
+        let channel = match cached {
             Some(channel) => channel,
             None => {
                 let channel = self.dial(address).await?;
-                self.asked.lock().insert(address.clone(), channel.clone());
+                self.channels.lock().insert(address.clone(), channel.clone());
                 channel
             }
         };
@@ -173,7 +175,8 @@ impl PeerNodes {
         self.reports.lock().get(address)?.of(mirror)
     }
 
-    /// Polls the other nodes to learn which of them hang, how far they are, and whether their feeds work. Runs until dropped.
+    /// Polls the other nodes to learn which of them hang, their frontiers, and whether their feeds work.
+    /// Runs until dropped.
     pub async fn run(&self) {
         tokio::join!(self.poll_windows(), self.poll_reports());
     }
@@ -186,7 +189,7 @@ impl PeerNodes {
             self.reports.lock().retain(|address, _| others.contains(address));
             let fetches =
                 others.into_iter().filter(|address| !self.is_hanging(address)).filter_map(|address| {
-                    let channel = self.asked.lock().get(&address)?.clone();
+                    let channel = self.channels.lock().get(&address)?.clone();
                     Some(async move {
                         let reports = NodeReports::fetch(channel).await;
                         self.reports.lock().insert(address, reports);
@@ -197,19 +200,19 @@ impl PeerNodes {
     }
 
     async fn poll_windows(&self) {
-        let mut rounds = interval(ROUND);
+        let mut rounds = interval(POLL_INTERVAL);
         // A burst of missed ticks after this process was paused would make the others appear to hang.
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut asking = FuturesUnordered::new();
+        let mut in_flight = FuturesUnordered::new();
         loop {
             tokio::select! {
                 biased;
-                Some((address, answer)) = asking.next() => self.heard(&address, answer),
+                Some((address, response)) = in_flight.next() => self.record_poll(&address, response),
                 _ = rounds.tick() => {
-                    for address in self.pulse.lock().round(&self.others()) {
-                        asking.push(async {
-                            let answer = self.ask(&address, &[]).await;
-                            (address, answer)
+                    for address in self.liveness.lock().start_round(&self.others()) {
+                        in_flight.push(async {
+                            let response = self.request_windows(&address, &[]).await;
+                            (address, response)
                         });
                     }
                 }
@@ -217,29 +220,33 @@ impl PeerNodes {
         }
     }
 
-    fn heard(&self, address: &NodeAddress, answer: Result<Windows, WindowRequestError>) {
-        match answer {
-            Ok(windows) => self.pulse.lock().on_answer(address, windows.mirrors),
+    fn record_poll(&self, address: &NodeAddress, response: Result<Windows, WindowRequestError>) {
+        match response {
+            Ok(windows) => self.liveness.lock().on_response(address, windows.mirrors),
             Err(error) => {
-                if self.pulse.lock().on_failure(address) {
-                    warn!(node = %address, error = &error as &dyn std::error::Error, "node does not answer");
+                if self.liveness.lock().on_failure(address) {
+                    warn!(node = %address, error = &error as &dyn std::error::Error, "shard node is not responding");
                 }
             }
         }
     }
 
-    async fn ask(&self, address: &NodeAddress, mirrors: &[MirrorId]) -> Result<Windows, WindowRequestError> {
+    async fn request_windows(
+        &self,
+        address: &NodeAddress,
+        mirrors: &[MirrorId],
+    ) -> Result<Windows, WindowRequestError> {
         let request = wire::WindowRequest::from(&WindowRequest(mirrors.to_vec()));
-        let answer = self.shard_client(address).await?.window(request).await;
-        let answer = answer.map_err(|status| {
+        let response = self.shard_client(address).await?.window(request).await;
+        let response = response.map_err(|status| {
             // The channel does not reconnect, so drop it and let the next request dial.
-            self.asked.lock().remove(address);
+            self.channels.lock().remove(address);
             WindowRequestError::Refused(Box::new(status))
         })?;
-        Ok(answer.into_inner().try_into()?)
+        Ok(response.into_inner().try_into()?)
     }
 
-    fn named(&self) -> Arc<[NodeAddress]> {
+    fn member_addresses(&self) -> Arc<[NodeAddress]> {
         self.members.addresses().borrow().clone()
     }
 }

@@ -8,7 +8,7 @@ use weir_proto::session::{FromNode, Unmirrored};
 use weir_proto::{Encoded, wire};
 
 /// Builds the status that carries `reason`.
-pub(crate) fn write(mirror: &MirrorId, reason: Unmirrored) -> Status {
+pub(crate) fn to_status(mirror: &MirrorId, reason: Unmirrored) -> Status {
     let message = FromNode::Unmirrored { mirror: mirror.clone(), reason };
     match Encoded::once(&wire::FromNode::from(&message)) {
         Encoded::Bytes(details) => Status::with_details(Code::NotFound, "not mirrored", details),
@@ -17,12 +17,12 @@ pub(crate) fn write(mirror: &MirrorId, reason: Unmirrored) -> Status {
 }
 
 /// Extracts the reason from a status, if it carries one.
-pub(crate) fn read(status: &Status) -> Option<Unmirrored> {
+pub(crate) fn from_status(status: &Status) -> Option<Unmirrored> {
     if status.code() != Code::NotFound {
         return None;
     }
     let message = Encoded::Bytes(status.details().to_vec().into()).open().ok()?;
-    match FromNode::read(message, &ObjectSchema::bare()).ok()? {
+    match FromNode::from_status(message, &ObjectSchema::bare()).ok()? {
         FromNode::Unmirrored { mirror: _, reason } => Some(reason),
         FromNode::Welcome { .. } | FromNode::Attached(_) | FromNode::Learned(..) | FromNode::Flush(_) => None,
     }
@@ -36,9 +36,9 @@ mod tests {
     fn a_reason_survives_the_round_trip() {
         let pods = MirrorId::json("", "v1", "pods");
         for reason in [Unmirrored::NotServed, Unmirrored::NotWatchable, Unmirrored::Aggregated] {
-            assert_eq!(read(&write(&pods, reason)), Some(reason));
+            assert_eq!(from_status(&to_status(&pods, reason)), Some(reason));
         }
-        assert_eq!(read(&Status::not_found("something else")), None);
-        assert_eq!(read(&Status::unavailable("stopping")), None);
+        assert_eq!(from_status(&Status::not_found("something else")), None);
+        assert_eq!(from_status(&Status::unavailable("stopping")), None);
     }
 }

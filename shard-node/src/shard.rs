@@ -21,9 +21,9 @@ use weir_core::statement::{Gap, SourceId, Statement};
 use weir_core::window::Window;
 use weir_core::{History, ObjectKey, ResourceVersion, SlotSet, WindowBounds};
 
-use crate::store::{AppliedChange, EvictedEvents, ListOutcome, Store, StoreTime};
-use registry::Registry;
-use sessions::{Batch, Sessions};
+use crate::store::{AppliedChange, EvictedEvents, ListOutcome, Store, StoreTime, deleted_object};
+use registry::InterestRegistry;
+use sessions::{DeliveryBatch, Sessions};
 
 /// Identifies a session: one proxy's stream to this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -47,18 +47,18 @@ pub type Outgoing = (SessionId, FromNode);
 #[derive(Debug)]
 pub struct MirrorShard {
     store: Store,
-    registry: Registry,
+    registry: InterestRegistry,
     sessions: Sessions,
 }
 
 // === impl MirrorShard ===
 
 impl MirrorShard {
-    /// Creates an empty node.
+    /// Creates an empty shard.
     pub fn new(slots: SlotSet, bounds: WindowBounds) -> Self {
         Self {
             store: Store::new(slots, bounds),
-            registry: Registry::default(),
+            registry: InterestRegistry::default(),
             sessions: Sessions::default(),
         }
     }
@@ -121,9 +121,11 @@ impl MirrorShard {
             ToNode::Open(open) => self.open(session, open, None),
             ToNode::OpenNames(open, names) => self.open(session, open, Some(names)),
             ToNode::Names(change) => {
-                let (id, edit, at) = (change.id, change.edit, self.frontier());
+                let id = change.id;
+                let edit = change.edit;
+                let at = self.frontier();
                 let Some(names) = self.registry.edit(session, change) else { return Vec::new() };
-                self.sessions.weigh(session, id, names);
+                self.sessions.set_name_count(session, id, names);
                 vec![(session, FromNode::Named { id, edit, at })]
             }
             ToNode::Close(id) => {
@@ -153,7 +155,8 @@ impl MirrorShard {
         if !self.store.slots().covers(&open.slots) {
             return vec![(session, FromNode::NotMine(open.id))];
         }
-        let (id, at) = (open.id, self.frontier());
+        let id = open.id;
+        let at = self.frontier();
         if !self.sessions.open(session, &open) {
             return Vec::new();
         }
@@ -161,7 +164,7 @@ impl MirrorShard {
             None => self.registry.insert(session, open),
             Some(names) => {
                 let names = self.registry.insert_names(session, open, names);
-                self.sessions.weigh(session, id, names);
+                self.sessions.set_name_count(session, id, names);
             }
         }
         vec![(session, FromNode::Live { id, at })]
@@ -174,28 +177,28 @@ impl MirrorShard {
         if after == before {
             return Ok(Vec::new());
         }
-        let mut batch = Batch::new(self.source(), after);
+        let mut batch = DeliveryBatch::new(self.source(), after);
         for change in &applied {
-            self.say(change, &mut batch);
+            self.dispatch(change, &mut batch);
         }
         Ok(self.sessions.finish(batch))
     }
 
     /// Adds a change to the batch for every registration that it matches.
-    fn say(&mut self, applied: &AppliedChange, batch: &mut Batch) {
+    fn dispatch(&mut self, applied: &AppliedChange, batch: &mut DeliveryBatch) {
         let AppliedChange { previous, change } = applied;
-        let seen = self.registry.seen_by(previous.as_ref(), change);
-        let mut gone = None;
-        for hit in seen {
-            let object = match hit.kind {
+
+        let mut deleted = None;
+        for matched in self.registry.matches(previous.as_ref(), change) {
+            let object = match matched.kind {
                 EventKind::Deleted => {
                     let Some(previous) = previous else { continue };
-                    Some(gone.get_or_insert_with(|| crate::store::gone(previous, change)).clone())
+                    Some(deleted.get_or_insert_with(|| deleted_object(previous, change)).clone())
                 }
                 EventKind::Added | EventKind::Modified => None,
             };
-            if self.sessions.say(&hit, (change, object), batch) {
-                self.registry.remove(hit.session, hit.id);
+            if self.sessions.deliver(&matched, change, object, batch) {
+                self.registry.remove(matched.session, matched.id);
             }
         }
     }
@@ -217,7 +220,7 @@ impl MirrorShard {
         }
         if self.store.window().is_none() {
             self.store.clear(history);
-            return self.sessions.tell(|| FromNode::History(history));
+            return self.sessions.broadcast(|| FromNode::History(history));
         }
         let highest = self.store.highest();
         self.store.clear(history);
@@ -241,7 +244,7 @@ impl MirrorShard {
 
 /// A registration that matches a change.
 #[derive(Clone, Copy, Debug)]
-struct Hit {
+struct InterestMatch {
     session: SessionId,
     id: OpenId,
     kind: EventKind,

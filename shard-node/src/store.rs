@@ -24,12 +24,12 @@ use weir_core::statement::{Gap, Progress, SourceId, Statement};
 use weir_core::window::Window;
 use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet, WindowBounds};
 
-use chain::Chain;
+use chain::VersionChain;
 use index::Indexes;
-use log::{Entry, Log};
-use staging::{Added, Staging};
+use log::{ChangeLog, LogEntry};
+use staging::{Staging, StagingOutcome};
 
-pub(crate) use log::gone;
+pub(crate) use log::deleted_object;
 
 /// The overhead of one object in a store's trees, on top of the object's own size. Measured by the node
 /// memory benchmark.
@@ -43,7 +43,7 @@ pub type StoreTime = Duration;
 pub struct Store {
     slots: SlotSet,
     bounds: WindowBounds,
-    held: Option<Held>,
+    content: Option<StoreContent>,
     staging: Staging,
     highest: ResourceVersion,
     history: History,
@@ -52,15 +52,15 @@ pub struct Store {
 
 /// The content of a store once a list has been installed.
 #[derive(Debug)]
-struct Held {
+struct StoreContent {
     source: SourceId,
     progress: Progress,
     floor: ResourceVersion,
-    keys: BTreeMap<ObjectKey, Chain>,
+    keys: BTreeMap<ObjectKey, VersionChain>,
     /// (uid hash, key) of every version in the window: a secondary index for shard ranges.
     by_hash: BTreeSet<(u64, ObjectKey)>,
     indexes: Indexes,
-    log: Log,
+    log: ChangeLog,
     live_objects: usize,
     live_bytes: usize,
     /// The size of the live objects as items of a protobuf list.
@@ -119,7 +119,7 @@ impl Store {
         Self {
             slots,
             bounds,
-            held: None,
+            content: None,
             staging: Staging::default(),
             highest: ResourceVersion::ZERO,
             history: History::FIRST,
@@ -134,12 +134,12 @@ impl Store {
 
     /// Floor and frontier; `None` until a list is installed.
     pub fn window(&self) -> Option<Window> {
-        self.held.as_ref().map(Held::window)
+        self.content.as_ref().map(StoreContent::window)
     }
 
     /// The source of the newest statement.
     pub fn source(&self) -> Option<SourceId> {
-        self.held.as_ref().map(|held| held.source)
+        self.content.as_ref().map(|content| content.source)
     }
 
     /// The highest frontier that this store has ever had, across all lists and histories.
@@ -149,7 +149,7 @@ impl Store {
 
     /// The store's object, event and byte counts.
     pub fn stats(&self) -> StoreStats {
-        self.held.as_ref().map(Held::stats).unwrap_or_default()
+        self.content.as_ref().map(StoreContent::stats).unwrap_or_default()
     }
 
     /// The accounted bytes of the lists that are staged but not yet installed.
@@ -160,16 +160,16 @@ impl Store {
     /// Applies a statement. Returns the changes that were new, or the gap between the frontier and the
     /// statement.
     pub fn apply(&mut self, statement: Statement<Change>, now: StoreTime) -> Result<Vec<AppliedChange>, Gap> {
-        let Some(held) = &mut self.held else {
+        let Some(content) = &mut self.content else {
             return Err(Gap { position: ResourceVersion::ZERO, after: statement.after() });
         };
         let source = statement.source();
-        let fresh = held.progress.take(statement)?;
-        held.source = source;
-        let applied: Vec<AppliedChange> = fresh.map(|change| held.put(change, now)).collect();
-        self.highest = self.highest.max(held.progress.position());
-        self.staging.drop_up_to(held.progress.position());
-        held.trim(&self.bounds, now);
+        let new_changes = content.progress.take(statement)?;
+        content.source = source;
+        let applied: Vec<AppliedChange> = new_changes.map(|change| content.put(change, now)).collect();
+        self.highest = self.highest.max(content.progress.position());
+        self.staging.drop_up_to(content.progress.position());
+        content.trim(&self.bounds, now);
         Ok(applied)
     }
 
@@ -177,16 +177,16 @@ impl Store {
     /// the list is newer, and the log restarts at its revision.
     pub fn list(&mut self, chunk: ListChunk) -> ListOutcome {
         let at = chunk.at;
-        if self.held.as_ref().is_some_and(|held| at <= held.progress.position()) {
+        if self.content.as_ref().is_some_and(|content| at <= content.progress.position()) {
             return ListOutcome::Ignored;
         }
         let objects = match self.staging.add(chunk) {
-            Added::Part => return ListOutcome::Staged,
-            Added::OutOfTurn => return ListOutcome::Ignored,
-            Added::Whole(objects) => objects,
+            StagingOutcome::Incomplete => return ListOutcome::Staged,
+            StagingOutcome::OutOfSequence => return ListOutcome::Ignored,
+            StagingOutcome::Complete(objects) => objects,
         };
         self.staging.drop_up_to(at);
-        self.held = Some(Held::from_list(at, objects));
+        self.content = Some(StoreContent::from_list(at, objects));
         self.writer = Writer::Unknown;
         self.highest = self.highest.max(at);
         ListOutcome::Installed(at)
@@ -211,59 +211,62 @@ impl Store {
     pub fn clear(&mut self, history: History) {
         self.history = history;
         self.writer = Writer::Unknown;
-        self.held = None;
+        self.content = None;
         self.staging = Staging::default();
     }
 
     /// Drops the events that have aged out of the window, for periods in which no event does so.
     pub fn trim(&mut self, now: StoreTime) {
-        if let Some(held) = &mut self.held {
-            held.trim(&self.bounds, now);
+        if let Some(content) = &mut self.content {
+            content.trim(&self.bounds, now);
         }
     }
 
     /// Drops up to `max_events` of the oldest events that are at least `min_age` old, regardless of the
     /// window's bounds.
     pub fn evict_events(&mut self, min_age: Duration, now: StoreTime, max_events: usize) -> EvictedEvents {
-        let Some(held) = &mut self.held else { return EvictedEvents::default() };
-        let bytes_before = held.log.bytes();
+        let Some(content) = &mut self.content else { return EvictedEvents::default() };
+        let bytes_before = content.log.bytes();
         let mut events = 0;
         while events < max_events
-            && let Some(entry) = held.log.pop_older(min_age, now)
+            && let Some(entry) = content.log.pop_older_than(min_age, now)
         {
-            held.drop_entry(&entry);
+            content.drop_entry(&entry);
             events += 1;
         }
-        EvictedEvents { events, bytes: bytes_before - held.log.bytes() }
+        EvictedEvents { events, bytes: bytes_before - content.log.bytes() }
     }
 
-    fn held_at(&self, history: History, slots: &SlotSet) -> Result<&Held, Unanswered> {
+    fn content_for(&self, history: History, slots: &SlotSet) -> Result<&StoreContent, Unanswered> {
         if !self.slots.covers(slots) {
             return Err(Unanswered::NotMine);
         }
         if self.history != history {
             return Err(Unanswered::Empty);
         }
-        self.held.as_ref().ok_or(Unanswered::Empty)
+        self.content.as_ref().ok_or(Unanswered::Empty)
     }
 }
 
-// === impl Held ===
+// === impl StoreContent ===
 
-impl Held {
+impl StoreContent {
     fn from_list(at: ResourceVersion, objects: Vec<Arc<Object>>) -> Self {
         Self {
             source: SourceId(0),
             progress: Progress::starting_at(at),
             floor: at,
             indexes: Indexes::default(),
-            log: Log::default(),
+            log: ChangeLog::default(),
             live_objects: objects.len(),
             list_bytes: objects.iter().map(|object| list_item_bytes(object)).sum(),
             live_bytes: objects.iter().map(|object| object.size()).sum(),
             // Collecting fills the nodes of both B-trees, which takes half the memory of single inserts.
             by_hash: objects.iter().map(|object| (object.uid_hash(), object.key().clone())).collect(),
-            keys: objects.into_iter().map(|object| (object.key().clone(), Chain::of(object))).collect(),
+            keys: objects
+                .into_iter()
+                .map(|object| (object.key().clone(), VersionChain::new(object)))
+                .collect(),
         }
     }
 
@@ -288,7 +291,7 @@ impl Held {
         let previous = chain.newest().cloned();
         match change.kind {
             ChangeKind::Put => {
-                self.indexes.add((&key, &change.object), previous.as_ref());
+                self.indexes.add_version(&key, &change.object, previous.as_ref());
                 self.by_hash.insert((change.object.uid_hash(), key));
                 self.live_objects += usize::from(previous.is_none());
                 self.live_bytes += change.object.size();
@@ -302,34 +305,34 @@ impl Held {
         }
         self.live_bytes -= previous.as_ref().map_or(0, |object| object.size());
         self.list_bytes -= previous.as_ref().map_or(0, |object| list_item_bytes(object));
-        self.log.push(Entry { previous: previous.clone(), change: change.clone(), at: now });
+        self.log.push(LogEntry { previous: previous.clone(), change: change.clone(), applied_at: now });
         AppliedChange { previous, change }
     }
 
     fn trim(&mut self, bounds: &WindowBounds, now: StoreTime) {
-        while let Some(entry) = self.log.pop_beyond(bounds, self.live_bytes, now) {
+        while let Some(entry) = self.log.pop_expired(bounds, self.live_bytes, now) {
             self.drop_entry(&entry);
         }
     }
 
     /// Advances the floor and drops old versions after an entry has left the log.
-    fn drop_entry(&mut self, entry: &Entry) {
+    fn drop_entry(&mut self, entry: &LogEntry) {
         self.floor = entry.change.rv;
-        self.forget_before(entry);
+        self.drop_replaced_versions(entry);
     }
 
     /// Drops the versions that the entry replaced, and the key when only its deletion is left.
-    fn forget_before(&mut self, entry: &Entry) {
+    fn drop_replaced_versions(&mut self, entry: &LogEntry) {
         let key = entry.change.object.key();
         let Some(chain) = self.keys.get_mut(key) else { return };
         let mut dropped = chain.drop_before(entry.change.rv);
-        dropped.iter().for_each(|object| self.indexes.forget(object, chain));
-        let is_gone = chain.is_only_a_deletion();
-        dropped.retain(|object| is_gone || !chain.has_uid_hash(object.uid_hash()));
+        dropped.iter().for_each(|object| self.indexes.remove_version(object, chain));
+        let is_deleted = chain.is_tombstone();
+        dropped.retain(|object| is_deleted || !chain.has_uid_hash(object.uid_hash()));
         for object in dropped {
             self.by_hash.remove(&(object.uid_hash(), key.clone()));
         }
-        if is_gone {
+        if is_deleted {
             self.keys.remove(key);
         }
     }

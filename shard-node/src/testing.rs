@@ -34,7 +34,7 @@ impl Pod {
         Self { namespace, name, uid, app: String::new(), node: String::new(), padding: 0 }
     }
 
-    /// A pod whose uid lies in the slots.
+    /// A pod whose uid hashes to one of the slots.
     pub(crate) fn in_slots(slots: SlotSet, name: &str) -> Self {
         let mut uids = (0..).map(|number| format!("uid-{name}-{number}"));
         let uid = uids.find(|uid| slots.contains(Slot::of_uid(uid))).unwrap();

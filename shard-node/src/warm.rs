@@ -43,8 +43,8 @@ pub async fn donors(nodes: &PeerNodes, mirror: &MirrorId, slots: &SlotSet) -> Ve
         if !windows.slots.covers(slots) {
             continue;
         }
-        let one = windows.mirrors.into_iter().find(|one| one.mirror == *mirror);
-        let content = one.and_then(|one| Some((one.history, one.window?, one.writer)));
+        let entry = windows.mirrors.into_iter().find(|entry| entry.mirror == *mirror);
+        let content = entry.and_then(|entry| Some((entry.history, entry.window?, entry.writer)));
         donors.extend(content.map(|(history, window, writer)| Donor { address, history, window, writer }));
     }
     donors.sort_by_key(|donor| std::cmp::Reverse((donor.history, donor.window.frontier)));
@@ -61,17 +61,18 @@ pub async fn copy_replica(
     started: Instant,
 ) -> bool {
     for donor in donors {
-        match copy::from_donor(nodes, donor, spec, cell.slots()).await {
+        match copy::fetch_all(nodes, donor, spec, cell.slots()).await {
             Ok(copy) => {
-                let (objects, events) = copy.size();
+                let objects = copy.object_count();
+                let events = copy.event_count();
                 let window = copy.install(cell, started.elapsed());
                 cell.set_writer(donor.writer);
-                info!(resource = %spec.id.resource, donor = %donor.address, ?window, objects, events, "started warm");
+                info!(resource = %spec.id.resource, donor = %donor.address, ?window, objects, events, "warm start from a replica complete");
                 return true;
             }
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
-                warn!(resource = %spec.id.resource, donor = %donor.address, error, "replica not copied");
+                warn!(resource = %spec.id.resource, donor = %donor.address, error, "cannot copy replica");
             }
         }
     }
@@ -91,18 +92,18 @@ pub async fn catch_up(
         return false;
     };
     let has_log = |donor: &&Donor| {
-        let is_alike = donor.history == history && donor.writer.is_like(writer);
-        is_alike && donor.window.contains(frontier) && donor.window.frontier > frontier
+        let is_compatible = donor.history == history && donor.writer.is_like(writer);
+        is_compatible && donor.window.contains(frontier) && donor.window.frontier > frontier
     };
     for donor in donors.iter().filter(has_log) {
-        match copy::log_of(nodes, donor, spec, (cell.slots(), frontier)).await {
+        match copy::fetch_log(nodes, donor, spec, cell.slots(), frontier).await {
             Ok(log) => {
                 log.install(cell, started.elapsed());
                 return cell.history_and_window().is_some_and(|(_, window)| window.frontier > frontier);
             }
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
-                warn!(resource = %spec.id.resource, donor = %donor.address, error, "log of a replica not read");
+                warn!(resource = %spec.id.resource, donor = %donor.address, error, "cannot read replica's log");
             }
         }
     }

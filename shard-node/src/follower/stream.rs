@@ -23,7 +23,7 @@ use crate::peers::{self, PeerNodes};
 use crate::refusal;
 
 /// The timeout for a feed's first response. A feed that is starting runs discovery first.
-const FIRST_ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The reason why a subscription failed or ended.
 #[derive(Debug, thiserror::Error)]
@@ -32,22 +32,22 @@ pub enum FollowError {
     #[error(transparent)]
     Dial(#[from] DialError),
     /// The local feed could not start.
-    #[error("no feed in this process")]
+    #[error("cannot start a feed in this process")]
     Local(#[source] NoFeed),
     /// The feed has definitively refused the mirror.
     #[error("not mirrored: {0:?}")]
     Unmirrored(Unmirrored),
     /// The feed's node returned an error, or the connection was lost.
-    #[error("subscription")]
+    #[error("subscription failed")]
     Lost(#[source] Box<Status>),
     /// A message is malformed.
-    #[error("message of the feed")]
+    #[error("invalid message from the feed")]
     Protocol(#[from] ProtocolError),
     /// The feed closed the stream without a status.
-    #[error("the feed has ended the subscription")]
+    #[error("the feed closed the subscription")]
     Ended,
     /// The feed's first response timed out.
-    #[error("no answer of the feed within {FIRST_ANSWER_LIMIT:?}")]
+    #[error("no response from the feed within {FIRST_RESPONSE_TIMEOUT:?}")]
     Silent,
     /// This node fell behind the feed's ring.
     #[error(transparent)]
@@ -56,7 +56,7 @@ pub enum FollowError {
 
 /// The parameters of a subscription.
 #[derive(Clone, Debug)]
-pub(super) struct Wanted {
+pub(super) struct SubscribeParams {
     pub(super) mirror: MirrorId,
     pub(super) slots: SlotSet,
     pub(super) standing: Standing,
@@ -64,14 +64,14 @@ pub(super) struct Wanted {
 
 /// A message from a feed.
 #[derive(Debug)]
-pub(super) enum Heard {
+pub(super) enum FeedEvent {
     Message(FeedMessage),
     Facts(Arc<MirrorFacts>),
 }
 
 /// An open subscription.
 #[derive(Debug)]
-pub(super) struct Stream {
+pub(super) struct FeedStream {
     /// The node that runs the feed.
     pub(super) address: NodeAddress,
     pub(super) spec: Arc<MirrorSpec>,
@@ -83,41 +83,42 @@ pub(super) struct Stream {
     /// of the subscriber.
     pub(super) reached: ResourceVersion,
     range: MirrorRange,
-    source: Source,
+    transport: Transport,
 }
 
 #[derive(Debug)]
-enum Source {
-    Here(LocalSubscription),
-    There(Streaming<Encoded<wire::FeedAnswer>>),
+enum Transport {
+    Local(LocalSubscription),
+    Remote(Streaming<Encoded<wire::FeedAnswer>>),
 }
 
-// === impl Stream ===
+// === impl FeedStream ===
 
-impl Stream {
+impl FeedStream {
     /// Subscribes to a node's feed.
     pub(super) async fn open(
-        (nodes, feeds): (&PeerNodes, &Arc<Feeds>),
+        nodes: &PeerNodes,
+        feeds: &Arc<Feeds>,
         address: &NodeAddress,
-        wanted: &Wanted,
+        params: &SubscribeParams,
     ) -> Result<Self, FollowError> {
         if address == nodes.own_address() {
-            return Self::open_here(feeds, address, wanted).await;
+            return Self::open_local(feeds, address, params).await;
         }
         let channel = nodes.dial(address).await?;
-        Self::open_over(channel, address, wanted).await
+        Self::open_remote(channel, address, params).await
     }
 
     /// Subscribes to the feed in this process.
-    pub(super) async fn open_here(
+    pub(super) async fn open_local(
         feeds: &Arc<Feeds>,
         address: &NodeAddress,
-        wanted: &Wanted,
+        params: &SubscribeParams,
     ) -> Result<Self, FollowError> {
-        let Wanted { mirror, slots, standing } = wanted.clone();
-        let subscription = feeds.subscribe(&mirror, standing).await.map_err(|why| match why {
+        let SubscribeParams { mirror, slots, standing } = params.clone();
+        let subscription = feeds.subscribe(&mirror, standing).await.map_err(|error| match error {
             NoFeed::Unmirrored(reason) => FollowError::Unmirrored(reason),
-            NoFeed::Unreachable | NoFeed::Stopping => FollowError::Local(why),
+            NoFeed::Unreachable | NoFeed::Stopping => FollowError::Local(error),
         })?;
         let feed = subscription.feed();
         let at = feed.handle.position().unwrap_or_default();
@@ -126,39 +127,41 @@ impl Stream {
             spec: feed.spec.clone(),
             history: feed.handle.history().max(standing.history),
             at,
-            reached: reached(at, standing),
+            reached: initial_reached(at, standing),
             range: MirrorRange { mirror, slots },
-            source: Source::Here(subscription),
+            transport: Transport::Local(subscription),
         })
     }
 
     /// Subscribes over a connection to another node.
-    pub(super) async fn open_over(
+    pub(super) async fn open_remote(
         channel: Channel,
         address: &NodeAddress,
-        wanted: &Wanted,
+        params: &SubscribeParams,
     ) -> Result<Self, FollowError> {
-        let opening = Self::subscribe(channel, address, wanted);
-        timeout(FIRST_ANSWER_LIMIT, opening).await.unwrap_or(Err(FollowError::Silent))
+        let subscribing = Self::subscribe(channel, address, params);
+        timeout(FIRST_RESPONSE_TIMEOUT, subscribing).await.unwrap_or(Err(FollowError::Silent))
     }
 
     async fn subscribe(
         channel: Channel,
         address: &NodeAddress,
-        wanted: &Wanted,
+        params: &SubscribeParams,
     ) -> Result<Self, FollowError> {
-        let Wanted { mirror, slots, standing: Standing { history, after, writer } } = wanted.clone();
+        let SubscribeParams { mirror, slots, standing: Standing { history, after, writer } } = params.clone();
         let range = MirrorRange { mirror, slots };
-        let (spoken, writer) = (Spoken::OURS, Some(writer));
+        let spoken = Spoken::OURS;
+        let writer = Some(writer);
         let subscribe = Subscribe { spoken, range: range.clone(), after, history, writer };
         let request = wire::Subscribe::from(&subscribe);
-        let mut answers = peers::feed_client(channel).subscribe(request).await.map_err(lost)?.into_inner();
-        let first = answers.message().await.map_err(lost)?.ok_or(FollowError::Ended)?;
+        let mut responses =
+            peers::feed_client(channel).subscribe(request).await.map_err(rpc_error)?.into_inner();
+        let first = responses.message().await.map_err(rpc_error)?.ok_or(FollowError::Ended)?;
         let FeedAnswer::Subscribed(subscribed) = FeedAnswer::read(first.open()?, &ObjectSchema::bare())?
         else {
             return Err(ProtocolError::Missing("subscribed").into());
         };
-        let Subscribed { protocol: _, source: _, at, spec, facts: _, history: feeds } = subscribed;
+        let Subscribed { protocol: _, source: _, at, spec, facts: _, history: feed_history } = subscribed;
         if spec.id != range.mirror {
             return Err(ProtocolError::Invalid("subscribed.spec").into());
         }
@@ -166,66 +169,66 @@ impl Stream {
             address: address.clone(),
             spec: Arc::new(spec),
             // A feed that has missed a restore stays silent until it reaches the subscriber's history.
-            history: feeds.max(history),
+            history: feed_history.max(history),
             at,
-            reached: reached(at, wanted.standing),
+            reached: initial_reached(at, params.standing),
             range,
-            source: Source::There(answers),
+            transport: Transport::Remote(responses),
         })
     }
 
     /// Waits for the next message. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<Heard, FollowError> {
-        let heard = match &mut self.source {
-            Source::Here(subscription) => match subscription.next().await? {
-                Said::Message(message) => Heard::Message(message.narrowed(&self.range.slots)),
-                Said::Facts(facts) => Heard::Facts(facts),
+    pub(super) async fn next(&mut self) -> Result<FeedEvent, FollowError> {
+        let update = match &mut self.transport {
+            Transport::Local(subscription) => match subscription.next().await? {
+                Said::Message(message) => FeedEvent::Message(message.narrowed(&self.range.slots)),
+                Said::Facts(facts) => FeedEvent::Facts(facts),
             },
-            Source::There(answers) => {
-                let answer = answers.message().await.map_err(lost)?.ok_or(FollowError::Ended)?;
-                read(FeedAnswer::read(answer.open()?, &self.spec.schema)?, &self.range)?
+            Transport::Remote(responses) => {
+                let response = responses.message().await.map_err(rpc_error)?.ok_or(FollowError::Ended)?;
+                to_update(FeedAnswer::read(response.open()?, &self.spec.schema)?, &self.range)?
             }
         };
-        match &heard {
-            Heard::Message(FeedMessage::Restored(history)) => {
+        match &update {
+            FeedEvent::Message(FeedMessage::Restored(history)) => {
                 self.history = self.history.max(*history);
                 self.reached = ResourceVersion::ZERO;
             }
-            Heard::Message(FeedMessage::Statement(statement)) => {
+            FeedEvent::Message(FeedMessage::Statement(statement)) => {
                 self.reached = self.reached.max(statement.to());
             }
-            Heard::Message(FeedMessage::List(chunk)) if chunk.is_last => {
+            FeedEvent::Message(FeedMessage::List(chunk)) if chunk.is_last => {
                 self.reached = self.reached.max(chunk.at);
             }
-            Heard::Message(FeedMessage::List(_) | FeedMessage::Written(_)) | Heard::Facts(_) => {}
+            FeedEvent::Message(FeedMessage::List(_) | FeedMessage::Written(_)) | FeedEvent::Facts(_) => {}
         }
-        Ok(heard)
+        Ok(update)
     }
 }
 
-/// The initial value of `Stream::reached`: zero if the feed first has to bring the subscriber up to date.
-fn reached(at: ResourceVersion, standing: Standing) -> ResourceVersion {
+/// The initial value of `FeedStream::reached`: zero if the feed first has to bring the subscriber up to date.
+fn initial_reached(at: ResourceVersion, standing: Standing) -> ResourceVersion {
     if standing.after.is_some_and(|after| at <= after) { at } else { ResourceVersion::ZERO }
 }
 
-fn read(answer: FeedAnswer, range: &MirrorRange) -> Result<Heard, ProtocolError> {
-    Ok(match answer {
-        FeedAnswer::Statement { range: of, statement } => {
-            if of != *range {
+fn to_update(response: FeedAnswer, range: &MirrorRange) -> Result<FeedEvent, ProtocolError> {
+    Ok(match response {
+        FeedAnswer::Statement { range: actual, statement } => {
+            if actual != *range {
                 return Err(ProtocolError::Invalid("feed_statement.slots"));
             }
-            Heard::Message(FeedMessage::Statement(statement))
+            FeedEvent::Message(FeedMessage::Statement(statement))
         }
-        FeedAnswer::List { source: _, chunk } => Heard::Message(FeedMessage::List(chunk)),
-        FeedAnswer::Restored(history) => Heard::Message(FeedMessage::Restored(history)),
-        FeedAnswer::Written(written) => Heard::Message(FeedMessage::Written(written)),
-        FeedAnswer::Facts(facts) => Heard::Facts(Arc::new(facts)),
+        FeedAnswer::List { source: _, chunk } => FeedEvent::Message(FeedMessage::List(chunk)),
+        FeedAnswer::Restored(history) => FeedEvent::Message(FeedMessage::Restored(history)),
+        FeedAnswer::Written(written) => FeedEvent::Message(FeedMessage::Written(written)),
+        FeedAnswer::Facts(facts) => FeedEvent::Facts(Arc::new(facts)),
         FeedAnswer::Subscribed(_) => return Err(ProtocolError::Invalid("feed_answer.subscribed")),
     })
 }
 
-fn lost(status: Status) -> FollowError {
-    match refusal::read(&status) {
+fn rpc_error(status: Status) -> FollowError {
+    match refusal::from_status(&status) {
         Some(reason) => FollowError::Unmirrored(reason),
         None => FollowError::Lost(Box::new(status)),
     }

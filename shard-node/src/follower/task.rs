@@ -3,6 +3,7 @@
 
 mod handover;
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,9 +15,9 @@ use weir_daemon::members::NodeAddress;
 use weir_proto::liveness::{FeedPhase, FeedReport};
 use weir_proto::session::Unmirrored;
 
-use self::handover::{Chosen, Left};
-use super::backoff::Trials;
-use super::stream::{FollowError, Stream, Wanted};
+use self::handover::{ActiveFeed, LeaveReason};
+use super::backoff::FeedBackoffs;
+use super::stream::{FeedStream, FollowError, SubscribeParams};
 use super::{FollowMetrics, FollowTimeouts, FollowerState};
 use crate::feed::ring::Standing;
 use crate::feed_registry::Feeds;
@@ -26,7 +27,7 @@ use crate::shard::cell::ShardCell;
 use crate::warm::{self, Donor};
 
 /// The retry interval while no feed accepts a subscription.
-const TRY_AGAIN: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The dependencies of a [`FeedFollower`].
 #[derive(Debug)]
@@ -57,9 +58,9 @@ pub struct FeedFollower {
     state: Arc<FollowerState>,
     metrics: FollowMetrics,
     timeouts: FollowTimeouts,
-    trials: Trials,
+    backoffs: FeedBackoffs,
     /// Whether a list may replace the store's log, because no replica can supply the missing events.
-    takes_lists: bool,
+    accepts_relist: bool,
     /// The epoch of the store's clock.
     started: Instant,
     /// When the node started waiting for its first content.
@@ -68,9 +69,10 @@ pub struct FeedFollower {
 
 /// Collects the feeds' refusals of a known mirror. One is not enough: that feed's apiserver may be lagging.
 #[derive(Debug, Default)]
-struct Refused {
+struct Refusals {
     reason: Option<Unmirrored>,
-    is_doubtful: bool,
+    /// Whether a feed failed in a way that suggests that it does serve the mirror.
+    is_inconclusive: bool,
 }
 
 // === impl FeedFollower ===
@@ -87,8 +89,8 @@ impl FeedFollower {
             state: Arc::default(),
             metrics,
             timeouts,
-            trials: Trials::default(),
-            takes_lists: false,
+            backoffs: FeedBackoffs::default(),
+            accepts_relist: false,
             started,
             empty_since: Instant::now(),
         }
@@ -101,34 +103,30 @@ impl FeedFollower {
 
     /// Follows feeds until it is dropped or the mirror is refused.
     pub async fn run(mut self) {
-        if let Err(reason) = self.begin().await {
-            self.refuse(reason);
-            return;
-        }
+        let Err(reason) = self.follow_feeds().await;
+        self.state.spec.send_replace(Some(Err(reason)));
+    }
+
+    async fn follow_feeds(&mut self) -> Result<Infallible, Unmirrored> {
+        self.warm_start().await?;
         let mut preferred = None;
         loop {
             let standing = standing(&self.cell);
-            let chosen = match self.choose(preferred.take(), standing).await {
-                Ok(stream) => Chosen::new(stream, self.timeouts),
-                Err(reason) => {
-                    self.refuse(reason);
-                    return;
-                }
-            };
-            preferred = self.follow(chosen).await;
+            let stream = self.subscribe(preferred.take(), standing).await?;
+            preferred = self.follow(ActiveFeed::new(stream, self.timeouts)).await;
         }
     }
 
     /// Copies a replica, if one has content. The mirror's spec comes from a feed first; subscribing at the
     /// replica's position avoids an upstream list.
-    async fn begin(&mut self) -> Result<(), Unmirrored> {
+    async fn warm_start(&mut self) -> Result<(), Unmirrored> {
         // Members that are not resolved in time can be found later.
         let _ = timeout(self.timeouts.first_choice, self.nodes.wait_for_members()).await;
         let donors = self.donors().await;
         let Some(Donor { history, window, .. }) = donors.first() else { return Ok(()) };
-        let stream = self.choose(None, Standing::at(*history, window.frontier)).await?;
+        let stream = self.subscribe(None, Standing::at(*history, window.frontier)).await?;
         let spec = stream.spec.clone();
-        self.learn(&spec);
+        self.publish_spec(&spec);
         drop(stream);
         if warm::copy_replica(&self.nodes, &donors, &spec, &self.cell, self.started).await {
             self.metrics.warm_starts.inc();
@@ -151,47 +149,47 @@ impl FeedFollower {
     }
 
     /// Reads a feed, and those that it hands over to, until one is left. Returns the node to try first next.
-    async fn follow(&mut self, mut chosen: Chosen) -> Option<NodeAddress> {
-        info!(resource = %self.mirror, feed = %chosen.address(), at = %chosen.at(), "subscribed");
-        self.learn(&chosen.spec());
+    async fn follow(&mut self, mut active: ActiveFeed) -> Option<NodeAddress> {
+        info!(resource = %self.mirror, feed = %active.address(), at = %active.at(), "subscribed");
+        self.publish_spec(&active.spec());
         self.metrics.subscriptions.inc();
-        let left = chosen.run(self).await;
+        let reason = active.run(self).await;
         self.metrics.subscriptions.dec();
         self.metrics.feeds_lost.inc();
-        let address = chosen.address().clone();
-        match left {
-            Left::Lost(error) => {
-                let wait = self.trials.failed(&address);
+        let address = active.address().clone();
+        match reason {
+            LeaveReason::Lost(error) => {
+                let delay = self.backoffs.on_failure(&address);
                 warn!(
                     resource = %self.mirror, feed = %address,
-                    error = &error as &dyn std::error::Error, "feed lost"
+                    error = &error as &dyn std::error::Error, "feed subscription lost"
                 );
-                sleep(wait).await;
+                sleep(delay).await;
             }
-            Left::Unled => {
-                let wait = self.trials.failed(&address);
-                warn!(resource = %self.mirror, feed = %address, "feed does not lead on, subscribing again");
-                sleep(wait).await;
+            LeaveReason::Discontinuous => {
+                let delay = self.backoffs.on_failure(&address);
+                warn!(resource = %self.mirror, feed = %address, "feed does not continue from the store's position; resubscribing");
+                sleep(delay).await;
             }
-            Left::Listing => {
+            LeaveReason::Relisting => {
                 let donors = warm::donors(&self.nodes, &self.mirror, &self.cell.slots()).await;
 
-                self.takes_lists =
-                    !warm::catch_up(&self.nodes, &donors, &chosen.spec(), &self.cell, self.started).await;
-                info!(resource = %self.mirror, is_led = !self.takes_lists, "upstream has lost the log, asked replicas");
+                self.accepts_relist =
+                    !warm::catch_up(&self.nodes, &donors, &active.spec(), &self.cell, self.started).await;
+                info!(resource = %self.mirror, caught_up = !self.accepts_relist, "upstream no longer has the missing events; tried the replicas");
             }
-            Left::Rewritten => {
+            LeaveReason::Reserialized => {
                 // Every replica has the old serialization too.
-                self.takes_lists = true;
-                info!(resource = %self.mirror, feed = %address, "another release of upstream writes it otherwise");
+                self.accepts_relist = true;
+                info!(resource = %self.mirror, feed = %address, "apiserver release serializes objects differently; relisting");
             }
-            Left::Hanging => {
-                warn!(resource = %self.mirror, feed = %address, "node of the feed hangs, leaving it");
+            LeaveReason::Hanging => {
+                warn!(resource = %self.mirror, feed = %address, "feed's node is not responding; failing over");
                 return None;
             }
-            Left::Behind { others } => {
-                warn!(resource = %self.mirror, feed = %address, %others, "feed stands still, leaving it");
-                self.trials.suspend(&address, self.timeouts.suspended);
+            LeaveReason::Lagging { others } => {
+                warn!(resource = %self.mirror, feed = %address, %others, "feed lags behind other nodes; failing over");
+                self.backoffs.suspend(&address, self.timeouts.suspended);
                 return None;
             }
         }
@@ -199,35 +197,35 @@ impl FeedFollower {
     }
 
     /// Subscribes to the first feed that accepts, in order of preference and starting with `preferred`.
-    async fn choose(
+    async fn subscribe(
         &mut self,
         preferred: Option<NodeAddress>,
         standing: Standing,
-    ) -> Result<Stream, Unmirrored> {
-        let wanted = Wanted { mirror: self.mirror.clone(), slots: self.cell.slots(), standing };
+    ) -> Result<FeedStream, Unmirrored> {
+        let params = SubscribeParams { mirror: self.mirror.clone(), slots: self.cell.slots(), standing };
         let mut changed = self.nodes.changed();
         loop {
             changed.mark_unchanged();
-            let mut refused = Refused::default();
+            let mut refusals = Refusals::default();
             for address in self.candidates(preferred.as_ref(), standing) {
-                match Stream::open((&self.nodes, &self.feeds), &address, &wanted).await {
-                    Ok(stream) if self.is_another(&stream.spec) => return Err(Unmirrored::NotServed),
+                match FeedStream::open(&self.nodes, &self.feeds, &address, &params).await {
+                    Ok(stream) if self.has_different_spec(&stream.spec) => return Err(Unmirrored::NotServed),
                     Ok(stream) => return Ok(stream),
-                    Err(FollowError::Unmirrored(reason)) if self.is_unknown() => return Err(reason),
+                    Err(FollowError::Unmirrored(reason)) if self.is_spec_unknown() => return Err(reason),
                     Err(error) => {
-                        refused.take(&error);
+                        refusals.record(&error);
                         let error: &dyn std::error::Error = &error;
-                        debug!(resource = %self.mirror, feed = %address, error, "no feed");
-                        self.trials.failed(&address);
+                        debug!(resource = %self.mirror, feed = %address, error, "cannot subscribe to feed");
+                        self.backoffs.on_failure(&address);
                     }
                 }
             }
-            if let Some(reason) = refused.by_all() {
+            if let Some(reason) = refusals.unanimous_reason() {
                 return Err(reason);
             }
             tokio::select! {
                 Ok(()) = changed.changed() => {}
-                () = sleep(TRY_AGAIN) => {}
+                () = sleep(RETRY_INTERVAL) => {}
             }
         }
     }
@@ -238,28 +236,28 @@ impl FeedFollower {
         let mut order = if standing.after.is_none() && self.is_empty() && is_waiting {
             self.nodes.feed_order(&self.mirror).into_iter().take(1).collect()
         } else {
-            self.order(preferred)
+            self.ranked_nodes(preferred)
         };
-        let is_due = |address: &NodeAddress| self.trials.is_due(address) && !self.nodes.is_hanging(address);
+        let is_due = |address: &NodeAddress| self.backoffs.is_due(address) && !self.nodes.is_hanging(address);
         order.retain(is_due);
         order
     }
 
     /// All nodes in order of preference as this mirror's feed, with suspect ones last.
-    fn order(&self, preferred: Option<&NodeAddress>) -> Vec<NodeAddress> {
+    fn ranked_nodes(&self, preferred: Option<&NodeAddress>) -> Vec<NodeAddress> {
         let mut order = self.nodes.feed_order(&self.mirror);
         // A feed that has just begun a list works, whatever it last reported. Another feed would list again.
-        let is_listing = |address: &NodeAddress| self.takes_lists && preferred == Some(address);
+        let is_listing = |address: &NodeAddress| self.accepts_relist && preferred == Some(address);
         // The sort is stable.
         order.sort_by_key(|address| {
-            (!is_listing(address) && self.is_doubtful(address), preferred != Some(address))
+            (!is_listing(address) && self.is_suspect(address), preferred != Some(address))
         });
         order
     }
 
     /// Whether a node is unreachable, or its feed is failing or has recently stalled.
-    fn is_doubtful(&self, address: &NodeAddress) -> bool {
-        self.trials.is_suspended(address)
+    fn is_suspect(&self, address: &NodeAddress) -> bool {
+        self.backoffs.is_suspended(address)
             || self.nodes.is_down(address)
             || self.feed_report(address).is_some_and(|report| report.phase == FeedPhase::Failing)
     }
@@ -278,33 +276,29 @@ impl FeedFollower {
     }
 
     /// Whether a feed's spec differs from the one that this node already follows.
-    fn is_another(&self, spec: &MirrorSpec) -> bool {
+    fn has_different_spec(&self, spec: &MirrorSpec) -> bool {
         matches!(&*self.state.spec.borrow(), Some(Ok(known)) if !known.is_same(spec))
     }
 
-    fn is_unknown(&self) -> bool {
+    fn is_spec_unknown(&self) -> bool {
         self.state.spec.borrow().is_none()
     }
 
-    fn learn(&self, spec: &Arc<MirrorSpec>) {
+    fn publish_spec(&self, spec: &Arc<MirrorSpec>) {
         self.state.spec.send_if_modified(|known| {
-            let is_news = known.is_none();
-            if is_news {
+            let is_new = known.is_none();
+            if is_new {
                 *known = Some(Ok(spec.clone()));
             }
-            is_news
+            is_new
         });
-    }
-
-    fn refuse(&self, reason: Unmirrored) {
-        self.state.spec.send_replace(Some(Err(reason)));
     }
 }
 
-// === impl Refused ===
+// === impl Refusals ===
 
-impl Refused {
-    fn take(&mut self, error: &FollowError) {
+impl Refusals {
+    fn record(&mut self, error: &FollowError) {
         match error {
             FollowError::Unmirrored(reason) => self.reason = Some(*reason),
             // An unreachable node counts neither way.
@@ -312,11 +306,11 @@ impl Refused {
             FollowError::Local(_)
             | FollowError::Protocol(_)
             | FollowError::Ended
-            | FollowError::Passed(_) => self.is_doubtful = true,
+            | FollowError::Passed(_) => self.is_inconclusive = true,
         }
     }
 
-    fn by_all(&self) -> Option<Unmirrored> {
-        self.reason.filter(|_| !self.is_doubtful)
+    fn unanimous_reason(&self) -> Option<Unmirrored> {
+        self.reason.filter(|_| !self.is_inconclusive)
     }
 }

@@ -144,7 +144,7 @@ fn may_subscribe(caller: Caller, slots: &SlotSet) -> Result<(), Status> {
 
 fn refused(why: NoFeed, range: &MirrorRange) -> Status {
     match why {
-        NoFeed::Unmirrored(reason) => refusal::write(&range.mirror, reason),
+        NoFeed::Unmirrored(reason) => refusal::to_status(&range.mirror, reason),
         NoFeed::Unreachable | NoFeed::Stopping => Status::unavailable(why.to_string()),
     }
 }

@@ -31,15 +31,15 @@ use crate::store::{EvictedEvents, StoreStats, StoreTime};
 #[derive(Debug)]
 pub struct ShardCell {
     slots: SlotSet,
-    node: RwLock<MirrorShard>,
+    shard: RwLock<MirrorShard>,
     outboxes: Mutex<HashMap<SessionId, Arc<Outbox>>>,
 }
 
 /// The queue of messages for one session.
 #[derive(Debug)]
 pub struct Outbox {
-    waiting: Mutex<Waiting>,
-    wake: OutboxNotify,
+    queue: Mutex<OutboxQueue>,
+    notify: OutboxNotify,
 }
 
 /// The notifiers that wake a session's task when a message is queued.
@@ -52,10 +52,10 @@ pub struct OutboxNotify {
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct OutboxQueue {
     messages: VecDeque<FromNode>,
     /// The revision that a client is waiting for the frontier to reach.
-    reach: Option<ResourceVersion>,
+    awaited: Option<ResourceVersion>,
 }
 
 /// A summary of a store's content.
@@ -76,7 +76,7 @@ pub struct StoreStatus {
 impl ShardCell {
     /// Creates an empty shard.
     pub fn new(slots: SlotSet, bounds: WindowBounds) -> Self {
-        Self { slots, node: RwLock::new(MirrorShard::new(slots, bounds)), outboxes: Mutex::default() }
+        Self { slots, shard: RwLock::new(MirrorShard::new(slots, bounds)), outboxes: Mutex::default() }
     }
 
     /// The slots it holds.
@@ -84,20 +84,20 @@ impl ShardCell {
         self.slots
     }
 
-    /// Opens a session and returns its queue. `wake` is notified when a message is queued.
-    pub fn attach(&self, session: SessionId, wake: OutboxNotify) -> Arc<Outbox> {
-        let outbox = Arc::new(Outbox { waiting: Mutex::default(), wake });
-        let mut node = self.node.write();
+    /// Opens a session and returns its queue. `notify` is notified when a message is queued.
+    pub fn attach(&self, session: SessionId, notify: OutboxNotify) -> Arc<Outbox> {
+        let outbox = Arc::new(Outbox { queue: Mutex::default(), notify });
+        let mut shard = self.shard.write();
         self.outboxes.lock().insert(session, outbox.clone());
-        let outgoing = node.attach(session);
-        self.queue(outgoing);
+        let outgoing = shard.attach(session);
+        self.enqueue(outgoing);
         outbox
     }
 
     /// Closes a session.
     pub fn detach(&self, session: SessionId) {
-        let mut node = self.node.write();
-        node.detach(session);
+        let mut shard = self.shard.write();
+        shard.detach(session);
         self.outboxes.lock().remove(&session);
     }
 
@@ -108,44 +108,44 @@ impl ShardCell {
 
     /// Handles a message from a session and queues the responses.
     pub fn on_session(&self, session: SessionId, message: ToNode) {
-        let mut node = self.node.write();
-        let outgoing = node.on_session(session, message);
-        self.queue(outgoing);
+        let mut shard = self.shard.write();
+        let outgoing = shard.on_session(session, message);
+        self.enqueue(outgoing);
     }
 
     /// Applies a message from the feed and queues the resulting events.
     pub fn on_feed(&self, message: FeedMessage, now: StoreTime) -> Result<(), Gap> {
-        let mut node = self.node.write();
-        let outgoing = node.on_feed(message, now)?;
-        self.queue(outgoing);
+        let mut shard = self.shard.write();
+        let outgoing = shard.on_feed(message, now)?;
+        self.enqueue(outgoing);
         Ok(())
     }
 
     /// Drops the events that have aged out of the window.
     pub fn trim(&self, now: StoreTime) {
-        self.node.write().trim(now);
+        self.shard.write().trim(now);
     }
 
     /// Drops up to `max_events` events that are at least `min_age` old.
     pub fn evict_events(&self, min_age: Duration, now: StoreTime, max_events: usize) -> EvictedEvents {
-        self.node.write().evict_events(min_age, now, max_events)
+        self.shard.write().evict_events(min_age, now, max_events)
     }
 
     /// Floor and frontier; `None` while the store is empty.
     pub fn window(&self) -> Option<Window> {
-        self.node.read().window()
+        self.shard.read().window()
     }
 
     /// The history and window; `None` while the store is empty.
     pub fn history_and_window(&self) -> Option<(History, Window)> {
-        let node = self.node.read();
-        Some((node.store().history(), node.window()?))
+        let shard = self.shard.read();
+        Some((shard.store().history(), shard.window()?))
     }
 
     /// Reads history, source, window and writer atomically.
     pub fn status(&self) -> StoreStatus {
-        let node = self.node.read();
-        let store = node.store();
+        let shard = self.shard.read();
+        let store = shard.store();
         StoreStatus {
             history: store.history(),
             source: store.source(),
@@ -156,23 +156,23 @@ impl ShardCell {
 
     /// Summarizes a session's registrations and looks up `id` among them.
     pub fn registered(&self, session: SessionId, id: OpenId) -> RegistrationSummary {
-        self.node.read().registered(session, id)
+        self.shard.read().registered(session, id)
     }
 
-    /// Which of upstream's histories the node holds.
+    /// The upstream history that the content belongs to.
     pub fn history(&self) -> History {
-        self.node.read().store().history()
+        self.shard.read().store().history()
     }
 
     /// Reads one chunk of a snapshot, holding the lock only for that chunk.
     pub fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, Unanswered> {
         self.extend_index(&request.interest);
-        self.node.read().store().snapshot(request)
+        self.shard.read().store().snapshot(request)
     }
 
     /// Reads one chunk of an interest's log.
     pub fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, Unanswered> {
-        self.node.read().store().log(request)
+        self.shard.read().store().log(request)
     }
 
     /// One object at one revision.
@@ -182,14 +182,14 @@ impl ShardCell {
         key: &ObjectKey,
         at: ResourceVersion,
     ) -> Result<Option<Arc<Object>>, Unanswered> {
-        self.node.read().store().get(history, key, at)
+        self.shard.read().store().get(history, key, at)
     }
 
     /// Counts the objects of an interest at a revision, for one lock acquisition. Also returns the key to
     /// continue after, or `None` at the end.
     pub fn count_chunk(&self, request: &CountRequest) -> Result<(Counted, Option<ObjectKey>), Unanswered> {
         self.extend_index(&request.interest);
-        self.node.read().store().count(request)
+        self.shard.read().store().count(request)
     }
 
     /// Counts the objects of an interest at a revision, releasing the lock between chunks.
@@ -209,22 +209,22 @@ impl ShardCell {
 
     /// The store's object, event and byte counts.
     pub fn stats(&self) -> StoreStats {
-        self.node.read().store().stats()
+        self.shard.read().store().stats()
     }
 
     /// The accounted bytes of the lists that are staged but not yet installed.
     pub(crate) fn staged_bytes(&self) -> usize {
-        self.node.read().store().staged_bytes()
+        self.shard.read().store().staged_bytes()
     }
 
     /// Builds the next part of a field or label index that the interest needs, if that index is incomplete.
     fn extend_index(&self, interest: &Interest) {
-        if self.node.read().store().lacks_index(interest) {
-            self.node.write().extend_index(interest);
+        if self.shard.read().store().lacks_index(interest) {
+            self.shard.write().extend_index(interest);
         }
     }
 
-    fn queue(&self, outgoing: Vec<Outgoing>) {
+    fn enqueue(&self, outgoing: Vec<Outgoing>) {
         if outgoing.is_empty() {
             return;
         }
@@ -242,49 +242,49 @@ impl ShardCell {
 impl Outbox {
     /// Takes all queued messages.
     pub fn take(&self) -> VecDeque<FromNode> {
-        std::mem::take(&mut self.waiting.lock().messages)
+        std::mem::take(&mut self.queue.lock().messages)
     }
 
     /// Requests an immediate wakeup once the frontier reaches `at`.
     pub fn reach(&self, at: ResourceVersion) {
-        let mut waiting = self.waiting.lock();
-        if let Some(FromNode::Said(said)) = waiting.messages.back()
-            && said.to() >= at
+        let mut queue = self.queue.lock();
+        if let Some(FromNode::Said(statement)) = queue.messages.back()
+            && statement.to() >= at
         {
-            drop(waiting);
-            self.wake.now.notify_one();
+            drop(queue);
+            self.notify.now.notify_one();
             return;
         }
-        waiting.reach = waiting.reach.max(Some(at));
+        queue.awaited = queue.awaited.max(Some(at));
     }
 
     fn push(&self, message: FromNode) {
-        let mut waiting = self.waiting.lock();
-        let is_frontier = matches!(&message, FromNode::Said(said) if said.events().is_empty());
-        let is_urgent = waiting.reaches(&message) || !is_frontier;
-        let is_joined = is_frontier && waiting.join(&message);
-        if !is_joined {
-            waiting.messages.push_back(message);
+        let mut queue = self.queue.lock();
+        let is_frontier = matches!(&message, FromNode::Said(statement) if statement.events().is_empty());
+        let is_urgent = queue.reaches(&message) || !is_frontier;
+        let is_coalesced = is_frontier && queue.coalesce(&message);
+        if !is_coalesced {
+            queue.messages.push_back(message);
         }
-        drop(waiting);
-        match (is_urgent, is_joined) {
-            (true, _) => self.wake.now.notify_one(),
-            (false, false) => self.wake.later.notify_one(),
+        drop(queue);
+        match (is_urgent, is_coalesced) {
+            (true, _) => self.notify.now.notify_one(),
+            (false, false) => self.notify.later.notify_one(),
             // The session was already notified of the frontier that this one was coalesced with.
             (false, true) => {}
         }
     }
 }
 
-// === impl Waiting ===
+// === impl OutboxQueue ===
 
-impl Waiting {
+impl OutboxQueue {
     /// Whether this message reaches the awaited revision.
     fn reaches(&mut self, message: &FromNode) -> bool {
         match message {
-            FromNode::Said(said) => self.reach.take_if(|at| *at <= said.to()).is_some(),
+            FromNode::Said(statement) => self.awaited.take_if(|at| *at <= statement.to()).is_some(),
             FromNode::Restored { .. } | FromNode::History(_) => {
-                self.reach = None;
+                self.awaited = None;
                 false
             }
             _ => false,
@@ -292,14 +292,15 @@ impl Waiting {
     }
 
     /// Coalesces a frontier with one at the end of the queue. Returns whether it did.
-    fn join(&mut self, message: &FromNode) -> bool {
-        let (Some(FromNode::Said(last)), FromNode::Said(said)) = (self.messages.back_mut(), message) else {
+    fn coalesce(&mut self, message: &FromNode) -> bool {
+        let (Some(FromNode::Said(last)), FromNode::Said(statement)) = (self.messages.back_mut(), message)
+        else {
             return false;
         };
         if !last.events().is_empty() {
             return false;
         }
-        *last = Statement::nothing(said.source(), last.after(), said.to());
+        *last = Statement::nothing(statement.source(), last.after(), statement.to());
         true
     }
 }
@@ -308,8 +309,8 @@ impl Waiting {
 
 impl From<Arc<Notify>> for OutboxNotify {
     /// Uses one notifier for all messages.
-    fn from(wake: Arc<Notify>) -> Self {
-        Self { now: wake.clone(), later: wake }
+    fn from(notify: Arc<Notify>) -> Self {
+        Self { now: notify.clone(), later: notify }
     }
 }
 

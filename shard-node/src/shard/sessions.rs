@@ -10,43 +10,52 @@ use weir_core::message::{Change, Credit, Delivery, EventKind, FromNode, Open, Op
 use weir_core::statement::{SourceId, Statement};
 use weir_core::{History, Object, ResourceVersion};
 
-use super::{Hit, Outgoing, RegistrationSummary, SessionId};
+use super::{InterestMatch, Outgoing, RegistrationSummary, SessionId};
 
 /// The state of one session.
 #[derive(Debug)]
-struct Session {
+struct SessionState {
     /// The end of the last statement sent.
-    said: ResourceVersion,
-    accounts: HashMap<OpenId, Account>,
+    position: ResourceVersion,
+    registrations: HashMap<OpenId, RegistrationCredit>,
     /// The number of registrations plus the number of names in them.
     count: usize,
 }
 
 /// The remaining credit of a registration, and its number of names.
 #[derive(Debug)]
-struct Account {
+struct RegistrationCredit {
     credit: Credit,
     names: usize,
 }
 
 /// All sessions of one mirror on this node.
 #[derive(Debug, Default)]
-pub(super) struct Sessions(BTreeMap<SessionId, Session>);
+pub(super) struct Sessions(BTreeMap<SessionId, SessionState>);
 
 /// The events of one statement from the feed, by session.
 #[derive(Debug)]
-pub(super) struct Batch {
+pub(super) struct DeliveryBatch {
     source: SourceId,
     to: ResourceVersion,
     deliveries: BTreeMap<SessionId, Vec<Delivery>>,
-    left: Vec<(SessionId, OpenId, ResourceVersion)>,
+    exhausted: Vec<Exhausted>,
 }
 
-// === impl Batch ===
+/// A registration that ran out of credit.
+#[derive(Debug)]
+struct Exhausted {
+    session: SessionId,
+    id: OpenId,
+    /// The revision up to which its events were delivered.
+    at: ResourceVersion,
+}
 
-impl Batch {
+// === impl DeliveryBatch ===
+
+impl DeliveryBatch {
     pub(super) fn new(source: SourceId, to: ResourceVersion) -> Self {
-        Self { source, to, deliveries: BTreeMap::new(), left: Vec::new() }
+        Self { source, to, deliveries: BTreeMap::new(), exhausted: Vec::new() }
     }
 }
 
@@ -54,7 +63,7 @@ impl Batch {
 
 impl Sessions {
     pub(super) fn attach(&mut self, session: SessionId, at: ResourceVersion) {
-        self.0.insert(session, Session { said: at, accounts: HashMap::new(), count: 0 });
+        self.0.insert(session, SessionState { position: at, registrations: HashMap::new(), count: 0 });
     }
 
     pub(super) fn detach(&mut self, session: SessionId) {
@@ -65,7 +74,7 @@ impl Sessions {
         let session = self.0.get(&session);
         RegistrationSummary {
             count: session.map_or(0, |session| session.count),
-            has_id: session.is_some_and(|session| session.accounts.contains_key(&id)),
+            has_id: session.is_some_and(|session| session.registrations.contains_key(&id)),
             next_edit: None,
         }
     }
@@ -73,20 +82,20 @@ impl Sessions {
     /// Adds a registration. Returns false if the session is unknown or the id is in use.
     pub(super) fn open(&mut self, session: SessionId, open: &Open) -> bool {
         let Some(session) = self.0.get_mut(&session) else { return false };
-        if session.accounts.contains_key(&open.id) {
+        if session.registrations.contains_key(&open.id) {
             return false;
         }
-        session.accounts.insert(open.id, Account { credit: open.credit, names: 0 });
+        session.registrations.insert(open.id, RegistrationCredit { credit: open.credit, names: 0 });
         session.count += 1;
         true
     }
 
     /// Records the number of names in a registration.
-    pub(super) fn weigh(&mut self, session: SessionId, id: OpenId, names: usize) {
+    pub(super) fn set_name_count(&mut self, session: SessionId, id: OpenId, names: usize) {
         let Some(session) = self.0.get_mut(&session) else { return };
-        if let Some(account) = session.accounts.get_mut(&id) {
+        if let Some(registration) = session.registrations.get_mut(&id) {
             session.count += names;
-            session.count -= std::mem::replace(&mut account.names, names);
+            session.count -= std::mem::replace(&mut registration.names, names);
         }
     }
 
@@ -95,59 +104,65 @@ impl Sessions {
     }
 
     pub(super) fn grant(&mut self, session: SessionId, id: OpenId, more: Credit) {
-        if let Some(account) = self.0.get_mut(&session).and_then(|session| session.accounts.get_mut(&id)) {
-            account.credit.0 = account.credit.0.saturating_add(more.0);
+        if let Some(registration) =
+            self.0.get_mut(&session).and_then(|session| session.registrations.get_mut(&id))
+        {
+            registration.credit.0 = registration.credit.0.saturating_add(more.0);
         }
     }
 
     /// Adds an event to the batch. Returns true if the registration has ended instead, for lack of credit.
-    pub(super) fn say(
+    pub(super) fn deliver(
         &mut self,
-        hit: &Hit,
-        (change, gone): (&Change, Option<Arc<Object>>),
-        batch: &mut Batch,
+        matched: &InterestMatch,
+        change: &Change,
+        deleted: Option<Arc<Object>>,
+        batch: &mut DeliveryBatch,
     ) -> bool {
-        let Some(session) = self.0.get_mut(&hit.session) else { return true };
-        let Some(Account { credit, .. }) = session.accounts.get_mut(&hit.id) else { return true };
+        let Some(session) = self.0.get_mut(&matched.session) else { return true };
+        let Some(RegistrationCredit { credit, .. }) = session.registrations.get_mut(&matched.id) else {
+            return true;
+        };
         if credit.0 == 0 {
-            session.end(hit.id);
-            let said = batch.deliveries.get(&hit.session).into_iter().flatten().rev();
-            let last = said.map(|delivery| delivery.rv).find(|rv| *rv < change.rv).unwrap_or(session.said);
-            batch.left.push((hit.session, hit.id, last));
+            session.end(matched.id);
+            let earlier = batch.deliveries.get(&matched.session).into_iter().flatten().rev();
+            let last =
+                earlier.map(|delivery| delivery.rv).find(|rv| *rv < change.rv).unwrap_or(session.position);
+            batch.exhausted.push(Exhausted { session: matched.session, id: matched.id, at: last });
             return true;
         }
         credit.0 -= 1;
-        let deliveries = batch.deliveries.entry(hit.session).or_default();
+        let deliveries = batch.deliveries.entry(matched.session).or_default();
         if deliveries.last().is_none_or(|delivery| delivery.rv != change.rv) {
             deliveries.push(Delivery { rv: change.rv, present: None, gone: None, tags: Vec::new() });
         }
         if let Some(delivery) = deliveries.last_mut() {
-            match hit.kind {
-                EventKind::Deleted => delivery.gone = gone,
+            match matched.kind {
+                EventKind::Deleted => delivery.gone = deleted,
                 EventKind::Added | EventKind::Modified => delivery.present = Some(change.object.clone()),
             }
-            delivery.tags.push((hit.id, hit.kind));
+            delivery.tags.push((matched.id, matched.kind));
         }
         false
     }
 
     /// Turns the batch into messages for every session. A registration that ran out of credit gets `Left`
     /// before any frontier that no longer applies to it.
-    pub(super) fn finish(&mut self, mut batch: Batch) -> Vec<Outgoing> {
+    pub(super) fn finish(&mut self, mut batch: DeliveryBatch) -> Vec<Outgoing> {
         let mut outgoing = Vec::with_capacity(self.0.len());
         for (id, session) in &mut self.0 {
             let mut deliveries = batch.deliveries.remove(id).unwrap_or_default();
-            for (_, open, at) in batch.left.iter().filter(|(of, _, _)| of == id) {
+            for Exhausted { id: open, at, .. } in
+                batch.exhausted.iter().filter(|exhausted| exhausted.session == *id)
+            {
                 let rest = deliveries.partition_point(|delivery| delivery.rv <= *at);
                 let later = deliveries.split_off(rest);
-                outgoing.extend(
-                    session
-                        .say(batch.source, *at, std::mem::replace(&mut deliveries, later))
-                        .map(|said| (*id, said)),
-                );
+                let earlier = std::mem::replace(&mut deliveries, later);
+                outgoing.extend(session.advance(batch.source, *at, earlier).map(|message| (*id, message)));
                 outgoing.push((*id, FromNode::Left { id: *open, at: *at }));
             }
-            outgoing.extend(session.say(batch.source, batch.to, deliveries).map(|said| (*id, said)));
+            outgoing
+                .extend(session.advance(batch.source, batch.to, deliveries).map(|message| (*id, message)));
         }
         outgoing
     }
@@ -159,7 +174,7 @@ impl Sessions {
             let mut ended: Vec<_> = session.end_all().collect();
             ended.sort_unstable();
             outgoing.extend(ended.into_iter().map(|open| (*id, FromNode::TooOld(open))));
-            outgoing.extend(session.say(source, at, Vec::new()).map(|said| (*id, said)));
+            outgoing.extend(session.advance(source, at, Vec::new()).map(|message| (*id, message)));
         }
         outgoing
     }
@@ -168,40 +183,45 @@ impl Sessions {
     pub(super) fn restored(&mut self, highest: ResourceVersion, history: History) -> Vec<Outgoing> {
         let restored = self.0.iter_mut().map(|(id, session)| {
             drop(session.end_all());
-            session.said = ResourceVersion::ZERO;
+            session.position = ResourceVersion::ZERO;
             (*id, FromNode::Restored { highest, history })
         });
         restored.collect()
     }
 
     /// Broadcasts a message to every session.
-    pub(super) fn tell(&self, message: impl Fn() -> FromNode) -> Vec<Outgoing> {
+    pub(super) fn broadcast(&self, message: impl Fn() -> FromNode) -> Vec<Outgoing> {
         self.0.keys().map(|id| (*id, message())).collect()
     }
 }
 
-// === impl Session ===
+// === impl SessionState ===
 
-impl Session {
+impl SessionState {
     fn end(&mut self, id: OpenId) -> bool {
-        let ended = self.accounts.remove(&id);
-        self.count -= ended.as_ref().map_or(0, |account| 1 + account.names);
+        let ended = self.registrations.remove(&id);
+        self.count -= ended.as_ref().map_or(0, |registration| 1 + registration.names);
         ended.is_some()
     }
 
     fn end_all(&mut self) -> impl Iterator<Item = OpenId> + '_ {
         self.count = 0;
-        self.accounts.drain().map(|(id, _)| id)
+        self.registrations.drain().map(|(id, _)| id)
     }
 
-    /// A statement from where the last one ended; nothing where it would say nothing.
-    fn say(&mut self, source: SourceId, to: ResourceVersion, deliveries: Vec<Delivery>) -> Option<FromNode> {
-        if to <= self.said {
+    /// Builds the next statement, from the session's position to `to`. `None` if the position would not advance.
+    fn advance(
+        &mut self,
+        source: SourceId,
+        to: ResourceVersion,
+        deliveries: Vec<Delivery>,
+    ) -> Option<FromNode> {
+        if to <= self.position {
             return None;
         }
-        let after = std::mem::replace(&mut self.said, to);
-        let said =
-            Statement::new(source, after, to, deliveries).expect("a store applies changes in rising order");
-        Some(FromNode::Said(said))
+        let after = std::mem::replace(&mut self.position, to);
+        let statement = Statement::new(source, after, to, deliveries)
+            .expect("a store applies changes in order of revision");
+        Some(FromNode::Said(statement))
     }
 }

@@ -15,12 +15,12 @@ struct Version {
 
 /// The versions of one key.
 #[derive(Debug, Default)]
-pub(super) struct Chain(SmallVec<[Version; 1]>);
+pub(super) struct VersionChain(SmallVec<[Version; 1]>);
 
-// === impl Chain ===
+// === impl VersionChain ===
 
-impl Chain {
-    pub(super) fn of(object: Arc<Object>) -> Self {
+impl VersionChain {
+    pub(super) fn new(object: Arc<Object>) -> Self {
         let mut chain = Self::default();
         chain.push(object.rv(), Some(object));
         chain
@@ -49,7 +49,7 @@ impl Chain {
         dropped
     }
 
-    pub(super) fn is_only_a_deletion(&self) -> bool {
+    pub(super) fn is_tombstone(&self) -> bool {
         matches!(self.0.as_slice(), [] | [Version { object: None, .. }])
     }
 
@@ -71,7 +71,7 @@ impl Chain {
     }
 
     /// Whether the versions are ordered newest first.
-    pub(super) fn is_falling(&self) -> bool {
+    pub(super) fn is_newest_first(&self) -> bool {
         self.0.is_sorted_by(|newer, older| newer.rv > older.rv)
     }
 }

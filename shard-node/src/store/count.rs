@@ -6,9 +6,9 @@ use std::sync::Arc;
 use weir_core::message::{ChangeKind, CountRequest, Counted, Unanswered, list_item_bytes};
 use weir_core::{Object, ObjectKey, ResourceVersion};
 
-use super::chain::Chain;
+use super::chain::VersionChain;
 use super::snapshot::MAX_SCANNED;
-use super::{Held, Store};
+use super::{Store, StoreContent};
 
 // === impl Store ===
 
@@ -17,34 +17,34 @@ impl Store {
     /// `None` at the end.
     pub fn count(&self, request: &CountRequest) -> Result<(Counted, Option<ObjectKey>), Unanswered> {
         let CountRequest { history, interest, slots, at, from, at_most: _ } = request;
-        let held = self.held_at(*history, slots)?;
-        held.check(*at)?;
+        let content = self.content_for(*history, slots)?;
+        content.check_in_window(*at)?;
         if from.is_none()
             && interest.is_everything()
             && *slots == self.slots
-            && let Some(counted) = held.total(*at)
+            && let Some(counted) = content.total(*at)
         {
             return Ok((counted, None));
         }
-        Ok(match held.found(interest, from.as_ref()) {
-            Some(versions) => tally(versions, request),
-            None => tally(held.in_order(interest, from.as_ref()), request),
+        Ok(match content.scan_index(interest, from.as_ref()) {
+            Some(versions) => count_matching(versions, request),
+            None => count_matching(content.scan_scope(interest, from.as_ref()), request),
         })
     }
 }
 
-// === impl Held ===
+// === impl StoreContent ===
 
-impl Held {
+impl StoreContent {
     /// The total at revision `at`; `None` if there are too many later changes to undo.
     fn total(&self, at: ResourceVersion) -> Option<Counted> {
         let mut counted = Counted { objects: self.live_objects, list_bytes: self.list_bytes };
-        let since = self.log.after(at);
-        if since.len() > MAX_SCANNED {
+        let later = self.log.after(at);
+        if later.len() > MAX_SCANNED {
             return None;
         }
         // Undo the newest first, so that each intermediate total is a real one and cannot underflow.
-        for entry in since.rev() {
+        for entry in later.rev() {
             if let Some(previous) = &entry.previous {
                 counted.add(previous);
             }
@@ -57,12 +57,12 @@ impl Held {
     }
 }
 
-fn tally<'a>(
-    versions: impl Iterator<Item = (&'a ObjectKey, &'a Chain)>,
+fn count_matching<'a>(
+    versions: impl Iterator<Item = (&'a ObjectKey, &'a VersionChain)>,
     request: &CountRequest,
 ) -> (Counted, Option<ObjectKey>) {
     let CountRequest { history: _, interest, slots, at, from: _, at_most } = request;
-    let is_counted = |object: &&Arc<Object>| slots.contains(object.slot()) && interest.matches(object);
+    let is_match = |object: &&Arc<Object>| slots.contains(object.slot()) && interest.matches(object);
     let mut last: Option<&ObjectKey> = None;
     let mut counted = Counted::default();
     for (scanned, (key, chain)) in versions.enumerate() {
@@ -70,7 +70,7 @@ fn tally<'a>(
             return (counted, last.cloned());
         }
         last = Some(key);
-        if let Some(object) = chain.at(*at).filter(is_counted) {
+        if let Some(object) = chain.at(*at).filter(is_match) {
             counted.add(object);
         }
     }

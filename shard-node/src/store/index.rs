@@ -15,18 +15,18 @@ use weir_core::interest::Interest;
 use weir_core::{Object, ObjectKey};
 
 use super::Store;
-use super::chain::Chain;
+use super::chain::VersionChain;
 
 /// The keys indexed per step under the write lock: about 0.3 ms. Lower in tests, whose stores are small.
-const MADE_AT_ONCE: usize = if cfg!(test) { 3 } else { 1_000 };
+const KEYS_PER_BUILD_STEP: usize = if cfg!(test) { 3 } else { 1_000 };
 /// The most labels that get an index, first come first served; lists by other labels scan their scope. The
 /// cost is 8 × 36 bytes per object, or twice that if all values differ. Fields need no bound: a resource has
 /// at most a dozen.
-const MAX_LABELS: usize = 8;
+const MAX_LABEL_INDEXES: usize = 8;
 /// The size of an entry: 24 bytes, in B-tree nodes that are two thirds full.
 const ENTRY_BYTES: usize = 36;
 /// The cost of looking up a key, relative to scanning one in order.
-const LOOKED_UP: usize = 4;
+const LOOKUP_COST: usize = 4;
 
 /// The indexes of a store.
 #[derive(Debug, Default)]
@@ -46,14 +46,14 @@ struct Index {
     entries: BTreeSet<(u64, ObjectKey)>,
     /// The number of entries per value. Not a hash table, which would rehash all at once under the lock.
     counts: BTreeMap<u64, usize>,
-    made: Made,
+    progress: BuildProgress,
 }
 
 /// The build progress of an index, in key order.
 #[derive(Debug)]
-enum Made {
+enum BuildProgress {
     UpTo(ObjectKey),
-    Whole,
+    Complete,
 }
 
 // === impl Store ===
@@ -61,17 +61,19 @@ enum Made {
 impl Store {
     /// Whether an interest needs an index that is missing or incomplete.
     pub fn lacks_index(&self, interest: &Interest) -> bool {
-        self.held.as_ref().is_some_and(|held| held.indexes.lacking(interest, held.keys.len()).is_some())
+        self.content
+            .as_ref()
+            .is_some_and(|content| content.indexes.next_to_build(interest, content.keys.len()).is_some())
     }
 
     /// Builds the next part of the index that an interest needs.
     pub fn extend_index(&mut self, interest: &Interest) {
-        if let Some(held) = &mut self.held
-            && let Some(attribute) = held.indexes.lacking(interest, held.keys.len())
+        if let Some(content) = &mut self.content
+            && let Some(attribute) = content.indexes.next_to_build(interest, content.keys.len())
         {
-            let mut index = held.indexes.0.remove(&attribute).unwrap_or_default();
-            index.extend(&attribute, &held.keys);
-            held.indexes.0.insert(attribute, index);
+            let mut index = content.indexes.0.remove(&attribute).unwrap_or_default();
+            index.extend(&attribute, &content.keys);
+            content.indexes.0.insert(attribute, index);
         }
     }
 }
@@ -81,45 +83,48 @@ impl Store {
 impl Indexes {
     /// Indexes a version that replaces `previous`. `key` is the store's own copy, which lives as long as the
     /// key has versions.
-    pub(super) fn add(&mut self, (key, object): (&ObjectKey, &Object), previous: Option<&Arc<Object>>) {
+    pub(super) fn add_version(&mut self, key: &ObjectKey, object: &Object, previous: Option<&Arc<Object>>) {
         for (attribute, index) in &mut self.0 {
-            let Some(value) = attribute.of(object) else { continue };
-            if index.covers(key) && previous.is_none_or(|previous| attribute.of(previous) != Some(value)) {
+            let Some(value) = attribute.value_hash(object) else { continue };
+            if index.covers(key)
+                && previous.is_none_or(|previous| attribute.value_hash(previous) != Some(value))
+            {
                 index.insert(value, key);
             }
         }
     }
 
     /// Unindexes a version that was dropped from `chain`.
-    pub(super) fn forget(&mut self, object: &Object, chain: &Chain) {
+    pub(super) fn remove_version(&mut self, object: &Object, chain: &VersionChain) {
         for (attribute, index) in &mut self.0 {
-            let Some(value) = attribute.of(object) else { continue };
-            if !chain.objects().any(|other| attribute.of(other) == Some(value)) {
+            let Some(value) = attribute.value_hash(object) else { continue };
+            if !chain.objects().any(|other| attribute.value_hash(other) == Some(value)) {
                 index.remove(value, object.key());
             }
         }
     }
 
     /// The keys from `start` on, in order, whose objects may have the value that the interest requires.
-    /// `None` if no index is faster than scanning all `keys` keys.
+    /// `None` if no index is faster than scanning all `key_count` keys.
     pub(super) fn find(
         &self,
         interest: &Interest,
         start: &str,
-        keys: usize,
+        key_count: usize,
     ) -> Option<impl Iterator<Item = &ObjectKey> + use<'_>> {
-        let (index, value) = self.narrowest(interest, keys)?;
-        let found = index.entries.range((value, ObjectKey::new("", start))..);
-        Some(found.take_while(move |(of, _)| *of == value).map(|(_, key)| key))
+        let (index, value) = self.most_selective(interest, key_count)?;
+        let entries = index.entries.range((value, ObjectKey::new("", start))..);
+        Some(entries.take_while(move |(hash, _)| *hash == value).map(|(_, key)| key))
     }
 
     /// Panics unless each index holds exactly the versions of the keys that it covers.
-    pub(super) fn check(&self, keys: &BTreeMap<ObjectKey, Chain>) {
+    pub(super) fn check(&self, keys: &BTreeMap<ObjectKey, VersionChain>) {
         for (attribute, index) in &self.0 {
-            let made = keys.iter().filter(|(key, _)| index.covers(key));
-            let versions = made.flat_map(|(key, chain)| chain.objects().map(move |object| (key, object)));
-            let entries: BTreeSet<_> =
-                versions.filter_map(|(key, object)| Some((attribute.of(object)?, key.clone()))).collect();
+            let covered = keys.iter().filter(|(key, _)| index.covers(key));
+            let versions = covered.flat_map(|(key, chain)| chain.objects().map(move |object| (key, object)));
+            let entries: BTreeSet<_> = versions
+                .filter_map(|(key, object)| Some((attribute.value_hash(object)?, key.clone())))
+                .collect();
             assert_eq!(index.entries, entries, "the index of {attribute:?}");
             assert_eq!(index.counts.values().sum::<usize>(), entries.len(), "the index's counts");
         }
@@ -130,28 +135,29 @@ impl Indexes {
         self.0.values().map(|index| (index.entries.len() + index.counts.len()) * ENTRY_BYTES).sum()
     }
 
-    /// The most selective complete index and the value hash to look up; `None` if none beats scanning `keys`
+    /// The most selective complete index and the value hash to look up; `None` if none beats scanning `key_count`
     /// keys.
-    fn narrowest(&self, interest: &Interest, keys: usize) -> Option<(&Index, u64)> {
-        let whole = Attribute::required(interest).filter_map(|(attribute, value)| {
-            let index = self.0.get(&attribute).filter(|index| index.is_whole())?;
+    fn most_selective(&self, interest: &Interest, key_count: usize) -> Option<(&Index, u64)> {
+        let complete = Attribute::required(interest).filter_map(|(attribute, value)| {
+            let index = self.0.get(&attribute).filter(|index| index.is_complete())?;
             Some((index.counts.get(&value).copied().unwrap_or_default(), index, value))
         });
-        let (count, index, value) = whole.min_by_key(|(count, ..)| *count)?;
-        (count * LOOKED_UP <= keys).then_some((index, value))
+        let (count, index, value) = complete.min_by_key(|(count, ..)| *count)?;
+        (count * LOOKUP_COST <= key_count).then_some((index, value))
     }
 
     /// The index to build next for an interest that no index serves yet.
-    fn lacking(&self, interest: &Interest, keys: usize) -> Option<Attribute> {
-        if interest.scope.name.is_some() || self.narrowest(interest, keys).is_some() {
+    fn next_to_build(&self, interest: &Interest, key_count: usize) -> Option<Attribute> {
+        if interest.scope.name.is_some() || self.most_selective(interest, key_count).is_some() {
             return None;
         }
-        let has_room = self.0.keys().filter(|attribute| attribute.is_label()).count() < MAX_LABELS;
+        let is_below_limit =
+            self.0.keys().filter(|attribute| attribute.is_label()).count() < MAX_LABEL_INDEXES;
         Attribute::required(interest).map(|(attribute, _)| attribute).find(|attribute| {
             match self.0.get(attribute) {
-                Some(index) => !index.is_whole(),
+                Some(index) => !index.is_complete(),
                 // A namespace is already a narrow scope, and one tenant must not use up the label indexes.
-                None => !attribute.is_label() || has_room && interest.scope.namespace.is_none(),
+                None => !attribute.is_label() || is_below_limit && interest.scope.namespace.is_none(),
             }
         })
     }
@@ -170,7 +176,7 @@ impl Attribute {
     }
 
     /// The hash of an object's value; `None` if the object lacks the label.
-    fn of(&self, object: &Object) -> Option<u64> {
+    fn value_hash(&self, object: &Object) -> Option<u64> {
         let value = match self {
             Self::Field(field) => object.field(*field),
             Self::Label(key) => object.label(key)?,
@@ -187,32 +193,34 @@ impl Attribute {
 
 impl Default for Index {
     fn default() -> Self {
-        let made = Made::UpTo(ObjectKey::new("", ""));
-        Self { entries: BTreeSet::new(), counts: BTreeMap::new(), made }
+        let progress = BuildProgress::UpTo(ObjectKey::new("", ""));
+        Self { entries: BTreeSet::new(), counts: BTreeMap::new(), progress }
     }
 }
 
 impl Index {
-    fn is_whole(&self) -> bool {
-        matches!(self.made, Made::Whole)
+    fn is_complete(&self) -> bool {
+        matches!(self.progress, BuildProgress::Complete)
     }
 
     fn covers(&self, key: &ObjectKey) -> bool {
-        match &self.made {
-            Made::UpTo(last) => key <= last,
-            Made::Whole => true,
+        match &self.progress {
+            BuildProgress::UpTo(last) => key <= last,
+            BuildProgress::Complete => true,
         }
     }
 
-    fn extend(&mut self, attribute: &Attribute, keys: &BTreeMap<ObjectKey, Chain>) {
-        let Made::UpTo(last) = std::mem::replace(&mut self.made, Made::Whole) else { return };
-        let behind = (Bound::Excluded(last), Bound::Unbounded);
-        for (passed, (key, chain)) in keys.range(behind).enumerate() {
-            for value in chain.objects().filter_map(|object| attribute.of(object)) {
+    fn extend(&mut self, attribute: &Attribute, keys: &BTreeMap<ObjectKey, VersionChain>) {
+        let BuildProgress::UpTo(last) = std::mem::replace(&mut self.progress, BuildProgress::Complete) else {
+            return;
+        };
+        let remaining = (Bound::Excluded(last), Bound::Unbounded);
+        for (indexed, (key, chain)) in keys.range(remaining).enumerate() {
+            for value in chain.objects().filter_map(|object| attribute.value_hash(object)) {
                 self.insert(value, key);
             }
-            if passed + 1 == MADE_AT_ONCE {
-                self.made = Made::UpTo(key.clone());
+            if indexed + 1 == KEYS_PER_BUILD_STEP {
+                self.progress = BuildProgress::UpTo(key.clone());
                 return;
             }
         }

@@ -6,26 +6,26 @@ use std::collections::BTreeSet;
 use weir_core::ResourceVersion;
 use weir_core::message::list_item_bytes;
 
-use super::{Held, Store};
+use super::{Store, StoreContent};
 
 // === impl Store ===
 
 impl Store {
     /// Panics if an invariant is violated.
     pub fn check(&self) {
-        if let Some(held) = &self.held {
-            held.check_invariants();
+        if let Some(content) = &self.content {
+            content.check_invariants();
             assert!(
-                self.highest >= held.progress.position(),
+                self.highest >= content.progress.position(),
                 "the highest frontier is below the current one"
             );
         }
     }
 }
 
-// === impl Held ===
+// === impl StoreContent ===
 
-impl Held {
+impl StoreContent {
     fn check_invariants(&self) {
         let window = self.window();
         assert!(window.floor <= window.frontier, "{window:?}");
@@ -40,14 +40,14 @@ impl Held {
         assert_eq!(self.by_hash, by_hash, "the hash index holds exactly the stored versions");
         for (key, chain) in &self.keys {
             assert!(!chain.is_empty(), "{key} has no version");
-            assert!(chain.is_falling(), "{key} has versions out of order");
+            assert!(chain.is_newest_first(), "{key} has versions out of order");
         }
         self.indexes.check(&self.keys);
         self.log.check_invariants(self.floor, window.frontier);
         let replaced = self.keys.values().map(|chain| chain.len() - 1).sum::<usize>();
-        let dead = self.keys.values().filter(|chain| chain.newest().is_none()).count();
+        let tombstones = self.keys.values().filter(|chain| chain.newest().is_none()).count();
         assert!(
-            replaced + dead <= 2 * self.log.len(),
+            replaced + tombstones <= 2 * self.log.len(),
             "replaced versions are dropped with their log entries"
         );
         let lowest = self.log.lowest().unwrap_or(ResourceVersion::MAX);

@@ -18,22 +18,22 @@ const MAX_SCANNED: usize = 2_000;
 
 /// A change and the version that it replaced.
 #[derive(Debug)]
-pub(super) struct Entry {
+pub(super) struct LogEntry {
     pub(super) previous: Option<Arc<Object>>,
     pub(super) change: Change,
-    pub(super) at: StoreTime,
+    pub(super) applied_at: StoreTime,
 }
 
 /// The recent changes, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Log {
-    entries: VecDeque<Entry>,
+pub(super) struct ChangeLog {
+    entries: VecDeque<LogEntry>,
     bytes: usize,
 }
 
-// === impl Log ===
+// === impl ChangeLog ===
 
-impl Log {
+impl ChangeLog {
     pub(super) fn len(&self) -> usize {
         self.entries.len()
     }
@@ -42,36 +42,36 @@ impl Log {
         self.bytes
     }
 
-    pub(super) fn push(&mut self, entry: Entry) {
+    pub(super) fn push(&mut self, entry: LogEntry) {
         self.bytes += entry.bytes();
         self.entries.push_back(entry);
     }
 
     /// Removes the oldest entry if it is outside the window's bounds.
-    pub(super) fn pop_beyond(
+    pub(super) fn pop_expired(
         &mut self,
         bounds: &WindowBounds,
         live_bytes: usize,
         now: StoreTime,
-    ) -> Option<Entry> {
-        let age = now.saturating_sub(self.entries.front()?.at);
+    ) -> Option<LogEntry> {
+        let age = now.saturating_sub(self.entries.front()?.applied_at);
         let max_bytes = (live_bytes / 100 * bounds.max_percent_of_live).max(bounds.free_bytes);
-        let is_over = self.entries.len() > bounds.max_events || self.bytes > max_bytes;
-        if age <= bounds.max_age && !(is_over && age >= bounds.min_age) {
+        let is_over_limit = self.entries.len() > bounds.max_events || self.bytes > max_bytes;
+        if age <= bounds.max_age && !(is_over_limit && age >= bounds.min_age) {
             return None;
         }
         self.pop()
     }
 
-    /// Removes the oldest entry if it is at least `age` old.
-    pub(super) fn pop_older(&mut self, age: Duration, now: StoreTime) -> Option<Entry> {
-        if now.saturating_sub(self.entries.front()?.at) < age {
+    /// Removes the oldest entry if it is at least `min_age` old.
+    pub(super) fn pop_older_than(&mut self, min_age: Duration, now: StoreTime) -> Option<LogEntry> {
+        if now.saturating_sub(self.entries.front()?.applied_at) < min_age {
             return None;
         }
         self.pop()
     }
 
-    fn pop(&mut self) -> Option<Entry> {
+    fn pop(&mut self) -> Option<LogEntry> {
         let entry = self.entries.pop_front()?;
         self.bytes -= entry.bytes();
         if self.entries.capacity() > 4 * self.entries.len() + 64 {
@@ -95,19 +95,19 @@ impl Log {
             );
             last = entry.change.rv;
         }
-        assert_eq!(self.bytes, self.entries.iter().map(Entry::bytes).sum::<usize>(), "log bytes");
+        assert_eq!(self.bytes, self.entries.iter().map(LogEntry::bytes).sum::<usize>(), "log bytes");
     }
 
     /// The entries after `after`.
-    pub(super) fn after(&self, after: ResourceVersion) -> vec_deque::Iter<'_, Entry> {
+    pub(super) fn after(&self, after: ResourceVersion) -> vec_deque::Iter<'_, LogEntry> {
         let first = self.entries.partition_point(|entry| entry.change.rv <= after);
         self.entries.range(first..)
     }
 }
 
-// === impl Entry ===
+// === impl LogEntry ===
 
-impl Entry {
+impl LogEntry {
     /// The bytes freed by dropping the entry.
     fn bytes(&self) -> usize {
         let deleted = match self.change.kind {
@@ -124,8 +124,8 @@ impl Store {
     /// Reads the events of an interest in (after, to], or a prefix of them. The statement's end shows how far
     /// the read got, and never exceeds the frontier.
     pub fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, Unanswered> {
-        let held = self.held_at(request.history, &request.slots)?;
-        let window = held.window();
+        let content = self.content_for(request.history, &request.slots)?;
+        let window = content.window();
         if request.after < window.floor {
             return Err(Unanswered::TooOld { floor: window.floor });
         }
@@ -135,7 +135,7 @@ impl Store {
         let mut to = request.to.min(window.frontier).max(request.after);
         let mut events = Vec::new();
         let mut reached = request.after;
-        for (scanned, entry) in held.log.after(request.after).enumerate() {
+        for (scanned, entry) in content.log.after(request.after).enumerate() {
             if entry.change.rv > to {
                 break;
             }
@@ -145,19 +145,16 @@ impl Store {
             }
             reached = entry.change.rv;
             if request.slots.contains(entry.change.object.slot()) {
-                events.extend(seen_by(&request.interest, entry.previous.as_ref(), &entry.change));
+                events.extend(event_for(&request.interest, entry.previous.as_ref(), &entry.change));
             }
         }
-        Ok(Statement::new(held.source, request.after, to, events).expect("the log rises strictly"))
+        Ok(Statement::new(content.source, request.after, to, events)
+            .expect("revisions in the log increase strictly"))
     }
 }
 
 /// The watch event that a change produces for an interest, if any.
-pub(crate) fn seen_by(
-    interest: &Interest,
-    previous: Option<&Arc<Object>>,
-    change: &Change,
-) -> Option<InterestEvent> {
+fn event_for(interest: &Interest, previous: Option<&Arc<Object>>, change: &Change) -> Option<InterestEvent> {
     let current = match change.kind {
         ChangeKind::Put => Some(&*change.object),
         ChangeKind::Delete => None,
@@ -165,14 +162,14 @@ pub(crate) fn seen_by(
     let kind = interest.event_kind(previous.map(|object| &**object), current)?;
     let object = match kind {
         EventKind::Added | EventKind::Modified => change.object.clone(),
-        EventKind::Deleted => gone(previous?, change),
+        EventKind::Deleted => deleted_object(previous?, change),
     };
     Some(InterestEvent { rv: change.rv, kind, object })
 }
 
 /// The object of a DELETED event: upstream's final state for a deletion, or the previous version with the
 /// event's resourceVersion if the object stopped matching.
-pub(crate) fn gone(previous: &Arc<Object>, change: &Change) -> Arc<Object> {
+pub(crate) fn deleted_object(previous: &Arc<Object>, change: &Change) -> Arc<Object> {
     match change.kind {
         ChangeKind::Delete => change.object.clone(),
         ChangeKind::Put => Arc::new(previous.with_rv(change.rv)),

@@ -10,32 +10,32 @@ use weir_core::message::{SnapshotChunk, SnapshotRequest, SnapshotStart, Unanswer
 use weir_core::shard_selector::ShardField;
 use weir_core::{HashRange, History, Object, ObjectKey, ResourceVersion, Slot};
 
-use super::chain::Chain;
-use super::{Held, Store};
+use super::chain::VersionChain;
+use super::{Store, StoreContent};
 
 /// The most keys scanned per lock acquisition: about 0.1 ms.
 pub(super) const MAX_SCANNED: usize = 2_000;
 /// The approximate number of objects that a reader requests per chunk.
-const CHUNK: f64 = 500.0;
+const TYPICAL_CHUNK_OBJECTS: f64 = 500.0;
 /// The cost of finding a key by its hash and sorting it, relative to scanning one in order.
-const SORTED: f64 = 4.0;
+const SORT_COST: f64 = 4.0;
 
 // === impl Store ===
 
 impl Store {
     /// A chunk of the snapshot at `request.at`.
     pub fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, Unanswered> {
-        let held = self.held_at(request.history, &request.slots)?;
-        held.check(request.at)?;
+        let content = self.content_for(request.history, &request.slots)?;
+        content.check_in_window(request.at)?;
         let interest = &request.interest;
-        if let Some(versions) = held.found(interest, request.from.as_ref()) {
-            return Ok(collect(versions, request));
+        if let Some(versions) = content.scan_index(interest, request.from.as_ref()) {
+            return Ok(read_chunk(versions, request));
         }
         match &interest.shard {
-            Some(shard) if shard.field() == ShardField::Uid && self.is_narrow(held, shard.ranges()) => {
-                Ok(held.read_ranges(request, shard.ranges()))
+            Some(shard) if shard.field() == ShardField::Uid && self.is_narrow(content, shard.ranges()) => {
+                Ok(content.read_ranges(request, shard.ranges()))
             }
-            Some(_) | None => Ok(collect(held.in_order(interest, request.from.as_ref()), request)),
+            Some(_) | None => Ok(read_chunk(content.scan_scope(interest, request.from.as_ref()), request)),
         }
     }
 
@@ -46,27 +46,27 @@ impl Store {
         key: &ObjectKey,
         at: ResourceVersion,
     ) -> Result<Option<Arc<Object>>, Unanswered> {
-        let held = self.held_at(history, &self.slots)?;
-        held.check(at)?;
-        Ok(held.keys.get(key).and_then(|chain| chain.at(at)).cloned())
+        let content = self.content_for(history, &self.slots)?;
+        content.check_in_window(at)?;
+        Ok(content.keys.get(key).and_then(|chain| chain.at(at)).cloned())
     }
 
     /// Whether the ranges hold so few objects that the hash index is faster. The index visits all of them for
     /// every chunk, whereas a scan in key order visits the whole store once.
-    fn is_narrow(&self, held: &Held, ranges: &[HashRange]) -> bool {
+    fn is_narrow(&self, content: &StoreContent, ranges: &[HashRange]) -> bool {
         let width: u128 = ranges.iter().map(|range| range.end() - u128::from(range.start())).sum();
-        let all = HashRange::END / Slot::COUNT as u128 * self.slots.len() as u128;
-        let part = width.min(all) as f64 / all as f64;
-        let found = part * held.live_objects as f64;
-        let chunks = found / CHUNK + 1.0;
-        found * chunks * SORTED < held.live_objects as f64
+        let store_width = HashRange::END / Slot::COUNT as u128 * self.slots.len() as u128;
+        let fraction = width.min(store_width) as f64 / store_width as f64;
+        let matching = fraction * content.live_objects as f64;
+        let chunks = matching / TYPICAL_CHUNK_OBJECTS + 1.0;
+        matching * chunks * SORT_COST < content.live_objects as f64
     }
 }
 
-// === impl Held ===
+// === impl StoreContent ===
 
-impl Held {
-    pub(super) fn check(&self, at: ResourceVersion) -> Result<(), Unanswered> {
+impl StoreContent {
+    pub(super) fn check_in_window(&self, at: ResourceVersion) -> Result<(), Unanswered> {
         let window = self.window();
         if at < window.floor {
             Err(Unanswered::TooOld { floor: window.floor })
@@ -78,32 +78,32 @@ impl Held {
     }
 
     /// Scans the interest's scope in key order, starting at `from`.
-    pub(super) fn in_order(
+    pub(super) fn scan_scope(
         &self,
         interest: &Interest,
         from: Option<&SnapshotStart>,
-    ) -> impl Iterator<Item = (&ObjectKey, &Chain)> {
+    ) -> impl Iterator<Item = (&ObjectKey, &VersionChain)> {
         let prefix = interest.scope.prefix();
         let keys = self.keys.range::<str, _>(bounds(from, &prefix));
         keys.take_while(move |(key, _)| key.as_str().starts_with(&prefix))
     }
 
-    /// Like `in_order`, but uses a field or label index to skip keys. May yield false positives. `None` if no
+    /// Like `scan_scope`, but uses a field or label index to skip keys. May yield false positives. `None` if no
     /// index is faster than a scan.
-    pub(super) fn found(
+    pub(super) fn scan_index(
         &self,
         interest: &Interest,
         from: Option<&SnapshotStart>,
-    ) -> Option<impl Iterator<Item = (&ObjectKey, &Chain)>> {
+    ) -> Option<impl Iterator<Item = (&ObjectKey, &VersionChain)>> {
         let prefix = interest.scope.prefix();
-        let (text, is_behind) = match bounds(from, &prefix).0 {
-            Bound::Included(text) => (text, false),
-            Bound::Excluded(text) => (text, true),
+        let (start, is_exclusive) = match bounds(from, &prefix).0 {
+            Bound::Included(start) => (start, false),
+            Bound::Excluded(start) => (start, true),
             Bound::Unbounded => ("", false),
         };
-        let keys = self.indexes.find(interest, text, self.keys.len())?;
-        let passed = is_behind.then(|| text.to_owned());
-        let keys = keys.skip_while(move |key| passed.as_deref() == Some(key.as_str()));
+        let keys = self.indexes.find(interest, start, self.keys.len())?;
+        let excluded = is_exclusive.then(|| start.to_owned());
+        let keys = keys.skip_while(move |key| excluded.as_deref() == Some(key.as_str()));
         let in_scope = keys.take_while(move |key| key.as_str().starts_with(&prefix));
         Some(in_scope.filter_map(move |key| self.keys.get_key_value(key)))
     }
@@ -115,27 +115,27 @@ impl Held {
         let mut keys = BTreeSet::new();
         for range in ranges {
             keys.extend(
-                self.of_range(*range)
-                    .filter(|key| is_behind(key, start) && key.as_str().starts_with(&prefix)),
+                self.keys_in_range(*range)
+                    .filter(|key| is_in_range(key, start) && key.as_str().starts_with(&prefix)),
             );
         }
         let versions = keys.iter().filter_map(|key| self.keys.get_key_value(*key));
-        collect(versions, request)
+        read_chunk(versions, request)
     }
 
-    fn of_range(&self, range: HashRange) -> impl Iterator<Item = &ObjectKey> {
+    fn keys_in_range(&self, range: HashRange) -> impl Iterator<Item = &ObjectKey> {
         let start = (range.start(), ObjectKey::new("", ""));
         self.by_hash.range(start..).take_while(move |(hash, _)| range.contains(*hash)).map(|(_, key)| key)
     }
 }
 
-fn collect<'a>(
-    versions: impl Iterator<Item = (&'a ObjectKey, &'a Chain)>,
+fn read_chunk<'a>(
+    versions: impl Iterator<Item = (&'a ObjectKey, &'a VersionChain)>,
     request: &SnapshotRequest,
 ) -> SnapshotChunk {
     // An empty chunk would have no key to continue after.
     let max_objects = request.max_objects.max(1);
-    let is_wanted =
+    let is_match =
         |object: &&Arc<Object>| request.slots.contains(object.slot()) && request.interest.matches(object);
     let mut objects = Vec::new();
     let mut last: Option<&ObjectKey> = None;
@@ -144,7 +144,7 @@ fn collect<'a>(
             return SnapshotChunk { objects, next: last.cloned() };
         }
         last = Some(key);
-        objects.extend(chain.at(request.at).filter(is_wanted).cloned());
+        objects.extend(chain.at(request.at).filter(is_match).cloned());
     }
     SnapshotChunk { objects, next: None }
 }
@@ -153,13 +153,13 @@ fn collect<'a>(
 fn bounds<'a>(from: Option<&'a SnapshotStart>, prefix: &'a str) -> (Bound<&'a str>, Bound<&'a str>) {
     let start = match from {
         Some(SnapshotStart::Behind(key)) if key.as_str() >= prefix => Bound::Excluded(key.as_str()),
-        Some(SnapshotStart::At(text)) if &**text >= prefix => Bound::Included(&**text),
+        Some(SnapshotStart::At(start)) if &**start >= prefix => Bound::Included(&**start),
         Some(_) | None => Bound::Included(prefix),
     };
     (start, Bound::Unbounded)
 }
 
-fn is_behind(key: &ObjectKey, start: Bound<&str>) -> bool {
+fn is_in_range(key: &ObjectKey, start: Bound<&str>) -> bool {
     match start {
         Bound::Included(start) => key.as_str() >= start,
         Bound::Excluded(start) => key.as_str() > start,

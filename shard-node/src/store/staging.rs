@@ -10,15 +10,15 @@ use weir_core::{Object, ResourceVersion};
 
 use super::TREE_BYTES;
 
-/// The most lists staged at once; the oldest is evicted. A mirror has one or two feeds, with one list each.
-const MAX_LISTS: usize = 4;
+/// The most lists staged concurrently; the oldest is evicted. A mirror has one or two feeds, with one list each.
+const MAX_STAGED_LISTS: usize = 4;
 
 /// The chunks received so far of each list.
 #[derive(Debug, Default)]
-pub(super) struct Staging(VecDeque<Staged>);
+pub(super) struct Staging(VecDeque<StagedList>);
 
 #[derive(Debug)]
-struct Staged {
+struct StagedList {
     list: ListId,
     at: ResourceVersion,
     next_seq: u32,
@@ -28,33 +28,33 @@ struct Staged {
 
 /// The result of staging a chunk.
 #[derive(Debug)]
-pub(super) enum Added {
+pub(super) enum StagingOutcome {
     /// More chunks are expected.
-    Part,
+    Incomplete,
     /// The list is complete.
-    Whole(Vec<Arc<Object>>),
+    Complete(Vec<Arc<Object>>),
     /// The chunk is out of sequence.
-    OutOfTurn,
+    OutOfSequence,
 }
 
 // === impl Staging ===
 
 impl Staging {
     /// Adds a chunk.
-    pub(super) fn add(&mut self, chunk: ListChunk) -> Added {
-        let Some(staged) = self.list(&chunk) else { return Added::OutOfTurn };
+    pub(super) fn add(&mut self, chunk: ListChunk) -> StagingOutcome {
+        let Some(staged) = self.find_or_start(&chunk) else { return StagingOutcome::OutOfSequence };
         if chunk.seq != staged.next_seq {
-            return Added::OutOfTurn;
+            return StagingOutcome::OutOfSequence;
         }
         staged.next_seq += 1;
         staged.bytes += chunk.objects.iter().map(|object| object.size() + TREE_BYTES).sum::<usize>();
         staged.objects.extend(chunk.objects);
         if !chunk.is_last {
-            return Added::Part;
+            return StagingOutcome::Incomplete;
         }
         let objects = std::mem::take(&mut staged.objects);
         self.0.retain(|staged| staged.list != chunk.list);
-        Added::Whole(objects)
+        StagingOutcome::Complete(objects)
     }
 
     /// The bytes that the staged objects will count against the memory limit.
@@ -68,10 +68,10 @@ impl Staging {
     }
 
     /// Finds the chunk's list, creating it for a first chunk.
-    fn list(&mut self, chunk: &ListChunk) -> Option<&mut Staged> {
+    fn find_or_start(&mut self, chunk: &ListChunk) -> Option<&mut StagedList> {
         if !self.0.iter().any(|staged| staged.list == chunk.list) && chunk.seq == 0 {
-            self.0.truncate(MAX_LISTS - 1);
-            self.0.push_front(Staged {
+            self.0.truncate(MAX_STAGED_LISTS - 1);
+            self.0.push_front(StagedList {
                 list: chunk.list,
                 at: chunk.at,
                 next_seq: 0,

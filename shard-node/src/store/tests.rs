@@ -18,7 +18,7 @@ use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet, SourceId, 
 
 use super::{ListOutcome, Store, StoreStats};
 use crate::testing::{Pod, rv, table};
-use naive::{Naive, Step};
+use naive::{NaiveStore, Step};
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
@@ -71,7 +71,7 @@ fn interests() -> Vec<Interest> {
     ]
 }
 
-pub(super) fn chunk((list, at): (u64, u64), seq: u32, is_last: bool, objects: Vec<Arc<Object>>) -> ListChunk {
+pub(super) fn chunk(list: u64, at: u64, seq: u32, is_last: bool, objects: Vec<Arc<Object>>) -> ListChunk {
     ListChunk { list: ListId(list), at: rv(at), seq, is_last, objects }
 }
 
@@ -80,7 +80,7 @@ pub(super) fn request(interest: &Interest, slots: SlotSet, at: ResourceVersion) 
     SnapshotRequest { history: History::FIRST, interest, slots, at, from: None, max_objects: 2 }
 }
 
-fn counting(interest: &Interest, at: ResourceVersion, from: Option<SnapshotStart>) -> CountRequest {
+fn count_request(interest: &Interest, at: ResourceVersion, from: Option<SnapshotStart>) -> CountRequest {
     let interest = Arc::new(interest.clone());
     CountRequest { history: History::FIRST, interest, slots: SlotSet::ALL, at, from, at_most: usize::MAX }
 }
@@ -97,12 +97,14 @@ fn snapshot(store: &Store, mut request: SnapshotRequest) -> Result<Vec<Arc<Objec
     }
 }
 
-/// Runs the history, calling `ask` after each step that changed the store.
-fn run(steps: &[Step], bounds: WindowBounds, ask: impl Fn(&Store, &Naive)) {
-    let (mut store, mut naive, mut now, mut lists) =
-        (Store::new(SlotSet::ALL, bounds), Naive::default(), Duration::ZERO, 0);
+/// Runs the history, calling `check` after each step that changed the store.
+fn run(steps: &[Step], bounds: WindowBounds, check: impl Fn(&Store, &NaiveStore)) {
+    let mut store = Store::new(SlotSet::ALL, bounds);
+    let mut naive = NaiveStore::default();
+    let mut now = Duration::ZERO;
+    let mut lists = 0;
     naive.revision = 1;
-    store.list(chunk((0, 1), 0, true, Vec::new()));
+    store.list(chunk(0, 1, 0, true, Vec::new()));
     for step in steps {
         match step {
             Step::Put { .. } | Step::Delete { .. } | Step::Skip => {
@@ -116,8 +118,8 @@ fn run(steps: &[Step], bounds: WindowBounds, ask: impl Fn(&Store, &Naive)) {
             }
             Step::List => {
                 lists += 1;
-                let objects = naive.present(ResourceVersion::MAX).into_values().collect();
-                store.list(chunk((lists, naive.revision), 0, true, objects));
+                let objects = naive.objects_at(ResourceVersion::MAX).into_values().collect();
+                store.list(chunk(lists, naive.revision, 0, true, objects));
             }
         }
         // Build only a part, so that some reads find the index incomplete.
@@ -125,7 +127,7 @@ fn run(steps: &[Step], bounds: WindowBounds, ask: impl Fn(&Store, &Naive)) {
             store.extend_index(interest);
         }
         store.check();
-        ask(&store, &naive);
+        check(&store, &naive);
     }
 }
 
@@ -140,15 +142,15 @@ proptest! {
             let window = store.window().unwrap();
             for at in window.floor.get().saturating_sub(2)..=window.frontier.get() + 2 {
                 for interest in interests() {
-                    let got = snapshot(store, request(&interest, SlotSet::ALL, rv(at)));
+                    let actual = snapshot(store, request(&interest, SlotSet::ALL, rv(at)));
                     if window.contains(rv(at)) {
-                        let present = naive.present(rv(at)).into_values();
+                        let present = naive.objects_at(rv(at)).into_values();
                         let expected: Vec<_> = present.filter(|object| interest.matches(object)).collect();
-                        assert_eq!(bytes(&got.unwrap()), bytes(&expected), "at {at} of {window:?}: {interest:?}");
-                        let counted = store.count(&counting(&interest, rv(at), None)).unwrap();
-                        assert_eq!(counted, (summed(&expected), None), "at {at} of {window:?}: {interest:?}");
+                        assert_eq!(bytes(&actual.unwrap()), bytes(&expected), "at {at} of {window:?}: {interest:?}");
+                        let counted = store.count(&count_request(&interest, rv(at), None)).unwrap();
+                        assert_eq!(counted, (count_of(&expected), None), "at {at} of {window:?}: {interest:?}");
                     } else {
-                        assert!(got.is_err(), "at {at} of {window:?}");
+                        assert!(actual.is_err(), "at {at} of {window:?}");
                     }
                 }
             }
@@ -171,10 +173,10 @@ proptest! {
                         to: ResourceVersion::MAX,
                     };
                     match store.log(&request) {
-                        Ok(said) => {
-                            let seen: Vec<_> = said.events().iter().map(|event| (event.rv.get(), event.kind, event.object.bytes().to_vec())).collect();
-                            assert_eq!((said.after(), said.to()), (rv(after), window.frontier));
-                            assert_eq!(seen, naive.log(&interest, rv(after), window.frontier), "{interest:?}");
+                        Ok(statement) => {
+                            let events: Vec<_> = statement.events().iter().map(|event| (event.rv.get(), event.kind, event.object.bytes().to_vec())).collect();
+                            assert_eq!((statement.after(), statement.to()), (rv(after), window.frontier));
+                            assert_eq!(events, naive.log(&interest, rv(after), window.frontier), "{interest:?}");
                         }
                         Err(error) => {
                             assert!(rv(after) < window.floor, "{error:?}");
@@ -191,21 +193,21 @@ proptest! {
     fn counts_and_points_equal_the_replay(steps in steps(), bounds in bounds(), start in "[ab]/pod[0-9]") {
         run(&steps, bounds, |store, naive| {
             let at = store.window().unwrap().frontier;
-            let present = naive.present(at);
+            let present = naive.objects_at(at);
             for key in (0..8).map(|number| naive.pod(number)).map(|pod| ObjectKey::new(&pod.namespace, &pod.name)) {
-                let got = store.get(History::FIRST, &key, at).unwrap();
-                assert_eq!(got.map(|object| object.rv()), present.get(&key).map(|object| object.rv()));
+                let actual = store.get(History::FIRST, &key, at).unwrap();
+                assert_eq!(actual.map(|object| object.rv()), present.get(&key).map(|object| object.rv()));
             }
             let from = SnapshotStart::At(start.as_str().into());
             for interest in interests() {
-                let got = snapshot(store, SnapshotRequest { from: Some(from.clone()), ..request(&interest, SlotSet::ALL, at) });
-                let behind = present.values().filter(|object| object.key().as_str() >= start.as_str());
-                let expected: Vec<_> = behind.filter(|object| interest.matches(object)).cloned().collect();
-                assert_eq!(bytes(&got.unwrap()), bytes(&expected));
+                let actual = snapshot(store, SnapshotRequest { from: Some(from.clone()), ..request(&interest, SlotSet::ALL, at) });
+                let remaining = present.values().filter(|object| object.key().as_str() >= start.as_str());
+                let expected: Vec<_> = remaining.filter(|object| interest.matches(object)).cloned().collect();
+                assert_eq!(bytes(&actual.unwrap()), bytes(&expected));
             }
             let scope = Scope { namespace: Some("a".into()), name: None };
             let in_scope = present.keys().filter(|key| key.as_str() >= start.as_str() && key.namespace() == "a");
-            let (counted, next) = store.count(&counting(&Interest::all_of(scope), at, Some(from))).unwrap();
+            let (counted, next) = store.count(&count_request(&Interest::all_of(scope), at, Some(from))).unwrap();
             assert_eq!((counted.objects, next), (in_scope.count(), None));
             assert_eq!(store.stats().live_objects, present.len());
         });
@@ -221,22 +223,22 @@ proptest! {
                 let part = snapshot(store, request(&Interest::everything(), slots, at)).unwrap();
                 assert!(part.iter().all(|object| slots.contains(object.slot())));
                 parts.extend(part);
-                let said = store.log(&LogRequest {
+                let statement = store.log(&LogRequest {
                     history: History::FIRST,
                     interest: Arc::new(Interest::everything()),
                     slots,
                     after: store.window().unwrap().floor,
                     to: at,
                 });
-                assert!(said.unwrap().events().iter().all(|event| slots.contains(event.object.slot())));
+                assert!(statement.unwrap().events().iter().all(|event| slots.contains(event.object.slot())));
             }
             parts.sort_by(|a, b| a.key().cmp(b.key()));
-            assert_eq!(bytes(&parts), bytes(&naive.present(at).into_values().collect::<Vec<_>>()));
+            assert_eq!(bytes(&parts), bytes(&naive.objects_at(at).into_values().collect::<Vec<_>>()));
         });
     }
 }
 
-fn summed(objects: &[Arc<Object>]) -> Counted {
+fn count_of(objects: &[Arc<Object>]) -> Counted {
     let mut counted = Counted::default();
     objects.iter().for_each(|object| counted.add(object));
     counted
@@ -257,9 +259,9 @@ fn an_empty_store_serves_nothing() {
 #[test]
 fn slots_that_the_store_does_not_wholly_hold_are_refused() {
     let mut store = Store::new(SlotSet::of_shard(0, 2), WindowBounds::default());
-    store.list(chunk((1, 5), 0, true, Vec::new()));
-    let refused = store.snapshot(&request(&Interest::everything(), SlotSet::ALL, rv(5))).unwrap_err();
-    assert_eq!(refused, Unanswered::NotMine, "a partial result would look complete");
+    store.list(chunk(1, 5, 0, true, Vec::new()));
+    let error = store.snapshot(&request(&Interest::everything(), SlotSet::ALL, rv(5))).unwrap_err();
+    assert_eq!(error, Unanswered::NotMine, "a partial result would look complete");
 }
 
 #[test]
@@ -267,12 +269,12 @@ fn a_list_is_installed_only_when_it_is_complete() {
     let mut store = Store::new(SlotSet::ALL, WindowBounds::default());
     let pods = ["a", "b", "c"].map(|name| Pod::new("ns", name, name).object(3));
     let part = |index: usize| vec![pods[index].clone()];
-    assert_eq!(store.list(chunk((1, 5), 0, false, part(0))), ListOutcome::Staged);
-    assert_eq!(store.list(chunk((1, 5), 2, true, part(2))), ListOutcome::Ignored, "a chunk is missing");
+    assert_eq!(store.list(chunk(1, 5, 0, false, part(0))), ListOutcome::Staged);
+    assert_eq!(store.list(chunk(1, 5, 2, true, part(2))), ListOutcome::Ignored, "a chunk is missing");
     assert_eq!(store.window(), None);
-    assert_eq!(store.list(chunk((1, 5), 0, false, part(0))), ListOutcome::Ignored, "a repeat");
-    assert_eq!(store.list(chunk((1, 5), 1, false, part(1))), ListOutcome::Staged);
-    assert_eq!(store.list(chunk((1, 5), 2, true, part(2))), ListOutcome::Installed(rv(5)));
+    assert_eq!(store.list(chunk(1, 5, 0, false, part(0))), ListOutcome::Ignored, "a repeat");
+    assert_eq!(store.list(chunk(1, 5, 1, false, part(1))), ListOutcome::Staged);
+    assert_eq!(store.list(chunk(1, 5, 2, true, part(2))), ListOutcome::Installed(rv(5)));
     assert_eq!(store.stats().live_objects, 3);
 }
 
@@ -280,13 +282,13 @@ fn a_list_is_installed_only_when_it_is_complete() {
 fn concurrent_lists_do_not_evict_each_other() {
     let mut store = Store::new(SlotSet::ALL, WindowBounds::default());
     let pod = Pod::new("ns", "a", "u");
-    assert_eq!(store.list(chunk((1, 5), 0, false, Vec::new())), ListOutcome::Staged);
-    assert_eq!(store.list(chunk((2, 7), 0, false, Vec::new())), ListOutcome::Staged);
-    assert_eq!(store.list(chunk((1, 5), 1, true, vec![pod.object(4)])), ListOutcome::Installed(rv(5)));
-    assert_eq!(store.list(chunk((2, 7), 1, true, vec![pod.object(6)])), ListOutcome::Installed(rv(7)));
+    assert_eq!(store.list(chunk(1, 5, 0, false, Vec::new())), ListOutcome::Staged);
+    assert_eq!(store.list(chunk(2, 7, 0, false, Vec::new())), ListOutcome::Staged);
+    assert_eq!(store.list(chunk(1, 5, 1, true, vec![pod.object(4)])), ListOutcome::Installed(rv(5)));
+    assert_eq!(store.list(chunk(2, 7, 1, true, vec![pod.object(6)])), ListOutcome::Installed(rv(7)));
     assert_eq!(store.get(History::FIRST, &ObjectKey::new("ns", "a"), rv(7)).unwrap().unwrap().rv(), rv(6));
     assert_eq!(
-        store.list(chunk((3, 7), 0, true, Vec::new())),
+        store.list(chunk(3, 7, 0, true, Vec::new())),
         ListOutcome::Ignored,
         "not newer than the frontier"
     );
@@ -296,7 +298,7 @@ fn concurrent_lists_do_not_evict_each_other() {
 fn memory_returns_when_the_window_moves() {
     let bounds = WindowBounds { max_age: Duration::from_secs(60), ..WindowBounds::default() };
     let mut store = Store::new(SlotSet::ALL, bounds);
-    store.list(chunk((1, 1), 0, true, Vec::new()));
+    store.list(chunk(1, 1, 0, true, Vec::new()));
     let large = |name: usize| Pod { padding: 2_000, ..Pod::new("ns", &format!("pod{name}"), "u") };
     let small = |name: usize| Pod { padding: 0, ..large(name) };
     let changes = (0..100).map(|number| large(number).put(2 + number as u64)).collect();

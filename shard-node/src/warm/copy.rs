@@ -25,14 +25,14 @@ use crate::store::StoreTime;
 
 /// For each attempt, the copy starts at the floor plus the window's length divided by this number. The floor
 /// advances during a copy, so each retry starts further from it.
-const PARTS: [u64; 4] = [64, 8, 2, 1];
+const START_DIVISORS: [u64; 4] = [64, 8, 2, 1];
 
 /// The timeout for one message from the donor. Snapshots arrive in messages of about 256 KiB.
-const PIECE_LIMIT: Duration = Duration::from_secs(10);
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The most rounds of catching up with the donor's log. Each covers the changes made during the previous one,
 /// so they get shorter; the feed supplies the rest.
-const MAX_ROUNDS: usize = 8;
+const MAX_CATCH_UP_ROUNDS: usize = 8;
 
 /// The reason why a copy failed.
 #[derive(Debug, thiserror::Error)]
@@ -44,28 +44,28 @@ pub enum CopyError {
     #[error(transparent)]
     Ask(#[from] WindowRequestError),
     /// The donor returned an error, or the connection was lost.
-    #[error("the donor was lost")]
+    #[error("request to the donor failed")]
     Lost(#[source] Box<Status>),
     /// A response is malformed.
-    #[error("read the donor's answer")]
+    #[error("invalid response from the donor")]
     Protocol(#[from] ProtocolError),
     /// The donor cannot serve the requested revisions or slots.
-    #[error("the donor cannot answer")]
+    #[error("the donor cannot serve the request")]
     Unanswered(#[from] Unanswered),
     /// A response was truncated.
-    #[error("the donor's answer was cut short")]
+    #[error("the donor's response is truncated")]
     Short,
     /// The donor timed out.
-    #[error("nothing from the donor within {PIECE_LIMIT:?}")]
+    #[error("no message from the donor within {MESSAGE_TIMEOUT:?}")]
     Silent,
     /// The donor no longer has content of this history.
-    #[error("the donor holds another history now")]
+    #[error("the donor's history has changed")]
     Changed,
 }
 
 /// A snapshot with its log, or only a log for catching up.
 #[derive(Debug)]
-pub(super) struct Copy {
+pub(super) struct ReplicaCopy {
     history: History,
     at: ResourceVersion,
     pages: Vec<Vec<Arc<Object>>>,
@@ -73,7 +73,7 @@ pub(super) struct Copy {
 }
 
 /// A copy in progress from one donor.
-struct Copying<'a> {
+struct DonorClient<'a> {
     nodes: &'a PeerNodes,
     donor: &'a Donor,
     spec: &'a MirrorSpec,
@@ -82,60 +82,63 @@ struct Copying<'a> {
 }
 
 /// Copies a donor's content for the given slots.
-pub(super) async fn from_donor(
+pub(super) async fn fetch_all(
     nodes: &PeerNodes,
     donor: &Donor,
     spec: &MirrorSpec,
     slots: SlotSet,
-) -> Result<Copy, CopyError> {
-    let copying = Copying { nodes, donor, spec, slots, everything: Arc::new(Interest::everything()) };
-    let mut failed = CopyError::Changed;
-    for part in PARTS {
-        let window = copying.window().await?;
-        match copying.copy_from(begin(window, part)).await {
-            Err(CopyError::Unanswered(error @ Unanswered::TooOld { .. })) => failed = error.into(),
+) -> Result<ReplicaCopy, CopyError> {
+    let client = DonorClient { nodes, donor, spec, slots, everything: Arc::new(Interest::everything()) };
+    let mut last_error = CopyError::Changed;
+    for divisor in START_DIVISORS {
+        let window = client.window().await?;
+        match client.copy_from(start_revision(window, divisor)).await {
+            Err(CopyError::Unanswered(error @ Unanswered::TooOld { .. })) => last_error = error.into(),
             copied => return copied,
         }
     }
-    Err(failed)
+    Err(last_error)
 }
 
 /// Copies a donor's log after a position, without a snapshot.
-pub(super) async fn log_of(
+pub(super) async fn fetch_log(
     nodes: &PeerNodes,
     donor: &Donor,
     spec: &MirrorSpec,
-    (slots, after): (SlotSet, ResourceVersion),
-) -> Result<Copy, CopyError> {
-    let copying = Copying { nodes, donor, spec, slots, everything: Arc::new(Interest::everything()) };
-    copying.go_on(Copy { history: donor.history, at: after, pages: Vec::new(), log: Vec::new() }).await
+    slots: SlotSet,
+    after: ResourceVersion,
+) -> Result<ReplicaCopy, CopyError> {
+    let client = DonorClient { nodes, donor, spec, slots, everything: Arc::new(Interest::everything()) };
+    client
+        .catch_up(ReplicaCopy { history: donor.history, at: after, pages: Vec::new(), log: Vec::new() })
+        .await
 }
 
-/// The revision `1 / part` of the way from floor to frontier.
-fn begin(window: Window, part: u64) -> ResourceVersion {
+/// The revision `1 / divisor` of the way from floor to frontier.
+fn start_revision(window: Window, divisor: u64) -> ResourceVersion {
     let Window { floor, frontier } = window;
-    ResourceVersion::new(floor.get() + (frontier.get() - floor.get()) / part)
+    ResourceVersion::new(floor.get() + (frontier.get() - floor.get()) / divisor)
 }
 
-// === impl Copying ===
+// === impl DonorClient ===
 
-impl Copying<'_> {
+impl DonorClient<'_> {
     async fn window(&self) -> Result<Window, CopyError> {
         let mirror = &self.spec.id;
         let windows = self.nodes.windows(&self.donor.address, std::slice::from_ref(mirror)).await?;
-        let one = windows.mirrors.into_iter().find(|one| one.mirror == *mirror);
-        let one = one.filter(|one| one.history == self.donor.history);
-        one.and_then(|one| one.window).ok_or(CopyError::Changed)
+        let entry = windows.mirrors.into_iter().find(|entry| entry.mirror == *mirror);
+        let entry = entry.filter(|entry| entry.history == self.donor.history);
+        entry.and_then(|entry| entry.window).ok_or(CopyError::Changed)
     }
 
-    async fn copy_from(&self, at: ResourceVersion) -> Result<Copy, CopyError> {
+    async fn copy_from(&self, at: ResourceVersion) -> Result<ReplicaCopy, CopyError> {
         let pages = self.snapshot(at).await?;
-        self.go_on(Copy { history: self.donor.history, at, pages, log: Vec::new() }).await
+        self.catch_up(ReplicaCopy { history: self.donor.history, at, pages, log: Vec::new() }).await
     }
 
     /// Appends the log up to the donor's frontier.
-    async fn go_on(&self, mut copy: Copy) -> Result<Copy, CopyError> {
-        for _ in 0..MAX_ROUNDS {
+    async fn catch_up(&self, mut copy: ReplicaCopy) -> Result<ReplicaCopy, CopyError> {
+        for _ in 0..MAX_CATCH_UP_ROUNDS {
             let to = self.window().await?.frontier;
             if copy.frontier() >= to {
                 break;
@@ -156,11 +159,12 @@ impl Copying<'_> {
         };
         let list = List::of(&self.spec.id, &request, self.spec.schema.table())?;
         let mut client = self.nodes.shard_client(&self.donor.address).await?;
-        let mut answers = client.list(weir_proto::wire::List::from(&list)).await.map_err(lost)?.into_inner();
+        let mut responses =
+            client.list(weir_proto::wire::List::from(&list)).await.map_err(rpc_error)?.into_inner();
         let mut pages = Vec::new();
         loop {
-            match ListAnswer::read(next(&mut answers).await?, &self.spec.schema)? {
-                ListAnswer::Unanswered(unanswered) => return Err(unanswered.into()),
+            match ListAnswer::read(next_message(&mut responses).await?, &self.spec.schema)? {
+                ListAnswer::Unanswered(reason) => return Err(reason.into()),
                 ListAnswer::Chunk(chunk) => {
                     pages.push(chunk.objects);
                     if chunk.next.is_none() {
@@ -172,7 +176,7 @@ impl Copying<'_> {
     }
 
     /// Appends the log up to `to`.
-    async fn log(&self, copy: &mut Copy, to: ResourceVersion) -> Result<(), CopyError> {
+    async fn log(&self, copy: &mut ReplicaCopy, to: ResourceVersion) -> Result<(), CopyError> {
         let request = LogRequest {
             history: self.donor.history,
             interest: self.everything.clone(),
@@ -182,16 +186,17 @@ impl Copying<'_> {
         };
         let log = Log::of(&self.spec.id, &request, self.spec.schema.table())?;
         let mut client = self.nodes.shard_client(&self.donor.address).await?;
-        let mut answers = client.log(weir_proto::wire::Log::from(&log)).await.map_err(lost)?.into_inner();
+        let mut responses =
+            client.log(weir_proto::wire::Log::from(&log)).await.map_err(rpc_error)?.into_inner();
         while copy.frontier() < to {
-            match LogAnswer::read(next(&mut answers).await?, &self.spec.schema)? {
-                LogAnswer::Unanswered(unanswered) => return Err(unanswered.into()),
+            match LogAnswer::read(next_message(&mut responses).await?, &self.spec.schema)? {
+                LogAnswer::Unanswered(reason) => return Err(reason.into()),
                 LogAnswer::Statement { range, statement } => {
-                    let is_asked = range.mirror == self.spec.id && range.slots == self.slots;
-                    if !is_asked || statement.after() != copy.frontier() {
+                    let is_requested_range = range.mirror == self.spec.id && range.slots == self.slots;
+                    if !is_requested_range || statement.after() != copy.frontier() {
                         return Err(ProtocolError::Invalid("log_statement.after").into());
                     }
-                    copy.log.push(statement.filter_map(change_of));
+                    copy.log.push(statement.filter_map(to_change));
                 }
             }
         }
@@ -200,17 +205,17 @@ impl Copying<'_> {
 }
 
 /// Receives the next message. The end of the stream is an error.
-async fn next<T>(answers: &mut Streaming<T>) -> Result<T, CopyError> {
-    let next = timeout(PIECE_LIMIT, answers.message()).await.map_err(|_| CopyError::Silent)?;
-    next.map_err(lost)?.ok_or(CopyError::Short)
+async fn next_message<T>(responses: &mut Streaming<T>) -> Result<T, CopyError> {
+    let next = timeout(MESSAGE_TIMEOUT, responses.message()).await.map_err(|_| CopyError::Silent)?;
+    next.map_err(rpc_error)?.ok_or(CopyError::Short)
 }
 
-fn lost(status: Status) -> CopyError {
+fn rpc_error(status: Status) -> CopyError {
     CopyError::Lost(Box::new(status))
 }
 
 /// Recovers the change from an event of the unfiltered interest, which sees every change unaltered.
-fn change_of(event: &InterestEvent) -> Option<Change> {
+fn to_change(event: &InterestEvent) -> Option<Change> {
     let InterestEvent { rv, kind, object } = event;
     let kind = match kind {
         EventKind::Added | EventKind::Modified => ChangeKind::Put,
@@ -219,35 +224,38 @@ fn change_of(event: &InterestEvent) -> Option<Change> {
     Some(Change { rv: *rv, kind, object: object.clone() })
 }
 
-// === impl Copy ===
+// === impl ReplicaCopy ===
 
-impl Copy {
-    /// The numbers of objects and events.
-    pub(super) fn size(&self) -> (usize, usize) {
-        let objects = self.pages.iter().map(Vec::len).sum();
-        (objects, self.log.iter().map(|statement| statement.events().len()).sum())
+impl ReplicaCopy {
+    pub(super) fn object_count(&self) -> usize {
+        self.pages.iter().map(Vec::len).sum()
+    }
+
+    pub(super) fn event_count(&self) -> usize {
+        self.log.iter().map(|statement| statement.events().len()).sum()
     }
 
     fn frontier(&self) -> ResourceVersion {
         self.log.last().map_or(self.at, Statement::to)
     }
 
-    /// Applies the copy to a node as feed messages, without yielding, so that the node is at the snapshot's
+    /// Applies the copy to a shard as feed messages, without yielding, so that the shard is at the snapshot's
     /// old revision only briefly. Returns the resulting window.
-    pub(super) fn install(self, into: &ShardCell, now: StoreTime) -> Option<Window> {
+    pub(super) fn install(self, cell: &ShardCell, now: StoreTime) -> Option<Window> {
         let Self { history, at, pages, log } = self;
-        let (list, count) = (ListId(rand::random()), pages.len());
+        let list = ListId(rand::random());
+        let count = pages.len();
         let chunks = pages.into_iter().zip(0..).map(|(objects, seq)| {
             let is_last = seq as usize + 1 == count;
             FeedMessage::List(ListChunk { list, at, seq, is_last, objects })
         });
-        let restored = (history > into.history()).then_some(FeedMessage::Restored(history));
+        let restored = (history > cell.history()).then_some(FeedMessage::Restored(history));
         for message in restored.into_iter().chain(chunks).chain(log.into_iter().map(FeedMessage::Statement)) {
-            if into.on_feed(message, now).is_err() {
-                // The node was reset concurrently; its feed will continue from its current position.
+            if cell.on_feed(message, now).is_err() {
+                // The shard was reset concurrently; its feed will continue from its current position.
                 break;
             }
         }
-        into.window()
+        cell.window()
     }
 }

@@ -1,5 +1,5 @@
-//! Scans everything that a node holds at one revision, to compare it with upstream: its bytes with those of a new
-//! release, or its keys, uids and resourceVersions with a list. The lock is held for one piece at a time.
+//! Scans everything that a shard holds at one revision, to compare it with upstream: its bytes with those of a new
+//! release, or its keys, uids and resourceVersions with a list. The lock is held for one chunk at a time.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use weir_core::{Checksum, History, Object, ResourceVersion};
 use super::ShardCell;
 
 /// The number of objects read between two yields to the scheduler.
-const PIECE: usize = 256;
+const SCAN_CHUNK_OBJECTS: usize = 256;
 
 // === impl ShardCell ===
 
@@ -21,7 +21,7 @@ impl ShardCell {
     pub async fn on_written(&self, Written { release, imprint }: &Written) -> bool {
         let is_same = match imprint {
             None => true,
-            Some(imprint) => self.bears(imprint).await,
+            Some(imprint) => self.matches_digest(imprint).await,
         };
         let writer = if is_same { Writer::Release(*release) } else { Writer::Others };
         self.set_writer(writer);
@@ -30,7 +30,7 @@ impl ShardCell {
 
     /// Records which apiserver release serialized the stored objects.
     pub fn set_writer(&self, writer: Writer) {
-        self.node.write().set_writer(writer);
+        self.shard.write().set_writer(writer);
     }
 
     /// The checksum of all objects at a revision.
@@ -44,11 +44,11 @@ impl ShardCell {
         Ok(checksum)
     }
 
-    /// Whether the objects have this imprint. False if the revision has left the window.
-    async fn bears(&self, imprint: &Imprint) -> bool {
-        let mut own = Imprint::new(imprint.at());
-        let scanned = self.scan(self.history(), imprint.at(), |object| own.add(object)).await;
-        scanned.is_ok() && own.is_same_in(&self.slots, imprint)
+    /// Whether the objects have this digest. False if the revision has left the window.
+    async fn matches_digest(&self, imprint: &Imprint) -> bool {
+        let mut local = Imprint::new(imprint.at());
+        let scanned = self.scan(self.history(), imprint.at(), |object| local.add(object)).await;
+        scanned.is_ok() && local.is_same_in(&self.slots, imprint)
     }
 
     async fn scan(
@@ -63,12 +63,12 @@ impl ShardCell {
             slots: self.slots,
             at,
             from: None,
-            max_objects: PIECE,
+            max_objects: SCAN_CHUNK_OBJECTS,
         };
         loop {
-            let piece = self.snapshot(&request)?;
-            piece.objects.iter().for_each(|object| visit(object));
-            let Some(last) = piece.next else { return Ok(()) };
+            let chunk = self.snapshot(&request)?;
+            chunk.objects.iter().for_each(|object| visit(object));
+            let Some(last) = chunk.next else { return Ok(()) };
             request.from = Some(SnapshotStart::Behind(last));
             tokio::task::yield_now().await;
         }

@@ -11,7 +11,7 @@ use super::*;
 use crate::testing::{Pod, rv};
 
 /// A node with `pods` pods in each of two namespaces.
-fn node(pods: usize) -> ShardCell {
+fn shard(pods: usize) -> ShardCell {
     let namespaces = ["a", "b"].into_iter();
     let objects = namespaces.flat_map(|namespace| {
         (0..pods).map(move |number| {
@@ -19,14 +19,14 @@ fn node(pods: usize) -> ShardCell {
         })
     });
     let chunk = ListChunk { list: ListId(1), at: rv(9), seq: 0, is_last: true, objects: objects.collect() };
-    let node = ShardCell::new(SlotSet::ALL, WindowBounds::default());
-    node.on_feed(FeedMessage::List(chunk), Duration::ZERO).unwrap();
-    node
+    let shard = ShardCell::new(SlotSet::ALL, WindowBounds::default());
+    shard.on_feed(FeedMessage::List(chunk), Duration::ZERO).unwrap();
+    shard
 }
 
 #[test]
 fn a_count_over_many_chunks_is_complete_and_stops_at_its_limit() {
-    let node = node(4_500);
+    let shard = shard(4_500);
     let scope = |namespace: Option<&str>| Scope { namespace: namespace.map(Arc::from), name: None };
     let request = |scope: &Scope, at| CountRequest {
         history: History::FIRST,
@@ -37,45 +37,47 @@ fn a_count_over_many_chunks_is_complete_and_stops_at_its_limit() {
         at_most: usize::MAX,
     };
     let count = |scope: &Scope, from: Option<&SnapshotStart>, at_most| {
-        node.count(CountRequest { from: from.cloned(), at_most, ..request(scope, 9) }).unwrap().objects
+        shard.count(CountRequest { from: from.cloned(), at_most, ..request(scope, 9) }).unwrap().objects
     };
     assert_eq!(count(&scope(None), None, usize::MAX), 9_000);
     assert_eq!(count(&scope(Some("a")), None, usize::MAX), 4_500);
-    let behind = SnapshotStart::Behind(ObjectKey::new("b", "pod-00999"));
-    assert_eq!(count(&scope(Some("b")), Some(&behind), usize::MAX), 3_500);
+    let start = SnapshotStart::Behind(ObjectKey::new("b", "pod-00999"));
+    assert_eq!(count(&scope(Some("b")), Some(&start), usize::MAX), 3_500);
     assert_eq!(count(&scope(Some("a")), None, 1_000), 1_000);
-    let one = node.count(CountRequest { at_most: 1, ..request(&scope(None), 9) }).unwrap();
-    assert!(one.list_bytes > one.objects as u64 * 100, "{one:?}");
-    assert!(node.count(request(&scope(None), 8)).is_err(), "below the floor");
-    let of_another = CountRequest { history: History::new(1), ..request(&scope(None), 9) };
-    assert_eq!(node.count(of_another), Err(Unanswered::Empty));
+    let first = shard.count(CountRequest { at_most: 1, ..request(&scope(None), 9) }).unwrap();
+    assert!(first.list_bytes > first.objects as u64 * 100, "{first:?}");
+    assert!(shard.count(request(&scope(None), 8)).is_err(), "below the floor");
+    let other_history = CountRequest { history: History::new(1), ..request(&scope(None), 9) };
+    assert_eq!(shard.count(other_history), Err(Unanswered::Empty));
 }
 
 #[test]
 fn the_queue_of_a_session_that_does_not_read_is_bounded_by_its_credit() {
     const REGISTRATIONS: u64 = 20;
     const CREDIT: u32 = 10;
-    let node = node(0);
-    let (session, wake) = (SessionId(1), Arc::new(Notify::new()));
-    let outbox = node.attach(session, wake.into());
+    let shard = shard(0);
+    let session = SessionId(1);
+    let notify = Arc::new(Notify::new());
+    let outbox = shard.attach(session, notify.into());
     for id in 0..REGISTRATIONS {
         let interest = Arc::new(Interest::everything());
         let open = Open { id: OpenId(id), interest, slots: SlotSet::ALL, credit: Credit(CREDIT) };
-        node.on_session(session, ToNode::Open(open));
+        shard.on_session(session, ToNode::Open(open));
     }
     let mut longest = 0;
     for at in 10..30_000 {
         // Every other statement has no event.
         let changes = if at % 2 == 0 { vec![Pod::new("ns", "a", "u").put(at)] } else { Vec::new() };
         let statement = Statement::new(SourceId(1), rv(at - 1), rv(at), changes).unwrap();
-        node.on_feed(FeedMessage::Statement(statement), Duration::ZERO).unwrap();
-        longest = longest.max(outbox.waiting.lock().messages.len());
+        shard.on_feed(FeedMessage::Statement(statement), Duration::ZERO).unwrap();
+        longest = longest.max(outbox.queue.lock().messages.len());
     }
-    let said = REGISTRATIONS as usize * (1 + CREDIT as usize + 1) + 2;
-    assert!(longest <= 2 * said, "{longest} messages wait");
-    assert_eq!(node.registered(session, OpenId(1)).count, 0);
+    let max_messages = REGISTRATIONS as usize * (1 + CREDIT as usize + 1) + 2;
+    assert!(longest <= 2 * max_messages, "{longest} messages wait");
+    assert_eq!(shard.registered(session, OpenId(1)).count, 0);
     // The statements are contiguous, and no event within the credit is missing.
-    let (mut position, mut events) = (rv(9), 0);
+    let mut position = rv(9);
+    let mut events = 0;
     for message in outbox.take() {
         if let FromNode::Said(statement) = message {
             assert_eq!(statement.after(), position);
@@ -86,8 +88,8 @@ fn the_queue_of_a_session_that_does_not_read_is_bounded_by_its_credit() {
     assert_eq!((position, events), (rv(29_999), REGISTRATIONS as usize * CREDIT as usize));
 }
 
-/// The digest of the pods of [`node`], with the last pod of each namespace padded by `more` bytes.
-fn imprint(pods: usize, more: usize) -> Imprint {
+/// The digest of the pods of [`shard`], with the last pod of each namespace padded by `more` bytes.
+fn digest(pods: usize, more: usize) -> Imprint {
     let mut imprint = Imprint::new(rv(9));
     let all = ["a", "b"].into_iter().flat_map(|namespace| (0..pods).map(move |pod| (namespace, pod)));
     all.for_each(|(namespace, number)| {
@@ -100,17 +102,18 @@ fn imprint(pods: usize, more: usize) -> Imprint {
 
 #[tokio::test]
 async fn a_different_serialization_is_detected_in_any_chunk() {
-    let (release, node) = (Release::new(37).unwrap(), node(700));
+    let release = Release::new(37).unwrap();
+    let shard = shard(700);
     let written = |imprint| Written { release, imprint };
-    assert!(node.on_written(&written(Some(imprint(700, 0)))).await);
-    assert_eq!(node.status().writer, Writer::Release(release));
-    assert!(!node.on_written(&written(Some(imprint(700, 1)))).await);
-    assert_eq!(node.status().writer, Writer::Others);
-    let later = Imprint::of_sums(rv(10), Box::new(*imprint(700, 0).sums()));
+    assert!(shard.on_written(&written(Some(digest(700, 0)))).await);
+    assert_eq!(shard.status().writer, Writer::Release(release));
+    assert!(!shard.on_written(&written(Some(digest(700, 1)))).await);
+    assert_eq!(shard.status().writer, Writer::Others);
+    let later = Imprint::of_sums(rv(10), Box::new(*digest(700, 0).sums()));
     assert!(
-        !node.on_written(&written(Some(later))).await,
+        !shard.on_written(&written(Some(later))).await,
         "a revision beyond the frontier cannot be compared"
     );
-    assert!(node.on_written(&written(None)).await);
-    assert_eq!(node.status().writer, Writer::Release(release));
+    assert!(shard.on_written(&written(None)).await);
+    assert_eq!(shard.status().writer, Writer::Release(release));
 }

@@ -18,20 +18,22 @@ fn store() -> Store {
         app: format!("app-{}", number % 1_000),
         ..Pod::new("ns", &format!("pod-{number:05}"), &format!("uid-{number}"))
     };
-    store.list(chunk((1, 5), 0, true, (0..2 * MAX_SCANNED).map(|number| pod(number).object(4)).collect()));
+    store.list(chunk(1, 5, 0, true, (0..2 * MAX_SCANNED).map(|number| pod(number).object(4)).collect()));
     store
 }
 
-fn selecting(labels: &str, node: Option<&str>) -> Interest {
+fn interest_with(labels: &str, node: Option<&str>) -> Interest {
     let fields = node.map(|node| table().resolve(&FieldSelector::equals("spec.nodeName", node)).unwrap());
     Interest::new(Scope::default(), LabelSelector::parse(labels).unwrap(), fields.unwrap_or_default(), None)
 }
 
 #[test]
 fn an_indexed_value_is_found_without_a_full_scan() {
-    for interest in
-        [selecting("", Some("node-7")), selecting("app=app-7", None), selecting("app=app-8", Some(""))]
-    {
+    for interest in [
+        interest_with("", Some("node-7")),
+        interest_with("app=app-7", None),
+        interest_with("app=app-8", Some("")),
+    ] {
         let mut store = store();
         let request = SnapshotRequest { max_objects: 100, ..request(&interest, SlotSet::ALL, rv(5)) };
         assert!(store.snapshot(&request).unwrap().next.is_some(), "without an index");
@@ -54,10 +56,10 @@ fn label_indexes_are_limited_and_not_built_for_one_namespace() {
         Vec::new(),
         None
     )));
-    for number in 0..=MAX_LABELS {
-        let interest = selecting(&format!("label-{number}=x"), None);
-        assert_eq!(store.lacks_index(&interest), number < MAX_LABELS);
+    for number in 0..=MAX_LABEL_INDEXES {
+        let interest = interest_with(&format!("label-{number}=x"), None);
+        assert_eq!(store.lacks_index(&interest), number < MAX_LABEL_INDEXES);
         store.extend_index(&interest);
     }
-    assert!(store.lacks_index(&selecting("", Some("node-7"))), "field indexes are not limited");
+    assert!(store.lacks_index(&interest_with("", Some("node-7"))), "field indexes are not limited");
 }

@@ -33,22 +33,22 @@ pub(super) enum Step {
 
 /// The model's state.
 #[derive(Default)]
-pub(super) struct Naive {
+pub(super) struct NaiveStore {
     pub(super) changes: Vec<Change>,
     pub(super) revision: u64,
     pub(super) recreated: BTreeMap<usize, u64>,
 }
 
-// === impl Naive ===
+// === impl NaiveStore ===
 
-impl Naive {
+impl NaiveStore {
     /// The pod of this number; it gets another uid, and so another slot, each time it is created.
     pub(super) fn pod(&self, number: usize) -> Pod {
-        let birth = self.recreated.get(&number).copied().unwrap_or_default();
-        Pod::new(["a", "b"][number % 2], &format!("pod{number}"), &format!("uid-{number}-{birth}"))
+        let generation = self.recreated.get(&number).copied().unwrap_or_default();
+        Pod::new(["a", "b"][number % 2], &format!("pod{number}"), &format!("uid-{number}-{generation}"))
     }
 
-    pub(super) fn present(&self, at: ResourceVersion) -> BTreeMap<ObjectKey, Arc<Object>> {
+    pub(super) fn objects_at(&self, at: ResourceVersion) -> BTreeMap<ObjectKey, Arc<Object>> {
         let mut present = BTreeMap::new();
         for change in self.changes.iter().filter(|change| change.rv <= at) {
             match change.kind {
@@ -72,7 +72,7 @@ impl Naive {
                 let number = *pod;
                 let pod = self.pod(number);
                 let key = ObjectKey::new(&pod.namespace, &pod.name);
-                if self.present(ResourceVersion::MAX).contains_key(&key) {
+                if self.objects_at(ResourceVersion::MAX).contains_key(&key) {
                     self.changes.push(pod.delete(self.revision));
                     *self.recreated.entry(number).or_default() += 1;
                 }
@@ -93,20 +93,22 @@ impl Naive {
         after: ResourceVersion,
         to: ResourceVersion,
     ) -> Vec<(u64, EventKind, Vec<u8>)> {
-        let mut seen = Vec::new();
+        let mut events = Vec::new();
         for change in self.changes.iter().filter(|change| after < change.rv && change.rv <= to) {
-            let before = self.present(rv(change.rv.get() - 1)).remove(change.object.key());
-            let was = before.filter(|object| interest.matches(object));
-            let is = change.kind == ChangeKind::Put && interest.matches(&change.object);
-            let (kind, object) = match (was, is, change.kind) {
+            let before = self.objects_at(rv(change.rv.get() - 1)).remove(change.object.key());
+            let matched_before = before.filter(|object| interest.matches(object));
+            let matches_now = change.kind == ChangeKind::Put && interest.matches(&change.object);
+            let (kind, object) = match (matched_before, matches_now, change.kind) {
                 (None, true, _) => (EventKind::Added, change.object.clone()),
                 (Some(_), true, _) => (EventKind::Modified, change.object.clone()),
                 (Some(_), false, ChangeKind::Delete) => (EventKind::Deleted, change.object.clone()),
-                (Some(was), false, ChangeKind::Put) => (EventKind::Deleted, Arc::new(was.with_rv(change.rv))),
+                (Some(matched_before), false, ChangeKind::Put) => {
+                    (EventKind::Deleted, Arc::new(matched_before.with_rv(change.rv)))
+                }
                 (None, false, _) => continue,
             };
-            seen.push((change.rv.get(), kind, object.bytes().to_vec()));
+            events.push((change.rv.get(), kind, object.bytes().to_vec()));
         }
-        seen
+        events
     }
 }
