@@ -1,11 +1,12 @@
 //! The gRPC service of a shard node: sessions, snapshots, logs, counts and windows of this process's mirrors.
-//! Each method validates the request, calls the mirror's node and encodes the result; it decides nothing
+//! Each method validates the request, calls the mirror's shard and encodes the result; it decides nothing
 //! itself.
 //!
 //! A read that the node cannot serve gets an `Unanswered` response, never a gRPC error. An error status means
 //! that the peer violated the protocol or is not authorized, or that the process is shutting down.
 
 mod access;
+mod batch;
 mod bulk;
 pub mod feed;
 mod list;
@@ -36,26 +37,26 @@ use weir_proto::wire::shard_server::Shard;
 use weir_proto::{Encoded, extensions, wire};
 
 use self::access::Method;
-use self::bulk::Bulk;
+use self::bulk::BulkReadLimiter;
 use self::metrics::ShardServiceMetrics;
 use self::mirrors::ServedMirrors;
-use self::sender::Answers;
+use self::sender::ResponseStream;
 use crate::host::Hosted;
 use crate::shard::SessionId;
 use crate::shard::cell::StoreStatus;
 
 /// Serves the mirrors of this process. Clones share the same state.
 #[derive(Clone, Debug)]
-pub struct ShardService(Arc<Serving>);
+pub struct ShardService(Arc<ShardServiceState>);
 
 #[derive(Debug)]
-struct Serving {
+struct ShardServiceState {
     mirrors: ServedMirrors,
     lifecycle: Lifecycle,
     metrics: ShardServiceMetrics,
-    bulk: Bulk,
+    bulk: BulkReadLimiter,
     /// The last session id assigned. 0 is reserved for the in-process proxy.
-    sessions: AtomicU64,
+    last_session_id: AtomicU64,
 }
 
 // === impl ShardService ===
@@ -63,95 +64,100 @@ struct Serving {
 impl ShardService {
     /// Creates the service. Sessions and response streams run as tasks of `lifecycle` and end at shutdown.
     pub fn new(mirrors: ServedMirrors, lifecycle: Lifecycle, metrics: ShardServiceMetrics) -> Self {
-        let (bulk, sessions) = (Bulk::default(), AtomicU64::new(0));
-        Self(Arc::new(Serving { mirrors, lifecycle, metrics, bulk, sessions }))
+        let bulk = BulkReadLimiter::default();
+        Self(Arc::new(ShardServiceState {
+            mirrors,
+            lifecycle,
+            metrics,
+            bulk,
+            last_session_id: AtomicU64::new(0),
+        }))
     }
 }
 
 #[tonic::async_trait]
 impl Shard for ShardService {
-    type SessionStream = Answers<Encoded<wire::FromNode>>;
-    type ListStream = Answers<wire::ListAnswer>;
-    type LogStream = Answers<wire::LogAnswer>;
+    type SessionStream = ResponseStream<Encoded<wire::FromNode>>;
+    type ListStream = ResponseStream<wire::ListAnswer>;
+    type LogStream = ResponseStream<wire::LogAnswer>;
 
     async fn session(
         &self,
         request: Request<Streaming<wire::ToNode>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        access::check(request.extensions(), Method::Session)?;
-        let (out, answers) = sender::channel(&self.0.lifecycle);
-        let session = session::run(self.0.clone(), request.into_inner(), out);
+        access::authorize(request.extensions(), Method::Session)?;
+        let (sender, responses) = sender::channel(&self.0.lifecycle);
+        let session = session::run(self.0.clone(), request.into_inner(), sender);
         self.0.lifecycle.spawn("session", session);
-        Ok(Response::new(answers))
+        Ok(Response::new(responses))
     }
 
     async fn list(&self, request: Request<wire::List>) -> Result<Response<Self::ListStream>, Status> {
-        let caller = access::check(request.extensions(), Method::Read)?;
+        let caller = access::authorize(request.extensions(), Method::Read)?;
         let list = List::try_from(request.into_inner())?;
-        let (out, answers) = sender::channel(&self.0.lifecycle);
+        let (sender, responses) = sender::channel(&self.0.lifecycle);
         self.0.metrics.lists.inc();
         match self.0.find(&list.range.mirror, &list.range.slots) {
-            Err(unanswered) => out.answer((&ListAnswer::Unanswered(unanswered)).into()),
+            Err(reason) => sender.send_only((&ListAnswer::Unanswered(reason)).into()),
             Ok(hosted) => {
                 let request = list.resolve(hosted.spec.schema.table())?;
-                let task = list::run((self.0.clone(), caller), hosted, request, out);
+                let task = list::run(self.0.clone(), caller, hosted, request, sender);
                 self.0.lifecycle.spawn("list", task);
             }
         }
-        Ok(Response::new(answers))
+        Ok(Response::new(responses))
     }
 
     async fn log(&self, request: Request<wire::Log>) -> Result<Response<Self::LogStream>, Status> {
-        let caller = access::check(request.extensions(), Method::Read)?;
+        let caller = access::authorize(request.extensions(), Method::Read)?;
         let log = Log::try_from(request.into_inner())?;
-        let (out, answers) = sender::channel(&self.0.lifecycle);
+        let (sender, responses) = sender::channel(&self.0.lifecycle);
         self.0.metrics.logs.inc();
         match self.0.find(&log.range.mirror, &log.range.slots) {
-            Err(unanswered) => out.answer((&LogAnswer::Unanswered(unanswered)).into()),
+            Err(reason) => sender.send_only((&LogAnswer::Unanswered(reason)).into()),
             Ok(hosted) => {
                 let request = log.resolve(hosted.spec.schema.table())?;
-                let task = log::run((self.0.clone(), caller), hosted, request, out);
+                let task = log::run(self.0.clone(), caller, hosted, request, sender);
                 self.0.lifecycle.spawn("log", task);
             }
         }
-        Ok(Response::new(answers))
+        Ok(Response::new(responses))
     }
 
     async fn count(&self, request: Request<wire::Count>) -> Result<Response<wire::CountAnswer>, Status> {
-        let caller = access::check(request.extensions(), Method::Read)?;
+        let caller = access::authorize(request.extensions(), Method::Read)?;
         let wants_checksum = extensions::wants_checksum(&request);
         let count = Count::try_from(request.into_inner())?;
         if wants_checksum {
             return Ok(self.0.checksum(caller, &count).await);
         }
-        let found = self.0.find(&count.range.mirror, &count.range.slots);
-        let counted = match found {
+        let counted = match self.0.find(&count.range.mirror, &count.range.slots) {
             Ok(hosted) => {
-                self.0.bulk.count(caller, (&hosted.cell, count.resolve(hosted.spec.schema.table())?)).await
+                self.0.bulk.count(caller, &hosted.cell, count.resolve(hosted.spec.schema.table())?).await
             }
-            Err(unanswered) => Err(unanswered),
+            Err(reason) => Err(reason),
         };
-        let answer = match counted {
+        let response = match counted {
             Ok(counted) => CountAnswer::Counted(counted),
-            Err(unanswered) => CountAnswer::Unanswered(unanswered),
+            Err(reason) => CountAnswer::Unanswered(reason),
         };
-        Ok(Response::new((&answer).into()))
+        Ok(Response::new((&response).into()))
     }
 
     async fn window(&self, request: Request<wire::WindowRequest>) -> Result<Response<wire::Windows>, Status> {
-        access::check(request.extensions(), Method::Read)?;
-        let WindowRequest(wanted) = request.into_inner().try_into()?;
-        let windows = self.0.windows(&wanted);
+        access::authorize(request.extensions(), Method::Read)?;
+        let WindowRequest(requested) = request.into_inner().try_into()?;
+        let windows = self.0.windows(&requested);
         Ok(Response::new((&windows).into()))
     }
 }
 
-// === impl Serving ===
+// === impl ShardServiceState ===
 
-impl Serving {
+impl ShardServiceState {
     /// Allocates a session id that is unique in this process.
-    fn session_id(&self) -> SessionId {
-        SessionId(self.sessions.fetch_add(1, Ordering::Relaxed) + 1)
+    fn next_session_id(&self) -> SessionId {
+        SessionId(self.last_session_id.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
     /// Looks up the mirror of a request. Fails unless this node has it and holds all the slots.
@@ -169,7 +175,7 @@ impl Serving {
             if count.range.slots != hosted.cell.slots() {
                 return Err(Unanswered::NotMine);
             }
-            let _permit = self.bulk.enter(caller).await;
+            let _permit = self.bulk.acquire(caller).await;
             hosted.cell.checksum(count.history, count.at).await
         };
         match checksum.await {
@@ -178,15 +184,15 @@ impl Serving {
                 extensions::set_checksum(&mut response, checksum);
                 response
             }
-            Err(unanswered) => Response::new((&CountAnswer::Unanswered(unanswered)).into()),
+            Err(reason) => Response::new((&CountAnswer::Unanswered(reason)).into()),
         }
     }
 
-    /// The windows of the `wanted` mirrors, or of all mirrors if it is empty.
-    fn windows(&self, wanted: &[MirrorId]) -> Windows {
-        let hosted = match wanted {
+    /// The windows of the `requested` mirrors, or of all mirrors if it is empty.
+    fn windows(&self, requested: &[MirrorId]) -> Windows {
+        let hosted = match requested {
             [] => self.mirrors.all(),
-            wanted => wanted.iter().filter_map(|mirror| self.mirrors.hosted(mirror)).collect(),
+            requested => requested.iter().filter_map(|mirror| self.mirrors.hosted(mirror)).collect(),
         };
         let mirrors = hosted.iter().map(|hosted| window(hosted)).collect();
         Windows { slots: self.mirrors.slots(), mirrors }

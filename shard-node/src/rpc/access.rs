@@ -13,12 +13,19 @@ pub(super) enum Method {
     Read,
 }
 
+/// Returns the caller, or an error if it is unauthenticated.
+pub(super) fn authenticate(extensions: &Extensions) -> Result<Caller, Status> {
+    Caller::of(extensions).ok_or_else(|| Status::unauthenticated("the caller is not authenticated"))
+}
+
 /// Returns the caller, or an error if it is unauthenticated or may not call the method.
-pub(super) fn check(extensions: &Extensions, method: Method) -> Result<Caller, Status> {
-    let caller = Caller::of(extensions).ok_or_else(|| Status::unauthenticated("the caller is not known"))?;
+pub(super) fn authorize(extensions: &Extensions, method: Method) -> Result<Caller, Status> {
+    let caller = authenticate(extensions)?;
     match (caller, method) {
         (Caller::Proxy | Caller::Trusted, Method::Session | Method::Read)
         | (Caller::Shard { .. }, Method::Read) => Ok(caller),
-        (Caller::Shard { .. }, Method::Session) => Err(Status::permission_denied("sessions are for proxies")),
+        (Caller::Shard { .. }, Method::Session) => {
+            Err(Status::permission_denied("only proxies may open sessions"))
+        }
     }
 }

@@ -5,48 +5,64 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use weir_core::message::{CountRequest, Counted, SnapshotStart, Unanswered};
 use weir_daemon::peer::Caller;
 
+use super::sender::{ResponseSender, SendError};
 use crate::shard::cell::ShardCell;
 
 /// The most reads in flight for proxies; further ones wait. Each references a chunk of up to 2,000 objects
 /// and holds one or two messages of `BATCH_BYTES`: 64 × 2 × 256 KiB = 32 MiB.
-const FOR_PROXIES: usize = 64;
+const MAX_PROXY_READS: usize = 64;
 
 /// The most reads in flight for starting nodes. They copy everything, which delays the lists of proxies'
 /// clients.
-const FOR_NODES: usize = 8;
+const MAX_NODE_READS: usize = 8;
 
 /// The concurrency limiter for bulk reads.
 #[derive(Debug)]
-pub(super) struct Bulk {
+pub(super) struct BulkReadLimiter {
     proxies: Semaphore,
     nodes: Semaphore,
 }
 
-// === impl Bulk ===
+// === impl BulkReadLimiter ===
 
-impl Default for Bulk {
+impl Default for BulkReadLimiter {
     fn default() -> Self {
-        Self { proxies: Semaphore::new(FOR_PROXIES), nodes: Semaphore::new(FOR_NODES) }
+        Self { proxies: Semaphore::new(MAX_PROXY_READS), nodes: Semaphore::new(MAX_NODE_READS) }
     }
 }
 
-impl Bulk {
+impl BulkReadLimiter {
     /// Waits for a permit from the caller's pool.
-    pub(super) async fn enter(&self, caller: Caller) -> SemaphorePermit<'_> {
-        let room = match caller {
+    pub(super) async fn acquire(&self, caller: Caller) -> SemaphorePermit<'_> {
+        let pool = match caller {
             Caller::Proxy | Caller::Trusted => &self.proxies,
             Caller::Shard { .. } => &self.nodes,
         };
-        room.acquire().await.expect("never closed")
+        pool.acquire().await.expect("the semaphore is never closed")
+    }
+
+    /// Waits for a permit for a streamed response, unless the peer closes the stream or shutdown starts.
+    pub(super) async fn acquire_for_stream<T>(
+        &self,
+        caller: Caller,
+        sender: &ResponseSender<T>,
+    ) -> Result<SemaphorePermit<'_>, SendError> {
+        tokio::select! {
+            biased;
+            () = sender.closed() => Err(SendError::Closed),
+            () = sender.stopping() => Err(SendError::ShuttingDown),
+            permit = self.acquire(caller) => Ok(permit),
+        }
     }
 
     /// Counts the matching objects under a permit, yielding between chunks.
     pub(super) async fn count(
         &self,
         caller: Caller,
-        (cell, mut request): (&ShardCell, CountRequest),
+        cell: &ShardCell,
+        mut request: CountRequest,
     ) -> Result<Counted, Unanswered> {
-        let _room = self.enter(caller).await;
+        let _permit = self.acquire(caller).await;
         let mut total = Counted::default();
         loop {
             let (counted, next) = cell.count_chunk(&request)?;

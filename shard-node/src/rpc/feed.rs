@@ -20,9 +20,10 @@ use weir_proto::extensions::ComparisonReport;
 use weir_proto::feed::{Entry, Proof, Prove, Subscribe};
 use weir_proto::{Encoded, MirrorRange, Spoken, extensions, wire};
 
-use self::encode::Encodings;
-use self::subscribe::Heard;
-use super::sender::{self, Answers};
+use self::encode::EncodingCache;
+use self::subscribe::SubscriberInfo;
+use super::access::authenticate;
+use super::sender::{self, ResponseStream};
 use crate::feed::consistency::Comparison;
 use crate::feed::freshness::scope::{self, Detail};
 use crate::feed::handle::FeedHandle;
@@ -32,13 +33,13 @@ use crate::refusal;
 
 /// Serves the feeds of this process. Clones share the same state.
 #[derive(Clone, Debug)]
-pub struct FeedService(Arc<Serving>);
+pub struct FeedService(Arc<FeedServiceState>);
 
 #[derive(Debug)]
-struct Serving {
+struct FeedServiceState {
     feeds: Arc<Feeds>,
     lifecycle: Lifecycle,
-    encodings: Arc<Encodings>,
+    encodings: Arc<EncodingCache>,
 }
 
 // === impl FeedService ===
@@ -46,48 +47,48 @@ struct Serving {
 impl FeedService {
     /// Creates the service. Subscriptions run as tasks of `lifecycle` and end at shutdown.
     pub fn new(feeds: Arc<Feeds>, lifecycle: Lifecycle) -> Self {
-        Self(Arc::new(Serving { feeds, lifecycle, encodings: Arc::default() }))
+        Self(Arc::new(FeedServiceState { feeds, lifecycle, encodings: Arc::default() }))
     }
 }
 
 #[tonic::async_trait]
 impl wire::feed_server::Feed for FeedService {
-    type SubscribeStream = Answers<Encoded<wire::FeedAnswer>>;
+    type SubscribeStream = ResponseStream<Encoded<wire::FeedAnswer>>;
 
     async fn subscribe(
         &self,
         request: Request<wire::Subscribe>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
-        let Serving { feeds, lifecycle, encodings } = &*self.0;
-        let caller = caller(request.extensions())?;
+        let FeedServiceState { feeds, lifecycle, encodings } = &*self.0;
+        let caller = authenticate(request.extensions())?;
         let Subscribe { spoken, range, after, history, writer } = request.into_inner().try_into()?;
         let protocol = Spoken::OURS.agree(spoken)?;
-        may_subscribe(caller, &range.slots)?;
+        authorize_subscription(caller, &range.slots)?;
         let standing = Standing { history, after, writer: writer.unwrap_or_default() };
         let subscribed = feeds.subscribe(&range.mirror, standing).await;
-        let subscription = subscribed.map_err(|why| refused(why, &range))?;
-        let (out, answers) = sender::channel(lifecycle);
-        let knows_releases = writer.is_some();
-        let heard = Heard { range, protocol, knows_releases };
-        let task = subscribe::run(subscription, heard, encodings.clone(), out);
+        let subscription = subscribed.map_err(|error| start_error_status(error, &range))?;
+        let (sender, responses) = sender::channel(lifecycle);
+        let supports_written = writer.is_some();
+        let subscriber = SubscriberInfo { range, protocol, supports_written };
+        let task = subscribe::run(subscription, subscriber, encodings.clone(), sender);
         lifecycle.spawn("subscription", task);
-        Ok(Response::new(answers))
+        Ok(Response::new(responses))
     }
 
     async fn prove(&self, request: Request<wire::Prove>) -> Result<Response<wire::Proof>, Status> {
         // Any authenticated caller may request a proof, which reveals no object content. It may also
         // invalidate a history, which is dropped only once however many callers request that.
-        caller(request.extensions())?;
+        authenticate(request.extensions())?;
         let wants_comparison = extensions::wants_comparison(&request);
         let prove = Prove::try_from(request.into_inner())?;
         let running = self.0.feeds.running(&prove.mirror);
         let running =
-            running.ok_or_else(|| Status::failed_precondition("no feed of the mirror runs here"))?;
+            running.ok_or_else(|| Status::failed_precondition("this node runs no feed of the mirror"))?;
         if wants_comparison {
             return compare(&running.handle).await;
         }
         let proof = prove_at(&running.handle, &prove).await;
-        let proof = proof.ok_or_else(|| Status::unavailable("the feed cannot prove it now"))?;
+        let proof = proof.ok_or_else(|| Status::unavailable("the feed cannot prove freshness now"))?;
         Ok(Response::new((&proof).into()))
     }
 }
@@ -108,15 +109,15 @@ async fn compare(feed: &FeedHandle) -> Result<Response<wire::Proof>, Status> {
 async fn prove_at(feed: &FeedHandle, prove: &Prove) -> Option<Proof> {
     let asked_at = feed.position().unwrap_or_default();
     let source = feed.source().unwrap_or(SourceId(0));
-    let of = |revision, entries| Proof { source, revision, asked_at, entries, can_tick: feed.can_tick() };
+    let proof = |revision, entries| Proof { source, revision, asked_at, entries, can_tick: feed.can_tick() };
     if let Some(history) = prove.doubted {
         feed.doubt(history);
     }
     if prove.wants_tick {
-        return Some(of(feed.tick().await?, None));
+        return Some(proof(feed.tick().await?, None));
     }
     if !prove.wants_entries {
-        return Some(of(feed.newest(prove.wants_catch_up).await?, None));
+        return Some(proof(feed.newest(prove.wants_catch_up).await?, None));
     }
     let detail = if prove.wants_digests { Detail::Bytes } else { Detail::Metadata };
     let content = feed.scope(prove.scope.clone(), detail).await?;
@@ -124,28 +125,26 @@ async fn prove_at(feed: &FeedHandle, prove: &Prove) -> Option<Proof> {
     let entries = content.entries().iter().cloned();
     let entries =
         entries.map(|scope::Entry { key, uid, rv, digest }| Entry { key, uid, rv, digest }).collect();
-    content.is_whole().then(|| of(content.revision(), Some(entries)))
-}
-
-fn caller(extensions: &http::Extensions) -> Result<Caller, Status> {
-    Caller::of(extensions).ok_or_else(|| Status::unauthenticated("the caller is not known"))
+    content.is_whole().then(|| proof(content.revision(), Some(entries)))
 }
 
 /// Authorizes a subscription: a shard node only for its own slots, and a proxy, which holds no objects,
 /// never.
-fn may_subscribe(caller: Caller, slots: &SlotSet) -> Result<(), Status> {
+fn authorize_subscription(caller: Caller, slots: &SlotSet) -> Result<(), Status> {
     match caller {
         Caller::Trusted => Ok(()),
         Caller::Shard { index, count } if SlotSet::of_shard(index, count).covers(slots) => Ok(()),
-        Caller::Shard { .. } => Err(Status::permission_denied("a shard subscribes to its own slots")),
-        Caller::Proxy => Err(Status::permission_denied("subscriptions are for shard nodes")),
+        Caller::Shard { .. } => {
+            Err(Status::permission_denied("a shard node may subscribe only to its own slots"))
+        }
+        Caller::Proxy => Err(Status::permission_denied("only shard nodes may subscribe")),
     }
 }
 
-fn refused(why: NoFeed, range: &MirrorRange) -> Status {
-    match why {
+fn start_error_status(error: NoFeed, range: &MirrorRange) -> Status {
+    match error {
         NoFeed::Unmirrored(reason) => refusal::to_status(&range.mirror, reason),
-        NoFeed::Unreachable | NoFeed::Stopping => Status::unavailable(why.to_string()),
+        NoFeed::Unreachable | NoFeed::Stopping => Status::unavailable(error.to_string()),
     }
 }
 
@@ -157,7 +156,8 @@ mod tests {
 
     #[test]
     fn a_shard_subscribes_to_its_own_slots_and_a_proxy_to_none() {
-        let (own, all) = (SlotSet::of_shard(1, 4), SlotSet::ALL);
+        let own = SlotSet::of_shard(1, 4);
+        let all = SlotSet::ALL;
         let shard = Caller::Shard { index: 1, count: 4 };
         let half = Caller::Shard { index: 0, count: 2 };
         for (caller, slots, is_allowed) in [
@@ -170,11 +170,11 @@ mod tests {
             (Caller::Proxy, own, false),
             (Caller::Proxy, SlotSet::EMPTY, false),
         ] {
-            let refused = may_subscribe(caller, &slots).err().map(|status| status.code());
+            let code = authorize_subscription(caller, &slots).err().map(|status| status.code());
             let expected = (!is_allowed).then_some(Code::PermissionDenied);
-            assert_eq!(refused, expected, "{caller} {slots:?}");
+            assert_eq!(code, expected, "{caller} {slots:?}");
         }
-        let unknown = caller(&http::Extensions::new()).unwrap_err();
+        let unknown = authenticate(&http::Extensions::new()).unwrap_err();
         assert_eq!(unknown.code(), Code::Unauthenticated);
     }
 }

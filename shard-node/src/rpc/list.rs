@@ -4,21 +4,21 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use tonic::Status;
-use weir_core::message::{SnapshotChunk, SnapshotRequest, SnapshotStart, Unanswered};
-use weir_core::{Object, ObjectKey};
+use weir_core::message::{SnapshotChunk, SnapshotRequest, SnapshotStart};
+
 use weir_daemon::peer::Caller;
-use weir_proto::limits::BATCH_BYTES;
+
 use weir_proto::read::ListAnswer;
 use weir_proto::wire;
 
-use super::Serving;
-use super::sender::{Lost, Out};
+use super::ShardServiceState;
+use super::batch::batch_len;
+use super::sender::{ResponseSender, SendError};
 use crate::host::Hosted;
 use crate::shard::cell::ShardCell;
 
 /// A snapshot read in progress.
-struct Listing {
+struct SnapshotRead {
     cell: Arc<ShardCell>,
     /// The remainder of the request.
     request: SnapshotRequest,
@@ -26,38 +26,37 @@ struct Listing {
 
 /// Streams chunks until the snapshot ends, the requested limit is reached, or a chunk cannot be served.
 pub(super) async fn run(
-    (serving, caller): (Arc<Serving>, Caller),
+    service: Arc<ShardServiceState>,
+    caller: Caller,
     hosted: Arc<Hosted>,
     request: SnapshotRequest,
-    out: Out<wire::ListAnswer>,
+    sender: ResponseSender<wire::ListAnswer>,
 ) {
-    let _room = tokio::select! {
-        biased;
-        () = out.gone() => return,
-        () = out.stopping() => return out.end(Lost::Stopping.into()).await,
-        room = serving.bulk.enter(caller) => room,
+    let _permit = match service.bulk.acquire_for_stream(caller, &sender).await {
+        Ok(permit) => permit,
+        Err(error) => return sender.end(error.into()).await,
     };
-    let listing = Listing { cell: hosted.cell.clone(), request };
-    if let Err(lost) = listing.answer(&out).await {
-        out.end(Status::from(lost)).await;
+    let read = SnapshotRead { cell: hosted.cell.clone(), request };
+    if let Err(error) = read.stream_to(&sender).await {
+        sender.end(error.into()).await;
     }
 }
 
-// === impl Listing ===
+// === impl SnapshotRead ===
 
-impl Listing {
-    async fn answer(mut self, out: &Out<wire::ListAnswer>) -> Result<(), Lost> {
+impl SnapshotRead {
+    async fn stream_to(mut self, sender: &ResponseSender<wire::ListAnswer>) -> Result<(), SendError> {
         loop {
             let chunk = match self.cell.snapshot(&self.request) {
                 Ok(chunk) => chunk,
-                Err(unanswered) => return refuse(unanswered, out).await,
+                Err(reason) => return sender.send((&ListAnswer::Unanswered(reason)).into()).await,
             };
             let next = chunk.next.clone();
-            let is_wanted = !chunk.objects.is_empty() || next.is_none();
+            let should_send = !chunk.objects.is_empty() || next.is_none();
             self.request.max_objects -= chunk.objects.len().min(self.request.max_objects);
-            if is_wanted {
-                for message in messages(chunk) {
-                    out.send((&ListAnswer::Chunk(message)).into()).await?;
+            if should_send {
+                for message in split_chunk(chunk) {
+                    sender.send((&ListAnswer::Chunk(message)).into()).await?;
                 }
             }
             match next {
@@ -67,42 +66,26 @@ impl Listing {
                 Some(_) | None => return Ok(()),
             }
             tokio::task::yield_now().await;
-            if out.is_lost() {
-                return Err(Lost::Gone);
+            if sender.is_closed() {
+                return Err(SendError::Closed);
             }
         }
     }
 }
 
-async fn refuse(unanswered: Unanswered, out: &Out<wire::ListAnswer>) -> Result<(), Lost> {
-    out.send((&ListAnswer::Unanswered(unanswered)).into()).await
-}
-
 /// Splits a chunk into messages of bounded size. All but the last continue after their last object.
-fn messages(chunk: SnapshotChunk) -> impl Iterator<Item = SnapshotChunk> {
+fn split_chunk(chunk: SnapshotChunk) -> impl Iterator<Item = SnapshotChunk> {
     let SnapshotChunk { objects, next } = chunk;
-    let mut left = Some((VecDeque::from(objects), next));
+    let mut remaining = Some((VecDeque::from(objects), next));
     std::iter::from_fn(move || {
-        let (mut objects, next) = left.take()?;
-        let part = first(&mut objects);
+        let (mut objects, next) = remaining.take()?;
+        let count = batch_len(objects.iter().map(Arc::as_ref));
+        let part: Vec<_> = objects.drain(..count).collect();
         if objects.is_empty() {
             return Some(SnapshotChunk { objects: part, next });
         }
-        let behind: Option<ObjectKey> = part.last().map(|object| object.key().clone());
-        left = Some((objects, next));
-        Some(SnapshotChunk { objects: part, next: behind })
+        let last_key = part.last().map(|object| object.key().clone());
+        remaining = Some((objects, next));
+        Some(SnapshotChunk { objects: part, next: last_key })
     })
-}
-
-/// Takes objects until they fill a message.
-fn first(objects: &mut VecDeque<Arc<Object>>) -> Vec<Arc<Object>> {
-    let mut part = Vec::new();
-    let mut bytes = 0;
-    while bytes < BATCH_BYTES
-        && let Some(object) = objects.pop_front()
-    {
-        bytes += object.bytes().len() + object.key().as_str().len();
-        part.push(object);
-    }
-    part
 }

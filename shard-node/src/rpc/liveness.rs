@@ -19,7 +19,7 @@ impl wire::liveness_server::Liveness for LivenessService {
         &self,
         request: Request<wire::ReportRequest>,
     ) -> Result<Response<wire::FeedReports>, Status> {
-        access::check(request.extensions(), Method::Read)?;
+        access::authorize(request.extensions(), Method::Read)?;
         ReportRequest::try_from(request.into_inner())?;
         Ok(Response::new(self.0.reports().into()))
     }

@@ -9,21 +9,21 @@ use weir_core::{MirrorId, SlotSet};
 use weir_proto::session::Unmirrored;
 
 #[cfg(test)]
-use self::fixed::Fixed;
+use self::fixed::FixedMirrors;
 use crate::host::{Host, Hosted};
 
 /// The mirrors that are served. Clones share the same mirrors.
 #[derive(Clone, Debug)]
-pub struct ServedMirrors(Origin);
+pub struct ServedMirrors(MirrorSource);
 
 /// The source of the mirrors.
 #[derive(Clone, Debug)]
-enum Origin {
+enum MirrorSource {
     /// The host of this process.
     Host(Arc<Host>),
-    /// A test.
+    /// The mirrors of a test.
     #[cfg(test)]
-    Fixed(Fixed),
+    Fixed(FixedMirrors),
 }
 
 // === impl ServedMirrors ===
@@ -31,57 +31,57 @@ enum Origin {
 impl ServedMirrors {
     /// Serves the mirrors of a host, which starts them on demand.
     pub fn of(host: Arc<Host>) -> Self {
-        Self(Origin::Host(host))
+        Self(MirrorSource::Host(host))
     }
 
     /// Serves the mirrors that a test starts.
     #[cfg(test)]
-    pub(super) fn fixed(fixed: Fixed) -> Self {
-        Self(Origin::Fixed(fixed))
+    pub(super) fn fixed(fixed: FixedMirrors) -> Self {
+        Self(MirrorSource::Fixed(fixed))
     }
 
     /// The slots that this process holds of every mirror.
     pub(super) fn slots(&self) -> SlotSet {
         match &self.0 {
-            Origin::Host(host) => host.slots(),
+            MirrorSource::Host(host) => host.slots(),
             #[cfg(test)]
-            Origin::Fixed(fixed) => fixed.slots(),
+            MirrorSource::Fixed(fixed) => fixed.slots(),
         }
     }
 
     /// Returns a mirror, starting it if necessary, which can be slow.
     pub(super) async fn attach(&self, id: &MirrorId) -> Result<Arc<Hosted>, Unmirrored> {
         match &self.0 {
-            Origin::Host(host) => host.attach(id).await,
+            MirrorSource::Host(host) => host.attach(id).await,
             #[cfg(test)]
-            Origin::Fixed(fixed) => fixed.attach(id).await,
+            MirrorSource::Fixed(fixed) => fixed.attach(id).await,
         }
     }
 
     /// Returns a mirror if it is running.
     pub(super) fn hosted(&self, id: &MirrorId) -> Option<Arc<Hosted>> {
         match &self.0 {
-            Origin::Host(host) => host.hosted(id),
+            MirrorSource::Host(host) => host.hosted(id),
             #[cfg(test)]
-            Origin::Fixed(fixed) => fixed.hosted(id),
+            MirrorSource::Fixed(fixed) => fixed.hosted(id),
         }
     }
 
     /// The reason that sessions are given for the end of a mirror.
     pub(super) fn end_reason(&self, id: &MirrorId) -> Unmirrored {
         match &self.0 {
-            Origin::Host(host) => host.end_reason(id),
+            MirrorSource::Host(host) => host.end_reason(id),
             #[cfg(test)]
-            Origin::Fixed(_) => Unmirrored::NotServed,
+            MirrorSource::Fixed(_) => Unmirrored::NotServed,
         }
     }
 
     /// All mirrors.
     pub(super) fn all(&self) -> Vec<Arc<Hosted>> {
         match &self.0 {
-            Origin::Host(host) => host.all(),
+            MirrorSource::Host(host) => host.all(),
             #[cfg(test)]
-            Origin::Fixed(fixed) => fixed.all(),
+            MirrorSource::Fixed(fixed) => fixed.all(),
         }
     }
 }

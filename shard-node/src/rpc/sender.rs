@@ -14,14 +14,14 @@ use weir_daemon::Lifecycle;
 
 /// The write timeout for one message. Proxies always read, so reaching it means a hung process or a dead
 /// connection. Messages queued until then pin nothing that the stores' longer windows do not keep anyway.
-pub(super) const STALL_LIMIT: Duration = Duration::from_secs(10);
+pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The write timeout for the final status.
-const LAST_WORD_LIMIT: Duration = Duration::from_secs(1);
+const STATUS_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends messages to a peer. Buffers one message while the connection writes another.
 #[derive(Debug)]
-pub(super) struct Out<T> {
+pub(super) struct ResponseSender<T> {
     sender: mpsc::Sender<Result<T, Status>>,
     lifecycle: Lifecycle,
 }
@@ -29,63 +29,63 @@ pub(super) struct Out<T> {
 /// The response stream. It ends when the sender is dropped, so a complete response marks its end in a
 /// message.
 #[derive(Debug)]
-pub struct Answers<T>(mpsc::Receiver<Result<T, Status>>);
+pub struct ResponseStream<T>(mpsc::Receiver<Result<T, Status>>);
 
 /// The reason why a message could not be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Lost {
+pub(super) enum SendError {
     /// The peer has closed the stream.
-    #[error("the peer is gone")]
-    Gone,
+    #[error("the peer closed the stream")]
+    Closed,
     /// The process is shutting down.
-    #[error("the process stops")]
-    Stopping,
+    #[error("the shard node is shutting down")]
+    ShuttingDown,
     /// The write timed out.
-    #[error("the peer has taken no message for {} s", STALL_LIMIT.as_secs())]
-    Stalled,
+    #[error("the peer has not read a message for {} s", WRITE_TIMEOUT.as_secs())]
+    Timeout,
 }
 
 /// Creates a sender and its response stream.
-pub(super) fn channel<T>(lifecycle: &Lifecycle) -> (Out<T>, Answers<T>) {
+pub(super) fn channel<T>(lifecycle: &Lifecycle) -> (ResponseSender<T>, ResponseStream<T>) {
     let (sender, receiver) = mpsc::channel(1);
-    (Out { sender, lifecycle: lifecycle.clone() }, Answers(receiver))
+    (ResponseSender { sender, lifecycle: lifecycle.clone() }, ResponseStream(receiver))
 }
 
-// === impl Out ===
+// === impl ResponseSender ===
 
-impl<T> Out<T> {
+impl<T> ResponseSender<T> {
     /// Sends a message once the buffer has room. Cancel safe.
-    pub(super) async fn send(&self, message: T) -> Result<(), Lost> {
+    pub(super) async fn send(&self, message: T) -> Result<(), SendError> {
         tokio::select! {
             biased;
-            () = self.stopping() => Err(Lost::Stopping),
-            sent = tokio::time::timeout(STALL_LIMIT, self.sender.send(Ok(message))) => match sent {
+            () = self.stopping() => Err(SendError::ShuttingDown),
+            sent = tokio::time::timeout(WRITE_TIMEOUT, self.sender.send(Ok(message))) => match sent {
                 Ok(Ok(())) => Ok(()),
-                Ok(Err(_)) => Err(Lost::Gone),
-                Err(_) => Err(Lost::Stalled),
+                Ok(Err(_)) => Err(SendError::Closed),
+                Err(_) => Err(SendError::Timeout),
             }
         }
     }
 
     /// Sends a response of one message. Nothing may have been sent on the channel before.
-    pub(super) fn answer(self, message: T) {
-        // This fails only if the peer is gone.
+    pub(super) fn send_only(self, message: T) {
+        // This fails only if the peer has closed the stream.
         let _ = self.sender.try_send(Ok(message));
     }
 
     /// Ends the stream with an error status.
     pub(super) async fn end(self, status: Status) {
         // A peer that does not read the status in time sees the stream end without it.
-        let _ = self.sender.send_timeout(Err(status), LAST_WORD_LIMIT).await;
+        let _ = self.sender.send_timeout(Err(status), STATUS_WRITE_TIMEOUT).await;
     }
 
     /// Waits until the peer closes the stream.
-    pub(super) async fn gone(&self) {
+    pub(super) async fn closed(&self) {
         self.sender.closed().await;
     }
 
-    /// Whether the peer has closed the stream, for a task that works for long between messages.
-    pub(super) fn is_lost(&self) -> bool {
+    /// Whether the peer has closed the stream, for a task that works for a long time between messages.
+    pub(super) fn is_closed(&self) -> bool {
         self.sender.is_closed()
     }
 
@@ -95,9 +95,9 @@ impl<T> Out<T> {
     }
 }
 
-// === impl Answers ===
+// === impl ResponseStream ===
 
-impl<T> Stream for Answers<T> {
+impl<T> Stream for ResponseStream<T> {
     type Item = Result<T, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -105,15 +105,15 @@ impl<T> Stream for Answers<T> {
     }
 }
 
-// === impl Lost ===
+// === impl SendError ===
 
-impl From<Lost> for Status {
-    fn from(lost: Lost) -> Self {
-        let message = lost.to_string();
-        match lost {
-            Lost::Gone => Self::cancelled(message),
-            Lost::Stopping => Self::unavailable(message),
-            Lost::Stalled => Self::deadline_exceeded(message),
+impl From<SendError> for Status {
+    fn from(error: SendError) -> Self {
+        let message = error.to_string();
+        match error {
+            SendError::Closed => Self::cancelled(message),
+            SendError::ShuttingDown => Self::unavailable(message),
+            SendError::Timeout => Self::deadline_exceeded(message),
         }
     }
 }

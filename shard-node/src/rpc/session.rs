@@ -1,4 +1,4 @@
-//! One proxy's session: passes its requests to the mirrors' nodes and sends their messages back in flushes.
+//! One proxy's session: passes its requests to the mirrors' shards and sends their messages back in flushes.
 //!
 //! One task does both, so nothing is read from a peer that has stopped reading. Its registrations then cannot
 //! grow, and its queue stays within their credit. Stores never wait for a session.
@@ -20,20 +20,20 @@ use tokio::time::Instant;
 use tonic::{Status, Streaming};
 use tracing::debug;
 use weir_core::MirrorId;
-use weir_core::message::ToNode as NodeMessage;
+use weir_core::message::ToNode as ShardMessage;
 use weir_proto::session::{FromNode, MirrorNumber, Names, Open, Registration, ToNode, Unmirrored};
 use weir_proto::{Encoded, ProtocolError, Spoken, wire};
 
-use self::attached::{Carried, OpenError};
-use self::schedule::{News, Pace};
-use super::Serving;
-use super::sender::{Lost, Out};
+use self::attached::{AttachedMirror, OpenError};
+use self::schedule::{FlushSchedule, Urgency};
+use super::ShardServiceState;
+use super::sender::{ResponseSender, SendError};
 use crate::host::Hosted;
 use crate::shard::SessionId;
 use crate::shard::cell::OutboxNotify;
 
 /// The timeout for the peer's `Hello`.
-const HELLO_LIMIT: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The most mirrors per session, including those being attached. A cluster has a few hundred resources, and
 /// each costs the session less than 1 KiB.
@@ -42,35 +42,35 @@ const MAX_MIRRORS: usize = 4_096;
 /// One proxy's session.
 struct Session {
     id: SessionId,
-    serving: Arc<Serving>,
-    out: Out<Encoded<wire::FromNode>>,
-    /// Notified when a node has queued a message.
-    wake: OutboxNotify,
-    mirrors: BTreeMap<MirrorNumber, Carried>,
-    attaching: FuturesUnordered<BoxFuture<'static, Attaching>>,
+    service: Arc<ShardServiceState>,
+    sender: ResponseSender<Encoded<wire::FromNode>>,
+    /// Notified when a shard has queued a message.
+    notify: OutboxNotify,
+    mirrors: BTreeMap<MirrorNumber, AttachedMirror>,
+    attaching: FuturesUnordered<BoxFuture<'static, AttachResult>>,
     /// The ids of the mirrors in `attaching`.
-    awaited: HashSet<MirrorId>,
-    pace: Pace,
+    attaching_ids: HashSet<MirrorId>,
+    schedule: FlushSchedule,
 }
 
 /// A requested mirror and the result of attaching it.
-type Attaching = (MirrorId, Result<Arc<Hosted>, Unmirrored>);
+type AttachResult = (MirrorId, Result<Arc<Hosted>, Unmirrored>);
 
 /// The reason why a session ended other than by the peer closing it.
 #[derive(Debug, thiserror::Error)]
-enum Ended {
+enum SessionError {
     #[error(transparent)]
-    Lost(#[from] Lost),
-    #[error("the session was broken off")]
-    Broken(#[source] Status),
-    #[error("a message of the peer")]
+    Send(#[from] SendError),
+    #[error("cannot read from the peer")]
+    Receive(#[source] Status),
+    #[error("invalid message from the peer")]
     Protocol(#[from] ProtocolError),
-    #[error("no hello within {} s", HELLO_LIMIT.as_secs())]
-    Silent,
-    #[error("hello comes first")]
+    #[error("no hello within {} s", HELLO_TIMEOUT.as_secs())]
+    HelloTimeout,
+    #[error("the first message must be a hello")]
     NoHello,
-    #[error("hello comes once")]
-    HelloAgain,
+    #[error("duplicate hello")]
+    DuplicateHello,
     #[error("more than {MAX_MIRRORS} mirrors on one session")]
     TooManyMirrors,
     #[error(transparent)]
@@ -79,20 +79,20 @@ enum Ended {
 
 /// Serves a session until either side ends it or shutdown starts. Its registrations are always removed.
 pub(super) async fn run(
-    serving: Arc<Serving>,
+    service: Arc<ShardServiceState>,
     mut incoming: Streaming<wire::ToNode>,
-    out: Out<Encoded<wire::FromNode>>,
+    sender: ResponseSender<Encoded<wire::FromNode>>,
 ) {
-    let mut session = Session::new(serving.clone(), out);
-    serving.metrics.sessions.inc();
-    let ended = session.serve(&mut incoming).await;
-    serving.metrics.sessions.dec();
-    let (id, out) = session.leave();
-    match ended {
+    let mut session = Session::new(service.clone(), sender);
+    service.metrics.sessions.inc();
+    let result = session.serve(&mut incoming).await;
+    service.metrics.sessions.dec();
+    let (id, sender) = session.close();
+    match result {
         Ok(()) => debug!(session = id.0, "session ended"),
-        Err(ended) => {
-            debug!(session = id.0, error = &ended as &dyn std::error::Error, "session ended");
-            out.end(ended.into()).await;
+        Err(error) => {
+            debug!(session = id.0, error = &error as &dyn std::error::Error, "session ended");
+            sender.end(error.into()).await;
         }
     }
 }
@@ -100,41 +100,41 @@ pub(super) async fn run(
 // === impl Session ===
 
 impl Session {
-    fn new(serving: Arc<Serving>, out: Out<Encoded<wire::FromNode>>) -> Self {
+    fn new(service: Arc<ShardServiceState>, sender: ResponseSender<Encoded<wire::FromNode>>) -> Self {
         Self {
-            id: serving.session_id(),
-            serving,
-            out,
-            wake: OutboxNotify { now: Arc::default(), later: Arc::default() },
+            id: service.next_session_id(),
+            service,
+            sender,
+            notify: OutboxNotify { now: Arc::default(), later: Arc::default() },
             mirrors: BTreeMap::new(),
             attaching: FuturesUnordered::new(),
-            awaited: HashSet::new(),
-            pace: Pace::new(Instant::now()),
+            attaching_ids: HashSet::new(),
+            schedule: FlushSchedule::new(Instant::now()),
         }
     }
 
     /// Drops all registrations, and returns the sender for the final status.
-    fn leave(self) -> (SessionId, Out<Encoded<wire::FromNode>>) {
-        (self.id, self.out)
+    fn close(self) -> (SessionId, ResponseSender<Encoded<wire::FromNode>>) {
+        (self.id, self.sender)
     }
 
-    async fn serve(&mut self, incoming: &mut Streaming<wire::ToNode>) -> Result<(), Ended> {
-        if !self.greet(incoming).await? {
+    async fn serve(&mut self, incoming: &mut Streaming<wire::ToNode>) -> Result<(), SessionError> {
+        if !self.handshake(incoming).await? {
             return Ok(());
         }
         loop {
-            if self.pace.is_due(Instant::now()) {
+            if self.schedule.is_due(Instant::now()) {
                 self.flush().await?;
             }
             tokio::select! {
                 biased;
-                () = self.out.stopping() => return Err(Lost::Stopping.into()),
-                () = self.out.gone() => return Ok(()),
-                () = self.wake.now.notified(), if self.pace.news() < News::Awaited => self.pace.hear(News::Awaited),
-                () = self.wake.later.notified(), if self.pace.news() < News::Frontier => self.pace.hear(News::Frontier),
-                Some((id, attached)) = self.attaching.next() => self.attached(&id, attached).await?,
-                () = tokio::time::sleep_until(self.pace.due()) => {}
-                message = incoming.message() => match message.map_err(Ended::Broken)? {
+                () = self.sender.stopping() => return Err(SendError::ShuttingDown.into()),
+                () = self.sender.closed() => return Ok(()),
+                () = self.notify.now.notified(), if self.schedule.urgency() < Urgency::Awaited => self.schedule.on_queued(Urgency::Awaited),
+                () = self.notify.later.notified(), if self.schedule.urgency() < Urgency::Frontier => self.schedule.on_queued(Urgency::Frontier),
+                Some((id, attached)) = self.attaching.next() => self.on_attached(&id, attached).await?,
+                () = tokio::time::sleep_until(self.schedule.deadline()) => {}
+                message = incoming.message() => match message.map_err(SessionError::Receive)? {
                     Some(message) => self.on_message(message.try_into()?)?,
                     None => return Ok(()),
                 },
@@ -143,172 +143,172 @@ impl Session {
     }
 
     /// Performs the handshake. Returns false if the peer left before it.
-    async fn greet(&mut self, incoming: &mut Streaming<wire::ToNode>) -> Result<bool, Ended> {
+    async fn handshake(&mut self, incoming: &mut Streaming<wire::ToNode>) -> Result<bool, SessionError> {
         let message = tokio::select! {
             biased;
-            () = self.out.stopping() => return Err(Lost::Stopping.into()),
-            () = self.out.gone() => return Ok(false),
-            message = tokio::time::timeout(HELLO_LIMIT, incoming.message()) => message,
+            () = self.sender.stopping() => return Err(SendError::ShuttingDown.into()),
+            () = self.sender.closed() => return Ok(false),
+            message = tokio::time::timeout(HELLO_TIMEOUT, incoming.message()) => message,
         };
-        let message = message.map_err(|_| Ended::Silent)?.map_err(Ended::Broken)?;
+        let message = message.map_err(|_| SessionError::HelloTimeout)?.map_err(SessionError::Receive)?;
         let Some(message) = message else { return Ok(false) };
-        let ToNode::Hello(theirs) = message.try_into()? else { return Err(Ended::NoHello) };
-        let protocol = Spoken::OURS.agree(theirs)?;
-        let slots = self.serving.mirrors.slots();
-        self.say(&FromNode::Welcome { protocol, slots }).await?;
+        let ToNode::Hello(peer_versions) = message.try_into()? else { return Err(SessionError::NoHello) };
+        let protocol = Spoken::OURS.agree(peer_versions)?;
+        let slots = self.service.mirrors.slots();
+        self.send(&FromNode::Welcome { protocol, slots }).await?;
         Ok(true)
     }
 
-    fn on_message(&mut self, message: ToNode) -> Result<(), Ended> {
+    fn on_message(&mut self, message: ToNode) -> Result<(), SessionError> {
         match message {
-            ToNode::Hello(_) => return Err(Ended::HelloAgain),
+            ToNode::Hello(_) => return Err(SessionError::DuplicateHello),
             ToNode::Attach(id) => self.attach(id)?,
             ToNode::Detach(mirror) => drop(self.mirrors.remove(&mirror)),
             ToNode::Open(open) => self.open(open)?,
-            ToNode::Close(registration) => self.hand(registration, NodeMessage::Close(registration.id)),
-            ToNode::Credit(registration, more) => {
-                self.hand(registration, NodeMessage::Credit(registration.id, more));
+            ToNode::Close(registration) => self.forward(registration, ShardMessage::Close(registration.id)),
+            ToNode::Credit(registration, credit) => {
+                self.forward(registration, ShardMessage::Credit(registration.id, credit));
             }
-            ToNode::Names(names) => self.change(names)?,
-            ToNode::Reach(mirror, at) => {
-                if let Some(carried) = self.mirrors.get(&mirror) {
-                    carried.reach(at);
+            ToNode::Names(names) => self.edit_names(names)?,
+            ToNode::Reach(number, at) => {
+                if let Some(mirror) = self.mirrors.get(&number) {
+                    mirror.reach(at);
                 }
             }
         }
         Ok(())
     }
 
-    /// Passes a message to the mirror's node. One for an unattached mirror raced with its end and is ignored.
-    fn hand(&self, registration: Registration, message: NodeMessage) {
-        if let Some(carried) = self.mirrors.get(&registration.mirror) {
-            carried.hand(message);
+    /// Passes a message to the mirror's shard. One for an unattached mirror raced with its end and is ignored.
+    fn forward(&self, registration: Registration, message: ShardMessage) {
+        if let Some(mirror) = self.mirrors.get(&registration.mirror) {
+            mirror.forward(message);
         }
     }
 
-    fn open(&self, open: Open) -> Result<(), Ended> {
+    fn open(&self, open: Open) -> Result<(), SessionError> {
         match self.mirrors.get(&open.registration.mirror) {
-            Some(carried) => Ok(carried.open(open)?),
+            Some(mirror) => Ok(mirror.open(open)?),
             None => Ok(()),
         }
     }
 
-    fn change(&self, names: Names) -> Result<(), Ended> {
+    fn edit_names(&self, names: Names) -> Result<(), SessionError> {
         match self.mirrors.get(&names.registration.mirror) {
-            Some(carried) => Ok(carried.change(names)?),
+            Some(mirror) => Ok(mirror.edit_names(names)?),
             None => Ok(()),
         }
     }
 
     /// Starts attaching a mirror, which can be slow, without blocking the session. Does nothing if the mirror
     /// is already attached or being attached.
-    fn attach(&mut self, id: MirrorId) -> Result<(), Ended> {
-        let is_carried = self.mirrors.values().any(|carried| *carried.id() == id);
-        if is_carried || self.awaited.contains(&id) {
+    fn attach(&mut self, id: MirrorId) -> Result<(), SessionError> {
+        let is_attached = self.mirrors.values().any(|mirror| *mirror.id() == id);
+        if is_attached || self.attaching_ids.contains(&id) {
             return Ok(());
         }
-        if self.mirrors.len() + self.awaited.len() >= MAX_MIRRORS {
-            return Err(Ended::TooManyMirrors);
+        if self.mirrors.len() + self.attaching_ids.len() >= MAX_MIRRORS {
+            return Err(SessionError::TooManyMirrors);
         }
-        self.awaited.insert(id.clone());
-        let serving = self.serving.clone();
+        self.attaching_ids.insert(id.clone());
+        let service = self.service.clone();
         let attaching = async move {
-            let attached = serving.mirrors.attach(&id).await;
+            let attached = service.mirrors.attach(&id).await;
             (id, attached)
         };
         self.attaching.push(attaching.boxed());
         Ok(())
     }
 
-    async fn attached(
+    async fn on_attached(
         &mut self,
         id: &MirrorId,
         attached: Result<Arc<Hosted>, Unmirrored>,
-    ) -> Result<(), Ended> {
-        self.awaited.remove(id);
+    ) -> Result<(), SessionError> {
+        self.attaching_ids.remove(id);
         match attached {
-            Err(reason) => self.say(&FromNode::Unmirrored { mirror: id.clone(), reason }).await,
+            Err(reason) => self.send(&FromNode::Unmirrored { mirror: id.clone(), reason }).await,
             Ok(hosted) => {
                 // The mirror's first messages stay queued until the next flush, so they follow `Attached`.
-                let (carried, attached) = Carried::new(hosted, self.id, &self.wake);
-                self.mirrors.insert(attached.mirror, carried);
-                self.say(&FromNode::Attached(attached)).await
+                let (mirror, attached) = AttachedMirror::new(hosted, self.id, &self.notify);
+                self.mirrors.insert(attached.mirror, mirror);
+                self.send(&FromNode::Attached(attached)).await
             }
         }
     }
 
     /// Sends all queued messages, or an empty flush if a heartbeat is due.
-    async fn flush(&mut self) -> Result<(), Ended> {
+    async fn flush(&mut self) -> Result<(), SessionError> {
         let now = Instant::now();
-        let looks = self.pace.begin(now);
-        if looks.at_floors {
-            self.end_mirrors().await?;
+        let periodic = self.schedule.start_flush(now);
+        if periodic.check_floors {
+            self.report_stopped_mirrors().await?;
         }
         let mut parts = Vec::new();
-        let mut learned = Vec::new();
-        for (number, carried) in &mut self.mirrors {
-            learned.extend(carried.learned().map(|facts| FromNode::Learned(*number, facts)));
-            parts.extend(carried.said(looks.at_floors).into_iter().map(|said| (*number, said)));
+        let mut fact_updates = Vec::new();
+        for (number, mirror) in &mut self.mirrors {
+            fact_updates.extend(mirror.changed_facts().map(|facts| FromNode::Learned(*number, facts)));
+            parts.extend(mirror.take_messages(periodic.check_floors).into_iter().map(|part| (*number, part)));
         }
-        for learned in learned {
-            self.say(&learned).await?;
+        for message in fact_updates {
+            self.send(&message).await?;
         }
         // The previous flush may already have sent the message that caused this wakeup.
-        if parts.is_empty() && !looks.is_beat {
+        if parts.is_empty() && !periodic.is_heartbeat {
             return Ok(());
         }
-        self.pace.spoke(now);
-        let is_beat = parts.is_empty();
+        self.schedule.on_flushed(now);
+        let is_heartbeat = parts.is_empty();
         for message in flush::messages(&parts) {
             let message = Encoded::Message(message);
-            let metrics = &self.serving.metrics;
+            let metrics = &self.service.metrics;
             metrics.flush_bytes.inc_by(message.size() as u64);
-            if is_beat {
+            if is_heartbeat {
                 metrics.heartbeats.inc();
             } else {
                 metrics.flushes.inc();
             }
-            self.out.send(message).await?;
+            self.sender.send(message).await?;
         }
         Ok(())
     }
 
     /// Notifies the peer of attached mirrors that have stopped.
-    async fn end_mirrors(&mut self) -> Result<(), Ended> {
-        let mirrors = &self.serving.mirrors;
-        let is_gone = |carried: &Carried| {
-            mirrors.hosted(carried.id()).is_none_or(|hosted| hosted.number != carried.number())
+    async fn report_stopped_mirrors(&mut self) -> Result<(), SessionError> {
+        let mirrors = &self.service.mirrors;
+        let has_stopped = |mirror: &AttachedMirror| {
+            mirrors.hosted(mirror.id()).is_none_or(|hosted| hosted.number != mirror.number())
         };
-        let gone: Vec<_> =
-            self.mirrors.values().filter(|carried| is_gone(carried)).map(Carried::number).collect();
-        for number in gone {
-            let Some(carried) = self.mirrors.remove(&number) else { continue };
-            let mirror = carried.id().clone();
-            drop(carried);
-            let reason = self.serving.mirrors.end_reason(&mirror);
-            self.say(&FromNode::Unmirrored { mirror, reason }).await?;
+        let stopped: Vec<_> =
+            self.mirrors.values().filter(|mirror| has_stopped(mirror)).map(AttachedMirror::number).collect();
+        for number in stopped {
+            let Some(mirror) = self.mirrors.remove(&number) else { continue };
+            let id = mirror.id().clone();
+            drop(mirror);
+            let reason = self.service.mirrors.end_reason(&id);
+            self.send(&FromNode::Unmirrored { mirror: id, reason }).await?;
         }
         Ok(())
     }
 
-    async fn say(&mut self, message: &FromNode) -> Result<(), Ended> {
-        Ok(self.out.send(Encoded::Message(message.into())).await?)
+    async fn send(&mut self, message: &FromNode) -> Result<(), SessionError> {
+        Ok(self.sender.send(Encoded::Message(message.into())).await?)
     }
 }
 
-// === impl Ended ===
+// === impl SessionError ===
 
-impl From<Ended> for Status {
-    fn from(ended: Ended) -> Self {
-        let message = ended.to_string();
-        match ended {
-            Ended::Lost(lost) => lost.into(),
-            Ended::Broken(status) => status,
-            Ended::Protocol(error) => error.into(),
-            Ended::Silent => Self::deadline_exceeded(message),
-            Ended::NoHello | Ended::HelloAgain => Self::invalid_argument(message),
-            Ended::TooManyMirrors => Self::resource_exhausted(message),
-            Ended::Open(error) => error.into(),
+impl From<SessionError> for Status {
+    fn from(error: SessionError) -> Self {
+        let message = error.to_string();
+        match error {
+            SessionError::Send(error) => error.into(),
+            SessionError::Receive(status) => status,
+            SessionError::Protocol(error) => error.into(),
+            SessionError::HelloTimeout => Self::deadline_exceeded(message),
+            SessionError::NoHello | SessionError::DuplicateHello => Self::invalid_argument(message),
+            SessionError::TooManyMirrors => Self::resource_exhausted(message),
+            SessionError::Open(error) => error.into(),
         }
     }
 }

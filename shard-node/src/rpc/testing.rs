@@ -23,39 +23,39 @@ use weir_proto::{Encoded, Spoken, wire};
 use super::ShardService;
 use super::metrics::ShardServiceMetrics;
 use super::mirrors::ServedMirrors;
-use super::mirrors::fixed::Fixed;
+use super::mirrors::fixed::FixedMirrors;
 use crate::host::Hosted;
 use crate::shard::cell::ShardCell;
 use crate::testing::{rv, table};
 
 /// The timeout of every response, by the test's clock.
-const DEADLINE: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) type Client = ShardClient<ShardServer<ShardService>>;
 
 /// A service and its dependencies.
-pub(super) struct Node {
-    pub(super) mirrors: Fixed,
+pub(super) struct TestNode {
+    pub(super) mirrors: FixedMirrors,
     pub(super) lifecycle: Lifecycle,
     pub(super) metrics: ShardServiceMetrics,
     pub(super) service: ShardService,
 }
 
 /// A mirror and the sender of its facts.
-pub(super) struct Mirror {
+pub(super) struct TestMirror {
     pub(super) hosted: Arc<Hosted>,
     pub(super) facts: watch::Sender<Option<Arc<MirrorFacts>>>,
 }
 
 /// The proxy's end of a session.
-pub(super) struct Peer {
-    say: mpsc::Sender<wire::ToNode>,
-    heard: Streaming<Encoded<wire::FromNode>>,
+pub(super) struct TestPeer {
+    requests: mpsc::Sender<wire::ToNode>,
+    responses: Streaming<Encoded<wire::FromNode>>,
     parts: VecDeque<(MirrorNumber, Said)>,
 }
 
 /// Builds a request from this caller.
-pub(super) fn of<T>(caller: Caller, message: T) -> Request<T> {
+pub(super) fn request_from<T>(caller: Caller, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.extensions_mut().insert(caller);
     request
@@ -90,20 +90,21 @@ pub(super) fn schema() -> ObjectSchema {
     ObjectSchema::new(table()).unwrap()
 }
 
-// === impl Node ===
+// === impl TestNode ===
 
-impl Node {
+impl TestNode {
     /// Creates a service without mirrors.
     pub(super) fn new(slots: SlotSet) -> Self {
-        let (mirrors, lifecycle, metrics) =
-            (Fixed::new(slots), Lifecycle::new(), ShardServiceMetrics::default());
+        let mirrors = FixedMirrors::new(slots);
+        let lifecycle = Lifecycle::new();
+        let metrics = ShardServiceMetrics::default();
         let service =
             ShardService::new(ServedMirrors::fixed(mirrors.clone()), lifecycle.clone(), metrics.clone());
         Self { mirrors, lifecycle, metrics, service }
     }
 
     /// Creates a service with one mirror that has listed `objects` at revision 10.
-    pub(super) fn with_pods(objects: Vec<Arc<Object>>) -> (Self, Mirror) {
+    pub(super) fn with_pods(objects: Vec<Arc<Object>>) -> (Self, TestMirror) {
         let node = Self::new(SlotSet::ALL);
         let pods = node.mirror("pods", 1);
         pods.list(10, objects);
@@ -111,11 +112,11 @@ impl Node {
     }
 
     /// Adds an empty mirror with this number.
-    pub(super) fn mirror(&self, plural: &str, number: u32) -> Mirror {
-        self.mirror_within(plural, number, WindowBounds::default())
+    pub(super) fn mirror(&self, plural: &str, number: u32) -> TestMirror {
+        self.mirror_with_bounds(plural, number, WindowBounds::default())
     }
 
-    pub(super) fn mirror_within(&self, plural: &str, number: u32, bounds: WindowBounds) -> Mirror {
+    pub(super) fn mirror_with_bounds(&self, plural: &str, number: u32, bounds: WindowBounds) -> TestMirror {
         let facts = watch::Sender::new(None);
         let hosted = self.mirrors.insert(Hosted {
             number: MirrorNumber::new(number).unwrap(),
@@ -123,7 +124,7 @@ impl Node {
             facts: facts.subscribe(),
             cell: Arc::new(ShardCell::new(self.mirrors.slots(), bounds)),
         });
-        Mirror { hosted, facts }
+        TestMirror { hosted, facts }
     }
 
     pub(super) fn client(&self) -> Client {
@@ -131,73 +132,76 @@ impl Node {
     }
 
     /// Opens a session without sending `Hello`.
-    pub(super) async fn silent_session(&self, caller: Caller) -> Result<Peer, Status> {
-        let (say, mut said) = mpsc::channel(10_000);
-        let stream = futures_util::stream::poll_fn(move |context| said.poll_recv(context));
-        let heard = self.client().session(of(caller, stream)).await?.into_inner();
-        Ok(Peer::new(say, heard))
+    pub(super) async fn session_without_hello(&self, caller: Caller) -> Result<TestPeer, Status> {
+        let (requests, mut receiver) = mpsc::channel(10_000);
+        let stream = futures_util::stream::poll_fn(move |context| receiver.poll_recv(context));
+        let responses = self.client().session(request_from(caller, stream)).await?.into_inner();
+        Ok(TestPeer::new(requests, responses))
     }
 
-    pub(super) async fn session(&self) -> Peer {
-        let mut peer = self.silent_session(Caller::Proxy).await.unwrap();
-        peer.say(&ToNode::Hello(Spoken::OURS)).await;
+    pub(super) async fn session(&self) -> TestPeer {
+        let mut peer = self.session_without_hello(Caller::Proxy).await.unwrap();
+        peer.send(&ToNode::Hello(Spoken::OURS)).await;
         let FromNode::Welcome { slots, .. } = peer.next().await.unwrap() else { panic!("no welcome") };
         assert_eq!(slots, self.mirrors.slots());
         peer
     }
 
     /// Opens a session, attaches a mirror and consumes its initial messages.
-    pub(super) async fn session_of(&self, plural: &str) -> (Peer, MirrorNumber) {
+    pub(super) async fn session_with(&self, plural: &str) -> (TestPeer, MirrorNumber) {
         let mut peer = self.session().await;
         let number = peer.attach(plural).await.mirror;
-        for said in ["history", "frontier"] {
-            let (_, Said::Node(_)) = peer.part().await else { panic!("no {said}") };
+        for expected in ["history", "frontier"] {
+            let (_, Said::Node(_)) = peer.next_part().await else { panic!("no {expected}") };
         }
-        let (_, Said::Floor(_)) = peer.part().await else { panic!("no floor") };
+        let (_, Said::Floor(_)) = peer.next_part().await else { panic!("no floor") };
         (peer, number)
     }
 }
 
-// === impl Mirror ===
+// === impl TestMirror ===
 
-impl Mirror {
+impl TestMirror {
     pub(super) fn cell(&self) -> &ShardCell {
         &self.hosted.cell
     }
 
     pub(super) fn list(&self, at: u64, objects: Vec<Arc<Object>>) {
         let chunk = ListChunk { list: ListId(at), at: rv(at), seq: 0, is_last: true, objects };
-        self.hear(FeedMessage::List(chunk));
+        self.apply(FeedMessage::List(chunk));
     }
 
-    pub(super) fn state(&self, (after, to): (u64, u64), changes: Vec<Change>) {
+    pub(super) fn apply_statement(&self, after: u64, to: u64, changes: Vec<Change>) {
         let statement = Statement::new(SourceId(7), rv(after), rv(to), changes).unwrap();
-        self.hear(FeedMessage::Statement(statement));
+        self.apply(FeedMessage::Statement(statement));
     }
 
-    pub(super) fn hear(&self, message: FeedMessage) {
+    pub(super) fn apply(&self, message: FeedMessage) {
         self.cell().on_feed(message, Duration::ZERO).unwrap();
     }
 }
 
-// === impl Peer ===
+// === impl TestPeer ===
 
-impl Peer {
-    pub(super) fn new(say: mpsc::Sender<wire::ToNode>, heard: Streaming<Encoded<wire::FromNode>>) -> Self {
-        Self { say, heard, parts: VecDeque::new() }
+impl TestPeer {
+    pub(super) fn new(
+        requests: mpsc::Sender<wire::ToNode>,
+        responses: Streaming<Encoded<wire::FromNode>>,
+    ) -> Self {
+        Self { requests, responses, parts: VecDeque::new() }
     }
 
-    pub(super) async fn say(&self, message: &ToNode) {
-        self.say_wire(message.into()).await;
+    pub(super) async fn send(&self, message: &ToNode) {
+        self.send_wire(message.into()).await;
     }
 
-    pub(super) async fn say_wire(&self, message: wire::ToNode) {
+    pub(super) async fn send_wire(&self, message: wire::ToNode) {
         // This fails if the node has ended the session.
-        let _ = self.say.send(message).await;
+        let _ = self.requests.send(message).await;
     }
 
     pub(super) async fn attach(&mut self, plural: &str) -> Attached {
-        self.say(&ToNode::Attach(mirror_id(plural))).await;
+        self.send(&ToNode::Attach(mirror_id(plural))).await;
         loop {
             match self.next().await.unwrap() {
                 FromNode::Attached(attached) => return attached,
@@ -208,25 +212,16 @@ impl Peer {
     }
 
     pub(super) async fn open(&self, mirror: MirrorNumber, id: u64, credit: u32) {
-        self.open_interest(mirror, id, (Interest::everything(), credit)).await;
-    }
-
-    pub(super) async fn open_interest(
-        &self,
-        mirror: MirrorNumber,
-        id: u64,
-        (interest, credit): (Interest, u32),
-    ) {
-        let open = open(mirror, id, (interest, SlotSet::ALL, credit));
-        self.say(&ToNode::Open(open)).await;
+        let open = open(mirror, id, Interest::everything(), SlotSet::ALL, credit);
+        self.send(&ToNode::Open(open)).await;
     }
 
     pub(super) async fn credit(&self, mirror: MirrorNumber, id: u64, more: u32) {
-        self.say(&ToNode::Credit(registration(mirror, id), Credit(more))).await;
+        self.send(&ToNode::Credit(registration(mirror, id), Credit(more))).await;
     }
 
     pub(super) async fn close(&self, mirror: MirrorNumber, id: u64) {
-        self.say(&ToNode::Close(registration(mirror, id))).await;
+        self.send(&ToNode::Close(registration(mirror, id))).await;
     }
 
     /// The next message of any kind.
@@ -236,13 +231,14 @@ impl Peer {
     }
 
     pub(super) async fn next_wire(&mut self) -> Result<Option<wire::FromNode>, Status> {
-        let message =
-            tokio::time::timeout(DEADLINE, self.heard.message()).await.expect("an answer in time")?;
+        let message = tokio::time::timeout(RESPONSE_TIMEOUT, self.responses.message())
+            .await
+            .expect("the node responds in time")?;
         Ok(message.map(|message| message.open().unwrap()))
     }
 
     /// The next part of a flush, skipping heartbeats.
-    pub(super) async fn part(&mut self) -> (MirrorNumber, Said) {
+    pub(super) async fn next_part(&mut self) -> (MirrorNumber, Said) {
         loop {
             if let Some(part) = self.parts.pop_front() {
                 return part;
@@ -254,9 +250,9 @@ impl Peer {
         }
     }
 
-    /// The next part of a flush, formatted by `brief`.
-    pub(super) async fn said(&mut self) -> String {
-        brief(&self.part().await.1)
+    /// The next part of a flush, formatted by `summarize`.
+    pub(super) async fn next_summary(&mut self) -> String {
+        summarize(&self.next_part().await.1)
     }
 
     /// The status that ends the session, skipping all earlier messages.
@@ -269,11 +265,7 @@ impl Peer {
     }
 }
 
-pub(super) fn open(
-    mirror: MirrorNumber,
-    id: u64,
-    (interest, slots, credit): (Interest, SlotSet, u32),
-) -> Open {
+pub(super) fn open(mirror: MirrorNumber, id: u64, interest: Interest, slots: SlotSet, credit: u32) -> Open {
     let open = CoreOpen { id: OpenId(id), interest: Arc::new(interest), slots, credit: Credit(credit) };
     Open::of(mirror, &open, &table()).unwrap()
 }
@@ -283,10 +275,10 @@ pub(super) fn registration(mirror: MirrorNumber, id: u64) -> Registration {
 }
 
 /// Formats a part of a flush compactly.
-pub(super) fn brief(said: &Said) -> String {
-    use weir_core::message::FromNode as Node;
-    match said {
-        Said::Node(Node::Said(statement)) => {
+pub(super) fn summarize(part: &Said) -> String {
+    use weir_core::message::FromNode as Message;
+    match part {
+        Said::Node(Message::Said(statement)) => {
             let events = statement.events().iter().map(|delivery| {
                 let tags: Vec<_> =
                     delivery.tags.iter().map(|(id, kind)| format!("{kind:?}->{}", id.0)).collect();
@@ -294,13 +286,15 @@ pub(super) fn brief(said: &Said) -> String {
             });
             format!("({}, {}]{}", statement.after(), statement.to(), events.collect::<String>())
         }
-        Said::Node(Node::Live { id, at }) => format!("live {} at {at}", id.0),
-        Said::Node(Node::NotMine(id)) => format!("not mine {}", id.0),
-        Said::Node(Node::Left { id, at }) => format!("left {} at {at}", id.0),
-        Said::Node(Node::TooOld(id)) => format!("too old {}", id.0),
-        Said::Node(Node::Restored { highest, history }) => format!("restored {highest} to {}", history.get()),
-        Said::Node(Node::History(history)) => format!("history {}", history.get()),
-        Said::Node(Node::Named { id, edit, at }) => format!("named {} by {} at {at}", id.0, edit.get()),
+        Said::Node(Message::Live { id, at }) => format!("live {} at {at}", id.0),
+        Said::Node(Message::NotMine(id)) => format!("not mine {}", id.0),
+        Said::Node(Message::Left { id, at }) => format!("left {} at {at}", id.0),
+        Said::Node(Message::TooOld(id)) => format!("too old {}", id.0),
+        Said::Node(Message::Restored { highest, history }) => {
+            format!("restored {highest} to {}", history.get())
+        }
+        Said::Node(Message::History(history)) => format!("history {}", history.get()),
+        Said::Node(Message::Named { id, edit, at }) => format!("named {} by {} at {at}", id.0, edit.get()),
         Said::Floor(floor) => format!("floor {floor}"),
     }
 }

@@ -18,10 +18,10 @@ use weir_daemon::peer::Caller;
 use weir_proto::read::{Count, CountAnswer, MirrorWindow, WindowRequest, Windows};
 use weir_proto::wire;
 
-use super::testing::{Client, Node, mirror_id, of};
+use super::testing::{Client, TestNode, mirror_id, request_from};
 use crate::testing::{Pod, rv};
 
-fn counting(at: u64) -> CountRequest {
+fn count_request(at: u64) -> CountRequest {
     CountRequest {
         history: History::FIRST,
         interest: Arc::new(Interest::all_of(Scope::default())),
@@ -34,14 +34,14 @@ fn counting(at: u64) -> CountRequest {
 
 async fn count(client: &mut Client, plural: &str, request: &CountRequest) -> CountAnswer {
     let request = wire::Count::from(&Count::of(&mirror_id(plural), request, &FieldTable::bare()).unwrap());
-    let answer = client.count(of(Caller::Proxy, request)).await.unwrap();
-    answer.into_inner().try_into().unwrap()
+    let response = client.count(request_from(Caller::Proxy, request)).await.unwrap();
+    response.into_inner().try_into().unwrap()
 }
 
-async fn windows(client: &mut Client, wanted: &[&str]) -> Windows {
-    let wanted = WindowRequest(wanted.iter().map(|plural| mirror_id(plural)).collect());
-    let answer = client.window(of(Caller::Proxy, (&wanted).into())).await.unwrap();
-    answer.into_inner().try_into().unwrap()
+async fn windows(client: &mut Client, requested: &[&str]) -> Windows {
+    let requested = WindowRequest(requested.iter().map(|plural| mirror_id(plural)).collect());
+    let response = client.window(request_from(Caller::Proxy, (&requested).into())).await.unwrap();
+    response.into_inner().try_into().unwrap()
 }
 
 /// `count` pods, for a list at revision 10.
@@ -52,53 +52,53 @@ fn pods(count: usize) -> Vec<Arc<weir_core::Object>> {
 
 #[tokio::test(start_paused = true)]
 async fn a_count_spans_many_chunks() {
-    let (node, _pods) = Node::with_pods(pods(5_000));
+    let (node, _pods) = TestNode::with_pods(pods(5_000));
     let mut client = node.client();
     let pod = pods(1);
     let all = Counted { objects: 5_000, list_bytes: 5_000 * list_item_bytes(&pod[0]) };
-    let CountAnswer::Counted(counted) = count(&mut client, "pods", &counting(10)).await else {
+    let CountAnswer::Counted(counted) = count(&mut client, "pods", &count_request(10)).await else {
         panic!("no count")
     };
     assert_eq!(counted.objects, 5_000);
     // The numbers of their uids have up to four digits.
     assert!((all.list_bytes..all.list_bytes + 3 * 5_000).contains(&counted.list_bytes), "{counted:?}");
-    let behind = Some(SnapshotStart::Behind(ObjectKey::new("ns", "pod-02999")));
-    let rest = CountRequest { from: behind, ..counting(10) };
+    let start = Some(SnapshotStart::Behind(ObjectKey::new("ns", "pod-02999")));
+    let rest = CountRequest { from: start, ..count_request(10) };
     let CountAnswer::Counted(rest) = count(&mut client, "pods", &rest).await else { panic!("no count") };
     assert_eq!(rest.objects, 2_000);
-    let behind = Some(SnapshotStart::Behind(ObjectKey::new("ns", "pod-00999")));
-    let enough = CountRequest { at_most: 1, from: behind, ..counting(10) };
+    let start = Some(SnapshotStart::Behind(ObjectKey::new("ns", "pod-00999")));
+    let enough = CountRequest { at_most: 1, from: start, ..count_request(10) };
     let CountAnswer::Counted(some) = count(&mut client, "pods", &enough).await else { panic!("no count") };
     assert!((1..5_000).contains(&some.objects), "{some:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_count_that_cannot_be_served_reports_why() {
-    let node = Node::new(SlotSet::of_shard(0, 2));
+    let node = TestNode::new(SlotSet::of_shard(0, 2));
     node.mirror("pods", 1).list(10, Vec::new());
     node.mirror("empties", 2);
     let mut client = node.client();
-    let mine = |at| CountRequest { slots: SlotSet::of_shard(0, 2), ..counting(at) };
+    let mine = |at| CountRequest { slots: SlotSet::of_shard(0, 2), ..count_request(at) };
     let later = CountRequest { history: History::new(3), ..mine(10) };
     for (plural, request, unanswered) in [
-        ("pods", counting(10), Unanswered::NotMine),
-        ("nothings", counting(10), Unanswered::NotMine),
+        ("pods", count_request(10), Unanswered::NotMine),
+        ("nothings", count_request(10), Unanswered::NotMine),
         ("nothings", mine(10), Unanswered::Empty),
         ("empties", mine(10), Unanswered::Empty),
         ("pods", later, Unanswered::Empty),
         ("pods", mine(9), Unanswered::TooOld { floor: rv(10) }),
         ("pods", mine(11), Unanswered::NotReached { frontier: rv(10) }),
     ] {
-        let answer = count(&mut client, plural, &request).await;
-        assert_eq!(answer, CountAnswer::Unanswered(unanswered), "{plural} {request:?}");
+        let response = count(&mut client, plural, &request).await;
+        assert_eq!(response, CountAnswer::Unanswered(unanswered), "{plural} {request:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn windows_cover_only_running_mirrors() {
-    let (node, pods) = Node::with_pods(Vec::new());
+    let (node, pods) = TestNode::with_pods(Vec::new());
     node.mirror("empties", 2);
-    pods.state((10, 12), Vec::new());
+    pods.apply_statement(10, 12, Vec::new());
     let mut client = node.client();
     let full = MirrorWindow {
         mirror: mirror_id("pods"),
@@ -118,15 +118,15 @@ async fn windows_cover_only_running_mirrors() {
 
 #[tokio::test(start_paused = true)]
 async fn nodes_and_proxies_may_read_and_unauthenticated_callers_may_not() {
-    let (node, _pods) = Node::with_pods(Vec::new());
+    let (node, _pods) = TestNode::with_pods(Vec::new());
     let request = || wire::WindowRequest::from(&WindowRequest(Vec::new()));
     for caller in [Caller::Proxy, Caller::Trusted, Caller::Shard { index: 3, count: 4 }] {
-        assert!(node.client().window(of(caller, request())).await.is_ok(), "{caller:?}");
+        assert!(node.client().window(request_from(caller, request())).await.is_ok(), "{caller:?}");
     }
     let mut client = node.client();
-    let list = list::question(10, usize::MAX);
-    let log = log::question(&Interest::everything(), (10, 10));
-    let count = Count::of(&mirror_id("pods"), &counting(10), &FieldTable::bare()).unwrap();
+    let list = list::wire_request(10, usize::MAX);
+    let log = log::wire_request(&Interest::everything(), 10, 10);
+    let count = Count::of(&mirror_id("pods"), &count_request(10), &FieldTable::bare()).unwrap();
     let count = wire::Count::from(&count);
     let codes = [
         client.window(request()).await.err().unwrap().code(),
@@ -140,9 +140,9 @@ async fn nodes_and_proxies_may_read_and_unauthenticated_callers_may_not() {
 
 #[tokio::test(start_paused = true)]
 async fn a_request_that_violates_the_protocol_is_rejected() {
-    let (node, _pods) = Node::with_pods(Vec::new());
+    let (node, _pods) = TestNode::with_pods(Vec::new());
     let mut client = node.client();
-    let good = list::question(10, usize::MAX);
+    let good = list::wire_request(10, usize::MAX);
     let no_hello = wire::List { hello: None, ..good.clone() };
     let hello = Some(wire::Hello { oldest: 3, newest: 4 });
     let other = wire::List { hello, ..good.clone() };
@@ -156,7 +156,7 @@ async fn a_request_that_violates_the_protocol_is_rejected() {
         (other, Code::FailedPrecondition),
         (unknown_field, Code::InvalidArgument),
     ] {
-        assert_eq!(client.list(of(Caller::Proxy, list)).await.err().unwrap().code(), code);
+        assert_eq!(client.list(request_from(Caller::Proxy, list)).await.err().unwrap().code(), code);
     }
     // The service still works.
     assert_eq!(list::list(&mut client, 10, usize::MAX).await.unwrap().len(), 0);

@@ -11,19 +11,19 @@ use weir_proto::session::Unmirrored;
 use weir_shard_node::feed::ring::Standing;
 
 use crate::relay::Relay;
-use crate::world::{LIMIT, Node, Plan, World, pods, until};
+use crate::world::{NodeConfig, TIMEOUT, TestNode, World, pods, until};
 
 fn shard(index: usize, count: usize) -> SlotSet {
     SlotSet::of_shard(index, count)
 }
 
 /// Starts `count` nodes with one shard each, in order of preference as the feed of pods.
-async fn shards(world: &World, count: usize) -> Vec<Node> {
+async fn shards(world: &World, count: usize) -> Vec<TestNode> {
     let ports = World::ports(count);
     let all: Vec<_> = ports.iter().map(PeerPort::local_address).collect();
     let mut nodes = Vec::new();
     for (index, port) in ports.into_iter().enumerate() {
-        nodes.push(world.node(port, World::plan(shard(index, count), &all)).await);
+        nodes.push(world.node(port, World::config(shard(index, count), &all)).await);
     }
     for node in &nodes {
         node.ready().await;
@@ -32,12 +32,12 @@ async fn shards(world: &World, count: usize) -> Vec<Node> {
     nodes
 }
 
-fn all(nodes: &[Node]) -> Vec<&Node> {
+fn all(nodes: &[TestNode]) -> Vec<&TestNode> {
     nodes.iter().collect()
 }
 
-fn lists(nodes: &[Node]) -> u64 {
-    nodes.iter().map(Node::lists).sum()
+fn lists(nodes: &[TestNode]) -> u64 {
+    nodes.iter().map(TestNode::lists).sum()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -48,7 +48,7 @@ async fn one_node_reads_upstream_for_all() {
     world.write(300);
     world.compare(&all(&nodes)).await;
     assert_eq!(lists(&nodes), 1);
-    assert_eq!(nodes.iter().map(Node::is_feed).collect::<Vec<_>>(), [true, false, false]);
+    assert_eq!(nodes.iter().map(TestNode::is_feed).collect::<Vec<_>>(), [true, false, false]);
     for node in &nodes {
         let facts = node.pods().await.facts.borrow().clone();
         assert_eq!(facts.map(|facts| facts.list_kind.to_string()), Some("PodList".to_owned()));
@@ -60,17 +60,17 @@ async fn when_the_feed_dies_the_next_one_resumes_without_a_list() {
     let world = World::start(2).await;
     let mut nodes = shards(&world, 3).await;
     world.compare(&all(&nodes)).await;
-    let floors: Vec<_> = pods_windows(&nodes[1..]).await;
+    let floors: Vec<_> = pod_floors(&nodes[1..]).await;
     nodes.remove(0).kill().await;
     world.write(300);
     world.compare(&all(&nodes)).await;
     assert!(nodes[0].is_feed() && !nodes[1].is_feed());
     assert_eq!(lists(&nodes), 0, "the one list was the dead node's");
-    assert_eq!(pods_windows(&nodes).await, floors, "the windows are preserved");
+    assert_eq!(pod_floors(&nodes).await, floors, "the windows are preserved");
     assert!(nodes.iter().all(|node| node.metrics.follow.feeds_lost.get() > 0));
 }
 
-async fn pods_windows(nodes: &[Node]) -> Vec<u64> {
+async fn pod_floors(nodes: &[TestNode]) -> Vec<u64> {
     let mut floors = Vec::new();
     for node in nodes {
         floors.push(node.pods().await.cell.window().unwrap().floor.get());
@@ -83,12 +83,12 @@ async fn a_preferred_feed_that_returns_takes_over_while_the_old_one_is_read() {
     let world = World::start(3).await;
     let mut nodes = shards(&world, 3).await;
     world.compare(&all(&nodes)).await;
-    let sees: Vec<_> = nodes.iter().map(|node| node.address).collect();
+    let members: Vec<_> = nodes.iter().map(|node| node.address).collect();
     let first = nodes.remove(0).kill().await;
     world.write(50);
     world.compare(&all(&nodes)).await;
     let port = PeerPort::bind(first, None).unwrap();
-    let back = world.node(port, World::plan(shard(0, 3), &sees)).await;
+    let back = world.node(port, World::config(shard(0, 3), &members)).await;
     back.ready().await;
     back.pods().await;
     until("both are handed over", || {
@@ -96,7 +96,7 @@ async fn a_preferred_feed_that_returns_takes_over_while_the_old_one_is_read() {
         nodes.iter().all(|node| node.metrics.follow.hand_overs.get() == 1)
     })
     .await;
-    until("nobody reads the old one", || !nodes[0].is_feed()).await;
+    until("the old feed has no subscribers", || !nodes[0].is_feed()).await;
     world.write(100);
     world.compare(&[&back, &nodes[0], &nodes[1]]).await;
     assert!(back.is_feed());
@@ -104,7 +104,7 @@ async fn a_preferred_feed_that_returns_takes_over_while_the_old_one_is_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_the_death_of_all_nodes_upstream_lists_once() {
+async fn restarting_all_nodes_costs_one_upstream_list() {
     let world = World::start(4).await;
     let nodes = shards(&world, 4).await;
     world.compare(&all(&nodes)).await;
@@ -117,7 +117,7 @@ async fn after_the_death_of_all_nodes_upstream_lists_once() {
     let mut nodes = Vec::new();
     for (index, address) in addresses.iter().enumerate().rev() {
         let port = PeerPort::bind(*address, None).unwrap();
-        nodes.push(world.node(port, World::plan(shard(index, 4), &addresses)).await);
+        nodes.push(world.node(port, World::config(shard(index, 4), &addresses)).await);
     }
     for node in &nodes {
         node.ready().await;
@@ -128,16 +128,16 @@ async fn after_the_death_of_all_nodes_upstream_lists_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ds_01_nodes_that_take_each_other_for_the_feed_do_not_wait_for_each_other() {
+async fn ds_01_nodes_that_prefer_each_others_feed_do_not_deadlock() {
     let world = World::start(5).await;
     let ports = World::ports(2);
     let all: Vec<_> = ports.iter().map(PeerPort::local_address).collect();
     let mut nodes = Vec::new();
     for (index, port) in ports.into_iter().enumerate() {
         // Each node's only member is the other one.
-        nodes.push(world.node(port, World::plan(shard(index, 2), &[all[1 - index]])).await);
+        nodes.push(world.node(port, World::config(shard(index, 2), &[all[1 - index]])).await);
     }
-    let (a, b) = timeout(LIMIT, async { tokio::join!(nodes[0].pods(), nodes[1].pods()) }).await.unwrap();
+    let (a, b) = timeout(TIMEOUT, async { tokio::join!(nodes[0].pods(), nodes[1].pods()) }).await.unwrap();
     until("both have content", || a.cell.window().is_some() && b.cell.window().is_some()).await;
     world.write(200);
     world.compare(&[&nodes[0], &nodes[1]]).await;
@@ -151,9 +151,9 @@ async fn a_stalled_feed_is_left_when_other_nodes_advance() {
     let all: Vec<_> = ports.iter().map(PeerPort::local_address).collect();
     let mut ports = ports.into_iter();
     // The second node reads upstream itself, from the other instance; the third one is on the feed of the first.
-    let mut node = async |slots, sees: &[_], instance| {
-        let plan = World::plan(slots, sees);
-        world.node(ports.next().unwrap(), Plan { instance, ..plan }).await
+    let mut node = async |slots, members: &[_], instance| {
+        let config = World::config(slots, members);
+        world.node(ports.next().unwrap(), NodeConfig { instance, ..config }).await
     };
     let first = node(shard(0, 3), &[all[0]], 0).await;
     let second = node(shard(1, 3), &[all[1]], 1).await;
@@ -164,33 +164,34 @@ async fn a_stalled_feed_is_left_when_other_nodes_advance() {
     }
     world.compare(&[&first, &second, &third]).await;
     assert!(first.is_feed() && second.is_feed());
-    let held = held_instance(&world, &first, &second).await;
+    let stalled = stall_instance(&world, &first, &second).await;
     world.write(200);
     world.compare(&[&second, &third]).await;
-    let (_, last) = world.truth(&SlotSet::ALL);
+    let (_, last) = world.expected_pods(&SlotSet::ALL);
     assert!(first.pods().await.cell.window().unwrap().frontier < last, "the first node is stalled");
     assert_eq!(third.lists(), 0, "it resumed without a list");
-    held.catch_up();
+    stalled.catch_up();
     world.compare(&[&first]).await;
 }
 
 /// Stalls the instance that the first node reads.
-async fn held_instance(world: &World, first: &Node, second: &Node) -> weir_sim::InstanceHandle {
+async fn stall_instance(world: &World, first: &TestNode, second: &TestNode) -> weir_sim::InstanceHandle {
     for index in 0..2 {
         let instance = world.sim.instance(index);
         instance.hold();
         world.write(20);
-        let (_, last) = world.truth(&SlotSet::ALL);
+        let (_, last) = world.expected_pods(&SlotSet::ALL);
         let pods = second.pods().await;
-        let (pods, mut frontiers) = (pods.cell.clone(), interval(Duration::from_millis(5)));
-        let comes = async {
+        let pods = pods.cell.clone();
+        let mut frontiers = interval(Duration::from_millis(5));
+        let catches_up = async {
             while pods.window().is_none_or(|window| window.frontier < last) {
                 frontiers.tick().await;
             }
         };
         // A stalled watch gives no signal, so wait as long as a working one would need.
-        let has_come = timeout(Duration::from_secs(1), comes).await.is_ok();
-        if has_come && first.pods().await.cell.window().unwrap().frontier < last {
+        let has_caught_up = timeout(Duration::from_secs(1), catches_up).await.is_ok();
+        if has_caught_up && first.pods().await.cell.window().unwrap().frontier < last {
             return instance;
         }
         instance.catch_up();
@@ -199,7 +200,7 @@ async fn held_instance(world: &World, first: &Node, second: &Node) -> weir_sim::
 }
 
 /// Starts three nodes, with the preferred feed of pods behind a relay.
-async fn behind_relay(world: &World) -> (Relay, Vec<Node>) {
+async fn behind_relay(world: &World) -> (Relay, Vec<TestNode>) {
     let mut ports = World::ports(3).into_iter();
     let behind = ports.next().unwrap();
     let others: Vec<_> = ports.as_slice().iter().map(PeerPort::local_address).collect();
@@ -212,10 +213,10 @@ async fn behind_relay(world: &World) -> (Relay, Vec<Node>) {
         }
     };
     let all = [relay.address, others[0], others[1]];
-    let plan = Plan { own: Some(relay.address), ..World::plan(shard(0, 3), &all) };
-    let mut nodes = vec![world.node(behind, plan).await];
+    let config = NodeConfig { own: Some(relay.address), ..World::config(shard(0, 3), &all) };
+    let mut nodes = vec![world.node(behind, config).await];
     for (port, index) in ports.zip(1..) {
-        nodes.push(world.node(port, World::plan(shard(index, 3), &all)).await);
+        nodes.push(world.node(port, World::config(shard(index, 3), &all)).await);
     }
     for node in &nodes {
         node.ready().await;
@@ -229,7 +230,7 @@ async fn a_feed_whose_node_hangs_is_left_and_taken_again() {
     let world = World::start(9).await;
     let (relay, nodes) = behind_relay(&world).await;
     world.compare(&all(&nodes)).await;
-    assert!(nodes[0].is_feed(), "all read it");
+    assert!(nodes[0].is_feed(), "all nodes follow the preferred feed");
     relay.freeze();
     let frozen = Instant::now();
     world.write(200);
@@ -258,7 +259,7 @@ async fn a_restored_upstream_is_a_new_history_on_every_node() {
     world.sim.restore();
     for node in &nodes {
         let pods = node.pods().await;
-        until("another history", || {
+        until("a new history starts", || {
             pods.cell.history_and_window().is_some_and(|(history, _)| history == History::new(1))
         })
         .await;
@@ -270,14 +271,14 @@ async fn a_restored_upstream_is_a_new_history_on_every_node() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_feed_stops_without_subscribers_and_restarts_on_demand() {
     let world = World::start(8).await;
-    let node = world.node(World::ports(1).remove(0), World::plan(SlotSet::ALL, &[])).await;
-    let feeds = node.brief_feeds();
+    let node = world.node(World::ports(1).remove(0), World::config(SlotSet::ALL, &[])).await;
+    let feeds = node.short_lived_feeds();
     let subscribe = async || feeds.subscribe(&pods(), Standing::nothing(History::FIRST)).await.unwrap();
     let (one, two) = tokio::join!(subscribe(), subscribe());
     assert!(Arc::ptr_eq(one.feed(), two.feed()), "single flight");
     drop(one);
     let feed = two.feed().clone();
-    until("the list is there", || feed.handle.position().is_some()).await;
+    until("the feed has listed", || feed.handle.position().is_some()).await;
     assert_eq!(feeds.len(), 1);
     drop(two);
     until("it has ended", || feeds.is_empty()).await;
@@ -292,7 +293,7 @@ async fn a_resource_that_upstream_does_not_serve_is_refused_by_every_node() {
     let nodes = shards(&world, 2).await;
     let unknown = MirrorId::json("", "v1", "widgets");
     for node in &nodes {
-        let attached = timeout(LIMIT, node.host.attach(&unknown)).await.expect("an answer in time");
+        let attached = timeout(TIMEOUT, node.host.attach(&unknown)).await.expect("the node responds in time");
         assert_eq!(attached.map(|_| ()), Err(Unmirrored::NotServed));
         let secrets = MirrorId::json("", "v1", "secrets");
         assert_eq!(node.host.attach(&secrets).await.map(|_| ()), Err(Unmirrored::Forbidden));

@@ -12,7 +12,7 @@ use weir_shard_node::memory::{Keeper, MemoryMetrics};
 use weir_shard_node::shard::SessionId;
 use weir_shard_node::shard::cell::OutboxNotify;
 
-use crate::world::{LIMIT, Plan, World, pods, until};
+use crate::world::{NodeConfig, TIMEOUT, World, pods, until};
 
 fn nodes() -> MirrorId {
     MirrorId::json("", "v1", "nodes")
@@ -23,27 +23,25 @@ async fn a_mirror_without_sessions_stops_and_leaves_its_feed() {
     let world = World::start(41).await;
     let port = World::ports(1).remove(0);
     let idle = Duration::from_millis(300);
-    let plan = Plan { idle, ..World::plan(SlotSet::ALL, &[]) };
-    let node = world.node(port, plan).await;
-    let carried = node.host.attach(&pods()).await.unwrap();
+    let config = NodeConfig { idle, ..World::config(SlotSet::ALL, &[]) };
+    let node = world.node(port, config).await;
+    let attached = node.host.attach(&pods()).await.unwrap();
     let session = SessionId(1);
-    carried.cell.attach(session, OutboxNotify::from(Arc::new(Notify::new())));
+    attached.cell.attach(session, OutboxNotify::from(Arc::new(Notify::new())));
     let unused = node.host.attach(&nodes()).await.unwrap();
     let number = unused.number;
     let cell = Arc::downgrade(&unused.cell);
     drop(unused);
-    until("the mirror that nobody carries ends", || node.host.hosted(&nodes()).is_none()).await;
-    until("nothing is left of it", || cell.upgrade().is_none()).await;
-    assert_eq!(node.host.hosted(&pods()).map(|hosted| hosted.number), Some(carried.number));
-    carried.cell.detach(session);
-    until("the other ends when it is left", || node.host.hosted(&pods()).is_none()).await;
+    until("the mirror without a session stops", || node.host.hosted(&nodes()).is_none()).await;
+    until("its shard is freed", || cell.upgrade().is_none()).await;
+    assert_eq!(node.host.hosted(&pods()).map(|hosted| hosted.number), Some(attached.number));
+    attached.cell.detach(session);
+    until("the other mirror stops after its session detaches", || node.host.hosted(&pods()).is_none()).await;
     let again = node.host.attach(&nodes()).await.unwrap();
     assert_ne!(again.number, number, "mirror numbers are not reused");
     let feed = node.host.feeds().running(&pods());
-    until("nobody subscribes to its feed", || {
-        feed.as_ref().is_none_or(|feed| feed.handle.subscribers() == 0)
-    })
-    .await;
+    until("its feed has no subscribers", || feed.as_ref().is_none_or(|feed| feed.handle.subscribers() == 0))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -52,7 +50,7 @@ async fn attaching_to_a_mirror_that_stops_meanwhile_starts_a_new_one() {
     for instance in [0, 1] {
         world.sim.instance(instance).freeze();
     }
-    let node = world.node(World::ports(1).remove(0), World::plan(SlotSet::ALL, &[])).await;
+    let node = world.node(World::ports(1).remove(0), World::config(SlotSet::ALL, &[])).await;
     let resource = pods();
     let ended = async {
         until("the mirror begins", || node.host.is_begun(&resource)).await;
@@ -61,28 +59,28 @@ async fn attaching_to_a_mirror_that_stops_meanwhile_starts_a_new_one() {
             world.sim.instance(instance).thaw();
         }
     };
-    let (attached, ()) = tokio::join!(timeout(LIMIT, node.host.attach(&resource)), ended);
-    assert_eq!(attached.expect("it does not wait for what has ended").unwrap().number.get(), 2);
+    let (attached, ()) = tokio::join!(timeout(TIMEOUT, node.host.attach(&resource)), ended);
+    assert_eq!(attached.expect("attach does not wait for the stopped mirror").unwrap().number.get(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn at_the_memory_limit_mirrors_without_sessions_stop_first() {
     let world = World::start(43).await;
-    let node = world.node(World::ports(1).remove(0), World::plan(SlotSet::ALL, &[])).await;
-    let carried = node.host.attach(&pods()).await.unwrap();
-    carried.cell.attach(SessionId(1), OutboxNotify::from(Arc::new(Notify::new())));
+    let node = world.node(World::ports(1).remove(0), World::config(SlotSet::ALL, &[])).await;
+    let attached = node.host.attach(&pods()).await.unwrap();
+    attached.cell.attach(SessionId(1), OutboxNotify::from(Arc::new(Notify::new())));
     let unused = node.host.attach(&nodes()).await.unwrap();
-    until("both have content", || carried.cell.window().is_some() && unused.cell.window().is_some()).await;
-    let held = carried.cell.stats().accounted() + unused.cell.stats().accounted();
+    until("both have content", || attached.cell.window().is_some() && unused.cell.window().is_some()).await;
+    let total = attached.cell.stats().accounted() + unused.cell.stats().accounted();
     let check = |limit: usize| {
         let holder = (node.host.clone(), node.host.started());
         Keeper::new(limit, holder, MemoryPressure::default(), MemoryMetrics::default()).check();
     };
-    check(held);
+    check(total);
     assert!(node.host.hosted(&nodes()).is_some(), "within the limit");
-    check(held - 1);
+    check(total - 1);
     assert!(node.host.hosted(&nodes()).is_none() && node.host.hosted(&pods()).is_some());
-    let used = carried.cell.stats().accounted();
+    let used = attached.cell.stats().accounted();
     check(used);
     assert!(node.host.hosted(&pods()).is_some(), "a mirror with a session stays while it fits");
     check(used - 1);

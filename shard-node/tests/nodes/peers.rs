@@ -10,23 +10,23 @@ use weir_proto::feed::{FeedAnswer, Proof, Prove, Subscribe};
 use weir_proto::wire::feed_client::FeedClient;
 use weir_proto::{MirrorRange, Spoken, wire};
 
-use crate::world::{Node, World, pods, until};
+use crate::world::{TestNode, World, pods, until};
 
-async fn client(node: &Node) -> FeedClient<Channel> {
+async fn client(node: &TestNode) -> FeedClient<Channel> {
     let dialer = Dialer::new(None, Lifecycle::new());
     FeedClient::new(dialer.connect(&node.address.to_string()).await.unwrap())
 }
 
-async fn prove(node: &Node, wants_entries: bool) -> Result<Proof, Status> {
+async fn prove(node: &TestNode, wants_entries: bool) -> Result<Proof, Status> {
     let prove = Prove { wants_entries, ..Prove::revision(pods()) };
-    let answer = client(node).await.prove(wire::Prove::from(&prove)).await?;
-    Ok(answer.into_inner().try_into().unwrap())
+    let response = client(node).await.prove(wire::Prove::from(&prove)).await?;
+    Ok(response.into_inner().try_into().unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_proof_needs_a_running_feed_and_starts_none() {
     let world = World::start(21).await;
-    let node = world.node(World::ports(1).remove(0), World::plan(SlotSet::ALL, &[])).await;
+    let node = world.node(World::ports(1).remove(0), World::config(SlotSet::ALL, &[])).await;
     let refused = prove(&node, false).await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);
     assert!(node.host.feeds().is_empty());
@@ -42,16 +42,16 @@ async fn a_proof_needs_a_running_feed_and_starts_none() {
     assert!(proof.asked_at <= head && Some(proof.source) == feed.handle.source());
     let proof = prove(&node, true).await.unwrap();
     let entries = proof.entries.unwrap();
-    let (truth, _) = world.truth(&SlotSet::ALL);
+    let (expected, _) = world.expected_pods(&SlotSet::ALL);
     let proved: Vec<_> = entries.iter().map(|entry| (entry.key.to_string(), entry.rv.get())).collect();
-    assert_eq!(proved, truth.into_iter().collect::<Vec<_>>());
+    assert_eq!(proved, expected.into_iter().collect::<Vec<_>>());
     assert_eq!(proof.revision, head);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_history_ends_once_however_often_it_is_invalidated() {
     let world = World::start(23).await;
-    let node = world.node(World::ports(1).remove(0), World::plan(SlotSet::ALL, &[])).await;
+    let node = world.node(World::ports(1).remove(0), World::config(SlotSet::ALL, &[])).await;
     node.pods().await;
     world.compare(&[&node]).await;
     let feed = node.host.feeds().running(&pods()).unwrap();
@@ -61,7 +61,7 @@ async fn a_history_ends_once_however_often_it_is_invalidated() {
         let prove = Prove { doubted: Some(first), ..Prove::revision(pods()) };
         // The request may fail, because the feed drops its connection meanwhile.
         let _ = client(&node).await.prove(wire::Prove::from(&prove)).await;
-        until("another history", || feed.handle.history() > first).await;
+        until("a new history starts", || feed.handle.history() > first).await;
         world.compare(&[&node]).await;
         until("the feed watches", || feed.handle.source().is_some()).await;
     }
@@ -73,7 +73,7 @@ async fn a_history_ends_once_however_often_it_is_invalidated() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_subscription_starts_with_the_mirrors_spec() {
     let world = World::start(22).await;
-    let node = world.node(World::ports(1).remove(0), World::plan(SlotSet::ALL, &[])).await;
+    let node = world.node(World::ports(1).remove(0), World::config(SlotSet::ALL, &[])).await;
     let mut client = client(&node).await;
     let subscribe = |mirror| {
         let range = MirrorRange { mirror, slots: SlotSet::of_shard(1, 4) };
@@ -81,15 +81,15 @@ async fn a_subscription_starts_with_the_mirrors_spec() {
             Subscribe { spoken: Spoken::OURS, range, after: None, history: History::FIRST, writer: None };
         wire::Subscribe::from(&subscribe)
     };
-    let mut answers = client.subscribe(subscribe(pods())).await.unwrap().into_inner();
-    let first = answers.message().await.unwrap().unwrap().open().unwrap();
-    let FeedAnswer::Subscribed(told) = FeedAnswer::read(first, &ObjectSchema::bare()).unwrap() else {
-        panic!("not told")
+    let mut responses = client.subscribe(subscribe(pods())).await.unwrap().into_inner();
+    let first = responses.message().await.unwrap().unwrap().open().unwrap();
+    let FeedAnswer::Subscribed(subscribed) = FeedAnswer::read(first, &ObjectSchema::bare()).unwrap() else {
+        panic!("the first response is not Subscribed")
     };
-    assert_eq!((&told.spec.id, &*told.spec.kind), (&pods(), "Pod"));
+    assert_eq!((&subscribed.spec.id, &*subscribed.spec.kind), (&pods(), "Pod"));
     let mut listed = Vec::new();
-    while let Some(answer) = answers.message().await.unwrap() {
-        match FeedAnswer::read(answer.open().unwrap(), &told.spec.schema).unwrap() {
+    while let Some(response) = responses.message().await.unwrap() {
+        match FeedAnswer::read(response.open().unwrap(), &subscribed.spec.schema).unwrap() {
             FeedAnswer::List { chunk, .. } => {
                 listed
                     .extend(chunk.objects.iter().map(|object| (object.key().to_string(), object.rv().get())));
@@ -101,8 +101,8 @@ async fn a_subscription_starts_with_the_mirrors_spec() {
             other => panic!("{other:?}"),
         }
     }
-    let (truth, _) = world.truth(&SlotSet::of_shard(1, 4));
-    assert_eq!(listed, truth.into_iter().collect::<Vec<_>>());
+    let (expected, _) = world.expected_pods(&SlotSet::of_shard(1, 4));
+    assert_eq!(listed, expected.into_iter().collect::<Vec<_>>());
     let unknown = client.subscribe(subscribe(MirrorId::json("", "v1", "widgets"))).await;
     assert_eq!(unknown.unwrap_err().code(), Code::NotFound);
 }

@@ -24,11 +24,12 @@ impl Relay {
     pub(crate) fn new(listener: TcpListener, to: SocketAddr) -> Self {
         let address = listener.local_addr().expect("bound");
         let is_frozen = Arc::new(watch::Sender::new(false));
-        let (mut tasks, frozen) = (JoinSet::new(), is_frozen.clone());
+        let mut tasks = JoinSet::new();
+        let frozen = is_frozen.clone();
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((from, _)) = listener.accept().await {
-                connections.spawn(pass(from, to, frozen.clone()));
+                connections.spawn(relay_connection(from, to, frozen.clone()));
             }
         });
         Self { address, is_frozen, _tasks: tasks }
@@ -43,16 +44,21 @@ impl Relay {
     }
 }
 
-async fn pass(from: TcpStream, to: SocketAddr, is_frozen: Arc<watch::Sender<bool>>) {
+async fn relay_connection(from: TcpStream, to: SocketAddr, is_frozen: Arc<watch::Sender<bool>>) {
     let Ok(to) = TcpStream::connect(to).await else { return };
-    let (from, to) = (from.into_split(), to.into_split());
+    let from = from.into_split();
+    let to = to.into_split();
     tokio::select! {
-        () = carry(from.0, to.1, is_frozen.subscribe()) => {}
-        () = carry(to.0, from.1, is_frozen.subscribe()) => {}
+        () = copy_unless_frozen(from.0, to.1, is_frozen.subscribe()) => {}
+        () = copy_unless_frozen(to.0, from.1, is_frozen.subscribe()) => {}
     }
 }
 
-async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut is_frozen: watch::Receiver<bool>) {
+async fn copy_unless_frozen(
+    mut from: OwnedReadHalf,
+    mut to: OwnedWriteHalf,
+    mut is_frozen: watch::Receiver<bool>,
+) {
     let mut bytes = vec![0; 64 << 10];
     while let Ok(read) = from.read(&mut bytes).await {
         if read == 0 || is_frozen.wait_for(|is_frozen| !*is_frozen).await.is_err() {

@@ -16,7 +16,7 @@ use weir_shard_node::warm::{self, Donor};
 use weir_sim::Churn;
 
 use crate::content::{content, objects};
-use crate::world::{LIMITS, Node, Plan, World, pods, until};
+use crate::world::{FOLLOW_TIMEOUTS, NodeConfig, TestNode, World, pods, until};
 
 /// All events in (after, to].
 fn log(mirror: &Hosted, after: ResourceVersion, to: ResourceVersion) -> Vec<InterestEvent> {
@@ -32,28 +32,29 @@ fn log(mirror: &Hosted, after: ResourceVersion, to: ResourceVersion) -> Vec<Inte
     events
 }
 
-fn seen(events: &[InterestEvent]) -> Vec<(u64, String, Vec<u8>)> {
-    let see =
+fn summarize(events: &[InterestEvent]) -> Vec<(u64, String, Vec<u8>)> {
+    let to_tuple =
         |event: &InterestEvent| (event.rv.get(), format!("{:?}", event.kind), event.object.bytes().to_vec());
-    events.iter().map(see).collect()
+    events.iter().map(to_tuple).collect()
 }
 
 /// Compares every snapshot and log that both can serve.
 fn assert_equal(copy: &Hosted, donor: &Hosted) {
-    let (ours, theirs) = (copy.cell.window().unwrap(), donor.cell.window().unwrap());
-    assert!(ours.floor >= theirs.floor, "a copy's floor is not below its donor's");
-    let end = ours.frontier.min(theirs.frontier);
-    assert!(ours.floor < end, "something to compare: {ours:?} {theirs:?}");
-    let whole = log(donor, ours.floor, end);
+    let copied = copy.cell.window().unwrap();
+    let original = donor.cell.window().unwrap();
+    assert!(copied.floor >= original.floor, "a copy's floor is not below its donor's");
+    let end = copied.frontier.min(original.frontier);
+    assert!(copied.floor < end, "something to compare: {copied:?} {original:?}");
+    let whole = log(donor, copied.floor, end);
     assert!(!whole.is_empty());
-    let points = std::iter::once(ours.floor).chain(whole.iter().map(|event| event.rv));
+    let points = std::iter::once(copied.floor).chain(whole.iter().map(|event| event.rv));
     for at in points {
         let bytes = |mirror| {
             let objects = objects(mirror, Some(at));
             objects.iter().map(|object| object.bytes().to_vec()).collect::<Vec<_>>()
         };
         assert_eq!(bytes(copy), bytes(donor), "snapshot at {at}");
-        assert_eq!(seen(&log(copy, at, end)), seen(&log(donor, at, end)), "log after {at}");
+        assert_eq!(summarize(&log(copy, at, end)), summarize(&log(donor, at, end)), "log after {at}");
     }
 }
 
@@ -64,8 +65,8 @@ async fn a_copy_serves_the_same_results_as_its_donor() {
     let all: Vec<_> = ports.as_slice().iter().map(PeerPort::local_address).collect();
     let half = SlotSet::of_shard(0, 2);
     // A node of all slots can be the donor of one that holds half of them.
-    let feed = world.node(ports.next().unwrap(), World::plan(SlotSet::of_shard(1, 2), &all)).await;
-    let donor = world.node(ports.next().unwrap(), World::plan(SlotSet::ALL, &all)).await;
+    let feed = world.node(ports.next().unwrap(), World::config(SlotSet::of_shard(1, 2), &all)).await;
+    let donor = world.node(ports.next().unwrap(), World::config(SlotSet::ALL, &all)).await;
     for node in [&feed, &donor] {
         node.ready().await;
         node.pods().await;
@@ -73,22 +74,23 @@ async fn a_copy_serves_the_same_results_as_its_donor() {
     world.compare(&[&feed, &donor]).await;
     world.write(1_000);
     world.compare(&[&donor]).await;
-    let copy = world.node(ports.next().unwrap(), World::plan(half, &all)).await;
+    let copy = world.node(ports.next().unwrap(), World::config(half, &all)).await;
     copy.ready().await;
     let hosted = copy.host.all();
     assert_eq!(hosted.len(), 1, "a replica's mirror starts without a request");
     assert_eq!(copy.metrics.follow.warm_starts.get(), 1);
-    let (ours, theirs) = (copy.pods().await, donor.pods().await);
-    let theirs_now = theirs.cell.window().unwrap();
-    let length = theirs_now.frontier.get() - theirs_now.floor.get();
-    let lost = ours.cell.window().unwrap().floor.get() - theirs_now.floor.get();
+    let copied = copy.pods().await;
+    let original = donor.pods().await;
+    let original_window = original.cell.window().unwrap();
+    let length = original_window.frontier.get() - original_window.floor.get();
+    let lost = copied.cell.window().unwrap().floor.get() - original_window.floor.get();
     assert!(lost <= length / 32, "nearly the whole window: {lost} of {length}");
-    assert_same_slots(&ours, &theirs, half);
+    assert_same_slots(&copied, &original, half);
     world.write(200);
     world.compare(&[&copy, &donor, &feed]).await;
     let lists: u64 = [&feed, &donor, &copy].iter().map(|node| node.lists()).sum();
     assert_eq!(lists, 1);
-    until("facts", || ours.facts.borrow().is_some()).await;
+    until("the facts arrive", || copied.facts.borrow().is_some()).await;
 }
 
 /// Compares a copy of some of the donor's slots.
@@ -108,7 +110,7 @@ fn assert_same_slots(copy: &Hosted, donor: &Hosted, slots: SlotSet) {
         };
         assert_eq!(bytes(copy), bytes(donor), "snapshot at {at}");
     }
-    assert_eq!(seen(&log(copy, floor, end)), seen(&whole));
+    assert_eq!(summarize(&log(copy, floor, end)), summarize(&whole));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -117,7 +119,8 @@ async fn a_copy_of_a_moving_window_is_complete() {
     let mut ports = World::ports(3).into_iter();
     let all: Vec<_> = ports.as_slice().iter().map(PeerPort::local_address).collect();
     let bounds = WindowBounds { max_events: 60, min_age: Duration::ZERO, ..WindowBounds::default() };
-    let donor = world.node(ports.next().unwrap(), Plan { bounds, ..World::plan(SlotSet::ALL, &all) }).await;
+    let donor =
+        world.node(ports.next().unwrap(), NodeConfig { bounds, ..World::config(SlotSet::ALL, &all) }).await;
     donor.ready().await;
     donor.pods().await;
     world.compare(&[&donor]).await;
@@ -127,16 +130,16 @@ async fn a_copy_of_a_moving_window_is_complete() {
     let running = world.sim.run_churn(churn, Duration::from_millis(1));
     let mut copies = Vec::new();
     for port in ports {
-        let copy = world.node(port, World::plan(SlotSet::ALL, &all)).await;
+        let copy = world.node(port, World::config(SlotSet::ALL, &all)).await;
         copy.ready().await;
         copies.push(copy);
     }
     running.stop().await;
     world.write(30);
     world.compare(&[&donor, &copies[0], &copies[1]]).await;
-    let theirs = donor.pods().await;
+    let original = donor.pods().await;
     for copy in &copies {
-        assert_equal_where_both(&*copy.pods().await, &theirs);
+        assert_equal_where_both(&*copy.pods().await, &original);
         assert_eq!(copy.lists(), 0);
     }
     assert_eq!(donor.lists(), 1);
@@ -144,11 +147,12 @@ async fn a_copy_of_a_moving_window_is_complete() {
 
 /// Compares the overlap of both windows; the donor's is the shorter one.
 fn assert_equal_where_both(copy: &Hosted, donor: &Hosted) {
-    let (ours, theirs) = (copy.cell.window().unwrap(), donor.cell.window().unwrap());
-    let end = ours.frontier.min(theirs.frontier);
-    let floor = ours.floor.max(theirs.floor);
-    assert!(floor < end, "{ours:?} {theirs:?}");
-    assert_eq!(seen(&log(copy, floor, end)), seen(&log(donor, floor, end)));
+    let copied = copy.cell.window().unwrap();
+    let original = donor.cell.window().unwrap();
+    let end = copied.frontier.min(original.frontier);
+    let floor = copied.floor.max(original.floor);
+    assert!(floor < end, "{copied:?} {original:?}");
+    assert_eq!(summarize(&log(copy, floor, end)), summarize(&log(donor, floor, end)));
     assert_eq!(content(copy, Some(floor)), content(donor, Some(floor)));
 }
 
@@ -159,7 +163,7 @@ async fn replicas_restarted_one_after_the_other_cost_upstream_nothing() {
     let all: Vec<_> = ports.iter().map(PeerPort::local_address).collect();
     let mut nodes = Vec::new();
     for port in ports {
-        let node = world.node(port, World::plan(SlotSet::ALL, &all)).await;
+        let node = world.node(port, World::config(SlotSet::ALL, &all)).await;
         nodes.push(node);
     }
     for node in &nodes {
@@ -174,7 +178,7 @@ async fn replicas_restarted_one_after_the_other_cost_upstream_nothing() {
         lists += old.lists();
         let port = PeerPort::bind(old.kill().await, None).unwrap();
         world.write(50);
-        let node = world.node(port, World::plan(SlotSet::ALL, &all)).await;
+        let node = world.node(port, World::config(SlotSet::ALL, &all)).await;
         node.ready().await;
         assert_eq!(node.metrics.follow.warm_starts.get(), 1);
         nodes.insert(index, node);
@@ -182,14 +186,14 @@ async fn replicas_restarted_one_after_the_other_cost_upstream_nothing() {
         world.compare(&[&nodes[0], &nodes[1]]).await;
         assert_equal(&*nodes[index].pods().await, &*nodes[1 - index].pods().await);
     }
-    lists += nodes.iter().map(Node::lists).sum::<u64>();
+    lists += nodes.iter().map(TestNode::lists).sum::<u64>();
     assert_eq!(lists, 1, "only the initial list");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unreachable_donor_is_skipped() {
     let world = World::start(15).await;
-    let node = world.node(World::ports(1).remove(0), World::plan(SlotSet::ALL, &[])).await;
+    let node = world.node(World::ports(1).remove(0), World::config(SlotSet::ALL, &[])).await;
     let donor = node.pods().await;
     world.write(200);
     world.compare(&[&node]).await;
@@ -212,19 +216,21 @@ async fn a_replica_supplies_the_log_that_upstream_has_lost() {
     let world = World::start(16).await;
     let mut ports = World::ports(2).into_iter();
     let all: Vec<_> = ports.as_slice().iter().map(PeerPort::local_address).collect();
-    let node = world.node(ports.next().unwrap(), World::plan(SlotSet::ALL, &all)).await;
-    let replica = world.node(ports.next().unwrap(), World::plan(SlotSet::ALL, &all[1..])).await;
-    let theirs = replica.pods().await;
+    let node = world.node(ports.next().unwrap(), World::config(SlotSet::ALL, &all)).await;
+    let replica = world.node(ports.next().unwrap(), World::config(SlotSet::ALL, &all[1..])).await;
+    let original = replica.pods().await;
     world.write(100);
     world.compare(&[&replica]).await;
     // This copy has no feed, so it falls behind from here on.
-    let (history, window) = theirs.cell.history_and_window().unwrap();
+    let (history, window) = original.cell.history_and_window().unwrap();
     let donor = Donor { address: replica.address.into(), history, window, writer: Writer::Unknown };
-    let ours =
-        Hosted { cell: Arc::new(ShardCell::new(SlotSet::ALL, WindowBounds::default())), ..(*theirs).clone() };
+    let copied = Hosted {
+        cell: Arc::new(ShardCell::new(SlotSet::ALL, WindowBounds::default())),
+        ..(*original).clone()
+    };
     let started = Instant::now();
-    assert!(warm::copy_replica(node.host.nodes(), &[donor], &theirs.spec, &ours.cell, started).await);
-    let before = ours.cell.window().unwrap();
+    assert!(warm::copy_replica(node.host.nodes(), &[donor], &original.spec, &copied.cell, started).await);
+    let before = copied.cell.window().unwrap();
     world.write(100);
     world.compare(&[&replica]).await;
     // After the restart upstream serves no older revision, and this node's feed has not started yet.
@@ -235,19 +241,20 @@ async fn a_replica_supplies_the_log_that_upstream_has_lost() {
     let host = &node.host;
     let follower = FeedFollower::from_parts(FollowerParts {
         mirror: pods(),
-        cell: ours.cell.clone(),
+        cell: copied.cell.clone(),
         started,
         feeds: host.feeds().clone(),
         nodes: host.nodes().clone(),
-        timeouts: LIMITS,
+        timeouts: FOLLOW_TIMEOUTS,
         metrics: FollowMetrics::default(),
     });
     node.spawn(follower.run());
     world.write(50);
     world.compare(&[&replica]).await;
-    let (_, last) = world.truth(&SlotSet::ALL);
-    until("it is led on", || ours.cell.window().is_some_and(|window| window.frontier >= last)).await;
-    assert_eq!(ours.cell.window().unwrap().floor, before.floor, "by the log, not by a list");
-    until("a list is there too", || node.is_feed() && node.lists() > 0).await;
-    assert_equal(&ours, &theirs);
+    let (_, last) = world.expected_pods(&SlotSet::ALL);
+    until("the copy has caught up", || copied.cell.window().is_some_and(|window| window.frontier >= last))
+        .await;
+    assert_eq!(copied.cell.window().unwrap().floor, before.floor, "by the log, not by a list");
+    until("the feed has listed too", || node.is_feed() && node.lists() > 0).await;
+    assert_equal(&copied, &original);
 }

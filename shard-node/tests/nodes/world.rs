@@ -28,10 +28,10 @@ use weir_sim::{
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
 /// The timeout of every wait.
-pub(crate) const LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Subscription timeouts that are short enough for tests.
-pub(crate) const LIMITS: FollowTimeouts = FollowTimeouts {
+pub(crate) const FOLLOW_TIMEOUTS: FollowTimeouts = FollowTimeouts {
     first_choice: Duration::from_secs(10),
     back_for: Duration::from_millis(300),
     silent: Duration::from_millis(500),
@@ -49,10 +49,10 @@ pub(crate) struct World {
 
 /// The configuration of a node.
 #[derive(Clone, Debug)]
-pub(crate) struct Plan {
+pub(crate) struct NodeConfig {
     pub(crate) slots: SlotSet,
     /// Its view of the members.
-    pub(crate) sees: Vec<NodeAddress>,
+    pub(crate) members: Vec<NodeAddress>,
     pub(crate) bounds: WindowBounds,
     /// The upstream instance that it lists first.
     pub(crate) instance: usize,
@@ -63,7 +63,7 @@ pub(crate) struct Plan {
 }
 
 /// One shard node.
-pub(crate) struct Node {
+pub(crate) struct TestNode {
     pub(crate) host: Arc<Host>,
     pub(crate) address: SocketAddr,
     pub(crate) metrics: HostMetrics,
@@ -76,11 +76,11 @@ pub(crate) fn pods() -> MirrorId {
 }
 
 /// Polls until a condition holds.
-pub(crate) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + LIMIT;
+pub(crate) async fn until(description: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
     let mut tick = interval(Duration::from_millis(5));
-    while !is_so() {
-        assert!(Instant::now() < deadline, "{what}: not in time");
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out waiting until {description}");
         tick.tick().await;
     }
 }
@@ -91,7 +91,7 @@ impl World {
     pub(crate) async fn start(seed: u64) -> Self {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         println!("seed {seed}");
-        #[expect(clippy::disallowed_methods, reason = "the tester's own switch, not a setting of weir")]
+        #[expect(clippy::disallowed_methods, reason = "a switch for test logs, not configuration")]
         if std::env::var("WEIR_LOG").is_ok() {
             // This succeeds only once per process.
             let _ = weir_daemon::telemetry::start(weir_daemon::telemetry::LogFormat::Text, None);
@@ -126,7 +126,7 @@ impl World {
     }
 
     /// The expected pods in some slots, and the revision of the last change to any pod.
-    pub(crate) fn truth(&self, slots: &SlotSet) -> (BTreeMap<String, u64>, ResourceVersion) {
+    pub(crate) fn expected_pods(&self, slots: &SlotSet) -> (BTreeMap<String, u64>, ResourceVersion) {
         let resource = self.sim.resource("pods").unwrap();
         let mut events = Vec::new();
         for record in self.sim.log() {
@@ -159,23 +159,31 @@ impl World {
     }
 
     /// The configuration of a node with these slots and members.
-    pub(crate) fn plan(slots: SlotSet, sees: &[SocketAddr]) -> Plan {
-        let sees = sees.iter().copied().map(NodeAddress::from).collect();
-        Plan { slots, sees, bounds: WindowBounds::default(), instance: 0, own: None, idle: IDLE_LIMIT }
+    pub(crate) fn config(slots: SlotSet, members: &[SocketAddr]) -> NodeConfig {
+        let members = members.iter().copied().map(NodeAddress::from).collect();
+        NodeConfig {
+            slots,
+            members,
+            bounds: WindowBounds::default(),
+            instance: 0,
+            own: None,
+            idle: IDLE_LIMIT,
+        }
     }
 
-    /// Starts a node's server. `Node::ready` starts its initial mirrors.
-    pub(crate) async fn node(&self, port: PeerPort, plan: Plan) -> Node {
-        let Plan { slots, sees, bounds, instance, own, idle } = plan;
-        let (lifecycle, address) = (Lifecycle::new(), port.local_address());
+    /// Starts a node's server. `TestNode::ready` starts its initial mirrors.
+    pub(crate) async fn node(&self, port: PeerPort, config: NodeConfig) -> TestNode {
+        let NodeConfig { slots, members, bounds, instance, own, idle } = config;
+        let lifecycle = Lifecycle::new();
+        let address = port.local_address();
         let origin = Origin::Kubeconfig { path: Some(self.directory.join("kubeconfig")), context: None };
         let mut urls: Vec<_> =
             self.instances.iter().map(|one| format!("http://{}", one.addr()).parse().unwrap()).collect();
         urls.rotate_left(instance);
         let upstream = Upstream::load(UpstreamOptions { origin, urls }, &lifecycle).await.unwrap();
-        let alone = sees.is_empty().then(|| NodeAddress::from(address));
-        let sees = sees.into_iter().chain(alone);
-        let nodes = sees.map(|address| StaticNode { index: 0, count: 1, address });
+        let alone = members.is_empty().then(|| NodeAddress::from(address));
+        let members = members.into_iter().chain(alone);
+        let nodes = members.map(|address| StaticNode { index: 0, count: 1, address });
         let metrics = HostMetrics::default();
         let host = Host::new(HostParts {
             upstream,
@@ -187,7 +195,7 @@ impl World {
             bounds,
             policy: MirrorPolicy::default(),
             idle,
-            limits: LIMITS,
+            limits: FOLLOW_TIMEOUTS,
             metrics: metrics.clone(),
             tick: None,
         });
@@ -199,17 +207,17 @@ impl World {
         let feed = FeedService::new(host.feeds().clone(), lifecycle.clone());
         let server = PeerServer::new(feed, shard, lifecycle.clone());
         lifecycle.spawn_critical("peers", server.run(port));
-        Node { host, address, metrics, lifecycle, is_killed: false }
+        TestNode { host, address, metrics, lifecycle, is_killed: false }
     }
 
     /// Waits until the nodes have caught up, and compares their pods with the expected state.
-    pub(crate) async fn compare(&self, nodes: &[&Node]) {
+    pub(crate) async fn compare(&self, nodes: &[&TestNode]) {
         for node in nodes {
-            let (truth, last) = self.truth(&node.host.slots());
+            let (expected, last) = self.expected_pods(&node.host.slots());
             let pods = node.pods().await;
-            let has_come = || pods.cell.window().is_some_and(|window| window.frontier >= last);
-            until(&format!("{} at {last}", node.address), has_come).await;
-            assert_eq!(crate::content::content(&pods, None), truth, "{}", node.address);
+            let has_caught_up = || pods.cell.window().is_some_and(|window| window.frontier >= last);
+            until(&format!("{} at {last}", node.address), has_caught_up).await;
+            assert_eq!(crate::content::content(&pods, None), expected, "{}", node.address);
         }
     }
 }
@@ -220,17 +228,20 @@ impl Drop for World {
     }
 }
 
-// === impl Node ===
+// === impl TestNode ===
 
-impl Node {
+impl TestNode {
     /// The mirror of pods, started if necessary.
     pub(crate) async fn pods(&self) -> Arc<Hosted> {
-        timeout(LIMIT, self.host.attach(&pods())).await.expect("attached in time").expect("pods are mirrored")
+        timeout(TIMEOUT, self.host.attach(&pods()))
+            .await
+            .expect("attached in time")
+            .expect("pods are mirrored")
     }
 
     /// Starts the node's initial mirrors and waits for them.
     pub(crate) async fn ready(&self) {
-        timeout(LIMIT, self.host.start()).await.expect("ready in time");
+        timeout(TIMEOUT, self.host.start()).await.expect("ready in time");
     }
 
     /// The number of lists of pods that its feeds have read.
@@ -239,7 +250,7 @@ impl Node {
     }
 
     /// A separate feed registry on the node's upstream, with a short idle timeout.
-    pub(crate) fn brief_feeds(&self) -> Arc<Feeds> {
+    pub(crate) fn short_lived_feeds(&self) -> Arc<Feeds> {
         let upstream = self.host.feeds().upstream().clone();
         let metrics = (FeedMetrics::default(), FeedsMetrics::default());
         Arc::new(Feeds::new(upstream, self.lifecycle.clone(), metrics).idle_for(Duration::from_millis(100)))
@@ -253,7 +264,7 @@ impl Node {
     /// Spawns a task that ends with the node.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.lifecycle.token().clone();
-        self.lifecycle.spawn("of a test", async move {
+        self.lifecycle.spawn("test", async move {
             // Cancellation and completion need no different handling.
             let _ = stop.run_until_cancelled(task).await;
         });
@@ -270,10 +281,10 @@ impl Node {
     }
 }
 
-impl Drop for Node {
+impl Drop for TestNode {
     fn drop(&mut self) {
-        let is_well = self.is_killed || !self.lifecycle.is_stopping();
+        let is_healthy = self.is_killed || !self.lifecycle.is_stopping();
         self.lifecycle.stop(StopCause::Asked);
-        assert!(is_well || std::thread::panicking(), "a task of the node panicked or ended");
+        assert!(is_healthy || std::thread::panicking(), "a task of the node panicked or ended");
     }
 }

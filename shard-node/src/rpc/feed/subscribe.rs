@@ -9,87 +9,82 @@ use weir_core::statement::SourceId;
 use weir_proto::feed::{FeedAnswer, Subscribed};
 use weir_proto::{Encoded, MirrorRange, Protocol, wire};
 
-use super::encode::Encodings;
+use super::encode::EncodingCache;
 use crate::feed_registry::{FeedLost, LocalSubscription, Said};
-use crate::rpc::sender::{Lost, Out};
+use crate::rpc::sender::{ResponseSender, SendError};
 
 /// A subscriber's slots and capabilities.
-pub(super) struct Heard {
+pub(super) struct SubscriberInfo {
     pub(super) range: MirrorRange,
     pub(super) protocol: Protocol,
     /// Whether the subscriber sent a writer. Older subscribers do not, and cannot decode `Written` messages.
-    pub(super) knows_releases: bool,
+    pub(super) supports_written: bool,
 }
 
 /// The sending side of a remote subscription.
-struct Carrying {
-    heard: Heard,
-    encodings: Arc<Encodings>,
-    out: Out<Encoded<wire::FeedAnswer>>,
+struct SubscriptionSender {
+    subscriber: SubscriberInfo,
+    encodings: Arc<EncodingCache>,
+    sender: ResponseSender<Encoded<wire::FeedAnswer>>,
     /// The number of the next part of the list that is being sent.
     next_part: u32,
 }
 
 /// The reason why a subscription ended.
 #[derive(Debug, thiserror::Error)]
-enum End {
+enum SubscriptionError {
     #[error(transparent)]
-    Lost(#[from] Lost),
+    Send(#[from] SendError),
     #[error(transparent)]
-    Behind(#[from] FeedLost),
+    Lagged(#[from] FeedLost),
 }
 
 /// Streams the feed's messages until the subscription ends.
 pub(super) async fn run(
     subscription: LocalSubscription,
-    heard: Heard,
-    encodings: Arc<Encodings>,
-    out: Out<Encoded<wire::FeedAnswer>>,
+    subscriber: SubscriberInfo,
+    encodings: Arc<EncodingCache>,
+    sender: ResponseSender<Encoded<wire::FeedAnswer>>,
 ) {
-    let mut carrying = Carrying { heard, encodings, out, next_part: 0 };
-    let end = carrying.carry(subscription).await;
-    carrying.out.end(end.into()).await;
+    let mut stream = SubscriptionSender { subscriber, encodings, sender, next_part: 0 };
+    let Err(error) = stream.run(subscription).await;
+    stream.sender.end(error.into()).await;
 }
 
-// === impl Carrying ===
+// === impl SubscriptionSender ===
 
-impl Carrying {
-    async fn carry(&mut self, subscription: LocalSubscription) -> End {
-        let Err(end) = self.carry_all(subscription).await;
-        end
-    }
-
-    async fn carry_all(
+impl SubscriptionSender {
+    async fn run(
         &mut self,
         mut subscription: LocalSubscription,
-    ) -> Result<std::convert::Infallible, End> {
-        self.say(&FeedAnswer::Subscribed(welcome(&subscription, self.heard.protocol))).await?;
+    ) -> Result<std::convert::Infallible, SubscriptionError> {
+        self.send(&FeedAnswer::Subscribed(first_response(&subscription, self.subscriber.protocol))).await?;
         loop {
-            let said = tokio::select! {
+            let update = tokio::select! {
                 biased;
-                () = self.out.stopping() => return Err(Lost::Stopping.into()),
-                () = self.out.gone() => return Err(Lost::Gone.into()),
-                said = subscription.next() => said?,
+                () = self.sender.stopping() => return Err(SendError::ShuttingDown.into()),
+                () = self.sender.closed() => return Err(SendError::Closed.into()),
+                update = subscription.next() => update?,
             };
-            match said {
-                Said::Facts(facts) => self.say(&FeedAnswer::Facts((*facts).clone())).await?,
+            match update {
+                Said::Facts(facts) => self.send(&FeedAnswer::Facts((*facts).clone())).await?,
                 Said::Message(message)
-                    if matches!(&*message, FeedMessage::Written(_)) && !self.heard.knows_releases => {}
+                    if matches!(&*message, FeedMessage::Written(_)) && !self.subscriber.supports_written => {}
                 Said::Message(message) => {
                     let source = subscription.feed().handle.source().unwrap_or(SourceId(0));
-                    self.pass_on(&message, source).await?;
+                    self.forward(&message, source).await?;
                 }
             }
         }
     }
 
-    async fn pass_on(&mut self, message: &Arc<FeedMessage>, source: SourceId) -> Result<(), Lost> {
+    async fn forward(&mut self, message: &Arc<FeedMessage>, source: SourceId) -> Result<(), SendError> {
         if matches!(&**message, FeedMessage::List(chunk) if chunk.seq == 0) {
             self.next_part = 0;
         }
-        let parts = self.encodings.of(message, &self.heard.range, (source, self.next_part));
+        let parts = self.encodings.get_or_encode(message, &self.subscriber.range, source, self.next_part);
         for part in parts.get().into_iter().flatten() {
-            self.out.send(part.clone()).await?;
+            self.sender.send(part.clone()).await?;
             if let FeedMessage::List(_) = **message {
                 self.next_part += 1;
             }
@@ -97,13 +92,13 @@ impl Carrying {
         Ok(())
     }
 
-    async fn say(&self, answer: &FeedAnswer) -> Result<(), Lost> {
-        self.out.send(Encoded::Message(answer.into())).await
+    async fn send(&self, response: &FeedAnswer) -> Result<(), SendError> {
+        self.sender.send(Encoded::Message(response.into())).await
     }
 }
 
 /// Builds the first message of a subscription. Known facts also follow in a message of their own.
-fn welcome(subscription: &LocalSubscription, protocol: Protocol) -> Subscribed {
+fn first_response(subscription: &LocalSubscription, protocol: Protocol) -> Subscribed {
     let feed = subscription.feed();
     Subscribed {
         protocol,
@@ -115,11 +110,11 @@ fn welcome(subscription: &LocalSubscription, protocol: Protocol) -> Subscribed {
     }
 }
 
-impl From<End> for Status {
-    fn from(end: End) -> Self {
-        match end {
-            End::Lost(lost) => lost.into(),
-            End::Behind(behind) => Self::out_of_range(behind.to_string()),
+impl From<SubscriptionError> for Status {
+    fn from(error: SubscriptionError) -> Self {
+        match error {
+            SubscriptionError::Send(error) => error.into(),
+            SubscriptionError::Lagged(error) => Self::out_of_range(error.to_string()),
         }
     }
 }

@@ -11,21 +11,21 @@ use crate::host::Hosted;
 
 /// The mirrors of a test. Clones share them.
 #[derive(Clone, Debug)]
-pub(crate) struct Fixed {
+pub(crate) struct FixedMirrors {
     slots: SlotSet,
-    hosted: Arc<watch::Sender<HashMap<MirrorId, Announced>>>,
+    hosted: Arc<watch::Sender<HashMap<MirrorId, FixedMirror>>>,
 }
 
 /// A mirror, or a placeholder for one that is starting.
 #[derive(Clone, Debug)]
-enum Announced {
-    Coming,
-    Here(Arc<Hosted>),
+enum FixedMirror {
+    Starting,
+    Running(Arc<Hosted>),
 }
 
-// === impl Fixed ===
+// === impl FixedMirrors ===
 
-impl Fixed {
+impl FixedMirrors {
     /// Creates an empty set whose mirrors will hold these slots.
     pub(crate) fn new(slots: SlotSet) -> Self {
         Self { slots, hosted: Arc::default() }
@@ -33,15 +33,15 @@ impl Fixed {
 
     /// Marks a mirror as starting, so that attaching to it waits.
     pub(crate) fn announce(&self, id: MirrorId) {
-        self.hosted.send_modify(|hosted| drop(hosted.insert(id, Announced::Coming)));
+        self.hosted.send_modify(|hosted| drop(hosted.insert(id, FixedMirror::Starting)));
     }
 
     /// Adds a mirror.
-    pub(crate) fn insert(&self, one: Hosted) -> Arc<Hosted> {
-        let one = Arc::new(one);
-        let entry = (one.id().clone(), Announced::Here(one.clone()));
+    pub(crate) fn insert(&self, mirror: Hosted) -> Arc<Hosted> {
+        let mirror = Arc::new(mirror);
+        let entry = (mirror.id().clone(), FixedMirror::Running(mirror.clone()));
         self.hosted.send_modify(|hosted| hosted.extend([entry]));
-        one
+        mirror
     }
 
     /// Removes a mirror.
@@ -57,30 +57,31 @@ impl Fixed {
     /// Returns a mirror, waiting if it is starting.
     pub(crate) async fn attach(&self, id: &MirrorId) -> Result<Arc<Hosted>, Unmirrored> {
         let mut hosted = self.hosted.subscribe();
-        let is_known = |hosted: &HashMap<_, Announced>| !matches!(hosted.get(id), Some(Announced::Coming));
+        let is_known =
+            |hosted: &HashMap<_, FixedMirror>| !matches!(hosted.get(id), Some(FixedMirror::Starting));
         let known = hosted.wait_for(is_known).await;
-        let found = known.ok().and_then(|hosted| hosted.get(id)?.here());
+        let found = known.ok().and_then(|hosted| hosted.get(id)?.running());
         found.ok_or(Unmirrored::NotServed)
     }
 
     /// Returns a mirror if it is running.
     pub(crate) fn hosted(&self, id: &MirrorId) -> Option<Arc<Hosted>> {
-        self.hosted.borrow().get(id)?.here()
+        self.hosted.borrow().get(id)?.running()
     }
 
     /// All mirrors.
     pub(crate) fn all(&self) -> Vec<Arc<Hosted>> {
-        self.hosted.borrow().values().filter_map(Announced::here).collect()
+        self.hosted.borrow().values().filter_map(FixedMirror::running).collect()
     }
 }
 
-// === impl Announced ===
+// === impl FixedMirror ===
 
-impl Announced {
-    fn here(&self) -> Option<Arc<Hosted>> {
+impl FixedMirror {
+    fn running(&self) -> Option<Arc<Hosted>> {
         match self {
-            Self::Coming => None,
-            Self::Here(hosted) => Some(hosted.clone()),
+            Self::Starting => None,
+            Self::Running(hosted) => Some(hosted.clone()),
         }
     }
 }

@@ -1,11 +1,11 @@
-//! One mirror attached to one session. Dropping it removes the session's registrations from the node, however
+//! One mirror attached to one session. Dropping it removes the session's registrations from the shard, however
 //! the session ended.
 
 use std::sync::Arc;
 
 use tokio::sync::watch;
 use tonic::Status;
-use weir_core::message::{FromNode as NodeSaid, NamesEdit, OpenId, ToNode};
+use weir_core::message::{FromNode, NamesEdit, OpenId, ToNode};
 use weir_core::mirror::MirrorFacts;
 use weir_core::{MirrorId, ResourceVersion};
 use weir_proto::ProtocolError;
@@ -22,7 +22,7 @@ const MAX_REGISTRATIONS: usize = 131_072;
 
 /// A mirror that is attached to a session.
 #[derive(Debug)]
-pub(super) struct Carried {
+pub(super) struct AttachedMirror {
     hosted: Arc<Hosted>,
     session: SessionId,
     outbox: Arc<Outbox>,
@@ -35,7 +35,7 @@ pub(super) struct Carried {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OpenError {
     /// The interest is malformed.
-    #[error("open")]
+    #[error("invalid interest")]
     Interest(#[from] ProtocolError),
     /// The id is already registered.
     #[error("open: id {} is in use", .0.0)]
@@ -44,10 +44,10 @@ pub(super) enum OpenError {
     #[error("more than {MAX_REGISTRATIONS} registrations and names of one mirror")]
     TooMany,
     /// An edit refers to a registration that is not a name set.
-    #[error("names: id {} is no name set", .0.0)]
+    #[error("names: id {} is not a name set", .0.0)]
     NotNames(OpenId),
     /// An edit was skipped or repeated.
-    #[error("names: change {} of id {} where {} is the next", .edit.get(), .id.0, .next.get())]
+    #[error("names: got edit {} for id {}, expected edit {}", .edit.get(), .id.0, .next.get())]
     Edit {
         /// The registration.
         id: OpenId,
@@ -58,11 +58,11 @@ pub(super) enum OpenError {
     },
 }
 
-// === impl Carried ===
+// === impl AttachedMirror ===
 
-impl Carried {
+impl AttachedMirror {
     /// Attaches a session to a mirror. Also returns the first message for the peer.
-    pub(super) fn new(hosted: Arc<Hosted>, session: SessionId, wake: &OutboxNotify) -> (Self, Attached) {
+    pub(super) fn new(hosted: Arc<Hosted>, session: SessionId, notify: &OutboxNotify) -> (Self, Attached) {
         let mut facts = hosted.facts.clone();
         let attached = Attached {
             mirror: hosted.number,
@@ -70,7 +70,7 @@ impl Carried {
             facts: facts.borrow_and_update().as_deref().cloned(),
             history: hosted.cell.history(),
         };
-        let outbox = hosted.cell.attach(session, wake.clone());
+        let outbox = hosted.cell.attach(session, notify.clone());
         (Self { hosted, session, outbox, facts, floor: None }, attached)
     }
 
@@ -82,7 +82,7 @@ impl Carried {
         self.hosted.id()
     }
 
-    pub(super) fn hand(&self, message: ToNode) {
+    pub(super) fn forward(&self, message: ToNode) {
         self.hosted.cell.on_session(self.session, message);
     }
 
@@ -100,13 +100,14 @@ impl Carried {
         if registered.count + open.names() >= MAX_REGISTRATIONS {
             return Err(OpenError::TooMany);
         }
-        self.hand(open.resolve(self.hosted.spec.schema.table())?);
+        self.forward(open.resolve(self.hosted.spec.schema.table())?);
         Ok(())
     }
 
     /// Edits a name set. An edit of an unknown id raced with the end of the registration and is ignored.
-    pub(super) fn change(&self, names: Names) -> Result<(), OpenError> {
-        let (id, edit) = (names.registration.id, names.edit);
+    pub(super) fn edit_names(&self, names: Names) -> Result<(), OpenError> {
+        let id = names.registration.id;
+        let edit = names.edit;
         let registered = self.hosted.cell.registered(self.session, id);
         if !registered.has_id {
             return Ok(());
@@ -118,12 +119,12 @@ impl Carried {
         if registered.count + names.added.len() > MAX_REGISTRATIONS {
             return Err(OpenError::TooMany);
         }
-        self.hand(ToNode::Names(names.resolve()));
+        self.forward(ToNode::Names(names.resolve()));
         Ok(())
     }
 
     /// The mirror's facts, if they have changed since the last call.
-    pub(super) fn learned(&mut self) -> Option<MirrorFacts> {
+    pub(super) fn changed_facts(&mut self) -> Option<MirrorFacts> {
         // A dropped sender has no more updates.
         if !self.facts.has_changed().unwrap_or(false) {
             return None;
@@ -131,27 +132,27 @@ impl Carried {
         self.facts.borrow_and_update().as_deref().cloned()
     }
 
-    /// Takes the queued messages. Appends a changed floor if the peer knows none or `looks_at_floor` is set.
-    pub(super) fn said(&mut self, looks_at_floor: bool) -> Vec<Said> {
-        let mut said = Vec::new();
+    /// Takes the queued messages. Appends a changed floor if the peer knows none or `check_floor` is set.
+    pub(super) fn take_messages(&mut self, check_floor: bool) -> Vec<Said> {
+        let mut parts = Vec::new();
         for message in self.outbox.take() {
-            if let NodeSaid::Restored { .. } | NodeSaid::History(_) = message {
+            if let FromNode::Restored { .. } | FromNode::History(_) = message {
                 self.floor = None;
             }
-            said.push(Said::Node(message));
+            parts.push(Said::Node(message));
         }
-        if looks_at_floor || self.floor.is_none() {
+        if check_floor || self.floor.is_none() {
             let floor = self.hosted.cell.window().map(|window| window.floor);
             if let Some(floor) = floor.filter(|floor| self.floor != Some(*floor)) {
                 self.floor = Some(floor);
-                said.push(Said::Floor(floor));
+                parts.push(Said::Floor(floor));
             }
         }
-        said
+        parts
     }
 }
 
-impl Drop for Carried {
+impl Drop for AttachedMirror {
     fn drop(&mut self) {
         self.hosted.cell.detach(self.session);
     }

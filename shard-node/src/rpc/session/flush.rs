@@ -1,15 +1,17 @@
-//! Packs the nodes' messages, in order, into flushes of bounded size. A statement that does not fit is split
+//! Packs the shards' messages, in order, into flushes of bounded size. A statement that does not fit is split
 //! after an event. Each part has all events of its interval, so it is valid even if the rest never arrives.
 //!
 //! Object bytes are neither copied nor encoded here; they are encoded once, into the connection's buffer.
 //! Flushes are not shared between sessions: a statement starts where the previous one on its session ended,
 //! so under load no two are equal, and an idle session only sends about 30 bytes occasionally.
 
-use weir_core::message::{Delivery, FromNode as NodeSaid};
+use weir_core::message::{Delivery, FromNode as ShardMessage};
 use weir_core::statement::Statement;
 use weir_proto::limits::BATCH_BYTES;
 use weir_proto::session::{MirrorNumber, Said};
 use weir_proto::wire;
+
+use crate::rpc::batch::encoded_size;
 
 /// The approximate encoded size of a part and of a tag, excluding objects.
 const PART_BYTES: usize = 40;
@@ -17,34 +19,34 @@ const TAG_BYTES: usize = 10;
 
 /// A builder of flushes.
 #[derive(Debug, Default)]
-struct Messages {
+struct FlushBuilder {
     done: Vec<wire::FromNode>,
-    said: Vec<wire::Said>,
+    parts: Vec<wire::Said>,
     bytes: usize,
 }
 
 /// Builds at least one message: an empty flush is a heartbeat.
 pub(super) fn messages(parts: &[(MirrorNumber, Said)]) -> Vec<wire::FromNode> {
-    let mut messages = Messages::default();
-    for (mirror, said) in parts {
-        match said {
-            Said::Node(NodeSaid::Said(statement)) => messages.put_statement(*mirror, statement),
-            Said::Node(_) | Said::Floor(_) => messages.put(*mirror, said.into()),
+    let mut builder = FlushBuilder::default();
+    for (mirror, part) in parts {
+        match part {
+            Said::Node(ShardMessage::Said(statement)) => builder.push_statement(*mirror, statement),
+            Said::Node(_) | Said::Floor(_) => builder.push(*mirror, part.into()),
         }
     }
-    messages.finish()
+    builder.finish()
 }
 
-// === impl Messages ===
+// === impl FlushBuilder ===
 
-impl Messages {
-    fn put(&mut self, mirror: MirrorNumber, what: wire::said::What) {
+impl FlushBuilder {
+    fn push(&mut self, mirror: MirrorNumber, part: wire::said::What) {
         self.close_if_full();
-        self.said.push(wire::Said { mirror: mirror.get(), what: Some(what) });
+        self.parts.push(wire::Said { mirror: mirror.get(), what: Some(part) });
         self.bytes += PART_BYTES;
     }
 
-    fn put_statement(&mut self, mirror: MirrorNumber, statement: &Statement<Delivery>) {
+    fn push_statement(&mut self, mirror: MirrorNumber, statement: &Statement<Delivery>) {
         let part = |after: u64, to: u64, events: Vec<wire::Delivery>| {
             wire::said::What::Statement(wire::SessionStatement {
                 source: statement.source().0,
@@ -60,7 +62,7 @@ impl Messages {
                 && let Some(wire::Delivery { rv, .. }) = events.last()
             {
                 let to = *rv;
-                self.said.push(wire::Said {
+                self.parts.push(wire::Said {
                     mirror: mirror.get(),
                     what: Some(part(after, to, std::mem::take(&mut events))),
                 });
@@ -70,7 +72,7 @@ impl Messages {
             self.bytes += size(delivery);
             events.push(delivery.into());
         }
-        self.said
+        self.parts
             .push(wire::Said { mirror: mirror.get(), what: Some(part(after, statement.to().get(), events)) });
         self.bytes += PART_BYTES;
     }
@@ -82,14 +84,13 @@ impl Messages {
     }
 
     fn close(&mut self) {
-        let said = std::mem::take(&mut self.said);
         self.bytes = 0;
-        let flush = wire::Flush { said };
+        let flush = wire::Flush { said: std::mem::take(&mut self.parts) };
         self.done.push(wire::FromNode { message: Some(wire::from_node::Message::Flush(flush)) });
     }
 
     fn finish(mut self) -> Vec<wire::FromNode> {
-        if self.done.is_empty() || !self.said.is_empty() {
+        if self.done.is_empty() || !self.parts.is_empty() {
             self.close();
         }
         self.done
@@ -99,7 +100,7 @@ impl Messages {
 fn size(delivery: &Delivery) -> usize {
     let Delivery { rv: _, present, gone, tags } = delivery;
     let objects = present.iter().chain(gone);
-    let bytes: usize = objects.map(|object| object.bytes().len() + object.key().as_str().len()).sum();
+    let bytes: usize = objects.map(|object| encoded_size(object)).sum();
     bytes + PART_BYTES + tags.len() * TAG_BYTES
 }
 

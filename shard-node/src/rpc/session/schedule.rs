@@ -7,31 +7,31 @@ use tokio::time::Instant;
 
 /// The minimum interval between flushes. Under load each carries the messages queued in that time; the first
 /// after a quiet period is not delayed.
-const GATHER: Duration = Duration::from_millis(2);
+const MIN_FLUSH_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The minimum interval for a frontier that no client is waiting for. A waiting client requests its frontier
 /// explicitly, and to the others this adds milliseconds of age. Every node sends frontiers to every proxy, so
 /// they are most of the traffic.
-const FRONTIERS: Duration = Duration::from_millis(25);
+const FRONTIER_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The heartbeat interval. Proxies detect a hung node by comparing it with the messages of the others.
-const BEAT: Duration = Duration::from_millis(250);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The interval at which floors are checked. Proxies use them to choose a replica, and a full window's floor
 /// moves with every event.
-const FLOORS: Duration = Duration::from_millis(200);
+const FLOOR_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The time of a session's last flush, and the urgency of its queued messages.
 #[derive(Debug)]
-pub(super) struct Pace {
-    spoke: Instant,
-    looked: Option<Instant>,
-    news: News,
+pub(super) struct FlushSchedule {
+    last_flush: Instant,
+    last_floor_check: Option<Instant>,
+    urgency: Urgency,
 }
 
 /// The urgency of a session's queued messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum News {
+pub(super) enum Urgency {
     /// Nothing is queued.
     None,
     /// A frontier that no client is waiting for.
@@ -42,55 +42,57 @@ pub(super) enum News {
 
 /// The periodic work that is due in a flush.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Looks {
+pub(super) struct PeriodicWork {
     /// Whether floors are due to be checked.
-    pub(super) at_floors: bool,
+    pub(super) check_floors: bool,
     /// Whether a heartbeat is due.
-    pub(super) is_beat: bool,
+    pub(super) is_heartbeat: bool,
 }
 
-// === impl Pace ===
+// === impl FlushSchedule ===
 
-impl Pace {
+impl FlushSchedule {
     pub(super) fn new(now: Instant) -> Self {
-        Self { spoke: now, looked: None, news: News::None }
+        Self { last_flush: now, last_floor_check: None, urgency: Urgency::None }
     }
 
-    /// Records that a node has queued a message.
-    pub(super) fn hear(&mut self, news: News) {
-        self.news = self.news.max(news);
+    /// Records that a shard has queued a message.
+    pub(super) fn on_queued(&mut self, urgency: Urgency) {
+        self.urgency = self.urgency.max(urgency);
     }
 
-    pub(super) fn news(&self) -> News {
-        self.news
+    pub(super) fn urgency(&self) -> Urgency {
+        self.urgency
     }
 
     /// The deadline for the next flush.
-    pub(super) fn due(&self) -> Instant {
-        self.spoke
-            + match self.news {
-                News::None => BEAT,
-                News::Frontier => FRONTIERS,
-                News::Awaited => GATHER,
+    pub(super) fn deadline(&self) -> Instant {
+        self.last_flush
+            + match self.urgency {
+                Urgency::None => HEARTBEAT_INTERVAL,
+                Urgency::Frontier => FRONTIER_INTERVAL,
+                Urgency::Awaited => MIN_FLUSH_INTERVAL,
             }
     }
 
     pub(super) fn is_due(&self, now: Instant) -> bool {
-        self.due() <= now
+        self.deadline() <= now
     }
 
     /// Starts a flush, which takes all queued messages.
-    pub(super) fn begin(&mut self, now: Instant) -> Looks {
-        self.news = News::None;
-        let at_floors = self.looked.is_none_or(|looked| now.duration_since(looked) >= FLOORS);
-        if at_floors {
-            self.looked = Some(now);
+    pub(super) fn start_flush(&mut self, now: Instant) -> PeriodicWork {
+        self.urgency = Urgency::None;
+        let check_floors = self
+            .last_floor_check
+            .is_none_or(|last_floor_check| now.duration_since(last_floor_check) >= FLOOR_INTERVAL);
+        if check_floors {
+            self.last_floor_check = Some(now);
         }
-        Looks { at_floors, is_beat: self.is_due(now) }
+        PeriodicWork { check_floors, is_heartbeat: self.is_due(now) }
     }
 
     /// Records that a flush was sent.
-    pub(super) fn spoke(&mut self, now: Instant) {
-        self.spoke = now;
+    pub(super) fn on_flushed(&mut self, now: Instant) {
+        self.last_flush = now;
     }
 }

@@ -13,17 +13,17 @@ use weir_proto::limits::BATCH_BYTES;
 use weir_proto::read::{List, ListAnswer};
 use weir_proto::wire;
 
-use super::super::testing::{Client, Mirror, Node, mirror_id, of, schema};
 use super::pods;
+use crate::rpc::testing::{Client, TestMirror, TestNode, mirror_id, request_from, schema};
 use crate::testing::{Pod, rv, table};
 
 /// The reason why a response is not a complete snapshot.
 #[derive(Debug, PartialEq)]
-pub(super) enum Broken {
+pub(super) enum Incomplete {
     Unanswered(Unanswered),
     Status(Code),
     /// The stream ended without a final chunk.
-    Cut,
+    Truncated,
 }
 
 pub(super) fn request(at: u64, max_objects: usize) -> SnapshotRequest {
@@ -37,39 +37,40 @@ pub(super) fn request(at: u64, max_objects: usize) -> SnapshotRequest {
     }
 }
 
-fn wired(plural: &str, request: &SnapshotRequest) -> wire::List {
+fn wire_request_for(plural: &str, request: &SnapshotRequest) -> wire::List {
     (&List::of(&mirror_id(plural), request, &table()).unwrap()).into()
 }
 
-pub(super) fn question(at: u64, max_objects: usize) -> wire::List {
-    wired("pods", &request(at, max_objects))
+pub(super) fn wire_request(at: u64, max_objects: usize) -> wire::List {
+    wire_request_for("pods", &request(at, max_objects))
 }
 
 /// Reads all chunks of a response, or the reason why it is incomplete.
-async fn chunks(client: &mut Client, list: wire::List) -> Result<Vec<SnapshotChunk>, Broken> {
-    let status = |status: Status| Broken::Status(status.code());
+async fn chunks(client: &mut Client, list: wire::List) -> Result<Vec<SnapshotChunk>, Incomplete> {
+    let status = |status: Status| Incomplete::Status(status.code());
     let wanted = list.max_objects.unwrap_or(u64::MAX);
-    let mut answers = client.list(of(Caller::Proxy, list)).await.map_err(status)?.into_inner();
-    let (mut chunks, mut objects) = (Vec::<SnapshotChunk>::new(), 0);
-    while let Some(answer) = answers.message().await.map_err(status)? {
-        match ListAnswer::read(answer, &schema()).unwrap() {
+    let mut responses = client.list(request_from(Caller::Proxy, list)).await.map_err(status)?.into_inner();
+    let mut chunks = Vec::<SnapshotChunk>::new();
+    let mut objects = 0;
+    while let Some(response) = responses.message().await.map_err(status)? {
+        match ListAnswer::read(response, &schema()).unwrap() {
             ListAnswer::Chunk(chunk) => {
                 objects += chunk.objects.len() as u64;
                 chunks.push(chunk);
             }
-            ListAnswer::Unanswered(unanswered) => return Err(Broken::Unanswered(unanswered)),
+            ListAnswer::Unanswered(unanswered) => return Err(Incomplete::Unanswered(unanswered)),
         }
     }
-    let is_whole = chunks.last().is_some_and(|last| last.next.is_none() || objects == wanted);
-    if is_whole { Ok(chunks) } else { Err(Broken::Cut) }
+    let is_complete = chunks.last().is_some_and(|last| last.next.is_none() || objects == wanted);
+    if is_complete { Ok(chunks) } else { Err(Incomplete::Truncated) }
 }
 
 pub(super) async fn list(
     client: &mut Client,
     at: u64,
     max_objects: usize,
-) -> Result<Vec<Arc<Object>>, Broken> {
-    let chunks = chunks(client, question(at, max_objects)).await?;
+) -> Result<Vec<Arc<Object>>, Incomplete> {
+    let chunks = chunks(client, wire_request(at, max_objects)).await?;
     Ok(chunks.into_iter().flat_map(|chunk| chunk.objects).collect())
 }
 
@@ -83,8 +84,8 @@ async fn a_snapshot_comes_in_messages_of_bounded_size_and_marks_the_last() {
         padding: 1_000,
         ..Pod::new("ns", &format!("pod-{number:05}"), &format!("u{number}"))
     };
-    let (node, _pods) = Node::with_pods((0..5_000).map(|number| pod(number).object(9)).collect());
-    let chunks = chunks(&mut node.client(), question(10, usize::MAX)).await.unwrap();
+    let (node, _pods) = TestNode::with_pods((0..5_000).map(|number| pod(number).object(9)).collect());
+    let chunks = chunks(&mut node.client(), wire_request(10, usize::MAX)).await.unwrap();
     let sizes: Vec<usize> =
         chunks.iter().map(|chunk| chunk.objects.iter().map(|object| object.bytes().len()).sum()).collect();
     assert!(sizes.iter().all(|size| *size <= BATCH_BYTES + 2_000), "{sizes:?}");
@@ -102,19 +103,21 @@ async fn a_snapshot_comes_in_messages_of_bounded_size_and_marks_the_last() {
 
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_is_unaffected_by_concurrent_changes() {
-    let (node, mirror) = Node::with_pods(pods(5_000));
+    let (node, mirror) = TestNode::with_pods(pods(5_000));
     let mut client = node.client();
-    let mut answers = client.list(of(Caller::Proxy, question(10, usize::MAX))).await.unwrap().into_inner();
-    let (mut objects, mut at) = (Vec::new(), 10);
-    while let Some(answer) = answers.message().await.unwrap() {
-        let ListAnswer::Chunk(chunk) = ListAnswer::read(answer, &schema()).unwrap() else {
+    let mut responses =
+        client.list(request_from(Caller::Proxy, wire_request(10, usize::MAX))).await.unwrap().into_inner();
+    let mut objects = Vec::new();
+    let mut at = 10;
+    while let Some(response) = responses.message().await.unwrap() {
+        let ListAnswer::Chunk(chunk) = ListAnswer::read(response, &schema()).unwrap() else {
             panic!("unanswered")
         };
         objects.extend(chunk.objects);
         for _ in 0..50 {
             let number = 5_000 - (at - 9);
             let pod = Pod::new("ns", &format!("pod-{number:05}"), &format!("uid-{number}"));
-            mirror.state((at, at + 1), vec![pod.delete(at + 1)]);
+            mirror.apply_statement(at, at + 1, vec![pod.delete(at + 1)]);
             at += 1;
         }
     }
@@ -124,42 +127,42 @@ async fn a_snapshot_is_unaffected_by_concurrent_changes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_limit_ends_the_response_with_a_continuation_key() {
-    let (node, _pods) = Node::with_pods(pods(3_000));
+    let (node, _pods) = TestNode::with_pods(pods(3_000));
     let mut client = node.client();
     for limit in [1, 7, 2_500] {
-        let first = chunks(&mut client, question(10, limit)).await.unwrap();
+        let first = chunks(&mut client, wire_request(10, limit)).await.unwrap();
         let last = first.last().unwrap();
         let next = last.next.clone().unwrap();
         let count: usize = first.iter().map(|chunk| chunk.objects.len()).sum();
         assert_eq!((count, &next), (limit, last.objects.last().unwrap().key()));
         let from = Some(SnapshotStart::Behind(next));
         let rest = SnapshotRequest { from, ..request(10, usize::MAX) };
-        let rest = chunks(&mut client, wired("pods", &rest)).await.unwrap();
+        let rest = chunks(&mut client, wire_request_for("pods", &rest)).await.unwrap();
         assert_eq!(rest.iter().map(|chunk| chunk.objects.len()).sum::<usize>(), 3_000 - limit);
     }
-    let all = chunks(&mut client, question(10, 3_000)).await.unwrap();
+    let all = chunks(&mut client, wire_request(10, 3_000)).await.unwrap();
     assert!(all.last().unwrap().next.is_none(), "a limit equal to the total ends the snapshot");
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_empty_result_has_a_final_chunk_too() {
-    let (node, _pods) = Node::with_pods(pods(9_000));
+    let (node, _pods) = TestNode::with_pods(pods(9_000));
     let scope = weir_core::interest::Scope { namespace: None, name: Some("pod-08999".into()) };
     let everything = Interest::everything();
     let last = Interest::new(scope, everything.labels.clone(), Vec::new(), None);
     let wanted = |interest| SnapshotRequest { interest: Arc::new(interest), ..request(10, usize::MAX) };
-    let found = chunks(&mut node.client(), wired("pods", &wanted(last))).await.unwrap();
+    let found = chunks(&mut node.client(), wire_request_for("pods", &wanted(last))).await.unwrap();
     assert_eq!(found.iter().map(|chunk| chunk.objects.len()).sum::<usize>(), 1);
     assert_eq!(found.len(), 1, "empty chunks are not sent");
     let scope = weir_core::interest::Scope { namespace: Some("nowhere".into()), name: None };
     let none = Interest::new(scope, everything.labels.clone(), Vec::new(), None);
-    let found = chunks(&mut node.client(), wired("pods", &wanted(none))).await.unwrap();
+    let found = chunks(&mut node.client(), wire_request_for("pods", &wanted(none))).await.unwrap();
     assert!(found.len() == 1 && found[0].objects.is_empty() && found[0].next.is_none());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_list_that_cannot_be_served_reports_why() {
-    let node = Node::new(SlotSet::of_shard(0, 2));
+    let node = TestNode::new(SlotSet::of_shard(0, 2));
     node.mirror("pods", 1).list(10, Vec::new());
     node.mirror("empties", 2);
     let mine = |at| SnapshotRequest { slots: SlotSet::of_shard(0, 2), ..request(at, usize::MAX) };
@@ -172,30 +175,31 @@ async fn a_list_that_cannot_be_served_reports_why() {
         ("pods", mine(9), Unanswered::TooOld { floor: rv(10) }),
         ("pods", mine(11), Unanswered::NotReached { frontier: rv(10) }),
     ] {
-        let answer = chunks(&mut node.client(), wired(plural, &request)).await;
-        assert_eq!(answer.err(), Some(Broken::Unanswered(unanswered)), "{plural}");
+        let response = chunks(&mut node.client(), wire_request_for(plural, &request)).await;
+        assert_eq!(response.err(), Some(Incomplete::Unanswered(unanswered)), "{plural}");
     }
 }
 
 /// Starts a long list, calls `end` after its first chunk, and returns how the list fails.
-async fn interrupted(end: impl FnOnce(&Node, &Mirror)) -> Broken {
+async fn interrupted(end: impl FnOnce(&TestNode, &TestMirror)) -> Incomplete {
     let bounds = WindowBounds { max_events: 1, min_age: Duration::ZERO, ..WindowBounds::default() };
-    let node = Node::new(SlotSet::ALL);
-    let mirror = node.mirror_within("pods", 1, bounds);
+    let node = TestNode::new(SlotSet::ALL);
+    let mirror = node.mirror_with_bounds("pods", 1, bounds);
     mirror.list(10, pods(9_000));
     let mut client = node.client();
-    let mut answers = client.list(of(Caller::Proxy, question(10, usize::MAX))).await.unwrap().into_inner();
-    let first = answers.message().await.unwrap().unwrap();
+    let mut responses =
+        client.list(request_from(Caller::Proxy, wire_request(10, usize::MAX))).await.unwrap().into_inner();
+    let first = responses.message().await.unwrap().unwrap();
     assert!(
         matches!(ListAnswer::read(first, &schema()).unwrap(), ListAnswer::Chunk(chunk) if chunk.next.is_some())
     );
     end(&node, &mirror);
     loop {
-        match answers.message().await {
-            Err(status) => return Broken::Status(status.code()),
-            Ok(None) => return Broken::Cut,
-            Ok(Some(answer)) => match ListAnswer::read(answer, &schema()).unwrap() {
-                ListAnswer::Unanswered(unanswered) => return Broken::Unanswered(unanswered),
+        match responses.message().await {
+            Err(status) => return Incomplete::Status(status.code()),
+            Ok(None) => return Incomplete::Truncated,
+            Ok(Some(response)) => match ListAnswer::read(response, &schema()).unwrap() {
+                ListAnswer::Unanswered(unanswered) => return Incomplete::Unanswered(unanswered),
                 ListAnswer::Chunk(chunk) => assert!(chunk.next.is_some(), "it must not look complete"),
             },
         }
@@ -204,39 +208,40 @@ async fn interrupted(end: impl FnOnce(&Node, &Mirror)) -> Broken {
 
 #[tokio::test(start_paused = true)]
 async fn ds05_a_list_that_is_overtaken_by_the_window_never_looks_complete() {
-    let broken = interrupted(|_, mirror| {
+    let outcome = interrupted(|_, mirror| {
         let pod = |at| Pod::new("ns", "pod-08999", "uid-8999").put(at);
-        (11..20).for_each(|at| mirror.state((at - 1, at), vec![pod(at)]));
+        (11..20).for_each(|at| mirror.apply_statement(at - 1, at, vec![pod(at)]));
     });
-    assert!(matches!(broken.await, Broken::Unanswered(Unanswered::TooOld { .. })));
+    assert!(matches!(outcome.await, Incomplete::Unanswered(Unanswered::TooOld { .. })));
 }
 
 #[tokio::test(start_paused = true)]
 async fn ds05_a_list_that_is_interrupted_by_a_restore_never_looks_complete() {
-    let broken = interrupted(|_, mirror| {
-        mirror.hear(FeedMessage::Restored(History::new(1)));
+    let outcome = interrupted(|_, mirror| {
+        mirror.apply(FeedMessage::Restored(History::new(1)));
         mirror.list(10, pods(9_000));
     });
-    assert_eq!(broken.await, Broken::Unanswered(Unanswered::Empty));
+    assert_eq!(outcome.await, Incomplete::Unanswered(Unanswered::Empty));
 }
 
 #[tokio::test(start_paused = true)]
 async fn ds05_a_list_that_is_interrupted_by_shutdown_never_looks_complete() {
-    let broken = interrupted(|node, _| node.lifecycle.stop(StopCause::Asked));
-    assert_eq!(broken.await, Broken::Status(Code::Unavailable));
+    let outcome = interrupted(|node, _| node.lifecycle.stop(StopCause::Asked));
+    assert_eq!(outcome.await, Incomplete::Status(Code::Unavailable));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_stalled_reader_times_out_and_a_departed_one_is_dropped() {
-    let (node, _pods) = Node::with_pods(pods(20_000));
+    let (node, _pods) = TestNode::with_pods(pods(20_000));
     let mut client = node.client();
-    let mut stalled = client.list(of(Caller::Proxy, question(10, usize::MAX))).await.unwrap().into_inner();
-    let gone = client.list(of(Caller::Proxy, question(10, usize::MAX))).await.unwrap();
+    let mut stalled =
+        client.list(request_from(Caller::Proxy, wire_request(10, usize::MAX))).await.unwrap().into_inner();
+    let gone = client.list(request_from(Caller::Proxy, wire_request(10, usize::MAX))).await.unwrap();
     drop(gone);
     tokio::time::sleep(Duration::from_millis(10_500)).await;
     let mut last = Ok(());
-    while let Some(answer) = stalled.message().await.transpose() {
-        last = answer.map(drop);
+    while let Some(response) = stalled.message().await.transpose() {
+        last = response.map(drop);
         if last.is_err() {
             break;
         }
@@ -254,17 +259,24 @@ async fn a_stalled_reader_times_out_and_a_departed_one_is_dropped() {
 #[tokio::test(start_paused = true)]
 async fn readers_beyond_the_concurrency_limit_wait() {
     let pod = |number: usize| Pod { padding: 5_000, ..Pod::new("ns", &format!("pod-{number:05}"), "u") };
-    let (node, _pods) = Node::with_pods((0..200).map(|number| pod(number).object(9)).collect());
+    let (node, _pods) = TestNode::with_pods((0..200).map(|number| pod(number).object(9)).collect());
     let mut client = node.client();
     let mut waiting = Vec::new();
     for _ in 0..100 {
-        waiting.push(client.list(of(Caller::Proxy, question(10, usize::MAX))).await.unwrap().into_inner());
+        waiting.push(
+            client
+                .list(request_from(Caller::Proxy, wire_request(10, usize::MAX)))
+                .await
+                .unwrap()
+                .into_inner(),
+        );
     }
     // None has been read yet; each is served in turn.
-    for mut answers in waiting {
-        let (mut objects, mut messages) = (0, 0);
-        while let Some(answer) = answers.message().await.unwrap() {
-            let ListAnswer::Chunk(chunk) = ListAnswer::read(answer, &schema()).unwrap() else {
+    for mut responses in waiting {
+        let mut objects = 0;
+        let mut messages = 0;
+        while let Some(response) = responses.message().await.unwrap() {
+            let ListAnswer::Chunk(chunk) = ListAnswer::read(response, &schema()).unwrap() else {
                 panic!("unanswered")
             };
             objects += chunk.objects.len();
@@ -277,12 +289,14 @@ async fn readers_beyond_the_concurrency_limit_wait() {
 #[tokio::test(start_paused = true)]
 async fn nodes_that_copy_do_not_use_the_permits_of_proxies() {
     let pod = |number: usize| Pod { padding: 5_000, ..Pod::new("ns", &format!("pod-{number:05}"), "u") };
-    let (node, _pods) = Node::with_pods((0..200).map(|number| pod(number).object(9)).collect());
+    let (node, _pods) = TestNode::with_pods((0..200).map(|number| pod(number).object(9)).collect());
     let mut client = node.client();
     let mut copies = Vec::new();
     for index in 0..100 {
         let caller = Caller::Shard { index, count: 100 };
-        copies.push(client.list(of(caller, question(10, usize::MAX))).await.unwrap().into_inner());
+        copies.push(
+            client.list(request_from(caller, wire_request(10, usize::MAX))).await.unwrap().into_inner(),
+        );
     }
     let start = tokio::time::Instant::now();
     assert_eq!(list(&mut client, 10, usize::MAX).await.unwrap().len(), 200);
@@ -291,9 +305,9 @@ async fn nodes_that_copy_do_not_use_the_permits_of_proxies() {
 
 #[tokio::test(start_paused = true)]
 async fn a_list_that_starts_after_the_last_object_is_empty() {
-    let (node, _pods) = Node::with_pods(pods(3));
+    let (node, _pods) = TestNode::with_pods(pods(3));
     let from = Some(SnapshotStart::Behind(ObjectKey::new("ns", "pod-00002")));
     let rest = SnapshotRequest { from, ..request(10, usize::MAX) };
-    let rest = chunks(&mut node.client(), wired("pods", &rest)).await.unwrap();
+    let rest = chunks(&mut node.client(), wire_request_for("pods", &rest)).await.unwrap();
     assert!(rest.len() == 1 && rest[0].objects.is_empty());
 }

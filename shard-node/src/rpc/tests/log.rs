@@ -13,10 +13,10 @@ use weir_proto::limits::BATCH_BYTES;
 use weir_proto::read::{Log, LogAnswer};
 use weir_proto::{MirrorRange, wire};
 
-use super::super::testing::{Mirror, Node, mirror_id, of, schema};
+use crate::rpc::testing::{TestMirror, TestNode, mirror_id, request_from, schema};
 use crate::testing::{Pod, rv, table};
 
-fn request(interest: &Interest, (after, to): (u64, u64)) -> LogRequest {
+fn request(interest: &Interest, after: u64, to: u64) -> LogRequest {
     LogRequest {
         history: History::FIRST,
         interest: Arc::new(interest.clone()),
@@ -26,20 +26,20 @@ fn request(interest: &Interest, (after, to): (u64, u64)) -> LogRequest {
     }
 }
 
-fn wired(plural: &str, request: &LogRequest) -> wire::Log {
+fn wire_request_for(plural: &str, request: &LogRequest) -> wire::Log {
     (&Log::of(&mirror_id(plural), request, &table()).unwrap()).into()
 }
 
-pub(super) fn question(interest: &Interest, interval: (u64, u64)) -> wire::Log {
-    wired("pods", &request(interest, interval))
+pub(super) fn wire_request(interest: &Interest, after: u64, to: u64) -> wire::Log {
+    wire_request_for("pods", &request(interest, after, to))
 }
 
 /// The statements of a response, and the `Unanswered` that ended it, if any.
-async fn replay(node: &Node, log: wire::Log) -> (Vec<Statement<InterestEvent>>, Option<Unanswered>) {
-    let mut answers = node.client().log(of(Caller::Proxy, log)).await.unwrap().into_inner();
+async fn replay(node: &TestNode, log: wire::Log) -> (Vec<Statement<InterestEvent>>, Option<Unanswered>) {
+    let mut responses = node.client().log(request_from(Caller::Proxy, log)).await.unwrap().into_inner();
     let mut statements = Vec::new();
-    while let Some(answer) = answers.message().await.unwrap() {
-        match LogAnswer::read(answer, &schema()).unwrap() {
+    while let Some(response) = responses.message().await.unwrap() {
+        match LogAnswer::read(response, &schema()).unwrap() {
             LogAnswer::Unanswered(unanswered) => return (statements, Some(unanswered)),
             LogAnswer::Statement { range, statement } => {
                 assert_eq!(range, MirrorRange { mirror: mirror_id("pods"), slots: SlotSet::ALL });
@@ -51,7 +51,7 @@ async fn replay(node: &Node, log: wire::Log) -> (Vec<Statement<InterestEvent>>, 
 }
 
 /// Asserts that the statements are contiguous from `after`. Returns their end and all events' revisions.
-fn joined(after: u64, statements: &[Statement<InterestEvent>]) -> (u64, Vec<u64>) {
+fn assert_contiguous(after: u64, statements: &[Statement<InterestEvent>]) -> (u64, Vec<u64>) {
     let mut at = rv(after);
     for statement in statements {
         assert_eq!(statement.after(), at, "each begins where the one before it ended");
@@ -62,82 +62,82 @@ fn joined(after: u64, statements: &[Statement<InterestEvent>]) -> (u64, Vec<u64>
 }
 
 /// One pod that changes at every revision up to `last`.
-fn changing(mirror: &Mirror, (after, last): (u64, u64), padding: usize) {
+fn write_changes(mirror: &TestMirror, after: u64, last: u64, padding: usize) {
     for at in after + 1..=last {
-        mirror.state((at - 1, at), vec![Pod { padding, ..Pod::new("ns", "a", "u") }.put(at)]);
+        mirror.apply_statement(at - 1, at, vec![Pod { padding, ..Pod::new("ns", "a", "u") }.put(at)]);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_log_spans_many_chunks_and_ends_at_the_requested_revision() {
-    let (node, mirror) = Node::with_pods(Vec::new());
-    changing(&mirror, (10, 9_000), 0);
+    let (node, mirror) = TestNode::with_pods(Vec::new());
+    write_changes(&mirror, 10, 9_000, 0);
     let everything = Interest::everything();
-    let (statements, unanswered) = replay(&node, question(&everything, (10, 8_000))).await;
-    assert_eq!(joined(10, &statements), (8_000, (11..=8_000).collect()));
+    let (statements, unanswered) = replay(&node, wire_request(&everything, 10, 8_000)).await;
+    assert_eq!(assert_contiguous(10, &statements), (8_000, (11..=8_000).collect()));
     assert_eq!(unanswered, None);
     let scope = Scope { namespace: Some("elsewhere".into()), name: None };
     let nothing = Interest::new(scope, everything.labels.clone(), Vec::new(), None);
-    let (statements, unanswered) = replay(&node, question(&nothing, (10, 9_000))).await;
-    assert_eq!((joined(10, &statements), unanswered), ((9_000, Vec::new()), None));
+    let (statements, unanswered) = replay(&node, wire_request(&nothing, 10, 9_000)).await;
+    assert_eq!((assert_contiguous(10, &statements), unanswered), ((9_000, Vec::new()), None));
 }
 
 #[tokio::test(start_paused = true)]
 async fn messages_of_a_log_are_bounded() {
-    let (node, mirror) = Node::with_pods(Vec::new());
-    changing(&mirror, (10, 1_010), 2_000);
-    let (statements, _) = replay(&node, question(&Interest::everything(), (10, 1_010))).await;
+    let (node, mirror) = TestNode::with_pods(Vec::new());
+    write_changes(&mirror, 10, 1_010, 2_000);
+    let (statements, _) = replay(&node, wire_request(&Interest::everything(), 10, 1_010)).await;
     let size = |statement: &Statement<InterestEvent>| -> usize {
         statement.events().iter().map(|event| event.object.bytes().len()).sum()
     };
     assert!(statements.iter().all(|statement| size(statement) <= BATCH_BYTES + 3_000));
     assert!((8..20).contains(&statements.len()), "{} messages for 2.2 MB", statements.len());
-    assert_eq!(joined(10, &statements), (1_010, (11..=1_010).collect()));
+    assert_eq!(assert_contiguous(10, &statements), (1_010, (11..=1_010).collect()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn g3_a_lagging_node_never_reports_beyond_its_frontier() {
-    let (node, mirror) = Node::with_pods(Vec::new());
+    let (node, mirror) = TestNode::with_pods(Vec::new());
     let everything = Interest::everything();
     // The node is at the peer's position, so it has nothing to send.
-    let (statements, unanswered) = replay(&node, question(&everything, (10, 20))).await;
-    assert_eq!((joined(10, &statements), unanswered), ((10, Vec::new()), None));
+    let (statements, unanswered) = replay(&node, wire_request(&everything, 10, 20)).await;
+    assert_eq!((assert_contiguous(10, &statements), unanswered), ((10, Vec::new()), None));
     assert_eq!(statements.len(), 1);
-    changing(&mirror, (10, 12), 0);
-    let (statements, unanswered) = replay(&node, question(&everything, (10, 20))).await;
-    assert_eq!((joined(10, &statements), unanswered), ((12, vec![11, 12]), None));
+    write_changes(&mirror, 10, 12, 0);
+    let (statements, unanswered) = replay(&node, wire_request(&everything, 10, 20)).await;
+    assert_eq!((assert_contiguous(10, &statements), unanswered), ((12, vec![11, 12]), None));
     // A node that is behind the peer reports that.
-    let (statements, unanswered) = replay(&node, question(&everything, (15, 20))).await;
+    let (statements, unanswered) = replay(&node, wire_request(&everything, 15, 20)).await;
     assert_eq!((statements.len(), unanswered), (0, Some(Unanswered::NotReached { frontier: rv(12) })));
 }
 
 /// A window of a few thousand events under a log that is being read.
-fn small_window() -> (Node, Mirror) {
+fn small_window() -> (TestNode, TestMirror) {
     let bounds = WindowBounds { max_events: 6_000, min_age: Duration::ZERO, ..WindowBounds::default() };
-    let node = Node::new(SlotSet::ALL);
-    let mirror = node.mirror_within("pods", 1, bounds);
+    let node = TestNode::new(SlotSet::ALL);
+    let mirror = node.mirror_with_bounds("pods", 1, bounds);
     mirror.list(10, Vec::new());
-    changing(&mirror, (10, 6_000), 0);
+    write_changes(&mirror, 10, 6_000, 0);
     (node, mirror)
 }
 
 #[tokio::test(start_paused = true)]
 async fn g4_the_floor_is_checked_for_every_chunk() {
     let (node, mirror) = small_window();
-    let log = question(&Interest::everything(), (10, 6_000));
-    let mut answers = node.client().log(of(Caller::Proxy, log)).await.unwrap().into_inner();
+    let log = wire_request(&Interest::everything(), 10, 6_000);
+    let mut responses = node.client().log(request_from(Caller::Proxy, log)).await.unwrap().into_inner();
     let mut statements = Vec::new();
     let mut unanswered = None;
-    while let Some(answer) = answers.message().await.unwrap() {
-        match LogAnswer::read(answer, &schema()).unwrap() {
+    while let Some(response) = responses.message().await.unwrap() {
+        match LogAnswer::read(response, &schema()).unwrap() {
             LogAnswer::Statement { statement, .. } => statements.push(statement),
-            LogAnswer::Unanswered(why) => unanswered = Some(why),
+            LogAnswer::Unanswered(reason) => unanswered = Some(reason),
         }
         if statements.len() == 1 {
-            changing(&mirror, (6_000, 12_500), 0);
+            write_changes(&mirror, 6_000, 12_500, 0);
         }
     }
-    let (to, events) = joined(10, &statements);
+    let (to, events) = assert_contiguous(10, &statements);
     assert!(
         to < 6_000 && events == (11..=to).collect::<Vec<_>>(),
         "the statements before the failure are valid"
@@ -149,30 +149,30 @@ async fn g4_the_floor_is_checked_for_every_chunk() {
 #[tokio::test(start_paused = true)]
 async fn g5_a_log_that_starts_below_the_floor_returns_only_too_old() {
     let (node, mirror) = small_window();
-    changing(&mirror, (6_000, 9_000), 0);
+    write_changes(&mirror, 6_000, 9_000, 0);
     let floor = mirror.cell().window().unwrap().floor;
-    let (statements, unanswered) = replay(&node, question(&Interest::everything(), (10, 9_000))).await;
+    let (statements, unanswered) = replay(&node, wire_request(&Interest::everything(), 10, 9_000)).await;
     assert_eq!((statements.len(), unanswered), (0, Some(Unanswered::TooOld { floor })));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_log_that_cannot_be_served_reports_why() {
-    let node = Node::new(SlotSet::of_shard(0, 2));
+    let node = TestNode::new(SlotSet::of_shard(0, 2));
     node.mirror("pods", 1).list(10, Vec::new());
     node.mirror("empties", 2);
     let everything = Interest::everything();
-    let mine = LogRequest { slots: SlotSet::of_shard(0, 2), ..request(&everything, (10, 20)) };
+    let mine = LogRequest { slots: SlotSet::of_shard(0, 2), ..request(&everything, 10, 20) };
     let later = LogRequest { history: History::new(1), ..mine.clone() };
     for (plural, request, expected) in [
-        ("pods", request(&everything, (10, 20)), Unanswered::NotMine),
+        ("pods", request(&everything, 10, 20), Unanswered::NotMine),
         ("nothings", mine.clone(), Unanswered::Empty),
         ("empties", mine, Unanswered::Empty),
         ("pods", later, Unanswered::Empty),
     ] {
-        let (statements, unanswered) = replay(&node, wired(plural, &request)).await;
+        let (statements, unanswered) = replay(&node, wire_request_for(plural, &request)).await;
         assert_eq!((statements.len(), unanswered), (0, Some(expected)), "{plural}");
     }
-    let reversed = wire::Log { after: 30, ..wired("pods", &request(&everything, (10, 20))) };
-    let refused = node.client().log(of(Caller::Proxy, reversed)).await;
-    assert_eq!(refused.err().unwrap().code(), Code::InvalidArgument);
+    let reversed = wire::Log { after: 30, ..wire_request_for("pods", &request(&everything, 10, 20)) };
+    let result = node.client().log(request_from(Caller::Proxy, reversed)).await;
+    assert_eq!(result.err().unwrap().code(), Code::InvalidArgument);
 }

@@ -19,20 +19,20 @@ use weir_proto::wire::feed_server::Feed;
 use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::{Encoded, Spoken, wire};
 
-use super::super::testing::{Mirror, Node, Peer, brief, mirror_id, open, schema};
-use super::list::question;
+use super::list::wire_request;
 use super::pods;
+use crate::rpc::testing::{TestMirror, TestNode, TestPeer, mirror_id, open, schema, summarize};
 use crate::shard::SessionId;
 use crate::testing::Pod;
 use weir_core::interest::Interest;
 
 /// A feed service that these tests never call.
-struct NoFeed;
+struct UnusedFeed;
 
 type Subscription = Pin<Box<dyn Stream<Item = Result<Encoded<wire::FeedAnswer>, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl Feed for NoFeed {
+impl Feed for UnusedFeed {
     type SubscribeStream = Subscription;
 
     async fn subscribe(&self, _: Request<wire::Subscribe>) -> Result<Response<Subscription>, Status> {
@@ -45,10 +45,10 @@ impl Feed for NoFeed {
 }
 
 /// Starts the server and returns its address.
-fn serve(node: &Node) -> String {
+fn serve(node: &TestNode) -> String {
     let port = PeerPort::bind("127.0.0.1:0".parse().unwrap(), None).unwrap();
     let address = port.local_address().to_string();
-    let server = PeerServer::new(NoFeed, node.service.clone(), node.lifecycle.clone());
+    let server = PeerServer::new(UnusedFeed, node.service.clone(), node.lifecycle.clone());
     node.lifecycle.spawn("peer server", server.run(port));
     address
 }
@@ -59,45 +59,47 @@ async fn dial(address: &str) -> ShardClient<Channel> {
     ShardClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
-async fn session(client: &mut ShardClient<Channel>) -> Peer {
-    let (say, mut said) = mpsc::channel(1_000);
-    let stream = futures_util::stream::poll_fn(move |context| said.poll_recv(context));
-    say.send((&ToNode::Hello(Spoken::OURS)).into()).await.unwrap();
-    let heard: Streaming<Encoded<wire::FromNode>> = client.session(stream).await.unwrap().into_inner();
-    let mut peer = Peer::new(say, heard);
+async fn session(client: &mut ShardClient<Channel>) -> TestPeer {
+    let (requests, mut receiver) = mpsc::channel(1_000);
+    let stream = futures_util::stream::poll_fn(move |context| receiver.poll_recv(context));
+    requests.send((&ToNode::Hello(Spoken::OURS)).into()).await.unwrap();
+    let responses: Streaming<Encoded<wire::FromNode>> = client.session(stream).await.unwrap().into_inner();
+    let mut peer = TestPeer::new(requests, responses);
     assert!(matches!(peer.next().await.unwrap(), FromNode::Welcome { slots, .. } if slots == SlotSet::ALL));
     peer
 }
 
-async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+async fn until(description: &str, mut condition: impl FnMut() -> bool) {
     let wait = async {
-        while !is_so() {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), wait).await.unwrap_or_else(|_| panic!("{what} in time"));
+    tokio::time::timeout(Duration::from_secs(30), wait)
+        .await
+        .unwrap_or_else(|_| panic!("timed out waiting until {description}"));
 }
 
-fn registrations(mirror: &Mirror) -> usize {
+fn registrations(mirror: &TestMirror) -> usize {
     mirror.cell().registered(SessionId(1), OpenId(1)).count
 }
 
 /// Opens a session with one registration, and reads its first event.
-async fn joined(client: &mut ShardClient<Channel>, mirror: &Mirror, credit: u32) -> Peer {
+async fn open_session(client: &mut ShardClient<Channel>, mirror: &TestMirror, credit: u32) -> TestPeer {
     let mut peer = session(client).await;
     let number = peer.attach("pods").await.mirror;
-    peer.say(&ToNode::Open(open(number, 1, (Interest::everything(), SlotSet::ALL, credit)))).await;
-    while peer.said().await != "live 1 at 10" {}
-    mirror.state((10, 11), vec![Pod::new("ns", "a", "u").put(11)]);
-    while peer.said().await != "(10, 11] 11:Added->1" {}
+    peer.send(&ToNode::Open(open(number, 1, Interest::everything(), SlotSet::ALL, credit))).await;
+    while peer.next_summary().await != "live 1 at 10" {}
+    mirror.apply_statement(10, 11, vec![Pod::new("ns", "a", "u").put(11)]);
+    while peer.next_summary().await != "(10, 11] 11:Added->1" {}
     peer
 }
 
 #[tokio::test]
 async fn events_come_over_a_connection_and_its_end_ends_the_session() {
-    let (node, mirror) = Node::with_pods(Vec::new());
+    let (node, mirror) = TestNode::with_pods(Vec::new());
     let mut client = dial(&serve(&node)).await;
-    let peer = joined(&mut client, &mirror, 1_000).await;
+    let peer = open_session(&mut client, &mirror, 1_000).await;
     assert_eq!((registrations(&mirror), node.metrics.sessions.get()), (1, 1));
     drop((peer, client));
     until("the session is gone", || registrations(&mirror) == 0 && node.metrics.sessions.get() == 0).await;
@@ -107,24 +109,25 @@ async fn events_come_over_a_connection_and_its_end_ends_the_session() {
 
 #[tokio::test]
 async fn a_proxy_is_notified_of_shutdown_immediately() {
-    let (node, mirror) = Node::with_pods(Vec::new());
+    let (node, mirror) = TestNode::with_pods(Vec::new());
     let mut client = dial(&serve(&node)).await;
-    let mut peer = joined(&mut client, &mirror, 1_000).await;
+    let mut peer = open_session(&mut client, &mirror, 1_000).await;
     node.lifecycle.stop(StopCause::Asked);
-    let status = tokio::time::timeout(Duration::from_secs(10), peer.end()).await.expect("at once");
-    assert_eq!((status.code(), status.message()), (Code::Unavailable, "the process stops"));
+    let status =
+        tokio::time::timeout(Duration::from_secs(10), peer.end()).await.expect("the session ends promptly");
+    assert_eq!((status.code(), status.message()), (Code::Unavailable, "the shard node is shutting down"));
     assert!(node.lifecycle.stopped(Duration::from_secs(10)).await.left.is_empty());
 }
 
 #[tokio::test]
 async fn the_queue_of_a_peer_that_does_not_read_stays_within_its_credit() {
-    let (node, mirror) = Node::with_pods(Vec::new());
+    let (node, mirror) = TestNode::with_pods(Vec::new());
     let mut client = dial(&serve(&node)).await;
-    let mut peer = joined(&mut client, &mirror, 2_000).await;
+    let mut peer = open_session(&mut client, &mirror, 2_000).await;
     // Far more than the flow-control windows and buffers hold; the peer reads none of it.
     for at in 12..=4_000 {
         let pod = Pod { padding: 20_000, ..Pod::new("ns", "a", "u") };
-        mirror.state((at - 1, at), vec![pod.put(at)]);
+        mirror.apply_statement(at - 1, at, vec![pod.put(at)]);
         if at % 100 == 0 {
             tokio::task::yield_now().await;
         }
@@ -133,40 +136,42 @@ async fn the_queue_of_a_peer_that_does_not_read_stays_within_its_credit() {
     // On reading again, the peer gets the events within its credit, then `Left`, then the later frontier.
     let mut events = 1;
     let left = loop {
-        let (_, said) = peer.part().await;
-        let said = brief(&said);
-        match said.strip_prefix("left 1 at ") {
+        let (_, part) = peer.next_part().await;
+        let part = summarize(&part);
+        match part.strip_prefix("left 1 at ") {
             Some(at) => break at.parse::<u64>().unwrap(),
-            None => events += said.matches("->1").count(),
+            None => events += part.matches("->1").count(),
         }
     };
     assert_eq!((events, left), (2_000, 2_010));
-    assert_eq!(peer.said().await, "(2010, 4000]");
+    assert_eq!(peer.next_summary().await, "(2010, 4000]");
 }
 
 #[tokio::test]
 async fn a_list_and_a_session_side_by_side() {
-    let (node, mirror) = Node::with_pods(pods(20_000));
+    let (node, mirror) = TestNode::with_pods(pods(20_000));
     let address = serve(&node);
-    let (mut live, mut bulk) = (dial(&address).await, dial(&address).await);
-    let mut peer = joined(&mut live, &mirror, 1_000_000).await;
+    let mut live = dial(&address).await;
+    let mut bulk = dial(&address).await;
+    let mut peer = open_session(&mut live, &mirror, 1_000_000).await;
     let list = async {
-        let mut answers = bulk.list(question(10, usize::MAX)).await.unwrap().into_inner();
-        let (mut objects, mut is_whole) = (0, false);
-        while let Some(answer) = answers.message().await.unwrap() {
-            let ListAnswer::Chunk(chunk) = ListAnswer::read(answer, &schema()).unwrap() else {
+        let mut responses = bulk.list(wire_request(10, usize::MAX)).await.unwrap().into_inner();
+        let mut objects = 0;
+        let mut is_complete = false;
+        while let Some(response) = responses.message().await.unwrap() {
+            let ListAnswer::Chunk(chunk) = ListAnswer::read(response, &schema()).unwrap() else {
                 panic!("unanswered")
             };
             objects += chunk.objects.len();
-            is_whole = chunk.next.is_none();
+            is_complete = chunk.next.is_none();
         }
-        assert!(is_whole);
+        assert!(is_complete);
         objects
     };
     let live = async {
         for at in 12..200 {
-            mirror.state((at - 1, at), vec![Pod::new("ns", "a", "u").put(at)]);
-            while !peer.said().await.starts_with(&format!("({}, {at}]", at - 1)) {}
+            mirror.apply_statement(at - 1, at, vec![Pod::new("ns", "a", "u").put(at)]);
+            while !peer.next_summary().await.starts_with(&format!("({}, {at}]", at - 1)) {}
         }
     };
     let (objects, ()) = tokio::join!(list, live);
@@ -175,7 +180,7 @@ async fn a_list_and_a_session_side_by_side() {
 
 #[tokio::test]
 async fn many_sessions_come_and_go() {
-    let (node, mirror) = Node::with_pods(Vec::new());
+    let (node, mirror) = TestNode::with_pods(Vec::new());
     let address = serve(&node);
     let mut clients = Vec::new();
     for _ in 0..20 {
@@ -183,14 +188,14 @@ async fn many_sessions_come_and_go() {
         let mut peer = session(&mut client).await;
         let number = peer.attach("pods").await.mirror;
         peer.open(number, 1, 10).await;
-        while peer.said().await != "live 1 at 10" {}
+        while peer.next_summary().await != "live 1 at 10" {}
         clients.push((client, peer));
     }
-    let wanted: MirrorId = mirror_id("pods");
-    assert_eq!(mirror.hosted.id(), &wanted);
-    mirror.state((10, 11), vec![Pod::new("ns", "a", "u").put(11)]);
+    let expected: MirrorId = mirror_id("pods");
+    assert_eq!(mirror.hosted.id(), &expected);
+    mirror.apply_statement(10, 11, vec![Pod::new("ns", "a", "u").put(11)]);
     for (_, peer) in &mut clients {
-        while peer.said().await != "(10, 11] 11:Added->1" {}
+        while peer.next_summary().await != "(10, 11] 11:Added->1" {}
     }
     clients.truncate(7);
     until("13 are gone", || node.metrics.sessions.get() == 7).await;

@@ -3,6 +3,7 @@
 use weir_core::MirrorId;
 use weir_core::message::ListId;
 use weir_core::object::ObjectSchema;
+use weir_core::statement::Statement;
 
 use super::*;
 use crate::testing::{Pod, rv, table};
@@ -24,7 +25,7 @@ fn pods(count: usize, kib: usize) -> Vec<Pod> {
     (0..count).map(pod).collect()
 }
 
-fn read(parts: &Parts) -> Vec<FeedAnswer> {
+fn read(parts: &EncodedParts) -> Vec<FeedAnswer> {
     let schema = ObjectSchema::new(table()).unwrap();
     let parts = parts.get().unwrap().iter().cloned();
     parts.map(|part| FeedAnswer::read(part.open().unwrap(), &schema).unwrap()).collect()
@@ -32,15 +33,15 @@ fn read(parts: &Parts) -> Vec<FeedAnswer> {
 
 #[test]
 fn replicas_get_the_same_bytes_and_other_shards_their_own() {
-    let encodings = Encodings::default();
+    let encodings = EncodingCache::default();
     let changes = pods(4, 0).iter().enumerate().map(|(i, pod)| pod.put(i as u64 + 11)).collect();
     let statement = Statement::new(SourceId(7), rv(10), rv(20), changes).unwrap();
     let message = Arc::new(FeedMessage::Statement(statement));
-    let of = |index| encodings.of(&message, &range(shard(index)), (SourceId(7), 0));
-    assert!(Arc::ptr_eq(&of(0), &of(0)), "encoded once");
+    let encode = |index| encodings.get_or_encode(&message, &range(shard(index)), SourceId(7), 0);
+    assert!(Arc::ptr_eq(&encode(0), &encode(0)), "encoded once");
     for index in [0, 1] {
-        let answers = read(&of(index));
-        let [FeedAnswer::Statement { range, statement }] = &*answers else { panic!("{answers:?}") };
+        let responses = read(&encode(index));
+        let [FeedAnswer::Statement { range, statement }] = &*responses else { panic!("{responses:?}") };
         assert_eq!((range.slots, statement.after(), statement.to()), (shard(index), rv(10), rv(20)));
         let slots: Vec<_> = statement.events().iter().map(|change| change.object.slot()).collect();
         assert_eq!(slots.len(), 2);
@@ -53,11 +54,13 @@ fn a_large_statement_is_split_without_a_gap() {
     let changes: Vec<_> = pods(20, 100).iter().enumerate().map(|(i, pod)| pod.put(i as u64 + 11)).collect();
     let statement = Statement::new(SourceId(7), rv(10), rv(50), changes).unwrap();
     let message = Arc::new(FeedMessage::Statement(statement));
-    let answers = read(&Encodings::default().of(&message, &range(SlotSet::ALL), (SourceId(7), 0)));
-    assert!(answers.len() > 3, "{}", answers.len());
-    let (mut reached, mut events) = (rv(10), Vec::new());
-    for answer in &answers {
-        let FeedAnswer::Statement { statement, .. } = answer else { panic!("{answer:?}") };
+    let responses =
+        read(&EncodingCache::default().get_or_encode(&message, &range(SlotSet::ALL), SourceId(7), 0));
+    assert!(responses.len() > 3, "{}", responses.len());
+    let mut reached = rv(10);
+    let mut events = Vec::new();
+    for response in &responses {
+        let FeedAnswer::Statement { statement, .. } = response else { panic!("{response:?}") };
         assert_eq!(statement.after(), reached);
         reached = statement.to();
         events.extend(statement.events().iter().map(|change| change.rv.get()));
@@ -68,7 +71,7 @@ fn a_large_statement_is_split_without_a_gap() {
 
 #[test]
 fn list_parts_are_numbered_consecutively_across_pages() {
-    let encodings = Encodings::default();
+    let encodings = EncodingCache::default();
     let page = |seq, is_last| {
         let objects = pods(12, 100).iter().map(|pod| pod.object(5)).collect();
         Arc::new(FeedMessage::List(ListChunk { list: ListId(1), at: rv(9), seq, is_last, objects }))
@@ -76,9 +79,9 @@ fn list_parts_are_numbered_consecutively_across_pages() {
     let mut numbers = Vec::new();
     for (seq, is_last) in [(0, false), (1, true)] {
         let next = u32::try_from(numbers.len()).unwrap();
-        let parts = encodings.of(&page(seq, is_last), &range(shard(0)), (SourceId(7), next));
-        numbers.extend(read(&parts).into_iter().map(|answer| {
-            let FeedAnswer::List { source, chunk } = answer else { panic!("{answer:?}") };
+        let parts = encodings.get_or_encode(&page(seq, is_last), &range(shard(0)), SourceId(7), next);
+        numbers.extend(read(&parts).into_iter().map(|response| {
+            let FeedAnswer::List { source, chunk } = response else { panic!("{response:?}") };
             assert_eq!(source, SourceId(7));
             (chunk.seq, chunk.is_last, chunk.objects.len())
         }));
@@ -93,17 +96,22 @@ fn list_parts_are_numbered_consecutively_across_pages() {
 fn an_empty_page_is_one_part() {
     let chunk = ListChunk { list: ListId(1), at: rv(9), seq: 0, is_last: true, objects: Vec::new() };
     let message = Arc::new(FeedMessage::List(chunk));
-    let answers = read(&Encodings::default().of(&message, &range(shard(0)), (SourceId(0), 0)));
-    assert!(matches!(&*answers, [FeedAnswer::List { chunk, .. }] if chunk.is_last && chunk.seq == 0));
+    let responses = read(&EncodingCache::default().get_or_encode(&message, &range(shard(0)), SourceId(0), 0));
+    assert!(matches!(&*responses, [FeedAnswer::List { chunk, .. }] if chunk.is_last && chunk.seq == 0));
 }
 
 #[test]
 fn the_cache_is_bounded() {
-    let encodings = Encodings::default();
-    for number in 0..2 * MAX_KEPT as u64 {
+    let encodings = EncodingCache::default();
+    for number in 0..2 * MAX_CACHED_MESSAGES as u64 {
         let statement = Statement::nothing(SourceId(7), rv(number), rv(number + 1));
-        encodings.of(&Arc::new(FeedMessage::Statement(statement)), &range(shard(0)), (SourceId(7), 0));
+        encodings.get_or_encode(
+            &Arc::new(FeedMessage::Statement(statement)),
+            &range(shard(0)),
+            SourceId(7),
+            0,
+        );
     }
-    let kept = encodings.0.lock();
-    assert_eq!((kept.parts.len(), kept.order.len()), (MAX_KEPT, MAX_KEPT));
+    let cache = encodings.0.lock();
+    assert_eq!((cache.parts.len(), cache.order.len()), (MAX_CACHED_MESSAGES, MAX_CACHED_MESSAGES));
 }

@@ -6,8 +6,8 @@ use weir_core::statement::SourceId;
 use weir_proto::Encoded;
 use weir_proto::session::FromNode;
 
-use super::super::super::testing::schema;
-use super::{BATCH_BYTES, Delivery, MirrorNumber, NodeSaid, Said, Statement, messages, wire};
+use super::{BATCH_BYTES, Delivery, MirrorNumber, Said, ShardMessage, Statement, messages, wire};
+use crate::rpc::testing::schema;
 use crate::testing::{Pod, rv};
 
 fn mirror() -> MirrorNumber {
@@ -19,13 +19,13 @@ fn delivery(at: u64, padding: usize) -> Delivery {
     Delivery { rv: rv(at), present: Some(object), gone: None, tags: vec![(OpenId(1), EventKind::Added)] }
 }
 
-fn said((after, to): (u64, u64), events: Vec<Delivery>) -> (MirrorNumber, Said) {
+fn statement_part(after: u64, to: u64, events: Vec<Delivery>) -> (MirrorNumber, Said) {
     let statement = Statement::new(SourceId(3), rv(after), rv(to), events).unwrap();
-    (mirror(), Said::Node(NodeSaid::Said(statement)))
+    (mirror(), Said::Node(ShardMessage::Said(statement)))
 }
 
 fn live(id: u64) -> (MirrorNumber, Said) {
-    (mirror(), Said::Node(NodeSaid::Live { id: OpenId(id), at: rv(1) }))
+    (mirror(), Said::Node(ShardMessage::Live { id: OpenId(id), at: rv(1) }))
 }
 
 /// Decodes the messages as a peer would.
@@ -39,9 +39,9 @@ fn read(messages: Vec<wire::FromNode>) -> Vec<Vec<(MirrorNumber, Said)>> {
 
 /// The statements among the parts.
 fn statements(parts: &[(MirrorNumber, Said)]) -> Vec<&Statement<Delivery>> {
-    let all = parts.iter().map(|(_, said)| said);
-    all.filter_map(|said| match said {
-        Said::Node(NodeSaid::Said(statement)) => Some(statement),
+    let all = parts.iter().map(|(_, part)| part);
+    all.filter_map(|part| match part {
+        Said::Node(ShardMessage::Said(statement)) => Some(statement),
         Said::Node(_) | Said::Floor(_) => None,
     })
     .collect()
@@ -60,7 +60,7 @@ fn nothing_is_one_empty_flush() {
 
 #[test]
 fn a_frontier_of_each_mirror_is_one_small_message() {
-    let parts: Vec<_> = (0..100).map(|_| said((5, 9), Vec::new())).collect();
+    let parts: Vec<_> = (0..100).map(|_| statement_part(5, 9, Vec::new())).collect();
     let messages = messages(&parts);
     assert_eq!(messages.len(), 1);
     assert!(size(&messages[0]) < 2_500, "{}", size(&messages[0]));
@@ -69,14 +69,14 @@ fn a_frontier_of_each_mirror_is_one_small_message() {
 #[test]
 fn a_long_statement_is_split_after_events_without_loss() {
     let events: Vec<_> = (11..=1_010).map(|at| delivery(at, 2_000)).collect();
-    let messages = messages(&[live(1), said((10, 2_000), events), live(2)]);
+    let messages = messages(&[live(1), statement_part(10, 2_000, events), live(2)]);
     assert!((8..20).contains(&messages.len()), "{} messages for 2.2 MB", messages.len());
     assert!(messages.iter().all(|message| size(message) < BATCH_BYTES + 5_000));
     let parts: Vec<_> = read(messages).concat();
     let (Said::Node(first), Said::Node(last)) = (&parts[0].1, &parts[parts.len() - 1].1) else { panic!() };
     assert!(matches!(
         (first, last),
-        (NodeSaid::Live { id: OpenId(1), .. }, NodeSaid::Live { id: OpenId(2), .. })
+        (ShardMessage::Live { id: OpenId(1), .. }, ShardMessage::Live { id: OpenId(2), .. })
     ));
     let mut at = rv(10);
     for statement in statements(&parts) {
@@ -92,8 +92,8 @@ fn a_long_statement_is_split_after_events_without_loss() {
 fn an_oversized_object_is_sent_in_its_own_message() {
     let huge = 3 << 20;
     let parts = [
-        said((10, 11), vec![delivery(11, huge)]),
-        said((11, 13), vec![delivery(12, huge), delivery(13, 10)]),
+        statement_part(10, 11, vec![delivery(11, huge)]),
+        statement_part(11, 13, vec![delivery(12, huge), delivery(13, 10)]),
     ];
     let messages = messages(&parts);
     assert_eq!(messages.len(), 3);

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use weir_core::{ResourceVersion, WindowBounds};
 use weir_proto::session::{FromNode, ToNode};
 
-use super::super::super::testing::Node;
+use crate::rpc::testing::TestNode;
 use crate::testing::Pod;
 
 fn millis(from: Instant) -> u128 {
@@ -15,82 +15,82 @@ fn millis(from: Instant) -> u128 {
 
 #[tokio::test(start_paused = true)]
 async fn a_quiet_session_flushes_immediately_and_a_busy_one_coalesces() {
-    let (node, pods) = Node::with_pods(Vec::new());
-    let (mut peer, mirror) = node.session_of("pods").await;
+    let (node, pods) = TestNode::with_pods(Vec::new());
+    let (mut peer, mirror) = node.session_with("pods").await;
     peer.open(mirror, 1, 10_000).await;
-    assert_eq!(peer.said().await, "live 1 at 10");
+    assert_eq!(peer.next_summary().await, "live 1 at 10");
     tokio::time::sleep(Duration::from_millis(5)).await;
     let start = Instant::now();
-    pods.state((10, 11), vec![Pod::new("ns", "a", "u").put(11)]);
-    assert_eq!(peer.said().await, "(10, 11] 11:Added->1");
+    pods.apply_statement(10, 11, vec![Pod::new("ns", "a", "u").put(11)]);
+    assert_eq!(peer.next_summary().await, "(10, 11] 11:Added->1");
     assert_eq!(millis(start), 0, "it was quiet");
-    pods.state((11, 12), vec![Pod::new("ns", "a", "u").put(12)]);
-    assert_eq!(peer.said().await, "(11, 12] 12:Modified->1");
+    pods.apply_statement(11, 12, vec![Pod::new("ns", "a", "u").put(12)]);
+    assert_eq!(peer.next_summary().await, "(11, 12] 12:Modified->1");
     assert!((2..=3).contains(&millis(start)), "{} ms", millis(start));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_frontier_is_flushed_immediately_only_if_it_is_awaited() {
-    let (node, pods) = Node::with_pods(Vec::new());
-    let (mut peer, mirror) = node.session_of("pods").await;
+    let (node, pods) = TestNode::with_pods(Vec::new());
+    let (mut peer, mirror) = node.session_with("pods").await;
     let start = Instant::now();
     let mut feed = 11..;
-    let mut goes_on = || {
+    let mut advance = || {
         let at = feed.next().unwrap();
-        pods.state((at - 1, at), Vec::new());
+        pods.apply_statement(at - 1, at, Vec::new());
     };
-    goes_on();
-    goes_on();
-    assert_eq!(peer.said().await, "(10, 12]");
+    advance();
+    advance();
+    assert_eq!(peer.next_summary().await, "(10, 12]");
     assert!((25..=26).contains(&millis(start)), "{} ms", millis(start));
     // The request arrives two revisions early.
-    peer.say(&ToNode::Reach(mirror, ResourceVersion::new(14))).await;
+    peer.send(&ToNode::Reach(mirror, ResourceVersion::new(14))).await;
     tokio::time::sleep(Duration::from_millis(5)).await;
     let start = Instant::now();
-    goes_on();
-    goes_on();
-    assert_eq!(peer.said().await, "(12, 14]");
+    advance();
+    advance();
+    assert_eq!(peer.next_summary().await, "(12, 14]");
     assert_eq!(millis(start), 0);
     // The request arrives while the frontier is already queued.
-    goes_on();
+    advance();
     tokio::time::sleep(Duration::from_millis(5)).await;
-    peer.say(&ToNode::Reach(mirror, ResourceVersion::new(15))).await;
-    assert_eq!(peer.said().await, "(14, 15]");
+    peer.send(&ToNode::Reach(mirror, ResourceVersion::new(15))).await;
+    assert_eq!(peer.next_summary().await, "(14, 15]");
     assert!((5..=6).contains(&millis(start)), "{} ms", millis(start));
     // No request is outstanding.
-    goes_on();
-    assert_eq!(peer.said().await, "(15, 16]");
+    advance();
+    assert_eq!(peer.next_summary().await, "(15, 16]");
     assert!((30..=32).contains(&millis(start)), "{} ms", millis(start));
 }
 
 #[tokio::test(start_paused = true)]
 async fn under_load_a_flush_comes_every_two_milliseconds_and_carries_everything() {
-    let (node, pods) = Node::with_pods(Vec::new());
-    let (mut peer, mirror) = node.session_of("pods").await;
+    let (node, pods) = TestNode::with_pods(Vec::new());
+    let (mut peer, mirror) = node.session_with("pods").await;
     peer.open(mirror, 1, 10_000).await;
-    assert_eq!(peer.said().await, "live 1 at 10");
+    assert_eq!(peer.next_summary().await, "live 1 at 10");
     let before = node.metrics.flushes.get();
     let feed = async {
         for at in 11..=210 {
-            pods.state((at - 1, at), vec![Pod::new("ns", "a", "u").put(at)]);
+            pods.apply_statement(at - 1, at, vec![Pod::new("ns", "a", "u").put(at)]);
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    let hear = async {
+    let receive = async {
         for at in 11..=210 {
             let kind = if at == 11 { "Added" } else { "Modified" };
-            assert_eq!(peer.said().await, format!("({}, {at}] {at}:{kind}->1", at - 1));
+            assert_eq!(peer.next_summary().await, format!("({}, {at}] {at}:{kind}->1", at - 1));
         }
     };
-    tokio::join!(feed, hear);
+    tokio::join!(feed, receive);
     let flushes = node.metrics.flushes.get() - before;
     assert!((60..=105).contains(&flushes), "{flushes} flushes in 200 ms");
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_session_sends_a_heartbeat_every_250_ms() {
-    let (node, pods) = Node::with_pods(Vec::new());
-    let (mut peer, _) = node.session_of("pods").await;
+    let (node, pods) = TestNode::with_pods(Vec::new());
+    let (mut peer, _) = node.session_with("pods").await;
     let mut last = Instant::now();
     for _ in 0..20 {
         let FromNode::Flush(parts) = peer.next().await.unwrap() else { panic!("no flush") };
@@ -101,16 +101,16 @@ async fn an_idle_session_sends_a_heartbeat_every_250_ms() {
     assert!(node.metrics.heartbeats.get() >= 20);
     // Any flush resets the heartbeat timer.
     tokio::time::sleep(Duration::from_millis(200)).await;
-    pods.state((10, 11), Vec::new());
-    assert_eq!(peer.said().await, "(10, 11]");
-    let said = Instant::now();
+    pods.apply_statement(10, 11, Vec::new());
+    assert_eq!(peer.next_summary().await, "(10, 11]");
+    let flushed_at = Instant::now();
     assert!(matches!(peer.next().await.unwrap(), FromNode::Flush(parts) if parts.is_empty()));
-    assert!((249..=252).contains(&millis(said)), "{} ms", millis(said));
+    assert!((249..=252).contains(&millis(flushed_at)), "{} ms", millis(flushed_at));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_session_without_mirrors_sends_heartbeats_too() {
-    let node = Node::new(weir_core::SlotSet::ALL);
+    let node = TestNode::new(weir_core::SlotSet::ALL);
     let mut peer = node.session().await;
     for _ in 0..3 {
         assert!(matches!(peer.next().await.unwrap(), FromNode::Flush(parts) if parts.is_empty()));
@@ -120,18 +120,19 @@ async fn a_session_without_mirrors_sends_heartbeats_too() {
 #[tokio::test(start_paused = true)]
 async fn a_constantly_moving_floor_is_sent_periodically() {
     let bounds = WindowBounds { max_events: 1, min_age: Duration::ZERO, ..WindowBounds::default() };
-    let node = Node::new(weir_core::SlotSet::ALL);
-    let pods = node.mirror_within("pods", 1, bounds);
+    let node = TestNode::new(weir_core::SlotSet::ALL);
+    let pods = node.mirror_with_bounds("pods", 1, bounds);
     pods.list(10, Vec::new());
-    let (mut peer, _) = node.session_of("pods").await;
+    let (mut peer, _) = node.session_with("pods").await;
     let start = Instant::now();
-    let (mut frontier, mut floors) = (10, Vec::new());
+    let mut frontier = 10;
+    let mut floors = Vec::new();
     let mut at = 10;
     while millis(start) < 2_000 {
         at += 1;
-        pods.state((at - 1, at), vec![Pod::new("ns", "a", "u").put(at)]);
+        pods.apply_statement(at - 1, at, vec![Pod::new("ns", "a", "u").put(at)]);
         while frontier < at {
-            match peer.said().await.strip_prefix("floor ") {
+            match peer.next_summary().await.strip_prefix("floor ") {
                 Some(floor) => floors.push(floor.parse::<u64>().unwrap()),
                 None => frontier += 1,
             }
@@ -144,5 +145,5 @@ async fn a_constantly_moving_floor_is_sent_periodically() {
     // The floor has stopped moving, so the next check sends its final value.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let floor = format!("floor {}", window.floor);
-    assert_eq!(peer.said().await, floor);
+    assert_eq!(peer.next_summary().await, floor);
 }

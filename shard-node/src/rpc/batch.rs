@@ -1,0 +1,37 @@
+//! Splits objects and events into messages of about `BATCH_BYTES`.
+
+use weir_core::Object;
+use weir_core::statement::{Event, Statement};
+use weir_proto::limits::BATCH_BYTES;
+
+/// The approximate encoded size of an object with its key.
+pub(super) fn encoded_size(object: &Object) -> usize {
+    object.bytes().len() + object.key().as_str().len()
+}
+
+/// The number of leading objects that fill one message. The last of them may cross the limit.
+pub(super) fn batch_len<'a>(objects: impl Iterator<Item = &'a Object>) -> usize {
+    let mut bytes = 0;
+    let fits = |object: &&Object| {
+        let fits = bytes < BATCH_BYTES;
+        bytes += encoded_size(object);
+        fits
+    };
+    objects.take_while(fits).count()
+}
+
+/// Splits a statement into one or more contiguous statements that each fill at most one message.
+pub(super) fn split_statement<E: Event + Clone>(
+    statement: &Statement<E>,
+    object_of: fn(&E) -> &Object,
+) -> impl Iterator<Item = Statement<E>> {
+    let mut remaining = Some((statement.after(), statement.events()));
+    std::iter::from_fn(move || {
+        let (after, events) = remaining.take()?;
+        let (batch, rest) = events.split_at(batch_len(events.iter().map(object_of)));
+        let to = batch.last().filter(|_| !rest.is_empty()).map_or(statement.to(), Event::rv);
+        remaining = (!rest.is_empty()).then_some((to, rest));
+        let part = Statement::new(statement.source(), after, to, batch.to_vec());
+        Some(part.expect("a slice of ordered events is ordered"))
+    })
+}
