@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
-use weir_proto::session::Unmirrored;
+use weir_proto::session::UnmirroredReason;
 
 pub use metrics::FollowMetrics;
 pub use stream::FollowError;
@@ -41,7 +41,7 @@ pub struct FollowTimeouts {
 #[derive(Debug, Default)]
 pub struct FollowerState {
     /// The mirror's spec, or the reason why it was refused.
-    pub spec: watch::Sender<Option<Result<Arc<MirrorSpec>, Unmirrored>>>,
+    pub spec: watch::Sender<Option<Result<Arc<MirrorSpec>, UnmirroredReason>>>,
     /// Details of upstream's responses that weir reproduces.
     pub facts: watch::Sender<Option<Arc<MirrorFacts>>>,
     /// Whether the node has ever held content.

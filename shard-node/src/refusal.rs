@@ -4,11 +4,11 @@
 use tonic::{Code, Status};
 use weir_core::MirrorId;
 use weir_core::object::ObjectSchema;
-use weir_proto::session::{FromNode, Unmirrored};
+use weir_proto::session::{FromNode, UnmirroredReason};
 use weir_proto::{Encoded, wire};
 
 /// Builds the status that carries `reason`.
-pub(crate) fn to_status(mirror: &MirrorId, reason: Unmirrored) -> Status {
+pub(crate) fn to_status(mirror: &MirrorId, reason: UnmirroredReason) -> Status {
     let message = FromNode::Unmirrored { mirror: mirror.clone(), reason };
     match Encoded::once(&wire::FromNode::from(&message)) {
         Encoded::Bytes(details) => Status::with_details(Code::NotFound, "not mirrored", details),
@@ -17,7 +17,7 @@ pub(crate) fn to_status(mirror: &MirrorId, reason: Unmirrored) -> Status {
 }
 
 /// Extracts the reason from a status, if it carries one.
-pub(crate) fn from_status(status: &Status) -> Option<Unmirrored> {
+pub(crate) fn from_status(status: &Status) -> Option<UnmirroredReason> {
     if status.code() != Code::NotFound {
         return None;
     }
@@ -35,7 +35,9 @@ mod tests {
     #[test]
     fn a_reason_survives_the_round_trip() {
         let pods = MirrorId::json("", "v1", "pods");
-        for reason in [Unmirrored::NotServed, Unmirrored::NotWatchable, Unmirrored::Aggregated] {
+        for reason in
+            [UnmirroredReason::NotServed, UnmirroredReason::NotWatchable, UnmirroredReason::Aggregated]
+        {
             assert_eq!(from_status(&to_status(&pods, reason)), Some(reason));
         }
         assert_eq!(from_status(&Status::not_found("something else")), None);

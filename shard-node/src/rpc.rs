@@ -25,13 +25,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tonic::{Request, Response, Status, Streaming};
-use weir_core::message::{Counted, Unanswered};
+use weir_core::message::{ObjectCount, ShardReadError};
 use weir_core::statement::SourceId;
 use weir_core::{MirrorId, SlotSet};
 use weir_daemon::Lifecycle;
 use weir_daemon::peer::Caller;
 use weir_proto::read::{
-    Count, CountAnswer, List, ListAnswer, Log, LogAnswer, MirrorWindow, WindowRequest, Windows,
+    Count, CountResponse, List, ListResponse, Log, LogResponse, MirrorWindow, WindowRequest, Windows,
 };
 use weir_proto::wire::shard_server::Shard;
 use weir_proto::{Encoded, extensions, wire};
@@ -41,7 +41,7 @@ use self::bulk::BulkReadLimiter;
 use self::metrics::ShardServiceMetrics;
 use self::mirrors::ServedMirrors;
 use self::sender::ResponseStream;
-use crate::host::Hosted;
+use crate::host::HostedMirror;
 use crate::shard::SessionId;
 use crate::shard::cell::StoreStatus;
 
@@ -98,7 +98,7 @@ impl Shard for ShardService {
         let (sender, responses) = sender::channel(&self.0.lifecycle);
         self.0.metrics.lists.inc();
         match self.0.find(&list.range.mirror, &list.range.slots) {
-            Err(reason) => sender.send_only((&ListAnswer::Unanswered(reason)).into()),
+            Err(reason) => sender.send_only((&ListResponse::Unanswered(reason)).into()),
             Ok(hosted) => {
                 let request = list.resolve(hosted.spec.schema.table())?;
                 let task = list::run(self.0.clone(), caller, hosted, request, sender);
@@ -114,7 +114,7 @@ impl Shard for ShardService {
         let (sender, responses) = sender::channel(&self.0.lifecycle);
         self.0.metrics.logs.inc();
         match self.0.find(&log.range.mirror, &log.range.slots) {
-            Err(reason) => sender.send_only((&LogAnswer::Unanswered(reason)).into()),
+            Err(reason) => sender.send_only((&LogResponse::Unanswered(reason)).into()),
             Ok(hosted) => {
                 let request = log.resolve(hosted.spec.schema.table())?;
                 let task = log::run(self.0.clone(), caller, hosted, request, sender);
@@ -138,8 +138,8 @@ impl Shard for ShardService {
             Err(reason) => Err(reason),
         };
         let response = match counted {
-            Ok(counted) => CountAnswer::Counted(counted),
-            Err(reason) => CountAnswer::Unanswered(reason),
+            Ok(counted) => CountResponse::Counted(counted),
+            Err(reason) => CountResponse::Unanswered(reason),
         };
         Ok(Response::new((&response).into()))
     }
@@ -161,11 +161,11 @@ impl ShardServiceState {
     }
 
     /// Looks up the mirror of a request. Fails unless this node has it and holds all the slots.
-    fn find(&self, mirror: &MirrorId, slots: &SlotSet) -> Result<Arc<Hosted>, Unanswered> {
+    fn find(&self, mirror: &MirrorId, slots: &SlotSet) -> Result<Arc<HostedMirror>, ShardReadError> {
         if !self.mirrors.slots().covers(slots) {
-            return Err(Unanswered::NotMine);
+            return Err(ShardReadError::NotMine);
         }
-        self.mirrors.hosted(mirror).ok_or(Unanswered::Empty)
+        self.mirrors.hosted(mirror).ok_or(ShardReadError::Empty)
     }
 
     /// Responds to a `Count` that requests a checksum. No objects are counted.
@@ -173,18 +173,18 @@ impl ShardServiceState {
         let checksum = async {
             let hosted = self.find(&count.range.mirror, &count.range.slots)?;
             if count.range.slots != hosted.cell.slots() {
-                return Err(Unanswered::NotMine);
+                return Err(ShardReadError::NotMine);
             }
             let _permit = self.bulk.acquire(caller).await;
             hosted.cell.checksum(count.history, count.at).await
         };
         match checksum.await {
             Ok(checksum) => {
-                let mut response = Response::new((&CountAnswer::Counted(Counted::default())).into());
+                let mut response = Response::new((&CountResponse::Counted(ObjectCount::default())).into());
                 extensions::set_checksum(&mut response, checksum);
                 response
             }
-            Err(reason) => Response::new((&CountAnswer::Unanswered(reason)).into()),
+            Err(reason) => Response::new((&CountResponse::Unanswered(reason)).into()),
         }
     }
 
@@ -199,7 +199,7 @@ impl ShardServiceState {
     }
 }
 
-fn window(hosted: &Hosted) -> MirrorWindow {
+fn window(hosted: &HostedMirror) -> MirrorWindow {
     let StoreStatus { history, source, window, writer } = hosted.cell.status();
     MirrorWindow {
         mirror: hosted.id().clone(),

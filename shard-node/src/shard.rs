@@ -16,7 +16,7 @@ use weir_core::interest::Interest;
 use weir_core::message::{
     Change, EventKind, FeedMessage, FromNode, ListChunk, NamesEdit, Open, OpenId, ToNode,
 };
-use weir_core::release::Writer;
+use weir_core::release::ContentRelease;
 use weir_core::statement::{Gap, SourceId, Statement};
 use weir_core::window::Window;
 use weir_core::{History, ObjectKey, ResourceVersion, SlotSet, WindowBounds};
@@ -111,7 +111,7 @@ impl MirrorShard {
     }
 
     /// Records which apiserver release serialized the stored objects.
-    pub fn set_writer(&mut self, writer: Writer) {
+    pub fn set_writer(&mut self, writer: ContentRelease) {
         self.store.set_writer(writer);
     }
 

@@ -18,8 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_core::message::{Change, ChangeKind, ListChunk, Unanswered, list_item_bytes};
-use weir_core::release::Writer;
+use weir_core::message::{Change, ChangeKind, ListChunk, ShardReadError, list_item_bytes};
+use weir_core::release::ContentRelease;
 use weir_core::statement::{Gap, Progress, SourceId, Statement};
 use weir_core::window::Window;
 use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet, WindowBounds};
@@ -47,7 +47,7 @@ pub struct Store {
     staging: Staging,
     highest: ResourceVersion,
     history: History,
-    writer: Writer,
+    writer: ContentRelease,
 }
 
 /// The content of a store once a list has been installed.
@@ -123,7 +123,7 @@ impl Store {
             staging: Staging::default(),
             highest: ResourceVersion::ZERO,
             history: History::FIRST,
-            writer: Writer::Unknown,
+            writer: ContentRelease::Unknown,
         }
     }
 
@@ -187,7 +187,7 @@ impl Store {
         };
         self.staging.drop_up_to(at);
         self.content = Some(StoreContent::from_list(at, objects));
-        self.writer = Writer::Unknown;
+        self.writer = ContentRelease::Unknown;
         self.highest = self.highest.max(at);
         ListOutcome::Installed(at)
     }
@@ -198,19 +198,19 @@ impl Store {
     }
 
     /// The apiserver release that serialized the stored objects.
-    pub fn writer(&self) -> Writer {
+    pub fn writer(&self) -> ContentRelease {
         self.writer
     }
 
     /// Records which apiserver release serialized the stored objects.
-    pub fn set_writer(&mut self, writer: Writer) {
+    pub fn set_writer(&mut self, writer: ContentRelease) {
         self.writer = writer;
     }
 
     /// Drops all content and switches to another history.
     pub fn clear(&mut self, history: History) {
         self.history = history;
-        self.writer = Writer::Unknown;
+        self.writer = ContentRelease::Unknown;
         self.content = None;
         self.staging = Staging::default();
     }
@@ -237,14 +237,14 @@ impl Store {
         EvictedEvents { events, bytes: bytes_before - content.log.bytes() }
     }
 
-    fn content_for(&self, history: History, slots: &SlotSet) -> Result<&StoreContent, Unanswered> {
+    fn content_for(&self, history: History, slots: &SlotSet) -> Result<&StoreContent, ShardReadError> {
         if !self.slots.covers(slots) {
-            return Err(Unanswered::NotMine);
+            return Err(ShardReadError::NotMine);
         }
         if self.history != history {
-            return Err(Unanswered::Empty);
+            return Err(ShardReadError::Empty);
         }
-        self.content.as_ref().ok_or(Unanswered::Empty)
+        self.content.as_ref().ok_or(ShardReadError::Empty)
     }
 }
 

@@ -13,7 +13,7 @@ mod copy;
 use tokio::time::Instant;
 use tracing::{info, warn};
 use weir_core::mirror::MirrorSpec;
-use weir_core::release::Writer;
+use weir_core::release::ContentRelease;
 use weir_core::window::Window;
 use weir_core::{History, MirrorId, SlotSet};
 use weir_daemon::members::NodeAddress;
@@ -32,7 +32,7 @@ pub struct Donor {
     /// Its window at the time of the request.
     pub window: Window,
     /// The apiserver release that serialized its content.
-    pub writer: Writer,
+    pub writer: ContentRelease,
 }
 
 /// Finds the replicas of these slots that have content for a mirror, ordered by newest history and then
@@ -92,7 +92,7 @@ pub async fn catch_up(
         return false;
     };
     let has_log = |donor: &&Donor| {
-        let is_compatible = donor.history == history && donor.writer.is_like(writer);
+        let is_compatible = donor.history == history && donor.writer.is_compatible_with(writer);
         is_compatible && donor.window.contains(frontier) && donor.window.frontier > frontier
     };
     for donor in donors.iter().filter(has_log) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use weir_core::MirrorId;
 
-use crate::feed_registry::Feeds;
+use crate::feed_registry::FeedRegistry;
 use crate::follower::{FeedFollower, FollowMetrics, FollowTimeouts, FollowerParts, FollowerState};
 use crate::peers::PeerNodes;
 use crate::shard::cell::ShardCell;
@@ -15,7 +15,7 @@ impl FeedFollower {
     pub fn new(
         mirror: MirrorId,
         (cell, started): (Arc<ShardCell>, Instant),
-        (feeds, nodes): (Arc<Feeds>, Arc<PeerNodes>),
+        (feeds, nodes): (Arc<FeedRegistry>, Arc<PeerNodes>),
         (timeouts, metrics): (FollowTimeouts, FollowMetrics),
     ) -> Self {
         Self::from_parts(FollowerParts { mirror, cell, started, feeds, nodes, timeouts, metrics })

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use weir_core::message::{CountRequest, Counted, Unanswered};
-use weir_core::release::Writer;
+use weir_core::message::{CountRequest, ObjectCount, ShardReadError};
+use weir_core::release::ContentRelease;
 use weir_core::window::Window;
 use weir_core::{History, ObjectKey};
 
@@ -19,7 +19,7 @@ impl Store {
     }
 
     #[doc(hidden)]
-    pub fn written_by(&mut self, writer: Writer) {
+    pub fn written_by(&mut self, writer: ContentRelease) {
         self.set_writer(writer);
     }
 
@@ -37,7 +37,7 @@ impl MirrorShard {
     }
 
     #[doc(hidden)]
-    pub fn written_by(&mut self, writer: Writer) {
+    pub fn written_by(&mut self, writer: ContentRelease) {
         self.set_writer(writer);
     }
 }
@@ -50,7 +50,7 @@ impl ShardCell {
     }
 
     #[doc(hidden)]
-    pub fn written_by(&self, writer: Writer) {
+    pub fn written_by(&self, writer: ContentRelease) {
         self.set_writer(writer);
     }
 
@@ -70,7 +70,10 @@ impl ShardCell {
     }
 
     #[doc(hidden)]
-    pub fn count_piece(&self, request: &CountRequest) -> Result<(Counted, Option<ObjectKey>), Unanswered> {
+    pub fn count_piece(
+        &self,
+        request: &CountRequest,
+    ) -> Result<(ObjectCount, Option<ObjectKey>), ShardReadError> {
         self.count_chunk(request)
     }
 }

@@ -13,12 +13,12 @@ use weir_core::object::ObjectSchema;
 use weir_core::{History, MirrorId, ResourceVersion, SlotSet};
 use weir_daemon::members::NodeAddress;
 use weir_daemon::peer::DialError;
-use weir_proto::feed::{FeedAnswer, Subscribe, Subscribed};
-use weir_proto::session::Unmirrored;
-use weir_proto::{Encoded, MirrorRange, ProtocolError, Spoken, wire};
+use weir_proto::feed::{FeedResponse, Subscribe, Subscribed};
+use weir_proto::session::UnmirroredReason;
+use weir_proto::{Encoded, MirrorRange, ProtocolError, ProtocolRange, wire};
 
-use crate::feed::ring::Standing;
-use crate::feed_registry::{FeedLost, Feeds, LocalSubscription, NoFeed, Said};
+use crate::feed::ring::ResumePosition;
+use crate::feed_registry::{FeedRegistry, FeedStartError, FeedUpdate, LocalSubscription, SubscriberLagged};
 use crate::peers::{self, PeerNodes};
 use crate::refusal;
 
@@ -33,10 +33,10 @@ pub enum FollowError {
     Dial(#[from] DialError),
     /// The local feed could not start.
     #[error("cannot start a feed in this process")]
-    Local(#[source] NoFeed),
+    Local(#[source] FeedStartError),
     /// The feed has definitively refused the mirror.
     #[error("not mirrored: {0:?}")]
-    Unmirrored(Unmirrored),
+    Unmirrored(UnmirroredReason),
     /// The feed's node returned an error, or the connection was lost.
     #[error("subscription failed")]
     Lost(#[source] Box<Status>),
@@ -51,7 +51,7 @@ pub enum FollowError {
     Silent,
     /// This node fell behind the feed's ring.
     #[error(transparent)]
-    Passed(#[from] FeedLost),
+    Passed(#[from] SubscriberLagged),
 }
 
 /// The parameters of a subscription.
@@ -59,7 +59,7 @@ pub enum FollowError {
 pub(super) struct SubscribeParams {
     pub(super) mirror: MirrorId,
     pub(super) slots: SlotSet,
-    pub(super) standing: Standing,
+    pub(super) resume: ResumePosition,
 }
 
 /// A message from a feed.
@@ -98,7 +98,7 @@ impl FeedStream {
     /// Subscribes to a node's feed.
     pub(super) async fn open(
         nodes: &PeerNodes,
-        feeds: &Arc<Feeds>,
+        feeds: &Arc<FeedRegistry>,
         address: &NodeAddress,
         params: &SubscribeParams,
     ) -> Result<Self, FollowError> {
@@ -111,23 +111,23 @@ impl FeedStream {
 
     /// Subscribes to the feed in this process.
     pub(super) async fn open_local(
-        feeds: &Arc<Feeds>,
+        feeds: &Arc<FeedRegistry>,
         address: &NodeAddress,
         params: &SubscribeParams,
     ) -> Result<Self, FollowError> {
-        let SubscribeParams { mirror, slots, standing } = params.clone();
-        let subscription = feeds.subscribe(&mirror, standing).await.map_err(|error| match error {
-            NoFeed::Unmirrored(reason) => FollowError::Unmirrored(reason),
-            NoFeed::Unreachable | NoFeed::Stopping => FollowError::Local(error),
+        let SubscribeParams { mirror, slots, resume } = params.clone();
+        let subscription = feeds.subscribe(&mirror, resume).await.map_err(|error| match error {
+            FeedStartError::Unmirrored(reason) => FollowError::Unmirrored(reason),
+            FeedStartError::Unreachable | FeedStartError::Stopping => FollowError::Local(error),
         })?;
         let feed = subscription.feed();
         let at = feed.handle.position().unwrap_or_default();
         Ok(Self {
             address: address.clone(),
             spec: feed.spec.clone(),
-            history: feed.handle.history().max(standing.history),
+            history: feed.handle.history().max(resume.history),
             at,
-            reached: initial_reached(at, standing),
+            reached: initial_reached(at, resume),
             range: MirrorRange { mirror, slots },
             transport: Transport::Local(subscription),
         })
@@ -148,16 +148,17 @@ impl FeedStream {
         address: &NodeAddress,
         params: &SubscribeParams,
     ) -> Result<Self, FollowError> {
-        let SubscribeParams { mirror, slots, standing: Standing { history, after, writer } } = params.clone();
+        let SubscribeParams { mirror, slots, resume: ResumePosition { history, after, writer } } =
+            params.clone();
         let range = MirrorRange { mirror, slots };
-        let spoken = Spoken::OURS;
+        let spoken = ProtocolRange::OURS;
         let writer = Some(writer);
         let subscribe = Subscribe { spoken, range: range.clone(), after, history, writer };
         let request = wire::Subscribe::from(&subscribe);
         let mut responses =
             peers::feed_client(channel).subscribe(request).await.map_err(rpc_error)?.into_inner();
         let first = responses.message().await.map_err(rpc_error)?.ok_or(FollowError::Ended)?;
-        let FeedAnswer::Subscribed(subscribed) = FeedAnswer::read(first.open()?, &ObjectSchema::bare())?
+        let FeedResponse::Subscribed(subscribed) = FeedResponse::read(first.open()?, &ObjectSchema::bare())?
         else {
             return Err(ProtocolError::Missing("subscribed").into());
         };
@@ -171,7 +172,7 @@ impl FeedStream {
             // A feed that has missed a restore stays silent until it reaches the subscriber's history.
             history: feed_history.max(history),
             at,
-            reached: initial_reached(at, params.standing),
+            reached: initial_reached(at, params.resume),
             range,
             transport: Transport::Remote(responses),
         })
@@ -181,12 +182,12 @@ impl FeedStream {
     pub(super) async fn next(&mut self) -> Result<FeedEvent, FollowError> {
         let update = match &mut self.transport {
             Transport::Local(subscription) => match subscription.next().await? {
-                Said::Message(message) => FeedEvent::Message(message.narrowed(&self.range.slots)),
-                Said::Facts(facts) => FeedEvent::Facts(facts),
+                FeedUpdate::Message(message) => FeedEvent::Message(message.narrowed(&self.range.slots)),
+                FeedUpdate::Facts(facts) => FeedEvent::Facts(facts),
             },
             Transport::Remote(responses) => {
                 let response = responses.message().await.map_err(rpc_error)?.ok_or(FollowError::Ended)?;
-                to_update(FeedAnswer::read(response.open()?, &self.spec.schema)?, &self.range)?
+                to_update(FeedResponse::read(response.open()?, &self.spec.schema)?, &self.range)?
             }
         };
         match &update {
@@ -207,23 +208,23 @@ impl FeedStream {
 }
 
 /// The initial value of `FeedStream::reached`: zero if the feed first has to bring the subscriber up to date.
-fn initial_reached(at: ResourceVersion, standing: Standing) -> ResourceVersion {
-    if standing.after.is_some_and(|after| at <= after) { at } else { ResourceVersion::ZERO }
+fn initial_reached(at: ResourceVersion, resume: ResumePosition) -> ResourceVersion {
+    if resume.after.is_some_and(|after| at <= after) { at } else { ResourceVersion::ZERO }
 }
 
-fn to_update(response: FeedAnswer, range: &MirrorRange) -> Result<FeedEvent, ProtocolError> {
+fn to_update(response: FeedResponse, range: &MirrorRange) -> Result<FeedEvent, ProtocolError> {
     Ok(match response {
-        FeedAnswer::Statement { range: actual, statement } => {
+        FeedResponse::Statement { range: actual, statement } => {
             if actual != *range {
                 return Err(ProtocolError::Invalid("feed_statement.slots"));
             }
             FeedEvent::Message(FeedMessage::Statement(statement))
         }
-        FeedAnswer::List { source: _, chunk } => FeedEvent::Message(FeedMessage::List(chunk)),
-        FeedAnswer::Restored(history) => FeedEvent::Message(FeedMessage::Restored(history)),
-        FeedAnswer::Written(written) => FeedEvent::Message(FeedMessage::Written(written)),
-        FeedAnswer::Facts(facts) => FeedEvent::Facts(Arc::new(facts)),
-        FeedAnswer::Subscribed(_) => return Err(ProtocolError::Invalid("feed_answer.subscribed")),
+        FeedResponse::List { source: _, chunk } => FeedEvent::Message(FeedMessage::List(chunk)),
+        FeedResponse::Restored(history) => FeedEvent::Message(FeedMessage::Restored(history)),
+        FeedResponse::Written(written) => FeedEvent::Message(FeedMessage::Written(written)),
+        FeedResponse::Facts(facts) => FeedEvent::Facts(Arc::new(facts)),
+        FeedResponse::Subscribed(_) => return Err(ProtocolError::Invalid("feed_answer.subscribed")),
     })
 }
 

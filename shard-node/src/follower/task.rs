@@ -13,14 +13,14 @@ use weir_core::MirrorId;
 use weir_core::mirror::MirrorSpec;
 use weir_daemon::members::NodeAddress;
 use weir_proto::liveness::{FeedPhase, FeedReport};
-use weir_proto::session::Unmirrored;
+use weir_proto::session::UnmirroredReason;
 
 use self::handover::{ActiveFeed, LeaveReason};
 use super::backoff::FeedBackoffs;
 use super::stream::{FeedStream, FollowError, SubscribeParams};
 use super::{FollowMetrics, FollowTimeouts, FollowerState};
-use crate::feed::ring::Standing;
-use crate::feed_registry::Feeds;
+use crate::feed::ring::ResumePosition;
+use crate::feed_registry::FeedRegistry;
 use crate::follower::local::standing;
 use crate::peers::PeerNodes;
 use crate::shard::cell::ShardCell;
@@ -39,7 +39,7 @@ pub struct FollowerParts {
     /// The epoch of the store's clock.
     pub started: Instant,
     /// The feeds of this process.
-    pub feeds: Arc<Feeds>,
+    pub feeds: Arc<FeedRegistry>,
     /// The other shard nodes.
     pub nodes: Arc<PeerNodes>,
     /// The timeouts for leaving a feed.
@@ -53,7 +53,7 @@ pub struct FollowerParts {
 pub struct FeedFollower {
     mirror: MirrorId,
     cell: Arc<ShardCell>,
-    feeds: Arc<Feeds>,
+    feeds: Arc<FeedRegistry>,
     nodes: Arc<PeerNodes>,
     state: Arc<FollowerState>,
     metrics: FollowMetrics,
@@ -70,7 +70,7 @@ pub struct FeedFollower {
 /// Collects the feeds' refusals of a known mirror. One is not enough: that feed's apiserver may be lagging.
 #[derive(Debug, Default)]
 struct Refusals {
-    reason: Option<Unmirrored>,
+    reason: Option<UnmirroredReason>,
     /// Whether a feed failed in a way that suggests that it does serve the mirror.
     is_inconclusive: bool,
 }
@@ -107,24 +107,24 @@ impl FeedFollower {
         self.state.spec.send_replace(Some(Err(reason)));
     }
 
-    async fn follow_feeds(&mut self) -> Result<Infallible, Unmirrored> {
+    async fn follow_feeds(&mut self) -> Result<Infallible, UnmirroredReason> {
         self.warm_start().await?;
         let mut preferred = None;
         loop {
-            let standing = standing(&self.cell);
-            let stream = self.subscribe(preferred.take(), standing).await?;
+            let resume = standing(&self.cell);
+            let stream = self.subscribe(preferred.take(), resume).await?;
             preferred = self.follow(ActiveFeed::new(stream, self.timeouts)).await;
         }
     }
 
     /// Copies a replica, if one has content. The mirror's spec comes from a feed first; subscribing at the
     /// replica's position avoids an upstream list.
-    async fn warm_start(&mut self) -> Result<(), Unmirrored> {
+    async fn warm_start(&mut self) -> Result<(), UnmirroredReason> {
         // Members that are not resolved in time can be found later.
         let _ = timeout(self.timeouts.first_choice, self.nodes.wait_for_members()).await;
         let donors = self.donors().await;
         let Some(Donor { history, window, .. }) = donors.first() else { return Ok(()) };
-        let stream = self.subscribe(None, Standing::at(*history, window.frontier)).await?;
+        let stream = self.subscribe(None, ResumePosition::at(*history, window.frontier)).await?;
         let spec = stream.spec.clone();
         self.publish_spec(&spec);
         drop(stream);
@@ -200,16 +200,18 @@ impl FeedFollower {
     async fn subscribe(
         &mut self,
         preferred: Option<NodeAddress>,
-        standing: Standing,
-    ) -> Result<FeedStream, Unmirrored> {
-        let params = SubscribeParams { mirror: self.mirror.clone(), slots: self.cell.slots(), standing };
+        resume: ResumePosition,
+    ) -> Result<FeedStream, UnmirroredReason> {
+        let params = SubscribeParams { mirror: self.mirror.clone(), slots: self.cell.slots(), resume };
         let mut changed = self.nodes.changed();
         loop {
             changed.mark_unchanged();
             let mut refusals = Refusals::default();
-            for address in self.candidates(preferred.as_ref(), standing) {
+            for address in self.candidates(preferred.as_ref(), resume) {
                 match FeedStream::open(&self.nodes, &self.feeds, &address, &params).await {
-                    Ok(stream) if self.has_different_spec(&stream.spec) => return Err(Unmirrored::NotServed),
+                    Ok(stream) if self.has_different_spec(&stream.spec) => {
+                        return Err(UnmirroredReason::NotServed);
+                    }
                     Ok(stream) => return Ok(stream),
                     Err(FollowError::Unmirrored(reason)) if self.is_spec_unknown() => return Err(reason),
                     Err(error) => {
@@ -231,9 +233,9 @@ impl FeedFollower {
     }
 
     /// The nodes to try now, in order.
-    fn candidates(&self, preferred: Option<&NodeAddress>, standing: Standing) -> Vec<NodeAddress> {
+    fn candidates(&self, preferred: Option<&NodeAddress>, resume: ResumePosition) -> Vec<NodeAddress> {
         let is_waiting = self.empty_since.elapsed() < self.timeouts.first_choice;
-        let mut order = if standing.after.is_none() && self.is_empty() && is_waiting {
+        let mut order = if resume.after.is_none() && self.is_empty() && is_waiting {
             self.nodes.feed_order(&self.mirror).into_iter().take(1).collect()
         } else {
             self.ranked_nodes(preferred)
@@ -310,7 +312,7 @@ impl Refusals {
         }
     }
 
-    fn unanimous_reason(&self) -> Option<Unmirrored> {
+    fn unanimous_reason(&self) -> Option<UnmirroredReason> {
         self.reason.filter(|_| !self.is_inconclusive)
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use weir_core::{History, MirrorId, ResourceVersion};
-use weir_daemon::members::{NodeAddress, others_went_on};
+use weir_daemon::members::{NodeAddress, most_peers_responded};
 use weir_proto::read::MirrorWindow;
 
 /// A node hangs after this many rounds in which nearly all others responded: 1 s after it was polled.
@@ -48,7 +48,7 @@ impl PeerLiveness {
             let others_responded = responded - usize::from(std::mem::take(&mut peer.has_responded));
             if peer.is_poll_in_flight {
                 peer.rounds += 1;
-                peer.missed_rounds += u32::from(others_went_on(others_responded, others));
+                peer.missed_rounds += u32::from(most_peers_responded(others_responded, others));
             } else {
                 peer.is_poll_in_flight = true;
                 due.push(address.clone());
@@ -102,7 +102,7 @@ impl PeerLiveness {
 #[cfg(test)]
 mod tests {
     use weir_core::SourceId;
-    use weir_core::release::Writer;
+    use weir_core::release::ContentRelease;
     use weir_core::window::Window;
 
     use super::*;
@@ -192,7 +192,7 @@ mod tests {
             source: SourceId(1),
             window: Some(Window { floor: ResourceVersion::new(1), frontier: ResourceVersion::new(frontier) }),
             history: History::new(history),
-            writer: Writer::Unknown,
+            writer: ContentRelease::Unknown,
         };
         let newest = |liveness: &PeerLiveness| {
             liveness.newest_position(&mirror).map(|(history, rv)| (history.get(), rv.get()))

@@ -2,7 +2,7 @@
 //! events by one chunk at most.
 
 use tokio::sync::{Semaphore, SemaphorePermit};
-use weir_core::message::{CountRequest, Counted, SnapshotStart, Unanswered};
+use weir_core::message::{CountRequest, ObjectCount, ShardReadError, SnapshotStart};
 use weir_daemon::peer::Caller;
 
 use super::sender::{ResponseSender, SendError};
@@ -61,9 +61,9 @@ impl BulkReadLimiter {
         caller: Caller,
         cell: &ShardCell,
         mut request: CountRequest,
-    ) -> Result<Counted, Unanswered> {
+    ) -> Result<ObjectCount, ShardReadError> {
         let _permit = self.acquire(caller).await;
-        let mut total = Counted::default();
+        let mut total = ObjectCount::default();
         loop {
             let (counted, next) = cell.count_chunk(&request)?;
             total = [total, counted].into_iter().sum();

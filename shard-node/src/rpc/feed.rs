@@ -18,7 +18,7 @@ use weir_daemon::Lifecycle;
 use weir_daemon::peer::Caller;
 use weir_proto::extensions::ComparisonReport;
 use weir_proto::feed::{Entry, Proof, Prove, Subscribe};
-use weir_proto::{Encoded, MirrorRange, Spoken, extensions, wire};
+use weir_proto::{Encoded, MirrorRange, ProtocolRange, extensions, wire};
 
 use self::encode::EncodingCache;
 use self::subscribe::SubscriberInfo;
@@ -27,8 +27,8 @@ use super::sender::{self, ResponseStream};
 use crate::feed::consistency::Comparison;
 use crate::feed::freshness::scope::{self, Detail};
 use crate::feed::handle::FeedHandle;
-use crate::feed::ring::Standing;
-use crate::feed_registry::{Feeds, NoFeed};
+use crate::feed::ring::ResumePosition;
+use crate::feed_registry::{FeedRegistry, FeedStartError};
 use crate::refusal;
 
 /// Serves the feeds of this process. Clones share the same state.
@@ -37,7 +37,7 @@ pub struct FeedService(Arc<FeedServiceState>);
 
 #[derive(Debug)]
 struct FeedServiceState {
-    feeds: Arc<Feeds>,
+    feeds: Arc<FeedRegistry>,
     lifecycle: Lifecycle,
     encodings: Arc<EncodingCache>,
 }
@@ -46,7 +46,7 @@ struct FeedServiceState {
 
 impl FeedService {
     /// Creates the service. Subscriptions run as tasks of `lifecycle` and end at shutdown.
-    pub fn new(feeds: Arc<Feeds>, lifecycle: Lifecycle) -> Self {
+    pub fn new(feeds: Arc<FeedRegistry>, lifecycle: Lifecycle) -> Self {
         Self(Arc::new(FeedServiceState { feeds, lifecycle, encodings: Arc::default() }))
     }
 }
@@ -62,10 +62,10 @@ impl wire::feed_server::Feed for FeedService {
         let FeedServiceState { feeds, lifecycle, encodings } = &*self.0;
         let caller = authenticate(request.extensions())?;
         let Subscribe { spoken, range, after, history, writer } = request.into_inner().try_into()?;
-        let protocol = Spoken::OURS.agree(spoken)?;
+        let protocol = ProtocolRange::OURS.agree(spoken)?;
         authorize_subscription(caller, &range.slots)?;
-        let standing = Standing { history, after, writer: writer.unwrap_or_default() };
-        let subscribed = feeds.subscribe(&range.mirror, standing).await;
+        let resume = ResumePosition { history, after, writer: writer.unwrap_or_default() };
+        let subscribed = feeds.subscribe(&range.mirror, resume).await;
         let subscription = subscribed.map_err(|error| start_error_status(error, &range))?;
         let (sender, responses) = sender::channel(lifecycle);
         let supports_written = writer.is_some();
@@ -111,7 +111,7 @@ async fn prove_at(feed: &FeedHandle, prove: &Prove) -> Option<Proof> {
     let source = feed.source().unwrap_or(SourceId(0));
     let proof = |revision, entries| Proof { source, revision, asked_at, entries, can_tick: feed.can_tick() };
     if let Some(history) = prove.doubted {
-        feed.doubt(history);
+        feed.invalidate(history);
     }
     if prove.wants_tick {
         return Some(proof(feed.tick().await?, None));
@@ -141,10 +141,10 @@ fn authorize_subscription(caller: Caller, slots: &SlotSet) -> Result<(), Status>
     }
 }
 
-fn start_error_status(error: NoFeed, range: &MirrorRange) -> Status {
+fn start_error_status(error: FeedStartError, range: &MirrorRange) -> Status {
     match error {
-        NoFeed::Unmirrored(reason) => refusal::to_status(&range.mirror, reason),
-        NoFeed::Unreachable | NoFeed::Stopping => Status::unavailable(error.to_string()),
+        FeedStartError::Unmirrored(reason) => refusal::to_status(&range.mirror, reason),
+        FeedStartError::Unreachable | FeedStartError::Stopping => Status::unavailable(error.to_string()),
     }
 }
 

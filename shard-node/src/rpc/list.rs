@@ -8,13 +8,13 @@ use weir_core::message::{SnapshotChunk, SnapshotRequest, SnapshotStart};
 
 use weir_daemon::peer::Caller;
 
-use weir_proto::read::ListAnswer;
+use weir_proto::read::ListResponse;
 use weir_proto::wire;
 
 use super::ShardServiceState;
 use super::batch::batch_len;
 use super::sender::{ResponseSender, SendError};
-use crate::host::Hosted;
+use crate::host::HostedMirror;
 use crate::shard::cell::ShardCell;
 
 /// A snapshot read in progress.
@@ -28,7 +28,7 @@ struct SnapshotRead {
 pub(super) async fn run(
     service: Arc<ShardServiceState>,
     caller: Caller,
-    hosted: Arc<Hosted>,
+    hosted: Arc<HostedMirror>,
     request: SnapshotRequest,
     sender: ResponseSender<wire::ListAnswer>,
 ) {
@@ -49,14 +49,14 @@ impl SnapshotRead {
         loop {
             let chunk = match self.cell.snapshot(&self.request) {
                 Ok(chunk) => chunk,
-                Err(reason) => return sender.send((&ListAnswer::Unanswered(reason)).into()).await,
+                Err(reason) => return sender.send((&ListResponse::Unanswered(reason)).into()).await,
             };
             let next = chunk.next.clone();
             let should_send = !chunk.objects.is_empty() || next.is_none();
             self.request.max_objects -= chunk.objects.len().min(self.request.max_objects);
             if should_send {
                 for message in split_chunk(chunk) {
-                    sender.send((&ListAnswer::Chunk(message)).into()).await?;
+                    sender.send((&ListResponse::Chunk(message)).into()).await?;
                 }
             }
             match next {

@@ -7,11 +7,11 @@ use weir_proto::liveness::ReportRequest;
 use weir_proto::wire;
 
 use super::access::{self, Method};
-use crate::feed_registry::Feeds;
+use crate::feed_registry::FeedRegistry;
 
 /// Reports on the feeds of this process.
 #[derive(Debug)]
-pub struct LivenessService(pub Arc<Feeds>);
+pub struct LivenessService(pub Arc<FeedRegistry>);
 
 #[tonic::async_trait]
 impl wire::liveness_server::Liveness for LivenessService {

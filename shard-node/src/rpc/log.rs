@@ -7,13 +7,13 @@ use weir_core::message::LogRequest;
 
 use weir_daemon::peer::Caller;
 
-use weir_proto::read::LogAnswer;
+use weir_proto::read::LogResponse;
 use weir_proto::{MirrorRange, wire};
 
 use super::ShardServiceState;
 use super::batch::split_statement;
 use super::sender::{ResponseSender, SendError};
-use crate::host::Hosted;
+use crate::host::HostedMirror;
 use crate::shard::cell::ShardCell;
 
 /// A log read in progress.
@@ -28,7 +28,7 @@ struct LogRead {
 pub(super) async fn run(
     service: Arc<ShardServiceState>,
     caller: Caller,
-    hosted: Arc<Hosted>,
+    hosted: Arc<HostedMirror>,
     request: LogRequest,
     sender: ResponseSender<wire::LogAnswer>,
 ) {
@@ -53,14 +53,14 @@ impl LogRead {
             let statement = match self.cell.log(&self.request) {
                 Ok(statement) => statement,
                 Err(reason) => {
-                    return sender.send((&LogAnswer::Unanswered(reason)).into()).await;
+                    return sender.send((&LogResponse::Unanswered(reason)).into()).await;
                 }
             };
             let after = self.request.after;
             let to = statement.to();
             if to > after || after == start {
                 for statement in split_statement(&statement, |event| &event.object) {
-                    let response = LogAnswer::Statement { range: self.range.clone(), statement };
+                    let response = LogResponse::Statement { range: self.range.clone(), statement };
                     sender.send((&response).into()).await?;
                 }
             }

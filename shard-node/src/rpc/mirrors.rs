@@ -6,11 +6,11 @@ pub(super) mod fixed;
 use std::sync::Arc;
 
 use weir_core::{MirrorId, SlotSet};
-use weir_proto::session::Unmirrored;
+use weir_proto::session::UnmirroredReason;
 
 #[cfg(test)]
 use self::fixed::FixedMirrors;
-use crate::host::{Host, Hosted};
+use crate::host::{Host, HostedMirror};
 
 /// The mirrors that are served. Clones share the same mirrors.
 #[derive(Clone, Debug)]
@@ -50,7 +50,7 @@ impl ServedMirrors {
     }
 
     /// Returns a mirror, starting it if necessary, which can be slow.
-    pub(super) async fn attach(&self, id: &MirrorId) -> Result<Arc<Hosted>, Unmirrored> {
+    pub(super) async fn attach(&self, id: &MirrorId) -> Result<Arc<HostedMirror>, UnmirroredReason> {
         match &self.0 {
             MirrorSource::Host(host) => host.attach(id).await,
             #[cfg(test)]
@@ -59,7 +59,7 @@ impl ServedMirrors {
     }
 
     /// Returns a mirror if it is running.
-    pub(super) fn hosted(&self, id: &MirrorId) -> Option<Arc<Hosted>> {
+    pub(super) fn hosted(&self, id: &MirrorId) -> Option<Arc<HostedMirror>> {
         match &self.0 {
             MirrorSource::Host(host) => host.hosted(id),
             #[cfg(test)]
@@ -68,16 +68,16 @@ impl ServedMirrors {
     }
 
     /// The reason that sessions are given for the end of a mirror.
-    pub(super) fn end_reason(&self, id: &MirrorId) -> Unmirrored {
+    pub(super) fn end_reason(&self, id: &MirrorId) -> UnmirroredReason {
         match &self.0 {
             MirrorSource::Host(host) => host.end_reason(id),
             #[cfg(test)]
-            MirrorSource::Fixed(_) => Unmirrored::NotServed,
+            MirrorSource::Fixed(_) => UnmirroredReason::NotServed,
         }
     }
 
     /// All mirrors.
-    pub(super) fn all(&self) -> Vec<Arc<Hosted>> {
+    pub(super) fn all(&self) -> Vec<Arc<HostedMirror>> {
         match &self.0 {
             MirrorSource::Host(host) => host.all(),
             #[cfg(test)]

@@ -21,14 +21,14 @@ use tonic::{Status, Streaming};
 use tracing::debug;
 use weir_core::MirrorId;
 use weir_core::message::ToNode as ShardMessage;
-use weir_proto::session::{FromNode, MirrorNumber, Names, Open, Registration, ToNode, Unmirrored};
-use weir_proto::{Encoded, ProtocolError, Spoken, wire};
+use weir_proto::session::{FromNode, MirrorNumber, Names, Open, Registration, ToNode, UnmirroredReason};
+use weir_proto::{Encoded, ProtocolError, ProtocolRange, wire};
 
 use self::attached::{AttachedMirror, OpenError};
 use self::schedule::{FlushSchedule, Urgency};
 use super::ShardServiceState;
 use super::sender::{ResponseSender, SendError};
-use crate::host::Hosted;
+use crate::host::HostedMirror;
 use crate::shard::SessionId;
 use crate::shard::cell::OutboxNotify;
 
@@ -54,7 +54,7 @@ struct Session {
 }
 
 /// A requested mirror and the result of attaching it.
-type AttachResult = (MirrorId, Result<Arc<Hosted>, Unmirrored>);
+type AttachResult = (MirrorId, Result<Arc<HostedMirror>, UnmirroredReason>);
 
 /// The reason why a session ended other than by the peer closing it.
 #[derive(Debug, thiserror::Error)]
@@ -153,7 +153,7 @@ impl Session {
         let message = message.map_err(|_| SessionError::HelloTimeout)?.map_err(SessionError::Receive)?;
         let Some(message) = message else { return Ok(false) };
         let ToNode::Hello(peer_versions) = message.try_into()? else { return Err(SessionError::NoHello) };
-        let protocol = Spoken::OURS.agree(peer_versions)?;
+        let protocol = ProtocolRange::OURS.agree(peer_versions)?;
         let slots = self.service.mirrors.slots();
         self.send(&FromNode::Welcome { protocol, slots }).await?;
         Ok(true)
@@ -223,7 +223,7 @@ impl Session {
     async fn on_attached(
         &mut self,
         id: &MirrorId,
-        attached: Result<Arc<Hosted>, Unmirrored>,
+        attached: Result<Arc<HostedMirror>, UnmirroredReason>,
     ) -> Result<(), SessionError> {
         self.attaching_ids.remove(id);
         match attached {

@@ -15,16 +15,16 @@ use weir_core::statement::{SourceId, Statement};
 use weir_core::{MirrorId, Object, SlotSet, WindowBounds};
 use weir_daemon::Lifecycle;
 use weir_daemon::peer::Caller;
-use weir_proto::session::{Attached, FromNode, MirrorNumber, Open, Registration, Said, ToNode};
+use weir_proto::session::{Attached, FlushEntry, FromNode, MirrorNumber, Open, Registration, ToNode};
 use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::wire::shard_server::ShardServer;
-use weir_proto::{Encoded, Spoken, wire};
+use weir_proto::{Encoded, ProtocolRange, wire};
 
 use super::ShardService;
 use super::metrics::ShardServiceMetrics;
 use super::mirrors::ServedMirrors;
 use super::mirrors::fixed::FixedMirrors;
-use crate::host::Hosted;
+use crate::host::HostedMirror;
 use crate::shard::cell::ShardCell;
 use crate::testing::{rv, table};
 
@@ -43,7 +43,7 @@ pub(super) struct TestNode {
 
 /// A mirror and the sender of its facts.
 pub(super) struct TestMirror {
-    pub(super) hosted: Arc<Hosted>,
+    pub(super) hosted: Arc<HostedMirror>,
     pub(super) facts: watch::Sender<Option<Arc<MirrorFacts>>>,
 }
 
@@ -51,7 +51,7 @@ pub(super) struct TestMirror {
 pub(super) struct TestPeer {
     requests: mpsc::Sender<wire::ToNode>,
     responses: Streaming<Encoded<wire::FromNode>>,
-    parts: VecDeque<(MirrorNumber, Said)>,
+    parts: VecDeque<(MirrorNumber, FlushEntry)>,
 }
 
 /// Builds a request from this caller.
@@ -118,7 +118,7 @@ impl TestNode {
 
     pub(super) fn mirror_with_bounds(&self, plural: &str, number: u32, bounds: WindowBounds) -> TestMirror {
         let facts = watch::Sender::new(None);
-        let hosted = self.mirrors.insert(Hosted {
+        let hosted = self.mirrors.insert(HostedMirror {
             number: MirrorNumber::new(number).unwrap(),
             spec: Arc::new(spec(plural)),
             facts: facts.subscribe(),
@@ -141,7 +141,7 @@ impl TestNode {
 
     pub(super) async fn session(&self) -> TestPeer {
         let mut peer = self.session_without_hello(Caller::Proxy).await.unwrap();
-        peer.send(&ToNode::Hello(Spoken::OURS)).await;
+        peer.send(&ToNode::Hello(ProtocolRange::OURS)).await;
         let FromNode::Welcome { slots, .. } = peer.next().await.unwrap() else { panic!("no welcome") };
         assert_eq!(slots, self.mirrors.slots());
         peer
@@ -152,9 +152,9 @@ impl TestNode {
         let mut peer = self.session().await;
         let number = peer.attach(plural).await.mirror;
         for expected in ["history", "frontier"] {
-            let (_, Said::Node(_)) = peer.next_part().await else { panic!("no {expected}") };
+            let (_, FlushEntry::Node(_)) = peer.next_part().await else { panic!("no {expected}") };
         }
-        let (_, Said::Floor(_)) = peer.next_part().await else { panic!("no floor") };
+        let (_, FlushEntry::Floor(_)) = peer.next_part().await else { panic!("no floor") };
         (peer, number)
     }
 }
@@ -238,7 +238,7 @@ impl TestPeer {
     }
 
     /// The next part of a flush, skipping heartbeats.
-    pub(super) async fn next_part(&mut self) -> (MirrorNumber, Said) {
+    pub(super) async fn next_part(&mut self) -> (MirrorNumber, FlushEntry) {
         loop {
             if let Some(part) = self.parts.pop_front() {
                 return part;
@@ -275,10 +275,10 @@ pub(super) fn registration(mirror: MirrorNumber, id: u64) -> Registration {
 }
 
 /// Formats a part of a flush compactly.
-pub(super) fn summarize(part: &Said) -> String {
+pub(super) fn summarize(part: &FlushEntry) -> String {
     use weir_core::message::FromNode as Message;
     match part {
-        Said::Node(Message::Said(statement)) => {
+        FlushEntry::Node(Message::Said(statement)) => {
             let events = statement.events().iter().map(|delivery| {
                 let tags: Vec<_> =
                     delivery.tags.iter().map(|(id, kind)| format!("{kind:?}->{}", id.0)).collect();
@@ -286,15 +286,17 @@ pub(super) fn summarize(part: &Said) -> String {
             });
             format!("({}, {}]{}", statement.after(), statement.to(), events.collect::<String>())
         }
-        Said::Node(Message::Live { id, at }) => format!("live {} at {at}", id.0),
-        Said::Node(Message::NotMine(id)) => format!("not mine {}", id.0),
-        Said::Node(Message::Left { id, at }) => format!("left {} at {at}", id.0),
-        Said::Node(Message::TooOld(id)) => format!("too old {}", id.0),
-        Said::Node(Message::Restored { highest, history }) => {
+        FlushEntry::Node(Message::Live { id, at }) => format!("live {} at {at}", id.0),
+        FlushEntry::Node(Message::NotMine(id)) => format!("not mine {}", id.0),
+        FlushEntry::Node(Message::Left { id, at }) => format!("left {} at {at}", id.0),
+        FlushEntry::Node(Message::TooOld(id)) => format!("too old {}", id.0),
+        FlushEntry::Node(Message::Restored { highest, history }) => {
             format!("restored {highest} to {}", history.get())
         }
-        Said::Node(Message::History(history)) => format!("history {}", history.get()),
-        Said::Node(Message::Named { id, edit, at }) => format!("named {} by {} at {at}", id.0, edit.get()),
-        Said::Floor(floor) => format!("floor {floor}"),
+        FlushEntry::Node(Message::History(history)) => format!("history {}", history.get()),
+        FlushEntry::Node(Message::Named { id, edit, at }) => {
+            format!("named {} by {} at {at}", id.0, edit.get())
+        }
+        FlushEntry::Floor(floor) => format!("floor {floor}"),
     }
 }

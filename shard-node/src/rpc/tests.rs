@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use tonic::Code;
 use weir_core::interest::{Interest, Scope};
-use weir_core::message::{CountRequest, Counted, SnapshotStart, Unanswered, list_item_bytes};
-use weir_core::release::Writer;
+use weir_core::message::{CountRequest, ObjectCount, ShardReadError, SnapshotStart, list_item_bytes};
+use weir_core::release::ContentRelease;
 use weir_core::selector::FieldTable;
 use weir_core::statement::SourceId;
 use weir_core::window::Window;
 use weir_core::{History, ObjectKey, SlotSet};
 use weir_daemon::peer::Caller;
-use weir_proto::read::{Count, CountAnswer, MirrorWindow, WindowRequest, Windows};
+use weir_proto::read::{Count, CountResponse, MirrorWindow, WindowRequest, Windows};
 use weir_proto::wire;
 
 use super::testing::{Client, TestNode, mirror_id, request_from};
@@ -32,7 +32,7 @@ fn count_request(at: u64) -> CountRequest {
     }
 }
 
-async fn count(client: &mut Client, plural: &str, request: &CountRequest) -> CountAnswer {
+async fn count(client: &mut Client, plural: &str, request: &CountRequest) -> CountResponse {
     let request = wire::Count::from(&Count::of(&mirror_id(plural), request, &FieldTable::bare()).unwrap());
     let response = client.count(request_from(Caller::Proxy, request)).await.unwrap();
     response.into_inner().try_into().unwrap()
@@ -55,8 +55,8 @@ async fn a_count_spans_many_chunks() {
     let (node, _pods) = TestNode::with_pods(pods(5_000));
     let mut client = node.client();
     let pod = pods(1);
-    let all = Counted { objects: 5_000, list_bytes: 5_000 * list_item_bytes(&pod[0]) };
-    let CountAnswer::Counted(counted) = count(&mut client, "pods", &count_request(10)).await else {
+    let all = ObjectCount { objects: 5_000, list_bytes: 5_000 * list_item_bytes(&pod[0]) };
+    let CountResponse::Counted(counted) = count(&mut client, "pods", &count_request(10)).await else {
         panic!("no count")
     };
     assert_eq!(counted.objects, 5_000);
@@ -64,11 +64,11 @@ async fn a_count_spans_many_chunks() {
     assert!((all.list_bytes..all.list_bytes + 3 * 5_000).contains(&counted.list_bytes), "{counted:?}");
     let start = Some(SnapshotStart::Behind(ObjectKey::new("ns", "pod-02999")));
     let rest = CountRequest { from: start, ..count_request(10) };
-    let CountAnswer::Counted(rest) = count(&mut client, "pods", &rest).await else { panic!("no count") };
+    let CountResponse::Counted(rest) = count(&mut client, "pods", &rest).await else { panic!("no count") };
     assert_eq!(rest.objects, 2_000);
     let start = Some(SnapshotStart::Behind(ObjectKey::new("ns", "pod-00999")));
     let enough = CountRequest { at_most: 1, from: start, ..count_request(10) };
-    let CountAnswer::Counted(some) = count(&mut client, "pods", &enough).await else { panic!("no count") };
+    let CountResponse::Counted(some) = count(&mut client, "pods", &enough).await else { panic!("no count") };
     assert!((1..5_000).contains(&some.objects), "{some:?}");
 }
 
@@ -81,16 +81,16 @@ async fn a_count_that_cannot_be_served_reports_why() {
     let mine = |at| CountRequest { slots: SlotSet::of_shard(0, 2), ..count_request(at) };
     let later = CountRequest { history: History::new(3), ..mine(10) };
     for (plural, request, unanswered) in [
-        ("pods", count_request(10), Unanswered::NotMine),
-        ("nothings", count_request(10), Unanswered::NotMine),
-        ("nothings", mine(10), Unanswered::Empty),
-        ("empties", mine(10), Unanswered::Empty),
-        ("pods", later, Unanswered::Empty),
-        ("pods", mine(9), Unanswered::TooOld { floor: rv(10) }),
-        ("pods", mine(11), Unanswered::NotReached { frontier: rv(10) }),
+        ("pods", count_request(10), ShardReadError::NotMine),
+        ("nothings", count_request(10), ShardReadError::NotMine),
+        ("nothings", mine(10), ShardReadError::Empty),
+        ("empties", mine(10), ShardReadError::Empty),
+        ("pods", later, ShardReadError::Empty),
+        ("pods", mine(9), ShardReadError::TooOld { floor: rv(10) }),
+        ("pods", mine(11), ShardReadError::NotReached { frontier: rv(10) }),
     ] {
         let response = count(&mut client, plural, &request).await;
-        assert_eq!(response, CountAnswer::Unanswered(unanswered), "{plural} {request:?}");
+        assert_eq!(response, CountResponse::Unanswered(unanswered), "{plural} {request:?}");
     }
 }
 
@@ -105,7 +105,7 @@ async fn windows_cover_only_running_mirrors() {
         source: SourceId(7),
         window: Some(Window { floor: rv(10), frontier: rv(12) }),
         history: History::FIRST,
-        writer: Writer::Unknown,
+        writer: ContentRelease::Unknown,
     };
     let empty =
         MirrorWindow { mirror: mirror_id("empties"), source: SourceId(0), window: None, ..full.clone() };

@@ -16,10 +16,10 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use weir_core::interest::Interest;
 use weir_core::message::{
-    CountRequest, Counted, FeedMessage, FromNode, InterestEvent, LogRequest, OpenId, SnapshotChunk,
-    SnapshotRequest, SnapshotStart, ToNode, Unanswered,
+    CountRequest, FeedMessage, FromNode, InterestEvent, LogRequest, ObjectCount, OpenId, ShardReadError,
+    SnapshotChunk, SnapshotRequest, SnapshotStart, ToNode,
 };
-use weir_core::release::Writer;
+use weir_core::release::ContentRelease;
 use weir_core::statement::{Gap, SourceId, Statement};
 use weir_core::window::Window;
 use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet, WindowBounds};
@@ -68,7 +68,7 @@ pub struct StoreStatus {
     /// Floor and frontier; `None` while the store is empty.
     pub window: Option<Window>,
     /// The apiserver release that serialized the stored objects.
-    pub writer: Writer,
+    pub writer: ContentRelease,
 }
 
 // === impl ShardCell ===
@@ -165,13 +165,13 @@ impl ShardCell {
     }
 
     /// Reads one chunk of a snapshot, holding the lock only for that chunk.
-    pub fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, Unanswered> {
+    pub fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, ShardReadError> {
         self.extend_index(&request.interest);
         self.shard.read().store().snapshot(request)
     }
 
     /// Reads one chunk of an interest's log.
-    pub fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, Unanswered> {
+    pub fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, ShardReadError> {
         self.shard.read().store().log(request)
     }
 
@@ -181,20 +181,23 @@ impl ShardCell {
         history: History,
         key: &ObjectKey,
         at: ResourceVersion,
-    ) -> Result<Option<Arc<Object>>, Unanswered> {
+    ) -> Result<Option<Arc<Object>>, ShardReadError> {
         self.shard.read().store().get(history, key, at)
     }
 
     /// Counts the objects of an interest at a revision, for one lock acquisition. Also returns the key to
     /// continue after, or `None` at the end.
-    pub fn count_chunk(&self, request: &CountRequest) -> Result<(Counted, Option<ObjectKey>), Unanswered> {
+    pub fn count_chunk(
+        &self,
+        request: &CountRequest,
+    ) -> Result<(ObjectCount, Option<ObjectKey>), ShardReadError> {
         self.extend_index(&request.interest);
         self.shard.read().store().count(request)
     }
 
     /// Counts the objects of an interest at a revision, releasing the lock between chunks.
-    pub fn count(&self, mut request: CountRequest) -> Result<Counted, Unanswered> {
-        let mut total = Counted::default();
+    pub fn count(&self, mut request: CountRequest) -> Result<ObjectCount, ShardReadError> {
+        let mut total = ObjectCount::default();
         loop {
             let (counted, next) = self.count_chunk(&request)?;
             total = [total, counted].into_iter().sum();

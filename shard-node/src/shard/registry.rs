@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::Hash;
 use std::sync::Arc;
 
-use weir_core::interest::{FieldTarget, Interest};
+use weir_core::interest::Interest;
 use weir_core::message::{Change, ChangeKind, NamesChange, NamesEdit, Open, OpenId};
+use weir_core::selector::FieldTarget;
 use weir_core::{Object, ObjectKey, SlotSet};
 
 use super::{InterestMatch, SessionId};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use weir_core::message::{ChangeKind, CountRequest, Counted, Unanswered, list_item_bytes};
+use weir_core::message::{ChangeKind, CountRequest, ObjectCount, ShardReadError, list_item_bytes};
 use weir_core::{Object, ObjectKey, ResourceVersion};
 
 use super::chain::VersionChain;
@@ -15,7 +15,7 @@ use super::{Store, StoreContent};
 impl Store {
     /// Counts matching objects, scanning a bounded number of keys. Also returns the key to continue after, or
     /// `None` at the end.
-    pub fn count(&self, request: &CountRequest) -> Result<(Counted, Option<ObjectKey>), Unanswered> {
+    pub fn count(&self, request: &CountRequest) -> Result<(ObjectCount, Option<ObjectKey>), ShardReadError> {
         let CountRequest { history, interest, slots, at, from, at_most: _ } = request;
         let content = self.content_for(*history, slots)?;
         content.check_in_window(*at)?;
@@ -37,8 +37,8 @@ impl Store {
 
 impl StoreContent {
     /// The total at revision `at`; `None` if there are too many later changes to undo.
-    fn total(&self, at: ResourceVersion) -> Option<Counted> {
-        let mut counted = Counted { objects: self.live_objects, list_bytes: self.list_bytes };
+    fn total(&self, at: ResourceVersion) -> Option<ObjectCount> {
+        let mut counted = ObjectCount { objects: self.live_objects, list_bytes: self.list_bytes };
         let later = self.log.after(at);
         if later.len() > MAX_SCANNED {
             return None;
@@ -60,11 +60,11 @@ impl StoreContent {
 fn count_matching<'a>(
     versions: impl Iterator<Item = (&'a ObjectKey, &'a VersionChain)>,
     request: &CountRequest,
-) -> (Counted, Option<ObjectKey>) {
+) -> (ObjectCount, Option<ObjectKey>) {
     let CountRequest { history: _, interest, slots, at, from: _, at_most } = request;
     let is_match = |object: &&Arc<Object>| slots.contains(object.slot()) && interest.matches(object);
     let mut last: Option<&ObjectKey> = None;
-    let mut counted = Counted::default();
+    let mut counted = ObjectCount::default();
     for (scanned, (key, chain)) in versions.enumerate() {
         if scanned == MAX_SCANNED || counted.objects >= *at_most {
             return (counted, last.cloned());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_core::interest::Interest;
-use weir_core::message::{Change, ChangeKind, EventKind, InterestEvent, LogRequest, Unanswered};
+use weir_core::message::{Change, ChangeKind, EventKind, InterestEvent, LogRequest, ShardReadError};
 use weir_core::statement::Statement;
 use weir_core::{Object, ResourceVersion, WindowBounds};
 
@@ -123,14 +123,14 @@ impl LogEntry {
 impl Store {
     /// Reads the events of an interest in (after, to], or a prefix of them. The statement's end shows how far
     /// the read got, and never exceeds the frontier.
-    pub fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, Unanswered> {
+    pub fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, ShardReadError> {
         let content = self.content_for(request.history, &request.slots)?;
         let window = content.window();
         if request.after < window.floor {
-            return Err(Unanswered::TooOld { floor: window.floor });
+            return Err(ShardReadError::TooOld { floor: window.floor });
         }
         if request.after > window.frontier {
-            return Err(Unanswered::NotReached { frontier: window.frontier });
+            return Err(ShardReadError::NotReached { frontier: window.frontier });
         }
         let mut to = request.to.min(window.frontier).max(request.after);
         let mut events = Vec::new();

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use weir_core::interest::Interest;
-use weir_core::message::{SnapshotChunk, SnapshotRequest, SnapshotStart, Unanswered};
+use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
 use weir_core::shard_selector::ShardField;
 use weir_core::{HashRange, History, Object, ObjectKey, ResourceVersion, Slot};
 
@@ -24,7 +24,7 @@ const SORT_COST: f64 = 4.0;
 
 impl Store {
     /// A chunk of the snapshot at `request.at`.
-    pub fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, Unanswered> {
+    pub fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, ShardReadError> {
         let content = self.content_for(request.history, &request.slots)?;
         content.check_in_window(request.at)?;
         let interest = &request.interest;
@@ -45,7 +45,7 @@ impl Store {
         history: History,
         key: &ObjectKey,
         at: ResourceVersion,
-    ) -> Result<Option<Arc<Object>>, Unanswered> {
+    ) -> Result<Option<Arc<Object>>, ShardReadError> {
         let content = self.content_for(history, &self.slots)?;
         content.check_in_window(at)?;
         Ok(content.keys.get(key).and_then(|chain| chain.at(at)).cloned())
@@ -66,12 +66,12 @@ impl Store {
 // === impl StoreContent ===
 
 impl StoreContent {
-    pub(super) fn check_in_window(&self, at: ResourceVersion) -> Result<(), Unanswered> {
+    pub(super) fn check_in_window(&self, at: ResourceVersion) -> Result<(), ShardReadError> {
         let window = self.window();
         if at < window.floor {
-            Err(Unanswered::TooOld { floor: window.floor })
+            Err(ShardReadError::TooOld { floor: window.floor })
         } else if at > window.frontier {
-            Err(Unanswered::NotReached { frontier: window.frontier })
+            Err(ShardReadError::NotReached { frontier: window.frontier })
         } else {
             Ok(())
         }

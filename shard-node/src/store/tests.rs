@@ -9,7 +9,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use weir_core::interest::{Interest, Scope};
 use weir_core::message::{
-    CountRequest, Counted, ListChunk, ListId, LogRequest, SnapshotRequest, SnapshotStart, Unanswered,
+    CountRequest, ListChunk, ListId, LogRequest, ObjectCount, ShardReadError, SnapshotRequest, SnapshotStart,
 };
 use weir_core::selector::{FieldSelector, LabelSelector};
 use weir_core::shard_selector::ShardSelector;
@@ -86,7 +86,7 @@ fn count_request(interest: &Interest, at: ResourceVersion, from: Option<Snapshot
 }
 
 /// The whole snapshot, in chunks.
-fn snapshot(store: &Store, mut request: SnapshotRequest) -> Result<Vec<Arc<Object>>, Unanswered> {
+fn snapshot(store: &Store, mut request: SnapshotRequest) -> Result<Vec<Arc<Object>>, ShardReadError> {
     let mut objects = Vec::new();
     loop {
         let chunk = store.snapshot(&request)?;
@@ -180,7 +180,7 @@ proptest! {
                         }
                         Err(error) => {
                             assert!(rv(after) < window.floor, "{error:?}");
-                            assert_eq!(error, Unanswered::TooOld { floor: window.floor });
+                            assert_eq!(error, ShardReadError::TooOld { floor: window.floor });
                         }
                     }
                 }
@@ -238,8 +238,8 @@ proptest! {
     }
 }
 
-fn count_of(objects: &[Arc<Object>]) -> Counted {
-    let mut counted = Counted::default();
+fn count_of(objects: &[Arc<Object>]) -> ObjectCount {
+    let mut counted = ObjectCount::default();
     objects.iter().for_each(|object| counted.add(object));
     counted
 }
@@ -252,7 +252,10 @@ fn bytes(objects: &[Arc<Object>]) -> Vec<String> {
 fn an_empty_store_serves_nothing() {
     let store = Store::new(SlotSet::ALL, WindowBounds::default());
     let everything = Interest::everything();
-    assert_eq!(store.snapshot(&request(&everything, SlotSet::ALL, rv(0))).unwrap_err(), Unanswered::Empty);
+    assert_eq!(
+        store.snapshot(&request(&everything, SlotSet::ALL, rv(0))).unwrap_err(),
+        ShardReadError::Empty
+    );
     assert_eq!((store.window(), store.stats()), (None, StoreStats::default()));
 }
 
@@ -261,7 +264,7 @@ fn slots_that_the_store_does_not_wholly_hold_are_refused() {
     let mut store = Store::new(SlotSet::of_shard(0, 2), WindowBounds::default());
     store.list(chunk(1, 5, 0, true, Vec::new()));
     let error = store.snapshot(&request(&Interest::everything(), SlotSet::ALL, rv(5))).unwrap_err();
-    assert_eq!(error, Unanswered::NotMine, "a partial result would look complete");
+    assert_eq!(error, ShardReadError::NotMine, "a partial result would look complete");
 }
 
 #[test]

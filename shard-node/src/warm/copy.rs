@@ -7,8 +7,8 @@ use tokio::time::timeout;
 use tonic::{Status, Streaming};
 use weir_core::interest::Interest;
 use weir_core::message::{
-    Change, ChangeKind, EventKind, FeedMessage, InterestEvent, ListChunk, ListId, LogRequest,
-    SnapshotRequest, Unanswered,
+    Change, ChangeKind, EventKind, FeedMessage, InterestEvent, ListChunk, ListId, LogRequest, ShardReadError,
+    SnapshotRequest,
 };
 use weir_core::mirror::MirrorSpec;
 use weir_core::statement::Statement;
@@ -16,7 +16,7 @@ use weir_core::window::Window;
 use weir_core::{History, Object, ResourceVersion, SlotSet};
 use weir_daemon::peer::DialError;
 use weir_proto::ProtocolError;
-use weir_proto::read::{List, ListAnswer, Log, LogAnswer};
+use weir_proto::read::{List, ListResponse, Log, LogResponse};
 
 use super::Donor;
 use crate::peers::{PeerNodes, WindowRequestError};
@@ -51,7 +51,7 @@ pub enum CopyError {
     Protocol(#[from] ProtocolError),
     /// The donor cannot serve the requested revisions or slots.
     #[error("the donor cannot serve the request")]
-    Unanswered(#[from] Unanswered),
+    Unanswered(#[from] ShardReadError),
     /// A response was truncated.
     #[error("the donor's response is truncated")]
     Short,
@@ -93,7 +93,7 @@ pub(super) async fn fetch_all(
     for divisor in START_DIVISORS {
         let window = client.window().await?;
         match client.copy_from(start_revision(window, divisor)).await {
-            Err(CopyError::Unanswered(error @ Unanswered::TooOld { .. })) => last_error = error.into(),
+            Err(CopyError::Unanswered(error @ ShardReadError::TooOld { .. })) => last_error = error.into(),
             copied => return copied,
         }
     }
@@ -163,9 +163,9 @@ impl DonorClient<'_> {
             client.list(weir_proto::wire::List::from(&list)).await.map_err(rpc_error)?.into_inner();
         let mut pages = Vec::new();
         loop {
-            match ListAnswer::read(next_message(&mut responses).await?, &self.spec.schema)? {
-                ListAnswer::Unanswered(reason) => return Err(reason.into()),
-                ListAnswer::Chunk(chunk) => {
+            match ListResponse::read(next_message(&mut responses).await?, &self.spec.schema)? {
+                ListResponse::Unanswered(reason) => return Err(reason.into()),
+                ListResponse::Chunk(chunk) => {
                     pages.push(chunk.objects);
                     if chunk.next.is_none() {
                         return Ok(pages);
@@ -189,9 +189,9 @@ impl DonorClient<'_> {
         let mut responses =
             client.log(weir_proto::wire::Log::from(&log)).await.map_err(rpc_error)?.into_inner();
         while copy.frontier() < to {
-            match LogAnswer::read(next_message(&mut responses).await?, &self.spec.schema)? {
-                LogAnswer::Unanswered(reason) => return Err(reason.into()),
-                LogAnswer::Statement { range, statement } => {
+            match LogResponse::read(next_message(&mut responses).await?, &self.spec.schema)? {
+                LogResponse::Unanswered(reason) => return Err(reason.into()),
+                LogResponse::Statement { range, statement } => {
                     let is_requested_range = range.mirror == self.spec.id && range.slots == self.slots;
                     if !is_requested_range || statement.after() != copy.frontier() {
                         return Err(ProtocolError::Invalid("log_statement.after").into());

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use weir_core::interest::Interest;
 use weir_core::message::{SnapshotRequest, SnapshotStart};
 use weir_core::{Object, ResourceVersion};
-use weir_shard_node::host::Hosted;
+use weir_shard_node::host::HostedMirror;
 
 /// All of a node's objects, at a revision or at its frontier.
-pub(crate) fn objects(mirror: &Hosted, at: Option<ResourceVersion>) -> Vec<Arc<Object>> {
+pub(crate) fn objects(mirror: &HostedMirror, at: Option<ResourceVersion>) -> Vec<Arc<Object>> {
     let (history, window) = mirror.cell.history_and_window().expect("content");
     let mut request = SnapshotRequest {
         history,
@@ -29,7 +29,7 @@ pub(crate) fn objects(mirror: &Hosted, at: Option<ResourceVersion>) -> Vec<Arc<O
 }
 
 /// The keys and revisions of [`objects`].
-pub(crate) fn content(mirror: &Hosted, at: Option<ResourceVersion>) -> BTreeMap<String, u64> {
+pub(crate) fn content(mirror: &HostedMirror, at: Option<ResourceVersion>) -> BTreeMap<String, u64> {
     let objects = objects(mirror, at);
     objects.iter().map(|object| (object.key().to_string(), object.rv().get())).collect()
 }

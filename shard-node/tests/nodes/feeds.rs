@@ -7,8 +7,8 @@ use tokio::net::TcpListener;
 use tokio::time::{Instant, interval, timeout};
 use weir_core::{History, MirrorId, SlotSet};
 use weir_daemon::peer::PeerPort;
-use weir_proto::session::Unmirrored;
-use weir_shard_node::feed::ring::Standing;
+use weir_proto::session::UnmirroredReason;
+use weir_shard_node::feed::ring::ResumePosition;
 
 use crate::relay::Relay;
 use crate::world::{NodeConfig, TIMEOUT, TestNode, World, pods, until};
@@ -273,7 +273,7 @@ async fn a_feed_stops_without_subscribers_and_restarts_on_demand() {
     let world = World::start(8).await;
     let node = world.node(World::ports(1).remove(0), World::config(SlotSet::ALL, &[])).await;
     let feeds = node.short_lived_feeds();
-    let subscribe = async || feeds.subscribe(&pods(), Standing::nothing(History::FIRST)).await.unwrap();
+    let subscribe = async || feeds.subscribe(&pods(), ResumePosition::nothing(History::FIRST)).await.unwrap();
     let (one, two) = tokio::join!(subscribe(), subscribe());
     assert!(Arc::ptr_eq(one.feed(), two.feed()), "single flight");
     drop(one);
@@ -294,9 +294,9 @@ async fn a_resource_that_upstream_does_not_serve_is_refused_by_every_node() {
     let unknown = MirrorId::json("", "v1", "widgets");
     for node in &nodes {
         let attached = timeout(TIMEOUT, node.host.attach(&unknown)).await.expect("the node responds in time");
-        assert_eq!(attached.map(|_| ()), Err(Unmirrored::NotServed));
+        assert_eq!(attached.map(|_| ()), Err(UnmirroredReason::NotServed));
         let secrets = MirrorId::json("", "v1", "secrets");
-        assert_eq!(node.host.attach(&secrets).await.map(|_| ()), Err(Unmirrored::Forbidden));
+        assert_eq!(node.host.attach(&secrets).await.map(|_| ()), Err(UnmirroredReason::Forbidden));
         assert!(node.host.hosted(&unknown).is_none());
         assert_eq!(node.host.all().len(), 1, "pods");
     }

@@ -7,8 +7,8 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 use weir_core::{MirrorId, SlotSet};
 use weir_daemon::memory_pressure::MemoryPressure;
-use weir_proto::session::Unmirrored;
-use weir_shard_node::memory::{Keeper, MemoryMetrics};
+use weir_proto::session::UnmirroredReason;
+use weir_shard_node::memory::{MemoryLimiter, MemoryMetrics};
 use weir_shard_node::shard::SessionId;
 use weir_shard_node::shard::cell::OutboxNotify;
 
@@ -53,7 +53,7 @@ async fn attaching_to_a_mirror_that_stops_meanwhile_starts_a_new_one() {
     let node = world.node(World::ports(1).remove(0), World::config(SlotSet::ALL, &[])).await;
     let resource = pods();
     let ended = async {
-        until("the mirror begins", || node.host.is_begun(&resource)).await;
+        until("the mirror begins", || node.host.is_started(&resource)).await;
         node.host.end(&resource);
         for instance in [0, 1] {
             world.sim.instance(instance).thaw();
@@ -73,8 +73,14 @@ async fn at_the_memory_limit_mirrors_without_sessions_stop_first() {
     until("both have content", || attached.cell.window().is_some() && unused.cell.window().is_some()).await;
     let total = attached.cell.stats().accounted() + unused.cell.stats().accounted();
     let check = |limit: usize| {
-        let holder = (node.host.clone(), node.host.started());
-        Keeper::new(limit, holder, MemoryPressure::default(), MemoryMetrics::default()).check();
+        MemoryLimiter::for_holder(
+            limit,
+            node.host.clone(),
+            node.host.started(),
+            MemoryPressure::default(),
+            MemoryMetrics::default(),
+        )
+        .check();
     };
     check(total);
     assert!(node.host.hosted(&nodes()).is_some(), "within the limit");
@@ -85,7 +91,7 @@ async fn at_the_memory_limit_mirrors_without_sessions_stop_first() {
     assert!(node.host.hosted(&pods()).is_some(), "a mirror with a session stays while it fits");
     check(used - 1);
     assert!(node.host.hosted(&pods()).is_none(), "and is abandoned when it does not");
-    assert_eq!(node.host.attach(&pods()).await.unwrap_err(), Unmirrored::Forbidden);
-    assert!(!node.host.is_begun(&pods()), "it does not load again during its backoff");
+    assert_eq!(node.host.attach(&pods()).await.unwrap_err(), UnmirroredReason::Forbidden);
+    assert!(!node.host.is_started(&pods()), "it does not load again during its backoff");
     node.host.attach(&nodes()).await.expect("an unused mirror that was ended has no backoff");
 }

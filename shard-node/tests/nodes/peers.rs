@@ -6,9 +6,9 @@ use weir_core::object::ObjectSchema;
 use weir_core::{History, MirrorId, SlotSet};
 use weir_daemon::Lifecycle;
 use weir_daemon::peer::Dialer;
-use weir_proto::feed::{FeedAnswer, Proof, Prove, Subscribe};
+use weir_proto::feed::{FeedResponse, Proof, Prove, Subscribe};
 use weir_proto::wire::feed_client::FeedClient;
-use weir_proto::{MirrorRange, Spoken, wire};
+use weir_proto::{MirrorRange, ProtocolRange, wire};
 
 use crate::world::{TestNode, World, pods, until};
 
@@ -77,27 +77,33 @@ async fn a_subscription_starts_with_the_mirrors_spec() {
     let mut client = client(&node).await;
     let subscribe = |mirror| {
         let range = MirrorRange { mirror, slots: SlotSet::of_shard(1, 4) };
-        let subscribe =
-            Subscribe { spoken: Spoken::OURS, range, after: None, history: History::FIRST, writer: None };
+        let subscribe = Subscribe {
+            spoken: ProtocolRange::OURS,
+            range,
+            after: None,
+            history: History::FIRST,
+            writer: None,
+        };
         wire::Subscribe::from(&subscribe)
     };
     let mut responses = client.subscribe(subscribe(pods())).await.unwrap().into_inner();
     let first = responses.message().await.unwrap().unwrap().open().unwrap();
-    let FeedAnswer::Subscribed(subscribed) = FeedAnswer::read(first, &ObjectSchema::bare()).unwrap() else {
+    let FeedResponse::Subscribed(subscribed) = FeedResponse::read(first, &ObjectSchema::bare()).unwrap()
+    else {
         panic!("the first response is not Subscribed")
     };
     assert_eq!((&subscribed.spec.id, &*subscribed.spec.kind), (&pods(), "Pod"));
     let mut listed = Vec::new();
     while let Some(response) = responses.message().await.unwrap() {
-        match FeedAnswer::read(response.open().unwrap(), &subscribed.spec.schema).unwrap() {
-            FeedAnswer::List { chunk, .. } => {
+        match FeedResponse::read(response.open().unwrap(), &subscribed.spec.schema).unwrap() {
+            FeedResponse::List { chunk, .. } => {
                 listed
                     .extend(chunk.objects.iter().map(|object| (object.key().to_string(), object.rv().get())));
                 if chunk.is_last {
                     break;
                 }
             }
-            FeedAnswer::Facts(_) => {}
+            FeedResponse::Facts(_) => {}
             other => panic!("{other:?}"),
         }
     }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 use weir_core::interest::Interest;
 use weir_core::message::{InterestEvent, LogRequest};
-use weir_core::release::Writer;
+use weir_core::release::ContentRelease;
 use weir_core::{ResourceVersion, SlotSet, WindowBounds};
 use weir_daemon::peer::PeerPort;
 use weir_shard_node::follower::{FeedFollower, FollowMetrics, FollowerParts};
-use weir_shard_node::host::Hosted;
+use weir_shard_node::host::HostedMirror;
 use weir_shard_node::shard::cell::ShardCell;
 use weir_shard_node::warm::{self, Donor};
 use weir_sim::Churn;
@@ -19,7 +19,7 @@ use crate::content::{content, objects};
 use crate::world::{FOLLOW_TIMEOUTS, NodeConfig, TestNode, World, pods, until};
 
 /// All events in (after, to].
-fn log(mirror: &Hosted, after: ResourceVersion, to: ResourceVersion) -> Vec<InterestEvent> {
+fn log(mirror: &HostedMirror, after: ResourceVersion, to: ResourceVersion) -> Vec<InterestEvent> {
     let (history, _) = mirror.cell.history_and_window().unwrap();
     let interest = Arc::new(Interest::everything());
     let mut request = LogRequest { history, interest, slots: mirror.cell.slots(), after, to };
@@ -39,7 +39,7 @@ fn summarize(events: &[InterestEvent]) -> Vec<(u64, String, Vec<u8>)> {
 }
 
 /// Compares every snapshot and log that both can serve.
-fn assert_equal(copy: &Hosted, donor: &Hosted) {
+fn assert_equal(copy: &HostedMirror, donor: &HostedMirror) {
     let copied = copy.cell.window().unwrap();
     let original = donor.cell.window().unwrap();
     assert!(copied.floor >= original.floor, "a copy's floor is not below its donor's");
@@ -94,7 +94,7 @@ async fn a_copy_serves_the_same_results_as_its_donor() {
 }
 
 /// Compares a copy of some of the donor's slots.
-fn assert_same_slots(copy: &Hosted, donor: &Hosted, slots: SlotSet) {
+fn assert_same_slots(copy: &HostedMirror, donor: &HostedMirror, slots: SlotSet) {
     let end = copy.cell.window().unwrap().frontier;
     let floor = copy.cell.window().unwrap().floor;
     let of_slots = |events: Vec<InterestEvent>| {
@@ -146,7 +146,7 @@ async fn a_copy_of_a_moving_window_is_complete() {
 }
 
 /// Compares the overlap of both windows; the donor's is the shorter one.
-fn assert_equal_where_both(copy: &Hosted, donor: &Hosted) {
+fn assert_equal_where_both(copy: &HostedMirror, donor: &HostedMirror) {
     let copied = copy.cell.window().unwrap();
     let original = donor.cell.window().unwrap();
     let end = copied.frontier.min(original.frontier);
@@ -202,8 +202,10 @@ async fn an_unreachable_donor_is_skipped() {
     let writer = donor.cell.status().writer;
     let donors =
         [gone, node.address].map(|address| Donor { address: address.into(), history, window, writer });
-    let copy =
-        Hosted { cell: Arc::new(ShardCell::new(SlotSet::ALL, WindowBounds::default())), ..(*donor).clone() };
+    let copy = HostedMirror {
+        cell: Arc::new(ShardCell::new(SlotSet::ALL, WindowBounds::default())),
+        ..(*donor).clone()
+    };
     let started = Instant::now();
     assert!(!warm::copy_replica(node.host.nodes(), &donors[..1], &donor.spec, &copy.cell, started).await);
     assert_eq!(copy.cell.window(), None);
@@ -223,8 +225,8 @@ async fn a_replica_supplies_the_log_that_upstream_has_lost() {
     world.compare(&[&replica]).await;
     // This copy has no feed, so it falls behind from here on.
     let (history, window) = original.cell.history_and_window().unwrap();
-    let donor = Donor { address: replica.address.into(), history, window, writer: Writer::Unknown };
-    let copied = Hosted {
+    let donor = Donor { address: replica.address.into(), history, window, writer: ContentRelease::Unknown };
+    let copied = HostedMirror {
         cell: Arc::new(ShardCell::new(SlotSet::ALL, WindowBounds::default())),
         ..(*original).clone()
     };

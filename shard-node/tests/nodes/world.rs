@@ -15,9 +15,9 @@ use weir_daemon::members::{Members, NodeAddress, StaticNode};
 use weir_daemon::peer::{Dialer, PeerPort, PeerServer};
 use weir_daemon::{Lifecycle, StopCause};
 use weir_shard_node::feed::metrics::FeedMetrics;
-use weir_shard_node::feed_registry::{Feeds, FeedsMetrics};
+use weir_shard_node::feed_registry::{FeedRegistry, FeedRegistryMetrics};
 use weir_shard_node::follower::FollowTimeouts;
-use weir_shard_node::host::{Host, HostMetrics, HostParts, Hosted, IDLE_LIMIT};
+use weir_shard_node::host::{Host, HostMetrics, HostParts, HostedMirror, IDLE_TIMEOUT};
 use weir_shard_node::rpc::ShardService;
 use weir_shard_node::rpc::feed::FeedService;
 use weir_shard_node::rpc::metrics::ShardServiceMetrics;
@@ -167,7 +167,7 @@ impl World {
             bounds: WindowBounds::default(),
             instance: 0,
             own: None,
-            idle: IDLE_LIMIT,
+            idle: IDLE_TIMEOUT,
         }
     }
 
@@ -232,7 +232,7 @@ impl Drop for World {
 
 impl TestNode {
     /// The mirror of pods, started if necessary.
-    pub(crate) async fn pods(&self) -> Arc<Hosted> {
+    pub(crate) async fn pods(&self) -> Arc<HostedMirror> {
         timeout(TIMEOUT, self.host.attach(&pods()))
             .await
             .expect("attached in time")
@@ -250,10 +250,15 @@ impl TestNode {
     }
 
     /// A separate feed registry on the node's upstream, with a short idle timeout.
-    pub(crate) fn short_lived_feeds(&self) -> Arc<Feeds> {
+    pub(crate) fn short_lived_feeds(&self) -> Arc<FeedRegistry> {
         let upstream = self.host.feeds().upstream().clone();
-        let metrics = (FeedMetrics::default(), FeedsMetrics::default());
-        Arc::new(Feeds::new(upstream, self.lifecycle.clone(), metrics).idle_for(Duration::from_millis(100)))
+        let feeds = FeedRegistry::with_metrics(
+            upstream,
+            self.lifecycle.clone(),
+            FeedMetrics::default(),
+            FeedRegistryMetrics::default(),
+        );
+        Arc::new(feeds.with_idle_timeout(Duration::from_millis(100)))
     }
 
     /// Whether it runs a feed of pods that has subscribers.

@@ -12,7 +12,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 use tracing::{debug, info, warn};
 use weir_core::message::FeedMessage;
 use weir_core::mirror::MirrorSpec;
-use weir_core::release::Written;
+use weir_core::release::ReleaseAnnouncement;
 use weir_core::{History, ResourceVersion};
 use weir_daemon::members::NodeAddress;
 
@@ -167,12 +167,11 @@ impl ActiveFeed {
         {
             return Some(LeaveReason::Hanging);
         }
-        let standing = standing(&follower.cell);
+        let resume = standing(&follower.cell);
         let others @ (_, frontier) = follower.nodes.newest_position(&follower.mirror)?;
-        let own = (standing.history, standing.after.unwrap_or_default());
+        let own = (resume.history, resume.after.unwrap_or_default());
         // A node that awaits its first list allows as much time as it did for the feed to appear.
-        let timeout =
-            if standing.after.is_none() { self.timeouts.first_choice } else { self.timeouts.behind };
+        let timeout = if resume.after.is_none() { self.timeouts.first_choice } else { self.timeouts.behind };
         match self.lag {
             Some(ObservedLag { position, since }) if position > own => {
                 (since.elapsed() >= timeout).then_some(LeaveReason::Lagging { others: frontier })
@@ -253,9 +252,9 @@ impl ActiveFeed {
         let is_applied = match update {
             // Stay with a feed of the release that serialized the stored objects, as long as there is one.
             // Each comparison costs the other feed a list.
-            Ok(FeedEvent::Message(FeedMessage::Written(Written { imprint: Some(_), .. })))
-                if !self.is_failing =>
-            {
+            Ok(FeedEvent::Message(FeedMessage::Written(ReleaseAnnouncement {
+                imprint: Some(_), ..
+            }))) if !self.is_failing => {
                 follower.backoffs.postpone(&next.address, OTHER_RELEASE_RETRY_DELAY);
                 self.next = None;
                 return;
@@ -277,9 +276,9 @@ impl ActiveFeed {
 
     /// Leaves the old feed once the new one has caught up with the store.
     fn finish_handover(&mut self, follower: &FeedFollower) {
-        let standing = standing(&follower.cell);
+        let resume = standing(&follower.cell);
         let has_caught_up = |next: &FeedStream| {
-            next.history == standing.history && standing.after.is_none_or(|after| next.reached >= after)
+            next.history == resume.history && resume.after.is_none_or(|after| next.reached >= after)
         };
         if !self.is_failing
             && self.next.as_ref().is_some_and(has_caught_up)
@@ -355,7 +354,7 @@ fn subscribe_after(follower: &FeedFollower, address: NodeAddress, delay: Duratio
             let channel =
                 if address == *nodes.own_address() { None } else { Some(nodes.dial(&address).await?) };
             tokio::time::sleep(delay).await;
-            let params = SubscribeParams { mirror, slots: cell.slots(), standing: standing(&cell) };
+            let params = SubscribeParams { mirror, slots: cell.slots(), resume: standing(&cell) };
             match channel {
                 None => FeedStream::open_local(&feeds, &address, &params).await,
                 Some(channel) => FeedStream::open_remote(channel, &address, &params).await,

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use weir_core::message::{FeedMessage, ListChunk};
 use weir_core::statement::SourceId;
 use weir_core::{Object, SlotSet};
-use weir_proto::feed::FeedAnswer;
+use weir_proto::feed::FeedResponse;
 
 use weir_proto::{Encoded, MirrorRange, wire};
 
@@ -115,7 +115,8 @@ fn encode(
         FeedMessage::List(chunk) => split_list(chunk, next_part).into_iter().map(FeedMessage::List).collect(),
         whole @ (FeedMessage::Restored(_) | FeedMessage::Written(_)) => vec![whole],
     };
-    let encode = |part| Encoded::once(&wire::FeedAnswer::from(&FeedAnswer::of(part, range.clone(), source)));
+    let encode =
+        |part| Encoded::once(&wire::FeedAnswer::from(&FeedResponse::of(part, range.clone(), source)));
     parts.into_iter().map(encode).collect()
 }
 

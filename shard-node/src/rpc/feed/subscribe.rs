@@ -6,11 +6,11 @@ use std::sync::Arc;
 use tonic::Status;
 use weir_core::message::FeedMessage;
 use weir_core::statement::SourceId;
-use weir_proto::feed::{FeedAnswer, Subscribed};
+use weir_proto::feed::{FeedResponse, Subscribed};
 use weir_proto::{Encoded, MirrorRange, Protocol, wire};
 
 use super::encode::EncodingCache;
-use crate::feed_registry::{FeedLost, LocalSubscription, Said};
+use crate::feed_registry::{FeedUpdate, LocalSubscription, SubscriberLagged};
 use crate::rpc::sender::{ResponseSender, SendError};
 
 /// A subscriber's slots and capabilities.
@@ -36,7 +36,7 @@ enum SubscriptionError {
     #[error(transparent)]
     Send(#[from] SendError),
     #[error(transparent)]
-    Lagged(#[from] FeedLost),
+    Lagged(#[from] SubscriberLagged),
 }
 
 /// Streams the feed's messages until the subscription ends.
@@ -58,7 +58,7 @@ impl SubscriptionSender {
         &mut self,
         mut subscription: LocalSubscription,
     ) -> Result<std::convert::Infallible, SubscriptionError> {
-        self.send(&FeedAnswer::Subscribed(first_response(&subscription, self.subscriber.protocol))).await?;
+        self.send(&FeedResponse::Subscribed(first_response(&subscription, self.subscriber.protocol))).await?;
         loop {
             let update = tokio::select! {
                 biased;
@@ -67,10 +67,10 @@ impl SubscriptionSender {
                 update = subscription.next() => update?,
             };
             match update {
-                Said::Facts(facts) => self.send(&FeedAnswer::Facts((*facts).clone())).await?,
-                Said::Message(message)
+                FeedUpdate::Facts(facts) => self.send(&FeedResponse::Facts((*facts).clone())).await?,
+                FeedUpdate::Message(message)
                     if matches!(&*message, FeedMessage::Written(_)) && !self.subscriber.supports_written => {}
-                Said::Message(message) => {
+                FeedUpdate::Message(message) => {
                     let source = subscription.feed().handle.source().unwrap_or(SourceId(0));
                     self.forward(&message, source).await?;
                 }
@@ -92,7 +92,7 @@ impl SubscriptionSender {
         Ok(())
     }
 
-    async fn send(&self, response: &FeedAnswer) -> Result<(), SendError> {
+    async fn send(&self, response: &FeedResponse) -> Result<(), SendError> {
         self.sender.send(Encoded::Message(response.into())).await
     }
 }

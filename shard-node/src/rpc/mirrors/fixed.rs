@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 use weir_core::{MirrorId, SlotSet};
-use weir_proto::session::Unmirrored;
+use weir_proto::session::UnmirroredReason;
 
-use crate::host::Hosted;
+use crate::host::HostedMirror;
 
 /// The mirrors of a test. Clones share them.
 #[derive(Clone, Debug)]
@@ -20,7 +20,7 @@ pub(crate) struct FixedMirrors {
 #[derive(Clone, Debug)]
 enum FixedMirror {
     Starting,
-    Running(Arc<Hosted>),
+    Running(Arc<HostedMirror>),
 }
 
 // === impl FixedMirrors ===
@@ -37,7 +37,7 @@ impl FixedMirrors {
     }
 
     /// Adds a mirror.
-    pub(crate) fn insert(&self, mirror: Hosted) -> Arc<Hosted> {
+    pub(crate) fn insert(&self, mirror: HostedMirror) -> Arc<HostedMirror> {
         let mirror = Arc::new(mirror);
         let entry = (mirror.id().clone(), FixedMirror::Running(mirror.clone()));
         self.hosted.send_modify(|hosted| hosted.extend([entry]));
@@ -55,22 +55,22 @@ impl FixedMirrors {
     }
 
     /// Returns a mirror, waiting if it is starting.
-    pub(crate) async fn attach(&self, id: &MirrorId) -> Result<Arc<Hosted>, Unmirrored> {
+    pub(crate) async fn attach(&self, id: &MirrorId) -> Result<Arc<HostedMirror>, UnmirroredReason> {
         let mut hosted = self.hosted.subscribe();
         let is_known =
             |hosted: &HashMap<_, FixedMirror>| !matches!(hosted.get(id), Some(FixedMirror::Starting));
         let known = hosted.wait_for(is_known).await;
         let found = known.ok().and_then(|hosted| hosted.get(id)?.running());
-        found.ok_or(Unmirrored::NotServed)
+        found.ok_or(UnmirroredReason::NotServed)
     }
 
     /// Returns a mirror if it is running.
-    pub(crate) fn hosted(&self, id: &MirrorId) -> Option<Arc<Hosted>> {
+    pub(crate) fn hosted(&self, id: &MirrorId) -> Option<Arc<HostedMirror>> {
         self.hosted.borrow().get(id)?.running()
     }
 
     /// All mirrors.
-    pub(crate) fn all(&self) -> Vec<Arc<Hosted>> {
+    pub(crate) fn all(&self) -> Vec<Arc<HostedMirror>> {
         self.hosted.borrow().values().filter_map(FixedMirror::running).collect()
     }
 }
@@ -78,7 +78,7 @@ impl FixedMirrors {
 // === impl FixedMirror ===
 
 impl FixedMirror {
-    fn running(&self) -> Option<Arc<Hosted>> {
+    fn running(&self) -> Option<Arc<HostedMirror>> {
         match self {
             Self::Starting => None,
             Self::Running(hosted) => Some(hosted.clone()),

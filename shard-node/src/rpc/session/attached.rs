@@ -9,9 +9,9 @@ use weir_core::message::{FromNode, NamesEdit, OpenId, ToNode};
 use weir_core::mirror::MirrorFacts;
 use weir_core::{MirrorId, ResourceVersion};
 use weir_proto::ProtocolError;
-use weir_proto::session::{Attached, MirrorNumber, Names, Open, Said};
+use weir_proto::session::{Attached, FlushEntry, MirrorNumber, Names, Open};
 
-use crate::host::Hosted;
+use crate::host::HostedMirror;
 use crate::shard::SessionId;
 use crate::shard::cell::{Outbox, OutboxNotify};
 
@@ -23,7 +23,7 @@ const MAX_REGISTRATIONS: usize = 131_072;
 /// A mirror that is attached to a session.
 #[derive(Debug)]
 pub(super) struct AttachedMirror {
-    hosted: Arc<Hosted>,
+    hosted: Arc<HostedMirror>,
     session: SessionId,
     outbox: Arc<Outbox>,
     facts: watch::Receiver<Option<Arc<MirrorFacts>>>,
@@ -62,7 +62,11 @@ pub(super) enum OpenError {
 
 impl AttachedMirror {
     /// Attaches a session to a mirror. Also returns the first message for the peer.
-    pub(super) fn new(hosted: Arc<Hosted>, session: SessionId, notify: &OutboxNotify) -> (Self, Attached) {
+    pub(super) fn new(
+        hosted: Arc<HostedMirror>,
+        session: SessionId,
+        notify: &OutboxNotify,
+    ) -> (Self, Attached) {
         let mut facts = hosted.facts.clone();
         let attached = Attached {
             mirror: hosted.number,
@@ -133,19 +137,19 @@ impl AttachedMirror {
     }
 
     /// Takes the queued messages. Appends a changed floor if the peer knows none or `check_floor` is set.
-    pub(super) fn take_messages(&mut self, check_floor: bool) -> Vec<Said> {
+    pub(super) fn take_messages(&mut self, check_floor: bool) -> Vec<FlushEntry> {
         let mut parts = Vec::new();
         for message in self.outbox.take() {
             if let FromNode::Restored { .. } | FromNode::History(_) = message {
                 self.floor = None;
             }
-            parts.push(Said::Node(message));
+            parts.push(FlushEntry::Node(message));
         }
         if check_floor || self.floor.is_none() {
             let floor = self.hosted.cell.window().map(|window| window.floor);
             if let Some(floor) = floor.filter(|floor| self.floor != Some(*floor)) {
                 self.floor = Some(floor);
-                parts.push(Said::Floor(floor));
+                parts.push(FlushEntry::Floor(floor));
             }
         }
         parts

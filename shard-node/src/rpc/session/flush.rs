@@ -8,7 +8,7 @@
 use weir_core::message::{Delivery, FromNode as ShardMessage};
 use weir_core::statement::Statement;
 use weir_proto::limits::BATCH_BYTES;
-use weir_proto::session::{MirrorNumber, Said};
+use weir_proto::session::{FlushEntry, MirrorNumber};
 use weir_proto::wire;
 
 use crate::rpc::batch::encoded_size;
@@ -26,12 +26,12 @@ struct FlushBuilder {
 }
 
 /// Builds at least one message: an empty flush is a heartbeat.
-pub(super) fn messages(parts: &[(MirrorNumber, Said)]) -> Vec<wire::FromNode> {
+pub(super) fn messages(parts: &[(MirrorNumber, FlushEntry)]) -> Vec<wire::FromNode> {
     let mut builder = FlushBuilder::default();
     for (mirror, part) in parts {
         match part {
-            Said::Node(ShardMessage::Said(statement)) => builder.push_statement(*mirror, statement),
-            Said::Node(_) | Said::Floor(_) => builder.push(*mirror, part.into()),
+            FlushEntry::Node(ShardMessage::Said(statement)) => builder.push_statement(*mirror, statement),
+            FlushEntry::Node(_) | FlushEntry::Floor(_) => builder.push(*mirror, part.into()),
         }
     }
     builder.finish()

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use tonic::{Code, Status};
 use weir_core::interest::Interest;
-use weir_core::message::{FeedMessage, SnapshotChunk, SnapshotRequest, SnapshotStart, Unanswered};
+use weir_core::message::{FeedMessage, ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
 use weir_core::{History, Object, ObjectKey, SlotSet, WindowBounds};
 use weir_daemon::StopCause;
 use weir_daemon::peer::Caller;
 use weir_proto::limits::BATCH_BYTES;
-use weir_proto::read::{List, ListAnswer};
+use weir_proto::read::{List, ListResponse};
 use weir_proto::wire;
 
 use super::pods;
@@ -20,7 +20,7 @@ use crate::testing::{Pod, rv, table};
 /// The reason why a response is not a complete snapshot.
 #[derive(Debug, PartialEq)]
 pub(super) enum Incomplete {
-    Unanswered(Unanswered),
+    Unanswered(ShardReadError),
     Status(Code),
     /// The stream ended without a final chunk.
     Truncated,
@@ -53,12 +53,12 @@ async fn chunks(client: &mut Client, list: wire::List) -> Result<Vec<SnapshotChu
     let mut chunks = Vec::<SnapshotChunk>::new();
     let mut objects = 0;
     while let Some(response) = responses.message().await.map_err(status)? {
-        match ListAnswer::read(response, &schema()).unwrap() {
-            ListAnswer::Chunk(chunk) => {
+        match ListResponse::read(response, &schema()).unwrap() {
+            ListResponse::Chunk(chunk) => {
                 objects += chunk.objects.len() as u64;
                 chunks.push(chunk);
             }
-            ListAnswer::Unanswered(unanswered) => return Err(Incomplete::Unanswered(unanswered)),
+            ListResponse::Unanswered(unanswered) => return Err(Incomplete::Unanswered(unanswered)),
         }
     }
     let is_complete = chunks.last().is_some_and(|last| last.next.is_none() || objects == wanted);
@@ -110,7 +110,7 @@ async fn a_snapshot_is_unaffected_by_concurrent_changes() {
     let mut objects = Vec::new();
     let mut at = 10;
     while let Some(response) = responses.message().await.unwrap() {
-        let ListAnswer::Chunk(chunk) = ListAnswer::read(response, &schema()).unwrap() else {
+        let ListResponse::Chunk(chunk) = ListResponse::read(response, &schema()).unwrap() else {
             panic!("unanswered")
         };
         objects.extend(chunk.objects);
@@ -168,12 +168,12 @@ async fn a_list_that_cannot_be_served_reports_why() {
     let mine = |at| SnapshotRequest { slots: SlotSet::of_shard(0, 2), ..request(at, usize::MAX) };
     let later = SnapshotRequest { history: History::new(1), ..mine(10) };
     for (plural, request, unanswered) in [
-        ("pods", request(10, usize::MAX), Unanswered::NotMine),
-        ("nothings", mine(10), Unanswered::Empty),
-        ("empties", mine(10), Unanswered::Empty),
-        ("pods", later, Unanswered::Empty),
-        ("pods", mine(9), Unanswered::TooOld { floor: rv(10) }),
-        ("pods", mine(11), Unanswered::NotReached { frontier: rv(10) }),
+        ("pods", request(10, usize::MAX), ShardReadError::NotMine),
+        ("nothings", mine(10), ShardReadError::Empty),
+        ("empties", mine(10), ShardReadError::Empty),
+        ("pods", later, ShardReadError::Empty),
+        ("pods", mine(9), ShardReadError::TooOld { floor: rv(10) }),
+        ("pods", mine(11), ShardReadError::NotReached { frontier: rv(10) }),
     ] {
         let response = chunks(&mut node.client(), wire_request_for(plural, &request)).await;
         assert_eq!(response.err(), Some(Incomplete::Unanswered(unanswered)), "{plural}");
@@ -191,16 +191,16 @@ async fn interrupted(end: impl FnOnce(&TestNode, &TestMirror)) -> Incomplete {
         client.list(request_from(Caller::Proxy, wire_request(10, usize::MAX))).await.unwrap().into_inner();
     let first = responses.message().await.unwrap().unwrap();
     assert!(
-        matches!(ListAnswer::read(first, &schema()).unwrap(), ListAnswer::Chunk(chunk) if chunk.next.is_some())
+        matches!(ListResponse::read(first, &schema()).unwrap(), ListResponse::Chunk(chunk) if chunk.next.is_some())
     );
     end(&node, &mirror);
     loop {
         match responses.message().await {
             Err(status) => return Incomplete::Status(status.code()),
             Ok(None) => return Incomplete::Truncated,
-            Ok(Some(response)) => match ListAnswer::read(response, &schema()).unwrap() {
-                ListAnswer::Unanswered(unanswered) => return Incomplete::Unanswered(unanswered),
-                ListAnswer::Chunk(chunk) => assert!(chunk.next.is_some(), "it must not look complete"),
+            Ok(Some(response)) => match ListResponse::read(response, &schema()).unwrap() {
+                ListResponse::Unanswered(unanswered) => return Incomplete::Unanswered(unanswered),
+                ListResponse::Chunk(chunk) => assert!(chunk.next.is_some(), "it must not look complete"),
             },
         }
     }
@@ -212,7 +212,7 @@ async fn ds05_a_list_that_is_overtaken_by_the_window_never_looks_complete() {
         let pod = |at| Pod::new("ns", "pod-08999", "uid-8999").put(at);
         (11..20).for_each(|at| mirror.apply_statement(at - 1, at, vec![pod(at)]));
     });
-    assert!(matches!(outcome.await, Incomplete::Unanswered(Unanswered::TooOld { .. })));
+    assert!(matches!(outcome.await, Incomplete::Unanswered(ShardReadError::TooOld { .. })));
 }
 
 #[tokio::test(start_paused = true)]
@@ -221,7 +221,7 @@ async fn ds05_a_list_that_is_interrupted_by_a_restore_never_looks_complete() {
         mirror.apply(FeedMessage::Restored(History::new(1)));
         mirror.list(10, pods(9_000));
     });
-    assert_eq!(outcome.await, Incomplete::Unanswered(Unanswered::Empty));
+    assert_eq!(outcome.await, Incomplete::Unanswered(ShardReadError::Empty));
 }
 
 #[tokio::test(start_paused = true)]
@@ -276,7 +276,7 @@ async fn readers_beyond_the_concurrency_limit_wait() {
         let mut objects = 0;
         let mut messages = 0;
         while let Some(response) = responses.message().await.unwrap() {
-            let ListAnswer::Chunk(chunk) = ListAnswer::read(response, &schema()).unwrap() else {
+            let ListResponse::Chunk(chunk) = ListResponse::read(response, &schema()).unwrap() else {
                 panic!("unanswered")
             };
             objects += chunk.objects.len();

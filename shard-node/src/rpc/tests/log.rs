@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use tonic::Code;
 use weir_core::interest::{Interest, Scope};
-use weir_core::message::{InterestEvent, LogRequest, Unanswered};
+use weir_core::message::{InterestEvent, LogRequest, ShardReadError};
 use weir_core::statement::Statement;
 use weir_core::{History, SlotSet, WindowBounds};
 use weir_daemon::peer::Caller;
 use weir_proto::limits::BATCH_BYTES;
-use weir_proto::read::{Log, LogAnswer};
+use weir_proto::read::{Log, LogResponse};
 use weir_proto::{MirrorRange, wire};
 
 use crate::rpc::testing::{TestMirror, TestNode, mirror_id, request_from, schema};
@@ -35,13 +35,13 @@ pub(super) fn wire_request(interest: &Interest, after: u64, to: u64) -> wire::Lo
 }
 
 /// The statements of a response, and the `Unanswered` that ended it, if any.
-async fn replay(node: &TestNode, log: wire::Log) -> (Vec<Statement<InterestEvent>>, Option<Unanswered>) {
+async fn replay(node: &TestNode, log: wire::Log) -> (Vec<Statement<InterestEvent>>, Option<ShardReadError>) {
     let mut responses = node.client().log(request_from(Caller::Proxy, log)).await.unwrap().into_inner();
     let mut statements = Vec::new();
     while let Some(response) = responses.message().await.unwrap() {
-        match LogAnswer::read(response, &schema()).unwrap() {
-            LogAnswer::Unanswered(unanswered) => return (statements, Some(unanswered)),
-            LogAnswer::Statement { range, statement } => {
+        match LogResponse::read(response, &schema()).unwrap() {
+            LogResponse::Unanswered(unanswered) => return (statements, Some(unanswered)),
+            LogResponse::Statement { range, statement } => {
                 assert_eq!(range, MirrorRange { mirror: mirror_id("pods"), slots: SlotSet::ALL });
                 statements.push(statement);
             }
@@ -108,7 +108,7 @@ async fn g3_a_lagging_node_never_reports_beyond_its_frontier() {
     assert_eq!((assert_contiguous(10, &statements), unanswered), ((12, vec![11, 12]), None));
     // A node that is behind the peer reports that.
     let (statements, unanswered) = replay(&node, wire_request(&everything, 15, 20)).await;
-    assert_eq!((statements.len(), unanswered), (0, Some(Unanswered::NotReached { frontier: rv(12) })));
+    assert_eq!((statements.len(), unanswered), (0, Some(ShardReadError::NotReached { frontier: rv(12) })));
 }
 
 /// A window of a few thousand events under a log that is being read.
@@ -129,9 +129,9 @@ async fn g4_the_floor_is_checked_for_every_chunk() {
     let mut statements = Vec::new();
     let mut unanswered = None;
     while let Some(response) = responses.message().await.unwrap() {
-        match LogAnswer::read(response, &schema()).unwrap() {
-            LogAnswer::Statement { statement, .. } => statements.push(statement),
-            LogAnswer::Unanswered(reason) => unanswered = Some(reason),
+        match LogResponse::read(response, &schema()).unwrap() {
+            LogResponse::Statement { statement, .. } => statements.push(statement),
+            LogResponse::Unanswered(reason) => unanswered = Some(reason),
         }
         if statements.len() == 1 {
             write_changes(&mirror, 6_000, 12_500, 0);
@@ -143,7 +143,7 @@ async fn g4_the_floor_is_checked_for_every_chunk() {
         "the statements before the failure are valid"
     );
     let floor = mirror.cell().window().unwrap().floor;
-    assert_eq!(unanswered, Some(Unanswered::TooOld { floor }));
+    assert_eq!(unanswered, Some(ShardReadError::TooOld { floor }));
 }
 
 #[tokio::test(start_paused = true)]
@@ -152,7 +152,7 @@ async fn g5_a_log_that_starts_below_the_floor_returns_only_too_old() {
     write_changes(&mirror, 6_000, 9_000, 0);
     let floor = mirror.cell().window().unwrap().floor;
     let (statements, unanswered) = replay(&node, wire_request(&Interest::everything(), 10, 9_000)).await;
-    assert_eq!((statements.len(), unanswered), (0, Some(Unanswered::TooOld { floor })));
+    assert_eq!((statements.len(), unanswered), (0, Some(ShardReadError::TooOld { floor })));
 }
 
 #[tokio::test(start_paused = true)]
@@ -164,10 +164,10 @@ async fn a_log_that_cannot_be_served_reports_why() {
     let mine = LogRequest { slots: SlotSet::of_shard(0, 2), ..request(&everything, 10, 20) };
     let later = LogRequest { history: History::new(1), ..mine.clone() };
     for (plural, request, expected) in [
-        ("pods", request(&everything, 10, 20), Unanswered::NotMine),
-        ("nothings", mine.clone(), Unanswered::Empty),
-        ("empties", mine, Unanswered::Empty),
-        ("pods", later, Unanswered::Empty),
+        ("pods", request(&everything, 10, 20), ShardReadError::NotMine),
+        ("nothings", mine.clone(), ShardReadError::Empty),
+        ("empties", mine, ShardReadError::Empty),
+        ("pods", later, ShardReadError::Empty),
     ] {
         let (statements, unanswered) = replay(&node, wire_request_for(plural, &request)).await;
         assert_eq!((statements.len(), unanswered), (0, Some(expected)), "{plural}");

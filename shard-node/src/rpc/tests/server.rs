@@ -13,11 +13,11 @@ use weir_core::{MirrorId, SlotSet};
 use weir_daemon::StopCause;
 use weir_daemon::peer::{Dialer, PeerPort, PeerServer};
 use weir_proto::limits::MAX_MESSAGE_BYTES;
-use weir_proto::read::ListAnswer;
+use weir_proto::read::ListResponse;
 use weir_proto::session::{FromNode, ToNode};
 use weir_proto::wire::feed_server::Feed;
 use weir_proto::wire::shard_client::ShardClient;
-use weir_proto::{Encoded, Spoken, wire};
+use weir_proto::{Encoded, ProtocolRange, wire};
 
 use super::list::wire_request;
 use super::pods;
@@ -62,7 +62,7 @@ async fn dial(address: &str) -> ShardClient<Channel> {
 async fn session(client: &mut ShardClient<Channel>) -> TestPeer {
     let (requests, mut receiver) = mpsc::channel(1_000);
     let stream = futures_util::stream::poll_fn(move |context| receiver.poll_recv(context));
-    requests.send((&ToNode::Hello(Spoken::OURS)).into()).await.unwrap();
+    requests.send((&ToNode::Hello(ProtocolRange::OURS)).into()).await.unwrap();
     let responses: Streaming<Encoded<wire::FromNode>> = client.session(stream).await.unwrap().into_inner();
     let mut peer = TestPeer::new(requests, responses);
     assert!(matches!(peer.next().await.unwrap(), FromNode::Welcome { slots, .. } if slots == SlotSet::ALL));
@@ -159,7 +159,7 @@ async fn a_list_and_a_session_side_by_side() {
         let mut objects = 0;
         let mut is_complete = false;
         while let Some(response) = responses.message().await.unwrap() {
-            let ListAnswer::Chunk(chunk) = ListAnswer::read(response, &schema()).unwrap() else {
+            let ListResponse::Chunk(chunk) = ListResponse::read(response, &schema()).unwrap() else {
                 panic!("unanswered")
             };
             objects += chunk.objects.len();

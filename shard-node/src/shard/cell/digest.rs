@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use weir_core::interest::Interest;
-use weir_core::message::{SnapshotRequest, SnapshotStart, Unanswered};
-use weir_core::release::{Imprint, Writer, Written};
+use weir_core::message::{ShardReadError, SnapshotRequest, SnapshotStart};
+use weir_core::release::{ContentRelease, MirrorDigest, ReleaseAnnouncement};
 use weir_core::{Checksum, History, Object, ResourceVersion};
 
 use super::ShardCell;
@@ -17,19 +17,19 @@ const SCAN_CHUNK_OBJECTS: usize = 256;
 
 impl ShardCell {
     /// Handles the announcement of the release that serializes the following events. Returns false if it
-    /// serializes the stored objects differently; the writer is then `Writer::Others` until the next list.
-    pub async fn on_written(&self, Written { release, imprint }: &Written) -> bool {
+    /// serializes the stored objects differently; the writer is then `ContentRelease::Others` until the next list.
+    pub async fn on_written(&self, ReleaseAnnouncement { release, imprint }: &ReleaseAnnouncement) -> bool {
         let is_same = match imprint {
             None => true,
             Some(imprint) => self.matches_digest(imprint).await,
         };
-        let writer = if is_same { Writer::Release(*release) } else { Writer::Others };
+        let writer = if is_same { ContentRelease::Release(*release) } else { ContentRelease::Others };
         self.set_writer(writer);
         is_same
     }
 
     /// Records which apiserver release serialized the stored objects.
-    pub fn set_writer(&self, writer: Writer) {
+    pub fn set_writer(&self, writer: ContentRelease) {
         self.shard.write().set_writer(writer);
     }
 
@@ -38,15 +38,15 @@ impl ShardCell {
         &self,
         history: History,
         at: ResourceVersion,
-    ) -> Result<Checksum, Unanswered> {
+    ) -> Result<Checksum, ShardReadError> {
         let mut checksum = Checksum::default();
         self.scan(history, at, |object| checksum.insert(object.key(), object.uid(), object.rv())).await?;
         Ok(checksum)
     }
 
     /// Whether the objects have this digest. False if the revision has left the window.
-    async fn matches_digest(&self, imprint: &Imprint) -> bool {
-        let mut local = Imprint::new(imprint.at());
+    async fn matches_digest(&self, imprint: &MirrorDigest) -> bool {
+        let mut local = MirrorDigest::new(imprint.at());
         let scanned = self.scan(self.history(), imprint.at(), |object| local.add(object)).await;
         scanned.is_ok() && local.is_same_in(&self.slots, imprint)
     }
@@ -56,7 +56,7 @@ impl ShardCell {
         history: History,
         at: ResourceVersion,
         mut visit: impl FnMut(&Object),
-    ) -> Result<(), Unanswered> {
+    ) -> Result<(), ShardReadError> {
         let mut request = SnapshotRequest {
             history,
             interest: Arc::new(Interest::everything()),

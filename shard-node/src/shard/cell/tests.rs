@@ -5,7 +5,7 @@ use std::time::Duration;
 use weir_core::interest::Interest;
 use weir_core::interest::Scope;
 use weir_core::message::{Credit, ListChunk, ListId, Open};
-use weir_core::release::{Imprint, Release, Written};
+use weir_core::release::{MirrorDigest, Release, ReleaseAnnouncement};
 
 use super::*;
 use crate::testing::{Pod, rv};
@@ -48,7 +48,7 @@ fn a_count_over_many_chunks_is_complete_and_stops_at_its_limit() {
     assert!(first.list_bytes > first.objects as u64 * 100, "{first:?}");
     assert!(shard.count(request(&scope(None), 8)).is_err(), "below the floor");
     let other_history = CountRequest { history: History::new(1), ..request(&scope(None), 9) };
-    assert_eq!(shard.count(other_history), Err(Unanswered::Empty));
+    assert_eq!(shard.count(other_history), Err(ShardReadError::Empty));
 }
 
 #[test]
@@ -89,8 +89,8 @@ fn the_queue_of_a_session_that_does_not_read_is_bounded_by_its_credit() {
 }
 
 /// The digest of the pods of [`shard`], with the last pod of each namespace padded by `more` bytes.
-fn digest(pods: usize, more: usize) -> Imprint {
-    let mut imprint = Imprint::new(rv(9));
+fn digest(pods: usize, more: usize) -> MirrorDigest {
+    let mut imprint = MirrorDigest::new(rv(9));
     let all = ["a", "b"].into_iter().flat_map(|namespace| (0..pods).map(move |pod| (namespace, pod)));
     all.for_each(|(namespace, number)| {
         let pod = Pod::new(namespace, &format!("pod-{number:05}"), &format!("{namespace}-{number}"));
@@ -104,16 +104,16 @@ fn digest(pods: usize, more: usize) -> Imprint {
 async fn a_different_serialization_is_detected_in_any_chunk() {
     let release = Release::new(37).unwrap();
     let shard = shard(700);
-    let written = |imprint| Written { release, imprint };
+    let written = |imprint| ReleaseAnnouncement { release, imprint };
     assert!(shard.on_written(&written(Some(digest(700, 0)))).await);
-    assert_eq!(shard.status().writer, Writer::Release(release));
+    assert_eq!(shard.status().writer, ContentRelease::Release(release));
     assert!(!shard.on_written(&written(Some(digest(700, 1)))).await);
-    assert_eq!(shard.status().writer, Writer::Others);
-    let later = Imprint::of_sums(rv(10), Box::new(*digest(700, 0).sums()));
+    assert_eq!(shard.status().writer, ContentRelease::Others);
+    let later = MirrorDigest::of_sums(rv(10), Box::new(*digest(700, 0).sums()));
     assert!(
         !shard.on_written(&written(Some(later))).await,
         "a revision beyond the frontier cannot be compared"
     );
     assert!(shard.on_written(&written(None)).await);
-    assert_eq!(shard.status().writer, Writer::Release(release));
+    assert_eq!(shard.status().writer, ContentRelease::Release(release));
 }

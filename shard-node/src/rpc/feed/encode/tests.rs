@@ -25,10 +25,10 @@ fn pods(count: usize, kib: usize) -> Vec<Pod> {
     (0..count).map(pod).collect()
 }
 
-fn read(parts: &EncodedParts) -> Vec<FeedAnswer> {
+fn read(parts: &EncodedParts) -> Vec<FeedResponse> {
     let schema = ObjectSchema::new(table()).unwrap();
     let parts = parts.get().unwrap().iter().cloned();
-    parts.map(|part| FeedAnswer::read(part.open().unwrap(), &schema).unwrap()).collect()
+    parts.map(|part| FeedResponse::read(part.open().unwrap(), &schema).unwrap()).collect()
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn replicas_get_the_same_bytes_and_other_shards_their_own() {
     assert!(Arc::ptr_eq(&encode(0), &encode(0)), "encoded once");
     for index in [0, 1] {
         let responses = read(&encode(index));
-        let [FeedAnswer::Statement { range, statement }] = &*responses else { panic!("{responses:?}") };
+        let [FeedResponse::Statement { range, statement }] = &*responses else { panic!("{responses:?}") };
         assert_eq!((range.slots, statement.after(), statement.to()), (shard(index), rv(10), rv(20)));
         let slots: Vec<_> = statement.events().iter().map(|change| change.object.slot()).collect();
         assert_eq!(slots.len(), 2);
@@ -60,7 +60,7 @@ fn a_large_statement_is_split_without_a_gap() {
     let mut reached = rv(10);
     let mut events = Vec::new();
     for response in &responses {
-        let FeedAnswer::Statement { statement, .. } = response else { panic!("{response:?}") };
+        let FeedResponse::Statement { statement, .. } = response else { panic!("{response:?}") };
         assert_eq!(statement.after(), reached);
         reached = statement.to();
         events.extend(statement.events().iter().map(|change| change.rv.get()));
@@ -81,7 +81,7 @@ fn list_parts_are_numbered_consecutively_across_pages() {
         let next = u32::try_from(numbers.len()).unwrap();
         let parts = encodings.get_or_encode(&page(seq, is_last), &range(shard(0)), SourceId(7), next);
         numbers.extend(read(&parts).into_iter().map(|response| {
-            let FeedAnswer::List { source, chunk } = response else { panic!("{response:?}") };
+            let FeedResponse::List { source, chunk } = response else { panic!("{response:?}") };
             assert_eq!(source, SourceId(7));
             (chunk.seq, chunk.is_last, chunk.objects.len())
         }));
@@ -97,7 +97,7 @@ fn an_empty_page_is_one_part() {
     let chunk = ListChunk { list: ListId(1), at: rv(9), seq: 0, is_last: true, objects: Vec::new() };
     let message = Arc::new(FeedMessage::List(chunk));
     let responses = read(&EncodingCache::default().get_or_encode(&message, &range(shard(0)), SourceId(0), 0));
-    assert!(matches!(&*responses, [FeedAnswer::List { chunk, .. }] if chunk.is_last && chunk.seq == 0));
+    assert!(matches!(&*responses, [FeedResponse::List { chunk, .. }] if chunk.is_last && chunk.seq == 0));
 }
 
 #[test]

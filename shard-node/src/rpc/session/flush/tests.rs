@@ -6,7 +6,7 @@ use weir_core::statement::SourceId;
 use weir_proto::Encoded;
 use weir_proto::session::FromNode;
 
-use super::{BATCH_BYTES, Delivery, MirrorNumber, Said, ShardMessage, Statement, messages, wire};
+use super::{BATCH_BYTES, Delivery, FlushEntry, MirrorNumber, ShardMessage, Statement, messages, wire};
 use crate::rpc::testing::schema;
 use crate::testing::{Pod, rv};
 
@@ -19,17 +19,17 @@ fn delivery(at: u64, padding: usize) -> Delivery {
     Delivery { rv: rv(at), present: Some(object), gone: None, tags: vec![(OpenId(1), EventKind::Added)] }
 }
 
-fn statement_part(after: u64, to: u64, events: Vec<Delivery>) -> (MirrorNumber, Said) {
+fn statement_part(after: u64, to: u64, events: Vec<Delivery>) -> (MirrorNumber, FlushEntry) {
     let statement = Statement::new(SourceId(3), rv(after), rv(to), events).unwrap();
-    (mirror(), Said::Node(ShardMessage::Said(statement)))
+    (mirror(), FlushEntry::Node(ShardMessage::Said(statement)))
 }
 
-fn live(id: u64) -> (MirrorNumber, Said) {
-    (mirror(), Said::Node(ShardMessage::Live { id: OpenId(id), at: rv(1) }))
+fn live(id: u64) -> (MirrorNumber, FlushEntry) {
+    (mirror(), FlushEntry::Node(ShardMessage::Live { id: OpenId(id), at: rv(1) }))
 }
 
 /// Decodes the messages as a peer would.
-fn read(messages: Vec<wire::FromNode>) -> Vec<Vec<(MirrorNumber, Said)>> {
+fn read(messages: Vec<wire::FromNode>) -> Vec<Vec<(MirrorNumber, FlushEntry)>> {
     let flush = |message| match FromNode::read(message, &schema()).unwrap() {
         FromNode::Flush(parts) => parts,
         other => panic!("{other:?}"),
@@ -38,11 +38,11 @@ fn read(messages: Vec<wire::FromNode>) -> Vec<Vec<(MirrorNumber, Said)>> {
 }
 
 /// The statements among the parts.
-fn statements(parts: &[(MirrorNumber, Said)]) -> Vec<&Statement<Delivery>> {
+fn statements(parts: &[(MirrorNumber, FlushEntry)]) -> Vec<&Statement<Delivery>> {
     let all = parts.iter().map(|(_, part)| part);
     all.filter_map(|part| match part {
-        Said::Node(ShardMessage::Said(statement)) => Some(statement),
-        Said::Node(_) | Said::Floor(_) => None,
+        FlushEntry::Node(ShardMessage::Said(statement)) => Some(statement),
+        FlushEntry::Node(_) | FlushEntry::Floor(_) => None,
     })
     .collect()
 }
@@ -73,7 +73,9 @@ fn a_long_statement_is_split_after_events_without_loss() {
     assert!((8..20).contains(&messages.len()), "{} messages for 2.2 MB", messages.len());
     assert!(messages.iter().all(|message| size(message) < BATCH_BYTES + 5_000));
     let parts: Vec<_> = read(messages).concat();
-    let (Said::Node(first), Said::Node(last)) = (&parts[0].1, &parts[parts.len() - 1].1) else { panic!() };
+    let (FlushEntry::Node(first), FlushEntry::Node(last)) = (&parts[0].1, &parts[parts.len() - 1].1) else {
+        panic!()
+    };
     assert!(matches!(
         (first, last),
         (ShardMessage::Live { id: OpenId(1), .. }, ShardMessage::Live { id: OpenId(2), .. })

@@ -7,8 +7,8 @@ use weir_core::message::OpenId;
 use weir_core::{History, SlotSet};
 use weir_daemon::StopCause;
 use weir_daemon::peer::Caller;
-use weir_proto::Spoken;
-use weir_proto::session::{Attached, FromNode, MirrorNumber, ToNode, Unmirrored};
+use weir_proto::ProtocolRange;
+use weir_proto::session::{Attached, FromNode, MirrorNumber, ToNode, UnmirroredReason};
 
 use super::super::SessionId;
 use crate::rpc::testing::{TestMirror, TestNode, facts, mirror_id, open};
@@ -67,7 +67,7 @@ async fn a_session_from_hello_to_its_end() {
 async fn a_peer_without_a_common_version_is_refused() {
     let node = TestNode::new(SlotSet::ALL);
     let mut peer = node.session_without_hello(Caller::Proxy).await.unwrap();
-    peer.send(&ToNode::Hello(Spoken::new(7, 9).unwrap())).await;
+    peer.send(&ToNode::Hello(ProtocolRange::new(7, 9).unwrap())).await;
     let status = peer.end().await;
     assert_eq!(status.code(), Code::FailedPrecondition);
     assert!(status.message().contains("protocols 7 to 9"), "{status}");
@@ -77,7 +77,7 @@ async fn a_peer_without_a_common_version_is_refused() {
 async fn a_newer_peer_with_a_common_version_is_accepted() {
     let node = TestNode::new(SlotSet::ALL);
     let mut peer = node.session_without_hello(Caller::Trusted).await.unwrap();
-    peer.send(&ToNode::Hello(Spoken::new(1, 9).unwrap())).await;
+    peer.send(&ToNode::Hello(ProtocolRange::new(1, 9).unwrap())).await;
     assert!(
         matches!(peer.next().await.unwrap(), FromNode::Welcome { protocol, .. } if protocol.number() == 1)
     );
@@ -152,7 +152,7 @@ async fn a_stopped_mirror_is_reported_and_may_return_with_another_number() {
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(reason, Unmirrored::NotServed);
+    assert_eq!(reason, UnmirroredReason::NotServed);
     // Messages that raced with the mirror's end are ignored.
     peer.open(MirrorNumber::new(1).unwrap(), 5, 9).await;
     peer.credit(MirrorNumber::new(1).unwrap(), 5, 9).await;

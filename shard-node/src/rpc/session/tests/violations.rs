@@ -9,9 +9,9 @@ use weir_core::SlotSet;
 use weir_core::interest::Interest;
 use weir_core::message::{Credit, OpenId};
 use weir_daemon::peer::Caller;
-use weir_proto::session::{FromNode, MirrorNumber, ToNode, Unmirrored};
+use weir_proto::session::{FromNode, MirrorNumber, ToNode, UnmirroredReason};
 use weir_proto::wire::shard_server::ShardServer;
-use weir_proto::{Spoken, wire};
+use weir_proto::{ProtocolRange, wire};
 
 use super::super::SessionId;
 use crate::rpc::testing::{TestNode, TestPeer, mirror_id, open, registration};
@@ -40,7 +40,7 @@ fn open_message(open: wire::Open) -> wire::ToNode {
 
 #[tokio::test(start_paused = true)]
 async fn messages_that_break_the_protocol_end_the_session() {
-    let hello = (&ToNode::Hello(Spoken::OURS)).into();
+    let hello = (&ToNode::Hello(ProtocolRange::OURS)).into();
     let no_slots = open_message(wire::Open { slots: None, ..wire_open() });
     let short_slots = wire::Slots { bits: Bytes::from_static(b"short") };
     let short_slots = open_message(wire::Open { slots: Some(short_slots), ..wire_open() });
@@ -170,7 +170,7 @@ async fn an_unknown_resource_is_refused_and_the_session_continues() {
     let mut peer = node.session().await;
     peer.send(&ToNode::Attach(mirror_id("nothings"))).await;
     let FromNode::Unmirrored { mirror, reason } = peer.next().await.unwrap() else { panic!("no response") };
-    assert_eq!((mirror, reason), (mirror_id("nothings"), Unmirrored::NotServed));
+    assert_eq!((mirror, reason), (mirror_id("nothings"), UnmirroredReason::NotServed));
     assert_eq!(peer.attach("pods").await.mirror, pods());
 }
 
