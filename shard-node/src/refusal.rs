@@ -22,7 +22,7 @@ pub(crate) fn from_status(status: &Status) -> Option<UnmirroredReason> {
         return None;
     }
     let message = Encoded::Bytes(status.details().to_vec().into()).open().ok()?;
-    match FromNode::from_status(message, &ObjectSchema::bare()).ok()? {
+    match FromNode::read(message, &ObjectSchema::bare()).ok()? {
         FromNode::Unmirrored { mirror: _, reason } => Some(reason),
         FromNode::Welcome { .. } | FromNode::Attached(_) | FromNode::Learned(..) | FromNode::Flush(_) => None,
     }

@@ -187,7 +187,6 @@ impl MirrorShard {
     /// Adds a change to the batch for every registration that it matches.
     fn dispatch(&mut self, applied: &AppliedChange, batch: &mut DeliveryBatch) {
         let AppliedChange { previous, change } = applied;
-
         let mut deleted = None;
         for matched in self.registry.matches(previous.as_ref(), change) {
             let object = match matched.kind {

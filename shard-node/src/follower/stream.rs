@@ -180,17 +180,17 @@ impl FeedStream {
 
     /// Waits for the next message. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<FeedEvent, FollowError> {
-        let update = match &mut self.transport {
+        let event = match &mut self.transport {
             Transport::Local(subscription) => match subscription.next().await? {
                 FeedUpdate::Message(message) => FeedEvent::Message(message.narrowed(&self.range.slots)),
                 FeedUpdate::Facts(facts) => FeedEvent::Facts(facts),
             },
             Transport::Remote(responses) => {
                 let response = responses.message().await.map_err(rpc_error)?.ok_or(FollowError::Ended)?;
-                to_update(FeedResponse::read(response.open()?, &self.spec.schema)?, &self.range)?
+                to_event(FeedResponse::read(response.open()?, &self.spec.schema)?, &self.range)?
             }
         };
-        match &update {
+        match &event {
             FeedEvent::Message(FeedMessage::Restored(history)) => {
                 self.history = self.history.max(*history);
                 self.reached = ResourceVersion::ZERO;
@@ -203,7 +203,7 @@ impl FeedStream {
             }
             FeedEvent::Message(FeedMessage::List(_) | FeedMessage::Written(_)) | FeedEvent::Facts(_) => {}
         }
-        Ok(update)
+        Ok(event)
     }
 }
 
@@ -212,7 +212,7 @@ fn initial_reached(at: ResourceVersion, resume: ResumePosition) -> ResourceVersi
     if resume.after.is_some_and(|after| at <= after) { at } else { ResourceVersion::ZERO }
 }
 
-fn to_update(response: FeedResponse, range: &MirrorRange) -> Result<FeedEvent, ProtocolError> {
+fn to_event(response: FeedResponse, range: &MirrorRange) -> Result<FeedEvent, ProtocolError> {
     Ok(match response {
         FeedResponse::Statement { range: actual, statement } => {
             if actual != *range {

@@ -173,7 +173,6 @@ impl FeedFollower {
             }
             LeaveReason::Relisting => {
                 let donors = warm::donors(&self.nodes, &self.mirror, &self.cell.slots()).await;
-
                 self.accepts_relist =
                     !warm::catch_up(&self.nodes, &donors, &active.spec(), &self.cell, self.started).await;
                 info!(resource = %self.mirror, caught_up = !self.accepts_relist, "upstream no longer has the missing events; tried the replicas");

@@ -5,9 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use weir_core::message::{SnapshotChunk, SnapshotRequest, SnapshotStart};
-
 use weir_daemon::peer::Caller;
-
 use weir_proto::read::ListResponse;
 use weir_proto::wire;
 

@@ -4,9 +4,7 @@
 use std::sync::Arc;
 
 use weir_core::message::LogRequest;
-
 use weir_daemon::peer::Caller;
-
 use weir_proto::read::LogResponse;
 use weir_proto::{MirrorRange, wire};
 

@@ -225,11 +225,11 @@ fn current(change: &Change) -> Option<&Object> {
 }
 
 /// Adds a registration to a bucket. Most buckets hold only one, so they start with capacity 1.
-fn put<K: Hash + Eq>(buckets: &mut HashMap<K, Vec<Registration>>, key: K, registration: Registration) {
+fn push<K: Hash + Eq>(buckets: &mut HashMap<K, Vec<Registration>>, key: K, registration: Registration) {
     buckets.entry(key).or_insert_with(|| Vec::with_capacity(1)).push(registration);
 }
 
-fn owner<'a, K: Hash + Eq + Borrow<str>>(
+fn lookup<'a, K: Hash + Eq + Borrow<str>>(
     buckets: &'a HashMap<K, Vec<Registration>>,
     key: &str,
 ) -> &'a [Registration] {

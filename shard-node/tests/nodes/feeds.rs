@@ -202,19 +202,19 @@ async fn stall_instance(world: &World, first: &TestNode, second: &TestNode) -> w
 /// Starts three nodes, with the preferred feed of pods behind a relay.
 async fn behind_relay(world: &World) -> (Relay, Vec<TestNode>) {
     let mut ports = World::ports(3).into_iter();
-    let behind = ports.next().unwrap();
+    let relayed = ports.next().unwrap();
     let others: Vec<_> = ports.as_slice().iter().map(PeerPort::local_address).collect();
     let relay = loop {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let names: Vec<_> =
             [listener.local_addr().unwrap(), others[0], others[1]].map(|a| a.to_string()).into();
         if weir_core::rendezvous::order(names.iter().map(String::as_str), &pods())[0] == names[0] {
-            break Relay::new(listener, behind.local_address());
+            break Relay::new(listener, relayed.local_address());
         }
     };
     let all = [relay.address, others[0], others[1]];
     let config = NodeConfig { own: Some(relay.address), ..World::config(shard(0, 3), &all) };
-    let mut nodes = vec![world.node(behind, config).await];
+    let mut nodes = vec![world.node(relayed, config).await];
     for (port, index) in ports.zip(1..) {
         nodes.push(world.node(port, World::config(shard(index, 3), &all)).await);
     }

@@ -22,7 +22,7 @@ use crate::follower::local::standing;
 use crate::follower::stream::{FeedEvent, FeedStream, FollowError, SubscribeParams};
 use crate::liveness::{FeedPhase, Liveness};
 
-/// The interval at which the feed's health is checked and a better feed is looked for.
+/// The interval at which the follower checks the feed's health and looks for a better feed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval at which a quiet window is trimmed; its shortest age bound is 75 s.
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
@@ -137,10 +137,10 @@ impl ActiveFeed {
                     self.check_liveness(follower);
                     self.start_handover(follower);
                 }
-                update = self.current.next() => {
+                event = self.current.next() => {
                     self.last_message_at = Instant::now();
-                    match update {
-                        Ok(update) => match follower.apply(&self.current, update).await {
+                    match event {
+                        Ok(event) => match follower.apply(&self.current, event).await {
                             ApplyOutcome::Applied => {}
                             ApplyOutcome::Discontinuous => return LeaveReason::Discontinuous,
                             ApplyOutcome::RelistDeclined => return LeaveReason::Relisting,
@@ -150,7 +150,7 @@ impl ActiveFeed {
                         Err(error) => return LeaveReason::Lost(error),
                     }
                 }
-                update = next_update(self.next.as_mut()) => self.on_next_update(update, follower).await,
+                event = next_event(self.next.as_mut()) => self.on_next_event(event, follower).await,
                 opened = subscribed(self.pending.as_mut()) => self.on_subscribed(opened, follower),
             }
         }
@@ -247,9 +247,9 @@ impl ActiveFeed {
         self.finish_handover(follower);
     }
 
-    async fn on_next_update(&mut self, update: Result<FeedEvent, FollowError>, follower: &mut FeedFollower) {
+    async fn on_next_event(&mut self, event: Result<FeedEvent, FollowError>, follower: &mut FeedFollower) {
         let Some(next) = &self.next else { return };
-        let is_applied = match update {
+        let is_applied = match event {
             // Stay with a feed of the release that serialized the stored objects, as long as there is one.
             // Each comparison costs the other feed a list.
             Ok(FeedEvent::Message(FeedMessage::Written(ReleaseAnnouncement {
@@ -259,7 +259,7 @@ impl ActiveFeed {
                 self.next = None;
                 return;
             }
-            Ok(update) => follower.apply(next, update).await == ApplyOutcome::Applied,
+            Ok(event) => follower.apply(next, event).await == ApplyOutcome::Applied,
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
                 warn!(resource = %follower.mirror, feed = %next.address, error, "subscription to the preferred feed lost");
@@ -301,8 +301,8 @@ impl ActiveFeed {
 
 impl FeedFollower {
     /// Applies a message from a feed.
-    pub(super) async fn apply(&mut self, stream: &FeedStream, update: FeedEvent) -> ApplyOutcome {
-        let message = match update {
+    pub(super) async fn apply(&mut self, stream: &FeedStream, event: FeedEvent) -> ApplyOutcome {
+        let message = match event {
             FeedEvent::Facts(facts) => {
                 self.state.facts.send_replace(Some(facts));
                 return ApplyOutcome::Applied;
@@ -363,7 +363,7 @@ fn subscribe_after(follower: &FeedFollower, address: NodeAddress, delay: Duratio
     }
 }
 
-async fn next_update(stream: Option<&mut FeedStream>) -> Result<FeedEvent, FollowError> {
+async fn next_event(stream: Option<&mut FeedStream>) -> Result<FeedEvent, FollowError> {
     match stream {
         Some(stream) => stream.next().await,
         None => std::future::pending().await,

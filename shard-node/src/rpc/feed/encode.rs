@@ -12,7 +12,6 @@ use weir_core::message::{FeedMessage, ListChunk};
 use weir_core::statement::SourceId;
 use weir_core::{Object, SlotSet};
 use weir_proto::feed::FeedResponse;
-
 use weir_proto::{Encoded, MirrorRange, wire};
 
 use crate::rpc::batch::{batch_len, encoded_size, split_statement};

@@ -57,10 +57,10 @@ impl FixedMirrors {
     /// Returns a mirror, waiting if it is starting.
     pub(crate) async fn attach(&self, id: &MirrorId) -> Result<Arc<HostedMirror>, UnmirroredReason> {
         let mut hosted = self.hosted.subscribe();
-        let is_known =
+        let is_settled =
             |hosted: &HashMap<_, FixedMirror>| !matches!(hosted.get(id), Some(FixedMirror::Starting));
-        let known = hosted.wait_for(is_known).await;
-        let found = known.ok().and_then(|hosted| hosted.get(id)?.running());
+        let settled = hosted.wait_for(is_settled).await;
+        let found = settled.ok().and_then(|hosted| hosted.get(id)?.running());
         found.ok_or(UnmirroredReason::NotServed)
     }
 

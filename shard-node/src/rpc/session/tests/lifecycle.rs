@@ -17,12 +17,12 @@ use weir_core::interest::Interest;
 
 /// Waits until the node has no registration of its first session.
 async fn wait_for_unregistration(pods: &TestMirror, id: u64) {
-    let is_gone = async {
+    let unregistered = async {
         while pods.cell().registered(SessionId(1), OpenId(id)).count > 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), is_gone).await.expect("the registration ends");
+    tokio::time::timeout(Duration::from_secs(30), unregistered).await.expect("the registration ends");
 }
 
 #[tokio::test(start_paused = true)]
@@ -55,12 +55,12 @@ async fn a_session_from_hello_to_its_end() {
     }
     assert_eq!(node.metrics.sessions.get(), 1);
     drop(peer);
-    let has_ended = async {
+    let session_ends = async {
         while node.metrics.sessions.get() > 0 {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(5), has_ended).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(5), session_ends).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
