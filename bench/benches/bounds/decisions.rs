@@ -5,7 +5,9 @@ use futures_util::FutureExt as _;
 use weir_bench::harness::report::{Table, Verdict};
 use weir_bench::memory::{Megabytes, Memory};
 use weir_proxy::auth::DecisionMetrics;
-use weir_proxy::auth::decisions::{DECISIONS, DecisionLimits, Decisions, Reviewed, Said};
+use weir_proxy::auth::decisions::{
+    DecisionCache, DecisionLimits, MAX_DECISIONS, ReviewOutcome, ReviewResult,
+};
 
 const MAX_BYTES: usize = 40_000_000;
 
@@ -14,18 +16,20 @@ pub(crate) async fn measure() -> Result<bool> {
     let mut table = Table::new("100,000 cached authorization decisions, each for a different access review")?;
     // The cache does its maintenance on this thread, so it needs no separate measurement.
     let before = Memory::now()?;
-    let decisions = Decisions::new(DecisionLimits::default(), DecisionMetrics::default());
-    for number in 0..DECISIONS {
-        let question = decisions.question(&("token", number));
+    let decisions = DecisionCache::new(DecisionLimits::default(), DecisionMetrics::default());
+    for number in 0..MAX_DECISIONS {
+        let key = decisions.key(&("token", number));
         let verdict = decisions
-            .decide((question, || decisions.caller(&"token")), || {
-                async { Said { reviewed: Reviewed::Allowed, reason: None } }.boxed()
-            })
+            .get_or_review(
+                key,
+                || decisions.caller_key(&"token"),
+                || async { ReviewResult { reviewed: ReviewOutcome::Allowed, reason: None } }.boxed(),
+            )
             .await;
-        ensure!(verdict.reviewed == Reviewed::Allowed, "{verdict:?}");
+        ensure!(verdict.reviewed == ReviewOutcome::Allowed, "{verdict:?}");
     }
     let heap = Memory::now()?.since(before).heap;
-    let bytes = heap / usize::try_from(DECISIONS)?;
+    let bytes = heap / usize::try_from(MAX_DECISIONS)?;
     table.figure("bytes each", &bytes.to_string())?;
     let verdict = Verdict::of(heap <= MAX_BYTES);
     table.check("total", &Megabytes(heap).to_string(), &Megabytes(MAX_BYTES).to_string(), verdict)?;

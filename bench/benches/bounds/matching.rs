@@ -12,7 +12,7 @@ use weir_bench::memory::Memory;
 use weir_core::message::{Credit, FeedMessage, FromNode, Open, OpenId, ToNode};
 use weir_core::{Object, ResourceVersion, SlotSet, WindowBounds};
 use weir_daemon::Lifecycle;
-use weir_shard_node::shard::{Node, SessionId};
+use weir_shard_node::shard::{MirrorShard, SessionId};
 
 const INTERESTS: usize = 10_000;
 const PODS: usize = 20_000;
@@ -77,8 +77,8 @@ pub(crate) async fn measure() -> Result<bool> {
 }
 
 /// A shard with one interest for each of the first `interests` cluster nodes.
-fn node_with(pods: &PodMirror, interests: usize) -> Result<Node> {
-    let mut node = Node::new(SlotSet::ALL, BOUNDS);
+fn node_with(pods: &PodMirror, interests: usize) -> Result<MirrorShard> {
+    let mut node = MirrorShard::new(SlotSet::ALL, BOUNDS);
     for message in list(LISTED_AT, pods.objects(PODS, LISTED_AT, SIZE).into_iter()) {
         node.on_feed(message, Duration::ZERO)?;
     }
@@ -90,7 +90,7 @@ fn node_with(pods: &PodMirror, interests: usize) -> Result<Node> {
     Ok(node)
 }
 
-fn open(node: &mut Node, pods: &PodMirror, number: usize) {
+fn open(node: &mut MirrorShard, pods: &PodMirror, number: usize) {
     let id = OpenId(number as u64);
     let interest = pods.of_node(PodNumber(number));
     let open = Open { id, interest, slots: SlotSet::ALL, credit: Credit(u32::MAX) };
@@ -98,7 +98,7 @@ fn open(node: &mut Node, pods: &PodMirror, number: usize) {
 }
 
 /// The shard's time per event in nanoseconds, as the median of several rounds.
-fn cost(node: &mut Node, pods: &PodMirror, events: Events, interests: usize) -> Result<u64> {
+fn cost(node: &mut MirrorShard, pods: &PodMirror, events: Events, interests: usize) -> Result<u64> {
     let mut rounds = Vec::new();
     for _ in 0..ROUNDS {
         let after = node.window().map(|window| window.frontier).unwrap_or_default();

@@ -12,7 +12,7 @@ use weir_bench::harness::report::{Table, Verdict};
 use weir_bench::memory::{Megabytes, Memory};
 use weir_core::message::FeedMessage;
 use weir_core::{ResourceVersion, WindowBounds};
-use weir_shard_node::store::Holdings;
+use weir_shard_node::store::StoreStats;
 
 const OBJECTS: usize = 100_000;
 const SHARDS: usize = 4;
@@ -44,17 +44,17 @@ pub(crate) async fn measure() -> Result<bool> {
         }),
     );
     let full = Memory::settled().await?;
-    let stored = holdings(&mirror);
+    let stored = store_stats(&mirror);
     ensure!(stored.live_objects == OBJECTS, "{} objects are mirrored", stored.live_objects);
     report_content(&mut table, raw, stored, full.since(start), full)?;
     replace(&pods, &mirror)?;
     let window = Memory::now()?;
-    let in_window = holdings(&mirror);
+    let in_window = store_stats(&mirror);
     table.figure("replaced, old versions still in the window: RSS", &Megabytes(window.rss).to_string())?;
     table.figure("accounted bytes in the log", &Megabytes(in_window.log_bytes).to_string())?;
     mirror.nodes.iter().for_each(|node| node.trim(LATER));
     let after = Memory::settled().await?;
-    let left = holdings(&mirror);
+    let left = store_stats(&mirror);
     ensure!(left.live_objects == OBJECTS && left.log_events == 0, "the window has not expired: {left:?}");
     report_released(&mut table, full, stored, after, left)?;
     Ok(table.holds())
@@ -67,7 +67,7 @@ pub(crate) async fn fresh() -> Result<bool> {
     let objects = (0..OBJECTS).map(|number| pods.object(PodNumber(number), LISTED_AT, size_after(number)));
     mirror.fill(LISTED_AT, objects);
     let memory = Memory::settled().await?;
-    ensure!(holdings(&mirror).live_objects == OBJECTS, "not all objects are mirrored");
+    ensure!(store_stats(&mirror).live_objects == OBJECTS, "not all objects are mirrored");
     crate::workers::print_line(&format!("{} {}", memory.rss, memory.heap))?;
     Ok(true)
 }
@@ -75,7 +75,7 @@ pub(crate) async fn fresh() -> Result<bool> {
 fn report_content(
     table: &mut Table,
     raw: usize,
-    stored: Holdings,
+    stored: StoreStats,
     added: Memory,
     full: Memory,
 ) -> Result<()> {
@@ -95,9 +95,9 @@ fn report_content(
 fn report_released(
     table: &mut Table,
     full: Memory,
-    stored: Holdings,
+    stored: StoreStats,
     after: Memory,
-    left: Holdings,
+    left: StoreStats,
 ) -> Result<()> {
     table.figure("99 % replaced, window passed: accounted bytes", &Megabytes(left.live_bytes).to_string())?;
     table.figure("heap; RSS", &format!("{}; {}", Megabytes(after.heap), Megabytes(after.rss)))?;
@@ -145,8 +145,8 @@ fn size_after(number: usize) -> PodBytes {
     if number.is_multiple_of(KEEP_ONE_IN) { LARGE } else { PodBytes::SMALL }
 }
 
-fn holdings(mirror: &LocalMirror) -> Holdings {
-    mirror.nodes.iter().map(|node| node.holdings()).fold(Holdings::default(), |sum, shard| Holdings {
+fn store_stats(mirror: &LocalMirror) -> StoreStats {
+    mirror.nodes.iter().map(|node| node.stats()).fold(StoreStats::default(), |sum, shard| StoreStats {
         live_objects: sum.live_objects + shard.live_objects,
         live_bytes: sum.live_bytes + shard.live_bytes,
         log_events: sum.log_events + shard.log_events,

@@ -27,7 +27,7 @@ use weir_proto::limits::MAX_MESSAGE_BYTES;
 use weir_proto::read::{List, Log, WindowRequest, Windows};
 use weir_proto::wire;
 use weir_proto::wire::shard_client::ShardClient;
-use weir_proxy::hub::follow::{Follower, Next};
+use weir_proxy::hub::follow::{HubFollower, Next};
 
 use crate::workers::{Worker, next_command, print_line};
 
@@ -154,7 +154,7 @@ impl LatencyProbe {
     fn start(proxy: &ProxyNode, lifecycle: &Lifecycle) -> Self {
         let fanout = proxy.mirror.fanout();
         let lease = fanout.follow(&Arc::new(Interest::everything()));
-        let mut follower = Follower::new(lease, *fanout.frontier().borrow(), fanout.shards().history());
+        let mut follower = HubFollower::new(lease, *fanout.frontier().borrow(), fanout.shards().history());
         let probe = Self { written: Arc::default(), latencies: Arc::default() };
         let written = probe.written.clone();
         let latencies = probe.latencies.clone();

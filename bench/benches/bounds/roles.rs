@@ -14,7 +14,7 @@ use weir_bench::memory::Memory;
 use weir_core::interest::{Interest, Scope};
 use weir_core::selector::LabelSelector;
 use weir_daemon::Lifecycle;
-use weir_proxy::hub::follow::{Follower, Next};
+use weir_proxy::hub::follow::{HubFollower, Next};
 
 use crate::workers::{next_command, print_line};
 
@@ -108,7 +108,7 @@ fn follow_one(proxy: &ProxyNode, lifecycle: &Lifecycle) -> Arc<Mutex<Vec<u64>>> 
     let fanout = proxy.mirror.fanout();
     let arrivals = Arc::new(Mutex::new(Vec::new()));
     let lease = fanout.follow(&interest);
-    let mut follower = Follower::new(lease, *fanout.frontier().borrow(), fanout.shards().history());
+    let mut follower = HubFollower::new(lease, *fanout.frontier().borrow(), fanout.shards().history());
     let recorded = arrivals.clone();
     lifecycle.spawn("client", async move {
         loop {

@@ -40,7 +40,7 @@ fn plain() -> Result<f64> {
 }
 
 fn encrypted() -> Result<f64> {
-    let tls = ServerTls::self_made()?;
+    let tls = ServerTls::self_signed()?;
     let mut roots = RootCertStore::empty();
     let (sender, reader) = connected()?;
     roots.add(CertificateDer::from_pem_slice(

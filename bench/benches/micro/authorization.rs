@@ -35,6 +35,6 @@ fn authorizer(runtime: &Runtime) -> (SimulatedUpstream, Authorizer) {
             .expect("the simulator starts");
         let client = upstream.origin.connect(&Lifecycle::new()).await.expect("the kubeconfig is valid");
         let limits = DecisionLimits { allowed: HOUR, ..DecisionLimits::default() };
-        (upstream, Authorizer::new(client).remembering(limits))
+        (upstream, Authorizer::new(client).with_decision_limits(limits))
     })
 }

@@ -9,7 +9,7 @@ use weir_bench::harness::mirror::{list, puts};
 use weir_bench::harness::pods::{PodBytes, PodMirror, PodNumber};
 use weir_core::message::{Credit, FeedMessage, Open, OpenId, ToNode};
 use weir_core::{Object, ResourceVersion, SlotSet, WindowBounds};
-use weir_shard_node::shard::{Node, SessionId};
+use weir_shard_node::shard::{MirrorShard, SessionId};
 
 const PODS: usize = 10_000;
 const SIZE: PodBytes = PodBytes::about(1_000);
@@ -28,7 +28,7 @@ const BOUNDS: WindowBounds = WindowBounds {
 fn node_applies_one_change(bencher: Bencher<'_, '_>, interests: usize) {
     let pods = PodMirror::new();
     let objects = pods.objects(PODS, AT, SIZE);
-    let mut node = Node::new(SlotSet::ALL, BOUNDS);
+    let mut node = MirrorShard::new(SlotSet::ALL, BOUNDS);
     for message in list(AT, objects.iter().cloned()) {
         node.on_feed(message, Duration::ZERO).expect("the messages are contiguous");
     }

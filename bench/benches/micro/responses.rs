@@ -100,7 +100,7 @@ fn full_list(pods: &PodMirror, mirror: &LocalMirror) -> ProxyBody {
         Format::Json => ListItems::Rest(snapshot(mirror)),
         Format::Protobuf => {
             let everything = Arc::new(Interest::everything());
-            let counting = mirror.fanout.shards().count(&everything, (AT, None), usize::MAX);
+            let counting = mirror.fanout.shards().count_from(&everything, AT, None, usize::MAX);
             let counted = counting.now_or_never().expect("shards in this process do not wait");
             let bytes = counted.expect("the revision is in the window").list_bytes;
             ListItems::Counted { first: Vec::new(), rest: snapshot(mirror), bytes }

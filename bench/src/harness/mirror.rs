@@ -11,12 +11,12 @@ use weir_core::{Object, ResourceVersion, SlotSet, SourceId, Statement, WindowBou
 use weir_daemon::Lifecycle;
 use weir_proxy::drain::Drain;
 use weir_proxy::hub::fanout::Fanout;
-use weir_proxy::hub::follow::Follower;
+use weir_proxy::hub::follow::HubFollower;
 use weir_proxy::response::body::ProxyBody;
 use weir_proxy::response::watch::{self, EventEncoder, WatchPlan};
 use weir_proxy::shards::Shards;
 use weir_proxy::shards::snapshot::Snapshot;
-use weir_shard_node::shard::cell::NodeCell;
+use weir_shard_node::shard::cell::ShardCell;
 
 use crate::harness::pods::PodMirror;
 
@@ -32,7 +32,7 @@ pub struct LocalMirror {
     /// Input for feed messages.
     pub feed: ManualFeed,
     /// The shards.
-    pub nodes: Vec<Arc<NodeCell>>,
+    pub nodes: Vec<Arc<ShardCell>>,
     /// Merges and hubs.
     pub fanout: Arc<Fanout>,
 }
@@ -40,7 +40,7 @@ pub struct LocalMirror {
 /// Stand-in for a feed: applies messages to each shard in turn, on the caller's task.
 #[derive(Clone, Debug)]
 pub struct ManualFeed {
-    nodes: Vec<Arc<NodeCell>>,
+    nodes: Vec<Arc<ShardCell>>,
     started: Instant,
 }
 
@@ -62,7 +62,7 @@ impl LocalMirror {
     /// Creates an empty mirror. Events are not delivered until [`LocalMirror::start`].
     pub fn new(shards: usize, bounds: WindowBounds) -> Self {
         let nodes: Vec<_> = (0..shards)
-            .map(|index| Arc::new(NodeCell::new(SlotSet::of_shard(index, shards), bounds)))
+            .map(|index| Arc::new(ShardCell::new(SlotSet::of_shard(index, shards), bounds)))
             .collect();
         let fanout = Arc::new(Fanout::new(Shards::local(nodes.clone())));
         let feed = ManualFeed { nodes: nodes.clone(), started: Instant::now() };
@@ -114,10 +114,10 @@ pub fn watch_body(
         frames: EventEncoder::new(spec),
         initial: initial.map(Into::into),
         has_end_bookmark: false,
-        follower: Follower::new(fanout.follow(interest), after, fanout.shards().history()),
+        follower: HubFollower::new(fanout.follow(interest), after, fanout.shards().history()),
         bookmarks: None,
         deadline: Instant::now() + std::time::Duration::from_secs(WATCH_TIMEOUT_SECONDS),
-        turn: Drain::new().turn(),
+        turn: Drain::new().deadline(),
     })
 }
 

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use weir_core::interest::{FieldTerm, Interest, Scope};
+use weir_core::interest::{Interest, Scope};
 use weir_core::mirror::{BookmarkTemplate, Format, JsonForm, MirrorEncoding, MirrorFacts, MirrorSpec};
 use weir_core::object::ObjectSchema;
-use weir_core::selector::{FieldSelector, FieldTable, LabelSelector};
+use weir_core::selector::{FieldSelector, FieldTable, FieldTerm, LabelSelector};
 use weir_core::{GroupVersionResource, Object, ResourceVersion};
 
 /// Pods per namespace.

@@ -14,14 +14,15 @@ use weir_daemon::members::{Members, StaticNode};
 use weir_daemon::peer::certs::PeerCa;
 use weir_daemon::peer::{Dialer, PeerFiles, PeerPort, PeerServer, PeerTls};
 use weir_proxy::mirror::Mirror;
-use weir_proxy::mirror::registry::{Backing, Mirrors, State};
+use weir_proxy::mirror::registry::{Backing, MirrorState, Mirrors};
 use weir_proxy::peers::Peers;
-use weir_shard_node::follower::FollowLimits;
-use weir_shard_node::host::{Host, HostMetrics, HostParts, IDLE_LIMIT};
+use weir_shard_node::follower::FollowTimeouts;
+use weir_shard_node::host::{Host, HostMetrics, HostParts, IDLE_TIMEOUT};
 use weir_shard_node::rpc::ShardService;
 use weir_shard_node::rpc::feed::FeedService;
 use weir_shard_node::rpc::liveness::LivenessService;
-use weir_shard_node::rpc::metrics::Metrics;
+use weir_shard_node::rpc::metrics::ShardServiceMetrics;
+use weir_shard_node::rpc::mirrors::ServedMirrors;
 
 use crate::harness::simulated::{TempDir, UpstreamAccess, mirror};
 
@@ -145,7 +146,7 @@ impl ShardNode {
         lifecycle: &Lifecycle,
     ) -> Result<Self> {
         let address = port.local_address();
-        let metrics = Metrics::default();
+        let metrics = ShardServiceMetrics::default();
         let tls = setup.tls(&position.name())?;
         let host = Host::new(HostParts {
             upstream: setup.origin.connect(lifecycle).await?,
@@ -156,17 +157,13 @@ impl ShardNode {
             slots: SlotSet::of_shard(position.index, position.count),
             bounds: WindowBounds::default(),
             policy: policy(),
-            idle: IDLE_LIMIT,
-            limits: FollowLimits::default(),
+            idle: IDLE_TIMEOUT,
+            limits: FollowTimeouts::default(),
             metrics: HostMetrics::default(),
             tick: None,
         });
         let feed = FeedService::new(host.feeds().clone(), lifecycle.clone());
-        let service = ShardService::new(
-            weir_shard_node::rpc::mirrors::Mirrors::of(host.clone()),
-            lifecycle.clone(),
-            metrics,
-        );
+        let service = ShardService::new(ServedMirrors::of(host.clone()), lifecycle.clone(), metrics);
         let server = PeerServer::new(feed, service, lifecycle.clone())
             .with_liveness(LivenessService(host.feeds().clone()));
         lifecycle.spawn_critical(format!("peers of {address}"), server.run(port));
@@ -177,7 +174,7 @@ impl ShardNode {
     /// Number of objects that it currently holds.
     pub fn objects(&self) -> Result<usize> {
         let hosted = self.host.hosted(&mirror()).context("the collection is not mirrored")?;
-        Ok(hosted.cell.holdings().live_objects)
+        Ok(hosted.cell.stats().live_objects)
     }
 }
 
@@ -200,16 +197,16 @@ impl ProxyNode {
         });
         let upstream = setup.origin.connect(lifecycle).await?;
         let backing = Backing::Nodes(peers.clone());
-        let mirrors = Arc::new(Mirrors::new(upstream, lifecycle.clone(), (policy(), backing)));
-        mirrors.start_named().await?;
+        let mirrors = Arc::new(Mirrors::with_backing(upstream, lifecycle.clone(), policy(), backing));
+        mirrors.start_configured().await?;
         let state = mirrors.state(&mirror()).context("no mirror")?;
-        let State::Ready(mirror) = state.borrow().clone() else { bail!("the mirror is not ready") };
+        let MirrorState::Ready(mirror) = state.borrow().clone() else { bail!("the mirror is not ready") };
         Ok(Self { peers, mirror })
     }
 
     /// Number of heartbeats received from shard nodes.
     pub fn heartbeats(&self) -> u64 {
-        self.peers.all().iter().map(|peer| peer.beats()).sum()
+        self.peers.all().iter().map(|peer| peer.messages_received()).sum()
     }
 }
 

@@ -64,7 +64,7 @@ impl ScriptedUpstream {
         let executor = TaskExecutor::until_stop(lifecycle.clone(), "stream");
         let (sim, connection) = handshake(executor, TokioIo::new(stream)).await?;
         lifecycle.spawn("connection", async move { drop(connection.await) });
-        let tls = ServerTls::self_made()?;
+        let tls = ServerTls::self_signed()?;
         let files = TempDir::new()?;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let origin = UpstreamAccess::write(&files, listener.local_addr()?, &tls)?;

@@ -16,7 +16,7 @@ use weir_proxy::auth::Authorizer;
 use weir_proxy::drain::Drain;
 use weir_proxy::handler::Proxy;
 use weir_proxy::mirror::Mirror;
-use weir_proxy::mirror::registry::{Backing, Mirrors, State};
+use weir_proxy::mirror::registry::{Backing, MirrorState, Mirrors};
 use weir_proxy::passthrough::Passthrough;
 use weir_proxy::server::Server;
 use weir_sim::Sim;
@@ -72,10 +72,12 @@ impl WeirServer {
         let policy = MirrorPolicy { named: ids.iter().map(MirrorId::group_resource).collect() };
         let backing = Backing::Local { shards, bounds, tick: None };
         let mirrors = Arc::new(
-            Mirrors::new(upstream.clone(), lifecycle.clone(), (policy, backing))
-                .checked_every(CHECK_INTERVAL),
+            Mirrors::with_backing(upstream.clone(), lifecycle.clone(), policy, backing)
+                .with_check_interval(CHECK_INTERVAL),
         );
-        tokio::time::timeout(LOAD_TIMEOUT, mirrors.start_named()).await.context("load the mirrors")??;
+        tokio::time::timeout(LOAD_TIMEOUT, mirrors.start_configured())
+            .await
+            .context("load the mirrors")??;
         let loaded = ids.iter().map(|id| ready(&mirrors, id)).collect::<Result<_>>()?;
         let tls = ClientTls::new(ListenerCertificate::Loopback, None)?;
         let port = ClientPort::bind((Ipv4Addr::LOCALHOST, 0).into(), tls.clone())?;
@@ -127,7 +129,7 @@ impl ServerFixture {
 
 fn ready(mirrors: &Mirrors, id: &MirrorId) -> Result<Arc<Mirror>> {
     let state = mirrors.state(id).context("no mirror")?;
-    let State::Ready(mirror) = state.borrow().clone() else { bail!("the mirror is not ready") };
+    let MirrorState::Ready(mirror) = state.borrow().clone() else { bail!("the mirror is not ready") };
     Ok(mirror)
 }
 

@@ -66,7 +66,7 @@ impl SimulatedUpstream {
     /// Populates the simulator, starts serving it and writes a kubeconfig for it.
     pub async fn start(collection: Collection) -> Result<Self> {
         let (sim, resource) = filled(collection)?;
-        let tls = ServerTls::self_made()?;
+        let tls = ServerTls::self_signed()?;
         let files = TempDir::new()?;
         let handle = sim.serve(0, Listen { listener: None, tls: Some(tls.config.clone()) }).await?;
         let origin = UpstreamAccess::write(&files, handle.addr(), &tls)?;
