@@ -47,7 +47,7 @@ impl Link {
     }
 
     /// The slots and revisions that the node can serve. `None` while it is empty or disconnected.
-    pub fn standing(&self) -> Option<ReplicaStatus> {
+    pub fn status(&self) -> Option<ReplicaStatus> {
         match self {
             Self::Local(LocalLink { cell, .. }) => {
                 let (history, window) = cell.history_and_window()?;
@@ -141,12 +141,12 @@ impl LocalLink {
     }
 
     fn take(&self, wake: &Arc<Notify>) -> Vec<SessionEvent> {
-        let mut said = Vec::new();
+        let mut events = Vec::new();
         let outbox = self.outbox.get_or_init(|| {
-            said.push(SessionEvent::Up(self.cell.slots()));
+            events.push(SessionEvent::Up(self.cell.slots()));
             self.cell.attach(SESSION, wake.clone().into())
         });
-        said.extend(outbox.take().into_iter().map(SessionEvent::Node));
-        said
+        events.extend(outbox.take().into_iter().map(SessionEvent::Node));
+        events
     }
 }

@@ -24,14 +24,15 @@ pub struct MirrorMetrics(pub Arc<Mirrors>);
 impl Collector for PeerMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let Self(peers) = self;
-        gauge(&mut encoder, ("sessions_up", "Open sessions with shard nodes"), peers.sessions_up())?;
+        gauge(&mut encoder, "sessions_up", "Open sessions with shard nodes", peers.sessions_up())?;
         gauge(
             &mut encoder,
-            ("holes", "Shards that no connected node holds"),
+            "holes",
+            "Shards that no connected node holds",
             peers.unavailable_shards().len(),
         )?;
-        let lost = ("sessions_lost", "Sessions with shard nodes that broke or were abandoned");
-        counter(&mut encoder, lost, peers.sessions_lost())
+        let help = "Sessions with shard nodes that broke or were abandoned";
+        counter(&mut encoder, "sessions_lost", help, peers.sessions_lost())
     }
 }
 
@@ -40,22 +41,20 @@ impl Collector for PeerMetrics {
 impl Collector for MirrorMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let ready = self.0.ready();
-        gauge(&mut encoder, ("mirrors_ready", "Mirrors that are ready to serve"), ready.len())?;
-        let stale = (
-            "mirrors_stale",
-            "Mirrors whose reads pass through because they have no working watch or lack a shard",
-        );
-        gauge(&mut encoder, stale, self.0.stale())?;
+        gauge(&mut encoder, "mirrors_ready", "Mirrors that are ready to serve", ready.len())?;
+        let help = "Mirrors whose reads pass through because they have no working watch or lack a shard";
+        gauge(&mut encoder, "mirrors_stale", help, self.0.stale())?;
         let interests = ready.iter().map(|mirror| mirror.fanout().interests()).sum();
-        gauge(&mut encoder, ("interests", "Distinct interests that clients watch"), interests)?;
-        let moves = ready.iter().map(|mirror| mirror.fanout().failovers()).sum();
-        counter(&mut encoder, ("failovers", "Failovers of a mirror's shard to another replica"), moves)
+        gauge(&mut encoder, "interests", "Distinct interests that clients watch", interests)?;
+        let failovers = ready.iter().map(|mirror| mirror.fanout().failovers()).sum();
+        counter(&mut encoder, "failovers", "Failovers of a mirror's shard to another replica", failovers)
     }
 }
 
 fn gauge(
     encoder: &mut DescriptorEncoder<'_>,
-    (name, help): (&str, &str),
+    name: &str,
+    help: &str,
     value: usize,
 ) -> Result<(), fmt::Error> {
     let metric = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
@@ -64,7 +63,8 @@ fn gauge(
 
 fn counter(
     encoder: &mut DescriptorEncoder<'_>,
-    (name, help): (&str, &str),
+    name: &str,
+    help: &str,
     value: u64,
 ) -> Result<(), fmt::Error> {
     let metric = ConstCounter::new(value);

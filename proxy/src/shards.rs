@@ -17,6 +17,7 @@ use weir_core::message::{
 use weir_core::statement::Statement;
 use weir_core::window::Window;
 use weir_core::{History, Object, ObjectKey, ResourceVersion, Slot, SlotSet};
+use weir_shard_node::shard::cell::ShardCell;
 
 use crate::link::Link;
 use crate::merge::{NodeIndex, ShardIndex};
@@ -42,7 +43,7 @@ impl Shards {
     }
 
     /// Creates one shard per local node.
-    pub fn local(cells: Vec<Arc<weir_shard_node::shard::cell::ShardCell>>) -> Self {
+    pub fn local(cells: Vec<Arc<ShardCell>>) -> Self {
         let shards = Self::new(cells.iter().map(|cell| cell.slots()).collect());
         for (index, cell) in cells.into_iter().enumerate() {
             shards.add(NodeIndex(index), &Link::local(cell));
@@ -85,36 +86,35 @@ impl Shards {
 
     /// The latest history that any node holds. `None` if a shard has no content in it.
     pub fn history(&self) -> Option<History> {
-        self.standing().map(|(history, _)| history)
+        self.latest_replicas().map(|(history, _)| history)
     }
 
     /// The oldest history that any node still holds.
     pub fn oldest_history(&self) -> Option<History> {
-        self.0.links.load().values().filter_map(Link::standing).map(|standing| standing.history).min()
+        self.0.links.load().values().filter_map(Link::status).map(|status| status.history).min()
     }
 
     /// The revisions that all shards can serve in the latest history, if any.
     pub fn window(&self) -> Option<Window> {
-        let (_, shards) = self.standing()?;
+        let (_, shards) = self.latest_replicas()?;
         let furthest =
-            |replicas: &Vec<ReplicaStatus>| replicas.iter().map(|standing| standing.window.frontier).max();
+            |replicas: &Vec<ReplicaStatus>| replicas.iter().map(|status| status.window.frontier).max();
         let frontier = shards.iter().map(furthest).min().flatten()?;
         let lowest = |replicas: &Vec<ReplicaStatus>| {
-            let there = replicas.iter().filter(|standing| standing.window.frontier >= frontier);
-            there.map(|standing| standing.window.floor).min()
+            let current = replicas.iter().filter(|status| status.window.frontier >= frontier);
+            current.map(|status| status.window.floor).min()
         };
         let floor = shards.iter().map(lowest).collect::<Option<Vec<_>>>()?.into_iter().max()?;
         (floor <= frontier).then_some(Window { floor, frontier })
     }
 
     /// The latest history, and the windows of each shard's replicas in it.
-    fn standing(&self) -> Option<(History, Vec<Vec<ReplicaStatus>>)> {
-        let standing: Vec<ReplicaStatus> = self.0.links.load().values().filter_map(Link::standing).collect();
-        let history = standing.iter().map(|standing| standing.history).max()?;
+    fn latest_replicas(&self) -> Option<(History, Vec<Vec<ReplicaStatus>>)> {
+        let statuses: Vec<ReplicaStatus> = self.0.links.load().values().filter_map(Link::status).collect();
+        let history = statuses.iter().map(|status| status.history).max()?;
         let shards = self.0.slots.iter().map(|slots| {
-            let serves =
-                |standing: &&ReplicaStatus| standing.history == history && standing.slots.covers(slots);
-            standing.iter().filter(serves).copied().collect::<Vec<_>>()
+            let serves = |status: &&ReplicaStatus| status.history == history && status.slots.covers(slots);
+            statuses.iter().filter(serves).copied().collect::<Vec<_>>()
         });
         let shards: Vec<_> = shards.collect();
         shards.iter().all(|replicas| !replicas.is_empty()).then_some((history, shards))
@@ -123,39 +123,37 @@ impl Shards {
     /// A shard's replicas, starting with those whose window contains `at`. Rotated randomly to spread load.
     fn replicas(&self, slots: &SlotSet, at: ResourceVersion) -> Vec<Link> {
         let links = self.0.links.load();
-        let serves = |link: &&Link| link.standing().is_some_and(|standing| standing.slots.covers(slots));
+        let serves = |link: &&Link| link.status().is_some_and(|status| status.slots.covers(slots));
         let mut replicas: Vec<Link> = links.values().filter(serves).cloned().collect();
         if replicas.len() > 1 {
-            let turn = rand::random_range(0..replicas.len());
-            replicas.rotate_left(turn);
-            let can_answer = |link: &Link| {
-                link.standing()
+            let offset = rand::random_range(0..replicas.len());
+            replicas.rotate_left(offset);
+            let has_revision = |link: &Link| {
+                link.status()
                     .is_some_and(|ReplicaStatus { window, .. }| window.floor <= at && at <= window.frontier)
             };
-            replicas.sort_by_key(|link| !can_answer(link));
+            replicas.sort_by_key(|link| !has_revision(link));
         }
         replicas
     }
 
     /// Tries a shard's replicas in order until one succeeds.
-    async fn ask<T, F: Future<Output = Result<T, ShardReadError>>>(
+    async fn read_any<T, F: Future<Output = Result<T, ShardReadError>>>(
         &self,
-        (slots, at): (&SlotSet, ResourceVersion),
-        question: impl Fn(Link) -> F,
+        slots: &SlotSet,
+        at: ResourceVersion,
+        read: impl Fn(Link) -> F,
     ) -> Result<T, ShardReadError> {
-        let mut refusal = ShardReadError::Empty;
+        let mut error = ShardReadError::Empty;
         for link in self.replicas(slots, at) {
-            match question(link).await {
-                Ok(answer) => return Ok(answer),
+            match read(link).await {
+                Ok(response) => return Ok(response),
                 // `TooOld` is more informative than a lost node, so it takes precedence.
-                Err(unanswered) => {
-                    if !matches!(refusal, ShardReadError::TooOld { .. }) {
-                        refusal = unanswered;
-                    }
-                }
+                Err(_) if matches!(error, ShardReadError::TooOld { .. }) => {}
+                Err(latest) => error = latest,
             }
         }
-        Err(refusal)
+        Err(error)
     }
 
     /// Opens a snapshot at exactly `at`, starting at `from`. Fails unless all needed shards can serve that
@@ -167,7 +165,7 @@ impl Shards {
         from: Option<SnapshotStart>,
     ) -> Result<Snapshot, ShardReadError> {
         let history = self.history().ok_or(ShardReadError::Empty)?;
-        Snapshot::open(self, interest.clone(), (history, at, from), interest.slots()).await
+        Snapshot::open(self, interest.clone(), history, at, from, interest.slots()).await
     }
 
     /// Opens a snapshot from the first key. With a `slot` known to hold all matches, reads only that slot's
@@ -180,8 +178,7 @@ impl Shards {
     ) -> Result<Snapshot, ShardReadError> {
         let history = self.history().ok_or(ShardReadError::Empty)?;
         let slots = slot.map_or(SlotSet::ALL, |slot| SlotSet::run(slot, slot));
-        Snapshot::open(self, interest.clone(), (history, at, None), interest.slots().intersection(&slots))
-            .await
+        Snapshot::open(self, interest.clone(), history, at, None, interest.slots().intersection(&slots)).await
     }
 
     /// One object as it was at `at`.
@@ -191,40 +188,44 @@ impl Shards {
         at: ResourceVersion,
     ) -> Result<Option<Arc<Object>>, ShardReadError> {
         let history = self.history().ok_or(ShardReadError::Empty)?;
-        let of_shard = |slots| {
-            self.ask((slots, at), move |link| async move { link.get_object(history, slots, key, at).await })
+        let read_shard = |slots| {
+            self.read_any(
+                slots,
+                at,
+                move |link| async move { link.get_object(history, slots, key, at).await },
+            )
         };
-        let found = try_join_all(self.0.slots.iter().map(of_shard)).await?;
+        let found = try_join_all(self.0.slots.iter().map(read_shard)).await?;
         Ok(found.into_iter().flatten().next())
     }
 
-    /// Counts an interest's objects at `at`, starting at `from`. Each shard stops counting at `at_most`.
+    /// Counts an interest's objects at `at`, starting at `from`. Each shard stops counting at `limit`.
     pub async fn count_from(
         &self,
         interest: &Arc<Interest>,
         at: ResourceVersion,
         from: Option<&SnapshotStart>,
-        at_most: usize,
+        limit: usize,
     ) -> Result<ObjectCount, ShardReadError> {
         let history = self.history().ok_or(ShardReadError::Empty)?;
-        let of_shard = |slots: &SlotSet| {
+        let read_shard = |slots: &SlotSet| {
             let request = CountRequest {
                 history,
                 interest: interest.clone(),
                 slots: *slots,
                 at,
                 from: from.cloned(),
-                at_most,
+                at_most: limit,
             };
             async move {
-                let answer = self.ask((&request.slots, at), |link| {
+                let response = self.read_any(&request.slots, at, |link| {
                     let request = request.clone();
                     async move { link.count(request).await }
                 });
-                answer.await
+                response.await
             }
         };
-        Ok(try_join_all(self.0.slots.iter().map(of_shard)).await?.into_iter().sum())
+        Ok(try_join_all(self.0.slots.iter().map(read_shard)).await?.into_iter().sum())
     }
 
     /// Reads a shard's log from any of its replicas.
@@ -233,8 +234,8 @@ impl Shards {
         shard: ShardIndex,
         request: &LogRequest,
     ) -> Result<Statement<InterestEvent>, ShardReadError> {
-        let answer =
-            self.ask((&self.0.slots[shard.0], request.after), |link| async move { link.log(request).await });
-        answer.await
+        let response = self
+            .read_any(&self.0.slots[shard.0], request.after, |link| async move { link.log(request).await });
+        response.await
     }
 }

@@ -23,6 +23,7 @@ use crate::mirror::proofs::{Proof, ProofOutcome, Proofs};
 use crate::mirror::registry::{Backing, MirrorState, Mirrors, StartError};
 use crate::mirror::remaining::{PageStart, RemainingCounts};
 use crate::mirror::usage::{MirrorUsage, UsageGuard};
+use crate::peers::peer::remote::ReplicaStatus;
 use crate::shards::Shards;
 
 impl Mirror {
@@ -226,6 +227,11 @@ impl Shards {
 }
 
 impl Link {
+    #[doc(hidden)]
+    pub fn standing(&self) -> Option<ReplicaStatus> {
+        self.status()
+    }
+
     #[doc(hidden)]
     pub async fn get(
         &self,

@@ -54,25 +54,25 @@ impl Default for BodyCache {
 
 impl BodyCache {
     /// Returns the cached body, or builds it once for all concurrent callers.
-    pub async fn get_or_make(&self, key: BodyKey, making: impl Future<Output = Body>) -> Body {
-        self.0.get_with(key, making).await
+    pub async fn get_or_make(&self, key: BodyKey, build: impl Future<Output = Body>) -> Body {
+        self.0.get_with(key, build).await
     }
 
     /// The cached bytes.
     pub fn bytes(&self) -> usize {
-        self.tidy();
+        self.run_maintenance();
         usize::try_from(self.0.weighted_size()).unwrap_or(usize::MAX)
     }
 
     /// Evicts all bodies and returns the bytes freed.
     pub fn drop_all(&self) -> usize {
-        let held = self.bytes();
+        let before = self.bytes();
         self.0.invalidate_all();
-        held.saturating_sub(self.bytes())
+        before.saturating_sub(self.bytes())
     }
 
     /// Applies pending evictions, which the cache otherwise does only when it is used.
-    fn tidy(&self) {
+    fn run_maintenance(&self) {
         // Pending only if another caller is already running the same maintenance.
         let _ = self.0.run_pending_tasks().now_or_never();
     }

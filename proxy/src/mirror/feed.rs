@@ -24,7 +24,7 @@ use crate::peers::Peers;
 use crate::peers::peer::Peer;
 
 /// The timeout of a proof request to one node. Callers may give up or pass through sooner.
-const PROOF_LIMIT: Duration = Duration::from_secs(3);
+const PROVE_RPC_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a feed may take to compare a whole mirror. Upstream compacts the revision after about this time.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(300);
@@ -57,7 +57,7 @@ impl Feed {
         match self {
             Self::Local(feed) => feed.newest(catch_up).await,
             Self::Remote(feed) => {
-                let prove = Prove { wants_catch_up: catch_up, ..feed.question() };
+                let prove = Prove { wants_catch_up: catch_up, ..feed.base_request() };
                 Some(feed.prove(prove).await?.revision)
             }
         }
@@ -68,7 +68,8 @@ impl Feed {
         match self {
             Self::Local(feed) => feed.scope(scope, detail).await,
             Self::Remote(feed) => {
-                feed.content(Prove { scope, wants_digests: detail == Detail::Bytes, ..feed.question() }).await
+                feed.content(Prove { scope, wants_digests: detail == Detail::Bytes, ..feed.base_request() })
+                    .await
             }
         }
     }
@@ -79,7 +80,7 @@ impl Feed {
             _ if scope == *part => return self.scope(scope, Detail::Metadata).await,
             Self::Local(feed) => feed.scope(scope, Detail::Metadata).await,
             Self::Remote(feed) => {
-                feed.content(Prove { scope, part: Some(part.clone()), ..feed.question() }).await
+                feed.content(Prove { scope, part: Some(part.clone()), ..feed.base_request() }).await
             }
         };
         Some(Arc::new(content?.within(part)))
@@ -90,7 +91,7 @@ impl Feed {
         match self {
             Self::Local(feed) => feed.tick().await,
             Self::Remote(feed) => {
-                let proof = feed.prove(Prove { wants_tick: true, ..feed.question() }).await;
+                let proof = feed.prove(Prove { wants_tick: true, ..feed.base_request() }).await;
                 if proof.is_none() {
                     feed.can_tick.store(false, Ordering::Relaxed);
                 }
@@ -147,7 +148,7 @@ impl RemoteFeed {
         Self { peers, id, facts, can_tick: AtomicBool::new(false) }
     }
 
-    fn question(&self) -> Prove {
+    fn base_request(&self) -> Prove {
         Prove::revision(self.id.clone())
     }
 
@@ -175,7 +176,7 @@ impl RemoteFeed {
     async fn compare(&self) -> Option<Comparison> {
         for peer in self.by_preference() {
             let Ok(mut client) = peer.feed().await else { continue };
-            let request = extensions::comparison_request(wire::Prove::from(&self.question()));
+            let request = extensions::comparison_request(wire::Prove::from(&self.base_request()));
             let Ok(response) = client.prove(request).await else { continue };
             if let Some(report) = extensions::comparison_of(&response) {
                 let revision = ResourceVersion::new(response.get_ref().revision);
@@ -188,14 +189,14 @@ impl RemoteFeed {
     /// Tries the nodes in rendezvous order until one returns a proof.
     async fn prove(&self, prove: Prove) -> Option<Proof> {
         for peer in self.by_preference() {
-            let Some(answer) = Box::pin(ask(&peer, &prove)).await else { continue };
-            match Proof::try_from(answer) {
+            let Some(response) = Box::pin(send_prove(&peer, &prove)).await else { continue };
+            match Proof::try_from(response) {
                 Ok(proof) if proof.entries.is_some() == prove.wants_entries => {
                     self.can_tick.store(proof.can_tick, Ordering::Relaxed);
                     return Some(proof);
                 }
                 Ok(_) => return None,
-                Err(error) => debug!(address = %peer.address(), %error, "proof of a node cannot be read"),
+                Err(error) => debug!(address = %peer.address(), %error, "cannot decode a node's proof"),
             }
         }
         None
@@ -204,17 +205,19 @@ impl RemoteFeed {
     /// Invalidates `history` on all nodes, since they may follow different feeds. Nodes without a feed ignore
     /// it.
     async fn invalidate(&self, history: History) {
-        let prove = Prove { doubted: Some(history), ..self.question() };
-        join_all(self.reachable().iter().map(|peer| ask(peer, &prove))).await;
+        let prove = Prove { doubted: Some(history), ..self.base_request() };
+        join_all(self.reachable().iter().map(|peer| send_prove(peer, &prove))).await;
     }
 }
 
 /// Sends a proof request to one node.
-async fn ask(peer: &Peer, prove: &Prove) -> Option<wire::Proof> {
-    let asked = async {
+async fn send_prove(peer: &Peer, prove: &Prove) -> Option<wire::Proof> {
+    let request = async {
         let mut client = peer.feed().await.ok()?;
-        let answer = client.prove(wire::Prove::from(prove)).await;
-        answer.map_err(|status| debug!(address = %peer.address(), %status, "no proof from a node")).ok()
+        let response = client.prove(wire::Prove::from(prove)).await;
+        response
+            .map_err(|status| debug!(address = %peer.address(), %status, "proof request to a node failed"))
+            .ok()
     };
-    Some(tokio::time::timeout(PROOF_LIMIT, asked).await.ok()??.into_inner())
+    Some(tokio::time::timeout(PROVE_RPC_TIMEOUT, request).await.ok()??.into_inner())
 }

@@ -22,28 +22,28 @@ const PROBES_PER_SECOND: u64 = 5;
 const PROBE_BURST: u64 = 2;
 /// The time to refill one token. The bucket's debt is capped near this, so probes by name resume soon after a
 /// spike.
-const ONE: Duration = Duration::from_millis(200);
+const TOKEN_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of tracked namespaces.
-const KEPT: NonZeroUsize = NonZeroUsize::new(1_024).expect("1,024 is not zero");
+const MAX_NAMESPACES: NonZeroUsize = NonZeroUsize::new(1_024).expect("not zero");
 /// The number of objects whose metadata costs upstream about as much as one extra request.
-const OBJECTS_A_REQUEST: usize = 100;
-/// How long a namespace counts as active after a read, which equals the interval between lists. With `CROWD`
+const OBJECTS_PER_REQUEST: usize = 100;
+/// How long a namespace counts as active after a read, which equals the interval between lists. With `MIN_ACTIVE_NAMESPACES`
 /// active namespaces, a list of the whole resource is considered.
-const LATELY: Duration = Duration::from_millis(100);
-const CROWD: usize = 8;
+const ACTIVITY_WINDOW: Duration = Duration::from_millis(100);
+const MIN_ACTIVE_NAMESPACES: usize = 8;
 
 /// Recent single-object reads, by namespace.
 #[derive(Debug)]
 pub struct PointReads {
-    left: Mutex<LruCache<Option<Arc<str>>, TokenBucket>>,
+    buckets: Mutex<LruCache<Option<Arc<str>>, TokenBucket>>,
     /// When each namespace stops being active. Capped at the size beyond which the result no longer changes.
-    lately: Mutex<HashMap<Option<Arc<str>>, Instant>>,
+    active: Mutex<HashMap<Option<Arc<str>>, Instant>>,
     /// The in-flight or latest count of the mirror's objects.
-    size: Mutex<Arc<OnceCell<Counted>>>,
+    size: Mutex<Arc<OnceCell<CachedCount>>>,
 }
 
 #[derive(Debug)]
-struct Counted {
+struct CachedCount {
     objects: Option<usize>,
     at: Instant,
 }
@@ -55,26 +55,26 @@ impl PointReads {
     /// stays above the rate gets no probes by name.
     pub fn try_probe_by_name(&self, namespace: Option<&Arc<str>>) -> bool {
         let now = Instant::now();
-        let mut known = self.left.lock();
-        let left = known
+        let mut buckets = self.buckets.lock();
+        let bucket = buckets
             .get_or_insert_mut(namespace.cloned(), || TokenBucket::new(PROBES_PER_SECOND, PROBE_BURST, now));
-        let wait = left.delay(now);
-        if wait.is_none_or(|wait| wait <= ONE) {
-            left.take(1, now);
+        let delay = bucket.delay(now);
+        if delay.is_none_or(|delay| delay <= TOKEN_INTERVAL) {
+            bucket.take(1, now);
         }
-        wait.is_none()
+        delay.is_none()
     }
 
     /// Records a read. If many namespaces are active, returns the object count up to which one list of the
     /// resource is cheaper than one probe per namespace.
     pub fn record_read(&self, namespace: Option<&Arc<str>>) -> Option<usize> {
         let now = Instant::now();
-        let mut lately = self.lately.lock();
-        lately.retain(|known, until| *until > now && known.as_ref() != namespace);
-        if lately.len() < MAX_COMPARED_COLLECTION / OBJECTS_A_REQUEST {
-            lately.insert(namespace.cloned(), now + LATELY);
+        let mut active = self.active.lock();
+        active.retain(|other, until| *until > now && other.as_ref() != namespace);
+        if active.len() < MAX_COMPARED_COLLECTION / OBJECTS_PER_REQUEST {
+            active.insert(namespace.cloned(), now + ACTIVITY_WINDOW);
         }
-        (lately.len() >= CROWD).then(|| lately.len() * OBJECTS_A_REQUEST)
+        (active.len() >= MIN_ACTIVE_NAMESPACES).then(|| active.len() * OBJECTS_PER_REQUEST)
     }
 
     /// Counts the mirror's objects with `count`. That queries every shard, so reads that share a list share
@@ -82,18 +82,25 @@ impl PointReads {
     pub async fn object_count(&self, count: impl Future<Output = Option<usize>>) -> Option<usize> {
         let shared = {
             let mut size = self.size.lock();
-            if size.get().is_some_and(|counted| counted.at.elapsed() >= LATELY) {
+            if size.get().is_some_and(|cached| cached.at.elapsed() >= ACTIVITY_WINDOW) {
                 *size = Arc::default();
             }
             size.clone()
         };
-        shared.get_or_init(|| async { Counted { objects: count.await, at: Instant::now() } }).await.objects
+        shared
+            .get_or_init(|| async { CachedCount { objects: count.await, at: Instant::now() } })
+            .await
+            .objects
     }
 }
 
 impl Default for PointReads {
     fn default() -> Self {
-        Self { left: Mutex::new(LruCache::sparse(KEPT)), lately: Mutex::default(), size: Mutex::default() }
+        Self {
+            buckets: Mutex::new(LruCache::sparse(MAX_NAMESPACES)),
+            active: Mutex::default(),
+            size: Mutex::default(),
+        }
     }
 }
 
@@ -109,12 +116,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn more_active_namespaces_justify_a_longer_list() {
         let points = PointReads::default();
-        for (namespaces, worth) in
-            [(500, Some(MAX_COMPARED_COLLECTION)), (30, Some(3_000)), (CROWD - 1, None)]
+        for (namespaces, max_objects) in
+            [(500, Some(MAX_COMPARED_COLLECTION)), (30, Some(3_000)), (MIN_ACTIVE_NAMESPACES - 1, None)]
         {
-            let crowd = |caller: usize| points.record_read(Some(&(caller % namespaces).to_string().into()));
-            assert_eq!((0..1_000).filter_map(crowd).max(), worth, "{namespaces}");
-            advance(LATELY).await;
+            let read = |caller: usize| points.record_read(Some(&(caller % namespaces).to_string().into()));
+            assert_eq!((0..1_000).filter_map(read).max(), max_objects, "{namespaces}");
+            advance(ACTIVITY_WINDOW).await;
         }
     }
 
@@ -123,31 +130,35 @@ mod tests {
         let points = PointReads::default();
         let size = |objects| {
             points.object_count(async move {
-                tokio::time::sleep(LATELY).await;
+                tokio::time::sleep(ACTIVITY_WINDOW).await;
                 Some(objects)
             })
         };
-        tokio::time::timeout(LATELY / 2, size(0)).await.expect_err("the first caller leaves");
+        tokio::time::timeout(ACTIVITY_WINDOW / 2, size(0)).await.expect_err("the first caller leaves");
         assert_eq!(tokio::join!(biased; size(1), size(2)), (Some(1), Some(1)));
-        advance(LATELY).await;
+        advance(ACTIVITY_WINDOW).await;
         assert_eq!(size(3).await, Some(3));
     }
 
     #[tokio::test(start_paused = true)]
     async fn probes_by_name_are_rate_limited_per_namespace() {
         let points = PointReads::default();
-        let (one, two) = (Arc::from("one"), Arc::from("two"));
-        let taken = async |namespace, callers, apart| {
-            let mut taken = 0;
+        let one = Arc::from("one");
+        let two = Arc::from("two");
+        let allowed = async |namespace, callers, interval| {
+            let mut allowed = 0;
             for _ in 0..callers {
-                taken += usize::from(points.try_probe_by_name(Some(namespace)));
-                advance(apart).await;
+                allowed += usize::from(points.try_probe_by_name(Some(namespace)));
+                advance(interval).await;
             }
-            taken
+            allowed
         };
-        assert_eq!((taken(&one, 20, Duration::ZERO).await, taken(&two, 20, Duration::ZERO).await), (2, 2));
-        assert_eq!(taken(&one, 100, Duration::from_millis(50)).await, 0, "reads above the rate");
-        let fewer = taken(&one, 100, Duration::from_millis(250)).await;
+        assert_eq!(
+            (allowed(&one, 20, Duration::ZERO).await, allowed(&two, 20, Duration::ZERO).await),
+            (2, 2)
+        );
+        assert_eq!(allowed(&one, 100, Duration::from_millis(50)).await, 0, "reads above the rate");
+        let fewer = allowed(&one, 100, Duration::from_millis(250)).await;
         assert!(fewer >= 90, "{fewer} of 100 when there are fewer again");
     }
 }

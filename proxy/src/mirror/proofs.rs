@@ -11,7 +11,7 @@ use weir_core::GroupResource;
 use crate::hub::activity::Activity;
 
 /// Latency histogram buckets in seconds. The last is upstream's own timeout for reaching a revision.
-const SECONDS: [f64; 12] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 3.0];
+const LATENCY_BUCKETS: [f64; 12] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 3.0];
 
 /// The default proof timeout, after which the request is passed through.
 pub const PROOF_TIMEOUT: Duration = Duration::from_millis(500);
@@ -58,7 +58,7 @@ pub struct ProofMetrics {
 pub struct Proofs {
     metrics: ProofMetrics,
     resource: String,
-    limit: Duration,
+    timeout: Duration,
 }
 
 // === impl Proof ===
@@ -103,7 +103,10 @@ impl ProofOutcome {
 
 impl Default for ProofMetrics {
     fn default() -> Self {
-        Self { proofs: Family::default(), seconds: Family::new_with_constructor(|| Histogram::new(SECONDS)) }
+        Self {
+            proofs: Family::default(),
+            seconds: Family::new_with_constructor(|| Histogram::new(LATENCY_BUCKETS)),
+        }
     }
 }
 
@@ -111,21 +114,17 @@ impl ProofMetrics {
     /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
         let Self { proofs, seconds } = self;
-        registry.register(
-            "proofs",
-            "Requests that needed a proof of freshness, by what came of it",
-            proofs.clone(),
-        );
+        registry.register("proofs", "Requests that needed a proof of freshness, by outcome", proofs.clone());
         registry.register(
             "proof_seconds",
-            "How long a request waited for a proof of freshness, or for none",
+            "Time that requests waited for a proof of freshness, including timeouts",
             seconds.clone(),
         );
     }
 
     /// The metrics for `resource`, with the default timeout.
     pub fn of(&self, resource: &GroupResource) -> Proofs {
-        Proofs { metrics: self.clone(), resource: resource.to_string(), limit: PROOF_TIMEOUT }
+        Proofs { metrics: self.clone(), resource: resource.to_string(), timeout: PROOF_TIMEOUT }
     }
 }
 
@@ -134,21 +133,21 @@ impl ProofMetrics {
 impl Proofs {
     /// Sets the proof timeout.
     #[must_use]
-    pub fn with_timeout(self, limit: Duration) -> Self {
-        Self { limit, ..self }
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     /// The proof timeout, after which the request is passed through.
     pub fn timeout(&self) -> Duration {
-        self.limit
+        self.timeout
     }
 
     /// Records a request's outcome and how long it waited for a proof.
-    pub fn record(&self, outcome: ProofOutcome, pace: Activity, waited: Duration) {
+    pub fn record(&self, outcome: ProofOutcome, activity: Activity, waited: Duration) {
         let label = [
             ("resource", self.resource.clone()),
             ("proof", outcome.label().to_owned()),
-            ("pace", pace.label().to_owned()),
+            ("pace", activity.label().to_owned()),
         ];
         self.metrics.proofs.get_or_create(&label).inc();
         self.metrics.seconds.get_or_create(&label).observe(waited.as_secs_f64());
@@ -167,9 +166,9 @@ mod tests {
         let metrics = ProofMetrics::default();
         let mut registry = Registry::default();
         metrics.register(&mut registry);
-        let maps = metrics.of(&GroupResource::parse("gauges.metering.test"));
-        maps.record(ProofOutcome::Proved(Proof::CatchUp), Activity::Quiet, Duration::from_millis(300));
-        maps.record(ProofOutcome::Passed, Activity::Busy, Duration::from_millis(500));
+        let proofs = metrics.of(&GroupResource::parse("gauges.metering.test"));
+        proofs.record(ProofOutcome::Proved(Proof::CatchUp), Activity::Quiet, Duration::from_millis(300));
+        proofs.record(ProofOutcome::Passed, Activity::Busy, Duration::from_millis(500));
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
         let caught_up = r#"{resource="gauges.metering.test",proof="catch-up",pace="quiet"}"#;

@@ -15,15 +15,15 @@ use super::Shards;
 use crate::link::Link;
 
 /// Objects per chunk from a local node, as 8-byte references.
-const PIECE: usize = 512;
+const LOCAL_CHUNK_OBJECTS: usize = 512;
 /// The target size in bytes of a chunk from a remote node, and the object count of the first chunk.
-const REMOTE_PIECE_BYTES: usize = 256 << 10;
-const REMOTE_FIRST: usize = 64;
+const REMOTE_CHUNK_BYTES: usize = 256 << 10;
+const FIRST_REMOTE_CHUNK_OBJECTS: usize = 64;
 
 /// The size limits of a response batch: 128 KiB, which is two large writes, or 256 objects. A slow client
 /// holds two or three batches, mostly by reference.
-const BATCH_BYTES: usize = 128 << 10;
-const BATCH_OBJECTS: usize = 256;
+const MAX_BATCH_BYTES: usize = 128 << 10;
+const MAX_BATCH_OBJECTS: usize = 256;
 
 /// A snapshot that is being read.
 #[derive(Debug)]
@@ -32,26 +32,26 @@ pub struct Snapshot {
     interest: Arc<Interest>,
     at: ResourceVersion,
     history: History,
-    parts: Vec<Part>,
+    readers: Vec<ShardReader>,
 }
 
-/// One shard's part.
+/// Reads one shard's part of a snapshot.
 #[derive(Debug)]
-struct Part {
+struct ShardReader {
     /// The shard's slots.
-    of: SlotSet,
+    shard: SlotSet,
     /// The slots to read.
     slots: SlotSet,
     /// The current replica, kept until it fails.
     link: Option<Link>,
     max_objects: usize,
-    ready: VecDeque<Arc<Object>>,
-    next: Ahead,
+    buffered: VecDeque<Arc<Object>>,
+    next: Cursor,
 }
 
-/// The start of a part's unread objects.
+/// The start of a reader's unread objects.
 #[derive(Debug)]
-enum Ahead {
+enum Cursor {
     From(Option<SnapshotStart>),
     End,
 }
@@ -60,11 +60,11 @@ enum Ahead {
 pub fn batch_of<'a>(objects: impl Iterator<Item = &'a Arc<Object>>) -> usize {
     let mut bytes = 0;
     let fits = |object: &&Arc<Object>| {
-        let has_room = bytes < BATCH_BYTES;
+        let has_room = bytes < MAX_BATCH_BYTES;
         bytes += object.bytes().len();
         has_room
     };
-    objects.take(BATCH_OBJECTS).take_while(fits).count()
+    objects.take(MAX_BATCH_OBJECTS).take_while(fits).count()
 }
 
 // === impl Snapshot ===
@@ -73,19 +73,21 @@ impl Snapshot {
     pub(super) async fn open(
         shards: &Shards,
         interest: Arc<Interest>,
-        (history, at, from): (History, ResourceVersion, Option<SnapshotStart>),
+        history: History,
+        at: ResourceVersion,
+        from: Option<SnapshotStart>,
         wanted: SlotSet,
     ) -> Result<Self, ShardReadError> {
-        let slots = shards.slots().iter().map(|of| (*of, of.intersection(&wanted)));
-        let parts = slots.filter(|(_, slots)| !slots.is_empty()).map(|(of, slots)| Part {
-            of,
+        let slots = shards.slots().iter().map(|shard| (*shard, shard.intersection(&wanted)));
+        let readers = slots.filter(|(_, slots)| !slots.is_empty()).map(|(shard, slots)| ShardReader {
+            shard,
             slots,
             link: None,
-            max_objects: REMOTE_FIRST,
-            ready: VecDeque::new(),
-            next: Ahead::From(from.clone()),
+            max_objects: FIRST_REMOTE_CHUNK_OBJECTS,
+            buffered: VecDeque::new(),
+            next: Cursor::From(from.clone()),
         });
-        let mut snapshot = Self { shards: shards.clone(), interest, at, history, parts: parts.collect() };
+        let mut snapshot = Self { shards: shards.clone(), interest, at, history, readers: readers.collect() };
         // Read each shard's first chunk now, so that a failure comes before the response's first byte.
         snapshot.fill().await?;
         Ok(snapshot)
@@ -111,7 +113,7 @@ impl Snapshot {
 
     /// The next batch of objects in key order. Empty at the end.
     pub async fn next_batch(&mut self) -> Result<Vec<Arc<Object>>, ShardReadError> {
-        self.take(BATCH_OBJECTS, BATCH_BYTES).await
+        self.take(MAX_BATCH_OBJECTS, MAX_BATCH_BYTES).await
     }
 
     /// Takes buffered objects up to the limits. Waits for shards only if none can be returned.
@@ -120,20 +122,21 @@ impl Snapshot {
         max_objects: usize,
         max_bytes: usize,
     ) -> Result<Vec<Arc<Object>>, ShardReadError> {
-        let (mut objects, mut bytes) = (Vec::new(), 0);
+        let mut objects = Vec::new();
+        let mut bytes = 0;
         while objects.len() < max_objects && bytes < max_bytes {
-            if self.parts.iter().any(Part::is_dry) {
+            if self.readers.iter().any(ShardReader::needs_chunk) {
                 if !objects.is_empty() {
                     break;
                 }
                 self.fill().await?;
             }
             let first = self
-                .parts
+                .readers
                 .iter_mut()
-                .filter(|part| !part.ready.is_empty())
-                .min_by(|a, b| a.head().cmp(&b.head()));
-            let Some(object) = first.and_then(|part| part.ready.pop_front()) else { break };
+                .filter(|reader| !reader.buffered.is_empty())
+                .min_by(|a, b| a.first_key().cmp(&b.first_key()));
+            let Some(object) = first.and_then(|reader| reader.buffered.pop_front()) else { break };
             bytes += object.bytes().len();
             objects.push(object);
         }
@@ -142,45 +145,46 @@ impl Snapshot {
 
     /// Concurrently reads the next chunk of each shard whose buffer is empty.
     async fn fill(&mut self) -> Result<(), ShardReadError> {
-        let Self { shards, interest, at, history, parts } = self;
+        let Self { shards, interest, at, history, readers } = self;
         let request = SnapshotRequest {
             history: *history,
             interest: interest.clone(),
             slots: SlotSet::EMPTY,
             at: *at,
             from: None,
-            max_objects: PIECE,
+            max_objects: LOCAL_CHUNK_OBJECTS,
         };
-        let dry = parts.iter_mut().filter(|part| part.is_dry());
-        try_join_all(dry.map(|part| part.fill(shards, request.clone()))).await?;
+        let drained = readers.iter_mut().filter(|reader| reader.needs_chunk());
+        try_join_all(drained.map(|reader| reader.fill(shards, request.clone()))).await?;
         Ok(())
     }
 }
 
-// === impl Part ===
+// === impl ShardReader ===
 
-impl Part {
-    fn head(&self) -> Option<&str> {
-        self.ready.front().map(|object| object.key().as_str())
+impl ShardReader {
+    fn first_key(&self) -> Option<&str> {
+        self.buffered.front().map(|object| object.key().as_str())
     }
 
-    fn is_dry(&self) -> bool {
-        self.ready.is_empty() && matches!(self.next, Ahead::From(_))
+    fn needs_chunk(&self) -> bool {
+        self.buffered.is_empty() && matches!(self.next, Cursor::From(_))
     }
 
     /// Reads chunks until one contains an object or the shard is exhausted.
     async fn fill(&mut self, shards: &Shards, mut request: SnapshotRequest) -> Result<(), ShardReadError> {
         request.slots = self.slots;
-        while self.ready.is_empty() {
-            let Ahead::From(from) = &self.next else { return Ok(()) };
+        while self.buffered.is_empty() {
+            let Cursor::From(from) = &self.next else { return Ok(()) };
             request.from.clone_from(from);
             let chunk = self.read(shards, &mut request).await?;
             let bytes: usize = chunk.objects.iter().map(|object| object.bytes().len()).sum();
-            let fitting = (REMOTE_PIECE_BYTES * chunk.objects.len()).checked_div(bytes);
-            self.max_objects = fitting.map_or(self.max_objects, |fitting| fitting.clamp(1, PIECE));
-            self.ready.extend(chunk.objects);
-            self.next = chunk.next.map_or(Ahead::End, |key| Ahead::From(Some(SnapshotStart::Behind(key))));
-            if self.ready.is_empty() {
+            let fitting = (REMOTE_CHUNK_BYTES * chunk.objects.len()).checked_div(bytes);
+            self.max_objects =
+                fitting.map_or(self.max_objects, |fitting| fitting.clamp(1, LOCAL_CHUNK_OBJECTS));
+            self.buffered.extend(chunk.objects);
+            self.next = chunk.next.map_or(Cursor::End, |key| Cursor::From(Some(SnapshotStart::Behind(key))));
+            if self.buffered.is_empty() {
                 // Local reads never yield, and there may be hundreds of empty chunks.
                 tokio::task::yield_now().await;
             }
@@ -195,24 +199,24 @@ impl Part {
         request: &mut SnapshotRequest,
     ) -> Result<SnapshotChunk, ShardReadError> {
         if let Some(link) = &self.link {
-            request.max_objects = self.max_of(link);
+            request.max_objects = self.chunk_objects(link);
             match link.snapshot(request).await {
                 Ok(chunk) => return Ok(chunk),
                 Err(_) => self.link = None,
             }
         }
-        let answer = shards.ask((&self.of, request.at), |link| {
-            let request = SnapshotRequest { max_objects: self.max_of(&link), ..request.clone() };
+        let response = shards.read_any(&self.shard, request.at, |link| {
+            let request = SnapshotRequest { max_objects: self.chunk_objects(&link), ..request.clone() };
             async move { Ok((link.snapshot(&request).await?, link)) }
         });
-        let (chunk, link) = answer.await?;
+        let (chunk, link) = response.await?;
         self.link = Some(link);
         Ok(chunk)
     }
 
-    fn max_of(&self, link: &Link) -> usize {
+    fn chunk_objects(&self, link: &Link) -> usize {
         match link {
-            Link::Local(_) => PIECE,
+            Link::Local(_) => LOCAL_CHUNK_OBJECTS,
             Link::Remote(_) => self.max_objects,
         }
     }
