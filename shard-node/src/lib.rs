@@ -4,6 +4,7 @@
 //! * [`store`] holds one shard's objects and their recent changes.
 //! * [`shard`] matches each change against the registered interests.
 //! * [`follower`] subscribes a shard to a local or remote feed.
+//! * [`assembly`] builds a mirror's stores and the tasks that fill them.
 //! * [`memory`] enforces the memory limit.
 //!
 //! Ring, store and shard are synchronous: they take messages and a time and return messages, and tasks only

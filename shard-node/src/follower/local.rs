@@ -28,7 +28,7 @@ pub(crate) struct LocalReplica(pub(crate) Arc<ShardCell>);
 /// Delivers messages until dropped. `started` is the epoch of the store's clock.
 pub async fn run(feed: Arc<FeedHandle>, cell: Arc<ShardCell>, id: SubscriberId, started: Instant) {
     feed.consistency().add_replicas(Arc::new(LocalReplica(cell.clone())));
-    let subscription = Subscription::new(feed, id, standing(&cell));
+    let subscription = Subscription::new(feed, id, resume_position(&cell));
     let mut trim = tokio::time::interval(TRIM_INTERVAL);
     trim.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -38,13 +38,13 @@ pub async fn run(feed: Arc<FeedHandle>, cell: Arc<ShardCell>, id: SubscriberId, 
             next = subscription.next() => match next {
                 RingPoll::Message(message) => {
                     if !apply(&cell, &message, started).await {
-                        subscription.resubscribe(standing(&cell));
+                        subscription.resubscribe(resume_position(&cell));
                     }
                 }
                 RingPoll::Nothing => {}
                 RingPoll::Behind => {
                     warn!(subscriber = id.0, "shard fell behind the feed's ring, resubscribing");
-                    subscription.resubscribe(standing(&cell));
+                    subscription.resubscribe(resume_position(&cell));
                 }
             }
         }
@@ -52,7 +52,7 @@ pub async fn run(feed: Arc<FeedHandle>, cell: Arc<ShardCell>, id: SubscriberId, 
 }
 
 /// The history, position and writer from which a shard subscribes.
-pub fn standing(cell: &ShardCell) -> ResumePosition {
+pub fn resume_position(cell: &ShardCell) -> ResumePosition {
     let StoreStatus { history, window, writer, source: _ } = cell.status();
     ResumePosition { history, after: window.map(|window| window.frontier), writer }
 }
@@ -97,3 +97,6 @@ impl Replicas for LocalReplica {
         })]
     }
 }
+
+#[doc(hidden)]
+pub use self::resume_position as standing;

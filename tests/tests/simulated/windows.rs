@@ -25,7 +25,7 @@ async fn move_on(world: &World, pods: &Collection, before: ResourceVersion) {
     world.settled(pods).await;
     let mirror = world.mirror(pods);
     // That of every replica: which one is asked depends on who is furthest then.
-    let has_moved = |link: &Link| link.standing().is_some_and(|standing| standing.window.floor > before);
+    let has_moved = |link: &Link| link.status().is_some_and(|status| status.window.floor > before);
     world.until("the windows move on", || mirror.shards().links().values().all(has_moved)).await;
 }
 
