@@ -11,7 +11,6 @@ use weir_core::message::{
     CountRequest, InterestEvent, LogRequest, ObjectCount, ShardReadError, SnapshotChunk, SnapshotRequest,
     SnapshotStart, ToNode,
 };
-use weir_core::selector::LabelSelector;
 use weir_core::statement::Statement;
 use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet};
 use weir_shard_node::shard::SessionId;
@@ -105,7 +104,7 @@ impl Link {
         let scope = Scope { namespace: namespace.map(Arc::from), name: Some(key.name().into()) };
         let request = SnapshotRequest {
             history,
-            interest: Arc::new(Interest::new(scope, LabelSelector::everything(), Vec::new(), None)),
+            interest: Arc::new(Interest::all_of(scope)),
             slots: *slots,
             at,
             from: Some(SnapshotStart::At(key.as_str().into())),

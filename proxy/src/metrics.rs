@@ -22,15 +22,11 @@ pub struct MirrorMetrics(pub Arc<Mirrors>);
 // === impl PeerMetrics ===
 
 impl Collector for PeerMetrics {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let Self(peers) = self;
         gauge(&mut encoder, "sessions_up", "Open sessions with shard nodes", peers.sessions_up())?;
-        gauge(
-            &mut encoder,
-            "holes",
-            "Shards that no connected node holds",
-            peers.unavailable_shards().len(),
-        )?;
+        let unavailable = peers.unavailable_shards().len();
+        gauge(&mut encoder, "holes", "Shards that no connected node holds", unavailable)?;
         let help = "Sessions with shard nodes that broke or were abandoned";
         counter(&mut encoder, "sessions_lost", help, peers.sessions_lost())
     }
@@ -39,7 +35,7 @@ impl Collector for PeerMetrics {
 // === impl MirrorMetrics ===
 
 impl Collector for MirrorMetrics {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let ready = self.0.ready();
         gauge(&mut encoder, "mirrors_ready", "Mirrors that are ready to serve", ready.len())?;
         let help = "Mirrors whose reads pass through because they have no working watch or lack a shard";
@@ -51,22 +47,12 @@ impl Collector for MirrorMetrics {
     }
 }
 
-fn gauge(
-    encoder: &mut DescriptorEncoder<'_>,
-    name: &str,
-    help: &str,
-    value: usize,
-) -> Result<(), fmt::Error> {
+fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: usize) -> fmt::Result {
     let metric = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
     metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
 }
 
-fn counter(
-    encoder: &mut DescriptorEncoder<'_>,
-    name: &str,
-    help: &str,
-    value: u64,
-) -> Result<(), fmt::Error> {
+fn counter(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u64) -> fmt::Result {
     let metric = ConstCounter::new(value);
     metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
 }

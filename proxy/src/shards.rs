@@ -164,8 +164,7 @@ impl Shards {
         at: ResourceVersion,
         from: Option<SnapshotStart>,
     ) -> Result<Snapshot, ShardReadError> {
-        let history = self.history().ok_or(ShardReadError::Empty)?;
-        Snapshot::open(self, interest.clone(), history, at, from, interest.slots()).await
+        Snapshot::open(self, interest.clone(), at, from, interest.slots()).await
     }
 
     /// Opens a snapshot from the first key. With a `slot` known to hold all matches, reads only that slot's
@@ -176,9 +175,8 @@ impl Shards {
         at: ResourceVersion,
         slot: Option<Slot>,
     ) -> Result<Snapshot, ShardReadError> {
-        let history = self.history().ok_or(ShardReadError::Empty)?;
         let slots = slot.map_or(SlotSet::ALL, |slot| SlotSet::run(slot, slot));
-        Snapshot::open(self, interest.clone(), history, at, None, interest.slots().intersection(&slots)).await
+        Snapshot::open(self, interest.clone(), at, None, interest.slots().intersection(&slots)).await
     }
 
     /// One object as it was at `at`.
@@ -188,13 +186,8 @@ impl Shards {
         at: ResourceVersion,
     ) -> Result<Option<Arc<Object>>, ShardReadError> {
         let history = self.history().ok_or(ShardReadError::Empty)?;
-        let read_shard = |slots| {
-            self.read_any(
-                slots,
-                at,
-                move |link| async move { link.get_object(history, slots, key, at).await },
-            )
-        };
+        let get = |link: Link, slots| async move { link.get_object(history, slots, key, at).await };
+        let read_shard = |slots| self.read_any(slots, at, move |link| get(link, slots));
         let found = try_join_all(self.0.slots.iter().map(read_shard)).await?;
         Ok(found.into_iter().flatten().next())
     }
@@ -208,23 +201,12 @@ impl Shards {
         limit: usize,
     ) -> Result<ObjectCount, ShardReadError> {
         let history = self.history().ok_or(ShardReadError::Empty)?;
-        let read_shard = |slots: &SlotSet| {
-            let request = CountRequest {
-                history,
-                interest: interest.clone(),
-                slots: *slots,
-                at,
-                from: from.cloned(),
-                at_most: limit,
-            };
-            async move {
-                let response = self.read_any(&request.slots, at, |link| {
-                    let request = request.clone();
-                    async move { link.count(request).await }
-                });
-                response.await
-            }
+        let count = |link: Link, slots: SlotSet| {
+            let interest = interest.clone();
+            let request = CountRequest { history, interest, slots, at, from: from.cloned(), at_most: limit };
+            async move { link.count(request).await }
         };
+        let read_shard = |slots| self.read_any(slots, at, move |link| count(link, *slots));
         Ok(try_join_all(self.0.slots.iter().map(read_shard)).await?.into_iter().sum())
     }
 
@@ -234,8 +216,7 @@ impl Shards {
         shard: ShardIndex,
         request: &LogRequest,
     ) -> Result<Statement<InterestEvent>, ShardReadError> {
-        let response = self
-            .read_any(&self.0.slots[shard.0], request.after, |link| async move { link.log(request).await });
-        response.await
+        let slots = &self.0.slots[shard.0];
+        self.read_any(slots, request.after, |link| async move { link.log(request).await }).await
     }
 }

@@ -56,16 +56,6 @@ pub(crate) struct ConsistencyChecker {
     rebuilds: RebuildBackoff,
 }
 
-/// The result of a check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum CheckResult {
-    Equal,
-    /// This many objects differ.
-    Differs(usize),
-    /// The revision is outside the mirror's window, or its history changed.
-    Inconclusive,
-}
-
 /// Counts the objects in `part` that differ between upstream's `content` and the mirror at `at`. `None` if the
 /// mirror cannot serve that revision. With a `slot`, only that slot is read.
 pub async fn count_differing(
@@ -82,7 +72,7 @@ pub async fn count_differing(
 
 /// An interest in all objects of a scope.
 pub fn everything_in(scope: Scope) -> Arc<Interest> {
-    Arc::new(Interest::new(scope, Default::default(), Vec::new(), None))
+    Arc::new(Interest::all_of(scope))
 }
 
 // === impl ConsistencyChecker ===
@@ -138,12 +128,9 @@ impl ConsistencyChecker {
     }
 
     async fn check(&mut self, sample: &UpstreamSample) {
-        let differing = match self.compare(sample).await {
-            CheckResult::Inconclusive => return,
-            CheckResult::Equal => 0,
-            CheckResult::Differs(count) => count,
-        };
-        self.record(sample.history, sample.held.revision(), differing).await;
+        if let Some(differing) = self.compare(sample).await {
+            self.record(sample.history, sample.held.revision(), differing).await;
+        }
     }
 
     /// Checks a mirror that is too large for one response. The feed compares checksums, so the count that is
@@ -172,7 +159,8 @@ impl ConsistencyChecker {
     }
 
     /// Compares at the mirror's current revision, where equality suffices, and otherwise at upstream's.
-    async fn compare(&self, sample: &UpstreamSample) -> CheckResult {
+    /// Returns the number of differing objects; `None` if the mirror lacks that revision or its history changed.
+    async fn compare(&self, sample: &UpstreamSample) -> Option<usize> {
         let UpstreamSample { history, scope, held: content, within: _ } = sample;
         let mirror = &*self.mirror;
         let at = content.revision();
@@ -180,22 +168,16 @@ impl ConsistencyChecker {
         if let Some(newest) = mirror.newest().filter(|newest| *newest < at)
             && count_differing(mirror, &part, None, newest, content).await == Some(0)
         {
-            return CheckResult::Equal;
+            return Some(0);
         }
         let catch_up = async {
             // Ignore a failed probe: the mirror may still reach the revision.
             let _ = mirror.feed().newest(true).await;
             mirror.reached(at).await;
         };
-        if timeout(CATCH_UP_TIMEOUT, catch_up).await.is_err() {
-            return CheckResult::Inconclusive;
-        }
+        timeout(CATCH_UP_TIMEOUT, catch_up).await.ok()?;
         let differing = count_differing(mirror, &part, None, at, content).await;
-        match differing.filter(|_| mirror.shards().history() == Some(*history)) {
-            Some(0) => CheckResult::Equal,
-            Some(count) => CheckResult::Differs(count),
-            None => CheckResult::Inconclusive,
-        }
+        differing.filter(|_| mirror.shards().history() == Some(*history))
     }
 
     /// Invalidates `history` on all feeds until no node holds it. Retries because a node's feed may be

@@ -32,15 +32,6 @@ use crate::shards::Shards;
 /// The delay before retrying a failed start.
 const START_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The reason why a mirror ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum EndReason {
-    /// It reached the idle timeout or was evicted.
-    Idle,
-    /// The resource was removed, changed or is forbidden to weir.
-    Gone,
-}
-
 impl Mirrors {
     /// Runs a mirror until it ends, retrying failed starts, and then unregisters it.
     pub(super) async fn run_mirror(self: Arc<Self>, entry: Arc<Entry>) {
@@ -80,17 +71,18 @@ impl Mirrors {
                 Backing::Nodes(peers) => self.serve_remote(entry, peers).await,
             }
         };
+        let idle_timeout = (!self.is_pinned(id)).then_some(self.idle_timeout);
         let result = tokio::select! {
             biased;
-            () = entry.usage.until_idle((!self.is_pinned(id)).then_some(self.idle_timeout)) => Ok(EndReason::Idle),
-            result = serve => result.map(|()| EndReason::Gone),
+            () = entry.usage.until_idle(idle_timeout) => Ok("idle or evicted"),
+            result = serve => result.map(|()| "resource removed, changed or forbidden"),
         };
         entry.health.send_replace(Health::Live);
         if let Backing::Nodes(peers) = &self.backing {
             peers.all().iter().for_each(|peer| peer.detach(id));
         }
         let reason = result?;
-        info!(resource = %id, ?reason, "mirror ended");
+        info!(resource = %id, reason, "mirror ended");
         Ok(())
     }
 

@@ -66,13 +66,7 @@ pub struct Proofs {
 impl Proof {
     /// The value in metric labels and in the `Weir-Answered-By` header.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Revision => "revision",
-            Self::Comparison => "comparison",
-            Self::CatchUp => "catch-up",
-            Self::List => "list",
-            Self::Tick => "tick",
-        }
+        self.answered_by().trim_start_matches("mirror; ")
     }
 
     /// The value of the header `Weir-Answered-By`.

@@ -73,11 +73,11 @@ impl Snapshot {
     pub(super) async fn open(
         shards: &Shards,
         interest: Arc<Interest>,
-        history: History,
         at: ResourceVersion,
         from: Option<SnapshotStart>,
         wanted: SlotSet,
     ) -> Result<Self, ShardReadError> {
+        let history = shards.history().ok_or(ShardReadError::Empty)?;
         let slots = shards.slots().iter().map(|shard| (*shard, shard.intersection(&wanted)));
         let readers = slots.filter(|(_, slots)| !slots.is_empty()).map(|(shard, slots)| ShardReader {
             shard,

@@ -25,36 +25,22 @@ pub struct MemoryMetrics {
 impl MemoryMetrics {
     /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
-        let Self {
-            limit,
-            accounted,
-            responses,
-            windows,
-            idle_mirrors,
-            young_windows,
-            abandoned,
-            lists,
-            watches,
-        } = self;
-        registry.register("memory_limit_bytes", "Memory limit for mirrors, in bytes", limit.clone());
+        registry.register("memory_limit_bytes", "Memory limit for mirrors, in bytes", self.limit.clone());
         let help = "Bytes that count against the memory limit";
-        registry.register("memory_accounted_bytes", help, accounted.clone());
-        let mut add = |name: &str, help: &str, counter: &Counter| {
-            registry.register(name, help, counter.clone());
-        };
-        let help = "Times that shared gzip lists were dropped at the memory limit";
-        add("memory_answers_dropped", help, responses);
-        add("memory_windows_cut", "Times that windows were trimmed at the memory limit", windows);
-        add(
-            "memory_mirrors_ended",
-            "Times that unused mirrors were stopped at the memory limit",
-            idle_mirrors,
-        );
-        let help = "Times that windows were trimmed below 75 s at the memory limit";
-        add("memory_young_windows_cut", help, young_windows);
-        add("memory_mirrors_abandoned", "Times that mirrors were abandoned at the memory limit", abandoned);
-        add("memory_lists_refused", "Times that the memory limit began to reject new lists", lists);
-        add("memory_watches_refused", "Times that the memory limit began to reject new watches", watches);
+        registry.register("memory_accounted_bytes", help, self.accounted.clone());
+        for (name, event, counter) in [
+            ("memory_answers_dropped", "shared gzip lists were dropped", &self.responses),
+            ("memory_windows_cut", "windows were trimmed", &self.windows),
+            ("memory_mirrors_ended", "unused mirrors were stopped", &self.idle_mirrors),
+            ("memory_young_windows_cut", "windows were trimmed below 75 s", &self.young_windows),
+            ("memory_mirrors_abandoned", "mirrors were abandoned", &self.abandoned),
+        ] {
+            registry.register(name, format!("Times that {event} at the memory limit"), counter.clone());
+        }
+        let help = "Times that the memory limit began to reject new lists";
+        registry.register("memory_lists_refused", help, self.lists.clone());
+        let help = "Times that the memory limit began to reject new watches";
+        registry.register("memory_watches_refused", help, self.watches.clone());
     }
 
     pub(super) fn reclaims(&self, step: ReclaimStep) -> &Counter {
