@@ -51,7 +51,7 @@ pub(crate) fn quote_in_time(text: &str) -> String {
         match byte {
             b'"' | b'\\' => quoted.extend(['\\', char::from(byte)]),
             b' '..=0x7f => quoted.push(char::from(byte)),
-            _ => push_byte(&mut quoted, byte),
+            _ => write!(quoted, "\\x{byte:02x}").expect("writing to a String cannot fail"),
         }
     }
     quoted.push('"');
@@ -83,10 +83,6 @@ fn push_quoted(quoted: &mut String, character: char) {
         _ => return push_code(quoted, character),
     };
     quoted.push_str(short);
-}
-
-fn push_byte(quoted: &mut String, byte: u8) {
-    write!(quoted, "\\x{byte:02x}").expect("writing to a String cannot fail");
 }
 
 fn push_code(quoted: &mut String, character: char) {

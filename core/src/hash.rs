@@ -54,11 +54,6 @@ impl HashRange {
         self.last as u128 + 1
     }
 
-    /// The inclusive end.
-    pub(crate) const fn last(self) -> u64 {
-        self.last
-    }
-
     /// Whether `hash` lies in the range.
     pub const fn contains(self, hash: u64) -> bool {
         self.first <= hash && hash <= self.last

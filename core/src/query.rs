@@ -81,7 +81,7 @@ impl Query {
     }
 
     fn decode(&mut self, text: &str) -> String {
-        let spaced = with_spaces(text);
+        let spaced = if text.contains('+') { Cow::from(text.replace('+', " ")) } else { Cow::from(text) };
         let bytes = Cow::from(percent_encoding::percent_decode_str(&spaced)).into_owned();
         String::from_utf8(bytes).unwrap_or_else(|error| {
             self.has_invalid_utf8 = true;
@@ -104,10 +104,6 @@ pub(crate) fn is_well_escaped(text: &str) -> bool {
     let bytes = text.as_bytes();
     memchr::memchr_iter(b'%', bytes)
         .all(|at| bytes.get(at + 1..at + 3).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit)))
-}
-
-fn with_spaces(text: &str) -> Cow<'_, str> {
-    if text.contains('+') { text.replace('+', " ").into() } else { text.into() }
 }
 
 /// Decodes valid percent escapes and leaves invalid ones unchanged.

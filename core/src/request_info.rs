@@ -179,9 +179,12 @@ impl RequestInfo {
             return;
         }
         if self.name.is_empty() && self.verb == Verb::Get {
-            let options = CollectionOptions::decode(query);
-            self.verb = if options.is_watch { Verb::Watch } else { Verb::List };
-            self.name = options.name;
+            self.verb = if query.get("watch").is_some_and(is_true) { Verb::Watch } else { Verb::List };
+            // If the options are invalid, kube-apiserver keeps only `watch`.
+            let selector =
+                ListOptions::decode(query).map(|options| options.field_selector).unwrap_or_default();
+            let name = selector.exact("metadata.name").filter(|name| is_path_segment(name));
+            self.name = name.unwrap_or_default().to_owned();
         }
         if self.name.is_empty() && self.verb == Verb::Delete {
             self.verb = Verb::DeleteCollection;
@@ -190,27 +193,6 @@ impl RequestInfo {
             self.field_selector = query.get("fieldSelector").map(str::to_owned);
             self.label_selector = query.get("labelSelector").map(str::to_owned);
         }
-    }
-}
-
-/// The list options that kube-apiserver reads before authorization.
-struct CollectionOptions {
-    is_watch: bool,
-    /// The name that the field selector requires, or empty.
-    name: String,
-}
-
-// === impl CollectionOptions ===
-
-impl CollectionOptions {
-    /// Never fails: if the options are invalid, kube-apiserver keeps only `watch`.
-    fn decode(query: &Query) -> Self {
-        let Ok(options) = ListOptions::decode(query) else {
-            let is_watch = query.get("watch").is_some_and(is_true);
-            return Self { is_watch, name: String::new() };
-        };
-        let name = options.field_selector.exact("metadata.name").filter(|name| is_path_segment(name));
-        Self { is_watch: options.watch, name: name.unwrap_or_default().to_owned() }
     }
 }
 

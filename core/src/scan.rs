@@ -200,6 +200,13 @@ impl fmt::Display for Part {
 // === impl ScannedObject ===
 
 impl ScannedObject<'_> {
+    /// Sorts the labels by key and keeps the last of any duplicates.
+    pub(crate) fn sort_labels(&mut self) {
+        self.labels.reverse();
+        self.labels.sort_by(|(a, _), (b, _)| a.value.cmp(&b.value));
+        self.labels.dedup_by(|(a, _), (b, _)| a.value == b.value);
+    }
+
     /// The value of a label.
     pub fn label(&self, key: &str) -> Option<&str> {
         let at = self.labels.binary_search_by(|(found, _)| found.value.as_ref().cmp(key)).ok()?;

@@ -135,7 +135,7 @@ impl fmt::Debug for SlotSet {
 impl HashRange {
     /// The slots that overlap the range.
     pub fn slots(self) -> SlotSet {
-        SlotSet::run(Slot::of(self.start()), Slot::of(self.last()))
+        SlotSet::run(Slot::of(self.start()), Slot::of((self.end() - 1) as u64))
     }
 }
 

@@ -39,7 +39,7 @@ fn terms_are_split_and_unescaped() {
         selector
             .requirements()
             .iter()
-            .map(|one| (one.label.clone(), one.operator.to_string(), one.value.clone()))
+            .map(|term| (term.label.clone(), term.operator.to_string(), term.value.clone()))
             .collect()
     };
     let term = |label: &str, sign: &str, value: &str| (label.to_owned(), sign.to_owned(), value.to_owned());

@@ -113,8 +113,11 @@ fn reports_all_invalid_values_together() {
 #[test]
 fn exposes_sorted_requirements() {
     let selector = LabelSelector::parse("b in (y,x),a=1,c>5").unwrap();
-    let found: Vec<_> =
-        selector.requirements().iter().map(|one| (one.key(), one.operator().clone())).collect();
+    let found: Vec<_> = selector
+        .requirements()
+        .iter()
+        .map(|requirement| (requirement.key(), requirement.operator().clone()))
+        .collect();
     assert_eq!(
         found,
         [

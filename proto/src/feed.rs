@@ -16,7 +16,7 @@ pub use prove::{Entry, Proof, Prove};
 use crate::error::ProtocolError;
 use crate::hello::{Protocol, ProtocolRange};
 use crate::parts::{
-    Interval, MirrorRange, convert_all, mirror, object, objects, required, slots, statement, wire_objects,
+    MirrorRange, convert_all, mirror, object, objects, required, slots, statement, wire_objects,
 };
 use crate::wire;
 
@@ -132,9 +132,11 @@ impl FeedResponse {
             Message::Subscribed(subscribed) => Self::Subscribed(subscribed.try_into()?),
             Message::Statement(encoded) => {
                 let range = MirrorRange { mirror: mirror(encoded.mirror)?, slots: slots(encoded.slots)? };
-                let interval = Interval { source: encoded.source, after: encoded.after, to: encoded.to };
                 let events = convert_all(encoded.events, |event| change(event, schema))?;
-                Self::Statement { range, statement: statement(&interval, events)? }
+                Self::Statement {
+                    range,
+                    statement: statement(encoded.source, encoded.after, encoded.to, events)?,
+                }
             }
             Message::List(chunk) => Self::List {
                 source: SourceId(chunk.source),

@@ -19,10 +19,10 @@ pub const BATCH_BYTES: usize = 256 << 10;
 /// `max_decoding_message_size` of every server. Requests carry no objects.
 pub const MAX_MESSAGE_BYTES: usize = 8 << 20;
 
-/// The largest object that is mirrored. The apiserver accepts 3 MiB in a request, and JSON escapes a byte with up to six:
-/// 18 MiB. A larger object fails the feed, and the resource passes through.
+/// The largest object that is mirrored. The apiserver accepts 3 MiB in a request, and JSON escapes a byte
+/// with up to six: 18 MiB. A larger object fails the feed, and the resource passes through.
 pub const MAX_OBJECT_BYTES: usize = 32 << 20;
 
-/// `max_decoding_message_size` of every client. A response holds at most [`BATCH_BYTES`] and one more event, which has two
-/// objects and up to 1.2 MB of tags.
+/// `max_decoding_message_size` of every client. A response holds at most [`BATCH_BYTES`] and one more
+/// event, which has two objects and up to 1.2 MB of tags.
 pub const MAX_RESPONSE_BYTES: usize = 2 * MAX_OBJECT_BYTES + MAX_MESSAGE_BYTES;

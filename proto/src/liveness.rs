@@ -18,7 +18,8 @@ pub struct ReportRequest;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeedReports(pub Vec<(MirrorId, FeedReport)>);
 
-/// The state of one feed. A copy that has reached `position` holds everything that upstream had sent `since_working` ago.
+/// The state of one feed. A copy that has reached `position` holds everything that upstream had sent
+/// `since_working` ago.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FeedReport {
     /// The feed's current phase.

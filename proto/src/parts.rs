@@ -23,13 +23,6 @@ pub struct MirrorRange {
     pub slots: SlotSet,
 }
 
-/// A statement's source and interval, as they appear on the wire.
-pub(crate) struct Interval {
-    pub(crate) source: u64,
-    pub(crate) after: u64,
-    pub(crate) to: u64,
-}
-
 // === presence ===
 
 pub(crate) fn required<T>(value: Option<T>, field: &'static str) -> Result<T, ProtocolError> {
@@ -198,7 +191,7 @@ pub(crate) fn objects(
     objects: Vec<wire::Object>,
     schema: &ObjectSchema,
 ) -> Result<Vec<Arc<Object>>, ProtocolError> {
-    convert_all(objects, |one| object(Some(one), schema))
+    convert_all(objects, |encoded| object(Some(encoded), schema))
 }
 
 pub(crate) fn wire_objects(objects: &[Arc<Object>]) -> Vec<wire::Object> {
@@ -207,12 +200,14 @@ pub(crate) fn wire_objects(objects: &[Arc<Object>]) -> Vec<wire::Object> {
 
 /// Builds a statement, checking that the events' revisions increase within the interval.
 pub(crate) fn statement<E: Event>(
-    interval: &Interval,
+    source: u64,
+    after: u64,
+    to: u64,
     events: Vec<E>,
 ) -> Result<Statement<E>, ProtocolError> {
-    let after = ResourceVersion::new(interval.after);
-    let to = ResourceVersion::new(interval.to);
-    Statement::new(SourceId(interval.source), after, to, events)
+    let after = ResourceVersion::new(after);
+    let to = ResourceVersion::new(to);
+    Statement::new(SourceId(source), after, to, events)
         .map_err(|_| ProtocolError::Invalid("statement.events"))
 }
 
@@ -261,13 +256,13 @@ impl TryFrom<wire::Window> for Window {
 impl From<&ShardReadError> for wire::Unanswered {
     fn from(error: &ShardReadError) -> Self {
         use wire::unanswered::Why;
-        let why = match error {
+        let reason = match error {
             ShardReadError::TooOld { floor } => Why::TooOld(floor.get()),
             ShardReadError::NotReached { frontier } => Why::NotReached(frontier.get()),
             ShardReadError::NotMine => Why::NotMine(wire::Nothing {}),
             ShardReadError::Empty => Why::Empty(wire::Nothing {}),
         };
-        Self { why: Some(why) }
+        Self { why: Some(reason) }
     }
 }
 

@@ -89,16 +89,12 @@ impl BookmarkTemplate {
         };
         let version = r#""resourceVersion":""#;
         let annotation = format!(r#""annotations":{{{END_ENTRY}}}"#);
-        let plain = SplitObject::new(format!(r#"{{{type_meta},"metadata":{{{version}"#), r#""}}"#.to_owned());
-        let end = match spec.layout() {
-            JsonLayout::Struct | JsonLayout::Metadata => SplitObject::new(
-                format!(r#"{{{type_meta},"metadata":{{{version}"#),
-                format!(r#"",{annotation}}}}}"#),
-            ),
-            JsonLayout::Alphabetical => SplitObject::new(
-                format!(r#"{{{type_meta},"metadata":{{{annotation},{version}"#),
-                r#""}}"#.to_owned(),
-            ),
+        let head = format!(r#"{{{type_meta},"metadata":{{"#);
+        let plain = SplitObject::new(format!("{head}{version}"), r#""}}"#.to_owned());
+        let end = if spec.layout() == JsonLayout::Alphabetical {
+            SplitObject::new(format!("{head}{annotation},{version}"), r#""}}"#.to_owned())
+        } else {
+            SplitObject::new(format!("{head}{version}"), format!(r#"",{annotation}}}}}"#))
         };
         Self::from_parts(plain, end)
     }
@@ -162,23 +158,16 @@ impl SplitObject {
 /// Removes the initial-events-end annotation from a JSON bookmark. A text search is safe because upstream
 /// writes compact JSON and a bookmark contains no user data.
 fn without_end_annotation(object: &str) -> Option<String> {
-    let at = object.find(END_ENTRY)?;
-    let head = &object[..at];
-    let tail = &object[at + END_ENTRY.len()..];
-    let (head, tail) = match (head.strip_suffix(','), tail.strip_prefix(',')) {
-        (Some(head), _) => (head, tail),
-        (None, Some(tail)) => (head, tail),
-        (None, None) => {
-            let head = head.strip_suffix(r#""annotations":{"#)?;
-            let tail = tail.strip_prefix('}')?;
-            match (head.strip_suffix(','), tail.strip_prefix(',')) {
-                (Some(head), _) => (head, tail),
-                (None, Some(tail)) => (head, tail),
-                (None, None) => (head, tail),
-            }
-        }
-    };
-    Some(format!("{head}{tail}"))
+    let (mut head, mut tail) = object.split_once(END_ENTRY)?;
+    if !head.ends_with(',') && !tail.starts_with(',') {
+        // It is the only annotation, so the whole map goes.
+        head = head.strip_suffix(r#""annotations":{"#)?;
+        tail = tail.strip_prefix('}')?;
+    }
+    Some(match head.strip_suffix(',') {
+        Some(head) => format!("{head}{tail}"),
+        None => format!("{head}{}", tail.strip_prefix(',').unwrap_or(tail)),
+    })
 }
 
 #[cfg(test)]

@@ -26,14 +26,7 @@ pub(crate) fn scan<'a>(bytes: &'a [u8], paths: &NumberPaths) -> Result<ScannedOb
     let found = ScannedObject { fields: vec![None; paths.len()], ..ScannedObject::default() };
     let mut scanner = ProtobufScanner { bytes, found };
     scanner.object(Fields::new(bytes)?, paths.root())?;
-    scanner.found.labels.sort_by(|(a, _), (b, _)| a.value.cmp(&b.value));
-    scanner.found.labels.dedup_by(|later, earlier| {
-        let is_same = later.0.value == earlier.0.value;
-        if is_same {
-            earlier.1 = later.1.clone();
-        }
-        is_same
-    });
+    scanner.found.sort_labels();
     Ok(scanner.found)
 }
 
@@ -126,7 +119,7 @@ impl<'a> ProtobufScanner<'a> {
 
     /// Records the value for the paths that end at `node`.
     fn record_value(&mut self, node: &NumberNode, value: Value) -> Result<(), ScanError> {
-        for (path, format) in node.ends() {
+        for (path, format) in &node.ends {
             let text = match value {
                 Value::Bytes(span) => Some(self.text(span)?),
                 Value::Varint(number) => number_text(number, *format),

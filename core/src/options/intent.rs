@@ -140,8 +140,7 @@ impl ListOptions {
         if self.resource_version.is_empty() {
             return Ok(ListIntent { at: ListAt::Latest(Freshness::Consistent), limit });
         }
-        let version = self
-            .version()
+        let version = parse_version(&self.resource_version)
             .map_err(|error| Status::bad_request(format!("invalid resource version: {error}")))?;
         let is_page = limit.is_some() && self.resource_version != "0";
         let is_exact = match self.resource_version_match.as_str() {
@@ -177,7 +176,8 @@ impl ListOptions {
                 if self.send_initial_events.is_some() { Freshness::Consistent } else { Freshness::Any };
             return Ok(self.watch_of(freshness));
         }
-        let version = self.version().map_err(|error| Status::bad_request(error.to_string()))?;
+        let version =
+            parse_version(&self.resource_version).map_err(|error| Status::bad_request(error.to_string()))?;
         if version.is_zero() {
             return Ok(self.watch_of(Freshness::Any));
         }
@@ -199,10 +199,6 @@ impl ListOptions {
             Some(true) => WatchIntent::State { freshness, has_end_bookmark: self.allow_watch_bookmarks },
             None => WatchIntent::State { freshness, has_end_bookmark: false },
         }
-    }
-
-    fn version(&self) -> Result<ResourceVersion, VersionError> {
-        parse_version(&self.resource_version)
     }
 }
 

@@ -37,7 +37,7 @@ impl<'a, 'p> JsonScanner<'a, 'p> {
         self.object(Position::Root, Some(self.paths.root()))?;
         self.cursor.end()?;
         if self.has_unsorted_labels {
-            sort_labels(&mut self.found.labels);
+            self.found.sort_labels();
         }
         Ok(self.found)
     }
@@ -247,11 +247,4 @@ impl Position {
         let expected = if self.holds_objects() { b'{' } else { b'"' };
         if first == expected || first == b'n' { Ok(()) } else { Err(ScanError::WrongType(part)) }
     }
-}
-
-/// Sorts labels by key and keeps the last of any duplicates.
-fn sort_labels(labels: &mut Vec<(Text<'_>, Text<'_>)>) {
-    labels.reverse();
-    labels.sort_by(|(a, _), (b, _)| a.value.cmp(&b.value));
-    labels.dedup_by(|(a, _), (b, _)| a.value == b.value);
 }

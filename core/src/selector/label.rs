@@ -116,32 +116,20 @@ impl LabelRequirement {
     pub fn exact(&self) -> Option<&str> {
         match &self.operator {
             LabelOperator::In(values) if values.len() == 1 => values.first().map(String::as_str),
-            LabelOperator::In(_)
-            | LabelOperator::NotIn(_)
-            | LabelOperator::Exists
-            | LabelOperator::DoesNotExist
-            | LabelOperator::GreaterThan(_)
-            | LabelOperator::LessThan(_) => None,
+            _ => None,
         }
     }
 
     /// Whether a label value satisfies the requirement. `None` means that the label is absent.
     pub fn accepts(&self, value: Option<&str>) -> bool {
-        match (&self.operator, value) {
-            (LabelOperator::In(values), Some(value)) => contains(values, value),
-            (LabelOperator::NotIn(values), Some(value)) => !contains(values, value),
-            (LabelOperator::GreaterThan(bound), Some(value)) => is_number(value, |number| number > *bound),
-            (LabelOperator::LessThan(bound), Some(value)) => is_number(value, |number| number < *bound),
-            (LabelOperator::Exists, Some(_))
-            | (LabelOperator::NotIn(_) | LabelOperator::DoesNotExist, None) => true,
-            (LabelOperator::DoesNotExist, Some(_))
-            | (
-                LabelOperator::In(_)
-                | LabelOperator::Exists
-                | LabelOperator::GreaterThan(_)
-                | LabelOperator::LessThan(_),
-                None,
-            ) => false,
+        let number = || value?.parse::<i64>().ok();
+        match &self.operator {
+            LabelOperator::In(values) => value.is_some_and(|value| contains(values, value)),
+            LabelOperator::NotIn(values) => value.is_none_or(|value| !contains(values, value)),
+            LabelOperator::Exists => value.is_some(),
+            LabelOperator::DoesNotExist => value.is_none(),
+            LabelOperator::GreaterThan(bound) => number().is_some_and(|number| number > *bound),
+            LabelOperator::LessThan(bound) => number().is_some_and(|number| number < *bound),
         }
     }
 }
@@ -168,8 +156,4 @@ impl fmt::Display for LabelRequirement {
 
 fn contains(values: &[String], value: &str) -> bool {
     values.binary_search_by(|candidate| candidate.as_str().cmp(value)).is_ok()
-}
-
-fn is_number(value: &str, predicate: impl Fn(i64) -> bool) -> bool {
-    value.parse().is_ok_and(predicate)
 }

@@ -53,13 +53,7 @@ fn bound(which: Bound, expr: &Expr) -> Result<u128, ShardSelectorError> {
     let text = match expr {
         Expr::Literal(Literal::Text(text)) => text,
         Expr::Literal(Literal::Other(type_name)) => return Err(ShardSelectorError::NoText(which, type_name)),
-        Expr::Or(_)
-        | Expr::Call { .. }
-        | Expr::Name(_)
-        | Expr::Member { .. }
-        | Expr::List
-        | Expr::Map
-        | Expr::Message => return Err(ShardSelectorError::NoLiteral(which, expr.kind())),
+        _ => return Err(ShardSelectorError::NoLiteral(which, expr.kind())),
     };
     let Some(digits) = text.strip_prefix("0x") else {
         return Err(ShardSelectorError::NoPrefix(which, text.clone()));

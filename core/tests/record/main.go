@@ -25,28 +25,28 @@ import (
 	"k8s.io/apiserver/pkg/storage"
 )
 
-// answer is one line of a data file: the input under "in", and the results.
-type answer map[string]any
+// result is one line of a data file: the input under "in", and the results.
+type result map[string]any
 
 func main() {
 	if len(os.Args) != 2 {
 		fmt.Fprintln(os.Stderr, "usage: record FOLDER")
 		os.Exit(2)
 	}
-	for name, ask := range map[string]func(string) (answer, error){
+	for name, evaluate := range map[string]func(string) (result, error){
 		"continue_tokens": token,
 		"statuses":        status,
 		"accepts":         accept,
 		"request_infos":   requestInfo,
 	} {
-		if err := rewrite(filepath.Join(os.Args[1], name+".jsonl"), ask); err != nil {
+		if err := rewrite(filepath.Join(os.Args[1], name+".jsonl"), evaluate); err != nil {
 			fmt.Fprintf(os.Stderr, "%s: %v\n", name, err)
 			os.Exit(1)
 		}
 	}
 }
 
-func rewrite(path string, ask func(string) (answer, error)) error {
+func rewrite(path string, evaluate func(string) (result, error)) error {
 	old, err := os.ReadFile(path)
 	if err != nil {
 		return err
@@ -63,7 +63,7 @@ func rewrite(path string, ask func(string) (answer, error)) error {
 		if err := json.Unmarshal(lines.Bytes(), &line); err != nil {
 			return err
 		}
-		found, err := ask(line.In)
+		found, err := evaluate(line.In)
 		if err != nil {
 			return fmt.Errorf("%s: %w", line.In, err)
 		}
@@ -78,16 +78,16 @@ func rewrite(path string, ask func(string) (answer, error)) error {
 	return os.WriteFile(path, fresh.Bytes(), 0o644)
 }
 
-func token(text string) (answer, error) {
+func token(text string) (result, error) {
 	key, rv, err := storage.DecodeContinue(text, "")
 	if err != nil {
-		return answer{"error": err.Error()}, nil
+		return result{"error": err.Error()}, nil
 	}
-	return answer{"key": key, "rv": rv}, nil
+	return result{"key": key, "rv": rv}, nil
 }
 
 // status omits the encodings that fail: YAML cannot encode control characters.
-func status(text string) (answer, error) {
+func status(text string) (result, error) {
 	var object metav1.Status
 	if err := json.Unmarshal([]byte(text), &object); err != nil {
 		return nil, err
@@ -97,7 +97,7 @@ func status(text string) (answer, error) {
 	asText := func(options jsonserializer.SerializerOptions) runtime.Serializer {
 		return jsonserializer.NewSerializerWithOptions(jsonserializer.DefaultMetaFactory, scheme, scheme, options)
 	}
-	found := answer{}
+	found := result{}
 	for name, serializer := range map[string]runtime.Serializer{
 		"json":   asText(jsonserializer.SerializerOptions{}),
 		"pretty": asText(jsonserializer.SerializerOptions{Pretty: true}),
@@ -147,7 +147,7 @@ func media(subtype string, hasStream bool) runtime.SerializerInfo {
 	return info
 }
 
-func accept(header string) (answer, error) {
+func accept(header string) (result, error) {
 	supported := []runtime.SerializerInfo{
 		media("json", true), media("yaml", false), media("vnd.kubernetes.protobuf", true),
 	}
@@ -165,18 +165,18 @@ func accept(header string) (answer, error) {
 		}
 		return options.Accepted.MediaType + " " + transform + " " + pretty
 	}
-	return answer{
+	return result{
 		"builtin": negotiate(endpoint{}),
 		"custom":  negotiate(endpoint{isCustom: true}),
 		"error":   negotiate(negotiation.DefaultEndpointRestrictions),
 	}, nil
 }
 
-func requestInfo(text string) (answer, error) {
+func requestInfo(text string) (result, error) {
 	method, target, _ := strings.Cut(text, " ")
 	address, err := url.ParseRequestURI(target)
 	if err != nil {
-		return answer{"error": "not a request URI"}, nil
+		return result{"error": "not a request URI"}, nil
 	}
 	factory := request.RequestInfoFactory{
 		APIPrefixes:          sets.NewString("api", "apis"),
@@ -184,9 +184,9 @@ func requestInfo(text string) (answer, error) {
 	}
 	info, err := factory.NewRequestInfo(&http.Request{Method: method, URL: address})
 	if err != nil {
-		return answer{"error": err.Error()}, nil
+		return result{"error": err.Error()}, nil
 	}
-	return answer{"info": []string{
+	return result{"info": []string{
 		fmt.Sprint(info.IsResourceRequest), info.Path, info.Verb, info.APIPrefix, info.APIGroup, info.APIVersion,
 		info.Namespace, info.Resource, info.Subresource, info.Name, info.FieldSelector, info.LabelSelector,
 	}}, nil

@@ -12,9 +12,7 @@ use weir_core::{History, MirrorId, ResourceVersion};
 use crate::error::ProtocolError;
 use crate::hello::{ProtocolRange, check_hello};
 use crate::interest::{NamedInterest, interest};
-use crate::parts::{
-    Interval, MirrorRange, convert_all, event_kind, mirror, object, required, slots, statement,
-};
+use crate::parts::{MirrorRange, convert_all, event_kind, mirror, object, required, slots, statement};
 use crate::wire;
 
 /// A request for the events of an interest in (after, to].
@@ -111,14 +109,16 @@ impl LogResponse {
         Ok(match required(response.message, "log_answer.message")? {
             Message::Statement(encoded) => {
                 let range = MirrorRange { mirror: mirror(encoded.mirror)?, slots: slots(encoded.slots)? };
-                let interval = Interval { source: encoded.source, after: encoded.after, to: encoded.to };
                 let event = |event: wire::InterestEvent| {
                     let kind = event_kind(event.kind)?;
                     let object = object(event.object, schema)?;
                     Ok(InterestEvent { rv: object.rv(), kind, object })
                 };
                 let events = convert_all(encoded.events, event)?;
-                Self::Statement { range, statement: statement(&interval, events)? }
+                Self::Statement {
+                    range,
+                    statement: statement(encoded.source, encoded.after, encoded.to, events)?,
+                }
             }
             Message::Unanswered(error) => Self::Unanswered(error.try_into()?),
         })

@@ -11,7 +11,7 @@ use weir_core::{History, MirrorId, ResourceVersion, SlotSet};
 use super::{MirrorNumber, edit};
 use crate::error::ProtocolError;
 use crate::hello::{Protocol, ProtocolRange};
-use crate::parts::{Interval, convert_all, event_kind, mirror, object, required, slots, statement};
+use crate::parts::{convert_all, event_kind, mirror, object, required, slots, statement};
 use crate::wire;
 
 /// A message in the ordered stream from a shard node to a proxy.
@@ -230,8 +230,12 @@ fn deliveries(
     encoded: wire::SessionStatement,
     schema: &ObjectSchema,
 ) -> Result<Statement<Delivery>, ProtocolError> {
-    let interval = Interval { source: encoded.source, after: encoded.after, to: encoded.to };
-    statement(&interval, convert_all(encoded.events, |event| delivery(event, schema))?)
+    statement(
+        encoded.source,
+        encoded.after,
+        encoded.to,
+        convert_all(encoded.events, |event| delivery(event, schema))?,
+    )
 }
 
 /// Validates an event, which must carry exactly the objects that its tags need.

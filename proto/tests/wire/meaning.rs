@@ -44,7 +44,7 @@ fn a_statement_with_events_outside_its_interval_is_rejected() {
         let mut encoded = feed_statement();
         mutate(&mut encoded);
         let error = read_feed(encoded).unwrap_err();
-        assert_eq!(error, ProtocolError::Invalid("statement.events"), "fault {index}");
+        assert_eq!(error, ProtocolError::Invalid("statement.events"), "mutation {index}");
     }
 }
 

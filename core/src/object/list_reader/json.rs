@@ -18,6 +18,7 @@ use super::{ListEnvelope, ListError, MAX_VALUE_BYTES};
 use capture::Capture;
 
 /// An incremental parser for a JSON list.
+#[derive(Default)]
 pub(super) struct JsonReader {
     /// Buffered input.
     buffer: Vec<u8>,
@@ -31,7 +32,9 @@ pub(super) struct JsonReader {
 }
 
 /// The parser state: the token expected at the next non-whitespace byte.
+#[derive(Default)]
 enum Expecting {
+    #[default]
     List,
     KeyOrEnd,
     Key,
@@ -81,19 +84,6 @@ struct ShardInfo {
 }
 
 // === impl JsonReader ===
-
-impl Default for JsonReader {
-    fn default() -> Self {
-        Self {
-            buffer: Vec::new(),
-            at: 0,
-            dropped: 0,
-            expecting: Expecting::List,
-            has_items: false,
-            envelope: ListEnvelope::default(),
-        }
-    }
-}
 
 impl JsonReader {
     /// Appends a chunk of the body. Drain `next_item` before pushing the next one.

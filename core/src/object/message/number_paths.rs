@@ -13,7 +13,7 @@ pub(crate) struct NumberPaths {
 #[derive(Clone, Debug, Default)]
 pub(super) struct NumberNode {
     /// The index and value format of each path that ends here.
-    ends: Vec<(usize, FieldValue)>,
+    pub(super) ends: Vec<(usize, FieldValue)>,
     children: Vec<(u32, NumberNode)>,
 }
 
@@ -50,11 +50,6 @@ impl NumberNode {
     /// The child for this field number.
     pub(super) fn child(&self, number: u32) -> Option<&Self> {
         self.children.iter().find(|(found, _)| *found == number).map(|(_, node)| node)
-    }
-
-    /// The paths that end here.
-    pub(super) fn ends(&self) -> &[(usize, FieldValue)] {
-        &self.ends
     }
 
     /// Whether the node has children.

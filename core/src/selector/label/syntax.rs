@@ -21,11 +21,7 @@ pub(crate) fn check_key(key: &str) -> Result<(), String> {
     let errors = match (parts.next(), parts.next(), parts.next()) {
         (Some(name), None, None) => name_errors(name),
         (Some(prefix), Some(name), None) => [prefix_errors(prefix), name_errors(name)].concat(),
-        (first, second, third) => {
-            debug_assert!(
-                first.is_some() && second.is_some() && third.is_some(),
-                "split yields at least one part"
-            );
+        _ => {
             vec![format!(
                 "a valid label key {NAME} with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')"
             )]

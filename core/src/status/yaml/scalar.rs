@@ -7,6 +7,8 @@
 
 use std::fmt::Write;
 
+use super::push_indent;
+
 /// Plain scalars that do not parse as strings, including the YAML 1.1 booleans.
 const WORDS: [&str; 33] = [
     "", "~", "null", "Null", "NULL", "y", "Y", "yes", "Yes", "YES", "true", "True", "TRUE", "on", "On", "ON",
@@ -236,7 +238,7 @@ fn push_folded(out: &mut String, text: &str, indent: usize, style: Style) {
             column = 0;
         } else {
             if previous.is_some_and(is_break) {
-                push_blanks(out, indent);
+                push_indent(out, indent);
                 column = indent;
             }
             if character == '\'' && style == Style::Single {
@@ -320,7 +322,7 @@ fn push_literal(out: &mut String, text: &str, indent: usize) {
     let mut at_start = true;
     for character in text.strip_suffix('\n').unwrap_or(text).chars() {
         if at_start && !is_break(character) {
-            push_blanks(out, indent);
+            push_indent(out, indent);
         }
         out.push(character);
         at_start = is_break(character);
@@ -329,9 +331,5 @@ fn push_literal(out: &mut String, text: &str, indent: usize) {
 
 fn push_line(out: &mut String, indent: usize) {
     out.push('\n');
-    push_blanks(out, indent);
-}
-
-fn push_blanks(out: &mut String, count: usize) {
-    out.extend(std::iter::repeat_n(' ', count));
+    push_indent(out, indent);
 }
