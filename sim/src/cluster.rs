@@ -188,7 +188,7 @@ impl Cluster {
     ///
     /// 410 for a compacted revision, 504 for one that the instance has not reached.
     pub fn list(&mut self, id: InstanceId, query: &ListQuery, wait: WaitState) -> Result<Step<Page>, Status> {
-        self.reader(id, query.resource).list(query.resource, query, wait)
+        self.reader(id, query.resource).list(query, wait)
     }
 
     /// Serves a get from an instance.

@@ -104,12 +104,8 @@ pub(crate) fn no_such_resource() -> Status {
 
 /// 405.
 pub(crate) fn method_not_allowed() -> Status {
-    let status = Status::new(
-        405,
-        "MethodNotAllowed",
-        "the server does not allow this method on the requested resource",
-    );
-    Status { details: Some(Details::default()), ..status }
+    let message = "the server does not allow this method on the requested resource";
+    Status::new(405, "MethodNotAllowed", message).with_details(Details::default())
 }
 
 fn object_error(info: &ResourceInfo, name: &str, code: u16, reason: &'static str, message: String) -> Status {

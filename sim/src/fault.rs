@@ -180,7 +180,8 @@ impl Rules {
         self.throttled.as_ref().filter(|(filter, _)| filter.covers(verb, resource)).map(|(_, rate)| *rate)
     }
 
-    /// Consumes one use of the first matching rule whose effect `select` accepts, and returns the result of `select`.
+    /// Consumes one use of the first matching rule whose effect `select` accepts, and returns
+    /// its result.
     pub(crate) fn take<T>(
         &mut self,
         verb: &str,
@@ -195,9 +196,9 @@ impl Rules {
         selected
     }
 
-    /// Consumes one use of a matching rule with effect `wanted`. Returns whether there was one.
-    pub(crate) fn take_one(&mut self, verb: &str, resource: Option<ResourceId>, wanted: Effect) -> bool {
-        self.take(verb, resource, |effect| (effect == wanted).then_some(())).is_some()
+    /// Consumes one use of a matching rule with effect `expected`. Returns whether there was one.
+    pub(crate) fn take_one(&mut self, verb: &str, resource: Option<ResourceId>, expected: Effect) -> bool {
+        self.take(verb, resource, |effect| (effect == expected).then_some(())).is_some()
     }
 }
 

@@ -178,11 +178,9 @@ impl Instance {
 
     /// Restarts at the log's current revision, aborting all watches and discarding the watch history.
     pub(crate) fn restart(&mut self, log: &Log) {
-        let pace = self.pace;
-        let release = self.release;
-        let epoch = self.epoch + 1;
+        let Self { pace, release, epoch, .. } = *self;
         let ends = std::mem::take(&mut self.ends);
         let last_end = StreamEnd::Broken;
-        *self = Self { pace, release, epoch, ends, last_end, ..Self::starting_on(log) };
+        *self = Self { pace, release, epoch: epoch + 1, ends, last_end, ..Self::starting_on(log) };
     }
 }

@@ -150,12 +150,8 @@ impl InstanceReader<'_> {
     /// # Errors
     ///
     /// 410 for a compacted revision, 504 for one that the instance has not reached.
-    pub(crate) fn list(
-        &mut self,
-        resource: ResourceId,
-        query: &ListQuery,
-        wait: WaitState,
-    ) -> Result<Step<Page>, Status> {
+    pub(crate) fn list(&mut self, query: &ListQuery, wait: WaitState) -> Result<Step<Page>, Status> {
+        let resource = query.resource;
         let min_revision = query.version.min_revision();
         if !self.info.is_cached() {
             return self.list_uncached(query).map(Step::Ready);
@@ -251,11 +247,7 @@ impl InstanceReader<'_> {
                 let token = ContinueToken { rv: TokenVersion::Latest, start: query.start.clone() };
                 ExpiredRequest::Page { fresh: token.encode(KeySpelling::Bare) }
             }
-            ListVersion::Any
-            | ListVersion::NotOlderThan(_)
-            | ListVersion::Consistent(_)
-            | ListVersion::Exact(_)
-            | ListVersion::Direct => ExpiredRequest::List,
+            _ => ExpiredRequest::List,
         }))
     }
 

@@ -57,11 +57,11 @@ mod tests {
 
     #[test]
     fn uids_are_version_4_and_deterministic() {
-        let mut one = Seed::new(7);
-        let mut other = Seed::new(7);
+        let mut first = Seed::new(7);
+        let mut second = Seed::new(7);
         for _ in 0..100 {
-            let uid = one.uid();
-            assert_eq!(uid, other.uid());
+            let uid = first.uid();
+            assert_eq!(uid, second.uid());
             assert_eq!((uid.len(), &uid[14..15]), (36, "4"), "{uid}");
             assert!("89ab".contains(&uid[19..20]), "{uid}");
         }

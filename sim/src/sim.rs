@@ -79,7 +79,8 @@ struct Shared {
     cluster: Mutex<Cluster>,
     users: Mutex<Users>,
     requests: Mutex<VecDeque<RequestLine>>,
-    /// User agents that have sent `Accept-Encoding`; at most [`MAX_LOGGED_REQUESTS`], later ones are not recorded.
+    /// User agents that have sent `Accept-Encoding`; at most [`MAX_LOGGED_REQUESTS`], later ones are not
+    /// recorded.
     encoding_agents: Mutex<HashSet<String>>,
     changed: watch::Sender<u64>,
     timing: Timing,
@@ -218,10 +219,6 @@ impl Sim {
     /// wait for.
     pub(crate) fn lock_cluster<T>(&self, action: impl FnOnce(&mut Cluster) -> T) -> T {
         action(&mut self.0.cluster.lock())
-    }
-
-    pub(crate) fn authenticate(&self, authorization: Option<&str>) -> Option<User> {
-        self.0.users.lock().authenticate(authorization)
     }
 
     pub(crate) fn log_request(&self, entry: RequestLine) {

@@ -280,10 +280,8 @@ impl Users {
 
 /// 403 with kube-apiserver's message.
 pub(crate) fn forbidden(user: &User, attributes: &Attributes) -> Status {
-    let forbidden_status = |message: String, details: Details| Status {
-        details: Some(details),
-        ..Status::new(403, "Forbidden", message)
-    };
+    let forbidden_status =
+        |message: String, details| Status::new(403, "Forbidden", message).with_details(details);
     let attributes = match attributes {
         Attributes::Path { verb, path } => {
             let message = format!("forbidden: User \"{}\" cannot {verb} path \"{path}\"", user.name);

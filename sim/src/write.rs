@@ -153,8 +153,11 @@ impl LogWriter<'_> {
         if Object::from_tree(self.info, tree.clone()).bytes() == current.bytes() {
             return Ok(WriteOutcome { object: current, event: None });
         }
-        if stored.get("spec") != tree.get("spec") && stored.at(&["metadata", "generation"]).is_some() {
-            let generation = stored.at(&["metadata", "generation"]).map_or(0, generation);
+        if stored.get("spec") != tree.get("spec")
+            && let Some(generation) = stored.at(&["metadata", "generation"])
+        {
+            let generation =
+                if let Node::Number(number) = generation { number.as_u64().unwrap_or(0) } else { 0 };
             tree.entry("metadata").set("generation", Node::from(generation + 1));
         }
         if is_terminating(&stored) && !has_finalizers(&tree) {
@@ -267,13 +270,6 @@ fn keep_server_fields(stored: &Node, tree: &mut Node) {
             Some(value) => metadata.set(field, value.clone()),
             None => drop(metadata.remove(field)),
         }
-    }
-}
-
-fn generation(node: &Node) -> u64 {
-    match node {
-        Node::Number(number) => number.as_u64().unwrap_or(0),
-        Node::Null | Node::Bool(_) | Node::String(_) | Node::Array(_) | Node::Object(_) => 0,
     }
 }
 

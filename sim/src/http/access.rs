@@ -29,7 +29,8 @@ pub(super) struct ClientCertificate(pub(super) Vec<u8>);
 /// 401 for an unknown token, 400 for malformed impersonation headers, 403 for forbidden impersonation.
 pub(super) fn authenticate(sim: &Sim, parts: &Parts, attributes: &Attributes) -> Result<User, Status> {
     let header = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok());
-    let user = front_proxy_user(sim, parts).or_else(|| sim.authenticate(header(AUTHORIZATION.as_str())));
+    let user = front_proxy_user(sim, parts)
+        .or_else(|| sim.with_users(|users| users.authenticate(header(AUTHORIZATION.as_str()))));
     let user = user.ok_or_else(|| Status::new(401, "Unauthorized", "Unauthorized"))?;
     let values = parts.headers.get_all("impersonate-group").iter();
     let groups: Vec<_> = values.filter_map(|value| value.to_str().ok()).map(str::to_owned).collect();

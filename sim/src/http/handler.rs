@@ -21,8 +21,7 @@ use super::request::{AuthorizedRequest, ResourceRequest, wait_while_frozen};
 use super::response::{self, Reply, ResponseContext};
 use super::route::{PathForm, Route, Target};
 use super::{access, discovery, openapi, reads, reviews, watch, writes};
-use crate::catalog::{ResourceId, ResourceInfo};
-use crate::cluster::Cluster;
+use crate::catalog::ResourceInfo;
 use crate::errors;
 use crate::fault::InstanceId;
 use crate::sim::{RequestLine, Sim};
@@ -59,7 +58,10 @@ pub(super) async fn handle(
         sim.record_accept_encoding(&entry.user_agent);
     }
     let (fault, faults, context) = sim.lock_cluster(|cluster| {
-        let resource = resource_of(cluster, &route);
+        let resource = match &route {
+            Route::Resource(target) => cluster.catalog().find_version(&target.gvr),
+            _ => None,
+        };
         let verb = attributes.verb();
         let warning = resource.and_then(|id| cluster.catalog().info(id).deprecation.clone());
         let rules = cluster.rules(id);
@@ -127,14 +129,7 @@ impl AuthorizedRequest {
                 Reply::Failure(errors::no_such_resource())
             }
             Route::Unknown => Reply::not_found(),
-            Route::Version
-            | Route::Health
-            | Route::CoreVersions
-            | Route::Groups
-            | Route::Group(_)
-            | Route::OpenApi
-            | Route::OpenApiOf(_)
-            | Route::Resources(..) => Reply::Failure(errors::method_not_allowed()),
+            _ => Reply::Failure(errors::method_not_allowed()),
         }
     }
 
@@ -190,21 +185,6 @@ impl ResourceRequest {
             _ => Err(errors::method_not_allowed()),
         };
         result.unwrap_or_else(Reply::Failure)
-    }
-}
-
-fn resource_of(cluster: &mut Cluster, route: &Route) -> Option<ResourceId> {
-    match route {
-        Route::Resource(target) => cluster.catalog().find_version(&target.gvr),
-        Route::Version
-        | Route::Health
-        | Route::CoreVersions
-        | Route::Groups
-        | Route::Group(_)
-        | Route::OpenApi
-        | Route::OpenApiOf(_)
-        | Route::Resources(..)
-        | Route::Unknown => None,
     }
 }
 

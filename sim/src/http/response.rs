@@ -72,7 +72,7 @@ impl ResponseContext {
             }
             Reply::Stream(body) => (200, JSON, body, 0),
             Reply::Failure(status) => {
-                let retry_after = status.details.as_ref().map_or(0, |details| details.retry_after_seconds);
+                let retry_after = status.retry_after_seconds().unwrap_or(0);
                 (status.code, JSON, body::complete(errors.error(&status), faults), retry_after)
             }
         };
@@ -107,15 +107,9 @@ pub(super) fn injected_error(effect: Effect) -> Option<Reply> {
         Effect::NotReady => {
             let status = Status::new(429, "TooManyRequests", "storage is (re)initializing");
             let details = Details { retry_after_seconds: 1, ..Details::default() };
-            Some(Reply::Failure(Status { details: Some(details), ..status }))
+            Some(Reply::Failure(status.with_details(details)))
         }
-        Effect::CutAfter(_)
-        | Effect::EndAfter(_)
-        | Effect::FailWith(..)
-        | Effect::InPieces(_)
-        | Effect::TruncateAt(_)
-        | Effect::SayMore
-        | Effect::SaySynced => None,
+        _ => None,
     }
 }
 

@@ -84,6 +84,7 @@ fn access_review(
     let path = spec.get("nonResourceAttributes");
     let attributes = match (resource, path) {
         (Some(resource), None) => {
+            let selector = resource.text_at(&["fieldSelector", "rawSelector"]).unwrap_or_default();
             let text = |key| resource.text_at(&[key]).unwrap_or_default().to_owned();
             Attributes::Resource(ResourceAttributes {
                 verb: text("verb"),
@@ -92,7 +93,7 @@ fn access_review(
                 subresource: text("subresource"),
                 namespace: text("namespace"),
                 name: text("name"),
-                fields: fields(resource),
+                fields: ResourceAttributes::terms(selector),
             })
         }
         (None, Some(path)) => {
@@ -109,11 +110,6 @@ fn access_review(
         ("spec", spec),
         ("status", object([("allowed", Node::from(is_allowed))])),
     ]))
-}
-
-/// The terms of the field selector of a review.
-fn fields(resource: &Node) -> Vec<String> {
-    ResourceAttributes::terms(resource.text_at(&["fieldSelector", "rawSelector"]).unwrap_or_default())
 }
 
 fn missing_subject() -> Status {

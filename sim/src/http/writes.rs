@@ -16,7 +16,7 @@ use crate::json::{Node, object};
 use crate::log::EventType;
 use crate::object::{Object, StoreKey};
 use crate::read::{ListQuery, ListVersion, Page, Step, WaitState};
-use crate::write::{Op, Preconditions, WriteOutcome};
+use crate::write::{Op, Preconditions};
 
 /// Creates an object.
 pub(super) fn create(request: &ResourceRequest) -> Result<Reply, Status> {
@@ -31,7 +31,7 @@ pub(super) fn create(request: &ResourceRequest) -> Result<Reply, Status> {
         return Err(Status::bad_request(message));
     }
     let namespace = request.target.namespace.clone();
-    let written = apply(request, Op::Create { resource: request.resource, namespace, body })?;
+    let written = request.inner.sim.apply(Op::Create { resource: request.resource, namespace, body })?;
     object_reply(request, 201, &written.object)
 }
 
@@ -48,7 +48,8 @@ pub(super) fn update(request: &ResourceRequest) -> Result<Reply, Status> {
         }
         body = tree;
     }
-    let written = apply(request, Op::Update { resource: request.resource, key: key(request), body })?;
+    let written =
+        request.inner.sim.apply(Op::Update { resource: request.resource, key: key(request), body })?;
     object_reply(request, 200, &written.object)
 }
 
@@ -68,14 +69,16 @@ pub(super) fn patch(request: &ResourceRequest) -> Result<Reply, Status> {
             }
         }
     }
-    let written = apply(request, Op::Patch { resource: request.resource, key: key(request), patch })?;
+    let written =
+        request.inner.sim.apply(Op::Patch { resource: request.resource, key: key(request), patch })?;
     object_reply(request, 200, &written.object)
 }
 
 /// Deletes an object.
 pub(super) fn delete(request: &ResourceRequest) -> Result<Reply, Status> {
     let only_if = preconditions(request)?;
-    let written = apply(request, Op::Delete { resource: request.resource, key: key(request), only_if })?;
+    let written =
+        request.inner.sim.apply(Op::Delete { resource: request.resource, key: key(request), only_if })?;
     let is_gone = written.event.as_ref().is_some_and(|event| event.event == EventType::Deleted);
     if !is_gone {
         return object_reply(request, 200, &written.object);
@@ -115,17 +118,9 @@ pub(super) fn delete_all(request: &ResourceRequest) -> Result<Reply, Status> {
     Ok(Reply::json(200, options.form.list(&request.info, &page)))
 }
 
-fn apply(request: &ResourceRequest, op: Op) -> Result<WriteOutcome, Status> {
-    request.inner.sim.apply(op)
-}
-
 fn object_reply(request: &ResourceRequest, code: u16, object: &Object) -> Result<Reply, Status> {
     let form = ResponseFormat::negotiate(&request.inner.parts.headers, &request.inner.query, &request.info)?;
     Ok(Reply::json(code, form.object(object)))
-}
-
-fn key(request: &ResourceRequest) -> StoreKey {
-    StoreKey::new(request.target.namespace.as_deref(), request.target.name.as_deref().unwrap_or_default())
 }
 
 fn current(request: &ResourceRequest) -> Result<std::sync::Arc<Object>, Status> {
@@ -193,24 +188,24 @@ fn preconditions(request: &ResourceRequest) -> Result<Preconditions, Status> {
     Ok(Preconditions { uid: text("uid"), rv: text("resourceVersion") })
 }
 
-fn deleted(request: &ResourceRequest, object: &Object) -> Node {
+fn deleted(request: &ResourceRequest, stored: &Object) -> Node {
     let gvr = &request.info.gvr;
     let details = Details {
-        name: object.key().name().to_owned().into(),
+        name: stored.key().name().to_owned().into(),
         group: gvr.group.to_string().into(),
         kind: gvr.resource.to_string().into(),
-        uid: object.uid().to_owned().into(),
+        uid: stored.uid().to_owned().into(),
         ..Details::default()
     };
-    success(&details)
-}
-
-fn success(details: &Details) -> Node {
     object([
         ("kind", Node::from("Status")),
         ("apiVersion", Node::from("v1")),
         ("metadata", Node::object()),
         ("status", Node::from("Success")),
-        ("details", super::format::details_tree(details)),
+        ("details", super::format::details_tree(&details)),
     ])
+}
+
+fn key(request: &ResourceRequest) -> StoreKey {
+    StoreKey::new(request.target.namespace.as_deref(), request.target.name.as_deref().unwrap_or_default())
 }
