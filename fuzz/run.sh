@@ -22,4 +22,4 @@ for target in "${targets[@]}"; do
   "target/$host/release/$target" -max_total_time="$seconds" -max_len=4096 -timeout=10 -verbosity=0 -print_final_stats=1 \
     -artifact_prefix="artifacts/$target-" "corpus/$target" "${seeds[@]}" || failed+=("$target")
 done
-[ ${#failed[@]} -eq 0 ] || { echo "found something: ${failed[*]}"; exit 1; }
+[ ${#failed[@]} -eq 0 ] || { echo "failing targets: ${failed[*]}"; exit 1; }

@@ -2,7 +2,7 @@
 
 #![no_main]
 
-#[expect(dead_code, reason = "the tests beside it ask more")]
+#[expect(dead_code, reason = "only the crate's own tests use the rest")]
 #[path = "../../proto/tests/wire/kinds.rs"]
 mod check;
 
