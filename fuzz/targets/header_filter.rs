@@ -5,7 +5,7 @@
 #[path = "../../proxy/src/passthrough/tests/filter/check.rs"]
 mod check;
 #[expect(dead_code, reason = "the filter alone is of interest here")]
-#[path = "../../upstream/src/front/headers.rs"]
+#[path = "../../upstream/src/front_proxy/headers.rs"]
 mod claims;
 #[expect(dead_code, reason = "the same")]
 #[path = "../../proxy/src/passthrough/headers.rs"]

@@ -16,13 +16,11 @@ use http_body_util::{BodyExt, Full};
 use hyper::{body::Incoming, client::conn::http1};
 use weir_core::SourceId;
 
-use crate::{
-    access::{Identity, ReloadCause},
-    error::{ConnectError, SendError},
-    forward::RequestBody,
-    instance::Instance,
-    wire::{self, Http2, Lost, Pings, Purpose, Windows, Wire},
-};
+use crate::credentials::{Identity, ReloadCause};
+use crate::error::{ConnectError, SendError};
+use crate::forward::RequestBody;
+use crate::instance::Instance;
+use crate::transport::{self, Http2, Lost, Pings, Purpose, Windows, Wire};
 
 /// Flow-control windows for a few large lists: 2 MiB per stream and 5 MiB per connection.
 const BULK: Windows = Windows { stream: 2 << 20, connection: 5 << 20 };
@@ -102,7 +100,7 @@ impl Role {
 impl Connection {
     pub(crate) async fn open(instance: Arc<Instance>, role: Role) -> Result<Self, ConnectError> {
         let id = random_id();
-        let lanes = match wire::open(&instance, role.purpose()).await? {
+        let lanes = match transport::open(&instance, role.purpose()).await? {
             Wire::Http2(http2) => Lanes::Http2(http2),
             Wire::Http1(sender) => Lanes::Http1(Mutex::new(vec![Socket { id, sender }])),
         };
@@ -222,7 +220,7 @@ impl Connection {
         };
         match idle {
             Some(Socket { id, sender }) => Ok((id, Wire::Http1(sender))),
-            None => Ok((random_id(), wire::open(&self.instance, self.role.purpose()).await?)),
+            None => Ok((random_id(), transport::open(&self.instance, self.role.purpose()).await?)),
         }
     }
 }

@@ -4,6 +4,9 @@
 //! There is no response timeout here. Upstream times out its own requests, while logs, execs and watches may
 //! be silent indefinitely. Dead peers are detected at the connection level.
 
+pub(crate) mod retry;
+pub(crate) mod review;
+
 use std::{
     pin::Pin,
     task::{Context, Poll, ready},
@@ -17,17 +20,15 @@ use http_body_util::{BodyExt, Full, Limited, combinators::UnsyncBoxBody};
 use hyper::body::Incoming;
 use tracing::debug;
 
-use crate::{
-    connection::Role,
-    error::{BoxError, ConnectError, ForwardError},
-    front::{FrontProxy, Whose},
-    instance::Instance,
-    passing::{Passing, Repeat},
-    pool::Ticket,
-    traffic::Traffic,
-    upstream::Upstream,
-    wire::Lost,
-};
+use self::retry::{Passing, Repeat};
+use crate::connection::Role;
+use crate::error::{BoxError, ConnectError, ForwardError};
+use crate::front_proxy::{FrontProxy, Whose};
+use crate::instance::Instance;
+use crate::pool::Ticket;
+use crate::pool::class::Traffic;
+use crate::transport::Lost;
+use crate::upstream::Upstream;
 
 /// The overall timeout of an access review, for which a client is waiting.
 pub(crate) const REVIEW_LIMIT: Duration = Duration::from_secs(10);

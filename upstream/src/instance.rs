@@ -12,14 +12,12 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 use weir_daemon::Lifecycle;
 
-use crate::{
-    access::{Access, Identity},
-    addresses::Target,
-    connection::{Connection, Role},
-    error::ConnectError,
-    pool::Pool,
-    probe::Responsiveness,
-};
+use crate::connection::{Connection, Role};
+use crate::credentials::{Access, Identity};
+use crate::error::ConnectError;
+use crate::pool::Pool;
+use crate::resolve::Target;
+use crate::upstream::probe::Responsiveness;
 
 /// After a failed connect, an instance is tried last for this long, doubling with each further failure.
 const FIRST_PENALTY: Duration = Duration::from_secs(1);

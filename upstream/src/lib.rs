@@ -8,35 +8,29 @@
 //!
 //! kube reads the configuration and builds the TLS configurations and headers; no request goes through it.
 
-mod access;
-mod addresses;
-mod availability;
 mod compat;
 mod connection;
-mod dial;
+mod credentials;
 mod error;
 mod forward;
-mod front;
+mod front_proxy;
 mod identity;
 mod instance;
 mod kubeconfig;
-mod passing;
 mod pool;
-mod probe;
-mod rewind;
-mod strangers;
-mod traffic;
+mod replay_body;
+mod resolve;
+mod transport;
 mod upstream;
-mod wire;
 
-pub use availability::InstanceEvent;
 pub use connection::{Connection, Protocol, Role};
 pub use error::{BoxError, ConnectError, FailureKind, ForwardError, LoadError, SendError};
 pub use forward::{Affinity, ForwardedBody, RequestBody, ReviewResponse};
-pub use front::{FrontProxyFiles, InvalidRemoteUser, RemoteUser, RequestHeaders};
+pub use front_proxy::{FrontProxyFiles, InvalidRemoteUser, RemoteUser, RequestHeaders};
 pub use identity::ClientIdentity;
 pub use instance::Instance;
 pub use kubeconfig::{ExportError, Origin};
+pub use upstream::availability::InstanceEvent;
 pub use upstream::{Upstream, UpstreamOptions};
 pub use weir_daemon::TaskExecutor;
 

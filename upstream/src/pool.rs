@@ -3,7 +3,10 @@
 //! hyper-util's pool puts every stream on one HTTP/2 connection, and upstream allows 100 per connection. The
 //! next request, possibly a write, would have to wait for a watch to end.
 
-pub(crate) mod kept;
+pub(crate) mod class;
+pub(crate) mod connections;
+pub(crate) mod credential_state;
+pub(crate) mod front_proxy_check;
 mod room;
 
 use std::{
@@ -14,22 +17,18 @@ use std::{
 use hyper::client::conn::http1;
 use tokio::{sync::Semaphore, time::Instant};
 
-use crate::{
-    access::Identity,
-    error::ConnectError,
-    forward::RequestBody,
-    front,
-    identity::ClientIdentity,
-    instance::Instance,
-    strangers::Party,
-    traffic::Traffic,
-    wire::{self, Purpose, Windows, Wire},
-};
+use self::class::Traffic;
+use self::credential_state::Party;
+use crate::credentials::Identity;
+use crate::error::ConnectError;
+use crate::forward::RequestBody;
+use crate::front_proxy;
+use crate::identity::ClientIdentity;
+use crate::instance::Instance;
+use crate::transport::{self, Purpose, Windows, Wire};
 
-use self::{
-    kept::{Kept, Lane, lock},
-    room::{Held, Room},
-};
+use self::connections::{Kept, Lane, lock};
+use self::room::{Held, Room};
 
 /// The concurrency limits of one pool, by class; tunnels and relayed requests count as streams. The total of
 /// 16,384 is 256 HTTP/2 connections, or with HTTP/1.1 about a process's file descriptor limit. At its limit
@@ -251,10 +250,13 @@ impl Side {
     /// Opens a connection. A front-proxy connection is verified before use.
     async fn wire(&self, instance: &Instance) -> Result<Wire, ConnectError> {
         let identity = self.identity;
-        let mut wire =
-            wire::open(instance, Purpose { identity, windows: SHARED, pings: wire::Pings::DEFAULT }).await?;
+        let mut wire = transport::open(
+            instance,
+            Purpose { identity, windows: SHARED, pings: transport::Pings::DEFAULT },
+        )
+        .await?;
         if identity.is_front() {
-            front::prove(instance, &mut wire).await?;
+            front_proxy::prove(instance, &mut wire).await?;
         }
         Ok(wire)
     }

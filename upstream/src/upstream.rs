@@ -1,6 +1,9 @@
 //! The upstream as a whole: its instances and their configuration. Clones are cheap and share all
 //! connections.
 
+pub(crate) mod availability;
+pub(crate) mod probe;
+
 use std::{
     fmt,
     sync::{Arc, OnceLock, Weak},
@@ -13,18 +16,16 @@ use tokio::sync::broadcast;
 use tracing::{info, warn};
 use weir_daemon::Lifecycle;
 
-use crate::{
-    access::Access,
-    addresses::Target,
-    availability::{self, InstanceEvent},
-    error::{ForwardError, LoadError},
-    forward::Affinity,
-    instance::Instance,
-    kubeconfig::{self, ExportError, Origin},
-    pool::Pool,
-    rewind::ReplayBudget,
-    strangers::{Credentials, Party},
-};
+use self::availability::{self, InstanceEvent};
+use crate::credentials::Access;
+use crate::error::{ForwardError, LoadError};
+use crate::forward::Affinity;
+use crate::instance::Instance;
+use crate::kubeconfig::{self, ExportError, Origin};
+use crate::pool::Pool;
+use crate::pool::credential_state::{Credentials, Party};
+use crate::replay_body::ReplayBudget;
+use crate::resolve::Target;
 
 /// The interval at which the server's name is resolved again.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(30);

@@ -6,7 +6,10 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use crate::{error::ConnectError, identity::ClientIdentity, instance::Instance, strangers::Party};
+use crate::error::ConnectError;
+use crate::identity::ClientIdentity;
+use crate::instance::Instance;
+use crate::pool::credential_state::Party;
 
 /// The per-client limit is the total divided by this.
 const SHARES: usize = 4;

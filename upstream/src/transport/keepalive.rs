@@ -13,7 +13,7 @@ use tokio::{
     time::Instant,
 };
 
-use crate::dial::Stream;
+use crate::transport::dial::Stream;
 
 /// When a connection is pinged, and when it is given up.
 #[derive(Clone, Copy, Debug)]

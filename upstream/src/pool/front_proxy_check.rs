@@ -10,13 +10,11 @@ use http_body_util::{BodyExt, Limited};
 use serde_json::Value;
 use tracing::warn;
 
-use super::RemoteUser;
-use crate::{
-    error::ConnectError,
-    forward::full,
-    instance::Instance,
-    wire::{Lost, Wire},
-};
+use crate::error::ConnectError;
+use crate::forward::full;
+use crate::front_proxy::RemoteUser;
+use crate::instance::Instance;
+use crate::transport::{Lost, Wire};
 
 const WHO_PATH: PathAndQuery = PathAndQuery::from_static("/apis/authentication.k8s.io/v1/selfsubjectreviews");
 const QUESTION: &[u8] = br#"{"kind":"SelfSubjectReview","apiVersion":"authentication.k8s.io/v1"}"#;

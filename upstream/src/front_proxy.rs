@@ -8,8 +8,6 @@
 
 mod headers;
 mod pair;
-mod proof;
-mod subject_review;
 #[cfg(test)]
 mod tests;
 
@@ -18,19 +16,17 @@ use std::sync::LazyLock;
 use http::{HeaderMap, Request, Response};
 
 pub(crate) use self::pair::FrontProxy;
-pub(crate) use self::proof::prove;
 pub use self::{
     headers::{InvalidRemoteUser, RemoteUser, RequestHeaders},
     pair::FrontProxyFiles,
 };
-use crate::{
-    error::ForwardError,
-    forward::{Affinity, ForwardedBody, RequestBody},
-    instance::Instance,
-    pool::Pool,
-    strangers::{Credentials, Party},
-    upstream::Upstream,
-};
+use crate::error::ForwardError;
+use crate::forward::{Affinity, ForwardedBody, RequestBody};
+use crate::instance::Instance;
+use crate::pool::Pool;
+use crate::pool::credential_state::{Credentials, Party};
+pub(crate) use crate::pool::front_proxy_check::prove;
+use crate::upstream::Upstream;
 
 /// The connection pool that a request uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

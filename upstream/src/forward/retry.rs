@@ -7,18 +7,16 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use http::{HeaderMap, Method, Request, Response, StatusCode, uri::PathAndQuery};
 use hyper::body::Incoming;
 
-use crate::{
-    error::{ConnectError, FailureKind, ForwardError},
-    forward::{ForwardedBody, RequestBody, note},
-    front::{FrontProxy, Whose},
-    identity::ClientIdentity,
-    instance::Instance,
-    pool::{Ticket, Way},
-    rewind::{ReplayBudget, Rewind},
-    strangers::Credentials,
-    traffic::Traffic,
-    wire::{Course, Lost, Wire},
-};
+use crate::error::{ConnectError, FailureKind, ForwardError};
+use crate::forward::{ForwardedBody, RequestBody, note};
+use crate::front_proxy::{FrontProxy, Whose};
+use crate::identity::ClientIdentity;
+use crate::instance::Instance;
+use crate::pool::class::Traffic;
+use crate::pool::credential_state::Credentials;
+use crate::pool::{Ticket, Way};
+use crate::replay_body::{ReplayBudget, Rewind};
+use crate::transport::{Course, Lost, Wire};
 
 /// The most stale connections tried at one instance. Any pooled connection can be stale.
 const STALE_TRIES: usize = 3;

@@ -9,7 +9,8 @@ use std::time::Duration;
 use hyper::client::conn::http1;
 use tokio::time::Instant;
 
-use crate::{forward::RequestBody, wire::Http2};
+use crate::forward::RequestBody;
+use crate::transport::Http2;
 
 /// The most requests on one HTTP/2 connection. kube-apiserver allows 100.
 pub(crate) const MAX_STREAMS: usize = 64;

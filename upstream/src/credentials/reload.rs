@@ -12,10 +12,8 @@ use tokio::{
 };
 use tracing::{debug, warn};
 
-use super::{
-    credentials::Credentials,
-    plugin::{self, PluginCredential},
-};
+use super::generation::Credentials;
+use super::plugin::{self, PluginCredential};
 use crate::{error::LoadError, kubeconfig::Origin};
 
 /// How often the kubeconfig and the files that it names are read.

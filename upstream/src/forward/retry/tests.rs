@@ -11,12 +11,10 @@ use http::HeaderValue;
 use weir_daemon::Lifecycle;
 
 use super::*;
-use crate::{
-    Affinity, Upstream,
-    forward::full,
-    rewind::MAX_BODY_BYTES,
-    testing::{Act, Asked, FrameServer},
-};
+use crate::forward::full;
+use crate::replay_body::MAX_BODY_BYTES;
+use crate::testing::{Act, Asked, FrameServer};
+use crate::{Affinity, Upstream};
 
 const ANY: Affinity = Affinity(0);
 

@@ -4,16 +4,16 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header, uri::PathAndQuery};
 use http_body_util::{BodyExt, Limited};
 
-use super::Whose;
-use crate::{
-    access::ReloadCause,
-    connection::Role,
-    error::{ConnectError, ForwardError},
-    forward::{Affinity, REVIEW_BYTES, REVIEW_LIMIT, REVIEW_PATIENCE, RequestBody, ReviewResponse, full},
-    passing::Repeat,
-    traffic::Traffic,
-    upstream::Upstream,
+use crate::connection::Role;
+use crate::credentials::ReloadCause;
+use crate::error::{ConnectError, ForwardError};
+use crate::forward::retry::Repeat;
+use crate::forward::{
+    Affinity, REVIEW_BYTES, REVIEW_LIMIT, REVIEW_PATIENCE, RequestBody, ReviewResponse, full,
 };
+use crate::front_proxy::Whose;
+use crate::pool::class::Traffic;
+use crate::upstream::Upstream;
 
 const REVIEW_PATH: PathAndQuery =
     PathAndQuery::from_static("/apis/authorization.k8s.io/v1/subjectaccessreviews");

@@ -4,7 +4,7 @@
 //! certificate, and with none. Clients' requests never use the first, so they cannot be authenticated as
 //! weir.
 
-mod credentials;
+mod generation;
 mod plugin;
 mod reload;
 
@@ -20,16 +20,12 @@ use rustls::ClientConfig;
 use tokio::sync::{mpsc, oneshot};
 use weir_daemon::Lifecycle;
 
+use self::generation::Credentials;
 pub(crate) use self::reload::ReloadCause;
-use self::{
-    credentials::Credentials,
-    reload::{ReloadRequest, Reloader},
-};
-use crate::{
-    error::{BoxError, LoadError},
-    front::FrontProxy,
-    kubeconfig::Origin,
-};
+use self::reload::{ReloadRequest, Reloader};
+use crate::error::{BoxError, LoadError};
+use crate::front_proxy::FrontProxy;
+use crate::kubeconfig::Origin;
 
 /// The most requests that can wait for the reload task. A further one keeps its original failure.
 const RELOAD_QUEUE: usize = 1_024;

@@ -1,6 +1,7 @@
 //! One HTTP connection over a byte stream, using HTTP/2 if the server selects it. Both weir's own connections
 //! and the pooled ones are built on this.
 
+pub(crate) mod dial;
 mod keepalive;
 
 use std::{
@@ -24,15 +25,13 @@ use tokio::sync::watch;
 use tracing::debug;
 use weir_daemon::TaskExecutor;
 
+use self::dial::{self, Stream};
 pub(crate) use self::keepalive::Pings;
 use self::keepalive::{ReadDue, TimedStream};
-use crate::{
-    access::{Identity, ReloadCause},
-    dial::{self, Stream},
-    error::ConnectError,
-    forward::RequestBody,
-    instance::Instance,
-};
+use crate::credentials::{Identity, ReloadCause};
+use crate::error::ConnectError;
+use crate::forward::RequestBody;
+use crate::instance::Instance;
 
 /// The overall connect timeout, including DNS, TCP and TLS.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);

@@ -7,15 +7,13 @@ use std::{sync::Arc, time::Duration};
 use http::{Request, header, uri::PathAndQuery};
 use tokio::time::Instant;
 
-use crate::{
-    access::Identity,
-    connection::Role,
-    forward::RequestBody,
-    instance::Instance,
-    pool::SHARED,
-    upstream::Upstream,
-    wire::{self, Purpose},
-};
+use crate::connection::Role;
+use crate::credentials::Identity;
+use crate::forward::RequestBody;
+use crate::instance::Instance;
+use crate::pool::SHARED;
+use crate::transport::{self, Purpose};
+use crate::upstream::Upstream;
 
 /// A caller waits this long before the first probe, and an instance that has responded within this time is not probed.
 const PROBE_AFTER: Duration = Duration::from_millis(500);
@@ -101,8 +99,8 @@ fn spawn_probe(instance: &Arc<Instance>) {
 /// Carries no credentials, since a 401 is a response too. The apiserver ends the connection of an anonymous request, so the
 /// probe has its own.
 async fn probe(instance: &Instance) -> Option<()> {
-    let purpose = Purpose { identity: Identity::Bare, windows: SHARED, pings: wire::Pings::DEFAULT };
-    let mut wire = wire::open(instance, purpose).await.ok()?;
+    let purpose = Purpose { identity: Identity::Bare, windows: SHARED, pings: transport::Pings::DEFAULT };
+    let mut wire = transport::open(instance, purpose).await.ok()?;
     let mut request = Request::new(RequestBody::default());
     request.headers_mut().insert(header::USER_AGENT, Role::Review.user_agent());
     wire.address(instance, &PROBE_PATH, &mut request).ok()?;
