@@ -11,25 +11,27 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header, uri::PathAndQuery};
-use http_body_util::{BodyExt, Full};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
+
 use hyper::{body::Incoming, client::conn::http1};
 use weir_core::SourceId;
 
-use crate::credentials::{Identity, ReloadCause};
-use crate::error::{ConnectError, SendError};
-use crate::forward::RequestBody;
-use crate::instance::Instance;
-use crate::transport::{self, Http2, Lost, Pings, Purpose, Windows, Wire};
+use crate::{
+    credentials::{ReloadCause, TlsIdentity},
+    error::{ConnectError, SendError},
+    instance::Instance,
+    request::{RequestBody, full, path_of},
+    transport::{self, ConnectOptions, Http2Connection, PingConfig, SendFailure, Transport, WindowSizes},
+};
 
 /// Flow-control windows for a few large lists: 2 MiB per stream and 5 MiB per connection.
-const BULK: Windows = Windows { stream: 2 << 20, connection: 5 << 20 };
+const WINDOW_SIZES: WindowSizes = WindowSizes { stream: 2 << 20, connection: 5 << 20 };
 
 /// The timeout for response headers. The apiserver's own request timeout is 60 s.
-const ANSWER_LIMIT: Duration = Duration::from_secs(75);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// The most HTTP/1.1 connections that a handle keeps; further ones are used once.
-const MAX_KEPT: usize = 8;
+const MAX_HTTP1_CONNECTIONS: usize = 8;
 
 /// The purpose of one of weir's own connections. It appears in the User-Agent, and so in upstream's audit
 /// log.
@@ -60,18 +62,18 @@ pub struct Connection {
     instance: Arc<Instance>,
     id: SourceId,
     role: Role,
-    lanes: Lanes,
+    sockets: Sockets,
 }
 
 #[derive(Debug)]
-enum Lanes {
-    Http2(Http2),
-    Http1(Mutex<Vec<Socket>>),
+enum Sockets {
+    Http2(Http2Connection),
+    Http1(Mutex<Vec<Http1Socket>>),
 }
 
 /// One reusable HTTP/1.1 connection.
 #[derive(Debug)]
-struct Socket {
+struct Http1Socket {
     id: SourceId,
     sender: http1::SendRequest<RequestBody>,
 }
@@ -79,9 +81,9 @@ struct Socket {
 // === impl Role ===
 
 impl Role {
-    fn purpose(self) -> Purpose {
-        let pings = if self == Self::Feed { Pings::FEED } else { Pings::DEFAULT };
-        Purpose { identity: Identity::Own, windows: BULK, pings }
+    fn options(self) -> ConnectOptions {
+        let pings = if self == Self::Feed { PingConfig::FEED } else { PingConfig::DEFAULT };
+        ConnectOptions { identity: TlsIdentity::Own, windows: WINDOW_SIZES, pings }
     }
 
     /// The value of the header `User-Agent`.
@@ -95,18 +97,23 @@ impl Role {
     }
 }
 
+// === impl Instance ===
+
+impl Instance {
+    /// Opens a connection with weir's own credentials, for one role.
+    pub async fn connect(self: &Arc<Self>, role: Role) -> Result<Connection, ConnectError> {
+        let id = random_id();
+        let sockets = match transport::open(&self.endpoint, role.options()).await? {
+            Transport::Http2(http2) => Sockets::Http2(http2),
+            Transport::Http1(sender) => Sockets::Http1(Mutex::new(vec![Http1Socket { id, sender }])),
+        };
+        Ok(Connection { instance: Arc::clone(self), id, role, sockets })
+    }
+}
+
 // === impl Connection ===
 
 impl Connection {
-    pub(crate) async fn open(instance: Arc<Instance>, role: Role) -> Result<Self, ConnectError> {
-        let id = random_id();
-        let lanes = match transport::open(&instance, role.purpose()).await? {
-            Wire::Http2(http2) => Lanes::Http2(http2),
-            Wire::Http1(sender) => Lanes::Http1(Mutex::new(vec![Socket { id, sender }])),
-        };
-        Ok(Self { instance, id, role, lanes })
-    }
-
     /// The connection's id; with HTTP/1.1, that of the first TCP connection.
     pub fn id(&self) -> SourceId {
         self.id
@@ -124,25 +131,25 @@ impl Connection {
 
     /// The negotiated protocol.
     pub fn protocol(&self) -> Protocol {
-        match self.lanes {
-            Lanes::Http2(_) => Protocol::Http2,
-            Lanes::Http1(_) => Protocol::Http1,
+        match self.sockets {
+            Sockets::Http2(_) => Protocol::Http2,
+            Sockets::Http1(_) => Protocol::Http1,
         }
     }
 
     /// Whether it accepts no more requests. Never true with HTTP/1.1, which reconnects.
     pub fn is_closed(&self) -> bool {
-        match &self.lanes {
-            Lanes::Http2(http2) => http2.is_closed(),
-            Lanes::Http1(_) => false,
+        match &self.sockets {
+            Sockets::Http2(http2) => http2.is_closed(),
+            Sockets::Http1(_) => false,
         }
     }
 
     /// How long the instance has left a ping unanswered. Always zero on HTTP/1.1, which has no pings.
     pub fn unresponsive_for(&self) -> Duration {
-        match &self.lanes {
-            Lanes::Http2(http2) => http2.unresponsive_for(),
-            Lanes::Http1(_) => Duration::ZERO,
+        match &self.sockets {
+            Sockets::Http2(http2) => http2.unresponsive_for(),
+            Sockets::Http1(_) => Duration::ZERO,
         }
     }
 
@@ -157,7 +164,7 @@ impl Connection {
         if response.status() != StatusCode::UNAUTHORIZED {
             return Ok(response);
         }
-        if !self.instance.access.reload(ReloadCause::Unauthorized, generation).await {
+        if !self.instance.endpoint.credentials.reload(ReloadCause::Unauthorized, generation).await {
             return Ok(response);
         }
         // The apiserver closes an HTTP/2 connection after a 401, and then the 401 is the cause to report. On
@@ -171,68 +178,72 @@ impl Connection {
     }
 
     async fn send_once(&self, request: &Request<Bytes>) -> Result<(Response<Incoming>, u64), SendError> {
-        let shown = self.instance.access.headers().await.map_err(SendError::Credentials)?;
-        let request = self.identified(request, shown.headers);
-        let answer = tokio::time::timeout(ANSWER_LIMIT, self.dispatch(request)).await;
-        if matches!(answer, Ok(Err(SendError::Broken(_)))) {
+        let auth = self.instance.endpoint.credentials.headers().await.map_err(SendError::Credentials)?;
+        let request = self.with_credentials(request, auth.headers);
+        let result = tokio::time::timeout(RESPONSE_TIMEOUT, self.dispatch(request)).await;
+        if matches!(result, Ok(Err(SendError::Broken(_)))) {
             // In TLS 1.3 a server rejects a client certificate after the handshake, which looks like any broken connection.
-            self.instance.access.request_reload(ReloadCause::ConnectionFailed, shown.generation);
+            self.instance.endpoint.credentials.request_reload(ReloadCause::ConnectionFailed, auth.generation);
         }
-        Ok((answer.map_err(|_| SendError::Timeout)??, shown.generation))
+        Ok((result.map_err(|_| SendError::Timeout)??, auth.generation))
     }
 
-    fn identified(&self, request: &Request<Bytes>, shown: HeaderMap) -> Request<RequestBody> {
-        let body = Full::new(request.body().clone()).map_err(|never| match never {}).boxed_unsync();
-        let mut own = Request::new(body);
+    fn with_credentials(&self, request: &Request<Bytes>, auth: HeaderMap) -> Request<RequestBody> {
+        let mut own = Request::new(full(request.body().clone()));
         *own.method_mut() = request.method().clone();
         *own.uri_mut() = request.uri().clone();
         *own.headers_mut() = request.headers().clone();
-        own.headers_mut().extend(shown);
+        own.headers_mut().extend(auth);
         own.headers_mut().insert(header::USER_AGENT, self.role.user_agent());
         own
     }
 
     async fn dispatch(&self, mut request: Request<RequestBody>) -> Result<Response<Incoming>, SendError> {
-        let path = request.uri().path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/"));
-        let (id, mut wire) = match &self.lanes {
-            Lanes::Http2(http2) => (self.id, Wire::Http2(http2.clone())),
-            Lanes::Http1(sockets) => self.socket(sockets).await?,
+        let path = path_of(&request);
+        let (id, mut transport) = match &self.sockets {
+            Sockets::Http2(http2) => (self.id, Transport::Http2(http2.clone())),
+            Sockets::Http1(sockets) => self.check_out(sockets).await?,
         };
-        wire.address(&self.instance, &path, &mut request)?;
-        let mut response = wire.send(request).await.map_err(|lost| match lost {
-            Lost::Unsent(error) | Lost::Refused(error) | Lost::Sent(error) => SendError::Broken(error),
-            Lost::Stuck | Lost::Silent => SendError::Timeout,
+        transport.set_uri(&self.instance.endpoint, &path, &mut request)?;
+        let mut response = transport.send(request).await.map_err(|failure| match failure {
+            SendFailure::Unsent(error) | SendFailure::Refused(error) | SendFailure::Broken(error) => {
+                SendError::Broken(error)
+            }
+            SendFailure::Stuck | SendFailure::TimedOut => SendError::Timeout,
         })?;
-        self.instance.note_response(response.status());
+        self.instance.endpoint.record_response(response.status());
         response.extensions_mut().insert(id);
-        if let (Lanes::Http1(sockets), Wire::Http1(sender)) = (&self.lanes, wire) {
-            keep(sockets, Socket { id, sender });
+        if let (Sockets::Http1(sockets), Transport::Http1(sender)) = (&self.sockets, transport) {
+            check_in(sockets, Http1Socket { id, sender });
         }
         Ok(response)
     }
 
-    async fn socket(&self, sockets: &Mutex<Vec<Socket>>) -> Result<(SourceId, Wire), ConnectError> {
+    async fn check_out(
+        &self,
+        sockets: &Mutex<Vec<Http1Socket>>,
+    ) -> Result<(SourceId, Transport), ConnectError> {
         let idle = {
             let mut sockets = lock(sockets);
             sockets.retain(|socket| !socket.sender.is_closed());
             let ready = sockets.iter().position(|socket| socket.sender.is_ready());
-            ready.map(|at| sockets.swap_remove(at))
+            ready.map(|index| sockets.swap_remove(index))
         };
         match idle {
-            Some(Socket { id, sender }) => Ok((id, Wire::Http1(sender))),
-            None => Ok((random_id(), transport::open(&self.instance, self.role.purpose()).await?)),
+            Some(Http1Socket { id, sender }) => Ok((id, Transport::Http1(sender))),
+            None => Ok((random_id(), transport::open(&self.instance.endpoint, self.role.options()).await?)),
         }
     }
 }
 
-fn keep(sockets: &Mutex<Vec<Socket>>, socket: Socket) {
+fn check_in(sockets: &Mutex<Vec<Http1Socket>>, socket: Http1Socket) {
     let mut sockets = lock(sockets);
-    if sockets.len() < MAX_KEPT {
+    if sockets.len() < MAX_HTTP1_CONNECTIONS {
         sockets.push(socket);
     }
 }
 
-fn lock(sockets: &Mutex<Vec<Socket>>) -> MutexGuard<'_, Vec<Socket>> {
+fn lock(sockets: &Mutex<Vec<Http1Socket>>) -> MutexGuard<'_, Vec<Http1Socket>> {
     sockets.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

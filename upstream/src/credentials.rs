@@ -20,69 +20,73 @@ use rustls::ClientConfig;
 use tokio::sync::{mpsc, oneshot};
 use weir_daemon::Lifecycle;
 
-use self::generation::Credentials;
 pub(crate) use self::reload::ReloadCause;
-use self::reload::{ReloadRequest, Reloader};
-use crate::error::{BoxError, LoadError};
-use crate::front_proxy::FrontProxy;
-use crate::kubeconfig::Origin;
+use self::{
+    generation::Credentials,
+    reload::{ReloadRequest, Reloader},
+};
+use crate::{
+    error::{BoxError, LoadError},
+    front_proxy::FrontProxy,
+    kubeconfig::Origin,
+};
 
 /// The most requests that can wait for the reload task. A further one keeps its original failure.
-const RELOAD_QUEUE: usize = 1_024;
+const MAX_QUEUED_RELOADS: usize = 1_024;
 
 /// How long a request waits for a reload. The reload continues after the timeout.
-const RELOAD_WAIT: Duration = Duration::from_secs(10);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The TLS client identity of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Identity {
+pub(crate) enum TlsIdentity {
     /// weir's own, with its client certificate.
     Own,
     /// No client certificate.
-    Bare,
+    Anonymous,
     /// No client certificate and HTTP/1.1 only, for upgrades and relayed streams.
-    BareHttp1,
+    AnonymousHttp1,
     /// The front-proxy certificate.
-    Front,
+    FrontProxy,
     /// The front-proxy certificate and HTTP/1.1 only.
-    FrontHttp1,
+    FrontProxyHttp1,
 }
 
 /// The current credentials. A background task replaces them, and ends when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Access {
+pub(crate) struct CredentialStore {
     current: Arc<ArcSwap<Credentials>>,
     reloads: mpsc::Sender<ReloadRequest>,
-    front: OnceLock<FrontProxy>,
+    front_proxy: OnceLock<FrontProxy>,
 }
 
 /// Authentication headers and the generation of the credentials that produced them.
 #[derive(Debug)]
-pub(crate) struct ShownHeaders {
+pub(crate) struct AuthHeaders {
     pub(crate) generation: u64,
     pub(crate) headers: HeaderMap,
 }
 
-// === impl Identity ===
+// === impl TlsIdentity ===
 
-impl Identity {
+impl TlsIdentity {
     /// The HTTP/1.1-only variant of this identity.
     pub(crate) fn over_http1(self) -> Self {
         match self {
-            Self::Bare | Self::BareHttp1 => Self::BareHttp1,
-            Self::Front | Self::FrontHttp1 => Self::FrontHttp1,
+            Self::Anonymous | Self::AnonymousHttp1 => Self::AnonymousHttp1,
+            Self::FrontProxy | Self::FrontProxyHttp1 => Self::FrontProxyHttp1,
             Self::Own => Self::Own,
         }
     }
 
-    pub(crate) fn is_front(self) -> bool {
-        matches!(self, Self::Front | Self::FrontHttp1)
+    pub(crate) fn is_front_proxy(self) -> bool {
+        matches!(self, Self::FrontProxy | Self::FrontProxyHttp1)
     }
 }
 
-// === impl Access ===
+// === impl CredentialStore ===
 
-impl Access {
+impl CredentialStore {
     /// Builds the credentials of a configuration read from `origin`, and starts the task that reloads them.
     pub(crate) async fn new(
         origin: Origin,
@@ -92,39 +96,39 @@ impl Access {
         let is_reloadable = !matches!(origin, Origin::Nothing);
         let reloader = Reloader::load(origin, config).await?;
         let current = reloader.credentials();
-        let (reloads, requests) = mpsc::channel(RELOAD_QUEUE);
+        let (reloads, requests) = mpsc::channel(MAX_QUEUED_RELOADS);
         if is_reloadable {
             let stop = lifecycle.token().clone();
             lifecycle.spawn("upstream credentials", async move {
                 stop.run_until_cancelled(reloader.run(requests)).await;
             });
         }
-        Ok(Self { current, reloads, front: OnceLock::new() })
+        Ok(Self { current, reloads, front_proxy: OnceLock::new() })
     }
 
-    pub(crate) fn tls(&self, identity: Identity) -> Arc<ClientConfig> {
+    pub(crate) fn tls(&self, identity: TlsIdentity) -> Arc<ClientConfig> {
         let current = self.current.load();
         // Without a front-proxy certificate, the connection is anonymous.
-        let front = |bare: &Arc<ClientConfig>| match self.front() {
-            Some(front) => front.shown_with(bare),
-            None => Arc::clone(bare),
+        let front_proxy = |anonymous: &Arc<ClientConfig>| match self.front_proxy() {
+            Some(front_proxy) => front_proxy.tls_config(anonymous),
+            None => Arc::clone(anonymous),
         };
         match identity {
-            Identity::Own => Arc::clone(&current.own),
-            Identity::Bare => Arc::clone(&current.bare),
-            Identity::BareHttp1 => Arc::clone(&current.bare_http1),
-            Identity::Front => front(&current.bare),
-            Identity::FrontHttp1 => front(&current.bare_http1),
+            TlsIdentity::Own => Arc::clone(&current.own),
+            TlsIdentity::Anonymous => Arc::clone(&current.anonymous),
+            TlsIdentity::AnonymousHttp1 => Arc::clone(&current.anonymous_http1),
+            TlsIdentity::FrontProxy => front_proxy(&current.anonymous),
+            TlsIdentity::FrontProxyHttp1 => front_proxy(&current.anonymous_http1),
         }
     }
 
-    pub(crate) fn front(&self) -> Option<&FrontProxy> {
-        self.front.get()
+    pub(crate) fn front_proxy(&self) -> Option<&FrontProxy> {
+        self.front_proxy.get()
     }
 
     /// Sets the front proxy. Only the first call has an effect.
-    pub(crate) fn set_front(&self, front: FrontProxy) {
-        let _ = self.front.set(front);
+    pub(crate) fn set_front_proxy(&self, front_proxy: FrontProxy) {
+        let _ = self.front_proxy.set(front_proxy);
     }
 
     pub(crate) fn user(&self) -> AuthInfo {
@@ -142,14 +146,14 @@ impl Access {
     }
 
     /// The headers that identify weir: `Authorization`, and `Impersonate-*` where the configuration says so.
-    pub(crate) async fn headers(&self) -> Result<ShownHeaders, BoxError> {
+    pub(crate) async fn headers(&self) -> Result<AuthHeaders, BoxError> {
         let current = self.current.load_full();
-        Ok(ShownHeaders { generation: current.generation, headers: current.headers().await? })
+        Ok(AuthHeaders { generation: current.generation, headers: current.headers().await? })
     }
 
     /// Reloads the credentials after those of `generation` have failed. Returns whether there are newer ones.
     pub(crate) async fn reload(&self, cause: ReloadCause, generation: u64) -> bool {
-        let _ = tokio::time::timeout(RELOAD_WAIT, self.request_reload(cause, generation)).await;
+        let _ = tokio::time::timeout(RELOAD_TIMEOUT, self.request_reload(cause, generation)).await;
         self.generation() > generation
     }
 

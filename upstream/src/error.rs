@@ -26,13 +26,13 @@ pub enum LoadError {
     )]
     ProxyUrl,
     /// An address is not an absolute http or https URL.
-    #[error("{url} is no upstream: an upstream is written https://HOST[:PORT][/PATH]")]
+    #[error("{url} is not a valid upstream URL; expected https://HOST[:PORT][/PATH]")]
     Url {
         /// The URL as given.
         url: http::Uri,
     },
     /// The host of an address, or `tls-server-name`, is not a valid TLS server name.
-    #[error("{name} is no name of a server")]
+    #[error("{name} is not a valid TLS server name")]
     ServerName {
         /// The name.
         name: String,
@@ -94,14 +94,14 @@ pub enum ConnectError {
         source: hyper::Error,
     },
     /// A concurrent connection attempt failed while this request was waiting for it.
-    #[error("another connect to {instance} has just failed")]
+    #[error("a concurrent connection attempt to {instance} failed")]
     JustFailed {
         /// The instance.
         instance: String,
     },
     /// The instance refused the request unprocessed (GOAWAY or REFUSED_STREAM) on several connections in a
     /// row.
-    #[error("{instance} did not look at the request")]
+    #[error("{instance} refused the request without processing it")]
     Refused {
         /// The instance.
         instance: String,
@@ -110,19 +110,19 @@ pub enum ConnectError {
         source: hyper::Error,
     },
     /// The instance's concurrency limit is reached.
-    #[error("too many requests are under way at {instance}")]
+    #[error("too many requests in flight to {instance}")]
     Full {
         /// The instance.
         instance: String,
     },
     /// The per-client concurrency limit at the instance is reached.
-    #[error("too many requests of one client are under way at {instance}")]
+    #[error("too many requests from one client in flight to {instance}")]
     Share {
         /// The instance.
         instance: String,
     },
     /// The instance does not accept weir's front-proxy certificate, or none is configured.
-    #[error("weir is no front proxy to {instance}")]
+    #[error("{instance} does not accept weir as a front proxy")]
     NotFrontProxy {
         /// The instance.
         instance: String,
@@ -135,10 +135,10 @@ pub enum ConnectError {
         source: BoxError,
     },
     /// There is no instance to connect to.
-    #[error("there is no instance")]
+    #[error("no upstream instance is known")]
     NoInstance,
     /// Connecting timed out.
-    #[error("{instance} did not answer in time")]
+    #[error("connecting to {instance} timed out")]
     Timeout {
         /// The instance.
         instance: String,
@@ -161,7 +161,7 @@ pub enum SendError {
     #[error("the connection broke")]
     Broken(#[source] hyper::Error),
     /// The response timed out.
-    #[error("no answer in time")]
+    #[error("timed out waiting for the response")]
     Timeout,
 }
 
@@ -169,7 +169,7 @@ pub enum SendError {
 #[derive(Debug, thiserror::Error)]
 pub enum ForwardError {
     /// No instance processed the request.
-    #[error("no instance of upstream can be reached")]
+    #[error("no upstream instance is reachable")]
     Unreachable(#[source] ConnectError),
     /// The request is malformed.
     #[error("the request is malformed")]
@@ -178,10 +178,10 @@ pub enum ForwardError {
     #[error("the connection broke")]
     Broken(#[source] hyper::Error),
     /// The response body was truncated or too large.
-    #[error("the answer cannot be read")]
+    #[error("cannot read the response body")]
     Answer(#[source] BoxError),
     /// The response timed out.
-    #[error("no answer in time")]
+    #[error("timed out waiting for the response")]
     Timeout,
 }
 
@@ -224,24 +224,7 @@ impl ConnectError {
             Self::NotFrontProxy { .. } | Self::Credentials { .. } => FailureKind::Credentials,
         }
     }
-}
 
-// === impl SendError ===
-
-impl SendError {
-    /// The class of this failure.
-    pub fn kind(&self) -> FailureKind {
-        match self {
-            Self::Credentials(_) => FailureKind::Credentials,
-            Self::Malformed(_) => FailureKind::Malformed,
-            Self::Connect(source) => source.kind(),
-            Self::Broken(source) => broken_kind(source),
-            Self::Timeout => FailureKind::Timeout,
-        }
-    }
-}
-
-impl ConnectError {
     /// Whether the instance is unreachable, as opposed to being at its limit or refusing this request.
     pub(crate) fn is_outage(&self) -> bool {
         match self {
@@ -257,6 +240,21 @@ impl ConnectError {
             | Self::Share { .. }
             | Self::NotFrontProxy { .. }
             | Self::Credentials { .. } => false,
+        }
+    }
+}
+
+// === impl SendError ===
+
+impl SendError {
+    /// The class of this failure.
+    pub fn kind(&self) -> FailureKind {
+        match self {
+            Self::Credentials(_) => FailureKind::Credentials,
+            Self::Malformed(_) => FailureKind::Malformed,
+            Self::Connect(source) => source.kind(),
+            Self::Broken(source) => broken_kind(source),
+            Self::Timeout => FailureKind::Timeout,
         }
     }
 }
@@ -280,7 +278,7 @@ impl ForwardError {
     }
 }
 
-/// hyper reports an unanswered ping as a timeout, and so does this.
+/// hyper reports an unacknowledged ping as a timeout.
 fn broken_kind(error: &hyper::Error) -> FailureKind {
     if error.is_timeout() { FailureKind::Timeout } else { FailureKind::Closed }
 }

@@ -1,72 +1,53 @@
-//! Forwards clients' requests. A request is retried only if that is certain to be safe; `passing.rs` has the
-//! rules. Every other failure is reported to the caller.
+//! Forwards clients' requests. A request is retried only if that is certain to be safe; [`retry`] has the rules.
+//! Every other failure is reported to the caller.
 //!
 //! There is no response timeout here. Upstream times out its own requests, while logs, execs and watches may
 //! be silent indefinitely. Dead peers are detected at the connection level.
 
-pub(crate) mod retry;
-pub(crate) mod review;
+mod as_user;
+mod retry;
+mod review;
 
 use std::{
     pin::Pin,
     task::{Context, Poll, ready},
-    time::Duration,
 };
 
 use bytes::Bytes;
-use http::{HeaderValue, Method, Request, Response, StatusCode, header, uri::PathAndQuery};
+use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
-use http_body_util::{BodyExt, Full, Limited, combinators::UnsyncBoxBody};
 use hyper::body::Incoming;
 use tracing::debug;
 
-use self::retry::{Passing, Repeat};
-use crate::connection::Role;
-use crate::error::{BoxError, ConnectError, ForwardError};
-use crate::front_proxy::{FrontProxy, Whose};
-use crate::instance::Instance;
-use crate::pool::Ticket;
-use crate::pool::class::Traffic;
-use crate::transport::Lost;
-use crate::upstream::Upstream;
-
-/// The overall timeout of an access review, for which a client is waiting.
-pub(crate) const REVIEW_LIMIT: Duration = Duration::from_secs(10);
-
-/// The size limit of a review's response, which echoes the request and adds a reason.
-pub(crate) const REVIEW_BYTES: usize = 1 << 20;
-
-/// The timeout for the response headers of a review's first attempt. Reviews take milliseconds, and the retry
-/// uses another connection.
-pub(crate) const REVIEW_PATIENCE: Duration = Duration::from_secs(3);
-
-const REVIEW_PATH: PathAndQuery =
-    PathAndQuery::from_static("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews");
-
-const WHO_PATH: PathAndQuery = PathAndQuery::from_static("/apis/authentication.k8s.io/v1/selfsubjectreviews");
-
-/// The body of a request to upstream.
-pub type RequestBody = UnsyncBoxBody<Bytes, BoxError>;
-
-/// Requests with the same affinity go to the same instance while it is reachable, as they would on a direct
-/// connection. So a client's reads do not jump between watch caches.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Affinity(pub u64);
-
-/// Upstream's response to an access review.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReviewResponse {
-    /// 201 if the review was evaluated.
-    pub status: StatusCode,
-    /// The review with its status, or a Status.
-    pub body: Bytes,
-}
+use self::retry::{RetryPolicy, RetryingRequest};
+pub use self::review::ReviewResponse;
+use crate::{
+    error::{ConnectError, ForwardError},
+    front_proxy::{FrontProxy, RequestHeaders},
+    identity::ClientIdentity,
+    instance::Instance,
+    pool::{Checkout, CredentialCache, CredentialState, PoolKey, PooledConnection, TrafficClass},
+    request::{RequestBody, path_of},
+    transport::SendFailure,
+    upstream::{Affinity, Upstream},
+};
 
 /// A response body. It holds its concurrency permit until it has been read or dropped.
 #[derive(Debug)]
 pub struct ForwardedBody {
     incoming: Incoming,
-    ticket: Option<Ticket>,
+    connection: Option<PooledConnection>,
+}
+
+/// The connection pool that a request uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PoolKind {
+    /// For requests that authenticate themselves with a token.
+    Client,
+    /// For requests sent as the front proxy.
+    FrontProxy,
+    /// For weir's own requests.
+    Own,
 }
 
 // === impl Upstream ===
@@ -75,27 +56,33 @@ impl Upstream {
     /// Forwards a request on connections that carry none of weir's credentials. Its URI is a path and query.
     /// `Host` is set here; all other headers are up to the caller.
     ///
-    /// A [`Client`](crate::Client) in the request's extensions identifies the client, which may use at most a
-    /// quarter of an instance's concurrency limit for each class of traffic.
+    /// A [`ClientIdentity`] in the request's extensions identifies the client, which may use at most a quarter of
+    /// an instance's concurrency limit for each class of traffic.
     pub async fn forward(
         &self,
         request: Request<RequestBody>,
         affinity: Affinity,
     ) -> Result<Response<ForwardedBody>, ForwardError> {
-        self.forward_over(Whose::Callers, request, affinity).await
+        self.forward_over(PoolKind::Client, request, affinity).await
     }
 
-    pub(crate) async fn forward_over(
+    async fn forward_over(
         &self,
-        whose: Whose,
+        pool: PoolKind,
         request: Request<RequestBody>,
         affinity: Affinity,
     ) -> Result<Response<ForwardedBody>, ForwardError> {
         let is_read = request.method() == Method::GET || request.method() == Method::HEAD;
-        let may_repeat = is_read && request.body().is_end_stream();
-        let repeat = if may_repeat { Repeat::Once { patience: None } } else { Repeat::Never };
-        let traffic = Traffic::of(request.method(), &path_of(&request));
-        self.exchange_over(whose, (request, (repeat, traffic)), affinity).await
+        let is_idempotent = is_read && request.body().is_end_stream();
+        let policy = if is_idempotent {
+            RetryPolicy::Once { first_attempt_timeout: None }
+        } else {
+            RetryPolicy::Never
+        };
+        let class = TrafficClass::classify(request.method(), &path_of(&request));
+        RetryingRequest::new(self, request, pool, class, policy)
+            .send(&self.instances_by_preference(affinity))
+            .await
     }
 
     /// Forwards an upgrade request on a dedicated HTTP/1.1 connection, without retries. On a 101, take the
@@ -106,123 +93,90 @@ impl Upstream {
         request: Request<RequestBody>,
         affinity: Affinity,
     ) -> Result<Response<ForwardedBody>, ForwardError> {
-        self.upgrade_over(Whose::Callers, request, affinity).await
+        self.upgrade_over(PoolKind::Client, request, affinity).await
     }
 
-    pub(crate) async fn upgrade_over(
+    async fn upgrade_over(
         &self,
-        whose: Whose,
+        pool: PoolKind,
         mut request: Request<RequestBody>,
         affinity: Affinity,
     ) -> Result<Response<ForwardedBody>, ForwardError> {
         let path = path_of(&request);
-        let party = whose.party(self.credentials(), request.headers());
-        let client = request.extensions_mut().remove();
-        let mut last = None;
-        for instance in self.order(affinity) {
-            let mut ticket = match whose.pool(&instance).single(&instance, (party, client)).await {
-                Ok(ticket) => ticket,
+        let state =
+            pool.credential_state(self.credential_cache(), ClientIdentity::token_key(request.headers()));
+        let key = PoolKey { state, class: TrafficClass::Relayed, client: request.extensions_mut().remove() };
+        let mut last_error = ConnectError::NoInstance;
+        for instance in self.instances_by_preference(affinity) {
+            let mut connection = match pool.check_out(&instance, key, Checkout::Dedicated).await {
+                Ok(connection) => connection,
                 Err(error) => {
-                    note(&instance, &error);
-                    last = Some(error);
+                    last_error = error;
                     continue;
                 }
             };
-            ticket.wire().address(&instance, &path, &mut request)?;
-            whose.check(request.headers(), self.access().front().map(FrontProxy::headers));
-            return match ticket.wire().send(request).await {
-                Ok(response) => Ok(ForwardedBody::wrap(response, ticket)),
-                Err(Lost::Unsent(error) | Lost::Refused(error) | Lost::Sent(error)) => {
-                    Err(ForwardError::Broken(error))
-                }
-                Err(Lost::Stuck | Lost::Silent) => Err(ForwardError::Timeout),
+            connection.transport.set_uri(&instance.endpoint, &path, &mut request)?;
+            pool.assert_user(request.headers(), self.credentials().front_proxy().map(FrontProxy::headers));
+            return match connection.transport.send(request).await {
+                Ok(response) => Ok(ForwardedBody::wrap(response, connection)),
+                Err(
+                    SendFailure::Unsent(error) | SendFailure::Refused(error) | SendFailure::Broken(error),
+                ) => Err(ForwardError::Broken(error)),
+                Err(SendFailure::Stuck | SendFailure::TimedOut) => Err(ForwardError::Timeout),
             };
         }
-        Err(unreachable_error(last))
+        Err(ForwardError::Unreachable(last_error))
     }
+}
 
-    /// Sends `body`, a SelfSubjectAccessReview in JSON, as the bearer of `authorization`. The header is
-    /// forwarded unchanged, so that it is authenticated as it would be on the original request.
-    pub async fn review(
-        &self,
-        authorization: &HeaderValue,
-        body: Bytes,
-        affinity: Affinity,
-    ) -> Result<ReviewResponse, ForwardError> {
-        self.ask_as(authorization, (REVIEW_PATH, body), affinity).await
-    }
+// === impl PoolKind ===
 
-    /// Identifies the bearer of `authorization`. The response is a SelfSubjectReview in JSON.
-    pub async fn self_subject_review(
-        &self,
-        authorization: &HeaderValue,
-        affinity: Affinity,
-    ) -> Result<ReviewResponse, ForwardError> {
-        self.ask_as(authorization, (WHO_PATH, Bytes::from_static(b"{}")), affinity).await
-    }
-
-    async fn ask_as(
-        &self,
-        authorization: &HeaderValue,
-        (path, body): (PathAndQuery, Bytes),
-        affinity: Affinity,
-    ) -> Result<ReviewResponse, ForwardError> {
-        let json = HeaderValue::from_static("application/json");
-        let mut request = Request::new(body);
-        *request.method_mut() = Method::POST;
-        *request.uri_mut() = path.into();
-        let headers = request.headers_mut();
-        headers.insert(header::AUTHORIZATION, authorization.clone());
-        headers.insert(header::CONTENT_TYPE, json.clone());
-        headers.insert(header::ACCEPT, json);
-        headers.insert(header::USER_AGENT, Role::Review.user_agent());
-        // A review has no side effects, so it can be retried.
-        let repeat = Repeat::Once { patience: Some(REVIEW_PATIENCE) };
-        let asked = async {
-            let how = (repeat, Traffic::Reviews);
-            let answer = self.exchange_over(Whose::Callers, (request.map(full), how), affinity).await?;
-            let status = answer.status();
-            let body = Limited::new(answer.into_body(), REVIEW_BYTES);
-            let body = body.collect().await.map_err(ForwardError::Answer)?.to_bytes();
-            Ok(ReviewResponse { status, body })
+impl PoolKind {
+    async fn check_out(
+        self,
+        instance: &Instance,
+        key: PoolKey,
+        checkout: Checkout,
+    ) -> Result<PooledConnection, ConnectError> {
+        let pool = match self {
+            Self::Client => &instance.client_pool,
+            Self::FrontProxy => &instance.front_proxy_pool,
+            Self::Own => &instance.own_pool,
         };
-        tokio::time::timeout(REVIEW_LIMIT, asked).await.map_err(|_| ForwardError::Timeout)?
+        pool.check_out(&instance.endpoint, key, checkout).await.inspect_err(|error| {
+            let error = error as &dyn std::error::Error;
+            debug!(instance = instance.name(), error, "instance cannot be reached");
+        })
     }
 
-    pub(crate) async fn exchange_over(
-        &self,
-        whose: Whose,
-        (request, how): (Request<RequestBody>, (Repeat, Traffic)),
-        affinity: Affinity,
-    ) -> Result<Response<ForwardedBody>, ForwardError> {
-        let passing = Passing::new(request, how, self.credentials(), self.replay_budget());
-        passing.over(whose).through(&self.order(affinity)).await
+    /// weir itself and the users that it has authenticated count as accepted.
+    fn credential_state(self, cache: &CredentialCache, token: Option<u64>) -> CredentialState {
+        match self {
+            Self::Client => cache.state(token),
+            Self::FrontProxy | Self::Own => CredentialState::Accepted,
+        }
     }
-}
 
-pub(crate) fn note(instance: &Instance, error: &ConnectError) {
-    debug!(instance = instance.name(), error = error as &dyn std::error::Error, "instance cannot be reached");
-}
-
-fn unreachable_error(last: Option<ConnectError>) -> ForwardError {
-    ForwardError::Unreachable(last.unwrap_or(ConnectError::NoInstance))
-}
-
-pub(crate) fn path_of(request: &Request<RequestBody>) -> PathAndQuery {
-    request.uri().path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/"))
-}
-
-pub(crate) fn full(body: Bytes) -> RequestBody {
-    Full::new(body).map_err(|never| match never {}).boxed_unsync()
+    /// Checks a request immediately before it is sent.
+    ///
+    /// # Panics
+    ///
+    /// If the request would be authenticated as the front proxy itself. A panic stops the process.
+    fn assert_user(self, headers: &HeaderMap, names: Option<&RequestHeaders>) {
+        if self == Self::FrontProxy {
+            let has_user = names.is_some_and(|names| names.has_user(headers));
+            assert!(has_user, "a request without a user must not be sent as the front proxy");
+        }
+    }
 }
 
 // === impl ForwardedBody ===
 
 impl ForwardedBody {
-    pub(crate) fn wrap(response: Response<Incoming>, ticket: Ticket) -> Response<Self> {
+    fn wrap(response: Response<Incoming>, connection: PooledConnection) -> Response<Self> {
         let is_tunnel = response.status() == StatusCode::SWITCHING_PROTOCOLS;
         response.map(|incoming| {
-            let mut body = Self { incoming, ticket: Some(ticket) };
+            let mut body = Self { incoming, connection: Some(connection) };
             if body.incoming.is_end_stream() && !is_tunnel {
                 body.finish();
             }
@@ -231,8 +185,8 @@ impl ForwardedBody {
     }
 
     fn finish(&mut self) {
-        if let Some(ticket) = self.ticket.take() {
-            ticket.give_back();
+        if let Some(connection) = self.connection.take() {
+            connection.check_in();
         }
     }
 }
@@ -249,7 +203,7 @@ impl Body for ForwardedBody {
         match &frame {
             Some(Ok(_)) if !self.incoming.is_end_stream() => {}
             Some(Ok(_)) | None => self.finish(),
-            Some(Err(_)) => self.ticket = None,
+            Some(Err(_)) => self.connection = None,
         }
         Poll::Ready(frame)
     }

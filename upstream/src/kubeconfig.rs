@@ -42,7 +42,7 @@ pub enum ExportError {
     )]
     ClientCertificate,
     /// Serialization failed.
-    #[error("the kubeconfig cannot be written")]
+    #[error("cannot serialize the kubeconfig")]
     Encode(#[from] serde_json::Error),
 }
 
@@ -85,7 +85,7 @@ async fn read_kubeconfig(
     .await
     .map_err(LoadError::Interrupted)?
     .map_err(fail)?;
-    if chosen_cluster(&kubeconfig, context.as_deref()).is_some_and(has_proxy) {
+    if selected_cluster(&kubeconfig, context.as_deref()).is_some_and(has_proxy) {
         return Err(LoadError::ProxyUrl);
     }
     let context = context.or_else(|| kubeconfig.current_context.clone());
@@ -99,7 +99,7 @@ fn has_proxy(cluster: &Cluster) -> bool {
     cluster.proxy_url.as_deref().is_some_and(|url| !url.is_empty())
 }
 
-fn chosen_cluster<'a>(kubeconfig: &'a Kubeconfig, context: Option<&str>) -> Option<&'a Cluster> {
+fn selected_cluster<'a>(kubeconfig: &'a Kubeconfig, context: Option<&str>) -> Option<&'a Cluster> {
     let name = context.or(kubeconfig.current_context.as_deref())?;
     let context = kubeconfig.contexts.iter().find(|entry| entry.name == name)?.context.as_ref()?;
     kubeconfig.clusters.iter().find(|entry| entry.name == context.cluster)?.cluster.as_ref()

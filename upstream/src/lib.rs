@@ -11,6 +11,7 @@
 mod compat;
 mod connection;
 mod credentials;
+mod endpoint;
 mod error;
 mod forward;
 mod front_proxy;
@@ -19,19 +20,21 @@ mod instance;
 mod kubeconfig;
 mod pool;
 mod replay_body;
+mod request;
 mod resolve;
 mod transport;
 mod upstream;
 
 pub use connection::{Connection, Protocol, Role};
 pub use error::{BoxError, ConnectError, FailureKind, ForwardError, LoadError, SendError};
-pub use forward::{Affinity, ForwardedBody, RequestBody, ReviewResponse};
+pub use forward::{ForwardedBody, ReviewResponse};
 pub use front_proxy::{FrontProxyFiles, InvalidRemoteUser, RemoteUser, RequestHeaders};
 pub use identity::ClientIdentity;
 pub use instance::Instance;
 pub use kubeconfig::{ExportError, Origin};
-pub use upstream::availability::InstanceEvent;
-pub use upstream::{Upstream, UpstreamOptions};
+pub use request::RequestBody;
+
+pub use upstream::{Affinity, InstanceEvent, Upstream, UpstreamOptions};
 pub use weir_daemon::TaskExecutor;
 
 #[doc(hidden)]

@@ -3,11 +3,10 @@
 //! hyper-util's pool puts every stream on one HTTP/2 connection, and upstream allows 100 per connection. The
 //! next request, possibly a write, would have to wait for a watch to end.
 
-pub(crate) mod class;
+mod class;
 pub(crate) mod connections;
-pub(crate) mod credential_state;
-pub(crate) mod front_proxy_check;
-mod room;
+mod credential_state;
+mod front_proxy_check;
 
 use std::{
     sync::{Arc, Mutex},
@@ -16,310 +15,310 @@ use std::{
 
 use hyper::client::conn::http1;
 use tokio::{sync::Semaphore, time::Instant};
+use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, Exceeded, LimiterPermit};
 
-use self::class::Traffic;
-use self::credential_state::Party;
-use crate::credentials::Identity;
-use crate::error::ConnectError;
-use crate::forward::RequestBody;
-use crate::front_proxy;
-use crate::identity::ClientIdentity;
-use crate::instance::Instance;
-use crate::transport::{self, Purpose, Windows, Wire};
-
-use self::connections::{Kept, Lane, lock};
-use self::room::{Held, Room};
+use self::connections::{ConnectionSet, SharedHttp2, lock};
+pub(crate) use self::{
+    class::TrafficClass,
+    credential_state::{CredentialCache, CredentialState},
+};
+use crate::{
+    credentials::TlsIdentity,
+    endpoint::Endpoint,
+    error::ConnectError,
+    identity::ClientIdentity,
+    request::RequestBody,
+    transport::{self, ConnectOptions, Transport},
+};
 
 /// The concurrency limits of one pool, by class; tunnels and relayed requests count as streams. The total of
 /// 16,384 is 256 HTTP/2 connections, or with HTTP/1.1 about a process's file descriptor limit. At its limit
-/// an instance is skipped like an unreachable one. One client may use a quarter of each.
+/// an instance is skipped like an unreachable one.
 const MAX_WRITES: usize = 3_072;
 const MAX_REVIEWS: usize = 1_024;
 const MAX_STREAMED: usize = 8_192;
 const MAX_READS: usize = 4_096;
 
-/// The stream windows bound the unread bytes of a connection: 64 × 256 KiB = 16 MiB. The connection window is the largest
-/// possible, because h2 allows half of it for unread small DATA frames, at 256 bytes less the payload each, and then ends the
-/// connection. With 1 GiB, 64 stalled streams stay within that for any frames of 4 bytes or more; a watch event is larger.
-pub(crate) const SHARED: Windows = Windows { stream: 256 << 10, connection: (1 << 31) - 1 };
-
 /// The concurrency limit for unauthenticated clients, which is separate so that they cannot crowd out others.
-const MAX_STRANGERS: usize = 1_024;
+const MAX_UNAUTHENTICATED: usize = 1_024;
+
+/// One client may use a quarter of each limit. Otherwise a client that never reads its responses could hold every
+/// permit indefinitely.
+const PER_CLIENT_DIVISOR: usize = 4;
 
 /// The timeout for waiting on a concurrent connection attempt: two connect timeouts.
-const TURN_LIMIT: Duration = Duration::from_secs(10);
+const DIAL_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pool of one instance. Unauthenticated requests are few and are not split by class. Unverified
-/// credentials share the limits of known ones but have their own connections, because some turn out to be
+/// credentials share the limits of accepted ones but have their own connections, because some turn out to be
 /// invalid.
 #[derive(Debug)]
 pub(crate) struct Pool {
-    known: Kinds,
-    newcomers: Kinds,
-    strangers: Side,
-    /// HTTP/1.1 connections carry one request at a time, so the parties differ only in their limits.
-    relayed: Side,
-    relayed_strangers: Side,
+    accepted: ClassPools,
+    unverified: ClassPools,
+    unauthenticated: SubPool,
+    /// HTTP/1.1 connections carry one request at a time, so the credential states differ only in their limits.
+    relayed: SubPool,
+    relayed_unauthenticated: SubPool,
 }
 
 /// One sub-pool for each class of traffic.
 #[derive(Debug)]
-struct Kinds {
-    writes: Side,
-    reviews: Side,
-    streams: Side,
-    reads: Side,
+struct ClassPools {
+    writes: SubPool,
+    reviews: SubPool,
+    streams: SubPool,
+    reads: SubPool,
 }
 
-/// The attributes that select a request's sub-pool.
+/// The attributes of a request that select its sub-pool and its per-client limit.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Way {
-    pub(crate) party: Party,
-    pub(crate) traffic: Traffic,
-    /// The client, if a per-client limit applies.
+pub(crate) struct PoolKey {
+    pub(crate) state: CredentialState,
+    pub(crate) class: TrafficClass,
+    /// `None` for weir's own requests, which have no per-client limit.
     pub(crate) client: Option<ClientIdentity>,
 }
 
-/// A sub-pool: the connections for one class of requests.
+/// The connection that a request is given.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Checkout {
+    /// A pooled connection with a free slot, or else a new one.
+    Reuse,
+    /// A new connection that joins the pool, for a request that has found pooled ones to be stale.
+    New,
+    /// A new connection that is never shared, so no other request can cause it to be closed.
+    Dedicated,
+}
+
+/// The connections and the concurrency limit for one class of requests.
 #[derive(Debug)]
-struct Side {
-    identity: Identity,
-    kept: Arc<Mutex<Kept>>,
+struct SubPool {
+    identity: TlsIdentity,
+    connections: Arc<Mutex<ConnectionSet>>,
     /// One permit: a burst of requests shares the connection that the first of them opens.
-    dialling: Semaphore,
-    room: Arc<Room>,
+    dialing: Semaphore,
+    limiter: ConcurrencyLimiter,
 }
 
 /// A connection with a slot reserved for one request.
-enum Free {
-    Lane(Arc<Lane>),
+enum Reserved {
+    Http2(Arc<SharedHttp2>),
     Http1(http1::SendRequest<RequestBody>),
 }
 
 /// A permit and connection for one request, held until its response has been read or dropped.
 #[derive(Debug)]
-pub(crate) struct Ticket {
-    wire: Wire,
-    /// `None` for a connection that is not pooled.
-    kept: Option<Arc<Mutex<Kept>>>,
-    /// The stream slot, on an HTTP/2 connection.
-    place: Option<Place>,
-    /// The concurrency limiter's permit.
-    _room: Held,
+pub(crate) struct PooledConnection {
+    pub(crate) transport: Transport,
+    /// `None` for a dedicated connection.
+    connections: Option<Arc<Mutex<ConnectionSet>>>,
+    /// `None` unless the connection is a shared HTTP/2 one.
+    slot: Option<StreamSlot>,
+    _permit: LimiterPermit,
 }
 
 /// Counts as one stream of its connection until dropped.
 #[derive(Debug)]
-struct Place {
-    lane: Arc<Lane>,
-    kept: Arc<Mutex<Kept>>,
+struct StreamSlot {
+    shared: Arc<SharedHttp2>,
+    connections: Arc<Mutex<ConnectionSet>>,
 }
 
 // === impl Pool ===
 
 impl Pool {
     /// Creates an empty pool whose connections use `identity`.
-    pub(crate) fn new(identity: Identity) -> Self {
-        let known = Kinds {
-            writes: Side::new(identity, Room::new(MAX_WRITES)),
-            reviews: Side::new(identity, Room::new(MAX_REVIEWS)),
-            streams: Side::new(identity, Room::new(MAX_STREAMED)),
-            reads: Side::new(identity, Room::new(MAX_READS)),
+    pub(crate) fn new(identity: TlsIdentity) -> Self {
+        let sub_pool = |total| {
+            let limits = ConcurrencyLimits::total(total).per_client(total / PER_CLIENT_DIVISOR);
+            SubPool::new(identity, ConcurrencyLimiter::new(limits))
         };
-        let newcomers = known.beside();
-        let strangers = Side::new(identity, Room::new(MAX_STRANGERS));
-        let relayed = known.streams.over_http1();
-        let relayed_strangers = strangers.over_http1();
-        Self { known, newcomers, strangers, relayed, relayed_strangers }
+        let accepted = ClassPools {
+            writes: sub_pool(MAX_WRITES),
+            reviews: sub_pool(MAX_REVIEWS),
+            streams: sub_pool(MAX_STREAMED),
+            reads: sub_pool(MAX_READS),
+        };
+        let [writes, reviews, streams, reads] =
+            accepted.all().map(|pool| SubPool::new(identity, pool.limiter.clone()));
+        let unverified = ClassPools { writes, reviews, streams, reads };
+        let unauthenticated = sub_pool(MAX_UNAUTHENTICATED);
+        let relayed = accepted.streams.over_http1();
+        let relayed_unauthenticated = unauthenticated.over_http1();
+        Self { accepted, unverified, unauthenticated, relayed, relayed_unauthenticated }
     }
 
-    /// Checks out a connection with a free slot, opening one if necessary.
-    pub(crate) async fn ticket(&self, instance: &Instance, way: Way) -> Result<Ticket, ConnectError> {
-        self.side(way).ticket(instance, way).await
-    }
-
-    /// Opens a new connection, for a request that has found pooled ones to be stale.
-    pub(crate) async fn dial(&self, instance: &Instance, way: Way) -> Result<Ticket, ConnectError> {
-        let side = self.side(way);
-        let room = side.room(instance, way)?;
-        Ok(side.admit(side.open(instance).await?, room))
-    }
-
-    /// Opens a dedicated connection, which no other request can cause to be closed.
-    pub(crate) async fn alone(&self, instance: &Instance, way: Way) -> Result<Ticket, ConnectError> {
-        self.side(way).unshared(instance, way).await
-    }
-
-    /// Opens a dedicated HTTP/1.1 connection for an upgrade request.
-    pub(crate) async fn single(
+    /// Takes a permit without waiting, and then a connection.
+    pub(crate) async fn check_out(
         &self,
-        instance: &Instance,
-        (party, client): (Party, Option<ClientIdentity>),
-    ) -> Result<Ticket, ConnectError> {
-        self.alone(instance, Way { party, traffic: Traffic::Relayed, client }).await
+        endpoint: &Endpoint,
+        key: PoolKey,
+        checkout: Checkout,
+    ) -> Result<PooledConnection, ConnectError> {
+        let pool = self.sub_pool(key);
+        let permit = pool.try_acquire(endpoint, key)?;
+        let reserved = match checkout {
+            Checkout::Reuse => pool.reuse_or_open(endpoint).await?,
+            Checkout::New => pool.open(endpoint).await?,
+            Checkout::Dedicated => {
+                let transport = pool.connect(endpoint).await?;
+                return Ok(PooledConnection { transport, connections: None, slot: None, _permit: permit });
+            }
+        };
+        let connections = Arc::clone(&pool.connections);
+        let (transport, slot) = match reserved {
+            Reserved::Http2(shared) => {
+                let transport = Transport::Http2(shared.http2.clone());
+                (transport, Some(StreamSlot { shared, connections: Arc::clone(&connections) }))
+            }
+            Reserved::Http1(sender) => (Transport::Http1(sender), None),
+        };
+        Ok(PooledConnection { transport, connections: Some(connections), slot, _permit: permit })
     }
 
     /// Stops pooling connections. Requests in flight continue.
     pub(crate) fn close(&self) {
-        let Self { known, newcomers, strangers, relayed, relayed_strangers } = self;
-        let others = [strangers, relayed, relayed_strangers];
-        known.sides().into_iter().chain(newcomers.sides()).chain(others).for_each(Side::close);
+        let Self { accepted, unverified, unauthenticated, relayed, relayed_unauthenticated } = self;
+        let others = [unauthenticated, relayed, relayed_unauthenticated];
+        for pool in accepted.all().into_iter().chain(unverified.all()).chain(others) {
+            let closed = lock(&pool.connections).close();
+            drop(closed);
+        }
     }
 
-    fn side(&self, way: Way) -> &Side {
-        let kinds = match way.party {
-            Party::Strangers if way.traffic == Traffic::Relayed => return &self.relayed_strangers,
-            Party::Strangers => return &self.strangers,
-            Party::Newcomers => &self.newcomers,
-            Party::Known => &self.known,
+    fn sub_pool(&self, key: PoolKey) -> &SubPool {
+        let pools = match key.state {
+            CredentialState::Unauthenticated if key.class == TrafficClass::Relayed => {
+                return &self.relayed_unauthenticated;
+            }
+            CredentialState::Unauthenticated => return &self.unauthenticated,
+            CredentialState::Unverified => &self.unverified,
+            CredentialState::Accepted => &self.accepted,
         };
-        match way.traffic {
-            Traffic::Writes => &kinds.writes,
-            Traffic::Reviews => &kinds.reviews,
-            Traffic::Streams => &kinds.streams,
-            Traffic::Relayed => &self.relayed,
-            Traffic::Reads => &kinds.reads,
+        match key.class {
+            TrafficClass::Writes => &pools.writes,
+            TrafficClass::Reviews => &pools.reviews,
+            TrafficClass::Streams => &pools.streams,
+            TrafficClass::Relayed => &self.relayed,
+            TrafficClass::Reads => &pools.reads,
         }
     }
 }
 
-// === impl Kinds ===
+// === impl ClassPools ===
 
-impl Kinds {
-    /// Separate connections under the same concurrency limits.
-    fn beside(&self) -> Self {
-        let [writes, reviews, streams, reads] = self.sides().map(Side::beside);
-        Self { writes, reviews, streams, reads }
-    }
-
-    fn sides(&self) -> [&Side; 4] {
+impl ClassPools {
+    fn all(&self) -> [&SubPool; 4] {
         let Self { writes, reviews, streams, reads } = self;
         [writes, reviews, streams, reads]
     }
 }
 
-// === impl Side ===
+// === impl SubPool ===
 
-impl Side {
-    fn new(identity: Identity, room: Arc<Room>) -> Self {
-        Self { identity, kept: Arc::default(), dialling: Semaphore::new(1), room }
-    }
-
-    fn beside(&self) -> Self {
-        Self::new(self.identity, self.room.clone())
+impl SubPool {
+    fn new(identity: TlsIdentity, limiter: ConcurrencyLimiter) -> Self {
+        Self { identity, connections: Arc::default(), dialing: Semaphore::new(1), limiter }
     }
 
     /// HTTP/1.1 connections under the same concurrency limit.
     fn over_http1(&self) -> Self {
-        let side = Self::new(self.identity.over_http1(), self.room.clone());
-        lock(&side.kept).is_http1 = true;
-        side
+        let pool = Self::new(self.identity.over_http1(), self.limiter.clone());
+        lock(&pool.connections).is_http1 = true;
+        pool
     }
 
-    async fn unshared(&self, instance: &Instance, way: Way) -> Result<Ticket, ConnectError> {
-        let room = self.room(instance, way)?;
-        let wire = self.wire(instance).await?;
-        Ok(Ticket { wire, kept: None, place: None, _room: room })
-    }
-
-    async fn ticket(&self, instance: &Instance, way: Way) -> Result<Ticket, ConnectError> {
-        let room = self.room(instance, way)?;
-        if let Some(lane) = self.free() {
-            return Ok(self.admit(lane, room));
-        }
-        if lock(&self.kept).is_http1 {
-            return Ok(self.admit(self.open(instance).await?, room));
-        }
-        let asked = Instant::now();
-        // The semaphore is never closed, so only the timeout can fail.
-        let turn = tokio::time::timeout(TURN_LIMIT, self.dialling.acquire()).await;
-        let _turn = turn.map_err(|_| ConnectError::Timeout { instance: instance.name().to_owned() })?;
-        if let Some(lane) = self.free() {
-            return Ok(self.admit(lane, room));
-        }
-        if instance.failed_since(asked) {
-            return Err(ConnectError::JustFailed { instance: instance.name().to_owned() });
-        }
-        Ok(self.admit(self.open(instance).await?, room))
-    }
-
-    fn room(&self, instance: &Instance, way: Way) -> Result<Held, ConnectError> {
-        self.room.enter((way.client, way.party), instance)
-    }
-
-    /// Opens a connection. A front-proxy connection is verified before use.
-    async fn wire(&self, instance: &Instance) -> Result<Wire, ConnectError> {
-        let identity = self.identity;
-        let mut wire = transport::open(
-            instance,
-            Purpose { identity, windows: SHARED, pings: transport::Pings::DEFAULT },
-        )
-        .await?;
-        if identity.is_front() {
-            front_proxy::prove(instance, &mut wire).await?;
-        }
-        Ok(wire)
-    }
-
-    async fn open(&self, instance: &Instance) -> Result<Free, ConnectError> {
-        let wire = self.wire(instance).await?;
-        let mut kept = lock(&self.kept);
-        kept.is_http1 = matches!(wire, Wire::Http1(_));
-        Ok(match wire {
-            Wire::Http2(http2) => Free::Lane(kept.begin(http2)),
-            Wire::Http1(sender) => Free::Http1(sender),
+    fn try_acquire(&self, endpoint: &Endpoint, key: PoolKey) -> Result<LimiterPermit, ConnectError> {
+        let client = key.client.map(|client| match key.state {
+            CredentialState::Accepted | CredentialState::Unverified => client.credential,
+            CredentialState::Unauthenticated => client.address,
+        });
+        self.limiter.try_acquire(client).map_err(|refusal| {
+            let instance = endpoint.name().to_owned();
+            // If both limits are reached, the total one is reported.
+            let is_full = self.limiter.in_flight() >= self.limiter.per_client_limit() * PER_CLIENT_DIVISOR;
+            match refusal.exceeded {
+                Exceeded::PerClient if !is_full => ConnectError::Share { instance },
+                Exceeded::PerClient | Exceeded::Total => ConnectError::Full { instance },
+            }
         })
     }
 
-    fn admit(&self, free: Free, room: Held) -> Ticket {
-        let kept = Arc::clone(&self.kept);
-        let (wire, place) = match free {
-            Free::Lane(lane) => {
-                (Wire::Http2(lane.http2.clone()), Some(Place { lane, kept: Arc::clone(&kept) }))
-            }
-            Free::Http1(sender) => (Wire::Http1(sender), None),
-        };
-        Ticket { wire, kept: Some(kept), place, _room: room }
+    async fn reuse_or_open(&self, endpoint: &Endpoint) -> Result<Reserved, ConnectError> {
+        if let Some(reserved) = self.reserve() {
+            return Ok(reserved);
+        }
+        if lock(&self.connections).is_http1 {
+            return self.open(endpoint).await;
+        }
+        let waiting_since = Instant::now();
+        // The semaphore is never closed, so only the timeout can fail.
+        let dialing = tokio::time::timeout(DIAL_WAIT_TIMEOUT, self.dialing.acquire()).await;
+        let _dialing = dialing.map_err(|_| ConnectError::Timeout { instance: endpoint.name().to_owned() })?;
+        if let Some(reserved) = self.reserve() {
+            return Ok(reserved);
+        }
+        if endpoint.failed_since(waiting_since) {
+            return Err(ConnectError::JustFailed { instance: endpoint.name().to_owned() });
+        }
+        self.open(endpoint).await
     }
 
-    fn close(&self) {
-        let dropped = lock(&self.kept).close();
-        drop(dropped);
+    fn reserve(&self) -> Option<Reserved> {
+        let mut connections = lock(&self.connections);
+        connections
+            .reserve_http2()
+            .map(Reserved::Http2)
+            .or_else(|| connections.take_http1().map(Reserved::Http1))
     }
 
-    fn free(&self) -> Option<Free> {
-        let mut kept = lock(&self.kept);
-        kept.free_http2().map(Free::Lane).or_else(|| kept.free_http1().map(Free::Http1))
+    /// Opens a connection and adds it to the pool.
+    async fn open(&self, endpoint: &Endpoint) -> Result<Reserved, ConnectError> {
+        let transport = self.connect(endpoint).await?;
+        let mut connections = lock(&self.connections);
+        connections.is_http1 = matches!(transport, Transport::Http1(_));
+        Ok(match transport {
+            Transport::Http2(http2) => Reserved::Http2(connections.insert_http2(http2)),
+            Transport::Http1(sender) => Reserved::Http1(sender),
+        })
+    }
+
+    /// Opens a connection. A front-proxy connection is verified before use.
+    async fn connect(&self, endpoint: &Endpoint) -> Result<Transport, ConnectError> {
+        let mut transport = transport::open(endpoint, ConnectOptions::pooled(self.identity)).await?;
+        if self.identity.is_front_proxy() {
+            front_proxy_check::verify(endpoint, &mut transport).await?;
+        }
+        Ok(transport)
     }
 }
 
-// === impl Ticket ===
+// === impl PooledConnection ===
 
-impl Ticket {
-    pub(crate) fn wire(&mut self) -> &mut Wire {
-        &mut self.wire
-    }
-
+impl PooledConnection {
     /// Removes the connection from the pool, because it is about to close.
-    pub(crate) fn retire(&self) {
-        let Some(Place { lane, kept }) = &self.place else { return };
-        lock(kept).http2.retain(|other| !Arc::ptr_eq(other, lane));
-        lane.http2.close();
+    pub(crate) fn evict(&self) {
+        let Some(StreamSlot { shared, connections }) = &self.slot else { return };
+        lock(connections).remove_http2(shared);
+        shared.http2.close();
     }
 
-    /// Returns the connection to the pool after the response has been read. Dropping the ticket instead
-    /// closes an HTTP/1.1 connection, which still has an unread response on it.
-    pub(crate) fn give_back(self) {
-        let (Wire::Http1(sender), Some(kept)) = (self.wire, &self.kept) else { return };
-        lock(kept).give_back(sender);
+    /// Returns the connection to the pool after the response has been read. Dropping it instead closes an
+    /// HTTP/1.1 connection, which still has an unread response on it.
+    pub(crate) fn check_in(self) {
+        let (Transport::Http1(sender), Some(connections)) = (self.transport, &self.connections) else {
+            return;
+        };
+        lock(connections).insert_http1(sender);
     }
 }
 
-// === impl Place ===
+// === impl StreamSlot ===
 
-impl Drop for Place {
+impl Drop for StreamSlot {
     fn drop(&mut self) {
-        lock(&self.kept).end(&self.lane);
+        lock(&self.connections).release_stream(&self.shared);
     }
 }
 

@@ -61,14 +61,14 @@ impl Target {
 
     /// Splits the target into one per address. Keeps it whole if there is only one address, or a loopback
     /// address.
-    pub(crate) fn spread(self, addresses: &[SocketAddr]) -> Vec<Self> {
+    pub(crate) fn split_by_address(self, addresses: &[SocketAddr]) -> Vec<Self> {
         let servers = servers(addresses);
         if servers.len() < 2 || servers.iter().any(|address| address.ip().is_loopback()) {
             return vec![self];
         }
-        let at =
+        let pinned_to =
             |address: SocketAddr| Self { name: address.to_string(), pinned: Some(address), ..self.clone() };
-        servers.into_iter().map(at).collect()
+        servers.into_iter().map(pinned_to).collect()
     }
 }
 
@@ -96,7 +96,7 @@ mod tests {
 
     fn names(target: Target, addresses: &[&str]) -> Vec<String> {
         let addresses: Vec<_> = addresses.iter().map(|address| address.parse().unwrap()).collect();
-        target.spread(&addresses).into_iter().map(|target| target.name).collect()
+        target.split_by_address(&addresses).into_iter().map(|target| target.name).collect()
     }
 
     #[test]
@@ -131,15 +131,15 @@ mod tests {
 
     #[test]
     fn each_address_of_a_name_is_an_instance_that_keeps_the_name() {
-        let spread = target("https://api.example:6443")
-            .spread(&["10.0.0.2:6443".parse().unwrap(), "10.0.0.1:6443".parse().unwrap()]);
+        let targets = target("https://api.example:6443")
+            .split_by_address(&["10.0.0.2:6443".parse().unwrap(), "10.0.0.1:6443".parse().unwrap()]);
         assert_eq!(
-            spread.iter().map(|target| target.name.as_str()).collect::<Vec<_>>(),
+            targets.iter().map(|target| target.name.as_str()).collect::<Vec<_>>(),
             ["10.0.0.1:6443", "10.0.0.2:6443"]
         );
-        assert!(spread.iter().all(|target| target.authority.as_str() == "api.example:6443"));
+        assert!(targets.iter().all(|target| target.authority.as_str() == "api.example:6443"));
         assert!(
-            spread
+            targets
                 .iter()
                 .all(|target| target.server_name == Some(ServerName::try_from("api.example").unwrap()))
         );

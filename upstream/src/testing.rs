@@ -32,13 +32,13 @@ use crate::{BoxError, Origin, Upstream, UpstreamOptions};
 
 mod frames;
 
-pub(crate) use frames::{Act, Asked, FrameServer};
+pub(crate) use frames::{Action, FrameServer, ReceivedRequest};
 
 pub(crate) type TestBody = UnsyncBoxBody<Bytes, BoxError>;
 
 /// The server's protocol.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Speaks {
+pub(crate) enum ServerProtocol {
     Plain,
     Http2,
     Http1,
@@ -111,25 +111,29 @@ impl Authority {
 impl TestServer {
     /// Serves until the lifecycle ends. A handler error breaks the connection (HTTP/1.1) or the stream
     /// (HTTP/2).
-    pub(crate) async fn start<H, F>(life: &Lifecycle, speaks: Speaks, handler: H) -> Self
+    pub(crate) async fn start<H, F>(lifecycle: &Lifecycle, protocol: ServerProtocol, handler: H) -> Self
     where
         H: Fn(Request<Incoming>) -> F + Clone + Send + Sync + 'static,
         F: Future<Output = Result<Response<TestBody>, BoxError>> + Send + 'static,
     {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let alpn: &[&str] = if speaks == Speaks::Http2 { &["h2", "http/1.1"] } else { &["http/1.1"] };
+        let alpn: &[&str] =
+            if protocol == ServerProtocol::Http2 { &["h2", "http/1.1"] } else { &["http/1.1"] };
         let authority = Authority::new(alpn);
         let acceptor = TlsAcceptor::from(Arc::clone(&authority.config));
         let connections = Arc::new(AtomicUsize::new(0));
-        let (counted, spawner) = (Arc::clone(&connections), life.clone());
-        life.spawn("test server", async move {
+        let counted = Arc::clone(&connections);
+        let spawner = lifecycle.clone();
+        lifecycle.spawn("test server", async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
                 let connection = counted.fetch_add(1, Ordering::SeqCst);
-                let (acceptor, handler, life) = (acceptor.clone(), handler.clone(), spawner.clone());
+                let acceptor = acceptor.clone();
+                let handler = handler.clone();
+                let lifecycle = spawner.clone();
                 spawner.spawn("test connection", async move {
-                    if speaks == Speaks::Plain {
+                    if protocol == ServerProtocol::Plain {
                         let peer = Peer { connection, has_certificate: false };
                         return serve(stream, peer, handler).await;
                     }
@@ -138,14 +142,14 @@ impl TestServer {
                     let is_http2 = session.alpn_protocol() == Some(b"h2");
                     let peer = Peer { connection, has_certificate: session.peer_certificates().is_some() };
                     if is_http2 {
-                        serve_http2(stream, peer, handler, life).await;
+                        serve_http2(stream, peer, handler, lifecycle).await;
                     } else {
                         serve(stream, peer, handler).await;
                     }
                 });
             }
         });
-        let scheme = if speaks == Speaks::Plain { "http" } else { "https" };
+        let scheme = if protocol == ServerProtocol::Plain { "http" } else { "https" };
         Self { address, authority, scheme, connections }
     }
 
@@ -169,16 +173,16 @@ impl TestServer {
     }
 
     /// An upstream of this server, with the user given in JSON.
-    pub(crate) async fn upstream(&self, life: &Lifecycle, user: &serde_json::Value) -> Upstream {
+    pub(crate) async fn upstream(&self, lifecycle: &Lifecycle, user: &serde_json::Value) -> Upstream {
         let file = TestFile::new(&self.kubeconfig(user));
         let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
-        Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, life).await.unwrap()
+        Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, lifecycle).await.unwrap()
     }
 }
 
 /// Plain upstreams of these servers, without credentials.
-pub(crate) async fn bare(life: &Lifecycle, urls: Vec<http::Uri>) -> Upstream {
-    Upstream::load(UpstreamOptions { origin: Origin::Nothing, urls }, life).await.unwrap()
+pub(crate) async fn anonymous_upstream(lifecycle: &Lifecycle, urls: Vec<http::Uri>) -> Upstream {
+    Upstream::load(UpstreamOptions { origin: Origin::Nothing, urls }, lifecycle).await.unwrap()
 }
 
 pub(crate) fn kubeconfig(cluster: &serde_json::Value, user: &serde_json::Value) -> String {
@@ -208,7 +212,7 @@ where
         .await;
 }
 
-async fn serve_http2<S, H, F>(stream: S, peer: Peer, handler: H, life: Lifecycle)
+async fn serve_http2<S, H, F>(stream: S, peer: Peer, handler: H, lifecycle: Lifecycle)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     H: Fn(Request<Incoming>) -> F + Send + 'static,
@@ -218,7 +222,7 @@ where
         request.extensions_mut().insert(peer);
         handler(request)
     });
-    let executor = crate::TaskExecutor::new(life, "test stream");
+    let executor = crate::TaskExecutor::new(lifecycle, "test stream");
     let _ = hyper::server::conn::http2::Builder::new(executor)
         .timer(TokioTimer::new())
         .max_concurrent_streams(100)
@@ -231,13 +235,13 @@ pub(crate) fn text(text: impl Into<Bytes>) -> Response<TestBody> {
 }
 
 /// A response whose body never arrives.
-pub(crate) fn silence() -> Response<TestBody> {
-    Response::new(Silent.boxed_unsync())
+pub(crate) fn endless_response() -> Response<TestBody> {
+    Response::new(PendingBody.boxed_unsync())
 }
 
-struct Silent;
+struct PendingBody;
 
-impl http_body::Body for Silent {
+impl http_body::Body for PendingBody {
     type Data = Bytes;
     type Error = BoxError;
 

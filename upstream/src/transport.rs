@@ -1,7 +1,7 @@
 //! One HTTP connection over a byte stream, using HTTP/2 if the server selects it. Both weir's own connections
 //! and the pooled ones are built on this.
 
-pub(crate) mod dial;
+mod dial;
 mod keepalive;
 
 use std::{
@@ -25,73 +25,77 @@ use tokio::sync::watch;
 use tracing::debug;
 use weir_daemon::TaskExecutor;
 
-use self::dial::{self, Stream};
-pub(crate) use self::keepalive::Pings;
-use self::keepalive::{ReadDue, TimedStream};
-use crate::credentials::{Identity, ReloadCause};
-use crate::error::ConnectError;
-use crate::forward::RequestBody;
-use crate::instance::Instance;
+pub(crate) use self::keepalive::PingConfig;
+use self::{
+    dial::Stream,
+    keepalive::{ReadDue, TimedStream},
+};
+use crate::{
+    credentials::{ReloadCause, TlsIdentity},
+    endpoint::Endpoint,
+    error::ConnectError,
+    request::RequestBody,
+};
 
 /// The overall connect timeout, including DNS, TCP and TLS.
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long one address of a name may take while further ones are left to try. It allows for one lost SYN.
 const ADDRESS_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Go's default header limit. hyper's 16 KB would reject responses with many warnings.
-const HEADER_BYTES: u32 = 1 << 20;
-const HTTP1_HEADERS: usize = 1_024;
+const MAX_HEADER_BYTES: u32 = 1 << 20;
+const MAX_HTTP1_HEADERS: usize = 1_024;
 
 /// The HTTP/2 frame size. Larger frames save reads and cost one buffer per connection.
-const FRAME_BYTES: u32 = 64 * 1024;
+const MAX_FRAME_BYTES: u32 = 64 * 1024;
 
 /// The HTTP/2 flow-control windows.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Windows {
+pub(crate) struct WindowSizes {
     /// The stream window in bytes.
     pub(crate) stream: u32,
     /// The connection window in bytes.
     pub(crate) connection: u32,
 }
 
-/// The identity and windows of a new connection.
+/// The settings of a new connection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Purpose {
-    pub(crate) identity: Identity,
-    pub(crate) windows: Windows,
-    pub(crate) pings: Pings,
+pub(crate) struct ConnectOptions {
+    pub(crate) identity: TlsIdentity,
+    pub(crate) windows: WindowSizes,
+    pub(crate) pings: PingConfig,
 }
 
 /// One connection, ready for requests.
 #[derive(Debug)]
-pub(crate) enum Wire {
-    Http2(Http2),
+pub(crate) enum Transport {
+    Http2(Http2Connection),
     Http1(http1::SendRequest<RequestBody>),
 }
 
 /// An HTTP/2 connection. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Http2 {
+pub(crate) struct Http2Connection {
     sender: http2::SendRequest<RequestBody>,
     /// The server's current `SETTINGS_MAX_CONCURRENT_STREAMS`.
     max_streams: Arc<AtomicUsize>,
-    course: watch::Sender<Course>,
+    state: watch::Sender<ConnectionState>,
     read_due: ReadDue,
 }
 
 /// The lifecycle state of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Course {
+pub(crate) enum ConnectionState {
     Open,
     /// It gets no new requests; responses may still arrive.
     Closing,
     /// It has closed, and will not send the requests in its queue.
-    Ended,
+    Closed,
 }
 
 /// The reason why a request got no response.
-pub(crate) enum Lost {
+pub(crate) enum SendFailure {
     /// It was never sent.
     Unsent(hyper::Error),
     /// It is stuck in the connection's queue and will never be sent.
@@ -99,48 +103,63 @@ pub(crate) enum Lost {
     /// The server declared that it did not process it.
     Refused(hyper::Error),
     /// It may have been processed.
-    Sent(hyper::Error),
+    Broken(hyper::Error),
     /// It may have been processed, and the wait for its response timed out.
-    Silent,
+    TimedOut,
+}
+
+// === impl ConnectOptions ===
+
+impl ConnectOptions {
+    /// The settings of a connection that many clients share.
+    ///
+    /// The stream windows bound its unread bytes: 64 × 256 KiB = 16 MiB. The connection window is the largest possible,
+    /// because h2 allows half of it for unread small DATA frames, at 256 bytes less the payload each, and then ends the
+    /// connection. With 1 GiB, 64 stalled streams stay within that for any frames of 4 bytes or more; a watch event is
+    /// larger.
+    pub(crate) fn pooled(identity: TlsIdentity) -> Self {
+        let windows = WindowSizes { stream: 256 << 10, connection: (1 << 31) - 1 };
+        Self { identity, windows, pings: PingConfig::DEFAULT }
+    }
 }
 
 /// Opens a connection to the instance and records the result in its health.
-pub(crate) async fn open(instance: &Instance, purpose: Purpose) -> Result<Wire, ConnectError> {
-    let opened = match tokio::time::timeout(CONNECT_LIMIT, open_unlimited(instance, purpose)).await {
+pub(crate) async fn open(endpoint: &Endpoint, options: ConnectOptions) -> Result<Transport, ConnectError> {
+    let opened = match tokio::time::timeout(CONNECT_TIMEOUT, connect(endpoint, options)).await {
         Ok(opened) => opened,
-        Err(_) => Err(ConnectError::Timeout { instance: instance.name().to_owned() }),
+        Err(_) => Err(ConnectError::Timeout { instance: endpoint.name().to_owned() }),
     };
     match &opened {
-        Ok(_) => instance.note_connected(),
-        Err(error) => instance.note_unreachable(error),
+        Ok(_) => endpoint.record_connected(),
+        Err(error) => endpoint.record_connect_failure(error),
     }
     opened
 }
 
-async fn open_unlimited(instance: &Instance, purpose: Purpose) -> Result<Wire, ConnectError> {
-    let stream = stream_with_reload(instance, purpose.identity).await?;
-    let failed = |source| ConnectError::Http { instance: instance.name().to_owned(), source };
-    let wire = if stream.is_http2() {
-        http2_wire(instance, stream, purpose).await
+async fn connect(endpoint: &Endpoint, options: ConnectOptions) -> Result<Transport, ConnectError> {
+    let stream = stream_with_reload(endpoint, options.identity).await?;
+    let failed = |source| ConnectError::Http { instance: endpoint.name().to_owned(), source };
+    let transport = if stream.is_http2() {
+        http2_handshake(endpoint, stream, options).await
     } else {
-        http1_wire(instance, stream).await
+        http1_handshake(endpoint, stream).await
     };
-    wire.map_err(failed)
+    transport.map_err(failed)
 }
 
 /// A certificate that is rejected, by either side, may have been rotated on disk: reloads the files and tries once more.
-async fn stream_with_reload(instance: &Instance, identity: Identity) -> Result<Stream, ConnectError> {
-    let generation = instance.access.generation();
-    let first = stream(instance, identity).await;
+async fn stream_with_reload(endpoint: &Endpoint, identity: TlsIdentity) -> Result<Stream, ConnectError> {
+    let generation = endpoint.credentials.generation();
+    let first = stream(endpoint, identity).await;
     let is_rejected = matches!(&first, Err(ConnectError::Tls { source, .. }) if dial::is_tls_error(source));
-    if is_rejected && instance.access.reload(ReloadCause::ConnectionFailed, generation).await {
-        return stream(instance, identity).await;
+    if is_rejected && endpoint.credentials.reload(ReloadCause::ConnectionFailed, generation).await {
+        return stream(endpoint, identity).await;
     }
     first
 }
 
-async fn stream(instance: &Instance, identity: Identity) -> Result<Stream, ConnectError> {
-    let target = &instance.target;
+async fn stream(endpoint: &Endpoint, identity: TlsIdentity) -> Result<Stream, ConnectError> {
+    let target = &endpoint.target;
     let name = || target.name.clone();
     let addresses = target
         .resolve()
@@ -150,21 +169,25 @@ async fn stream(instance: &Instance, identity: Identity) -> Result<Stream, Conne
         .await
         .map_err(|source| ConnectError::Tcp { instance: name(), source })?;
     let Some(server_name) = target.server_name.clone() else { return Ok(Stream::Plain(tcp)) };
-    dial::tls(tcp, instance.access.tls(identity), server_name)
+    dial::tls(tcp, endpoint.credentials.tls(identity), server_name)
         .await
         .map_err(|source| ConnectError::Tls { instance: name(), source })
 }
 
-async fn http2_wire(instance: &Instance, stream: Stream, purpose: Purpose) -> Result<Wire, hyper::Error> {
-    let Purpose { windows, pings, .. } = purpose;
+async fn http2_handshake(
+    endpoint: &Endpoint,
+    stream: Stream,
+    options: ConnectOptions,
+) -> Result<Transport, hyper::Error> {
+    let ConnectOptions { windows, pings, .. } = options;
     let (stream, read_due) = TimedStream::new(stream, pings);
-    let executor = TaskExecutor::new(instance.lifecycle.clone(), "upstream stream");
+    let executor = TaskExecutor::new(endpoint.lifecycle.clone(), "upstream stream");
     let (sender, mut connection) = http2::Builder::new(executor)
         .timer(TokioTimer::new())
         .initial_stream_window_size(windows.stream)
         .initial_connection_window_size(windows.connection)
-        .max_frame_size(FRAME_BYTES)
-        .max_header_list_size(HEADER_BYTES)
+        .max_frame_size(MAX_FRAME_BYTES)
+        .max_header_list_size(MAX_HEADER_BYTES)
         // Each response that races with a departed client's reset may count as an error. By default the
         // 1,025th closes the connection, with all other clients' requests.
         .max_local_error_reset_streams(None)
@@ -174,60 +197,60 @@ async fn http2_wire(instance: &Instance, stream: Stream, purpose: Purpose) -> Re
         .handshake(TokioIo::new(stream))
         .await?;
     let max_streams = Arc::new(AtomicUsize::new(connection.current_max_send_streams()));
-    let told = Arc::clone(&max_streams);
+    let published = Arc::clone(&max_streams);
     let watched = std::future::poll_fn(move |context| {
         let polled = Pin::new(&mut connection).poll(context);
-        told.store(connection.current_max_send_streams(), Ordering::Relaxed);
+        published.store(connection.current_max_send_streams(), Ordering::Relaxed);
         polled
     });
-    let course = watch::Sender::new(Course::Open);
-    let told = course.clone();
+    let state = watch::Sender::new(ConnectionState::Open);
+    let states = state.clone();
     let driver = async move {
         // Drop the connection and its queue before announcing the end.
         let result = watched.await;
-        told.send_replace(Course::Ended);
+        states.send_replace(ConnectionState::Closed);
         result
     };
-    spawn_driver(instance, driver);
-    Ok(Wire::Http2(Http2 { sender, max_streams, course, read_due }))
+    spawn_driver(endpoint, driver);
+    Ok(Transport::Http2(Http2Connection { sender, max_streams, state, read_due }))
 }
 
-async fn http1_wire(instance: &Instance, stream: Stream) -> Result<Wire, hyper::Error> {
+async fn http1_handshake(endpoint: &Endpoint, stream: Stream) -> Result<Transport, hyper::Error> {
     let (mut sender, connection) = http1::Builder::new()
-        .max_headers(HTTP1_HEADERS)
-        .max_header_size(HEADER_BYTES as usize)
+        .max_headers(MAX_HTTP1_HEADERS)
+        .max_header_size(MAX_HEADER_BYTES as usize)
         .handshake(TokioIo::new(stream))
         .await?;
-    spawn_driver(instance, connection.with_upgrades());
+    spawn_driver(endpoint, connection.with_upgrades());
     // A sender counts as busy until its task has run once.
     sender.ready().await?;
-    Ok(Wire::Http1(sender))
+    Ok(Transport::Http1(sender))
 }
 
 /// Spawns the connection's task, which ends when it breaks or when its sender and all responses are dropped.
-fn spawn_driver<F>(instance: &Instance, connection: F)
+fn spawn_driver<F>(endpoint: &Endpoint, connection: F)
 where
     F: Future<Output = Result<(), hyper::Error>> + Send + 'static,
 {
-    let name = instance.name().to_owned();
-    instance.lifecycle.spawn("upstream connection", async move {
+    let name = endpoint.name().to_owned();
+    endpoint.lifecycle.spawn("upstream connection", async move {
         if let Err(error) = connection.await {
             debug!(instance = name, error = &error as &dyn Error, "upstream connection broke");
         }
     });
 }
 
-// === impl Wire ===
+// === impl Transport ===
 
-impl Wire {
+impl Transport {
     /// Sets the request's URI and host for this instance and protocol, preserving the path byte for byte.
-    pub(crate) fn address(
+    pub(crate) fn set_uri(
         &self,
-        instance: &Instance,
+        endpoint: &Endpoint,
         path: &PathAndQuery,
         request: &mut Request<RequestBody>,
     ) -> Result<(), http::Error> {
-        let target = &instance.target;
+        let target = &endpoint.target;
         let path = match target.base_path.as_str() {
             "" => path.clone(),
             // The root maps to the base path, without a trailing slash.
@@ -257,15 +280,15 @@ impl Wire {
     }
 
     /// Resolves when the connection reaches a state. Never resolves for HTTP/1.1, which has only one request.
-    pub(crate) fn until(&self, course: Course) -> impl Future<Output = ()> + Send + use<> {
-        let told = match self {
-            Self::Http2(http2) => Some(http2.course.subscribe()),
+    pub(crate) fn wait_for(&self, state: ConnectionState) -> impl Future<Output = ()> + Send + use<> {
+        let states = match self {
+            Self::Http2(http2) => Some(http2.state.subscribe()),
             Self::Http1(_) => None,
         };
         async move {
-            let Some(mut told) = told else { return std::future::pending().await };
+            let Some(mut states) = states else { return std::future::pending().await };
             // An error means that the connection is gone, which is past every state.
-            drop(told.wait_for(|now| *now >= course).await);
+            drop(states.wait_for(|current| *current >= state).await);
         }
     }
 
@@ -277,13 +300,16 @@ impl Wire {
         }
     }
 
-    /// Sends a request that [`Wire::address`] has prepared.
-    pub(crate) async fn send(&mut self, request: Request<RequestBody>) -> Result<Response<Incoming>, Lost> {
+    /// Sends a request that [`Transport::set_uri`] has prepared.
+    pub(crate) async fn send(
+        &mut self,
+        request: Request<RequestBody>,
+    ) -> Result<Response<Incoming>, SendFailure> {
         match self {
             Self::Http2(http2) => http2.sender.try_send_request(request).await,
             Self::Http1(sender) => sender.try_send_request(request).await,
         }
-        .map_err(Lost::from)
+        .map_err(SendFailure::from)
     }
 }
 
@@ -297,9 +323,9 @@ fn join_cookies(headers: &mut HeaderMap) -> Result<(), http::Error> {
     Ok(())
 }
 
-// === impl Http2 ===
+// === impl Http2Connection ===
 
-impl Http2 {
+impl Http2Connection {
     /// How long the acknowledgement of a ping has been outstanding.
     pub(crate) fn unresponsive_for(&self) -> Duration {
         self.read_due.overdue_by()
@@ -311,10 +337,10 @@ impl Http2 {
 
     /// Marks the connection as closing.
     pub(crate) fn close(&self) {
-        self.course.send_if_modified(|course| {
-            let is_news = *course < Course::Closing;
-            *course = (*course).max(Course::Closing);
-            is_news
+        self.state.send_if_modified(|state| {
+            let has_changed = *state < ConnectionState::Closing;
+            *state = (*state).max(ConnectionState::Closing);
+            has_changed
         });
     }
 
@@ -323,16 +349,16 @@ impl Http2 {
     }
 }
 
-// === impl Lost ===
+// === impl SendFailure ===
 
-impl From<TrySendError<Request<RequestBody>>> for Lost {
+impl From<TrySendError<Request<RequestBody>>> for SendFailure {
     fn from(mut error: TrySendError<Request<RequestBody>>) -> Self {
         let was_sent = error.take_message().is_none();
         let error = error.into_error();
         match was_sent {
             false => Self::Unsent(error),
             true if is_refusal(&error) => Self::Refused(error),
-            true => Self::Sent(error),
+            true => Self::Broken(error),
         }
     }
 }

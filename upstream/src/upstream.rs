@@ -1,8 +1,8 @@
 //! The upstream as a whole: its instances and their configuration. Clones are cheap and share all
 //! connections.
 
-pub(crate) mod availability;
-pub(crate) mod probe;
+mod availability;
+mod probe;
 
 use std::{
     fmt,
@@ -14,24 +14,27 @@ use arc_swap::ArcSwap;
 use http::Uri;
 use tokio::sync::broadcast;
 use tracing::{info, warn};
-use weir_daemon::Lifecycle;
+use weir_daemon::{Lifecycle, reload::ReloadMetrics, tls::TlsError};
 
-use self::availability::{self, InstanceEvent};
-use crate::credentials::Access;
-use crate::error::{ForwardError, LoadError};
-use crate::forward::Affinity;
-use crate::instance::Instance;
-use crate::kubeconfig::{self, ExportError, Origin};
-use crate::pool::Pool;
-use crate::pool::credential_state::{Credentials, Party};
-use crate::replay_body::ReplayBudget;
-use crate::resolve::Target;
+pub use self::availability::InstanceEvent;
+use crate::{
+    credentials::CredentialStore,
+    endpoint::Endpoint,
+    error::{ForwardError, LoadError},
+    front_proxy::{FrontProxy, FrontProxyFiles},
+    identity::ClientIdentity,
+    instance::Instance,
+    kubeconfig::{self, ExportError, Origin},
+    pool::{CredentialCache, CredentialState, Pool},
+    replay_body::ReplayBudget,
+    resolve::Target,
+};
 
 /// The interval at which the server's name is resolved again.
-const LOOK_UP_EVERY: Duration = Duration::from_secs(30);
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Instance events that a subscriber may fall behind by; it is then told that it has lagged.
-const INSTANCE_EVENTS: usize = 8;
+/// Instance events that a subscriber may fall behind by; it then gets a `Lagged` error.
+const MAX_QUEUED_EVENTS: usize = 8;
 
 /// The location of upstream and weir's credentials for it.
 #[derive(Clone, Debug)]
@@ -42,14 +45,19 @@ pub struct UpstreamOptions {
     pub urls: Vec<Uri>,
 }
 
+/// Requests with the same affinity go to the same instance while it is reachable, as they would on a direct
+/// connection. So a client's reads do not jump between watch caches.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Affinity(pub u64);
+
 /// The kube-apiservers behind weir.
 #[derive(Clone)]
 pub struct Upstream(Arc<Shared>);
 
 struct Shared {
     instances: ArcSwap<Vec<Arc<Instance>>>,
-    access: Arc<Access>,
-    credentials: Credentials,
+    credentials: Arc<CredentialStore>,
+    credential_cache: CredentialCache,
     instance_events: OnceLock<broadcast::Sender<InstanceEvent>>,
     replay_budget: ReplayBudget,
     lifecycle: Lifecycle,
@@ -64,29 +72,29 @@ impl Upstream {
         let UpstreamOptions { origin, urls } = options;
         let (origin, config) = origin.read_and_pin().await?;
         if config.accept_invalid_certs {
-            warn!("the kubeconfig turns off the check of upstream's certificate");
+            warn!("the kubeconfig disables verification of upstream's certificate");
         }
         let server_name = config.tls_server_name.clone();
         let target = |url: &Uri| Target::new(url, server_name.as_deref());
         let server = if urls.is_empty() { Some(target(&config.cluster_url)?) } else { None };
         let named = urls.iter().map(target).collect::<Result<Vec<_>, _>>()?;
-        let access = Arc::new(Box::pin(Access::new(origin, config, lifecycle)).await?);
+        let credentials = Arc::new(Box::pin(CredentialStore::new(origin, config, lifecycle)).await?);
         let upstream = Self(Arc::new(Shared {
             instances: ArcSwap::default(),
-            access,
-            credentials: Credentials::default(),
+            credentials,
+            credential_cache: CredentialCache::default(),
             instance_events: OnceLock::new(),
             replay_budget: ReplayBudget::default(),
             lifecycle: lifecycle.clone(),
         }));
         match server {
             Some(server) => {
-                upstream.0.replace(look_up(&server).await.unwrap_or_else(|| vec![server.clone()]));
-                upstream.follow_addresses(server);
+                upstream.0.replace(resolve_instances(&server).await.unwrap_or_else(|| vec![server.clone()]));
+                upstream.spawn_resolver(server);
             }
             None => upstream.0.replace(named),
         }
-        upstream.close_pools_at_stop();
+        upstream.close_pools_on_shutdown();
         Ok(upstream)
     }
 
@@ -109,7 +117,7 @@ impl Upstream {
     /// single instance is not monitored.
     pub fn instance_events(&self) -> broadcast::Receiver<InstanceEvent> {
         let start = || {
-            let events = broadcast::Sender::new(INSTANCE_EVENTS);
+            let events = broadcast::Sender::new(MAX_QUEUED_EVENTS);
             let monitor = Box::pin(availability::monitor(self.clone(), events.clone()));
             let stop = self.0.lifecycle.token().clone();
             self.0.lifecycle.spawn("upstream availability", async move {
@@ -128,12 +136,28 @@ impl Upstream {
     /// Whether the cache shows that upstream has accepted this `Authorization` header. This is not
     /// authorization.
     pub fn has_accepted(&self, headers: &http::HeaderMap) -> bool {
-        self.credentials().party(headers) == Party::Known
+        self.credential_cache().state(ClientIdentity::token_key(headers)) == CredentialState::Accepted
     }
 
     /// Whether weir itself presents a client certificate to upstream.
     pub fn has_client_certificate(&self) -> bool {
-        self.0.access.has_client_certificate()
+        self.0.credentials.has_client_certificate()
+    }
+
+    /// Configures weir as a front proxy. Call it once, before any request is sent upstream.
+    pub fn enable_front_proxy(
+        &self,
+        files: FrontProxyFiles,
+        lifecycle: &Lifecycle,
+        metrics: &ReloadMetrics,
+    ) -> Result<(), TlsError> {
+        self.credentials().set_front_proxy(FrontProxy::start(files, lifecycle, metrics)?);
+        Ok(())
+    }
+
+    /// Whether requests can be forwarded as users that weir has authenticated.
+    pub fn is_front_proxy(&self) -> bool {
+        self.credentials().front_proxy().is_some()
     }
 
     /// Builds a kubeconfig for clients of weir at `server`, with weir's own user and `ca_pem` as the CA.
@@ -141,17 +165,17 @@ impl Upstream {
         if self.has_client_certificate() && !self.is_front_proxy() {
             return Err(ExportError::ClientCertificate);
         }
-        kubeconfig::export(server, ca_pem, self.0.access.user())
+        kubeconfig::export(server, ca_pem, self.0.credentials.user())
     }
 
     /// weir's own credentials.
-    pub(crate) fn access(&self) -> &Access {
-        &self.0.access
+    pub(crate) fn credentials(&self) -> &CredentialStore {
+        &self.0.credentials
     }
 
     /// The cached state of clients' credentials.
-    pub(crate) fn credentials(&self) -> &Credentials {
-        &self.0.credentials
+    pub(crate) fn credential_cache(&self) -> &CredentialCache {
+        &self.0.credential_cache
     }
 
     pub(crate) fn replay_budget(&self) -> &ReplayBudget {
@@ -160,7 +184,7 @@ impl Upstream {
 
     /// The instances in the order in which a request tries them: starting at its affinity, with suspect ones
     /// last.
-    pub(crate) fn order(&self, affinity: Affinity) -> Vec<Arc<Instance>> {
+    pub(crate) fn instances_by_preference(&self, affinity: Affinity) -> Vec<Arc<Instance>> {
         let mut order = self.0.instances.load().as_ref().clone();
         if !order.is_empty() {
             let start = affinity.0 % order.len() as u64;
@@ -171,7 +195,7 @@ impl Upstream {
     }
 
     /// Resolves the server's name periodically, until shutdown or until the last clone is dropped.
-    fn follow_addresses(&self, server: Target) {
+    fn spawn_resolver(&self, server: Target) {
         if server.host.parse::<std::net::IpAddr>().is_ok() {
             return;
         }
@@ -182,9 +206,9 @@ impl Upstream {
                 tokio::select! {
                     biased;
                     () = stop.cancelled() => return,
-                    () = tokio::time::sleep(LOOK_UP_EVERY) => {}
+                    () = tokio::time::sleep(RESOLVE_INTERVAL) => {}
                 }
-                let found = look_up(&server).await;
+                let found = resolve_instances(&server).await;
                 let Some(shared) = Weak::upgrade(&shared) else { return };
                 if let Some(targets) = found {
                     shared.replace(targets);
@@ -194,14 +218,16 @@ impl Upstream {
     }
 
     /// Closes the pools at shutdown, because the tasks of idle connections would delay it.
-    fn close_pools_at_stop(&self) {
+    fn close_pools_on_shutdown(&self) {
         let shared = Arc::downgrade(&self.0);
         let stop = self.0.lifecycle.token().clone();
         self.0.lifecycle.spawn("upstream pools", async move {
             stop.cancelled().await;
             let Some(shared) = Weak::upgrade(&shared) else { return };
             for instance in shared.instances.load().iter() {
-                [&instance.pool, &instance.front, &instance.own].into_iter().for_each(Pool::close);
+                [&instance.client_pool, &instance.front_proxy_pool, &instance.own_pool]
+                    .into_iter()
+                    .for_each(Pool::close);
             }
         });
     }
@@ -218,26 +244,28 @@ impl fmt::Debug for Upstream {
 impl Shared {
     /// Replaces the instances. Unchanged ones keep their connections.
     fn replace(&self, targets: Vec<Target>) {
-        let known = self.instances.load();
-        if !known.is_empty() && known.iter().map(|instance| &instance.target).eq(targets.iter()) {
+        let current = self.instances.load();
+        if !current.is_empty() && current.iter().map(|instance| &instance.endpoint.target).eq(targets.iter())
+        {
             return;
         }
         info!(instances = ?targets.iter().map(|target| target.name.as_str()).collect::<Vec<_>>(), "upstream");
-        let keep = |target: Target| {
-            let kept = known.iter().find(|instance| instance.target == target);
-            kept.cloned().unwrap_or_else(|| {
-                Arc::new(Instance::new(target, Arc::clone(&self.access), self.lifecycle.clone()))
+        let reuse_or_create = |target: Target| {
+            let existing = current.iter().find(|instance| instance.endpoint.target == target);
+            existing.cloned().unwrap_or_else(|| {
+                let endpoint = Endpoint::new(target, Arc::clone(&self.credentials), self.lifecycle.clone());
+                Arc::new(Instance::new(endpoint))
             })
         };
-        self.instances.store(Arc::new(targets.into_iter().map(keep).collect()));
+        self.instances.store(Arc::new(targets.into_iter().map(reuse_or_create).collect()));
     }
 }
 
-async fn look_up(server: &Target) -> Option<Vec<Target>> {
+async fn resolve_instances(server: &Target) -> Option<Vec<Target>> {
     match server.resolve().await {
-        Ok(addresses) => Some(server.clone().spread(&addresses)),
+        Ok(addresses) => Some(server.clone().split_by_address(&addresses)),
         Err(error) => {
-            warn!(host = server.host, %error, "cannot look up upstream");
+            warn!(host = server.host, %error, "cannot resolve upstream");
             None
         }
     }
@@ -249,7 +277,7 @@ mod tests {
 
     fn targets(url: &str, addresses: &[&str]) -> Vec<Target> {
         let addresses: Vec<_> = addresses.iter().map(|address| address.parse().unwrap()).collect();
-        Target::new(&url.parse().unwrap(), None).unwrap().spread(&addresses)
+        Target::new(&url.parse().unwrap(), None).unwrap().split_by_address(&addresses)
     }
 
     fn names(upstream: &Upstream) -> Vec<String> {

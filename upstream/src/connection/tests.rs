@@ -13,13 +13,15 @@ use weir_daemon::Lifecycle;
 use super::{Connection, Protocol, Role, SourceId};
 use crate::{
     FailureKind,
-    testing::{Act, FrameServer, Peer, Speaks, TestServer, bare, silence, text},
+    testing::{
+        Action, FrameServer, Peer, ServerProtocol, TestServer, anonymous_upstream, endless_response, text,
+    },
 };
 
-async fn server(life: &Lifecycle, speaks: Speaks) -> TestServer {
-    TestServer::start(life, speaks, |request| async move {
+async fn server(lifecycle: &Lifecycle, protocol: ServerProtocol) -> TestServer {
+    TestServer::start(lifecycle, protocol, |request| async move {
         if request.uri().path() == "/silent" {
-            return Ok(silence());
+            return Ok(endless_response());
         }
         let agent = request.headers()[header::USER_AGENT].to_str().unwrap();
         let host = request.uri().authority().map_or_else(
@@ -46,16 +48,16 @@ fn id(response: &Response<Incoming>) -> SourceId {
 
 #[tokio::test]
 async fn on_http2_all_requests_share_the_connection_and_its_id() {
-    let life = Lifecycle::new();
-    let server = server(&life, Speaks::Http2).await;
-    let upstream = server.upstream(&life, &json!({})).await;
+    let lifecycle = Lifecycle::new();
+    let server = server(&lifecycle, ServerProtocol::Http2).await;
+    let upstream = server.upstream(&lifecycle, &json!({})).await;
     let connection = upstream.instances()[0].connect(Role::Feed).await.unwrap();
     assert_eq!((connection.protocol(), connection.role()), (Protocol::Http2, Role::Feed));
     let silent = get(&connection, "/silent").await;
-    let answer = get(&connection, "/a%2Fb?x=%20").await;
-    assert_eq!((id(&silent), id(&answer)), (connection.id(), connection.id()));
+    let response = get(&connection, "/a%2Fb?x=%20").await;
+    assert_eq!((id(&silent), id(&response)), (connection.id(), connection.id()));
     let version = env!("CARGO_PKG_VERSION");
-    assert_eq!(read(answer).await, format!("/a%2Fb weir/{version} (feed) {} 0", server.address));
+    assert_eq!(read(response).await, format!("/a%2Fb weir/{version} (feed) {} 0", server.address));
     assert_eq!(server.connections(), 1);
     let other = upstream.instances()[0].connect(Role::Proof).await.unwrap();
     assert_ne!(other.id(), connection.id());
@@ -64,10 +66,10 @@ async fn on_http2_all_requests_share_the_connection_and_its_id() {
 
 #[tokio::test]
 async fn on_http1_a_request_during_a_watch_has_its_own_connection_and_id() {
-    let life = Lifecycle::new();
-    for speaks in [Speaks::Http1, Speaks::Plain] {
-        let server = server(&life, speaks).await;
-        let upstream = server.upstream(&life, &json!({})).await;
+    let lifecycle = Lifecycle::new();
+    for protocol in [ServerProtocol::Http1, ServerProtocol::Plain] {
+        let server = server(&lifecycle, protocol).await;
+        let upstream = server.upstream(&lifecycle, &json!({})).await;
         let connection = upstream.instances()[0].connect(Role::Feed).await.unwrap();
         assert_eq!(connection.protocol(), Protocol::Http1);
         let silent = get(&connection, "/silent").await;
@@ -92,20 +94,21 @@ async fn on_http1_a_request_during_a_watch_has_its_own_connection_and_id() {
 
 #[tokio::test]
 async fn a_base_path_prefixes_every_path() {
-    let life = Lifecycle::new();
-    let server = server(&life, Speaks::Plain).await;
-    let upstream = bare(&life, vec![format!("{}k8s/", server.url()).parse().unwrap()]).await;
+    let lifecycle = Lifecycle::new();
+    let server = server(&lifecycle, ServerProtocol::Plain).await;
+    let upstream =
+        anonymous_upstream(&lifecycle, vec![format!("{}k8s/", server.url()).parse().unwrap()]).await;
     let connection = upstream.instances()[0].connect(Role::Feed).await.unwrap();
     assert!(read(get(&connection, "/api?x").await).await.starts_with("/k8s/api "));
 }
 
 #[tokio::test]
 async fn refused_silent_and_untrusted_instances_are_told_apart() {
-    let life = Lifecycle::new();
+    let lifecycle = Lifecycle::new();
     let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = free.local_addr().unwrap();
     drop(free);
-    let upstream = bare(&life, vec![format!("http://{address}").parse().unwrap()]).await;
+    let upstream = anonymous_upstream(&lifecycle, vec![format!("http://{address}").parse().unwrap()]).await;
     let instance = &upstream.instances()[0];
     assert!(!instance.is_suspect());
     assert_eq!(instance.connect(Role::Feed).await.unwrap_err().kind(), FailureKind::Connect);
@@ -113,20 +116,20 @@ async fn refused_silent_and_untrusted_instances_are_told_apart() {
 
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("https://{}", silent.local_addr().unwrap()).parse().unwrap();
-    let upstream = bare(&life, vec![url]).await;
+    let upstream = anonymous_upstream(&lifecycle, vec![url]).await;
     tokio::time::pause();
     assert_eq!(upstream.instances()[0].connect(Role::Feed).await.unwrap_err().kind(), FailureKind::Timeout);
 }
 
 #[tokio::test]
 async fn a_peer_that_answers_no_pings_is_dead_within_45_seconds() {
-    let life = Lifecycle::new();
-    let server = server(&life, Speaks::Http2).await;
+    let lifecycle = Lifecycle::new();
+    let server = server(&lifecycle, ServerProtocol::Http2).await;
     let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let relayed = relay.local_addr().unwrap();
     let (freeze, frozen) = tokio::sync::oneshot::channel::<()>();
     let target = server.address;
-    life.spawn("relay", async move {
+    lifecycle.spawn("relay", async move {
         let (mut near, _) = relay.accept().await.unwrap();
         let mut far = tokio::net::TcpStream::connect(target).await.unwrap();
         tokio::select! {
@@ -138,7 +141,7 @@ async fn a_peer_that_answers_no_pings_is_dead_within_45_seconds() {
     let origin = crate::Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
     let urls = vec![format!("https://{relayed}").parse().unwrap()];
     let options = crate::UpstreamOptions { origin, urls };
-    let upstream = crate::Upstream::load(options, &life).await.unwrap();
+    let upstream = crate::Upstream::load(options, &lifecycle).await.unwrap();
     let connection = upstream.instances()[0].connect(Role::Feed).await.unwrap();
     let mut body = get(&connection, "/silent").await.into_body();
 
@@ -154,31 +157,31 @@ async fn a_peer_that_answers_no_pings_is_dead_within_45_seconds() {
 
 #[tokio::test]
 async fn a_dropped_connection_ends_its_tasks_and_stopping_ends_the_pools() {
-    let life = Lifecycle::new();
-    let server_life = Lifecycle::new();
-    let server = server(&server_life, Speaks::Http2).await;
-    let upstream = server.upstream(&life, &json!({})).await;
+    let lifecycle = Lifecycle::new();
+    let server_lifecycle = Lifecycle::new();
+    let server = server(&server_lifecycle, ServerProtocol::Http2).await;
+    let upstream = server.upstream(&lifecycle, &json!({})).await;
     let connection = upstream.instances()[0].connect(Role::Feed).await.unwrap();
     read(get(&connection, "/").await).await;
     let forwarded = upstream
         .forward(Request::get("/silent").body(crate::RequestBody::default()).unwrap(), crate::Affinity(0));
     drop(forwarded.await.unwrap());
     drop(connection);
-    life.stop(weir_daemon::StopCause::Asked);
-    let stopped = life.stopped(Duration::from_secs(30)).await;
+    lifecycle.stop(weir_daemon::StopCause::Asked);
+    let stopped = lifecycle.stopped(Duration::from_secs(30)).await;
     assert!(stopped.left.is_empty(), "{:?}", stopped.left);
 }
 
 /// This happens when clients leave while their responses are in flight.
 #[tokio::test]
 async fn ov08_frames_for_closed_streams_never_end_the_connection() {
-    let life = Lifecycle::new();
-    let server = FrameServer::start(&life, |asked| {
-        let streams = [Some(asked.stream), asked.stream.checked_sub(4)].into_iter().flatten();
-        streams.map(|stream| Act::Answer { stream, status: "200" }).collect()
+    let lifecycle = Lifecycle::new();
+    let server = FrameServer::start(&lifecycle, |received| {
+        let streams = [Some(received.stream), received.stream.checked_sub(4)].into_iter().flatten();
+        streams.map(|stream| Action::Respond { stream, status: "200" }).collect()
     })
     .await;
-    let connection = server.upstream(&life).await.instances()[0].connect(Role::Feed).await.unwrap();
+    let connection = server.upstream(&lifecycle).await.instances()[0].connect(Role::Feed).await.unwrap();
     for _ in 0..1_500 {
         assert_eq!(get(&connection, "/").await.status(), 200);
     }

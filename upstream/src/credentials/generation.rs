@@ -24,8 +24,8 @@ type HeaderSource = BoxCloneSyncService<Request<Empty<Bytes>>, Response<HeaderMa
 pub(super) struct Credentials {
     pub(super) generation: u64,
     pub(super) own: Arc<ClientConfig>,
-    pub(super) bare: Arc<ClientConfig>,
-    pub(super) bare_http1: Arc<ClientConfig>,
+    pub(super) anonymous: Arc<ClientConfig>,
+    pub(super) anonymous_http1: Arc<ClientConfig>,
     /// The user as defined in the kubeconfig.
     pub(super) user: AuthInfo,
     headers: HeaderSource,
@@ -65,14 +65,14 @@ impl Credentials {
         config.auth_info.auth_provider = None;
         let own = tls_config(&config)?;
         config.auth_info = AuthInfo::default();
-        let bare = tls_config(&config)?;
-        let mut bare_http1 = bare.clone();
-        bare_http1.alpn_protocols = vec![b"http/1.1".to_vec()];
+        let anonymous = tls_config(&config)?;
+        let mut anonymous_http1 = anonymous.clone();
+        anonymous_http1.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Self {
             generation: previous.map_or(0, |previous| previous.generation + 1),
             own: Arc::new(own),
-            bare: Arc::new(bare),
-            bare_http1: Arc::new(bare_http1),
+            anonymous: Arc::new(anonymous),
+            anonymous_http1: Arc::new(anonymous_http1),
             user,
             headers,
         })

@@ -32,7 +32,7 @@ const INTERACTIVE_TIMEOUT: Duration = Duration::from_secs(300);
 const MAX_OUTPUT_BYTES: u64 = 1 << 20;
 
 /// How often a plugin that has closed its output is checked for its exit.
-const EXIT_POLL: Duration = Duration::from_millis(5);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long before its expiry a credential is replaced.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(60);
@@ -72,7 +72,7 @@ struct Process {
 }
 
 /// The plugin that authenticates this user. Every other kind of header credential takes precedence.
-pub(super) fn of(user: &AuthInfo) -> Option<&ExecConfig> {
+pub(super) fn configured(user: &AuthInfo) -> Option<&ExecConfig> {
     let has_other = user.auth_provider.is_some()
         || user.token.is_some()
         || user.token_file.is_some()
@@ -130,7 +130,7 @@ impl Process {
             match self.child.try_wait()? {
                 Some(status) if status.success() => return Ok(output),
                 Some(status) => return Err(PluginError::Exit(status)),
-                None => tokio::time::sleep(EXIT_POLL).await,
+                None => tokio::time::sleep(EXIT_POLL_INTERVAL).await,
             }
         }
     }
@@ -217,8 +217,8 @@ mod tests {
             (r#"echo '{"status": {"token": "t", "expirationTimestamp": "canary"}}'"#, "printed no"),
             (r#"echo '{"status": {}}'"#, "printed no ExecCredential"),
         ] {
-            let said = failure(&script(text)).await;
-            assert!(said.contains(expected) && !said.contains("canary"), "{said}");
+            let message = failure(&script(text)).await;
+            assert!(message.contains(expected) && !message.contains("canary"), "{message}");
         }
     }
 
@@ -242,8 +242,8 @@ mod tests {
                 }
             }
         };
-        let (said, pid) = tokio::join!(failure(&plugin), started);
-        assert!(said.contains("did not finish within 30 s"), "{said}");
+        let (message, pid) = tokio::join!(failure(&plugin), started);
+        assert!(message.contains("did not finish within 30 s"), "{message}");
         assert!(rustix::process::test_kill_process(pid).is_err(), "the process is gone");
     }
 

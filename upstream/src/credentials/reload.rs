@@ -1,5 +1,5 @@
 //! The task that reloads weir's credentials: every minute, before a plugin's credential expires, and after a 401 or a TLS
-//! failure. Requests use the current credentials meanwhile, and whatever cannot be reloaded stays as it is.
+//! failure. Requests use the current credentials meanwhile, and keep them if the reload fails.
 
 use std::{collections::HashMap, error::Error, sync::Arc, time::Duration};
 
@@ -17,13 +17,13 @@ use super::plugin::{self, PluginCredential};
 use crate::{error::LoadError, kubeconfig::Origin};
 
 /// How often the kubeconfig and the files that it names are read.
-pub(super) const RELOAD_PERIOD: Duration = Duration::from_secs(60);
+pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The shortest time between two reloads for one cause, so that failing requests do not run a plugin each.
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The wait before a plugin that has failed runs again.
-const PLUGIN_RETRY: Duration = Duration::from_secs(10);
+const PLUGIN_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The reason for a reload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -35,7 +35,7 @@ pub(crate) enum ReloadCause {
     ConnectionFailed,
 }
 
-/// Asks the task for a reload.
+/// A request to the reload task.
 #[derive(Debug)]
 pub(super) struct ReloadRequest {
     pub(super) cause: ReloadCause,
@@ -61,7 +61,7 @@ pub(super) struct Reloader {
 impl Reloader {
     /// Builds the first credentials. Here every failure is an error.
     pub(super) async fn load(origin: Origin, config: Config) -> Result<Self, LoadError> {
-        let plugin = match plugin::of(&config.auth_info) {
+        let plugin = match plugin::configured(&config.auth_info) {
             Some(plugin) => Some(plugin::run(plugin).await?),
             None => None,
         };
@@ -71,7 +71,7 @@ impl Reloader {
         Ok(Self { origin, config, is_origin_unreadable: false, plugin, plugin_due, current })
     }
 
-    /// The place where the task stores each new generation.
+    /// The current generation, which the task replaces.
     pub(super) fn credentials(&self) -> Arc<ArcSwap<Credentials>> {
         Arc::clone(&self.current)
     }
@@ -79,7 +79,7 @@ impl Reloader {
     /// Runs until the sender of `requests` is dropped.
     pub(super) async fn run(mut self, mut requests: mpsc::Receiver<ReloadRequest>) {
         let mut last_reloads: HashMap<ReloadCause, Instant> = HashMap::new();
-        let mut files_due = Instant::now() + RELOAD_PERIOD;
+        let mut files_due = Instant::now() + RELOAD_INTERVAL;
         loop {
             let due = self.plugin_due.map_or(files_due, |plugin_due| plugin_due.min(files_due));
             let request = match tokio::time::timeout_at(due, requests.recv()).await {
@@ -97,12 +97,13 @@ impl Reloader {
             let cause = request.as_ref().map_or(ReloadCause::Timer, |request| request.cause);
             self.reload(cause).await;
             last_reloads.insert(cause, Instant::now());
-            files_due = Instant::now() + RELOAD_PERIOD;
+            files_due = Instant::now() + RELOAD_INTERVAL;
         }
     }
 
     async fn reload(&mut self, cause: ReloadCause) {
-        let plugin_config = |config: &Config| serde_json::to_value(plugin::of(&config.auth_info)).ok();
+        let plugin_config =
+            |config: &Config| serde_json::to_value(plugin::configured(&config.auth_info)).ok();
         let before = plugin_config(&self.config);
         self.read_origin().await;
         let is_due = self.plugin_due.is_some_and(|due| due <= Instant::now());
@@ -144,7 +145,7 @@ impl Reloader {
     }
 
     async fn run_plugin(&mut self) {
-        let Some(plugin) = plugin::of(&self.config.auth_info) else {
+        let Some(plugin) = plugin::configured(&self.config.auth_info) else {
             self.plugin = None;
             self.plugin_due = None;
             return;
@@ -159,7 +160,7 @@ impl Reloader {
                     error = &error as &dyn Error,
                     "the credential plugin failed; keeping its last credential"
                 );
-                self.plugin_due = Some(Instant::now() + PLUGIN_RETRY);
+                self.plugin_due = Some(Instant::now() + PLUGIN_BACKOFF);
             }
         }
     }

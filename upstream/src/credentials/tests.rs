@@ -7,15 +7,15 @@ use http::{Request, header};
 use serde_json::json;
 use weir_daemon::Lifecycle;
 
-use super::{ReloadCause, reload::RELOAD_PERIOD};
+use super::{ReloadCause, reload::RELOAD_INTERVAL};
 use crate::{
     Affinity, FailureKind, LoadError, Origin, RequestBody, Role, Upstream, UpstreamOptions,
-    testing::{Authority, Peer, Speaks, TestFile, TestServer, infallible, kubeconfig, text},
+    testing::{Authority, Peer, ServerProtocol, TestFile, TestServer, infallible, kubeconfig, text},
 };
 
 /// Starts a server that echoes the caller's credentials.
-async fn mirror(life: &Lifecycle, speaks: Speaks) -> TestServer {
-    TestServer::start(life, speaks, |request| async move {
+async fn echo_server(lifecycle: &Lifecycle, protocol: ServerProtocol) -> TestServer {
+    TestServer::start(lifecycle, protocol, |request| async move {
         let header = |name: &str| {
             let values = request.headers().get_all(name).iter();
             values.map(|value| value.to_str().unwrap()).collect::<Vec<_>>().join(",")
@@ -32,13 +32,13 @@ async fn mirror(life: &Lifecycle, speaks: Speaks) -> TestServer {
     .await
 }
 
-async fn seen(upstream: &Upstream) -> String {
+async fn own_identity(upstream: &Upstream) -> String {
     let connection = upstream.instances()[0].connect(Role::Feed).await.unwrap();
     let response = connection.send(Request::new(Bytes::new())).await.unwrap();
     read(response.into_body()).await
 }
 
-async fn seen_forwarded(upstream: &Upstream) -> String {
+async fn forwarded_identity(upstream: &Upstream) -> String {
     let body = http_body_util::Empty::new();
     let request = Request::new(RequestBody::new(http_body_util::BodyExt::map_err(body, infallible)));
     read(upstream.forward(request, Affinity(0)).await.unwrap().into_body()).await
@@ -55,8 +55,8 @@ where
 
 #[tokio::test]
 async fn every_kind_of_user_is_sent_on_own_requests_and_never_on_forwarded_ones() {
-    let life = Lifecycle::new();
-    let server = mirror(&life, Speaks::Http2).await;
+    let lifecycle = Lifecycle::new();
+    let server = echo_server(&lifecycle, ServerProtocol::Http2).await;
     let plugin = r#"echo '{"kind":"ExecCredential","apiVersion":"client.authentication.k8s.io/v1","status":{"token":"made"}}'"#;
     let token_file = TestFile::new("from-file\n");
     let cases = [
@@ -74,34 +74,34 @@ async fn every_kind_of_user_is_sent_on_own_requests_and_never_on_forwarded_ones(
         (json!({"token": "abc", "as": "jane", "as-groups": ["a", "b"]}), "Bearer abc|jane|a,b|false"),
     ];
     for (user, expected) in cases {
-        let upstream = server.upstream(&life, &user).await;
-        assert_eq!(seen(&upstream).await, expected, "{user}");
-        assert_eq!(seen_forwarded(&upstream).await, "|||false", "{user}");
+        let upstream = server.upstream(&lifecycle, &user).await;
+        assert_eq!(own_identity(&upstream).await, expected, "{user}");
+        assert_eq!(forwarded_identity(&upstream).await, "|||false", "{user}");
         assert!(!upstream.has_client_certificate());
     }
 }
 
 #[tokio::test]
 async fn a_client_certificate_is_presented_on_own_connections_only() {
-    let life = Lifecycle::new();
-    for speaks in [Speaks::Http2, Speaks::Http1] {
-        let server = mirror(&life, speaks).await;
+    let lifecycle = Lifecycle::new();
+    for protocol in [ServerProtocol::Http2, ServerProtocol::Http1] {
+        let server = echo_server(&lifecycle, protocol).await;
         let certificate = TestFile::new(&server.authority.client_pem);
         let key = TestFile::new(&server.authority.client_key_pem);
         let user = json!({"client-certificate": certificate.path, "client-key": key.path});
-        let upstream = server.upstream(&life, &user).await;
+        let upstream = server.upstream(&lifecycle, &user).await;
         assert!(upstream.has_client_certificate());
-        assert_eq!(seen(&upstream).await, "|||true");
-        assert_eq!(seen_forwarded(&upstream).await, "|||false");
-        let refused = upstream.export_kubeconfig("https://127.0.0.1:1", None).unwrap_err();
-        assert!(refused.to_string().contains("client certificate"));
+        assert_eq!(own_identity(&upstream).await, "|||true");
+        assert_eq!(forwarded_identity(&upstream).await, "|||false");
+        let error = upstream.export_kubeconfig("https://127.0.0.1:1", None).unwrap_err();
+        assert!(error.to_string().contains("client certificate"));
     }
 }
 
 #[tokio::test]
 async fn on_a_401_credentials_are_read_again_and_the_request_is_sent_once_more() {
-    let life = Lifecycle::new();
-    let server = TestServer::start(&life, Speaks::Http2, |request| async move {
+    let lifecycle = Lifecycle::new();
+    let server = TestServer::start(&lifecycle, ServerProtocol::Http2, |request| async move {
         let mut response = text("in");
         if request.headers()[header::AUTHORIZATION] != "Bearer new" {
             *response.status_mut() = http::StatusCode::UNAUTHORIZED;
@@ -112,7 +112,7 @@ async fn on_a_401_credentials_are_read_again_and_the_request_is_sent_once_more()
     let token = TestFile::new("old");
     let file = TestFile::new(&server.kubeconfig(&json!({"tokenFile": token.path})));
     let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
-    let upstream = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &life).await.unwrap();
+    let upstream = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await.unwrap();
     let connection = upstream.instances()[0].connect(Role::Feed).await.unwrap();
 
     std::fs::write(&token.path, "new").unwrap();
@@ -129,22 +129,22 @@ async fn on_a_401_credentials_are_read_again_and_the_request_is_sent_once_more()
 
 #[tokio::test]
 async fn the_kubeconfigs_tls_settings_apply_to_own_and_forwarded_requests() {
-    let life = Lifecycle::new();
-    let server = mirror(&life, Speaks::Http2).await;
+    let lifecycle = Lifecycle::new();
+    let server = echo_server(&lifecycle, ServerProtocol::Http2).await;
     let load = async |cluster: serde_json::Value| {
         let file = TestFile::new(&kubeconfig(&cluster, &json!({})));
         let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
-        Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &life).await.unwrap()
+        Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await.unwrap()
     };
     let ca = TestFile::new(&server.authority.ca_pem);
     let other_ca = TestFile::new(&Authority::new(&[]).ca_pem);
     let url = server.url().to_string();
 
     let trusted = load(json!({"server": url, "certificate-authority": ca.path})).await;
-    assert_eq!(seen(&trusted).await, "|||false");
+    assert_eq!(own_identity(&trusted).await, "|||false");
     let skipped = load(json!({"server": url, "insecure-skip-tls-verify": true})).await;
     assert_eq!(
-        (seen(&skipped).await.as_str(), seen_forwarded(&skipped).await.as_str()),
+        (own_identity(&skipped).await.as_str(), forwarded_identity(&skipped).await.as_str()),
         ("|||false", "|||false")
     );
     for wrong in [
@@ -161,7 +161,7 @@ async fn the_kubeconfigs_tls_settings_apply_to_own_and_forwarded_requests() {
 
 #[tokio::test]
 async fn unusable_settings_are_rejected_with_a_clear_message() {
-    let life = Lifecycle::new();
+    let lifecycle = Lifecycle::new();
     let cases = [
         (
             json!({"server": "https://127.0.0.1:1", "proxy-url": "http://127.0.0.1:2"}),
@@ -181,41 +181,41 @@ async fn unusable_settings_are_rejected_with_a_clear_message() {
         (
             json!({"server": "127.0.0.1:1"}),
             json!({}),
-            "127.0.0.1:1 is no upstream: an upstream is written https://HOST[:PORT][/PATH]",
+            "127.0.0.1:1 is not a valid upstream URL; expected https://HOST[:PORT][/PATH]",
         ),
     ];
     for (cluster, user, expected) in cases {
         let file = TestFile::new(&kubeconfig(&cluster, &user));
         let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
         let options = UpstreamOptions { origin, urls: Vec::new() };
-        assert_eq!(Upstream::load(options, &life).await.unwrap_err().to_string(), expected);
+        assert_eq!(Upstream::load(options, &lifecycle).await.unwrap_err().to_string(), expected);
     }
     let origin = Origin::Kubeconfig { path: Some("/nonexistent/config".into()), context: None };
-    let error = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &life).await.unwrap_err();
+    let error = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await.unwrap_err();
     assert!(matches!(error, LoadError::Kubeconfig { .. }));
     assert_eq!(error.to_string(), "cannot use the kubeconfig /nonexistent/config");
 }
 
 #[tokio::test]
 async fn an_exported_kubeconfig_has_the_same_user_and_the_given_server() {
-    let life = Lifecycle::new();
-    let server = mirror(&life, Speaks::Http2).await;
-    let upstream = server.upstream(&life, &json!({"token": "abc"})).await;
+    let lifecycle = Lifecycle::new();
+    let server = echo_server(&lifecycle, ServerProtocol::Http2).await;
+    let upstream = server.upstream(&lifecycle, &json!({"token": "abc"})).await;
     let text = upstream.export_kubeconfig(&server.url().to_string(), Some(&server.authority.ca_pem)).unwrap();
     let file = TestFile::new(&text);
     let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: Some("weir".to_owned()) };
-    let again = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &life).await.unwrap();
-    assert_eq!(seen(&again).await, "Bearer abc|||false");
+    let again = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await.unwrap();
+    assert_eq!(own_identity(&again).await, "Bearer abc|||false");
 }
 
-async fn load(file: &TestFile, life: &Lifecycle) -> Upstream {
+async fn load(file: &TestFile, lifecycle: &Lifecycle) -> Upstream {
     let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
-    Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, life).await.unwrap()
+    Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, lifecycle).await.unwrap()
 }
 
 /// Moves the clock forward and waits for the reload that falls due.
 async fn reload_after(upstream: &Upstream, wait: Duration) {
-    let before = upstream.access().generation();
+    let before = upstream.credentials().generation();
     // The task starts its timer when it first runs.
     tokio::task::yield_now().await;
     tokio::time::pause();
@@ -223,7 +223,7 @@ async fn reload_after(upstream: &Upstream, wait: Duration) {
     tokio::time::resume();
     let reloaded = async {
         let mut tick = tokio::time::interval(Duration::from_millis(2));
-        while upstream.access().generation() == before {
+        while upstream.credentials().generation() == before {
             tick.tick().await;
         }
     };
@@ -232,30 +232,31 @@ async fn reload_after(upstream: &Upstream, wait: Duration) {
 
 #[tokio::test]
 async fn a_rotated_ca_file_is_read_after_a_tls_failure() {
-    let life = Lifecycle::new();
-    let server = mirror(&life, Speaks::Http2).await;
+    let lifecycle = Lifecycle::new();
+    let server = echo_server(&lifecycle, ServerProtocol::Http2).await;
     for is_own in [true, false] {
         let ca = TestFile::new(&Authority::new(&[]).ca_pem);
         let cluster = json!({"server": server.url().to_string(), "certificate-authority": ca.path});
         let file = TestFile::new(&kubeconfig(&cluster, &json!({})));
-        let upstream = load(&file, &life).await;
+        let upstream = load(&file, &lifecycle).await;
         std::fs::write(&ca.path, &server.authority.ca_pem).unwrap();
-        let seen = if is_own { seen(&upstream).await } else { seen_forwarded(&upstream).await };
-        assert_eq!(seen, "|||false");
+        let identity =
+            if is_own { own_identity(&upstream).await } else { forwarded_identity(&upstream).await };
+        assert_eq!(identity, "|||false");
     }
 }
 
 #[tokio::test]
 async fn a_rotated_client_certificate_is_read_on_the_timer_and_after_its_rejection() {
-    let life = Lifecycle::new();
-    let server = mirror(&life, Speaks::Http2).await;
-    for wait in [RELOAD_PERIOD, Duration::ZERO] {
+    let lifecycle = Lifecycle::new();
+    let server = echo_server(&lifecycle, ServerProtocol::Http2).await;
+    for wait in [RELOAD_INTERVAL, Duration::ZERO] {
         let foreign = Authority::new(&[]);
         let certificate = TestFile::new(&foreign.client_pem);
         let key = TestFile::new(&foreign.client_key_pem);
         let user = json!({"client-certificate": certificate.path, "client-key": key.path});
         let file = TestFile::new(&server.kubeconfig(&user));
-        let upstream = load(&file, &life).await;
+        let upstream = load(&file, &lifecycle).await;
         std::fs::write(&certificate.path, &server.authority.client_pem).unwrap();
         std::fs::write(&key.path, &server.authority.client_key_pem).unwrap();
         if wait.is_zero() {
@@ -263,34 +264,36 @@ async fn a_rotated_client_certificate_is_read_on_the_timer_and_after_its_rejecti
             connection.send(Request::new(Bytes::new())).await.unwrap_err();
         }
         reload_after(&upstream, wait).await;
-        assert_eq!(seen(&upstream).await, "|||true");
+        assert_eq!(own_identity(&upstream).await, "|||true");
     }
 }
 
 #[tokio::test]
 async fn a_reload_keeps_the_context_and_survives_broken_files() {
-    let life = Lifecycle::new();
-    let server = mirror(&life, Speaks::Http2).await;
+    let lifecycle = Lifecycle::new();
+    let server = echo_server(&lifecycle, ServerProtocol::Http2).await;
     let token = TestFile::new("first");
     let file = TestFile::new(&server.kubeconfig(&json!({"tokenFile": token.path})));
-    let upstream = load(&file, &life).await;
+    let upstream = load(&file, &lifecycle).await;
     let other_context = server.kubeconfig(&json!({"token": "foreign"})).replace(r#""one""#, r#""two""#);
     for (content, expected) in [(other_context.as_str(), "second"), ("{broken", "third")] {
         std::fs::write(&file.path, content).unwrap();
         std::fs::write(&token.path, expected).unwrap();
-        reload_after(&upstream, RELOAD_PERIOD).await;
-        assert_eq!(seen(&upstream).await, format!("Bearer {expected}|||false"));
+        reload_after(&upstream, RELOAD_INTERVAL).await;
+        assert_eq!(own_identity(&upstream).await, format!("Bearer {expected}|||false"));
     }
     std::fs::write(&token.path, "two\nlines").unwrap();
-    assert!(!upstream.access().reload(ReloadCause::Unauthorized, upstream.access().generation()).await);
-    assert_eq!(seen(&upstream).await, "Bearer third|||false");
-    assert!(!life.is_stopping());
+    assert!(
+        !upstream.credentials().reload(ReloadCause::Unauthorized, upstream.credentials().generation()).await
+    );
+    assert_eq!(own_identity(&upstream).await, "Bearer third|||false");
+    assert!(!lifecycle.is_stopping());
 }
 
 #[tokio::test]
 async fn a_plugin_runs_in_the_background_and_its_failure_keeps_the_token() {
-    let life = Lifecycle::new();
-    let server = mirror(&life, Speaks::Http2).await;
+    let lifecycle = Lifecycle::new();
+    let server = echo_server(&lifecycle, ServerProtocol::Http2).await;
     let credential = |token: &str| {
         let expiry = k8s_openapi::jiff::Timestamp::now() + Duration::from_secs(50);
         json!({"status": {"token": token, "expirationTimestamp": expiry}}).to_string()
@@ -300,27 +303,28 @@ async fn a_plugin_runs_in_the_background_and_its_failure_keeps_the_token() {
     let script = format!("printf x >> {}; cat {}", runs.path.display(), output.path.display());
     let user = json!({"exec": {"command": "sh", "args": ["-c", script], "interactiveMode": "Never"}});
     let file = TestFile::new(&server.kubeconfig(&user));
-    let upstream = load(&file, &life).await;
+    let upstream = load(&file, &lifecycle).await;
     for _ in 0..3 {
-        assert_eq!(seen(&upstream).await, "Bearer first|||false");
+        assert_eq!(own_identity(&upstream).await, "Bearer first|||false");
     }
     assert_eq!(std::fs::read_to_string(&runs.path).unwrap(), "x", "requests do not run it");
     for (printed, expected) in [(String::new(), "first"), (credential("second"), "second")] {
         std::fs::write(&output.path, printed).unwrap();
         reload_after(&upstream, Duration::from_secs(25)).await;
-        assert_eq!(seen(&upstream).await, format!("Bearer {expected}|||false"));
+        assert_eq!(own_identity(&upstream).await, format!("Bearer {expected}|||false"));
     }
     assert_eq!(std::fs::read_to_string(&runs.path).unwrap(), "xxx");
 }
 
 #[tokio::test]
 async fn a_plugin_may_give_a_client_certificate() {
-    let life = Lifecycle::new();
-    let server = mirror(&life, Speaks::Http2).await;
+    let lifecycle = Lifecycle::new();
+    let server = echo_server(&lifecycle, ServerProtocol::Http2).await;
     let Authority { client_pem, client_key_pem, .. } = &server.authority;
     let status = json!({"clientCertificateData": client_pem, "clientKeyData": client_key_pem});
     let output = TestFile::new(&json!({"status": status}).to_string());
-    let upstream = server.upstream(&life, &json!({"exec": {"command": "cat", "args": [output.path]}})).await;
-    assert_eq!(seen(&upstream).await, "|||true");
-    assert_eq!(seen_forwarded(&upstream).await, "|||false");
+    let upstream =
+        server.upstream(&lifecycle, &json!({"exec": {"command": "cat", "args": [output.path]}})).await;
+    assert_eq!(own_identity(&upstream).await, "|||true");
+    assert_eq!(forwarded_identity(&upstream).await, "|||false");
 }

@@ -7,19 +7,21 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use http::{HeaderMap, Method, Request, Response, StatusCode, uri::PathAndQuery};
 use hyper::body::Incoming;
 
-use crate::error::{ConnectError, FailureKind, ForwardError};
-use crate::forward::{ForwardedBody, RequestBody, note};
-use crate::front_proxy::{FrontProxy, Whose};
-use crate::identity::ClientIdentity;
-use crate::instance::Instance;
-use crate::pool::class::Traffic;
-use crate::pool::credential_state::Credentials;
-use crate::pool::{Ticket, Way};
-use crate::replay_body::{ReplayBudget, Rewind};
-use crate::transport::{Course, Lost, Wire};
+use super::{ForwardedBody, PoolKind};
+use crate::{
+    error::{ConnectError, FailureKind, ForwardError},
+    front_proxy::FrontProxy,
+    identity::ClientIdentity,
+    instance::Instance,
+    pool::{Checkout, CredentialCache, PoolKey, PooledConnection, TrafficClass},
+    replay_body::ReplayBody,
+    request::{RequestBody, path_of},
+    transport::{ConnectionState, SendFailure, Transport},
+    upstream::Upstream,
+};
 
 /// The most stale connections tried at one instance. Any pooled connection can be stale.
-const STALE_TRIES: usize = 3;
+const MAX_STALE_CONNECTIONS: usize = 3;
 
 /// The most refusals of one request, across all instances. Upstream refuses requests when it closes a
 /// connection, and five in a row are not a coincidence.
@@ -27,256 +29,263 @@ const MAX_REFUSALS: usize = 5;
 
 /// After this many refusals a request gets a dedicated connection. Invalid credentials cause upstream to
 /// close the connections shared by unverified credentials, possibly faster than valid requests get through.
-const SHARED_TRIES: usize = 2;
+const MAX_SHARED_REFUSALS: usize = 2;
 
 /// An idempotent request is retried if its connection has not started writing it within this time, or if it
 /// has no response this long after the connection started closing.
-const STALLED_AFTER: Duration = Duration::from_secs(5);
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often a request may be retried although upstream may have processed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Repeat {
+pub(super) enum RetryPolicy {
     Never,
     Once {
         /// The timeout for the response headers of the first attempt.
-        patience: Option<Duration>,
+        first_attempt_timeout: Option<Duration>,
     },
 }
 
 /// A request in flight, with its retry state.
-pub(crate) struct Passing<'a> {
+pub(super) struct RetryingRequest<'a> {
     method: Method,
     headers: HeaderMap,
     path: PathAndQuery,
-    rewind: Rewind,
+    body: ReplayBody,
     /// False for a body that is too large to copy. Such a request gets a connection of its own, where no GOAWAY that
     /// another request provokes can refuse it.
     is_replayable: bool,
-    repeat: Repeat,
-    traffic: Traffic,
-    is_repeated: bool,
+    policy: RetryPolicy,
+    class: TrafficClass,
+    is_retried: bool,
     refusals: usize,
-    credentials: &'a Credentials,
-    whose: Whose,
+    credential_cache: &'a CredentialCache,
+    pool: PoolKind,
     client: Option<ClientIdentity>,
+    /// The hash of the `Authorization` header.
+    token: Option<u64>,
 }
 
 /// The reason why an attempt, or all attempts at one instance, failed.
-enum Failed {
+enum AttemptError {
     /// The request was not processed, and another instance may be tried.
     Unreachable(ConnectError),
     /// The request may have been processed.
-    Lost(ForwardError),
+    Ambiguous(ForwardError),
     /// The request must not be retried.
     Final(ForwardError),
 }
 
-// === impl Passing ===
+// === impl RetryingRequest ===
 
-impl<'a> Passing<'a> {
-    pub(crate) fn new(
+impl<'a> RetryingRequest<'a> {
+    pub(super) fn new(
+        upstream: &'a Upstream,
         request: Request<RequestBody>,
-        (repeat, traffic): (Repeat, Traffic),
-        credentials: &'a Credentials,
-        budget: &ReplayBudget,
+        pool: PoolKind,
+        class: TrafficClass,
+        policy: RetryPolicy,
     ) -> Self {
-        let path = crate::forward::path_of(&request);
+        let path = path_of(&request);
         let (parts, body) = request.into_parts();
-        let (method, headers, client) = (parts.method, parts.headers, parts.extensions.get().copied());
-        let rewind = Rewind::new(body, budget);
+        let body = ReplayBody::new(body, upstream.replay_budget());
         Self {
-            method,
-            headers,
+            client: parts.extensions.get().copied(),
+            token: ClientIdentity::token_key(&parts.headers),
+            method: parts.method,
+            headers: parts.headers,
             path,
-            is_replayable: rewind.fits(),
-            rewind,
-            repeat,
-            traffic,
-            is_repeated: false,
+            is_replayable: body.fits(),
+            body,
+            policy,
+            class,
+            is_retried: false,
             refusals: 0,
-            credentials,
-            whose: Whose::Callers,
-            client,
+            credential_cache: upstream.credential_cache(),
+            pool,
         }
-    }
-
-    /// Selects the connection pool.
-    pub(crate) fn over(self, whose: Whose) -> Self {
-        Self { whose, ..self }
     }
 
     /// Tries the instances in order, in two rounds: a load balancer may cut one connection attempt and accept
     /// the next. The second round skips the instances that are at their limit, rejected the request or timed
     /// out.
-    pub(crate) async fn through(
+    pub(super) async fn send(
         mut self,
-        order: &[Arc<Instance>],
+        instances: &[Arc<Instance>],
     ) -> Result<Response<ForwardedBody>, ForwardError> {
         let mut unreachable = None;
-        let mut lost = None;
-        let mut hopeless = Vec::new();
-        for (turn, instance) in order.iter().chain(order).enumerate() {
-            if hopeless.contains(&(turn % order.len())) {
+        let mut ambiguous = None;
+        let mut skipped = Vec::new();
+        for (index, instance) in instances.iter().chain(instances).enumerate() {
+            if skipped.contains(&(index % instances.len())) {
                 continue;
             }
-            match self.at(instance).await {
+            match self.try_instance(instance).await {
                 Ok(response) => return Ok(response),
-                Err(Failed::Unreachable(error)) => {
+                Err(AttemptError::Unreachable(error)) => {
                     if !error.is_outage() || error.kind() == FailureKind::Timeout {
-                        hopeless.push(turn % order.len());
+                        skipped.push(index % instances.len());
                     }
                     unreachable = Some(error);
                 }
-                Err(Failed::Final(error)) => return Err(error),
-                Err(Failed::Lost(error)) => {
-                    if self.repeat == Repeat::Never || self.is_repeated || !self.rewind.give_up() {
+                Err(AttemptError::Final(error)) => return Err(error),
+                Err(AttemptError::Ambiguous(error)) => {
+                    if self.policy == RetryPolicy::Never || self.is_retried || !self.body.abandon_attempt() {
                         return Err(error);
                     }
-                    self.is_repeated = true;
-                    lost = Some(error);
+                    self.is_retried = true;
+                    ambiguous = Some(error);
                 }
             }
         }
         let unreachable = || ForwardError::Unreachable(unreachable.unwrap_or(ConnectError::NoInstance));
-        Err(lost.unwrap_or_else(unreachable))
+        Err(ambiguous.unwrap_or_else(unreachable))
     }
 
     /// Tries one instance, moving to another connection when one turns out to be stale or refuses the
     /// request.
-    async fn at(&mut self, instance: &Arc<Instance>) -> Result<Response<ForwardedBody>, Failed> {
+    async fn try_instance(
+        &mut self,
+        instance: &Arc<Instance>,
+    ) -> Result<Response<ForwardedBody>, AttemptError> {
         let name = || instance.name().to_owned();
         let mut stale = 0;
         loop {
-            let mut ticket = self.ticket(instance, stale).await.map_err(Failed::Unreachable)?;
-            let request = self.attempt(instance, ticket.wire())?;
-            let error = match self.answer(ticket.wire(), request).await {
+            let mut connection = self.check_out(instance, stale).await.map_err(AttemptError::Unreachable)?;
+            let request = self.build_request(instance, &connection.transport)?;
+            let error = match self.await_response(&mut connection.transport, request).await {
                 Ok(response) => {
-                    instance.note_response(response.status());
-                    return Ok(self.answered(response, ticket));
+                    instance.endpoint.record_response(response.status());
+                    return Ok(self.finish(response, connection));
                 }
-                Err(Lost::Sent(error)) => return Err(Failed::Lost(ForwardError::Broken(error))),
-                Err(Lost::Silent) => {
-                    ticket.retire();
-                    return Err(Failed::Lost(ForwardError::Timeout));
+                Err(SendFailure::Broken(error)) => {
+                    return Err(AttemptError::Ambiguous(ForwardError::Broken(error)));
                 }
-                Err(Lost::Refused(error)) => {
-                    ticket.retire();
-                    self.refuse(instance, error)?;
+                Err(SendFailure::TimedOut) => {
+                    connection.evict();
+                    return Err(AttemptError::Ambiguous(ForwardError::Timeout));
+                }
+                Err(SendFailure::Refused(error)) => {
+                    connection.evict();
+                    self.record_refusal(instance, error)?;
                     continue;
                 }
-                Err(Lost::Unsent(source)) => ConnectError::Http { instance: name(), source },
-                Err(Lost::Stuck) => ConnectError::Timeout { instance: name() },
+                Err(SendFailure::Unsent(source)) => ConnectError::Http { instance: name(), source },
+                Err(SendFailure::Stuck) => ConnectError::Timeout { instance: name() },
             };
-            ticket.retire();
+            connection.evict();
             stale += 1;
-            if !self.rewind.give_up() {
-                return Err(Failed::Final(ForwardError::Unreachable(error)));
+            if !self.body.abandon_attempt() {
+                return Err(AttemptError::Final(ForwardError::Unreachable(error)));
             }
-            if stale == STALE_TRIES {
-                return Err(Failed::Unreachable(error));
+            if stale == MAX_STALE_CONNECTIONS {
+                return Err(AttemptError::Unreachable(error));
             }
         }
     }
 
     /// Counts a refusal, and fails if the request cannot be retried.
-    fn refuse(&mut self, instance: &Instance, source: hyper::Error) -> Result<(), Failed> {
+    fn record_refusal(&mut self, instance: &Instance, source: hyper::Error) -> Result<(), AttemptError> {
         self.refusals += 1;
-        if !self.rewind.give_up() {
-            return Err(Failed::Final(ForwardError::Broken(source)));
+        if !self.body.abandon_attempt() {
+            return Err(AttemptError::Final(ForwardError::Broken(source)));
         }
         if self.refusals > MAX_REFUSALS {
             let error = ConnectError::Refused { instance: instance.name().to_owned(), source };
-            return Err(Failed::Final(ForwardError::Unreachable(error)));
+            return Err(AttemptError::Final(ForwardError::Unreachable(error)));
         }
         Ok(())
     }
 
-    async fn ticket(&self, instance: &Arc<Instance>, stale: usize) -> Result<Ticket, ConnectError> {
-        let (way, pool) = (
-            Way {
-                party: self.whose.party(self.credentials, &self.headers),
-                traffic: self.traffic,
-                client: self.client,
-            },
-            self.whose.pool(instance),
-        );
-        let ticket = if self.refusals >= SHARED_TRIES || !self.is_replayable {
-            pool.alone(instance, way).await
-        } else if stale + 1 < STALE_TRIES {
-            pool.ticket(instance, way).await
+    async fn check_out(&self, instance: &Instance, stale: usize) -> Result<PooledConnection, ConnectError> {
+        let state = self.pool.credential_state(self.credential_cache, self.token);
+        let checkout = if self.refusals >= MAX_SHARED_REFUSALS || !self.is_replayable {
+            Checkout::Dedicated
+        } else if stale + 1 < MAX_STALE_CONNECTIONS {
+            Checkout::Reuse
         } else {
-            pool.dial(instance, way).await
+            Checkout::New
         };
-        ticket.inspect_err(|error| note(instance, error))
+        self.pool
+            .check_out(instance, PoolKey { state, class: self.class, client: self.client }, checkout)
+            .await
     }
 
-    fn attempt(&self, instance: &Instance, wire: &Wire) -> Result<Request<RequestBody>, Failed> {
-        let body = self.rewind.start();
-        let mut request = Request::new(body);
+    fn build_request(
+        &self,
+        instance: &Instance,
+        transport: &Transport,
+    ) -> Result<Request<RequestBody>, AttemptError> {
+        let mut request = Request::new(self.body.start());
         *request.method_mut() = self.method.clone();
         *request.headers_mut() = self.headers.clone();
-        wire.address(instance, &self.path, &mut request).map_err(|error| Failed::Final(error.into()))?;
-        self.whose.check(request.headers(), instance.access.front().map(FrontProxy::headers));
+        transport
+            .set_uri(&instance.endpoint, &self.path, &mut request)
+            .map_err(|error| AttemptError::Final(error.into()))?;
+        self.pool.assert_user(
+            request.headers(),
+            instance.endpoint.credentials.front_proxy().map(FrontProxy::headers),
+        );
         Ok(request)
     }
 
     /// Waits for the response headers, giving up once the connection can no longer deliver them.
-    async fn answer(
+    async fn await_response(
         &self,
-        wire: &mut Wire,
+        transport: &mut Transport,
         request: Request<RequestBody>,
-    ) -> Result<Response<Incoming>, Lost> {
-        let (closing, ended) = (wire.until(Course::Closing), wire.until(Course::Ended));
-        let mut answer = pin!(wire.send(request));
+    ) -> Result<Response<Incoming>, SendFailure> {
+        let closing = transport.wait_for(ConnectionState::Closing);
+        let closed = transport.wait_for(ConnectionState::Closed);
+        let mut response = pin!(transport.send(request));
         tokio::select! {
             biased;
-            answer = &mut answer => return answer,
+            response = &mut response => return response,
             () = closing => {}
-            () = self.impatient() => return Err(Lost::Silent),
-            () = self.stalled() => return Err(Lost::Stuck),
+            () = self.first_attempt_timed_out() => return Err(SendFailure::TimedOut),
+            () = self.stalled() => return Err(SendFailure::Stuck),
         }
-        if self.repeat != Repeat::Never && !self.is_repeated {
-            let answer = tokio::time::timeout(STALLED_AFTER, answer).await;
-            return answer.unwrap_or(Err(Lost::Silent));
+        if self.policy != RetryPolicy::Never && !self.is_retried {
+            let response = tokio::time::timeout(STALL_TIMEOUT, response).await;
+            return response.unwrap_or(Err(SendFailure::TimedOut));
         }
         tokio::select! {
             biased;
-            answer = &mut answer => return answer,
-            () = ended => {}
+            response = &mut response => return response,
+            () = closed => {}
         }
         // A request that was queued while the connection drained its queue for the last time is stuck there.
-        if self.rewind.is_taken() { answer.await } else { Err(Lost::Stuck) }
+        if self.body.is_started() { response.await } else { Err(SendFailure::Stuck) }
     }
 
-    async fn impatient(&self) {
-        match self.repeat {
-            Repeat::Once { patience: Some(patience) } if !self.is_repeated => {
-                tokio::time::sleep(patience).await;
+    async fn first_attempt_timed_out(&self) {
+        match self.policy {
+            RetryPolicy::Once { first_attempt_timeout: Some(first_attempt_timeout) } if !self.is_retried => {
+                tokio::time::sleep(first_attempt_timeout).await;
             }
-            Repeat::Once { .. } | Repeat::Never => std::future::pending().await,
+            RetryPolicy::Once { .. } | RetryPolicy::Never => std::future::pending().await,
         }
     }
 
     /// Resolves if an idempotent request stays in its connection's queue for too long. A write keeps waiting,
     /// because the connection could send it at the moment it is abandoned.
     async fn stalled(&self) {
-        if self.repeat != Repeat::Never {
-            tokio::time::sleep(STALLED_AFTER).await;
-            if !self.rewind.is_taken() {
+        if self.policy != RetryPolicy::Never {
+            tokio::time::sleep(STALL_TIMEOUT).await;
+            if !self.body.is_started() {
                 return;
             }
         }
         std::future::pending::<()>().await;
     }
 
-    fn answered(&self, response: Response<Incoming>, ticket: Ticket) -> Response<ForwardedBody> {
-        self.rewind.settle();
-        self.credentials.note((&self.method, &self.headers), response.status());
+    fn finish(&self, response: Response<Incoming>, connection: PooledConnection) -> Response<ForwardedBody> {
+        self.body.commit();
+        self.credential_cache.record(self.token, &self.method, response.status());
         if response.status() == StatusCode::UNAUTHORIZED {
             // kube-apiserver closes the connection after a 401, and would refuse further requests on it.
-            ticket.retire();
+            connection.evict();
         }
-        ForwardedBody::wrap(response, ticket)
+        ForwardedBody::wrap(response, connection)
     }
 }
 

@@ -1,26 +1,69 @@
-//! SubjectAccessReviews that weir sends with its own credentials, for users that it has authenticated.
+//! Sends access reviews and SelfSubjectReviews, with a client's credentials or with weir's own.
+
+use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header, uri::PathAndQuery};
+use http::{HeaderMap, HeaderValue, StatusCode, header, uri::PathAndQuery};
 use http_body_util::{BodyExt, Limited};
+use tokio::time::timeout;
 
-use crate::connection::Role;
-use crate::credentials::ReloadCause;
-use crate::error::{ConnectError, ForwardError};
-use crate::forward::retry::Repeat;
-use crate::forward::{
-    Affinity, REVIEW_BYTES, REVIEW_LIMIT, REVIEW_PATIENCE, RequestBody, ReviewResponse, full,
+use super::{
+    PoolKind,
+    retry::{RetryPolicy, RetryingRequest},
 };
-use crate::front_proxy::Whose;
-use crate::pool::class::Traffic;
-use crate::upstream::Upstream;
+use crate::{
+    connection::Role,
+    credentials::ReloadCause,
+    error::{ConnectError, ForwardError},
+    pool::TrafficClass,
+    request::{SELF_SUBJECT_REVIEWS, json_post},
+    upstream::{Affinity, Upstream},
+};
 
-const REVIEW_PATH: PathAndQuery =
+/// The overall timeout of a review, for which a client is waiting.
+const REVIEW_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A review has no side effects and takes milliseconds, so a slow one is retried on another connection.
+const RETRY_POLICY: RetryPolicy = RetryPolicy::Once { first_attempt_timeout: Some(Duration::from_secs(3)) };
+
+/// The size limit of a review's response, which echoes the request and adds a reason.
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+
+const SELF_SUBJECT_ACCESS_REVIEWS: PathAndQuery =
+    PathAndQuery::from_static("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews");
+const SUBJECT_ACCESS_REVIEWS: PathAndQuery =
     PathAndQuery::from_static("/apis/authorization.k8s.io/v1/subjectaccessreviews");
 
-// === impl Upstream ===
+/// Upstream's response to a review.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReviewResponse {
+    /// 201 if the review was evaluated.
+    pub status: StatusCode,
+    /// The review with its status, or a Status.
+    pub body: Bytes,
+}
 
 impl Upstream {
+    /// Sends `body`, a SelfSubjectAccessReview in JSON, as the bearer of `authorization`. The header is
+    /// forwarded unchanged, so that it is authenticated as it would be on the original request.
+    pub async fn review(
+        &self,
+        authorization: &HeaderValue,
+        body: Bytes,
+        affinity: Affinity,
+    ) -> Result<ReviewResponse, ForwardError> {
+        self.review_as_client(SELF_SUBJECT_ACCESS_REVIEWS, authorization, body, affinity).await
+    }
+
+    /// Identifies the bearer of `authorization`. The response is a SelfSubjectReview in JSON.
+    pub async fn self_subject_review(
+        &self,
+        authorization: &HeaderValue,
+        affinity: Affinity,
+    ) -> Result<ReviewResponse, ForwardError> {
+        self.review_as_client(SELF_SUBJECT_REVIEWS, authorization, Bytes::from_static(b"{}"), affinity).await
+    }
+
     /// Sends `body`, a SubjectAccessReview in JSON, with weir's credentials. A 401 or 403 concerns weir, not
     /// the user under review.
     pub async fn review_subject(
@@ -28,45 +71,57 @@ impl Upstream {
         body: Bytes,
         affinity: Affinity,
     ) -> Result<ReviewResponse, ForwardError> {
-        let asked = tokio::time::timeout(REVIEW_LIMIT, self.ask_about(body, affinity));
-        asked.await.map_err(|_| ForwardError::Timeout)?
+        let review = async {
+            let (response, generation) = self.review_as_weir(body.clone(), affinity).await?;
+            if response.status != StatusCode::UNAUTHORIZED
+                || !self.credentials().reload(ReloadCause::Unauthorized, generation).await
+            {
+                return Ok(response);
+            }
+            self.review_as_weir(body, affinity).await.map(|(response, _)| response)
+        };
+        timeout(REVIEW_TIMEOUT, review).await.map_err(|_| ForwardError::Timeout)?
     }
 
-    async fn ask_about(&self, body: Bytes, affinity: Affinity) -> Result<ReviewResponse, ForwardError> {
-        let answer = self.ask_once(body.clone(), affinity).await?;
-        let (generation, answer) = answer;
-        if answer.status != StatusCode::UNAUTHORIZED
-            || !self.access().reload(ReloadCause::Unauthorized, generation).await
-        {
-            return Ok(answer);
-        }
-        Ok(self.ask_once(body, affinity).await?.1)
+    async fn review_as_client(
+        &self,
+        path: PathAndQuery,
+        authorization: &HeaderValue,
+        body: Bytes,
+        affinity: Affinity,
+    ) -> Result<ReviewResponse, ForwardError> {
+        let headers = HeaderMap::from_iter([(header::AUTHORIZATION, authorization.clone())]);
+        let review = self.send_review(PoolKind::Client, path, headers, body, affinity);
+        timeout(REVIEW_TIMEOUT, review).await.map_err(|_| ForwardError::Timeout)?
     }
 
-    async fn ask_once(&self, body: Bytes, affinity: Affinity) -> Result<(u64, ReviewResponse), ForwardError> {
-        let shown = self.access().headers().await;
-        let shown =
-            shown.map_err(|source| ForwardError::Unreachable(ConnectError::Credentials { source }))?;
-        // A review has no side effects, so it can be retried.
-        let how = (Repeat::Once { patience: Some(REVIEW_PATIENCE) }, Traffic::Reviews);
-        let request = question(body, shown.headers);
-        let answer = self.exchange_over(Whose::Own, (request, how), affinity).await?;
-        let status = answer.status();
-        let body = Limited::new(answer.into_body(), REVIEW_BYTES);
-        let body = body.collect().await.map_err(ForwardError::Answer)?.to_bytes();
-        Ok((shown.generation, ReviewResponse { status, body }))
+    /// Returns the response and the generation of the credentials that were sent.
+    async fn review_as_weir(
+        &self,
+        body: Bytes,
+        affinity: Affinity,
+    ) -> Result<(ReviewResponse, u64), ForwardError> {
+        let auth = self.credentials().headers().await;
+        let auth = auth.map_err(|source| ForwardError::Unreachable(ConnectError::Credentials { source }))?;
+        let response =
+            self.send_review(PoolKind::Own, SUBJECT_ACCESS_REVIEWS, auth.headers, body, affinity).await?;
+        Ok((response, auth.generation))
     }
-}
 
-fn question(body: Bytes, shown: HeaderMap) -> Request<RequestBody> {
-    let json = HeaderValue::from_static("application/json");
-    let mut request = Request::new(full(body));
-    *request.method_mut() = Method::POST;
-    *request.uri_mut() = REVIEW_PATH.into();
-    let headers = request.headers_mut();
-    headers.extend(shown);
-    headers.insert(header::CONTENT_TYPE, json.clone());
-    headers.insert(header::ACCEPT, json);
-    headers.insert(header::USER_AGENT, Role::Review.user_agent());
-    request
+    async fn send_review(
+        &self,
+        pool: PoolKind,
+        path: PathAndQuery,
+        headers: HeaderMap,
+        body: Bytes,
+        affinity: Affinity,
+    ) -> Result<ReviewResponse, ForwardError> {
+        let mut request = json_post(path, headers, body);
+        request.headers_mut().insert(header::USER_AGENT, Role::Review.user_agent());
+        let request = RetryingRequest::new(self, request, pool, TrafficClass::Reviews, RETRY_POLICY);
+        let response = request.send(&self.instances_by_preference(affinity)).await?;
+        let status = response.status();
+        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
+        Ok(ReviewResponse { status, body: body.map_err(ForwardError::Answer)?.to_bytes() })
+    }
 }

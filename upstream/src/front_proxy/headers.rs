@@ -29,14 +29,14 @@ pub struct RemoteUser {
 
 /// The user name, a group or another attribute cannot be represented exactly in a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no header can carry this user")]
+#[error("the user cannot be represented in request headers")]
 pub struct InvalidRemoteUser;
 
 /// The characters to percent-encode in a header name; upstream decodes them.
-const IN_NAMES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+const ESCAPED_IN_NAMES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
 /// The default prefix, which is stripped from clients' requests whatever upstream is configured with.
-const USUAL: &str = "x-remote-";
+const DEFAULT_PREFIX: &str = "x-remote-";
 
 // === impl RequestHeaders ===
 
@@ -63,25 +63,25 @@ impl RequestHeaders {
 
     fn is_claim(&self, name: &HeaderName) -> bool {
         let name = name.as_str();
-        let mut whole = self.user.iter().chain(&self.group).chain(&self.uid).map(HeaderName::as_str);
+        let mut exact = self.user.iter().chain(&self.group).chain(&self.uid).map(HeaderName::as_str);
         let mut prefixes = self.extra_prefix.iter().map(HeaderName::as_str);
-        begins_with(name, USUAL)
-            || whole.any(|claim| claim.len() == name.len() && begins_with(name, claim))
-            || prefixes.any(|prefix| begins_with(name, prefix))
+        has_prefix(name, DEFAULT_PREFIX)
+            || exact.any(|claim| claim.len() == name.len() && has_prefix(name, claim))
+            || prefixes.any(|prefix| has_prefix(name, prefix))
     }
 
     /// Whether the headers name a user.
-    pub(super) fn name_user(&self, headers: &HeaderMap) -> bool {
+    pub(crate) fn has_user(&self, headers: &HeaderMap) -> bool {
         let first = self.user.first().and_then(|name| headers.get(name));
         first.is_some_and(|user| !user.is_empty())
     }
 }
 
 /// Whether a header name has a prefix, treating `_` and `.` as `-`.
-fn begins_with(name: &str, prefix: &str) -> bool {
-    let spelled = |byte| if matches!(byte, b'_' | b'.') { b'-' } else { byte };
+fn has_prefix(name: &str, prefix: &str) -> bool {
+    let normalize = |byte| if matches!(byte, b'_' | b'.') { b'-' } else { byte };
     name.len() >= prefix.len()
-        && name.bytes().map(spelled).zip(prefix.bytes().map(spelled)).all(|(a, b)| a == b)
+        && name.bytes().map(normalize).zip(prefix.bytes().map(normalize)).all(|(a, b)| a == b)
 }
 
 // === impl RemoteUser ===
@@ -104,29 +104,29 @@ impl RemoteUser {
     }
 
     /// Adds an extra attribute.
-    pub fn with_extra(mut self, key: &str, of_key: &str) -> Result<Self, InvalidRemoteUser> {
-        self.extra.push((utf8_percent_encode(key, IN_NAMES).to_string(), value(of_key)?));
+    pub fn with_extra(mut self, key: &str, text: &str) -> Result<Self, InvalidRemoteUser> {
+        self.extra.push((utf8_percent_encode(key, ESCAPED_IN_NAMES).to_string(), value(text)?));
         Ok(self)
     }
 
     /// Sets the headers that identify this user, and removes `Authorization` and other front-proxy headers.
-    pub(super) fn apply(&self, names: &RequestHeaders, headers: &mut HeaderMap) {
+    pub(crate) fn apply(&self, names: &RequestHeaders, headers: &mut HeaderMap) {
         let Self { name, groups, uid, extra } = self;
         names.remove_claims(headers);
         headers.remove(header::AUTHORIZATION);
-        let under = |names: &[HeaderName]| names.first().cloned();
-        if let Some(user) = under(&names.user) {
+        let first_of = |names: &[HeaderName]| names.first().cloned();
+        if let Some(user) = first_of(&names.user) {
             headers.insert(user, name.clone());
         }
-        if let (Some(header), Some(uid)) = (under(&names.uid), uid) {
+        if let (Some(header), Some(uid)) = (first_of(&names.uid), uid) {
             headers.insert(header, uid.clone());
         }
-        if let Some(header) = under(&names.group) {
+        if let Some(header) = first_of(&names.group) {
             for group in groups {
                 headers.append(header.clone(), group.clone());
             }
         }
-        let Some(prefix) = under(&names.extra_prefix) else { return };
+        let Some(prefix) = first_of(&names.extra_prefix) else { return };
         for (key, value) in extra {
             if let Ok(header) = HeaderName::try_from(format!("{prefix}{key}")) {
                 headers.append(header, value.clone());
@@ -221,7 +221,7 @@ mod tests {
                 "x-who: bob",
             ]
         );
-        assert!(names.name_user(&headers) && !RequestHeaders::default().name_user(&headers));
+        assert!(names.has_user(&headers) && !RequestHeaders::default().has_user(&headers));
     }
 
     #[test]

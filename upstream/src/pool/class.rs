@@ -6,7 +6,7 @@ use http::{Method, uri::PathAndQuery};
 
 /// The classes of requests that are isolated from each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Traffic {
+pub(crate) enum TrafficClass {
     /// Mutating requests, which complete quickly.
     Writes,
     /// weir's access reviews, for which other requests are waiting.
@@ -21,18 +21,20 @@ pub(crate) enum Traffic {
 }
 
 /// Subresources that relay a stream with any method.
-const RELAYING: [&str; 5] = ["log", "exec", "attach", "portforward", "proxy"];
+const STREAMING_SUBRESOURCES: [&str; 5] = ["log", "exec", "attach", "portforward", "proxy"];
 
 /// Subresources whose GET returns one object. Any other may be a stream of an aggregated API.
-const OBJECTS: [&str; 2] = ["status", "scale"];
+const OBJECT_SUBRESOURCES: [&str; 2] = ["status", "scale"];
 
-// === impl Traffic ===
+// === impl TrafficClass ===
 
-impl Traffic {
+impl TrafficClass {
     /// Classifies a forwarded request.
-    pub(crate) fn of(method: &Method, path: &PathAndQuery) -> Self {
+    pub(crate) fn classify(method: &Method, path: &PathAndQuery) -> Self {
         let is_read = matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS);
-        let is_relayed = |name| RELAYING.contains(&name) || (is_read && !OBJECTS.contains(&name));
+        let is_relayed = |name| {
+            STREAMING_SUBRESOURCES.contains(&name) || (is_read && !OBJECT_SUBRESOURCES.contains(&name))
+        };
         let mut segments = [""; 5];
         segments.iter_mut().zip(after_version(path.path())).for_each(|(slot, segment)| *slot = segment);
         let subresource = match segments {
@@ -71,8 +73,8 @@ fn is_watch(query: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn of(method: &Method, path: &'static str) -> Traffic {
-        Traffic::of(method, &PathAndQuery::from_static(path))
+    fn classify(method: &Method, path: &'static str) -> TrafficClass {
+        TrafficClass::classify(method, &PathAndQuery::from_static(path))
     }
 
     #[test]
@@ -85,7 +87,7 @@ mod tests {
             "/apis/apps/v1/watch/namespaces/a/deployments",
             "/api/v1/namespaces/proxy/pods?watch=1",
         ] {
-            assert_eq!(of(&Method::GET, path), Traffic::Streams, "{path}");
+            assert_eq!(classify(&Method::GET, path), TrafficClass::Streams, "{path}");
         }
     }
 
@@ -98,10 +100,13 @@ mod tests {
             "/api/v1/nodes/a/proxy/stats",
             "/api/v1/namespaces/a/services/http:b:80/proxy/x/y",
         ] {
-            assert_eq!(of(&Method::GET, path), Traffic::Relayed, "{path}");
+            assert_eq!(classify(&Method::GET, path), TrafficClass::Relayed, "{path}");
         }
-        assert_eq!(of(&Method::POST, "/api/v1/namespaces/a/pods/b/exec?command=ls"), Traffic::Relayed);
-        assert_eq!(of(&Method::POST, "/api/v1/namespaces/a/pods/b/eviction"), Traffic::Writes);
+        assert_eq!(
+            classify(&Method::POST, "/api/v1/namespaces/a/pods/b/exec?command=ls"),
+            TrafficClass::Relayed
+        );
+        assert_eq!(classify(&Method::POST, "/api/v1/namespaces/a/pods/b/eviction"), TrafficClass::Writes);
     }
 
     #[test]
@@ -116,9 +121,9 @@ mod tests {
             "/api/v1/namespaces/proxy/pods/log",
             "/api/v1/nodes/a/status",
         ] {
-            assert_eq!(of(&Method::GET, path), Traffic::Reads, "{path}");
-            assert_eq!(of(&Method::POST, path), Traffic::Writes, "{path}");
-            assert_eq!(of(&Method::DELETE, path), Traffic::Writes, "{path}");
+            assert_eq!(classify(&Method::GET, path), TrafficClass::Reads, "{path}");
+            assert_eq!(classify(&Method::POST, path), TrafficClass::Writes, "{path}");
+            assert_eq!(classify(&Method::DELETE, path), TrafficClass::Writes, "{path}");
         }
     }
 }

@@ -1,206 +1,183 @@
-//! Classifies a request's credential as known, unverified, or unauthenticated (missing or recently rejected).
+//! Classifies a request's credential as accepted, unverified, or unauthenticated (missing or recently rejected).
 //!
 //! kube-apiserver closes the whole HTTP/2 connection after an unauthenticated request, so those get separate
 //! connections. So do unverified credentials, because anyone can invent new ones at any rate. A wrong
 //! classification affects only which connections and limits a request uses, never authorization.
 
 use std::{
-    collections::{HashMap, HashSet},
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use http::{HeaderMap, Method, StatusCode};
+use http::{Method, StatusCode};
+use lru::LruCache;
 use tokio::time::Instant;
 
-use crate::identity::ClientIdentity;
-
 /// How long a rejection is cached. A response that proves the credential valid clears it earlier.
-const REFUSED_FOR: Duration = Duration::from_secs(60);
+const REJECTION_TTL: Duration = Duration::from_secs(60);
 
-/// 4,096 × about 32 bytes = 128 KiB. The oldest is evicted, and then counts as unverified.
-const MOST_REFUSED: usize = 4_096;
-
-/// The size of each of two generations: 2 × 32,768 × about 10 bytes = 640 KiB. The older generation is
-/// evicted as a whole, and its credentials become known again with their next response.
-const MOST_ACCEPTED: usize = 32_768;
+/// At about 80 bytes an entry, 320 KiB and 5 MiB. An evicted credential is unverified until its next response.
+const MAX_REJECTED: usize = 4_096;
+const MAX_ACCEPTED: usize = 65_536;
 
 /// The state of a request's credential, which selects its connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Party {
+pub(crate) enum CredentialState {
     /// Upstream has accepted the credential before.
-    Known,
-    /// The credential is unverified: no response to it is cached.
-    Newcomers,
-    Strangers,
+    Accepted,
+    /// No response to the credential is cached.
+    Unverified,
+    /// There is no credential, or upstream has recently rejected it.
+    Unauthenticated,
 }
 
-/// Caches whether upstream accepted or rejected each credential, by keyed hash.
-#[derive(Debug, Default)]
-pub(crate) struct Credentials {
-    heard: Mutex<Heard>,
+/// Caches whether upstream accepted or rejected each token, by its keyed hash.
+#[derive(Debug)]
+pub(crate) struct CredentialCache(Mutex<Tokens>);
+
+/// Ordered by last response. The tables grow on demand; a bounded `LruCache` would allocate its whole capacity.
+#[derive(Debug)]
+struct Tokens {
+    rejected: LruCache<u64, Instant>,
+    accepted: LruCache<u64, ()>,
 }
 
-#[derive(Debug, Default)]
-struct Heard {
-    refused: HashMap<u64, Instant>,
-    accepted: HashSet<u64>,
-    /// The previous generation of `accepted`.
-    accepted_before: HashSet<u64>,
+// === impl CredentialCache ===
+
+impl Default for CredentialCache {
+    fn default() -> Self {
+        Self(Mutex::new(Tokens { rejected: LruCache::unbounded(), accepted: LruCache::unbounded() }))
+    }
 }
 
-// === impl ClientIdentity ===
-
-impl ClientIdentity {
-    pub(crate) fn among(self, party: Party) -> u64 {
-        match party {
-            Party::Known | Party::Newcomers => self.credential,
-            Party::Strangers => self.address,
+impl CredentialCache {
+    pub(crate) fn state(&self, token: Option<u64>) -> CredentialState {
+        let Some(token) = token else { return CredentialState::Unauthenticated };
+        let tokens = self.lock();
+        if tokens.rejected.peek(&token).is_some_and(|at| at.elapsed() < REJECTION_TTL) {
+            return CredentialState::Unauthenticated;
         }
-    }
-}
-
-// === impl Credentials ===
-
-impl Credentials {
-    pub(crate) fn party(&self, headers: &HeaderMap) -> Party {
-        ClientIdentity::token_key(headers).map_or(Party::Strangers, |key| self.lock().party(key))
+        if tokens.accepted.contains(&token) { CredentialState::Accepted } else { CredentialState::Unverified }
     }
 
-    /// Updates the credential's state from a response.
-    pub(crate) fn note(&self, (method, headers): (&Method, &HeaderMap), status: StatusCode) {
-        let Some(hash) = ClientIdentity::token_key(headers) else { return };
+    /// Updates the token's state from a response.
+    pub(crate) fn record(&self, token: Option<u64>, method: &Method, status: StatusCode) {
+        let Some(token) = token else { return };
         if status == StatusCode::UNAUTHORIZED {
-            self.lock().refuse(hash);
+            let mut tokens = self.lock();
+            tokens.accepted.pop(&token);
+            put_bounded(&mut tokens.rejected, MAX_REJECTED, token, Instant::now());
         } else if proves_acceptance(method, status) {
-            self.lock().accept(hash);
+            let mut tokens = self.lock();
+            tokens.rejected.pop(&token);
+            put_bounded(&mut tokens.accepted, MAX_ACCEPTED, token, ());
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Heard> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Tokens> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-// === impl Heard ===
-
-impl Heard {
-    fn party(&self, hash: u64) -> Party {
-        if self.refused.get(&hash).is_some_and(|at| at.elapsed() < REFUSED_FOR) {
-            return Party::Strangers;
-        }
-        let is_accepted = self.accepted.contains(&hash) || self.accepted_before.contains(&hash);
-        if is_accepted { Party::Known } else { Party::Newcomers }
-    }
-
-    fn accept(&mut self, hash: u64) {
-        self.refused.remove(&hash);
-        if self.accepted.len() >= MOST_ACCEPTED {
-            self.accepted_before = std::mem::take(&mut self.accepted);
-        }
-        self.accepted.insert(hash);
-    }
-
-    fn refuse(&mut self, hash: u64) {
-        self.accepted.remove(&hash);
-        self.accepted_before.remove(&hash);
-        self.refused.insert(hash, Instant::now());
-        if self.refused.len() <= MOST_REFUSED {
-            return;
-        }
-        let oldest = self.refused.iter().min_by_key(|(_, at)| **at).map(|(hash, _)| *hash);
-        if let Some(oldest) = oldest {
-            self.refused.remove(&oldest);
-        }
+fn put_bounded<V>(cache: &mut LruCache<u64, V>, max_len: usize, token: u64, value: V) {
+    cache.put(token, value);
+    if cache.len() > max_len {
+        cache.pop_lru();
     }
 }
 
 /// Whether upstream sends this response only after authentication. It, or a gateway in front of it, rejects
 /// some requests before checking credentials, and may respond to `OPTIONS` without doing so.
 fn proves_acceptance(method: &Method, status: StatusCode) -> bool {
-    const BEHIND: [StatusCode; 4] =
+    const AFTER_AUTHENTICATION: [StatusCode; 4] =
         [StatusCode::FORBIDDEN, StatusCode::NOT_FOUND, StatusCode::CONFLICT, StatusCode::GONE];
     method != Method::OPTIONS
-        && (status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS || BEHIND.contains(&status))
+        && (status.is_success()
+            || status == StatusCode::SWITCHING_PROTOCOLS
+            || AFTER_AUTHENTICATION.contains(&status))
 }
 
 #[cfg(test)]
 mod tests {
-    use http::{HeaderValue, header};
+    use http::{HeaderMap, HeaderValue, header};
 
     use super::*;
+    use crate::ClientIdentity;
 
-    fn bearer(token: impl std::fmt::Display) -> HeaderMap {
+    fn bearer(token: impl std::fmt::Display) -> Option<u64> {
         let value = HeaderValue::from_str(&format!("Bearer {token}")).unwrap();
-        HeaderMap::from_iter([(header::AUTHORIZATION, value)])
+        ClientIdentity::token_key(&HeaderMap::from_iter([(header::AUTHORIZATION, value)]))
     }
 
-    fn note(credentials: &Credentials, headers: &HeaderMap, status: StatusCode) {
-        credentials.note((&Method::GET, headers), status);
+    fn record(cache: &CredentialCache, token: Option<u64>, status: StatusCode) {
+        cache.record(token, &Method::GET, status);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_rejection_is_cached_for_a_minute_or_until_the_credential_is_accepted() {
-        let credentials = Credentials::default();
-        assert_eq!(credentials.party(&HeaderMap::new()), Party::Strangers);
-        let one = bearer("one");
-        assert_eq!(credentials.party(&one), Party::Newcomers);
-        note(&credentials, &one, StatusCode::UNAUTHORIZED);
+        let cache = CredentialCache::default();
         assert_eq!(
-            (credentials.party(&one), credentials.party(&bearer("two"))),
-            (Party::Strangers, Party::Newcomers)
+            cache.state(ClientIdentity::token_key(&HeaderMap::new())),
+            CredentialState::Unauthenticated
         );
-        note(&credentials, &one, StatusCode::FORBIDDEN);
-        assert_eq!(credentials.party(&one), Party::Known, "a 403 implies authentication");
-        note(&credentials, &one, StatusCode::UNAUTHORIZED);
-        tokio::time::advance(REFUSED_FOR).await;
+        let one = bearer("one");
+        assert_eq!(cache.state(one), CredentialState::Unverified);
+        record(&cache, one, StatusCode::UNAUTHORIZED);
         assert_eq!(
-            credentials.party(&one),
-            Party::Newcomers,
-            "it stays off the connections of known credentials"
+            (cache.state(one), cache.state(bearer("two"))),
+            (CredentialState::Unauthenticated, CredentialState::Unverified)
+        );
+        record(&cache, one, StatusCode::FORBIDDEN);
+        assert_eq!(cache.state(one), CredentialState::Accepted, "a 403 implies authentication");
+        record(&cache, one, StatusCode::UNAUTHORIZED);
+        tokio::time::advance(REJECTION_TTL).await;
+        assert_eq!(
+            cache.state(one),
+            CredentialState::Unverified,
+            "it stays off the connections of accepted credentials"
         );
     }
 
     #[test]
     fn only_a_response_after_authentication_makes_a_credential_known() {
-        let credentials = Credentials::default();
+        let cache = CredentialCache::default();
         let one = bearer("one");
         for status in [400, 408, 413, 429, 500, 502, 503, 504] {
-            note(&credentials, &one, StatusCode::from_u16(status).unwrap());
+            record(&cache, one, StatusCode::from_u16(status).unwrap());
         }
-        credentials.note((&Method::OPTIONS, &one), StatusCode::NO_CONTENT);
-        assert_eq!(credentials.party(&one), Party::Newcomers);
-        note(&credentials, &one, StatusCode::OK);
-        note(&credentials, &one, StatusCode::SERVICE_UNAVAILABLE);
-        assert_eq!(credentials.party(&one), Party::Known);
+        cache.record(one, &Method::OPTIONS, StatusCode::NO_CONTENT);
+        assert_eq!(cache.state(one), CredentialState::Unverified);
+        record(&cache, one, StatusCode::OK);
+        record(&cache, one, StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(cache.state(one), CredentialState::Accepted);
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_oldest_rejection_is_evicted_first() {
-        let credentials = Credentials::default();
-        for number in 0..=MOST_REFUSED {
-            note(&credentials, &bearer(number), StatusCode::UNAUTHORIZED);
+        let cache = CredentialCache::default();
+        for number in 0..=MAX_REJECTED {
+            record(&cache, bearer(number), StatusCode::UNAUTHORIZED);
             tokio::time::advance(Duration::from_millis(1)).await;
         }
-        assert_eq!(credentials.lock().refused.len(), MOST_REFUSED);
-        assert_eq!(credentials.party(&bearer(0)), Party::Newcomers);
-        assert_eq!(credentials.party(&bearer(1)), Party::Strangers);
+        assert_eq!(cache.lock().rejected.len(), MAX_REJECTED);
+        assert_eq!(cache.state(bearer(0)), CredentialState::Unverified);
+        assert_eq!(cache.state(bearer(1)), CredentialState::Unauthenticated);
     }
 
     #[test]
     fn a_recently_used_credential_is_never_evicted() {
-        let credentials = Credentials::default();
-        let (regular, once) = (bearer("regular"), bearer("once"));
-        note(&credentials, &once, StatusCode::OK);
-        for number in 0..3 * MOST_ACCEPTED {
-            note(&credentials, &bearer(number), StatusCode::OK);
+        let cache = CredentialCache::default();
+        let regular = bearer("regular");
+        let once = bearer("once");
+        record(&cache, once, StatusCode::OK);
+        for number in 0..3 * MAX_ACCEPTED {
+            record(&cache, bearer(number), StatusCode::OK);
             if number % 1_000 == 0 {
-                note(&credentials, &regular, StatusCode::OK);
+                record(&cache, regular, StatusCode::OK);
             }
         }
-        assert_eq!(credentials.party(&regular), Party::Known);
-        assert_eq!(credentials.party(&once), Party::Newcomers);
-        let heard = credentials.lock();
-        assert!(heard.accepted.len().max(heard.accepted_before.len()) <= MOST_ACCEPTED);
+        assert_eq!(cache.state(regular), CredentialState::Accepted);
+        assert_eq!(cache.state(once), CredentialState::Unverified);
+        assert_eq!(cache.lock().accepted.len(), MAX_ACCEPTED);
     }
 }

@@ -11,7 +11,7 @@ use super::*;
 use crate::{
     Affinity, BoxError, ForwardError, Upstream,
     forward::ForwardedBody,
-    testing::{Peer, Speaks, TestBody, TestServer, bare, text},
+    testing::{Peer, ServerProtocol, TestBody, TestServer, anonymous_upstream, text},
 };
 
 const BEARER: &str = "Bearer x";
@@ -30,81 +30,89 @@ async fn send(upstream: &Upstream, method: Method, path: &str) -> Response<Forwa
 
 #[tokio::test]
 async fn an_instance_at_its_limit_is_skipped_but_not_suspected() {
-    let life = Lifecycle::new();
-    let server = TestServer::start(&life, Speaks::Plain, |_| async { Ok(text("x")) }).await;
-    let upstream = bare(&life, vec![server.url()]).await;
+    let lifecycle = Lifecycle::new();
+    let server = TestServer::start(&lifecycle, ServerProtocol::Plain, |_| async { Ok(text("x")) }).await;
+    let upstream = anonymous_upstream(&lifecycle, vec![server.url()]).await;
     let instance = Arc::clone(&upstream.instances()[0]);
-    let room = &instance.pool.known.reads.room;
-    let all: Vec<_> = (0..MAX_READS).map(|_| room.enter((None, Party::Known), &instance).unwrap()).collect();
+    let limiter = &instance.client_pool.accepted.reads.limiter;
+    let all: Vec<_> = (0..MAX_READS).map(|_| limiter.try_acquire(None).unwrap()).collect();
     let error = upstream.forward(request(Method::GET, "/"), Affinity(0)).await.unwrap_err();
     assert!(matches!(error, ForwardError::Unreachable(ConnectError::Full { .. })), "{error}");
     assert!(!instance.is_suspect());
-    let stranger = upstream.forward(Request::new(RequestBody::default()), Affinity(0)).await;
-    assert!(stranger.is_ok(), "unauthenticated clients have their own limit");
+    let anonymous = upstream.forward(Request::new(RequestBody::default()), Affinity(0)).await;
+    assert!(anonymous.is_ok(), "unauthenticated clients have their own limit");
     send(&upstream, Method::POST, "/").await;
     send(&upstream, Method::GET, "/?watch=1").await;
     drop(all);
-    let answer = send(&upstream, Method::GET, "/").await;
-    assert_eq!(room.taken(), 1, "the response holds the permit");
-    drop(answer);
-    assert_eq!(room.taken(), 0);
+    let response = send(&upstream, Method::GET, "/").await;
+    assert_eq!(limiter.in_flight(), 1, "the response holds the permit");
+    drop(response);
+    assert_eq!(limiter.in_flight(), 0);
+}
+
+fn key(state: CredentialState, client: Option<ClientIdentity>) -> PoolKey {
+    PoolKey { state, class: TrafficClass::Reads, client }
 }
 
 /// Attributes a request to a client.
-fn of(client: ClientIdentity, mut request: Request<RequestBody>) -> Request<RequestBody> {
+fn from_client(client: ClientIdentity, mut request: Request<RequestBody>) -> Request<RequestBody> {
     request.extensions_mut().insert(client);
     request
 }
 
 #[tokio::test]
 async fn no_client_gets_more_than_a_quarter_of_a_class() {
-    let life = Lifecycle::new();
-    let server = TestServer::start(&life, Speaks::Plain, |_| async { Ok(text("x")) }).await;
-    let upstream = bare(&life, vec![server.url()]).await;
+    let lifecycle = Lifecycle::new();
+    let server = TestServer::start(&lifecycle, ServerProtocol::Plain, |_| async { Ok(text("x")) }).await;
+    let upstream = anonymous_upstream(&lifecycle, vec![server.url()]).await;
     let instance = Arc::clone(&upstream.instances()[0]);
-    let (greedy, other) =
-        (ClientIdentity { credential: 1, address: 9 }, ClientIdentity { credential: 2, address: 9 });
-    let ask =
-        async |client, method, path| upstream.forward(of(client, request(method, path)), Affinity(0)).await;
-    let unread = |side: &Side, client| {
-        let enter = || side.room.enter((Some(client), Party::Known), &instance);
-        (0..).map_while(|_| enter().ok()).collect::<Vec<_>>()
+    let greedy = ClientIdentity { credential: 1, address: 9 };
+    let other = ClientIdentity { credential: 2, address: 9 };
+    let forward = async |client, method, path| {
+        upstream.forward(from_client(client, request(method, path)), Affinity(0)).await
     };
-    let Kinds { reads, streams, .. } = &instance.pool.known;
-    let (held_reads, held_streams) = (unread(reads, greedy), unread(streams, greedy));
-    assert_eq!((held_reads.len(), held_streams.len()), (MAX_READS / 4, MAX_STREAMED / 4));
-    let error = ask(greedy, Method::GET, "/").await.unwrap_err();
+    let unread = |pool: &SubPool, client| {
+        let acquire = || pool.try_acquire(&instance.endpoint, key(CredentialState::Accepted, Some(client)));
+        (0..).map_while(|_| acquire().ok()).collect::<Vec<_>>()
+    };
+    let ClassPools { reads, streams, .. } = &instance.client_pool.accepted;
+    let read_permits = unread(reads, greedy);
+    let stream_permits = unread(streams, greedy);
+    assert_eq!((read_permits.len(), stream_permits.len()), (MAX_READS / 4, MAX_STREAMED / 4));
+    let error = forward(greedy, Method::GET, "/").await.unwrap_err();
     assert!(matches!(error, ForwardError::Unreachable(ConnectError::Share { .. })), "{error}");
-    let tunnel = upstream.upgrade(of(greedy, request(Method::GET, "/")), Affinity(0)).await.unwrap_err();
+    let tunnel =
+        upstream.upgrade(from_client(greedy, request(Method::GET, "/")), Affinity(0)).await.unwrap_err();
     assert!(matches!(tunnel, ForwardError::Unreachable(ConnectError::Share { .. })), "{tunnel}");
-    ask(greedy, Method::POST, "/").await.unwrap();
-    let answer = ask(other, Method::GET, "/").await.unwrap();
-    drop((held_reads, held_streams));
-    ask(greedy, Method::GET, "/").await.unwrap();
-    drop(answer);
-    assert_eq!((reads.room.taken(), streams.room.taken()), (0, 0));
+    forward(greedy, Method::POST, "/").await.unwrap();
+    let response = forward(other, Method::GET, "/").await.unwrap();
+    drop((read_permits, stream_permits));
+    forward(greedy, Method::GET, "/").await.unwrap();
+    drop(response);
+    assert_eq!((reads.limiter.in_flight(), streams.limiter.in_flight()), (0, 0));
 }
 
 #[tokio::test]
 async fn unauthenticated_clients_are_limited_by_source_address() {
-    let life = Lifecycle::new();
-    let server = TestServer::start(&life, Speaks::Plain, |_| async { Ok(text("x")) }).await;
-    let upstream = bare(&life, vec![server.url()]).await;
+    let lifecycle = Lifecycle::new();
+    let server = TestServer::start(&lifecycle, ServerProtocol::Plain, |_| async { Ok(text("x")) }).await;
+    let upstream = anonymous_upstream(&lifecycle, vec![server.url()]).await;
     let instance = Arc::clone(&upstream.instances()[0]);
-    let room = &instance.pool.strangers.room;
+    let pool = &instance.client_pool.unauthenticated;
     let client = |credential, address| Some(ClientIdentity { credential, address });
-    let enter = |client| room.enter((client, Party::Strangers), &instance);
-    let held: Vec<_> = (0..).map_while(|number| enter(client(number, 1)).ok()).collect();
-    assert_eq!(held.len(), MAX_STRANGERS / 4);
-    let stranger = of(client(0, 1).unwrap(), Request::new(RequestBody::default()));
-    let error = upstream.forward(stranger, Affinity(0)).await.unwrap_err();
+    let acquire =
+        |client| pool.try_acquire(&instance.endpoint, key(CredentialState::Unauthenticated, client));
+    let permits: Vec<_> = (0..).map_while(|number| acquire(client(number, 1)).ok()).collect();
+    assert_eq!(permits.len(), MAX_UNAUTHENTICATED / 4);
+    let anonymous = from_client(client(0, 1).unwrap(), Request::new(RequestBody::default()));
+    let error = upstream.forward(anonymous, Affinity(0)).await.unwrap_err();
     assert!(matches!(error, ForwardError::Unreachable(ConnectError::Share { .. })), "{error}");
-    assert!(enter(client(0, 2)).is_ok());
+    assert!(acquire(client(0, 2)).is_ok());
 }
 
 /// Starts a server that responds with the number of the connection.
-async fn telling(life: &Lifecycle) -> TestServer {
-    TestServer::start(life, Speaks::Http2, |request| async move {
+async fn connection_echo_server(lifecycle: &Lifecycle) -> TestServer {
+    TestServer::start(lifecycle, ServerProtocol::Http2, |request| async move {
         let Peer { connection, .. } = *request.extensions().get().unwrap();
         Ok(text(connection.to_string()))
     })
@@ -113,10 +121,10 @@ async fn telling(life: &Lifecycle) -> TestServer {
 
 #[tokio::test]
 async fn each_class_of_request_has_and_reuses_its_own_connection() {
-    let life = Lifecycle::new();
-    let server = telling(&life).await;
-    let upstream = server.upstream(&life, &serde_json::json!({})).await;
-    let kinds = [
+    let lifecycle = Lifecycle::new();
+    let server = connection_echo_server(&lifecycle).await;
+    let upstream = server.upstream(&lifecycle, &serde_json::json!({})).await;
+    let requests = [
         (Method::POST, "/api/v1/pods"),
         (Method::GET, "/api/v1/pods"),
         (Method::GET, "/api/v1/pods?watch=1"),
@@ -124,23 +132,23 @@ async fn each_class_of_request_has_and_reuses_its_own_connection() {
         (Method::GET, "/api/v1/watch/pods"),
     ];
     send(&upstream, Method::GET, "/").await;
-    let mut taken = Vec::new();
-    for (method, path) in kinds.clone().into_iter().chain(kinds) {
+    let mut connections = Vec::new();
+    for (method, path) in requests.clone().into_iter().chain(requests) {
         let body = send(&upstream, method, path).await.into_body().collect().await.unwrap();
-        taken.push(String::from_utf8(body.to_bytes().to_vec()).unwrap());
+        connections.push(String::from_utf8(body.to_bytes().to_vec()).unwrap());
     }
     assert_eq!(
-        taken,
+        connections,
         ["1", "2", "3", "1", "3", "1", "2", "3", "1", "3"],
         "0 served the unverified credential"
     );
-    let asked = upstream.review(&HeaderValue::from_static(BEARER), Bytes::new(), Affinity(0)).await.unwrap();
-    assert_eq!(asked.body, "4");
+    let review = upstream.review(&HeaderValue::from_static(BEARER), Bytes::new(), Affinity(0)).await.unwrap();
+    assert_eq!(review.body, "4");
 }
 
 /// Starts a server with large responses to reads and small ones to writes.
-async fn pouring(life: &Lifecycle) -> TestServer {
-    TestServer::start(life, Speaks::Http2, |request| async move {
+async fn large_response_server(lifecycle: &Lifecycle) -> TestServer {
+    TestServer::start(lifecycle, ServerProtocol::Http2, |request| async move {
         let body: TestBody = match *request.method() {
             Method::GET => {
                 Full::new(Bytes::from(vec![b' '; UNREAD])).map_err(|never| match never {}).boxed_unsync()
@@ -154,9 +162,9 @@ async fn pouring(life: &Lifecycle) -> TestServer {
 
 #[tokio::test]
 async fn ug07_unread_responses_do_not_block_writes() {
-    let life = Lifecycle::new();
-    let server = pouring(&life).await;
-    let upstream = server.upstream(&life, &serde_json::json!({})).await;
+    let lifecycle = Lifecycle::new();
+    let server = large_response_server(&lifecycle).await;
+    let upstream = server.upstream(&lifecycle, &serde_json::json!({})).await;
     send(&upstream, Method::POST, "/").await;
     let mut unread = Vec::new();
     for number in 0..200 {
@@ -165,7 +173,8 @@ async fn ug07_unread_responses_do_not_block_writes() {
     }
     for _ in 0..100 {
         let written = send(&upstream, Method::POST, "/api/v1/pods").await.into_body().collect();
-        let written = tokio::time::timeout(Duration::from_secs(20), written).await.expect("an answer");
+        let written =
+            tokio::time::timeout(Duration::from_secs(20), written).await.expect("the write completes");
         assert_eq!(written.unwrap().to_bytes(), "written");
     }
     assert_eq!(
@@ -178,13 +187,13 @@ async fn ug07_unread_responses_do_not_block_writes() {
 
 #[tokio::test]
 async fn logs_travel_over_http1_with_their_cookies_in_one_line() {
-    let life = Lifecycle::new();
-    let server = TestServer::start(&life, Speaks::Http2, |request| async move {
+    let lifecycle = Lifecycle::new();
+    let server = TestServer::start(&lifecycle, ServerProtocol::Http2, |request| async move {
         let cookies: Vec<_> = request.headers().get_all("cookie").iter().collect();
         Ok(text(format!("{:?} {cookies:?}", request.version())))
     })
     .await;
-    let upstream = server.upstream(&life, &serde_json::json!({})).await;
+    let upstream = server.upstream(&lifecycle, &serde_json::json!({})).await;
     for is_authenticated in [true, true, false] {
         let mut logs = request(Method::GET, "/api/v1/namespaces/a/pods/b/log?follow=1");
         for cookie in ["a=1", "b=2"] {
@@ -202,10 +211,10 @@ async fn logs_travel_over_http1_with_their_cookies_in_one_line() {
 async fn unread_small_frames_do_not_end_the_connection_that_other_watches_share() {
     // Two such streams cost h2 2 × 20,000 × 248 bytes = 9.9 MB, more than half of the 16 MiB that all streams may buffer.
     const FRAMES: usize = 20_000;
-    let life = Lifecycle::new();
+    let lifecycle = Lifecycle::new();
     let finished = Arc::new(Semaphore::new(0));
     let signal = Arc::clone(&finished);
-    let server = TestServer::start(&life, Speaks::Http2, move |request| {
+    let server = TestServer::start(&lifecycle, ServerProtocol::Http2, move |request| {
         let signal = Arc::clone(&signal);
         async move {
             if request.uri().path() != "/api/v1/watch/pods" {
@@ -219,7 +228,7 @@ async fn unread_small_frames_do_not_end_the_connection_that_other_watches_share(
         }
     })
     .await;
-    let upstream = server.upstream(&life, &serde_json::json!({})).await;
+    let upstream = server.upstream(&lifecycle, &serde_json::json!({})).await;
     let connection_of_watches = async || {
         let response = send(&upstream, Method::GET, "/api/v1/watch/nodes").await;
         response.into_body().collect().await.unwrap().to_bytes()
@@ -234,4 +243,18 @@ async fn unread_small_frames_do_not_end_the_connection_that_other_watches_share(
     for stalled in [first, second] {
         assert_eq!(stalled.into_body().collect().await.unwrap().to_bytes().len(), 8 * FRAMES);
     }
+}
+
+#[tokio::test]
+async fn the_total_limit_is_reported_if_the_per_client_limit_is_reached_too() {
+    let upstream = anonymous_upstream(&Lifecycle::new(), vec!["http://127.0.0.1:1".parse().unwrap()]).await;
+    let instance = Arc::clone(&upstream.instances()[0]);
+    let reads = &instance.client_pool.accepted.reads;
+    let acquire = |client| reads.try_acquire(&instance.endpoint, key(CredentialState::Accepted, client));
+    let greedy = Some(ClientIdentity { credential: 1, address: 9 });
+    let mut permits: Vec<_> = std::iter::from_fn(|| acquire(greedy).ok()).collect();
+    assert!(matches!(acquire(greedy), Err(ConnectError::Share { .. })));
+    permits.extend(std::iter::from_fn(|| acquire(None).ok()));
+    assert!(matches!(acquire(greedy), Err(ConnectError::Full { .. })));
+    assert_eq!(permits.len(), MAX_READS);
 }

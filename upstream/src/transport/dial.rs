@@ -20,12 +20,12 @@ use tokio::{
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 /// The idle time before the first keepalive probe, and the interval between probes.
-const KEEPALIVE_AFTER: Duration = Duration::from_secs(20);
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(20);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// `TCP_USER_TIMEOUT`: the connection fails if sent bytes or probes stay unacknowledged for this long.
 /// Including the idle time, a dead peer is detected within 45 s.
-const UNACKNOWLEDGED: Duration = Duration::from_secs(20);
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A byte stream to an instance.
 #[derive(Debug)]
@@ -70,10 +70,10 @@ pub(crate) async fn tls(
 fn set_options(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
     socket.set_tcp_nodelay(true)?;
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(KEEPALIVE_INTERVAL);
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL);
     socket.set_tcp_keepalive(&keepalive)?;
     #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED))?;
+    socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))?;
     Ok(())
 }
 

@@ -15,9 +15,9 @@ use tokio::{
 
 use crate::transport::dial::Stream;
 
-/// When a connection is pinged, and when it is given up.
+/// The interval and timeout of HTTP/2 pings.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pings {
+pub(crate) struct PingConfig {
     /// The silence after which a ping is sent.
     pub(super) interval: Duration,
     /// How long its acknowledgement may take.
@@ -35,9 +35,9 @@ pub(super) struct TimedStream {
     due: ReadDue,
 }
 
-// === impl Pings ===
+// === impl PingConfig ===
 
-impl Pings {
+impl PingConfig {
     /// Finds a dead peer within 40 s. Giving up fails the requests of many clients, so it is not done early.
     pub(crate) const DEFAULT: Self =
         Self { interval: Duration::from_secs(20), timeout: Duration::from_secs(20) };
@@ -58,7 +58,7 @@ impl ReadDue {
 // === impl TimedStream ===
 
 impl TimedStream {
-    pub(super) fn new(stream: Stream, pings: Pings) -> (Self, ReadDue) {
+    pub(super) fn new(stream: Stream, pings: PingConfig) -> (Self, ReadDue) {
         let due = ReadDue(Arc::new(Mutex::new(Instant::now() + pings.interval)));
         (Self { stream, interval: pings.interval, due: due.clone() }, due)
     }

@@ -1,4 +1,4 @@
-//! Notices when one of several apiservers goes away and when it is ready again, whether or not requests go to it.
+//! Detects when one of several apiservers becomes unavailable and when it is ready again, whether or not requests go to it.
 //!
 //! One idle HTTP/2 connection per instance shows a restart by closing, so a healthy instance gets no requests.
 
@@ -18,10 +18,10 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use super::Upstream;
 use crate::{
     connection::{Connection, Protocol, Role},
     instance::Instance,
-    upstream::Upstream,
 };
 
 /// The interval of [`InstanceEvent::Away`].
@@ -46,7 +46,7 @@ pub enum InstanceEvent {
 /// Monitors one set of instances.
 struct Monitor<'a> {
     events: &'a broadcast::Sender<InstanceEvent>,
-    away: AtomicUsize,
+    unavailable: AtomicUsize,
 }
 
 /// Monitors the instances while there are at least two. Runs until dropped.
@@ -54,7 +54,7 @@ pub(crate) async fn monitor(upstream: Upstream, events: broadcast::Sender<Instan
     let mut known = upstream.instances();
     loop {
         let instances = upstream.instances();
-        let monitor = Monitor { events: &events, away: AtomicUsize::new(0) };
+        let monitor = Monitor { events: &events, unavailable: AtomicUsize::new(0) };
         let is_new = |instance: &Arc<Instance>| !known.iter().any(|known| Arc::ptr_eq(known, instance));
         let monitored = if instances.len() > 1 { &instances[..] } else { &[][..] };
         let checks: Vec<_> =
@@ -62,8 +62,8 @@ pub(crate) async fn monitor(upstream: Upstream, events: broadcast::Sender<Instan
         let report = async {
             while Arc::ptr_eq(&instances, &upstream.instances()) {
                 sleep(EVENT_INTERVAL).await;
-                if monitor.away.load(Ordering::Relaxed) > 0 {
-                    // Without subscribers there is no feed to tell.
+                if monitor.unavailable.load(Ordering::Relaxed) > 0 {
+                    // Sending fails only without subscribers.
                     let _ = events.send(InstanceEvent::Away);
                 }
             }
@@ -89,9 +89,9 @@ impl Monitor<'_> {
             if let Some(connection) = connection {
                 until_lost(&connection).await;
             }
-            self.away.fetch_add(1, Ordering::Relaxed);
+            self.unavailable.fetch_add(1, Ordering::Relaxed);
             connection = Some(until_ready(instance).await);
-            self.away.fetch_sub(1, Ordering::Relaxed);
+            self.unavailable.fetch_sub(1, Ordering::Relaxed);
             let _ = self.events.send(InstanceEvent::Returned(Arc::clone(instance)));
         }
     }

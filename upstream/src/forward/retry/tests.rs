@@ -11,9 +11,9 @@ use http::HeaderValue;
 use weir_daemon::Lifecycle;
 
 use super::*;
-use crate::forward::full;
 use crate::replay_body::MAX_BODY_BYTES;
-use crate::testing::{Act, Asked, FrameServer};
+use crate::request::full;
+use crate::testing::{Action, FrameServer, ReceivedRequest};
 use crate::{Affinity, Upstream};
 
 const ANY: Affinity = Affinity(0);
@@ -28,39 +28,42 @@ fn post(token: Option<&str>, body: impl Into<String>) -> Request<RequestBody> {
 }
 
 async fn send(upstream: &Upstream, request: Request<RequestBody>) -> Result<StatusCode, ForwardError> {
-    upstream.forward(request, ANY).await.map(|answer| answer.status())
+    upstream.forward(request, ANY).await.map(|response| response.status())
 }
 
-fn created(asked: &Asked) -> Vec<Act> {
-    vec![Act::Answer { stream: asked.stream, status: "201" }]
+fn created(received: &ReceivedRequest) -> Vec<Action> {
+    vec![Action::Respond { stream: received.stream, status: "201" }]
 }
 
 /// The bodies of the requests, sorted.
-fn bodies(asked: &[Asked], on: impl Fn(usize) -> bool) -> Vec<&str> {
-    let mut bodies: Vec<_> =
-        asked.iter().filter(|asked| on(asked.connection)).map(|asked| asked.body.as_str()).collect();
+fn bodies(received: &[ReceivedRequest], on: impl Fn(usize) -> bool) -> Vec<&str> {
+    let mut bodies: Vec<_> = received
+        .iter()
+        .filter(|received| on(received.connection))
+        .map(|received| received.body.as_str())
+        .collect();
     bodies.sort_unstable();
     bodies
 }
 
 #[tokio::test]
 async fn pf01_writes_beyond_the_last_stream_of_a_goaway_are_sent_once_more_and_the_others_are_not() {
-    let life = Lifecycle::new();
-    let server = FrameServer::start(&life, |asked| match (asked.connection, asked.stream) {
-        (0, 5) => vec![Act::GoAway { last: 1 }, Act::Answer { stream: 1, status: "201" }],
+    let lifecycle = Lifecycle::new();
+    let server = FrameServer::start(&lifecycle, |received| match (received.connection, received.stream) {
+        (0, 5) => vec![Action::GoAway { last: 1 }, Action::Respond { stream: 1, status: "201" }],
         (0, _) => Vec::new(),
-        _ => created(asked),
+        _ => created(received),
     })
     .await;
-    let upstream = server.upstream(&life).await;
+    let upstream = server.upstream(&lifecycle).await;
     let all = ["a", "b", "c"].map(|body| send(&upstream, post(Some("good"), body)));
-    for answer in join_all(all).await {
-        assert_eq!(answer.unwrap(), StatusCode::CREATED);
+    for response in join_all(all).await {
+        assert_eq!(response.unwrap(), StatusCode::CREATED);
     }
-    let asked = server.asked();
-    assert_eq!(bodies(&asked, |connection| connection == 0), ["a", "b", "c"]);
-    let first = asked.iter().find(|asked| asked.stream == 1 && asked.connection == 0).unwrap();
-    let again = bodies(&asked, |connection| connection > 0);
+    let received = server.received();
+    assert_eq!(bodies(&received, |connection| connection == 0), ["a", "b", "c"]);
+    let first = received.iter().find(|received| received.stream == 1 && received.connection == 0).unwrap();
+    let again = bodies(&received, |connection| connection > 0);
     assert_eq!(again.len(), 2);
     assert!(!again.contains(&first.body.as_str()), "it was already processed");
     assert_eq!(server.connections(), 2);
@@ -68,80 +71,83 @@ async fn pf01_writes_beyond_the_last_stream_of_a_goaway_are_sent_once_more_and_t
 
 #[tokio::test]
 async fn pf01_a_write_that_upstream_took_is_not_sent_again_when_the_connection_breaks() {
-    let life = Lifecycle::new();
-    let server =
-        FrameServer::start(&life, |asked| vec![Act::GoAway { last: asked.stream }, Act::Break]).await;
-    let upstream = server.upstream(&life).await;
+    let lifecycle = Lifecycle::new();
+    let server = FrameServer::start(&lifecycle, |received| {
+        vec![Action::GoAway { last: received.stream }, Action::Break]
+    })
+    .await;
+    let upstream = server.upstream(&lifecycle).await;
     let error = send(&upstream, post(Some("good"), "a")).await.unwrap_err();
     assert!(matches!(error, ForwardError::Broken(_)), "{error}");
-    assert_eq!(server.asked().len(), 1);
+    assert_eq!(server.received().len(), 1);
 }
 
 #[tokio::test]
 async fn an_unprocessed_body_is_sent_again_up_to_the_limit_of_the_apiserver() {
     for bytes in [100_000, MAX_BODY_BYTES] {
-        let life = Lifecycle::new();
-        let server = FrameServer::start(&life, |asked| match asked.connection {
-            0 => vec![Act::GoAway { last: 0 }],
-            _ => created(asked),
+        let lifecycle = Lifecycle::new();
+        let server = FrameServer::start(&lifecycle, |received| match received.connection {
+            0 => vec![Action::GoAway { last: 0 }],
+            _ => created(received),
         })
         .await;
-        let upstream = server.upstream(&life).await;
+        let upstream = server.upstream(&lifecycle).await;
         let mut body = "0123456789a".repeat(bytes / 10);
         body.truncate(bytes);
         assert_eq!(send(&upstream, post(Some("good"), body.clone())).await.unwrap(), StatusCode::CREATED);
-        assert!(bodies(&server.asked(), |_| true) == [&body, &body], "{bytes} bytes");
+        assert!(bodies(&server.received(), |_| true) == [&body, &body], "{bytes} bytes");
     }
 }
 
 #[tokio::test]
 async fn a_body_that_is_not_copied_shares_no_connection_and_is_sent_once() {
-    let life = Lifecycle::new();
-    let server = FrameServer::start(&life, |asked| match asked.body.len() {
-        ..=MAX_BODY_BYTES => created(asked),
-        _ => vec![Act::Refuse { stream: asked.stream }],
+    let lifecycle = Lifecycle::new();
+    let server = FrameServer::start(&lifecycle, |received| match received.body.len() {
+        ..=MAX_BODY_BYTES => created(received),
+        _ => vec![Action::Refuse { stream: received.stream }],
     })
     .await;
-    let upstream = server.upstream(&life).await;
+    let upstream = server.upstream(&lifecycle).await;
     send(&upstream, post(None, "before")).await.unwrap();
     let error = send(&upstream, post(None, "x".repeat(MAX_BODY_BYTES + 1))).await.unwrap_err();
     assert!(matches!(error, ForwardError::Broken(_)), "{error}");
     send(&upstream, post(None, "after")).await.unwrap();
-    let connections: Vec<_> = server.asked().iter().map(|asked| asked.connection).collect();
+    let connections: Vec<_> = server.received().iter().map(|received| received.connection).collect();
     assert_eq!(connections, [0, 1, 0]);
 }
 
 #[tokio::test]
 async fn a_refused_stream_is_sent_again_a_few_times() {
-    let life = Lifecycle::new();
-    let server = FrameServer::start(&life, |asked| match (asked.body.as_str(), asked.connection) {
-        ("twice", 2..) => created(asked),
-        _ => vec![Act::Refuse { stream: asked.stream }],
-    })
-    .await;
-    let upstream = server.upstream(&life).await;
+    let lifecycle = Lifecycle::new();
+    let server =
+        FrameServer::start(&lifecycle, |received| match (received.body.as_str(), received.connection) {
+            ("twice", 2..) => created(received),
+            _ => vec![Action::Refuse { stream: received.stream }],
+        })
+        .await;
+    let upstream = server.upstream(&lifecycle).await;
     assert_eq!(send(&upstream, post(Some("good"), "twice")).await.unwrap(), StatusCode::CREATED);
-    assert_eq!(server.asked().len(), 3);
+    assert_eq!(server.received().len(), 3);
     let error = send(&upstream, post(Some("good"), "always")).await.unwrap_err();
     assert!(matches!(error, ForwardError::Unreachable(ConnectError::Refused { .. })), "{error}");
-    assert_eq!(server.asked().len(), 3 + 1 + MAX_REFUSALS);
+    assert_eq!(server.received().len(), 3 + 1 + MAX_REFUSALS);
 }
 
 /// Treats unauthenticated requests as kube-apiserver does: a 401, and a GOAWAY that refuses all later
 /// streams.
-fn guarded(asked: &Asked) -> Vec<Act> {
-    if asked.body.starts_with("good") {
-        return created(asked);
+fn authenticate(received: &ReceivedRequest) -> Vec<Action> {
+    if received.body.starts_with("good") {
+        return created(received);
     }
-    let last = asked.stream;
-    vec![Act::GoAway { last }, Act::Answer { stream: last, status: "401" }]
+    let last = received.stream;
+    vec![Action::GoAway { last }, Action::Respond { stream: last, status: "401" }]
 }
 
 #[tokio::test]
 async fn unauthenticated_clients_have_their_own_connections() {
-    let life = Lifecycle::new();
-    let server = FrameServer::start(&life, guarded).await;
-    let upstream = server.upstream(&life).await;
+    let lifecycle = Lifecycle::new();
+    let server = FrameServer::start(&lifecycle, authenticate).await;
+    let upstream = server.upstream(&lifecycle).await;
     for (token, body, connection) in [
         // Both credentials are unverified.
         (Some("good"), "good 0", 0),
@@ -161,40 +167,40 @@ async fn unauthenticated_clients_have_their_own_connections() {
         (Some("good"), "good 6", 8),
     ] {
         send(&upstream, post(token, body)).await.unwrap();
-        assert_eq!(server.asked().last().unwrap().connection, connection, "{token:?} {body}");
+        assert_eq!(server.received().last().unwrap().connection, connection, "{token:?} {body}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unauthenticated_clients_do_not_fail_other_requests() {
     const WRITES: usize = 200;
-    let life = Lifecycle::new();
+    let lifecycle = Lifecycle::new();
     // Delay the 401 for a new invalid token until another request follows on the connection, and refuse that
     // one.
     let waiting = Mutex::new(HashMap::new());
-    let carried_out = Arc::new(Mutex::new(Vec::new()));
-    let carry_out = Arc::clone(&carried_out);
-    let script = Arc::new(move |asked: &Asked| {
+    let processed = Arc::new(Mutex::new(Vec::new()));
+    let recorder = Arc::clone(&processed);
+    let script = Arc::new(move |received: &ReceivedRequest| {
         let mut waiting = waiting.lock().unwrap();
-        if let Some(last) = waiting.remove(&asked.connection) {
-            let mut acts = vec![Act::GoAway { last }, Act::Answer { stream: last, status: "401" }];
-            if asked.stream < last {
+        if let Some(last) = waiting.remove(&received.connection) {
+            let mut actions = vec![Action::GoAway { last }, Action::Respond { stream: last, status: "401" }];
+            if received.stream < last {
                 // Its stream was opened earlier and only its body ended later, so it counts as processed.
-                carry_out.lock().unwrap().push(asked.body.clone());
-                acts.extend(guarded(asked));
+                recorder.lock().unwrap().push(received.body.clone());
+                actions.extend(authenticate(received));
             }
-            return acts;
+            return actions;
         }
-        if asked.body == "new" {
-            waiting.insert(asked.connection, asked.stream);
+        if received.body == "new" {
+            waiting.insert(received.connection, received.stream);
             return Vec::new();
         }
-        carry_out.lock().unwrap().push(asked.body.clone());
-        guarded(asked)
+        recorder.lock().unwrap().push(received.body.clone());
+        authenticate(received)
     });
-    let server = FrameServer::start(&life, move |asked| script(asked)).await;
-    let upstream = server.upstream(&life).await;
-    let strangers = async {
+    let server = FrameServer::start(&lifecycle, move |received| script(received)).await;
+    let upstream = server.upstream(&lifecycle).await;
+    let unauthenticated = async {
         for number in 0_usize.. {
             let wrong = format!("wrong {number}");
             for (token, body) in [(None, "bad"), (Some("wrong"), "bad"), (Some(wrong.as_str()), "new")] {
@@ -210,16 +216,16 @@ async fn unauthenticated_clients_do_not_fail_other_requests() {
                 let status = send(upstream, post(Some("good"), body.clone())).await.unwrap();
                 assert_eq!(status, StatusCode::CREATED, "{body}");
                 let good = HeaderValue::from_static("Bearer good");
-                let answer = upstream.review(&good, "good review".into(), ANY).await.unwrap();
-                assert_eq!(answer.status, StatusCode::CREATED);
+                let response = upstream.review(&good, "good review".into(), ANY).await.unwrap();
+                assert_eq!(response.status, StatusCode::CREATED);
             }
         }
     }));
     tokio::select! {
-        () = strangers => unreachable!("strangers never tire"),
+        () = unauthenticated => unreachable!("the loop is endless"),
         _ = callers => {}
     }
-    let mut writes = std::mem::take(&mut *carried_out.lock().unwrap());
+    let mut writes = std::mem::take(&mut *processed.lock().unwrap());
     writes.retain(|body| body.starts_with("good ") && body != "good review");
     assert_eq!((writes.len(), writes.iter().collect::<HashSet<_>>().len()), (WRITES, WRITES), "once each");
     assert!(
@@ -231,20 +237,20 @@ async fn unauthenticated_clients_do_not_fail_other_requests() {
 
 #[tokio::test]
 async fn a_read_on_a_connection_that_ends_and_stays_silent_is_repeated_and_a_write_is_not() {
-    let life = Lifecycle::new();
-    let server = FrameServer::start(&life, |asked| match (asked.connection, asked.stream) {
+    let lifecycle = Lifecycle::new();
+    let server = FrameServer::start(&lifecycle, |received| match (received.connection, received.stream) {
         (0, 1) => Vec::new(),
-        (0, 3) => vec![Act::GoAway { last: 3 }],
-        _ => created(asked),
+        (0, 3) => vec![Action::GoAway { last: 3 }],
+        _ => created(received),
     })
     .await;
-    let upstream = server.upstream(&life).await;
+    let upstream = server.upstream(&lifecycle).await;
     // Unauthenticated requests share connections across all classes of traffic.
     let read = async { upstream.forward(Request::new(RequestBody::default()), ANY).await };
     let write = async { send(&upstream, post(None, "taken")).await };
     // This request reveals that the connection is closing.
     let later = async {
-        while server.asked().len() < 2 {
+        while server.received().len() < 2 {
             tokio::task::yield_now().await;
         }
         send(&upstream, post(None, "later")).await
@@ -254,22 +260,22 @@ async fn a_read_on_a_connection_that_ends_and_stays_silent_is_repeated_and_a_wri
         (read, later) = async { tokio::join!(read, later) } => {
             assert_eq!((read.unwrap().status(), later.unwrap()), (StatusCode::CREATED, StatusCode::CREATED));
         }
-        answer = write => unreachable!("nobody answers it: {answer:?}"),
+        response = write => unreachable!("the server never responds to it: {response:?}"),
     }
-    let asked = server.asked();
-    assert_eq!(bodies(&asked, |_| true), ["", "", "later", "taken"]);
+    let received = server.received();
+    assert_eq!(bodies(&received, |_| true), ["", "", "later", "taken"]);
 }
 
 #[tokio::test]
 async fn a_review_without_a_response_is_retried_on_another_connection() {
-    let life = Lifecycle::new();
-    let server = FrameServer::start(&life, |asked| match asked.connection {
+    let lifecycle = Lifecycle::new();
+    let server = FrameServer::start(&lifecycle, |received| match received.connection {
         0 => Vec::new(),
-        _ => created(asked),
+        _ => created(received),
     })
     .await;
-    let upstream = server.upstream(&life).await;
+    let upstream = server.upstream(&lifecycle).await;
     let good = HeaderValue::from_static("Bearer good");
-    let answer = upstream.review(&good, "review".into(), ANY).await.unwrap();
-    assert_eq!((answer.status, server.connections()), (StatusCode::CREATED, 2));
+    let response = upstream.review(&good, "review".into(), ANY).await.unwrap();
+    assert_eq!((response.status, server.connections()), (StatusCode::CREATED, 2));
 }

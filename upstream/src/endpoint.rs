@@ -1,0 +1,128 @@
+//! The address, credentials and health of one instance: all that opening a connection to it needs.
+
+mod responsiveness;
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use http::StatusCode;
+use tokio::time::Instant;
+use tracing::{info, warn};
+use weir_daemon::{Lifecycle, backoff::Backoff};
+
+pub(crate) use self::responsiveness::PROBE_DELAY;
+use self::responsiveness::Responsiveness;
+use crate::{credentials::CredentialStore, error::ConnectError, resolve::Target};
+
+/// After a failed connect, an instance is tried last for this long, doubling with each further failure.
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+
+pub(crate) struct Endpoint {
+    pub(crate) target: Target,
+    pub(crate) credentials: Arc<CredentialStore>,
+    pub(crate) lifecycle: Lifecycle,
+    /// `None` unless the last connect failed.
+    failures: Mutex<Option<ConnectFailures>>,
+    responsiveness: Mutex<Responsiveness>,
+}
+
+/// Consecutive failures to connect.
+struct ConnectFailures {
+    count: u32,
+    last: Instant,
+    backoff: Backoff,
+    suspect_for: Duration,
+}
+
+// === impl Endpoint ===
+
+impl Endpoint {
+    pub(crate) fn new(target: Target, credentials: Arc<CredentialStore>, lifecycle: Lifecycle) -> Self {
+        Self { target, credentials, lifecycle, failures: Mutex::default(), responsiveness: Mutex::default() }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.target.name
+    }
+
+    pub(crate) fn is_backing_off(&self) -> bool {
+        self.failures().as_ref().is_some_and(|failures| failures.last.elapsed() < failures.suspect_for)
+    }
+
+    pub(crate) fn is_silent(&self) -> bool {
+        self.responsiveness().is_silent(Instant::now())
+    }
+
+    pub(crate) fn start_probe(&self) -> bool {
+        self.responsiveness().start_probe(Instant::now())
+    }
+
+    /// 502, 503 and 504 do not count: a gateway sends them in place of an apiserver that does not respond.
+    pub(crate) fn record_response(&self, status: StatusCode) {
+        if !(502..=504).contains(&status.as_u16()) {
+            self.responsiveness().record_response(Instant::now());
+        }
+    }
+
+    pub(crate) fn record_connected(&self) {
+        let Some(failures) = self.failures().take() else { return };
+        info!(instance = self.name(), failures = failures.count, "instance can be reached again");
+    }
+
+    /// Only the first failure in a row is logged.
+    pub(crate) fn record_connect_failure(&self, error: &ConnectError) {
+        let mut failures = self.failures();
+        let last = Instant::now();
+        let failures = failures.get_or_insert_with(|| {
+            let error = error as &dyn std::error::Error;
+            warn!(instance = self.name(), error, "instance cannot be reached");
+            let backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
+            ConnectFailures { count: 0, last, backoff, suspect_for: Duration::ZERO }
+        });
+        failures.count = failures.count.saturating_add(1);
+        failures.last = last;
+        failures.suspect_for = failures.backoff.next_delay();
+    }
+
+    /// Whether a connect failed at or after `since`, and none has succeeded after it.
+    pub(crate) fn failed_since(&self, since: Instant) -> bool {
+        self.failures().as_ref().is_some_and(|failures| failures.last >= since)
+    }
+
+    fn responsiveness(&self) -> MutexGuard<'_, Responsiveness> {
+        self.responsiveness.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn failures(&self) -> MutexGuard<'_, Option<ConnectFailures>> {
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::anonymous_upstream;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_failure_makes_an_instance_suspect_for_longer_up_to_a_limit() {
+        let lifecycle = Lifecycle::new();
+        let upstream = anonymous_upstream(&lifecycle, vec!["http://127.0.0.1:1".parse().unwrap()]).await;
+        let instance = Arc::clone(&upstream.instances()[0]);
+        let endpoint = &instance.endpoint;
+        let error = ConnectError::NoInstance;
+        for seconds in [1, 2, 4, 8, 16, 30, 30, 30] {
+            endpoint.record_connect_failure(&error);
+            tokio::time::advance(Duration::from_millis(seconds * 1000 - 1)).await;
+            assert!(instance.is_suspect(), "{seconds}");
+            tokio::time::advance(Duration::from_millis(1)).await;
+            assert!(!instance.is_suspect(), "{seconds}");
+        }
+        endpoint.record_connect_failure(&error);
+        assert!(endpoint.failed_since(Instant::now()));
+        endpoint.record_connected();
+        assert!(!instance.is_suspect() && !endpoint.failed_since(Instant::now()));
+    }
+}
