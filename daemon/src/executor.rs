@@ -46,10 +46,7 @@ where
     fn execute(&self, future: F) {
         match self.on_shutdown {
             OnShutdown::Continue => self.lifecycle.spawn(self.name, future.map(drop)),
-            OnShutdown::Cancel => {
-                let stop = self.lifecycle.token().clone();
-                self.lifecycle.spawn(self.name, stop.run_until_cancelled_owned(future).map(drop))
-            }
+            OnShutdown::Cancel => self.lifecycle.spawn_until_shutdown(self.name, future),
         };
     }
 }

@@ -104,6 +104,14 @@ impl Lifecycle {
         self.spawn_tracked(name.into(), Criticality::Normal, future)
     }
 
+    /// Like [`Lifecycle::spawn`], but the task is cancelled when shutdown starts.
+    pub fn spawn_until_shutdown<F>(&self, name: impl Into<Cow<'static, str>>, future: F) -> AbortHandle
+    where
+        F: Future + Send + 'static,
+    {
+        self.spawn(name, self.token().clone().run_until_cancelled_owned(future).map(drop))
+    }
+
     /// Spawns a task that the process cannot run without. If it exits before shutdown, the process stops.
     pub fn spawn_critical<F>(&self, name: impl Into<Cow<'static, str>>, future: F) -> AbortHandle
     where

@@ -49,10 +49,7 @@ impl Members {
     /// and a failed lookup leaves it unchanged. The task exits at shutdown or when all receivers are dropped.
     pub fn dns<R: Resolve>(name: NodeAddress, shards: usize, resolver: R, lifecycle: &Lifecycle) -> Self {
         let (sender, addresses) = watch::channel(Arc::default());
-        let stop = lifecycle.token().clone();
-        lifecycle.spawn(format!("addresses of {name}"), async move {
-            let _ = stop.run_until_cancelled(dns::poll(name, resolver, sender)).await;
-        });
+        lifecycle.spawn_until_shutdown(format!("addresses of {name}"), dns::poll(name, resolver, sender));
         Self { shards, addresses, _fixed: None }
     }
 

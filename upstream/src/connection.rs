@@ -21,7 +21,7 @@ use crate::{
     error::{ConnectError, SendError},
     instance::Instance,
     request::{RequestBody, full, path_of},
-    transport::{self, ConnectOptions, Http2Connection, PingConfig, SendFailure, Transport, WindowSizes},
+    transport::{self, ConnectOptions, Http2Connection, PingConfig, Transport, WindowSizes},
 };
 
 /// Flow-control windows for a few large lists: 2 MiB per stream and 5 MiB per connection.
@@ -205,12 +205,9 @@ impl Connection {
             Sockets::Http1(sockets) => self.check_out(sockets).await?,
         };
         transport.set_uri(&self.instance.endpoint, &path, &mut request)?;
-        let mut response = transport.send(request).await.map_err(|failure| match failure {
-            SendFailure::Unsent(error) | SendFailure::Refused(error) | SendFailure::Broken(error) => {
-                SendError::Broken(error)
-            }
-            SendFailure::Stuck | SendFailure::TimedOut => SendError::Timeout,
-        })?;
+        let response = transport.send(request).await;
+        let mut response =
+            response.map_err(|failure| failure.into_error().map_or(SendError::Timeout, SendError::Broken))?;
         self.instance.endpoint.record_response(response.status());
         response.extensions_mut().insert(id);
         if let (Sockets::Http1(sockets), Transport::Http1(sender)) = (&self.sockets, transport) {

@@ -98,10 +98,7 @@ impl CredentialStore {
         let current = reloader.credentials();
         let (reloads, requests) = mpsc::channel(MAX_QUEUED_RELOADS);
         if is_reloadable {
-            let stop = lifecycle.token().clone();
-            lifecycle.spawn("upstream credentials", async move {
-                stop.run_until_cancelled(reloader.run(requests)).await;
-            });
+            lifecycle.spawn_until_shutdown("upstream credentials", reloader.run(requests));
         }
         Ok(Self { current, reloads, front_proxy: OnceLock::new() })
     }

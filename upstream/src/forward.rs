@@ -28,7 +28,6 @@ use crate::{
     instance::Instance,
     pool::{Checkout, CredentialCache, CredentialState, PoolKey, PooledConnection, TrafficClass},
     request::{RequestBody, path_of},
-    transport::SendFailure,
     upstream::{Affinity, Upstream},
 };
 
@@ -119,10 +118,7 @@ impl Upstream {
             pool.assert_user(request.headers(), self.credentials().front_proxy().map(FrontProxy::headers));
             return match connection.transport.send(request).await {
                 Ok(response) => Ok(ForwardedBody::wrap(response, connection)),
-                Err(
-                    SendFailure::Unsent(error) | SendFailure::Refused(error) | SendFailure::Broken(error),
-                ) => Err(ForwardError::Broken(error)),
-                Err(SendFailure::Stuck | SendFailure::TimedOut) => Err(ForwardError::Timeout),
+                Err(failure) => Err(failure.into_error().map_or(ForwardError::Timeout, ForwardError::Broken)),
             };
         }
         Err(ForwardError::Unreachable(last_error))

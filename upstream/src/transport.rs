@@ -26,10 +26,7 @@ use tracing::debug;
 use weir_daemon::TaskExecutor;
 
 pub(crate) use self::keepalive::PingConfig;
-use self::{
-    dial::Stream,
-    keepalive::{ReadDue, TimedStream},
-};
+use self::{dial::Stream, keepalive::ReadDue};
 use crate::{
     credentials::{ReloadCause, TlsIdentity},
     endpoint::Endpoint,
@@ -139,7 +136,7 @@ pub(crate) async fn open(endpoint: &Endpoint, options: ConnectOptions) -> Result
 async fn connect(endpoint: &Endpoint, options: ConnectOptions) -> Result<Transport, ConnectError> {
     let stream = stream_with_reload(endpoint, options.identity).await?;
     let failed = |source| ConnectError::Http { instance: endpoint.name().to_owned(), source };
-    let transport = if stream.is_http2() {
+    let transport = if dial::is_http2(&stream) {
         http2_handshake(endpoint, stream, options).await
     } else {
         http1_handshake(endpoint, stream).await
@@ -168,7 +165,7 @@ async fn stream(endpoint: &Endpoint, identity: TlsIdentity) -> Result<Stream, Co
     let tcp = dial::tcp(&addresses, ADDRESS_TIMEOUT)
         .await
         .map_err(|source| ConnectError::Tcp { instance: name(), source })?;
-    let Some(server_name) = target.server_name.clone() else { return Ok(Stream::Plain(tcp)) };
+    let Some(server_name) = target.server_name.clone() else { return Ok(Stream::Left(tcp)) };
     dial::tls(tcp, endpoint.credentials.tls(identity), server_name)
         .await
         .map_err(|source| ConnectError::Tls { instance: name(), source })
@@ -180,7 +177,7 @@ async fn http2_handshake(
     options: ConnectOptions,
 ) -> Result<Transport, hyper::Error> {
     let ConnectOptions { windows, pings, .. } = options;
-    let (stream, read_due) = TimedStream::new(stream, pings);
+    let (stream, read_due) = keepalive::track_reads(stream, pings);
     let executor = TaskExecutor::new(endpoint.lifecycle.clone(), "upstream stream");
     let (sender, mut connection) = http2::Builder::new(executor)
         .timer(TokioTimer::new())
@@ -350,6 +347,16 @@ impl Http2Connection {
 }
 
 // === impl SendFailure ===
+
+impl SendFailure {
+    /// The connection's error; `None` for a timeout.
+    pub(crate) fn into_error(self) -> Option<hyper::Error> {
+        match self {
+            Self::Unsent(error) | Self::Refused(error) | Self::Broken(error) => Some(error),
+            Self::Stuck | Self::TimedOut => None,
+        }
+    }
+}
 
 impl From<TrySendError<Request<RequestBody>>> for SendFailure {
     fn from(mut error: TrySendError<Request<RequestBody>>) -> Self {

@@ -119,10 +119,7 @@ impl Upstream {
         let start = || {
             let events = broadcast::Sender::new(MAX_QUEUED_EVENTS);
             let monitor = Box::pin(availability::monitor(self.clone(), events.clone()));
-            let stop = self.0.lifecycle.token().clone();
-            self.0.lifecycle.spawn("upstream availability", async move {
-                stop.run_until_cancelled(monitor).await;
-            });
+            self.0.lifecycle.spawn_until_shutdown("upstream availability", monitor);
             events
         };
         self.0.instance_events.get_or_init(start).subscribe()
@@ -200,14 +197,9 @@ impl Upstream {
             return;
         }
         let shared = Arc::downgrade(&self.0);
-        let stop = self.0.lifecycle.token().clone();
-        self.0.lifecycle.spawn("upstream addresses", async move {
+        self.0.lifecycle.spawn_until_shutdown("upstream addresses", async move {
             loop {
-                tokio::select! {
-                    biased;
-                    () = stop.cancelled() => return,
-                    () = tokio::time::sleep(RESOLVE_INTERVAL) => {}
-                }
+                tokio::time::sleep(RESOLVE_INTERVAL).await;
                 let found = resolve_instances(&server).await;
                 let Some(shared) = Weak::upgrade(&shared) else { return };
                 if let Some(targets) = found {

@@ -6,21 +6,18 @@
 //! A dial succeeds only once the node has sent data. In TLS 1.3 the client finishes its handshake before the
 //! server has verified its certificate, and the kernel accepts connections even for a hung process.
 
-use std::{
-    future::ready,
-    io::{self, IoSlice},
-    pin::Pin,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{future::ready, io, time::Duration};
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::{
-    io::{AsyncBufReadExt, AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncBufReadExt, AsyncRead, AsyncWrite},
     net::TcpStream,
 };
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::{
+    io::InspectReader,
+    sync::{CancellationToken, DropGuard},
+};
 use tonic::{
     Status,
     transport::{Channel, Endpoint},
@@ -97,12 +94,6 @@ pub enum DialError {
     },
 }
 
-/// A stream that cancels a token when dropped, which the connection's task does when the connection is lost.
-struct NotifyOnDrop<I> {
-    io: I,
-    _lost: DropGuard,
-}
-
 // === impl Dialer ===
 
 impl Dialer {
@@ -153,7 +144,11 @@ impl Dialer {
     where
         I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let mut connection = Some(TokioIo::new(NotifyOnDrop { io, _lost: lost }));
+        // The stream owns the guard, and the connection's task drops the stream when the connection is lost.
+        let io = InspectReader::new(io, move |_| {
+            let _guard = &lost;
+        });
+        let mut connection = Some(TokioIo::new(io));
         // tonic calls the connector again after the connection is lost. The call then fails with this status.
         let connector = tower::service_fn(move |_: Uri| {
             ready(connection.take().ok_or_else(|| Status::unavailable("the connection to the node was lost")))
@@ -172,47 +167,5 @@ impl Dialer {
             .connect_with_connector(connector)
             .await
             .map_err(|source| DialError::Begin { address: address.to_owned(), source })
-    }
-}
-
-// === impl NotifyOnDrop ===
-
-impl<I: AsyncRead + Unpin> AsyncRead for NotifyOnDrop<I> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_read(context, buffer)
-    }
-}
-
-impl<I: AsyncWrite + Unpin> AsyncWrite for NotifyOnDrop<I> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write(context, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(context)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.io.is_write_vectored()
     }
 }

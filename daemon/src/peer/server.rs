@@ -29,7 +29,7 @@ use weir_proto::{
     },
 };
 
-use super::{Caller, PING_INTERVAL, PING_TIMEOUT, PeerTls, preface::PrefaceStream};
+use super::{Caller, PING_INTERVAL, PING_TIMEOUT, PeerTls, preface};
 use crate::{
     Lifecycle, Listener, SocketOptions, TaskExecutor,
     listener::{ListenError, is_loopback},
@@ -155,7 +155,7 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
     {
         debug!(%caller, "peer connected");
         let lifecycle = self.lifecycle.clone();
-        let (io, preface) = PrefaceStream::new(io);
+        let (io, preface) = preface::detect(io);
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(caller);
             Arc::clone(&self).route(request)

@@ -15,7 +15,7 @@ use crate::{
     error::ConnectError,
     front_proxy::RemoteUser,
     request::{SELF_SUBJECT_REVIEWS, json_post},
-    transport::{SendFailure, Transport},
+    transport::Transport,
 };
 
 const REVIEW: &[u8] = br#"{"kind":"SelfSubjectReview","apiVersion":"authentication.k8s.io/v1"}"#;
@@ -47,14 +47,11 @@ async fn echoes_random_user(endpoint: &Endpoint, transport: &mut Transport) -> R
     let user = RemoteUser::new(&random_name).map_err(|_| not_trusted())?;
     user.apply(front_proxy.headers(), request.headers_mut());
     transport.set_uri(endpoint, &SELF_SUBJECT_REVIEWS, &mut request).map_err(|_| not_trusted())?;
-    let response = transport.send(request).await.map_err(|failure| match failure {
-        SendFailure::Unsent(source) | SendFailure::Refused(source) | SendFailure::Broken(source) => {
-            failed(source)
-        }
-        SendFailure::Stuck | SendFailure::TimedOut => {
-            ConnectError::Timeout { instance: endpoint.name().to_owned() }
-        }
-    })?;
+    let timed_out = || ConnectError::Timeout { instance: endpoint.name().to_owned() };
+    let response = transport
+        .send(request)
+        .await
+        .map_err(|failure| failure.into_error().map_or_else(timed_out, failed))?;
     let status = response.status();
     let body =
         Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await.map_err(|_| not_trusted())?;

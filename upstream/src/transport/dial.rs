@@ -1,23 +1,14 @@
 //! Dials an address: TCP with keepalive, then TLS. The kernel detects a dead peer through keepalive probes
 //! and unacknowledged bytes. HTTP/2 pings also detect a hung process whose kernel still responds.
 
-use std::{
-    io,
-    net::SocketAddr,
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::TcpStream,
-};
+use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
+use tokio_util::either::Either;
 
 /// The idle time before the first keepalive probe, and the interval between probes.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(20);
@@ -27,12 +18,8 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Including the idle time, a dead peer is detected within 45 s.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A byte stream to an instance.
-#[derive(Debug)]
-pub(crate) enum Stream {
-    Plain(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
-}
+/// A byte stream to an instance, plain or with TLS.
+pub(crate) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 /// Tries the addresses in order, all but the last with `timeout`. Returns the last one's error.
 pub(crate) async fn tcp(addresses: &[SocketAddr], timeout: Duration) -> io::Result<TcpStream> {
@@ -64,7 +51,7 @@ pub(crate) async fn tls(
     config: Arc<ClientConfig>,
     name: ServerName<'static>,
 ) -> io::Result<Stream> {
-    Ok(Stream::Tls(Box::new(TlsConnector::from(config).connect(name, stream).await?)))
+    Ok(Stream::Right(Box::new(TlsConnector::from(config).connect(name, stream).await?)))
 }
 
 fn set_options(stream: &TcpStream) -> io::Result<()> {
@@ -77,70 +64,9 @@ fn set_options(stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-// === impl Stream ===
-
-impl Stream {
-    /// Whether ALPN selected HTTP/2. Without TLS the protocol is always HTTP/1.1.
-    pub(crate) fn is_http2(&self) -> bool {
-        match self {
-            Self::Plain(_) => false,
-            Self::Tls(stream) => stream.get_ref().1.alpn_protocol() == Some(b"h2"),
-        }
-    }
-}
-
-impl AsyncRead for Stream {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
-            Self::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
-        }
-    }
-}
-
-impl AsyncWrite for Stream {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
-            Self::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
-        }
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffers: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_write_vectored(context, buffers),
-            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(context, buffers),
-        }
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        match self {
-            Self::Plain(stream) => stream.is_write_vectored(),
-            Self::Tls(stream) => stream.is_write_vectored(),
-        }
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_flush(context),
-            Self::Tls(stream) => Pin::new(stream).poll_flush(context),
-        }
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_shutdown(context),
-            Self::Tls(stream) => Pin::new(stream).poll_shutdown(context),
-        }
-    }
+/// Whether ALPN selected HTTP/2. Without TLS the protocol is always HTTP/1.1.
+pub(crate) fn is_http2(stream: &Stream) -> bool {
+    matches!(stream, Either::Right(tls) if tls.get_ref().1.alpn_protocol() == Some(b"h2"))
 }
 
 #[cfg(test)]

@@ -1,19 +1,17 @@
 //! HTTP/2 pings, and how long a connection has left them unanswered.
 
 use std::{
-    io,
-    pin::Pin,
     sync::{Arc, Mutex, PoisonError},
-    task::{Context, Poll},
     time::Duration,
 };
 
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncWrite},
     time::Instant,
 };
+use tokio_util::io::InspectReader;
 
-use crate::transport::dial::Stream;
+use super::dial::Stream;
 
 /// The interval and timeout of HTTP/2 pings.
 #[derive(Clone, Copy, Debug)]
@@ -27,13 +25,6 @@ pub(crate) struct PingConfig {
 /// When the next bytes are due on a connection: data, or else the acknowledgement of a ping.
 #[derive(Clone, Debug)]
 pub(super) struct ReadDue(Arc<Mutex<Instant>>);
-
-/// A stream that postpones its [`ReadDue`] whenever it reads.
-pub(super) struct TimedStream {
-    stream: Stream,
-    interval: Duration,
-    due: ReadDue,
-}
 
 // === impl PingConfig ===
 
@@ -55,56 +46,14 @@ impl ReadDue {
     }
 }
 
-// === impl TimedStream ===
-
-impl TimedStream {
-    pub(super) fn new(stream: Stream, pings: PingConfig) -> (Self, ReadDue) {
-        let due = ReadDue(Arc::new(Mutex::new(Instant::now() + pings.interval)));
-        (Self { stream, interval: pings.interval, due: due.clone() }, due)
-    }
-}
-
-impl AsyncRead for TimedStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let filled = buffer.filled().len();
-        let polled = Pin::new(&mut self.stream).poll_read(context, buffer);
-        if buffer.filled().len() > filled {
-            *self.due.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now() + self.interval;
+/// Wraps a stream so that each read postpones the returned [`ReadDue`].
+pub(super) fn track_reads(stream: Stream, pings: PingConfig) -> (impl AsyncRead + AsyncWrite, ReadDue) {
+    let due = Arc::new(Mutex::new(Instant::now() + pings.interval));
+    let read_due = ReadDue(Arc::clone(&due));
+    let postpone = move |bytes: &[u8]| {
+        if !bytes.is_empty() {
+            *due.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now() + pings.interval;
         }
-        polled
-    }
-}
-
-impl AsyncWrite for TimedStream {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        data: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, data)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        data: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, data)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
-    }
+    };
+    (InspectReader::new(stream, postpone), read_due)
 }

@@ -41,10 +41,8 @@ impl Upstream {
 
 fn spawn_probe(instance: &Arc<Instance>) {
     let probed = Arc::clone(instance);
-    instance.endpoint.lifecycle.spawn("upstream probe", async move {
-        let bounded = tokio::time::timeout(PROBE_TIMEOUT, probe(&probed.endpoint));
-        let _ = probed.endpoint.lifecycle.token().run_until_cancelled(bounded).await;
-    });
+    let probe = async move { tokio::time::timeout(PROBE_TIMEOUT, probe(&probed.endpoint)).await };
+    instance.endpoint.lifecycle.spawn_until_shutdown("upstream probe", probe);
 }
 
 /// Carries no credentials, since a 401 is a response too. The apiserver ends the connection of an anonymous request, so the
