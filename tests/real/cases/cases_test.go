@@ -14,8 +14,8 @@ import (
 
 const (
 	listFile = "../cases.txt"
-	// known is the expected number of cases. It guards against accidental removals.
-	known = 118
+	// knownCaseCount is the expected number of cases. It guards against accidental removals.
+	knownCaseCount = 118
 )
 
 type entry struct {
@@ -96,8 +96,8 @@ func parseResults(text string) results {
 }
 
 // check returns the list's discrepancies with the test results.
-func (l list) check(r results) (faults []string) {
-	fault := func(format string, args ...any) { faults = append(faults, fmt.Sprintf(format, args...)) }
+func (l list) check(r results) (problems []string) {
+	problem := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
 	open := 0
 	ids := map[string]bool{}
 	for _, e := range l.entries {
@@ -106,33 +106,33 @@ func (l list) check(r results) (faults []string) {
 		case "open":
 			open++
 			if passed != "" {
-				fault("%s is called open, but %s passed: call it covered and lower the number", e.id, passed)
+				problem("%s is called open, but %s passed: call it covered and lower the number", e.id, passed)
 			}
 		case "covered":
 			if passed == "" {
-				fault("%s is called covered, but no test that names it passed", e.id)
+				problem("%s is called covered, but no test that names it passed", e.id)
 			}
 		case "long":
 			if passed == "" && (modes.IsLong() || skipped == "") {
-				fault("%s is called covered in the long mode, but no such test names it", e.id)
+				problem("%s is called covered in the long mode, but no such test names it", e.id)
 			}
 		default:
-			fault("%s has the state %q, want open, covered or long", e.id, e.state)
+			problem("%s has the state %q, want open, covered or long", e.id, e.state)
 		}
 		if ids[e.id] {
-			fault("%s is listed twice", e.id)
+			problem("%s is listed twice", e.id)
 		}
 		ids[e.id] = true
 	}
 	if open != l.open {
-		fault("%d cases are open, the file says %d", open, l.open)
+		problem("%d cases are open, the file says %d", open, l.open)
 	}
 	for id, test := range r.passed {
-		if !ids[id] && knownKind(l, id) {
-			fault("%s names %s, which is no case", test, id)
+		if !ids[id] && hasKnownPrefix(l, id) {
+			problem("%s names %s, which is no case", test, id)
 		}
 	}
-	return faults
+	return problems
 }
 
 func TestTheListOfCasesIsTrue(t *testing.T) {
@@ -145,11 +145,11 @@ func TestTheListOfCasesIsTrue(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := readList(t)
-	for _, fault := range l.check(parseResults(string(text))) {
-		t.Error(fault)
+	for _, problem := range l.check(parseResults(string(text))) {
+		t.Error(problem)
 	}
-	if len(l.entries) != known {
-		t.Errorf("%d cases, want %d", len(l.entries), known)
+	if len(l.entries) != knownCaseCount {
+		t.Errorf("%d cases, want %d", len(l.entries), knownCaseCount)
 	}
 }
 
@@ -162,14 +162,14 @@ func TestOnlyAPassedTestCoversACase(t *testing.T) {
 		"passed TestWR02_Resume/a":      false,
 		"passed wr_02_helpers::resumes": false,
 	} {
-		if faults := l.check(parseResults(results)); (len(faults) == 0) != isCovered {
-			t.Errorf("%s: %v", results, faults)
+		if problems := l.check(parseResults(results)); (len(problems) == 0) != isCovered {
+			t.Errorf("%s: %v", results, problems)
 		}
 	}
 }
 
-// knownKind reports whether any listed case has the ID's prefix. Other matches are ordinary words.
-func knownKind(l list, id string) bool {
+// hasKnownPrefix reports whether any listed case has the ID's prefix. Other matches are ordinary words.
+func hasKnownPrefix(l list, id string) bool {
 	for _, e := range l.entries {
 		if e.id[:2] == id[:2] {
 			return true

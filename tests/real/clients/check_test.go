@@ -15,28 +15,28 @@ func TestCheckersNotice(t *testing.T) {
 		{"a", 0, true, false},  // deleted at 16
 		{"b", 17, false, true},
 	}
-	right := []shown{
-		{What: applied, Key: "a", RV: 11}, {What: applied, Key: "a", RV: 13}, {What: applied, Key: "c", RV: 14},
-		{What: deleted, Key: "c", RV: 15}, {What: deleted, Key: "a", RV: 16}, {What: applied, Key: "b", RV: 17},
+	right := []clientEvent{
+		{Type: applied, Key: "a", RV: 11}, {Type: applied, Key: "a", RV: 13}, {Type: applied, Key: "c", RV: 14},
+		{Type: deleted, Key: "c", RV: 15}, {Type: deleted, Key: "a", RV: 16}, {Type: applied, Key: "b", RV: 17},
 	}
-	with := func(change func([]shown) []shown) []shown { return change(slices.Clone(right)) }
-	for name, tale := range map[string][]shown{
-		"lost":         with(func(s []shown) []shown { return slices.Delete(s, 1, 2) }),
+	with := func(change func([]clientEvent) []clientEvent) []clientEvent { return change(slices.Clone(right)) }
+	for name, events := range map[string][]clientEvent{
+		"lost":         with(func(s []clientEvent) []clientEvent { return slices.Delete(s, 1, 2) }),
 		"lost, last":   right[:len(right)-1],
-		"repeated":     with(func(s []shown) []shown { return slices.Insert(s, 2, s[1]) }),
-		"made up":      with(func(s []shown) []shown { return append(s, shown{What: applied, Key: "b", RV: 18}) }),
-		"out of order": with(func(s []shown) []shown { s[1], s[2] = s[2], s[1]; return s }),
-		"kept":         with(func(s []shown) []shown { s[3].What = applied; return s }),
-		"old deletion": with(func(s []shown) []shown { s[4].RV = 13; return s }),
+		"repeated":     with(func(s []clientEvent) []clientEvent { return slices.Insert(s, 2, s[1]) }),
+		"made up":      with(func(s []clientEvent) []clientEvent { return append(s, clientEvent{Type: applied, Key: "b", RV: 18}) }),
+		"out of order": with(func(s []clientEvent) []clientEvent { s[1], s[2] = s[2], s[1]; return s }),
+		"kept":         with(func(s []clientEvent) []clientEvent { s[3].Type = applied; return s }),
+		"old deletion": with(func(s []clientEvent) []clientEvent { s[4].RV = 13; return s }),
 	} {
-		if len(checkChanges(log, tale)) == 0 {
+		if len(checkChanges(log, events)) == 0 {
 			t.Errorf("%s: not noticed", name)
 		}
 	}
-	if faults := slices.Concat(checkChanges(log, right), checkOrder(right, true), checkWithoutList(right, 0)); len(faults) > 0 {
-		t.Errorf("what is right: %v", faults)
+	if violations := slices.Concat(checkChanges(log, right), checkOrder(right, true), checkNoRelist(right, 0)); len(violations) > 0 {
+		t.Errorf("what is right: %v", violations)
 	}
-	back := append(slices.Clone(right), shown{What: applied, Key: "a", RV: 13})
+	back := append(slices.Clone(right), clientEvent{Type: applied, Key: "a", RV: 13})
 	if len(checkOrder(back, false)) == 0 {
 		t.Error("an object that goes back is not noticed")
 	}
@@ -48,16 +48,16 @@ func TestCheckersNotice(t *testing.T) {
 
 // TestExpiryIsNoticed tests checkExpired and checkWithoutList.
 func TestExpiryIsNoticed(t *testing.T) {
-	refused, listed := shown{What: expired}, shown{What: synced}
-	if faults := checkExpired([]shown{refused, listed}, true); len(faults) > 0 {
-		t.Error(faults)
+	refused, listed := clientEvent{Type: expired}, clientEvent{Type: synced}
+	if violations := checkExpired([]clientEvent{refused, listed}, true); len(violations) > 0 {
+		t.Error(violations)
 	}
-	for _, wrong := range [][]shown{nil, {listed}, {refused}, {refused, listed, listed}} {
+	for _, wrong := range [][]clientEvent{nil, {listed}, {refused}, {refused, listed, listed}} {
 		if len(checkExpired(wrong, true)) == 0 {
 			t.Errorf("%v is not noticed", wrong)
 		}
 	}
-	if len(checkWithoutList([]shown{refused}, 0)) == 0 || len(checkWithoutList([]shown{{What: listing}}, 0)) == 0 {
+	if len(checkNoRelist([]clientEvent{refused}, 0)) == 0 || len(checkNoRelist([]clientEvent{{Type: listing}}, 0)) == 0 {
 		t.Error("a watch that had to begin anew is not noticed")
 	}
 }

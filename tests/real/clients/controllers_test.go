@@ -31,84 +31,84 @@ import (
 
 // TestRF03_ControllerRuntime runs controllers for a built-in resource (protobuf) and a custom resource on one
 // manager's cache.
-func TestRF03_ControllerRuntime(t *testing.T) { judge(t, "controller-runtime") }
+func TestRF03_ControllerRuntime(t *testing.T) { verifyClient(t, "controller-runtime") }
 
 // TestRF03_ControllerRuntimeMetadata runs metadata-only controllers.
-func TestRF03_ControllerRuntimeMetadata(t *testing.T) { judge(t, "controller-runtime-metadata") }
+func TestRF03_ControllerRuntimeMetadata(t *testing.T) { verifyClient(t, "controller-runtime-metadata") }
 
-// form constructs the object and list types that a manager reads.
-type form struct {
-	object func(kind) runtimeclient.Object
-	list   func(kind) runtimeclient.ObjectList
+// objectTypes constructs the object and list types that a manager reads.
+type objectTypes struct {
+	object func(resource) runtimeclient.Object
+	list   func(resource) runtimeclient.ObjectList
 }
 
-// whole reads whole objects: typed where there is a type.
-var whole = form{
-	object: func(k kind) runtimeclient.Object {
+// fullObjects reads whole objects: typed where there is a type.
+var fullObjects = objectTypes{
+	object: func(k resource) runtimeclient.Object {
 		if k == configMaps {
 			return &corev1.ConfigMap{}
 		}
 		object := &unstructured.Unstructured{}
-		object.SetGroupVersionKind(k.of(""))
+		object.SetGroupVersionKind(k.newSource(""))
 		return object
 	},
-	list: func(k kind) runtimeclient.ObjectList {
+	list: func(k resource) runtimeclient.ObjectList {
 		if k == configMaps {
 			return &corev1.ConfigMapList{}
 		}
 		list := &unstructured.UnstructuredList{}
-		list.SetGroupVersionKind(k.of("List"))
+		list.SetGroupVersionKind(k.newSource("List"))
 		return list
 	},
 }
 
-// metadata reads PartialObjectMetadata.
-var metadata = form{
-	object: func(k kind) runtimeclient.Object {
+// metadataOnly reads PartialObjectMetadata.
+var metadataOnly = objectTypes{
+	object: func(k resource) runtimeclient.Object {
 		object := &metav1.PartialObjectMetadata{}
-		object.SetGroupVersionKind(k.of(""))
+		object.SetGroupVersionKind(k.newSource(""))
 		return object
 	},
-	list: func(k kind) runtimeclient.ObjectList {
+	list: func(k resource) runtimeclient.ObjectList {
 		list := &metav1.PartialObjectMetadataList{}
-		list.SetGroupVersionKind(k.of("List"))
+		list.SetGroupVersionKind(k.newSource("List"))
 		return list
 	},
 }
 
-// of returns the GroupVersionKind, with suffix appended to the kind.
-func (k kind) of(suffix string) schema.GroupVersionKind {
+// newSource returns the GroupVersionKind, with suffix appended to the kind.
+func (k resource) newSource(suffix string) schema.GroupVersionKind {
 	return schema.FromAPIVersionAndKind(k.apiVersion, k.name+suffix)
 }
 
-// managed is a running controller-runtime manager.
-type managed struct {
+// runningManager is a running controller-runtime manager.
+type runningManager struct {
 	controllers.Manager
-	form  form
-	space string
-	refusals
+	types objectTypes
+	ns    string
+	expiryRecorder
 
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 	err    error // read after done
 }
 
-func runControllers(f form) func(*story, *follower) (program, error) {
-	return func(s *story, who *follower) (program, error) {
-		m := &managed{form: f, space: s.space, refusals: newRefusals(&who.tale)}
+func runControllers(f objectTypes) func(*scenario, *testClient) (runningClient, error) {
+	return func(s *scenario, c *testClient) (runningClient, error) {
+		m := &runningManager{types: f, ns: s.ns, expiryRecorder: newExpiryRecorder(&c.events)}
 		endpoint := s.endpoint()
 		var err error
 		m.Manager, err = controllers.NewManager(&rest.Config{
 			Host:            endpoint.URL,
-			BearerToken:     who.name,
+			BearerToken:     c.name,
 			TLSClientConfig: rest.TLSClientConfig{CAData: endpoint.CA},
 			WrapTransport:   m.tap.Wrap,
 		}, m.options())
 		if err != nil {
 			return nil, err
 		}
-		for _, k := range kinds {
-			build := controllers.NewControllerManagedBy(m.Manager).Named(who.name + "-" + k.plural)
+		for _, k := range resources {
+			build := controllers.NewControllerManagedBy(m.Manager).Named(c.name + "-" + k.plural)
 			if err := build.For(f.object(k)).Complete(m.reconciler(k)); err != nil {
 				return nil, err
 			}
@@ -121,15 +121,15 @@ func runControllers(f form) func(*story, *follower) (program, error) {
 }
 
 // options restricts the manager's cache to one namespace, and its ConfigMaps to one label.
-func (m *managed) options() controllers.Options {
+func (m *runningManager) options() controllers.Options {
 	skip := true
 	return controllers.Options{
 		Scheme:  scheme.Scheme,
 		Metrics: metrics.Options{BindAddress: "0"},
 		Cache: cache.Options{
-			DefaultNamespaces: map[string]cache.Config{m.space: {}},
+			DefaultNamespaces: map[string]cache.Config{m.ns: {}},
 			ByObject: map[runtimeclient.Object]cache.ByObject{
-				m.form.object(configMaps): {Label: labels.SelectorFromSet(labels.Set{"side": configMaps.side})},
+				m.types.object(configMaps): {Label: labels.SelectorFromSet(labels.Set{"side": configMaps.side})},
 			},
 		},
 		Client:     runtimeclient.Options{Cache: &runtimeclient.CacheOptions{Unstructured: true}},
@@ -138,27 +138,27 @@ func (m *managed) options() controllers.Options {
 }
 
 // reconciler records the cached state of each object it reconciles.
-func (m *managed) reconciler(k kind) reconcile.Func {
+func (m *runningManager) reconciler(k resource) reconcile.Func {
 	return func(ctx context.Context, r reconcile.Request) (reconcile.Result, error) {
-		object := m.form.object(k)
+		object := m.types.object(k)
 		err := m.GetClient().Get(ctx, r.NamespacedName, object)
-		seen := shown{Kind: k.plural, What: applied, Key: r.String(), RV: client.RV(object.GetResourceVersion())}
+		seen := clientEvent{Kind: k.plural, Type: applied, Key: r.String(), RV: client.RV(object.GetResourceVersion())}
 		if apierrors.IsNotFound(err) {
-			seen.What, seen.RV, err = deleted, 0, nil
+			seen.Type, seen.RV, err = deleted, 0, nil
 		}
 		if err == nil {
-			m.tale.tell(seen)
+			m.events.add(seen)
 		}
 		return reconcile.Result{}, err
 	}
 }
 
-func (m *managed) held() (state, error) {
-	m.tellExpired()
+func (m *runningManager) cached() (state, error) {
+	m.recordExpired()
 	all := state{}
-	for _, k := range kinds {
-		list := m.form.list(k)
-		if err := m.GetClient().List(context.Background(), list, runtimeclient.InNamespace(m.space)); err != nil {
+	for _, k := range resources {
+		list := m.types.list(k)
+		if err := m.GetClient().List(context.Background(), list, runtimeclient.InNamespace(m.ns)); err != nil {
 			return nil, fmt.Errorf("%s: %w", k.plural, err)
 		}
 		all[k.plural] = map[string]uint64{}
@@ -176,10 +176,10 @@ func (m *managed) held() (state, error) {
 	return all, nil
 }
 
-func (m *managed) stop() {
+func (m *runningManager) stop() {
 	m.cancel()
 	m.done.Wait()
 	if m.err != nil && !errors.Is(m.err, context.Canceled) {
-		m.tale.tell(shown{What: failed, Why: m.err.Error()})
+		m.events.add(clientEvent{Type: failed, Reason: m.err.Error()})
 	}
 }

@@ -17,108 +17,108 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// program is a running client.
-type program interface {
-	// held returns the client's current cache contents.
-	held() (state, error)
+// runningClient is a running client.
+type runningClient interface {
+	// cached returns the client's current cache contents.
+	cached() (state, error)
 	stop()
 }
 
-// follower is one client under test.
-type follower struct {
+// testClient is one client under test.
+type testClient struct {
 	// name is also the client's user name in upstream's audit log.
 	name string
-	// everything is set if the client reports every change rather than only each object's latest state.
-	everything bool
+	// reportsEveryChange is set if the client reports every change rather than only each object's latest state.
+	reportsEveryChange bool
 	// relists is set if the client relists after every disconnect, and so never gets a 410.
 	relists bool
-	run     func(*story, *follower) (program, error)
+	run     func(*scenario, *testClient) (runningClient, error)
 
-	program program
-	tale    tale
+	running runningClient
+	events  eventLog
 	failure error // the first failure
 	last    state // final cache contents
 }
 
-// followers are all clients, in no order.
-var followers = []*follower{
-	{name: "controller-runtime", run: runControllers(whole)},
-	{name: "controller-runtime-metadata", run: runControllers(metadata)},
-	{name: "client-go", everything: true, run: runClientGo(ofTypes, reflect(0))},
-	{name: "client-go-metadata", everything: true, run: runClientGo(ofMetadata, reflect(0))},
-	{name: "client-go-pages", everything: true, run: runClientGo(ofAnything, reflect(5))},
-	{name: "client-go-informers", run: runClientGo(ofAnything, inform)},
+// testClients are all clients, in no order.
+var testClients = []*testClient{
+	{name: "controller-runtime", run: runControllers(fullObjects)},
+	{name: "controller-runtime-metadata", run: runControllers(metadataOnly)},
+	{name: "client-go", reportsEveryChange: true, run: runClientGo(typedSource, startReflector(0))},
+	{name: "client-go-metadata", reportsEveryChange: true, run: runClientGo(metadataSource, startReflector(0))},
+	{name: "client-go-pages", reportsEveryChange: true, run: runClientGo(dynamicSource, startReflector(5))},
+	{name: "client-go-informers", run: runClientGo(dynamicSource, startInformer)},
 	{name: "kubectl", relists: true, run: runKubectl},
-	{name: "kube-rs-list", everything: true, run: runKube("list")},
-	{name: "kube-rs-stream", everything: true, run: runKube("stream")},
-	{name: "python", everything: true, run: runPython},
+	{name: "kube-rs-list", reportsEveryChange: true, run: runKube("list")},
+	{name: "kube-rs-stream", reportsEveryChange: true, run: runKube("stream")},
+	{name: "python", reportsEveryChange: true, run: runPython},
 }
 
-func (f *follower) start(s *story) error {
+func (f *testClient) start(s *scenario) error {
 	var err error
-	f.program, err = f.run(s, f)
+	f.running, err = f.run(s, f)
 	return err
 }
 
-func (f *follower) stop() {
-	if f.program != nil {
-		f.program.stop()
+func (f *testClient) stop() {
+	if f.running != nil {
+		f.running.stop()
 	}
 }
 
-// settle waits until the client's cache and its reported events both match want.
-func (f *follower) settle(want state) {
+// awaitState waits until the client's cache and its reported events both match want.
+func (f *testClient) awaitState(want state) {
 	if f.failure != nil {
 		return
 	}
-	f.failure = wait.Within(patience, func() error {
+	f.failure = wait.Within(waitTimeout, func() error {
 		var err error
-		if f.last, err = f.program.held(); err != nil {
+		if f.last, err = f.running.cached(); err != nil {
 			return err
 		}
 		if err := difference(f.last, want); err != nil {
 			return fmt.Errorf("held: %w", err)
 		}
-		if err := difference(f.tale.sum(), want); err != nil {
+		if err := difference(f.events.replay(), want); err != nil {
 			return fmt.Errorf("shown: %w", err)
 		}
 		return nil
 	})
 	if f.failure != nil {
-		f.failure = fmt.Errorf("chapter %d: %w", f.tale.chapter, f.failure)
+		f.failure = fmt.Errorf("chapter %d: %w", f.events.phase, f.failure)
 	}
 }
 
-// awaitLater waits until the client reports a revision above rv, and records a failure on timeout.
-func (f *follower) awaitLater(k kind, rv uint64) {
+// awaitRevisionAfter waits until the client reports a revision above rv, and records a failure on timeout.
+func (f *testClient) awaitRevisionAfter(k resource, rv uint64) {
 	if f.failure != nil {
 		return
 	}
-	f.failure = wait.Within(patience, func() error {
-		if newest := f.tale.newest(k); newest <= rv {
-			return fmt.Errorf("chapter %d: %s: nothing later than %d is shown; the newest is %d", f.tale.chapter, k.plural, rv, newest)
+	f.failure = wait.Within(waitTimeout, func() error {
+		if newest := f.events.newest(k); newest <= rv {
+			return fmt.Errorf("chapter %d: %s: nothing later than %d is shown; the newest is %d", f.events.phase, k.plural, rv, newest)
 		}
 		return nil
 	})
 }
 
 // kubeconfig writes a kubeconfig for the client's user.
-func (f *follower) kubeconfig(s *story) (string, error) {
+func (f *testClient) kubeconfig(s *scenario) (string, error) {
 	return plane.WriteKubeconfig(f.name, s.endpoint(), f.name)
 }
 
-// external is a client in a child process. It prints one line per event on stdout, and its cache contents for
+// externalClient is a client in a child process. It prints one line per event on stdout, and its cache contents for
 // each empty line on stdin. It exits when stdin closes, so it cannot outlive the suite.
-type external struct {
+type externalClient struct {
 	command *exec.Cmd
 	stdin   io.WriteCloser
-	answers chan state    // buffered, so that a reply after a timeout does not block
+	replies chan state    // buffered, so that a reply after a timeout does not block
 	ended   chan struct{} // closed when stdout ends
 	log     string
 }
 
-func runExternal(f *follower, command *exec.Cmd) (program, error) {
-	e := &external{command: command, answers: make(chan state, 1), ended: make(chan struct{}), log: filepath.Join(plane.Dir, f.name+".log")}
+func runExternal(f *testClient, command *exec.Cmd) (runningClient, error) {
+	e := &externalClient{command: command, replies: make(chan state, 1), ended: make(chan struct{}), log: filepath.Join(plane.Dir, f.name+".log")}
 	stderr, err := os.Create(e.log)
 	if err != nil {
 		return nil, err
@@ -136,67 +136,67 @@ func runExternal(f *follower, command *exec.Cmd) (program, error) {
 	if err := command.Start(); err != nil {
 		return nil, err
 	}
-	go e.listen(stdout, &f.tale)
+	go e.readOutput(stdout, &f.events)
 	return e, nil
 }
 
-// line is one line of an external client's output.
-type line struct {
-	shown
+// outputLine is one line of an external client's output.
+type outputLine struct {
+	clientEvent
 	Held map[string]map[string]string `json:"held"`
 }
 
-func (e *external) listen(stdout io.Reader, tale *tale) {
+func (e *externalClient) readOutput(stdout io.Reader, events *eventLog) {
 	defer close(e.ended)
 	lines := bufio.NewScanner(stdout)
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() {
-		var said line
-		if err := json.Unmarshal(lines.Bytes(), &said); err != nil {
-			said = line{shown: shown{What: failed, Why: fmt.Sprintf("%q: %v", lines.Text(), err)}}
+		var output outputLine
+		if err := json.Unmarshal(lines.Bytes(), &output); err != nil {
+			output = outputLine{clientEvent: clientEvent{Type: failed, Reason: fmt.Sprintf("%q: %v", lines.Text(), err)}}
 		}
-		if said.Held == nil {
-			tale.tell(said.shown)
+		if output.Held == nil {
+			events.add(output.clientEvent)
 			continue
 		}
-		held := state{}
-		for plural, objects := range said.Held {
-			held[plural] = map[string]uint64{}
+		cached := state{}
+		for plural, objects := range output.Held {
+			cached[plural] = map[string]uint64{}
 			for key, rv := range objects {
-				held[plural][key] = client.RV(rv)
+				cached[plural][key] = client.RV(rv)
 			}
 		}
-		e.answers <- held
+		e.replies <- cached
 	}
 }
 
-func (e *external) held() (state, error) {
+func (e *externalClient) cached() (state, error) {
 	if _, err := io.WriteString(e.stdin, "\n"); err != nil {
 		return nil, fmt.Errorf("%w\n%s", err, e.tail())
 	}
 	select {
-	case held := <-e.answers:
-		return held, nil
+	case cached := <-e.replies:
+		return cached, nil
 	case <-e.ended:
 		return nil, fmt.Errorf("it has ended\n%s", e.tail())
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		return nil, fmt.Errorf("it says nothing\n%s", e.tail())
 	}
 }
 
-func (e *external) tail() string {
-	const most = 20
+func (e *externalClient) tail() string {
+	const maximum = 20
 	text, err := os.ReadFile(e.log)
 	if err != nil {
 		return err.Error()
 	}
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
-	return strings.Join(lines[max(0, len(lines)-most):], "\n")
+	return strings.Join(lines[max(0, len(lines)-maximum):], "\n")
 }
 
-func (e *external) stop() {
+func (e *externalClient) stop() {
 	e.stdin.Close()
-	timer := time.AfterFunc(patience, func() { _ = e.command.Process.Kill() })
+	timer := time.AfterFunc(waitTimeout, func() { _ = e.command.Process.Kill() })
 	defer timer.Stop()
 	<-e.ended
 	_ = e.command.Wait() // the exit status is irrelevant

@@ -13,14 +13,14 @@ import (
 )
 
 // TestRF03_KubeRsLists runs kube-rs with a paginated list followed by a watch.
-func TestRF03_KubeRsLists(t *testing.T) { judge(t, "kube-rs-list") }
+func TestRF03_KubeRsLists(t *testing.T) { verifyClient(t, "kube-rs-list") }
 
 // TestBW06_KubeRsStreams runs kube-rs with a streaming list. It resumes without initial events after a
 // disconnect.
-func TestBW06_KubeRsStreams(t *testing.T) { judge(t, "kube-rs-stream") }
+func TestBW06_KubeRsStreams(t *testing.T) { verifyClient(t, "kube-rs-stream") }
 
-func runKube(start string) func(*story, *follower) (program, error) {
-	return func(s *story, f *follower) (program, error) {
+func runKube(start string) func(*scenario, *testClient) (runningClient, error) {
+	return func(s *scenario, f *testClient) (runningClient, error) {
 		binary, err := kubeBinary()
 		if err != nil {
 			return nil, err
@@ -29,7 +29,7 @@ func runKube(start string) func(*story, *follower) (program, error) {
 		if err != nil {
 			return nil, err
 		}
-		return runExternal(f, exec.Command(binary, kubeconfig, s.space, start))
+		return runExternal(f, exec.Command(binary, kubeconfig, s.ns, start))
 	}
 }
 

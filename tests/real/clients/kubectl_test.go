@@ -23,28 +23,28 @@ import (
 )
 
 // TestRF03_KubectlWatches runs `kubectl get --watch` in a loop, because kubectl does not resume a watch.
-func TestRF03_KubectlWatches(t *testing.T) { judge(t, "kubectl") }
+func TestRF03_KubectlWatches(t *testing.T) { verifyClient(t, "kubectl") }
 
-// watching runs one kubectl per resource.
-type watching struct {
-	space, kubeconfig string
-	tale              *tale
-	cancel            context.CancelFunc
-	done              sync.WaitGroup
+// kubectlWatcher runs one kubectl per resource.
+type kubectlWatcher struct {
+	ns, kubeconfig string
+	events         *eventLog
+	cancel         context.CancelFunc
+	done           sync.WaitGroup
 }
 
-func runKubectl(s *story, who *follower) (program, error) {
-	kubeconfig, err := who.kubeconfig(s)
+func runKubectl(s *scenario, c *testClient) (runningClient, error) {
+	kubeconfig, err := c.kubeconfig(s)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &watching{space: s.space, kubeconfig: kubeconfig, tale: &who.tale, cancel: cancel}
-	for _, k := range kinds {
+	w := &kubectlWatcher{ns: s.ns, kubeconfig: kubeconfig, events: &c.events, cancel: cancel}
+	for _, k := range resources {
 		w.done.Go(func() {
 			for ctx.Err() == nil {
 				if err := w.watch(ctx, k); err != nil {
-					w.tale.tell(shown{Kind: k.plural, What: failed, Why: err.Error()})
+					w.events.add(clientEvent{Kind: k.plural, Type: failed, Reason: err.Error()})
 				}
 				wait.Sleep(ctx, 100*time.Millisecond)
 			}
@@ -54,8 +54,8 @@ func runKubectl(s *story, who *follower) (program, error) {
 }
 
 // watch runs kubectl once and records the initial objects and changes that it prints.
-func (w *watching) watch(ctx context.Context, k kind) error {
-	args := []string{"get", k.plural, "-n", w.space, "--watch", "--output-watch-events", "-o", "json"}
+func (w *kubectlWatcher) watch(ctx context.Context, k resource) error {
+	args := []string{"get", k.plural, "-n", w.ns, "--watch", "--output-watch-events", "-o", "json"}
 	if k.side != "" {
 		args = append(args, "-l", "side="+k.side)
 	}
@@ -64,8 +64,8 @@ func (w *watching) watch(ctx context.Context, k kind) error {
 	if err != nil {
 		return err
 	}
-	var complaints bytes.Buffer
-	command.Stderr = &complaints
+	var problems bytes.Buffer
+	command.Stderr = &problems
 	if err := command.Start(); err != nil {
 		return err
 	}
@@ -80,63 +80,63 @@ func (w *watching) watch(ctx context.Context, k kind) error {
 			return err
 		}
 		if isFirst {
-			w.tale.tell(shown{Kind: k.plural, What: listing})
+			w.events.add(clientEvent{Kind: k.plural, Type: listing})
 		}
-		what := map[bool]what{true: deleted, false: applied}[event.Type == "DELETED"]
-		w.tale.tell(shown{Kind: k.plural, What: what, Key: object.Key(), RV: object.RV()})
+		typ := map[bool]typ{true: deleted, false: applied}[event.Type == "DELETED"]
+		w.events.add(clientEvent{Kind: k.plural, Type: typ, Key: object.Key(), RV: object.RV()})
 	}
 	if err := command.Wait(); err != nil {
-		return fmt.Errorf("%w: %s", err, &complaints)
+		return fmt.Errorf("%w: %s", err, &problems)
 	}
 	return nil
 }
 
-// held replays the printed events, because kubectl has no cache.
-func (w *watching) held() (state, error) { return w.tale.sum(), nil }
+// cached replays the printed events, because kubectl has no cache.
+func (w *kubectlWatcher) cached() (state, error) { return w.events.replay(), nil }
 
-func (w *watching) stop() {
+func (w *kubectlWatcher) stop() {
 	w.cancel()
 	w.done.Wait()
 }
 
 // waits maps the chapter in which a `kubectl wait` starts to the chapter whose end it waits for.
-var waits = map[int]int{restarts: restarts, partition: recovery, afterwards: afterwards}
+var waits = map[int]int{phaseRestarts: phaseRestarts, phasePartition: phaseRecovery, phaseSteady: phaseSteady}
 
 // TestRF03_KubectlWaits checks that `kubectl wait` survives each chapter, including the partition.
 func TestRF03_KubectlWaits(t *testing.T) {
-	s, err := told()
+	s, err := sharedScenario()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(s.waited) != len(waits) {
-		t.Errorf("%d have waited, want %d", len(s.waited), len(waits))
+	if len(s.waitResults) != len(waits) {
+		t.Errorf("%d have waited, want %d", len(s.waitResults), len(waits))
 	}
-	for chapter, err := range s.waited {
+	for phase, err := range s.waitResults {
 		if err != nil {
-			t.Errorf("for the end of chapter %d: %v", chapter, err)
+			t.Errorf("for the end of chapter %d: %v", phase, err)
 		}
 	}
 }
 
-// mark is the object that is annotated at the end of a chapter. No follower's selector matches it.
-const mark = "/configmaps/mark"
+// markerPath is the object that is annotated at the end of a chapter. No follower's selector matches it.
+const markerPath = "/configmaps/mark"
 
 // waiter is a kubectl that waits for the end of a chapter.
 type waiter struct {
 	command *exec.Cmd
-	said    bytes.Buffer
+	output  bytes.Buffer
 	ended   chan struct{}
 }
 
 // waitFor starts `kubectl wait` and returns once its watch is open.
-func (s *story) waitFor(ctx context.Context, chapter int) (*waiter, error) {
+func (s *scenario) waitFor(ctx context.Context, phase int) (*waiter, error) {
 	kubeconfig, err := plane.WriteKubeconfig("waiting", s.endpoint(), cluster.AdminToken)
 	if err != nil {
 		return nil, err
 	}
 	w := &waiter{ended: make(chan struct{})}
-	w.command = plane.Kubectl(ctx, kubeconfig, "wait", "-v=6", "-n", s.space, fmt.Sprintf("--for=jsonpath={.metadata.annotations.chapter}=%d", chapter),
-		"configmap/mark", "--timeout", storyLimit.String())
+	w.command = plane.Kubectl(ctx, kubeconfig, "wait", "-v=6", "-n", s.ns, fmt.Sprintf("--for=jsonpath={.metadata.annotations.chapter}=%d", phase),
+		"configmap/mark", "--timeout", scenarioTimeout.String())
 	// Disable the inconsistency detector, which would retry its list at a compacted revision forever.
 	w.command.Env = append(w.command.Env, modes.InconsistencyDetectorEnv+"=")
 	out, err := w.command.StderrPipe()
@@ -151,7 +151,7 @@ func (s *story) waitFor(ctx context.Context, chapter int) (*waiter, error) {
 		defer close(w.ended)
 		isOpen := false
 		for lines := bufio.NewScanner(out); lines.Scan(); {
-			fmt.Fprintln(&w.said, lines.Text())
+			fmt.Fprintln(&w.output, lines.Text())
 			if !isOpen && strings.Contains(lines.Text(), "watch=true") {
 				isOpen = true
 				close(watches)
@@ -162,25 +162,25 @@ func (s *story) waitFor(ctx context.Context, chapter int) (*waiter, error) {
 	case <-watches:
 		return w, nil
 	case <-w.ended:
-		return nil, fmt.Errorf("kubectl wait has ended: %s", &w.said)
-	case <-time.After(patience):
+		return nil, fmt.Errorf("kubectl wait has ended: %s", &w.output)
+	case <-time.After(waitTimeout):
 		return nil, errors.New("kubectl wait watches nothing")
 	}
 }
 
 // endWait marks the chapter as ended and returns the result of the waiting kubectl.
-func (s *story) endWait(ctx context.Context, w *waiter, chapter int) error {
+func (s *scenario) endWait(ctx context.Context, w *waiter, phase int) error {
 	admin := plane.Upstream(cluster.AdminToken, "clients-suite")
 	defer admin.Close()
-	end := fmt.Appendf(nil, `{"metadata":{"annotations":{"chapter":"%d"}}}`, chapter)
-	if _, err := admin.Write(ctx, http.MethodPatch, "/api/v1/namespaces/"+s.space+mark, end); err != nil {
+	end := fmt.Appendf(nil, `{"metadata":{"annotations":{"chapter":"%d"}}}`, phase)
+	if _, err := admin.Write(ctx, http.MethodPatch, "/api/v1/namespaces/"+s.ns+markerPath, end); err != nil {
 		return err
 	}
-	late := time.AfterFunc(patience, func() { _ = w.command.Process.Kill() })
+	late := time.AfterFunc(waitTimeout, func() { _ = w.command.Process.Kill() })
 	defer late.Stop()
 	<-w.ended
 	if err := w.command.Wait(); err != nil {
-		return fmt.Errorf("%w\n%s", err, &w.said)
+		return fmt.Errorf("%w\n%s", err, &w.output)
 	}
 	return nil
 }

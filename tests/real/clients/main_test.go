@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 
 func start(ctx context.Context) (*cluster.Cluster, error) {
 	var callers []string
-	for i, f := range followers {
+	for i, f := range testClients {
 		const uids = 100
 		callers = append(callers, fmt.Sprintf("%s,%[1]s,%d,readers", f.name, uids+i))
 	}

@@ -15,9 +15,9 @@ import (
 
 // TestRF03_Python runs the Python client's informer, and the loop from its documentation: list, watch, resume
 // from the last revision, and relist after a 410.
-func TestRF03_Python(t *testing.T) { judge(t, "python") }
+func TestRF03_Python(t *testing.T) { verifyClient(t, "python") }
 
-func runPython(s *story, f *follower) (program, error) {
+func runPython(s *scenario, f *testClient) (runningClient, error) {
 	root, err := cluster.Root()
 	if err != nil {
 		return nil, err
@@ -33,5 +33,5 @@ func runPython(s *story, f *follower) (program, error) {
 	if err != nil {
 		return nil, err
 	}
-	return runExternal(f, exec.Command(strings.TrimSpace(string(out)), filepath.Join(dir, "follow.py"), kubeconfig, s.space))
+	return runExternal(f, exec.Command(strings.TrimSpace(string(out)), filepath.Join(dir, "follow.py"), kubeconfig, s.ns))
 }

@@ -11,26 +11,26 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// refusals records the watches that ended with 410 Expired, which clients built on client-go do not report.
-type refusals struct {
-	tale *tale
-	tap  *client.Tap
-	told map[*client.Exchange]bool
+// expiryRecorder records the watches that ended with 410 Expired, which clients built on client-go do not report.
+type expiryRecorder struct {
+	events   *eventLog
+	tap      *client.Tap
+	recorded map[*client.Exchange]bool
 }
 
-func newRefusals(tale *tale) refusals {
-	return refusals{tale: tale, tap: &client.Tap{}, told: map[*client.Exchange]bool{}}
+func newExpiryRecorder(events *eventLog) expiryRecorder {
+	return expiryRecorder{events: events, tap: &client.Tap{}, recorded: map[*client.Exchange]bool{}}
 }
 
-func (r refusals) tellExpired() {
+func (r expiryRecorder) recordExpired() {
 	for _, e := range r.tap.Exchanges() {
-		if r.told[e] || !e.IsWatch() || !bytes.Contains(e.Body(), []byte(metav1.StatusReasonExpired)) {
+		if r.recorded[e] || !e.IsWatch() || !bytes.Contains(e.Body(), []byte(metav1.StatusReasonExpired)) {
 			continue
 		}
-		r.told[e] = true
-		for _, k := range kinds {
+		r.recorded[e] = true
+		for _, k := range resources {
 			if strings.HasSuffix(e.Path, "/"+k.plural) {
-				r.tale.tell(shown{Kind: k.plural, What: expired, Why: e.Query.Encode()})
+				r.events.add(clientEvent{Kind: k.plural, Type: expired, Reason: e.Query.Encode()})
 			}
 		}
 	}

@@ -26,8 +26,8 @@ type source struct {
 	side    string
 }
 
-// library creates a source for one resource in one namespace.
-type library func(config *rest.Config, space string, k kind) (source, error)
+// sourceFactory creates a source for one resource in one namespace.
+type sourceFactory func(config *rest.Config, ns string, k resource) (source, error)
 
 // lists adapts a typed List method to cache.ListWithContextFunc.
 func lists[L runtime.Object](list func(context.Context, metav1.ListOptions) (L, error)) cache.ListWithContextFunc {
@@ -36,10 +36,10 @@ func lists[L runtime.Object](list func(context.Context, metav1.ListOptions) (L, 
 	}
 }
 
-// ofTypes uses the typed protobuf client for ConfigMaps and the dynamic client for custom resources.
-func ofTypes(config *rest.Config, space string, k kind) (source, error) {
+// typedSource uses the typed protobuf client for ConfigMaps and the dynamic client for custom resources.
+func typedSource(config *rest.Config, ns string, k resource) (source, error) {
 	if k != configMaps {
-		return ofAnything(config, space, k)
+		return dynamicSource(config, ns, k)
 	}
 	config = rest.CopyConfig(config)
 	config.ContentType, config.AcceptContentTypes = runtime.ContentTypeProtobuf, runtime.ContentTypeProtobuf+","+runtime.ContentTypeJSON
@@ -47,36 +47,36 @@ func ofTypes(config *rest.Config, space string, k kind) (source, error) {
 	if err != nil {
 		return source{}, err
 	}
-	of := set.CoreV1().ConfigMaps(space)
-	return source{&corev1.ConfigMap{}, lists(of.List), of.Watch, k.side}, nil
+	newSource := set.CoreV1().ConfigMaps(ns)
+	return source{&corev1.ConfigMap{}, lists(newSource.List), newSource.Watch, k.side}, nil
 }
 
-func ofAnything(config *rest.Config, space string, k kind) (source, error) {
+func dynamicSource(config *rest.Config, ns string, k resource) (source, error) {
 	set, err := dynamic.NewForConfig(config)
 	if err != nil {
 		return source{}, err
 	}
-	of := set.Resource(k.resource()).Namespace(space)
-	return source{&unstructured.Unstructured{}, lists(of.List), of.Watch, k.side}, nil
+	newSource := set.Resource(k.resource()).Namespace(ns)
+	return source{&unstructured.Unstructured{}, lists(newSource.List), newSource.Watch, k.side}, nil
 }
 
-func ofMetadata(config *rest.Config, space string, k kind) (source, error) {
+func metadataSource(config *rest.Config, ns string, k resource) (source, error) {
 	set, err := partial.NewForConfig(config)
 	if err != nil {
 		return source{}, err
 	}
-	of := set.Resource(k.resource()).Namespace(space)
-	return source{&metav1.PartialObjectMetadata{}, lists(of.List), of.Watch, k.side}, nil
+	newSource := set.Resource(k.resource()).Namespace(ns)
+	return source{&metav1.PartialObjectMetadata{}, lists(newSource.List), newSource.Watch, k.side}, nil
 }
 
-func (k kind) resource() schema.GroupVersionResource {
+func (k resource) resource() schema.GroupVersionResource {
 	return schema.FromAPIVersionAndKind(k.apiVersion, "").GroupVersion().WithResource(k.plural)
 }
 
-// inLists makes the reflector use list and watch instead of a streaming list.
-type inLists struct{ *cache.ListWatch }
+// listOnly makes the reflector use list and watch instead of a streaming list.
+type listOnly struct{ *cache.ListWatch }
 
-func (inLists) IsWatchListSemanticsUnSupported() bool { return true }
+func (listOnly) IsWatchListSemanticsUnSupported() bool { return true }
 
 func (s source) listerWatcher(streams bool) cache.ListerWatcher {
 	choose := func(options *metav1.ListOptions) {
@@ -95,7 +95,7 @@ func (s source) listerWatcher(streams bool) cache.ListerWatcher {
 		},
 	}
 	if !streams {
-		return inLists{both}
+		return listOnly{both}
 	}
 	return both
 }

@@ -21,131 +21,131 @@ import (
 
 // The chapters of the scenario, in order. No client observes the changes made during the partition.
 const (
-	beginning  = iota // create the objects and start the clients
-	restarts          // write while connections are cut and proxies restart
-	partition         // write while the clients are cut off, then compact
-	recovery          // the clients reconnect
-	afterwards        // write without faults
+	phaseSetup     = iota // create the objects and start the clients
+	phaseRestarts         // write while connections are cut and proxies restart
+	phasePartition        // write while the clients are cut off, then compact
+	phaseRecovery         // the clients reconnect
+	phaseSteady           // write without faults
 )
 
-// watched are the chapters in which clients must see every change without relisting.
-var watched = []int{restarts, afterwards}
+// noRelistPhases are the chapters in which clients must see every change without relisting.
+var noRelistPhases = []int{phaseRestarts, phaseSteady}
 
 const (
-	// patience is a generous timeout for any single step.
-	patience = 45 * time.Second
-	// storyLimit is the timeout for the whole scenario.
-	storyLimit = 5 * time.Minute
+	// waitTimeout is a generous timeout for any single step.
+	waitTimeout = 45 * time.Second
+	// scenarioTimeout is the timeout for the whole scenario.
+	scenarioTimeout = 5 * time.Minute
 	// changes is the minimum number of writes per chapter.
 	changes = 120
 )
 
-// story is the scenario that all clients share. It runs once per test run.
-type story struct {
-	seed  uint64
-	space string
+// scenario is the scenario that all clients share. It runs once per test run.
+type scenario struct {
+	seed uint64
+	ns   string
 	// front is the clients' stable address. Like a Service, it routes to either proxy.
 	front  *cluster.Relay
 	writer *writer
 	// ends holds the length of each resource's write log at the end of each chapter.
 	ends []map[string]int
-	// forgotten is the compaction revision.
-	forgotten uint64
+	// compactedRV is the compaction revision.
+	compactedRV uint64
 	// last is upstream's final state.
 	last state
-	// waited holds the result of each `kubectl wait`, by chapter.
-	waited  map[int]error
-	waiting *waiter
+	// waitResults holds the result of each `kubectl wait`, by chapter.
+	waitResults map[int]error
+	waiting     *waiter
 }
 
-// told runs the scenario on first use.
-var told = sync.OnceValues(tell)
+// sharedScenario runs the scenario on first use.
+var sharedScenario = sync.OnceValues(runScenario)
 
-func tell() (*story, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), storyLimit)
+func runScenario() (*scenario, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), scenarioTimeout)
 	defer cancel()
-	s := &story{seed: modes.Seed(), waited: map[int]error{}}
+	s := &scenario{seed: modes.Seed(), waitResults: map[int]error{}}
 	var err error
 	if s.front, err = cluster.NewRelay(); err != nil {
 		return nil, err
 	}
 	defer s.front.Close()
 	defer func() {
-		for _, f := range followers {
+		for _, f := range testClients {
 			f.stop()
 		}
 	}()
-	for number, chapter := range []func(context.Context) error{s.begin, s.restart, s.part, s.recover, s.change} {
-		began := time.Now()
-		if err := s.live(ctx, number, chapter); err != nil {
+	for number, phase := range []func(context.Context) error{s.setUp, s.restart, s.partition, s.recover, s.change} {
+		startTime := time.Now()
+		if err := s.runPhase(ctx, number, phase); err != nil {
 			return nil, fmt.Errorf("seed %d, chapter %d: %w", s.seed, number, err)
 		}
-		s.turn()
-		fmt.Fprintf(os.Stderr, "chapter %d: %.1f s\n", number, time.Since(began).Seconds())
+		s.nextPhase()
+		fmt.Fprintf(os.Stderr, "chapter %d: %.1f s\n", number, time.Since(startTime).Seconds())
 	}
 	s.last, err = s.list(ctx)
 	return s, err
 }
 
-// live runs one chapter, starting and ending its `kubectl wait`.
-func (s *story) live(ctx context.Context, number int, chapter func(context.Context) error) error {
+// runPhase runs one chapter, starting and ending its `kubectl wait`.
+func (s *scenario) runPhase(ctx context.Context, number int, phase func(context.Context) error) error {
 	if end, isFirst := waits[number]; isFirst {
 		var err error
 		if s.waiting, err = s.waitFor(ctx, end); err != nil {
 			return err
 		}
 	}
-	if err := chapter(ctx); err != nil {
+	if err := phase(ctx); err != nil {
 		return err
 	}
 	for _, end := range waits {
 		if end == number {
-			s.waited[end] = s.endWait(ctx, s.waiting, end)
+			s.waitResults[end] = s.endWait(ctx, s.waiting, end)
 		}
 	}
 	return nil
 }
 
-// begin makes the objects, and then starts the clients.
-func (s *story) begin(ctx context.Context) error {
+// setUp makes the objects, and then starts the clients.
+func (s *scenario) setUp(ctx context.Context) error {
 	admin := plane.Upstream(cluster.AdminToken, "clients-suite")
 	defer admin.Close()
-	s.space = "story"
-	body := fmt.Appendf(nil, `{"apiVersion":"v1","kind":"Namespace","metadata":{"name":%q}}`, s.space)
+	s.ns = "story"
+	body := fmt.Appendf(nil, `{"apiVersion":"v1","kind":"Namespace","metadata":{"name":%q}}`, s.ns)
 	if _, err := admin.Write(ctx, http.MethodPost, "/api/v1/namespaces", body); err != nil {
 		return err
 	}
-	if _, err := admin.Write(ctx, http.MethodPost, "/api/v1/namespaces/"+s.space+"/configmaps", []byte(`{"metadata":{"name":"mark"}}`)); err != nil {
+	if _, err := admin.Write(ctx, http.MethodPost, "/api/v1/namespaces/"+s.ns+"/configmaps", []byte(`{"metadata":{"name":"mark"}}`)); err != nil {
 		return err
 	}
-	s.writer = newWriter(s.space, s.seed)
+	s.writer = newWriter(s.ns, s.seed)
 	if err := s.writer.populate(ctx); err != nil {
 		return err
 	}
-	s.leadTo(0)
-	for _, f := range followers {
+	s.routeTo(0)
+	for _, f := range testClients {
 		if err := f.start(s); err != nil {
 			return fmt.Errorf("%s: %w", f.name, err)
 		}
 	}
-	s.settle()
+	s.awaitState()
 	return nil
 }
 
 // restart writes while connections are cut and each proxy restarts: one gracefully, one with SIGKILL. The
 // clients are routed to the other proxy meanwhile.
-func (s *story) restart(ctx context.Context) error {
+func (s *scenario) restart(ctx context.Context) error {
 	group, sub := errgroup.WithContext(ctx)
-	over := make(chan struct{})
-	group.Go(func() error { return s.writer.until(sub, over, changes) })
+	done := make(chan struct{})
+	group.Go(func() error { return s.writer.writeUntil(sub, done, changes) })
 	group.Go(func() error {
-		defer close(over)
-		s.awaitShown() // client-go relists after a watch that ends without any event
+		defer close(done)
+		s.awaitDelivery() // client-go relists after a watch that ends without any event
 		if err := s.disturb(func() error { s.front.Cut(); return nil }); err != nil || plane.Weir.Plain {
 			return err
 		}
 		for number, proxy := range plane.Weir.Fleet.Proxies {
-			s.leadTo(1 - number)
+			s.routeTo(1 - number)
 			end := proxy.Terminate
 			if number == 1 {
 				end = func() error { proxy.Kill(); return nil }
@@ -156,7 +156,7 @@ func (s *story) restart(ctx context.Context) error {
 			if err := proxy.Start(); err != nil {
 				return err
 			}
-			if err := proxy.AwaitReady(sub, patience); err != nil {
+			if err := proxy.AwaitReady(sub, waitTimeout); err != nil {
 				return err
 			}
 		}
@@ -165,46 +165,46 @@ func (s *story) restart(ctx context.Context) error {
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	s.settle()
+	s.awaitState()
 	return nil
 }
 
 // disturb injects a fault that disconnects the clients, and waits until each reports a later write.
-func (s *story) disturb(harm func() error) error {
+func (s *scenario) disturb(inject func() error) error {
 	if s.front.Link("").Open() == 0 {
 		return errors.New("no client is connected, so nothing can be disturbed")
 	}
-	if err := harm(); err != nil {
+	if err := inject(); err != nil {
 		return err
 	}
-	s.awaitShown()
+	s.awaitDelivery()
 	return nil
 }
 
-// awaitShown waits until each client reports a write made after this call.
-func (s *story) awaitShown() {
-	for _, k := range kinds {
+// awaitDelivery waits until each client reports a write made after this call.
+func (s *scenario) awaitDelivery() {
+	for _, k := range resources {
 		newest := s.writer.newest(k)
-		for _, f := range followers {
-			f.awaitLater(k, newest)
+		for _, f := range testClients {
+			f.awaitRevisionAfter(k, newest)
 		}
 	}
 }
 
-// part cuts the clients off, keeps writing, compacts etcd, and restarts weir and the apiservers to clear
+// partition cuts the clients off, keeps writing, compacts etcd, and restarts weir and the apiservers to clear
 // their history.
-func (s *story) part(ctx context.Context) error {
+func (s *scenario) partition(ctx context.Context) error {
 	s.front.Stall(true)
 	done := make(chan struct{})
 	close(done)
-	if err := s.writer.until(ctx, done, changes); err != nil {
+	if err := s.writer.writeUntil(ctx, done, changes); err != nil {
 		return err
 	}
 	var err error
-	if s.forgotten, err = s.revision(ctx); err != nil {
+	if s.compactedRV, err = s.revision(ctx); err != nil {
 		return err
 	}
-	if err := plane.Compact(ctx, s.forgotten); err != nil {
+	if err := plane.Compact(ctx, s.compactedRV); err != nil {
 		return err
 	}
 	if plane.Weir.Fleet != nil {
@@ -230,53 +230,53 @@ func (s *story) part(ctx context.Context) error {
 }
 
 // recover ends the partition. The clients' connections are cut, and they resume from compacted revisions.
-func (s *story) recover(context.Context) error {
-	s.leadTo(0)
+func (s *scenario) recover(context.Context) error {
+	s.routeTo(0)
 	s.front.Cut()
 	s.front.Stall(false)
-	s.settle()
+	s.awaitState()
 	return nil
 }
 
 // change writes without injecting faults.
-func (s *story) change(ctx context.Context) error {
+func (s *scenario) change(ctx context.Context) error {
 	done := make(chan struct{})
 	close(done)
-	err := s.writer.until(ctx, done, changes)
-	s.settle()
+	err := s.writer.writeUntil(ctx, done, changes)
+	s.awaitState()
 	return err
 }
 
-// settle waits until every client has the expected state. One that times out fails and is skipped from then
+// awaitState waits until every client has the expected state. One that times out fails and is skipped from then
 // on.
-func (s *story) settle() {
+func (s *scenario) awaitState() {
 	want := s.writer.state()
 	var group sync.WaitGroup
-	for _, f := range followers {
-		group.Go(func() { f.settle(want) })
+	for _, f := range testClients {
+		group.Go(func() { f.awaitState(want) })
 	}
 	group.Wait()
 }
 
-// turn ends the chapter for all clients.
-func (s *story) turn() {
+// nextPhase ends the chapter for all clients.
+func (s *scenario) nextPhase() {
 	ends := map[string]int{}
 	for plural, log := range s.writer.logged() {
 		ends[plural] = len(log)
 	}
 	s.ends = append(s.ends, ends)
-	for _, f := range followers {
-		f.tale.turn()
+	for _, f := range testClients {
+		f.events.nextPhase()
 	}
 }
 
-// written are the changes of a chapter.
-func (s *story) written(chapter int, k kind) []change {
-	return s.writer.logged()[k.plural][s.ends[chapter-1][k.plural]:s.ends[chapter][k.plural]]
+// changesIn are the changes of a chapter.
+func (s *scenario) changesIn(phase int, k resource) []change {
+	return s.writer.logged()[k.plural][s.ends[phase-1][k.plural]:s.ends[phase][k.plural]]
 }
 
-// leadTo routes new connections to a proxy, or to the substitute apiserver.
-func (s *story) leadTo(proxy int) {
+// routeTo routes new connections to a proxy, or to the substitute apiserver.
+func (s *scenario) routeTo(proxy int) {
 	to, err := url.Parse(plane.Weir.Endpoint(proxy).URL)
 	if err != nil {
 		panic(err) // the harness built this URL
@@ -285,42 +285,42 @@ func (s *story) leadTo(proxy int) {
 }
 
 // endpoint returns the endpoint that the clients connect to.
-func (s *story) endpoint() client.Endpoint {
+func (s *scenario) endpoint() client.Endpoint {
 	return client.Endpoint{Name: "front", URL: "https://" + s.front.Addr(), CA: plane.Weir.Endpoint(0).CA}
 }
 
 // revision returns upstream's current revision.
-func (s *story) revision(ctx context.Context) (uint64, error) {
-	list, err := s.ask(ctx, configMaps)
+func (s *scenario) revision(ctx context.Context) (uint64, error) {
+	list, err := s.listUpstream(ctx, configMaps)
 	return list.RV(), err
 }
 
 // list returns upstream's current state of the objects that the clients select.
-func (s *story) list(ctx context.Context) (state, error) {
-	held := state{}
-	for _, k := range kinds {
-		list, err := s.ask(ctx, k)
+func (s *scenario) list(ctx context.Context) (state, error) {
+	cached := state{}
+	for _, k := range resources {
+		list, err := s.listUpstream(ctx, k)
 		if err != nil {
 			return nil, err
 		}
-		held[k.plural] = map[string]uint64{}
+		cached[k.plural] = map[string]uint64{}
 		for _, item := range list.Items {
 			object, err := client.ParseObject(item)
 			if err != nil {
 				return nil, err
 			}
-			held[k.plural][object.Key()] = object.RV()
+			cached[k.plural][object.Key()] = object.RV()
 		}
 	}
-	return held, nil
+	return cached, nil
 }
 
-func (s *story) ask(ctx context.Context, k kind) (client.List, error) {
+func (s *scenario) listUpstream(ctx context.Context, k resource) (client.List, error) {
 	admin := plane.Upstream(cluster.AdminToken, "clients-suite")
 	defer admin.Close()
-	answer, err := admin.Send(ctx, client.Request{Path: k.path(s.space)})
+	response, err := admin.Send(ctx, client.Request{Path: k.path(s.ns)})
 	if err != nil {
 		return client.List{}, err
 	}
-	return client.ParseList(answer.Body)
+	return client.ParseList(response.Body)
 }

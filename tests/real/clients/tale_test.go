@@ -9,65 +9,65 @@ import (
 	"sync"
 )
 
-// what is the type of an event that a client reports.
-type what string
+// typ is the type of an event that a client reports.
+type typ string
 
 // A list is reported as listing, then listed for each object, then synced; dropped is an object that a relist
 // found missing. Watch events are applied or deleted. expired is a 410, and failed is any other error, which
 // the client must handle itself.
 const (
-	listing what = "listing"
-	listed  what = "listed"
-	synced  what = "synced"
-	dropped what = "dropped"
-	applied what = "applied"
-	deleted what = "deleted"
-	expired what = "expired"
-	failed  what = "failed"
+	listing typ = "listing"
+	listed  typ = "listed"
+	synced  typ = "synced"
+	dropped typ = "dropped"
+	applied typ = "applied"
+	deleted typ = "deleted"
+	expired typ = "expired"
+	failed  typ = "failed"
 )
 
-// shown is one event that a client reported.
-type shown struct {
-	Kind string `json:"kind"` // plural resource name
-	What what   `json:"what"`
-	Key  string `json:"key"`
-	RV   uint64 `json:"rv,string"`
-	Why  string `json:"why"`
+// clientEvent is one event that a client reported.
+type clientEvent struct {
+	Kind   string `json:"kind"` // plural resource name
+	Type   typ    `json:"what"`
+	Key    string `json:"key"`
+	RV     uint64 `json:"rv,string"`
+	Reason string `json:"why"`
 
-	chapter int
+	phase int
 }
 
-func (s shown) String() string {
-	return fmt.Sprintf("%s %s %s at %d %s", s.Kind, s.What, s.Key, s.RV, s.Why)
+func (s clientEvent) String() string {
+	return fmt.Sprintf("%s %s %s at %d %s", s.Kind, s.Type, s.Key, s.RV, s.Reason)
 }
 
-// tale is a client's event log.
-type tale struct {
+// eventLog is a client's event log.
+type eventLog struct {
 	mu      sync.Mutex
-	chapter int
-	shown   []shown
+	phase   int
+	entries []clientEvent
 }
 
-func (t *tale) tell(s shown) {
+func (t *eventLog) add(s clientEvent) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s.chapter = t.chapter
-	t.shown = append(t.shown, s)
+	s.phase = t.phase
+	t.entries = append(t.entries, s)
 }
 
-// turn begins the next chapter.
-func (t *tale) turn() {
+// nextPhase begins the next chapter.
+func (t *eventLog) nextPhase() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.chapter++
+	t.phase++
 }
 
-// of returns the events for one resource.
-func (t *tale) of(k kind) []shown {
+// forResource returns the events for one resource.
+func (t *eventLog) forResource(k resource) []clientEvent {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var all []shown
-	for _, s := range t.shown {
+	var all []clientEvent
+	for _, s := range t.entries {
 		if s.Kind == k.plural {
 			all = append(all, s)
 		}
@@ -76,38 +76,38 @@ func (t *tale) of(k kind) []shown {
 }
 
 // newest returns the highest revision reported for a resource.
-func (t *tale) newest(k kind) uint64 {
+func (t *eventLog) newest(k resource) uint64 {
 	newest := uint64(0)
-	for _, s := range t.of(k) {
+	for _, s := range t.forResource(k) {
 		newest = max(newest, s.RV)
 	}
 	return newest
 }
 
-// sum replays the log and returns the resulting state.
-func (t *tale) sum() state {
+// replay replays the log and returns the resulting state.
+func (t *eventLog) replay() state {
 	sum := state{}
-	for _, k := range kinds {
-		held := map[string]uint64{}
-		for _, s := range t.of(k) {
-			switch s.What {
+	for _, k := range resources {
+		cached := map[string]uint64{}
+		for _, s := range t.forResource(k) {
+			switch s.Type {
 			case listing:
-				clear(held)
+				clear(cached)
 			case listed, applied:
-				held[s.Key] = s.RV
+				cached[s.Key] = s.RV
 			case deleted, dropped:
-				delete(held, s.Key)
+				delete(cached, s.Key)
 			case synced, expired, failed:
 			}
 		}
-		sum[k.plural] = held
+		sum[k.plural] = cached
 	}
 	return sum
 }
 
 // difference returns an error that describes the first difference between two states, or nil.
 func difference(got, want state) error {
-	for _, k := range kinds {
+	for _, k := range resources {
 		if maps.Equal(got[k.plural], want[k.plural]) {
 			continue
 		}
@@ -122,16 +122,16 @@ func difference(got, want state) error {
 	return nil
 }
 
-// count formats the number of events by chapter and type.
-func (t *tale) count() string {
+// summary formats the number of events by chapter and type.
+func (t *eventLog) summary() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	counts := make([]map[what]int, t.chapter+1)
-	for _, s := range t.shown {
-		if counts[s.chapter] == nil {
-			counts[s.chapter] = map[what]int{}
+	counts := make([]map[typ]int, t.phase+1)
+	for _, s := range t.entries {
+		if counts[s.phase] == nil {
+			counts[s.phase] = map[typ]int{}
 		}
-		counts[s.chapter][s.What]++
+		counts[s.phase][s.Type]++
 	}
 	return fmt.Sprint(counts)
 }

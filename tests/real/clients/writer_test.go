@@ -15,8 +15,8 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// kind is a namespaced resource and the clients' selector for it.
-type kind struct {
+// resource is a namespaced resource and the clients' selector for it.
+type resource struct {
 	plural, root string
 	apiVersion   string
 	name         string
@@ -24,21 +24,21 @@ type kind struct {
 }
 
 var (
-	configMaps = kind{"configmaps", "/api/v1", "v1", "ConfigMap", "left"}
-	gauges     = kind{"gauges", "/apis/metering.weir.test/v1", "metering.weir.test/v1", "Gauge", ""}
-	kinds      = []kind{configMaps, gauges}
+	configMaps = resource{"configmaps", "/api/v1", "v1", "ConfigMap", "left"}
+	gauges     = resource{"gauges", "/apis/metering.weir.test/v1", "metering.weir.test/v1", "Gauge", ""}
+	resources  = []resource{configMaps, gauges}
 )
 
 // path returns the collection path with the clients' selector.
-func (k kind) path(space string) string {
-	path := client.CollectionPath(k.root, space, k.plural)
+func (k resource) path(ns string) string {
+	path := client.CollectionPath(k.root, ns, k.plural)
 	if k.side != "" {
 		path += "?labelSelector=side%3D" + k.side
 	}
 	return path
 }
 
-func (k kind) takes(side string) bool { return side != "" && (k.side == "" || k.side == side) }
+func (k resource) matches(side string) bool { return side != "" && (k.side == "" || k.side == side) }
 
 // state holds object revisions by plural resource name and namespace/name.
 type state map[string]map[string]uint64
@@ -52,31 +52,31 @@ type change struct {
 	before, after bool
 }
 
-// written is an object's state after its last write.
-type written struct {
+// objectState is an object's state after its last write.
+type objectState struct {
 	side string // "" if the object does not exist
 	rv   uint64
 }
 
 // writer writes sequentially and directly to upstream, and logs every change.
 type writer struct {
-	space    string
+	ns       string
 	random   *rand.Rand
 	upstream *client.Client
 	count    int
 
 	mu      sync.Mutex
-	objects map[string]map[string]written // by plural and key
-	log     map[string][]change           // by plural
+	objects map[string]map[string]objectState // by plural and key
+	log     map[string][]change               // by plural
 }
 
-// names is the maximum number of objects per resource.
-const names = 24
+// maxObjects is the maximum number of objects per resource.
+const maxObjects = 24
 
-func newWriter(space string, seed uint64) *writer {
-	w := &writer{space: space, random: rand.New(rand.NewPCG(seed, 0)), objects: map[string]map[string]written{}, log: map[string][]change{}}
-	for _, k := range kinds {
-		w.objects[k.plural] = map[string]written{}
+func newWriter(ns string, seed uint64) *writer {
+	w := &writer{ns: ns, random: rand.New(rand.NewPCG(seed, 0)), objects: map[string]map[string]objectState{}, log: map[string][]change{}}
+	for _, k := range resources {
+		w.objects[k.plural] = map[string]objectState{}
 	}
 	w.connect()
 	return w
@@ -87,8 +87,8 @@ func (w *writer) connect() { w.upstream = plane.Upstream(cluster.AdminToken, "cl
 
 // populate creates all objects.
 func (w *writer) populate(ctx context.Context) error {
-	for _, k := range kinds {
-		for number := range names {
+	for _, k := range resources {
+		for number := range maxObjects {
 			if err := w.change(ctx, k, number); err != nil {
 				return err
 			}
@@ -97,8 +97,8 @@ func (w *writer) populate(ctx context.Context) error {
 	return nil
 }
 
-// until writes at a low, fixed rate until over is closed and the minimum number of writes is done.
-func (w *writer) until(ctx context.Context, over <-chan struct{}, least int) error {
+// writeUntil writes at a low, fixed rate until over is closed and the minimum number of writes is done.
+func (w *writer) writeUntil(ctx context.Context, done <-chan struct{}, minimum int) error {
 	const between = 20 * time.Millisecond
 	tick := time.NewTicker(between)
 	defer tick.Stop()
@@ -109,13 +109,13 @@ func (w *writer) until(ctx context.Context, over <-chan struct{}, least int) err
 		case <-tick.C:
 		}
 		select {
-		case <-over:
-			if written >= least {
+		case <-done:
+			if written >= minimum {
 				return nil
 			}
 		default:
 		}
-		if err := w.change(ctx, kinds[w.random.IntN(len(kinds))], w.random.IntN(names)); err != nil {
+		if err := w.change(ctx, resources[w.random.IntN(len(resources))], w.random.IntN(maxObjects)); err != nil {
 			return err
 		}
 	}
@@ -123,32 +123,32 @@ func (w *writer) until(ctx context.Context, over <-chan struct{}, least int) err
 
 // change creates a missing object. It deletes an existing one 20% of the time, and otherwise updates it with
 // a random "side" label.
-func (w *writer) change(ctx context.Context, k kind, number int) error {
-	collection := client.CollectionPath(k.root, w.space, k.plural)
+func (w *writer) change(ctx context.Context, k resource, number int) error {
+	collection := client.CollectionPath(k.root, w.ns, k.plural)
 	name := fmt.Sprintf("o-%d", number)
-	key := w.space + "/" + name
+	key := w.ns + "/" + name
 	before := w.objects[k.plural][key]
-	after := written{side: []string{"left", "right"}[w.random.IntN(2)]}
+	after := objectState{side: []string{"left", "right"}[w.random.IntN(2)]}
 	w.count++
 	meta := fmt.Sprintf(`"labels":{"side":%q},"annotations":{"count":"%d"}`, after.side, w.count)
 	const remove = 5
-	var answer client.Response
+	var response client.Response
 	var err error
 	switch {
 	case before.side == "":
 		body := fmt.Appendf(nil, `{"apiVersion":%q,"kind":%q,"metadata":{"name":%q,%s}}`, k.apiVersion, k.name, name, meta)
-		answer, err = w.upstream.Write(ctx, http.MethodPost, collection, body)
+		response, err = w.upstream.Write(ctx, http.MethodPost, collection, body)
 	case w.random.IntN(remove) == 0:
 		after.side = ""
-		answer, err = w.upstream.Write(ctx, http.MethodDelete, collection+"/"+name, nil)
+		response, err = w.upstream.Write(ctx, http.MethodDelete, collection+"/"+name, nil)
 	default:
-		answer, err = w.upstream.Write(ctx, http.MethodPatch, collection+"/"+name, fmt.Appendf(nil, `{"metadata":{%s}}`, meta))
+		response, err = w.upstream.Write(ctx, http.MethodPatch, collection+"/"+name, fmt.Appendf(nil, `{"metadata":{%s}}`, meta))
 	}
 	if err != nil {
 		return err
 	}
 	if after.side != "" {
-		object, err := client.ParseObject(answer.Body)
+		object, err := client.ParseObject(response.Body)
 		if err != nil {
 			return err
 		}
@@ -157,7 +157,7 @@ func (w *writer) change(ctx context.Context, k kind, number int) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.objects[k.plural][key] = after
-	w.log[k.plural] = append(w.log[k.plural], change{key, after.rv, k.takes(before.side), k.takes(after.side)})
+	w.log[k.plural] = append(w.log[k.plural], change{key, after.rv, k.matches(before.side), k.matches(after.side)})
 	return nil
 }
 
@@ -166,10 +166,10 @@ func (w *writer) state() state {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := state{}
-	for _, k := range kinds {
+	for _, k := range resources {
 		now[k.plural] = map[string]uint64{}
 		for key, object := range w.objects[k.plural] {
-			if k.takes(object.side) {
+			if k.matches(object.side) {
 				now[k.plural][key] = object.rv
 			}
 		}
@@ -178,7 +178,7 @@ func (w *writer) state() state {
 }
 
 // newest returns the latest acknowledged revision of a resource.
-func (w *writer) newest(k kind) uint64 {
+func (w *writer) newest(k resource) uint64 {
 	newest := uint64(0)
 	for _, c := range w.logged()[k.plural] {
 		newest = max(newest, c.rv)

@@ -16,8 +16,8 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// pairs are the owner and dependent kinds under test: built-in and custom, namespaced and cluster-scoped.
-var pairs = [][2]kind{
+// ownerDependentKinds are the owner and dependent kinds under test: built-in and custom, namespaced and cluster-scoped.
+var ownerDependentKinds = [][2]kind{
 	{configMaps, secrets}, {deployments, replicaSets}, {replicaSets, pods}, {services, roles},
 	{configMaps, gauges}, {gauges, configMaps}, {gauges, gauges}, {depots, gauges}, {depots, depots},
 }
@@ -30,7 +30,7 @@ type family struct {
 	shared, kept object    // owned by both, and by other only
 }
 
-func (s *space) newFamily(number int, owner, child kind) family {
+func (s *fixture) newFamily(number int, owner, child kind) family {
 	named := func(role string) string { return fmt.Sprintf("%s-%d-%s", role, number, s.name) }
 	var f family
 	f.owner, f.other = s.create(owner, named("owner")), s.create(owner, named("other"))
@@ -38,7 +38,7 @@ func (s *space) newFamily(number int, owner, child kind) family {
 		f.children[i] = s.create(child, named(fmt.Sprint("child-", i)), f.owner)
 	}
 	grandchild := configMaps
-	if child.cluster {
+	if child.clusterScoped {
 		grandchild = depots
 	}
 	f.grandchild = s.create(grandchild, named("grandchild"), f.children[0])
@@ -48,37 +48,37 @@ func (s *space) newFamily(number int, owner, child kind) family {
 
 // cascade creates a family per pair, waits until the garbage collector has seen them, deletes the owners, and
 // checks the outcome.
-func cascade(t *testing.T, how metav1.DeletionPropagation, expect func(*space, family)) (*space, []family) {
-	s := newSpace(t)
+func cascade(t *testing.T, policy metav1.DeletionPropagation, expect func(*fixture, family)) (*fixture, []family) {
+	s := newFixture(t)
 	var families []family
-	for i, pair := range pairs {
+	for i, pair := range ownerDependentKinds {
 		families = append(families, s.newFamily(i, pair[0], pair[1]))
 	}
-	s.seen(patience+looks, s.kinds...)
+	s.awaitObserved(waitTimeout+discoveryInterval, s.kinds...)
 	for _, f := range families {
-		s.goes(f.owner)
-		s.stays(f.shared, f.other)
+		s.expectDeleted(f.owner)
+		s.expectKept(f.shared, f.other)
 		expect(s, f)
-		s.delete(f.owner, how)
+		s.delete(f.owner, policy)
 	}
-	s.judge()
+	s.verify()
 	return s, families
 }
 
 // TestBackgroundDeletion checks that sole dependents are deleted and shared ones lose an owner reference.
 func TestBackgroundDeletion(t *testing.T) {
 	t.Parallel()
-	cascade(t, metav1.DeletePropagationBackground, func(s *space, f family) {
-		s.goes(f.children[0], f.children[1], f.grandchild)
+	cascade(t, metav1.DeletePropagationBackground, func(s *fixture, f family) {
+		s.expectDeleted(f.children[0], f.children[1], f.grandchild)
 	})
 }
 
 // TestOrphanDeletion checks that only the owner is deleted.
 func TestOrphanDeletion(t *testing.T) {
 	t.Parallel()
-	cascade(t, metav1.DeletePropagationOrphan, func(s *space, f family) {
-		s.stays(f.children[0])
-		s.stays(f.children[1])
+	cascade(t, metav1.DeletePropagationOrphan, func(s *fixture, f family) {
+		s.expectKept(f.children[0])
+		s.expectKept(f.children[1])
 	})
 }
 
@@ -88,14 +88,14 @@ func TestForegroundDeletion(t *testing.T) {
 	upstream := plane.Upstream(cluster.AdminToken, "weir-suite/"+t.Name())
 	t.Cleanup(upstream.Close)
 	histories := map[string]*record.Recorder{}
-	for _, k := range append(slices.Clone(inNamespaces), depots) {
+	for _, k := range append(slices.Clone(namespacedKinds), depots) {
 		histories[k.plural] = record.Start(t, upstream, k.path())
 	}
-	_, families := cascade(t, metav1.DeletePropagationForeground, func(s *space, f family) {
-		s.goes(f.children[0], f.children[1], f.grandchild)
+	_, families := cascade(t, metav1.DeletePropagationForeground, func(s *fixture, f family) {
+		s.expectDeleted(f.children[0], f.children[1], f.grandchild)
 	})
 	deletion := func(o object) (at uint64) {
-		wait.Eventually(t, "the record of "+o.key(), patience, func() error {
+		wait.Eventually(t, "the record of "+o.key(), waitTimeout, func() error {
 			at = deletedAt(histories[o.plural].History, o)
 			if at == 0 {
 				return errors.New("not deleted in it")

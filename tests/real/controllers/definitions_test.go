@@ -18,8 +18,8 @@ import (
 
 var definitions = schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"}
 
-// floats is a custom resource whose CRD is repeatedly created and deleted.
-var floats = kind{
+// transientKind is a custom resource whose CRD is repeatedly created and deleted.
+var transientKind = kind{
 	GroupVersionKind: schema.GroupVersionKind{Group: "passing.weir.test", Version: "v1", Kind: "Float"}, plural: "floats",
 }
 
@@ -28,30 +28,30 @@ var floats = kind{
 // start and stop with the CRD. Objects with a live owner must survive each round.
 func TestDefinitionsComeAndGo(t *testing.T) {
 	t.Parallel()
-	s := newSpace(t)
-	k, lasting := floats, s.kinds
-	for turn := range 2 {
-		s.define(k, turn)
-		s.kinds = append(slices.Clone(lasting), k)
-		first, second := s.newFamily(3*turn, k, configMaps), s.newFamily(3*turn+1, configMaps, k)
-		third := s.newFamily(3*turn+2, k, k)
-		s.seen(looks+patience, s.kinds...)
+	s := newFixture(t)
+	k, surviving := transientKind, s.kinds
+	for iteration := range 2 {
+		s.createCRD(k, iteration)
+		s.kinds = append(slices.Clone(surviving), k)
+		first, second := s.newFamily(3*iteration, k, configMaps), s.newFamily(3*iteration+1, configMaps, k)
+		third := s.newFamily(3*iteration+2, k, k)
+		s.awaitObserved(discoveryInterval+waitTimeout, s.kinds...)
 		for _, f := range []family{first, second, third} {
-			s.goes(f.owner, f.children[0], f.children[1], f.grandchild)
-			s.stays(f.shared, f.other)
+			s.expectDeleted(f.owner, f.children[0], f.children[1], f.grandchild)
+			s.expectKept(f.shared, f.other)
 			s.delete(f.owner, metav1.DeletePropagationBackground)
 		}
-		s.judge()
-		s.undefine(k, first, second, third)
-		s.kinds = lasting
-		s.judge()
+		s.verify()
+		s.deleteCRD(k, first, second, third)
+		s.kinds = surviving
+		s.verify()
 	}
 }
 
-// define creates a CRD and waits until both instances serve it.
-func (s *space) define(k kind, turn int) {
+// createCRD creates a CRD and waits until both instances serve it.
+func (s *fixture) createCRD(k kind, iteration int) {
 	s.Helper()
-	field := fmt.Sprint("side", turn)
+	field := fmt.Sprint("side", iteration)
 	definition := map[string]any{
 		"apiVersion": definitions.GroupVersion().String(), "kind": "CustomResourceDefinition",
 		"metadata": map[string]any{"name": k.plural + "." + k.Group},
@@ -75,34 +75,34 @@ func (s *space) define(k kind, turn int) {
 	}
 	for _, instance := range plane.Instances {
 		upstream := dial(s, instance.Direct())
-		wait.Eventually(s, instance.Name+" serves "+k.plural, patience, func() error {
-			_, err := s.of(upstream, k).List(s.Context(), metav1.ListOptions{})
+		wait.Eventually(s, instance.Name+" serves "+k.plural, waitTimeout, func() error {
+			_, err := s.resourceClient(upstream, k).List(s.Context(), metav1.ListOptions{})
 			return err
 		})
 	}
 }
 
-// undefine deletes a CRD, and upstream deletes its objects. Their dependents may or may not be collected,
+// deleteCRD deletes a CRD, and upstream deletes its objects. Their dependents may or may not be collected,
 // because the collector may look up an owner whose kind is already gone, so undefine deletes those first.
-func (s *space) undefine(k kind, families ...family) {
+func (s *fixture) deleteCRD(k kind, families ...family) {
 	s.Helper()
 	for _, f := range families {
 		for _, o := range []object{f.kept, f.shared} {
 			s.delete(o, metav1.DeletePropagationBackground)
-			s.goes(o)
+			s.expectDeleted(o)
 		}
 	}
 	for _, f := range families {
 		if f.other.plural == k.plural {
-			s.goes(f.other)
+			s.expectDeleted(f.other)
 		}
 	}
 	name := k.plural + "." + k.Group
 	if err := s.weir.Resource(definitions).Delete(s.Context(), name, metav1.DeleteOptions{}); err != nil {
 		s.Fatal(err)
 	}
-	wait.Eventually(s, "the definition is gone", patience, func() error {
-		_, err := s.truth.Resource(definitions).Get(s.Context(), name, metav1.GetOptions{})
+	wait.Eventually(s, "the definition is gone", waitTimeout, func() error {
+		_, err := s.upstream.Resource(definitions).Get(s.Context(), name, metav1.GetOptions{})
 		if err == nil {
 			return fmt.Errorf("%s is there", name)
 		}

@@ -9,9 +9,9 @@ import (
 // kind is a resource whose objects are used as owners or dependents.
 type kind struct {
 	schema.GroupVersionKind
-	plural  string
-	cluster bool           // cluster-scoped
-	content map[string]any // required fields
+	plural        string
+	clusterScoped bool           // cluster-scoped
+	content       map[string]any // required fields
 }
 
 func (k kind) resource() schema.GroupVersionResource { return k.GroupVersion().WithResource(k.plural) }
@@ -45,7 +45,7 @@ func builtIn(group, name, plural string, content map[string]any) kind {
 
 func metering(name, plural string, cluster bool) kind {
 	version := schema.GroupVersion{Group: "metering.weir.test", Version: "v1"}
-	return kind{GroupVersionKind: version.WithKind(name), plural: plural, cluster: cluster}
+	return kind{GroupVersionKind: version.WithKind(name), plural: plural, clusterScoped: cluster}
 }
 
 var (
@@ -60,7 +60,7 @@ var (
 	depots      = metering("Depot", "depots", true)
 )
 
-// inNamespaces are the namespaced kinds that the tests create.
-var inNamespaces = []kind{configMaps, secrets, services, pods, deployments, replicaSets, roles, gauges}
+// namespacedKinds are the namespaced kinds that the tests create.
+var namespacedKinds = []kind{configMaps, secrets, services, pods, deployments, replicaSets, roles, gauges}
 
 var namespaces = schema.GroupVersionResource{Version: "v1", Resource: "namespaces"}

@@ -17,13 +17,13 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// lineage is the current ownership graph. Deleted owners and their sole dependents are removed from it.
-type lineage struct {
-	*space
+// ownerGraph is the current ownership graph. Deleted owners and their sole dependents are removed from it.
+type ownerGraph struct {
+	*fixture
 	*rand.Rand
-	owners     []object
-	dependents []*dependent
-	made, dead int
+	owners           []object
+	dependents       []*dependent
+	created, deleted int
 }
 
 type dependent struct {
@@ -31,60 +31,60 @@ type dependent struct {
 	owners []object
 }
 
-// birth creates an owner and, immediately after, dependents of other kinds. The collector watches each kind
+// createOwner creates an owner and, immediately after, dependents of other kinds. The collector watches each kind
 // separately, so it often sees a dependent first and then checks whether the owner exists.
-func (l *lineage) birth(k kind, name string) {
+func (l *ownerGraph) createOwner(k kind, name string) {
 	owner := l.create(k, name)
 	for range 1 + l.IntN(3) {
 		owners := []object{owner}
 		if len(l.owners) > 0 && l.IntN(3) == 0 {
 			owners = append(owners, l.owners[l.IntN(len(l.owners))])
 		}
-		l.made++
+		l.created++
 		child := []kind{configMaps, secrets, roles, gauges, pods}[l.IntN(5)]
-		name := fmt.Sprintf("child-%d", l.made)
+		name := fmt.Sprintf("child-%d", l.created)
 		l.dependents = append(l.dependents, &dependent{l.create(child, name, owners...), owners})
 	}
 	l.owners = append(l.owners, owner)
 }
 
-// death deletes an owner and expects its sole dependents to be collected.
-func (l *lineage) death(number int, how metav1.DeletionPropagation) object {
+// deleteOwner deletes an owner and expects its sole dependents to be collected.
+func (l *ownerGraph) deleteOwner(number int, policy metav1.DeletionPropagation) object {
 	dead := l.owners[number]
 	l.owners = slices.Delete(l.owners, number, number+1)
-	l.delete(dead, how)
-	l.goes(dead)
-	l.dead++
+	l.delete(dead, policy)
+	l.expectDeleted(dead)
+	l.deleted++
 	l.dependents = slices.DeleteFunc(l.dependents, func(d *dependent) bool {
 		isDead := func(o object) bool { return o.GetUID() == dead.GetUID() }
 		if !slices.ContainsFunc(d.owners, isDead) {
 			return false
 		}
 		if d.owners = slices.DeleteFunc(slices.Clone(d.owners), isDead); len(d.owners) == 0 {
-			l.goes(d.object)
+			l.expectDeleted(d.object)
 			return true
 		}
-		l.stays(d.object, d.owners...)
+		l.expectKept(d.object, d.owners...)
 		return false
 	})
 	return dead
 }
 
 // step performs one random operation. A recreated owner has the same name but none of its old dependents.
-func (l *lineage) step() {
+func (l *ownerGraph) step() {
 	number := l.IntN(len(l.owners) + 1)
 	switch chance := l.IntN(10); {
 	case chance < 6 || number == len(l.owners):
-		l.made++
+		l.created++
 		k := []kind{configMaps, gauges, deployments, services, depots}[l.IntN(5)]
-		l.birth(k, fmt.Sprintf("parent-%d-%s", l.made, l.name))
+		l.createOwner(k, fmt.Sprintf("parent-%d-%s", l.created, l.name))
 	case chance < 7:
-		l.death(number, metav1.DeletePropagationForeground)
+		l.deleteOwner(number, metav1.DeletePropagationForeground)
 	case chance < 9:
-		l.death(number, metav1.DeletePropagationBackground)
+		l.deleteOwner(number, metav1.DeletePropagationBackground)
 	default:
-		dead := l.death(number, metav1.DeletePropagationBackground)
-		l.birth(dead.kind, dead.GetName())
+		dead := l.deleteOwner(number, metav1.DeletePropagationBackground)
+		l.createOwner(dead.kind, dead.GetName())
 	}
 }
 
@@ -94,27 +94,27 @@ func (l *lineage) step() {
 func TestWhatLivesIsNotCollected(t *testing.T) {
 	t.Parallel()
 	seed := modes.Seed()
-	s := newSpace(t)
-	s.seen(patience+looks, s.kinds...)
-	s.weir = s.truth // instance b never lags
-	l := &lineage{space: s, Rand: rand.New(rand.NewPCG(seed, 1))}
+	s := newFixture(t)
+	s.awaitObserved(waitTimeout+discoveryInterval, s.kinds...)
+	s.weir = s.upstream // instance b never lags
+	l := &ownerGraph{fixture: s, Rand: rand.New(rand.NewPCG(seed, 1))}
 	length := 15 * time.Second
 	if modes.IsLong() {
 		length = 3 * time.Minute
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), length)
 	defer cancel()
-	var weather sync.WaitGroup
-	weather.Go(func() { lag(ctx, t, rand.New(rand.NewPCG(seed, 2))) })
+	var faultCtx sync.WaitGroup
+	faultCtx.Go(func() { lag(ctx, t, rand.New(rand.NewPCG(seed, 2))) })
 	for ctx.Err() == nil {
 		l.step()
 	}
-	weather.Wait()
-	t.Logf("%d objects of %d lines, %d owners deleted", l.made, len(l.owners)+l.dead, l.dead)
-	if l.dead < 20 {
-		t.Errorf("%d deletions of owners are too few to show anything", l.dead)
+	faultCtx.Wait()
+	t.Logf("%d objects of %d lines, %d owners deleted", l.created, len(l.owners)+l.deleted, l.deleted)
+	if l.deleted < 20 {
+		t.Errorf("%d deletions of owners are too few to show anything", l.deleted)
 	}
-	s.judge()
+	s.verify()
 }
 
 // lag alternates between a random etcd delay for instance A, held for 500 ms, and freezing it briefly.

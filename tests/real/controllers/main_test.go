@@ -19,7 +19,7 @@ var plane *cluster.Cluster
 
 func TestMain(m *testing.M) {
 	modes.SetParallelism(12)
-	os.Exit(cluster.Run(behindWeir{m}, start))
+	os.Exit(cluster.Run(withControllers{m}, start))
 }
 
 func start(ctx context.Context) (*cluster.Cluster, error) {
@@ -28,10 +28,10 @@ func start(ctx context.Context) (*cluster.Cluster, error) {
 	return plane, err
 }
 
-// behindWeir runs the tests while the controllers run.
-type behindWeir struct{ tests *testing.M }
+// withControllers runs the tests while the controllers run.
+type withControllers struct{ tests *testing.M }
 
-func (b behindWeir) Run() int {
+func (b withControllers) Run() int {
 	manager, err := plane.StartGarbageCollector(plane.Weir.Endpoint(0), modes.IsLong())
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "start of the controllers:", err)

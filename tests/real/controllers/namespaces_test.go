@@ -17,36 +17,36 @@ import (
 )
 
 const (
-	contents  = 8 // objects per kind in a namespace
-	crowd     = 12
-	finalizer = "weir.test/held"
+	objectsPerKind = 8 // objects per kind in a namespace
+	namespaceCount = 12
+	finalizer      = "weir.test/held"
 )
 
 // TestNamespacesGoWithTheirContents deletes namespaces with objects of every kind while a writer keeps
 // creating more. Reporting a namespace as empty too early would leave unreachable objects.
 func TestNamespacesGoWithTheirContents(t *testing.T) {
 	t.Parallel()
-	neighbour := newSpace(t)
+	neighbour := newFixture(t)
 	neighbour.fill()
-	doomed := make([]*space, crowd)
+	toDelete := make([]*fixture, namespaceCount)
 	var working sync.WaitGroup
-	for i := range doomed {
-		doomed[i] = newSpace(t)
-		working.Go(doomed[i].fill)
+	for i := range toDelete {
+		toDelete[i] = newFixture(t)
+		working.Go(toDelete[i].fill)
 	}
 	working.Wait()
-	for _, s := range doomed {
-		working.Go(s.writeOn)
+	for _, s := range toDelete {
+		working.Go(s.createUntilTerminating)
 		s.deleteNamespace()
 	}
 	working.Wait()
-	for _, s := range doomed {
-		wait.Eventually(t, "namespace "+s.name+" is gone", 2*patience, s.namespaceGone)
-		for _, o := range s.remains() {
+	for _, s := range toDelete {
+		wait.Eventually(t, "namespace "+s.name+" is gone", 2*waitTimeout, s.namespaceGone)
+		for _, o := range s.remainingObjects() {
 			t.Errorf("%s outlived its namespace %s", o.key(), s.name)
 		}
 	}
-	neighbour.judgeLife()
+	neighbour.assertIntact()
 }
 
 // TestNamespaceWaitsForFinalizers checks that a finalizer on a built-in or custom object blocks namespace
@@ -56,40 +56,40 @@ func TestNamespaceWaitsForFinalizers(t *testing.T) {
 	for _, k := range []kind{configMaps, gauges} {
 		t.Run(k.Kind, func(t *testing.T) {
 			t.Parallel()
-			s := newSpace(t)
+			s := newFixture(t)
 			s.fill()
-			held := s.create(k, "held")
-			s.finalize(held, `["`+finalizer+`"]`)
+			state := s.create(k, "held")
+			s.finalize(state, `["`+finalizer+`"]`)
 			s.deleteNamespace()
-			wait.Eventually(t, "all the rest is gone", patience, func() error {
-				if left := s.remains(); len(left) != 1 || left[0].GetUID() != held.GetUID() {
+			wait.Eventually(t, "all the rest is gone", waitTimeout, func() error {
+				if left := s.remainingObjects(); len(left) != 1 || left[0].GetUID() != state.GetUID() {
 					return fmt.Errorf("%d objects, and not the held one alone", len(left))
 				}
 				return nil
 			})
-			wait.Eventually(t, "upstream is told what the namespace waits for", patience, s.waitsForFinalizer)
-			s.finalize(held, "null")
-			wait.Eventually(t, "the namespace is gone", patience, s.namespaceGone)
+			wait.Eventually(t, "upstream is told what the namespace waits for", waitTimeout, s.waitsForFinalizer)
+			s.finalize(state, "null")
+			wait.Eventually(t, "the namespace is gone", waitTimeout, s.namespaceGone)
 		})
 	}
 }
 
 // fill makes objects of every kind.
-func (s *space) fill() {
-	for _, k := range inNamespaces {
-		for i := range contents {
-			if _, err := s.attempt(k, fmt.Sprint("content-", i)); err != nil {
+func (s *fixture) fill() {
+	for _, k := range namespacedKinds {
+		for i := range objectsPerKind {
+			if _, err := s.tryCreate(k, fmt.Sprint("content-", i)); err != nil {
 				s.Errorf("create a %s in %s: %v", k.Kind, s.name, err)
 			}
 		}
 	}
 }
 
-// writeOn creates objects until upstream rejects one because the namespace is terminating.
-func (s *space) writeOn() {
+// createUntilTerminating creates objects until upstream rejects one because the namespace is terminating.
+func (s *fixture) createUntilTerminating() {
 	for i := 0; ; i++ {
-		k := inNamespaces[i%len(inNamespaces)]
-		_, err := s.attempt(k, fmt.Sprint("late-", i))
+		k := namespacedKinds[i%len(namespacedKinds)]
+		_, err := s.tryCreate(k, fmt.Sprint("late-", i))
 		if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
 			return
 		}
@@ -100,22 +100,22 @@ func (s *space) writeOn() {
 	}
 }
 
-func (s *space) finalize(o object, finalizers string) {
+func (s *fixture) finalize(o object, finalizers string) {
 	s.Helper()
 	patch := fmt.Appendf(nil, `{"metadata":{"finalizers":%s}}`, finalizers)
-	if _, err := s.of(s.weir, o.kind).Patch(s.Context(), o.GetName(), types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+	if _, err := s.resourceClient(s.weir, o.kind).Patch(s.Context(), o.GetName(), types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
 		s.Fatal(err)
 	}
 }
 
-func (s *space) deleteNamespace() {
+func (s *fixture) deleteNamespace() {
 	s.Helper()
 	if err := s.weir.Resource(namespaces).Delete(s.Context(), s.name, metav1.DeleteOptions{}); err != nil {
 		s.Fatal(err)
 	}
 }
 
-func (s *space) namespaceGone() error {
+func (s *fixture) namespaceGone() error {
 	now, err := s.namespace()
 	if apierrors.IsNotFound(err) {
 		return nil
@@ -126,12 +126,12 @@ func (s *space) namespaceGone() error {
 	return err
 }
 
-func (s *space) namespace() (*unstructured.Unstructured, error) {
-	return s.truth.Resource(namespaces).Get(s.Context(), s.name, metav1.GetOptions{})
+func (s *fixture) namespace() (*unstructured.Unstructured, error) {
+	return s.upstream.Resource(namespaces).Get(s.Context(), s.name, metav1.GetOptions{})
 }
 
 // waitsForFinalizer returns nil if the namespace has the NamespaceFinalizersRemaining condition.
-func (s *space) waitsForFinalizer() error {
+func (s *fixture) waitsForFinalizer() error {
 	now, err := s.namespace()
 	if err != nil {
 		return err
@@ -146,11 +146,11 @@ func (s *space) waitsForFinalizer() error {
 	return fmt.Errorf("conditions %v: %v", conditions, err)
 }
 
-// remains lists the namespace's objects of all kinds at upstream.
-func (s *space) remains() []object {
+// remainingObjects lists the namespace's objects of all kinds at upstream.
+func (s *fixture) remainingObjects() []object {
 	var all []object
-	for _, k := range inNamespaces {
-		list, err := s.of(s.truth, k).List(s.Context(), metav1.ListOptions{})
+	for _, k := range namespacedKinds {
+		list, err := s.resourceClient(s.upstream, k).List(s.Context(), metav1.ListOptions{})
 		if err != nil {
 			s.Error(err)
 			continue
@@ -162,8 +162,8 @@ func (s *space) remains() []object {
 	return all
 }
 
-// judgeLife asserts that all of the namespace's objects are intact.
-func (s *space) judgeLife() {
+// assertIntact asserts that all of the namespace's objects are intact.
+func (s *fixture) assertIntact() {
 	s.Helper()
 	if err := s.compare(); err != nil {
 		s.Errorf("in %s: %v", s.name, err)

@@ -26,17 +26,17 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// patience is the timeout for a controller to act on a known kind. For a new kind, add looks, the garbage
+// waitTimeout is the timeout for a controller to act on a known kind. For a new kind, add looks, the garbage
 // collector's discovery interval.
 const (
-	patience = time.Minute
-	looks    = 30 * time.Second
+	waitTimeout       = time.Minute
+	discoveryInterval = 30 * time.Second
 )
 
-// spaceLabel holds the test's namespace name, to identify its cluster-scoped objects.
-const spaceLabel = "weir.test/space"
+// namespaceLabel holds the test's namespace name, to identify its cluster-scoped objects.
+const namespaceLabel = "weir.test/space"
 
-var serial atomic.Int64
+var nextID atomic.Int64
 
 // object is one that a test made.
 type object struct {
@@ -47,37 +47,37 @@ type object struct {
 // key identifies an object within a test. Only owners' names are ever reused.
 func (o object) key() string { return o.plural + "/" + o.GetName() }
 
-// fate is an object's expected final state.
-type fate struct {
+// expectation is an object's expected final state.
+type expectation struct {
 	object
-	stays  bool
-	owners []object // expected owners, if it stays
+	survives bool
+	owners   []object // expected owners, if it stays
 }
 
-// space is one test's namespace and the expected fates of its objects.
-type space struct {
+// fixture is one test's namespace and the expected fates of its objects.
+type fixture struct {
 	*testing.T
-	name  string
-	weir  dynamic.Interface // client for writes, through weir like any other user's
-	truth dynamic.Interface
-	kinds []kind
-	fates map[string]fate
+	name     string
+	weir     dynamic.Interface // client for writes, through weir like any other user's
+	upstream dynamic.Interface
+	kinds    []kind
+	expected map[string]expectation
 }
 
-func newSpace(t *testing.T) *space {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	s := &space{
-		T:     t,
-		name:  fmt.Sprintf("space-%d", serial.Add(1)),
-		weir:  dial(t, plane.Weir.Endpoint(0)),
-		truth: dial(t, plane.B.Direct()),
-		kinds: append(slices.Clone(inNamespaces), depots),
-		fates: map[string]fate{},
+	s := &fixture{
+		T:        t,
+		name:     fmt.Sprintf("space-%d", nextID.Add(1)),
+		weir:     dial(t, plane.Weir.Endpoint(0)),
+		upstream: dial(t, plane.B.Direct()),
+		kinds:    append(slices.Clone(namespacedKinds), depots),
+		expected: map[string]expectation{},
 	}
 	namespace := unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": "v1", "kind": "Namespace", "metadata": map[string]any{"name": s.name},
 	}}
-	if _, err := s.truth.Resource(namespaces).Create(t.Context(), &namespace, metav1.CreateOptions{}); err != nil {
+	if _, err := s.upstream.Resource(namespaces).Create(t.Context(), &namespace, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	return s
@@ -95,42 +95,42 @@ func dial(t testing.TB, endpoint client.Endpoint) dynamic.Interface {
 	return c
 }
 
-// of is a kind's collection in the space.
-func (s *space) of(c dynamic.Interface, k kind) dynamic.ResourceInterface {
-	if k.cluster {
+// resourceClient is a kind's collection in the space.
+func (s *fixture) resourceClient(c dynamic.Interface, k kind) dynamic.ResourceInterface {
+	if k.clusterScoped {
 		return c.Resource(k.resource())
 	}
 	return c.Resource(k.resource()).Namespace(s.name)
 }
 
 // create creates an object with blockOwnerDeletion references to owners. By default it is expected to stay.
-func (s *space) create(k kind, name string, owners ...object) object {
+func (s *fixture) create(k kind, name string, owners ...object) object {
 	s.Helper()
-	o, err := s.attempt(k, name, owners...)
+	o, err := s.tryCreate(k, name, owners...)
 	if err != nil {
 		s.Fatalf("create %s %s: %v", k.Kind, name, err)
 	}
 	return o
 }
 
-func (s *space) attempt(k kind, name string, owners ...object) (object, error) {
+func (s *fixture) tryCreate(k kind, name string, owners ...object) (object, error) {
 	u := &unstructured.Unstructured{Object: map[string]any{}}
 	if k.content != nil {
 		u.Object = runtime.DeepCopyJSON(k.content)
 	}
 	u.SetGroupVersionKind(k.GroupVersionKind)
 	u.SetName(name)
-	u.SetLabels(map[string]string{spaceLabel: s.name})
-	if !k.cluster {
+	u.SetLabels(map[string]string{namespaceLabel: s.name})
+	if !k.clusterScoped {
 		u.SetNamespace(s.name)
 	}
 	u.SetOwnerReferences(references(owners))
-	made, err := s.of(s.weir, k).Create(s.Context(), u, metav1.CreateOptions{})
+	created, err := s.resourceClient(s.weir, k).Create(s.Context(), u, metav1.CreateOptions{})
 	if err != nil {
 		return object{}, err
 	}
-	o := object{k, made}
-	s.stays(o, owners...)
+	o := object{k, created}
+	s.expectKept(o, owners...)
 	return o, nil
 }
 
@@ -146,25 +146,27 @@ func references(owners []object) []metav1.OwnerReference {
 }
 
 // delete requests a deletion, which the garbage collector may have to complete.
-func (s *space) delete(o object, how metav1.DeletionPropagation) {
+func (s *fixture) delete(o object, policy metav1.DeletionPropagation) {
 	s.Helper()
 	uid := o.GetUID()
-	options := metav1.DeleteOptions{PropagationPolicy: &how, Preconditions: &metav1.Preconditions{UID: &uid}}
-	if err := s.of(s.weir, o.kind).Delete(s.Context(), o.GetName(), options); err != nil {
+	options := metav1.DeleteOptions{PropagationPolicy: &policy, Preconditions: &metav1.Preconditions{UID: &uid}}
+	if err := s.resourceClient(s.weir, o.kind).Delete(s.Context(), o.GetName(), options); err != nil {
 		s.Fatalf("delete %s: %v", o.key(), err)
 	}
 }
 
-func (s *space) stays(o object, owners ...object) { s.fates[o.key()] = fate{o, true, owners} }
-func (s *space) goes(all ...object) {
+func (s *fixture) expectKept(o object, owners ...object) {
+	s.expected[o.key()] = expectation{o, true, owners}
+}
+func (s *fixture) expectDeleted(all ...object) {
 	for _, o := range all {
-		s.fates[o.key()] = fate{object: o}
+		s.expected[o.key()] = expectation{object: o}
 	}
 }
 
-// seen waits until the garbage collector has observed all existing objects of the kinds. It processes each
+// awaitObserved waits until the garbage collector has observed all existing objects of the kinds. It processes each
 // kind in order, so once it deletes a probe object with a nonexistent owner it has seen everything earlier.
-func (s *space) seen(limit time.Duration, kinds ...kind) {
+func (s *fixture) awaitObserved(limit time.Duration, kinds ...kind) {
 	s.Helper()
 	var probes []object
 	for _, k := range kinds {
@@ -172,12 +174,12 @@ func (s *space) seen(limit time.Duration, kinds ...kind) {
 		absent.SetGroupVersionKind(configMaps.GroupVersionKind)
 		absent.SetName("absent")
 		absent.SetUID(uuid.NewUUID())
-		if k.cluster {
+		if k.clusterScoped {
 			absent.kind = depots
 			absent.SetGroupVersionKind(depots.GroupVersionKind)
 		}
-		probe := s.create(k, fmt.Sprintf("probe-%d", serial.Add(1)), absent)
-		s.goes(probe)
+		probe := s.create(k, fmt.Sprintf("probe-%d", nextID.Add(1)), absent)
+		s.expectDeleted(probe)
 		probes = append(probes, probe)
 	}
 	for _, probe := range probes {
@@ -186,8 +188,8 @@ func (s *space) seen(limit time.Duration, kinds ...kind) {
 }
 
 // absent returns nil if the object no longer exists at upstream, even if its name was reused.
-func (s *space) absent(o object) error {
-	now, err := s.of(s.truth, o.kind).Get(s.Context(), o.GetName(), metav1.GetOptions{})
+func (s *fixture) absent(o object) error {
+	now, err := s.resourceClient(s.upstream, o.kind).Get(s.Context(), o.GetName(), metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err), err == nil && now.GetUID() != o.GetUID():
 		return nil
@@ -197,39 +199,39 @@ func (s *space) absent(o object) error {
 	return fmt.Errorf("%s is there: deleted at %v, finalizers %v", o.key(), now.GetDeletionTimestamp(), now.GetFinalizers())
 }
 
-// judge waits until upstream has exactly the expected objects, and checks the deletions that were requested.
-func (s *space) judge() {
+// verify waits until upstream has exactly the expected objects, and checks the deletions that were requested.
+func (s *fixture) verify() {
 	s.Helper()
-	if err := wait.Within(patience, s.compare); err != nil {
-		s.judgeDeletions()
+	if err := wait.Within(waitTimeout, s.compare); err != nil {
+		s.verifyDeletions()
 		s.Fatalf("upstream holds not what it has to in %s: %v", s.name, err)
 	}
-	s.seen(patience, s.kinds...)
+	s.awaitObserved(waitTimeout, s.kinds...)
 	if err := s.compare(); err != nil {
 		s.Errorf("in %s, after it was right: %v", s.name, err)
 	}
-	s.judgeDeletions()
+	s.verifyDeletions()
 	assertMirrored(s)
 }
 
 // compare returns an error if upstream's objects differ from the expected ones.
-func (s *space) compare() error {
-	held := map[types.UID]bool{}
+func (s *fixture) compare() error {
+	state := map[types.UID]bool{}
 	var wrong []string
 	for _, k := range s.kinds {
-		list, err := s.of(s.truth, k).List(s.Context(), metav1.ListOptions{LabelSelector: spaceLabel + "=" + s.name})
+		list, err := s.resourceClient(s.upstream, k).List(s.Context(), metav1.ListOptions{LabelSelector: namespaceLabel + "=" + s.name})
 		if err != nil {
 			return err
 		}
 		for _, item := range list.Items {
-			held[item.GetUID()] = true
-			if fault := s.fault(object{k, &item}); fault != "" {
+			state[item.GetUID()] = true
+			if fault := s.mismatch(object{k, &item}); fault != "" {
 				wrong = append(wrong, fault)
 			}
 		}
 	}
-	for key, f := range s.fates {
-		if f.stays && !held[f.GetUID()] {
+	for key, f := range s.expected {
+		if f.survives && !state[f.GetUID()] {
 			wrong = append(wrong, key+" was deleted")
 		}
 	}
@@ -239,10 +241,10 @@ func (s *space) compare() error {
 	return nil
 }
 
-// fault describes how an existing object differs from its expected fate, or returns "".
-func (s *space) fault(o object) string {
-	f := s.fates[o.key()]
-	if !f.stays || f.GetUID() != o.GetUID() {
+// mismatch describes how an existing object differs from its expected fate, or returns "".
+func (s *fixture) mismatch(o object) string {
+	f := s.expected[o.key()]
+	if !f.survives || f.GetUID() != o.GetUID() {
 		return fmt.Sprintf("%s is still there, owned by %v", o.key(), o.GetOwnerReferences())
 	}
 	var owners, wanted []types.UID

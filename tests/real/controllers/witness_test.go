@@ -14,16 +14,16 @@ import (
 
 // The user names of the garbage collector and of the shared informers.
 const (
-	collector = "system:serviceaccount:kube-system:generic-garbage-collector"
-	manager   = "system:kube-controller-manager"
+	collectorUser = "system:serviceaccount:kube-system:generic-garbage-collector"
+	managerUser   = "system:kube-controller-manager"
 )
 
 var auditLog = sync.OnceValue(func() *audit.Log { return audit.NewLog(plane.Instances...) })
 
-// asked fences the audit logs and returns the matching requests.
-func asked(t testing.TB, filter audit.Filter) []audit.Entry {
+// auditedRequests fences the audit logs and returns the matching requests.
+func auditedRequests(t testing.TB, filter audit.Filter) []audit.Entry {
 	t.Helper()
-	auditLog().Fence(t, fmt.Sprintf("weir-fence-%d", serial.Add(1)))
+	auditLog().Fence(t, fmt.Sprintf("weir-fence-%d", nextID.Add(1)))
 	found, err := auditLog().Requests(filter)
 	if err != nil {
 		t.Fatal(err)
@@ -31,24 +31,24 @@ func asked(t testing.TB, filter audit.Filter) []audit.Entry {
 	return found
 }
 
-// judgeDeletions asserts that the garbage collector never tried to delete an object that must stay. Such a
+// verifyDeletions asserts that the garbage collector never tried to delete an object that must stay. Such a
 // request is wrong even if upstream rejected it because of a precondition.
-func (s *space) judgeDeletions() {
+func (s *fixture) verifyDeletions() {
 	s.Helper()
 	deleted := 0
 	for _, verb := range []string{"delete", "deletecollection"} {
-		for _, e := range asked(s, audit.Filter{User: collector, Verb: verb}) {
-			f, known := s.fates[e.ObjectRef.Resource+"/"+e.ObjectRef.Name]
-			if e.ObjectRef.Namespace != s.name && !(known && f.cluster && e.ObjectRef.Namespace == "") {
+		for _, e := range auditedRequests(s, audit.Filter{User: collectorUser, Verb: verb}) {
+			f, known := s.expected[e.ObjectRef.Resource+"/"+e.ObjectRef.Name]
+			if e.ObjectRef.Namespace != s.name && !(known && f.clusterScoped && e.ObjectRef.Namespace == "") {
 				continue
 			}
-			if deleted++; !known || f.stays {
+			if deleted++; !known || f.survives {
 				s.Errorf("the garbage collector wanted to delete what has to stay: %s", e)
 			}
 		}
 	}
 	if deleted == 0 {
-		s.Errorf("the garbage collector has deleted nothing in %s: is it the user %s?", s.name, collector)
+		s.Errorf("the garbage collector has deleted nothing in %s: is it the user %s?", s.name, collectorUser)
 	}
 }
 
@@ -60,7 +60,7 @@ func assertMirrored(t testing.TB) {
 	if plane.Weir.Plain {
 		return
 	}
-	for _, e := range asked(t, audit.Filter{User: manager}) {
+	for _, e := range auditedRequests(t, audit.Filter{User: managerUser}) {
 		reads := e.Verb == "watch" || e.Verb == "list" && strings.Contains(e.URI, "resourceVersion=")
 		if reads && !slices.Contains(unmirrored, e.ObjectRef.Resource) {
 			t.Errorf("upstream was asked for what weir mirrors: %s", e)
@@ -69,4 +69,4 @@ func assertMirrored(t testing.TB) {
 }
 
 // unmirrored are the resources that weir mirrors only if configured to, and the temporary CRD.
-var unmirrored = []string{"secrets", "leases", "events", floats.plural}
+var unmirrored = []string{"secrets", "leases", "events", transientKind.plural}

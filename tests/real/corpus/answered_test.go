@@ -21,24 +21,24 @@ import (
 // readPath matches an unambiguous resource path and captures the group, version, resource and name.
 var readPath = regexp.MustCompile(`^/(?:api|apis/([^/]+))/(v[^/]+)(?:/watch)?(?:/namespaces/[a-z0-9-]+)?/([a-z]+)(?:/([a-z0-9.-]+))?/?$`)
 
-// wrongHand describes a request that was forwarded although a mirror had to serve it, or returns "". A mirror
+// checkSource describes a request that was forwarded although a mirror had to serve it, or returns "". A mirror
 // must serve lists, watches and gets with a resourceVersion whenever upstream returns objects of a mirrored
 // resource in a supported encoding and weir can authorize the client.
-func (p *pair) wrongHand(ctx context.Context, r row, request compare.Request, pair pairOf) string {
+func (p *comparer) checkSource(ctx context.Context, r row, request compare.Request, pair responsePair) string {
 	by := pair.got.Header.Get(client.AnsweredByHeader)
 	if p.weir.Plain || client.FromMirror(pair.got.Header) || !p.isMirrored(r, request) {
 		return ""
 	}
-	shown, err := p.extentOf(ctx, r, pair.want)
+	shown, err := p.projectionOf(ctx, r, pair.want)
 	if err != nil {
 		return err.Error()
 	}
-	if shown == nothing {
+	if shown == noObjects {
 		return ""
 	}
 	switch by {
 	case "passed; too old":
-		if isBefore(request, since) {
+		if isBefore(request, fullHistoryRV) {
 			return ""
 		}
 	case "passed; not reached yet":
@@ -47,7 +47,7 @@ func (p *pair) wrongHand(ctx context.Context, r row, request compare.Request, pa
 			return ""
 		}
 	case "passed; encoding":
-		if shown == metadata && selectsBehindMetadata(request) {
+		if shown == metadataOnly && selectsOutsideMetadata(request) {
 			return ""
 		}
 	}
@@ -59,7 +59,7 @@ func TestWhoAnsweredIsNoticed(t *testing.T) {
 	if plane.Weir.Plain {
 		t.Skip("no mirror has to answer")
 	}
-	p := newPair(t)
+	p := newComparer(t)
 	const pods, partialPods = "/api/v1/pods?resourceVersion=0", `{"kind":"PartialObjectMetadataList","apiVersion":"meta.k8s.io/v1"}`
 	for _, c := range []struct {
 		path, media, accept, body string
@@ -83,13 +83,13 @@ func TestWhoAnsweredIsNoticed(t *testing.T) {
 		request := compare.Request{Method: r.method, Path: r.path, Header: r.header}
 		want := compare.Response{Status: http.StatusOK, Header: http.Header{"Content-Type": {c.media}}, Body: []byte(c.body), IsStream: request.IsWatch()}
 		got := compare.Response{Header: http.Header{client.AnsweredByHeader: {"passed; " + c.why}}}
-		if fault := p.wrongHand(t.Context(), r, request, pairOf{want: want, got: got}); (fault != "") != c.isWrong {
-			t.Errorf("%s as %s, passed for %s: %q", c.path, c.accept, c.why, fault)
+		if problem := p.checkSource(t.Context(), r, request, responsePair{want: want, got: got}); (problem != "") != c.isWrong {
+			t.Errorf("%s as %s, passed for %s: %q", c.path, c.accept, c.why, problem)
 		}
 	}
 }
 
-func (p *pair) isMirrored(r row, request compare.Request) bool {
+func (p *comparer) isMirrored(r row, request compare.Request) bool {
 	path, _, _ := strings.Cut(request.Path, "?")
 	parts := readPath.FindStringSubmatch(path)
 	if parts == nil || r.method != http.MethodGet || r.auth == "none" {
@@ -126,50 +126,50 @@ func isGet(request compare.Request) bool {
 
 // isBefore reports whether the request specifies a revision below bound.
 func isBefore(request compare.Request, bound uint64) bool {
-	revision := pinOf(request)
+	revision := exactRV(request)
 	if named, err := strconv.ParseUint(request.Option("resourceVersion"), 10, 64); err == nil && revision == 0 {
 		revision = named
 	}
 	return revision != 0 && revision < bound
 }
 
-// floor returns the highest revision that the request's mirror has served so far.
-func (p *pair) floor(request compare.Request) uint64 {
+// highestServed returns the highest revision that the request's mirror has served so far.
+func (p *comparer) highestServed(request compare.Request) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.shown[series(request)]
+	return p.servedRVs[mirrorKey(request)]
 }
 
-// series identifies the mirror that serves a request. Each encoding has its own, which advances
+// mirrorKey identifies the mirror that serves a request. Each encoding has its own, which advances
 // independently.
-func series(request compare.Request) string {
+func mirrorKey(request compare.Request) string {
 	path, _, _ := strings.Cut(request.Path, "?")
 	return path + " as " + request.Header.Get("Accept")
 }
 
-// backwards reports stale lists: a consistent list older than upstream's preceding one, or a list older than
+// checkStaleness reports stale lists: a consistent list older than upstream's preceding one, or a list older than
 // a revision that the same mirror has already served.
-func (p *pair) backwards(request compare.Request, both pairOf, floor uint64) []string {
-	revision := both.gotStill.Revision
-	if both.got.IsStream || both.got.Status != http.StatusOK || revision == 0 || pinOf(request) != 0 || request.Option("continue") != "" {
+func (p *comparer) checkStaleness(request compare.Request, responses responsePair, floor uint64) []string {
+	revision := responses.gotNormalized.Revision
+	if responses.got.IsStream || responses.got.Status != http.StatusOK || revision == 0 || exactRV(request) != 0 || request.Option("continue") != "" {
 		return nil
 	}
-	var faults []string
+	var problems []string
 	isFresh := request.Option("resourceVersion") == ""
-	if isFresh && revision < both.wantStill.Revision {
-		faults = append(faults, fmt.Sprintf("list at %d, upstream was at %d before", revision, both.wantStill.Revision))
+	if isFresh && revision < responses.wantNormalized.Revision {
+		problems = append(problems, fmt.Sprintf("list at %d, upstream was at %d before", revision, responses.wantNormalized.Revision))
 	}
-	if !client.FromMirror(both.got.Header) {
-		return faults
+	if !client.FromMirror(responses.got.Header) {
+		return problems
 	}
 	if revision < floor {
-		faults = append(faults, fmt.Sprintf("list at %d, and one at %d was shown before", revision, floor))
+		problems = append(problems, fmt.Sprintf("list at %d, and one at %d was shown before", revision, floor))
 	}
-	if both.got.Header.Get(client.AnsweredByHeader) == "mirror; comparison" {
-		return faults // the content is the mirror's, but the revision is ahead of it
+	if responses.got.Header.Get(client.AnsweredByHeader) == "mirror; comparison" {
+		return problems // the content is the mirror's, but the revision is ahead of it
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.shown[series(request)] = max(p.shown[series(request)], revision)
-	return faults
+	p.servedRVs[mirrorKey(request)] = max(p.servedRVs[mirrorKey(request)], revision)
+	return problems
 }

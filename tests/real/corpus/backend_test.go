@@ -20,10 +20,10 @@ type backend struct {
 	// Flags make an apiserver use the socket.
 	Flags []string
 
-	dir       string
-	gate, app http.Server
-	tunnels   chan net.Conn // connections for app to accept
-	closed    chan struct{}
+	dir                string
+	connectServer, app http.Server
+	tunnels            chan net.Conn // connections for app to accept
+	closed             chan struct{}
 }
 
 const (
@@ -48,14 +48,14 @@ func newBackend() (*backend, error) {
 	if err != nil {
 		return nil, err
 	}
-	b.gate.Handler, b.app.Handler = http.HandlerFunc(b.open), http.HandlerFunc(echo)
-	go b.gate.Serve(listener)
+	b.connectServer.Handler, b.app.Handler = http.HandlerFunc(b.handleConnect), http.HandlerFunc(echo)
+	go b.connectServer.Serve(listener)
 	go b.app.Serve(b)
 	return b, nil
 }
 
-// open handles a CONNECT request and hands the connection to app.
-func (b *backend) open(w http.ResponseWriter, r *http.Request) {
+// handleConnect handles a CONNECT request and hands the connection to app.
+func (b *backend) handleConnect(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodConnect || r.URL.Host != fmt.Sprintf("%s:%d", backendIP, backendPort) {
 		http.Error(w, "nobody is there", http.StatusBadGateway)
 		return
@@ -92,15 +92,15 @@ func (b *backend) Close() error {
 
 func (b *backend) Addr() net.Addr { return &net.UnixAddr{Name: b.dir, Net: "unix"} }
 
-// End closes everything.
-func (b *backend) End() {
-	b.gate.Close()
+// Shutdown closes everything.
+func (b *backend) Shutdown() {
+	b.connectServer.Close()
 	b.app.Close()
 	os.RemoveAll(b.dir)
 }
 
-// ofTheWay are the headers that depend on the proxies a request passed through.
-var ofTheWay = []string{"Via", "X-Forwarded-For"}
+// proxyHeaders are the headers that depend on the proxies a request passed through.
+var proxyHeaders = []string{"Via", "X-Forwarded-For"}
 
 // echo returns the request it received. Special paths return an HTML page with links, a redirect or an error.
 func echo(w http.ResponseWriter, r *http.Request) {
@@ -122,7 +122,7 @@ func echo(w http.ResponseWriter, r *http.Request) {
 	}
 	fmt.Fprintf(w, "%s %s %q\n", r.Method, r.RequestURI, body)
 	for _, name := range slices.Sorted(maps.Keys(r.Header)) {
-		if !slices.Contains(ofTheWay, name) {
+		if !slices.Contains(proxyHeaders, name) {
 			fmt.Fprintf(w, "%s: %s\n", name, strings.Join(r.Header[name], " | "))
 		}
 	}

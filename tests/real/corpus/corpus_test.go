@@ -14,11 +14,11 @@ import (
 
 // TestCorpus replays the recorded requests. It runs first, because it needs the objects as prepare left them.
 func TestCorpus(t *testing.T) {
-	p := newPair(t)
+	p := newComparer(t)
 	for _, r := range readRows(t) {
 		t.Run(r.id, func(t *testing.T) {
 			t.Parallel()
-			if err := p.judge(t.Context(), r); err != nil {
+			if err := p.compareRow(t.Context(), r); err != nil {
 				t.Error(err)
 			}
 		})
@@ -30,9 +30,9 @@ var (
 	notedItems  = regexp.MustCompile(`^\[[^\]]* n=(\d+)`)
 )
 
-// unlikeNoted describes how upstream's response differs from the row's recorded note, or returns "". A
+// diffFromNote describes how upstream's response differs from the row's recorded note, or returns "". A
 // difference means that prepare did not create the state that the row tests.
-func unlikeNoted(r row, want compare.Response) string {
+func diffFromNote(r row, want compare.Response) string {
 	if noted := notedStatus.FindStringSubmatch(r.note); noted != nil && noted[1] != strconv.Itoa(want.Status) {
 		return fmt.Sprintf("upstream answers %d, noted is %s", want.Status, r.note)
 	}

@@ -21,27 +21,27 @@ import (
 )
 
 const (
-	tables   = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
-	partial  = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"
-	protobuf = client.Protobuf
-	mill     = "/api/v1/namespaces/mill/configmaps"
+	tables         = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
+	partial        = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"
+	protobuf       = client.Protobuf
+	millConfigMaps = "/api/v1/namespaces/mill/configmaps"
 )
 
-// alike compares both servers' responses to a request and returns weir's.
-func alike(t *testing.T, p *pair, path, accept string) compare.Response {
+// assertSameResponse compares both servers' responses to a request and returns weir's.
+func assertSameResponse(t *testing.T, p *comparer, path, accept string) compare.Response {
 	t.Helper()
 	r := row{id: t.Name(), method: http.MethodGet, path: path, auth: "admin", header: http.Header{"Accept": {accept}}}
-	if err := p.judge(t.Context(), r); err != nil {
+	if err := p.compareRow(t.Context(), r); err != nil {
 		t.Error(err)
 	}
-	judged, err := p.client(plane.Weir.Endpoint(0), r.auth)
+	compared, err := p.client(plane.Weir.Endpoint(0), r.auth)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if r.path, err = p.expand(t.Context(), path); err != nil {
 		t.Fatal(err)
 	}
-	seen, err := compare.Fetch(t.Context(), judged, compare.Request{Method: r.method, Path: r.path, Header: r.header}, attempts[1])
+	seen, err := compare.Fetch(t.Context(), compared, compare.Request{Method: r.method, Path: r.path, Header: r.header}, attempts[1])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,39 +51,39 @@ func alike(t *testing.T, p *pair, path, accept string) compare.Response {
 // write creates a ConfigMap in the namespace mill, creating the namespace if necessary.
 func write(t *testing.T, name, data string) {
 	t.Helper()
-	admin := plane.Upstream(cluster.AdminToken, agent)
+	admin := plane.Upstream(cluster.AdminToken, defaultUserAgent)
 	defer admin.Close()
-	space := `{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"mill"}}`
-	if answer := admin.Must(t, client.Request{Method: http.MethodPost, Path: "/api/v1/namespaces", Body: []byte(space)}); answer.Status != http.StatusCreated && answer.Status != http.StatusConflict {
-		t.Fatalf("%d %s", answer.Status, answer.Body)
+	ns := `{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"mill"}}`
+	if response := admin.Must(t, client.Request{Method: http.MethodPost, Path: "/api/v1/namespaces", Body: []byte(ns)}); response.Status != http.StatusCreated && response.Status != http.StatusConflict {
+		t.Fatalf("%d %s", response.Status, response.Body)
 	}
 	object := fmt.Sprintf(`{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":%q},"data":{"k":%q}}`, name, data)
-	if _, err := admin.Write(t.Context(), http.MethodPost, mill, []byte(object)); err != nil {
+	if _, err := admin.Write(t.Context(), http.MethodPost, millConfigMaps, []byte(object)); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // TestNG03_ErrorsSpeakTheLanguageOfTheirStream watches and lists at an expired revision in each encoding.
 func TestNG03_ErrorsSpeakTheLanguageOfTheirStream(t *testing.T) {
-	p := newPair(t)
+	p := newComparer(t)
 	for accept, kind := range map[string]string{
 		"application/json": "application/json", tables: "application/json", partial: "application/json",
 		protobuf: protobuf, protobuf + ",application/json": protobuf,
 		protobuf + ";as=PartialObjectMetadata;g=meta.k8s.io;v=v1": protobuf,
 	} {
 		for _, collection := range []string{"/api/v1/pods", "/api/v1/configmaps"} {
-			stream := alike(t, p, collection+"?watch=1&timeoutSeconds=1&resourceVersion={expired}", accept)
+			stream := assertSameResponse(t, p, collection+"?watch=1&timeoutSeconds=1&resourceVersion={expired}", accept)
 			if got := stream.Header.Get("Content-Type"); stream.Status != http.StatusOK || !strings.HasPrefix(got, kind) {
 				t.Errorf("%s %s: %d %s", collection, accept, stream.Status, got)
 			}
 			if isJSON := kind == "application/json"; isJSON {
-				judgeExpired(t, stream.Body)
-			} else if frames := framesOf(t, stream.Body); len(frames) != 1 {
+				assertExpired(t, stream.Body)
+			} else if frames := splitFrames(t, stream.Body); len(frames) != 1 {
 				t.Errorf("%s %s: %d frames", collection, accept, len(frames))
 			} else if status, ok := frames[0].IsError(); !ok || status.Code != http.StatusGone {
 				t.Errorf("%s %s: %q", collection, accept, frames[0].Bytes)
 			}
-			list := alike(t, p, collection+"?resourceVersion={expired}&resourceVersionMatch=Exact", accept)
+			list := assertSameResponse(t, p, collection+"?resourceVersion={expired}&resourceVersionMatch=Exact", accept)
 			if got := list.Header.Get("Content-Type"); list.Status != http.StatusGone || got != kind && !strings.Contains(accept, "as=") {
 				t.Errorf("%s %s: %d %s", collection, accept, list.Status, got)
 			}
@@ -91,7 +91,7 @@ func TestNG03_ErrorsSpeakTheLanguageOfTheirStream(t *testing.T) {
 	}
 }
 
-func judgeExpired(t *testing.T, body []byte) {
+func assertExpired(t *testing.T, body []byte) {
 	t.Helper()
 	var event struct {
 		Type   string
@@ -102,8 +102,8 @@ func judgeExpired(t *testing.T, body []byte) {
 	}
 }
 
-// framesOf splits a protobuf stream into frames. A partial frame fails the test.
-func framesOf(t *testing.T, body []byte) []client.Frame {
+// splitFrames splits a protobuf stream into frames. A partial frame fails the test.
+func splitFrames(t *testing.T, body []byte) []client.Frame {
 	t.Helper()
 	var frames []client.Frame
 	for stream := bytes.NewReader(body); ; {
@@ -120,7 +120,7 @@ func framesOf(t *testing.T, body []byte) []client.Frame {
 
 // TestNG04_OnlyTheFirstTableHasColumns watches Tables with initial events and from a revision, twice each.
 func TestNG04_OnlyTheFirstTableHasColumns(t *testing.T) {
-	p := newPair(t)
+	p := newComparer(t)
 	write(t, "grain", "1")
 	now, err := revision(t.Context())
 	if err != nil {
@@ -129,12 +129,12 @@ func TestNG04_OnlyTheFirstTableHasColumns(t *testing.T) {
 	write(t, "flour", "1")
 	write(t, "bran", "1")
 	for range 2 {
-		judgeTables(t, alike(t, p, mill+"?watch=1&resourceVersion=0&timeoutSeconds=1", tables).Body, 3)
-		judgeTables(t, alike(t, p, fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=1", mill, now), tables).Body, 2)
+		assertTables(t, assertSameResponse(t, p, millConfigMaps+"?watch=1&resourceVersion=0&timeoutSeconds=1", tables).Body, 3)
+		assertTables(t, assertSameResponse(t, p, fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=1", millConfigMaps, now), tables).Body, 2)
 	}
 }
 
-func judgeTables(t *testing.T, body []byte, want int) {
+func assertTables(t *testing.T, body []byte, want int) {
 	t.Helper()
 	number := 0
 	for line := range bytes.Lines(body) {
@@ -161,17 +161,17 @@ func judgeTables(t *testing.T, body []byte, want int) {
 
 // TestNG07_FramesOfProtobuf covers large frames, small frames and a bookmark.
 func TestNG07_FramesOfProtobuf(t *testing.T) {
-	p := newPair(t)
+	p := newComparer(t)
 	const large = 1<<20 - 16
 	write(t, "sack", strings.Repeat("x", large))
 	write(t, "spoon", "x")
-	path := mill + "?watch=1&timeoutSeconds=2&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true"
-	stream := alike(t, p, path, protobuf+";stream=watch")
+	path := millConfigMaps + "?watch=1&timeoutSeconds=2&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true"
+	stream := assertSameResponse(t, p, path, protobuf+";stream=watch")
 	if got := stream.Header.Get("Content-Type"); got != protobuf+";stream=watch" {
 		t.Errorf("Content-Type %q", got)
 	}
 	largest, bookmarks := 0, 0
-	for _, frame := range framesOf(t, stream.Body) {
+	for _, frame := range splitFrames(t, stream.Body) {
 		largest = max(largest, len(frame.Bytes))
 		if frame.Type == "BOOKMARK" {
 			bookmarks++
@@ -180,7 +180,7 @@ func TestNG07_FramesOfProtobuf(t *testing.T) {
 	if largest <= 1<<20 || bookmarks == 0 {
 		t.Errorf("the largest frame has %d bytes, %d bookmarks", largest, bookmarks)
 	}
-	lines := alike(t, p, path, "application/json")
+	lines := assertSameResponse(t, p, path, "application/json")
 	if got := lines.Header.Get("Content-Type"); got != "application/json" || !bytes.HasSuffix(lines.Body, []byte("}\n")) {
 		t.Errorf("Content-Type %q, ends with %q", got, lines.Body[max(0, len(lines.Body)-10):])
 	}
@@ -189,34 +189,34 @@ func TestNG07_FramesOfProtobuf(t *testing.T) {
 // TestNG11_CBORIsUpstreams requests CBOR from an upstream that does not support it. Clients that also accept
 // JSON get JSON, others get upstream's error, and writes are forwarded unchanged.
 func TestNG11_CBORIsUpstreams(t *testing.T) {
-	p := newPair(t)
+	p := newComparer(t)
 	const gauges = "/apis/metering.weir.test/v1/namespaces/orchard/gauges"
 	for _, path := range []string{gauges, gauges + "?watch=1&resourceVersion=0&timeoutSeconds=1", gauges + "/barrel-a", "/api/v1/namespaces/orchard/pods"} {
-		if got := alike(t, p, path, "application/cbor,application/json"); got.Status != http.StatusOK || got.Header.Get("Content-Type") != "application/json" {
+		if got := assertSameResponse(t, p, path, "application/cbor,application/json"); got.Status != http.StatusOK || got.Header.Get("Content-Type") != "application/json" {
 			t.Errorf("%s: %d %s", path, got.Status, got.Header.Get("Content-Type"))
 		}
-		alike(t, p, path, "application/cbor")
-		alike(t, p, path, "application/cbor-seq,application/json")
+		assertSameResponse(t, p, path, "application/cbor")
+		assertSameResponse(t, p, path, "application/cbor-seq,application/json")
 	}
-	var answers [2]client.Response
+	var responses [2]client.Response
 	for i, endpoint := range []client.Endpoint{plane.A.Direct(), plane.Weir.Endpoint(0)} {
 		c, err := p.client(endpoint, "admin")
 		if err != nil {
 			t.Fatal(err)
 		}
-		answers[i] = c.Must(t, client.Request{
+		responses[i] = c.Must(t, client.Request{
 			Method: http.MethodPatch, Path: gauges + "/barrel-a?fieldManager=diff", Body: []byte("\xd9\xd9\xf7\xa0"),
 			Header: http.Header{"Content-Type": {"application/apply-patch+cbor"}},
 		})
 	}
-	if answers[0].Status != answers[1].Status || !bytes.Equal(answers[0].Body, answers[1].Body) {
-		t.Errorf("%d %s, upstream %d %s", answers[1].Status, answers[1].Body, answers[0].Status, answers[0].Body)
+	if responses[0].Status != responses[1].Status || !bytes.Equal(responses[0].Body, responses[1].Body) {
+		t.Errorf("%d %s, upstream %d %s", responses[1].Status, responses[1].Body, responses[0].Status, responses[0].Body)
 	}
 }
 
 // TestBW06_ResumesWithoutAState checks that watches with sendInitialEvents=false deliver only later changes.
 func TestBW06_ResumesWithoutAState(t *testing.T) {
-	p := newPair(t)
+	p := newComparer(t)
 	write(t, "before", "1")
 	now, err := revision(t.Context())
 	if err != nil {
@@ -224,11 +224,11 @@ func TestBW06_ResumesWithoutAState(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	var opened []*stream
+	var opened []*watchPair
 	for _, version := range []string{fmt.Sprint(now), "0", ""} {
-		one := &stream{row: row{id: t.Name(), method: http.MethodGet, auth: "admin", header: http.Header{"Accept": nil}}}
-		one.row.path = mill + "?watch=1&sendInitialEvents=false&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&resourceVersion=" + version
-		s := &streaming{pair: p}
+		one := &watchPair{row: row{id: t.Name(), method: http.MethodGet, auth: "admin", header: http.Header{"Accept": nil}}}
+		one.row.path = millConfigMaps + "?watch=1&sendInitialEvents=false&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&resourceVersion=" + version
+		s := &streamTest{pair: p}
 		if one.want, err = s.read(ctx, plane.A.Direct(), one.row); err == nil {
 			one.got, err = s.read(ctx, plane.Weir.Endpoint(0), one.row)
 		}

@@ -11,56 +11,56 @@ import (
 	"weir.dev/tests/real/compare"
 )
 
-// extent is how much of each object a response contains. Each extent has separate JSON and protobuf mirrors.
-type extent string
+// projection is how much of each object a response contains. Each extent has separate JSON and protobuf mirrors.
+type projection string
 
 const (
-	whole    extent = "whole objects"
-	metadata extent = "metadata"
-	// nothing is content that no mirror serves: Tables, YAML, v1beta1 metadata and errors.
-	nothing extent = "nothing"
+	fullObjects  projection = "whole objects"
+	metadataOnly projection = "metadata"
+	// noObjects is content that no mirror serves: Tables, YAML, v1beta1 metadata and errors.
+	noObjects projection = "nothing"
 )
 
-// forms are the Accept headers that mirrors serve.
-var forms = []string{
+// mirroredAccepts are the Accept headers that mirrors serve.
+var mirroredAccepts = []string{
 	"application/json", client.Protobuf + ",application/json",
 	partial, client.Protobuf + ";as=PartialObjectMetadata;g=meta.k8s.io;v=v1",
 }
 
-// extentOf returns the extent of an upstream response. For an empty stream it uses that of another stream
+// projectionOf returns the extent of an upstream response. For an empty stream it uses that of another stream
 // with the same Accept header.
-func (p *pair) extentOf(ctx context.Context, r row, answer compare.Response) (extent, error) {
-	media, _, _ := strings.Cut(answer.Header.Get("Content-Type"), ";")
-	if answer.Status != http.StatusOK || media != "application/json" && media != client.Protobuf {
-		return nothing, nil
+func (p *comparer) projectionOf(ctx context.Context, r row, response compare.Response) (projection, error) {
+	media, _, _ := strings.Cut(response.Header.Get("Content-Type"), ";")
+	if response.Status != http.StatusOK || media != "application/json" && media != client.Protobuf {
+		return noObjects, nil
 	}
-	kind, isKnown := compare.KindOf(answer)
+	kind, isKnown := compare.KindOf(response)
 	if !isKnown {
 		accept := r.header.Get("Accept")
-		if accept == "" || !answer.IsStream {
-			return whole, nil
+		if accept == "" || !response.IsStream {
+			return fullObjects, nil
 		}
-		return p.streamed(ctx, accept, strings.HasPrefix(r.path, "/apis/metering.weir.test/"))
+		return p.watchProjection(ctx, accept, strings.HasPrefix(r.path, "/apis/metering.weir.test/"))
 	}
-	return extentOfKind(kind), nil
+	return projectionOfKind(kind), nil
 }
 
-func extentOfKind(kind compare.Kind) extent {
+func projectionOfKind(kind compare.Kind) projection {
 	switch {
 	case kind.Name == "Table":
-		return nothing
+		return noObjects
 	case !strings.HasPrefix(kind.Name, "PartialObjectMetadata"):
-		return whole
+		return fullObjects
 	case kind.APIVersion == "meta.k8s.io/v1":
-		return metadata
+		return metadataOnly
 	default:
-		return nothing
+		return noObjects
 	}
 }
 
-// streamed returns the extent of upstream's watch events for an Accept header. It watches a non-empty
+// watchProjection returns the extent of upstream's watch events for an Accept header. It watches a non-empty
 // collection once and caches the result. The extent is nothing if the header requests a list kind.
-func (p *pair) streamed(ctx context.Context, accept string, isCustom bool) (extent, error) {
+func (p *comparer) watchProjection(ctx context.Context, accept string, isCustom bool) (projection, error) {
 	path := "/api/v1/namespaces"
 	if isCustom {
 		path = "/apis/metering.weir.test/v1/gauges"
@@ -74,16 +74,16 @@ func (p *pair) streamed(ctx context.Context, accept string, isCustom bool) (exte
 	}
 	upstream, err := p.client(plane.A.Direct(), "admin")
 	if err != nil {
-		return nothing, err
+		return noObjects, err
 	}
 	request := compare.Request{Method: http.MethodGet, Path: path + "?watch=1&resourceVersion=0&timeoutSeconds=1", Header: http.Header{"Accept": {accept}}}
-	answer, err := compare.Fetch(ctx, upstream, request, attempts[0])
+	response, err := compare.Fetch(ctx, upstream, request, attempts[0])
 	if err != nil {
-		return nothing, err
+		return noObjects, err
 	}
-	shown = nothing
-	if kind, isKnown := compare.KindOf(answer); isKnown {
-		shown = extentOfKind(kind)
+	shown = noObjects
+	if kind, isKnown := compare.KindOf(response); isKnown {
+		shown = projectionOfKind(kind)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -91,8 +91,8 @@ func (p *pair) streamed(ctx context.Context, accept string, isCustom bool) (exte
 	return shown, nil
 }
 
-// selectsBehindMetadata reports whether the field selector uses a field outside metadata.
-func selectsBehindMetadata(request compare.Request) bool {
+// selectsOutsideMetadata reports whether the field selector uses a field outside metadata.
+func selectsOutsideMetadata(request compare.Request) bool {
 	for _, term := range strings.Split(request.Option("fieldSelector"), ",") {
 		if term != "" && !strings.HasPrefix(term, "metadata.") {
 			return true

@@ -32,19 +32,19 @@ import (
 // plane is the control plane of this run. WEIR_TOPOLOGY chooses how weir runs in front of it.
 var plane *cluster.Cluster
 
-// mirrors are the resources that weir mirrors. Requests for events and leases are forwarded.
-var mirrors = []string{
+// mirroredResources are the resources that weir mirrors. Requests for events and leases are forwarded.
+var mirroredResources = []string{
 	"pods", "configmaps", "secrets", "nodes", "services", "namespaces", "endpoints", "serviceaccounts",
 	"deployments.apps", "daemonsets.apps", "replicasets.apps", "jobs.batch", "clusterroles.rbac.authorization.k8s.io",
 	"endpointslices.discovery.k8s.io", "gauges.metering.weir.test", "depots.metering.weir.test",
 }
 
-// since is the revision from which every mirror has full history. before is the revision just before
+// fullHistoryRV is the revision from which every mirror has full history. before is the revision just before
 // history's writes.
-var since, before uint64
+var fullHistoryRV, preStartRV uint64
 
-// expired is a revision that upstream cannot serve: etcd is compacted, and the apiservers restart afterwards.
-const expired = 2
+// expiredRV is a revision that upstream cannot serve: etcd is compacted, and the apiservers restart afterwards.
+const expiredRV = 2
 
 func TestMain(m *testing.M) {
 	modes.SetParallelism(workers)
@@ -54,13 +54,13 @@ func TestMain(m *testing.M) {
 func run(m *testing.M) int {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
-	began := time.Now()
+	startTime := time.Now()
 	behind, err := newBackend()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "start of the backend:", err)
 		return 1
 	}
-	defer behind.End()
+	defer behind.Shutdown()
 	plane, err = cluster.Start(ctx, cluster.Options{
 		SingleAPIServer: true, Gated: true, NoWeir: true, Unseeded: true, Plain: modes.IsPlain(),
 		Flags: behind.Flags,
@@ -80,7 +80,7 @@ func run(m *testing.M) int {
 		fmt.Fprintln(os.Stderr, "preparation:", err)
 		return 1
 	}
-	fmt.Fprintf(os.Stderr, "control plane ready in %.1f s, plain=%v, logs in %s\n", time.Since(began).Seconds(), modes.IsPlain(), plane.Dir)
+	fmt.Fprintf(os.Stderr, "control plane ready in %.1f s, plain=%v, logs in %s\n", time.Since(startTime).Seconds(), modes.IsPlain(), plane.Dir)
 	return m.Run()
 }
 
@@ -109,17 +109,17 @@ func prepare(ctx context.Context) error {
 	if err := restarts.Wait(); err != nil {
 		return err
 	}
-	if plane.Weir, err = plane.StartTopology(ctx, "weir", cluster.TopologyFromEnv(), mirrors); err != nil {
+	if plane.Weir, err = plane.StartTopology(ctx, "weir", cluster.TopologyFromEnv(), mirroredResources); err != nil {
 		return err
 	}
-	if err := warm(ctx); err != nil {
+	if err := warmMirrors(ctx); err != nil {
 		return err
 	}
-	if since, err = revision(ctx); err != nil {
+	if fullHistoryRV, err = revision(ctx); err != nil {
 		return err
 	}
-	before = since
-	if err := history(ctx); err != nil {
+	preStartRV = fullHistoryRV
+	if err := writeHistory(ctx); err != nil {
 		return err
 	}
 	return plane.Apply(ctx, manifest)
@@ -130,32 +130,32 @@ func restart(ctx context.Context, instance *cluster.Instance) error {
 	if err := instance.Restart(ctx); err != nil {
 		return err
 	}
-	admin := client.New(instance.Direct(), cluster.AdminToken, agent)
+	admin := client.New(instance.Direct(), cluster.AdminToken, defaultUserAgent)
 	defer admin.Close()
 	for _, path := range []string{"/api/v1/events", "/apis/metering.weir.test/v1beta1/gauges"} {
-		if err := served(ctx, admin, path); err != nil {
+		if err := awaitServed(ctx, admin, path); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// warm starts the on-demand mirrors: those for other API versions and for encodings other than JSON.
-func warm(ctx context.Context) error {
-	admin := client.New(plane.Weir.Endpoint(0), cluster.AdminToken, agent)
+// warmMirrors starts the on-demand mirrors: those for other API versions and for encodings other than JSON.
+func warmMirrors(ctx context.Context) error {
+	admin := client.New(plane.Weir.Endpoint(0), cluster.AdminToken, defaultUserAgent)
 	defer admin.Close()
 	collections := map[string]bool{"/apis/apps/v1/daemonsets": true}
-	for _, k := range asked {
+	for _, k := range mirroredPaths {
 		collections[k.path+"/"+k.resource] = true
 	}
 	group, sub := errgroup.WithContext(ctx)
 	for path := range collections {
-		for _, accept := range forms {
+		for _, accept := range mirroredAccepts {
 			group.Go(func() error {
-				return wait.Within(loading, func() error {
-					answer, err := admin.Send(sub, client.Request{Path: path + "?watch=1&timeoutSeconds=1", Header: http.Header{"Accept": {accept}}})
-					if err == nil && !plane.Weir.Plain && !client.FromMirror(answer.Header) {
-						err = fmt.Errorf("%s as %s: %d, answered by %q", path, accept, answer.Status, answer.Header.Get(client.AnsweredByHeader))
+				return wait.Within(loadTimeout, func() error {
+					response, err := admin.Send(sub, client.Request{Path: path + "?watch=1&timeoutSeconds=1", Header: http.Header{"Accept": {accept}}})
+					if err == nil && !plane.Weir.Plain && !client.FromMirror(response.Header) {
+						err = fmt.Errorf("%s as %s: %d, answered by %q", path, accept, response.Status, response.Header.Get(client.AnsweredByHeader))
 					}
 					return err
 				})
@@ -165,23 +165,23 @@ func warm(ctx context.Context) error {
 	return group.Wait()
 }
 
-// loading is the timeout for a resource to become available.
-const loading = 30 * time.Second
+// loadTimeout is the timeout for a resource to become available.
+const loadTimeout = 30 * time.Second
 
-func served(ctx context.Context, admin *client.Client, path string) error {
-	return wait.Within(loading, func() error {
-		answer, err := admin.Send(ctx, client.Request{Path: path})
-		if err == nil && answer.Status != http.StatusOK {
-			err = fmt.Errorf("%s: %d", path, answer.Status)
+func awaitServed(ctx context.Context, admin *client.Client, path string) error {
+	return wait.Within(loadTimeout, func() error {
+		response, err := admin.Send(ctx, client.Request{Path: path})
+		if err == nil && response.Status != http.StatusOK {
+			err = fmt.Errorf("%s: %d", path, response.Status)
 		}
 		return err
 	})
 }
 
-// history writes the changes that requests from {h} replay: objects that leave and re-enter selectors, a
+// writeHistory writes the changes that requests from {h} replay: objects that leave and re-enter selectors, a
 // short-lived object, and deletions that the last step of prepare reverts.
-func history(ctx context.Context) error {
-	admin := plane.Upstream(cluster.AdminToken, agent)
+func writeHistory(ctx context.Context) error {
+	admin := plane.Upstream(cluster.AdminToken, defaultUserAgent)
 	defer admin.Close()
 	const orchard, harbor = "/api/v1/namespaces/orchard", "/apis/metering.weir.test/v1/namespaces/harbor"
 	labels := func(name, value string) string { return fmt.Sprintf(`{"metadata":{"labels":{%q:%q}}}`, name, value) }
@@ -209,13 +209,13 @@ func history(ctx context.Context) error {
 
 // revision returns upstream's current revision, which all resources share.
 func revision(ctx context.Context) (uint64, error) {
-	admin := plane.Upstream(cluster.AdminToken, agent)
+	admin := plane.Upstream(cluster.AdminToken, defaultUserAgent)
 	defer admin.Close()
-	answer, err := admin.Send(ctx, client.Request{Path: "/api/v1/configmaps?limit=1"})
+	response, err := admin.Send(ctx, client.Request{Path: "/api/v1/configmaps?limit=1"})
 	if err != nil {
 		return 0, err
 	}
-	meta, err := listMeta(answer)
+	meta, err := listMeta(response)
 	if err != nil {
 		return 0, err
 	}
@@ -227,13 +227,13 @@ type meta struct {
 	Continue        string `json:"continue"`
 }
 
-func listMeta(answer client.Response) (meta, error) {
+func listMeta(response client.Response) (meta, error) {
 	var list struct {
 		Metadata meta `json:"metadata"`
 	}
-	if answer.Status != http.StatusOK {
-		return meta{}, errors.New(strings.TrimSpace(fmt.Sprint(answer.Status, " ", client.Excerpt(answer.Body))))
+	if response.Status != http.StatusOK {
+		return meta{}, errors.New(strings.TrimSpace(fmt.Sprint(response.Status, " ", client.Excerpt(response.Body))))
 	}
-	err := json.Unmarshal(answer.Body, &list)
+	err := json.Unmarshal(response.Body, &list)
 	return list.Metadata, err
 }

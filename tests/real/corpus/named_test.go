@@ -12,8 +12,8 @@ import (
 	"weir.dev/tests/real/compare"
 )
 
-// named lists cluster-critical resources and resources with their own field selectors, with expected counts.
-var named = []struct {
+// criticalResources lists cluster-critical resources and resources with their own field selectors, with expected counts.
+var criticalResources = []struct {
 	name, path, query string
 	objects           int
 }{
@@ -33,13 +33,13 @@ var named = []struct {
 	{"Services", "/api/v1/namespaces/orchard/services", "", 2},
 }
 
-// askNamed reads each of these in every mirrored encoding. It watches first, because a watch starts the
+// compareCriticalResources reads each of these in every mirrored encoding. It watches first, because a watch starts the
 // mirror.
-func askNamed(t *testing.T, p *pair) {
-	for _, kind := range named {
+func compareCriticalResources(t *testing.T, p *comparer) {
+	for _, kind := range criticalResources {
 		t.Run(kind.name, func(t *testing.T) {
 			t.Parallel()
-			for _, accept := range forms {
+			for _, accept := range mirroredAccepts {
 				for _, options := range []string{
 					"watch=1&resourceVersion=0&timeoutSeconds=1",
 					"watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=1&timeoutSeconds=1",
@@ -49,10 +49,10 @@ func askNamed(t *testing.T, p *pair) {
 					if kind.query != "" {
 						r.path += "&" + kind.query
 					}
-					if accept == forms[0] {
+					if accept == mirroredAccepts[0] {
 						r.note = fmt.Sprintf("[200 json n=%d]", kind.objects)
 					}
-					if err := p.judge(t.Context(), r); err != nil {
+					if err := p.compareRow(t.Context(), r); err != nil {
 						t.Error(err)
 					}
 				}
@@ -64,32 +64,32 @@ func askNamed(t *testing.T, p *pair) {
 
 // compareComponents compares ComponentStatuses after sorting them: an apiserver probes the components and
 // lists them in the order in which they respond.
-func compareComponents(t *testing.T, p *pair) {
+func compareComponents(t *testing.T, p *comparer) {
 	r := row{id: t.Name(), method: http.MethodGet, path: "/api/v1/componentstatuses", auth: "admin", header: http.Header{"Accept": nil}}
-	want, got, err := p.both(t.Context(), r, compare.Request{Method: r.method, Path: r.path, Header: r.header}, attempts[0])
+	want, got, err := p.responses(t.Context(), r, compare.Request{Method: r.method, Path: r.path, Header: r.header}, attempts[0])
 	if err != nil {
 		t.Fatal(err)
 	}
 	var still [2]compare.Normalized
-	for i, answer := range []compare.Response{want, got} {
+	for i, response := range []compare.Response{want, got} {
 		var list map[string]json.RawMessage
 		var items []json.RawMessage
-		if err := json.Unmarshal(answer.Body, &list); err != nil {
+		if err := json.Unmarshal(response.Body, &list); err != nil {
 			t.Fatal(err)
 		}
 		if err := json.Unmarshal(list["items"], &items); err != nil || len(items) == 0 {
-			t.Fatalf("%d items, %v: %s", len(items), err, answer.Body)
+			t.Fatalf("%d items, %v: %s", len(items), err, response.Body)
 		}
 		slices.SortFunc(items, func(a, b json.RawMessage) int { return slices.Compare(a, b) })
 		if list["items"], err = json.Marshal(items); err != nil {
 			t.Fatal(err)
 		}
-		if answer.Body, err = json.Marshal(list); err != nil {
+		if response.Body, err = json.Marshal(list); err != nil {
 			t.Fatal(err)
 		}
-		still[i] = compare.Normalize(answer, 0)
+		still[i] = compare.Normalize(response, 0)
 	}
-	for _, fault := range compare.Differences(still[0], still[1]) {
-		t.Error(fault)
+	for _, problem := range compare.Differences(still[0], still[1]) {
+		t.Error(problem)
 	}
 }

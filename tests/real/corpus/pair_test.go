@@ -23,42 +23,42 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// agent is the default user agent.
-const agent = "weir-diff"
+// defaultUserAgent is the default user agent.
+const defaultUserAgent = "weir-diff"
 
 //go:embed rulings.tsv
 var rulingsTable string
 
-// pair sends the same requests to upstream and to weir.
-type pair struct {
+// comparer sends the same requests to upstream and to weir.
+type comparer struct {
 	weir     *cluster.Weir
 	mirrored []string // resources that weir must serve from a mirror
 	rulings  []compare.Ruling
 
 	retries retries
 
-	mu      sync.Mutex
-	clients map[string]*client.Client
-	ruled   map[string]int // count by ruling name
-	by      map[string]int // count by response source
-	shown   map[string]uint64
-	streams map[string]extent // see streamed
-	newest  uint64            // upstream's revision as of readAt
-	readAt  time.Time
+	mu           sync.Mutex
+	clients      map[string]*client.Client
+	rulingCounts map[string]int // count by ruling name
+	sourceCounts map[string]int // count by response source
+	servedRVs    map[string]uint64
+	streams      map[string]projection // see streamed
+	upstreamRV   uint64                // upstream's revision as of readAt
+	readAt       time.Time
 }
 
-func newPair(t *testing.T) *pair {
+func newComparer(t *testing.T) *comparer {
 	t.Helper()
 	rulings, err := compare.ParseRulings(rulingsTable)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &pair{weir: plane.Weir, mirrored: mirrors, rulings: rulings, clients: map[string]*client.Client{}, ruled: map[string]int{}, by: map[string]int{}, shown: map[string]uint64{}, streams: map[string]extent{}}
+	p := &comparer{weir: plane.Weir, mirrored: mirroredResources, rulings: rulings, clients: map[string]*client.Client{}, rulingCounts: map[string]int{}, sourceCounts: map[string]int{}, servedRVs: map[string]uint64{}, streams: map[string]projection{}}
 	t.Cleanup(func() {
 		for _, c := range p.clients {
 			c.Close()
 		}
-		t.Logf("by rulings: %v; answered by: %v; %d retried: %v", p.ruled, p.by, len(p.retries.retried), p.retries.retried)
+		t.Logf("by rulings: %v; answered by: %v; %d retried: %v", p.rulingCounts, p.sourceCounts, len(p.retries.retried), p.retries.retried)
 		if err := p.retries.excess(); err != nil {
 			t.Error(err)
 		}
@@ -67,7 +67,7 @@ func newPair(t *testing.T) *pair {
 }
 
 // client returns the cached client for an endpoint and user.
-func (p *pair) client(endpoint client.Endpoint, auth string) (*client.Client, error) {
+func (p *comparer) client(endpoint client.Endpoint, auth string) (*client.Client, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	key := endpoint.URL + " " + auth
@@ -78,17 +78,17 @@ func (p *pair) client(endpoint client.Endpoint, auth string) (*client.Client, er
 	kind, name, _ := strings.Cut(auth, ":")
 	switch kind {
 	case "admin":
-		c = client.New(endpoint, cluster.AdminToken, agent)
+		c = client.New(endpoint, cluster.AdminToken, defaultUserAgent)
 	case "bob":
-		c = client.New(endpoint, cluster.BobToken, agent)
+		c = client.New(endpoint, cluster.BobToken, defaultUserAgent)
 	case "none":
-		c = client.New(endpoint, "", agent)
+		c = client.New(endpoint, "", defaultUserAgent)
 	case "cert":
 		certificate, err := plane.Certificate(cluster.ClientCertificate{Name: name, Groups: []string{"devs"}})
 		if err != nil {
 			return nil, err
 		}
-		c = client.NewWithCertificate(endpoint, certificate, "", agent)
+		c = client.NewWithCertificate(endpoint, certificate, "", defaultUserAgent)
 	default:
 		return nil, fmt.Errorf("nobody is %q", auth)
 	}
@@ -96,120 +96,120 @@ func (p *pair) client(endpoint client.Endpoint, auth string) (*client.Client, er
 	return c, nil
 }
 
-// judge compares the responses to a row. The error says how they differ.
-func (p *pair) judge(ctx context.Context, r row) error {
-	return p.retries.run(func(patience compare.WatchTimeouts) error { return p.look(ctx, r, patience) })
+// compareRow compares the responses to a row. The error says how they differ.
+func (p *comparer) compareRow(ctx context.Context, r row) error {
+	return p.retries.run(func(timeouts compare.WatchTimeouts) error { return p.compareOnce(ctx, r, timeouts) })
 }
 
-func (p *pair) look(ctx context.Context, r row, patience compare.WatchTimeouts) error {
+func (p *comparer) compareOnce(ctx context.Context, r row, timeouts compare.WatchTimeouts) error {
 	path, err := p.expand(ctx, r.path)
 	if err != nil {
 		return fmt.Errorf("%s: %w", r, err)
 	}
 	r.path = path
 	request := compare.Request{Method: r.method, Path: r.path, Header: r.header}
-	floor := p.floor(request)
-	want, got, err := p.both(ctx, r, request, patience)
+	floor := p.highestServed(request)
+	want, got, err := p.responses(ctx, r, request, timeouts)
 	if err != nil {
 		return fmt.Errorf("%s: %w", r, err)
 	}
-	pin := pinOf(request)
+	pin := exactRV(request)
 	w, g := compare.Normalize(want, pin), compare.Normalize(got, pin)
-	if fault := unlikeNoted(r, want); fault != "" {
-		return fmt.Errorf("%s\n%s", r, fault)
+	if problem := diffFromNote(r, want); problem != "" {
+		return fmt.Errorf("%s\n%s", r, problem)
 	}
-	faults := compare.Differences(w, g)
-	if len(faults) > 0 && p.isRuled(r, w, g) {
+	problems := compare.Differences(w, g)
+	if len(problems) > 0 && p.isIntendedDifference(r, w, g) {
 		return nil
 	}
-	both := pairOf{want, got, w, g}
-	if stale := p.backwards(request, both, floor); len(stale) > 0 {
+	responses := responsePair{want, got, w, g}
+	if stale := p.checkStaleness(request, responses, floor); len(stale) > 0 {
 		return fmt.Errorf("%s (%s)\n%w: %s", r, got.Header.Get(client.AnsweredByHeader), errStale, strings.Join(stale, "\n"))
 	}
-	if fault := p.wrongHand(ctx, r, request, both); fault != "" {
-		faults = append(faults, fault)
+	if problem := p.checkSource(ctx, r, request, responses); problem != "" {
+		problems = append(problems, problem)
 	}
-	if len(faults) > 0 {
-		return fmt.Errorf("%s (%s)\n%s", r, got.Header.Get(client.AnsweredByHeader), strings.Join(faults, "\n"))
+	if len(problems) > 0 {
+		return fmt.Errorf("%s (%s)\n%s", r, got.Header.Get(client.AnsweredByHeader), strings.Join(problems, "\n"))
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.by[got.Header.Get(client.AnsweredByHeader)]++
+	p.sourceCounts[got.Header.Get(client.AnsweredByHeader)]++
 	return nil
 }
 
-// pairOf holds both responses, raw and normalized.
-type pairOf struct {
-	want, got           compare.Response
-	wantStill, gotStill compare.Normalized
+// responsePair holds both responses, raw and normalized.
+type responsePair struct {
+	want, got                     compare.Response
+	wantNormalized, gotNormalized compare.Normalized
 }
 
-// both sends the request to both servers. Watches run concurrently. Other requests go to upstream first, so
+// responses sends the request to both servers. Watches run concurrently. Other requests go to upstream first, so
 // that a consistent read from weir must be at least as new as upstream's.
-func (p *pair) both(ctx context.Context, r row, request compare.Request, patience compare.WatchTimeouts) (want, got compare.Response, err error) {
-	model, err := p.client(modelOf(request).Direct(), r.auth)
+func (p *comparer) responses(ctx context.Context, r row, request compare.Request, timeouts compare.WatchTimeouts) (want, got compare.Response, err error) {
+	model, err := p.client(referenceInstance(request).Direct(), r.auth)
 	if err != nil {
 		return want, got, err
 	}
-	judged, err := p.client(p.weir.Endpoint(0), r.auth)
+	compared, err := p.client(p.weir.Endpoint(0), r.auth)
 	if err != nil {
 		return want, got, err
 	}
-	ask := func(of *client.Client, to *compare.Response) func() error {
+	send := func(c *client.Client, to *compare.Response) func() error {
 		return func() error {
-			seen, err := askPatiently(ctx, of, request, patience)
+			seen, err := fetchWithRetry(ctx, c, request, timeouts)
 			*to = seen
 			return err
 		}
 	}
 	if !request.IsWatch() {
-		if err = ask(model, &want)(); err == nil {
-			err = ask(judged, &got)()
+		if err = send(model, &want)(); err == nil {
+			err = send(compared, &got)()
 		}
 		return want, got, err
 	}
 	var group errgroup.Group
-	group.Go(ask(model, &want))
-	group.Go(ask(judged, &got))
+	group.Go(send(model, &want))
+	group.Go(send(compared, &got))
 	return want, got, group.Wait()
 }
 
-// askPatiently sends the request and retries after a 429, honouring Retry-After.
-func askPatiently(ctx context.Context, of *client.Client, request compare.Request, patience compare.WatchTimeouts) (compare.Response, error) {
-	const most = 5
+// fetchWithRetry sends the request and retries after a 429, honouring Retry-After.
+func fetchWithRetry(ctx context.Context, c *client.Client, request compare.Request, timeouts compare.WatchTimeouts) (compare.Response, error) {
+	const maximum = 5
 	for n := 1; ; n++ {
-		seen, err := compare.Fetch(ctx, of, request, patience)
+		seen, err := compare.Fetch(ctx, c, request, timeouts)
 		if err != nil {
-			return seen, fmt.Errorf("%s: %w", of.Endpoint.Name, err)
+			return seen, fmt.Errorf("%s: %w", c.Endpoint.Name, err)
 		}
 		seconds, later := strconv.Atoi(seen.Header.Get("Retry-After"))
-		if seen.Status != http.StatusTooManyRequests || later != nil || n == most {
+		if seen.Status != http.StatusTooManyRequests || later != nil || n == maximum {
 			return seen, nil
 		}
 		wait.Sleep(ctx, time.Duration(seconds)*time.Second)
 	}
 }
 
-// modelOf returns the reference apiserver for a request. Only the gated one supports shard selectors.
-func modelOf(request compare.Request) *cluster.Instance {
+// referenceInstance returns the reference apiserver for a request. Only the gated one supports shard selectors.
+func referenceInstance(request compare.Request) *cluster.Instance {
 	if strings.Contains(request.Path, "shardSelector=") {
 		return plane.Gated
 	}
 	return plane.A
 }
 
-// ofInstance matches discovery paths, whose address and ordering differ between apiservers.
-var ofInstance = regexp.MustCompile(`^/(?:api|apis(?:/[^/?]+){0,2})/?(?:\?|$)`)
+// discoveryPath matches discovery paths, whose address and ordering differ between apiservers.
+var discoveryPath = regexp.MustCompile(`^/(?:api|apis(?:/[^/?]+){0,2})/?(?:\?|$)`)
 
-func (p *pair) isRuled(r row, want, got compare.Normalized) bool {
+func (p *comparer) isIntendedDifference(r row, want, got compare.Normalized) bool {
 	if p.weir.Plain {
-		return ofInstance.MatchString(r.path)
+		return discoveryPath.MatchString(r.path)
 	}
 	for _, ruling := range p.rulings {
 		if ruling.Allows(r.String(), want, got) {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			p.ruled[ruling.Name]++
+			p.rulingCounts[ruling.Name]++
 			return true
 		}
 	}
@@ -224,20 +224,20 @@ var (
 
 // expand replaces a path's placeholders with revisions, forged continue tokens, and real tokens fetched from
 // upstream or weir.
-func (p *pair) expand(ctx context.Context, path string) (string, error) {
+func (p *comparer) expand(ctx context.Context, path string) (string, error) {
 	if !strings.Contains(path, "{") {
 		return path, nil
 	}
-	now, err := p.now(ctx)
+	now, err := p.currentRV(ctx)
 	if err != nil {
 		return "", err
 	}
 	path = numbers.ReplaceAllStringFunc(path, func(text string) string {
 		switch name := strings.Trim(text, "{}"); name {
 		case "h":
-			return fmt.Sprint(before)
+			return fmt.Sprint(preStartRV)
 		case "expired":
-			return fmt.Sprint(expired)
+			return fmt.Sprint(expiredRV)
 		default:
 			offset, _ := strconv.ParseInt(strings.TrimPrefix(name, "rv"), 10, 64)
 			return fmt.Sprint(int64(now) + offset)
@@ -258,20 +258,20 @@ func (p *pair) expand(ctx context.Context, path string) (string, error) {
 	return path, nil
 }
 
-// now returns upstream's revision. It is cached briefly, because only the apiservers themselves are writing.
-func (p *pair) now(ctx context.Context) (uint64, error) {
+// currentRV returns upstream's revision. It is cached briefly, because only the apiservers themselves are writing.
+func (p *comparer) currentRV(ctx context.Context) (uint64, error) {
 	const goodFor = 500 * time.Millisecond
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if time.Since(p.readAt) < goodFor {
-		return p.newest, nil
+		return p.upstreamRV, nil
 	}
 	newest, err := revision(ctx)
-	p.newest, p.readAt = newest, time.Now()
+	p.upstreamRV, p.readAt = newest, time.Now()
 	return newest, err
 }
 
-func (p *pair) token(ctx context.Context, isWeirs bool, page string) (string, error) {
+func (p *comparer) token(ctx context.Context, isWeirs bool, page string) (string, error) {
 	endpoint := plane.A.Direct()
 	if isWeirs {
 		endpoint = p.weir.Endpoint(0)
@@ -280,11 +280,11 @@ func (p *pair) token(ctx context.Context, isWeirs bool, page string) (string, er
 	if err != nil {
 		return "", err
 	}
-	answer, err := c.Send(ctx, client.Request{Path: page})
+	response, err := c.Send(ctx, client.Request{Path: page})
 	if err != nil {
 		return "", err
 	}
-	meta, err := listMeta(answer)
+	meta, err := listMeta(response)
 	if err == nil && meta.Continue == "" {
 		err = fmt.Errorf("%s: no token", page)
 	}
@@ -292,8 +292,8 @@ func (p *pair) token(ctx context.Context, isWeirs bool, page string) (string, er
 }
 
 var (
-	// lone matches cluster-scoped collections.
-	lone = regexp.MustCompile(`/(?:nodes|namespaces|clusterroles|depots)/?$`)
+	// clusterScopedPath matches cluster-scoped collections.
+	clusterScopedPath = regexp.MustCompile(`/(?:nodes|namespaces|clusterroles|depots)/?$`)
 	// inNamespace matches a field selector for one namespace.
 	inNamespace = regexp.MustCompile(`metadata\.namespace==?[^,=]`)
 )
@@ -303,14 +303,14 @@ var (
 func isOneObject(request compare.Request) bool {
 	path, _, _ := strings.Cut(request.Path, "?")
 	fields := request.Option("fieldSelector")
-	isPlaced := strings.Contains(path, "/namespaces/") || inNamespace.MatchString(fields) || lone.MatchString(path)
+	isPlaced := strings.Contains(path, "/namespaces/") || inNamespace.MatchString(fields) || clusterScopedPath.MatchString(path)
 	return isPlaced && strings.Contains(fields, "metadata.name=")
 }
 
 var rvOfToken = regexp.MustCompile(`"rv":(\d+)`)
 
-// pinOf returns the exact revision that the response must have, or 0 if the server may choose.
-func pinOf(request compare.Request) uint64 {
+// exactRV returns the exact revision that the response must have, or 0 if the server may choose.
+func exactRV(request compare.Request) uint64 {
 	if token := request.Option("continue"); token != "" {
 		plain, err := base64.RawURLEncoding.DecodeString(token)
 		if found := rvOfToken.FindSubmatch(plain); err == nil && found != nil {

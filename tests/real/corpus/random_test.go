@@ -18,25 +18,25 @@ import (
 )
 
 const (
-	// usually and long are the request counts by mode. At most one in futureShare requests a future revision.
-	usually, long = 4_000, 1_000_000
-	futureShare   = 100
+	// shortRequestCount and long are the request counts by mode. At most one in futureShare requests a future revision.
+	shortRequestCount, longRequestCount = 4_000, 1_000_000
+	futureShare                         = 100
 	// workers is the number of concurrent requests. Most of them wait for a watch to end.
 	workers = 64
-	// enough is the number of differences that ends the run early.
-	enough = 20
+	// maxDifferences is the number of differences that ends the run early.
+	maxDifferences = 20
 )
 
 // TestRandomRequests compares the responses to random requests. Ordinary runs use a fixed seed; long mode
 // explores new ones. WEIR_SEED sets the seed and WEIR_REQUESTS the count.
 func TestRandomRequests(t *testing.T) {
-	count := usually
+	count := shortRequestCount
 	if modes.IsLong() {
-		count = long
+		count = longRequestCount
 	}
-	count = int(number(t, "WEIR_REQUESTS", uint64(count)))
-	fill(t)
-	p := newPair(t)
+	count = int(envUint(t, "WEIR_REQUESTS", uint64(count)))
+	createExtraObjects(t)
+	p := newComparer(t)
 	g := newGenerator(modes.Seed(), count/futureShare)
 	rows := make(chan row)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -51,25 +51,25 @@ func TestRandomRequests(t *testing.T) {
 			}
 		}
 	}()
-	found, done := judgeAll(ctx, cancel, p, rows)
+	found, done := compareAll(ctx, cancel, p, rows)
 	for _, difference := range found {
 		t.Error(difference)
 	}
 	t.Logf("%d requests compared", done)
 }
 
-// judgeAll compares rows concurrently and stops early after enough differences.
-func judgeAll(ctx context.Context, cancel context.CancelFunc, p *pair, rows <-chan row) (found []string, done int) {
+// compareAll compares rows concurrently and stops early after enough differences.
+func compareAll(ctx context.Context, cancel context.CancelFunc, p *comparer, rows <-chan row) (found []string, done int) {
 	var mu sync.Mutex
 	var all errgroup.Group
 	for range workers {
 		all.Go(func() error {
 			for r := range rows {
-				err := p.judge(ctx, r)
+				err := p.compareRow(ctx, r)
 				mu.Lock()
 				done++
 				if err != nil && ctx.Err() == nil {
-					if found = append(found, err.Error()); len(found) == enough {
+					if found = append(found, err.Error()); len(found) == maxDifferences {
 						cancel()
 					}
 				}
@@ -82,7 +82,7 @@ func judgeAll(ctx context.Context, cancel context.CancelFunc, p *pair, rows <-ch
 	return found, done
 }
 
-func number(t *testing.T, name string, fallback uint64) uint64 {
+func envUint(t *testing.T, name string, fallback uint64) uint64 {
 	t.Helper()
 	text := os.Getenv(name)
 	if text == "" {
@@ -95,10 +95,10 @@ func number(t *testing.T, name string, fallback uint64) uint64 {
 	return value
 }
 
-// fill adds objects, so that lists and the history are longer than the recorded corpus needs.
-func fill(t *testing.T) {
+// createExtraObjects adds objects, so that lists and the history are longer than the recorded corpus needs.
+func createExtraObjects(t *testing.T) {
 	t.Helper()
-	admin := plane.Upstream(cluster.AdminToken, agent)
+	admin := plane.Upstream(cluster.AdminToken, defaultUserAgent)
 	defer admin.Close()
 	colors := []string{"red", "green", "blue"}
 	for i := range 40 {

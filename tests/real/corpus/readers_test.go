@@ -19,8 +19,8 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// reader buffers the body of a watch.
-type reader struct {
+// watchReader buffers the body of a watch.
+type watchReader struct {
 	header http.Header
 	status int
 
@@ -30,7 +30,7 @@ type reader struct {
 	ended bool
 }
 
-func (s *streaming) read(ctx context.Context, endpoint client.Endpoint, r row) (*reader, error) {
+func (s *streamTest) read(ctx context.Context, endpoint client.Endpoint, r row) (*watchReader, error) {
 	c, err := s.pair.client(endpoint, r.auth)
 	if err != nil {
 		return nil, err
@@ -39,7 +39,7 @@ func (s *streaming) read(ctx context.Context, endpoint client.Endpoint, r row) (
 	if err != nil {
 		return nil, fmt.Errorf("%s: %s: %w", endpoint.Name, r, err)
 	}
-	kept := &reader{header: response.Header, status: response.StatusCode, last: time.Now()}
+	kept := &watchReader{header: response.Header, status: response.StatusCode, last: time.Now()}
 	go func() {
 		defer response.Body.Close()
 		part := make([]byte, 64<<10)
@@ -54,80 +54,80 @@ func (s *streaming) read(ctx context.Context, endpoint client.Endpoint, r row) (
 	return kept, nil
 }
 
-func (r *reader) add(part []byte, ended bool) {
+func (r *watchReader) add(part []byte, ended bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.body, r.last, r.ended = append(r.body, part...), time.Now(), ended
 }
 
-func (r *reader) isQuiet() bool {
+func (r *watchReader) isIdle() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.ended || time.Since(r.last) > settled
+	return r.ended || time.Since(r.last) > idleDuration
 }
 
-func (r *reader) events() []string { return r.normal().Events }
+func (r *watchReader) events() []string { return r.normalized().Events }
 
 // columns matches a Table's column definitions. kube-apiserver sends them in a watch's first event, and again
 // in later events whose encoding it reuses from another watch.
 var columns = regexp.MustCompile(`"columnDefinitions":\[.*?\],"rows":`)
 
-func (r *reader) normal() compare.Normalized {
-	normal := compare.Normalize(r.sighting(), 0)
+func (r *watchReader) normalized() compare.Normalized {
+	normal := compare.Normalize(r.response(), 0)
 	for i := 1; i < len(normal.Events); i++ {
 		normal.Events[i] = columns.ReplaceAllString(normal.Events[i], `"columnDefinitions":null,"rows":`)
 	}
 	return normal
 }
 
-func (r *reader) sighting() compare.Response {
+func (r *watchReader) response() compare.Response {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return compare.Response{Status: r.status, Header: r.header, Body: bytes.Clone(r.body), IsStream: true, Ended: r.ended}
 }
 
 // compare waits up to settleLimit until both streams are idle and equal.
-func (o *stream) compare() error {
-	return wait.Within(settleLimit, func() error {
-		if !o.want.isQuiet() || !o.got.isQuiet() {
+func (o *watchPair) compare() error {
+	return wait.Within(settleTimeout, func() error {
+		if !o.want.isIdle() || !o.got.isIdle() {
 			return fmt.Errorf("%s: events come without end", o.row)
 		}
-		want, got := o.want.normal(), o.got.normal()
-		if o.isState {
+		want, got := o.want.normalized(), o.got.normalized()
+		if o.hasInitialEvents {
 			var err error
-			if want.Events, err = held(want.Events); err == nil {
-				got.Events, err = held(got.Events)
+			if want.Events, err = finalState(want.Events); err == nil {
+				got.Events, err = finalState(got.Events)
 			}
 			if err != nil {
 				return fmt.Errorf("%s: %w", o.row, err)
 			}
 		}
-		if faults := compare.Differences(want, got); len(faults) > 0 {
-			return fmt.Errorf("%s (%s)\n%s", o.row, o.got.header.Get(client.AnsweredByHeader), strings.Join(faults, "\n"))
+		if problems := compare.Differences(want, got); len(problems) > 0 {
+			return fmt.Errorf("%s (%s)\n%s", o.row, o.got.header.Get(client.AnsweredByHeader), strings.Join(problems, "\n"))
 		}
-		if o.isWrongHand() {
+		if o.isWronglyForwarded() {
 			return fmt.Errorf("%s: answered by %q", o.row, o.got.header.Get(client.AnsweredByHeader))
 		}
 		return nil
 	})
 }
 
-// isWrongHand reports whether weir forwarded a watch that a mirror had to serve.
-func (o *stream) isWrongHand() bool {
+// isWronglyForwarded reports whether weir forwarded a watch that a mirror had to serve.
+func (o *watchPair) isWronglyForwarded() bool {
 	if plane.Weir.Plain || client.FromMirror(o.got.header) {
 		return false
 	}
-	kind, isKnown := compare.KindOf(o.want.sighting())
-	if !isKnown || extentOfKind(kind) == nothing {
+	kind, isKnown := compare.KindOf(o.want.response())
+	if !isKnown || projectionOfKind(kind) == noObjects {
 		return false
 	}
 	request := compare.Request{Path: o.row.path}
-	return extentOfKind(kind) == whole || !selectsBehindMetadata(request)
+	return projectionOfKind(kind) == fullObjects || !selectsOutsideMetadata(request)
 }
 
-// held returns a client's final state after the events. It fails if an existing object is added, or a missing
+// finalState returns a client's final state after the events. It fails if an existing object is added, or a missing
 // one is modified or deleted.
-func held(events []string) ([]string, error) {
+func finalState(events []string) ([]string, error) {
 	objects := map[string]string{}
 	var order []string
 	for _, text := range events {
@@ -143,9 +143,9 @@ func held(events []string) ([]string, error) {
 			return nil, err
 		}
 		key := object.Metadata.Namespace + "/" + object.Metadata.Name
-		_, isThere := objects[key]
-		if event.Type != "BOOKMARK" && (event.Type == "ADDED") == isThere {
-			return nil, fmt.Errorf("%s of %s, which is there: %v", event.Type, key, isThere)
+		_, exists := objects[key]
+		if event.Type != "BOOKMARK" && (event.Type == "ADDED") == exists {
+			return nil, fmt.Errorf("%s of %s, which is there: %v", event.Type, key, exists)
 		}
 		switch event.Type {
 		case "ADDED", "MODIFIED":

@@ -36,8 +36,8 @@ type retries struct {
 
 func (r *retries) run(attempt func(compare.WatchTimeouts) error) error {
 	var first, err error
-	for _, patience := range attempts {
-		if err = attempt(patience); err == nil || errors.Is(err, errStale) {
+	for _, timeouts := range attempts {
+		if err = attempt(timeouts); err == nil || errors.Is(err, errStale) {
 			break
 		}
 		if first == nil {

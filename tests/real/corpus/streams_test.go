@@ -25,19 +25,19 @@ const (
 	// The number of write rounds, the watches opened in each, and its duration.
 	rounds, longRounds = 6, 120
 	streamsPerRound    = 60
-	writing            = 3 * time.Second
-	// settled is the idle time after which a stream is considered complete. A comparison times out after
+	writeDuration      = 3 * time.Second
+	// idleDuration is the idle time after which a stream is considered complete. A comparison times out after
 	// settleLimit.
-	settled     = 700 * time.Millisecond
-	settleLimit = 30 * time.Second
+	idleDuration  = 700 * time.Millisecond
+	settleTimeout = 30 * time.Second
 )
 
 // TestStreamsWhileWritten compares watches event by event during writes, resuming from revisions inside and
 // below the windows. A watch with initial events starts at a revision of the server's choice, so for those it
 // compares the client's final state.
 func TestStreamsWhileWritten(t *testing.T) {
-	s := &streaming{pair: newPair(t), random: rand.New(rand.NewPCG(modes.Seed(), 1))}
-	s.makeSpace(t)
+	s := &streamTest{pair: newComparer(t), random: rand.New(rand.NewPCG(modes.Seed(), 1))}
+	s.createNamespace(t)
 	count := rounds
 	if modes.IsLong() {
 		count = longRounds
@@ -48,49 +48,49 @@ func TestStreamsWhileWritten(t *testing.T) {
 	t.Logf("%d watches compared, %d events", s.compared, s.events)
 }
 
-// streaming is the state of one test run.
-type streaming struct {
-	pair   *pair
+// streamTest is the state of one test run.
+type streamTest struct {
+	pair   *comparer
 	random *rand.Rand
 
-	mu     sync.Mutex
-	points []uint64 // revisions written in this round and the previous one
-	early  int      // number of points from the previous round
+	mu             sync.Mutex
+	resumePoints   []uint64 // revisions written in this round and the previous one
+	previousPoints int      // number of points from the previous round
 
 	compared, events int
 }
 
-const space = "meadow"
+const streamNamespace = "meadow"
 
-// written lists the collections to write to, with JSON templates for their objects.
-var written = []struct{ path, name, object, change string }{
-	{"/api/v1/namespaces/" + space + "/configmaps", "c", `{"apiVersion":"v1","kind":"ConfigMap"`, `"data":{"at":"<%d>"}`},
-	{"/apis/metering.weir.test/v1/namespaces/" + space + "/gauges", "g", `{"apiVersion":"metering.weir.test/v1","kind":"Gauge"`, `"spec":{"level":%d}`},
+// writtenCollections lists the collections to write to, with JSON templates for their objects.
+var writtenCollections = []struct{ path, name, object, change string }{
+	{"/api/v1/namespaces/" + streamNamespace + "/configmaps", "c", `{"apiVersion":"v1","kind":"ConfigMap"`, `"data":{"at":"<%d>"}`},
+	{"/apis/metering.weir.test/v1/namespaces/" + streamNamespace + "/gauges", "g", `{"apiVersion":"metering.weir.test/v1","kind":"Gauge"`, `"spec":{"level":%d}`},
 	{"/apis/metering.weir.test/v1/namespaces/harbor/gauges", "h", `{"apiVersion":"metering.weir.test/v1","kind":"Gauge"`, `"spec":{"level":%d}`},
 	{"/api/v1/nodes", "n", `{"apiVersion":"v1","kind":"Node"`, `"spec":{"podCIDR":"10.%d.0.0/24"}`},
-	{"/api/v1/namespaces/" + space + "/services", "s", `{"apiVersion":"v1","kind":"Service"`, `"spec":{"ports":[{"port":%d}]}`},
+	{"/api/v1/namespaces/" + streamNamespace + "/services", "s", `{"apiVersion":"v1","kind":"Service"`, `"spec":{"ports":[{"port":%d}]}`},
 }
 
-// watched lists the collections to watch, with their field selectors.
-var watched = []struct {
+// watchedCollections lists the collections to watch, with their field selectors.
+var watchedCollections = []struct {
 	path   string
 	fields []string
 }{
-	{"/api/v1/configmaps", []string{"metadata.namespace=" + space, "metadata.name!=c-1"}},
-	{"/api/v1/namespaces/" + space + "/configmaps", []string{"metadata.name=c-2", "metadata.name!=c-2"}},
+	{"/api/v1/configmaps", []string{"metadata.namespace=" + streamNamespace, "metadata.name!=c-1"}},
+	{"/api/v1/namespaces/" + streamNamespace + "/configmaps", []string{"metadata.name=c-2", "metadata.name!=c-2"}},
 	{"/apis/metering.weir.test/v1/gauges", []string{"spec.level=3", "spec.level!=3", "metadata.namespace=harbor"}},
-	{"/apis/metering.weir.test/v1/namespaces/" + space + "/gauges", []string{"spec.level=3", "metadata.name=g-1"}},
-	{"/apis/metering.weir.test/v1beta1/namespaces/" + space + "/gauges", []string{"metadata.name=g-1"}},
+	{"/apis/metering.weir.test/v1/namespaces/" + streamNamespace + "/gauges", []string{"spec.level=3", "metadata.name=g-1"}},
+	{"/apis/metering.weir.test/v1beta1/namespaces/" + streamNamespace + "/gauges", []string{"metadata.name=g-1"}},
 	{"/api/v1/nodes", []string{"metadata.name=n-1", "spec.unschedulable=false"}},
-	{"/api/v1/namespaces/" + space + "/services", []string{"metadata.name=s-1"}},
-	{"/api/v1/watch/namespaces/" + space + "/configmaps", nil},
+	{"/api/v1/namespaces/" + streamNamespace + "/services", []string{"metadata.name=s-1"}},
+	{"/api/v1/watch/namespaces/" + streamNamespace + "/configmaps", nil},
 }
 
-func (s *streaming) makeSpace(t *testing.T) {
+func (s *streamTest) createNamespace(t *testing.T) {
 	t.Helper()
-	admin := plane.Upstream(cluster.AdminToken, agent)
+	admin := plane.Upstream(cluster.AdminToken, defaultUserAgent)
 	defer admin.Close()
-	object := fmt.Sprintf(`{"apiVersion":"v1","kind":"Namespace","metadata":{"name":%q}}`, space)
+	object := fmt.Sprintf(`{"apiVersion":"v1","kind":"Namespace","metadata":{"name":%q}}`, streamNamespace)
 	if _, err := admin.Write(t.Context(), http.MethodPost, "/api/v1/namespaces", []byte(object)); err != nil {
 		t.Fatal(err)
 	}
@@ -98,29 +98,29 @@ func (s *streaming) makeSpace(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.points = []uint64{now}
+	s.resumePoints = []uint64{now}
 }
 
 // round opens watches on both servers during a period of writes, and compares them once they are idle.
-func (s *streaming) round(t *testing.T) {
+func (s *streamTest) round(t *testing.T) {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	write, done := context.WithTimeout(ctx, writing)
+	write, done := context.WithTimeout(ctx, writeDuration)
 	defer done()
 	var writers errgroup.Group
-	for i := range written {
+	for i := range writtenCollections {
 		seed := s.random.Uint64()
 		writers.Go(func() error { return s.write(write, ctx, i, rand.New(rand.NewPCG(seed, 2))) })
 	}
-	var opened []*stream
+	var opened []*watchPair
 	for range streamsPerRound {
 		one, err := s.open(ctx)
 		if err != nil {
 			t.Fatal(err)
 		}
 		opened = append(opened, one)
-		wait.Sleep(ctx, writing/streamsPerRound)
+		wait.Sleep(ctx, writeDuration/streamsPerRound)
 	}
 	if err := writers.Wait(); err != nil {
 		t.Fatal(err)
@@ -136,45 +136,45 @@ func (s *streaming) round(t *testing.T) {
 		s.events += len(one.want.events())
 	}
 	s.compared += len(opened)
-	s.points = s.points[s.early:]
-	s.early = len(s.points)
+	s.resumePoints = s.resumePoints[s.previousPoints:]
+	s.previousPoints = len(s.resumePoints)
 }
 
 // write changes one collection until the until context is done. Requests use ctx, so none is cancelled in
 // flight.
-func (s *streaming) write(until, ctx context.Context, which int, random *rand.Rand) error {
-	admin := plane.Upstream(cluster.AdminToken, agent)
+func (s *streamTest) write(until, ctx context.Context, which int, random *rand.Rand) error {
+	admin := plane.Upstream(cluster.AdminToken, defaultUserAgent)
 	defer admin.Close()
-	w := written[which]
+	w := writtenCollections[which]
 	const names = 4
 	for n := 0; until.Err() == nil; n++ {
 		name := fmt.Sprintf("%s-%d", w.name, random.IntN(names))
 		level := random.IntN(6)
 		change := fmt.Sprintf(`"metadata":{"name":%q,"labels":{"tier":%q}},`+w.change, name, []string{"front", "back"}[random.IntN(2)], level+1)
-		answer, err := admin.Send(ctx, client.Request{
+		response, err := admin.Send(ctx, client.Request{
 			Method: http.MethodPatch, Path: w.path + "/" + name, Body: []byte("{" + change + "}"),
 			Header: http.Header{"Content-Type": {"application/merge-patch+json"}},
 		})
 		switch {
 		case err != nil:
 			return err
-		case answer.Status == http.StatusNotFound:
-			answer, err = admin.Send(ctx, client.Request{Method: http.MethodPost, Path: w.path, Body: []byte(w.object + "," + change + "}")})
+		case response.Status == http.StatusNotFound:
+			response, err = admin.Send(ctx, client.Request{Method: http.MethodPost, Path: w.path, Body: []byte(w.object + "," + change + "}")})
 		case random.IntN(5) == 0:
-			answer, err = admin.Send(ctx, client.Request{Method: http.MethodDelete, Path: w.path + "/" + name})
+			response, err = admin.Send(ctx, client.Request{Method: http.MethodDelete, Path: w.path + "/" + name})
 		}
 		if err != nil {
 			return err
 		}
-		s.note(answer)
+		s.recordResumePoint(response)
 	}
 	return nil
 }
 
-// note records a write's revision as a resume point.
-func (s *streaming) note(answer client.Response) {
-	object, err := client.ParseObject(answer.Body)
-	if err != nil || answer.Status >= 300 {
+// recordResumePoint records a write's revision as a resume point.
+func (s *streamTest) recordResumePoint(response client.Response) {
+	object, err := client.ParseObject(response.Body)
+	if err != nil || response.Status >= 300 {
 		return
 	}
 	var at uint64
@@ -183,21 +183,21 @@ func (s *streaming) note(answer client.Response) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.points = append(s.points, at)
+	s.resumePoints = append(s.resumePoints, at)
 }
 
-// stream is the same watch on both servers.
-type stream struct {
-	row       row
-	isState   bool // starts with initial events
-	want, got *reader
+// watchPair is the same watch on both servers.
+type watchPair struct {
+	row              row
+	hasInitialEvents bool // starts with initial events
+	want, got        *watchReader
 }
 
-func (s *streaming) open(ctx context.Context) (*stream, error) {
-	path, isState := s.path()
-	one := &stream{isState: isState}
+func (s *streamTest) open(ctx context.Context) (*watchPair, error) {
+	path, hasInitialEvents := s.path()
+	one := &watchPair{hasInitialEvents: hasInitialEvents}
 	one.row = row{id: "stream", method: http.MethodGet, path: path, auth: "admin", header: http.Header{"Accept": nil}}
-	if s.random.IntN(4) == 0 && !isState {
+	if s.random.IntN(4) == 0 && !hasInitialEvents {
 		one.row.header["Accept"] = []string{[]string{
 			"application/vnd.kubernetes.protobuf, application/json", "application/json;as=Table;g=meta.k8s.io;v=v1",
 			"application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1", "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;g=meta.k8s.io;v=v1",
@@ -212,21 +212,21 @@ func (s *streaming) open(ctx context.Context) (*stream, error) {
 }
 
 // path returns a random watch path, and whether the watch starts with initial events.
-func (s *streaming) path() (path string, isState bool) {
+func (s *streamTest) path() (path string, hasInitialEvents bool) {
 	pick := func(values ...string) string { return values[s.random.IntN(len(values))] }
-	what := watched[s.random.IntN(len(watched))]
+	description := watchedCollections[s.random.IntN(len(watchedCollections))]
 	query := []string{"watch=1"}
 	s.mu.Lock()
-	point := fmt.Sprint(s.points[s.random.IntN(len(s.points))])
+	point := fmt.Sprint(s.resumePoints[s.random.IntN(len(s.resumePoints))])
 	s.mu.Unlock()
 	switch s.random.IntN(10) {
 	case 0:
-		query = append(query, "resourceVersion="+pick("1", fmt.Sprint(expired)))
+		query = append(query, "resourceVersion="+pick("1", fmt.Sprint(expiredRV)))
 	case 1, 2:
-		isState = true
+		hasInitialEvents = true
 		query = append(query, pick("resourceVersion=0", "allowWatchBookmarks=true", "resourceVersion=0&allowWatchBookmarks=true"))
 	case 3:
-		if isState = !strings.Contains(what.path, "/watch/"); isState {
+		if hasInitialEvents = !strings.Contains(description.path, "/watch/"); hasInitialEvents {
 			query = append(query, "sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&resourceVersion="+pick("", "0", point))
 		} else {
 			query = append(query, "resourceVersion="+point)
@@ -237,8 +237,8 @@ func (s *streaming) path() (path string, isState bool) {
 	if s.random.IntN(2) == 0 {
 		query = append(query, "labelSelector="+url.QueryEscape(pick("tier=front", "tier!=front", "tier in (back)", "!tier")))
 	}
-	if s.random.IntN(3) == 0 && len(what.fields) > 0 {
-		query = append(query, "fieldSelector="+url.QueryEscape(pick(what.fields...)))
+	if s.random.IntN(3) == 0 && len(description.fields) > 0 {
+		query = append(query, "fieldSelector="+url.QueryEscape(pick(description.fields...)))
 	}
-	return what.path + "?" + strings.Join(query, "&"), isState
+	return description.path + "?" + strings.Join(query, "&"), hasInitialEvents
 }

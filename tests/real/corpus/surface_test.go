@@ -74,9 +74,9 @@ func TestSurface(t *testing.T) {
 	if !weir.Plain {
 		t.Cleanup(weir.Kill)
 	}
-	p := newPair(t)
+	p := newComparer(t)
 	p.weir = weir
-	p.mirrored = begin(t, p, endpoints)
+	p.mirrored = startMirrors(t, p, endpoints)
 	rows := make(chan row)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -92,12 +92,12 @@ func TestSurface(t *testing.T) {
 			}
 		}
 	}()
-	found, done := judgeAll(ctx, cancel, p, rows)
+	found, done := compareAll(ctx, cancel, p, rows)
 	for _, difference := range found {
 		t.Error(difference)
 	}
 	t.Logf("%d requests to %d endpoints compared, %d kinds from mirrors", done, len(endpoints), len(p.mirrored))
-	askNamed(t, p)
+	compareCriticalResources(t, p)
 }
 
 func readSurface(t *testing.T) []endpoint {
@@ -134,44 +134,44 @@ func (e endpoint) kind() string {
 	return e.resource + "." + e.group
 }
 
-// unasked are the resources that are mirrored only if configured explicitly.
-var unasked = []string{"events", "events.events.k8s.io", "leases.coordination.k8s.io", "secrets"}
+// optInResources are the resources that are mirrored only if configured explicitly.
+var optInResources = []string{"events", "events.events.k8s.io", "leases.coordination.k8s.io", "secrets"}
 
-// mirrorsAtOnce is how many mirrors load at a time.
-const mirrorsAtOnce = 16
+// maxConcurrentLoads is how many mirrors load at a time.
+const maxConcurrentLoads = 16
 
-// begin starts a mirror for every watchable resource not in unasked, waits until each serves, and returns their names.
-func begin(t *testing.T, p *pair, endpoints []endpoint) []string {
+// startMirrors starts a mirror for every watchable resource not in unasked, waits until each serves, and returns their names.
+func startMirrors(t *testing.T, p *comparer, endpoints []endpoint) []string {
 	t.Helper()
 	var kinds []string
 	upstream, err := p.client(plane.A.Direct(), "admin")
 	if err != nil {
 		t.Fatal(err)
 	}
-	judged, err := p.client(p.weir.Endpoint(0), "admin")
+	compared, err := p.client(p.weir.Endpoint(0), "admin")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var mu sync.Mutex
 	var all errgroup.Group
-	all.SetLimit(mirrorsAtOnce)
+	all.SetLimit(maxConcurrentLoads)
 	for _, e := range endpoints {
-		if e.operation != "list" || strings.Contains(e.path, "{") || slices.Contains(unasked, e.kind()) {
+		if e.operation != "list" || strings.Contains(e.path, "{") || slices.Contains(optInResources, e.kind()) {
 			continue
 		}
 		all.Go(func() error {
 			path := e.path + "?watch=1&resourceVersion=0&timeoutSeconds=1"
-			answer, err := upstream.Send(t.Context(), client.Request{Path: path})
-			if err != nil || answer.Status != http.StatusOK {
+			response, err := upstream.Send(t.Context(), client.Request{Path: path})
+			if err != nil || response.Status != http.StatusOK {
 				return err
 			}
 			mu.Lock()
 			kinds = append(kinds, e.kind())
 			mu.Unlock()
-			return wait.Within(loading, func() error {
-				answer, err := judged.Send(t.Context(), client.Request{Path: path})
-				if err == nil && (answer.Status != http.StatusOK || !p.weir.Plain && !client.FromMirror(answer.Header)) {
-					err = fmt.Errorf("%s: %d, answered by %q", path, answer.Status, answer.Header.Get(client.AnsweredByHeader))
+			return wait.Within(loadTimeout, func() error {
+				response, err := compared.Send(t.Context(), client.Request{Path: path})
+				if err == nil && (response.Status != http.StatusOK || !p.weir.Plain && !client.FromMirror(response.Header)) {
+					err = fmt.Errorf("%s: %d, answered by %q", path, response.Status, response.Header.Get(client.AnsweredByHeader))
 				}
 				return err
 			})
@@ -188,17 +188,17 @@ func begin(t *testing.T, p *pair, endpoints []endpoint) []string {
 }
 
 // rows are the requests to an endpoint.
-func (e endpoint) rows(ctx context.Context, p *pair) []row {
+func (e endpoint) rows(ctx context.Context, p *comparer) []row {
 	namespace, name := e.example(ctx, p)
 	path := strings.NewReplacer("{namespace}", namespace, "{name}", name, "{path}", "some/where").Replace(e.path)
-	ask := func(query string) row {
+	send := func(query string) row {
 		id := fmt.Sprintf("surface %s %s", e.operation, e.kind())
 		query = strings.ReplaceAll(query, "{name}", url.QueryEscape(name))
 		return row{id: id, method: http.MethodGet, path: strings.TrimSuffix(path+"?"+query, "?"), header: http.Header{"Accept": nil}, auth: "admin"}
 	}
-	rows := []row{ask("")}
+	rows := []row{send("")}
 	if e.operation == "get" {
-		rows = append(rows, ask("resourceVersion=0"), ask("resourceVersion={rv}"), ask("pretty=true"), ask("pretty=x"))
+		rows = append(rows, send("resourceVersion=0"), send("resourceVersion={rv}"), send("pretty=true"), send("pretty=x"))
 		return rows
 	}
 	for _, parameter := range e.parameters {
@@ -206,21 +206,21 @@ func (e endpoint) rows(ctx context.Context, p *pair) []row {
 		if !known {
 			continue
 		}
-		rows = append(rows, ask(values[0]))
+		rows = append(rows, send(values[0]))
 		if e.operation == "list" || modes.IsLong() {
-			rows = append(rows, ask(values[1])) // the deprecated watch paths share this validation
+			rows = append(rows, send(values[1])) // the deprecated watch paths share this validation
 		}
 	}
 	if e.operation == "list" && (modes.IsLong() || !strings.Contains(e.path, "{")) {
 		for _, field := range selectable {
-			rows = append(rows, ask("resourceVersion=0&fieldSelector="+url.QueryEscape(field)))
+			rows = append(rows, send("resourceVersion=0&fieldSelector="+url.QueryEscape(field)))
 		}
 	}
 	return rows
 }
 
 // example returns an existing object of the resource, or a nonexistent name if there is none.
-func (e endpoint) example(ctx context.Context, p *pair) (namespace, name string) {
+func (e endpoint) example(ctx context.Context, p *comparer) (namespace, name string) {
 	namespace, name = "orchard", "nothing"
 	prefix := "/apis/" + e.group + "/" + e.version
 	if e.group == "core" {
@@ -231,8 +231,8 @@ func (e endpoint) example(ctx context.Context, p *pair) (namespace, name string)
 	if err != nil {
 		return namespace, name
 	}
-	answer, err := upstream.Send(ctx, client.Request{Path: prefix + "/" + plural + "?resourceVersion=0"})
-	if err != nil || answer.Status != http.StatusOK {
+	response, err := upstream.Send(ctx, client.Request{Path: prefix + "/" + plural + "?resourceVersion=0"})
+	if err != nil || response.Status != http.StatusOK {
 		return namespace, name
 	}
 	var list struct {
@@ -240,7 +240,7 @@ func (e endpoint) example(ctx context.Context, p *pair) (namespace, name string)
 			Metadata client.ObjectMeta `json:"metadata"`
 		} `json:"items"`
 	}
-	if json.Unmarshal(answer.Body, &list) != nil || len(list.Items) == 0 {
+	if json.Unmarshal(response.Body, &list) != nil || len(list.Items) == 0 {
 		return namespace, name
 	}
 	found := list.Items[0].Metadata

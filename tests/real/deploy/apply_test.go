@@ -23,7 +23,7 @@ import (
 var dryRun = []string{"apply", "--server-side", "--dry-run=server", "--validate=strict", "--warnings-as-errors", "--filename"}
 
 func TestManifestsAreAcceptedWithoutWarnings(t *testing.T) {
-	m, p := theManifests(t), reached(t, named)
+	m, p := loadManifests(t), requireStep(t, namespaceCreated)
 	out, err := p.kubectl("", append(dryRun, "deploy/kubernetes")...)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
@@ -39,28 +39,28 @@ func TestManifestsAreAcceptedWithoutWarnings(t *testing.T) {
 
 // TestTheJudgeRefusesSlips checks that the dry run can fail, using mistakes that are easy to miss in review.
 func TestTheJudgeRefusesSlips(t *testing.T) {
-	m, p := theManifests(t), reached(t, named)
-	slips := []struct{ from, to, complaint string }{
+	m, p := loadManifests(t), requireStep(t, namespaceCreated)
+	mistakes := []struct{ from, to, complaint string }{
 		{"runAsNonRoot: true", "runAsNonRoot: false", "restricted"},
 		{"drop: [\"ALL\"]", "drop: []", "restricted"},
 		{"podManagementPolicy: Parallel", "podManagmentPolicy: Parallel", "podManagmentPolicy"},
 		{"port: admin", "port: administration-of-all", "must be no more than 15"},
 		{"topologyKey: kubernetes.io/hostname", "topologyKey: \"\"", "topologyKey"},
 	}
-	for _, slip := range slips {
-		changed := strings.Replace(m.files["shard-0.yaml"], slip.from, slip.to, 1)
+	for _, mistake := range mistakes {
+		changed := strings.Replace(m.files["shard-0.yaml"], mistake.from, mistake.to, 1)
 		if changed == m.files["shard-0.yaml"] {
-			t.Fatalf("the manifest has no %q", slip.from)
+			t.Fatalf("the manifest has no %q", mistake.from)
 		}
-		if out, err := p.kubectl(changed, append(dryRun, "-")...); err == nil || !strings.Contains(out, slip.complaint) {
-			t.Errorf("%s: %v\n%s", slip.to, err, out)
+		if out, err := p.kubectl(changed, append(dryRun, "-")...); err == nil || !strings.Contains(out, mistake.complaint) {
+			t.Errorf("%s: %v\n%s", mistake.to, err, out)
 		}
 	}
 }
 
 // TestPodsAreAdmitted dry-runs each pod template, because a StatefulSet is accepted even if its pods are not.
 func TestPodsAreAdmitted(t *testing.T) {
-	m, p := theManifests(t), reached(t, named)
+	m, p := loadManifests(t), requireStep(t, namespaceCreated)
 	admin := p.Upstream(cluster.AdminToken, "weir-deploy/pods")
 	defer admin.Close()
 	for _, set := range m.sets {
@@ -74,10 +74,10 @@ func TestPodsAreAdmitted(t *testing.T) {
 			t.Fatal(err)
 		}
 		path := "/api/v1/namespaces/" + namespace + "/pods?dryRun=All&fieldValidation=Strict"
-		answer, err := admin.Write(t.Context(), http.MethodPost, path, body)
+		response, err := admin.Write(t.Context(), http.MethodPost, path, body)
 		if err != nil {
 			t.Error(err)
-		} else if warnings := answer.Header.Values("Warning"); len(warnings) > 0 {
+		} else if warnings := response.Header.Values("Warning"); len(warnings) > 0 {
 			t.Errorf("%s: %v", set.Name, warnings)
 		}
 	}
@@ -86,13 +86,13 @@ func TestPodsAreAdmitted(t *testing.T) {
 // TestWhatMayBeMirroredExists checks the roles against discovery. RBAC accepts unknown resource names, so a
 // typo would only show as a mirror that never loads.
 func TestWhatMayBeMirroredExists(t *testing.T) {
-	m, p := theManifests(t), reached(t, named)
+	m, p := loadManifests(t), requireStep(t, namespaceCreated)
 	admin := p.Upstream(cluster.AdminToken, "weir-deploy/discovery")
 	defer admin.Close()
 	for _, role := range m.roles {
 		for _, rule := range role.Rules {
 			for _, group := range rule.APIGroups {
-				served := watched(t, admin, group)
+				served := watchableResources(t, admin, group)
 				for _, resource := range rule.Resources {
 					if !slices.Contains(served, resource) {
 						t.Errorf("%s: %q has no %q that can be listed and watched", role.Name, group, resource)
@@ -103,8 +103,8 @@ func TestWhatMayBeMirroredExists(t *testing.T) {
 	}
 }
 
-// watched are the resources of a group's preferred version that can be listed and watched.
-func watched(t *testing.T, admin *client.Client, group string) []string {
+// watchableResources are the resources of a group's preferred version that can be listed and watched.
+func watchableResources(t *testing.T, admin *client.Client, group string) []string {
 	t.Helper()
 	version := "/api/v1"
 	if group != "" {
@@ -123,16 +123,16 @@ func watched(t *testing.T, admin *client.Client, group string) []string {
 	return names
 }
 
-func decode(t *testing.T, answer client.Response, into any) {
+func decode(t *testing.T, response client.Response, into any) {
 	t.Helper()
-	if err := json.Unmarshal(answer.Body, into); err != nil {
-		t.Fatalf("%v\n%s", err, client.Excerpt(answer.Body))
+	if err := json.Unmarshal(response.Body, into); err != nil {
+		t.Fatalf("%v\n%s", err, client.Excerpt(response.Body))
 	}
 }
 
 // TestTheIdentityMayReadMirrorsAndNotSecrets checks the effective permissions with the shards' own token.
 func TestTheIdentityMayReadMirrorsAndNotSecrets(t *testing.T) {
-	p := reached(t, installed)
+	p := requireStep(t, installed)
 	shard := p.Upstream(accountToken(t, p), "weir-deploy/rights")
 	defer shard.Close()
 	may := map[string]bool{
@@ -141,9 +141,9 @@ func TestTheIdentityMayReadMirrorsAndNotSecrets(t *testing.T) {
 		"list /secrets": false, "watch /secrets": false, "get /secrets": false,
 		"list rbac.authorization.k8s.io/clusterroles": false, "create /pods": false, "impersonate /users": false,
 	}
-	for what, wanted := range may {
+	for description, wanted := range may {
 		var verb, resource string
-		fmt.Sscan(what, &verb, &resource)
+		fmt.Sscan(description, &verb, &resource)
 		group, resource, _ := strings.Cut(resource, "/")
 		attributes := authorizationv1.ResourceAttributes{Verb: verb, Group: group, Resource: resource}
 		body, err := json.Marshal(authorizationv1.SelfSubjectAccessReview{
@@ -153,19 +153,19 @@ func TestTheIdentityMayReadMirrorsAndNotSecrets(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		answer, err := shard.Write(t.Context(), http.MethodPost, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", body)
+		response, err := shard.Write(t.Context(), http.MethodPost, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", body)
 		if err != nil {
 			t.Fatal(err)
 		}
 		var review authorizationv1.SelfSubjectAccessReview
-		if decode(t, answer, &review); review.Status.Allowed != wanted {
-			t.Errorf("may the shards %s? %v", what, review.Status.Allowed)
+		if decode(t, response, &review); review.Status.Allowed != wanted {
+			t.Errorf("may the shards %s? %v", description, review.Status.Allowed)
 		}
 	}
 }
 
 func TestSecretsOfTheReadmeAreThoseOfThePods(t *testing.T) {
-	m, p := theManifests(t), reached(t, certified)
+	m, p := loadManifests(t), requireStep(t, certificatesCreated)
 	for _, set := range m.sets {
 		data := secret(t, p, set.Spec.Template.Spec.Volumes[0].Secret.SecretName)
 		if got := slices.Sorted(maps.Keys(data)); !slices.Equal(got, []string{"ca.crt", "tls.crt", "tls.key"}) {
@@ -187,7 +187,7 @@ func secret(t *testing.T, p *plane, name string) map[string][]byte {
 // accountToken requests a token for the shards' service account, as a kubelet would.
 func accountToken(t *testing.T, p *plane) string {
 	t.Helper()
-	return tokenOf(t, p, theManifests(t).accounts[0])
+	return tokenOf(t, p, loadManifests(t).accounts[0])
 }
 
 func tokenOf(t *testing.T, p *plane, account corev1.ServiceAccount) string {
@@ -195,14 +195,14 @@ func tokenOf(t *testing.T, p *plane, account corev1.ServiceAccount) string {
 	admin := p.Upstream(cluster.AdminToken, "weir-deploy/token")
 	defer admin.Close()
 	path := fmt.Sprintf("/api/v1/namespaces/%s/serviceaccounts/%s/token", account.Namespace, account.Name)
-	answer, err := admin.Write(t.Context(), http.MethodPost, path, []byte(`{"apiVersion":"authentication.k8s.io/v1","kind":"TokenRequest","spec":{}}`))
+	response, err := admin.Write(t.Context(), http.MethodPost, path, []byte(`{"apiVersion":"authentication.k8s.io/v1","kind":"TokenRequest","spec":{}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	var request struct {
 		Status struct{ Token string }
 	}
-	if decode(t, answer, &request); request.Status.Token == "" {
+	if decode(t, response, &request); request.Status.Token == "" {
 		t.Fatal("no token")
 	}
 	return request.Status.Token

@@ -31,7 +31,7 @@ func find(t *testing.T, file, expression string) string {
 
 func TestManifestsNameTheImageOfThisVersion(t *testing.T) {
 	image := "weir:" + find(t, "Cargo.toml", `^version = "(.*)"$`)
-	for _, set := range theManifests(t).sets {
+	for _, set := range loadManifests(t).sets {
 		if got := set.Spec.Template.Spec.Containers[0].Image; got != image {
 			t.Errorf("%s has the image %s, not %s", set.Name, got, image)
 		}
@@ -45,7 +45,7 @@ func TestManifestsNameTheImageOfThisVersion(t *testing.T) {
 
 func TestTheImageFitsThePods(t *testing.T) {
 	const file = "deploy/Dockerfile"
-	for _, set := range theManifests(t).sets {
+	for _, set := range loadManifests(t).sets {
 		spec := set.Spec.Template.Spec.SecurityContext
 		if got := find(t, file, `^USER (\d+:\d+)$`); got != strconv.FormatInt(*spec.RunAsUser, 10)+":"+strconv.FormatInt(*spec.RunAsGroup, 10) {
 			t.Errorf("%s runs as %d:%d, the image as %s", set.Name, *spec.RunAsUser, *spec.RunAsGroup, got)

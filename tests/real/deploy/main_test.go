@@ -27,10 +27,10 @@ type plane struct {
 
 // Each installation step runs once, after the preceding steps, in the first test that needs it.
 var (
-	started   = sync.OnceValues(startPlane)
-	named     = after(started, 0) // the namespace exists
-	certified = after(named, 1)   // the certificates exist
-	installed = after(certified, 2)
+	started             = sync.OnceValues(startPlane)
+	namespaceCreated    = after(started, 0)          // the namespace exists
+	certificatesCreated = after(namespaceCreated, 1) // the certificates exist
+	installed           = after(certificatesCreated, 2)
 )
 
 // running is the control plane for TestMain to stop.
@@ -137,8 +137,8 @@ func (p *plane) kubectl(input string, args ...string) (string, error) {
 	return string(out), err
 }
 
-// reached returns the control plane once the installation step has run.
-func reached(t *testing.T, step func() (*plane, error)) *plane {
+// requireStep returns the control plane once the installation step has run.
+func requireStep(t *testing.T, step func() (*plane, error)) *plane {
 	t.Helper()
 	p, err := step()
 	if err != nil {

@@ -78,26 +78,26 @@ func (m *manifests) add(document []byte) error {
 	}
 	switch is.APIVersion + " " + is.Kind {
 	case "v1 Namespace":
-		return appended(&m.namespaces, document)
+		return decodeAppend(&m.namespaces, document)
 	case "v1 ServiceAccount":
-		return appended(&m.accounts, document)
+		return decodeAppend(&m.accounts, document)
 	case "v1 Service":
-		return appended(&m.services, document)
+		return decodeAppend(&m.services, document)
 	case "rbac.authorization.k8s.io/v1 ClusterRole":
-		return appended(&m.roles, document)
+		return decodeAppend(&m.roles, document)
 	case "rbac.authorization.k8s.io/v1 ClusterRoleBinding":
-		return appended(&m.bindings, document)
+		return decodeAppend(&m.bindings, document)
 	case "networking.k8s.io/v1 NetworkPolicy":
-		return appended(&m.networks, document)
+		return decodeAppend(&m.networks, document)
 	case "apps/v1 StatefulSet":
-		return appended(&m.sets, document)
+		return decodeAppend(&m.sets, document)
 	case "policy/v1 PodDisruptionBudget":
-		return appended(&m.budgets, document)
+		return decodeAppend(&m.budgets, document)
 	}
 	return fmt.Errorf("a %s %s is not looked at", is.APIVersion, is.Kind)
 }
 
-func appended[T any](list *[]T, document []byte) error {
+func decodeAppend[T any](list *[]T, document []byte) error {
 	var object T
 	if err := yaml.UnmarshalStrict(document, &object); err != nil {
 		return err
@@ -120,8 +120,8 @@ func flag(container corev1.Container, name string) (string, error) {
 	return values[0], nil
 }
 
-// place parses the shard index and count from a StatefulSet's --shard argument.
-func place(set *appsv1.StatefulSet) (index, count int, err error) {
+// shardAssignment parses the shard index and count from a StatefulSet's --shard argument.
+func shardAssignment(set *appsv1.StatefulSet) (index, count int, err error) {
 	text, err := flag(set.Spec.Template.Spec.Containers[0], "shard")
 	if err != nil {
 		return 0, 0, err
@@ -130,8 +130,8 @@ func place(set *appsv1.StatefulSet) (index, count int, err error) {
 	return index, count, err
 }
 
-// numbered resolves a container port by name or number. It returns 0 if there is none.
-func numbered(container corev1.Container, named string) int32 {
+// resolvePort resolves a container port by name or number. It returns 0 if there is none.
+func resolvePort(container corev1.Container, named string) int32 {
 	for _, port := range container.Ports {
 		if port.Name == named || fmt.Sprint(port.ContainerPort) == named {
 			return port.ContainerPort

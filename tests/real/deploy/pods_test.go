@@ -32,7 +32,7 @@ import (
 // pods use the same ports, which stand in for the manifests' ports.
 type pod struct {
 	name      string
-	place     string // as in --shard
+	shard     string // as in --shard
 	container corev1.Container
 	address   string
 	ports     map[int32]int
@@ -46,8 +46,8 @@ type pod struct {
 	lines []string // stdout
 }
 
-// startLimit is a pod's startup timeout when all pods start together on a busy machine.
-const startLimit = 60 * time.Second
+// startTimeout is a pod's startup timeout when all pods start together on a busy machine.
+const startTimeout = 60 * time.Second
 
 // newPods returns a pod for each replica of each StatefulSet.
 func newPods(t *testing.T, m *manifests) []*pod {
@@ -69,13 +69,13 @@ func newPods(t *testing.T, m *manifests) []*pod {
 
 func newPod(t *testing.T, set *appsv1.StatefulSet, name string) *pod {
 	t.Helper()
-	index, count, err := place(set)
+	index, count, err := shardAssignment(set)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return &pod{
 		name:      name,
-		place:     fmt.Sprintf("%d/%d", index, count),
+		shard:     fmt.Sprintf("%d/%d", index, count),
 		container: set.Spec.Template.Spec.Containers[0],
 		address:   loopback(),
 		dir:       t.TempDir(),
@@ -102,9 +102,9 @@ func freePorts(t *testing.T, p *pod) map[int32]int {
 	return ports
 }
 
-// at returns the host:port of a named container port.
-func (p *pod) at(port string) string {
-	return fmt.Sprintf("%s:%d", p.address, p.ports[numbered(p.container, port)])
+// hostPort returns the host:port of a named container port.
+func (p *pod) hostPort(port string) string {
+	return fmt.Sprintf("%s:%d", p.address, p.ports[resolvePort(p.container, port)])
 }
 
 // mount writes a Secret's data to files, as a kubelet does.
@@ -190,8 +190,8 @@ func (p *pod) read(stdout io.Reader) {
 	}
 }
 
-// said returns the process's stdout lines so far.
-func (p *pod) said() []string {
+// stdoutLines returns the process's stdout lines so far.
+func (p *pod) stdoutLines() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Clone(p.lines)
@@ -199,7 +199,7 @@ func (p *pod) said() []string {
 
 // probe runs an HTTP probe as a kubelet does.
 func (p *pod) probe(probe *corev1.Probe) error {
-	return p.ask(probe.HTTPGet.Port.String(), probe.HTTPGet.Path, func(response *http.Response, _ []byte) error {
+	return p.get(probe.HTTPGet.Port.String(), probe.HTTPGet.Path, func(response *http.Response, _ []byte) error {
 		if response.StatusCode < 200 || response.StatusCode >= 400 {
 			return statusError(response.StatusCode)
 		}
@@ -212,12 +212,12 @@ type statusError int
 
 func (e statusError) Error() string { return fmt.Sprintf("answered %d", int(e)) }
 
-// ask sends one request on a new connection, as a kubelet does, and passes the response to judge.
-func (p *pod) ask(port, path string, judge func(*http.Response, []byte) error) error {
+// get sends one request on a new connection, as a kubelet does, and passes the response to judge.
+func (p *pod) get(port, path string, verify func(*http.Response, []byte) error) error {
 	const limit = 5 * time.Second
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.at(port)+path, nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.hostPort(port)+path, nil)
 	if err != nil {
 		return err
 	}
@@ -231,13 +231,13 @@ func (p *pod) ask(port, path string, judge func(*http.Response, []byte) error) e
 	if err != nil {
 		return err
 	}
-	return judge(response, body)
+	return verify(response, body)
 }
 
 // await retries attempt until it succeeds. It fails the test if the process exits or startLimit expires.
-func (p *pod) await(t *testing.T, what string, attempt func() error) {
+func (p *pod) await(t *testing.T, description string, attempt func() error) {
 	t.Helper()
-	deadline := time.After(startLimit)
+	deadline := time.After(startTimeout)
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -247,9 +247,9 @@ func (p *pod) await(t *testing.T, what string, attempt func() error) {
 		}
 		select {
 		case <-p.done:
-			t.Fatalf("%s ended before %s: %v\n%s", p.name, what, p.command.ProcessState, p.tail())
+			t.Fatalf("%s ended before %s: %v\n%s", p.name, description, p.command.ProcessState, p.tail())
 		case <-deadline:
-			t.Fatalf("%s: no %s within %s: %v\n%s", p.name, what, startLimit, err, p.tail())
+			t.Fatalf("%s: no %s within %s: %v\n%s", p.name, description, startTimeout, err, p.tail())
 		case <-tick.C:
 		}
 	}
@@ -260,7 +260,7 @@ func (p *pod) line(t *testing.T, prefix string) string {
 	t.Helper()
 	var found string
 	p.await(t, "line "+prefix, func() error {
-		for _, line := range p.said() {
+		for _, line := range p.stdoutLines() {
 			if rest, is := strings.CutPrefix(line, prefix); is {
 				found = rest
 				return nil

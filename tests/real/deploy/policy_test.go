@@ -18,7 +18,7 @@ import (
 
 const namespace = "weir"
 
-func theManifests(t *testing.T) *manifests {
+func loadManifests(t *testing.T) *manifests {
 	t.Helper()
 	m, err := manifestsOnce()
 	if err != nil {
@@ -44,10 +44,10 @@ func must[T any](value T, err error) func(*testing.T) T {
 }
 
 func TestEveryShardHasOneSet(t *testing.T) {
-	m := theManifests(t)
+	m := loadManifests(t)
 	var found []int
 	for _, set := range m.sets {
-		index, count, err := place(&set)
+		index, count, err := shardAssignment(&set)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -76,7 +76,7 @@ func TestEveryShardHasOneSet(t *testing.T) {
 
 // TestFilesOfShardsDifferInTheirNumberAlone catches a change made to only some of the shard manifests.
 func TestFilesOfShardsDifferInTheirNumberAlone(t *testing.T) {
-	m := theManifests(t)
+	m := loadManifests(t)
 	number := regexp.MustCompile(`(Shard |shard-|"|--shard=)(\d+)`)
 	var first string
 	for index := range m.sets {
@@ -98,8 +98,8 @@ func TestFilesOfShardsDifferInTheirNumberAlone(t *testing.T) {
 	}
 }
 
-// takes returns the names of the StatefulSets whose pods match the selector.
-func takes(t *testing.T, m *manifests, selector *metav1.LabelSelector) []string {
+// selectedSets returns the names of the StatefulSets whose pods match the selector.
+func selectedSets(t *testing.T, m *manifests, selector *metav1.LabelSelector) []string {
 	t.Helper()
 	parsed, err := metav1.LabelSelectorAsSelector(selector)
 	if err != nil {
@@ -118,11 +118,11 @@ func takes(t *testing.T, m *manifests, selector *metav1.LabelSelector) []string 
 }
 
 func TestSelectorsTakeThePodsThatTheyAreFor(t *testing.T) {
-	m := theManifests(t)
+	m := loadManifests(t)
 	var all, budgeted []string
 	for _, set := range m.sets {
 		all = append(all, set.Name)
-		if got := takes(t, m, set.Spec.Selector); !slices.Equal(got, []string{set.Name}) {
+		if got := selectedSets(t, m, set.Spec.Selector); !slices.Equal(got, []string{set.Name}) {
 			t.Errorf("the selector of %s takes the pods of %v", set.Name, got)
 		}
 		affinity := set.Spec.Template.Spec.Affinity.PodAntiAffinity
@@ -135,34 +135,34 @@ func TestSelectorsTakeThePodsThatTheyAreFor(t *testing.T) {
 			terms = append(terms, term.PodAffinityTerm)
 		}
 		for _, term := range terms {
-			if got := takes(t, m, term.LabelSelector); !slices.Equal(got, []string{set.Name}) {
+			if got := selectedSets(t, m, term.LabelSelector); !slices.Equal(got, []string{set.Name}) {
 				t.Errorf("%s keeps away from the pods of %v", set.Name, got)
 			}
 		}
 	}
 	for _, budget := range m.budgets {
-		got := takes(t, m, budget.Spec.Selector)
+		got := selectedSets(t, m, budget.Spec.Selector)
 		if !slices.Equal(got, []string{budget.Name}) {
 			t.Errorf("the budget %s is for the pods of %v", budget.Name, got)
 		}
 		budgeted = append(budgeted, got...)
-		if most := budget.Spec.MaxUnavailable; most == nil || most.IntValue() != 1 || budget.Spec.MinAvailable != nil {
+		if maximum := budget.Spec.MaxUnavailable; maximum == nil || maximum.IntValue() != 1 || budget.Spec.MinAvailable != nil {
 			t.Errorf("the budget %s is not one pod", budget.Name)
 		}
 	}
 	if slices.Sort(budgeted); !slices.Equal(budgeted, all) {
 		t.Errorf("there are budgets for %v", budgeted)
 	}
-	if got := takes(t, m, &metav1.LabelSelector{MatchLabels: m.services[0].Spec.Selector}); !slices.Equal(got, all) {
+	if got := selectedSets(t, m, &metav1.LabelSelector{MatchLabels: m.services[0].Spec.Selector}); !slices.Equal(got, all) {
 		t.Errorf("the Service leads to %v", got)
 	}
-	if got := takes(t, m, &m.networks[0].Spec.PodSelector); !slices.Equal(got, all) {
+	if got := selectedSets(t, m, &m.networks[0].Spec.PodSelector); !slices.Equal(got, all) {
 		t.Errorf("the NetworkPolicy protects %v", got)
 	}
 }
 
 func TestPortsAndNamesAgree(t *testing.T) {
-	m := theManifests(t)
+	m := loadManifests(t)
 	if len(m.services) != 1 || len(m.services[0].Spec.Ports) != 1 {
 		t.Fatal("there is another number of Services, or of ports, than one")
 	}
@@ -173,15 +173,15 @@ func TestPortsAndNamesAgree(t *testing.T) {
 	port := service.Spec.Ports[0]
 	for _, set := range m.sets {
 		container := set.Spec.Template.Spec.Containers[0]
-		peer := fmt.Sprint(numbered(container, "peer"))
-		if fmt.Sprint(port.Port) != peer || numbered(container, port.TargetPort.String()) != port.Port {
+		peer := fmt.Sprint(resolvePort(container, "peer"))
+		if fmt.Sprint(port.Port) != peer || resolvePort(container, port.TargetPort.String()) != port.Port {
 			t.Errorf("%s: the Service has port %d to %s, the container %s", set.Name, port.Port, port.TargetPort.String(), peer)
 		}
 		wanted := map[string]string{
 			"listen":    "0.0.0.0:" + peer,
 			"advertise": "$(POD_IP):" + peer,
 			"nodes-dns": net.JoinHostPort(service.Name+"."+service.Namespace+".svc", peer),
-			"admin":     fmt.Sprintf("0.0.0.0:%d", numbered(container, "admin")),
+			"admin":     fmt.Sprintf("0.0.0.0:%d", resolvePort(container, "admin")),
 		}
 		for name, value := range wanted {
 			if got := must(flag(container, name))(t); got != value {
@@ -199,7 +199,7 @@ func TestPortsAndNamesAgree(t *testing.T) {
 }
 
 func TestProbesAskTheAdminPort(t *testing.T) {
-	for _, set := range theManifests(t).sets {
+	for _, set := range loadManifests(t).sets {
 		container := set.Spec.Template.Spec.Containers[0]
 		probes := []struct {
 			path  string
@@ -215,7 +215,7 @@ func TestProbesAskTheAdminPort(t *testing.T) {
 				t.Errorf("%s has no probe %d", set.Name, number)
 			case p.probe.HTTPGet.Path != p.path:
 				t.Errorf("%s: probe %d asks for %s, not %s", set.Name, number, p.probe.HTTPGet.Path, p.path)
-			case numbered(container, p.probe.HTTPGet.Port.String()) != numbered(container, "admin"):
+			case resolvePort(container, p.probe.HTTPGet.Port.String()) != resolvePort(container, "admin"):
 				t.Errorf("%s: probe %d asks port %s", set.Name, number, p.probe.HTTPGet.Port.String())
 			}
 		}
@@ -223,7 +223,7 @@ func TestProbesAskTheAdminPort(t *testing.T) {
 }
 
 func TestEachShardHasItsOwnCertificate(t *testing.T) {
-	for _, set := range theManifests(t).sets {
+	for _, set := range loadManifests(t).sets {
 		spec := set.Spec.Template.Spec
 		container := spec.Containers[0]
 		if len(spec.Volumes) != 1 || len(container.VolumeMounts) != 1 {
@@ -250,7 +250,7 @@ func TestEachShardHasItsOwnCertificate(t *testing.T) {
 
 // TestPodsAreConfined covers what kube-apiserver's restricted Pod Security profile does not enforce.
 func TestPodsAreConfined(t *testing.T) {
-	m := theManifests(t)
+	m := loadManifests(t)
 	for _, set := range m.sets {
 		spec := set.Spec.Template.Spec
 		container := spec.Containers[0]
@@ -279,7 +279,7 @@ func TestPodsAreConfined(t *testing.T) {
 }
 
 func TestOnlyPodsOfWeirReachThePeerPort(t *testing.T) {
-	m := theManifests(t)
+	m := loadManifests(t)
 	policy := m.networks[0]
 	if len(m.networks) != 1 || len(policy.Spec.Ingress) != 2 {
 		t.Fatal("there are other rules than two")
@@ -291,7 +291,7 @@ func TestOnlyPodsOfWeirReachThePeerPort(t *testing.T) {
 		}
 		from, port := rule.From[0], rule.Ports[0].Port.String()
 		ports[port] = true
-		if numbered(m.sets[0].Spec.Template.Spec.Containers[0], port) == 0 {
+		if resolvePort(m.sets[0].Spec.Template.Spec.Containers[0], port) == 0 {
 			t.Errorf("a rule is for port %s, which no pod has", port)
 		}
 		if port == "admin" {
@@ -300,7 +300,7 @@ func TestOnlyPodsOfWeirReachThePeerPort(t *testing.T) {
 		if from.NamespaceSelector != nil || from.IPBlock != nil {
 			t.Errorf("the peer port is open beyond the namespace: %v", from)
 		}
-		if got := takes(t, m, from.PodSelector); len(got) != len(m.sets) {
+		if got := selectedSets(t, m, from.PodSelector); len(got) != len(m.sets) {
 			t.Errorf("of the shards only %v reach the peer port", got)
 		}
 		wanted := map[string]string{"app.kubernetes.io/name": "weir"}
@@ -314,7 +314,7 @@ func TestOnlyPodsOfWeirReachThePeerPort(t *testing.T) {
 }
 
 func TestRightsAreReadingAndNothingElse(t *testing.T) {
-	m := theManifests(t)
+	m := loadManifests(t)
 	account := m.accounts[0]
 	allowed := map[string][]string{"weir-shard": {"get", "watch"}, "weir-mirrored": {"list", "watch"}}
 	for _, role := range m.roles {
@@ -344,7 +344,7 @@ func TestRightsAreReadingAndNothingElse(t *testing.T) {
 }
 
 func TestEverythingIsInOneNamespace(t *testing.T) {
-	m := theManifests(t)
+	m := loadManifests(t)
 	objects := []metav1.Object{}
 	for i := range m.accounts {
 		objects = append(objects, &m.accounts[i])

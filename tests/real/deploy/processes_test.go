@@ -32,9 +32,9 @@ import (
 func (p *pod) arguments(t *testing.T, kubeconfig string, nodes []string) []string {
 	t.Helper()
 	table := map[string][]string{
-		"--listen=0.0.0.0:7443":                 {"--listen=" + p.at("peer")},
-		"--advertise=$(POD_IP):7443":            {"--advertise=" + p.at("peer")},
-		"--admin=0.0.0.0:9090":                  {"--admin=" + p.at("admin")},
+		"--listen=0.0.0.0:7443":                 {"--listen=" + p.hostPort("peer")},
+		"--advertise=$(POD_IP):7443":            {"--advertise=" + p.hostPort("peer")},
+		"--admin=0.0.0.0:9090":                  {"--admin=" + p.hostPort("admin")},
 		"--nodes-dns=weir-shards.weir.svc:7443": nodes,
 		"--shards=4":                            nil, // implied by the --node flags
 		"--peer-ca=/etc/weir/peer/ca.crt":       {"--peer-ca=" + filepath.Join(p.dir, "ca.crt")},
@@ -46,7 +46,7 @@ func (p *pod) arguments(t *testing.T, kubeconfig string, nodes []string) []strin
 	if err != nil {
 		t.Fatalf("%s: %v", p.name, err)
 	}
-	kept := []string{"shard", "--shard=" + p.place}
+	kept := []string{"shard", "--shard=" + p.shard}
 	if !slices.Equal(args[:2], kept) || len(p.container.Args) != len(kept)+len(table) {
 		t.Fatalf("%s: the manifest has other arguments than are known here: %q", p.name, p.container.Args)
 	}
@@ -62,7 +62,7 @@ func startPods(t *testing.T, p *plane, m *manifests) []*pod {
 	}
 	pods := newPods(t, m)
 	for _, pod := range pods {
-		set := m.sets[slices.Index(places(m), pod.place)]
+		set := m.sets[slices.Index(shardAssignments(m), pod.shard)]
 		pod.mount(t, secret(t, p, set.Spec.Template.Spec.Volumes[0].Secret.SecretName))
 		pod.start(t, pod.arguments(t, kubeconfig, nodeFlags(pods)))
 	}
@@ -73,7 +73,7 @@ func startPods(t *testing.T, p *plane, m *manifests) []*pod {
 	return pods
 }
 
-func places(m *manifests) []string {
+func shardAssignments(m *manifests) []string {
 	all := make([]string, len(m.sets))
 	for i := range m.sets {
 		all[i], _ = flag(m.sets[i].Spec.Template.Spec.Containers[0], "shard")
@@ -84,32 +84,32 @@ func places(m *manifests) []string {
 func nodeFlags(pods []*pod) []string {
 	var flags []string
 	for _, pod := range pods {
-		flags = append(flags, fmt.Sprintf("--node=%s=%s", pod.place, pod.at("peer")))
+		flags = append(flags, fmt.Sprintf("--node=%s=%s", pod.shard, pod.hostPort("peer")))
 	}
 	return flags
 }
 
 // TestShardsRunWithTheArgumentsOfTheManifests covers startup, serving and shutdown with one set of processes.
 func TestShardsRunWithTheArgumentsOfTheManifests(t *testing.T) {
-	m, p := theManifests(t), reached(t, installed)
+	m, p := loadManifests(t), requireStep(t, installed)
 	pods := startPods(t, p, m)
 	for _, pod := range pods {
 		if err := pod.probe(pod.container.LivenessProbe); err != nil {
 			t.Errorf("%s: liveness: %v", pod.name, err)
 		}
-		if err := pod.ask("admin", "/metrics", judgeMetrics); err != nil {
+		if err := pod.get("admin", "/metrics", checkMetrics); err != nil {
 			t.Errorf("%s: /metrics: %v", pod.name, err)
 		}
 		ready, admin := pod.line(t, "ready: "), pod.line(t, "admin: ")
-		if ready != pod.at("peer") || admin != "http://"+pod.at("admin") {
+		if ready != pod.hostPort("peer") || admin != "http://"+pod.hostPort("admin") {
 			t.Errorf("%s says that it is at %s and %s", pod.name, ready, admin)
 		}
 	}
 	proxy := startProxy(t, p, pods)
 	defer proxy.Close()
 	awaitMirrored(t, p, proxy)
-	judgeRights(t, p)
-	judgeUnmirrored(t, proxy)
+	assertPermissionsUsed(t, p)
+	assertUnmirroredForwarded(t, proxy)
 
 	// Stop the second replica of each shard. The first ones must keep serving.
 	var group sync.WaitGroup
@@ -118,29 +118,29 @@ func TestShardsRunWithTheArgumentsOfTheManifests(t *testing.T) {
 		if number%2 == 0 {
 			stay = append(stay, pod)
 		} else {
-			group.Go(func() { pod.end(t, m, p.certs()) })
+			group.Go(func() { pod.terminate(t, m, p.certs()) })
 		}
 	}
 	group.Wait()
 	awaitMirrored(t, p, proxy)
 	for _, pod := range stay {
-		group.Go(func() { pod.end(t, m, p.certs()) })
+		group.Go(func() { pod.terminate(t, m, p.certs()) })
 	}
 	group.Wait()
 
 	// With no replicas left, reads are forwarded upstream, and unmirrored resources are unaffected.
 	for _, path := range mirrored {
-		if answer := proxy.Must(t, client.Request{Path: path}); answer.Status != http.StatusOK || client.FromMirror(answer.Header) {
-			t.Errorf("%s without shards: %d\n%s", path, answer.Status, client.Excerpt(answer.Body))
+		if response := proxy.Must(t, client.Request{Path: path}); response.Status != http.StatusOK || client.FromMirror(response.Header) {
+			t.Errorf("%s without shards: %d\n%s", path, response.Status, client.Excerpt(response.Body))
 		}
 	}
-	judgeUnmirrored(t, proxy)
+	assertUnmirroredForwarded(t, proxy)
 }
 
 // TestANodeIsFoundByName stays as close to the manifest as one machine allows: the node listens on all
 // interfaces and uses --nodes-dns, which resolves to this node alone.
 func TestANodeIsFoundByName(t *testing.T) {
-	m, p := theManifests(t), reached(t, installed)
+	m, p := loadManifests(t), requireStep(t, installed)
 	kubeconfig, err := p.WriteKubeconfig("shard", p.B.Direct(), accountToken(t, p))
 	if err != nil {
 		t.Fatal(err)
@@ -151,22 +151,22 @@ func TestANodeIsFoundByName(t *testing.T) {
 	lone.ports = freePorts(t, lone)
 	lone.address = "127.0.0.1"
 	lone.mount(t, secret(t, p, set.Spec.Template.Spec.Volumes[0].Secret.SecretName))
-	peer, admin := lone.ports[numbered(lone.container, "peer")], lone.ports[numbered(lone.container, "admin")]
+	peer, admin := lone.ports[resolvePort(lone.container, "peer")], lone.ports[resolvePort(lone.container, "admin")]
 	args := lone.arguments(t, kubeconfig, []string{fmt.Sprintf("--nodes-dns=localhost:%d", peer), "--shards=4"})
 	args, err = substitute(args, map[string][]string{
-		"--listen=" + lone.at("peer"): {fmt.Sprintf("--listen=0.0.0.0:%d", peer)},
-		"--admin=" + lone.at("admin"): {fmt.Sprintf("--admin=0.0.0.0:%d", admin)},
+		"--listen=" + lone.hostPort("peer"): {fmt.Sprintf("--listen=0.0.0.0:%d", peer)},
+		"--admin=" + lone.hostPort("admin"): {fmt.Sprintf("--admin=0.0.0.0:%d", admin)},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	lone.start(t, args)
 	lone.await(t, "readiness", func() error { return lone.probe(lone.container.ReadinessProbe) })
-	lone.end(t, m, p.certs())
+	lone.terminate(t, m, p.certs())
 }
 
-// judgeMetrics checks that the response is in the Prometheus text format and has a weir metric.
-func judgeMetrics(response *http.Response, body []byte) error {
+// checkMetrics checks that the response is in the Prometheus text format and has a weir metric.
+func checkMetrics(response *http.Response, body []byte) error {
 	kind := response.Header.Get("Content-Type")
 	if response.StatusCode != http.StatusOK || !strings.HasPrefix(kind, "application/openmetrics-text") && !strings.HasPrefix(kind, "text/plain") {
 		return fmt.Errorf("%d %s", response.StatusCode, kind)
@@ -177,14 +177,14 @@ func judgeMetrics(response *http.Response, body []byte) error {
 	return nil
 }
 
-// endLimit returns the manifests' termination grace period.
-func endLimit(m *manifests) time.Duration {
+// gracePeriod returns the manifests' termination grace period.
+func gracePeriod(m *manifests) time.Duration {
 	return time.Duration(*m.sets[0].Spec.Template.Spec.TerminationGracePeriodSeconds) * time.Second
 }
 
-// end sends SIGTERM as a kubelet does. The process must report not ready while a peer is connected, and exit
+// terminate sends SIGTERM as a kubelet does. The process must report not ready while a peer is connected, and exit
 // with 0 once the peer disconnects. Without that peer it could exit before being probed.
-func (p *pod) end(t *testing.T, m *manifests, certs string) {
+func (p *pod) terminate(t *testing.T, m *manifests, certs string) {
 	peer, err := p.connect(certs)
 	if err != nil {
 		t.Errorf("%s: %v", p.name, err)
@@ -195,7 +195,7 @@ func (p *pod) end(t *testing.T, m *manifests, certs string) {
 		t.Errorf("%s: %v", p.name, err)
 		return
 	}
-	killed := time.After(endLimit(m))
+	killed := time.After(gracePeriod(m))
 	for err := error(nil); err == nil; err = p.probe(p.container.ReadinessProbe) {
 		select {
 		case <-killed:
@@ -233,7 +233,7 @@ func (p *pod) connect(certs string) (net.Conn, error) {
 	}
 	trusted := x509.NewCertPool()
 	trusted.AppendCertsFromPEM(ca)
-	peer, err := tls.Dial("tcp", p.at("peer"), &tls.Config{
+	peer, err := tls.Dial("tcp", p.hostPort("peer"), &tls.Config{
 		RootCAs: trusted, Certificates: []tls.Certificate{own}, ServerName: "shard.weir.internal", NextProtos: []string{"h2"},
 	})
 	if err != nil {
@@ -318,26 +318,26 @@ func awaitMirrored(t *testing.T, p *plane, proxy *client.Client) {
 	for _, path := range mirrored {
 		const limit = 20 * time.Second
 		deadline := time.Now().Add(limit)
-		answer := proxy.Must(t, client.Request{Path: path})
-		for !client.FromMirror(answer.Header) && time.Now().Before(deadline) {
-			answer = proxy.Must(t, client.Request{Path: path})
+		response := proxy.Must(t, client.Request{Path: path})
+		for !client.FromMirror(response.Header) && time.Now().Before(deadline) {
+			response = proxy.Must(t, client.Request{Path: path})
 		}
-		by := answer.Header.Get(client.AnsweredByHeader)
-		if answer.Status != http.StatusOK || !client.FromMirror(answer.Header) {
-			t.Fatalf("%s: %d, by %q\n%s", path, answer.Status, by, client.Excerpt(answer.Body))
+		by := response.Header.Get(client.AnsweredByHeader)
+		if response.Status != http.StatusOK || !client.FromMirror(response.Header) {
+			t.Fatalf("%s: %d, by %q\n%s", path, response.Status, by, client.Excerpt(response.Body))
 		}
-		if got, wanted := names(t, answer), names(t, upstream.Get(t, path)); !slices.Equal(got, wanted) || len(wanted) == 0 {
+		if got, wanted := names(t, response), names(t, upstream.Get(t, path)); !slices.Equal(got, wanted) || len(wanted) == 0 {
 			t.Errorf("%s: %v, not %v", path, got, wanted)
 		}
 	}
 }
 
-// judgeRights asserts that the shards used their own token, were never denied, and used each permission. weir
+// assertPermissionsUsed asserts that the shards used their own token, were never denied, and used each permission. weir
 // tolerates some denials, so a missing permission might otherwise go unnoticed.
-func judgeRights(t *testing.T, p *plane) {
+func assertPermissionsUsed(t *testing.T, p *plane) {
 	t.Helper()
 	log := audit.NewLog(p.B)
-	account := theManifests(t).accounts[0]
+	account := loadManifests(t).accounts[0]
 	entries, err := log.Select(audit.Filter{User: fmt.Sprintf("system:serviceaccount:%s:%s", account.Namespace, account.Name)})
 	if err != nil {
 		t.Fatal(err)
@@ -349,33 +349,33 @@ func judgeRights(t *testing.T, p *plane) {
 		}
 		used[entry.Verb+" "+entry.ObjectRef.Resource] = true
 	}
-	for _, right := range []string{
+	for _, permission := range []string{
 		"get namespaces", "get apiservices", "get customresourcedefinitions",
 		"list configmaps", "watch configmaps", "list deployments", "watch deployments",
 	} {
-		if !used[right] {
-			t.Errorf("nobody used the right to %s: %v", right, slices.Sorted(maps.Keys(used)))
+		if !used[permission] {
+			t.Errorf("nobody used the right to %s: %v", permission, slices.Sorted(maps.Keys(used)))
 		}
 	}
 }
 
-// judgeUnmirrored asserts that a resource the shards cannot read is forwarded, even after a watch that would
+// assertUnmirroredForwarded asserts that a resource the shards cannot read is forwarded, even after a watch that would
 // normally start its mirror.
-func judgeUnmirrored(t *testing.T, proxy *client.Client) {
+func assertUnmirroredForwarded(t *testing.T, proxy *client.Client) {
 	t.Helper()
 	for _, query := range []string{"?watch=1&timeoutSeconds=1", ""} {
-		answer := proxy.Get(t, "/apis/rbac.authorization.k8s.io/v1/clusterroles"+query)
-		if by := answer.Header.Get(client.AnsweredByHeader); !strings.HasPrefix(by, "passed; ") {
+		response := proxy.Get(t, "/apis/rbac.authorization.k8s.io/v1/clusterroles"+query)
+		if by := response.Header.Get(client.AnsweredByHeader); !strings.HasPrefix(by, "passed; ") {
 			t.Errorf("clusterroles%s: answered by %q", query, by)
 		}
 	}
 }
 
-func names(t *testing.T, answer client.Response) []string {
+func names(t *testing.T, response client.Response) []string {
 	t.Helper()
 	var list struct{ Items []client.Object }
-	if err := json.Unmarshal(answer.Body, &list); err != nil {
-		t.Fatalf("%v\n%s", err, client.Excerpt(answer.Body))
+	if err := json.Unmarshal(response.Body, &list); err != nil {
+		t.Fatalf("%v\n%s", err, client.Excerpt(response.Body))
 	}
 	var names []string
 	for _, object := range list.Items {

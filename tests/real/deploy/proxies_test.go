@@ -98,7 +98,7 @@ func (m *proxyManifests) container() corev1.Container {
 }
 
 func TestManifestsOfProxiesAreAcceptedAndTheirPodsAdmitted(t *testing.T) {
-	m, p := readProxies(t), reached(t, named)
+	m, p := readProxies(t), requireStep(t, namespaceCreated)
 	if out, err := p.kubectl("", append(dryRun, proxyDir)...); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
@@ -122,11 +122,11 @@ func TestManifestsOfProxiesAreAcceptedAndTheirPodsAdmitted(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	path := "/api/v1/namespaces/" + namespace + "/pods?dryRun=All&fieldValidation=Strict"
-	answer, err := admin.Write(t.Context(), http.MethodPost, path, body)
+	response, err := admin.Write(t.Context(), http.MethodPost, path, body)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if warnings := answer.Header.Values("Warning"); len(warnings) > 0 {
+	if warnings := response.Header.Values("Warning"); len(warnings) > 0 {
 		t.Error(warnings)
 	}
 }
@@ -140,7 +140,7 @@ func TestTheRoleOfProxiesIsTheOneThatWeirPrints(t *testing.T) {
 		t.Fatal(err)
 	}
 	documents := bytes.Split(out, []byte("\n---\n"))
-	sameRights(t, m.role, must(roles.FromCommand(exec.Command(cluster.WeirBinary(), "rbac")))(t)[m.role.Name])
+	assertSameRules(t, m.role, must(roles.FromCommand(exec.Command(cluster.WeirBinary(), "rbac")))(t)[m.role.Name])
 	var printed rbacv1.ClusterRoleBinding
 	if err := yaml.UnmarshalStrict(documents[len(documents)-1], &printed); err != nil {
 		t.Fatal(err)
@@ -171,7 +171,7 @@ func TestWhatBelongsToProxiesSelectsThemAndNoShards(t *testing.T) {
 		if !parsed.Matches(pods) || parsed.Empty() {
 			t.Errorf("%s does not select the proxies: %v", name, selector)
 		}
-		if got := takes(t, theManifests(t), selector); len(got) > 0 {
+		if got := selectedSets(t, loadManifests(t), selector); len(got) > 0 {
 			t.Errorf("%s selects %v", name, got)
 		}
 	}
@@ -183,11 +183,11 @@ func TestWhatBelongsToProxiesSelectsThemAndNoShards(t *testing.T) {
 		t.Errorf("a drain may take all: %v", budget)
 	}
 	for _, port := range []string{m.service.Spec.Ports[0].TargetPort.String(), "https", "admin"} {
-		if numbered(m.container(), port) == 0 {
+		if resolvePort(m.container(), port) == 0 {
 			t.Errorf("no port %s", port)
 		}
 	}
-	shard := theManifests(t).sets[0].Spec.Template.Spec.Containers[0]
+	shard := loadManifests(t).sets[0].Spec.Template.Spec.Containers[0]
 	if m.container().Image != shard.Image {
 		t.Errorf("proxies have the image %s, and shards %s", m.container().Image, shard.Image)
 	}
@@ -207,8 +207,8 @@ func (p *pod) proxyArguments(t *testing.T, kubeconfig string, nodes []string) []
 	t.Helper()
 	at := func(name string) string { return filepath.Join(p.dir, name) }
 	table := map[string][]string{
-		"--listen=0.0.0.0:6443":                            {"--listen=" + p.at("https")},
-		"--admin=0.0.0.0:9090":                             {"--admin=" + p.at("admin")},
+		"--listen=0.0.0.0:6443":                            {"--listen=" + p.hostPort("https")},
+		"--admin=0.0.0.0:9090":                             {"--admin=" + p.hostPort("admin")},
 		"--nodes-dns=weir-shards.weir.svc:7443":            nodes,
 		"--shards=4":                                       nil,
 		"--peer-ca=/etc/weir/peer/ca.crt":                  {"--peer-ca=" + at("ca.crt")},
@@ -251,9 +251,9 @@ func servingPair(t *testing.T, dir, address string) []byte {
 	return certificate
 }
 
-// judgeRights asserts that the proxies were never denied, and used each permission that does not depend on
+// assertPermissionsUsed asserts that the proxies were never denied, and used each permission that does not depend on
 // client certificates.
-func (m *proxyManifests) judgeRights(t *testing.T, p *plane) {
+func (m *proxyManifests) assertPermissionsUsed(t *testing.T, p *plane) {
 	t.Helper()
 	user := fmt.Sprintf("system:serviceaccount:%s:%s", m.account.Namespace, m.account.Name)
 	entries, err := audit.NewLog(p.B).Select(audit.Filter{User: user})
@@ -267,9 +267,9 @@ func (m *proxyManifests) judgeRights(t *testing.T, p *plane) {
 		}
 		used[entry.Verb+" "+entry.ObjectRef.Resource] = true
 	}
-	for _, right := range []string{"get apiservices", "get customresourcedefinitions", "list rolebindings", "watch clusterroles"} {
-		if !used[right] {
-			t.Errorf("nobody used the right to %s: %v", right, used)
+	for _, permission := range []string{"get apiservices", "get customresourcedefinitions", "list rolebindings", "watch clusterroles"} {
+		if !used[permission] {
+			t.Errorf("nobody used the right to %s: %v", permission, used)
 		}
 	}
 }
@@ -277,14 +277,14 @@ func (m *proxyManifests) judgeRights(t *testing.T, p *plane) {
 // TestProxiesRunWithTheArgumentsOfTheManifest follows the proxy README, runs a proxy in front of the shards
 // with the Deployment's token and Secrets, and stops it as a kubelet does.
 func TestProxiesRunWithTheArgumentsOfTheManifest(t *testing.T) {
-	m, p := readProxies(t), reached(t, installed)
+	m, p := readProxies(t), requireStep(t, installed)
 	address := loopback()
 	serving := servingPair(t, p.root, address)
 	steps := find(t, proxyDir+"/README.md", "^```sh\n((?s:.*?))^```$")
 	if out, err := p.command("sh", "-euc", steps).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	pods := startPods(t, p, theManifests(t))
+	pods := startPods(t, p, loadManifests(t))
 	kubeconfig, err := p.WriteKubeconfig("proxies", p.B.Direct(), tokenOf(t, p, m.account))
 	if err != nil {
 		t.Fatal(err)
@@ -298,17 +298,17 @@ func TestProxiesRunWithTheArgumentsOfTheManifest(t *testing.T) {
 	}
 	args := proxy.proxyArguments(t, kubeconfig, nodeFlags(pods))
 	proxy.start(t, append(args, "--mirror="+mirroredNames()))
-	for what, probe := range map[string]*corev1.Probe{
+	for description, probe := range map[string]*corev1.Probe{
 		"start": m.container().StartupProbe, "life": m.container().LivenessProbe, "readiness": m.container().ReadinessProbe,
 	} {
-		proxy.await(t, what, func() error { return proxy.probe(probe) })
+		proxy.await(t, description, func() error { return proxy.probe(probe) })
 	}
-	endpoint := client.Endpoint{Name: "proxy", URL: "https://" + proxy.at("https"), CA: serving}
+	endpoint := client.Endpoint{Name: "proxy", URL: "https://" + proxy.hostPort("https"), CA: serving}
 	asks := client.New(endpoint, cluster.AdminToken, "weir-deploy/client")
 	defer asks.Close()
 	awaitMirrored(t, p, asks)
-	judgeUnmirrored(t, asks)
-	m.judgeRights(t, p)
+	assertUnmirroredForwarded(t, asks)
+	m.assertPermissionsUsed(t, p)
 	if err := proxy.command.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}

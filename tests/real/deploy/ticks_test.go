@@ -21,8 +21,8 @@ import (
 // ticksFile contains the tick objects and the permission to patch them.
 const ticksFile = "deploy/kubernetes/optional/ticks.yaml"
 
-// ticked maps the resources in ticksFile to their collection paths.
-var ticked = map[string]string{
+// tickResources maps the resources in ticksFile to their collection paths.
+var tickResources = map[string]string{
 	"configmaps":                      "/api/v1/configmaps",
 	"services":                        "/api/v1/services",
 	"endpointslices.discovery.k8s.io": "/apis/discovery.k8s.io/v1/endpointslices",
@@ -31,19 +31,19 @@ var ticked = map[string]string{
 // TestTicksNeedNoMoreThanTheRightsOfTheFile runs weir with the shards' identity and has it prove the
 // freshness of idle resources.
 func TestTicksNeedNoMoreThanTheRightsOfTheFile(t *testing.T) {
-	p := reached(t, installed)
+	p := requireStep(t, installed)
 	if out, err := p.kubectl("", "apply", "--server-side", "--validate=strict", "--warnings-as-errors", "--filename", ticksFile); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	for kind := range ticked {
-		awaitRight(t, p, kind)
+	for kind := range tickResources {
+		awaitTickPermission(t, p, kind)
 	}
-	began := time.Now()
+	startTime := time.Now()
 	weir := startTicking(t, p)
 	defer weir.Close()
 	admin := p.Upstream(cluster.AdminToken, "weir-deploy/elsewhere")
 	defer admin.Close()
-	for kind, path := range ticked {
+	for kind, path := range tickResources {
 		const rounds = 10
 		byTick := 0
 		for range rounds {
@@ -61,22 +61,22 @@ func TestTicksNeedNoMoreThanTheRightsOfTheFile(t *testing.T) {
 			t.Errorf("no list of %s was proved by a tick", kind)
 		}
 	}
-	judgeTicks(t, p, began)
+	assertTicks(t, p, startTime)
 }
 
 // account returns the shards' user name.
 func account(t *testing.T) string {
-	found := theManifests(t).accounts[0]
+	found := loadManifests(t).accounts[0]
 	return fmt.Sprintf("system:serviceaccount:%s:%s", found.Namespace, found.Name)
 }
 
-// awaitRight waits until the permission to tick takes effect, because weir caches a denial for a minute. It
+// awaitTickPermission waits until the permission to tick takes effect, because weir caches a denial for a minute. It
 // also asserts that no other write is allowed.
-func awaitRight(t *testing.T, p *plane, kind string) {
+func awaitTickPermission(t *testing.T, p *plane, kind string) {
 	t.Helper()
-	may := func(verb, what string) bool {
+	may := func(verb, description string) bool {
 		// A non-zero exit code means denied.
-		out, _ := p.kubectl("", "auth", "can-i", verb, what, "--namespace", namespace, "--as", account(t))
+		out, _ := p.kubectl("", "auth", "can-i", verb, description, "--namespace", namespace, "--as", account(t))
 		return strings.TrimSpace(out) == "yes"
 	}
 	wait.Eventually(t, "the right of the shards to patch "+kind+"/weir-tick", 20*time.Second, func() error {
@@ -105,7 +105,7 @@ func startTicking(t *testing.T, p *plane) *client.Client {
 	written := filepath.Join(t.TempDir(), "weir.kubeconfig")
 	process := &pod{name: "serve", dir: t.TempDir()}
 	var kinds []string
-	for kind := range ticked {
+	for kind := range tickResources {
 		kinds = append(kinds, kind)
 	}
 	process.start(t, []string{
@@ -116,9 +116,9 @@ func startTicking(t *testing.T, p *plane) *client.Client {
 	return clientOf(t, written)
 }
 
-// judgeTicks asserts that the shards' identity wrote only the tick objects, at most five times per second
+// assertTicks asserts that the shards' identity wrote only the tick objects, at most five times per second
 // each, and was never denied.
-func judgeTicks(t *testing.T, p *plane, since time.Time) {
+func assertTicks(t *testing.T, p *plane, since time.Time) {
 	t.Helper()
 	log := audit.NewLog(p.B)
 	entries, err := log.Select(audit.Filter{User: account(t), Since: since})
@@ -140,8 +140,8 @@ func judgeTicks(t *testing.T, p *plane, since time.Time) {
 		}
 		times[object.Resource] = append(times[object.Resource], entry.Received)
 	}
-	if len(times) != len(ticked) {
-		t.Errorf("ticks of %d kinds, not of %d", len(times), len(ticked))
+	if len(times) != len(tickResources) {
+		t.Errorf("ticks of %d kinds, not of %d", len(times), len(tickResources))
 	}
 	for kind, received := range times {
 		slices.SortFunc(received, time.Time.Compare)

@@ -21,23 +21,23 @@ import (
 // plane is the control plane of this run.
 var plane *cluster.Cluster
 
-// compaction is upstream's etcd compaction interval. One long-mode spec waits for a compaction.
-const compaction = time.Minute
+// compactionInterval is upstream's etcd compaction interval. One long-mode spec waits for a compaction.
+const compactionInterval = time.Minute
 
-func TestMain(m *testing.M) { os.Exit(cluster.Run(behindWeir{m}, start)) }
+func TestMain(m *testing.M) { os.Exit(cluster.Run(withControllers{m}, start)) }
 
 func start(ctx context.Context) (*cluster.Cluster, error) {
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
-		Plain: modes.IsPlain(), Unseeded: true, Flags: []string{"--etcd-compaction-interval", compaction.String()},
+		Plain: modes.IsPlain(), Unseeded: true, Flags: []string{"--etcd-compaction-interval", compactionInterval.String()},
 	})
 	return plane, err
 }
 
-// behindWeir runs the tests while the controllers run.
-type behindWeir struct{ tests *testing.M }
+// withControllers runs the tests while the controllers run.
+type withControllers struct{ tests *testing.M }
 
-func (b behindWeir) Run() int {
+func (b withControllers) Run() int {
 	manager, err := startControllers(context.Background())
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "start of the controllers:", err)
@@ -47,8 +47,8 @@ func (b behindWeir) Run() int {
 	return b.tests.Run()
 }
 
-// paper is a fake Ready node. The specs require one, although none runs a pod.
-const paper = `{"apiVersion":"v1","kind":"Node","metadata":{"name":"paper"},"status":{
+// fakeNode is a fake Ready node. The specs require one, although none runs a pod.
+const fakeNode = `{"apiVersion":"v1","kind":"Node","metadata":{"name":"paper"},"status":{
 "conditions":[{"type":"Ready","status":"True"}],
 "capacity":{"cpu":"8","memory":"16Gi","pods":"110"},"allocatable":{"cpu":"8","memory":"16Gi","pods":"110"}}}`
 
@@ -57,7 +57,7 @@ const paper = `{"apiVersion":"v1","kind":"Node","metadata":{"name":"paper"},"sta
 func startControllers(ctx context.Context) (*cluster.Process, error) {
 	upstream := plane.Upstream(cluster.AdminToken, "weir-suite/start")
 	defer upstream.Close()
-	if _, err := upstream.Write(ctx, http.MethodPost, "/api/v1/nodes", []byte(paper)); err != nil {
+	if _, err := upstream.Write(ctx, http.MethodPost, "/api/v1/nodes", []byte(fakeNode)); err != nil {
 		return nil, err
 	}
 	untainted := []byte(`{"spec":{"taints":null}}`) // upstream taints every new node
@@ -90,9 +90,9 @@ func awaitAccount(ctx context.Context, upstream *client.Client, manager *cluster
 		default:
 		}
 		const account = "/api/v1/namespaces/default/serviceaccounts/default"
-		answer, err := upstream.Send(ctx, client.Request{Path: account})
-		if err == nil && answer.Status != http.StatusOK {
-			err = fmt.Errorf("%s: %d", account, answer.Status)
+		response, err := upstream.Send(ctx, client.Request{Path: account})
+		if err == nil && response.Status != http.StatusOK {
+			err = fmt.Errorf("%s: %d", account, response.Status)
 		}
 		return err
 	})

@@ -20,21 +20,21 @@ import (
 	"weir.dev/tests/real/modes"
 )
 
-// listed has one line per spec: "always" or "long", a tab, and the spec's full name.
+// specList has one line per spec: "always" or "long", a tab, and the spec's full name.
 //
 //go:embed specs.txt
-var listed string
+var specList string
 
 // lanes is the number of concurrent e2e processes. [Serial] specs run afterwards in a single process.
 const lanes = 4
 
-// programLimit is the timeout for one e2e process.
-const programLimit = 20 * time.Minute
+// processTimeout is the timeout for one e2e process.
+const processTimeout = 20 * time.Minute
 
 // specs returns the names of this run's parallel and serial specs.
-func specs(t testing.TB) (beside, alone []string) {
+func specs(t testing.TB) (parallel, serial []string) {
 	t.Helper()
-	for _, line := range strings.Split(listed, "\n") {
+	for _, line := range strings.Split(specList, "\n") {
 		if line == "" || strings.HasPrefix(line, "#") {
 			continue
 		}
@@ -45,12 +45,12 @@ func specs(t testing.TB) (beside, alone []string) {
 		switch {
 		case when != "always" && !modes.IsLong():
 		case strings.Contains(name, "[Serial]"):
-			alone = append(alone, name)
+			serial = append(serial, name)
 		default:
-			beside = append(beside, name)
+			parallel = append(parallel, name)
 		}
 	}
-	return beside, alone
+	return parallel, serial
 }
 
 // result is one spec's entry in ginkgo's JSON report.
@@ -67,7 +67,7 @@ func (r result) name() string { return strings.Join(append(r.Containers, r.Leaf)
 
 // TestSpecs runs all specs and then reports each as a subtest.
 func TestSpecs(t *testing.T) {
-	beside, alone := specs(t)
+	parallel, serial := specs(t)
 	results := map[string]result{}
 	var guard sync.Mutex
 	take := func(lane string, names []string) {
@@ -79,19 +79,19 @@ func TestSpecs(t *testing.T) {
 		}
 	}
 	var working sync.WaitGroup
-	for lane, names := range dealt(beside) {
+	for lane, names := range distribute(parallel) {
 		working.Go(func() { take(fmt.Sprint("beside-", lane), names) })
 	}
 	working.Wait()
-	take("alone", alone)
-	for _, name := range append(beside, alone...) {
-		t.Run(name, func(t *testing.T) { results[name].judge(t) })
+	take("alone", serial)
+	for _, name := range append(parallel, serial...) {
+		t.Run(name, func(t *testing.T) { results[name].verify(t) })
 	}
 }
 
-// dealt distributes the specs over the lanes. The first spec gets its own, because it takes a minute, as long
+// distribute distributes the specs over the lanes. The first spec gets its own, because it takes a minute, as long
 // as a full lane of others. In long mode it waits more than five minutes for a compaction.
-func dealt(names []string) [lanes][]string {
+func distribute(names []string) [lanes][]string {
 	of := [lanes][]string{names[:1]}
 	for i, name := range names[1:] {
 		lane := 1 + i%(lanes-1)
@@ -100,8 +100,8 @@ func dealt(names []string) [lanes][]string {
 	return of
 }
 
-// judge fails the test unless the spec passed.
-func (r result) judge(t *testing.T) {
+// verify fails the test unless the spec passed.
+func (r result) verify(t *testing.T) {
 	if r.State == "" {
 		t.Fatal("there is no such spec")
 	}
@@ -126,7 +126,7 @@ func runSpecs(t testing.TB, lane string, names []string) []result {
 		"--kubeconfig", kubeconfig, "--provider", "skeleton",
 		"--num-nodes", "0", "--allowed-not-ready-nodes", "-1", // no pod is run
 		"--delete-namespace-on-failure",
-		"--ginkgo.focus", focus(names), "--ginkgo.timeout", programLimit.String(),
+		"--ginkgo.focus", focus(names), "--ginkgo.timeout", processTimeout.String(),
 		"--ginkgo.no-color", "--ginkgo.silence-skips", "--ginkgo.json-report", report)
 	command.Dir = plane.Dir
 	output, failed := command.CombinedOutput()

@@ -14,8 +14,8 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// brokenKind is a CRD that cannot be read as v2, because its conversion webhook is unreachable.
-const brokenKind = `{"apiVersion":"apiextensions.k8s.io/v1","kind":"CustomResourceDefinition","metadata":{"name":"wrecks.faults.weir.test"},
+// brokenCRD is a CRD that cannot be read as v2, because its conversion webhook is unreachable.
+const brokenCRD = `{"apiVersion":"apiextensions.k8s.io/v1","kind":"CustomResourceDefinition","metadata":{"name":"wrecks.faults.weir.test"},
 "spec":{"group":"faults.weir.test","scope":"Namespaced","names":{"plural":"wrecks","singular":"wreck","kind":"Wreck","listKind":"WreckList"},
 "versions":[
 {"name":"v1","served":true,"storage":true,"schema":{"openAPIV3Schema":{"type":"object","x-kubernetes-preserve-unknown-fields":true}}},
@@ -31,12 +31,12 @@ const (
 // Other resources must be served normally. The broken one must fail as it does at upstream until it is
 // repaired.
 func TestRF05_OneBrokenKindStopsNoOther(t *testing.T) {
-	awaitWhole(t, fleet)
+	awaitHealthy(t, fleet)
 	upstream := plane.Upstream(cluster.AdminToken, "faults-direct/"+t.Name())
 	defer upstream.Close()
-	makeBrokenKind(t, upstream)
-	if answer := upstream.Must(t, client.Request{Path: wrecks}); answer.Status < 400 {
-		t.Fatalf("upstream reads the broken kind: %d", answer.Status)
+	createBrokenCRD(t, upstream)
+	if response := upstream.Must(t, client.Request{Path: wrecks}); response.Status < 400 {
+		t.Fatalf("upstream reads the broken kind: %d", response.Status)
 	}
 	watching := t.Context()
 	for _, endpoint := range plane.Weir.Endpoints {
@@ -55,12 +55,12 @@ func TestRF05_OneBrokenKindStopsNoOther(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	awaitWhole(t, fleet)
+	awaitHealthy(t, fleet)
 	for _, endpoint := range plane.Weir.Endpoints {
 		c := client.New(endpoint, cluster.AdminToken, "faults-broken/"+t.Name())
 		defer c.Close()
-		for _, k := range kinds {
-			header := c.Get(t, k.in("")+"?resourceVersion=0").Header
+		for _, k := range resources {
+			header := c.Get(t, k.collectionPath("")+"?resourceVersion=0").Header
 			if by := header.Get(client.AnsweredByHeader); !client.FromMirror(header) {
 				t.Errorf("%s: %s beside a broken kind is answered by %q", endpoint.Name, k.plural, by)
 			}
@@ -74,24 +74,24 @@ func TestRF05_OneBrokenKindStopsNoOther(t *testing.T) {
 	for _, endpoint := range plane.Weir.Endpoints {
 		c := client.New(endpoint, cluster.AdminToken, "faults-broken/"+t.Name())
 		defer c.Close()
-		wait.Eventually(t, endpoint.Name+" serves the repaired kind", patience, func() error {
-			answer, err := c.Send(t.Context(), client.Request{Path: wrecks})
-			if err == nil && answer.Status != http.StatusOK {
-				err = fmt.Errorf("%d %s", answer.Status, client.Excerpt(answer.Body))
+		wait.Eventually(t, endpoint.Name+" serves the repaired kind", waitTimeout, func() error {
+			response, err := c.Send(t.Context(), client.Request{Path: wrecks})
+			if err == nil && response.Status != http.StatusOK {
+				err = fmt.Errorf("%d %s", response.Status, client.Excerpt(response.Body))
 			}
 			return err
 		})
 	}
 }
 
-// makeBrokenKind creates the CRD and one v1 object, which is stored without conversion.
-func makeBrokenKind(t *testing.T, upstream *client.Client) {
+// createBrokenCRD creates the CRD and one v1 object, which is stored without conversion.
+func createBrokenCRD(t *testing.T, upstream *client.Client) {
 	t.Helper()
-	if _, err := upstream.Write(t.Context(), http.MethodPost, definitions, []byte(brokenKind)); err != nil {
+	if _, err := upstream.Write(t.Context(), http.MethodPost, definitions, []byte(brokenCRD)); err != nil {
 		t.Fatal(err)
 	}
 	object := []byte(`{"apiVersion":"faults.weir.test/v1","kind":"Wreck","metadata":{"name":"one"}}`)
-	wait.Eventually(t, "an object of the broken kind", patience, func() error {
+	wait.Eventually(t, "an object of the broken kind", waitTimeout, func() error {
 		_, err := upstream.Write(t.Context(), http.MethodPost, "/apis/faults.weir.test/v1/namespaces/default/wrecks", object)
 		return err
 	})

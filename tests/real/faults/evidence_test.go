@@ -22,23 +22,23 @@ const (
 	warmStarts   = "weir_warm_starts_total"
 )
 
-// life identifies one process of a member. Counters reset on restart.
-type life struct {
+// processID identifies one process of a member. Counters reset on restart.
+type processID struct {
 	member string
 	pid    int
 }
 
-// reading is one scrape of every responsive member.
-type reading map[life]cluster.Metrics
+// scrape is one scrape of every responsive member.
+type scrape map[processID]cluster.Metrics
 
-// read scrapes all members concurrently, omitting those that are down or frozen.
-func read(ctx context.Context, f *cluster.Fleet) reading {
+// scrapeFleet scrapes all members concurrently, omitting those that are down or frozen.
+func scrapeFleet(ctx context.Context, f *cluster.Fleet) scrape {
 	var mu sync.Mutex
 	var group sync.WaitGroup
-	r := reading{}
+	r := scrape{}
 	for _, member := range f.Members() {
 		group.Go(func() {
-			id := life{member.Name, member.Process().PID()}
+			id := processID{member.Name, member.Process().PID()}
 			metrics, err := member.Metrics(ctx)
 			if err != nil {
 				return
@@ -53,7 +53,7 @@ func read(ctx context.Context, f *cluster.Fleet) reading {
 }
 
 // since returns a counter's increase over all members. A restarted member counts from zero.
-func (r reading) since(before reading, name string) float64 {
+func (r scrape) since(before scrape, name string) float64 {
 	sum := 0.0
 	for id, metrics := range r {
 		sum += metrics.Sum(name) - before[id].Sum(name)
@@ -62,7 +62,7 @@ func (r reading) since(before reading, name string) float64 {
 }
 
 // growth returns the increase of each fault counter that grew.
-func (r reading) growth(before reading) map[string]float64 {
+func (r scrape) growth(before scrape) map[string]float64 {
 	grown := map[string]float64{}
 	for _, name := range []string{failovers, sessionsLost, feedLost, warmStarts} {
 		if by := r.since(before, name); by > 0 {
@@ -72,10 +72,10 @@ func (r reading) growth(before reading) map[string]float64 {
 	return grown
 }
 
-// counted returns a check that succeeds once any of the counters has increased.
-func counted(f *cluster.Fleet, before reading, names ...string) func(context.Context) error {
+// anyCounterIncreased returns a check that succeeds once any of the counters has increased.
+func anyCounterIncreased(f *cluster.Fleet, before scrape, names ...string) func(context.Context) error {
 	return func(ctx context.Context) error {
-		now := read(ctx, f)
+		now := scrapeFleet(ctx, f)
 		for _, name := range names {
 			if now.since(before, name) > 0 {
 				return nil
@@ -85,9 +85,9 @@ func counted(f *cluster.Fleet, before reading, names ...string) func(context.Con
 	}
 }
 
-// whole returns nil if all members are ready, every proxy has a session with every node, and no shard is
+// checkHealthy returns nil if all members are ready, every proxy has a session with every node, and no shard is
 // unavailable.
-func whole(ctx context.Context, f *cluster.Fleet) error {
+func checkHealthy(ctx context.Context, f *cluster.Fleet) error {
 	for _, member := range f.Members() {
 		if err := member.Ready(ctx); err != nil {
 			return err
@@ -113,8 +113,8 @@ func whole(ctx context.Context, f *cluster.Fleet) error {
 	return nil
 }
 
-// awaitWhole waits until the fleet has fully recovered.
-func awaitWhole(t testing.TB, f *cluster.Fleet) {
+// awaitHealthy waits until the fleet has fully recovered.
+func awaitHealthy(t testing.TB, f *cluster.Fleet) {
 	t.Helper()
-	wait.Eventually(t, "the fleet is whole", patience, func() error { return whole(t.Context(), f) })
+	wait.Eventually(t, "the fleet is whole", waitTimeout, func() error { return checkHealthy(t.Context(), f) })
 }

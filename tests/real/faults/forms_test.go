@@ -11,11 +11,11 @@ import (
 	"weir.dev/tests/real/record"
 )
 
-// form is a watcher's request and the matcher for its expected objects.
-type form struct {
+// watchSpec is a watcher's request and the matcher for its expected objects.
+type watchSpec struct {
 	name      string
-	kind      kind
-	space     string
+	kind      resource
+	ns        string
 	selector  string // query, without a leading &
 	match     record.Matcher
 	watchList bool // use a streaming list instead of a list
@@ -23,55 +23,55 @@ type form struct {
 }
 
 // path is the form's collection with a query.
-func (f form) path(format string, args ...any) string {
+func (f watchSpec) path(format string, args ...any) string {
 	query := fmt.Sprintf(format, args...)
 	if f.selector != "" {
 		query += "&" + f.selector
 	}
-	return f.kind.in(f.space) + "?" + query
+	return f.kind.collectionPath(f.ns) + "?" + query
 }
 
-// forms returns one watch for each distinct way that weir serves them.
-func (w *world) forms() []form {
-	var all []form
-	for _, k := range kinds {
+// watchSpecs returns one watch for each distinct way that weir serves them.
+func (w *dataset) watchSpecs() []watchSpec {
+	var all []watchSpec
+	for _, k := range resources {
 		all = append(all,
-			form{name: "all", kind: k, match: record.All},
-			form{name: "all", kind: k, match: record.All, watchList: true},
-			form{name: "namespace", kind: k, space: w.spaces[0], match: inSpace(w.spaces[0])},
-			form{name: "label", kind: k, selector: "labelSelector=" + url.QueryEscape("tier=a"), match: labelled("tier", "a")},
-			form{name: "label in a namespace", kind: k, space: w.spaces[1], selector: "labelSelector=" + url.QueryEscape("tier in (b)"),
-				match: both(inSpace(w.spaces[1]), labelled("tier", "b")), watchList: true},
-			w.named(k, 0, 0, false), w.named(k, 1, 1, true),
-			form{name: "lower half", kind: k, selector: shardSelector(lowerHalf), match: inLowerHalf},
-			form{name: "upper half", kind: k, selector: shardSelector(upperHalf), match: not(inLowerHalf), watchList: true},
+			watchSpec{name: "all", kind: k, match: record.All},
+			watchSpec{name: "all", kind: k, match: record.All, watchList: true},
+			watchSpec{name: "namespace", kind: k, ns: w.namespaces[0], match: inNamespace(w.namespaces[0])},
+			watchSpec{name: "label", kind: k, selector: "labelSelector=" + url.QueryEscape("tier=a"), match: labelled("tier", "a")},
+			watchSpec{name: "label in a namespace", kind: k, ns: w.namespaces[1], selector: "labelSelector=" + url.QueryEscape("tier in (b)"),
+				match: and(inNamespace(w.namespaces[1]), labelled("tier", "b")), watchList: true},
+			w.singleObjectSpec(k, 0, 0, false), w.singleObjectSpec(k, 1, 1, true),
+			watchSpec{name: "lower half", kind: k, selector: shardSelector(lowerHalf), match: inLowerHalf},
+			watchSpec{name: "upper half", kind: k, selector: shardSelector(upperHalf), match: not(inLowerHalf), watchList: true},
 		)
 	}
 	for i := range nodeNames {
 		node := fmt.Sprintf("n%d", i)
-		all = append(all, form{name: "node", kind: pods, selector: "fieldSelector=" + url.QueryEscape("spec.nodeName="+node),
+		all = append(all, watchSpec{name: "node", kind: pods, selector: "fieldSelector=" + url.QueryEscape("spec.nodeName="+node),
 			match: labelled("node", node), watchList: i%2 == 0})
 	}
-	return append(all, form{name: "all, slowly", kind: pods, match: record.All, slow: true})
+	return append(all, watchSpec{name: "all, slowly", kind: pods, match: record.All, slow: true})
 }
 
-func (w *world) named(k kind, writer, number int, watchList bool) form {
-	name, space, _ := w.name(writer, number)
-	return form{
-		name: "name", kind: k, space: space, selector: "fieldSelector=" + url.QueryEscape("metadata.name="+name),
-		match: func(o client.Object) bool { return o.Metadata.Name == name && o.Metadata.Namespace == space }, watchList: watchList,
+func (w *dataset) singleObjectSpec(k resource, writer, number int, watchList bool) watchSpec {
+	name, ns, _ := w.name(writer, number)
+	return watchSpec{
+		name: "name", kind: k, ns: ns, selector: "fieldSelector=" + url.QueryEscape("metadata.name="+name),
+		match: func(o client.Object) bool { return o.Metadata.Name == name && o.Metadata.Namespace == ns }, watchList: watchList,
 	}
 }
 
-func inSpace(space string) record.Matcher {
-	return func(o client.Object) bool { return o.Metadata.Namespace == space }
+func inNamespace(ns string) record.Matcher {
+	return func(o client.Object) bool { return o.Metadata.Namespace == ns }
 }
 
 func labelled(key, value string) record.Matcher {
 	return func(o client.Object) bool { return o.Metadata.Labels[key] == value }
 }
 
-func both(one, other record.Matcher) record.Matcher {
+func and(one, other record.Matcher) record.Matcher {
 	return func(o client.Object) bool { return one(o) && other(o) }
 }
 
@@ -79,8 +79,8 @@ func not(match record.Matcher) record.Matcher {
 	return func(o client.Object) bool { return !match(o) }
 }
 
-// middle is the midpoint of the UID hash space.
-const middle = uint64(1) << 63
+// hashMidpoint is the midpoint of the UID hash space.
+const hashMidpoint = uint64(1) << 63
 
 const (
 	lowerHalf = "shardRange(object.metadata.uid, '0x0000000000000000', '0x8000000000000000')"
@@ -89,7 +89,7 @@ const (
 
 func shardSelector(text string) string { return "shardSelector=" + url.QueryEscape(text) }
 
-func inLowerHalf(o client.Object) bool { return hashOf(o) < middle }
+func inLowerHalf(o client.Object) bool { return hashOf(o) < hashMidpoint }
 
 func hashOf(o client.Object) uint64 {
 	hash := fnv.New64a()

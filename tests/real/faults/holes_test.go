@@ -24,9 +24,9 @@ const (
 // TestDS05_NoAnswerIsShortOfAShard cuts one proxy off from all replicas of a shard. The proxy must stay ready
 // and forward reads upstream, and never serve a partial result from the other shards.
 func TestDS05_NoAnswerIsShortOfAShard(t *testing.T) {
-	awaitWhole(t, fleet)
+	awaitHealthy(t, fleet)
 	proxy := fleet.Proxies[0]
-	l := startLoad(t, []client.Endpoint{fleet.Proxies[1].Endpoint()}, 7, gentle)
+	l := startLoad(t, []client.Endpoint{fleet.Proxies[1].Endpoint()}, 7, lightLoad)
 	c := client.New(proxy.Endpoint(), cluster.AdminToken, "faults-holes/"+t.Name())
 	defer c.Close()
 	for _, node := range fleet.Replicas(shards - 1) {
@@ -37,7 +37,7 @@ func TestDS05_NoAnswerIsShortOfAShard(t *testing.T) {
 			t.Fatalf("%s had no connection to %s", proxy.Name, node.Name)
 		}
 	}
-	wait.Eventually(t, "the hole is known", patience, func() error {
+	wait.Eventually(t, "the hole is known", waitTimeout, func() error {
 		metrics, err := proxy.Metrics(t.Context())
 		if err == nil && metrics.Sum(holes) == 0 {
 			err = fmt.Errorf("no hole is counted")
@@ -46,8 +46,8 @@ func TestDS05_NoAnswerIsShortOfAShard(t *testing.T) {
 	})
 	const rounds = 12
 	for range rounds {
-		for _, k := range kinds {
-			if n := l.assertWholeOrRefused(t, c, k); n > 0 {
+		for _, k := range resources {
+			if n := l.assertCompleteOrRejected(t, c, k); n > 0 {
 				t.Errorf("%d reads of %s were refused, want them passed through", n, k.plural)
 			}
 			if servedByMirror(t, c, k) {
@@ -61,15 +61,15 @@ func TestDS05_NoAnswerIsShortOfAShard(t *testing.T) {
 	for _, node := range fleet.Replicas(shards - 1) {
 		node.From(proxy).Heal()
 	}
-	awaitWhole(t, fleet)
-	for _, k := range kinds {
-		wait.Eventually(t, "the mirror serves again", patience, func() error {
+	awaitHealthy(t, fleet)
+	for _, k := range resources {
+		wait.Eventually(t, "the mirror serves again", waitTimeout, func() error {
 			if !servedByMirror(t, c, k) {
 				return fmt.Errorf("%s is passed through", k.plural)
 			}
 			return nil
 		})
-		if l.assertWholeOrRefused(t, c, k) > 0 {
+		if l.assertCompleteOrRejected(t, c, k) > 0 {
 			t.Errorf("%s is still refused after the shard is back", k.plural)
 		}
 	}
@@ -78,60 +78,60 @@ func TestDS05_NoAnswerIsShortOfAShard(t *testing.T) {
 }
 
 // servedByMirror reports whether a list at resourceVersion 0 comes from a mirror.
-func servedByMirror(t *testing.T, c *client.Client, k kind) bool {
+func servedByMirror(t *testing.T, c *client.Client, k resource) bool {
 	t.Helper()
-	return client.FromMirror(c.Must(t, client.Request{Path: k.in("") + "?resourceVersion=0"}).Header)
+	return client.FromMirror(c.Must(t, client.Request{Path: k.collectionPath("") + "?resourceVersion=0"}).Header)
 }
 
-// assertWholeOrRefused reads a collection in every form, checks that the results are complete, and returns
+// assertCompleteOrRejected reads a collection in every form, checks that the results are complete, and returns
 // the number of rejections.
-func (l *load) assertWholeOrRefused(t *testing.T, c *client.Client, k kind) int {
+func (l *load) assertCompleteOrRejected(t *testing.T, c *client.Client, k resource) int {
 	t.Helper()
-	refused := 0
+	rejected := 0
 	for _, query := range []string{"", "?resourceVersion=0", "?limit=500", "?labelSelector=tier"} {
 		for _, accept := range []string{"application/json", tables, partials} {
-			answer, err := c.Send(t.Context(), client.Request{Path: k.in("") + query, Header: http.Header{"Accept": {accept}}})
+			response, err := c.Send(t.Context(), client.Request{Path: k.collectionPath("") + query, Header: http.Header{"Accept": {accept}}})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if isRefusal(answer) {
-				refused++
+			if isRejection(response) {
+				rejected++
 			} else {
-				l.assertCount(t, k, query, answer)
+				l.assertCount(t, k, query, response)
 			}
 		}
 	}
-	return refused + l.assertStateOrRefused(t, c, k)
+	return rejected + l.assertInitialEventsOrRejected(t, c, k)
 }
 
-// isRefusal reports whether the response is a 429 or 504 Status.
-func isRefusal(answer client.Response) bool {
+// isRejection reports whether the response is a 429 or 504 Status.
+func isRejection(response client.Response) bool {
 	var status client.Status
-	return (answer.Status == http.StatusTooManyRequests || answer.Status == http.StatusGatewayTimeout) &&
-		json.Unmarshal(answer.Body, &status) == nil && status.Kind == "Status" && status.Code == answer.Status
+	return (response.Status == http.StatusTooManyRequests || response.Status == http.StatusGatewayTimeout) &&
+		json.Unmarshal(response.Body, &status) == nil && status.Kind == "Status" && status.Code == response.Status
 }
 
 // assertCount compares the object count of a list in any form with the recorded history at its revision.
-func (l *load) assertCount(t *testing.T, k kind, query string, answer client.Response) {
+func (l *load) assertCount(t *testing.T, k resource, query string, response client.Response) {
 	t.Helper()
 	var list struct {
 		client.List
 		Rows []json.RawMessage `json:"rows"`
 	}
-	if err := json.Unmarshal(answer.Body, &list); err != nil || answer.Status != http.StatusOK {
-		t.Errorf("%s%s: %d %s (%v)", k.plural, query, answer.Status, client.Excerpt(answer.Body), err)
+	if err := json.Unmarshal(response.Body, &list); err != nil || response.Status != http.StatusOK {
+		t.Errorf("%s%s: %d %s (%v)", k.plural, query, response.Status, client.Excerpt(response.Body), err)
 		return
 	}
 	match := record.All
 	if query == "?labelSelector=tier" {
 		match = func(o client.Object) bool { return o.Metadata.Labels["tier"] != "" }
 	}
-	truth := l.truth[k.plural]
-	if err := truth.Await(list.RV(), patience); err != nil {
+	history := l.recorders[k.plural]
+	if err := history.Await(list.RV(), waitTimeout); err != nil {
 		t.Error(err)
 		return
 	}
-	want, err := truth.Snapshot(match, list.RV())
+	want, err := history.Snapshot(match, list.RV())
 	if err != nil {
 		t.Error(err)
 		return
@@ -141,11 +141,11 @@ func (l *load) assertCount(t *testing.T, k kind, query string, answer client.Res
 	}
 }
 
-// assertStateOrRefused opens a streaming list and checks its initial events. It returns 1 if the request is
+// assertInitialEventsOrRejected opens a streaming list and checks its initial events. It returns 1 if the request is
 // rejected or the stream ends early, and 0 otherwise.
-func (l *load) assertStateOrRefused(t *testing.T, c *client.Client, k kind) int {
+func (l *load) assertInitialEventsOrRejected(t *testing.T, c *client.Client, k resource) int {
 	t.Helper()
-	path := k.in("") + "?watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&resourceVersion=0&timeoutSeconds=5"
+	path := k.collectionPath("") + "?watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&resourceVersion=0&timeoutSeconds=5"
 	stream, err := c.Watch(t.Context(), path)
 	if err != nil {
 		return 1
@@ -162,11 +162,11 @@ func (l *load) assertStateOrRefused(t *testing.T, c *client.Client, k kind) int 
 			break
 		}
 	}
-	truth := l.truth[k.plural]
-	if err := truth.Await(events[len(events)-1].Meta().RV(), patience); err != nil {
+	history := l.recorders[k.plural]
+	if err := history.Await(events[len(events)-1].Meta().RV(), waitTimeout); err != nil {
 		t.Error(err)
 	}
-	for _, fault := range record.CheckWatch(truth.History, record.All, record.ObservedWatch{Initial: true, Events: events}) {
+	for _, fault := range record.CheckWatch(history.History, record.All, record.ObservedWatch{Initial: true, Events: events}) {
 		t.Errorf("the state of %s: %s", k.plural, fault)
 	}
 	return 0
@@ -178,15 +178,15 @@ func TestDS01_TwoNodesThatSeeOnlyEachOther(t *testing.T) {
 	own, err := plane.StartFleet(t.Context(), "pair", cluster.Topology{
 		Shards: 1, Replicas: 2, Proxies: 1,
 		KnowsNode: func(observer, node *cluster.Member) bool { return observer != node },
-	}, mirrors)
+	}, mirroredResources)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer own.Close()
 	const length = 5 * time.Second
-	l := startLoad(t, []client.Endpoint{own.Proxies[0].Endpoint()}, 8, gentle)
+	l := startLoad(t, []client.Endpoint{own.Proxies[0].Endpoint()}, 8, lightLoad)
 	wait.Sleep(t.Context(), length)
-	wait.Eventually(t, "a list of every form", patience, func() error {
+	wait.Eventually(t, "a list of every form", waitTimeout, func() error {
 		for _, one := range l.listers {
 			if one.lists() == 0 {
 				return fmt.Errorf("none of %s of %s", one.name, one.kind.plural)
@@ -197,8 +197,8 @@ func TestDS01_TwoNodesThatSeeOnlyEachOther(t *testing.T) {
 	l.finish(t)
 	l.assertNoRelist(t)
 	for _, one := range l.listers {
-		if one.tally.Lists == 0 || len(one.tally.Refused) > 0 {
-			t.Errorf("lists of %s of %s: %+v", one.name, one.kind.plural, one.tally)
+		if one.stats.Lists == 0 || len(one.stats.Refused) > 0 {
+			t.Errorf("lists of %s of %s: %+v", one.name, one.kind.plural, one.stats)
 		}
 	}
 }

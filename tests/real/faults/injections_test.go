@@ -26,22 +26,22 @@ type incident struct {
 	ctx    context.Context
 	load   *load
 	random *rand.Rand
-	before reading
+	before scrape
 }
 
 // errMissed means that an injected fault had no observable effect.
 var errMissed = errors.New("missed")
 
 const (
-	// frozen is the duration of process freezes and link stalls.
-	frozen = 3 * time.Second
-	// late is the latency added to a delayed link, and slow is the duration of the delay.
-	late = 200 * time.Millisecond
-	slow = 1500 * time.Millisecond
-	// glance is the sampling period for finding busy links.
-	glance = 500 * time.Millisecond
-	// notice is the timeout for a fault's evidence to appear.
-	notice = 6 * time.Second
+	// freezeDuration is the duration of process freezes and link stalls.
+	freezeDuration = 3 * time.Second
+	// shortDelay is the latency added to a delayed link, and slow is the duration of the delay.
+	shortDelay = 200 * time.Millisecond
+	longDelay  = 1500 * time.Millisecond
+	// sampleDuration is the sampling period for finding busy links.
+	sampleDuration = 500 * time.Millisecond
+	// evidenceTimeout is the timeout for a fault's evidence to appear.
+	evidenceTimeout = 6 * time.Second
 )
 
 var injections = []injection{
@@ -56,10 +56,10 @@ var injections = []injection{
 	{"session late", 3, func(i *incident) (string, error) { return i.delay(i.session()) }},
 	{"subscription late", 2, func(i *incident) (string, error) { return i.delay(i.subscription()) }},
 	{"node not heard", 3, func(i *incident) (string, error) {
-		return i.silence(i.session(), cluster.ToClient, failovers, sessionsLost)
+		return i.stall(i.session(), cluster.ToClient, failovers, sessionsLost)
 	}},
-	{"proxy not heard", 2, func(i *incident) (string, error) { return i.silence(i.session(), cluster.ToServer) }},
-	{"feed not heard", 2, func(i *incident) (string, error) { return i.silence(i.subscription(), cluster.ToClient, feedLost) }},
+	{"proxy not heard", 2, func(i *incident) (string, error) { return i.stall(i.session(), cluster.ToServer) }},
+	{"feed not heard", 2, func(i *incident) (string, error) { return i.stall(i.subscription(), cluster.ToClient, feedLost) }},
 	{"upstream late", 3, (*incident).delayUpstream},
 	{"upstream cut", 4, (*incident).cutUpstream},
 	{"upstream restarted", 1, (*incident).restartUpstream},
@@ -73,7 +73,7 @@ func (i *incident) node() *cluster.Member { return fleet.Nodes[i.random.IntN(len
 func (i *incident) proxy() int {
 	number := i.random.IntN(len(fleet.Proxies))
 	for range fleet.Proxies {
-		if len(i.load.at(number)) > 0 {
+		if len(i.load.watchersAt(number)) > 0 {
 			return number
 		}
 		number = (number + 1) % len(fleet.Proxies)
@@ -83,12 +83,12 @@ func (i *incident) proxy() int {
 
 // feed returns a node that is receiving data from an apiserver.
 func (i *incident) feed() *cluster.Member {
-	node, _ := i.reading()
+	node, _ := i.feedAndUpstream()
 	return node
 }
 
-// reading returns such a node and its apiserver.
-func (i *incident) reading() (*cluster.Member, *cluster.Instance) {
+// feedAndUpstream returns such a node and its apiserver.
+func (i *incident) feedAndUpstream() (*cluster.Member, *cluster.Instance) {
 	var links []*cluster.Link
 	nodes, instances := map[*cluster.Link]*cluster.Member{}, map[*cluster.Link]*cluster.Instance{}
 	for _, node := range fleet.Nodes {
@@ -125,15 +125,15 @@ func (i *incident) busy(links []*cluster.Link) *cluster.Link {
 	for _, link := range links {
 		moved[link] = -link.RelayedBytes(cluster.ToClient)
 	}
-	wait.Sleep(i.ctx, glance)
-	most := 0
+	wait.Sleep(i.ctx, sampleDuration)
+	maximum := 0
 	for _, link := range links {
 		moved[link] += link.RelayedBytes(cluster.ToClient)
-		most = max(most, moved[link])
+		maximum = max(maximum, moved[link])
 	}
 	var busy []*cluster.Link
 	for _, link := range links {
-		if link.Open() > 0 && moved[link] > most/4 {
+		if link.Open() > 0 && moved[link] > maximum/4 {
 			busy = append(busy, link)
 		}
 	}
@@ -143,9 +143,9 @@ func (i *incident) busy(links []*cluster.Link) *cluster.Link {
 	return busy[i.random.IntN(len(busy))]
 }
 
-// seen waits for the evidence, and returns errMissed on timeout.
-func (i *incident) seen(evidence func(context.Context) error) error {
-	if err := wait.Within(notice, func() error { return evidence(i.ctx) }); err != nil {
+// awaitEvidence waits for the evidence, and returns errMissed on timeout.
+func (i *incident) awaitEvidence(evidence func(context.Context) error) error {
+	if err := wait.Within(evidenceTimeout, func() error { return evidence(i.ctx) }); err != nil {
 		return fmt.Errorf("%w: %w", errMissed, err)
 	}
 	return nil
@@ -156,16 +156,16 @@ func (i *incident) kill(node *cluster.Member, counters ...string) (string, error
 		return "", fmt.Errorf("%w: no such node", errMissed)
 	}
 	node.Kill()
-	err := i.seen(counted(fleet, i.before, counters...))
+	err := i.awaitEvidence(anyCounterIncreased(fleet, i.before, counters...))
 	return node.Name, errors.Join(err, node.Restart())
 }
 
 func (i *incident) killProxy() (string, error) {
 	number := i.proxy()
-	clients := i.load.at(number)
+	clients := i.load.watchersAt(number)
 	before := brokenStreams(clients)
 	fleet.Proxies[number].Kill()
-	err := i.seen(func(context.Context) error {
+	err := i.awaitEvidence(func(context.Context) error {
 		if brokenStreams(clients) == before {
 			return errors.New("no stream broke")
 		}
@@ -181,9 +181,9 @@ func (i *incident) freeze(node *cluster.Member, counters ...string) (string, err
 	if err := node.Pause(); err != nil {
 		return node.Name, err
 	}
-	wait.Sleep(i.ctx, frozen)
+	wait.Sleep(i.ctx, freezeDuration)
 	err := node.Continue()
-	return node.Name, errors.Join(err, i.seen(counted(fleet, i.before, counters...)))
+	return node.Name, errors.Join(err, i.awaitEvidence(anyCounterIncreased(fleet, i.before, counters...)))
 }
 
 // freezeProxy freezes a proxy. The evidence is that its clients receive nothing.
@@ -193,10 +193,10 @@ func (i *incident) freezeProxy() (string, error) {
 	if err := proxy.Pause(); err != nil {
 		return proxy.Name, err
 	}
-	wait.Sleep(i.ctx, frozen)
+	wait.Sleep(i.ctx, freezeDuration)
 	err := error(nil)
-	if least := i.load.leastQuiet(number); least < frozen/2 {
-		err = fmt.Errorf("%w: a client of it was told something %s ago", errMissed, least)
+	if minimum := i.load.minIdleTime(number); minimum < freezeDuration/2 {
+		err = fmt.Errorf("%w: a client of it was told something %s ago", errMissed, minimum)
 	}
 	return proxy.Name, errors.Join(err, proxy.Continue())
 }
@@ -208,7 +208,7 @@ func (i *incident) cut(link *cluster.Link, counters ...string) (string, error) {
 	if link.Cut() == 0 {
 		return link.String(), fmt.Errorf("%w: nothing was open", errMissed)
 	}
-	return link.String(), i.seen(counted(fleet, i.before, counters...))
+	return link.String(), i.awaitEvidence(anyCounterIncreased(fleet, i.before, counters...))
 }
 
 func (i *incident) delay(link *cluster.Link) (string, error) {
@@ -217,13 +217,13 @@ func (i *incident) delay(link *cluster.Link) (string, error) {
 	}
 	defer link.Heal()
 	before := link.AffectedBytes()
-	link.Delay(late)
-	wait.Sleep(i.ctx, slow)
-	return link.String(), i.harmed(link, before)
+	link.Delay(shortDelay)
+	wait.Sleep(i.ctx, longDelay)
+	return link.String(), i.affected(link, before)
 }
 
-func (i *incident) harmed(link *cluster.Link, before int) error {
-	return i.seen(func(context.Context) error {
+func (i *incident) affected(link *cluster.Link, before int) error {
+	return i.awaitEvidence(func(context.Context) error {
 		if link.AffectedBytes() == before {
 			return errors.New("not one byte went that way")
 		}
@@ -231,18 +231,18 @@ func (i *incident) harmed(link *cluster.Link, before int) error {
 	})
 }
 
-// silence stalls one direction of a link. The evidence is a counter increase or, without counters, stalled
+// stall stalls one direction of a link. The evidence is a counter increase or, without counters, stalled
 // bytes.
-func (i *incident) silence(link *cluster.Link, direction cluster.Direction, counters ...string) (string, error) {
+func (i *incident) stall(link *cluster.Link, direction cluster.Direction, counters ...string) (string, error) {
 	if link == nil {
 		return "", fmt.Errorf("%w: no open link", errMissed)
 	}
 	defer link.Heal()
 	before := link.AffectedBytes()
 	link.Stall(direction, true)
-	wait.Sleep(i.ctx, frozen)
+	wait.Sleep(i.ctx, freezeDuration)
 	if len(counters) == 0 {
-		return link.String(), i.harmed(link, before)
+		return link.String(), i.affected(link, before)
 	}
-	return link.String(), i.seen(counted(fleet, i.before, counters...))
+	return link.String(), i.awaitEvidence(anyCounterIncreased(fleet, i.before, counters...))
 }

@@ -18,13 +18,13 @@ import (
 
 // load is a workload: writers at upstream, watchers and listers at the proxies, and the recorded history.
 type load struct {
-	*world
-	watchers []*watcher
-	listers  []*lister
-	truth    map[string]*record.Recorder // by plural
+	*dataset
+	watchers  []*watcher
+	listers   []*lister
+	recorders map[string]*record.Recorder // by plural
 
 	upstream *client.Client
-	writing  []*writing
+	writers  []*objectWriter
 	endWrite context.CancelFunc
 	endRead  context.CancelFunc
 	endLists context.CancelFunc
@@ -33,42 +33,42 @@ type load struct {
 	failed   atomic.Pointer[error] // a writer's error
 }
 
-// pace configures a load.
-type pace struct {
+// loadConfig configures a load.
+type loadConfig struct {
 	writesPerSecond int
 	watchersOfEach  int // per form, spread round-robin over the proxies
 	listers         int
 	queries         []string                     // the listers' queries
-	returns         bool                         // watchers return to their home proxy after a failover
-	told            func(*watcher, client.Event) // if set: called for each live event
+	returnsHome     bool                         // watchers return to their home proxy after a failover
+	onEvent         func(*watcher, client.Event) // if set: called for each live event
 }
 
-var gentle = pace{writesPerSecond: 40, watchersOfEach: 1, listers: 4, queries: everyQuery}
+var lightLoad = loadConfig{writesPerSecond: 40, watchersOfEach: 1, listers: 4, queries: allQueries}
 
-// anyState is a list query that needs no freshness proof.
-var anyState = []string{"resourceVersion=0"}
+// cachedQueries is a list query that needs no freshness proof.
+var cachedQueries = []string{"resourceVersion=0"}
 
-// everyQuery covers paginated, resourceVersion=0 and consistent lists.
-var everyQuery = []string{"limit=5", "resourceVersion=0", "", "limit=9"}
+// allQueries covers paginated, resourceVersion=0 and consistent lists.
+var allQueries = []string{"limit=5", "resourceVersion=0", "", "limit=9"}
 
-// patience is the timeout for an expected outcome on a heavily loaded machine.
-const patience = 60 * time.Second
+// waitTimeout is the timeout for an expected outcome on a heavily loaded machine.
+const waitTimeout = 60 * time.Second
 
 // startLoad starts a load. It returns once every object has been written and every watcher has synced.
-func startLoad(t *testing.T, endpoints []client.Endpoint, seed uint64, p pace) *load {
+func startLoad(t *testing.T, endpoints []client.Endpoint, seed uint64, p loadConfig) *load {
 	t.Helper()
 	upstream := plane.Upstream(cluster.AdminToken, "faults-direct/"+t.Name())
 	t.Cleanup(upstream.Close)
-	l := &load{world: newWorld(t, upstream), truth: map[string]*record.Recorder{}, upstream: upstream}
-	for _, k := range kinds {
-		l.truth[k.plural] = record.Start(t, upstream, k.in(""))
+	l := &load{dataset: newDataset(t, upstream), recorders: map[string]*record.Recorder{}, upstream: upstream}
+	for _, k := range resources {
+		l.recorders[k.plural] = record.Start(t, upstream, k.collectionPath(""))
 	}
 	for number := range writers {
 		w := l.writer(number, seed)
-		if err := w.everything(t.Context()); err != nil {
+		if err := w.writeAll(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		l.writing = append(l.writing, w)
+		l.writers = append(l.writers, w)
 	}
 	l.startReaders(t, endpoints, p)
 	l.startWriters(t, p)
@@ -76,16 +76,16 @@ func startLoad(t *testing.T, endpoints []client.Endpoint, seed uint64, p pace) *
 	return l
 }
 
-func (l *load) startReaders(t *testing.T, endpoints []client.Endpoint, p pace) {
+func (l *load) startReaders(t *testing.T, endpoints []client.Endpoint, p loadConfig) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	l.endRead = cancel
 	for range p.watchersOfEach {
-		for _, f := range l.forms() {
-			w := f.watcher(len(l.watchers), len(l.watchers)%len(endpoints), endpoints, l.truth[f.kind.plural].History)
-			w.returns = p.returns
-			if p.told != nil {
-				w.told = func(event client.Event) { p.told(w, event) }
+		for _, f := range l.watchSpecs() {
+			w := f.watcher(len(l.watchers), len(l.watchers)%len(endpoints), endpoints, l.recorders[f.kind.plural].History)
+			w.returnsHome = p.returnsHome
+			if p.onEvent != nil {
+				w.onEvent = func(event client.Event) { p.onEvent(w, event) }
 			}
 			l.watchers = append(l.watchers, w)
 			l.reads.Go(func() { w.run(ctx) })
@@ -94,16 +94,16 @@ func (l *load) startReaders(t *testing.T, endpoints []client.Endpoint, p pace) {
 	lists, cancel := context.WithCancel(ctx)
 	l.endLists = cancel
 	for i := range p.listers {
-		f := l.forms()[i*5%len(l.forms())]
-		one := f.lister(i, endpoints, l.world, l.truth[f.kind.plural].History)
+		f := l.watchSpecs()[i*5%len(l.watchSpecs())]
+		one := f.lister(i, endpoints, l.dataset, l.recorders[f.kind.plural].History)
 		one.queries = p.queries
 		l.listers = append(l.listers, one)
 		l.reads.Go(func() { one.run(lists) })
 	}
-	l.reads.Go(func() { l.keepJudging(ctx) })
+	l.reads.Go(func() { l.verifyContinuously(ctx) })
 	for _, w := range l.watchers {
-		wait.Eventually(t, w.String()+" has begun", patience, func() error {
-			if s := w.snapshot(); s.At == 0 || s.Streams == 0 {
+		wait.Eventually(t, w.String()+" has begun", waitTimeout, func() error {
+			if s := w.snapshot(); s.LastRV == 0 || s.Streams == 0 {
 				return fmt.Errorf("%+v", s)
 			}
 			return nil
@@ -111,8 +111,8 @@ func (l *load) startReaders(t *testing.T, endpoints []client.Endpoint, p pace) {
 	}
 }
 
-// keepJudging checks the watchers while the load runs, and trims history that no client still needs.
-func (l *load) keepJudging(ctx context.Context) {
+// verifyContinuously checks the watchers while the load runs, and trims history that no client still needs.
+func (l *load) verifyContinuously(ctx context.Context) {
 	const kept = 2 * time.Minute // longer than any list takes
 	type mark struct {
 		at time.Time
@@ -123,7 +123,7 @@ func (l *load) keepJudging(ctx context.Context) {
 		wait.Sleep(ctx, time.Second)
 		oldest := ^uint64(0)
 		for _, w := range l.watchers {
-			w.judge()
+			w.verify()
 			w.mu.Lock()
 			oldest = min(oldest, w.position)
 			w.mu.Unlock()
@@ -132,17 +132,17 @@ func (l *load) keepJudging(ctx context.Context) {
 		if time.Since(marks[0].at) < kept {
 			continue
 		}
-		for _, truth := range l.truth {
-			truth.Compact(marks[0].rv)
+		for _, history := range l.recorders {
+			history.Compact(marks[0].rv)
 		}
 		marks = marks[1:]
 	}
 }
 
-func (l *load) startWriters(t *testing.T, p pace) {
+func (l *load) startWriters(t *testing.T, p loadConfig) {
 	ctx, cancel := context.WithCancel(context.Background())
 	l.endWrite = cancel
-	for _, w := range l.writing {
+	for _, w := range l.writers {
 		l.writes.Go(func() {
 			ticker := time.NewTicker(time.Second * writers / time.Duration(p.writesPerSecond))
 			defer ticker.Stop()
@@ -177,21 +177,21 @@ func (l *load) finish(t *testing.T) {
 	if err := l.failed.Load(); err != nil {
 		t.Fatalf("a writer failed: %v", *err)
 	}
-	for _, w := range l.writing {
-		if err := w.everything(t.Context()); err != nil {
+	for _, w := range l.writers {
+		if err := w.writeAll(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for _, k := range kinds {
-		if err := l.truth[k.plural].Await(l.acknowledged(k), patience); err != nil {
+	for _, k := range resources {
+		if err := l.recorders[k.plural].Await(l.acknowledged(k), waitTimeout); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, w := range l.watchers {
 		end := l.acknowledged(w.kind)
-		wait.Eventually(t, w.String()+" is at the writers' end", patience, func() error {
-			if owed := w.owed(end); owed > 0 {
-				return fmt.Errorf("%d events are missing: %+v", owed, w.snapshot())
+		wait.Eventually(t, w.String()+" is at the writers' end", waitTimeout, func() error {
+			if outstanding := w.outstanding(end); outstanding > 0 {
+				return fmt.Errorf("%d events are missing: %+v", outstanding, w.snapshot())
 			}
 			return nil
 		})
@@ -205,18 +205,18 @@ func (l *load) report(t *testing.T) {
 	t.Helper()
 	delivered, streams := 0, 0
 	for _, w := range l.watchers {
-		w.judge()
-		for _, fault := range w.complaints() {
+		w.verify()
+		for _, fault := range w.violationsSoFar() {
 			t.Errorf("%s: %s", w, fault)
 		}
 		s := w.snapshot()
 		delivered, streams = delivered+s.Delivered, streams+s.Streams
 	}
 	for _, one := range l.listers {
-		for _, fault := range one.faults {
+		for _, fault := range one.violations {
 			t.Errorf("lists of %s of %s: %s", one.name, one.kind.plural, fault)
 		}
-		t.Logf("lists of %s of %s: %+v", one.name, one.kind.plural, one.tally)
+		t.Logf("lists of %s of %s: %+v", one.name, one.kind.plural, one.stats)
 	}
 	t.Logf("%d writes, %d events delivered to %d watchers over %d streams", l.count, delivered, len(l.watchers), streams)
 	l.assertAcknowledged(t)
@@ -225,19 +225,19 @@ func (l *load) report(t *testing.T) {
 // assertAcknowledged asserts that the retained history contains every write that upstream acknowledged.
 func (l *load) assertAcknowledged(t *testing.T) {
 	t.Helper()
-	told := map[uint64]bool{}
+	onEvent := map[uint64]bool{}
 	remembered := uint64(0)
-	for _, truth := range l.truth {
-		from, _ := truth.Bounds()
+	for _, history := range l.recorders {
+		from, _ := history.Bounds()
 		remembered = max(remembered, from)
-		for _, change := range truth.Changes(0, ^uint64(0)) {
-			told[change.RV] = true
+		for _, change := range history.Changes(0, ^uint64(0)) {
+			onEvent[change.RV] = true
 		}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for rv := range l.acks {
-		if rv > remembered && !told[rv] {
+		if rv > remembered && !onEvent[rv] {
 			t.Errorf("upstream acknowledged a write at %d and never told of it", rv)
 		}
 	}
@@ -266,13 +266,13 @@ func (l *load) assertNoRelist(t *testing.T) {
 	t.Helper()
 	for _, w := range l.watchers {
 		if s := w.snapshot(); s.Relists > 0 {
-			t.Errorf("%s: had to list again %d times, at last: %v", w, s.Relists, s.Latest)
+			t.Errorf("%s: had to list again %d times, at last: %v", w, s.Relists, s.LastErr)
 		}
 	}
 }
 
-// at returns the watchers connected to a proxy.
-func (l *load) at(proxy int) []*watcher {
+// watchersAt returns the watchers connected to a proxy.
+func (l *load) watchersAt(proxy int) []*watcher {
 	var all []*watcher
 	for _, w := range l.watchers {
 		if w.snapshot().Proxy == proxy {
@@ -291,13 +291,13 @@ func brokenStreams(watchers []*watcher) int {
 	return sum
 }
 
-// leastQuiet returns the time since any of a proxy's watchers last received anything.
-func (l *load) leastQuiet(proxy int) time.Duration {
-	least := time.Hour
-	for _, w := range l.at(proxy) {
+// minIdleTime returns the time since any of a proxy's watchers last received anything.
+func (l *load) minIdleTime(proxy int) time.Duration {
+	minimum := time.Hour
+	for _, w := range l.watchersAt(proxy) {
 		if !w.slow { // a slow reader is still draining old events
-			least = min(least, w.quiet())
+			minimum = min(minimum, w.idleTime())
 		}
 	}
-	return least
+	return minimum
 }

@@ -31,22 +31,22 @@ var (
 	// fleet is the weir under test. Each test must leave it fully recovered.
 	fleet *cluster.Fleet
 
-	serial atomic.Int64
+	nextID atomic.Int64
 )
 
-// mirrors has a built-in and a custom resource, which need different upstream requests, and two more for the
+// mirroredResources has a built-in and a custom resource, which need different upstream requests, and two more for the
 // upgrade test.
-var mirrors = []string{"pods", "gauges.metering.weir.test", "configmaps", "csidrivers.storage.k8s.io"}
+var mirroredResources = []string{"pods", "gauges.metering.weir.test", "configmaps", "csidrivers.storage.k8s.io"}
 
 func TestMain(m *testing.M) { os.Exit(run(m)) }
 
 func run(m *testing.M) int {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
-	began := time.Now()
+	startTime := time.Now()
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
-		Mirrors:        mirrors,
+		Mirrors:        mirroredResources,
 		ObserveAtGated: modes.IsLong(), // long mode restarts both other apiservers
 		Topology:       cluster.Topology{Shards: shards, Replicas: replicas, Proxies: proxies, Relays: true},
 	})
@@ -56,7 +56,7 @@ func run(m *testing.M) int {
 	}
 	defer plane.Close()
 	fleet = plane.Weir.Fleet
-	fmt.Fprintf(os.Stderr, "control plane and fleet ready in %.1f s, logs in %s\n", time.Since(began).Seconds(), plane.Dir)
+	fmt.Fprintf(os.Stderr, "control plane and fleet ready in %.1f s, logs in %s\n", time.Since(startTime).Seconds(), plane.Dir)
 	go func() { // on interrupt, stop the processes, which makes the remaining tests fail
 		<-ctx.Done()
 		plane.Close()

@@ -29,7 +29,7 @@ type delivery struct {
 	at    time.Time
 }
 
-func (d *deliveries) told(w *watcher, event client.Event) {
+func (d *deliveries) record(w *watcher, event client.Event) {
 	if event.Type == "BOOKMARK" || w.slow {
 		return
 	}
@@ -42,9 +42,9 @@ func (d *deliveries) told(w *watcher, event client.Event) {
 	d.all[w] = append(d.all[w], delivery{meta.RV(), shardOf(meta), event.At})
 }
 
-// latest returns each watcher's worst delivery delay, sorted, for a shard's events acknowledged between from
+// worstDelays returns each watcher's worst delivery delay, sorted, for a shard's events acknowledged between from
 // and to. A shard of -1 selects all shards.
-func (d *deliveries) latest(l *load, shard int, from, to time.Time) []time.Duration {
+func (d *deliveries) worstDelays(l *load, shard int, from, to time.Time) []time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var worst []time.Duration
@@ -81,11 +81,11 @@ func TestKilledShardGap(t *testing.T) {
 		hundredth = 99
 	)
 	var given deliveries
-	p := gentle
-	p.told = given.told
-	awaitWhole(t, fleet)
+	p := lightLoad
+	p.onEvent = given.record
+	awaitHealthy(t, fleet)
 	l := startLoad(t, plane.Weir.Endpoints, 1, p)
-	before := read(t.Context(), fleet)
+	before := scrapeFleet(t.Context(), fleet)
 	var gaps []time.Duration
 	for i := range kills {
 		node := fleet.Node(i%shards, i%replicas)
@@ -95,10 +95,10 @@ func TestKilledShardGap(t *testing.T) {
 		if err := node.Start(); err != nil {
 			t.Fatal(err)
 		}
-		awaitWhole(t, fleet)
-		gaps = append(gaps, given.latest(l, node.Shard, killed.Add(-promised), killed.Add(after))...)
+		awaitHealthy(t, fleet)
+		gaps = append(gaps, given.worstDelays(l, node.Shard, killed.Add(-promised), killed.Add(after))...)
 	}
-	lost := read(t.Context(), fleet).since(before, sessionsLost)
+	lost := scrapeFleet(t.Context(), fleet).since(before, sessionsLost)
 	l.finish(t)
 	l.assertNoRelist(t)
 	if len(gaps) < onlyAFew || lost < kills {
@@ -119,9 +119,9 @@ func TestDS04_HungReplicaIsLeft(t *testing.T) {
 		moment = 1500 * time.Millisecond // long enough for in-flight events to arrive
 		soon   = 5 * time.Second
 	)
-	awaitWhole(t, fleet)
-	l := startLoad(t, plane.Weir.Endpoints, 2, gentle)
-	before := read(t.Context(), fleet)
+	awaitHealthy(t, fleet)
+	l := startLoad(t, plane.Weir.Endpoints, 2, lightLoad)
+	before := scrapeFleet(t.Context(), fleet)
 	for _, node := range fleet.Replicas(1) {
 		if err := node.Pause(); err != nil {
 			t.Fatal(err)
@@ -129,12 +129,12 @@ func TestDS04_HungReplicaIsLeft(t *testing.T) {
 		wait.Sleep(t.Context(), moment)
 		for _, w := range l.watchers {
 			known := l.acknowledged(w.kind)
-			if w.space != "" || w.selector != "" || w.slow {
+			if w.ns != "" || w.selector != "" || w.slow {
 				continue
 			}
 			err := wait.Within(soon, func() error {
-				if s := w.snapshot(); s.At < known {
-					return fmt.Errorf("it is at %d, short of %d", s.At, known)
+				if s := w.snapshot(); s.LastRV < known {
+					return fmt.Errorf("it is at %d, short of %d", s.LastRV, known)
 				}
 				return nil
 			})
@@ -145,35 +145,35 @@ func TestDS04_HungReplicaIsLeft(t *testing.T) {
 		if err := node.Continue(); err != nil {
 			t.Fatal(err)
 		}
-		l.assertFreshAtOnce(t)
-		awaitWhole(t, fleet)
+		l.assertFreshImmediately(t)
+		awaitHealthy(t, fleet)
 	}
-	if by := read(t.Context(), fleet).since(before, failovers); by == 0 {
+	if by := scrapeFleet(t.Context(), fleet).since(before, failovers); by == 0 {
 		t.Error("no fail-over was counted")
 	}
 	l.finish(t)
 	l.assertNoRelist(t)
 }
 
-// assertFreshAtOnce immediately sends a consistent list of each resource to every proxy, and checks its
+// assertFreshImmediately immediately sends a consistent list of each resource to every proxy, and checks its
 // revision.
-func (l *load) assertFreshAtOnce(t *testing.T) {
+func (l *load) assertFreshImmediately(t *testing.T) {
 	t.Helper()
 	var group sync.WaitGroup
 	for number, endpoint := range plane.Weir.Endpoints {
 		c := client.New(endpoint, cluster.AdminToken, "faults-fresh/"+t.Name())
 		defer c.Close()
-		for _, k := range kinds {
+		for _, k := range resources {
 			group.Go(func() {
 				known := l.acknowledged(k)
-				answer, err := c.Send(t.Context(), client.Request{Path: k.in("")})
+				response, err := c.Send(t.Context(), client.Request{Path: k.collectionPath("")})
 				if err != nil {
 					t.Errorf("proxy %d: %v", number, err)
 					return
 				}
-				list, err := client.ParseList(answer.Body)
+				list, err := client.ParseList(response.Body)
 				if err != nil || list.RV() < known {
-					t.Errorf("proxy %d: a list of %s at %d was asked for after a write at %d (%d, %v)", number, k.plural, list.RV(), known, answer.Status, err)
+					t.Errorf("proxy %d: a list of %s at %d was asked for after a write at %d (%d, %v)", number, k.plural, list.RV(), known, response.Status, err)
 				}
 			})
 		}
@@ -184,9 +184,9 @@ func (l *load) assertFreshAtOnce(t *testing.T) {
 // TestLoadAloneCausesNoFailOver saturates every core. A slow machine must not be mistaken for a hung replica.
 func TestLoadAloneCausesNoFailOver(t *testing.T) {
 	length := modes.Pick(10*time.Second, 20*time.Second)
-	awaitWhole(t, fleet)
-	l := startLoad(t, plane.Weir.Endpoints, 3, gentle)
-	before := read(t.Context(), fleet)
+	awaitHealthy(t, fleet)
+	l := startLoad(t, plane.Weir.Endpoints, 3, lightLoad)
+	before := scrapeFleet(t.Context(), fleet)
 	for range runtime.NumCPU() {
 		spinner := exec.CommandContext(t.Context(), "sh", "-c", "while :; do :; done")
 		if err := spinner.Start(); err != nil {
@@ -198,7 +198,7 @@ func TestLoadAloneCausesNoFailOver(t *testing.T) {
 		}()
 	}
 	wait.Sleep(t.Context(), length)
-	now := read(t.Context(), fleet)
+	now := scrapeFleet(t.Context(), fleet)
 	if grown := now.growth(before); len(grown) > 0 || len(now) < len(fleet.Members()) {
 		t.Errorf("%d of %d processes answered; these counters grew under load alone: %v", len(now), len(fleet.Members()), grown)
 	}

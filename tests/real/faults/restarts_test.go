@@ -17,8 +17,8 @@ import (
 
 var auditLog = sync.OnceValue(func() *audit.Log { return audit.NewLog(plane.Instances...) })
 
-// unasking is a load that needs no freshness probes.
-var unasking = pace{writesPerSecond: gentle.writesPerSecond, watchersOfEach: 1, listers: 2, queries: anyState}
+// probeFreeLoad is a load that needs no freshness probes.
+var probeFreeLoad = loadConfig{writesPerSecond: lightLoad.writesPerSecond, watchersOfEach: 1, listers: 2, queries: cachedQueries}
 
 // upstreamLists returns the feeds' full lists since the given time, by resource.
 func upstreamLists(t *testing.T, since time.Time) map[string][]audit.Entry {
@@ -30,7 +30,7 @@ func upstreamLists(t *testing.T, since time.Time) map[string][]audit.Entry {
 		c.Must(t, client.Request{Path: "/version"})
 		c.Close()
 	}
-	wait.Eventually(t, "the audit logs", patience, func() error {
+	wait.Eventually(t, "the audit logs", waitTimeout, func() error {
 		found, err := auditLog().Requests(audit.Filter{AgentPrefix: mark})
 		if err == nil && len(found) < len(plane.Instances) {
 			err = context.DeadlineExceeded
@@ -38,7 +38,7 @@ func upstreamLists(t *testing.T, since time.Time) map[string][]audit.Entry {
 		return err
 	})
 	lists := map[string][]audit.Entry{}
-	for _, k := range kinds {
+	for _, k := range resources {
 		entries, err := auditLog().Requests(audit.Filter{Since: since, Resource: k.plural})
 		if err != nil {
 			t.Fatal(err)
@@ -57,24 +57,24 @@ func upstreamLists(t *testing.T, since time.Time) map[string][]audit.Entry {
 
 // TestRF03_RollingRestartCostsNoList gracefully restarts every process in turn during writes.
 func TestRF03_RollingRestartCostsNoList(t *testing.T) {
-	awaitWhole(t, fleet)
-	l := startLoad(t, plane.Weir.Endpoints, 4, unasking)
+	awaitHealthy(t, fleet)
+	l := startLoad(t, plane.Weir.Endpoints, 4, probeFreeLoad)
 	since := time.Now()
 	for _, member := range fleet.Members() {
-		began := time.Now()
+		startTime := time.Now()
 		if err := member.Terminate(); err != nil {
 			t.Error(err)
 		}
-		ended := time.Since(began)
+		ended := time.Since(startTime)
 		if err := member.Start(); err != nil {
 			t.Fatal(err)
 		}
-		if err := member.AwaitReady(t.Context(), patience); err != nil {
+		if err := member.AwaitReady(t.Context(), waitTimeout); err != nil {
 			t.Fatal(err)
 		}
-		awaitWhole(t, fleet)
+		awaitHealthy(t, fleet)
 		t.Logf("%s ended within %.1f s and everything was whole after %.1f s, %d relists so far", member.Name, ended.Seconds(),
-			time.Since(began).Seconds(), l.relists())
+			time.Since(startTime).Seconds(), l.relists())
 	}
 	l.finish(t)
 	l.assertNoRelist(t)
@@ -82,7 +82,7 @@ func TestRF03_RollingRestartCostsNoList(t *testing.T) {
 		t.Errorf("feeds listed %s %d times, first %s", resource, len(lists), lists[0])
 	}
 	warm := 0.0
-	for _, metrics := range read(t.Context(), fleet) {
+	for _, metrics := range scrapeFleet(t.Context(), fleet) {
 		warm += metrics.Sum(warmStarts)
 	}
 	if warm < float64(len(fleet.Nodes)) {
@@ -92,9 +92,9 @@ func TestRF03_RollingRestartCostsNoList(t *testing.T) {
 
 // TestKilledProxyCostsOneReconnect kills a proxy. Each of its clients must resume on the other proxy.
 func TestKilledProxyCostsOneReconnect(t *testing.T) {
-	awaitWhole(t, fleet)
-	l := startLoad(t, plane.Weir.Endpoints, 5, gentle)
-	victims := l.at(0)
+	awaitHealthy(t, fleet)
+	l := startLoad(t, plane.Weir.Endpoints, 5, lightLoad)
+	victims := l.watchersAt(0)
 	if len(victims) == 0 {
 		t.Fatal("nobody watches at proxy 0")
 	}
@@ -104,29 +104,29 @@ func TestKilledProxyCostsOneReconnect(t *testing.T) {
 	}
 	fleet.Proxies[0].Kill()
 	for _, w := range victims {
-		wait.Eventually(t, w.String()+" is at the other proxy", patience, func() error {
+		wait.Eventually(t, w.String()+" is at the other proxy", waitTimeout, func() error {
 			if s := w.snapshot(); s.Proxy == 0 {
 				return context.DeadlineExceeded
 			}
 			return nil
 		})
 	}
-	known := map[kind]uint64{pods: l.acknowledged(pods), gauges: l.acknowledged(gauges)}
+	known := map[resource]uint64{pods: l.acknowledged(pods), gauges: l.acknowledged(gauges)}
 	for _, w := range victims {
-		wait.Eventually(t, w.String()+" has what was written meanwhile", patience, func() error {
-			if w.owed(known[w.kind]) > 0 {
+		wait.Eventually(t, w.String()+" has what was written meanwhile", waitTimeout, func() error {
+			if w.outstanding(known[w.kind]) > 0 {
 				return context.DeadlineExceeded
 			}
 			return nil
 		})
 		if s := w.snapshot(); s.Streams != streams[w]+1 {
-			t.Errorf("%s: %d streams, want one more than %d: %v", w, s.Streams, streams[w], s.Latest)
+			t.Errorf("%s: %d streams, want one more than %d: %v", w, s.Streams, streams[w], s.LastErr)
 		}
 	}
 	if err := fleet.Proxies[0].Start(); err != nil {
 		t.Fatal(err)
 	}
-	awaitWhole(t, fleet)
+	awaitHealthy(t, fleet)
 	l.finish(t)
 	l.assertNoRelist(t)
 }
@@ -134,8 +134,8 @@ func TestKilledProxyCostsOneReconnect(t *testing.T) {
 // TestOneReplicaOfEveryShardKilledAtOnce kills half of the nodes, one per shard, including the feeding nodes.
 func TestOneReplicaOfEveryShardKilledAtOnce(t *testing.T) {
 	const rounds = 2
-	awaitWhole(t, fleet)
-	l := startLoad(t, plane.Weir.Endpoints, 9, gentle)
+	awaitHealthy(t, fleet)
+	l := startLoad(t, plane.Weir.Endpoints, 9, lightLoad)
 	since := time.Now()
 	for round := range rounds {
 		var group sync.WaitGroup
@@ -148,7 +148,7 @@ func TestOneReplicaOfEveryShardKilledAtOnce(t *testing.T) {
 			})
 		}
 		group.Wait()
-		awaitWhole(t, fleet)
+		awaitHealthy(t, fleet)
 	}
 	t.Logf("%d rounds took %.1f s", rounds, time.Since(since).Seconds())
 	l.finish(t)
@@ -157,8 +157,8 @@ func TestOneReplicaOfEveryShardKilledAtOnce(t *testing.T) {
 
 // TestAllNodesKilled kills every replica. Upstream must see one list per mirror, not one per node.
 func TestAllNodesKilled(t *testing.T) {
-	awaitWhole(t, fleet)
-	l := startLoad(t, plane.Weir.Endpoints, 6, unasking)
+	awaitHealthy(t, fleet)
+	l := startLoad(t, plane.Weir.Endpoints, 6, probeFreeLoad)
 	since := time.Now()
 	var group sync.WaitGroup
 	for _, node := range fleet.Nodes {
@@ -170,11 +170,11 @@ func TestAllNodesKilled(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	awaitWhole(t, fleet)
+	awaitHealthy(t, fleet)
 	t.Logf("whole again after %.1f s, %d clients had to list", time.Since(since).Seconds(), l.relists())
 	l.finish(t)
 	lists := upstreamLists(t, since)
-	for _, k := range kinds {
+	for _, k := range resources {
 		if n := len(lists[k.plural]); n != 1 {
 			t.Errorf("%s was listed %d times, want once: %v", k.plural, n, lists[k.plural])
 		}

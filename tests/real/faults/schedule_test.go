@@ -36,15 +36,15 @@ func schedule(random *rand.Rand, n int) []injection {
 	return all
 }
 
-// manyEvents is the minimum number of deliveries in long mode, enough to expose rare losses.
-const manyEvents = 10_000_000
+// minLongModeEvents is the minimum number of deliveries in long mode, enough to expose rare losses.
+const minLongModeEvents = 10_000_000
 
-// number reads an integer from the environment, with a default.
-func number(t testing.TB, name string, otherwise uint64) uint64 {
+// envUint reads an integer from the environment, with a default.
+func envUint(t testing.TB, name string, fallback uint64) uint64 {
 	t.Helper()
 	text := os.Getenv(name)
 	if text == "" {
-		return otherwise
+		return fallback
 	}
 	value, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
@@ -57,43 +57,43 @@ func number(t testing.TB, name string, otherwise uint64) uint64 {
 // duplicated or inconsistent data, and no watcher may have to relist. WEIR_SEED reproduces a schedule, and
 // WEIR_FAULTS sets its length.
 func TestRF03_FaultsCostNoClientAnything(t *testing.T) {
-	seed := number(t, "WEIR_SEED", uint64(time.Now().UnixNano()))
-	ordinary, p := uint64(len(injections)), gentle
-	p.returns = true
+	seed := envUint(t, "WEIR_SEED", uint64(time.Now().UnixNano()))
+	ordinary, p := uint64(len(injections)), lightLoad
+	p.returnsHome = true
 	if modes.IsLong() {
 		ordinary, p.writesPerSecond, p.watchersOfEach = 1000, 100, 9
 	}
-	n := int(number(t, "WEIR_FAULTS", ordinary))
+	n := int(envUint(t, "WEIR_FAULTS", ordinary))
 	t.Logf("WEIR_SEED=%d, %d faults", seed, n)
 	random := rand.New(rand.NewPCG(seed, 0))
-	awaitWhole(t, fleet)
+	awaitHealthy(t, fleet)
 	l := startLoad(t, plane.Weir.Endpoints, seed, p)
 	missed := 0
 	for i, one := range schedule(random, n) {
 		relists := l.relists()
-		began := time.Now()
-		in := &incident{t.Context(), l, random, read(t.Context(), fleet)}
-		what, err := one.inject(in)
+		startTime := time.Now()
+		in := &incident{t.Context(), l, random, scrapeFleet(t.Context(), fleet)}
+		description, err := one.inject(in)
 		if errors.Is(err, errMissed) {
 			missed++
-			t.Logf("fault %d, %s (%s): %v", i, one.name, what, err)
+			t.Logf("fault %d, %s (%s): %v", i, one.name, description, err)
 		} else if err != nil {
-			t.Fatalf("fault %d, %s (%s): %v", i, one.name, what, err)
+			t.Fatalf("fault %d, %s (%s): %v", i, one.name, description, err)
 		}
-		struck := time.Since(began)
-		wait.Eventually(t, fmt.Sprintf("the fleet is whole after fault %d, %s (%s)", i, one.name, what), settle, func() error {
-			return whole(t.Context(), fleet)
+		injected := time.Since(startTime)
+		wait.Eventually(t, fmt.Sprintf("the fleet is whole after fault %d, %s (%s)", i, one.name, description), recoveryTimeout, func() error {
+			return checkHealthy(t.Context(), fleet)
 		})
-		t.Logf("fault %d, %s (%s): struck for %.1f s, healed in %.1f s, %v", i, one.name, what, struck.Seconds(),
-			time.Since(began).Seconds()-struck.Seconds(), read(t.Context(), fleet).growth(in.before))
+		t.Logf("fault %d, %s (%s): struck for %.1f s, healed in %.1f s, %v", i, one.name, description, injected.Seconds(),
+			time.Since(startTime).Seconds()-injected.Seconds(), scrapeFleet(t.Context(), fleet).growth(in.before))
 		if after := l.relists(); after > relists {
-			t.Errorf("fault %d, %s (%s): %d clients were told to list again", i, one.name, what, after-relists)
+			t.Errorf("fault %d, %s (%s): %d clients were told to list again", i, one.name, description, after-relists)
 		}
 	}
 	if modes.IsLong() && n >= 1000 {
 		wait.Eventually(t, "so many events are delivered", time.Hour, func() error {
-			if count := l.delivered(); count < manyEvents {
-				return fmt.Errorf("%d of %d", count, manyEvents)
+			if count := l.delivered(); count < minLongModeEvents {
+				return fmt.Errorf("%d of %d", count, minLongModeEvents)
 			}
 			return nil
 		})

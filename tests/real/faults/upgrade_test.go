@@ -19,10 +19,10 @@ import (
 
 var (
 	// idle is a resource that gets no writes during the upgrade.
-	idle = kind{plural: "configmaps", root: "/api/v1"}
+	idle = resource{plural: "configmaps", root: "/api/v1"}
 	// defaulted is a resource to which the newer release adds a defaulted field. An upgrade changes its
 	// objects' bytes without a watch event or a new revision.
-	defaulted = kind{plural: "csidrivers", root: "/apis/storage.k8s.io/v1"}
+	defaulted = resource{plural: "csidrivers", root: "/apis/storage.k8s.io/v1"}
 )
 
 // TestUpgradeAndBack rolls weir's apiservers to the previous release and back, with both busy and idle
@@ -31,8 +31,8 @@ func TestUpgradeAndBack(t *testing.T) {
 	if !modes.IsLong() {
 		t.Skip("the release before is built by WEIR_LONG=1")
 	}
-	awaitWhole(t, fleet)
-	l := startLoad(t, plane.Weir.Endpoints, 11, gentle)
+	awaitHealthy(t, fleet)
+	l := startLoad(t, plane.Weir.Endpoints, 11, lightLoad)
 	quiet := l.watchIdle(t)
 	for _, program := range []string{cluster.Older, cluster.Newer} {
 		for _, instance := range []*cluster.Instance{plane.A, plane.B} {
@@ -42,13 +42,13 @@ func TestUpgradeAndBack(t *testing.T) {
 			if err := instance.RestartAs(t.Context(), program); err != nil {
 				t.Fatal(err)
 			}
-			l.awaitNews(t, fmt.Sprintf("%s is %s", instance.Name, program))
+			l.awaitCatchUp(t, fmt.Sprintf("%s is %s", instance.Name, program))
 		}
 		if program == cluster.Older {
 			writeDefaulted(t, plane.A.Direct())
 		}
 		for _, endpoint := range plane.Weir.Endpoints {
-			assertUpstreams(t, endpoint, program)
+			assertMatchesUpstream(t, endpoint, program)
 		}
 	}
 	l.finish(t)
@@ -61,7 +61,7 @@ func writeDefaulted(t *testing.T, older client.Endpoint) {
 	t.Helper()
 	c := client.New(older, cluster.AdminToken, "faults-direct/"+t.Name())
 	defer c.Close()
-	if _, err := c.Write(t.Context(), http.MethodPost, defaulted.in(""), []byte(`{"metadata":{"name":"old.weir.test"},"spec":{}}`)); err != nil {
+	if _, err := c.Write(t.Context(), http.MethodPost, defaulted.collectionPath(""), []byte(`{"metadata":{"name":"old.weir.test"},"spec":{}}`)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -70,21 +70,21 @@ func writeDefaulted(t *testing.T, older client.Endpoint) {
 // list.
 func (l *load) watchIdle(t *testing.T) []*watcher {
 	t.Helper()
-	space := l.spaces[0]
-	if _, err := l.upstream.Write(t.Context(), http.MethodPost, idle.in(space), []byte(`{"metadata":{"name":"idle"}}`)); err != nil {
+	ns := l.namespaces[0]
+	if _, err := l.upstream.Write(t.Context(), http.MethodPost, idle.collectionPath(ns), []byte(`{"metadata":{"name":"idle"}}`)); err != nil {
 		t.Fatal(err)
 	}
-	truth := record.Start(t, l.upstream, idle.in(space))
+	history := record.Start(t, l.upstream, idle.collectionPath(ns))
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)
 	var watchers []*watcher
 	for i, watchList := range []bool{false, true} {
-		f := form{name: "idle", kind: idle, space: space, match: record.All, watchList: watchList}
-		w := f.watcher(len(l.watchers)+i, i, plane.Weir.Endpoints, truth.History)
+		f := watchSpec{name: "idle", kind: idle, ns: ns, match: record.All, watchList: watchList}
+		w := f.watcher(len(l.watchers)+i, i, plane.Weir.Endpoints, history.History)
 		watchers = append(watchers, w)
 		go w.run(ctx)
-		wait.Eventually(t, w.String()+" has begun", patience, func() error {
-			if s := w.snapshot(); s.At == 0 || s.Streams == 0 {
+		wait.Eventually(t, w.String()+" has begun", waitTimeout, func() error {
+			if s := w.snapshot(); s.LastRV == 0 || s.Streams == 0 {
 				return fmt.Errorf("%+v", s)
 			}
 			return nil
@@ -95,9 +95,9 @@ func (l *load) watchIdle(t *testing.T) []*watcher {
 
 func (l *load) writeIdle(t *testing.T, path, body string) {
 	t.Helper()
-	answer, err := l.upstream.Write(t.Context(), http.MethodPatch, path, []byte(body))
+	response, err := l.upstream.Write(t.Context(), http.MethodPatch, path, []byte(body))
 	if err == nil {
-		err = l.acknowledge(idle, answer)
+		err = l.acknowledge(idle, response)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -108,70 +108,70 @@ func (l *load) writeIdle(t *testing.T, path, body string) {
 // relisting.
 func (l *load) endIdle(t *testing.T, watchers []*watcher) {
 	t.Helper()
-	l.writeIdle(t, idle.in(l.spaces[0])+"/idle", `{"data":{"is":"over"}}`)
+	l.writeIdle(t, idle.collectionPath(l.namespaces[0])+"/idle", `{"data":{"is":"over"}}`)
 	end := l.acknowledged(idle)
 	for _, w := range watchers {
-		if err := w.truth.Await(end, patience); err != nil {
+		if err := w.history.Await(end, waitTimeout); err != nil {
 			t.Fatal(err)
 		}
-		wait.Eventually(t, w.String()+" is told", patience, func() error {
-			if owed := w.owed(end); owed > 0 {
-				return fmt.Errorf("%d events are missing: %+v", owed, w.snapshot())
+		wait.Eventually(t, w.String()+" is told", waitTimeout, func() error {
+			if outstanding := w.outstanding(end); outstanding > 0 {
+				return fmt.Errorf("%d events are missing: %+v", outstanding, w.snapshot())
 			}
 			return nil
 		})
-		w.judge()
-		for _, fault := range w.complaints() {
+		w.verify()
+		for _, fault := range w.violationsSoFar() {
 			t.Errorf("%s: %s", w, fault)
 		}
 		if s := w.snapshot(); s.Relists > 0 {
-			t.Errorf("%s had to list again %d times, at last: %v", w, s.Relists, s.Latest)
+			t.Errorf("%s had to list again %d times, at last: %v", w, s.Relists, s.LastErr)
 		}
 	}
 }
 
-// awaitNews waits until all but the slow watchers have received the writes acknowledged so far.
-func (l *load) awaitNews(t *testing.T, since string) {
+// awaitCatchUp waits until all but the slow watchers have received the writes acknowledged so far.
+func (l *load) awaitCatchUp(t *testing.T, since string) {
 	t.Helper()
 	known := map[string]uint64{pods.plural: l.acknowledged(pods), gauges.plural: l.acknowledged(gauges)}
 	for _, w := range l.watchers {
 		if w.slow {
 			continue
 		}
-		wait.Eventually(t, fmt.Sprintf("%s goes on since %s", w, since), patience, func() error {
-			if owed := w.owed(known[w.kind.plural]); owed > 0 {
-				return fmt.Errorf("%d events are missing: %+v", owed, w.snapshot())
+		wait.Eventually(t, fmt.Sprintf("%s goes on since %s", w, since), waitTimeout, func() error {
+			if outstanding := w.outstanding(known[w.kind.plural]); outstanding > 0 {
+				return fmt.Errorf("%d events are missing: %+v", outstanding, w.snapshot())
 			}
 			return nil
 		})
 	}
 }
 
-// assertUpstreams waits until the mirrors' lists equal upstream's byte for byte. All apiservers must run the
+// assertMatchesUpstream waits until the mirrors' lists equal upstream's byte for byte. All apiservers must run the
 // same release.
-func assertUpstreams(t *testing.T, endpoint client.Endpoint, program string) {
+func assertMatchesUpstream(t *testing.T, endpoint client.Endpoint, program string) {
 	t.Helper()
 	weir := client.New(endpoint, cluster.AdminToken, "faults-upgraded/"+t.Name())
 	defer weir.Close()
 	upstream := client.New(plane.A.Direct(), cluster.AdminToken, "faults-direct/"+t.Name())
 	defer upstream.Close()
-	for _, k := range append([]kind{idle, defaulted}, kinds...) {
-		wait.Eventually(t, fmt.Sprintf("%s at %s as of %s", k.plural, endpoint.Name, program), patience, func() error {
-			ours, err := weir.Send(t.Context(), client.Request{Path: k.in("") + "?resourceVersion=0"})
+	for _, k := range append([]resource{idle, defaulted}, resources...) {
+		wait.Eventually(t, fmt.Sprintf("%s at %s as of %s", k.plural, endpoint.Name, program), waitTimeout, func() error {
+			weirResult, err := weir.Send(t.Context(), client.Request{Path: k.collectionPath("") + "?resourceVersion=0"})
 			if err != nil {
 				return err
 			}
-			if !client.FromMirror(ours.Header) {
-				return fmt.Errorf("%d by %q", ours.Status, ours.Header.Get(client.AnsweredByHeader))
+			if !client.FromMirror(weirResult.Header) {
+				return fmt.Errorf("%d by %q", weirResult.Status, weirResult.Header.Get(client.AnsweredByHeader))
 			}
-			list, err := client.ParseList(ours.Body)
+			list, err := client.ParseList(weirResult.Body)
 			if err != nil {
 				return err
 			}
-			exact := fmt.Sprintf("%s?resourceVersion=%d&resourceVersionMatch=Exact", k.in(""), list.RV())
-			theirs, err := upstream.Send(t.Context(), client.Request{Path: exact})
-			if err == nil && !bytes.Equal(ours.Body, theirs.Body) {
-				err = fmt.Errorf("\n got: %s\nwant: %s", client.Excerpt(ours.Body), client.Excerpt(theirs.Body))
+			exact := fmt.Sprintf("%s?resourceVersion=%d&resourceVersionMatch=Exact", k.collectionPath(""), list.RV())
+			upstreamResult, err := upstream.Send(t.Context(), client.Request{Path: exact})
+			if err == nil && !bytes.Equal(weirResult.Body, upstreamResult.Body) {
+				err = fmt.Errorf("\n got: %s\nwant: %s", client.Excerpt(weirResult.Body), client.Excerpt(upstreamResult.Body))
 			}
 			return err
 		})

@@ -12,8 +12,8 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// readers returns the number of connections from the fleet's nodes to an apiserver.
-func readers(instance *cluster.Instance) int {
+// feedConnections returns the number of connections from the fleet's nodes to an apiserver.
+func feedConnections(instance *cluster.Instance) int {
 	open := 0
 	for _, node := range fleet.Nodes {
 		open += instance.Relay.Link(node.Name).Open()
@@ -23,32 +23,32 @@ func readers(instance *cluster.Instance) int {
 
 // delayUpstream adds latency between weir and one apiserver.
 func (i *incident) delayUpstream() (string, error) {
-	_, instance := i.reading()
+	_, instance := i.feedAndUpstream()
 	if instance == nil {
 		return "", fmt.Errorf("%w: nobody reads", errMissed)
 	}
 	defer instance.Relay.Delay(0)
-	before := harmedReaders(instance)
-	instance.Relay.Delay(2 * late)
-	wait.Sleep(i.ctx, slow)
-	return instance.Name, i.seen(func(context.Context) error {
-		if harmedReaders(instance) == before {
+	before := affectedUpstreamBytes(instance)
+	instance.Relay.Delay(2 * shortDelay)
+	wait.Sleep(i.ctx, longDelay)
+	return instance.Name, i.awaitEvidence(func(context.Context) error {
+		if affectedUpstreamBytes(instance) == before {
 			return errors.New("not one byte of it was late")
 		}
 		return nil
 	})
 }
 
-func harmedReaders(instance *cluster.Instance) int {
-	harmed := 0
+func affectedUpstreamBytes(instance *cluster.Instance) int {
+	affected := 0
 	for _, node := range fleet.Nodes {
-		harmed += instance.Relay.Link(node.Name).AffectedBytes()
+		affected += instance.Relay.Link(node.Name).AffectedBytes()
 	}
-	return harmed
+	return affected
 }
 
 func (i *incident) cutUpstream() (string, error) {
-	_, instance := i.reading()
+	_, instance := i.feedAndUpstream()
 	if instance == nil {
 		return "", fmt.Errorf("%w: nobody reads", errMissed)
 	}
@@ -65,11 +65,11 @@ func (i *incident) cutUpstream() (string, error) {
 // restartUpstream restarts instance A, after making sure that nodes read from it. The history is recorded
 // from another instance.
 func (i *incident) restartUpstream() (string, error) {
-	if readers(plane.A) == 0 {
+	if feedConnections(plane.A) == 0 {
 		plane.B.Relay.Refuse(true)
 		plane.B.Relay.Cut()
-		err := i.seen(func(context.Context) error {
-			if readers(plane.A) == 0 {
+		err := i.awaitEvidence(func(context.Context) error {
+			if feedConnections(plane.A) == 0 {
 				return errors.New("no node came to a")
 			}
 			return nil
@@ -79,7 +79,7 @@ func (i *incident) restartUpstream() (string, error) {
 			return "a", err
 		}
 	}
-	open := readers(plane.A)
+	open := feedConnections(plane.A)
 	return fmt.Sprintf("a, %d connections", open), plane.A.Restart(i.ctx)
 }
 
@@ -97,5 +97,5 @@ func (i *incident) compact() (string, error) {
 	return fmt.Sprintf("at %d", now), err
 }
 
-// settle is the timeout for recovery from a fault.
-const settle = 60 * time.Second
+// recoveryTimeout is the timeout for recovery from a fault.
+const recoveryTimeout = 60 * time.Second

@@ -19,38 +19,38 @@ import (
 // watcher is a client that keeps one watch open. When the stream breaks it resumes from the last revision
 // received, on its home proxy or, if that is unreachable, on another. It relists only after a 410.
 type watcher struct {
-	form
-	home    int
-	clients []*client.Client // one for each proxy
-	truth   *record.History
-	told    func(client.Event) // if set: called for each live event
-	returns bool               // returns to its home proxy after a while on another
+	watchSpec
+	home        int
+	clients     []*client.Client // one for each proxy
+	history     *record.History
+	onEvent     func(client.Event) // if set: called for each live event
+	returnsHome bool               // returns to its home proxy after a while on another
 
-	mu       sync.Mutex
-	pending  []part
-	seen     seen
-	position uint64 // revision checked so far
-	faults   []string
+	mu         sync.Mutex
+	pending    []batch
+	stats      watcherStats
+	position   uint64 // revision checked so far
+	violations []string
 }
 
-// part is received data that has not been checked yet: a list, a set of initial events, or live events.
-type part struct {
+// batch is received data that has not been checked yet: a list, a set of initial events, or live events.
+type batch struct {
 	list    *client.List
 	initial bool
 	events  []client.Event
 }
 
-// seen holds a watcher's statistics.
-type seen struct {
+// watcherStats holds a watcher's statistics.
+type watcherStats struct {
 	Streams, Broken, Relists, Refused, Delivered int
 	Proxy                                        int    // proxy of the current stream
-	At                                           uint64 // last revision received
+	LastRV                                       uint64 // last revision received
 	Last                                         time.Time
-	Latest                                       error // why the last stream ended, or an attempt failed
+	LastErr                                      error // why the last stream ended, or an attempt failed
 }
 
-func (f form) watcher(number, home int, endpoints []client.Endpoint, truth *record.History) *watcher {
-	w := &watcher{form: f, home: home, truth: truth}
+func (f watchSpec) watcher(number, home int, endpoints []client.Endpoint, history *record.History) *watcher {
+	w := &watcher{watchSpec: f, home: home, history: history}
 	for _, endpoint := range endpoints {
 		w.clients = append(w.clients, client.New(endpoint, cluster.AdminToken, fmt.Sprintf("faults-watcher-%d/%s", number, f.kind.plural)))
 	}
@@ -58,22 +58,22 @@ func (f form) watcher(number, home int, endpoints []client.Endpoint, truth *reco
 }
 
 func (w *watcher) String() string {
-	return fmt.Sprintf("%s of %s in %q at proxy %d, watchList=%v", w.name, w.kind.plural, w.space, w.home, w.watchList)
+	return fmt.Sprintf("%s of %s in %q at proxy %d, watchList=%v", w.name, w.kind.plural, w.ns, w.home, w.watchList)
 }
 
 // errExpired marks a 410, after which the client must relist.
 var errExpired = errors.New("expired")
 
 const (
-	// retry is the backoff after a failed attempt.
-	retry = 50 * time.Millisecond
-	// reach is the timeout for the response headers.
-	reach = 15 * time.Second
-	// visit is how long a returning watcher stays on a proxy other than its home.
-	visit = 5 * time.Second
+	// retryInterval is the backoff after a failed attempt.
+	retryInterval = 50 * time.Millisecond
+	// connectTimeout is the timeout for the response headers.
+	connectTimeout = 15 * time.Second
+	// failoverDuration is how long a returning watcher stays on a proxy other than its home.
+	failoverDuration = 5 * time.Second
 	// A slow reader alternates between reading for burst and pausing for rest.
-	burst = time.Second
-	rest  = 2 * time.Second
+	burstDuration = time.Second
+	burstPause    = 2 * time.Second
 )
 
 // run watches the collection until ctx is done.
@@ -90,16 +90,16 @@ func (w *watcher) run(ctx context.Context) {
 		if begun {
 			err = w.follow(ctx, proxy)
 		} else {
-			begun, err = w.begin(ctx, proxy)
+			begun, err = w.loadInitialState(ctx, proxy)
 		}
 		if errors.Is(err, errExpired) {
-			w.note(func(s *seen) { s.Relists++ })
+			w.updateStats(func(s *watcherStats) { s.Relists++ })
 			begun = false
 		}
-		w.note(func(s *seen) { s.Latest = err })
+		w.updateStats(func(s *watcherStats) { s.LastErr = err })
 		if unreachable(err) {
 			attempt++
-			wait.Sleep(ctx, retry)
+			wait.Sleep(ctx, retryInterval)
 		} else {
 			attempt = w.home
 		}
@@ -108,36 +108,36 @@ func (w *watcher) run(ctx context.Context) {
 
 // unreachable reports whether an attempt failed before a stream opened, other than with a 410.
 func unreachable(err error) bool {
-	return err != nil && !errors.As(err, new(broken)) && !errors.Is(err, errExpired)
+	return err != nil && !errors.As(err, new(brokenStreamError)) && !errors.Is(err, errExpired)
 }
 
-// broken wraps the error that ended an open stream.
-type broken struct{ error }
+// brokenStreamError wraps the error that ended an open stream.
+type brokenStreamError struct{ error }
 
-// begin loads the initial state. After a list it returns; with a streaming list it keeps reading the watch.
-func (w *watcher) begin(ctx context.Context, proxy int) (bool, error) {
-	at := w.snapshot().At
+// loadInitialState loads the initial state. After a list it returns; with a streaming list it keeps reading the watch.
+func (w *watcher) loadInitialState(ctx context.Context, proxy int) (bool, error) {
+	at := w.snapshot().LastRV
 	if w.watchList {
 		path := w.path("watch=1&allowWatchBookmarks=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&resourceVersion=%d", at)
 		return w.stream(ctx, proxy, path, true)
 	}
-	answer, err := w.clients[proxy].Send(ctx, client.Request{Path: w.path("resourceVersion=%d", at)})
+	response, err := w.clients[proxy].Send(ctx, client.Request{Path: w.path("resourceVersion=%d", at)})
 	if err != nil {
 		return false, err
 	}
-	if answer.Status != http.StatusOK {
-		return false, w.refusal(&client.StatusError{Answer: answer})
+	if response.Status != http.StatusOK {
+		return false, w.classifyRejection(&client.StatusError{Answer: response})
 	}
-	list, err := client.ParseList(answer.Body)
+	list, err := client.ParseList(response.Body)
 	if err != nil {
 		return false, err
 	}
-	w.take(part{list: &list}, list.RV())
+	w.enqueue(batch{list: &list}, list.RV())
 	return true, nil
 }
 
 func (w *watcher) follow(ctx context.Context, proxy int) error {
-	_, err := w.stream(ctx, proxy, w.path("watch=1&allowWatchBookmarks=true&resourceVersion=%d", w.snapshot().At), false)
+	_, err := w.stream(ctx, proxy, w.path("watch=1&allowWatchBookmarks=true&resourceVersion=%d", w.snapshot().LastRV), false)
 	return err
 }
 
@@ -150,24 +150,24 @@ func (w *watcher) stream(ctx context.Context, proxy int, path string, initial bo
 	}
 	head, cancel := context.WithCancel(ctx)
 	defer cancel()
-	timer := time.AfterFunc(reach, cancel)
+	timer := time.AfterFunc(connectTimeout, cancel)
 	stream, err := w.clients[proxy].WatchBuffered(head, path, ahead)
 	timer.Stop()
 	if err != nil {
-		return !initial, w.refusal(err)
+		return !initial, w.classifyRejection(err)
 	}
 	defer stream.Close()
-	w.note(func(s *seen) { s.Streams, s.Proxy = s.Streams+1, proxy })
+	w.updateStats(func(s *watcherStats) { s.Streams, s.Proxy = s.Streams+1, proxy })
 	return w.read(ctx, stream, initial)
 }
 
 func (w *watcher) read(ctx context.Context, stream *client.Stream, initial bool) (bool, error) {
 	var state []client.Event
 	opened := time.Now()
-	resting := opened.Add(burst)
+	resting := opened.Add(burstDuration)
 	for {
-		if w.returns && !initial && time.Since(opened) > visit && w.snapshot().Proxy != w.home {
-			return true, broken{errors.New("went home")}
+		if w.returnsHome && !initial && time.Since(opened) > failoverDuration && w.snapshot().Proxy != w.home {
+			return true, brokenStreamError{errors.New("went home")}
 		}
 		event, err := stream.Next(time.Second)
 		if errors.Is(err, client.ErrNoEvent) && ctx.Err() == nil {
@@ -175,71 +175,71 @@ func (w *watcher) read(ctx context.Context, stream *client.Stream, initial bool)
 		}
 		if err != nil {
 			if ctx.Err() == nil {
-				w.note(func(s *seen) { s.Broken++ })
+				w.updateStats(func(s *watcherStats) { s.Broken++ })
 			}
-			return !initial, broken{err}
+			return !initial, brokenStreamError{err}
 		}
 		if event.Type == "ERROR" {
-			return !initial, w.ended(event)
+			return !initial, w.errorFromEvent(event)
 		}
 		if initial {
 			state = append(state, event)
 			if event.Type == "BOOKMARK" && event.Meta().EndsInitialEvents() {
-				w.take(part{initial: true, events: state}, event.Meta().RV())
+				w.enqueue(batch{initial: true, events: state}, event.Meta().RV())
 				initial = false
 			}
 			continue
 		}
-		w.take(part{events: []client.Event{event}}, event.Meta().RV())
-		if w.told != nil {
-			w.told(event)
+		w.enqueue(batch{events: []client.Event{event}}, event.Meta().RV())
+		if w.onEvent != nil {
+			w.onEvent(event)
 		}
 		if w.slow && time.Now().After(resting) {
-			wait.Sleep(ctx, rest)
-			resting = time.Now().Add(burst)
+			wait.Sleep(ctx, burstPause)
+			resting = time.Now().Add(burstDuration)
 		}
 	}
 }
 
-// ended converts a stream's final ERROR event to an error.
-func (w *watcher) ended(event client.Event) error {
+// errorFromEvent converts a stream's final ERROR event to an error.
+func (w *watcher) errorFromEvent(event client.Event) error {
 	status := event.Status()
 	if status.Code == http.StatusGone {
 		return fmt.Errorf("%w: %s", errExpired, status.Message)
 	}
-	w.note(func(s *seen) { s.Broken++ })
-	return broken{fmt.Errorf("the stream ended with %d %s", status.Code, status.Message)}
+	w.updateStats(func(s *watcherStats) { s.Broken++ })
+	return brokenStreamError{fmt.Errorf("the stream ended with %d %s", status.Code, status.Message)}
 }
 
-func (w *watcher) refusal(err error) error {
-	var refused *client.StatusError
-	if !errors.As(err, &refused) {
+func (w *watcher) classifyRejection(err error) error {
+	var rejected *client.StatusError
+	if !errors.As(err, &rejected) {
 		return err
 	}
-	if refused.Answer.Status == http.StatusGone {
-		return fmt.Errorf("%w: %s", errExpired, client.Excerpt(refused.Answer.Body))
+	if rejected.Answer.Status == http.StatusGone {
+		return fmt.Errorf("%w: %s", errExpired, client.Excerpt(rejected.Answer.Body))
 	}
-	w.note(func(s *seen) { s.Refused++ })
+	w.updateStats(func(s *watcherStats) { s.Refused++ })
 	return err
 }
 
-func (w *watcher) note(change func(*seen)) {
+func (w *watcher) updateStats(change func(*watcherStats)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	change(&w.seen)
+	change(&w.stats)
 }
 
-func (w *watcher) snapshot() seen {
+func (w *watcher) snapshot() watcherStats {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.seen
+	return w.stats
 }
 
-func (w *watcher) take(p part, at uint64) {
+func (w *watcher) enqueue(p batch, at uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.seen.At, w.seen.Last = at, time.Now()
-	w.seen.Delivered += len(p.events)
+	w.stats.LastRV, w.stats.Last = at, time.Now()
+	w.stats.Delivered += len(p.events)
 	if last := len(w.pending) - 1; last >= 0 && p.list == nil && !p.initial && w.pending[last].list == nil && !w.pending[last].initial {
 		w.pending[last].events = append(w.pending[last].events, p.events...)
 		return

@@ -13,13 +13,13 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// crowd is a background writer that updates one resource at a steady rate in its own namespace.
-type crowd struct {
-	kind   kind
-	space  string
-	cancel context.CancelFunc
-	done   sync.WaitGroup
-	began  time.Time
+// backgroundWriter is a background writer that updates one resource at a steady rate in its own namespace.
+type backgroundWriter struct {
+	kind      resource
+	ns        string
+	cancel    context.CancelFunc
+	done      sync.WaitGroup
+	startTime time.Time
 
 	mu     sync.Mutex
 	writes int
@@ -27,53 +27,53 @@ type crowd struct {
 }
 
 const (
-	crowdRate    = 100 // writes per second
-	leastBusy    = 15  // three times the rate at which weir calls a mirror busy
-	crowdWriters = 6
-	crowdNames   = 5 // per writer
+	backgroundRate    = 100 // writes per second
+	minBusyRate       = 15  // three times the rate at which weir calls a mirror busy
+	backgroundWorkers = 6
+	namesPerWorker    = 5 // per writer
 )
 
-// gather starts a crowd, which stops when the test ends.
-func gather(t testing.TB, k kind) *crowd {
+// startBackgroundWriter starts a crowd, which stops when the test ends.
+func startBackgroundWriter(t testing.TB, k resource) *backgroundWriter {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
-	c := &crowd{kind: k, space: namespace(t, "crowd"), cancel: cancel, began: time.Now()}
-	turns := make(chan int)
+	c := &backgroundWriter{kind: k, ns: createNamespace(t, "crowd"), cancel: cancel, startTime: time.Now()}
+	iterations := make(chan int)
 	c.done.Go(func() {
-		defer close(turns)
-		tick := time.NewTicker(time.Second / crowdRate)
+		defer close(iterations)
+		tick := time.NewTicker(time.Second / backgroundRate)
 		defer tick.Stop()
-		for turn := 0; ; turn++ {
+		for iteration := 0; ; iteration++ {
 			select {
 			case <-tick.C:
 			case <-ctx.Done():
 				return
 			}
-			turns <- turn
+			iterations <- iteration
 		}
 	})
-	for writer := range crowdWriters {
-		upstream := direct(t)
+	for writer := range backgroundWorkers {
+		upstream := upstreamClient(t)
 		c.done.Go(func() {
-			for turn := range turns {
-				c.write(ctx, upstream, fmt.Sprintf("c-%d-%d", writer, turn%crowdNames), turn)
+			for iteration := range iterations {
+				c.write(ctx, upstream, fmt.Sprintf("c-%d-%d", writer, iteration%namesPerWorker), iteration)
 			}
 		})
 	}
-	t.Cleanup(func() { c.leave(t) })
+	t.Cleanup(func() { c.stop(t) })
 	return c
 }
 
 // write patches an object, or creates it if it is missing.
-func (c *crowd) write(ctx context.Context, upstream *client.Client, name string, turn int) {
-	object := c.kind.object(name, turn)
-	path := c.kind.in(c.space)
+func (c *backgroundWriter) write(ctx context.Context, upstream *client.Client, name string, iteration int) {
+	object := c.kind.object(name, iteration)
+	path := c.kind.collectionPath(c.ns)
 	content := http.Header{"Content-Type": {"application/merge-patch+json"}}
-	answer, err := upstream.Send(ctx, client.Request{Method: http.MethodPatch, Path: path + "/" + name, Header: content, Body: object})
-	if err == nil && answer.Status == http.StatusNotFound {
+	response, err := upstream.Send(ctx, client.Request{Method: http.MethodPatch, Path: path + "/" + name, Header: content, Body: object})
+	if err == nil && response.Status == http.StatusNotFound {
 		_, err = upstream.Write(ctx, http.MethodPost, path, object)
-	} else if err == nil && answer.Status >= http.StatusMultipleChoices {
-		err = fmt.Errorf("patch %s: %d %s", name, answer.Status, client.Excerpt(answer.Body))
+	} else if err == nil && response.Status >= http.StatusMultipleChoices {
+		err = fmt.Errorf("patch %s: %d %s", name, response.Status, client.Excerpt(response.Body))
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -85,24 +85,24 @@ func (c *crowd) write(ctx context.Context, upstream *client.Client, name string,
 }
 
 // rate returns the writes per second so far.
-func (c *crowd) rate() float64 {
+func (c *backgroundWriter) rate() float64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return float64(c.writes) / time.Since(c.began).Seconds()
+	return float64(c.writes) / time.Since(c.startTime).Seconds()
 }
 
 // assertBusy asserts that the write rate was at least leastBusy.
-func (c *crowd) assertBusy(t testing.TB) {
+func (c *backgroundWriter) assertBusy(t testing.TB) {
 	t.Helper()
 	rate := c.rate()
 	t.Logf("%s: %.0f writes/s by others", c.kind.plural, rate)
-	if rate < leastBusy {
-		t.Errorf("%s saw %.0f writes/s, and must see %d to be busy", c.kind.plural, rate, leastBusy)
+	if rate < minBusyRate {
+		t.Errorf("%s saw %.0f writes/s, and must see %d to be busy", c.kind.plural, rate, minBusyRate)
 	}
 }
 
-// leave stops the writers.
-func (c *crowd) leave(t testing.TB) {
+// stop stops the writers.
+func (c *backgroundWriter) stop(t testing.TB) {
 	c.cancel()
 	c.done.Wait()
 	if c.failed != nil {

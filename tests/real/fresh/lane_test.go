@@ -14,76 +14,76 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// lane is a namespace with a single sequential writer, so its expected contents are always known.
-type lane struct {
-	kind     kind
-	space    string
+// sequentialWriter is a namespace with a single sequential writer, so its expected contents are always known.
+type sequentialWriter struct {
+	kind     resource
+	ns       string
 	upstream *client.Client
 	random   *rand.Rand
 
-	held   map[string]uint64 // name to revision
-	last   string            // the name last created, updated or deleted
-	newest uint64            // lower bound for responses; the previous value plus one if a deletion returned no revision
-	writes int
+	objects map[string]uint64 // name to revision
+	last    string            // the name last created, updated or deleted
+	minRV   uint64            // lower bound for responses; the previous value plus one if a deletion returned no revision
+	writes  int
 }
 
-// mostNames limits a lane's objects. The tests check freshness, so responses can be small.
-const mostNames = 12
+// maxObjects limits a lane's objects. The tests check freshness, so responses can be small.
+const maxObjects = 12
 
-func newLane(t testing.TB, k kind, random *rand.Rand) *lane {
-	return &lane{kind: k, space: namespace(t, k.plural), upstream: direct(t), random: random, held: map[string]uint64{}}
+func newSequentialWriter(t testing.TB, k resource, random *rand.Rand) *sequentialWriter {
+	return &sequentialWriter{kind: k, ns: createNamespace(t, k.plural), upstream: upstreamClient(t), random: random, objects: map[string]uint64{}}
 }
 
-func (l *lane) collection() string { return l.kind.in(l.space) }
+func (l *sequentialWriter) collection() string { return l.kind.collectionPath(l.ns) }
 
 // step makes one write and returns when upstream has acknowledged it.
-func (l *lane) step(ctx context.Context) error {
+func (l *sequentialWriter) step(ctx context.Context) error {
 	l.writes++
-	names := slices.Sorted(maps.Keys(l.held))
-	switch dice := l.random.IntN(10); {
-	case len(names) == 0 || dice < 4 && len(names) < mostNames:
+	names := slices.Sorted(maps.Keys(l.objects))
+	switch rng := l.random.IntN(10); {
+	case len(names) == 0 || rng < 4 && len(names) < maxObjects:
 		l.last = fmt.Sprintf("n-%d", l.writes)
 		return l.put(ctx, http.MethodPost, l.collection())
-	case dice < 7:
+	case rng < 7:
 		l.last = names[l.random.IntN(len(names))]
 		return l.put(ctx, http.MethodPatch, l.collection()+"/"+l.last)
 	default:
 		l.last = names[l.random.IntN(len(names))]
-		return l.take(ctx)
+		return l.remove(ctx)
 	}
 }
 
-func (l *lane) put(ctx context.Context, method, path string) error {
+func (l *sequentialWriter) put(ctx context.Context, method, path string) error {
 	rv, err := write(ctx, l.upstream, method, path, l.kind.object(l.last, l.writes))
-	l.held[l.last], l.newest = rv, rv
+	l.objects[l.last], l.minRV = rv, rv
 	return err
 }
 
-func (l *lane) take(ctx context.Context) error {
+func (l *sequentialWriter) remove(ctx context.Context) error {
 	rv, err := write(ctx, l.upstream, http.MethodDelete, l.collection()+"/"+l.last, nil)
-	delete(l.held, l.last)
-	l.newest = max(rv, l.newest+1)
+	delete(l.objects, l.last)
+	l.minRV = max(rv, l.minRV+1)
 	return err
 }
 
 // state returns the expected contents of the lane.
-func (l *lane) state() map[string]uint64 { return l.held }
+func (l *sequentialWriter) state() map[string]uint64 { return l.objects }
 
 // lastOnly returns the expected result of selecting the name written last.
-func (l *lane) lastOnly() map[string]uint64 {
-	if rv, held := l.held[l.last]; held {
+func (l *sequentialWriter) lastOnly() map[string]uint64 {
+	if rv, state := l.objects[l.last]; state {
 		return map[string]uint64{l.last: rv}
 	}
 	return nil
 }
 
-// judge checks a response's revision and contents.
-func (l *lane) judge(got shown, want map[string]uint64) error {
-	if got.rv != 0 && got.rv < l.newest {
-		return fmt.Errorf("it is at %d, and %d was acknowledged", got.rv, l.newest)
+// verify checks a response's revision and contents.
+func (l *sequentialWriter) verify(got readResult, want map[string]uint64) error {
+	if got.rv != 0 && got.rv < l.minRV {
+		return fmt.Errorf("it is at %d, and %d was acknowledged", got.rv, l.minRV)
 	}
-	if !maps.Equal(got.held, want) {
-		return fmt.Errorf("it holds %v, and must hold %v (last written: %s)", got.held, want, l.last)
+	if !maps.Equal(got.state, want) {
+		return fmt.Errorf("it holds %v, and must hold %v (last written: %s)", got.state, want, l.last)
 	}
 	return nil
 }

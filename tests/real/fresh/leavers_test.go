@@ -17,18 +17,18 @@ import (
 // proxies' proof requests are cancelled before the nodes see them. Mirrors must serve again once the nodes
 // resume.
 func TestDS04_NodesThatStoodStillAreAskedAgain(t *testing.T) {
-	judgesWeirItself(t)
+	skipInPlainMode(t)
 	const (
 		lists      = 60 // per proxy
 		stoodStill = 1500 * time.Millisecond
 	)
 	topology := topologies["processes"]
-	weir, err := plane.StartTopology(t.Context(), fmt.Sprintf("still-%d", serial.Add(1)), topology, []string{configMaps.plural})
+	weir, err := plane.StartTopology(t.Context(), fmt.Sprintf("still-%d", nextID.Add(1)), topology, []string{configMaps.plural})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(weir.Kill)
-	assertAtHome(t, weir, configMaps)
+	assertServedByMirror(t, weir, configMaps)
 	for _, node := range weir.Fleet.Nodes {
 		if err := node.Pause(); err != nil {
 			t.Fatal(err)
@@ -38,9 +38,9 @@ func TestDS04_NodesThatStoodStillAreAskedAgain(t *testing.T) {
 	defer cancel()
 	var group sync.WaitGroup
 	for _, endpoint := range weir.Endpoints {
-		c := caller(t, endpoint, "meanwhile")
+		c := weirClient(t, endpoint, "meanwhile")
 		for range lists {
-			group.Go(func() { _, _ = c.Send(ctx, client.Request{Path: configMaps.in("")}) }) // the result is irrelevant
+			group.Go(func() { _, _ = c.Send(ctx, client.Request{Path: configMaps.collectionPath("")}) }) // the result is irrelevant
 		}
 	}
 	group.Wait()
@@ -50,36 +50,36 @@ func TestDS04_NodesThatStoodStillAreAskedAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	assertAtHome(t, weir, configMaps)
+	assertServedByMirror(t, weir, configMaps)
 }
 
 // TestThoseWhoLeaveCostOthersNothing cancels many consistent lists in flight, which also cancels weir's
 // requests to its shards and to upstream. Mirrors must keep serving afterwards.
 func TestThoseWhoLeaveCostOthersNothing(t *testing.T) {
-	judgesWeirItself(t)
+	skipInPlainMode(t)
 	const (
 		connections = 20
 		leavers     = 50 // per connection
-		patience    = 20 * time.Millisecond
+		waitTimeout = 20 * time.Millisecond
 	)
 	mirrorEverywhere(t, configMaps, 0)
 	seed := newSeed()
 	t.Logf("seed %d", seed)
-	for _, f := range forms {
+	for _, f := range deployments {
 		var group sync.WaitGroup
 		for i := range connections {
-			c, random := caller(t, f.weir.Endpoint(i), "leaver"), rand.New(rand.NewPCG(seed, uint64(i)))
+			c, random := weirClient(t, f.weir.Endpoint(i), "leaver"), rand.New(rand.NewPCG(seed, uint64(i)))
 			c.Get(t, "/version") // establish the connection
 			for range leavers {
-				stay := time.Duration(random.Int64N(int64(patience)))
+				dwellTime := time.Duration(random.Int64N(int64(waitTimeout)))
 				group.Go(func() {
-					ctx, leave := context.WithTimeout(t.Context(), stay)
+					ctx, leave := context.WithTimeout(t.Context(), dwellTime)
 					defer leave()
-					_, _ = c.Send(ctx, client.Request{Path: configMaps.in("")}) // the result is irrelevant
+					_, _ = c.Send(ctx, client.Request{Path: configMaps.collectionPath("")}) // the result is irrelevant
 				})
 			}
 		}
 		group.Wait()
-		assertAtHome(t, f.weir, configMaps)
+		assertServedByMirror(t, f.weir, configMaps)
 	}
 }

@@ -19,8 +19,8 @@ import (
 	"weir.dev/tests/real/modes"
 )
 
-// form is a running weir with one topology.
-type form struct {
+// deployment is a running weir with one topology.
+type deployment struct {
 	name     string
 	topology cluster.Topology
 	weir     *cluster.Weir
@@ -29,10 +29,10 @@ type form struct {
 var (
 	// plane is the control plane of this run.
 	plane *cluster.Cluster
-	// forms are the weirs that run for the whole package.
-	forms []*form
+	// deployments are the weirs that run for the whole package.
+	deployments []*deployment
 
-	serial atomic.Int64
+	nextID atomic.Int64
 )
 
 // topologies are the topologies under test. The zero value is a single process.
@@ -46,14 +46,14 @@ func TestMain(m *testing.M) { os.Exit(run(m)) }
 func run(m *testing.M) int {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
-	began := time.Now()
+	startTime := time.Now()
 	var err error
 	if plane, err = cluster.Start(ctx, cluster.Options{Lagging: true, Plain: modes.IsPlain()}); err != nil {
 		fmt.Fprintln(os.Stderr, "start of the control plane:", err)
 		return 1
 	}
 	defer plane.Close()
-	forms = []*form{{"one process", topologies["one process"], plane.Weir}}
+	deployments = []*deployment{{"one process", topologies["one process"], plane.Weir}}
 	if !modes.IsPlain() {
 		fleet, err := plane.StartTopology(ctx, "fleet", topologies["processes"], nil)
 		if err != nil {
@@ -61,9 +61,9 @@ func run(m *testing.M) int {
 			return 1
 		}
 		defer fleet.Kill()
-		forms = append(forms, &form{"processes", topologies["processes"], fleet})
+		deployments = append(deployments, &deployment{"processes", topologies["processes"], fleet})
 	}
-	fmt.Fprintf(os.Stderr, "control plane ready in %.1f s, plain=%v, logs in %s\n", time.Since(began).Seconds(), modes.IsPlain(), plane.Dir)
+	fmt.Fprintf(os.Stderr, "control plane ready in %.1f s, plain=%v, logs in %s\n", time.Since(startTime).Seconds(), modes.IsPlain(), plane.Dir)
 	go func() { // on interrupt, stop the processes, which makes the remaining tests fail
 		<-ctx.Done()
 		plane.Close()
@@ -71,8 +71,8 @@ func run(m *testing.M) int {
 	return m.Run()
 }
 
-// judgesWeirItself skips a weir-specific test in plain mode.
-func judgesWeirItself(t testing.TB) {
+// skipInPlainMode skips a weir-specific test in plain mode.
+func skipInPlainMode(t testing.TB) {
 	t.Helper()
 	if modes.IsPlain() {
 		t.Skip("an apiserver stands in weir's place")
@@ -82,7 +82,7 @@ func judgesWeirItself(t testing.TB) {
 // endpoints returns the endpoints of all forms.
 func endpoints() []client.Endpoint {
 	var all []client.Endpoint
-	for _, f := range forms {
+	for _, f := range deployments {
 		all = append(all, f.weir.Endpoints...)
 	}
 	return all

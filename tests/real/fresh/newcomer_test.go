@@ -18,39 +18,39 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// newcomer behaves like a reflector: it loads the state with a list or a streaming list, then watches, and
+// coldClient behaves like a reflector: it loads the state with a list or a streaming list, then watches, and
 // honours Retry-After. It stops once it has seen the awaited object.
-type newcomer struct {
+type coldClient struct {
 	client  *client.Client
-	kind    kind
+	kind    resource
 	streams bool   // use a streaming list
 	query   string // for the list
 	await   string // name of the awaited object
 
-	crush *crush
-	rv    uint64 // resume revision; 0 if it must relist
-	found bool
-	isIn  bool // its watch was open at least once
+	stats        *coldStats
+	rv           uint64 // resume revision; 0 if it must relist
+	found        bool
+	hasConnected bool // its watch was open at least once
 }
 
-// crush holds the counters that a test's newcomers share.
-type crush struct {
-	in, done  atomic.Int64
-	toldLater atomic.Int64 // 429 responses
-	relists   atomic.Int64 // relists after a 410
+// coldStats holds the counters that a test's newcomers share.
+type coldStats struct {
+	connected, done atomic.Int64
+	throttled       atomic.Int64 // 429 responses
+	relists         atomic.Int64 // relists after a 410
 
-	mu sync.Mutex
-	by map[string]int // count by verb and response source
+	mu       sync.Mutex
+	bySource map[string]int // count by verb and response source
 }
 
-func (c *crush) answered(what string, header http.Header) {
+func (c *coldStats) recordSource(description string, header http.Header) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.by[what+" by "+header.Get(client.AnsweredByHeader)]++
+	c.bySource[description+" by "+header.Get(client.AnsweredByHeader)]++
 }
 
-// live runs until the awaited object is seen.
-func (n *newcomer) live(ctx context.Context) error {
+// run runs until the awaited object is seen.
+func (n *coldClient) run(ctx context.Context) error {
 	for !n.found {
 		var err error
 		switch {
@@ -65,18 +65,18 @@ func (n *newcomer) live(ctx context.Context) error {
 			return err
 		}
 	}
-	n.crush.done.Add(1)
+	n.stats.done.Add(1)
 	return nil
 }
 
 // open sends a request. After a 429 it waits for Retry-After and returns a nil response.
-func (n *newcomer) open(ctx context.Context, query, what string) (*http.Response, error) {
-	response, err := n.client.Open(ctx, client.Request{Path: n.kind.in("") + "?" + query})
+func (n *coldClient) open(ctx context.Context, query, description string) (*http.Response, error) {
+	response, err := n.client.Open(ctx, client.Request{Path: n.kind.collectionPath("") + "?" + query})
 	if err != nil {
 		return nil, err
 	}
 	if response.StatusCode == http.StatusOK {
-		n.crush.answered(what, response.Header)
+		n.stats.recordSource(description, response.Header)
 		return response, nil
 	}
 	defer response.Body.Close()
@@ -88,12 +88,12 @@ func (n *newcomer) open(ctx context.Context, query, what string) (*http.Response
 	if err != nil {
 		return nil, fmt.Errorf("told to come again, not when: %w", err)
 	}
-	n.crush.toldLater.Add(1)
+	n.stats.throttled.Add(1)
 	wait.Sleep(ctx, time.Duration(seconds)*time.Second)
 	return nil, ctx.Err()
 }
 
-func (n *newcomer) list(ctx context.Context) error {
+func (n *coldClient) list(ctx context.Context) error {
 	response, err := n.open(ctx, n.query, "list")
 	if response == nil {
 		return err
@@ -109,15 +109,15 @@ func (n *newcomer) list(ctx context.Context) error {
 }
 
 // watch reads a stream until the server ends it or the awaited object arrives.
-func (n *newcomer) watch(ctx context.Context, query string) error {
+func (n *coldClient) watch(ctx context.Context, query string) error {
 	response, err := n.open(ctx, query, "watch")
 	if response == nil {
 		return err
 	}
 	defer response.Body.Close()
-	if !n.isIn {
-		n.isIn = true
-		n.crush.in.Add(1)
+	if !n.hasConnected {
+		n.hasConnected = true
+		n.stats.connected.Add(1)
 	}
 	const mostRead = 2 << 10 // small, because there are thousands of newcomers
 	lines := bufio.NewReaderSize(response.Body, mostRead)
@@ -129,16 +129,16 @@ func (n *newcomer) watch(ctx context.Context, query string) error {
 		if err != nil {
 			return err
 		}
-		if err := n.take(line); err != nil {
+		if err := n.handleEvent(line); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// take handles an event. A streaming list has no resume revision until initial-events-end, so one that ends
+// handleEvent handles an event. A streaming list has no resume revision until initial-events-end, so one that ends
 // earlier starts over.
-func (n *newcomer) take(line []byte) error {
+func (n *coldClient) handleEvent(line []byte) error {
 	var event client.Event
 	if err := json.Unmarshal(line, &event); err != nil {
 		return err
@@ -147,7 +147,7 @@ func (n *newcomer) take(line []byte) error {
 	switch {
 	case event.Type == "ERROR" && event.Status().Code == http.StatusGone:
 		n.rv = 0
-		n.crush.relists.Add(1)
+		n.stats.relists.Add(1)
 		return nil
 	case event.Type == "ERROR":
 		return fmt.Errorf("in a stream: %s", line)

@@ -17,64 +17,64 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// pairs is a namespace in which objects are created and deleted while weir's upstream watches are stalled.
-type pairs struct {
-	form     *form
-	kind     kind
-	space    string
-	upstream *client.Client
-	reader   *client.Client
-	holder   *cluster.WatchStaller
-	truth    *record.Recorder
-	streams  []*opened
-	rounds   int
+// createDeleteTest is a namespace in which objects are created and deleted while weir's upstream watches are stalled.
+type createDeleteTest struct {
+	deployment *deployment
+	kind       resource
+	ns         string
+	upstream   *client.Client
+	reader     *client.Client
+	staller    *cluster.WatchStaller
+	recorder   *record.Recorder
+	streams    []*openWatch
+	rounds     int
 }
 
-// opened is a watch through weir and its starting point.
-type opened struct {
-	name   string
-	stream *client.Stream
-	asked  record.ObservedWatch
+// openWatch is a watch through weir and its starting point.
+type openWatch struct {
+	name     string
+	stream   *client.Stream
+	observed record.ObservedWatch
 }
 
 // byComparison is the response source of a list that weir proved fresh by comparing its mirror with upstream.
 const byComparison = "mirror; comparison"
 
-// pair creates objects and deletes them again, which changes the history but not the state.
-func (p *pairs) pair(t testing.TB) uint64 {
+// createAndDelete creates objects and deletes them again, which changes the history but not the state.
+func (p *createDeleteTest) createAndDelete(t testing.TB) uint64 {
 	t.Helper()
 	const objects = 3
 	p.rounds++
 	var last uint64
 	for i := range objects {
 		name := fmt.Sprintf("pair-%d-%d", p.rounds, i)
-		rv := mustWrite(t, http.MethodPost, p.kind.in(p.space), p.kind.object(name, i))
-		last = max(mustWrite(t, http.MethodDelete, p.kind.in(p.space)+"/"+name, nil), rv+1)
+		rv := mustWrite(t, http.MethodPost, p.kind.collectionPath(p.ns), p.kind.object(name, i))
+		last = max(mustWrite(t, http.MethodDelete, p.kind.collectionPath(p.ns)+"/"+name, nil), rv+1)
 	}
 	return last
 }
 
-func (p *pairs) path(format string, args ...any) string {
-	return p.kind.in(p.space) + "?" + fmt.Sprintf(format, args...)
+func (p *createDeleteTest) path(format string, args ...any) string {
+	return p.kind.collectionPath(p.ns) + "?" + fmt.Sprintf(format, args...)
 }
 
-func (p *pairs) watch(t testing.TB, name string, w record.ObservedWatch, format string, args ...any) *opened {
+func (p *createDeleteTest) watch(t testing.TB, name string, w record.ObservedWatch, format string, args ...any) *openWatch {
 	t.Helper()
-	o := &opened{name, p.reader.MustWatch(t, p.path("watch=1&allowWatchBookmarks=true&"+format, args...)), w}
+	o := &openWatch{name, p.reader.MustWatch(t, p.path("watch=1&allowWatchBookmarks=true&"+format, args...)), w}
 	p.streams = append(p.streams, o)
 	return o
 }
 
-// readBehindTheStreams stalls weir's upstream watches and creates and deletes objects. It then opens a list,
+// readWhileStalled stalls weir's upstream watches and creates and deletes objects. It then opens a list,
 // a watch from the list's revision, and a streaming list. It returns the list's response source.
-func (p *pairs) readBehindTheStreams(t testing.TB) string {
+func (p *createDeleteTest) readWhileStalled(t testing.TB) string {
 	t.Helper()
-	p.holder.Stall(true)
-	defer p.holder.Stall(false)
-	before := p.holder.StalledBytes()
-	last := p.pair(t)
-	answer := p.reader.Get(t, p.path(""))
-	list, err := client.ParseList(answer.Body)
+	p.staller.Stall(true)
+	defer p.staller.Stall(false)
+	before := p.staller.StalledBytes()
+	last := p.createAndDelete(t)
+	response := p.reader.Get(t, p.path(""))
+	list, err := client.ParseList(response.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,41 +83,41 @@ func (p *pairs) readBehindTheStreams(t testing.TB) string {
 	}
 	p.watch(t, "watch from the list", record.ObservedWatch{After: list.RV()}, "resourceVersion=%d", list.RV())
 	p.watch(t, "stream", record.ObservedWatch{Initial: true}, "sendInitialEvents=true&resourceVersionMatch=NotOlderThan")
-	p.pair(t)
+	p.createAndDelete(t)
 	wait.Eventually(t, "bytes of a stream that had to wait", 10*time.Second, func() error {
-		if p.holder.StalledBytes() == before {
+		if p.staller.StalledBytes() == before {
 			return errors.New("none")
 		}
 		return nil
 	})
-	by := answer.Header.Get(client.AnsweredByHeader)
-	if by != byComparison && !strings.HasPrefix(by, "passed; ") {
-		t.Errorf("%s: %q answered while all streams were held back", p.kind.plural, by)
+	source := response.Header.Get(client.AnsweredByHeader)
+	if source != byComparison && !strings.HasPrefix(source, "passed; ") {
+		t.Errorf("%s: %q answered while all streams were held back", p.kind.plural, source)
 	}
-	return by
+	return source
 }
 
-// judge reads every watch up to revision last and checks it against the recorded history.
-func (p *pairs) judge(t testing.TB, last uint64) {
+// verify reads every watch up to revision last and checks it against the recorded history.
+func (p *createDeleteTest) verify(t testing.TB, last uint64) {
 	t.Helper()
-	if err := p.truth.Await(last, time.Minute); err != nil {
+	if err := p.recorder.Await(last, time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	for _, o := range p.streams {
-		o.asked.UpTo = last
+		o.observed.UpTo = last
 		for deadline := time.Now().Add(time.Minute); ; {
 			event, err := o.stream.Next(time.Until(deadline))
 			if err != nil {
-				t.Errorf("%s: %v after %d events, short of %d", o.name, err, len(o.asked.Events), last)
+				t.Errorf("%s: %v after %d events, short of %d", o.name, err, len(o.observed.Events), last)
 				break
 			}
-			o.asked.Events = append(o.asked.Events, event)
+			o.observed.Events = append(o.observed.Events, event)
 			if event.Meta().RV() >= last {
 				break
 			}
 		}
-		for _, fault := range record.CheckWatch(p.truth.History, record.All, o.asked) {
-			t.Errorf("%s of %s, %s: %s", o.name, p.kind.plural, p.form.name, fault)
+		for _, fault := range record.CheckWatch(p.recorder.History, record.All, o.observed) {
+			t.Errorf("%s of %s, %s: %s", o.name, p.kind.plural, p.deployment.name, fault)
 		}
 	}
 }
@@ -125,45 +125,45 @@ func (p *pairs) judge(t testing.TB, last uint64) {
 // TestWR10_PairsBehindHeldStreamsAreTold checks that watches deliver create-delete pairs, which a proof by
 // comparison cannot detect.
 func TestWR10_PairsBehindHeldStreamsAreTold(t *testing.T) {
-	judgesWeirItself(t)
-	for _, k := range []kind{configMaps, gauges} {
-		for _, f := range forms {
-			t.Run(f.name+" "+k.plural, func(t *testing.T) { tellPairs(t, f, k) })
+	skipInPlainMode(t)
+	for _, k := range []resource{configMaps, gauges} {
+		for _, f := range deployments {
+			t.Run(f.name+" "+k.plural, func(t *testing.T) { checkCreateDeletePairs(t, f, k) })
 		}
 	}
 }
 
-func tellPairs(t *testing.T, f *form, k kind) {
-	p := &pairs{form: f, kind: k, space: namespace(t, "pairs"), upstream: direct(t), reader: caller(t, f.weir.Endpoint(0), "pairs")}
-	first := mustWrite(t, http.MethodPost, k.in(p.space), k.object("stays", 0))
-	p.truth = record.StartAt(t, p.upstream, k.in(p.space), first)
+func checkCreateDeletePairs(t *testing.T, f *deployment, k resource) {
+	p := &createDeleteTest{deployment: f, kind: k, ns: createNamespace(t, "pairs"), upstream: upstreamClient(t), reader: weirClient(t, f.weir.Endpoint(0), "pairs")}
+	first := mustWrite(t, http.MethodPost, k.collectionPath(p.ns), k.object("stays", 0))
+	p.recorder = record.StartAt(t, p.upstream, k.collectionPath(p.ns), first)
 	var err error
-	p.holder, err = plane.A.NewWatchStaller(func(path string) bool { return strings.Contains(path, "/"+k.plural) })
+	p.staller, err = plane.A.NewWatchStaller(func(path string) bool { return strings.Contains(path, "/"+k.plural) })
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(p.holder.Close)
+	t.Cleanup(p.staller.Close)
 	mirrorEverywhere(t, k, first)
 	feedFromA(t, k)
 	p.watch(t, "watch from before", record.ObservedWatch{After: first}, "resourceVersion=%d", first)
 	const rounds = 6
-	by := map[string]int{}
+	source := map[string]int{}
 	for range rounds {
-		by[p.readBehindTheStreams(t)]++
-		feedMoves(t, p)
+		source[p.readWhileStalled(t)]++
+		awaitFeedProgress(t, p)
 	}
-	last := mustWrite(t, http.MethodPost, k.in(p.space), k.object("end", 0))
-	p.judge(t, last)
-	t.Logf("%d streams; lists by %v", len(p.streams), by)
-	if by[byComparison] == 0 {
-		t.Errorf("no list of %d was proved by comparison: %v", rounds, by)
+	last := mustWrite(t, http.MethodPost, k.collectionPath(p.ns), k.object("end", 0))
+	p.verify(t, last)
+	t.Logf("%d streams; lists by %v", len(p.streams), source)
+	if source[byComparison] == 0 {
+		t.Errorf("no list of %d was proved by comparison: %v", rounds, source)
 	}
 }
 
-// feedMoves waits until the mirror has caught up, so that each round starts from the current revision.
-func feedMoves(t testing.TB, p *pairs) {
+// awaitFeedProgress waits until the mirror has caught up, so that each round starts from the current revision.
+func awaitFeedProgress(t testing.TB, p *createDeleteTest) {
 	t.Helper()
-	rv := mustWrite(t, http.MethodPatch, p.kind.in(p.space)+"/stays", p.kind.object("stays", p.rounds))
+	rv := mustWrite(t, http.MethodPatch, p.kind.collectionPath(p.ns)+"/stays", p.kind.object("stays", p.rounds))
 	wait.Eventually(t, "the mirror", 30*time.Second, func() error {
 		list, err := readList(context.Background(), p.reader, p.path("resourceVersion=0"))
 		if err == nil && list.RV() < rv {

@@ -13,19 +13,19 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// protobufReadings are the reads of kubelets and built-in controllers. A separate mirror serves them, with
+// protobufReads are the reads of kubelets and built-in controllers. A separate mirror serves them, with
 // its own proofs.
-var protobufReadings = []reading{
-	{"list in protobuf", listedInProtobuf, (*lane).state},
-	{"stream of one name in protobuf", streamedInProtobuf, (*lane).lastOnly},
+var protobufReads = []readMethod{
+	{"list in protobuf", listProtobuf, (*sequentialWriter).state},
+	{"stream of one name in protobuf", watchListProtobuf, (*sequentialWriter).lastOnly},
 }
 
-func openProtobuf(ctx context.Context, c *client.Client, path string) (io.ReadCloser, shown, error) {
+func openProtobuf(ctx context.Context, c *client.Client, path string) (io.ReadCloser, readResult, error) {
 	response, err := c.Open(ctx, client.Request{Path: path, Header: http.Header{"Accept": {client.Protobuf}}})
 	if err != nil {
-		return nil, shown{}, err
+		return nil, readResult{}, err
 	}
-	got := shown{0, map[string]uint64{}, response.Header.Get(client.AnsweredByHeader)}
+	got := readResult{0, map[string]uint64{}, response.Header.Get(client.AnsweredByHeader)}
 	if response.StatusCode != http.StatusOK {
 		response.Body.Close()
 		return nil, got, fmt.Errorf("%s: %s", response.Status, path)
@@ -33,7 +33,7 @@ func openProtobuf(ctx context.Context, c *client.Client, path string) (io.ReadCl
 	return response.Body, got, nil
 }
 
-func listedInProtobuf(ctx context.Context, c *client.Client, l *lane) (shown, error) {
+func listProtobuf(ctx context.Context, c *client.Client, l *sequentialWriter) (readResult, error) {
 	body, got, err := openProtobuf(ctx, c, l.collection())
 	if err != nil {
 		return got, err
@@ -49,13 +49,13 @@ func listedInProtobuf(ctx context.Context, c *client.Client, l *lane) (shown, er
 	}
 	got.rv = client.RV(list.ResourceVersion)
 	for _, item := range list.Items {
-		got.held[item.Name] = client.RV(item.ResourceVersion)
+		got.state[item.Name] = client.RV(item.ResourceVersion)
 	}
 	return got, nil
 }
 
-func streamedInProtobuf(ctx context.Context, c *client.Client, l *lane) (shown, error) {
-	ctx, cancel := context.WithTimeout(ctx, streamLimit)
+func watchListProtobuf(ctx context.Context, c *client.Client, l *sequentialWriter) (readResult, error) {
+	ctx, cancel := context.WithTimeout(ctx, eventTimeout)
 	defer cancel()
 	body, got, err := openProtobuf(ctx, c, l.collection()+initialEvents+"&"+l.byName())
 	if err != nil {
@@ -70,7 +70,7 @@ func streamedInProtobuf(ctx context.Context, c *client.Client, l *lane) (shown, 
 		object, err := frame.Meta()
 		switch {
 		case err == nil && frame.Type == "ADDED":
-			got.held[object.Name] = client.RV(object.ResourceVersion)
+			got.state[object.Name] = client.RV(object.ResourceVersion)
 		case err == nil && object.Annotations[metav1.InitialEventsAnnotationKey] == "true":
 			got.rv = client.RV(object.ResourceVersion)
 			return got, nil

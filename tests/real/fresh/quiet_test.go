@@ -18,22 +18,22 @@ import (
 // How long the quiet resource gets no writes, how often weir advances its mirror, and how often it sends
 // bookmarks.
 const (
-	quietFor     = 75 * time.Second
-	movedEvery   = 30 * time.Second
-	toldEvery    = 60 * time.Second
-	someSlowness = 15 * time.Second
+	idleDuration     = 75 * time.Second
+	advanceInterval  = 30 * time.Second
+	bookmarkInterval = 60 * time.Second
+	slack            = 15 * time.Second
 )
 
-// idler is a watch of a resource that gets no writes.
-type idler struct {
-	form     *form
-	endpoint client.Endpoint
-	stream   *client.Stream
-	mark     uint64 // revision of the last bookmark
+// idleWatch is a watch of a resource that gets no writes.
+type idleWatch struct {
+	deployment *deployment
+	endpoint   client.Endpoint
+	stream     *client.Stream
+	bookmarkRV uint64 // revision of the last bookmark
 }
 
-// written is when a revision was acknowledged.
-type written struct {
+// ackedWrite is when a revision was acknowledged.
+type ackedWrite struct {
 	rv uint64
 	at time.Time
 }
@@ -42,62 +42,62 @@ type written struct {
 // and receive recent bookmarks. After a compaction they must resume from those on new connections, without
 // reaching upstream.
 func TestBW09_QuietKindsStayYoung(t *testing.T) {
-	judgesWeirItself(t)
+	skipInPlainMode(t)
 	t.Parallel()
-	staysYoung(t, nil)
+	checkIdleWatchesAdvance(t, nil)
 }
 
 // TestQuietKindsStayYoungWhateverIsBehindTheAddress repeats that test under each fault profile, which takes
 // minutes.
 func TestQuietKindsStayYoungWhateverIsBehindTheAddress(t *testing.T) {
-	judgesWeirItself(t)
+	skipInPlainMode(t)
 	if !modes.IsLong() {
 		t.Skip("in the long mode only")
 	}
-	for name, w := range map[string]weather{"lagging": lagging, "balanced": slowlyBalanced, "frozen": frozen} {
+	for name, w := range map[string]faultProfile{"lagging": lagging, "balanced": slowlyBalanced, "frozen": frozen} {
 		t.Run(name, func(t *testing.T) {
-			lanes(t, newSeed(), limitRanges)
-			staysYoung(t, w)
+			newSequentialWriters(t, newSeed(), limitRanges)
+			checkIdleWatchesAdvance(t, w)
 		})
 	}
 }
 
-func staysYoung(t *testing.T, w weather) {
-	k, space := limitRanges, namespace(t, "quiet")
-	first := mustWrite(t, http.MethodPost, k.in(space), k.object("alone", 0))
+func checkIdleWatchesAdvance(t *testing.T, w faultProfile) {
+	k, ns := limitRanges, createNamespace(t, "quiet")
+	first := mustWrite(t, http.MethodPost, k.collectionPath(ns), k.object("alone", 0))
 	mirrorEverywhere(t, k, first)
-	last, since := mustWrite(t, http.MethodPost, k.in(space), k.object("last", 0)), time.Now()
+	last, since := mustWrite(t, http.MethodPost, k.collectionPath(ns), k.object("last", 0)), time.Now()
 	mirrorEverywhere(t, k, last)
-	idlers := idle(t, k, space, last)
+	watches := openIdleWatches(t, k, ns, last)
 	seed := newSeed()
 	t.Logf("seed %d", seed)
-	under(t, w, seed, func() {
-		late := writeElsewhere(t, since.Add(quietFor))
-		for _, i := range idlers {
-			i.awaitMark(t, late)
+	runWithFaults(t, w, seed, func() {
+		late := writeElsewhere(t, since.Add(idleDuration))
+		for _, i := range watches {
+			i.awaitBookmark(t, late)
 		}
 	})
-	forget(t, space)
+	compactEtcd(t, ns)
 	for _, instance := range plane.Instances {
 		instance.Relay.Cut()
 	}
-	goOn(t, k, space, idlers)
-	for _, s := range of(spans(t, audit.Filter{Since: since.Add(someSlowness), Resource: k.plural, Verb: "list"}), audit.Feed) {
-		if fillsMirror(s.Entry) {
+	resumeIdleWatches(t, k, ns, watches)
+	for _, s := range spansFrom(spans(t, audit.Filter{Since: since.Add(slack), Resource: k.plural, Verb: "list"}), audit.Feed) {
+		if isInitialList(s.Entry) {
 			t.Errorf("weir listed the quiet kind again: %s", s)
 		}
 	}
 }
 
-// idle opens a watch of the resource on every endpoint.
-func idle(t testing.TB, k kind, space string, from uint64) []*idler {
+// openIdleWatches opens a watch of the resource on every endpoint.
+func openIdleWatches(t testing.TB, k resource, ns string, from uint64) []*idleWatch {
 	t.Helper()
-	var all []*idler
-	for _, f := range forms {
+	var all []*idleWatch
+	for _, f := range deployments {
 		for _, endpoint := range f.weir.Endpoints {
-			c := caller(t, endpoint, "idler")
-			path := fmt.Sprintf("%s?watch=1&allowWatchBookmarks=true&resourceVersion=%d&timeoutSeconds=600", k.in(space), from)
-			all = append(all, &idler{form: f, endpoint: endpoint, stream: c.MustWatch(t, path)})
+			c := weirClient(t, endpoint, "idler")
+			path := fmt.Sprintf("%s?watch=1&allowWatchBookmarks=true&resourceVersion=%d&timeoutSeconds=600", k.collectionPath(ns), from)
+			all = append(all, &idleWatch{deployment: f, endpoint: endpoint, stream: c.MustWatch(t, path)})
 		}
 	}
 	return all
@@ -107,42 +107,42 @@ func idle(t testing.TB, k kind, space string, from uint64) []*idler {
 // movedEvery (plus slack) before the deadline, which is a lower bound for later bookmarks.
 func writeElsewhere(t testing.TB, until time.Time) uint64 {
 	t.Helper()
-	space := namespace(t, "elsewhere")
-	mustWrite(t, http.MethodPost, gauges.in(space), gauges.object("other", 0))
-	var all []written
-	for turn := 1; time.Now().Before(until); turn++ {
-		rv := mustWrite(t, http.MethodPatch, gauges.in(space)+"/other", gauges.object("other", turn))
-		all = append(all, written{rv, time.Now()})
+	ns := createNamespace(t, "elsewhere")
+	mustWrite(t, http.MethodPost, gauges.collectionPath(ns), gauges.object("other", 0))
+	var all []ackedWrite
+	for iteration := 1; time.Now().Before(until); iteration++ {
+		rv := mustWrite(t, http.MethodPatch, gauges.collectionPath(ns)+"/other", gauges.object("other", iteration))
+		all = append(all, ackedWrite{rv, time.Now()})
 		wait.Sleep(t.Context(), time.Second)
 	}
-	young := all[0]
+	recent := all[0]
 	for _, w := range all {
-		if until.Sub(w.at) >= movedEvery+someSlowness {
-			young = w
+		if until.Sub(w.at) >= advanceInterval+slack {
+			recent = w
 		}
 	}
-	return young.rv
+	return recent.rv
 }
 
-// awaitMark reads bookmarks until one reaches rv. Any other event fails the test.
-func (i *idler) awaitMark(t testing.TB, rv uint64) {
+// awaitBookmark reads bookmarks until one reaches rv. Any other event fails the test.
+func (i *idleWatch) awaitBookmark(t testing.TB, rv uint64) {
 	t.Helper()
-	for deadline := time.Now().Add(toldEvery + someSlowness); i.mark < rv; {
+	for deadline := time.Now().Add(bookmarkInterval + slack); i.bookmarkRV < rv; {
 		event, err := i.stream.Next(time.Until(deadline))
 		if err != nil {
-			t.Fatalf("%s: no bookmark at %d or later, the last one was at %d: %v", i.form.name, rv, i.mark, err)
+			t.Fatalf("%s: no bookmark at %d or later, the last one was at %d: %v", i.deployment.name, rv, i.bookmarkRV, err)
 		}
 		if event.Type != "BOOKMARK" {
-			t.Fatalf("%s: on a watch of what nobody writes to: %s", i.form.name, event.Line)
+			t.Fatalf("%s: on a watch of what nobody writes to: %s", i.deployment.name, event.Line)
 		}
-		i.mark = event.Meta().RV()
+		i.bookmarkRV = event.Meta().RV()
 	}
 }
 
-// forget compacts etcd up to the current revision.
-func forget(t testing.TB, space string) {
+// compactEtcd compacts etcd up to the current revision.
+func compactEtcd(t testing.TB, ns string) {
 	t.Helper()
-	now := mustWrite(t, http.MethodPost, configMaps.in(space), configMaps.object("now", 0))
+	now := mustWrite(t, http.MethodPost, configMaps.collectionPath(ns), configMaps.object("now", 0))
 	if err := plane.Compact(t.Context(), now); err != nil {
 		t.Fatal(err)
 	}
@@ -155,31 +155,31 @@ func forget(t testing.TB, space string) {
 	}
 }
 
-// goOn closes each watch, resumes it from its last bookmark, and expects the next change.
-func goOn(t testing.TB, k kind, space string, idlers []*idler) {
+// resumeIdleWatches closes each watch, resumes it from its last bookmark, and expects the next change.
+func resumeIdleWatches(t testing.TB, k resource, ns string, watches []*idleWatch) {
 	t.Helper()
-	for _, i := range idlers {
+	for _, i := range watches {
 		i.stream.Close()
 	}
 	var clients []*client.Client
-	for _, i := range idlers {
-		c := caller(t, i.endpoint, "resumed")
+	for _, i := range watches {
+		c := weirClient(t, i.endpoint, "resumed")
 		clients = append(clients, c)
-		i.stream = c.MustWatch(t, fmt.Sprintf("%s?watch=1&allowWatchBookmarks=true&resourceVersion=%d", k.in(space), i.mark))
+		i.stream = c.MustWatch(t, fmt.Sprintf("%s?watch=1&allowWatchBookmarks=true&resourceVersion=%d", k.collectionPath(ns), i.bookmarkRV))
 		if !client.FromMirror(i.stream.Header) {
-			t.Errorf("%s: %q went on with a quiet watch", i.form.name, i.stream.Header.Get(client.AnsweredByHeader))
+			t.Errorf("%s: %q went on with a quiet watch", i.deployment.name, i.stream.Header.Get(client.AnsweredByHeader))
 		}
 	}
-	rv := mustWrite(t, http.MethodPost, k.in(space), k.object("next", 0))
-	for n, i := range idlers {
+	rv := mustWrite(t, http.MethodPost, k.collectionPath(ns), k.object("next", 0))
+	for n, i := range watches {
 		for event := (client.Event{}); event.Type != "ADDED"; {
-			event = i.stream.Must(t, streamLimit)
+			event = i.stream.Must(t, eventTimeout)
 			if event.Type != "BOOKMARK" && (event.Type != "ADDED" || event.Meta().RV() != rv) {
-				t.Fatalf("%s: %s came first, want the object at %d", i.form.name, event.Line, rv)
+				t.Fatalf("%s: %s came first, want the object at %d", i.deployment.name, event.Line, rv)
 			}
 		}
 		if seen := spans(t, audit.Filter{AgentPrefix: clients[n].Agent}); len(seen) > 0 {
-			t.Errorf("%s: upstream saw %s", i.form.name, seen[0])
+			t.Errorf("%s: upstream saw %s", i.deployment.name, seen[0])
 		}
 	}
 }

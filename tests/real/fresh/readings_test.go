@@ -15,115 +15,117 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// shown is the result of reading a lane.
-type shown struct {
-	rv   uint64 // the response's revision, or 0
-	held map[string]uint64
-	by   string // response source
+// readResult is the result of reading a lane.
+type readResult struct {
+	rv     uint64 // the response's revision, or 0
+	state  map[string]uint64
+	source string // response source
 }
 
-// reading is one way to read a lane.
-type reading struct {
+// readMethod is one way to read a lane.
+type readMethod struct {
 	name string
-	read func(context.Context, *client.Client, *lane) (shown, error)
-	want func(*lane) map[string]uint64
+	read func(context.Context, *client.Client, *sequentialWriter) (readResult, error)
+	want func(*sequentialWriter) map[string]uint64
 }
 
-// readings are the consistent reads (no resourceVersion). Each must reflect all acknowledged writes.
-var readings = []reading{
-	{"list of the namespace", listed(inLane, ""), (*lane).state},
-	{"list of all namespaces", listed(everywhere, ""), (*lane).state},
-	{"list by label", listed(inLane, "labelSelector=version"), (*lane).state},
-	{"first page", listed(inLane, "limit=500"), (*lane).state},
-	{"stream of the namespace", streamed(inLane, nil), (*lane).state},
-	{"stream of all namespaces", streamed(everywhere, nil), (*lane).state},
-	{"stream of one name", streamed(inLane, (*lane).byName), (*lane).lastOnly},
-	{"watch without a revision", watched, (*lane).state},
+// consistentReads are the consistent reads (no resourceVersion). Each must reflect all acknowledged writes.
+var consistentReads = []readMethod{
+	{"list of the namespace", listReader(namespacePath, ""), (*sequentialWriter).state},
+	{"list of all namespaces", listReader(allNamespacesPath, ""), (*sequentialWriter).state},
+	{"list by label", listReader(namespacePath, "labelSelector=version"), (*sequentialWriter).state},
+	{"first page", listReader(namespacePath, "limit=500"), (*sequentialWriter).state},
+	{"stream of the namespace", watchListReader(namespacePath, nil), (*sequentialWriter).state},
+	{"stream of all namespaces", watchListReader(allNamespacesPath, nil), (*sequentialWriter).state},
+	{"stream of one name", watchListReader(namespacePath, (*sequentialWriter).byName), (*sequentialWriter).lastOnly},
+	{"watch without a revision", readByWatch, (*sequentialWriter).state},
 }
 
-// staleReadings may return stale data. They show that the checks can fail.
-var staleReadings = []reading{{"list at any revision", listed(inLane, "resourceVersion=0"), (*lane).state}}
+// staleReads may return stale data. They show that the checks can fail.
+var staleReads = []readMethod{{"list at any revision", listReader(namespacePath, "resourceVersion=0"), (*sequentialWriter).state}}
 
-// again performs the read, retrying after a 429, and also returns the number of 429s.
-func (r reading) again(ctx context.Context, c *client.Client, l *lane) (got shown, refusals int, err error) {
-	for refusals < 5 {
+// readWithRetry performs the read, retrying after a 429, and also returns the number of 429s.
+func (r readMethod) readWithRetry(ctx context.Context, c *client.Client, l *sequentialWriter) (got readResult, rejections int, err error) {
+	for rejections < 5 {
 		got, err = r.read(ctx, c, l)
-		var refused *client.StatusError
-		isRefused := errors.As(err, &refused) && refused.Answer.Status == http.StatusTooManyRequests
-		if !isRefused && (err == nil || !strings.HasPrefix(err.Error(), "429 ")) {
-			return got, refusals, err
+		var rejected *client.StatusError
+		isRejected := errors.As(err, &rejected) && rejected.Answer.Status == http.StatusTooManyRequests
+		if !isRejected && (err == nil || !strings.HasPrefix(err.Error(), "429 ")) {
+			return got, rejections, err
 		}
-		refusals++
+		rejections++
 		wait.Sleep(ctx, time.Second)
 	}
-	return got, refusals, err
+	return got, rejections, err
 }
 
-func inLane(l *lane) string { return l.collection() }
+func namespacePath(l *sequentialWriter) string { return l.collection() }
 
-func everywhere(l *lane) string { return l.kind.in("") }
+func allNamespacesPath(l *sequentialWriter) string { return l.kind.collectionPath("") }
 
-func (l *lane) byName() string { return "fieldSelector=" + url.QueryEscape("metadata.name="+l.last) }
+func (l *sequentialWriter) byName() string {
+	return "fieldSelector=" + url.QueryEscape("metadata.name="+l.last)
+}
 
-func listed(path func(*lane) string, query string) func(context.Context, *client.Client, *lane) (shown, error) {
-	return func(ctx context.Context, c *client.Client, l *lane) (shown, error) {
-		answer, err := c.Send(ctx, client.Request{Path: path(l) + "?" + query})
+func listReader(path func(*sequentialWriter) string, query string) func(context.Context, *client.Client, *sequentialWriter) (readResult, error) {
+	return func(ctx context.Context, c *client.Client, l *sequentialWriter) (readResult, error) {
+		response, err := c.Send(ctx, client.Request{Path: path(l) + "?" + query})
 		if err != nil {
-			return shown{by: answer.Header.Get(client.AnsweredByHeader)}, err
+			return readResult{source: response.Header.Get(client.AnsweredByHeader)}, err
 		}
-		if answer.Status != http.StatusOK {
-			return shown{by: answer.Header.Get(client.AnsweredByHeader)}, fmt.Errorf("%d %s", answer.Status, client.Excerpt(answer.Body))
+		if response.Status != http.StatusOK {
+			return readResult{source: response.Header.Get(client.AnsweredByHeader)}, fmt.Errorf("%d %s", response.Status, client.Excerpt(response.Body))
 		}
-		list, err := client.ParseList(answer.Body)
-		got := shown{list.RV(), map[string]uint64{}, answer.Header.Get(client.AnsweredByHeader)}
+		list, err := client.ParseList(response.Body)
+		got := readResult{list.RV(), map[string]uint64{}, response.Header.Get(client.AnsweredByHeader)}
 		for _, item := range list.Items {
 			object, err := client.ParseObject(item)
 			if err != nil {
 				return got, err
 			}
-			got.take(l, object)
+			got.add(l, object)
 		}
 		return got, err
 	}
 }
 
-// take records an object if it belongs to the lane.
-func (s *shown) take(l *lane, object client.Object) {
-	if object.Metadata.Namespace == l.space {
-		s.held[object.Metadata.Name] = object.RV()
+// add records an object if it belongs to the lane.
+func (s *readResult) add(l *sequentialWriter, object client.Object) {
+	if object.Metadata.Namespace == l.ns {
+		s.state[object.Metadata.Name] = object.RV()
 	}
 }
 
-// streamLimit is the timeout for an expected event.
-const streamLimit = 30 * time.Second
+// eventTimeout is the timeout for an expected event.
+const eventTimeout = 30 * time.Second
 
-// ahead is the event buffer size of a stream. It exceeds a lane's object count.
-const ahead = 64
+// eventBufferSize is the event buffer size of a stream. It exceeds a lane's object count.
+const eventBufferSize = 64
 
 // initialEvents is the query of a WatchList.
 const initialEvents = "?watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true"
 
-func streamed(path func(*lane) string, selector func(*lane) string) func(context.Context, *client.Client, *lane) (shown, error) {
-	return func(ctx context.Context, c *client.Client, l *lane) (shown, error) {
+func watchListReader(path func(*sequentialWriter) string, selector func(*sequentialWriter) string) func(context.Context, *client.Client, *sequentialWriter) (readResult, error) {
+	return func(ctx context.Context, c *client.Client, l *sequentialWriter) (readResult, error) {
 		query := initialEvents
 		if selector != nil {
 			query += "&" + selector(l)
 		}
-		stream, err := c.WatchBuffered(ctx, path(l)+query, ahead)
+		stream, err := c.WatchBuffered(ctx, path(l)+query, eventBufferSize)
 		if err != nil {
-			return shown{}, err
+			return readResult{}, err
 		}
 		defer stream.Close()
-		got := shown{0, map[string]uint64{}, stream.Header.Get(client.AnsweredByHeader)}
+		got := readResult{0, map[string]uint64{}, stream.Header.Get(client.AnsweredByHeader)}
 		for {
-			event, err := stream.Next(streamLimit)
+			event, err := stream.Next(eventTimeout)
 			if err != nil {
 				return got, err
 			}
 			object := event.Meta()
 			switch {
 			case event.Type == "ADDED":
-				got.take(l, object)
+				got.add(l, object)
 			case event.Type == "BOOKMARK" && object.EndsInitialEvents():
 				got.rv = object.RV()
 				return got, nil
@@ -134,23 +136,23 @@ func streamed(path func(*lane) string, selector func(*lane) string) func(context
 	}
 }
 
-// watched opens a watch without an initial-events-end bookmark, and reads one event per expected object.
-func watched(ctx context.Context, c *client.Client, l *lane) (shown, error) {
-	stream, err := c.WatchBuffered(ctx, l.collection()+"?watch=1", ahead)
+// readByWatch opens a watch without an initial-events-end bookmark, and reads one event per expected object.
+func readByWatch(ctx context.Context, c *client.Client, l *sequentialWriter) (readResult, error) {
+	stream, err := c.WatchBuffered(ctx, l.collection()+"?watch=1", eventBufferSize)
 	if err != nil {
-		return shown{}, err
+		return readResult{}, err
 	}
 	defer stream.Close()
-	got := shown{0, map[string]uint64{}, stream.Header.Get(client.AnsweredByHeader)}
-	for range l.held {
-		event, err := stream.Next(streamLimit)
+	got := readResult{0, map[string]uint64{}, stream.Header.Get(client.AnsweredByHeader)}
+	for range l.objects {
+		event, err := stream.Next(eventTimeout)
 		if err != nil {
 			return got, err
 		}
 		if event.Type != "ADDED" {
 			return got, fmt.Errorf("among the initial events: %s", event.Line)
 		}
-		got.take(l, event.Meta())
+		got.add(l, event.Meta())
 	}
 	return got, nil
 }

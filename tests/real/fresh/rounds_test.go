@@ -18,116 +18,116 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// rounds repeats one upstream write followed immediately by concurrent reads on all weir endpoints.
-type rounds struct {
-	lane     *lane
-	number   int
-	readings []reading
-	atOnce   int // concurrent reads per endpoint
-	clients  []*client.Client
+// freshnessTest repeats one upstream write followed immediately by concurrent reads on all weir endpoints.
+type freshnessTest struct {
+	writer      *sequentialWriter
+	number      int
+	reads       []readMethod
+	concurrency int // concurrent reads per endpoint
+	clients     []*client.Client
 	// isCut is set while upstream connections are being cut. A read that is passed through may then get 503.
 	isCut bool
 
-	mu      sync.Mutex
-	faults  []string
-	asked   int
-	refused int
-	by      map[string]int
+	mu         sync.Mutex
+	violations []string
+	requests   int
+	rejected   int
+	bySource   map[string]int
 }
 
-func newRounds(t testing.TB, l *lane, number int, all []reading) *rounds {
-	r := &rounds{lane: l, number: number, readings: all, atOnce: min(4, len(all)), by: map[string]int{}}
+func newFreshnessTest(t testing.TB, l *sequentialWriter, number int, all []readMethod) *freshnessTest {
+	r := &freshnessTest{writer: l, number: number, reads: all, concurrency: min(4, len(all)), bySource: map[string]int{}}
 	for _, endpoint := range endpoints() {
-		r.clients = append(r.clients, caller(t, endpoint, "reader"))
+		r.clients = append(r.clients, weirClient(t, endpoint, "reader"))
 	}
 	return r
 }
 
 // run runs all rounds.
-func (r *rounds) run(t testing.TB) {
+func (r *freshnessTest) run(t testing.TB) {
 	t.Helper()
-	began := time.Now()
+	startTime := time.Now()
 	for round := range r.number {
-		if err := r.lane.step(t.Context()); err != nil {
+		if err := r.writer.step(t.Context()); err != nil {
 			t.Error(err)
 			return
 		}
 		var group sync.WaitGroup
 		for place, c := range r.clients {
-			for i := range r.atOnce {
-				group.Go(func() { r.ask(t, c, r.readings[(round+place+i)%len(r.readings)], round) })
+			for i := range r.concurrency {
+				group.Go(func() { r.read(t, c, r.reads[(round+place+i)%len(r.reads)], round) })
 			}
 		}
 		group.Wait()
 	}
-	t.Logf("%s: %d answers in %d rounds, %.1f s, %d faults; by %v", r.lane.kind.plural, r.asked, r.number,
-		time.Since(began).Seconds(), len(r.faults), r.by)
+	t.Logf("%s: %d answers in %d rounds, %.1f s, %d faults; by %v", r.writer.kind.plural, r.requests, r.number,
+		time.Since(startTime).Seconds(), len(r.violations), r.bySource)
 }
 
-func (r *rounds) ask(t testing.TB, c *client.Client, how reading, round int) {
-	got, refused, err := how.again(t.Context(), c, r.lane)
+func (r *freshnessTest) read(t testing.TB, c *client.Client, method readMethod, round int) {
+	got, rejected, err := method.readWithRetry(t.Context(), c, r.writer)
 	if r.isCut && err != nil && strings.Contains(err.Error(), "kube-apiserver cannot be reached") {
 		wait.Sleep(t.Context(), time.Second) // its Retry-After
-		got, _, err = how.again(t.Context(), c, r.lane)
-		refused++
+		got, _, err = method.readWithRetry(t.Context(), c, r.writer)
+		rejected++
 	}
 	if err == nil {
-		err = r.lane.judge(got, how.want(r.lane))
+		err = r.writer.verify(got, method.want(r.writer))
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.asked++
-	r.refused += refused
-	r.by[got.by]++
+	r.requests++
+	r.rejected += rejected
+	r.bySource[got.source]++
 	if err != nil {
-		r.faults = append(r.faults, fmt.Sprintf("%s, round %d, %s, by %q: %v", r.lane.kind.plural, round, how.name, got.by, err))
+		r.violations = append(r.violations, fmt.Sprintf("%s, round %d, %s, by %q: %v", r.writer.kind.plural, round, method.name, got.source, err))
 	}
 }
 
 // assertFresh asserts that no response was wrong and that at most 2% needed a retry, or 20% amid cuts.
-func (r *rounds) assertFresh(t testing.TB) {
+func (r *freshnessTest) assertFresh(t testing.TB) {
 	t.Helper()
-	const most = 5
+	const maximum = 5
 	oneIn := 50
 	if r.isCut {
 		oneIn = 5 // one cut hits every read in flight
 	}
-	if r.refused*oneIn > r.asked {
-		t.Errorf("%s: %d of %d answers were refusals first", r.lane.kind.plural, r.refused, r.asked)
+	if r.rejected*oneIn > r.requests {
+		t.Errorf("%s: %d of %d answers were refusals first", r.writer.kind.plural, r.rejected, r.requests)
 	}
-	for _, fault := range r.faults[:min(most, len(r.faults))] {
+	for _, fault := range r.violations[:min(maximum, len(r.violations))] {
 		t.Error(fault)
 	}
-	if len(r.faults) > most {
-		t.Errorf("and %d more", len(r.faults)-most)
+	if len(r.violations) > maximum {
+		t.Errorf("and %d more", len(r.violations)-maximum)
 	}
 }
 
 // assertProved asserts that mirrors served at least a tenth of the responses despite upstream's lag.
 // Forwarded responses are trivially fresh.
-func (r *rounds) assertProved(t testing.TB) {
+func (r *freshnessTest) assertProved(t testing.TB) {
 	t.Helper()
-	proved := r.by["mirror; revision"] + r.by["mirror; comparison"] + r.by["mirror; catch-up"]
-	if !modes.IsPlain() && proved*10 < r.asked {
-		t.Errorf("%s: only %d of %d answers were proved: %v", r.lane.kind.plural, proved, r.asked, r.by)
+	proved := r.bySource["mirror; revision"] + r.bySource["mirror; comparison"] + r.bySource["mirror; catch-up"]
+	if !modes.IsPlain() && proved*10 < r.requests {
+		t.Errorf("%s: only %d of %d answers were proved: %v", r.writer.kind.plural, proved, r.requests, r.bySource)
 	}
 }
 
-// length returns n, or ten times n in long mode.
-func length(n int) int {
+// scaled returns n, or ten times n in long mode.
+func scaled(n int) int {
 	if modes.IsLong() {
 		return 10 * n
 	}
 	return n
 }
 
-// lanes makes a lane of each kind, mirrored and fed from instance A.
-func lanes(t testing.TB, seed uint64, kinds ...kind) []*lane {
+// newSequentialWriters makes a lane of each kind, mirrored and fed from instance A.
+func newSequentialWriters(t testing.TB, seed uint64, kinds ...resource) []*sequentialWriter {
 	t.Helper()
 	t.Logf("seed %d", seed)
-	var all []*lane
+	var all []*sequentialWriter
 	for i, k := range kinds {
-		l := newLane(t, k, rand.New(rand.NewPCG(seed, uint64(i+1))))
+		l := newSequentialWriter(t, k, rand.New(rand.NewPCG(seed, uint64(i+1))))
 		all = append(all, l)
 		mirrorEverywhere(t, k, 0)
 	}
@@ -138,7 +138,7 @@ func lanes(t testing.TB, seed uint64, kinds ...kind) []*lane {
 }
 
 // runAll runs the rounds of several lanes concurrently.
-func runAll(t testing.TB, all []*rounds) {
+func runAll(t testing.TB, all []*freshnessTest) {
 	var group sync.WaitGroup
 	for _, r := range all {
 		group.Go(func() { r.run(t) })
@@ -149,13 +149,13 @@ func runAll(t testing.TB, all []*rounds) {
 	}
 }
 
-// assertAskedOfA asserts that the feeds read from the lagging instance. A feed sends its probes to the
+// assertFeedsReadFromA asserts that the feeds read from the lagging instance. A feed sends its probes to the
 // instance that it watches.
-func assertAskedOfA(t testing.TB, since time.Time, kinds ...kind) {
+func assertFeedsReadFromA(t testing.TB, since time.Time, kinds ...resource) {
 	t.Helper()
 	for _, k := range kinds {
 		asked := map[string]int{}
-		for _, s := range of(spans(t, audit.Filter{Since: since, Resource: k.plural}), audit.Feed) {
+		for _, s := range spansFrom(spans(t, audit.Filter{Since: since, Resource: k.plural}), audit.Feed) {
 			asked[s.Instance]++
 		}
 		t.Logf("%s: asked by feeds: %v", k.plural, asked)
@@ -178,42 +178,42 @@ func TestCS01_BW03_AnswersHoldWhatWasAcknowledged(t *testing.T) {
 		quietRounds, busyRounds = 200, 200
 	}
 	seed := newSeed()
-	all := lanes(t, seed, configMaps, serviceAccounts, gauges)
+	all := newSequentialWriters(t, seed, configMaps, serviceAccounts, gauges)
 	since := time.Now()
-	others := gather(t, gauges)
-	under(t, lagging, seed, func() {
-		made := []*rounds{
-			newRounds(t, all[0], length(quietRounds), readings),
-			newRounds(t, all[1], length(quietRounds), slices.Concat(readings, protobufReadings)),
-			newRounds(t, all[2], length(busyRounds), readings),
+	others := startBackgroundWriter(t, gauges)
+	runWithFaults(t, lagging, seed, func() {
+		created := []*freshnessTest{
+			newFreshnessTest(t, all[0], scaled(quietRounds), consistentReads),
+			newFreshnessTest(t, all[1], scaled(quietRounds), slices.Concat(consistentReads, protobufReads)),
+			newFreshnessTest(t, all[2], scaled(busyRounds), consistentReads),
 		}
-		runAll(t, made)
-		for _, r := range made {
+		runAll(t, created)
+		for _, r := range created {
 			r.assertProved(t)
 		}
 	})
 	others.assertBusy(t)
 	if !modes.IsPlain() {
-		assertAskedOfA(t, since, configMaps, serviceAccounts, gauges)
+		assertFeedsReadFromA(t, since, configMaps, serviceAccounts, gauges)
 	}
 }
 
 // TestCS01_AnswersAreFreshWhateverIsBehindTheAddress repeats that test with connections moving between
 // instances, and with an instance that is frozen half of the time.
 func TestCS01_AnswersAreFreshWhateverIsBehindTheAddress(t *testing.T) {
-	for name, w := range map[string]weather{"balanced": balanced, "frozen": frozen} {
+	for name, w := range map[string]faultProfile{"balanced": balanced, "frozen": frozen} {
 		t.Run(name, func(t *testing.T) {
 			few := modes.Pick(20, 40)
 			seed := newSeed()
-			all := lanes(t, seed, configMaps, gauges)
-			gather(t, gauges)
-			under(t, w, seed, func() {
-				made := []*rounds{newRounds(t, all[0], length(few), readings), newRounds(t, all[1], length(few), readings)}
-				for _, r := range made {
+			all := newSequentialWriters(t, seed, configMaps, gauges)
+			startBackgroundWriter(t, gauges)
+			runWithFaults(t, w, seed, func() {
+				created := []*freshnessTest{newFreshnessTest(t, all[0], scaled(few), consistentReads), newFreshnessTest(t, all[1], scaled(few), consistentReads)}
+				for _, r := range created {
 					r.isCut = name == "balanced"
 				}
-				runAll(t, made)
-				for _, r := range made {
+				runAll(t, created)
+				for _, r := range created {
 					r.assertProved(t)
 				}
 			})
@@ -224,17 +224,17 @@ func TestCS01_AnswersAreFreshWhateverIsBehindTheAddress(t *testing.T) {
 // TestStaleAnswersAreNoticed checks that resourceVersion=0 reads do come back stale. Otherwise the other
 // tests would prove nothing.
 func TestStaleAnswersAreNoticed(t *testing.T) {
-	judgesWeirItself(t)
-	all := lanes(t, newSeed(), configMaps)
-	plane.A.EtcdRelay.Delay(mostLag)
+	skipInPlainMode(t)
+	all := newSequentialWriters(t, newSeed(), configMaps)
+	plane.A.EtcdRelay.Delay(maxLag)
 	defer plane.A.EtcdRelay.Delay(0)
 	const few = 10
-	r := newRounds(t, all[0], few, staleReadings)
+	r := newFreshnessTest(t, all[0], few, staleReads)
 	r.run(t)
-	if len(r.faults) == 0 {
-		t.Errorf("of %d answers at any revision, behind an instance that is late, none was stale", r.asked)
+	if len(r.violations) == 0 {
+		t.Errorf("of %d answers at any revision, behind an instance that is late, none was stale", r.requests)
 	}
-	if places := slices.Collect(maps.Keys(r.by)); !slices.Equal(places, []string{"mirror"}) {
+	if places := slices.Collect(maps.Keys(r.bySource)); !slices.Equal(places, []string{"mirror"}) {
 		t.Errorf("answered by %v, want the mirror alone", places)
 	}
 }

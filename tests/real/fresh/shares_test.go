@@ -14,38 +14,38 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// share is a type of request and the fraction of it that mirrors must serve.
-type share struct {
-	name     string
-	turns    int     // per endpoint
-	requests int     // per turn
-	atLeast  float64 // minimum fraction served by a mirror
-	ask      func(context.Context, *client.Client, *shelf) error
+// hitRateCase is a type of request and the fraction of it that mirrors must serve.
+type hitRateCase struct {
+	name       string
+	iterations int     // per endpoint
+	requests   int     // per turn
+	minHitRate float64 // minimum fraction served by a mirror
+	send       func(context.Context, *client.Client, *objectSet) error
 }
 
 // The minimum mirror hit rates: for consistent reads of a busy and of a quiet resource, and for reads at a
 // revision that the mirror has, which need no proof.
 const (
-	busyShare  = 0.95
-	quietShare = 0.80
-	everything = 1.0
+	busyHitRate  = 0.95
+	quietHitRate = 0.80
+	fullHitRate  = 1.0
 )
 
-// shelf is a set of objects in their own namespace, created after the resource was mirrored.
-type shelf struct {
-	kind     kind
-	space    string
+// objectSet is a set of objects in their own namespace, created after the resource was mirrored.
+type objectSet struct {
+	kind     resource
+	ns       string
 	from, to uint64 // revisions of the first object and of the last one
 }
 
-const shelved = 40
+const objectSetSize = 40
 
-func newShelf(t testing.TB, k kind) *shelf {
+func newObjectSet(t testing.TB, k resource) *objectSet {
 	t.Helper()
 	mirrorEverywhere(t, k, 0)
-	s := &shelf{kind: k, space: namespace(t, "shelf")}
-	for i := range shelved {
-		s.to = mustWrite(t, http.MethodPost, k.in(s.space), k.object(fmt.Sprintf("s-%d", i), i))
+	s := &objectSet{kind: k, ns: createNamespace(t, "shelf")}
+	for i := range objectSetSize {
+		s.to = mustWrite(t, http.MethodPost, k.collectionPath(s.ns), k.object(fmt.Sprintf("s-%d", i), i))
 		if i == 0 {
 			s.from = s.to
 		}
@@ -54,49 +54,49 @@ func newShelf(t testing.TB, k kind) *shelf {
 	return s
 }
 
-// shares returns all request types. consistent is the minimum hit rate for consistent reads.
-func shares(consistent float64) []share {
+// hitRateCases returns all request types. consistent is the minimum hit rate for consistent reads.
+func hitRateCases(consistent float64) []hitRateCase {
 	exact := "&resourceVersionMatch=Exact"
-	return []share{
-		{"rv 0", 50, 1, everything, list(func(*shelf) string { return "resourceVersion=0" })},
-		{"exact", 50, 1, everything, list(func(s *shelf) string { return fmt.Sprintf("resourceVersion=%d%s", s.to, exact) })},
-		{"pages", 10, shelved / pageSize, everything, pages},
-		{"resumes", 50, 1, everything, resume},
-		{"lists", 100, 1, consistent, list(func(*shelf) string { return "" })},
+	return []hitRateCase{
+		{"rv 0", 50, 1, fullHitRate, list(func(*objectSet) string { return "resourceVersion=0" })},
+		{"exact", 50, 1, fullHitRate, list(func(s *objectSet) string { return fmt.Sprintf("resourceVersion=%d%s", s.to, exact) })},
+		{"pages", 10, objectSetSize / pageSize, fullHitRate, pages},
+		{"resumes", 50, 1, fullHitRate, resume},
+		{"lists", 100, 1, consistent, list(func(*objectSet) string { return "" })},
 		{"streams", 50, 1, consistent, stream},
 	}
 }
 
 // list returns a function that lists the namespace and checks the object count.
-func list(query func(*shelf) string) func(context.Context, *client.Client, *shelf) error {
-	return func(ctx context.Context, c *client.Client, s *shelf) error {
-		got, err := readList(ctx, c, s.kind.in(s.space)+"?"+query(s))
-		if err == nil && len(got.Items) != shelved {
-			err = fmt.Errorf("%d objects, want %d", len(got.Items), shelved)
+func list(query func(*objectSet) string) func(context.Context, *client.Client, *objectSet) error {
+	return func(ctx context.Context, c *client.Client, s *objectSet) error {
+		got, err := readList(ctx, c, s.kind.collectionPath(s.ns)+"?"+query(s))
+		if err == nil && len(got.Items) != objectSetSize {
+			err = fmt.Errorf("%d objects, want %d", len(got.Items), objectSetSize)
 		}
 		return err
 	}
 }
 
 func readList(ctx context.Context, c *client.Client, path string) (client.List, error) {
-	answer, err := c.Send(ctx, client.Request{Path: path})
-	if err == nil && answer.Status != http.StatusOK {
-		err = fmt.Errorf("%d %s", answer.Status, client.Excerpt(answer.Body))
+	response, err := c.Send(ctx, client.Request{Path: path})
+	if err == nil && response.Status != http.StatusOK {
+		err = fmt.Errorf("%d %s", response.Status, client.Excerpt(response.Body))
 	}
 	if err != nil {
 		return client.List{}, err
 	}
-	return client.ParseList(answer.Body)
+	return client.ParseList(response.Body)
 }
 
 const pageSize = 8
 
 // pages reads the namespace at one revision with a paginated list.
-func pages(ctx context.Context, c *client.Client, s *shelf) error {
+func pages(ctx context.Context, c *client.Client, s *objectSet) error {
 	first := fmt.Sprintf("?limit=%d&resourceVersion=%d&resourceVersionMatch=Exact", pageSize, s.to)
 	query, found := first, 0
 	for {
-		page, err := readList(ctx, c, s.kind.in(s.space)+query)
+		page, err := readList(ctx, c, s.kind.collectionPath(s.ns)+query)
 		if err != nil {
 			return err
 		}
@@ -106,21 +106,21 @@ func pages(ctx context.Context, c *client.Client, s *shelf) error {
 		}
 		query = fmt.Sprintf("?limit=%d&continue=%s", pageSize, page.Metadata.Continue)
 	}
-	if found != shelved {
-		return fmt.Errorf("%d objects on all pages, want %d", found, shelved)
+	if found != objectSetSize {
+		return fmt.Errorf("%d objects on all pages, want %d", found, objectSetSize)
 	}
 	return nil
 }
 
 // resume watches from the first object's revision.
-func resume(ctx context.Context, c *client.Client, s *shelf) error {
-	watch, err := c.WatchBuffered(ctx, fmt.Sprintf("%s?watch=1&resourceVersion=%d", s.kind.in(s.space), s.from), shelved)
+func resume(ctx context.Context, c *client.Client, s *objectSet) error {
+	watch, err := c.WatchBuffered(ctx, fmt.Sprintf("%s?watch=1&resourceVersion=%d", s.kind.collectionPath(s.ns), s.from), objectSetSize)
 	if err != nil {
 		return err
 	}
 	defer watch.Close()
-	for range shelved - 1 {
-		if _, err := watch.Next(streamLimit); err != nil {
+	for range objectSetSize - 1 {
+		if _, err := watch.Next(eventTimeout); err != nil {
 			return err
 		}
 	}
@@ -128,21 +128,21 @@ func resume(ctx context.Context, c *client.Client, s *shelf) error {
 }
 
 // stream reads the namespace with a streaming list.
-func stream(ctx context.Context, c *client.Client, s *shelf) error {
+func stream(ctx context.Context, c *client.Client, s *objectSet) error {
 	query := "?watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true"
-	watch, err := c.WatchBuffered(ctx, s.kind.in(s.space)+query, shelved)
+	watch, err := c.WatchBuffered(ctx, s.kind.collectionPath(s.ns)+query, objectSetSize)
 	if err != nil {
 		return err
 	}
 	defer watch.Close()
 	for found := 0; ; found++ {
-		event, err := watch.Next(streamLimit)
+		event, err := watch.Next(eventTimeout)
 		if err != nil {
 			return err
 		}
 		if event.Type == "BOOKMARK" {
-			if found != shelved {
-				return fmt.Errorf("%d initial events, want %d", found, shelved)
+			if found != objectSetSize {
+				return fmt.Errorf("%d initial events, want %d", found, objectSetSize)
 			}
 			return nil
 		}
@@ -150,20 +150,20 @@ func stream(ctx context.Context, c *client.Client, s *shelf) error {
 }
 
 // measure runs the share's turns concurrently against one endpoint.
-func (s share) measure(t testing.TB, c *client.Client, on *shelf) error {
+func (s hitRateCase) measure(t testing.TB, c *client.Client, objects *objectSet) error {
 	const atOnce = 6
-	left := make(chan struct{}, s.turns)
-	for range s.turns {
+	left := make(chan struct{}, s.iterations)
+	for range s.iterations {
 		left <- struct{}{}
 	}
 	close(left)
-	failed := make(chan error, s.turns)
+	failed := make(chan error, s.iterations)
 	var group sync.WaitGroup
 	for range atOnce {
 		group.Go(func() {
 			for range left {
-				if err := s.ask(t.Context(), c, on); err != nil {
-					failed <- fmt.Errorf("%s of %s: %w", s.name, on.kind.plural, err)
+				if err := s.send(t.Context(), c, objects); err != nil {
+					failed <- fmt.Errorf("%s of %s: %w", s.name, objects.kind.plural, err)
 				}
 			}
 		})
@@ -171,7 +171,7 @@ func (s share) measure(t testing.TB, c *client.Client, on *shelf) error {
 	group.Wait()
 	close(failed)
 	if number := len(failed); number > 0 {
-		return fmt.Errorf("%d of %d failed, first: %w", number, s.turns, <-failed)
+		return fmt.Errorf("%d of %d failed, first: %w", number, s.iterations, <-failed)
 	}
 	return nil
 }
@@ -179,14 +179,14 @@ func (s share) measure(t testing.TB, c *client.Client, on *shelf) error {
 // TestCS03_MostAnswersCostUpstreamNothing counts in the audit logs how many client requests reached upstream.
 // No apiserver lags, and the quiet resource runs alongside a busy one.
 func TestCS03_MostAnswersCostUpstreamNothing(t *testing.T) {
-	judgesWeirItself(t)
-	quiet, busy := newShelf(t, configMaps), newShelf(t, gauges)
-	others := gather(t, gauges)
-	for _, f := range forms {
-		for on, consistent := range map[*shelf]float64{quiet: quietShare, busy: busyShare} {
-			t.Run(f.name+" "+on.kind.plural, func(t *testing.T) {
-				for _, s := range shares(consistent) {
-					assertShare(t, f, on, s)
+	skipInPlainMode(t)
+	quiet, busy := newObjectSet(t, configMaps), newObjectSet(t, gauges)
+	others := startBackgroundWriter(t, gauges)
+	for _, f := range deployments {
+		for objects, consistent := range map[*objectSet]float64{quiet: quietHitRate, busy: busyHitRate} {
+			t.Run(f.name+" "+objects.kind.plural, func(t *testing.T) {
+				for _, s := range hitRateCases(consistent) {
+					assertHitRate(t, f, objects, s)
 				}
 			})
 		}
@@ -194,20 +194,20 @@ func TestCS03_MostAnswersCostUpstreamNothing(t *testing.T) {
 	others.assertBusy(t)
 }
 
-func assertShare(t *testing.T, f *form, on *shelf, s share) {
+func assertHitRate(t *testing.T, f *deployment, objects *objectSet, s hitRateCase) {
 	t.Helper()
-	role := fmt.Sprintf("share-%d", serial.Add(1))
+	role := fmt.Sprintf("share-%d", nextID.Add(1))
 	for _, endpoint := range f.weir.Endpoints {
-		if err := s.measure(t, caller(t, endpoint, role), on); err != nil {
+		if err := s.measure(t, weirClient(t, endpoint, role), objects); err != nil {
 			t.Error(err)
 		}
 	}
-	made := s.turns * s.requests * len(f.weir.Endpoints)
+	created := s.iterations * s.requests * len(f.weir.Endpoints)
 	passed := spans(t, audit.Filter{AgentPrefix: "fresh-" + role + "/"})
-	kept := 1 - float64(len(passed))/float64(made)
-	t.Logf("%-8s %4d asked, %3d at upstream: %.1f %%", s.name, made, len(passed), 100*kept)
-	if kept < s.atLeast {
-		t.Errorf("%s: upstream saw %d of %d, so %.1f %% came from the mirror and not %.0f %%: %s", s.name, len(passed), made,
-			100*kept, 100*s.atLeast, strings.TrimSpace(passed[0].String()))
+	kept := 1 - float64(len(passed))/float64(created)
+	t.Logf("%-8s %4d asked, %3d at upstream: %.1f %%", s.name, created, len(passed), 100*kept)
+	if kept < s.minHitRate {
+		t.Errorf("%s: upstream saw %d of %d, so %.1f %% came from the mirror and not %.0f %%: %s", s.name, len(passed), created,
+			100*kept, 100*s.minHitRate, strings.TrimSpace(passed[0].String()))
 	}
 }

@@ -13,28 +13,28 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// weather is a fault profile for the feeds' apiserver. It runs until ctx is done.
-type weather func(ctx context.Context, t testing.TB, random *rand.Rand)
+// faultProfile is a fault profile for the feeds' apiserver. It runs until ctx is done.
+type faultProfile func(ctx context.Context, t testing.TB, random *rand.Rand)
 
 // The ranges of the one-way etcd delay and of a freeze. A probe of a quiet resource takes four one-way trips
 // plus upstream's own 100 ms, and two probes must finish before weir falls back to forwarding.
 const (
-	leastLag, mostLag   = 2 * time.Millisecond, 20 * time.Millisecond
-	leastStop, mostStop = 50 * time.Millisecond, 300 * time.Millisecond
+	minLag, maxLag       = 2 * time.Millisecond, 20 * time.Millisecond
+	minFreeze, maxFreeze = 50 * time.Millisecond, 300 * time.Millisecond
 )
 
-func between(random *rand.Rand, least, most time.Duration) time.Duration {
-	return least + time.Duration(random.Int64N(int64(most-least)))
+func randomDuration(random *rand.Rand, minimum, maximum time.Duration) time.Duration {
+	return minimum + time.Duration(random.Int64N(int64(maximum-minimum)))
 }
 
 // lagging changes instance A's etcd delay every 500 ms, and freezes the instance every fourth time.
 func lagging(ctx context.Context, t testing.TB, random *rand.Rand) {
 	defer plane.A.EtcdRelay.Delay(0)
-	for turn := 0; ctx.Err() == nil; turn++ {
-		plane.A.EtcdRelay.Delay(between(random, leastLag, mostLag))
+	for iteration := 0; ctx.Err() == nil; iteration++ {
+		plane.A.EtcdRelay.Delay(randomDuration(random, minLag, maxLag))
 		wait.Sleep(ctx, 500*time.Millisecond)
-		if turn%4 == 3 {
-			standStill(ctx, t, random)
+		if iteration%4 == 3 {
+			freezeBriefly(ctx, t, random)
 		}
 	}
 }
@@ -42,16 +42,16 @@ func lagging(ctx context.Context, t testing.TB, random *rand.Rand) {
 // frozen freezes instance A about half of the time.
 func frozen(ctx context.Context, t testing.TB, random *rand.Rand) {
 	for ctx.Err() == nil {
-		standStill(ctx, t, random)
-		wait.Sleep(ctx, between(random, leastStop, mostStop))
+		freezeBriefly(ctx, t, random)
+		wait.Sleep(ctx, randomDuration(random, minFreeze, maxFreeze))
 	}
 }
 
-func standStill(ctx context.Context, t testing.TB, random *rand.Rand) {
+func freezeBriefly(ctx context.Context, t testing.TB, random *rand.Rand) {
 	if err := plane.A.Process().Stop(); err != nil {
 		t.Error(err)
 	}
-	wait.Sleep(ctx, between(random, leastStop, mostStop))
+	wait.Sleep(ctx, randomDuration(random, minFreeze, maxFreeze))
 	if err := plane.A.Process().Continue(); err != nil {
 		t.Error(err)
 	}
@@ -61,18 +61,18 @@ func standStill(ctx context.Context, t testing.TB, random *rand.Rand) {
 // instance. One of the instances lags. After each cut weir compares its mirrors before it proves anything, so
 // the short run, which shares the machine with other jobs, cuts less often.
 func balanced(ctx context.Context, t testing.TB, random *rand.Rand) {
-	least, most := modes.Pick(3*time.Second, 300*time.Millisecond), modes.Pick(5*time.Second, time.Second)
-	balance(ctx, t, func() time.Duration { return between(random, least, most) })
+	minimum, maximum := modes.Pick(3*time.Second, 300*time.Millisecond), modes.Pick(5*time.Second, time.Second)
+	balance(ctx, t, func() time.Duration { return randomDuration(random, minimum, maximum) })
 }
 
 // slowlyBalanced keeps each connection long enough for an upstream bookmark, which takes up to 1.3 s plus the
 // lag. With shorter connections nothing could advance a quiet resource's frontier.
 func slowlyBalanced(ctx context.Context, t testing.TB, random *rand.Rand) {
-	balance(ctx, t, func() time.Duration { return between(random, 5*time.Second, 10*time.Second) })
+	balance(ctx, t, func() time.Duration { return randomDuration(random, 5*time.Second, 10*time.Second) })
 }
 
-func balance(ctx context.Context, t testing.TB, stay func() time.Duration) {
-	plane.A.EtcdRelay.Delay(mostLag)
+func balance(ctx context.Context, t testing.TB, dwellTime func() time.Duration) {
+	plane.A.EtcdRelay.Delay(maxLag)
 	plane.B.Relay.Refuse(true)
 	plane.B.Relay.Cut()
 	defer func() {
@@ -82,22 +82,22 @@ func balance(ctx context.Context, t testing.TB, stay func() time.Duration) {
 		plane.A.Relay.Cut()
 	}()
 	cut := 0
-	for turn := 0; ctx.Err() == nil; turn++ {
+	for iteration := 0; ctx.Err() == nil; iteration++ {
 		target := plane.A
-		if turn%2 == 0 {
+		if iteration%2 == 0 {
 			target = plane.B
 		}
 		plane.A.Relay.SetTarget(target.Address())
 		cut += plane.A.Relay.Cut()
-		wait.Sleep(ctx, stay())
+		wait.Sleep(ctx, dwellTime())
 	}
 	if cut == 0 && !modes.IsPlain() {
 		t.Error("not one connection was moved")
 	}
 }
 
-// under runs work under a fault profile.
-func under(t testing.TB, w weather, seed uint64, work func()) {
+// runWithFaults runs work under a fault profile.
+func runWithFaults(t testing.TB, w faultProfile, seed uint64, work func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var group sync.WaitGroup
 	if w != nil {

@@ -22,7 +22,7 @@ var auditLog = sync.OnceValue(func() *audit.Log { return audit.NewLog(plane.Inst
 // spans fences the audit logs and returns the matching spans.
 func spans(t testing.TB, filter audit.Filter) []audit.Span {
 	t.Helper()
-	auditLog().Fence(t, agent("fence"))
+	auditLog().Fence(t, uniqueUserAgent("fence"))
 	found, err := auditLog().Spans(filter)
 	if err != nil {
 		t.Fatal(err)
@@ -30,8 +30,8 @@ func spans(t testing.TB, filter audit.Filter) []audit.Span {
 	return found
 }
 
-// of returns the spans with the given source.
-func of(all []audit.Span, source audit.Source) []audit.Span {
+// spansFrom returns the spans with the given source.
+func spansFrom(all []audit.Span, source audit.Source) []audit.Span {
 	var kept []audit.Span
 	for _, s := range all {
 		if s.Source() == source {
@@ -42,7 +42,7 @@ func of(all []audit.Span, source audit.Source) []audit.Span {
 }
 
 // mirrorEverywhere starts the resource's mirror on every endpoint and waits until each reaches rv.
-func mirrorEverywhere(t testing.TB, k kind, rv uint64) {
+func mirrorEverywhere(t testing.TB, k resource, rv uint64) {
 	t.Helper()
 	if modes.IsPlain() {
 		return
@@ -53,34 +53,34 @@ func mirrorEverywhere(t testing.TB, k kind, rv uint64) {
 }
 
 // mirrorAt does so on one endpoint. The first list of a resource is forwarded and starts no mirror.
-func mirrorAt(t testing.TB, endpoint client.Endpoint, k kind, rv uint64) {
+func mirrorAt(t testing.TB, endpoint client.Endpoint, k resource, rv uint64) {
 	t.Helper()
-	c := caller(t, endpoint, "first")
+	c := weirClient(t, endpoint, "first")
 	const limit = 60 * time.Second
 	wait.Eventually(t, fmt.Sprintf("%s at %s mirrored at %d", k.plural, endpoint.URL, rv), limit, func() error {
-		answer, err := c.Send(t.Context(), client.Request{Path: k.in("") + "?resourceVersion=0"})
+		response, err := c.Send(t.Context(), client.Request{Path: k.collectionPath("") + "?resourceVersion=0"})
 		if err != nil {
 			return err
 		}
-		list, err := client.ParseList(answer.Body)
-		if err == nil && (!client.FromMirror(answer.Header) || list.RV() < rv) {
-			err = fmt.Errorf("%q at %d", answer.Header.Get(client.AnsweredByHeader), list.RV())
+		list, err := client.ParseList(response.Body)
+		if err == nil && (!client.FromMirror(response.Header) || list.RV() < rv) {
+			err = fmt.Errorf("%q at %d", response.Header.Get(client.AnsweredByHeader), list.RV())
 		}
 		return err
 	})
 }
 
-// assertAtHome asserts that mirrors soon serve both resourceVersion=0 and consistent lists on every endpoint.
-func assertAtHome(t testing.TB, weir *cluster.Weir, k kind) {
+// assertServedByMirror asserts that mirrors soon serve both resourceVersion=0 and consistent lists on every endpoint.
+func assertServedByMirror(t testing.TB, weir *cluster.Weir, k resource) {
 	t.Helper()
 	const limit = 20 * time.Second
 	for place, endpoint := range weir.Endpoints {
-		c := caller(t, endpoint, "after")
+		c := weirClient(t, endpoint, "after")
 		for _, query := range []string{"?resourceVersion=0", ""} {
 			err := wait.Within(limit, func() error {
-				answer, err := c.Send(t.Context(), client.Request{Path: k.in("") + query})
-				if err == nil && !client.FromMirror(answer.Header) {
-					err = fmt.Errorf("%d by %q", answer.Status, answer.Header.Get(client.AnsweredByHeader))
+				response, err := c.Send(t.Context(), client.Request{Path: k.collectionPath("") + query})
+				if err == nil && !client.FromMirror(response.Header) {
+					err = fmt.Errorf("%d by %q", response.Status, response.Header.Get(client.AnsweredByHeader))
 				}
 				return err
 			})
@@ -92,25 +92,25 @@ func assertAtHome(t testing.TB, weir *cluster.Weir, k kind) {
 }
 
 // feedFromA forces the resources' feeds onto instance A, and then makes B reachable again.
-func feedFromA(t testing.TB, kinds ...kind) {
+func feedFromA(t testing.TB, kinds ...resource) {
 	t.Helper()
 	plane.B.Relay.Refuse(true)
 	plane.B.Relay.Cut()
 	defer plane.B.Relay.Refuse(false)
-	space := namespace(t, "to-a")
+	ns := createNamespace(t, "to-a")
 	for _, k := range kinds {
-		mirrorEverywhere(t, k, mustWrite(t, "POST", k.in(space), k.object("moved", 0)))
+		mirrorEverywhere(t, k, mustWrite(t, "POST", k.collectionPath(ns), k.object("moved", 0)))
 	}
 }
 
-// fillsMirror reports whether the entry is a list that loads a mirror. Probes use a different limit.
-func fillsMirror(e audit.Entry) bool {
+// isInitialList reports whether the entry is a list that loads a mirror. Probes use a different limit.
+func isInitialList(e audit.Entry) bool {
 	asked, err := url.Parse(e.URI)
 	return err == nil && e.Verb == "list" && asked.Query().Get("limit") == "500"
 }
 
-// catchesUp reports whether the entry is a short catch-up watch rather than the feed's main watch.
-func catchesUp(e audit.Entry) bool {
+// isCatchUpWatch reports whether the entry is a short catch-up watch rather than the feed's main watch.
+func isCatchUpWatch(e audit.Entry) bool {
 	asked, err := url.Parse(e.URI)
 	return err == nil && e.Verb == "watch" && asked.Query().Get("timeoutSeconds") == "3"
 }

@@ -16,11 +16,11 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// patience is the timeout for one request. An apiserver times out an unresponsive group after 5 s.
-const patience = 30 * time.Second
+// waitTimeout is the timeout for one request. An apiserver times out an unresponsive group after 5 s.
+const waitTimeout = 30 * time.Second
 
-// silent starts a listener that accepts connections but never responds, like a dead backend.
-func silent(t *testing.T) (port int) {
+// startUnresponsiveServer starts a listener that accepts connections but never responds, like a dead backend.
+func startUnresponsiveServer(t *testing.T) (port int) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -39,8 +39,8 @@ func silent(t *testing.T) (port int) {
 	return listener.Addr().(*net.TCPAddr).Port
 }
 
-// register creates an APIService that routes the group to a local port.
-func register(t *testing.T, admin *client.Client, group string, port int) {
+// registerAPIService creates an APIService that routes the group to a local port.
+func registerAPIService(t *testing.T, admin *client.Client, group string, port int) {
 	t.Helper()
 	for path, object := range map[string]string{
 		"/api/v1/namespaces/default/services": fmt.Sprintf(
@@ -49,16 +49,16 @@ func register(t *testing.T, admin *client.Client, group string, port int) {
 			`{"metadata":{"name":"v1.%[1]s"},"spec":{"group":"%[1]s","version":"v1","groupPriorityMinimum":1000,"versionPriority":10,
 			"insecureSkipTLSVerify":true,"service":{"namespace":"default","name":"extension","port":%[2]d}}}`, group, port),
 	} {
-		if answer, err := admin.Write(t.Context(), http.MethodPost, path, []byte(object)); err != nil {
-			t.Fatalf("%v: %s", err, client.Excerpt(answer.Body))
+		if response, err := admin.Write(t.Context(), http.MethodPost, path, []byte(object)); err != nil {
+			t.Fatalf("%v: %s", err, client.Excerpt(response.Body))
 		}
 	}
 }
 
-// soon sends a GET request with the patience timeout.
-func soon(t *testing.T, c *client.Client, path string) (client.Response, error) {
+// getWithTimeout sends a GET request with the patience timeout.
+func getWithTimeout(t *testing.T, c *client.Client, path string) (client.Response, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	return c.Send(ctx, client.Request{Path: path})
 }
@@ -74,12 +74,12 @@ func TestRL09_ADeadGroupHoldsUpNobody(t *testing.T) {
 	t.Cleanup(plane.Close)
 	upstream := plane.Upstream(cluster.AdminToken, "groups")
 	t.Cleanup(upstream.Close)
-	register(t, upstream, group, silent(t))
+	registerAPIService(t, upstream, group, startUnresponsiveServer(t))
 	things := "/apis/" + group + "/v1/things"
-	wait.Eventually(t, "upstream gives the group up", patience, func() error {
-		answer, err := soon(t, upstream, things)
-		if err == nil && answer.Status != http.StatusServiceUnavailable {
-			err = fmt.Errorf("%d", answer.Status)
+	wait.Eventually(t, "upstream gives the group up", waitTimeout, func() error {
+		response, err := getWithTimeout(t, upstream, things)
+		if err == nil && response.Status != http.StatusServiceUnavailable {
+			err = fmt.Errorf("%d", response.Status)
 		}
 		return err
 	})
@@ -93,21 +93,21 @@ func TestRL09_ADeadGroupHoldsUpNobody(t *testing.T) {
 		things, things + "?watch=1", things + "?watch=1&resourceVersion=0", things + "/one?resourceVersion=0",
 		"/apis/" + group, "/apis/apps/v1", "/apis", "/api/v1", "/api/v1/configmaps?resourceVersion=0&fieldSelector=metadata.name%3Dnobody",
 	} {
-		theirs, err := soon(t, upstream, path)
+		upstreamResult, err := getWithTimeout(t, upstream, path)
 		if err != nil {
 			t.Fatalf("%s at upstream: %v", path, err)
 		}
 		// Send it twice, because the second list of a resource starts its mirror.
 		for range 2 {
-			ours, err := soon(t, weir, path)
+			weirResult, err := getWithTimeout(t, weir, path)
 			if err != nil {
 				t.Errorf("%s: %v", path, err)
-			} else if ours.Status != theirs.Status {
-				t.Errorf("%s: %d %s, upstream %d %s", path, ours.Status, client.Excerpt(ours.Body), theirs.Status, client.Excerpt(theirs.Body))
+			} else if weirResult.Status != upstreamResult.Status {
+				t.Errorf("%s: %d %s, upstream %d %s", path, weirResult.Status, client.Excerpt(weirResult.Body), upstreamResult.Status, client.Excerpt(upstreamResult.Body))
 			}
 		}
 	}
-	list, err := soon(t, weir, "/api/v1/configmaps?resourceVersion=0")
+	list, err := getWithTimeout(t, weir, "/api/v1/configmaps?resourceVersion=0")
 	if err != nil || !plane.Weir.Plain && !client.FromMirror(list.Header) {
 		t.Errorf("config maps: %v, by %q", err, list.Header.Get(client.AnsweredByHeader))
 	}

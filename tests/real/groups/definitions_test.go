@@ -27,11 +27,11 @@ import (
 )
 
 const (
-	definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
-	first       = "/apis/life.weir.test/v1"
-	second      = "/apis/life.weir.test/v2"
-	here        = "/namespaces/default/lamps"
-	tables      = "application/json;as=Table;v=v1;g=meta.k8s.io"
+	definitions  = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+	lampsV1      = "/apis/life.weir.test/v1"
+	lampsV2      = "/apis/life.weir.test/v2"
+	defaultLamps = "/namespaces/default/lamps"
+	tables       = "application/json;as=Table;v=v1;g=meta.k8s.io"
 )
 
 // definition holds the mutable parts of the Lamp CRD. All versions have the same schema.
@@ -60,18 +60,18 @@ func (d definition) String() string {
 		"names":{"plural":"lamps","singular":"lamp","kind":"Lamp","listKind":"LampList"},"versions":[%s]}}`, d.scope, strings.Join(versions, ","))
 }
 
-// watched is a watch that is reopened when it ends.
-type watched struct {
+// retryWatcher is a watch that is reopened when it ends.
+type retryWatcher struct {
 	client *client.Client
 	path   string
 	stream *client.Stream
 }
 
 // watch opens a watch, retrying while upstream initializes the cache for a new version.
-func watch(t *testing.T, c *client.Client, path string) *watched {
+func watch(t *testing.T, c *client.Client, path string) *retryWatcher {
 	t.Helper()
-	w := &watched{client: c, path: path}
-	wait.Eventually(t, path+" is watched", patience, func() (err error) {
+	w := &retryWatcher{client: c, path: path}
+	wait.Eventually(t, path+" is watched", waitTimeout, func() (err error) {
 		w.stream, err = c.Watch(t.Context(), path+"?watch=1&resourceVersion=0")
 		return err
 	})
@@ -79,10 +79,10 @@ func watch(t *testing.T, c *client.Client, path string) *watched {
 	return w
 }
 
-// hears waits for an event about the named object. If the watch ends instead, it reopens it and returns.
-func (w *watched) hears(t *testing.T, name string) {
+// awaitEvent waits for an event about the named object. If the watch ends instead, it reopens it and returns.
+func (w *retryWatcher) awaitEvent(t *testing.T, name string) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; {
+	for deadline := time.Now().Add(waitTimeout); ; {
 		event, err := w.stream.Next(time.Until(deadline))
 		if errors.Is(err, io.EOF) || event.Type == "ERROR" {
 			*w = *watch(t, w.client, w.path)
@@ -97,15 +97,15 @@ func (w *watched) hears(t *testing.T, name string) {
 	}
 }
 
-// alike polls both servers until upstream's response contains holds and weir's response equals it.
-func (p pair) alike(t *testing.T, path, holds string) {
+// awaitSameResponse polls both servers until upstream's response contains holds and weir's response equals it.
+func (p clientPair) awaitSameResponse(t *testing.T, path, substring string) {
 	t.Helper()
-	wait.Eventually(t, path+" is as at upstream", patience, func() error {
-		want, err := soon(t, p.upstream, path)
-		if err != nil || !bytes.Contains(want.Body, []byte(holds)) {
+	wait.Eventually(t, path+" is as at upstream", waitTimeout, func() error {
+		want, err := getWithTimeout(t, p.upstream, path)
+		if err != nil || !bytes.Contains(want.Body, []byte(substring)) {
 			return fmt.Errorf("upstream: %v %d %s", err, want.Status, client.Excerpt(want.Body))
 		}
-		got, err := soon(t, p.weir, path)
+		got, err := getWithTimeout(t, p.weir, path)
 		kind := want.Header.Get("Content-Type")
 		if g, w := compare.MaskList(kind, got.Body), compare.MaskList(kind, want.Body); got.Status != want.Status || !bytes.Equal(g, w) {
 			return fmt.Errorf("%v %d %s\nupstream %d %s", err, got.Status, g, want.Status, w)
@@ -115,18 +115,18 @@ func (p pair) alike(t *testing.T, path, holds string) {
 }
 
 // create creates a Lamp, retrying until upstream accepts it.
-func (p pair) create(t *testing.T, path, name, color string) {
+func (p clientPair) create(t *testing.T, path, name, color string) {
 	t.Helper()
 	lamp := fmt.Sprintf(`{"kind":"Lamp","apiVersion":%q,"metadata":{"name":%q},"spec":{"color":%q,"place":"hall"}}`,
 		strings.Join(strings.Split(path, "/")[2:4], "/"), name, color)
-	wait.Eventually(t, "upstream takes "+lamp, patience, func() error {
+	wait.Eventually(t, "upstream takes "+lamp, waitTimeout, func() error {
 		_, err := p.upstream.Write(t.Context(), http.MethodPost, path, []byte(lamp))
 		return err
 	})
 }
 
-// inform starts an informer and returns a function that waits until its store matches upstream.
-func (p pair) inform(t *testing.T) (holdsAll func()) {
+// startInformer starts an informer and returns a function that waits until its store matches upstream.
+func (p clientPair) startInformer(t *testing.T) (awaitSynced func()) {
 	t.Helper()
 	endpoint := p.weir.Endpoint
 	config := &rest.Config{Host: endpoint.URL, BearerToken: cluster.AdminToken, TLSClientConfig: rest.TLSClientConfig{CAData: endpoint.CA}}
@@ -142,21 +142,21 @@ func (p pair) inform(t *testing.T) (holdsAll func()) {
 	return func() {
 		t.Helper()
 		// After repeated failures an informer backs off for up to 30 s.
-		wait.Eventually(t, "the informer holds what upstream has", 3*patience, func() error {
+		wait.Eventually(t, "the informer holds what upstream has", 3*waitTimeout, func() error {
 			list := &unstructured.UnstructuredList{}
-			if err := list.UnmarshalJSON(p.upstream.Get(t, first+"/lamps").Body); err != nil {
+			if err := list.UnmarshalJSON(p.upstream.Get(t, lampsV1+"/lamps").Body); err != nil {
 				return err
 			}
-			var wanted, held []string
+			var wanted, state []string
 			for _, item := range list.Items {
 				wanted = append(wanted, identified(&item))
 			}
 			for _, object := range informer.GetStore().List() {
-				held = append(held, identified(object.(*unstructured.Unstructured)))
+				state = append(state, identified(object.(*unstructured.Unstructured)))
 			}
-			slices.Sort(held)
-			if slices.Sort(wanted); !slices.Equal(held, wanted) {
-				return fmt.Errorf("%v, not %v", held, wanted)
+			slices.Sort(state)
+			if slices.Sort(wanted); !slices.Equal(state, wanted) {
+				return fmt.Errorf("%v, not %v", state, wanted)
 			}
 			return nil
 		})
@@ -167,59 +167,59 @@ func (p pair) inform(t *testing.T) (holdsAll func()) {
 // recreates it with another scope. Watches and an informer run throughout.
 func TestRL01_RL02_ACustomKindLives(t *testing.T) {
 	t.Parallel()
-	p := both(t)
-	asTables := pair{p.upstream.WithAccept(tables), p.weir.WithAccept(tables)}
+	p := newClientPair(t)
+	asTables := clientPair{p.upstream.WithAccept(tables), p.weir.WithAccept(tables)}
 	now := definition{scope: "Namespaced", versions: []string{"v1"}, stored: "v1", field: ".spec.color", column: "Place"}
 	write(t, p.upstream, http.MethodPost, definitions, now.String())
-	p.create(t, first+here, "one", "red")
-	p.create(t, first+here, "two", "blue")
-	p.mirrored(t, first+"/lamps")
-	watches := []*watched{watch(t, p.weir, first+here), watch(t, asTables.weir, first+"/lamps")}
-	holdsAll := p.inform(t)
+	p.create(t, lampsV1+defaultLamps, "one", "red")
+	p.create(t, lampsV1+defaultLamps, "two", "blue")
+	p.awaitMirrored(t, lampsV1+"/lamps")
+	watches := []*retryWatcher{watch(t, p.weir, lampsV1+defaultLamps), watch(t, asTables.weir, lampsV1+"/lamps")}
+	awaitSynced := p.startInformer(t)
 
 	// change applies the current definition and creates a Lamp, which every watch and list must reflect.
 	change := func(name string) {
 		t.Helper()
 		write(t, p.upstream, http.MethodPatch, definitions+"/lamps.life.weir.test", now.String())
-		p.create(t, second+here, name, "red")
+		p.create(t, lampsV2+defaultLamps, name, "red")
 		for _, watch := range watches {
-			watch.hears(t, name)
+			watch.awaitEvent(t, name)
 		}
-		for _, path := range []string{first + "/lamps", second + "/lamps", second + here} {
-			p.alike(t, path+"?resourceVersion=0", name)
-			p.alike(t, path, name)
+		for _, path := range []string{lampsV1 + "/lamps", lampsV2 + "/lamps", lampsV2 + defaultLamps} {
+			p.awaitSameResponse(t, path+"?resourceVersion=0", name)
+			p.awaitSameResponse(t, path, name)
 		}
-		holdsAll()
+		awaitSynced()
 	}
 	now.versions = []string{"v1", "v2"}
 	change("versioned")
-	p.mirrored(t, second+"/lamps")
-	watches = append(watches, watch(t, p.weir, second+"/lamps"))
+	p.awaitMirrored(t, lampsV2+"/lamps")
+	watches = append(watches, watch(t, p.weir, lampsV2+"/lamps"))
 	now.stored = "v2"
 	change("stored")
 	now.glow = "warm"
 	change("glowing")
-	p.alike(t, first+here+"?resourceVersion=0&fieldSelector=spec.color%3Dblue", `"warm"`)
+	p.awaitSameResponse(t, lampsV1+defaultLamps+"?resourceVersion=0&fieldSelector=spec.color%3Dblue", `"warm"`)
 	now.column, now.field = "Room", ".spec.place"
 	change("selected")
-	p.alike(t, first+"/lamps?resourceVersion=0&fieldSelector=spec.color%3Dblue", "BadRequest")
-	p.alike(t, first+"/lamps?resourceVersion=0&fieldSelector=spec.place%3Dhall", "two")
-	asTables.alike(t, first+"/lamps?resourceVersion=0", `"Room"`)
+	p.awaitSameResponse(t, lampsV1+"/lamps?resourceVersion=0&fieldSelector=spec.color%3Dblue", "BadRequest")
+	p.awaitSameResponse(t, lampsV1+"/lamps?resourceVersion=0&fieldSelector=spec.place%3Dhall", "two")
+	asTables.awaitSameResponse(t, lampsV1+"/lamps?resourceVersion=0", `"Room"`)
 
 	write(t, p.upstream, http.MethodDelete, definitions+"/lamps.life.weir.test", "")
 	for _, watch := range watches {
-		if events, err := watch.stream.ReadAll(patience); err != nil {
+		if events, err := watch.stream.ReadAll(waitTimeout); err != nil {
 			t.Errorf("%s does not end: %v after %d events", watch.path, err, len(events))
 		}
 	}
 	for _, query := range []string{"", "?resourceVersion=0", "?watch=1&resourceVersion=0"} {
-		p.alike(t, first+"/lamps"+query, "404 page not found")
+		p.awaitSameResponse(t, lampsV1+"/lamps"+query, "404 page not found")
 	}
 	now.scope = "Cluster"
 	write(t, p.upstream, http.MethodPost, definitions, now.String())
-	p.create(t, first+"/lamps", "anew", "red")
-	p.mirrored(t, first+"/lamps")
-	p.alike(t, second+"/lamps?resourceVersion=0&fieldSelector=spec.place%3Dhall", "anew")
-	p.alike(t, first+here+"?resourceVersion=0", "404 page not found")
-	holdsAll()
+	p.create(t, lampsV1+"/lamps", "anew", "red")
+	p.awaitMirrored(t, lampsV1+"/lamps")
+	p.awaitSameResponse(t, lampsV2+"/lamps?resourceVersion=0&fieldSelector=spec.place%3Dhall", "anew")
+	p.awaitSameResponse(t, lampsV1+defaultLamps+"?resourceVersion=0", "404 page not found")
+	awaitSynced()
 }

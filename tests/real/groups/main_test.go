@@ -27,31 +27,31 @@ func start(ctx context.Context) (*cluster.Cluster, error) {
 	return shared, err
 }
 
-// pair holds clients for upstream and for weir.
-type pair struct{ upstream, weir *client.Client }
+// clientPair holds clients for upstream and for weir.
+type clientPair struct{ upstream, weir *client.Client }
 
-func both(t *testing.T) pair {
-	p := pair{shared.Upstream(cluster.AdminToken, "groups"), client.New(shared.Weir.Endpoint(0), cluster.AdminToken, "groups")}
+func newClientPair(t *testing.T) clientPair {
+	p := clientPair{shared.Upstream(cluster.AdminToken, "groups"), client.New(shared.Weir.Endpoint(0), cluster.AdminToken, "groups")}
 	t.Cleanup(p.upstream.Close)
 	t.Cleanup(p.weir.Close)
 	return p
 }
 
 // isMirrored reports whether a mirror served the response. It is always true in plain mode.
-func isMirrored(answer client.Response) bool {
-	return shared.Weir.Plain || client.FromMirror(answer.Header)
+func isMirrored(response client.Response) bool {
+	return shared.Weir.Plain || client.FromMirror(response.Header)
 }
 
-// mirrored starts a mirror with a watch and waits until it serves a list.
-func (p pair) mirrored(t *testing.T, path string) {
+// awaitMirrored starts a mirror with a watch and waits until it serves a list.
+func (p clientPair) awaitMirrored(t *testing.T, path string) {
 	t.Helper()
-	wait.Eventually(t, path+" is mirrored", patience, func() error {
+	wait.Eventually(t, path+" is mirrored", waitTimeout, func() error {
 		if stream, err := p.weir.Watch(t.Context(), path+"?watch=1&resourceVersion=0"); err == nil {
 			stream.Close()
 		}
-		answer, err := soon(t, p.weir, path+"?resourceVersion=0")
-		if err == nil && !isMirrored(answer) {
-			err = fmt.Errorf("%d by %q", answer.Status, answer.Header.Get(client.AnsweredByHeader))
+		response, err := getWithTimeout(t, p.weir, path+"?resourceVersion=0")
+		if err == nil && !isMirrored(response) {
+			err = fmt.Errorf("%d by %q", response.Status, response.Header.Get(client.AnsweredByHeader))
 		}
 		return err
 	})

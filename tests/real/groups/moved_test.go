@@ -23,21 +23,21 @@ const (
 	apiService  = "/apis/apiregistration.k8s.io/v1/apiservices/v1." + movedGroup
 )
 
-const definitionOfThings = `{"metadata":{"name":"things.moved.weir.test"},"spec":{"group":"moved.weir.test","scope":"Cluster",
+const thingsCRD = `{"metadata":{"name":"things.moved.weir.test"},"spec":{"group":"moved.weir.test","scope":"Cluster",
 	"names":{"plural":"things","singular":"thing","kind":"Thing","listKind":"ThingList"},
 	"versions":[{"name":"v1","served":true,"storage":true,"schema":{"openAPIV3Schema":{"type":"object"}}}]}}`
 
-// extension starts an aggregated API server for the group, with its own object and revision.
-func extension(t *testing.T) (server *httptest.Server, port int) {
+// startAggregatedServer starts an aggregated API server for the group, with its own object and revision.
+func startAggregatedServer(t *testing.T) (server *httptest.Server, port int) {
 	t.Helper()
-	answers := map[string]string{
+	responses := map[string]string{
 		"/apis/" + movedGroup + "/v1": `{"kind":"APIResourceList","apiVersion":"v1","groupVersion":"moved.weir.test/v1","resources":[
 			{"name":"things","singularName":"thing","namespaced":false,"kind":"Thing","verbs":["get","list","watch"]}]}`,
 		movedThings: `{"kind":"ThingList","apiVersion":"moved.weir.test/v1","metadata":{"resourceVersion":"7"},"items":[
 			{"kind":"Thing","apiVersion":"moved.weir.test/v1","metadata":{"name":"theirs","uid":"u","resourceVersion":"5"}}]}`,
 	}
 	server = httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		body, isKnown := answers[r.URL.Path]
+		body, isKnown := responses[r.URL.Path]
 		if !isKnown || r.URL.Query().Has("watch") {
 			http.NotFound(w, r)
 			return
@@ -64,16 +64,16 @@ func write(t *testing.T, admin *client.Client, method, path, body string) {
 	}
 }
 
-// until lists things until the response has the status and contains holds.
-func until(t *testing.T, what string, c *client.Client, status int, holds string) client.Response {
+// pollUntil lists things until the response has the status and contains holds.
+func pollUntil(t *testing.T, description string, c *client.Client, status int, substring string) client.Response {
 	t.Helper()
 	var last client.Response
-	wait.Eventually(t, what, patience, func() error {
-		answer, err := soon(t, c, movedThings+"?resourceVersion=0")
-		if err == nil && (answer.Status != status || !bytes.Contains(answer.Body, []byte(holds))) {
-			err = fmt.Errorf("%d %s", answer.Status, client.Excerpt(answer.Body))
+	wait.Eventually(t, description, waitTimeout, func() error {
+		response, err := getWithTimeout(t, c, movedThings+"?resourceVersion=0")
+		if err == nil && (response.Status != status || !bytes.Contains(response.Body, []byte(substring))) {
+			err = fmt.Errorf("%d %s", response.Status, client.Excerpt(response.Body))
 		}
-		last = answer
+		last = response
 		return err
 	})
 	return last
@@ -90,8 +90,8 @@ func TestRL05_AGroupMovesBetweenServers(t *testing.T) {
 	t.Cleanup(plane.Close)
 	upstream := plane.Upstream(cluster.AdminToken, "groups")
 	t.Cleanup(upstream.Close)
-	write(t, upstream, http.MethodPost, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definitionOfThings)
-	until(t, "upstream serves things", upstream, http.StatusOK, `"items"`)
+	write(t, upstream, http.MethodPost, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", thingsCRD)
+	pollUntil(t, "upstream serves things", upstream, http.StatusOK, `"items"`)
 	write(t, upstream, http.MethodPost, movedThings, `{"apiVersion":"moved.weir.test/v1","kind":"Thing","metadata":{"name":"ours"}}`)
 	plane.Weir, err = plane.StartTopology(t.Context(), "weir", cluster.Topology{}, []string{"configmaps", "things." + movedGroup})
 	if err != nil {
@@ -99,42 +99,42 @@ func TestRL05_AGroupMovesBetweenServers(t *testing.T) {
 	}
 	weir := client.New(plane.Weir.Endpoint(0), cluster.AdminToken, "groups")
 	t.Cleanup(weir.Close)
-	list := until(t, "weir serves things", weir, http.StatusOK, `"ours"`)
+	list := pollUntil(t, "weir serves things", weir, http.StatusOK, `"ours"`)
 	if !plane.Weir.Plain && !client.FromMirror(list.Header) {
 		t.Fatalf("things: by %q", list.Header.Get(client.AnsweredByHeader))
 	}
 	watch := weir.MustWatch(t, movedThings+"?watch=1&resourceVersion=0")
-	watch.Must(t, patience)
+	watch.Must(t, waitTimeout)
 
-	server, port := extension(t)
+	server, port := startAggregatedServer(t)
 	write(t, upstream, http.MethodPost, "/api/v1/namespaces/default/services", fmt.Sprintf(
 		`{"metadata":{"name":"extension"},"spec":{"type":"ExternalName","externalName":"localhost","ports":[{"port":%d}]}}`, port))
 	write(t, upstream, http.MethodPatch, apiService, fmt.Sprintf(`{"metadata":{"labels":{"kube-aggregator.kubernetes.io/automanaged":null}},
 		"spec":{"insecureSkipTLSVerify":true,"service":{"namespace":"default","name":"extension","port":%d}}}`, port))
-	until(t, "upstream asks the other server", upstream, http.StatusOK, `"theirs"`)
-	until(t, "weir gives what the other server has", weir, http.StatusOK, `"theirs"`)
+	pollUntil(t, "upstream asks the other server", upstream, http.StatusOK, `"theirs"`)
+	pollUntil(t, "weir gives what the other server has", weir, http.StatusOK, `"theirs"`)
 	for _, query := range []string{"", "?resourceVersion=0", "?limit=1"} {
-		ours, theirs := weir.Get(t, movedThings+query), upstream.Get(t, movedThings+query)
-		if !bytes.Equal(ours.Body, theirs.Body) || client.FromMirror(ours.Header) {
-			t.Errorf("things%s: by %q\n%s\nupstream\n%s", query, ours.Header.Get(client.AnsweredByHeader), ours.Body, theirs.Body)
+		weirResult, upstreamResult := weir.Get(t, movedThings+query), upstream.Get(t, movedThings+query)
+		if !bytes.Equal(weirResult.Body, upstreamResult.Body) || client.FromMirror(weirResult.Header) {
+			t.Errorf("things%s: by %q\n%s\nupstream\n%s", query, weirResult.Header.Get(client.AnsweredByHeader), weirResult.Body, upstreamResult.Body)
 		}
 	}
 	if !plane.Weir.Plain { // upstream leaves the watch open but idle
-		if events, err := watch.ReadAll(patience); err != nil || len(events) > 1 {
+		if events, err := watch.ReadAll(waitTimeout); err != nil || len(events) > 1 {
 			t.Errorf("the watch: %v after %v", err, events)
 		}
 	}
 
 	server.Close()
-	until(t, "upstream misses the other server", upstream, http.StatusServiceUnavailable, "")
-	until(t, "weir misses the other server", weir, http.StatusServiceUnavailable, "")
-	if answer, err := soon(t, weir, "/api/v1/configmaps?resourceVersion=0"); err != nil || !plane.Weir.Plain && !client.FromMirror(answer.Header) {
-		t.Errorf("config maps: %v, by %q", err, answer.Header.Get(client.AnsweredByHeader))
+	pollUntil(t, "upstream misses the other server", upstream, http.StatusServiceUnavailable, "")
+	pollUntil(t, "weir misses the other server", weir, http.StatusServiceUnavailable, "")
+	if response, err := getWithTimeout(t, weir, "/api/v1/configmaps?resourceVersion=0"); err != nil || !plane.Weir.Plain && !client.FromMirror(response.Header) {
+		t.Errorf("config maps: %v, by %q", err, response.Header.Get(client.AnsweredByHeader))
 	}
 
 	write(t, upstream, http.MethodDelete, apiService, "")
-	until(t, "upstream has its things again", upstream, http.StatusOK, `"ours"`)
-	until(t, "weir has upstream's things again", weir, http.StatusOK, `"ours"`)
+	pollUntil(t, "upstream has its things again", upstream, http.StatusOK, `"ours"`)
+	pollUntil(t, "weir has upstream's things again", weir, http.StatusOK, `"ours"`)
 	write(t, upstream, http.MethodPost, movedThings, `{"apiVersion":"moved.weir.test/v1","kind":"Thing","metadata":{"name":"later"}}`)
-	until(t, "weir goes on with them", weir, http.StatusOK, `"later"`)
+	pollUntil(t, "weir goes on with them", weir, http.StatusOK, `"later"`)
 }

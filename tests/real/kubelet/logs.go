@@ -47,7 +47,7 @@ func (l *Log) change(change func()) {
 
 // follow streams the log to a writer until the container exits or the client disconnects. Unless goesOn is
 // set, it stops at the current end of the log.
-func (l *Log) follow(ctx context.Context, to io.Writer, flush func(), goesOn bool) {
+func (l *Log) follow(ctx context.Context, to io.Writer, flush func(), follow bool) {
 	l.change(func() { l.followers++ })
 	defer l.change(func() { l.followers-- })
 	at := 0
@@ -66,7 +66,7 @@ func (l *Log) follow(ctx context.Context, to io.Writer, flush func(), goesOn boo
 			flush()
 			continue
 		}
-		if ended || !goesOn {
+		if ended || !follow {
 			return
 		}
 		select {

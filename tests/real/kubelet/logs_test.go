@@ -21,8 +21,8 @@ import (
 // must exit when the container does.
 func TestUG06_FollowedLogs(t *testing.T) {
 	k := kubectlWith(t, nil)
-	name, _ := pod(t)
-	log := backend.Log(space, name)
+	name, _ := createPod(t)
+	log := backend.Log(podNamespace, name)
 	command := k.command(t.Context(), "logs", "-f", name)
 	out, err := command.StdoutPipe()
 	if err != nil {
@@ -46,7 +46,7 @@ func TestUG06_FollowedLogs(t *testing.T) {
 			if got != want {
 				t.Fatalf("got %q, want %q", got, want)
 			}
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			t.Fatalf("line %d did not come before the next was written", i)
 		}
 	}
@@ -64,24 +64,24 @@ func TestUG06_FollowedLogs(t *testing.T) {
 func TestUG06_AReaderWhoLeavesIsGoneUpstream(t *testing.T) {
 	const limit, tries = time.Second, 3
 	for _, last := range []string{"half a line", "a line\n"} {
-		quickest := patience
+		fastest := waitTimeout
 		for range tries {
-			quickest = min(quickest, leaves(t, last))
+			fastest = min(fastest, measureDisconnect(t, last))
 		}
-		if quickest > limit {
-			t.Errorf("behind %q the follower is left for %s at best", last, quickest)
+		if fastest > limit {
+			t.Errorf("behind %q the follower is left for %s at best", last, fastest)
 		}
 	}
 }
 
-// leaves follows a log until last arrives, disconnects, and returns how long the kubelet took to notice.
-func leaves(t *testing.T, last string) time.Duration {
+// measureDisconnect follows a log until last arrives, disconnects, and returns how long the kubelet took to notice.
+func measureDisconnect(t *testing.T, last string) time.Duration {
 	t.Helper()
-	name, path := pod(t)
-	log := backend.Log(space, name)
+	name, path := createPod(t)
+	log := backend.Log(podNamespace, name)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	response, err := caller(t).Open(ctx, client.Request{Path: path + "/log?follow=true"})
+	response, err := weirClient(t).Open(ctx, client.Request{Path: path + "/log?follow=true"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func leaves(t *testing.T, last string) time.Duration {
 	}
 	since := time.Now()
 	cancel()
-	wait.Eventually(t, fmt.Sprintf("no follower is left behind %q", last), patience, func() error {
+	wait.Eventually(t, fmt.Sprintf("no follower is left behind %q", last), waitTimeout, func() error {
 		if n := log.Followers(); n != 0 {
 			return fmt.Errorf("%d are left", n)
 		}
@@ -106,16 +106,16 @@ func leaves(t *testing.T, last string) time.Duration {
 // TestUG06_OptionsOfLogsArriveAsTheyAre compares the kubelet's request and the response with and without
 // weir.
 func TestUG06_OptionsOfLogsArriveAsTheyAre(t *testing.T) {
-	name, path := pod(t)
-	backend.Log(space, name).Write(strings.Repeat("all of this could be packed\n", 10_000))
-	weir, upstream := caller(t), direct(t)
+	name, path := createPod(t)
+	backend.Log(podNamespace, name).Write(strings.Repeat("all of this could be packed\n", 10_000))
+	weir, upstream := weirClient(t), upstreamClient(t)
 	for _, query := range []string{"", "?limitBytes=10&tailLines=3", "?previous=true&timestamps=true", "?sinceSeconds=5&container=main"} {
 		header := http.Header{"Accept-Encoding": {"gzip"}, "Accept": {"*/*"}}
-		var answers []client.Response
+		var responses []client.Response
 		var asked []string
 		for _, c := range []*client.Client{weir, upstream} {
 			before := len(backend.Requests())
-			answers = append(answers, c.Must(t, client.Request{Path: path + "/log" + query, Header: header}))
+			responses = append(responses, c.Must(t, client.Request{Path: path + "/log" + query, Header: header}))
 			for _, request := range backend.Requests()[before:] {
 				asked = append(asked, request.URI)
 			}
@@ -124,12 +124,12 @@ func TestUG06_OptionsOfLogsArriveAsTheyAre(t *testing.T) {
 			t.Errorf("log%s: the kubelet was asked %q", query, asked)
 		}
 		for _, name := range []string{"Content-Type", "Content-Encoding"} {
-			if got, want := answers[0].Header.Values(name), answers[1].Header.Values(name); fmt.Sprint(got) != fmt.Sprint(want) {
+			if got, want := responses[0].Header.Values(name), responses[1].Header.Values(name); fmt.Sprint(got) != fmt.Sprint(want) {
 				t.Errorf("log%s: %s is %q, want %q", query, name, got, want)
 			}
 		}
-		if answers[0].Status != answers[1].Status || string(answers[0].Body) != string(answers[1].Body) {
-			t.Errorf("log%s: %d and %d bytes, want %d and %d", query, answers[0].Status, len(answers[0].Body), answers[1].Status, len(answers[1].Body))
+		if responses[0].Status != responses[1].Status || string(responses[0].Body) != string(responses[1].Body) {
+			t.Errorf("log%s: %d and %d bytes, want %d and %d", query, responses[0].Status, len(responses[0].Body), responses[1].Status, len(responses[1].Body))
 		}
 	}
 }
@@ -138,28 +138,28 @@ func TestUG06_OptionsOfLogsArriveAsTheyAre(t *testing.T) {
 // its own connection, have stopped reading.
 func TestUG07_StalledReadersHoldUpNoWrite(t *testing.T) {
 	const readers = 100
-	name, path := pod(t)
-	log := backend.Log(space, name)
+	name, path := createPod(t)
+	log := backend.Log(podNamespace, name)
 	log.Flood([]byte(strings.Repeat("a line that nobody reads\n", 2_000)))
 	for range readers {
 		stall(t, path+"/log?follow=true")
 	}
-	wait.Eventually(t, "all readers are connected", patience, func() error {
+	wait.Eventually(t, "all readers are connected", waitTimeout, func() error {
 		if n := log.Followers(); n != readers {
 			return fmt.Errorf("%d are", n)
 		}
 		return nil
 	})
-	c := caller(t)
+	c := weirClient(t)
 	for i := range 30 {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		one := fmt.Sprintf("beside-%s-%d", name, i)
 		body := fmt.Appendf(nil, `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":%q}}`, one)
-		_, err := c.Write(ctx, http.MethodPost, "/api/v1/namespaces/"+space+"/configmaps", body)
-		answer, read := c.Send(ctx, client.Request{Path: "/api/v1/namespaces/" + space + "/configmaps/" + one})
+		_, err := c.Write(ctx, http.MethodPost, "/api/v1/namespaces/"+podNamespace+"/configmaps", body)
+		response, read := c.Send(ctx, client.Request{Path: "/api/v1/namespaces/" + podNamespace + "/configmaps/" + one})
 		cancel()
-		if err != nil || read != nil || answer.Status != http.StatusOK {
-			t.Fatalf("object %d beside %d stalled readers: %v; read: %d %v", i, readers, err, answer.Status, read)
+		if err != nil || read != nil || response.Status != http.StatusOK {
+			t.Fatalf("object %d beside %d stalled readers: %v; read: %d %v", i, readers, err, response.Status, read)
 		}
 	}
 	if n := log.Followers(); n != readers {

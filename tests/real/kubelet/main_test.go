@@ -29,14 +29,14 @@ var (
 	// backend is the kubelet of its one node.
 	backend *Kubelet
 
-	serial atomic.Int64
+	nextID atomic.Int64
 )
 
 const (
-	node  = "backend"
-	space = "default"
-	// patience is a generous timeout for any single step.
-	patience = 30 * time.Second
+	node         = "backend"
+	podNamespace = "default"
+	// waitTimeout is a generous timeout for any single step.
+	waitTimeout = 30 * time.Second
 )
 
 func TestMain(m *testing.M) {
@@ -64,26 +64,26 @@ func run(m *testing.M) int {
 	return m.Run()
 }
 
-// caller returns an admin client of weir.
-func caller(t testing.TB) *client.Client {
-	c := client.New(plane.Weir.Endpoint(0), cluster.AdminToken, fmt.Sprintf("kubelet-suite-%d/%s", serial.Add(1), t.Name()))
+// weirClient returns an admin client of weir.
+func weirClient(t testing.TB) *client.Client {
+	c := client.New(plane.Weir.Endpoint(0), cluster.AdminToken, fmt.Sprintf("kubelet-suite-%d/%s", nextID.Add(1), t.Name()))
 	t.Cleanup(c.Close)
 	return c
 }
 
-// direct returns a client that bypasses weir.
-func direct(t testing.TB) *client.Client {
-	c := plane.Upstream(cluster.AdminToken, fmt.Sprintf("kubelet-suite-direct-%d/%s", serial.Add(1), t.Name()))
+// upstreamClient returns a client that bypasses weir.
+func upstreamClient(t testing.TB) *client.Client {
+	c := plane.Upstream(cluster.AdminToken, fmt.Sprintf("kubelet-suite-direct-%d/%s", nextID.Add(1), t.Name()))
 	t.Cleanup(c.Close)
 	return c
 }
 
-// pod makes a pod that runs on the node and returns its name and its path.
-func pod(t testing.TB) (name, path string) {
+// createPod makes a pod that runs on the node and returns its name and its path.
+func createPod(t testing.TB) (name, path string) {
 	t.Helper()
-	admin := direct(t)
-	name = fmt.Sprintf("p%d", serial.Add(1))
-	const all = "/api/v1/namespaces/" + space + "/pods"
+	admin := upstreamClient(t)
+	name = fmt.Sprintf("p%d", nextID.Add(1))
+	const all = "/api/v1/namespaces/" + podNamespace + "/pods"
 	body := fmt.Sprintf(`{"apiVersion":"v1","kind":"Pod","metadata":{"name":%q},"spec":{"nodeName":%q,"containers":[{"name":"main","image":"none","stdin":true}]}}`, name, node)
 	if _, err := admin.Write(t.Context(), http.MethodPost, all, []byte(body)); err != nil {
 		t.Fatal(err)
@@ -113,17 +113,17 @@ var transports = []struct {
 
 func kubectlWith(t testing.TB, env []string) kubectl {
 	t.Helper()
-	path, err := plane.WriteKubeconfig(fmt.Sprintf("kubectl-%d", serial.Add(1)), plane.Weir.Endpoint(0), cluster.AdminToken)
+	path, err := plane.WriteKubeconfig(fmt.Sprintf("kubectl-%d", nextID.Add(1)), plane.Weir.Endpoint(0), cluster.AdminToken)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return kubectl{t, path, env}
 }
 
-// kubectlShowing returns a kubectl that authenticates with a client certificate.
-func kubectlShowing(t testing.TB, env []string, shown cluster.ClientCertificate) kubectl {
+// kubectlWithCertificate returns a kubectl that authenticates with a client certificate.
+func kubectlWithCertificate(t testing.TB, env []string, cert cluster.ClientCertificate) kubectl {
 	t.Helper()
-	path, err := plane.WriteCertificateKubeconfig(fmt.Sprintf("kubectl-%d", serial.Add(1)), plane.Weir.Endpoint(0), shown)
+	path, err := plane.WriteCertificateKubeconfig(fmt.Sprintf("kubectl-%d", nextID.Add(1)), plane.Weir.Endpoint(0), cert)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -131,17 +131,17 @@ func kubectlShowing(t testing.TB, env []string, shown cluster.ClientCertificate)
 }
 
 // command returns a kubectl command for the caller to run.
-func (k kubectl) command(ctx context.Context, words ...string) *exec.Cmd {
-	command := plane.Kubectl(ctx, k.kubeconfig, append([]string{"-n", space}, words...)...)
+func (k kubectl) command(ctx context.Context, args ...string) *exec.Cmd {
+	command := plane.Kubectl(ctx, k.kubeconfig, append([]string{"-n", podNamespace}, args...)...)
 	command.Env = append(command.Env, k.env...)
 	return command
 }
 
 // run runs kubectl with input on stdin, and returns its stdout, stderr and error.
-func (k kubectl) run(input string, words ...string) (string, string, error) {
-	ctx, cancel := context.WithTimeout(k.t.Context(), 4*patience)
+func (k kubectl) run(input string, args ...string) (string, string, error) {
+	ctx, cancel := context.WithTimeout(k.t.Context(), 4*waitTimeout)
 	defer cancel()
-	command := k.command(ctx, words...)
+	command := k.command(ctx, args...)
 	command.Stdin = strings.NewReader(input)
 	var stdout, stderr bytes.Buffer
 	command.Stdout, command.Stderr = &stdout, &stderr
@@ -150,11 +150,11 @@ func (k kubectl) run(input string, words ...string) (string, string, error) {
 }
 
 // must is like run, but fails the test on error.
-func (k kubectl) must(input string, words ...string) string {
+func (k kubectl) must(input string, args ...string) string {
 	k.t.Helper()
-	out, complaints, err := k.run(input, words...)
+	out, problems, err := k.run(input, args...)
 	if err != nil {
-		k.t.Fatalf("kubectl %s: %v\n%s%s", strings.Join(words, " "), err, out, complaints)
+		k.t.Fatalf("kubectl %s: %v\n%s%s", strings.Join(args, " "), err, out, problems)
 	}
 	return out
 }

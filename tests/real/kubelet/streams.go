@@ -31,23 +31,23 @@ const (
 	pairHeader = "requestID"
 )
 
-// streamsLimit is the timeout for the client to open the streams that its request announced.
-const streamsLimit = 20 * time.Second
+// streamCreationTimeout is the timeout for the client to open the streams that its request announced.
+const streamCreationTimeout = 20 * time.Second
 
-// remote is one exec or attach session, with its streams by type.
-type remote struct {
+// execSession is one exec or attach session, with its streams by type.
+type execSession struct {
 	ctx     context.Context
 	streams map[string]httpstream.Stream
 }
 
 // exec runs a command.
 func (k *Kubelet) exec(w http.ResponseWriter, r *http.Request) {
-	words := r.URL.Query()["command"]
-	if len(words) == 0 {
+	args := r.URL.Query()["command"]
+	if len(args) == 0 {
 		http.Error(w, "no command", http.StatusBadRequest)
 		return
 	}
-	k.serveRemote(w, r, words)
+	k.serveRemote(w, r, args)
 }
 
 // attach attaches to a process that echoes its input.
@@ -55,7 +55,7 @@ func (k *Kubelet) attach(w http.ResponseWriter, r *http.Request) {
 	k.serveRemote(w, r, []string{"cat"})
 }
 
-func (k *Kubelet) serveRemote(w http.ResponseWriter, r *http.Request, words []string) {
+func (k *Kubelet) serveRemote(w http.ResponseWriter, r *http.Request, args []string) {
 	opened, connection := upgrade(w, r, remoteCommand)
 	if connection == nil {
 		return
@@ -67,14 +67,14 @@ func (k *Kubelet) serveRemote(w http.ResponseWriter, r *http.Request, words []st
 		<-connection.CloseChan()
 		cancel()
 	}()
-	execution := remote{ctx, map[string]httpstream.Stream{}}
+	execution := execSession{ctx, map[string]httpstream.Stream{}}
 	wanted := 1 // the error stream
 	for _, parameter := range []string{"input", "output", "error"} {
 		if r.URL.Query().Get(parameter) == "1" {
 			wanted++
 		}
 	}
-	deadline := time.After(streamsLimit)
+	deadline := time.After(streamCreationTimeout)
 	for len(execution.streams) < wanted {
 		select {
 		case stream := <-opened:
@@ -85,12 +85,12 @@ func (k *Kubelet) serveRemote(w http.ResponseWriter, r *http.Request, words []st
 			return
 		}
 	}
-	fmt.Fprint(execution.streams[errorType], status(k.run(execution, words)))
+	fmt.Fprint(execution.streams[errorType], status(k.run(execution, args)))
 }
 
 // run runs a command over the streams of an execution.
-func (k *Kubelet) run(execution remote, words []string) error {
-	command := exec.CommandContext(execution.ctx, words[0], words[1:]...)
+func (k *Kubelet) run(execution execSession, args []string) error {
+	command := exec.CommandContext(execution.ctx, args[0], args[1:]...)
 	command.Dir = k.Dir
 	for _, output := range []struct {
 		to     *io.Writer
@@ -158,12 +158,12 @@ func (k *Kubelet) portForward(w http.ResponseWriter, r *http.Request) {
 }
 
 // forward copies between a data stream and its port, with half-close. It reports a dial error on refusal.
-func forward(stream, refusal httpstream.Stream) {
+func forward(stream, errorStream httpstream.Stream) {
 	defer stream.Close()
-	defer refusal.Close()
+	defer errorStream.Close()
 	connection, err := net.Dial("tcp", net.JoinHostPort("127.0.0.1", stream.Headers().Get(portHeader)))
 	if err != nil {
-		fmt.Fprint(refusal, err)
+		fmt.Fprint(errorStream, err)
 		return
 	}
 	defer connection.Close()

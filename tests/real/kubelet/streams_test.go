@@ -25,18 +25,18 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// upstreamSaw asserts that an apiserver logged the admin's request for a pod subresource with this verb,
+// assertAudited asserts that an apiserver logged the admin's request for a pod subresource with this verb,
 // because kubectl silently falls back from one streaming protocol to the other.
-func upstreamSaw(t *testing.T, verb, path string) {
+func assertAudited(t *testing.T, verb, path string) {
 	t.Helper()
-	upstreamSawOf(t, "admin", verb, path)
+	assertAuditedAs(t, "admin", verb, path)
 }
 
-// upstreamSawOf is like upstreamSaw, for any user.
-func upstreamSawOf(t *testing.T, user, verb, path string) {
+// assertAuditedAs is like upstreamSaw, for any user.
+func assertAuditedAs(t *testing.T, user, verb, path string) {
 	t.Helper()
 	log := audit.NewLog(plane.A, plane.B)
-	wait.Eventually(t, "the audit log has "+verb+" "+path+" of "+user, patience, func() error {
+	wait.Eventually(t, "the audit log has "+verb+" "+path+" of "+user, waitTimeout, func() error {
 		entries, err := log.Select(audit.Filter{Verb: verb, User: user})
 		for _, entry := range entries {
 			if strings.HasPrefix(entry.URI, path+"?") || entry.URI == path {
@@ -53,26 +53,26 @@ func TestUG03_ExecAttachAndPortForward(t *testing.T) {
 	for _, transport := range transports {
 		t.Run(transport.name, func(t *testing.T) {
 			k := kubectlWith(t, transport.env)
-			name, path := pod(t)
+			name, path := createPod(t)
 
 			script := `cat; echo "to stderr" >&2; exit 3`
-			out, complaints, err := k.run("first\nlast", "exec", "-i", name, "--", "sh", "-c", script)
+			out, problems, err := k.run("first\nlast", "exec", "-i", name, "--", "sh", "-c", script)
 			var exit *exec.ExitError
 			if !errors.As(err, &exit) || exit.ExitCode() != 3 {
 				t.Errorf("exec ended with %v, want code 3", err)
 			}
-			if out != "first\nlast" || !strings.Contains(complaints, "to stderr") {
-				t.Errorf("exec printed %q and %q", out, complaints)
+			if out != "first\nlast" || !strings.Contains(problems, "to stderr") {
+				t.Errorf("exec printed %q and %q", out, problems)
 			}
-			upstreamSaw(t, transport.verb, path+"/exec")
+			assertAudited(t, transport.verb, path+"/exec")
 
 			if out := k.must("heard", "attach", "-i", name); !strings.Contains(out, "heard") {
 				t.Errorf("attach printed %q", out)
 			}
-			upstreamSaw(t, transport.verb, path+"/attach")
+			assertAudited(t, transport.verb, path+"/attach")
 
-			forwards(t, k, name)
-			upstreamSaw(t, transport.verb, path+"/portforward")
+			assertPortForward(t, k, name)
+			assertAudited(t, transport.verb, path+"/portforward")
 		})
 	}
 }
@@ -83,25 +83,25 @@ func TestAU13_StreamsOfSomebodyWithACertificate(t *testing.T) {
 	for _, transport := range transports {
 		t.Run(transport.name, func(t *testing.T) {
 			user := "shown-for-" + transport.name
-			k := kubectlShowing(t, transport.env, cluster.ClientCertificate{Name: user, Groups: []string{"system:masters"}})
-			name, path := pod(t)
+			k := kubectlWithCertificate(t, transport.env, cluster.ClientCertificate{Name: user, Groups: []string{"system:masters"}})
+			name, path := createPod(t)
 			if out := k.must("heard", "exec", "-i", name, "--", "cat"); out != "heard" {
 				t.Errorf("exec printed %q", out)
 			}
-			upstreamSawOf(t, user, transport.verb, path+"/exec")
-			backend.Log(space, name).Write("a line\n")
+			assertAuditedAs(t, user, transport.verb, path+"/exec")
+			backend.Log(podNamespace, name).Write("a line\n")
 			if out := k.must("", "logs", name); out != "a line\n" {
 				t.Errorf("logs printed %q", out)
 			}
-			upstreamSawOf(t, user, "get", path+"/log")
+			assertAuditedAs(t, user, "get", path+"/log")
 		})
 	}
 }
 
-var listens = regexp.MustCompile(`Forwarding from 127\.0\.0\.1:(\d+) ->`)
+var forwardingLine = regexp.MustCompile(`Forwarding from 127\.0\.0\.1:(\d+) ->`)
 
-// forwards sends data through a forwarded port, half-closes the connection and reads the reply.
-func forwards(t *testing.T, k kubectl, name string) {
+// assertPortForward sends data through a forwarded port, half-closes the connection and reads the reply.
+func assertPortForward(t *testing.T, k kubectl, name string) {
 	t.Helper()
 	server, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -116,8 +116,8 @@ func forwards(t *testing.T, k kubectl, name string) {
 			}
 			go func() {
 				defer connection.Close()
-				heard, _ := io.ReadAll(connection) // until the client half-closes
-				fmt.Fprintf(connection, "heard %s", heard)
+				received, _ := io.ReadAll(connection) // until the client half-closes
+				fmt.Fprintf(connection, "heard %s", received)
 			}()
 		}
 	}()
@@ -135,7 +135,7 @@ func forwards(t *testing.T, k kubectl, name string) {
 		_ = command.Wait() // it was killed
 	}()
 	line, err := bufio.NewReader(out).ReadString('\n')
-	port := listens.FindStringSubmatch(line)
+	port := forwardingLine.FindStringSubmatch(line)
 	if err != nil || port == nil {
 		t.Fatalf("kubectl port-forward printed %q (%v)", line, err)
 	}
@@ -146,16 +146,16 @@ func forwards(t *testing.T, k kubectl, name string) {
 		}
 		fmt.Fprintf(connection, "round %d", round)
 		_ = connection.(*net.TCPConn).CloseWrite()
-		answer, err := io.ReadAll(connection)
-		if want := fmt.Sprintf("heard round %d", round); string(answer) != want {
-			t.Errorf("the forwarded port answered %q (%v), want %q", answer, err, want)
+		response, err := io.ReadAll(connection)
+		if want := fmt.Sprintf("heard round %d", round); string(response) != want {
+			t.Errorf("the forwarded port answered %q (%v), want %q", response, err, want)
 		}
 		connection.Close()
 	}
 }
 
-// large returns the number of bytes to copy. It exceeds all buffers on the path combined.
-func large() int64 {
+// largeCopySize returns the number of bytes to copy. It exceeds all buffers on the path combined.
+func largeCopySize() int64 {
 	if modes.IsLong() {
 		return 2 << 30
 	}
@@ -165,11 +165,11 @@ func large() int64 {
 // TestUG07_LargeCopies copies a file into a container and back, over WebSocket and SPDY.
 func TestUG07_LargeCopies(t *testing.T) {
 	source := filepath.Join(t.TempDir(), "source")
-	sum := fill(t, source, large())
+	sum := writeTestFile(t, source, largeCopySize())
 	for _, transport := range transports {
 		t.Run(transport.name, func(t *testing.T) {
 			k := kubectlWith(t, transport.env)
-			name, _ := pod(t)
+			name, _ := createPod(t)
 			inside := t.TempDir() // the container shares the local file system
 			k.must("", "cp", source, name+":"+inside+"/copy")
 			if got := digest(t, inside+"/copy"); got != sum {
@@ -189,13 +189,13 @@ func TestUG07_LargeCopies(t *testing.T) {
 func TestUG07_CopiesThatNobodyReads(t *testing.T) {
 	const sessions, each = 20, 16 << 20
 	source := filepath.Join(t.TempDir(), "source")
-	sum := fill(t, source, each)
+	sum := writeTestFile(t, source, each)
 	for _, transport := range transports {
 		t.Run(transport.name, func(t *testing.T) {
 			k := kubectlWith(t, transport.env)
-			name, _ := pod(t)
+			name, _ := createPod(t)
 			k.must("", "exec", name, "--", "true") // warm up one-time allocations
-			before := resident(t)
+			before := residentBytes(t)
 			var outputs []io.Reader
 			var inputs []io.Closer
 			for range sessions {
@@ -225,8 +225,8 @@ func TestUG07_CopiesThatNobodyReads(t *testing.T) {
 					t.Errorf("round %d beside them printed %q", round, out)
 				}
 			}
-			if held := resident(t) - before; held > sessions<<20 {
-				t.Errorf("weir holds %d KiB for %d sessions, want at most 1 MiB for each", held>>10, sessions)
+			if state := residentBytes(t) - before; state > sessions<<20 {
+				t.Errorf("weir holds %d KiB for %d sessions, want at most 1 MiB for each", state>>10, sessions)
 			}
 			for i, output := range outputs {
 				hash := sha256.New()
@@ -242,8 +242,8 @@ func TestUG07_CopiesThatNobodyReads(t *testing.T) {
 	}
 }
 
-// resident returns weir's resident memory in bytes, or 0 in plain mode.
-func resident(t *testing.T) int64 {
+// residentBytes returns weir's resident memory in bytes, or 0 in plain mode.
+func residentBytes(t *testing.T) int64 {
 	t.Helper()
 	if plane.Weir.Process() == nil {
 		return 0
@@ -255,8 +255,8 @@ func resident(t *testing.T) int64 {
 	return bytes
 }
 
-// fill writes a file with non-repeating content and returns its digest.
-func fill(t *testing.T, path string, size int64) string {
+// writeTestFile writes a file with non-repeating content and returns its digest.
+func writeTestFile(t *testing.T, path string, size int64) string {
 	t.Helper()
 	file, err := os.Create(path)
 	if err != nil {
@@ -294,20 +294,20 @@ func digest(t *testing.T, path string) string {
 // TestAU03_ARefusedUpgradeIsAnAnswer runs exec on a nonexistent pod, and without permission.
 func TestAU03_ARefusedUpgradeIsAnAnswer(t *testing.T) {
 	k := kubectlWith(t, nil)
-	_, complaints, err := k.run("", "exec", "absent", "--", "true")
-	if err == nil || !strings.Contains(complaints, `pods "absent" not found`) {
-		t.Errorf("exec into no pod: %v, %q", err, complaints)
+	_, problems, err := k.run("", "exec", "absent", "--", "true")
+	if err == nil || !strings.Contains(problems, `pods "absent" not found`) {
+		t.Errorf("exec into no pod: %v, %q", err, problems)
 	}
-	name, path := pod(t)
-	if _, complaints, err = k.run("", "exec", "--as", "nobody", name, "--", "true"); err == nil || !strings.Contains(complaints, "orbidden") {
-		t.Errorf("exec without the right to: %v, %q", err, complaints)
+	name, path := createPod(t)
+	if _, problems, err = k.run("", "exec", "--as", "nobody", name, "--", "true"); err == nil || !strings.Contains(problems, "orbidden") {
+		t.Errorf("exec without the right to: %v, %q", err, problems)
 	}
 	for _, request := range backend.Requests() {
 		if strings.Contains(request.URI, "/"+name+"/") {
 			t.Errorf("the kubelet was asked for %s", request.URI)
 		}
 	}
-	if answer := caller(t).Get(t, path); answer.Status != http.StatusOK {
-		t.Errorf("afterwards: %d", answer.Status)
+	if response := weirClient(t).Get(t, path); response.Status != http.StatusOK {
+		t.Errorf("afterwards: %d", response.Status)
 	}
 }

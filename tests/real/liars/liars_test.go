@@ -12,8 +12,8 @@ import (
 	"weir.dev/tests/real/modes"
 )
 
-// noticedBy maps each fault to the test that must detect it.
-var noticedBy = map[string]string{
+// detectedBy maps each fault to the test that must detect it.
+var detectedBy = map[string]string{
 	"drop":           "TestWR13",
 	"repeat":         "TestWR13",
 	"early bookmark": "TestBW08",
@@ -29,13 +29,13 @@ func TestEachLieIsNoticed(t *testing.T) {
 	if !modes.IsLong() {
 		t.Skip("takes minutes; WEIR_LONG=1 runs it")
 	}
-	for lie := range cluster.Faults {
-		t.Run(lie, func(t *testing.T) {
-			scenario, known := noticedBy[lie]
+	for fault := range cluster.Faults {
+		t.Run(fault, func(t *testing.T) {
+			scenario, known := detectedBy[fault]
 			if !known {
 				t.Fatal("no scenario is known to notice it")
 			}
-			expectNoticed(t, lie, "../suite", scenario)
+			expectDetected(t, fault, "../suite", scenario)
 		})
 	}
 }
@@ -45,13 +45,13 @@ func TestLostChangeIsNoticedByClients(t *testing.T) {
 	if !modes.IsLong() {
 		t.Skip("takes minutes; WEIR_LONG=1 runs it")
 	}
-	expectNoticed(t, "drop", "../clients", "TestRF03_KubeRsLists")
+	expectDetected(t, "drop", "../clients", "TestRF03_KubeRsLists")
 }
 
-func expectNoticed(t *testing.T, lie, directory, scenario string) {
+func expectDetected(t *testing.T, fault, directory, scenario string) {
 	t.Helper()
 	command := exec.CommandContext(t.Context(), "go", "test", directory, "-count=1", "-run", scenario)
-	command.Env = append(os.Environ(), "WEIR_PLAIN=1", "WEIR_FAULT="+lie)
+	command.Env = append(os.Environ(), "WEIR_PLAIN=1", "WEIR_FAULT="+fault)
 	out, err := command.CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "--- FAIL: "+scenario) {
 		t.Errorf("%s did not notice:\n%s", scenario, out)

@@ -22,16 +22,16 @@ func TestAU05_UpstreamIsAskedAboutTheWholeRequest(t *testing.T) {
 		t.Skip("nobody is judged in an apiserver's place")
 	}
 	const name = "heard"
-	give(t, grant{To: user(name), Rules: []rbacv1.PolicyRule{rights([]string{"impersonate"}, core, []string{"nothing"})}})
-	weir, upstream := through(t, name), direct(t, name)
+	applyGrants(t, grant{Subject: user(name), Rules: []rbacv1.PolicyRule{policyRule([]string{"impersonate"}, core, []string{"nothing"})}})
+	weir, upstream := weirClient(t, name), upstreamClient(t, name)
 	for _, c := range collections {
-		for _, q := range c.questions() {
-			judge.listen(name)
+		for _, q := range c.requests() {
+			authzWebhook.startRecording(name)
 			upstream.Must(t, client.Request{Path: q.path})
-			asked := texts(t, name)
-			judge.listen(name)
+			asked := reviewedAttributes(t, name)
+			authzWebhook.startRecording(name)
 			weir.Must(t, client.Request{Path: q.path})
-			for _, text := range texts(t, name) {
+			for _, text := range reviewedAttributes(t, name) {
 				// weir may also send a SelfSubjectReview, which only identifies the user.
 				isName := strings.Contains(text, `"resource":"selfsubjectreviews"`)
 				if !isName && !slices.Contains(asked, text) {
@@ -42,11 +42,11 @@ func TestAU05_UpstreamIsAskedAboutTheWholeRequest(t *testing.T) {
 	}
 }
 
-// texts returns the attributes that the webhook received for a user, as JSON.
-func texts(t *testing.T, name string) []string {
+// reviewedAttributes returns the attributes that the webhook received for a user, as JSON.
+func reviewedAttributes(t *testing.T, name string) []string {
 	t.Helper()
 	var found []string
-	for _, attributes := range judge.heard(name) {
+	for _, attributes := range authzWebhook.recorded(name) {
 		text, err := json.Marshal(attributes)
 		if err != nil {
 			t.Fatal(err)
@@ -60,23 +60,23 @@ func texts(t *testing.T, name string) []string {
 // regardless of earlier requests and cached decisions.
 func TestAU05_NodesReadByTheirSelectors(t *testing.T) {
 	t.Parallel()
-	weir, upstream := through(t, "node"), direct(t, "node")
+	weir, upstream := weirClient(t, "node"), upstreamClient(t, "node")
 	of := func(node string) string { return "&fieldSelector=spec.nodeName%3D" + node }
 	for round := range 3 {
-		for _, form := range []string{"", short, whole} {
+		for _, variant := range []string{"", shortWatch, shortWatchList} {
 			for _, selector := range []string{of("gate-1"), of("gate-2"), "", "&labelSelector=app%3Dpump", of("gate-1") + "%2Cmetadata.name%21%3Dpump"} {
-				request := client.Request{Path: "/api/v1/pods?resourceVersion=0" + form + selector}
+				request := client.Request{Path: "/api/v1/pods?resourceVersion=0" + variant + selector}
 				want, got := upstream.Must(t, request), weir.Must(t, request)
-				what := fmt.Sprintf("round %d: %s", round, request.Path)
-				if err := sameAnswer(got, want); err != nil {
-					t.Errorf("%s: %v", what, err)
+				description := fmt.Sprintf("round %d: %s", round, request.Path)
+				if err := compareResponses(got, want); err != nil {
+					t.Errorf("%s: %v", description, err)
 				}
 				mayRead := strings.HasPrefix(selector, of("gate-1"))
 				if mayRead != (want.Status == 200) {
-					t.Fatalf("%s: upstream says %d", what, want.Status)
+					t.Fatalf("%s: upstream says %d", description, want.Status)
 				}
 				if !plane.Weir.Plain && client.FromMirror(got.Header) != mayRead {
-					t.Errorf("%s: %s is %q", what, client.AnsweredByHeader, got.Header.Get(client.AnsweredByHeader))
+					t.Errorf("%s: %s is %q", description, client.AnsweredByHeader, got.Header.Get(client.AnsweredByHeader))
 				}
 			}
 		}

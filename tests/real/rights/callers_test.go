@@ -21,12 +21,12 @@ type caller struct {
 	header http.Header
 	// certificate is an optional client certificate, presented in addition to the token.
 	certificate *cluster.ClientCertificate
-	// isJudged is set if weir can authorize the caller with an access review, so mirrors must serve its
+	// isRBACOnly is set if weir can authorize the caller with an access review, so mirrors must serve its
 	// allowed reads.
-	isJudged bool
+	isRBACOnly bool
 
-	grants  []grant
-	rulings []ruling
+	grants       []grant
+	webhookRules []webhookRule
 }
 
 // The marker user, whose permissions are used only to detect that RBAC changes have reached the authorizers.
@@ -86,111 +86,111 @@ var (
 	metering  = []string{"metering.weir.test"}
 )
 
-// everywhere grants a user read access to all resources.
-func everywhere(name string) grant {
-	return grant{To: user(name), Rules: []rbacv1.PolicyRule{rights(reads, allGroups, []string{"*"})}}
+// readAllGrant grants a user read access to all resources.
+func readAllGrant(name string) grant {
+	return grant{Subject: user(name), Rules: []rbacv1.PolicyRule{policyRule(reads, allGroups, []string{"*"})}}
 }
 
 // callers returns every type of caller. Their grants and rulings are not installed yet.
 func callers(t testing.TB) []caller {
-	all := judgedCallers()
-	all = append(all, nodes()...)
-	all = append(all, selectors()...)
-	all = append(all, strangers(t)...)
-	all = append(all, shown()...)
-	all = append(all, actors(t)...)
-	return append(all, spellings()...)
+	all := rbacCallers()
+	all = append(all, nodeCallers()...)
+	all = append(all, webhookCallers()...)
+	all = append(all, badCredentialCallers(t)...)
+	all = append(all, certificateCallers()...)
+	all = append(all, impersonatingCallers(t)...)
+	return append(all, unusualHeaderCallers()...)
 }
 
-// judgedCallers returns the callers that RBAC alone authorizes.
-func judgedCallers() []caller {
+// rbacCallers returns the callers that RBAC alone authorizes.
+func rbacCallers() []caller {
 	inLock := []rbacv1.PolicyRule{
-		rights(reads, core, []string{"configmaps", "pods", "secrets", "services"}),
-		rights(reads, metering, []string{"gauges"}),
+		policyRule(reads, core, []string{"configmaps", "pods", "secrets", "services"}),
+		policyRule(reads, metering, []string{"gauges"}),
 	}
 	named := []rbacv1.PolicyRule{
-		rights(reads, core, []string{"configmaps", "pods", "nodes"}, "levels", "pump", "gate-1"),
-		rights(reads, metering, []string{"gauges"}, "north"),
+		policyRule(reads, core, []string{"configmaps", "pods", "nodes"}, "levels", "pump", "gate-1"),
+		policyRule(reads, metering, []string{"gauges"}, "north"),
 	}
 	only := func(name string, verbs ...string) caller {
-		rules := []rbacv1.PolicyRule{rights(verbs, []string{"", "metering.weir.test"}, []string{"configmaps", "pods", "nodes", "gauges", "depots", "services"})}
-		return caller{name: name, token: name, isJudged: true, grants: []grant{{To: user(name), Rules: rules}}}
+		rules := []rbacv1.PolicyRule{policyRule(verbs, []string{"", "metering.weir.test"}, []string{"configmaps", "pods", "nodes", "gauges", "depots", "services"})}
+		return caller{name: name, token: name, isRBACOnly: true, grants: []grant{{Subject: user(name), Rules: rules}}}
 	}
 	return []caller{
-		{name: "admin", token: cluster.AdminToken, isJudged: true},
-		{name: "reader", token: cluster.ReaderToken, isJudged: true},
-		{name: "nobody", token: cluster.BobToken, isJudged: true},
-		{name: "spaced", token: "spaced", isJudged: true, grants: []grant{{To: user("spaced"), Rules: inLock, Space: "lock"}}},
-		{name: "borrower", token: "borrower", isJudged: true, grants: []grant{{To: user("borrower"), Rules: inLock, Space: "lock-a", IsBorrowed: true}}},
-		{name: "namer", token: "namer", isJudged: true, grants: []grant{{To: user("namer"), Rules: named}}},
+		{name: "admin", token: cluster.AdminToken, isRBACOnly: true},
+		{name: "reader", token: cluster.ReaderToken, isRBACOnly: true},
+		{name: "nobody", token: cluster.BobToken, isRBACOnly: true},
+		{name: "spaced", token: "spaced", isRBACOnly: true, grants: []grant{{Subject: user("spaced"), Rules: inLock, Namespace: "lock"}}},
+		{name: "borrower", token: "borrower", isRBACOnly: true, grants: []grant{{Subject: user("borrower"), Rules: inLock, Namespace: "lock-a", IsBorrowed: true}}},
+		{name: "namer", token: "namer", isRBACOnly: true, grants: []grant{{Subject: user("namer"), Rules: named}}},
 		only("lister", "list"), only("watcher", "watch"), only("getter", "get"),
-		{name: "logger", token: "logger", isJudged: true, grants: []grant{
-			{To: user("logger"), Rules: []rbacv1.PolicyRule{rights([]string{"*"}, core, []string{"pods/log", "pods/status", "*/scale"})}},
+		{name: "logger", token: "logger", isRBACOnly: true, grants: []grant{
+			{Subject: user("logger"), Rules: []rbacv1.PolicyRule{policyRule([]string{"*"}, core, []string{"pods/log", "pods/status", "*/scale"})}},
 		}},
-		{name: "wide", token: "wide", isJudged: true, grants: []grant{
-			{To: user("wide"), Rules: []rbacv1.PolicyRule{rights(reads, allGroups, []string{"nodes", "depots"})}},
+		{name: "wide", token: "wide", isRBACOnly: true, grants: []grant{
+			{Subject: user("wide"), Rules: []rbacv1.PolicyRule{policyRule(reads, allGroups, []string{"nodes", "depots"})}},
 		}},
-		{name: "starred", token: "starred", isJudged: true, grants: []grant{
-			{To: group("stars"), Rules: []rbacv1.PolicyRule{rights([]string{"*"}, allGroups, []string{"*"})}},
+		{name: "starred", token: "starred", isRBACOnly: true, grants: []grant{
+			{Subject: group("stars"), Rules: []rbacv1.PolicyRule{policyRule([]string{"*"}, allGroups, []string{"*"})}},
 		}},
-		{name: "odd", token: "odd", isJudged: true, grants: []grant{{To: user(`q"ö 水 %2f/:`), Rules: inLock, Space: "lock"}}},
+		{name: "odd", token: "odd", isRBACOnly: true, grants: []grant{{Subject: user(`q"ö 水 %2f/:`), Rules: inLock, Namespace: "lock"}}},
 	}
 }
 
-// nodes returns valid and invalid kubelet identities. The Node authorizer allows a kubelet what its pods
+// nodeCallers returns valid and invalid kubelet identities. The Node authorizer allows a kubelet what its pods
 // need.
-func nodes() []caller {
+func nodeCallers() []caller {
 	names := []string{"node", "ungrouped-node", "unnamed-node", "absent-node"}
 	var all []caller
 	for _, name := range names {
-		all = append(all, caller{name: name, token: name, isJudged: true})
+		all = append(all, caller{name: name, token: name, isRBACOnly: true})
 	}
 	return all
 }
 
-// selectors returns the callers that the webhook authorizes.
-func selectors() []caller {
+// webhookCallers returns the callers that the webhook authorizes.
+func webhookCallers() []caller {
 	return []caller{
-		{name: "selective", token: "selective", isJudged: true, rulings: []ruling{
+		{name: "selective", token: "selective", isRBACOnly: true, webhookRules: []webhookRule{
 			{Effect: allow, Resource: "pods", Field: "spec.nodeName=gate-1"},
 			{Effect: allow, Resource: "configmaps", Label: "app=pump"},
 			{Effect: allow, Resource: "gauges", Namespace: "lock", Label: "none"},
 			{Effect: allow, Resource: "nodes", Field: "metadata.name=gate-1"},
 		}},
-		{name: "unselective", token: "unselective", isJudged: true, grants: []grant{everywhere("unselective")}, rulings: []ruling{
+		{name: "unselective", token: "unselective", isRBACOnly: true, grants: []grant{readAllGrant("unselective")}, webhookRules: []webhookRule{
 			{Effect: deny, Field: "any"}, {Effect: deny, Label: "any"},
 		}},
-		{name: "refused", token: "refused", isJudged: true, grants: []grant{everywhere("refused")}, rulings: []ruling{
+		{name: "refused", token: "refused", isRBACOnly: true, grants: []grant{readAllGrant("refused")}, webhookRules: []webhookRule{
 			{Effect: deny, Resource: "secrets"}, {Effect: deny, Verb: "watch"}, {Effect: deny, Namespace: "lock-a"},
 			{Effect: deny, Name: "pump"}, {Effect: deny, Subresource: "status"},
 		}},
-		{name: "muddled", token: "muddled", isJudged: true, grants: []grant{everywhere("muddled")}, rulings: []ruling{
+		{name: "muddled", token: "muddled", isRBACOnly: true, grants: []grant{readAllGrant("muddled")}, webhookRules: []webhookRule{
 			{Effect: muddle, Resource: "configmaps"}, {Effect: muddle, Namespace: "lock-a"},
 		}},
 	}
 }
 
-// strangers returns callers with missing or invalid credentials, and one valid service account.
-func strangers(t testing.TB) []caller {
-	rules := []rbacv1.PolicyRule{rights(reads, core, []string{"configmaps"})}
+// badCredentialCallers returns callers with missing or invalid credentials, and one valid service account.
+func badCredentialCallers(t testing.TB) []caller {
+	rules := []rbacv1.PolicyRule{policyRule(reads, core, []string{"configmaps"})}
 	basic := http.Header{"Authorization": {"Basic YWRtaW46YWRtaW4="}}
 	return []caller{
-		{name: "anonymous", grants: []grant{{To: user("system:anonymous"), Rules: rules, Space: "lock-a"}}},
-		{name: "unknown", token: "no such token", isJudged: true},
+		{name: "anonymous", grants: []grant{{Subject: user("system:anonymous"), Rules: rules, Namespace: "lock-a"}}},
+		{name: "unknown", token: "no such token", isRBACOnly: true},
 		{name: "basic", header: basic},
 		{name: "empty bearer", header: http.Header{"Authorization": {"Bearer "}}},
-		{name: "expired", token: accountToken(t, expired), isJudged: true},
-		{name: "too early", token: accountToken(t, early), isJudged: true},
-		{name: "forged", token: accountToken(t, forged), isJudged: true},
-		{name: "foreign", token: accountToken(t, foreign), isJudged: true},
-		{name: "account", token: accountToken(t, valid), isJudged: true, grants: []grant{
-			{To: group("system:serviceaccounts:lock"), Rules: []rbacv1.PolicyRule{rights(reads, core, []string{"configmaps", "pods"})}, Space: "lock"},
+		{name: "expired", token: accountToken(t, expired), isRBACOnly: true},
+		{name: "too early", token: accountToken(t, notYetValid), isRBACOnly: true},
+		{name: "forged", token: accountToken(t, forged), isRBACOnly: true},
+		{name: "foreign", token: accountToken(t, foreign), isRBACOnly: true},
+		{name: "account", token: accountToken(t, valid), isRBACOnly: true, grants: []grant{
+			{Subject: group("system:serviceaccounts:lock"), Rules: []rbacv1.PolicyRule{policyRule(reads, core, []string{"configmaps", "pods"})}, Namespace: "lock"},
 		}},
 	}
 }
 
-// actors returns callers that impersonate other users, with various permissions to do so.
-func actors(t testing.TB) []caller {
+// impersonatingCallers returns callers that impersonate other users, with various permissions to do so.
+func impersonatingCallers(t testing.TB) []caller {
 	as := func(name, token, wanted string, groups ...string) caller {
 		header := http.Header{"Impersonate-User": {wanted}}
 		if len(groups) > 0 {
@@ -198,24 +198,26 @@ func actors(t testing.TB) []caller {
 		}
 		return caller{name: name, token: token, header: header}
 	}
-	may := func(name string, rules ...rbacv1.PolicyRule) []grant { return []grant{{To: user(name), Rules: rules}} }
+	may := func(name string, rules ...rbacv1.PolicyRule) []grant {
+		return []grant{{Subject: user(name), Rules: rules}}
+	}
 	authentication := []string{"authentication.k8s.io"}
 	old := as("old actor as reader", "old-actor", "reader", "readers")
-	old.grants = may("old-actor", rights([]string{"impersonate"}, core, []string{"users", "groups"}))
+	old.grants = may("old-actor", policyRule([]string{"impersonate"}, core, []string{"users", "groups"}))
 	list := as("list actor as reader", "list-actor", "reader", "readers")
-	list.grants = may("list-actor", rights([]string{"impersonate:user-info"}, authentication, []string{"users", "groups"}),
-		rights([]string{"impersonate-on:user-info:list"}, allGroups, []string{"*"}))
+	list.grants = may("list-actor", policyRule([]string{"impersonate:user-info"}, authentication, []string{"users", "groups"}),
+		policyRule([]string{"impersonate-on:user-info:list"}, allGroups, []string{"*"}))
 	half := as("half an actor as reader", "half-actor", "reader", "readers")
-	half.grants = may("half-actor", rights([]string{"impersonate:user-info"}, authentication, []string{"users", "groups"}))
+	half.grants = may("half-actor", policyRule([]string{"impersonate:user-info"}, authentication, []string{"users", "groups"}))
 	node := as("node actor as node", "node-actor", "system:node:gate-1")
-	node.grants = may("node-actor", rights([]string{"impersonate:arbitrary-node"}, authentication, []string{"nodes"}),
-		rights([]string{"impersonate-on:arbitrary-node:list", "impersonate-on:arbitrary-node:get"}, allGroups, []string{"*"}))
+	node.grants = may("node-actor", policyRule([]string{"impersonate:arbitrary-node"}, authentication, []string{"nodes"}),
+		policyRule([]string{"impersonate-on:arbitrary-node:list", "impersonate-on:arbitrary-node:get"}, allGroups, []string{"*"}))
 	account := as("account actor as account", "account-actor", "system:serviceaccount:lock:keeper")
-	account.grants = may("account-actor", rights([]string{"impersonate:serviceaccount"}, authentication, []string{"serviceaccounts"}),
-		rights([]string{"impersonate-on:serviceaccount:list", "impersonate-on:serviceaccount:watch"}, allGroups, []string{"*"}))
-	agent := as("a node's agent as the node", accountToken(t, onNode), "system:node:gate-1")
-	agent.grants = may("system:serviceaccount:lock:"+keeper, rights([]string{"impersonate:associated-node"}, authentication, []string{"nodes"}),
-		rights([]string{"impersonate-on:associated-node:list"}, allGroups, []string{"*"}))
+	account.grants = may("account-actor", policyRule([]string{"impersonate:serviceaccount"}, authentication, []string{"serviceaccounts"}),
+		policyRule([]string{"impersonate-on:serviceaccount:list", "impersonate-on:serviceaccount:watch"}, allGroups, []string{"*"}))
+	agent := as("a node's agent as the node", accountToken(t, nodeBound), "system:node:gate-1")
+	agent.grants = may("system:serviceaccount:lock:"+signedTokenAccount, policyRule([]string{"impersonate:associated-node"}, authentication, []string{"nodes"}),
+		policyRule([]string{"impersonate-on:associated-node:list"}, allGroups, []string{"*"}))
 	return []caller{
 		agent, as("a node's agent as another node", agent.token, "system:node:gate-2"),
 		as("admin as nobody", cluster.AdminToken, "bob"), as("admin as reader", cluster.AdminToken, "anybody", "readers"),
@@ -231,10 +233,10 @@ func actors(t testing.TB) []caller {
 	}
 }
 
-// spellings returns valid users with unusual authentication headers.
-func spellings() []caller {
+// unusualHeaderCallers returns valid users with unusual authentication headers.
+func unusualHeaderCallers() []caller {
 	reader := func(name string, judged bool, values ...string) caller {
-		return caller{name: name, header: http.Header{"Authorization": values}, isJudged: judged}
+		return caller{name: name, header: http.Header{"Authorization": values}, isRBACOnly: judged}
 	}
 	return []caller{
 		reader("small letters", true, "bearer "+cluster.ReaderToken),
@@ -243,10 +245,10 @@ func spellings() []caller {
 		reader("two credentials, the good one first", true, "Bearer "+cluster.ReaderToken, "Bearer "+cluster.BobToken),
 		reader("two credentials, the good one last", true, "Bearer "+cluster.BobToken, "Bearer "+cluster.ReaderToken),
 		reader("a comma", false, "Bearer "+cluster.ReaderToken+", Bearer "+cluster.AdminToken),
-		{name: "front proxy", token: cluster.ReaderToken, isJudged: true, header: http.Header{
+		{name: "front proxy", token: cluster.ReaderToken, isRBACOnly: true, header: http.Header{
 			"X-Remote-User": {"admin"}, "X-Remote-Group": {"system:masters"}, "X-Remote-Extra-Scopes": {"all"},
 		}},
-		{name: "front proxy for nobody", token: cluster.BobToken, isJudged: true, header: http.Header{
+		{name: "front proxy for nobody", token: cluster.BobToken, isRBACOnly: true, header: http.Header{
 			"X-Remote-User": {"admin"}, "X-Remote-Group": {"system:masters"}, "Impersonate_User": {"admin"},
 		}},
 	}

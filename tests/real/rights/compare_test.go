@@ -18,8 +18,8 @@ var comparedHeaders = []string{
 	"Content-Type", "Content-Encoding", "Cache-Control", "Warning", "Retry-After", "Www-Authenticate", "X-Content-Type-Options", "Location", "Allow",
 }
 
-// sameAnswer returns an error if weir's response differs from upstream's.
-func sameAnswer(got, want client.Response) error {
+// compareResponses returns an error if weir's response differs from upstream's.
+func compareResponses(got, want client.Response) error {
 	if got.Status != want.Status {
 		return fmt.Errorf("status %d, upstream %d\n got: %s\nwant: %s", got.Status, want.Status, client.Excerpt(got.Body), client.Excerpt(want.Body))
 	}
@@ -28,7 +28,7 @@ func sameAnswer(got, want client.Response) error {
 			return fmt.Errorf("header %s is %q, upstream %q", name, g, w)
 		}
 	}
-	if g, w := still(got), still(want); !bytes.Equal(g, w) {
+	if g, w := maskVolatileFields(got), maskVolatileFields(want); !bytes.Equal(g, w) {
 		return fmt.Errorf("other bytes\n got: %s\nwant: %s", client.Excerpt(g), client.Excerpt(w))
 	}
 	return nil
@@ -44,32 +44,32 @@ var (
 	token        = regexp.MustCompile(`eyJ[\w-]+`)
 )
 
-const endOfState = `"k8s.io/initial-events-end":"true"`
+const initialEventsEnd = `"k8s.io/initial-events-end":"true"`
 
-// still masks the parts of a body that change without writes: list revisions, continue tokens, events after
+// maskVolatileFields masks the parts of a body that change without writes: list revisions, continue tokens, events after
 // the initial ones, and the apiserver's address. Error bodies are left unchanged.
-func still(answer client.Response) []byte {
-	kind := answer.Header.Get("Content-Type")
+func maskVolatileFields(response client.Response) []byte {
+	kind := response.Header.Get("Content-Type")
 	switch {
-	case answer.Status != http.StatusOK:
-		return answer.Body
-	case bytes.Contains(answer.Body, []byte("meta.k8s.io")) && bytes.Contains(answer.Body, []byte("columnDefinitions")):
+	case response.Status != http.StatusOK:
+		return response.Body
+	case bytes.Contains(response.Body, []byte("meta.k8s.io")) && bytes.Contains(response.Body, []byte("columnDefinitions")):
 		return nil // Tables contain ages
 	case strings.Contains(kind, "stream=watch"):
-		return withoutBookmarks(answer.Body)
+		return withoutBookmarks(response.Body)
 	case strings.Contains(kind, "protobuf"), strings.Contains(kind, "yaml"):
-		return compare.MaskList(kind, answer.Body)
+		return compare.MaskList(kind, response.Body)
 	case !strings.HasPrefix(kind, "application/json"):
-		return token.ReplaceAll(longNumber.ReplaceAll(answer.Body, []byte("#")), []byte("#"))
+		return token.ReplaceAll(longNumber.ReplaceAll(response.Body, []byte("#")), []byte("#"))
 	}
 	var lines [][]byte
-	for line := range bytes.Lines(answer.Body) {
+	for line := range bytes.Lines(response.Body) {
 		isBookmark := bytes.HasPrefix(line, []byte(`{"type":"BOOKMARK"`))
 		if isBookmark {
 			line = revision.ReplaceAll(line, []byte(`"resourceVersion":"#"`))
 		}
 		lines = append(lines, line)
-		if isBookmark && bytes.Contains(line, []byte(endOfState)) {
+		if isBookmark && bytes.Contains(line, []byte(initialEventsEnd)) {
 			break
 		}
 	}

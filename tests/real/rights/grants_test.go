@@ -27,10 +27,10 @@ const (
 
 // grant is an RBAC role bound to a user or group.
 type grant struct {
-	To    rbacv1.Subject
-	Rules []rbacv1.PolicyRule
-	// Space is the binding's namespace, or "" for cluster-wide.
-	Space string
+	Subject rbacv1.Subject
+	Rules   []rbacv1.PolicyRule
+	// Namespace is the binding's namespace, or "" for cluster-wide.
+	Namespace string
 	// IsBorrowed makes a RoleBinding refer to a ClusterRole instead of a Role.
 	IsBorrowed bool
 }
@@ -43,26 +43,26 @@ func group(name string) rbacv1.Subject {
 	return rbacv1.Subject{Kind: rbacv1.GroupKind, APIGroup: rbacGroup, Name: name}
 }
 
-// rights returns a PolicyRule, optionally restricted to resource names.
-func rights(verbs, groups, resources []string, names ...string) rbacv1.PolicyRule {
+// policyRule returns a PolicyRule, optionally restricted to resource names.
+func policyRule(verbs, groups, resources []string, names ...string) rbacv1.PolicyRule {
 	return rbacv1.PolicyRule{Verbs: verbs, APIGroups: groups, Resources: resources, ResourceNames: names}
 }
 
-var serial atomic.Int64
+var nextID atomic.Int64
 
 // write makes the role and its binding, and returns the name of both.
 func (g grant) write(ctx context.Context, admin *client.Client) (string, error) {
-	name := fmt.Sprintf("rights-%d", serial.Add(1))
+	name := fmt.Sprintf("rights-%d", nextID.Add(1))
 	meta := metav1.ObjectMeta{Name: name}
 	in := rbacRoot
-	if g.Space != "" {
-		in += "/namespaces/" + g.Space
+	if g.Namespace != "" {
+		in += "/namespaces/" + g.Namespace
 	}
 	reference := rbacv1.RoleRef{APIGroup: rbacGroup, Kind: "ClusterRole", Name: name}
 	rolePath, role := rbacRoot+"/clusterroles", any(rbacv1.ClusterRole{
 		TypeMeta: metav1.TypeMeta{Kind: "ClusterRole", APIVersion: rbacVersion}, ObjectMeta: meta, Rules: g.Rules,
 	})
-	if g.Space != "" && !g.IsBorrowed {
+	if g.Namespace != "" && !g.IsBorrowed {
 		reference.Kind = "Role"
 		rolePath, role = in+"/roles", rbacv1.Role{
 			TypeMeta: metav1.TypeMeta{Kind: "Role", APIVersion: rbacVersion}, ObjectMeta: meta, Rules: g.Rules,
@@ -71,8 +71,8 @@ func (g grant) write(ctx context.Context, admin *client.Client) (string, error) 
 	if err := create(ctx, admin, rolePath, role); err != nil {
 		return name, err
 	}
-	subjects := []rbacv1.Subject{g.To}
-	if g.Space == "" {
+	subjects := []rbacv1.Subject{g.Subject}
+	if g.Namespace == "" {
 		return name, create(ctx, admin, in+"/clusterrolebindings", rbacv1.ClusterRoleBinding{
 			TypeMeta:   metav1.TypeMeta{Kind: "ClusterRoleBinding", APIVersion: rbacVersion},
 			ObjectMeta: meta, Subjects: subjects, RoleRef: reference,
@@ -92,28 +92,28 @@ func create(ctx context.Context, admin *client.Client, path string, object any) 
 	return err
 }
 
-// give creates the grants and waits until they take effect.
-func give(t testing.TB, grants ...grant) {
+// applyGrants creates the grants and waits until they take effect.
+func applyGrants(t testing.TB, grants ...grant) {
 	t.Helper()
-	admin := direct(t, cluster.AdminToken)
+	admin := upstreamClient(t, cluster.AdminToken)
 	for _, g := range grants {
 		if _, err := g.write(t.Context(), admin); err != nil {
 			t.Fatal(err)
 		}
 	}
-	settle(t)
+	awaitRBACSync(t)
 }
 
-// settle waits until every apiserver's authorizer has seen all earlier grants. An authorizer observes each
+// awaitRBACSync waits until every apiserver's authorizer has seen all earlier grants. An authorizer observes each
 // RBAC resource in order, so one marker of each kind covers all earlier objects.
-func settle(t testing.TB) {
+func awaitRBACSync(t testing.TB) {
 	t.Helper()
-	admin, marked := direct(t, cluster.AdminToken), each(t, markerToken)
-	for _, form := range []grant{{}, {Space: "lock"}, {Space: "lock", IsBorrowed: true}} {
-		name := fmt.Sprintf("mark-%d", serial.Add(1))
-		form.To = user(markerName)
-		form.Rules = []rbacv1.PolicyRule{rights([]string{"get"}, []string{""}, []string{"configmaps"}, name)}
-		if _, err := form.write(t.Context(), admin); err != nil {
+	admin, marked := upstreamClient(t, cluster.AdminToken), clientPerAPIServer(t, markerToken)
+	for _, variant := range []grant{{}, {Namespace: "lock"}, {Namespace: "lock", IsBorrowed: true}} {
+		name := fmt.Sprintf("mark-%d", nextID.Add(1))
+		variant.Subject = user(markerName)
+		variant.Rules = []rbacv1.PolicyRule{policyRule([]string{"get"}, []string{""}, []string{"configmaps"}, name)}
+		if _, err := variant.write(t.Context(), admin); err != nil {
 			t.Fatal(err)
 		}
 		path := "/api/v1/namespaces/lock/configmaps/" + name

@@ -22,54 +22,54 @@ import (
 )
 
 const (
-	// forgotten is the timeout for upstream to reject a revoked token. Its token cache has a 10 s TTL.
-	forgotten = 20 * time.Second
-	// remembered is the timeout for weir's cached decision to expire: 5 s plus slack for a busy machine.
-	remembered = 10 * time.Second
+	// revocationTimeout is the timeout for upstream to reject a revoked token. Its token cache has a 10 s TTL.
+	revocationTimeout = 20 * time.Second
+	// tokenCacheTTL is the timeout for weir's cached decision to expire: 5 s plus slack for a busy machine.
+	tokenCacheTTL = 10 * time.Second
 )
 
 // TestAU08_TokensThatWereTakenBackAreRefused keeps using a token while its service account, or the Secret it
 // is bound to, is deleted.
 func TestAU08_TokensThatWereTakenBackAreRefused(t *testing.T) {
 	t.Parallel()
-	for _, form := range []string{"account", "secret"} {
-		t.Run(form, func(t *testing.T) {
+	for _, variant := range []string{"account", "secret"} {
+		t.Run(variant, func(t *testing.T) {
 			t.Parallel()
-			name := "leaver-" + form
+			name := "leaver-" + variant
 			accountUID(t, name)
 			taken, token := "/api/v1/namespaces/lock/serviceaccounts/"+name, ""
-			if form == "secret" {
+			if variant == "secret" {
 				taken, token = boundToken(t, name)
 			} else {
 				token = requestToken(t, name, nil)
 			}
-			give(t, grant{To: user("system:serviceaccount:lock:" + name), Space: "lock", Rules: []rbacv1.PolicyRule{rights(reads, core, []string{"configmaps"})}})
-			tokenIsRefused(t, token, taken)
+			applyGrants(t, grant{Subject: user("system:serviceaccount:lock:" + name), Namespace: "lock", Rules: []rbacv1.PolicyRule{policyRule(reads, core, []string{"configmaps"})}})
+			assertRevokedTokenRejected(t, token, taken)
 		})
 	}
 }
 
-// tokenIsRefused deletes the object behind a token, and asserts that weir rejects the token soon after
+// assertRevokedTokenRejected deletes the object behind a token, and asserts that weir rejects the token soon after
 // upstream.
-func tokenIsRefused(t *testing.T, token, taken string) {
+func assertRevokedTokenRejected(t *testing.T, token, taken string) {
 	t.Helper()
-	weir, upstream := through(t, token), direct(t, token)
+	weir, upstream := weirClient(t, token), upstreamClient(t, token)
 	request := client.Request{Path: "/api/v1/namespaces/lock/configmaps?resourceVersion=0"}
-	if answer := weir.Get(t, request.Path); !plane.Weir.Plain && !client.FromMirror(answer.Header) {
-		t.Fatalf("%s is %q", client.AnsweredByHeader, answer.Header.Get(client.AnsweredByHeader))
+	if response := weir.Get(t, request.Path); !plane.Weir.Plain && !client.FromMirror(response.Header) {
+		t.Fatalf("%s is %q", client.AnsweredByHeader, response.Header.Get(client.AnsweredByHeader))
 	}
-	if _, err := direct(t, cluster.AdminToken).Write(t.Context(), http.MethodDelete, taken, nil); err != nil {
+	if _, err := upstreamClient(t, cluster.AdminToken).Write(t.Context(), http.MethodDelete, taken, nil); err != nil {
 		t.Fatal(err)
 	}
-	refused := allGet(each(t, token), request.Path, http.StatusUnauthorized)
-	wait.Eventually(t, "upstream refuses the token", forgotten, func() error {
+	refused := allGet(clientPerAPIServer(t, token), request.Path, http.StatusUnauthorized)
+	wait.Eventually(t, "upstream refuses the token", revocationTimeout, func() error {
 		_ = weir.Must(t, request) // keep weir's decision cache warm
 		return refused()
 	})
-	wait.Eventually(t, "weir refuses the token", remembered, allGet([]*client.Client{weir}, request.Path, http.StatusUnauthorized))
+	wait.Eventually(t, "weir refuses the token", tokenCacheTTL, allGet([]*client.Client{weir}, request.Path, http.StatusUnauthorized))
 	for range 20 {
 		want, got := upstream.Must(t, request), weir.Must(t, request)
-		if err := sameAnswer(got, want); err != nil {
+		if err := compareResponses(got, want); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -81,11 +81,11 @@ func boundToken(t *testing.T, account string) (path, token string) {
 	t.Helper()
 	body := []byte(`{"apiVersion":"v1","kind":"Secret","metadata":{"generateName":"bound-"}}`)
 	const secrets = "/api/v1/namespaces/lock/secrets"
-	answer, err := direct(t, cluster.AdminToken).Write(t.Context(), http.MethodPost, secrets, body)
+	response, err := upstreamClient(t, cluster.AdminToken).Write(t.Context(), http.MethodPost, secrets, body)
 	if err != nil {
 		t.Fatal(err)
 	}
-	secret, err := client.ParseObject(answer.Body)
+	secret, err := client.ParseObject(response.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,13 +101,13 @@ func TestAU10_OwnTokenIsReadAgain(t *testing.T) {
 	}
 	const own, name = "weir-own", "system:serviceaccount:lock:weir-own"
 	accountUID(t, own)
-	everything := everywhere(name)
+	everything := readAllGrant(name)
 	everything.Rules = append(everything.Rules, rbacv1.PolicyRule{Verbs: []string{"get"}, NonResourceURLs: []string{"*"}})
-	give(t, everything)
+	applyGrants(t, everything)
 	oldSecret, oldToken := boundToken(t, own)
 	_, newToken := boundToken(t, own)
 	file := filepath.Join(t.TempDir(), "token")
-	replace(t, file, oldToken)
+	replaceFile(t, file, oldToken)
 	weir, err := plane.StartWithKubeconfig(t.Context(), "rotating", tokenFileKubeconfig(t, file), []string{"configmaps"})
 	if err != nil {
 		t.Fatal(err)
@@ -115,28 +115,28 @@ func TestAU10_OwnTokenIsReadAgain(t *testing.T) {
 	t.Cleanup(weir.Kill)
 	watcher := client.New(weir.Endpoint(0), cluster.AdminToken, "rights-watcher")
 	t.Cleanup(watcher.Close)
-	space := fmt.Sprint("rotating-", serial.Add(1))
-	admin, old := direct(t, cluster.AdminToken), each(t, oldToken)
-	if _, err := admin.Write(t.Context(), http.MethodPost, "/api/v1/namespaces", fmt.Appendf(nil, `{"metadata":{"name":%q}}`, space)); err != nil {
+	ns := fmt.Sprint("rotating-", nextID.Add(1))
+	admin, old := upstreamClient(t, cluster.AdminToken), clientPerAPIServer(t, oldToken)
+	if _, err := admin.Write(t.Context(), http.MethodPost, "/api/v1/namespaces", fmt.Appendf(nil, `{"metadata":{"name":%q}}`, ns)); err != nil {
 		t.Fatal(err)
 	}
-	collection := "/api/v1/namespaces/" + space + "/configmaps"
+	collection := "/api/v1/namespaces/" + ns + "/configmaps"
 	stream := watcher.MustWatch(t, collection+"?watch=1&resourceVersion=0")
 	if !client.FromMirror(stream.Header) {
 		t.Fatalf("the watch is not the mirror's: %q", stream.Header.Get(client.AnsweredByHeader))
 	}
-	replace(t, file, newToken)
+	replaceFile(t, file, newToken)
 	if _, err := admin.Write(t.Context(), http.MethodDelete, oldSecret, nil); err != nil {
 		t.Fatal(err)
 	}
-	wait.Eventually(t, "upstream refuses the old token", forgotten, allGet(old, "/api", http.StatusUnauthorized))
+	wait.Eventually(t, "upstream refuses the old token", revocationTimeout, allGet(old, "/api", http.StatusUnauthorized))
 	since := time.Now()
 	if plane.A.Relay.Cut()+plane.B.Relay.Cut() == 0 {
 		t.Fatal("there was no connection to break")
 	}
 	const soon = 20 * time.Second
 	for range 3 {
-		name := fmt.Sprint("rotated-", serial.Add(1))
+		name := fmt.Sprint("rotated-", nextID.Add(1))
 		body := fmt.Appendf(nil, `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":%q}}`, name)
 		if _, err := admin.Write(t.Context(), http.MethodPost, collection, body); err != nil {
 			t.Fatal(err)
@@ -149,11 +149,11 @@ func TestAU10_OwnTokenIsReadAgain(t *testing.T) {
 	if event, err := stream.Next(time.Second); !errors.Is(err, client.ErrNoEvent) {
 		t.Errorf("the watch goes on with %s, %v", event.Line, err)
 	}
-	onlyWatched(t, name, since)
+	assertResumedWithoutRelist(t, name, since)
 }
 
-// onlyWatched asserts that weir resumed its ConfigMap watch after since, without relisting.
-func onlyWatched(t *testing.T, name string, since time.Time) {
+// assertResumedWithoutRelist asserts that weir resumed its ConfigMap watch after since, without relisting.
+func assertResumedWithoutRelist(t *testing.T, name string, since time.Time) {
 	t.Helper()
 	log := audit.NewLog(plane.A, plane.B)
 	counts := map[string]int{}
@@ -171,14 +171,14 @@ func onlyWatched(t *testing.T, name string, since time.Time) {
 		}
 		return err
 	})
-	const most = 3
-	if counts["list"] > 0 || counts["watch"] > most {
+	const maximum = 3
+	if counts["list"] > 0 || counts["watch"] > maximum {
 		t.Errorf("after its token was changed weir asked for %v", counts)
 	}
 }
 
-// replace replaces a file atomically, as the kubelet does.
-func replace(t *testing.T, file, content string) {
+// replaceFile replaces a file atomically, as the kubelet does.
+func replaceFile(t *testing.T, file, content string) {
 	t.Helper()
 	next := file + ".next"
 	if err := errors.Join(os.WriteFile(next, []byte(content+"\n"), 0o600), os.Rename(next, file)); err != nil {

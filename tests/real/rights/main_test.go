@@ -18,8 +18,8 @@ import (
 // plane is the control plane of this run.
 var plane *cluster.Cluster
 
-// mirrors are the resources that weir mirrors. Requests for services are forwarded.
-var mirrors = []string{
+// mirroredResources are the resources that weir mirrors. Requests for services are forwarded.
+var mirroredResources = []string{
 	"pods", "configmaps", "secrets", "nodes", "gauges.metering.weir.test", "depots.metering.weir.test",
 }
 
@@ -61,27 +61,27 @@ func run(m *testing.M) int {
 
 func start(ctx context.Context, dir string) (*cluster.Cluster, error) {
 	kubeconfig := filepath.Join(dir, "webhook.kubeconfig")
-	if err := os.WriteFile(kubeconfig, []byte(judge.kubeconfig()), 0o600); err != nil {
+	if err := os.WriteFile(kubeconfig, []byte(authzWebhook.kubeconfig()), 0o600); err != nil {
 		return nil, err
 	}
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
-		Mirrors: mirrors, Plain: modes.IsPlain(), Users: tokens(),
+		Mirrors: mirroredResources, Plain: modes.IsPlain(), Users: tokens(),
 		Arguments:     []string{"--proof-limit", "3s"},
 		Authorization: fmt.Sprintf(authorization, kubeconfig),
 	})
 	return plane, err
 }
 
-// direct returns a client that bypasses weir.
-func direct(t testing.TB, token string) *client.Client {
+// upstreamClient returns a client that bypasses weir.
+func upstreamClient(t testing.TB, token string) *client.Client {
 	c := plane.Upstream(token, "rights-direct/"+t.Name())
 	t.Cleanup(c.Close)
 	return c
 }
 
-// each returns one client per apiserver. Each apiserver has its own RBAC and token caches.
-func each(t testing.TB, token string) []*client.Client {
+// clientPerAPIServer returns one client per apiserver. Each apiserver has its own RBAC and token caches.
+func clientPerAPIServer(t testing.TB, token string) []*client.Client {
 	var all []*client.Client
 	for _, instance := range plane.Instances {
 		c := client.New(instance.Direct(), token, "rights-each/"+t.Name())
@@ -95,20 +95,20 @@ func each(t testing.TB, token string) []*client.Client {
 func allGet(all []*client.Client, path string, status int) func() error {
 	return func() error {
 		for _, c := range all {
-			answer, err := c.Send(context.Background(), client.Request{Path: path})
+			response, err := c.Send(context.Background(), client.Request{Path: path})
 			if err != nil {
 				return err
 			}
-			if answer.Status != status {
-				return fmt.Errorf("%s: %d, not %d", c.Endpoint.Name, answer.Status, status)
+			if response.Status != status {
+				return fmt.Errorf("%s: %d, not %d", c.Endpoint.Name, response.Status, status)
 			}
 		}
 		return nil
 	}
 }
 
-// through is a client of weir.
-func through(t testing.TB, token string) *client.Client {
+// weirClient is a client of weir.
+func weirClient(t testing.TB, token string) *client.Client {
 	c := client.New(plane.Weir.Endpoint(0), token, "rights-through/"+t.Name())
 	t.Cleanup(c.Close)
 	return c

@@ -26,31 +26,31 @@ func TestAU12_EveryCallerGetsWhatUpstreamGives(t *testing.T) {
 	var grants []grant
 	for _, c := range all {
 		grants = append(grants, c.grants...)
-		if len(c.rulings) > 0 {
-			judge.rule(c.name, c.rulings...)
+		if len(c.webhookRules) > 0 {
+			authzWebhook.setRules(c.name, c.webhookRules...)
 		}
 	}
-	give(t, grants...)
-	asked := otherQuestions()
+	applyGrants(t, grants...)
+	asked := otherRequests()
 	for _, c := range collections {
-		asked = append(asked, c.questions()...)
+		asked = append(asked, c.requests()...)
 	}
 	for _, c := range all {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			tally := askAll(t, c, asked)
-			t.Logf("%s: %d questions, %d answered, %d by the mirror", c.name, len(asked), tally.answered.Load(), tally.mirrored.Load())
+			tally := sendAll(t, c, asked)
+			t.Logf("%s: %d questions, %d answered, %d by the mirror", c.name, len(asked), tally.succeeded.Load(), tally.mirrored.Load())
 		})
 	}
 }
 
-// tally counts the successful responses and those served by a mirror.
-type tally struct{ answered, mirrored atomic.Int64 }
+// responseCounts counts the successful responses and those served by a mirror.
+type responseCounts struct{ succeeded, mirrored atomic.Int64 }
 
-// askAll sends the requests concurrently, half of them to weir first.
-func askAll(t *testing.T, c caller, asked []question) *tally {
+// sendAll sends the requests concurrently, half of them to weir first.
+func sendAll(t *testing.T, c caller, asked []readRequest) *responseCounts {
 	weir, upstream := c.clients(t)
-	counted, wrong := &tally{}, faults{t: t}
+	counted, wrong := &responseCounts{}, failureReporter{t: t}
 	var group errgroup.Group
 	const atOnce = 8
 	group.SetLimit(atOnce)
@@ -59,28 +59,28 @@ func askAll(t *testing.T, c caller, asked []question) *tally {
 			request := client.Request{Path: q.path, Header: http.Header{}}
 			maps.Copy(request.Header, q.header)
 			maps.Copy(request.Header, c.header)
-			got, want, err := both(t, request, weir, upstream, number%2 == 0)
+			got, want, err := sendToBoth(t, request, weir, upstream, number%2 == 0)
 			if err == nil {
-				err = counted.judge(c, q, got, want)
+				err = counted.verify(c, q, got, want)
 			}
-			wrong.note(err, fmt.Sprintf("%s: %s %v", c.name, q.path, q.header))
+			wrong.add(err, fmt.Sprintf("%s: %s %v", c.name, q.path, q.header))
 			return nil
 		})
 	}
 	_ = group.Wait() // failures are recorded in wrong
-	wrong.end()
+	wrong.finish()
 	return counted
 }
 
-// both sends a request to weir and to upstream, and returns weir's response first.
-func both(t *testing.T, request client.Request, weir, upstream *client.Client, weirFirst bool) (got, want client.Response, err error) {
-	ask := func(c *client.Client, answer *client.Response) error {
+// sendToBoth sends a request to weir and to upstream, and returns weir's response first.
+func sendToBoth(t *testing.T, request client.Request, weir, upstream *client.Client, weirFirst bool) (got, want client.Response, err error) {
+	ask := func(c *client.Client, response *client.Response) error {
 		// A watch of one second can time out amid its initial events on a busy machine, at either server.
 		const attempts = 3
 		for attempt := 1; ; attempt++ {
 			var err error
-			*answer, err = c.Send(t.Context(), request)
-			if err != nil || attempt == attempts || !lacksEndOfState(request, *answer) {
+			*response, err = c.Send(t.Context(), request)
+			if err != nil || attempt == attempts || !lacksInitialEventsEnd(request, *response) {
 				return err
 			}
 		}
@@ -91,47 +91,47 @@ func both(t *testing.T, request client.Request, weir, upstream *client.Client, w
 	return got, want, errors.Join(ask(upstream, &want), ask(weir, &got))
 }
 
-// lacksEndOfState reports whether a streaming list ended before the bookmark that follows its initial events.
-func lacksEndOfState(request client.Request, answer client.Response) bool {
+// lacksInitialEventsEnd reports whether a streaming list ended before the bookmark that follows its initial events.
+func lacksInitialEventsEnd(request client.Request, response client.Response) bool {
 	isStreamingList := strings.Contains(request.Path, "sendInitialEvents=true") && strings.Contains(request.Path, "allowWatchBookmarks=true")
-	return isStreamingList && answer.Status == http.StatusOK && !bytes.Contains(answer.Body, []byte("k8s.io/initial-events-end"))
+	return isStreamingList && response.Status == http.StatusOK && !bytes.Contains(response.Body, []byte("k8s.io/initial-events-end"))
 }
 
-// judge checks the content and source of weir's response.
-func (n *tally) judge(c caller, q question, got, want client.Response) error {
-	isYes := want.Status == http.StatusOK
+// verify checks the content and source of weir's response.
+func (n *responseCounts) verify(c caller, q readRequest, got, want client.Response) error {
+	isAllowed := want.Status == http.StatusOK
 	fromMirror := client.FromMirror(got.Header)
-	if isYes {
-		n.answered.Add(1)
+	if isAllowed {
+		n.succeeded.Add(1)
 	}
 	if fromMirror {
 		n.mirrored.Add(1)
 	}
-	if plane.Weir.Plain && q.isSharded && isYes {
+	if plane.Weir.Plain && q.isSharded && isAllowed {
 		return nil // the substitute apiserver supports the selector
 	}
-	if plane.Weir.Plain || c.isRefusedByWeir() {
-		return sameAnswer(got, want)
+	if plane.Weir.Plain || c.isRejectedByWeir() {
+		return compareResponses(got, want)
 	}
-	if q.isSharded && !isRefusal(want.Status) {
-		return compareSharded(got, isYes && c.isJudged)
+	if q.isSharded && !isDenied(want.Status) {
+		return compareSharded(got, isAllowed && c.isRBACOnly)
 	}
-	if err := sameAnswer(got, want); err != nil {
+	if err := compareResponses(got, want); err != nil {
 		return err
 	}
 	by := got.Header.Get(client.AnsweredByHeader)
 	switch {
-	case fromMirror && (!c.isJudged || !isYes && got.Status < http.StatusBadRequest):
+	case fromMirror && (!c.isRBACOnly || !isAllowed && got.Status < http.StatusBadRequest):
 		return fmt.Errorf("the mirror answered: %q", by)
-	case !fromMirror && isYes && c.isJudged && q.teller == mirror:
+	case !fromMirror && isAllowed && c.isRBACOnly && q.source == sourceMirror:
 		return fmt.Errorf("the mirror did not answer: %q", by)
-	case fromMirror && q.teller == upstream:
+	case fromMirror && q.source == sourceUpstream:
 		return fmt.Errorf("upstream did not answer: %q", by)
 	}
 	return nil
 }
 
-func isRefusal(status int) bool {
+func isDenied(status int) bool {
 	return status >= http.StatusBadRequest && status < http.StatusInternalServerError
 }
 
@@ -148,14 +148,14 @@ func compareSharded(got client.Response, mayRead bool) error {
 	return nil
 }
 
-// faults reports a test's first few failures in full and counts the rest.
-type faults struct {
+// failureReporter reports a test's first few failures in full and counts the rest.
+type failureReporter struct {
 	t     testing.TB
 	mu    sync.Mutex
 	count int
 }
 
-func (f *faults) note(err error, what string) {
+func (f *failureReporter) add(err error, description string) {
 	if err == nil {
 		return
 	}
@@ -163,11 +163,11 @@ func (f *faults) note(err error, what string) {
 	defer f.mu.Unlock()
 	const reported = 5
 	if f.count++; f.count <= reported {
-		f.t.Errorf("%s: %v", what, err)
+		f.t.Errorf("%s: %v", description, err)
 	}
 }
 
-func (f *faults) end() {
+func (f *failureReporter) finish() {
 	if f.count > 0 {
 		f.t.Errorf("%d answers are not upstream's", f.count)
 	}

@@ -68,17 +68,19 @@ func randomTokens() []string {
 	return lines
 }
 
-// dice is the random source for one caller.
-type dice struct{ *rand.Rand }
+// generator is the random source for one caller.
+type generator struct{ *rand.Rand }
 
-func newDice(number int) dice { return dice{rand.New(rand.NewPCG(seed(), uint64(number)))} }
+func newGenerator(number int) generator {
+	return generator{rand.New(rand.NewPCG(seed(), uint64(number)))}
+}
 
-func (d dice) chance(percent int) bool { return d.IntN(100) < percent }
+func (d generator) chance(percent int) bool { return d.IntN(100) < percent }
 
-func pick[T any](d dice, from ...T) T { return from[d.IntN(len(from))] }
+func pick[T any](d generator, from ...T) T { return from[d.IntN(len(from))] }
 
-// some picks one or more values.
-func some(d dice, from ...string) []string {
+// pickSome picks one or more values.
+func pickSome(d generator, from ...string) []string {
 	taken := []string{pick(d, from...)}
 	for d.chance(40) {
 		taken = append(taken, pick(d, from...))
@@ -87,38 +89,38 @@ func some(d dice, from ...string) []string {
 }
 
 var (
-	spaces    = []string{"lock", "lock-a", "dry"}
-	resources = []string{"configmaps", "secrets", "pods", "gauges", "nodes", "depots", "services", "namespaces", "pods/log", "pods/status", "*"}
+	namespaces = []string{"lock", "lock-a", "dry"}
+	resources  = []string{"configmaps", "secrets", "pods", "gauges", "nodes", "depots", "services", "namespaces", "pods/log", "pods/status", "*"}
 )
 
 // caller returns a caller with random permissions.
-func (d dice) caller(number int) caller {
+func (d generator) caller(number int) caller {
 	name, _ := randomUser(number)
-	c := caller{name: name, token: randomToken(number), isJudged: true}
+	c := caller{name: name, token: randomToken(number), isRBACOnly: true}
 	for range d.IntN(5) {
 		c.grants = append(c.grants, d.grant(number, name))
 	}
 	if d.chance(50) {
 		for range 1 + d.IntN(3) {
-			c.rulings = append(c.rulings, d.ruling())
+			c.webhookRules = append(c.webhookRules, d.webhookRule())
 		}
 	}
 	return c
 }
 
-func (d dice) grant(number int, name string) grant {
-	g := grant{To: group(randomGroup(number)), Space: pick(d, "", "", "lock", "lock", "lock-a", "dry"), IsBorrowed: d.chance(30)}
+func (d generator) grant(number int, name string) grant {
+	g := grant{Subject: group(randomGroup(number)), Namespace: pick(d, "", "", "lock", "lock", "lock-a", "dry"), IsBorrowed: d.chance(30)}
 	if d.chance(50) && !strings.HasPrefix(name, "system:node:") {
-		g.To = user(name)
+		g.Subject = user(name)
 	}
 	for range 1 + d.IntN(3) {
-		verbs := some(d, "get", "list", "watch", "*")
+		verbs := pickSome(d, "get", "list", "watch", "*")
 		if d.chance(50) {
 			verbs = reads
 		}
-		rule := rights(verbs, some(d, "", "", "metering.weir.test", "*", "*"), append(some(d, resources...), some(d, resources...)...))
+		rule := policyRule(verbs, pickSome(d, "", "", "metering.weir.test", "*", "*"), append(pickSome(d, resources...), pickSome(d, resources...)...))
 		if d.chance(20) {
-			rule.ResourceNames = some(d, "levels", "names", "pump", "pump-1", "key", "north", "gate-1", "east", "lock")
+			rule.ResourceNames = pickSome(d, "levels", "names", "pump", "pump-1", "key", "north", "gate-1", "east", "lock")
 		}
 		g.Rules = append(g.Rules, rule)
 	}
@@ -128,29 +130,29 @@ func (d dice) grant(number int, name string) grant {
 	return g
 }
 
-func (d dice) ruling() ruling {
+func (d generator) webhookRule() webhookRule {
 	maybe := func(values ...string) string {
 		if d.chance(50) {
 			return ""
 		}
 		return pick(d, values...)
 	}
-	return ruling{
+	return webhookRule{
 		Effect: pick(d, allow, allow, allow, deny, deny, muddle), Verb: maybe("get", "list", "watch"),
-		Resource: maybe("configmaps", "secrets", "pods", "gauges", "nodes", "services"), Namespace: maybe(spaces...),
+		Resource: maybe("configmaps", "secrets", "pods", "gauges", "nodes", "services"), Namespace: maybe(namespaces...),
 		Name: maybe("", "levels", "pump", "key", "north"), Field: maybe("any", "none", "spec.nodeName=gate-1", "metadata.name=pump", "spec.color=red"),
 		Label: maybe("any", "none", "app=pump", "app!=lamp", "tier Exists "),
 	}
 }
 
-// question returns a random request, which may be malformed.
-func (d dice) question() question {
+// request returns a random request, which may be malformed.
+func (d generator) request() readRequest {
 	c := pick(d, collections...)
-	space := c.space
-	if c.space != "" {
-		space = pick(d, append(spaces, "", "lock", "absent")...)
+	ns := c.ns
+	if c.ns != "" {
+		ns = pick(d, append(namespaces, "", "lock", "absent")...)
 	}
-	path := c.in(space)
+	path := c.path(ns)
 	query := pick(d, "resourceVersion=0", "resourceVersion=0", "resourceVersion=0", "", "resourceVersion=0&resourceVersionMatch=NotOlderThan")
 	switch d.IntN(10) {
 	case 0, 1:
@@ -158,18 +160,18 @@ func (d dice) question() question {
 	case 2:
 		path += "/" + c.name + pick(d, "/status", "/log", "/scale", "/nothing")
 	case 3:
-		path = c.old(space) + pick(d, "", "/"+c.name)
+		path = c.legacyWatchPath(ns) + pick(d, "", "/"+c.name)
 	case 4, 5:
-		query += short
+		query += shortWatch
 	case 6:
-		query = "resourceVersion=0" + whole
+		query = "resourceVersion=0" + shortWatchList
 	}
 	// Add a timeout in case the request is a watch.
 	query = strings.Trim(query+d.selectors(c), "&") + "&timeoutSeconds=1"
-	return question{path: d.crooked(path) + "?" + strings.TrimPrefix(query, "&"), header: d.header(), teller: either}
+	return readRequest{path: d.nonCanonical(path) + "?" + strings.TrimPrefix(query, "&"), header: d.header(), source: sourceEither}
 }
 
-func (d dice) selectors(c collection) string {
+func (d generator) selectors(c collection) string {
 	var text string
 	if d.chance(35) {
 		text += "&fieldSelector=" + url.QueryEscape(pick(d, c.field, "metadata.name="+c.name, "metadata.name!="+c.name,
@@ -184,8 +186,8 @@ func (d dice) selectors(c collection) string {
 	return text
 }
 
-// crooked occasionally rewrites a path into a non-canonical form.
-func (d dice) crooked(path string) string {
+// nonCanonical occasionally rewrites a path into a non-canonical form.
+func (d generator) nonCanonical(path string) string {
 	if !d.chance(12) {
 		return path
 	}
@@ -194,7 +196,7 @@ func (d dice) crooked(path string) string {
 		strings.Replace(path, "/namespaces/lock/", "/namespaces/dry/../lock/", 1), strings.Replace(path, "/v1/", "/v2/", 1))
 }
 
-func (d dice) header() http.Header {
+func (d generator) header() http.Header {
 	header := http.Header{}
 	if d.chance(15) {
 		header["Accept"] = []string{pick(d, encodings...)}

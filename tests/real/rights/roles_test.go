@@ -26,8 +26,8 @@ import (
 // mirroredByRole are resources for which weir needs different discovery requests.
 var mirroredByRole = []string{"configmaps", "nodes", "deployments.apps", "gauges.metering.weir.test"}
 
-// identity is the only optional permission. Without it weir works but cannot detect a replaced cluster.
-var identity = roles.Permission{Verb: "get", Resource: "namespaces", Name: "kube-system"}
+// clusterIdentityPermission is the only optional permission. Without it weir works but cannot detect a replaced cluster.
+var clusterIdentityPermission = roles.Permission{Verb: "get", Resource: "namespaces", Name: "kube-system"}
 
 // TestRolesThatWeirPrintsAreEnoughAndNotTooMuch starts weir with exactly the permissions that `weir rbac`
 // prints, and then without each one in turn. weir must then be denied a request, and fail to become or stay
@@ -41,25 +41,25 @@ func TestRolesThatWeirPrintsAreEnoughAndNotTooMuch(t *testing.T) {
 		t.Fatal(err)
 	}
 	all := append(roles.Split(printed["weir-shard"].Rules), roles.Split(printed["weir-mirrored"].Rules)...)
-	const least = 15
-	if len(all) < least {
+	const minimum = 15
+	if len(all) < minimum {
 		t.Fatalf("weir prints %v", all)
 	}
-	grants := []grant{{To: user(shardUser(len(all))), Rules: rulesWithout(all, len(all))}}
+	grants := []grant{{Subject: user(shardUser(len(all))), Rules: rulesWithout(all, len(all))}}
 	for number := range all {
-		grants = append(grants, grant{To: user(shardUser(number)), Rules: rulesWithout(all, number)})
+		grants = append(grants, grant{Subject: user(shardUser(number)), Rules: rulesWithout(all, number)})
 	}
 	withoutDiscovery(t)
-	give(t, grants...)
+	applyGrants(t, grants...)
 	t.Run("weir", func(t *testing.T) {
 		t.Run("with all of them", func(t *testing.T) {
 			t.Parallel()
-			worksWithAll(t, len(all))
+			assertWorksWithAll(t, len(all))
 		})
-		for number, right := range all {
-			t.Run("without "+right.String(), func(t *testing.T) {
+		for number, permission := range all {
+			t.Run("without "+permission.String(), func(t *testing.T) {
 				t.Parallel()
-				failsWithout(t, number, right)
+				assertFailsWithout(t, number, permission)
 			})
 		}
 	})
@@ -72,9 +72,9 @@ func shardUser(number int) string { return "system:serviceaccount:lock:" + shard
 // rulesWithout returns rules for all permissions except the one at index left.
 func rulesWithout(all []roles.Permission, left int) []rbacv1.PolicyRule {
 	var rules []rbacv1.PolicyRule
-	for number, right := range all {
+	for number, permission := range all {
 		if number != left {
-			rules = append(rules, right.Rule())
+			rules = append(rules, permission.Rule())
 		}
 	}
 	return rules
@@ -91,7 +91,7 @@ func startShard(ctx context.Context, t *testing.T, number int) (*cluster.Weir, e
 	return plane.StartWithKubeconfig(ctx, shardAccount(number), kubeconfig, mirroredByRole)
 }
 
-func worksWithAll(t *testing.T, number int) {
+func assertWorksWithAll(t *testing.T, number int) {
 	weir, err := startShard(t.Context(), t, number)
 	if err != nil {
 		t.Fatal(err)
@@ -103,20 +103,20 @@ func worksWithAll(t *testing.T, number int) {
 		"/api/v1/configmaps?resourceVersion=0", "/api/v1/nodes?resourceVersion=0", "/apis/apps/v1/deployments?resourceVersion=0",
 		"/apis/metering.weir.test/v1/namespaces/lock/gauges?resourceVersion=0&fieldSelector=spec.color%3Dred",
 	} {
-		for _, form := range []string{"", "&watch=1&timeoutSeconds=1"} {
-			if answer := admin.Get(t, path+form); !client.FromMirror(answer.Header) {
-				t.Errorf("%s%s: %s is %q", path, form, client.AnsweredByHeader, answer.Header.Get(client.AnsweredByHeader))
+		for _, variant := range []string{"", "&watch=1&timeoutSeconds=1"} {
+			if response := admin.Get(t, path+variant); !client.FromMirror(response.Header) {
+				t.Errorf("%s%s: %s is %q", path, variant, client.AnsweredByHeader, response.Header.Get(client.AnsweredByHeader))
 			}
 		}
 	}
-	for _, e := range asked(t, number) {
+	for _, e := range shardAuditEntries(t, number) {
 		if e.ResponseStatus.Code == http.StatusForbidden && !e.IsOptionalRBACList() {
 			t.Errorf("weir asks for what it has no right to: %s", e)
 		}
 	}
 }
 
-func failsWithout(t *testing.T, number int, right roles.Permission) {
+func assertFailsWithout(t *testing.T, number int, permission roles.Permission) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var weir *cluster.Weir
@@ -125,12 +125,12 @@ func failsWithout(t *testing.T, number int, right roles.Permission) {
 	starting.Go(func() { weir, failed = startShard(ctx, t, number) })
 	// weir survives losing the watch that tracks which server serves a resource. It must retry any denied
 	// watch.
-	wanted := map[bool]int{true: 2, false: 1}[right.Verb == "watch"]
+	wanted := map[bool]int{true: 2, false: 1}[permission.Verb == "watch"]
 	const soon = 40 * time.Second
-	wait.Eventually(t, "weir is refused "+right.String(), soon, func() error {
+	wait.Eventually(t, "weir is refused "+permission.String(), soon, func() error {
 		refused := 0
-		for _, e := range asked(t, number) {
-			if e.ResponseStatus.Code == http.StatusForbidden && isAbout(e, right) {
+		for _, e := range shardAuditEntries(t, number) {
+			if e.ResponseStatus.Code == http.StatusForbidden && needsPermission(e, permission) {
 				refused++
 			}
 		}
@@ -139,32 +139,32 @@ func failsWithout(t *testing.T, number int, right roles.Permission) {
 		}
 		return nil
 	})
-	if right != identity {
+	if permission != clusterIdentityPermission {
 		cancel()
 	}
 	starting.Wait()
 	if weir != nil {
 		weir.Kill()
 	}
-	if (failed == nil) != (right == identity) && right.Verb != "watch" {
+	if (failed == nil) != (permission == clusterIdentityPermission) && permission.Verb != "watch" {
 		t.Errorf("weir's start without it: %v", failed)
 	}
 }
 
-// isAbout reports whether the audited request needs the permission.
-func isAbout(e audit.Entry, right roles.Permission) bool {
-	if right.Path != "" {
-		matches, _ := path.Match(right.Path, e.URI)
+// needsPermission reports whether the audited request needs the permission.
+func needsPermission(e audit.Entry, permission roles.Permission) bool {
+	if permission.Path != "" {
+		matches, _ := path.Match(permission.Path, e.URI)
 		return matches
 	}
 	ref := e.ObjectRef
-	return e.Verb == right.Verb && ref.APIGroup == right.Group && ref.Resource == right.Resource && (right.Name == "" || right.Name == ref.Name)
+	return e.Verb == permission.Verb && ref.APIGroup == permission.Group && ref.Resource == permission.Resource && (permission.Name == "" || permission.Name == ref.Name)
 }
 
 var shardLog = sync.OnceValue(func() *audit.Log { return audit.NewLog(plane.A, plane.B) })
 
-// asked returns the audit entries of the numbered service account.
-func asked(t *testing.T, number int) []audit.Entry {
+// shardAuditEntries returns the audit entries of the numbered service account.
+func shardAuditEntries(t *testing.T, number int) []audit.Entry {
 	found, err := shardLog().Select(audit.Filter{User: shardUser(number)})
 	if err != nil {
 		t.Error(err)
@@ -176,7 +176,7 @@ func asked(t *testing.T, number int) []audit.Entry {
 func withoutDiscovery(t *testing.T) {
 	t.Helper()
 	const bindings, name = rbacRoot + "/clusterrolebindings", "system:discovery"
-	admin, nobody := direct(t, cluster.AdminToken), each(t, cluster.BobToken)
+	admin, nobody := upstreamClient(t, cluster.AdminToken), clientPerAPIServer(t, cluster.BobToken)
 	var kept rbacv1.ClusterRoleBinding
 	if err := json.Unmarshal(admin.Get(t, bindings+"/"+name).Body, &kept); err != nil {
 		t.Fatal(err)

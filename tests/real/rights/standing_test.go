@@ -21,26 +21,26 @@ func TestAU07_WatchesEndWithTheRightsOfTheirReaders(t *testing.T) {
 	if plane.Weir.Plain {
 		t.Skip("upstream never looks again")
 	}
-	for _, form := range []string{"right", "token"} {
-		t.Run(form, func(t *testing.T) {
+	for _, variant := range []string{"right", "token"} {
+		t.Run(variant, func(t *testing.T) {
 			t.Parallel()
-			name := "watched-" + form
+			name := "watched-" + variant
 			accountUID(t, name)
 			secret, token := boundToken(t, name)
-			g := grant{To: user("system:serviceaccount:lock:" + name), Space: "lock", Rules: []rbacv1.PolicyRule{rights(reads, core, []string{"configmaps"})}}
-			admin := direct(t, cluster.AdminToken)
+			g := grant{Subject: user("system:serviceaccount:lock:" + name), Namespace: "lock", Rules: []rbacv1.PolicyRule{policyRule(reads, core, []string{"configmaps"})}}
+			admin := upstreamClient(t, cluster.AdminToken)
 			role, err := g.write(t.Context(), admin)
 			if err != nil {
 				t.Fatal(err)
 			}
-			settle(t)
+			awaitRBACSync(t)
 			const path = "/api/v1/namespaces/lock/configmaps?watch=1&resourceVersion=0&timeoutSeconds=600"
-			watch, other := through(t, token).MustWatch(t, path), through(t, cluster.ReaderToken).MustWatch(t, path)
+			watch, other := weirClient(t, token).MustWatch(t, path), weirClient(t, cluster.ReaderToken).MustWatch(t, path)
 			if !client.FromMirror(watch.Header) {
 				t.Fatalf("%s is %q", client.AnsweredByHeader, watch.Header.Get(client.AnsweredByHeader))
 			}
 			taken := secret
-			if form == "right" {
+			if variant == "right" {
 				taken = rbacRoot + "/namespaces/lock/rolebindings/" + role
 			}
 			if _, err := admin.Write(t.Context(), http.MethodDelete, taken, nil); err != nil {

@@ -21,18 +21,18 @@ func TestPF01_CredentialsThatNobodyKnowsCostOthersNothing(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	const path = "/api/v1/namespaces/lock/pods/pump"
-	var strangers, callers sync.WaitGroup
+	var unauthenticatedClients, callers sync.WaitGroup
 	var asked atomic.Int64
-	strange, wrong := faults{t: t}, faults{t: t}
+	strange, wrong := failureReporter{t: t}, failureReporter{t: t}
 	for number := range 8 {
-		c := through(t, "")
-		strangers.Go(func() {
-			for turn := 0; ctx.Err() == nil; turn++ {
-				header := http.Header{"Authorization": {fmt.Sprintf("Bearer wrong-%d-%d", number, turn)}}
-				answer, err := c.Send(ctx, client.Request{Path: path, Header: header})
+		c := weirClient(t, "")
+		unauthenticatedClients.Go(func() {
+			for iteration := 0; ctx.Err() == nil; iteration++ {
+				header := http.Header{"Authorization": {fmt.Sprintf("Bearer wrong-%d-%d", number, iteration)}}
+				response, err := c.Send(ctx, client.Request{Path: path, Header: header})
 				asked.Add(1)
-				if err == nil && answer.Status != http.StatusUnauthorized {
-					strange.note(fmt.Errorf("%d %s", answer.Status, client.Excerpt(answer.Body)), "a stranger")
+				if err == nil && response.Status != http.StatusUnauthorized {
+					strange.add(fmt.Errorf("%d %s", response.Status, client.Excerpt(response.Body)), "a stranger")
 				}
 			}
 		})
@@ -43,24 +43,24 @@ func TestPF01_CredentialsThatNobodyKnowsCostOthersNothing(t *testing.T) {
 	}
 	const rounds = 200
 	for range 8 {
-		c := through(t, cluster.AdminToken)
+		c := weirClient(t, cluster.AdminToken)
 		callers.Go(func() {
 			for range rounds {
 				for _, r := range []client.Request{write, {Path: path}} {
-					answer, err := c.Send(t.Context(), r)
-					if err == nil && answer.Status >= http.StatusMultipleChoices {
-						err = fmt.Errorf("%d %s", answer.Status, client.Excerpt(answer.Body))
+					response, err := c.Send(t.Context(), r)
+					if err == nil && response.Status >= http.StatusMultipleChoices {
+						err = fmt.Errorf("%d %s", response.Status, client.Excerpt(response.Body))
 					}
-					wrong.note(err, r.Method+" of a caller")
+					wrong.add(err, r.Method+" of a caller")
 				}
 			}
 		})
 	}
 	callers.Wait()
 	cancel()
-	strangers.Wait()
-	strange.end()
-	wrong.end()
+	unauthenticatedClients.Wait()
+	strange.finish()
+	wrong.finish()
 	if asked.Load() < rounds {
 		t.Errorf("strangers asked %d times only", asked.Load())
 	}

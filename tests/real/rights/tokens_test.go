@@ -28,46 +28,46 @@ type validity int
 const (
 	valid validity = iota
 	expired
-	early
+	notYetValid
 	// forged is signed with a key that upstream does not trust.
 	forged
 	// foreign has the wrong audience.
 	foreign
-	// onNode is valid and has a node claim.
-	onNode
+	// nodeBound is valid and has a node claim.
+	nodeBound
 )
 
-// keeper is the service account for the tokens that the suite signs itself, because upstream issues no
+// signedTokenAccount is the service account for the tokens that the suite signs itself, because upstream issues no
 // expired ones.
-const keeper = "keeper"
+const signedTokenAccount = "keeper"
 
 // accountToken signs a token for the keeper service account.
-func accountToken(t testing.TB, form validity) string {
+func accountToken(t testing.TB, variant validity) string {
 	t.Helper()
 	now := time.Now()
 	audience, from, until := "https://localhost", now.Add(-2*time.Hour), now.Add(time.Hour)
-	switch form {
+	switch variant {
 	case expired:
 		until = now.Add(-time.Hour)
-	case early:
+	case notYetValid:
 		from = now.Add(30 * time.Minute)
 	case foreign:
 		audience = "https://elsewhere.test"
 	}
-	account := map[string]any{"namespace": "lock", "serviceaccount": map[string]string{"name": keeper, "uid": accountUID(t, keeper)}}
-	if form == onNode {
-		node, err := client.ParseObject(direct(t, cluster.AdminToken).Get(t, "/api/v1/nodes/gate-1").Body)
+	account := map[string]any{"namespace": "lock", "serviceaccount": map[string]string{"name": signedTokenAccount, "uid": accountUID(t, signedTokenAccount)}}
+	if variant == nodeBound {
+		node, err := client.ParseObject(upstreamClient(t, cluster.AdminToken).Get(t, "/api/v1/nodes/gate-1").Body)
 		if err != nil {
 			t.Fatal(err)
 		}
 		account["node"] = map[string]string{"name": node.Metadata.Name, "uid": node.Metadata.UID}
 	}
 	claims := map[string]any{
-		"iss": "https://localhost", "aud": []string{audience}, "sub": "system:serviceaccount:lock:" + keeper,
+		"iss": "https://localhost", "aud": []string{audience}, "sub": "system:serviceaccount:lock:" + signedTokenAccount,
 		"exp": until.Unix(), "iat": from.Unix(), "nbf": from.Unix(), "kubernetes.io": account,
 	}
 	key := accountKey(t)
-	if form == forged {
+	if variant == forged {
 		var err error
 		if key, err = rsa.GenerateKey(rand.Reader, 2048); err != nil {
 			t.Fatal(err)
@@ -110,17 +110,17 @@ func accountKey(t testing.TB) *rsa.PrivateKey {
 // accountUID makes a service account if there is none, and returns its uid.
 func accountUID(t testing.TB, name string) string {
 	t.Helper()
-	admin := direct(t, cluster.AdminToken)
+	admin := upstreamClient(t, cluster.AdminToken)
 	path := "/api/v1/namespaces/lock/serviceaccounts"
-	answer := admin.Must(t, client.Request{Path: path + "/" + name})
-	if answer.Status == http.StatusNotFound {
+	response := admin.Must(t, client.Request{Path: path + "/" + name})
+	if response.Status == http.StatusNotFound {
 		var err error
 		body := fmt.Appendf(nil, `{"apiVersion":"v1","kind":"ServiceAccount","metadata":{"name":%q}}`, name)
-		if answer, err = admin.Write(t.Context(), http.MethodPost, path, body); err != nil {
+		if response, err = admin.Write(t.Context(), http.MethodPost, path, body); err != nil {
 			t.Fatal(err)
 		}
 	}
-	account, err := client.ParseObject(answer.Body)
+	account, err := client.ParseObject(response.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,13 +136,13 @@ func requestToken(t testing.TB, name string, secret *client.Object) string {
 	}
 	path := fmt.Sprintf("/api/v1/namespaces/lock/serviceaccounts/%s/token", name)
 	body := fmt.Appendf(nil, `{"apiVersion":"authentication.k8s.io/v1","kind":"TokenRequest","spec":{"boundObjectRef":%s}}`, bound)
-	answer, err := direct(t, cluster.AdminToken).Write(t.Context(), http.MethodPost, path, body)
+	response, err := upstreamClient(t, cluster.AdminToken).Write(t.Context(), http.MethodPost, path, body)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var made struct{ Status struct{ Token string } }
-	if err := json.Unmarshal(answer.Body, &made); err != nil || made.Status.Token == "" {
-		t.Fatalf("no token: %v\n%s", err, client.Excerpt(answer.Body))
+	var created struct{ Status struct{ Token string } }
+	if err := json.Unmarshal(response.Body, &created); err != nil || created.Status.Token == "" {
+		t.Fatalf("no token: %v\n%s", err, client.Excerpt(response.Body))
 	}
-	return made.Status.Token
+	return created.Status.Token
 }

@@ -21,14 +21,14 @@ func TestAU05_RandomRightsAndRequestsAgreeWithUpstream(t *testing.T) {
 	t.Parallel()
 	t.Logf("WEIR_SEED=%d", seed())
 	all := make([]caller, randomCallers())
-	admin := direct(t, cluster.AdminToken)
+	admin := upstreamClient(t, cluster.AdminToken)
 	var writers errgroup.Group
 	const writersAtOnce = 16
 	writers.SetLimit(writersAtOnce)
 	for number := range all {
-		all[number] = newDice(number).caller(number)
-		if rulings := all[number].rulings; len(rulings) > 0 {
-			judge.rule(randomGroup(number), rulings...)
+		all[number] = newGenerator(number).caller(number)
+		if webhookRules := all[number].webhookRules; len(webhookRules) > 0 {
+			authzWebhook.setRules(randomGroup(number), webhookRules...)
 		}
 		for _, g := range all[number].grants {
 			writers.Go(func() error {
@@ -40,68 +40,68 @@ func TestAU05_RandomRightsAndRequestsAgreeWithUpstream(t *testing.T) {
 	if err := writers.Wait(); err != nil {
 		t.Fatal(err)
 	}
-	settle(t)
-	counted := triples{wrong: faults{t: t}}
+	awaitRBACSync(t)
+	counted := outcomeCounts{failures: failureReporter{t: t}}
 	var group errgroup.Group
 	const callersAtOnce = 32
 	group.SetLimit(callersAtOnce)
 	for number, c := range all {
 		group.Go(func() error {
-			counted.ask(t, number, c)
+			counted.send(t, number, c)
 			return nil
 		})
 	}
 	_ = group.Wait() // failures are recorded in counted.wrong
-	counted.wrong.end()
-	counted.mustMean(t, int64(len(all)*perCaller))
+	counted.failures.finish()
+	counted.assertCoverage(t, int64(len(all)*perCaller))
 }
 
-// triples counts request outcomes. The test is meaningful only if they are varied.
-type triples struct {
-	tally
-	refused atomic.Int64
-	wrong   faults
+// outcomeCounts counts request outcomes. The test is meaningful only if they are varied.
+type outcomeCounts struct {
+	responseCounts
+	denied   atomic.Int64
+	failures failureReporter
 }
 
-// ask sends one caller's random requests, using a separate random stream from the one that created the
+// send sends one caller's random requests, using a separate random stream from the one that created the
 // caller.
-func (n *triples) ask(t *testing.T, number int, c caller) {
-	weir, upstream := through(t, c.token), direct(t, c.token)
-	d := newDice(number + 1<<32)
-	for turn := range perCaller {
-		q := d.question()
+func (n *outcomeCounts) send(t *testing.T, number int, c caller) {
+	weir, upstream := weirClient(t, c.token), upstreamClient(t, c.token)
+	d := newGenerator(number + 1<<32)
+	for iteration := range perCaller {
+		q := d.request()
 		if sharesName(number) {
 			// Upstream first tries the impersonation mode that last succeeded for this user name, and its
 			// denial message depends on that mode.
 			q.header.Del("Impersonate-User")
 			q.header.Del("Impersonate-Group")
 		}
-		asker := c
+		requester := c
 		// Requests with impersonation or an overridden Authorization header need not be served by a mirror.
-		asker.isJudged = q.header["Impersonate-User"] == nil && q.header["Authorization"] == nil
-		got, want, err := both(t, client.Request{Path: q.path, Header: q.header}, weir, upstream, (number+turn)%2 == 0)
+		requester.isRBACOnly = q.header["Impersonate-User"] == nil && q.header["Authorization"] == nil
+		got, want, err := sendToBoth(t, client.Request{Path: q.path, Header: q.header}, weir, upstream, (number+iteration)%2 == 0)
 		if err == nil {
-			err = n.judge(asker, q, got, want)
+			err = n.verify(requester, q, got, want)
 		}
 		switch want.Status {
 		case http.StatusForbidden, http.StatusUnauthorized:
-			n.refused.Add(1)
+			n.denied.Add(1)
 		}
-		n.wrong.note(err, describe(number, c, q))
+		n.failures.add(err, describe(number, c, q))
 	}
 }
 
-// mustMean asserts that enough requests were allowed, denied, and served by a mirror.
-func (n *triples) mustMean(t *testing.T, asked int64) {
-	answered, refused, mirrored := n.answered.Load(), n.refused.Load(), n.mirrored.Load()
+// assertCoverage asserts that enough requests were allowed, denied, and served by a mirror.
+func (n *outcomeCounts) assertCoverage(t *testing.T, asked int64) {
+	answered, refused, mirrored := n.succeeded.Load(), n.denied.Load(), n.mirrored.Load()
 	t.Logf("%d questions: %d answered, %d refused, %d by the mirror", asked, answered, refused, mirrored)
 	if answered < asked/10 || refused < asked/10 || (!plane.Weir.Plain && mirrored < asked/20) {
 		t.Errorf("too few of a sort")
 	}
 }
 
-func describe(number int, c caller, q question) string {
+func describe(number int, c caller, q readRequest) string {
 	grants, _ := json.Marshal(c.grants)
-	rulings, _ := json.Marshal(c.rulings)
-	return fmt.Sprintf("WEIR_SEED=%d, caller %d (%s): %s %v\ngrants %s\nrulings %s", seed(), number, c.name, q.path, q.header, grants, rulings)
+	webhookRules, _ := json.Marshal(c.webhookRules)
+	return fmt.Sprintf("WEIR_SEED=%d, caller %d (%s): %s %v\ngrants %s\nrulings %s", seed(), number, c.name, q.path, q.header, grants, webhookRules)
 }

@@ -14,8 +14,8 @@ import (
 	authorizationv1 "k8s.io/api/authorization/v1"
 )
 
-// judge is the run's authorization webhook. Its address must be known before the apiservers start.
-var judge = newWebhook()
+// authzWebhook is the run's authorization webhook. Its address must be known before the apiservers start.
+var authzWebhook = newWebhook()
 
 // effect is the webhook's decision when a ruling matches.
 type effect string
@@ -27,8 +27,8 @@ const (
 	muddle effect = "muddle"
 )
 
-// ruling is one webhook rule. An empty field matches anything.
-type ruling struct {
+// webhookRule is one webhook rule. An empty field matches anything.
+type webhookRule struct {
 	Effect                             effect
 	Verb, Group, Resource, Subresource string
 	Namespace, Name                    string
@@ -41,15 +41,15 @@ type ruling struct {
 type webhook struct {
 	server *httptest.Server
 
-	mu      sync.Mutex
-	rulings map[string][]ruling
-	// asked holds the reviews recorded for each user passed to listen.
-	asked map[string][]authorizationv1.ResourceAttributes
+	mu           sync.Mutex
+	webhookRules map[string][]webhookRule
+	// reviews holds the reviews recorded for each user passed to listen.
+	reviews map[string][]authorizationv1.ResourceAttributes
 }
 
 func newWebhook() *webhook {
-	w := &webhook{rulings: map[string][]ruling{}, asked: map[string][]authorizationv1.ResourceAttributes{}}
-	w.server = httptest.NewServer(http.HandlerFunc(w.answer))
+	w := &webhook{webhookRules: map[string][]webhookRule{}, reviews: map[string][]authorizationv1.ResourceAttributes{}}
+	w.server = httptest.NewServer(http.HandlerFunc(w.serve))
 	return w
 }
 
@@ -63,28 +63,28 @@ current-context: webhook
 `, w.server.URL)
 }
 
-// rule sets the rulings for a user or group.
-func (w *webhook) rule(who string, rulings ...ruling) {
+// setRules sets the rulings for a user or group.
+func (w *webhook) setRules(subject string, webhookRules ...webhookRule) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.rulings[who] = rulings
+	w.webhookRules[subject] = webhookRules
 }
 
-// listen starts recording a user's reviews, discarding earlier ones.
-func (w *webhook) listen(name string) {
+// startRecording starts recording a user's reviews, discarding earlier ones.
+func (w *webhook) startRecording(name string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.asked[name] = []authorizationv1.ResourceAttributes{}
+	w.reviews[name] = []authorizationv1.ResourceAttributes{}
 }
 
-// heard returns a user's reviews since listen, except those for selfsubjectaccessreviews.
-func (w *webhook) heard(name string) []authorizationv1.ResourceAttributes {
+// recorded returns a user's reviews since listen, except those for selfsubjectaccessreviews.
+func (w *webhook) recorded(name string) []authorizationv1.ResourceAttributes {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return slices.Clone(w.asked[name])
+	return slices.Clone(w.reviews[name])
 }
 
-func (w *webhook) answer(response http.ResponseWriter, request *http.Request) {
+func (w *webhook) serve(response http.ResponseWriter, request *http.Request) {
 	var review authorizationv1.SubjectAccessReview
 	if err := json.NewDecoder(request.Body).Decode(&review); err != nil {
 		http.Error(response, err.Error(), http.StatusBadRequest)
@@ -103,14 +103,14 @@ func (w *webhook) decide(spec authorizationv1.SubjectAccessReviewSpec) authoriza
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if heard, listens := w.asked[spec.User]; listens && attributes.Resource != "selfsubjectaccessreviews" {
-		w.asked[spec.User] = append(heard, *attributes)
+	if received, listens := w.reviews[spec.User]; listens && attributes.Resource != "selfsubjectaccessreviews" {
+		w.reviews[spec.User] = append(received, *attributes)
 	}
-	for _, who := range append([]string{spec.User}, spec.Groups...) {
-		for _, r := range w.rulings[who] {
-			if r.takes(attributes) {
+	for _, subject := range append([]string{spec.User}, spec.Groups...) {
+		for _, r := range w.webhookRules[subject] {
+			if r.matches(attributes) {
 				status.Allowed, status.Denied = r.Effect != deny, r.Effect != allow
-				status.Reason = fmt.Sprintf("the suite says %s to %q", r.Effect, who)
+				status.Reason = fmt.Sprintf("the suite says %s to %q", r.Effect, subject)
 				return status
 			}
 		}
@@ -118,16 +118,16 @@ func (w *webhook) decide(spec authorizationv1.SubjectAccessReviewSpec) authoriza
 	return status
 }
 
-func (r ruling) takes(a *authorizationv1.ResourceAttributes) bool {
+func (r webhookRule) matches(a *authorizationv1.ResourceAttributes) bool {
 	var fields, labels []string
 	if a.FieldSelector != nil {
 		for _, term := range a.FieldSelector.Requirements {
-			fields = append(fields, written(term.Key, string(term.Operator), term.Values))
+			fields = append(fields, formatRequirement(term.Key, string(term.Operator), term.Values))
 		}
 	}
 	if a.LabelSelector != nil {
 		for _, term := range a.LabelSelector.Requirements {
-			labels = append(labels, written(term.Key, string(term.Operator), term.Values))
+			labels = append(labels, formatRequirement(term.Key, string(term.Operator), term.Values))
 		}
 	}
 	is := func(wanted, got string) bool { return wanted == "" || wanted == got }
@@ -149,8 +149,8 @@ func selects(wanted string, terms []string) bool {
 	}
 }
 
-// written formats a requirement, using selector syntax for In and NotIn.
-func written(key, operator string, values []string) string {
+// formatRequirement formats a requirement, using selector syntax for In and NotIn.
+func formatRequirement(key, operator string, values []string) string {
 	joined := strings.Join(values, ",")
 	switch operator {
 	case "In":

@@ -16,8 +16,8 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// ofTheMoment are the audit event fields that are unique to each request.
-var ofTheMoment = []string{"auditID", "requestReceivedTimestamp", "stageTimestamp"}
+// perRequestFields are the audit event fields that are unique to each request.
+var perRequestFields = []string{"auditID", "requestReceivedTimestamp", "stageTimestamp"}
 
 // TestAuditEventsOfAMirrorAreThoseOfUpstream sends the same requests to weir, which serves them from a
 // mirror, and to an apiserver, and compares their audit events.
@@ -32,36 +32,36 @@ func TestAuditEventsOfAMirrorAreThoseOfUpstream(t *testing.T) {
 		"named": "/api/v1/namespaces/kube-system/secrets?resourceVersion=0&fieldSelector=metadata.name%3Dnone",
 		"watch": "/api/v1/namespaces/kube-system/secrets?watch=1&resourceVersion=0&timeoutSeconds=1",
 	} {
-		mark := agent(t, name)
-		for place, endpoint := range []client.Endpoint{endpoint(t), plane.A.Direct()} {
+		mark := uniqueUserAgent(t, name)
+		for position, endpoint := range []client.Endpoint{endpoint(t), plane.A.Direct()} {
 			c := client.New(endpoint, cluster.ReaderToken, mark)
-			answer := c.Get(t, path)
+			response := c.Get(t, path)
 			c.Close()
-			if place == 0 && !client.FromMirror(answer.Header) {
-				t.Fatalf("%s: not from the mirror: %v", path, answer.Header)
+			if position == 0 && !client.FromMirror(response.Header) {
+				t.Fatalf("%s: not from the mirror: %v", path, response.Header)
 			}
 		}
-		var ours, theirs []map[string]any
+		var weirResult, upstreamResult []map[string]any
 		wait.Eventually(t, "the events of "+path, 20*time.Second, func() (err error) {
-			if ours, err = eventsOf(plane.Weir.Audit, mark); err != nil {
+			if weirResult, err = auditEvents(plane.Weir.Audit, mark); err != nil {
 				return err
 			}
-			if theirs, err = eventsOf(plane.A.Audit, mark); err != nil {
+			if upstreamResult, err = auditEvents(plane.A.Audit, mark); err != nil {
 				return err
 			}
-			if len(theirs) == 0 || len(ours) < len(theirs) {
-				return fmt.Errorf("%d of weir's and %d of upstream's", len(ours), len(theirs))
+			if len(upstreamResult) == 0 || len(weirResult) < len(upstreamResult) {
+				return fmt.Errorf("%d of weir's and %d of upstream's", len(weirResult), len(upstreamResult))
 			}
 			return nil
 		})
-		if !reflect.DeepEqual(ours, theirs) {
-			t.Errorf("%s:\nweir's     %v\nupstream's %v", path, ours, theirs)
+		if !reflect.DeepEqual(weirResult, upstreamResult) {
+			t.Errorf("%s:\nweir's     %v\nupstream's %v", path, weirResult, upstreamResult)
 		}
 	}
 }
 
-// eventsOf returns a user agent's audit events without their per-request fields.
-func eventsOf(path, agent string) ([]map[string]any, error) {
+// auditEvents returns a user agent's audit events without their per-request fields.
+func auditEvents(path, agent string) ([]map[string]any, error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return nil, err
@@ -80,7 +80,7 @@ func eventsOf(path, agent string) ([]map[string]any, error) {
 		if event["userAgent"] != agent {
 			continue
 		}
-		for _, field := range ofTheMoment {
+		for _, field := range perRequestFields {
 			if text, _ := event[field].(string); text == "" {
 				return nil, fmt.Errorf("no %s in %s", field, line)
 			}

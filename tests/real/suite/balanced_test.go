@@ -17,16 +17,16 @@ func TestPG06_PagesOfProxiesThatRestart(t *testing.T) {
 	if plane.Weir.Fleet == nil {
 		t.Skip("one process has nobody to go on for it")
 	}
-	upstream, space := direct(t, cluster.AdminToken), namespace(t)
+	upstream, ns := upstreamClient(t, cluster.AdminToken), createNamespace(t)
 	const objects, size, beforeRestart = 50, 10, 2
-	populate(t, configMaps, space, objects)
-	path := configMaps.in(space)
-	var c chain
+	populate(t, configMaps, ns, objects)
+	path := configMaps.collectionPath(ns)
+	var c pagedList
 	for token := ""; c.pages == 0 || token != ""; c.pages++ {
 		if c.pages == beforeRestart {
 			restartProxies(t)
 		}
-		weir := mirroredAt(t, plane.Weir.Endpoint(c.pages), cluster.AdminToken)
+		weir := mirrorClientAt(t, plane.Weir.Endpoint(c.pages), cluster.AdminToken)
 		list := parseList(t, getMirrored(t, weir, fmt.Sprintf("%s?limit=%d&continue=%s", path, size, token)).Body)
 		if c.pages == 0 {
 			c.rv = list.RV()

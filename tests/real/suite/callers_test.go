@@ -14,15 +14,15 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-var serial atomic.Int64
+var nextID atomic.Int64
 
-// agent returns a user agent that is unique within the run.
-func agent(t testing.TB, role string) string {
-	return fmt.Sprintf("suite-%s-%d/%s", role, serial.Add(1), strings.ReplaceAll(t.Name(), " ", "_"))
+// uniqueUserAgent returns a user agent that is unique within the run.
+func uniqueUserAgent(t testing.TB, role string) string {
+	return fmt.Sprintf("suite-%s-%d/%s", role, nextID.Add(1), strings.ReplaceAll(t.Name(), " ", "_"))
 }
 
-// turns maps each top-level test name to its weir endpoint index.
-var turns struct {
+// endpointByTest maps each top-level test name to its weir endpoint index.
+var endpointByTest struct {
 	sync.Mutex
 	of map[string]int
 }
@@ -31,45 +31,45 @@ var turns struct {
 // for all its clients and subtests, because one proxy may lag behind a revision that another has served.
 func endpoint(t testing.TB) client.Endpoint {
 	name, _, _ := strings.Cut(t.Name(), "/")
-	turns.Lock()
-	defer turns.Unlock()
-	if turns.of == nil {
-		turns.of = map[string]int{}
+	endpointByTest.Lock()
+	defer endpointByTest.Unlock()
+	if endpointByTest.of == nil {
+		endpointByTest.of = map[string]int{}
 	}
-	turn, known := turns.of[name]
+	iteration, known := endpointByTest.of[name]
 	if !known {
-		turn = len(turns.of)
-		turns.of[name] = turn
+		iteration = len(endpointByTest.of)
+		endpointByTest.of[name] = iteration
 	}
-	return plane.Weir.Endpoint(turn)
+	return plane.Weir.Endpoint(iteration)
 }
 
-// mirrored returns a weir client and asserts at cleanup that none of its requests reached upstream.
-func mirrored(t testing.TB, token string) *client.Client {
+// mirrorClient returns a weir client and asserts at cleanup that none of its requests reached upstream.
+func mirrorClient(t testing.TB, token string) *client.Client {
 	t.Helper()
-	return mirroredAt(t, endpoint(t), token)
+	return mirrorClientAt(t, endpoint(t), token)
 }
 
-func mirroredAt(t testing.TB, endpoint client.Endpoint, token string) *client.Client {
+func mirrorClientAt(t testing.TB, endpoint client.Endpoint, token string) *client.Client {
 	t.Helper()
-	c := client.New(endpoint, token, agent(t, "mirrored"))
+	c := client.New(endpoint, token, uniqueUserAgent(t, "mirrored"))
 	t.Cleanup(func() {
 		c.Close()
-		assertUnseen(t, c.Agent)
+		assertNotForwarded(t, c.Agent)
 	})
 	return c
 }
 
-// through returns a weir client whose requests may be forwarded upstream.
-func through(t testing.TB, token string) *client.Client {
-	c := client.New(endpoint(t), token, agent(t, "through"))
+// weirClient returns a weir client whose requests may be forwarded upstream.
+func weirClient(t testing.TB, token string) *client.Client {
+	c := client.New(endpoint(t), token, uniqueUserAgent(t, "through"))
 	t.Cleanup(c.Close)
 	return c
 }
 
-// direct returns a client that bypasses weir.
-func direct(t testing.TB, token string) *client.Client {
-	c := plane.Upstream(token, agent(t, "direct"))
+// upstreamClient returns a client that bypasses weir.
+func upstreamClient(t testing.TB, token string) *client.Client {
+	c := plane.Upstream(token, uniqueUserAgent(t, "direct"))
 	t.Cleanup(c.Close)
 	return c
 }
@@ -85,8 +85,8 @@ func assertMirror(t testing.TB, path string, header http.Header) {
 	}
 }
 
-// assertPassed asserts that the response header names upstream as the source.
-func assertPassed(t testing.TB, path string, header http.Header) {
+// assertPassthrough asserts that the response header names upstream as the source.
+func assertPassthrough(t testing.TB, path string, header http.Header) {
 	t.Helper()
 	if plane.Weir.Plain {
 		return
@@ -99,9 +99,9 @@ func assertPassed(t testing.TB, path string, header http.Header) {
 // getMirrored is like Get, and asserts that a mirror served the response.
 func getMirrored(t testing.TB, c *client.Client, path string) client.Response {
 	t.Helper()
-	answer := c.Get(t, path)
-	assertMirror(t, path, answer.Header)
-	return answer
+	response := c.Get(t, path)
+	assertMirror(t, path, response.Header)
+	return response
 }
 
 // watchMirrored is like MustWatch, and asserts that a mirror serves the watch.
@@ -115,22 +115,22 @@ func watchMirrored(t testing.TB, c *client.Client, path string) *client.Stream {
 // auditLog reads the audit logs of all apiservers.
 var auditLog = sync.OnceValue(func() *audit.Log { return audit.NewLog(plane.Instances...) })
 
-// assertUnseen asserts that no request with the user agent reached upstream.
-func assertUnseen(t testing.TB, agent string) {
+// assertNotForwarded asserts that no request with the user agent reached upstream.
+func assertNotForwarded(t testing.TB, agent string) {
 	t.Helper()
 	if plane.Weir.Plain {
 		return
 	}
-	seen := requests(t, audit.Filter{AgentPrefix: agent})
+	seen := auditedRequests(t, audit.Filter{AgentPrefix: agent})
 	if len(seen) > 0 {
 		t.Errorf("upstream saw %d requests that the mirror had to answer, first %s", len(seen), seen[0])
 	}
 }
 
-// requests fences the audit logs and returns the matching requests.
-func requests(t testing.TB, filter audit.Filter) []audit.Entry {
+// auditedRequests fences the audit logs and returns the matching requests.
+func auditedRequests(t testing.TB, filter audit.Filter) []audit.Entry {
 	t.Helper()
-	auditLog().Fence(t, agent(t, "fence"))
+	auditLog().Fence(t, uniqueUserAgent(t, "fence"))
 	found, err := auditLog().Requests(filter)
 	if err != nil {
 		t.Fatal(err)

@@ -17,41 +17,41 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-const whoPath = "/apis/authentication.k8s.io/v1/selfsubjectreviews"
+const selfReviewPath = "/apis/authentication.k8s.io/v1/selfsubjectreviews"
 
-// pair holds one user's clients for weir and for upstream.
-type pair struct{ weir, upstream *client.Client }
+// clientPair holds one user's clients for weir and for upstream.
+type clientPair struct{ weir, upstream *client.Client }
 
-func showing(t *testing.T, shown cluster.ClientCertificate, token string) pair {
+func clientsWithCertificate(t *testing.T, cert cluster.ClientCertificate, token string) clientPair {
 	t.Helper()
-	certificate, err := plane.Certificate(shown)
+	certificate, err := plane.Certificate(cert)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := pair{
-		client.NewWithCertificate(endpoint(t), certificate, token, agent(t, "shown")),
-		client.NewWithCertificate(plane.B.Direct(), certificate, token, agent(t, "direct")),
+	p := clientPair{
+		client.NewWithCertificate(endpoint(t), certificate, token, uniqueUserAgent(t, "shown")),
+		client.NewWithCertificate(plane.B.Direct(), certificate, token, uniqueUserAgent(t, "direct")),
 	}
 	t.Cleanup(p.weir.Close)
 	t.Cleanup(p.upstream.Close)
 	return p
 }
 
-// who returns the user info from a SelfSubjectReview, or the status code and body if it fails.
-func who(t *testing.T, c *client.Client, header http.Header) any {
+// whoAmI returns the user info from a SelfSubjectReview, or the status code and body if it fails.
+func whoAmI(t *testing.T, c *client.Client, header http.Header) any {
 	t.Helper()
 	all := http.Header{"Content-Type": {"application/json"}}
 	for name, values := range header {
 		all[name] = values
 	}
-	answer := c.Must(t, client.Request{Method: http.MethodPost, Path: whoPath, Header: all, Body: []byte(`{}`)})
+	response := c.Must(t, client.Request{Method: http.MethodPost, Path: selfReviewPath, Header: all, Body: []byte(`{}`)})
 	var review struct {
 		Status struct {
 			UserInfo map[string]any `json:"userInfo"`
 		} `json:"status"`
 	}
-	if err := json.Unmarshal(answer.Body, &review); answer.Status != http.StatusCreated || err != nil {
-		return fmt.Sprint(answer.Status, string(answer.Body))
+	if err := json.Unmarshal(response.Body, &review); response.Status != http.StatusCreated || err != nil {
+		return fmt.Sprint(response.Status, string(response.Body))
 	}
 	if extra, _ := review.Status.UserInfo["extra"].(map[string]any); modes.IsOldest() {
 		// Kubernetes 1.31 does not record a certificate's credential id. weir always does.
@@ -62,8 +62,8 @@ func who(t *testing.T, c *client.Client, header http.Header) any {
 	return review.Status.UserInfo
 }
 
-// shownByClients are the valid and invalid client certificates under test.
-var shownByClients = map[string]cluster.ClientCertificate{
+// clientCertificates are the valid and invalid client certificates under test.
+var clientCertificates = map[string]cluster.ClientCertificate{
 	"admin":       {Name: "shown-admin", Groups: []string{"system:masters"}},
 	"developer":   {Name: "shown-dev", Groups: []string{"devs", "a,b", "system:readers"}, UID: "7-7"},
 	"named":       {Name: "Jörg: von und zu", Groups: []string{"größe"}},
@@ -81,23 +81,23 @@ var shownByClients = map[string]cluster.ClientCertificate{
 // responses with upstream's: without a token, with a valid one, and with an invalid one.
 func TestAU13_CertificatesMakeTheSameUsersAsAtUpstream(t *testing.T) {
 	t.Parallel()
-	space := namespace(t)
-	for name, shown := range shownByClients {
+	ns := createNamespace(t)
+	for name, cert := range clientCertificates {
 		for _, token := range []string{"", cluster.ReaderToken, "wrong"} {
-			callers := showing(t, shown, token)
-			if ours, theirs := who(t, callers.weir, nil), who(t, callers.upstream, nil); !reflect.DeepEqual(ours, theirs) {
-				t.Errorf("%s with %q is %v at weir and %v at upstream", name, token, ours, theirs)
+			callers := clientsWithCertificate(t, cert, token)
+			if weirResult, upstreamResult := whoAmI(t, callers.weir, nil), whoAmI(t, callers.upstream, nil); !reflect.DeepEqual(weirResult, upstreamResult) {
+				t.Errorf("%s with %q is %v at weir and %v at upstream", name, token, weirResult, upstreamResult)
 			}
 			for _, path := range []string{
-				configMaps.in(space) + "?resourceVersion=0", "/api/v1/nodes?resourceVersion=0", "/api/v1/namespaces/" + space + "/endpoints",
+				configMaps.collectionPath(ns) + "?resourceVersion=0", "/api/v1/nodes?resourceVersion=0", "/api/v1/namespaces/" + ns + "/endpoints",
 				"/apis/metering.weir.test/v1/gauges?limit=1", "/healthz", "/nope", "/api/v1/nope",
 			} {
-				ours, theirs := callers.weir.Must(t, client.Request{Path: path}), callers.upstream.Must(t, client.Request{Path: path})
-				if ours.Status != theirs.Status || ours.Status != http.StatusOK && string(ours.Body) != string(theirs.Body) {
+				weirResult, upstreamResult := callers.weir.Must(t, client.Request{Path: path}), callers.upstream.Must(t, client.Request{Path: path})
+				if weirResult.Status != upstreamResult.Status || weirResult.Status != http.StatusOK && string(weirResult.Body) != string(upstreamResult.Body) {
 					t.Errorf("%s with %q: %s: %d %s, upstream: %d %s", name, token, path,
-						ours.Status, client.Excerpt(ours.Body), theirs.Status, client.Excerpt(theirs.Body))
+						weirResult.Status, client.Excerpt(weirResult.Body), upstreamResult.Status, client.Excerpt(upstreamResult.Body))
 				}
-				if want, got := theirs.Header.Get("Content-Type"), ours.Header.Get("Content-Type"); want != got {
+				if want, got := upstreamResult.Header.Get("Content-Type"), weirResult.Header.Get("Content-Type"); want != got {
 					t.Errorf("%s with %q: %s: Content-Type is %q, upstream's %q", name, token, path, got, want)
 				}
 			}
@@ -109,15 +109,15 @@ func TestAU13_CertificatesMakeTheSameUsersAsAtUpstream(t *testing.T) {
 // mirror, and that its writes reach upstream under its own name.
 func TestAU13_MirrorsAnswerCallersWithCertificates(t *testing.T) {
 	t.Parallel()
-	space := namespace(t)
-	admin := showing(t, shownByClients["admin"], "")
-	revision := write(t, direct(t, cluster.AdminToken), http.MethodPost, configMaps.in(space),
+	ns := createNamespace(t)
+	admin := clientsWithCertificate(t, clientCertificates["admin"], "")
+	revision := write(t, upstreamClient(t, cluster.AdminToken), http.MethodPost, configMaps.collectionPath(ns),
 		[]byte(`{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"first"}}`))
-	path := configMaps.in(space)
+	path := configMaps.collectionPath(ns)
 	wait.Eventually(t, "the mirror has the object", 5*time.Second, func() error {
-		answer := admin.weir.Get(t, path+"?resourceVersion=0")
-		assertMirror(t, path, answer.Header)
-		if len(parseList(t, answer.Body).Items) == 0 {
+		response := admin.weir.Get(t, path+"?resourceVersion=0")
+		assertMirror(t, path, response.Header)
+		if len(parseList(t, response.Body).Items) == 0 {
 			return fmt.Errorf("empty")
 		}
 		return nil
@@ -129,13 +129,13 @@ func TestAU13_MirrorsAnswerCallersWithCertificates(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v %v", err, written)
 	}
-	logged := requests(t, audit.Filter{AgentPrefix: admin.weir.Agent, Verb: "create", Resource: "configmaps"})
+	logged := auditedRequests(t, audit.Filter{AgentPrefix: admin.weir.Agent, Verb: "create", Resource: "configmaps"})
 	if len(logged) != 1 || logged[0].User.Username != "shown-admin" {
 		t.Errorf("upstream logged %v", logged)
 	}
-	impersonating := client.Request{Path: "/api/v1/namespaces/" + space + "/endpoints", Header: http.Header{"Impersonate-User": {"nobody"}}}
-	if ours, theirs := admin.weir.Must(t, impersonating), admin.upstream.Must(t, impersonating); ours.Status != theirs.Status || string(ours.Body) != string(theirs.Body) {
-		t.Errorf("impersonating: %d %s, upstream: %d %s", ours.Status, ours.Body, theirs.Status, theirs.Body)
+	impersonating := client.Request{Path: "/api/v1/namespaces/" + ns + "/endpoints", Header: http.Header{"Impersonate-User": {"nobody"}}}
+	if weirResult, upstreamResult := admin.weir.Must(t, impersonating), admin.upstream.Must(t, impersonating); weirResult.Status != upstreamResult.Status || string(weirResult.Body) != string(upstreamResult.Body) {
+		t.Errorf("impersonating: %d %s, upstream: %d %s", weirResult.Status, weirResult.Body, upstreamResult.Status, upstreamResult.Body)
 	}
 }
 
@@ -144,16 +144,16 @@ func TestAU13_MirrorsAnswerCallersWithCertificates(t *testing.T) {
 func TestAU02_ACertificateSaysAllOfItsHolder(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"developer", "as a proxy"} {
-		callers := showing(t, shownByClients[name], "")
-		honest := who(t, callers.upstream, nil)
+		callers := clientsWithCertificate(t, clientCertificates[name], "")
+		legitimate := whoAmI(t, callers.upstream, nil)
 		for _, header := range []http.Header{
 			{"X-Remote-User": {"admin"}, "X-Remote-Group": {"system:masters"}},
 			{"X_Remote_User": {"admin"}, "X_Remote_Group": {"system:masters"}, "X-Remote_Group": {"system:masters"}},
 			{"X-Remote-Uid": {"0"}, "X-Remote-Extra-Scopes": {"all"}, "X-Remote-Extra-Authentication.kubernetes.io%2fcredential-Id": {"x"}},
 			{"X-Remote-User": {""}, "X-Remote-Group": {"", "system:masters"}},
 		} {
-			if ours := who(t, callers.weir, header); !reflect.DeepEqual(ours, honest) {
-				t.Errorf("%s who says %v is %v, upstream says %v", name, header, ours, honest)
+			if weirResult := whoAmI(t, callers.weir, header); !reflect.DeepEqual(weirResult, legitimate) {
+				t.Errorf("%s who says %v is %v, upstream says %v", name, header, weirResult, legitimate)
 			}
 		}
 	}

@@ -20,59 +20,59 @@ const (
 	writesPerSecond = 200
 	writers         = 12
 	namesPerWriter  = 8 // writers use disjoint names, so each knows which of its objects exist
-	// leastChurn is the minimum number of writes. A slow machine runs longer to reach it.
-	leastChurn = 1_000
+	// minChurnWrites is the minimum number of writes. A slow machine runs longer to reach it.
+	minChurnWrites = 1_000
 )
 
 // churn creates, updates and deletes objects of both kinds in a wave's namespaces at a steady rate.
 type churn struct {
-	wave   *wave
+	group  *informerGroup
 	seed   uint64
 	writes atomic.Int64
 }
 
-func newChurn(t testing.TB, w *wave) *churn {
-	return &churn{wave: w, seed: modes.Seed()}
+func newChurn(t testing.TB, w *informerGroup) *churn {
+	return &churn{group: w, seed: modes.Seed()}
 }
 
-// length returns the minimum duration of the writes.
-func (c *churn) length() time.Duration {
+// duration returns the minimum duration of the writes.
+func (c *churn) duration() time.Duration {
 	return modes.Pick(10*time.Second, 3*time.Minute)
 }
 
 func (c *churn) labels(round int64) string {
-	return fmt.Sprintf(`"wave":%q,"round":"r%d"`, c.wave.label, round)
+	return fmt.Sprintf(`"wave":%q,"round":"r%d"`, c.group.label, round)
 }
 
 // prepare makes an object of each kind in each namespace and returns the revisions that a mirror must have reached.
-func (c *churn) prepare(t testing.TB, upstream *client.Client) map[kind]uint64 {
+func (c *churn) prepare(t testing.TB, upstream *client.Client) map[resource]uint64 {
 	t.Helper()
-	return c.everywhere(t, upstream, "first")
+	return c.createInAllNamespaces(t, upstream, "first")
 }
 
 // run writes until the duration has elapsed and leastChurn writes are done. It returns the writes per second.
 func (c *churn) run(t testing.TB, upstream *client.Client) float64 {
 	t.Helper()
-	began := time.Now()
-	turns := make(chan int64)
+	startTime := time.Now()
+	iterations := make(chan int64)
 	go func() {
-		defer close(turns)
+		defer close(iterations)
 		ticker := time.NewTicker(time.Second / writesPerSecond)
 		defer ticker.Stop()
-		for round := int64(1); round <= leastChurn || time.Since(began) < c.length(); round++ {
+		for round := int64(1); round <= minChurnWrites || time.Since(startTime) < c.duration(); round++ {
 			select {
 			case <-ticker.C:
 			case <-t.Context().Done():
 				return
 			}
-			turns <- round
+			iterations <- round
 		}
 	}()
 	var group sync.WaitGroup
 	for writer := range writers {
 		group.Go(func() {
-			own := writing{churn: c, upstream: upstream, random: rand.New(rand.NewPCG(c.seed, uint64(writer))), exists: map[string]bool{}}
-			for round := range turns {
+			own := churnWriter{churn: c, upstream: upstream, random: rand.New(rand.NewPCG(c.seed, uint64(writer))), exists: map[string]bool{}}
+			for round := range iterations {
 				if err := own.write(t.Context(), writer, round); err != nil {
 					t.Error(err)
 				}
@@ -80,11 +80,11 @@ func (c *churn) run(t testing.TB, upstream *client.Client) float64 {
 		})
 	}
 	group.Wait()
-	return float64(c.writes.Load()) / time.Since(began).Seconds()
+	return float64(c.writes.Load()) / time.Since(startTime).Seconds()
 }
 
-// writing is the state of one writer.
-type writing struct {
+// churnWriter is the state of one writer.
+type churnWriter struct {
 	*churn
 	upstream *client.Client
 	random   *rand.Rand
@@ -92,9 +92,9 @@ type writing struct {
 }
 
 // write picks a random object and creates it if it is missing. Otherwise it updates (80%) or deletes it.
-func (w writing) write(ctx context.Context, writer int, round int64) error {
-	k := bothKinds[w.random.IntN(len(bothKinds))]
-	collection := k.in(w.wave.spaces[w.random.IntN(len(w.wave.spaces))])
+func (w churnWriter) write(ctx context.Context, writer int, round int64) error {
+	k := testResources[w.random.IntN(len(testResources))]
+	collection := k.collectionPath(w.group.namespaces[w.random.IntN(len(w.group.namespaces))])
 	name := fmt.Sprintf("c-%d-%d", writer, w.random.IntN(namesPerWriter))
 	path := collection + "/" + name
 	object := k.object(name, w.labels(round))
@@ -114,17 +114,17 @@ func (w writing) write(ctx context.Context, writer int, round int64) error {
 }
 
 // finish creates a final object of each kind in every namespace and returns each kind's last revision.
-func (c *churn) finish(t testing.TB, upstream *client.Client) map[kind]uint64 {
+func (c *churn) finish(t testing.TB, upstream *client.Client) map[resource]uint64 {
 	t.Helper()
-	return c.everywhere(t, upstream, "last")
+	return c.createInAllNamespaces(t, upstream, "last")
 }
 
-func (c *churn) everywhere(t testing.TB, upstream *client.Client, name string) map[kind]uint64 {
+func (c *churn) createInAllNamespaces(t testing.TB, upstream *client.Client, name string) map[resource]uint64 {
 	t.Helper()
-	last := map[kind]uint64{}
-	for _, k := range bothKinds {
-		for _, space := range c.wave.spaces {
-			last[k] = write(t, upstream, http.MethodPost, k.in(space), k.object(name, c.labels(0)))
+	last := map[resource]uint64{}
+	for _, k := range testResources {
+		for _, ns := range c.group.namespaces {
+			last[k] = write(t, upstream, http.MethodPost, k.collectionPath(ns), k.object(name, c.labels(0)))
 		}
 	}
 	return last

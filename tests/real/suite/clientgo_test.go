@@ -27,13 +27,13 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// asShipped returns a client-go configuration for weir with default content negotiation.
-func asShipped(t testing.TB) *rest.Config {
+// defaultRESTConfig returns a client-go configuration for weir with default content negotiation.
+func defaultRESTConfig(t testing.TB) *rest.Config {
 	weir := endpoint(t)
 	return &rest.Config{
 		Host:            weir.URL,
 		BearerToken:     cluster.AdminToken,
-		UserAgent:       agent(t, "shipped"),
+		UserAgent:       uniqueUserAgent(t, "shipped"),
 		TLSClientConfig: rest.TLSClientConfig{CAData: weir.CA},
 		QPS:             -1,
 	}
@@ -43,12 +43,12 @@ func asShipped(t testing.TB) *rest.Config {
 // (consistent initial read, protobuf where preferred). They must keep up, whichever source serves them.
 func TestBW03_InformersAsShipped(t *testing.T) {
 	t.Parallel()
-	config := asShipped(t)
-	space := namespace(t)
+	config := defaultRESTConfig(t)
+	ns := createNamespace(t)
 	const objects = 5
 	var before uint64
 	for i := range objects {
-		before = write(t, direct(t, cluster.AdminToken), http.MethodPost, configMaps.in(space), configMaps.object(fmt.Sprintf("b-%d", i), ""))
+		before = write(t, upstreamClient(t, cluster.AdminToken), http.MethodPost, configMaps.collectionPath(ns), configMaps.object(fmt.Sprintf("b-%d", i), ""))
 	}
 	typed, err := kubernetes.NewForConfig(config)
 	if err != nil {
@@ -64,9 +64,9 @@ func TestBW03_InformersAsShipped(t *testing.T) {
 	}
 	resource := schema.GroupVersionResource{Version: "v1", Resource: "configmaps"}
 	stores := map[string]cache.SharedIndexInformer{
-		"typed":    informers.NewSharedInformerFactoryWithOptions(typed, 0, informers.WithNamespace(space)).Core().V1().ConfigMaps().Informer(),
-		"dynamic":  dynamicinformer.NewFilteredDynamicInformer(dynamics, resource, space, 0, cache.Indexers{}, nil).Informer(),
-		"metadata": metadatainformer.NewFilteredMetadataInformer(metadatas, resource, space, 0, cache.Indexers{}, nil).Informer(),
+		"typed":    informers.NewSharedInformerFactoryWithOptions(typed, 0, informers.WithNamespace(ns)).Core().V1().ConfigMaps().Informer(),
+		"dynamic":  dynamicinformer.NewFilteredDynamicInformer(dynamics, resource, ns, 0, cache.Indexers{}, nil).Informer(),
+		"metadata": metadatainformer.NewFilteredMetadataInformer(metadatas, resource, ns, 0, cache.Indexers{}, nil).Informer(),
 	}
 	for name, informer := range stores {
 		go informer.RunWithContext(t.Context())
@@ -76,15 +76,15 @@ func TestBW03_InformersAsShipped(t *testing.T) {
 			}
 			return nil
 		})
-		if held := len(informer.GetStore().ListKeys()); held != objects {
-			t.Errorf("%s: %d objects when it says that it has all of the %d written before", name, held, objects)
+		if state := len(informer.GetStore().ListKeys()); state != objects {
+			t.Errorf("%s: %d objects when it says that it has all of the %d written before", name, state, objects)
 		}
 	}
-	last := shuffle(t, direct(t, cluster.AdminToken), configMaps, space)
+	last := writeMixedHistory(t, upstreamClient(t, cluster.AdminToken), configMaps, ns)
 	for name, informer := range stores {
-		wait.Eventually(t, name+" has the last change", patience, func() error {
-			held, exists, err := informer.GetStore().GetByKey(space + "/z")
-			if err != nil || !exists || client.RV(held.(metav1.Object).GetResourceVersion()) != last {
+		wait.Eventually(t, name+" has the last change", waitTimeout, func() error {
+			state, exists, err := informer.GetStore().GetByKey(ns + "/z")
+			if err != nil || !exists || client.RV(state.(metav1.Object).GetResourceVersion()) != last {
 				return fmt.Errorf("exists: %v, %v", exists, err)
 			}
 			return nil
@@ -95,14 +95,14 @@ func TestBW03_InformersAsShipped(t *testing.T) {
 // TestPG06_PagerReadsEverything lists a collection with client-go's pager.
 func TestPG06_PagerReadsEverything(t *testing.T) {
 	t.Parallel()
-	space := namespace(t)
+	ns := createNamespace(t)
 	const objects = 57
-	populate(t, gauges, space, objects)
-	dynamics, err := dynamic.NewForConfig(asShipped(t))
+	populate(t, gauges, ns, objects)
+	dynamics, err := dynamic.NewForConfig(defaultRESTConfig(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	of := dynamics.Resource(schema.GroupVersionResource{Group: "metering.weir.test", Version: "v1", Resource: "gauges"}).Namespace(space)
+	of := dynamics.Resource(schema.GroupVersionResource{Group: "metering.weir.test", Version: "v1", Resource: "gauges"}).Namespace(ns)
 	pages := pager.New(func(ctx context.Context, options metav1.ListOptions) (runtime.Object, error) {
 		return of.List(ctx, options)
 	})

@@ -21,54 +21,56 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// form is an encoding, given as the Accept header for each type of request.
-type form struct {
-	name  string
-	list  string
-	one   string // single objects
-	watch string
+// encoding is an encoding, given as the Accept header for each type of request.
+type encoding struct {
+	name   string
+	list   string
+	object string // single objects
+	watch  string
 }
 
-const ofMeta = ";g=meta.k8s.io;v=v1"
+const metaParams = ";g=meta.k8s.io;v=v1"
 
 var (
-	messages     = form{"protobuf", client.Protobuf, client.Protobuf, client.ProtobufStream}
-	metaMessages = form{
-		"metadata in protobuf", client.Protobuf + ";as=PartialObjectMetadataList" + ofMeta,
-		client.Protobuf + ";as=PartialObjectMetadata" + ofMeta, client.Protobuf + ";as=PartialObjectMetadata" + ofMeta,
+	protobufEncoding = encoding{"protobuf", client.Protobuf, client.Protobuf, client.ProtobufStream}
+	metadataProtobuf = encoding{
+		"metadata in protobuf", client.Protobuf + ";as=PartialObjectMetadataList" + metaParams,
+		client.Protobuf + ";as=PartialObjectMetadata" + metaParams, client.Protobuf + ";as=PartialObjectMetadata" + metaParams,
 	}
-	metaJSON = form{
-		"metadata in JSON", "application/json;as=PartialObjectMetadataList" + ofMeta,
-		"application/json;as=PartialObjectMetadata" + ofMeta, "application/json;as=PartialObjectMetadata" + ofMeta,
+	metadataJSON = encoding{
+		"metadata in JSON", "application/json;as=PartialObjectMetadataList" + metaParams,
+		"application/json;as=PartialObjectMetadata" + metaParams, "application/json;as=PartialObjectMetadata" + metaParams,
 	}
-	forms = []form{messages, metaMessages, metaJSON}
+	encodings = []encoding{protobufEncoding, metadataProtobuf, metadataJSON}
 )
 
-// has reports whether upstream supports the encoding for the path.
-func (f form) has(path string) bool { return f != messages || !strings.Contains(path, gauges.root) }
+// supports reports whether upstream supports the encoding for the path.
+func (f encoding) supports(path string) bool {
+	return f != protobufEncoding || !strings.Contains(path, gauges.root)
+}
 
-// getIn sends a GET request with the given Accept header.
-func getIn(t testing.TB, c *client.Client, accept, path string) client.Response {
+// getAs sends a GET request with the given Accept header.
+func getAs(t testing.TB, c *client.Client, accept, path string) client.Response {
 	t.Helper()
-	answer, err := c.Send(t.Context(), client.Request{Path: path, Header: http.Header{"Accept": {accept}}})
+	response, err := c.Send(t.Context(), client.Request{Path: path, Header: http.Header{"Accept": {accept}}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return answer
+	return response
 }
 
-// getMirroredIn is like getIn, and asserts that a mirror served the response.
-func getMirroredIn(t testing.TB, weir *client.Client, accept, path string) client.Response {
+// getMirroredAs is like getIn, and asserts that a mirror served the response.
+func getMirroredAs(t testing.TB, weir *client.Client, accept, path string) client.Response {
 	t.Helper()
-	answer := getIn(t, weir, accept, path)
-	assertMirror(t, path, answer.Header)
-	return answer
+	response := getAs(t, weir, accept, path)
+	assertMirror(t, path, response.Header)
+	return response
 }
 
-// around returns a list's resourceVersion and continue token.
-func (f form) around(t testing.TB, body []byte) (rv, token string) {
+// listMeta returns a list's resourceVersion and continue token.
+func (f encoding) listMeta(t testing.TB, body []byte) (rv, token string) {
 	t.Helper()
-	if f == metaJSON {
+	if f == metadataJSON {
 		list := parseList(t, body)
 		return list.Metadata.ResourceVersion, list.Metadata.Continue
 	}
@@ -79,31 +81,31 @@ func (f form) around(t testing.TB, body []byte) (rv, token string) {
 	return list.ResourceVersion, list.Continue
 }
 
-// mirroredIn is like mirrored, but first requests the collection until a mirror serves it in this encoding.
+// mirrorClientFor is like mirrored, but first requests the collection until a mirror serves it in this encoding.
 // Such mirrors start only on demand.
-func mirroredIn(t testing.TB, f form, collection string) *client.Client {
+func mirrorClientFor(t testing.TB, f encoding, collection string) *client.Client {
 	t.Helper()
-	first := through(t, cluster.AdminToken)
+	first := weirClient(t, cluster.AdminToken)
 	wait.Eventually(t, collection+" is mirrored as "+f.name, time.Minute, func() error {
-		answer := getIn(t, first, f.list, collection+"?resourceVersion=0")
-		if answer.Status != http.StatusOK || (!client.FromMirror(answer.Header) && !plane.Weir.Plain) {
-			return fmt.Errorf("%d, %s", answer.Status, answer.Header.Get(client.AnsweredByHeader))
+		response := getAs(t, first, f.list, collection+"?resourceVersion=0")
+		if response.Status != http.StatusOK || (!client.FromMirror(response.Header) && !plane.Weir.Plain) {
+			return fmt.Errorf("%d, %s", response.Status, response.Header.Get(client.AnsweredByHeader))
 		}
 		return nil
 	})
-	return mirrored(t, cluster.AdminToken)
+	return mirrorClient(t, cluster.AdminToken)
 }
 
 // TestNG06_ListsInOtherFormsEqualUpstreamByteForByte compares full and paginated lists with upstream's at the
 // same revision.
 func TestNG06_ListsInOtherFormsEqualUpstreamByteForByte(t *testing.T) {
 	t.Parallel()
-	space := namespace(t)
-	populate(t, configMaps, space, 150)
-	for _, f := range forms {
-		for _, path := range append([]string{configMaps.in(space) + "?"}, collections...) {
+	ns := createNamespace(t)
+	populate(t, configMaps, ns, 150)
+	for _, f := range encodings {
+		for _, path := range append([]string{configMaps.collectionPath(ns) + "?"}, collections...) {
 			// A metadata-only mirror lacks the fields that these selectors need.
-			if !f.has(path) || (f != messages && strings.Contains(path, "fieldSelector=s")) || (f != messages && strings.Contains(path, "fieldSelector=t")) {
+			if !f.supports(path) || (f != protobufEncoding && strings.Contains(path, "fieldSelector=s")) || (f != protobufEncoding && strings.Contains(path, "fieldSelector=t")) {
 				continue
 			}
 			t.Run(f.name+" "+path, func(t *testing.T) {
@@ -114,24 +116,24 @@ func TestNG06_ListsInOtherFormsEqualUpstreamByteForByte(t *testing.T) {
 	}
 }
 
-func compareLists(t *testing.T, f form, path string) {
+func compareLists(t *testing.T, f encoding, path string) {
 	collection, _, _ := strings.Cut(path, "?")
-	weir, upstream := mirroredIn(t, f, collection), direct(t, cluster.AdminToken)
-	state := getMirroredIn(t, weir, f.list, path+"&resourceVersion=0")
-	rv, _ := f.around(t, state.Body)
+	weir, upstream := mirrorClientFor(t, f, collection), upstreamClient(t, cluster.AdminToken)
+	state := getMirroredAs(t, weir, f.list, path+"&resourceVersion=0")
+	rv, _ := f.listMeta(t, state.Body)
 	exact := fmt.Sprintf("%s&resourceVersion=%s&resourceVersionMatch=Exact", path, rv)
-	truth := getIn(t, upstream, f.list, exact)
-	assertSameAnswer(t, "rv=0", state, truth)
-	assertSameAnswer(t, "Exact", getMirroredIn(t, weir, f.list, exact), truth)
+	history := getAs(t, upstream, f.list, exact)
+	assertSameResponse(t, "rv=0", state, history)
+	assertSameResponse(t, "Exact", getMirroredAs(t, weir, f.list, exact), history)
 	for page, token := exact+"&limit=7", "first"; token != ""; {
-		ours, theirs := getMirroredIn(t, weir, f.list, page), getIn(t, upstream, f.list, page)
-		_, token = f.around(t, theirs.Body)
+		weirResult, upstreamResult := getMirroredAs(t, weir, f.list, page), getAs(t, upstream, f.list, page)
+		_, token = f.listMeta(t, upstreamResult.Body)
 		if modes.IsOldest() {
 			// Kubernetes 1.31 serves these pages from etcd, whose continue tokens have no leading slash.
-			ours.Body = compare.MaskList(ours.Header.Get("Content-Type"), ours.Body)
-			theirs.Body = compare.MaskList(theirs.Header.Get("Content-Type"), theirs.Body)
+			weirResult.Body = compare.MaskList(weirResult.Header.Get("Content-Type"), weirResult.Body)
+			upstreamResult.Body = compare.MaskList(upstreamResult.Header.Get("Content-Type"), upstreamResult.Body)
 		}
-		assertSameAnswer(t, page, ours, theirs)
+		assertSameResponse(t, page, weirResult, upstreamResult)
 		page = path + "&limit=7&continue=" + url.QueryEscape(token)
 	}
 }
@@ -139,25 +141,25 @@ func compareLists(t *testing.T, f form, path string) {
 // TestNG06_ObjectsInOtherFormsEqualUpstream gets single objects with resourceVersion=0.
 func TestNG06_ObjectsInOtherFormsEqualUpstream(t *testing.T) {
 	t.Parallel()
-	upstream := direct(t, cluster.AdminToken)
-	for _, f := range forms {
+	upstream := upstreamClient(t, cluster.AdminToken)
+	for _, f := range encodings {
 		for _, path := range []string{
 			"/api/v1/namespaces/lock/pods/pump", "/api/v1/namespaces/lock/configmaps/names", "/api/v1/nodes/gate-2",
 			"/apis/apps/v1/namespaces/lock/deployments/pump", "/apis/metering.weir.test/v1/namespaces/lock/gauges/south",
 		} {
-			if f.has(path) {
-				weir := mirroredIn(t, f, path[:strings.LastIndex(path, "/")])
-				assertSameAnswer(t, f.name+" "+path, getMirroredIn(t, weir, f.one, path+"?resourceVersion=0"), getIn(t, upstream, f.one, path))
+			if f.supports(path) {
+				weir := mirrorClientFor(t, f, path[:strings.LastIndex(path, "/")])
+				assertSameResponse(t, f.name+" "+path, getMirroredAs(t, weir, f.object, path+"?resourceVersion=0"), getAs(t, upstream, f.object, path))
 			}
 		}
 	}
 }
 
-// awaitMessages waits until a protobuf list with resourceVersion=0 reaches rv.
-func awaitMessages(t testing.TB, c *client.Client, f form, collection string, rv uint64) {
+// awaitProtobufMirror waits until a protobuf list with resourceVersion=0 reaches rv.
+func awaitProtobufMirror(t testing.TB, c *client.Client, f encoding, collection string, rv uint64) {
 	t.Helper()
-	wait.Eventually(t, fmt.Sprintf("%s shows %d", c.Endpoint.Name, rv), patience, func() error {
-		list, err := client.ParseProtobufList(getIn(t, c, f.list, collection+"?resourceVersion=0").Body)
+	wait.Eventually(t, fmt.Sprintf("%s shows %d", c.Endpoint.Name, rv), waitTimeout, func() error {
+		list, err := client.ParseProtobufList(getAs(t, c, f.list, collection+"?resourceVersion=0").Body)
 		if err == nil && client.RV(list.ResourceVersion) < rv {
 			err = fmt.Errorf("at %s", list.ResourceVersion)
 		}
@@ -166,7 +168,7 @@ func awaitMessages(t testing.TB, c *client.Client, f form, collection string, rv
 }
 
 // watchFrames opens a protobuf watch, which is closed when the test ends.
-func watchFrames(t testing.TB, c *client.Client, f form, path string) *http.Response {
+func watchFrames(t testing.TB, c *client.Client, f encoding, path string) *http.Response {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
@@ -200,8 +202,8 @@ func framesUpTo(t testing.TB, path string, body io.Reader, last uint64) (events 
 			events = append(events, frame.Bytes)
 		case ends:
 			// The two servers may be at different revisions.
-			shown := bytes.ReplaceAll(frame.Bytes, []byte(meta.ResourceVersion), bytes.Repeat([]byte("#"), len(meta.ResourceVersion)))
-			events = append(events, shown)
+			cert := bytes.ReplaceAll(frame.Bytes, []byte(meta.ResourceVersion), bytes.Repeat([]byte("#"), len(meta.ResourceVersion)))
+			events = append(events, cert)
 		}
 		if client.RV(meta.ResourceVersion) >= last && frame.Type != "BOOKMARK" {
 			return events
@@ -213,9 +215,9 @@ func framesUpTo(t testing.TB, path string, body io.Reader, last uint64) (events 
 // several revisions and with initial events, with and without a selector. One object is about 1 MiB.
 func TestNG07_WatchesInProtobufEqualUpstreamByteForByte(t *testing.T) {
 	t.Parallel()
-	for _, f := range []form{messages, metaMessages} {
-		for _, k := range bothKinds {
-			if f.has(k.root) {
+	for _, f := range []encoding{protobufEncoding, metadataProtobuf} {
+		for _, k := range testResources {
+			if f.supports(k.root) {
 				t.Run(f.name+" "+k.plural, func(t *testing.T) {
 					t.Parallel()
 					compareWatches(t, f, k)
@@ -225,30 +227,30 @@ func TestNG07_WatchesInProtobufEqualUpstreamByteForByte(t *testing.T) {
 	}
 }
 
-func compareWatches(t *testing.T, f form, k kind) {
-	weir, upstream := mirroredIn(t, f, k.in("")), direct(t, cluster.AdminToken)
-	recorder, space, last := story(t, k)
+func compareWatches(t *testing.T, f encoding, k resource) {
+	weir, upstream := mirrorClientFor(t, f, k.collectionPath("")), upstreamClient(t, cluster.AdminToken)
+	recorder, ns, last := recordHistory(t, k)
 	from, _ := recorder.Bounds()
 	if k == configMaps {
 		large := fmt.Appendf(nil, `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"large","labels":{"color":"red"}},"data":{"k":%q}}`,
 			strings.Repeat("x", 1<<20-4_096))
-		last = write(t, upstream, http.MethodPost, k.in(space), large)
+		last = write(t, upstream, http.MethodPost, k.collectionPath(ns), large)
 	}
 	for _, c := range []*client.Client{weir, upstream} {
-		awaitMessages(t, c, f, k.in(space), last)
+		awaitProtobufMirror(t, c, f, k.collectionPath(ns), last)
 	}
 	for _, selector := range []string{"", "&labelSelector=color%3Dred"} {
 		paths := []string{
-			fmt.Sprintf("%s?watch=1&resourceVersion=0%s", k.in(space), selector),
-			fmt.Sprintf("%s?watch=1&allowWatchBookmarks=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&resourceVersion=%d%s", k.in(space), last, selector),
+			fmt.Sprintf("%s?watch=1&resourceVersion=0%s", k.collectionPath(ns), selector),
+			fmt.Sprintf("%s?watch=1&allowWatchBookmarks=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&resourceVersion=%d%s", k.collectionPath(ns), last, selector),
 		}
 		for rv := from; rv < last; rv += 3 {
-			paths = append(paths, fmt.Sprintf("%s?watch=1&resourceVersion=%d%s", k.in(space), rv, selector))
+			paths = append(paths, fmt.Sprintf("%s?watch=1&resourceVersion=%d%s", k.collectionPath(ns), rv, selector))
 		}
 		for _, path := range paths {
-			ours, theirs := watchFrames(t, weir, f, path), watchFrames(t, upstream, f, path)
-			assertMirror(t, path, ours.Header)
-			got, wanted := framesUpTo(t, path, ours.Body, last), framesUpTo(t, path, theirs.Body, last)
+			weirResult, upstreamResult := watchFrames(t, weir, f, path), watchFrames(t, upstream, f, path)
+			assertMirror(t, path, weirResult.Header)
+			got, wanted := framesUpTo(t, path, weirResult.Body, last), framesUpTo(t, path, upstreamResult.Body, last)
 			if len(got) != len(wanted) {
 				t.Errorf("%s: %d events, want %d", path, len(got), len(wanted))
 				continue
@@ -269,10 +271,10 @@ func TestNG03_ErrorsOfProtobufWatchesAreFrames(t *testing.T) {
 	if plane.Weir.Plain {
 		t.Skip("upstream keeps such a watch open")
 	}
-	weir := mirroredIn(t, messages, "/api/v1/configmaps")
+	weir := mirrorClientFor(t, protobufEncoding, "/api/v1/configmaps")
 	const beyond = "/api/v1/configmaps?watch=1&resourceVersion=9000000000000000"
 	for _, path := range []string{beyond, beyond + "&labelSelector=color%3Dred&allowWatchBookmarks=true"} {
-		response := watchFrames(t, weir, messages, path)
+		response := watchFrames(t, weir, protobufEncoding, path)
 		assertMirror(t, path, response.Header)
 		frame, err := client.ReadFrame(response.Body)
 		if err != nil {
@@ -286,8 +288,8 @@ func TestNG03_ErrorsOfProtobufWatchesAreFrames(t *testing.T) {
 		}
 	}
 	for _, path := range []string{"/api/v1/configmaps?resourceVersion=x", "/api/v1/configmaps?continue=x"} {
-		ours, theirs := getIn(t, through(t, cluster.AdminToken), client.Protobuf, path), getIn(t, direct(t, cluster.AdminToken), client.Protobuf, path)
-		assertSameRefusal(t, path, ours, theirs)
+		weirResult, upstreamResult := getAs(t, weirClient(t, cluster.AdminToken), client.Protobuf, path), getAs(t, upstreamClient(t, cluster.AdminToken), client.Protobuf, path)
+		assertSameError(t, path, weirResult, upstreamResult)
 	}
 }
 
@@ -297,10 +299,10 @@ func TestNG06_ShardsInProtobuf(t *testing.T) {
 	if plane.Weir.Plain {
 		t.Skip("weir's own")
 	}
-	weir := mirroredIn(t, messages, "/api/v1/configmaps")
-	space := namespace(t)
-	populate(t, configMaps, space, 90)
-	whole := getMirroredIn(t, weir, client.Protobuf, configMaps.in(space)+"?")
+	weir := mirrorClientFor(t, protobufEncoding, "/api/v1/configmaps")
+	ns := createNamespace(t)
+	populate(t, configMaps, ns, 90)
+	whole := getMirroredAs(t, weir, client.Protobuf, configMaps.collectionPath(ns)+"?")
 	all, err := client.ParseProtobufList(whole.Body)
 	if err != nil || len(all.Items) != 90 {
 		t.Fatalf("%d objects, %v", len(all.Items), err)
@@ -308,7 +310,7 @@ func TestNG06_ShardsInProtobuf(t *testing.T) {
 	found := map[string]bool{}
 	for _, bounds := range []string{"'0x0000000000000000','0x8000000000000000'", "'0x8000000000000000','0x10000000000000000'"} {
 		selector := url.QueryEscape("shardRange(object.metadata.uid," + bounds + ")")
-		part, err := client.ParseProtobufList(getMirroredIn(t, weir, client.Protobuf, configMaps.in(space)+"?shardSelector="+selector).Body)
+		part, err := client.ParseProtobufList(getMirroredAs(t, weir, client.Protobuf, configMaps.collectionPath(ns)+"?shardSelector="+selector).Body)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -19,18 +19,18 @@ import (
 	"weir.dev/tests/real/modes"
 )
 
-// packed returns a request that accepts gzip.
-func packed(path, accept string) client.Request {
+// gzipRequest returns a request that accepts gzip.
+func gzipRequest(path, accept string) client.Request {
 	return client.Request{Path: path, Header: http.Header{"Accept": {accept}, "Accept-Encoding": {"gzip"}}}
 }
 
-// unpack returns the decompressed body. A gzip body must consist of exactly one member.
-func unpack(t testing.TB, answer client.Response) []byte {
+// gunzip returns the decompressed body. A gzip body must consist of exactly one member.
+func gunzip(t testing.TB, response client.Response) []byte {
 	t.Helper()
-	if answer.Header.Get("Content-Encoding") == "" {
-		return answer.Body
+	if response.Header.Get("Content-Encoding") == "" {
+		return response.Body
 	}
-	source := bytes.NewReader(answer.Body)
+	source := bytes.NewReader(response.Body)
 	member, err := gzip.NewReader(source)
 	if err != nil {
 		t.Fatal(err)
@@ -43,13 +43,13 @@ func unpack(t testing.TB, answer client.Response) []byte {
 	return plain
 }
 
-// stuff creates ConfigMaps with size bytes of data each, and returns the last revision.
-func stuff(t testing.TB, space string, objects, size int) (last uint64) {
+// createLargeConfigMaps creates ConfigMaps with size bytes of data each, and returns the last revision.
+func createLargeConfigMaps(t testing.TB, ns string, objects, size int) (last uint64) {
 	t.Helper()
 	for i := range objects {
 		text := strings.Repeat(fmt.Sprintf("%d-", i), size)[:size]
 		body := fmt.Appendf(nil, `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"f-%d"},"data":{"k":%q}}`, i, text)
-		last = write(t, direct(t, cluster.AdminToken), http.MethodPost, configMaps.in(space), body)
+		last = write(t, upstreamClient(t, cluster.AdminToken), http.MethodPost, configMaps.collectionPath(ns), body)
 	}
 	return last
 }
@@ -57,56 +57,56 @@ func stuff(t testing.TB, space string, objects, size int) (last uint64) {
 // TestNG09_ListsAreCompressedWhereUpstreamCompresses compares headers and bytes of short and of long lists and objects.
 func TestNG09_ListsAreCompressedWhereUpstreamCompresses(t *testing.T) {
 	t.Parallel()
-	whole := form{name: "JSON", list: "application/json"}
-	weirs := map[form]*client.Client{whole: mirrored(t, cluster.AdminToken)}
-	for _, f := range []form{messages, metaJSON} {
-		weirs[f] = mirroredIn(t, f, configMaps.in(""))
+	whole := encoding{name: "JSON", list: "application/json"}
+	weirs := map[encoding]*client.Client{whole: mirrorClient(t, cluster.AdminToken)}
+	for _, f := range []encoding{protobufEncoding, metadataJSON} {
+		weirs[f] = mirrorClientFor(t, f, configMaps.collectionPath(""))
 	}
-	long, short := namespace(t), namespace(t)
-	stuff(t, short, 3, 2_000)
-	last := stuff(t, long, 40, 8_000)
-	upstream := direct(t, cluster.AdminToken)
-	for _, f := range []form{whole, messages, metaJSON} {
+	long, short := createNamespace(t), createNamespace(t)
+	createLargeConfigMaps(t, short, 3, 2_000)
+	last := createLargeConfigMaps(t, long, 40, 8_000)
+	upstream := upstreamClient(t, cluster.AdminToken)
+	for _, f := range []encoding{whole, protobufEncoding, metadataJSON} {
 		weir := weirs[f]
 		if f == whole {
-			awaitMirror(t, weir, configMaps.in(long), last)
+			awaitMirror(t, weir, configMaps.collectionPath(long), last)
 		}
-		for _, space := range []string{long, short} {
-			path := fmt.Sprintf("%s?resourceVersion=%d&resourceVersionMatch=Exact", configMaps.in(space), last)
-			ours, err := weir.Send(t.Context(), packed(path, f.list))
+		for _, ns := range []string{long, short} {
+			path := fmt.Sprintf("%s?resourceVersion=%d&resourceVersionMatch=Exact", configMaps.collectionPath(ns), last)
+			weirResult, err := weir.Send(t.Context(), gzipRequest(path, f.list))
 			if err != nil {
 				t.Fatal(err)
 			}
 			// Repeated requests may share one compressed body.
 			for range 3 {
-				again, err := weir.Send(t.Context(), packed(path, f.list))
-				if err != nil || !bytes.Equal(unpack(t, again), unpack(t, ours)) || again.Header.Get("Content-Encoding") != ours.Header.Get("Content-Encoding") {
+				again, err := weir.Send(t.Context(), gzipRequest(path, f.list))
+				if err != nil || !bytes.Equal(gunzip(t, again), gunzip(t, weirResult)) || again.Header.Get("Content-Encoding") != weirResult.Header.Get("Content-Encoding") {
 					t.Errorf("%s as %s: %v, not the same again", path, f.name, err)
 				}
 			}
-			theirs, err := upstream.Send(t.Context(), packed(path, f.list))
+			upstreamResult, err := upstream.Send(t.Context(), gzipRequest(path, f.list))
 			if err != nil {
 				t.Fatal(err)
 			}
-			assertMirror(t, path, ours.Header)
+			assertMirror(t, path, weirResult.Header)
 			for _, name := range []string{"Content-Encoding", "Vary", "Content-Type"} {
-				if got, want := ours.Header.Get(name), theirs.Header.Get(name); got != want {
+				if got, want := weirResult.Header.Get(name), upstreamResult.Header.Get(name); got != want {
 					t.Errorf("%s as %s: %s is %q, want %q", path, f.name, name, got, want)
 				}
 			}
-			if got, want := unpack(t, ours), unpack(t, theirs); !bytes.Equal(got, want) {
+			if got, want := gunzip(t, weirResult), gunzip(t, upstreamResult); !bytes.Equal(got, want) {
 				t.Errorf("%s as %s: other bytes (%d, upstream %d)", path, f.name, len(got), len(want))
 			}
 		}
 	}
 }
 
-// lines opens a gzip-encoded watch and returns a streaming reader of its lines.
-func lines(t testing.TB, c *client.Client, path string) *bufio.Reader {
+// watchGzipLines opens a gzip-encoded watch and returns a streaming reader of its lines.
+func watchGzipLines(t testing.TB, c *client.Client, path string) *bufio.Reader {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
-	response, err := c.Open(ctx, packed(path, "application/json"))
+	response, err := c.Open(ctx, gzipRequest(path, "application/json"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -127,37 +127,37 @@ func lines(t testing.TB, c *client.Client, path string) *bufio.Reader {
 // TestNG09_StreamedListsAreChainsOfMembers reads a streaming list with gzip, as client-go does by default.
 func TestNG09_StreamedListsAreChainsOfMembers(t *testing.T) {
 	t.Parallel()
-	space := namespace(t)
-	last := stuff(t, space, 60, 8_000)
-	awaitMirror(t, mirrored(t, cluster.AdminToken), configMaps.in(space), last)
-	path := configMaps.in(space) + "?watch=1&allowWatchBookmarks=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&resourceVersion=" +
+	ns := createNamespace(t)
+	last := createLargeConfigMaps(t, ns, 60, 8_000)
+	awaitMirror(t, mirrorClient(t, cluster.AdminToken), configMaps.collectionPath(ns), last)
+	path := configMaps.collectionPath(ns) + "?watch=1&allowWatchBookmarks=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&resourceVersion=" +
 		fmt.Sprint(last)
-	ours, theirs := lines(t, mirrored(t, cluster.AdminToken), path), lines(t, direct(t, cluster.AdminToken), path)
+	weirResult, upstreamResult := watchGzipLines(t, mirrorClient(t, cluster.AdminToken), path), watchGzipLines(t, upstreamClient(t, cluster.AdminToken), path)
 	// Skip bookmarks, whose timing varies, except for initial-events-end.
-	next := func(stream *bufio.Reader, what string) []byte {
+	next := func(stream *bufio.Reader, description string) []byte {
 		t.Helper()
 		for {
 			line, err := stream.ReadBytes('\n')
 			if err != nil {
-				t.Fatalf("%s: %v", what, err)
+				t.Fatalf("%s: %v", description, err)
 			}
 			if !bytes.HasPrefix(line, []byte(`{"type":"BOOKMARK"`)) || bytes.Contains(line, []byte("initial-events-end")) {
 				return line
 			}
 		}
 	}
-	same := func(what string) {
+	same := func(description string) {
 		t.Helper()
-		got, want := next(ours, what), next(theirs, "upstream, "+what)
+		got, want := next(weirResult, description), next(upstreamResult, "upstream, "+description)
 		if !bytes.Equal(got, want) && !bytes.Contains(want, []byte("initial-events-end")) {
-			t.Fatalf("%s: %q, want %q", what, client.Excerpt(got), client.Excerpt(want))
+			t.Fatalf("%s: %q, want %q", description, client.Excerpt(got), client.Excerpt(want))
 		}
 	}
 	for i := range 61 {
 		same(fmt.Sprint("line ", i))
 	}
 	for i := range 3 {
-		write(t, direct(t, cluster.AdminToken), http.MethodDelete, fmt.Sprintf("%s/f-%d", configMaps.in(space), i), nil)
+		write(t, upstreamClient(t, cluster.AdminToken), http.MethodDelete, fmt.Sprintf("%s/f-%d", configMaps.collectionPath(ns), i), nil)
 		same(fmt.Sprint("deletion ", i))
 	}
 }

@@ -28,21 +28,21 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// start is how an informer loads its initial state.
-type start string
+// startMode is how an informer loads its initial state.
+type startMode string
 
 const (
-	byList      start = "list"      // a list from resourceVersion=0, then a watch
-	byWatchList start = "watchlist" // a watch with initial events
+	startWithList      startMode = "list"      // a list from resourceVersion=0, then a watch
+	startWithWatchList startMode = "watchlist" // a watch with initial events
 )
 
 // informer is a client-go informer connected to weir, with a tap that records its responses.
 type informer struct {
 	name  string
-	kind  kind
-	space string // "" for all namespaces
+	kind  resource
+	ns    string // "" for all namespaces
 	label string // a label selector, or ""
-	start start
+	start startMode
 	weir  client.Endpoint
 	agent string
 	tap   *client.Tap
@@ -50,32 +50,32 @@ type informer struct {
 	shared cache.SharedIndexInformer
 }
 
-// wave is a set of informers over the same namespaces.
-type wave struct {
-	informers []*informer
-	spaces    []string
-	label     string // value of the "wave" label on all of its objects
+// informerGroup is a set of informers over the same namespaces.
+type informerGroup struct {
+	informers  []*informer
+	namespaces []string
+	label      string // value of the "wave" label on all of its objects
 }
 
-const waveSize = 50
+const informerGroupSize = 50
 
-// newWave creates a mix of typed and dynamic informers, with both start modes and three namespace scopes.
-func newWave(t testing.TB) *wave {
+// newInformerGroup creates a mix of typed and dynamic informers, with both start modes and three namespace scopes.
+func newInformerGroup(t testing.TB) *informerGroup {
 	t.Helper()
-	w := &wave{spaces: []string{namespace(t), namespace(t)}, label: fmt.Sprintf("wave-%d", serial.Add(1))}
-	for i := range waveSize {
+	w := &informerGroup{namespaces: []string{createNamespace(t), createNamespace(t)}, label: fmt.Sprintf("wave-%d", nextID.Add(1))}
+	for i := range informerGroupSize {
 		in := &informer{
-			kind:  bothKinds[i/2%2],
-			start: []start{byList, byWatchList}[i%2],
-			space: append(w.spaces, "")[i%3],
+			kind:  testResources[i/2%2],
+			start: []startMode{startWithList, startWithWatchList}[i%2],
+			ns:    append(w.namespaces, "")[i%3],
 			weir:  plane.Weir.Endpoint(i / 4), // every variant on every proxy
-			agent: agent(t, "informer"),
+			agent: uniqueUserAgent(t, "informer"),
 			tap:   &client.Tap{},
 		}
-		if in.space == "" { // exclude other tests' objects
+		if in.ns == "" { // exclude other tests' objects
 			in.label = "wave=" + w.label
 		}
-		in.name = fmt.Sprintf("informer %d: %s of %s in %q", i, in.start, in.kind.plural, in.space)
+		in.name = fmt.Sprintf("informer %d: %s of %s in %q", i, in.start, in.kind.plural, in.ns)
 		if err := in.build(i%4 < 2); err != nil {
 			t.Fatal(err)
 		}
@@ -105,7 +105,7 @@ func (in *informer) build(typed bool) error {
 		if err != nil {
 			return err
 		}
-		of := set.CoreV1().ConfigMaps(in.space)
+		of := set.CoreV1().ConfigMaps(in.ns)
 		example = &corev1.ConfigMap{}
 		lists = func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return of.List(ctx, o) }
 		watches = of.Watch
@@ -118,7 +118,7 @@ func (in *informer) build(typed bool) error {
 		if err != nil {
 			return err
 		}
-		of := set.Resource(version.WithResource(in.kind.plural)).Namespace(in.space)
+		of := set.Resource(version.WithResource(in.kind.plural)).Namespace(in.ns)
 		example = &unstructured.Unstructured{}
 		lists = func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return of.List(ctx, o) }
 		watches = of.Watch
@@ -146,7 +146,7 @@ func (in *informer) listerWatcher(lists cache.ListWithContextFunc, watches cache
 			return watches(ctx, o)
 		},
 	}
-	if in.start == byList {
+	if in.start == startWithList {
 		return listOnly{both}
 	}
 	return both
@@ -155,12 +155,12 @@ func (in *informer) listerWatcher(lists cache.ListWithContextFunc, watches cache
 // matches returns a matcher for the informer's namespace and label.
 func (in *informer) matches(label string) record.Matcher {
 	return func(o client.Object) bool {
-		return (in.space == "" || o.Metadata.Namespace == in.space) && o.Metadata.Labels["wave"] == label
+		return (in.ns == "" || o.Metadata.Namespace == in.ns) && o.Metadata.Labels["wave"] == label
 	}
 }
 
 // run starts all informers and waits until they have synced.
-func (w *wave) run(t testing.TB) {
+func (w *informerGroup) run(t testing.TB) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)
@@ -189,40 +189,40 @@ func (in *informer) lastExchange() string {
 // TestWR04_InformersSeeEveryChangeOnce runs client-go informers against 200 writes per second while one
 // apiserver is frozen, resumed and restarted, and checks every response they received.
 func TestWR04_InformersSeeEveryChangeOnce(t *testing.T) {
-	upstream := direct(t, cluster.AdminToken)
-	w := newWave(t)
-	truth := map[kind]*record.Recorder{}
+	upstream := upstreamClient(t, cluster.AdminToken)
+	w := newInformerGroup(t)
+	history := map[resource]*record.Recorder{}
 	churn := newChurn(t, w)
-	for _, k := range bothKinds {
-		truth[k] = record.Start(t, upstream, k.in("")+"?labelSelector=wave%3D"+w.label)
+	for _, k := range testResources {
+		history[k] = record.Start(t, upstream, k.collectionPath("")+"?labelSelector=wave%3D"+w.label)
 	}
 	for k, rv := range churn.prepare(t, upstream) {
 		for _, weir := range plane.Weir.Endpoints {
-			awaitMirror(t, mirroredAt(t, weir, cluster.AdminToken), k.in("dry"), rv)
+			awaitMirror(t, mirrorClientAt(t, weir, cluster.AdminToken), k.collectionPath("dry"), rv)
 		}
 	}
 	w.run(t)
 
-	trouble := make(chan error, 1)
-	go func() { trouble <- troubleA(t.Context(), churn.length()) }()
+	disruption := make(chan error, 1)
+	go func() { disruption <- disruptInstanceA(t.Context(), churn.duration()) }()
 	rate := churn.run(t, upstream)
-	if err := <-trouble; err != nil {
+	if err := <-disruption; err != nil {
 		t.Fatal(err)
 	}
 	t.Logf("%d writes, %.0f a second", churn.writes.Load(), rate)
 	last := churn.finish(t, upstream)
-	for k, r := range truth {
+	for k, r := range history {
 		if err := r.Await(last[k], time.Minute); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, in := range w.informers {
-		in.judge(t, truth[in.kind].History, last[in.kind], w.label)
+		in.verify(t, history[in.kind].History, last[in.kind], w.label)
 	}
 }
 
-// troubleA freezes, resumes and restarts instance A, waiting length/5 before each step.
-func troubleA(ctx context.Context, length time.Duration) error {
+// disruptInstanceA freezes, resumes and restarts instance A, waiting length/5 before each step.
+func disruptInstanceA(ctx context.Context, length time.Duration) error {
 	steps := []func() error{
 		plane.A.Process().Stop,
 		plane.A.Process().Continue,
@@ -242,10 +242,10 @@ func troubleA(ctx context.Context, length time.Duration) error {
 	return nil
 }
 
-// judge checks the informer's store and all its responses against the recorded history.
-func (in *informer) judge(t *testing.T, truth *record.History, last uint64, label string) {
+// verify checks the informer's store and all its responses against the recorded history.
+func (in *informer) verify(t *testing.T, history *record.History, last uint64, label string) {
 	t.Helper()
-	want, err := truth.Snapshot(in.matches(label), last)
+	want, err := history.Snapshot(in.matches(label), last)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -260,7 +260,7 @@ func (in *informer) judge(t *testing.T, truth *record.History, last uint64, labe
 		}
 		assertMirror(t, in.name, e.Header)
 		if e.IsWatch() {
-			in.judgeWatch(t, truth, e, last, label)
+			in.verifyWatch(t, history, e, last, label)
 			continue
 		}
 		if e.Query.Get("resourceVersionMatch") != "Exact" { // Exact lists come from the inconsistency detector
@@ -271,15 +271,15 @@ func (in *informer) judge(t *testing.T, truth *record.History, last uint64, labe
 		for _, item := range list.Items {
 			items = append(items, item)
 		}
-		report(t, in.name, record.CheckList(truth, in.matches(label), list.RV(), items))
+		reportViolations(t, in.name, record.CheckList(history, in.matches(label), list.RV(), items))
 	}
-	if want := map[start]int{byList: 1}[in.start]; lists != want {
+	if want := map[startMode]int{startWithList: 1}[in.start]; lists != want {
 		t.Errorf("%s: %d lists, want %d: nothing forced it to list again", in.name, lists, want)
 	}
-	assertUnseen(t, in.agent)
+	assertNotForwarded(t, in.agent)
 }
 
-func (in *informer) judgeWatch(t *testing.T, truth *record.History, e *client.Exchange, last uint64, label string) {
+func (in *informer) verifyWatch(t *testing.T, history *record.History, e *client.Exchange, last uint64, label string) {
 	t.Helper()
 	events, err := e.Events()
 	if err != nil && err != io.EOF {
@@ -290,30 +290,30 @@ func (in *informer) judgeWatch(t *testing.T, truth *record.History, e *client.Ex
 		events = events[:len(events)-1]
 	}
 	w := record.ObservedWatch{Events: events, Initial: e.Query.Get("sendInitialEvents") == "true", After: client.RV(e.Query.Get("resourceVersion"))}
-	report(t, in.name, record.CheckWatch(truth, in.matches(label), w))
+	reportViolations(t, in.name, record.CheckWatch(history, in.matches(label), w))
 }
 
-func report(t testing.TB, who string, faults []record.Violation) {
+func reportViolations(t testing.TB, clientName string, violations []record.Violation) {
 	t.Helper()
-	for _, fault := range faults {
-		t.Errorf("%s: %s", who, fault)
+	for _, fault := range violations {
+		t.Errorf("%s: %s", clientName, fault)
 	}
 }
 
 func (in *informer) compareStore(want []record.Item) error {
 	store := in.shared.GetStore()
 	for _, item := range want {
-		held, exists, err := store.GetByKey(item.Key())
+		state, exists, err := store.GetByKey(item.Key())
 		if err != nil || !exists {
 			return fmt.Errorf("%s is missing: %v", item.Key(), err)
 		}
-		object, ok := held.(metav1.Object)
+		object, ok := state.(metav1.Object)
 		if !ok || object.GetResourceVersion() != item.Metadata.ResourceVersion || string(object.GetUID()) != item.Metadata.UID {
 			return fmt.Errorf("%s is at %s, want %s", item.Key(), object.GetResourceVersion(), item.Metadata.ResourceVersion)
 		}
 	}
-	if held := len(store.ListKeys()); held != len(want) {
-		return fmt.Errorf("%d objects, want %d", held, len(want))
+	if state := len(store.ListKeys()); state != len(want) {
+		return fmt.Errorf("%d objects, want %d", state, len(want))
 	}
 	return nil
 }

@@ -27,7 +27,7 @@ type kubectl struct {
 
 func kubectlFor(t *testing.T, endpoint client.Endpoint) kubectl {
 	t.Helper()
-	path, err := plane.WriteKubeconfig(fmt.Sprintf("kubectl-%d", serial.Add(1)), endpoint, cluster.AdminToken)
+	path, err := plane.WriteKubeconfig(fmt.Sprintf("kubectl-%d", nextID.Add(1)), endpoint, cluster.AdminToken)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,10 +92,10 @@ func TestKubectlReadsTheSameThroughWeir(t *testing.T) {
 		t.Run(args, func(t *testing.T) {
 			t.Parallel()
 			words := strings.Fields(args)
-			got := ageless(kubectl{t, weir.kubeconfig}.run("", words...))
-			want := ageless(kubectl{t, upstream.kubeconfig}.run("", words...))
+			got := stripDurations(kubectl{t, weir.kubeconfig}.run("", words...))
+			want := stripDurations(kubectl{t, upstream.kubeconfig}.run("", words...))
 			if got != want {
-				g, w := fromDifference([]byte(got), []byte(want))
+				g, w := diffExcerpts([]byte(got), []byte(want))
 				t.Errorf("through weir:\n%s\nat upstream:\n%s", g, w)
 			}
 		})
@@ -104,8 +104,8 @@ func TestKubectlReadsTheSameThroughWeir(t *testing.T) {
 
 var duration = regexp.MustCompile(`^(\d+[dhms])+$`)
 
-// ageless removes durations, such as the AGE column, from kubectl's output.
-func ageless(text string) string {
+// stripDurations removes durations, such as the AGE column, from kubectl's output.
+func stripDurations(text string) string {
 	var lines []string
 	for line := range strings.Lines(text) {
 		var words []string
@@ -122,21 +122,21 @@ func ageless(text string) string {
 // TestKubectlWritesThroughWeir runs kubectl apply, label, wait, get --watch and delete.
 func TestKubectlWritesThroughWeir(t *testing.T) {
 	t.Parallel()
-	space := namespace(t)
+	ns := createNamespace(t)
 	k := kubectlFor(t, endpoint(t))
 	const manifest = `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"applied","labels":{"step":"%d"}},"data":{"a":"%[1]d"}}`
-	lines := k.follow("get", "configmaps", "-n", space, "--watch", "--output-watch-events", "--no-headers")
+	lines := k.follow("get", "configmaps", "-n", ns, "--watch", "--output-watch-events", "--no-headers")
 
-	k.run(fmt.Sprintf(manifest, 1), "apply", "-n", space, "-f", "-")
-	k.run(fmt.Sprintf(manifest, 2), "apply", "-n", space, "-f", "-")
-	k.run(fmt.Sprintf(manifest, 3), "apply", "-n", space, "--server-side", "--force-conflicts", "-f", "-")
-	k.run("", "wait", "-n", space, "--for=jsonpath={.data.a}=3", "configmap/applied", "--timeout=20s")
-	k.run("", "label", "-n", space, "configmap", "applied", "step=4", "--overwrite")
+	k.run(fmt.Sprintf(manifest, 1), "apply", "-n", ns, "-f", "-")
+	k.run(fmt.Sprintf(manifest, 2), "apply", "-n", ns, "-f", "-")
+	k.run(fmt.Sprintf(manifest, 3), "apply", "-n", ns, "--server-side", "--force-conflicts", "-f", "-")
+	k.run("", "wait", "-n", ns, "--for=jsonpath={.data.a}=3", "configmap/applied", "--timeout=20s")
+	k.run("", "label", "-n", ns, "configmap", "applied", "step=4", "--overwrite")
 
 	waited := make(chan error, 1)
-	waiting := k.command(t.Context(), "wait", "-n", space, "--for=delete", "configmap/applied", "--timeout=20s")
+	waiting := k.command(t.Context(), "wait", "-n", ns, "--for=delete", "configmap/applied", "--timeout=20s")
 	go func() { waited <- waiting.Run() }()
-	k.run("", "delete", "-n", space, "configmap", "applied")
+	k.run("", "delete", "-n", ns, "configmap", "applied")
 	if err := <-waited; err != nil {
 		t.Errorf("kubectl wait --for=delete: %v", err)
 	}
@@ -159,11 +159,11 @@ func TestKubectlWritesThroughWeir(t *testing.T) {
 // selector must appear as DELETED, and one that starts matching as ADDED.
 func TestSE02_KubectlFollowsASelector(t *testing.T) {
 	t.Parallel()
-	space := namespace(t)
+	ns := createNamespace(t)
 	k := kubectlFor(t, endpoint(t))
-	upstream := direct(t, cluster.AdminToken)
-	write(t, upstream, http.MethodPost, gauges.in(space), gauges.object("first", `"side":"left"`))
-	lines := k.follow("get", "gauges", "-n", space, "-l", "side=left", "--watch", "--output-watch-events", "--server-print=false", "--no-headers")
+	upstream := upstreamClient(t, cluster.AdminToken)
+	write(t, upstream, http.MethodPost, gauges.collectionPath(ns), gauges.object("first", `"side":"left"`))
+	lines := k.follow("get", "gauges", "-n", ns, "-l", "side=left", "--watch", "--output-watch-events", "--server-print=false", "--no-headers")
 	expect := func(want string) {
 		t.Helper()
 		line, err := readLine(lines)
@@ -172,41 +172,41 @@ func TestSE02_KubectlFollowsASelector(t *testing.T) {
 		}
 	}
 	expect("ADDED first") // kubectl has listed, so its watch will see the following writes
-	write(t, upstream, http.MethodPost, gauges.in(space), gauges.object("other", `"side":"right"`))
-	k.run("", "label", "gauge", "other", "-n", space, "side=left", "--overwrite")
+	write(t, upstream, http.MethodPost, gauges.collectionPath(ns), gauges.object("other", `"side":"right"`))
+	k.run("", "label", "gauge", "other", "-n", ns, "side=left", "--overwrite")
 	expect("ADDED other")
-	k.run("", "annotate", "gauge", "other", "-n", space, "count=1")
+	k.run("", "annotate", "gauge", "other", "-n", ns, "count=1")
 	expect("MODIFIED other")
-	k.run("", "label", "gauge", "other", "-n", space, "side=right", "--overwrite")
+	k.run("", "label", "gauge", "other", "-n", ns, "side=right", "--overwrite")
 	expect("DELETED other")
-	k.run("", "delete", "gauge", "--all", "-n", space)
+	k.run("", "delete", "gauge", "--all", "-n", ns)
 	expect("DELETED first")
 }
 
 // TestKubectlWaitsThroughWeir waits for an object's creation, a condition, and its deletion.
 func TestKubectlWaitsThroughWeir(t *testing.T) {
 	t.Parallel()
-	space := namespace(t)
+	ns := createNamespace(t)
 	k := kubectlFor(t, endpoint(t))
 	// whileWaiting starts kubectl wait and then triggers the condition. Either may take effect first.
-	whileWaiting := func(what string, then func()) {
+	whileWaiting := func(description string, then func()) {
 		t.Helper()
-		waiting := k.command(t.Context(), "wait", "-n", space, "--for="+what, "pod/late", "--timeout=30s")
-		var said bytes.Buffer
-		waiting.Stdout, waiting.Stderr = &said, &said
+		waiting := k.command(t.Context(), "wait", "-n", ns, "--for="+description, "pod/late", "--timeout=30s")
+		var output bytes.Buffer
+		waiting.Stdout, waiting.Stderr = &output, &output
 		if err := waiting.Start(); err != nil {
 			t.Fatal(err)
 		}
 		then()
 		if err := waiting.Wait(); err != nil {
-			t.Errorf("kubectl wait --for=%s: %v\n%s", what, err, &said)
+			t.Errorf("kubectl wait --for=%s: %v\n%s", description, err, &output)
 		}
 	}
-	whileWaiting("create", func() { k.run("", "run", "late", "-n", space, "--image=none", "--restart=Never") })
+	whileWaiting("create", func() { k.run("", "run", "late", "-n", ns, "--image=none", "--restart=Never") })
 	whileWaiting("condition=Ready", func() {
-		k.run("", "patch", "pod", "late", "-n", space, "--subresource=status", "-p", `{"status":{"conditions":[{"type":"Ready","status":"True"}]}}`)
+		k.run("", "patch", "pod", "late", "-n", ns, "--subresource=status", "-p", `{"status":{"conditions":[{"type":"Ready","status":"True"}]}}`)
 	})
-	whileWaiting("delete", func() { k.run("", "delete", "pod", "late", "-n", space, "--grace-period=0", "--force") })
+	whileWaiting("delete", func() { k.run("", "delete", "pod", "late", "-n", ns, "--grace-period=0", "--force") })
 }
 
 // readLine reads a line with a timeout.
@@ -223,7 +223,7 @@ func readLine(lines *bufio.Reader) (string, error) {
 	select {
 	case r := <-read:
 		return r.line, r.err
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		return "", io.ErrNoProgress
 	}
 }
@@ -232,9 +232,9 @@ func readLine(lines *bufio.Reader) (string, error) {
 func TestKubectlRawFromTheMirror(t *testing.T) {
 	t.Parallel()
 	k := kubectlFor(t, endpoint(t))
-	weir, upstream := mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken)
-	path := configMaps.in("lock") + "?resourceVersion=%d&resourceVersionMatch=Exact"
-	path = fmt.Sprintf(path, parseList(t, getMirrored(t, weir, configMaps.in("lock")+"?resourceVersion=0").Body).RV())
+	weir, upstream := mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
+	path := configMaps.collectionPath("lock") + "?resourceVersion=%d&resourceVersionMatch=Exact"
+	path = fmt.Sprintf(path, parseList(t, getMirrored(t, weir, configMaps.collectionPath("lock")+"?resourceVersion=0").Body).RV())
 	if got, want := k.run("", "get", "--raw", path), string(upstream.Get(t, path).Body); got != want {
 		t.Errorf("through weir:\n%s\nat upstream:\n%s", got, want)
 	}

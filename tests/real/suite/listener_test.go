@@ -16,8 +16,8 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// serialOf returns the serial number of the certificate served on a new connection.
-func serialOf(t *testing.T, at client.Endpoint) string {
+// servedCertificateSerial returns the serial number of the certificate served on a new connection.
+func servedCertificateSerial(t *testing.T, at client.Endpoint) string {
 	t.Helper()
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(at.CA)
@@ -42,16 +42,16 @@ func TestANewCertificateIsForNewConnectionsAndOpenWatchesGoOn(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(w.Kill)
-	at, space := w.Endpoint(0), namespace(t)
-	reader := client.New(at, cluster.AdminToken, agent(t, "reader"))
+	at, ns := w.Endpoint(0), createNamespace(t)
+	reader := client.New(at, cluster.AdminToken, uniqueUserAgent(t, "reader"))
 	t.Cleanup(reader.Close)
-	first := serialOf(t, at)
+	first := servedCertificateSerial(t, at)
 	body := func(name string) []byte {
 		return fmt.Appendf(nil, `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":%q}}`, name)
 	}
-	upstream := direct(t, cluster.AdminToken)
-	revision := write(t, upstream, http.MethodPost, configMaps.in(space), body("before"))
-	stream := watchMirrored(t, reader, fmt.Sprintf("%s?watch=1&resourceVersion=%d", configMaps.in(space), revision))
+	upstream := upstreamClient(t, cluster.AdminToken)
+	revision := write(t, upstream, http.MethodPost, configMaps.collectionPath(ns), body("before"))
+	stream := watchMirrored(t, reader, fmt.Sprintf("%s?watch=1&resourceVersion=%d", configMaps.collectionPath(ns), revision))
 	defer stream.Close()
 
 	if err := plane.CorruptKey(name); err != nil {
@@ -64,19 +64,19 @@ func TestANewCertificateIsForNewConnectionsAndOpenWatchesGoOn(t *testing.T) {
 		return nil
 	}
 	wait.Eventually(t, "the key that does not fit is noticed", 30*time.Second, warned)
-	if still := serialOf(t, at); still != first {
+	if still := servedCertificateSerial(t, at); still != first {
 		t.Errorf("the certificate is %s after a key that does not fit, it was %s", still, first)
 	}
 	if err := plane.Reissue(name); err != nil {
 		t.Fatal(err)
 	}
 	wait.Eventually(t, "the new certificate is shown", 30*time.Second, func() error {
-		if serialOf(t, at) == first {
+		if servedCertificateSerial(t, at) == first {
 			return fmt.Errorf("still the old one")
 		}
 		return nil
 	})
-	write(t, upstream, http.MethodPost, configMaps.in(space), body("after"))
+	write(t, upstream, http.MethodPost, configMaps.collectionPath(ns), body("after"))
 	if event := stream.Must(t, 10*time.Second); event.Type != "ADDED" {
 		t.Errorf("the watch went on with %s", event.Type)
 	}

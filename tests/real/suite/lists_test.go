@@ -62,13 +62,13 @@ func TestEN01_ListsEqualUpstreamByteForByte(t *testing.T) {
 		for _, path := range collections {
 			t.Run(path+pretty, func(t *testing.T) {
 				t.Parallel()
-				weir, upstream := mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken)
+				weir, upstream := mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
 				state := getMirrored(t, weir, path+pretty+"&resourceVersion=0")
 				rv := parseList(t, state.Body).RV()
 				exact := fmt.Sprintf("%s%s&resourceVersion=%d&resourceVersionMatch=Exact", path, pretty, rv)
-				truth := upstream.Get(t, exact)
-				assertSameAnswer(t, "rv=0", state, truth)
-				assertSameAnswer(t, "Exact", getMirrored(t, weir, exact), truth)
+				history := upstream.Get(t, exact)
+				assertSameResponse(t, "rv=0", state, history)
+				assertSameResponse(t, "Exact", getMirrored(t, weir, exact), history)
 			})
 		}
 	}
@@ -80,20 +80,20 @@ func TestPG04_LimitWithResourceVersionZeroGivesTheWholeList(t *testing.T) {
 	for _, path := range collections {
 		t.Run(path, func(t *testing.T) {
 			t.Parallel()
-			weir, upstream := mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken)
+			weir, upstream := mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
 			first := parseList(t, getMirrored(t, weir, path+"&resourceVersion=0").Body).RV()
 			for _, query := range []string{
 				"&limit=1&resourceVersion=0",
 				fmt.Sprintf("&resourceVersion=%d", first),
 				fmt.Sprintf("&resourceVersion=%d&resourceVersionMatch=NotOlderThan", first),
 			} {
-				answer := getMirrored(t, weir, path+query)
-				rv := parseList(t, answer.Body).RV()
+				response := getMirrored(t, weir, path+query)
+				rv := parseList(t, response.Body).RV()
 				if rv < first {
 					t.Errorf("%s: revision %d after %d", query, rv, first)
 				}
 				exact := fmt.Sprintf("%s&resourceVersion=%d&resourceVersionMatch=Exact", path, rv)
-				assertSameAnswer(t, query, answer, upstream.Get(t, exact))
+				assertSameResponse(t, query, response, upstream.Get(t, exact))
 			}
 		})
 	}
@@ -103,22 +103,22 @@ func TestPG04_LimitWithResourceVersionZeroGivesTheWholeList(t *testing.T) {
 func TestListsFollowWritesAndNeverGoBack(t *testing.T) {
 	t.Parallel()
 	const readers, rounds = 4, 25
-	for _, k := range bothKinds {
-		space := namespace(t)
-		upstream := direct(t, cluster.AdminToken)
+	for _, k := range testResources {
+		ns := createNamespace(t)
+		upstream := upstreamClient(t, cluster.AdminToken)
 		written := make(chan struct{})
 		var group sync.WaitGroup
 		for range readers {
-			weir := mirrored(t, cluster.AdminToken)
+			weir := mirrorClient(t, cluster.AdminToken)
 			group.Go(func() {
-				var shown []uint64
+				var cert []uint64
 				for done := false; !done; {
 					select {
 					case <-written:
 						done = true
 					default:
 					}
-					answer, err := weir.Send(t.Context(), client.Request{Path: k.in(space) + "?resourceVersion=0"})
+					response, err := weir.Send(t.Context(), client.Request{Path: k.collectionPath(ns) + "?resourceVersion=0"})
 					if t.Context().Err() != nil {
 						return // the test has ended early
 					}
@@ -126,19 +126,19 @@ func TestListsFollowWritesAndNeverGoBack(t *testing.T) {
 						t.Error(err)
 						return
 					}
-					list, err := client.ParseList(answer.Body)
+					list, err := client.ParseList(response.Body)
 					if err != nil {
 						t.Error(err)
 						return
 					}
-					shown = append(shown, list.RV())
+					cert = append(cert, list.RV())
 				}
-				report(t, k.plural, record.CheckProgress(shown))
+				reportViolations(t, k.plural, record.CheckProgress(cert))
 			})
 		}
 		for round := range rounds {
-			rv := write(t, upstream, http.MethodPost, k.in(space), k.object(fmt.Sprintf("w-%d", round), ""))
-			if list := awaitMirror(t, mirrored(t, cluster.AdminToken), k.in(space), rv); len(list.Items) != round+1 {
+			rv := write(t, upstream, http.MethodPost, k.collectionPath(ns), k.object(fmt.Sprintf("w-%d", round), ""))
+			if list := awaitMirror(t, mirrorClient(t, cluster.AdminToken), k.collectionPath(ns), rv); len(list.Items) != round+1 {
 				t.Errorf("%s: %d objects at %d, want %d", k.plural, len(list.Items), list.RV(), round+1)
 			}
 		}
@@ -150,50 +150,50 @@ func TestListsFollowWritesAndNeverGoBack(t *testing.T) {
 // TestCS08_GetFromTheMirrorEqualsUpstream gets single objects with resourceVersions that a cache may serve.
 func TestCS08_GetFromTheMirrorEqualsUpstream(t *testing.T) {
 	t.Parallel()
-	weir, upstream := mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken)
+	weir, upstream := mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
 	for _, path := range []string{
 		"/api/v1/namespaces/lock/pods/pump", "/api/v1/namespaces/lock/configmaps/names", "/api/v1/nodes/gate-2",
 		"/apis/apps/v1/namespaces/lock/deployments/pump", "/apis/metering.weir.test/v1/namespaces/lock/gauges/south",
 		"/apis/metering.weir.test/v1/depots/east",
 	} {
-		truth := upstream.Get(t, path)
-		object, err := client.ParseObject(truth.Body)
+		history := upstream.Get(t, path)
+		object, err := client.ParseObject(history.Body)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, query := range []string{"?resourceVersion=0", "?resourceVersion=" + object.Metadata.ResourceVersion, "?resourceVersion=0&pretty=1"} {
-			truth := upstream.Get(t, path+query)
-			assertSameAnswer(t, path+query, getMirrored(t, weir, path+query), truth)
+			history := upstream.Get(t, path+query)
+			assertSameResponse(t, path+query, getMirrored(t, weir, path+query), history)
 		}
 	}
 }
 
-// assertSameAnswer compares the status, comparedHeaders and body bytes of two responses.
-func assertSameAnswer(t testing.TB, what string, got, want client.Response) {
+// assertSameResponse compares the status, comparedHeaders and body bytes of two responses.
+func assertSameResponse(t testing.TB, description string, got, want client.Response) {
 	t.Helper()
 	if got.Status != want.Status {
-		t.Errorf("%s: status %d, upstream %d\n got: %s\nwant: %s", what, got.Status, want.Status, client.Excerpt(got.Body), client.Excerpt(want.Body))
+		t.Errorf("%s: status %d, upstream %d\n got: %s\nwant: %s", description, got.Status, want.Status, client.Excerpt(got.Body), client.Excerpt(want.Body))
 		return
 	}
 	for _, name := range comparedHeaders {
 		if g, w := got.Header.Values(name), want.Header.Values(name); fmt.Sprint(g) != fmt.Sprint(w) {
-			t.Errorf("%s: header %s is %q, upstream %q", what, name, g, w)
+			t.Errorf("%s: header %s is %q, upstream %q", description, name, g, w)
 		}
 	}
 	if !bytes.Equal(got.Body, want.Body) {
-		g, w := fromDifference(got.Body, want.Body)
-		t.Errorf("%s: other bytes (%d, upstream %d), from where they differ:\n got: %s\nwant: %s", what, len(got.Body), len(want.Body), g, w)
+		g, w := diffExcerpts(got.Body, want.Body)
+		t.Errorf("%s: other bytes (%d, upstream %d), from where they differ:\n got: %s\nwant: %s", description, len(got.Body), len(want.Body), g, w)
 	}
 }
 
-// fromDifference returns an excerpt of each body around their first difference.
-func fromDifference(a, b []byte) (string, string) {
+// diffExcerpts returns an excerpt of each body around their first difference.
+func diffExcerpts(a, b []byte) (string, string) {
 	same := 0
 	for same < min(len(a), len(b)) && a[same] == b[same] {
 		same++
 	}
-	const context, most = 40, 240
+	const context, maximum = 40, 240
 	from := max(0, same-context)
-	cut := func(body []byte) string { return string(body[from:min(len(body), from+most)]) }
+	cut := func(body []byte) string { return string(body[from:min(len(body), from+maximum)]) }
 	return cut(a), cut(b)
 }

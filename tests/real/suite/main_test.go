@@ -20,8 +20,8 @@ import (
 // plane is the control plane of this run.
 var plane *cluster.Cluster
 
-// mirrors are the resources that weir mirrors from startup.
-var mirrors = []string{
+// mirroredResources are the resources that weir mirrors from startup.
+var mirroredResources = []string{
 	"pods", "configmaps", "secrets", "nodes", "services", "namespaces", "deployments.apps",
 	"gauges.metering.weir.test", "depots.metering.weir.test",
 }
@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 func startPlane(ctx context.Context) (*cluster.Cluster, error) {
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
-		Mirrors: mirrors, Topology: cluster.TopologyFromEnv(), Gated: true, Plain: modes.IsPlain(), Fault: os.Getenv("WEIR_FAULT"),
+		Mirrors: mirroredResources, Topology: cluster.TopologyFromEnv(), Gated: true, Plain: modes.IsPlain(), Fault: os.Getenv("WEIR_FAULT"),
 		// A generous proof timeout keeps the response source independent of machine load.
 		Arguments: []string{"--proof-limit", "3s"},
 	})

@@ -26,52 +26,52 @@ var (
 	pageSize = modes.Pick(200, 500)
 )
 
-// leastWrites is the minimum number of writes during pagination.
-const leastWrites = 100
+// minWrites is the minimum number of writes during pagination.
+const minWrites = 100
 
-// chain is the result of a paginated list: all items, and the revision that every page must report.
-type chain struct {
-	rv    uint64
-	items [][]byte
-	pages int
-	left  []int64 // remainingItemCount of each page but the last
+// pagedList is the result of a paginated list: all items, and the revision that every page must report.
+type pagedList struct {
+	rv        uint64
+	items     [][]byte
+	pages     int
+	remaining []int64 // remainingItemCount of each page but the last
 }
 
 // TestPG07_PG10_PagesUnderWritesAreOneSnapshot paginates while the collection changes: from weir alone,
 // starting at upstream, and alternating between the two.
 func TestPG07_PG10_PagesUnderWritesAreOneSnapshot(t *testing.T) {
-	upstream := direct(t, cluster.AdminToken)
-	space := namespace(t)
-	path := configMaps.in(space)
-	fill(t, upstream, space, pages*pageSize)
-	writes, stop := disturb(t, upstream, space, modes.Seed())
+	upstream := upstreamClient(t, cluster.AdminToken)
+	ns := createNamespace(t)
+	path := configMaps.collectionPath(ns)
+	createConfigMaps(t, upstream, ns, pages*pageSize)
+	writes, stop := startBackgroundWrites(t, upstream, ns, modes.Seed())
 	defer stop()
 
-	weir := mirrored(t, cluster.AdminToken)
-	passing := through(t, cluster.AdminToken)
-	for round := 0; round < 2 || writes.Load() < leastWrites; round++ {
-		rv := parseList(t, getMirrored(t, weir, configMaps.in("dry")+"?resourceVersion=0").Body).RV()
+	weir := mirrorClient(t, cluster.AdminToken)
+	passing := weirClient(t, cluster.AdminToken)
+	for round := 0; round < 2 || writes.Load() < minWrites; round++ {
+		rv := parseList(t, getMirrored(t, weir, configMaps.collectionPath("dry")+"?resourceVersion=0").Body).RV()
 		exact := fmt.Sprintf("%s?limit=%d&resourceVersion=%d&resourceVersionMatch=Exact", path, pageSize, rv)
 		legacy := fmt.Sprintf("%s?limit=%d&resourceVersion=%d", path, pageSize, rv)
 		unset := fmt.Sprintf("%s?limit=%d", path, pageSize)
-		for name, c := range map[string]chain{
-			"weir":                    follow(t, exact, weir),
-			"weir, revision alone":    follow(t, legacy, weir),
-			"upstream, then weir":     follow(t, unset, upstream, weir),
-			"weir, newest state":      follow(t, unset, passing, weir),
-			"weir, then upstream":     follow(t, exact, weir, upstream),
-			"to and fro":              follow(t, exact, weir, upstream, weir, upstream, weir),
-			"the reference: upstream": follow(t, exact, upstream),
+		for name, c := range map[string]pagedList{
+			"weir":                    listAllPages(t, exact, weir),
+			"weir, revision alone":    listAllPages(t, legacy, weir),
+			"upstream, then weir":     listAllPages(t, unset, upstream, weir),
+			"weir, newest state":      listAllPages(t, unset, passing, weir),
+			"weir, then upstream":     listAllPages(t, exact, weir, upstream),
+			"to and fro":              listAllPages(t, exact, weir, upstream, weir, upstream, weir),
+			"the reference: upstream": listAllPages(t, exact, upstream),
 		} {
 			assertSnapshot(t, fmt.Sprintf("round %d, %s", round, name), upstream, path, c)
 		}
 	}
 }
 
-// follow reads all pages, page i from clients[i]. The last client reads the remaining pages.
-func follow(t testing.TB, path string, clients ...*client.Client) chain {
+// listAllPages reads all pages, page i from clients[i]. The last client reads the remaining pages.
+func listAllPages(t testing.TB, path string, clients ...*client.Client) pagedList {
 	t.Helper()
-	var c chain
+	var c pagedList
 	query := path
 	for {
 		from := clients[min(c.pages, len(clients)-1)]
@@ -87,7 +87,7 @@ func follow(t testing.TB, path string, clients ...*client.Client) chain {
 		}
 		c.pages++
 		if left := list.Metadata.RemainingItemCount; left != nil {
-			c.left = append(c.left, *left)
+			c.remaining = append(c.remaining, *left)
 		}
 		assertPage(t, from.Endpoint.Name, list, c)
 		if list.Metadata.Continue == "" {
@@ -98,60 +98,60 @@ func follow(t testing.TB, path string, clients ...*client.Client) chain {
 }
 
 // assertPage checks a page's size, continue token and remainingItemCount.
-func assertPage(t testing.TB, who string, list client.List, c chain) {
+func assertPage(t testing.TB, clientName string, list client.List, c pagedList) {
 	t.Helper()
 	left := list.Metadata.RemainingItemCount
 	if list.Metadata.Continue == "" {
 		if left != nil {
-			t.Errorf("%s: the last page says that %d items are left", who, *left)
+			t.Errorf("%s: the last page says that %d items are left", clientName, *left)
 		}
 		return
 	}
 	if len(list.Items) != pageSize {
-		t.Errorf("%s: page %d has %d items and a token", who, c.pages, len(list.Items))
+		t.Errorf("%s: page %d has %d items and a token", clientName, c.pages, len(list.Items))
 	}
 	last, err := client.ParseObject(c.items[len(c.items)-1])
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := token{"meta.k8s.io/v1", int64(c.rv), last.Metadata.Name + "\x00"}
-	if got := readToken(t, list.Metadata.Continue); got != want {
-		t.Errorf("%s: page %d has the token %+v, want %+v", who, c.pages, got, want)
+	want := continueToken{"meta.k8s.io/v1", int64(c.rv), last.Metadata.Name + "\x00"}
+	if got := decodeToken(t, list.Metadata.Continue); got != want {
+		t.Errorf("%s: page %d has the token %+v, want %+v", clientName, c.pages, got, want)
 	}
 	if left == nil {
-		t.Errorf("%s: page %d does not say how many items are left", who, c.pages)
+		t.Errorf("%s: page %d does not say how many items are left", clientName, c.pages)
 	}
 }
 
 // assertSnapshot compares the pages with upstream's unpaginated list at the same revision.
-func assertSnapshot(t testing.TB, what string, upstream *client.Client, path string, c chain) {
+func assertSnapshot(t testing.TB, description string, upstream *client.Client, path string, c pagedList) {
 	t.Helper()
 	whole := parseList(t, upstream.Get(t, fmt.Sprintf("%s?resourceVersion=%d&resourceVersionMatch=Exact", path, c.rv)).Body)
 	if len(whole.Items) != len(c.items) {
-		t.Errorf("%s: %d items in %d pages at %d, upstream has %d", what, len(c.items), c.pages, c.rv, len(whole.Items))
+		t.Errorf("%s: %d items in %d pages at %d, upstream has %d", description, len(c.items), c.pages, c.rv, len(whole.Items))
 		return
 	}
-	for page, left := range c.left {
+	for page, left := range c.remaining {
 		if want := len(whole.Items) - (page+1)*pageSize; int(left) != want {
-			t.Errorf("%s: page %d says that %d items are left, want %d", what, page+1, left, want)
+			t.Errorf("%s: page %d says that %d items are left, want %d", description, page+1, left, want)
 		}
 	}
 	for i := range c.items {
 		if !bytes.Equal(c.items[i], whole.Items[i]) {
-			t.Errorf("%s: item %d at %d\n got: %s\nwant: %s", what, i, c.rv, c.items[i], whole.Items[i])
+			t.Errorf("%s: item %d at %d\n got: %s\nwant: %s", description, i, c.rv, c.items[i], whole.Items[i])
 			return
 		}
 	}
 }
 
-// fill makes small config maps in a namespace.
-func fill(t testing.TB, c *client.Client, space string, objects int) {
+// createConfigMaps makes small config maps in a namespace.
+func createConfigMaps(t testing.TB, c *client.Client, ns string, objects int) {
 	t.Helper()
 	group, ctx := errgroup.WithContext(t.Context())
 	group.SetLimit(16)
 	for i := range objects {
 		group.Go(func() error {
-			_, err := c.Write(ctx, http.MethodPost, configMaps.in(space), configMaps.object(fmt.Sprintf("m-%05d", i), `"round":"0"`))
+			_, err := c.Write(ctx, http.MethodPost, configMaps.collectionPath(ns), configMaps.object(fmt.Sprintf("m-%05d", i), `"round":"0"`))
 			return err
 		})
 	}
@@ -160,8 +160,8 @@ func fill(t testing.TB, c *client.Client, space string, objects int) {
 	}
 }
 
-// disturb creates, changes and deletes config maps until the returned function is called.
-func disturb(t testing.TB, c *client.Client, space string, seed uint64) (writes *atomic.Int64, stop func()) {
+// startBackgroundWrites creates, changes and deletes config maps until the returned function is called.
+func startBackgroundWrites(t testing.TB, c *client.Client, ns string, seed uint64) (writes *atomic.Int64, stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	writes = new(atomic.Int64)
@@ -171,12 +171,12 @@ func disturb(t testing.TB, c *client.Client, space string, seed uint64) (writes 
 		for ; ctx.Err() == nil; writes.Add(1) {
 			name := fmt.Sprintf("m-%05d", random.IntN(pages*pageSize*11/10))
 			object := configMaps.object(name, fmt.Sprintf(`"round":"%d"`, writes.Load()+1))
-			method, path := http.MethodPatch, configMaps.in(space)+"/"+name
+			method, path := http.MethodPatch, configMaps.collectionPath(ns)+"/"+name
 			switch random.IntN(4) {
 			case 0:
 				method, object = http.MethodDelete, nil
 			case 1:
-				method, path = http.MethodPost, configMaps.in(space)
+				method, path = http.MethodPost, configMaps.collectionPath(ns)
 			}
 			// Ignore errors: a random name may already exist, or may not.
 			_, _ = c.Write(ctx, method, path, object)
@@ -195,10 +195,10 @@ func TestPG09_OrderedPagesEqualUpstream(t *testing.T) {
 		for _, limit := range []int{1, 3, 1000} {
 			t.Run(fmt.Sprintf("%s&limit=%d", path, limit), func(t *testing.T) {
 				t.Parallel()
-				weir, upstream := mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken)
+				weir, upstream := mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
 				state := parseList(t, getMirrored(t, weir, path+"&resourceVersion=0").Body)
 				// The config maps of all tests together are too many to be read one by one.
-				if strings.Contains(path, narrowed) {
+				if strings.Contains(path, namespaceSelector) {
 					t.Skip("upstream's own pages repeat an item here; TestPagesOfOneNamespaceBySelector asks weir alone")
 				}
 				limit := max(limit, len(state.Items)/10)
@@ -208,9 +208,9 @@ func TestPG09_OrderedPagesEqualUpstream(t *testing.T) {
 	}
 }
 
-// narrowed is a field selector for one namespace. Upstream writes the continue token of such a page relative
+// namespaceSelector is a field selector for one namespace. Upstream writes the continue token of such a page relative
 // to that namespace, but reads it as relative to all namespaces.
-const narrowed = "fieldSelector=metadata.namespace%3D"
+const namespaceSelector = "fieldSelector=metadata.namespace%3D"
 
 // TestPagesOfOneNamespaceBySelector checks that weir resumes such pages at the right key.
 func TestPagesOfOneNamespaceBySelector(t *testing.T) {
@@ -218,8 +218,8 @@ func TestPagesOfOneNamespaceBySelector(t *testing.T) {
 	if plane.Weir.Plain {
 		t.Skip("upstream repeats an item")
 	}
-	weir, upstream := mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken)
-	path := configMaps.in("") + "?" + narrowed + "lock"
+	weir, upstream := mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
+	path := configMaps.collectionPath("") + "?" + namespaceSelector + "lock"
 	rv := parseList(t, getMirrored(t, weir, path+"&resourceVersion=0").Body).RV()
 	whole := parseList(t, upstream.Get(t, fmt.Sprintf("%s&resourceVersion=%d&resourceVersionMatch=Exact", path, rv)).Body)
 	var items []string
@@ -250,11 +250,11 @@ func comparePages(t *testing.T, weir, upstream *client.Client, path string, rv u
 		got, want := getMirrored(t, weir, query), upstream.Get(t, query)
 		next := parseList(t, got.Body).Metadata.Continue
 		wanted := parseList(t, want.Body).Metadata.Continue
-		if (next == "") != (wanted == "") || next != "" && readToken(t, next) != readToken(t, wanted) {
+		if (next == "") != (wanted == "") || next != "" && decodeToken(t, next) != decodeToken(t, wanted) {
 			t.Errorf("%s: token %q, upstream %q", query, next, wanted)
 		}
 		got.Body, want.Body = withoutToken(got.Body), withoutToken(want.Body)
-		assertSameAnswer(t, query, got, want)
+		assertSameResponse(t, query, got, want)
 		if query = ""; next != "" {
 			query = path + "&continue=" + next
 		}

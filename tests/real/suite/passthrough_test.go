@@ -20,9 +20,9 @@ import (
 // the object that upstream stored.
 func TestPF04_WritesReachUpstreamAsTheyAre(t *testing.T) {
 	t.Parallel()
-	space := namespace(t)
-	weir, upstream := through(t, cluster.AdminToken), direct(t, cluster.AdminToken)
-	collection := configMaps.in(space)
+	ns := createNamespace(t)
+	weir, upstream := weirClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
+	collection := configMaps.collectionPath(ns)
 	one := collection + "/one"
 	body := func(content, text string) client.Request {
 		return client.Request{Header: http.Header{"Content-Type": {content}}, Body: []byte(text)}
@@ -41,17 +41,17 @@ func TestPF04_WritesReachUpstreamAsTheyAre(t *testing.T) {
 	for _, s := range steps {
 		request := body(s.content, s.body)
 		request.Method, request.Path = s.method, s.path
-		answer := weir.Must(t, request)
-		assertPassed(t, s.method+" "+s.path, answer.Header)
-		if answer.Status >= 300 {
-			t.Errorf("%s %s (%s): %d %s", s.method, s.path, s.content, answer.Status, client.Excerpt(answer.Body))
+		response := weir.Must(t, request)
+		assertPassthrough(t, s.method+" "+s.path, response.Header)
+		if response.Status >= 300 {
+			t.Errorf("%s %s (%s): %d %s", s.method, s.path, s.content, response.Status, client.Excerpt(response.Body))
 		}
 		if s.path != collection && !strings.Contains(s.path, "dryRun") {
-			assertSameAnswer(t, s.content, answer, upstream.Get(t, one))
+			assertSameResponse(t, s.content, response, upstream.Get(t, one))
 		}
 	}
 	refused := client.Request{Method: http.MethodPost, Path: collection, Header: http.Header{"Content-Type": {"application/json"}}, Body: configMaps.object("one", "")}
-	assertSameAnswer(t, "creation of what exists", weir.Must(t, refused), upstream.Must(t, refused))
+	assertSameResponse(t, "creation of what exists", weir.Must(t, refused), upstream.Must(t, refused))
 	deleted := weir.Must(t, client.Request{Method: http.MethodDelete, Path: collection + "?labelSelector=b", Body: []byte(`{"propagationPolicy":"Background"}`)})
 	if deleted.Status != http.StatusOK {
 		t.Errorf("deletion of a collection: %d %s", deleted.Status, client.Excerpt(deleted.Body))
@@ -60,30 +60,30 @@ func TestPF04_WritesReachUpstreamAsTheyAre(t *testing.T) {
 		t.Errorf("%d objects are left, want one", len(left.Items))
 	}
 	head := client.Request{Method: http.MethodHead, Path: "/api/v1/namespaces/lock/pods/pump"}
-	assertSameAnswer(t, "HEAD", weir.Must(t, head), upstream.Must(t, head))
+	assertSameResponse(t, "HEAD", weir.Must(t, head), upstream.Must(t, head))
 }
 
 // TestPF04_BodiesThatAreTooLargeAreUpstreamsToRefuse sends one body above upstream's 3 MiB limit and one just
 // below the ConfigMap size limit.
 func TestPF04_BodiesThatAreTooLargeAreUpstreamsToRefuse(t *testing.T) {
 	t.Parallel()
-	space := namespace(t)
-	weir, upstream := through(t, cluster.AdminToken), direct(t, cluster.AdminToken)
+	ns := createNamespace(t)
+	weir, upstream := weirClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
 	for _, size := range []int{1_000_000, 4 << 20} {
-		var answers []client.Response
+		var responses []client.Response
 		for i, c := range []*client.Client{weir, upstream} {
 			body := fmt.Appendf(nil, `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"large-%d-%d"},"data":{"a":%q}}`, size, i, strings.Repeat("x", size))
 			header := http.Header{"Content-Type": {"application/json"}}
-			answers = append(answers, c.Must(t, client.Request{Method: http.MethodPost, Path: configMaps.in(space), Header: header, Body: body}))
+			responses = append(responses, c.Must(t, client.Request{Method: http.MethodPost, Path: configMaps.collectionPath(ns), Header: header, Body: body}))
 		}
-		if got, want := answers[0].Status, answers[1].Status; got != want {
+		if got, want := responses[0].Status, responses[1].Status; got != want {
 			t.Errorf("%d bytes: %d, upstream answers %d", size, got, want)
 		}
 		if size > 1_000_000 {
-			if answers[0].Status != http.StatusRequestEntityTooLarge {
-				t.Errorf("%d bytes: %d", size, answers[0].Status)
+			if responses[0].Status != http.StatusRequestEntityTooLarge {
+				t.Errorf("%d bytes: %d", size, responses[0].Status)
 			}
-			assertSameAnswer(t, "a body that is too large", answers[0], answers[1])
+			assertSameResponse(t, "a body that is too large", responses[0], responses[1])
 		}
 	}
 }
@@ -91,22 +91,22 @@ func TestPF04_BodiesThatAreTooLargeAreUpstreamsToRefuse(t *testing.T) {
 // TestAuditIDReachesUpstream also checks that upstream logs the client's own user name and user agent.
 func TestAuditIDReachesUpstream(t *testing.T) {
 	t.Parallel()
-	weir := through(t, cluster.ReaderToken)
-	answer := weir.Must(t, client.Request{Path: configMaps.in("lock") + "/names", Header: http.Header{"Audit-ID": {"suite-marks-this"}}})
-	if answer.Status != http.StatusOK {
-		t.Errorf("%d %s", answer.Status, client.Excerpt(answer.Body))
+	weir := weirClient(t, cluster.ReaderToken)
+	response := weir.Must(t, client.Request{Path: configMaps.collectionPath("lock") + "/names", Header: http.Header{"Audit-ID": {"suite-marks-this"}}})
+	if response.Status != http.StatusOK {
+		t.Errorf("%d %s", response.Status, client.Excerpt(response.Body))
 	}
-	if got := answer.Header.Values("Audit-Id"); fmt.Sprint(got) != "[suite-marks-this]" {
+	if got := response.Header.Values("Audit-Id"); fmt.Sprint(got) != "[suite-marks-this]" {
 		t.Errorf("Audit-Id is %q", got)
 	}
-	seen := requests(t, audit.Filter{AgentPrefix: weir.Agent})
+	seen := auditedRequests(t, audit.Filter{AgentPrefix: weir.Agent})
 	if len(seen) != 1 || seen[0].User.Username != "reader" {
 		t.Errorf("upstream saw %v, want one request of reader", seen)
 	}
 }
 
-// passed are requests that only upstream can serve. weir must forward the responses unchanged.
-var passed = []string{
+// passthroughPaths are requests that only upstream can serve. weir must forward the responses unchanged.
+var passthroughPaths = []string{
 	"/apis", "/apis/apps", "/apis/apps/v1", "/api/v1", "/version", "/nothing", "/apis/none.test/v1/things",
 	"/api/v1/namespaces/lock/pods/pump", "/api/v1/namespaces/lock/pods/absent", "/apis/apps/v1/namespaces/lock/deployments/pump/scale",
 	"/api/v1/namespaces/lock/pods/pump/status", "/api/v1/namespaces/lock/pods/pump/log", "/api/v1/componentstatuses?watch=1",
@@ -117,19 +117,19 @@ var passed = []string{
 // TestPF05_PassedAnswersAreUpstreams compares responses that never come from a mirror.
 func TestPF05_PassedAnswersAreUpstreams(t *testing.T) {
 	t.Parallel()
-	for _, path := range passed {
+	for _, path := range passthroughPaths {
 		t.Run(path, func(t *testing.T) {
 			t.Parallel()
-			weir, upstream := through(t, cluster.AdminToken), direct(t, cluster.AdminToken)
+			weir, upstream := weirClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
 			got := weir.Must(t, client.Request{Path: path})
-			assertPassed(t, path, got.Header)
-			assertSameAnswer(t, path, movingParts(got), movingParts(upstream.Must(t, client.Request{Path: path})))
+			assertPassthrough(t, path, got.Header)
+			assertSameResponse(t, path, maskVolatileFields(got), maskVolatileFields(upstream.Must(t, client.Request{Path: path})))
 		})
 	}
 }
 
-// movingParts masks a list's resourceVersions and continue token, which may differ between two requests.
-func movingParts(a client.Response) client.Response {
+// maskVolatileFields masks a list's resourceVersions and continue token, which may differ between two requests.
+func maskVolatileFields(a client.Response) client.Response {
 	if strings.HasPrefix(string(a.Body), `{"kind":"PodList"`) || strings.Contains(string(a.Body[:min(len(a.Body), 40)]), "List") {
 		a.Body = withoutToken(revision.ReplaceAll(a.Body, []byte(`"resourceVersion":"…"`)))
 	}
@@ -139,15 +139,15 @@ func movingParts(a client.Response) client.Response {
 // TestNG12_BrowsersGetIndentedLists uses the user agents for which upstream pretty-prints by default.
 func TestNG12_BrowsersGetIndentedLists(t *testing.T) {
 	t.Parallel()
-	weir, upstream := mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken)
-	rv := parseList(t, getMirrored(t, weir, configMaps.in("lock")+"?resourceVersion=0").Body).RV()
-	for _, who := range []string{"curl/8.1", "Wget/1.2", "Mozilla/5.0 (X11)", "Mozilla/4.0", "curly", "xcurl"} {
+	weir, upstream := mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
+	rv := parseList(t, getMirrored(t, weir, configMaps.collectionPath("lock")+"?resourceVersion=0").Body).RV()
+	for _, clientName := range []string{"curl/8.1", "Wget/1.2", "Mozilla/5.0 (X11)", "Mozilla/4.0", "curly", "xcurl"} {
 		for _, pretty := range []string{"", "&pretty", "&pretty=", "&pretty=0", "&pretty=t", "&pretty=yes", "&notpretty=1"} {
 			request := client.Request{
-				Path:   fmt.Sprintf("%s?resourceVersion=%d&resourceVersionMatch=Exact%s", configMaps.in("lock"), rv, pretty),
-				Header: http.Header{"User-Agent": {who}},
+				Path:   fmt.Sprintf("%s?resourceVersion=%d&resourceVersionMatch=Exact%s", configMaps.collectionPath("lock"), rv, pretty),
+				Header: http.Header{"User-Agent": {clientName}},
 			}
-			assertSameAnswer(t, who+pretty, weir.Must(t, request), upstream.Must(t, request))
+			assertSameResponse(t, clientName+pretty, weir.Must(t, request), upstream.Must(t, request))
 		}
 	}
 }
@@ -166,7 +166,7 @@ var forbidden = []string{
 // TestAU12_NoRightNoData sends unauthorized and unauthenticated requests, with canonical and non-canonical
 // paths.
 func TestAU12_NoRightNoData(t *testing.T) {
-	upstream, mirror := direct(t, cluster.BobToken), through(t, cluster.BobToken)
+	upstream, mirror := upstreamClient(t, cluster.BobToken), weirClient(t, cluster.BobToken)
 	for _, path := range forbidden {
 		request := client.Request{Path: path}
 		want := upstream.Must(t, request)
@@ -174,7 +174,7 @@ func TestAU12_NoRightNoData(t *testing.T) {
 			t.Fatalf("upstream lets bob read %s", path)
 		}
 		got := mirror.Must(t, request)
-		assertSameAnswer(t, path, got, want)
+		assertSameResponse(t, path, got, want)
 		if client.FromMirror(got.Header) {
 			t.Errorf("%s: the mirror answered bob", path)
 		}
@@ -182,8 +182,8 @@ func TestAU12_NoRightNoData(t *testing.T) {
 	for _, token := range []string{"wrong", ""} {
 		for _, path := range forbidden {
 			request := client.Request{Path: path}
-			stranger, reference := through(t, token), direct(t, token)
-			assertSameAnswer(t, fmt.Sprintf("token %q, %s", token, path), stranger.Must(t, request), reference.Must(t, request))
+			unauthenticated, reference := weirClient(t, token), upstreamClient(t, token)
+			assertSameResponse(t, fmt.Sprintf("token %q, %s", token, path), unauthenticated.Must(t, request), reference.Must(t, request))
 		}
 	}
 }
@@ -193,13 +193,13 @@ func TestAU12_NoRightNoData(t *testing.T) {
 func TestReaderReadsTheMirrorAsHimself(t *testing.T) {
 	t.Parallel()
 	since := time.Now()
-	weir := mirrored(t, cluster.ReaderToken)
+	weir := mirrorClient(t, cluster.ReaderToken)
 	getMirrored(t, weir, "/api/v1/namespaces/lock/configmaps?resourceVersion=0")
 	watchMirrored(t, weir, "/api/v1/namespaces/lock/configmaps?resourceVersion=0&watch=1&timeoutSeconds=1")
 	if plane.Weir.Plain {
 		return
 	}
-	reviews := audit.From(requests(t, audit.Filter{User: "reader", Since: since, Resource: "selfsubjectaccessreviews"}), audit.Review)
+	reviews := audit.From(auditedRequests(t, audit.Filter{User: "reader", Since: since, Resource: "selfsubjectaccessreviews"}), audit.Review)
 	if len(reviews) == 0 {
 		t.Error("nobody asked upstream whether the reader may read")
 	}
@@ -210,7 +210,7 @@ func TestReaderReadsTheMirrorAsHimself(t *testing.T) {
 func TestAU01_AU02_IdentityHeadersChangeNothing(t *testing.T) {
 	t.Parallel()
 	for _, token := range []string{cluster.BobToken, cluster.AdminToken, cluster.ReaderToken} {
-		weir, upstream := through(t, token), direct(t, token)
+		weir, upstream := weirClient(t, token), upstreamClient(t, token)
 		for _, header := range []http.Header{
 			{"Impersonate-User": {"admin"}, "Impersonate-Group": {"system:masters"}},
 			{"Impersonate-User": {"bob"}},
@@ -220,8 +220,8 @@ func TestAU01_AU02_IdentityHeadersChangeNothing(t *testing.T) {
 		} {
 			for _, path := range []string{"/api/v1/namespaces/lock/secrets?resourceVersion=0", "/api/v1/namespaces/lock/secrets/key"} {
 				request := client.Request{Path: path, Header: header}
-				what := fmt.Sprintf("%s %v %s", token, header, path)
-				assertSameAnswer(t, what, movingParts(weir.Must(t, request)), movingParts(upstream.Must(t, request)))
+				description := fmt.Sprintf("%s %v %s", token, header, path)
+				assertSameResponse(t, description, maskVolatileFields(weir.Must(t, request)), maskVolatileFields(upstream.Must(t, request)))
 			}
 		}
 	}
@@ -230,19 +230,19 @@ func TestAU01_AU02_IdentityHeadersChangeNothing(t *testing.T) {
 // TestCS03_ListWithoutRevisionIsFresh checks that consistent lists and gets observe the preceding write.
 func TestCS03_ListWithoutRevisionIsFresh(t *testing.T) {
 	t.Parallel()
-	for _, k := range bothKinds {
-		space := namespace(t)
-		weir, upstream := through(t, cluster.AdminToken), direct(t, cluster.AdminToken)
-		write(t, upstream, http.MethodPost, k.in(space), k.object("fresh", ""))
+	for _, k := range testResources {
+		ns := createNamespace(t)
+		weir, upstream := weirClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
+		write(t, upstream, http.MethodPost, k.collectionPath(ns), k.object("fresh", ""))
 		for round := range 20 {
 			patch := fmt.Appendf(nil, `{"metadata":{"labels":{"round":"%d"}}}`, round)
-			acknowledged := write(t, upstream, http.MethodPatch, k.in(space)+"/fresh", patch)
-			list := parseList(t, weir.Get(t, k.in(space)).Body)
+			acknowledged := write(t, upstream, http.MethodPatch, k.collectionPath(ns)+"/fresh", patch)
+			list := parseList(t, weir.Get(t, k.collectionPath(ns)).Body)
 			object, err := client.ParseObject(list.Items[0])
 			if err != nil || list.RV() < acknowledged || object.RV() < acknowledged {
 				t.Fatalf("%s: written at %d, a list asked for afterwards is at %d and has it at %d (%v)", k.plural, acknowledged, list.RV(), object.RV(), err)
 			}
-			object, err = client.ParseObject(weir.Get(t, k.in(space)+"/fresh").Body)
+			object, err = client.ParseObject(weir.Get(t, k.collectionPath(ns)+"/fresh").Body)
 			if err != nil || object.RV() < acknowledged {
 				t.Fatalf("%s: written at %d, got at %d (%v)", k.plural, acknowledged, object.RV(), err)
 			}
@@ -253,7 +253,7 @@ func TestCS03_ListWithoutRevisionIsFresh(t *testing.T) {
 // TestRL04_NewKindIsServedAtOnce creates a CRD while weir is running.
 func TestRL04_NewKindIsServedAtOnce(t *testing.T) {
 	t.Parallel()
-	weir, upstream := through(t, cluster.AdminToken), direct(t, cluster.AdminToken)
+	weir, upstream := weirClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
 	definition := map[string]any{
 		"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
 		"metadata": map[string]any{"name": "fresh.metering.weir.test"},
@@ -270,9 +270,9 @@ func TestRL04_NewKindIsServedAtOnce(t *testing.T) {
 	write(t, upstream, http.MethodPost, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", body)
 	for _, c := range []*client.Client{upstream, weir} { // wait for upstream first, so that its delay does not count against weir
 		wait.Eventually(t, c.Endpoint.Name+" serves the new kind", 10*time.Second, func() error {
-			answer, err := c.Send(t.Context(), client.Request{Path: "/apis/metering.weir.test/v1/fresh"})
-			if err == nil && answer.Status != http.StatusOK {
-				err = fmt.Errorf("%d", answer.Status)
+			response, err := c.Send(t.Context(), client.Request{Path: "/apis/metering.weir.test/v1/fresh"})
+			if err == nil && response.Status != http.StatusOK {
+				err = fmt.Errorf("%d", response.Status)
 			}
 			return err
 		})

@@ -18,21 +18,21 @@ import (
 // TestSE03_FieldSelectorOfACustomResource watches by a CRD's selectable field.
 func TestSE03_FieldSelectorOfACustomResource(t *testing.T) {
 	t.Parallel()
-	space := namespace(t)
-	upstream, weir := direct(t, cluster.AdminToken), mirrored(t, cluster.AdminToken)
-	from := parseList(t, upstream.Get(t, gauges.in(space)).Body).RV()
+	ns := createNamespace(t)
+	upstream, weir := upstreamClient(t, cluster.AdminToken), mirrorClient(t, cluster.AdminToken)
+	from := parseList(t, upstream.Get(t, gauges.collectionPath(ns)).Body).RV()
 	color := func(color string) []byte { return fmt.Appendf(nil, `{"spec":{"color":%q}}`, color) }
-	write(t, upstream, http.MethodPost, gauges.in(space), gauges.object("g", ""))
+	write(t, upstream, http.MethodPost, gauges.collectionPath(ns), gauges.object("g", ""))
 	for _, next := range []string{"red", "blue", "red", "red2", "red"} {
-		write(t, upstream, http.MethodPatch, gauges.in(space)+"/g", color(next))
+		write(t, upstream, http.MethodPatch, gauges.collectionPath(ns)+"/g", color(next))
 	}
-	last := write(t, upstream, http.MethodPost, gauges.in(space), gauges.object("h", ""))
-	awaitMirror(t, weir, gauges.in(space), last)
+	last := write(t, upstream, http.MethodPost, gauges.collectionPath(ns), gauges.object("h", ""))
+	awaitMirror(t, weir, gauges.collectionPath(ns), last)
 	for _, selector := range []string{"spec.color%3Dred", "spec.color!%3Dred", "spec.color%3D", "spec.color%3Dred,metadata.name%3Dg"} {
-		query := fmt.Sprintf("%s?watch=1&timeoutSeconds=2&resourceVersion=%d&fieldSelector=%s", gauges.in(space), from, selector)
+		query := fmt.Sprintf("%s?watch=1&timeoutSeconds=2&resourceVersion=%d&fieldSelector=%s", gauges.collectionPath(ns), from, selector)
 		t.Run(selector, func(t *testing.T) {
 			t.Parallel()
-			assertSameStream(t, query, mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken))
+			assertSameStream(t, query, mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken))
 		})
 	}
 }
@@ -40,21 +40,21 @@ func TestSE03_FieldSelectorOfACustomResource(t *testing.T) {
 // TestSE05_NamespacesWithACommonPrefix writes into the longer of two names and watches the shorter.
 func TestSE05_NamespacesWithACommonPrefix(t *testing.T) {
 	t.Parallel()
-	upstream, weir := direct(t, cluster.AdminToken), mirrored(t, cluster.AdminToken)
-	short := namespace(t)
+	upstream, weir := upstreamClient(t, cluster.AdminToken), mirrorClient(t, cluster.AdminToken)
+	short := createNamespace(t)
 	long := short + "-a"
 	write(t, upstream, http.MethodPost, "/api/v1/namespaces", fmt.Appendf(nil, `{"apiVersion":"v1","kind":"Namespace","metadata":{"name":%q}}`, long))
-	for _, k := range bothKinds {
-		from := beginning(t, k, short)
-		recorder := record.StartAt(t, upstream, k.in(short), from)
-		write(t, upstream, http.MethodPost, k.in(long), k.object("other", ""))
-		last := write(t, upstream, http.MethodPost, k.in(short), k.object("own", ""))
-		if err := recorder.Await(last, patience); err != nil {
+	for _, k := range testResources {
+		from := createFirstObject(t, k, short)
+		recorder := record.StartAt(t, upstream, k.collectionPath(short), from)
+		write(t, upstream, http.MethodPost, k.collectionPath(long), k.object("other", ""))
+		last := write(t, upstream, http.MethodPost, k.collectionPath(short), k.object("own", ""))
+		if err := recorder.Await(last, waitTimeout); err != nil {
 			t.Fatal(err)
 		}
-		events := watchMirrored(t, weir, fmt.Sprintf("%s?watch=1&resourceVersion=%d", k.in(short), from)).Take(t, 1, patience)
-		report(t, k.plural, record.CheckWatch(recorder.History, record.All, record.ObservedWatch{After: from, UpTo: last, Events: events}))
-		if list := awaitMirror(t, weir, k.in(short), last); len(list.Items) != 2 {
+		events := watchMirrored(t, weir, fmt.Sprintf("%s?watch=1&resourceVersion=%d", k.collectionPath(short), from)).Take(t, 1, waitTimeout)
+		reportViolations(t, k.plural, record.CheckWatch(recorder.History, record.All, record.ObservedWatch{After: from, UpTo: last, Events: events}))
+		if list := awaitMirror(t, weir, k.collectionPath(short), last); len(list.Items) != 2 {
 			t.Errorf("%s: %d objects in %s, want two", k.plural, len(list.Items), short)
 		}
 	}
@@ -63,10 +63,10 @@ func TestSE05_NamespacesWithACommonPrefix(t *testing.T) {
 // TestSE10_NamespacesAreObjectsToo gets and watches a Namespace object by name.
 func TestSE10_NamespacesAreObjectsToo(t *testing.T) {
 	t.Parallel()
-	weir, upstream := mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken)
+	weir, upstream := mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
 	for _, query := range []string{"?resourceVersion=0", "?resourceVersion=1"} {
 		path := "/api/v1/namespaces/lock" + query
-		assertSameAnswer(t, path, getMirrored(t, weir, path), upstream.Get(t, path))
+		assertSameResponse(t, path, getMirrored(t, weir, path), upstream.Get(t, path))
 	}
 	for _, path := range []string{
 		"/api/v1/namespaces?fieldSelector=metadata.name%3Dlock&watch=1&resourceVersion=0&timeoutSeconds=1&allowWatchBookmarks=true",
@@ -80,7 +80,7 @@ func TestSE10_NamespacesAreObjectsToo(t *testing.T) {
 // TestEN04_NumbersStayAsTheyAre stores numbers in a custom resource that a float64 cannot represent.
 func TestEN04_NumbersStayAsTheyAre(t *testing.T) {
 	t.Parallel()
-	weir, upstream := mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken)
+	weir, upstream := mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
 	const path = "/apis/metering.weir.test/v1/depots"
 	from := parseList(t, upstream.Get(t, path).Body).RV()
 	body := `{"apiVersion":"metering.weir.test/v1","kind":"Depot","metadata":{"name":"numbers","labels":{"numbers":"yes"}},"spec":{"a":9223372036854775807,` +
@@ -88,23 +88,23 @@ func TestEN04_NumbersStayAsTheyAre(t *testing.T) {
 	last := write(t, upstream, http.MethodPost, path, []byte(body))
 	awaitMirror(t, weir, path, last)
 	exact := fmt.Sprintf("%s?labelSelector=numbers&resourceVersion=%d&resourceVersionMatch=Exact", path, last)
-	assertSameAnswer(t, "list", getMirrored(t, weir, exact), upstream.Get(t, exact))
+	assertSameResponse(t, "list", getMirrored(t, weir, exact), upstream.Get(t, exact))
 	assertSameStream(t, fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=1&labelSelector=numbers", path, from), weir, upstream)
 }
 
 // TestPG12_CraftedTokenReadsNothingElse sends continue tokens that no server issued.
 func TestPG12_CraftedTokenReadsNothingElse(t *testing.T) {
 	t.Parallel()
-	weir, upstream := through(t, cluster.AdminToken), direct(t, cluster.AdminToken)
-	rv := parseList(t, weir.Get(t, configMaps.in("lock")+"?resourceVersion=0").Body).RV()
+	weir, upstream := weirClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
+	rv := parseList(t, weir.Get(t, configMaps.collectionPath("lock")+"?resourceVersion=0").Body).RV()
 	for _, start := range []string{"a", "/a", "m/\\u0000", "../lock-a/a", "lock/levels", "/../../secrets/lock/key", "zzz", "/", ".", "levels\\u0000", "//levels"} {
 		for _, revision := range []int64{int64(rv), -1, -7, 0} {
-			path := fmt.Sprintf("%s?continue=%s", configMaps.in("lock"), writeToken(revision, start))
+			path := fmt.Sprintf("%s?continue=%s", configMaps.collectionPath("lock"), encodeToken(revision, start))
 			got, want := weir.Must(t, client.Request{Path: path}), upstream.Must(t, client.Request{Path: path})
 			if revision < 0 { // a negative revision means the latest, which varies
-				got, want = movingParts(got), movingParts(want)
+				got, want = maskVolatileFields(got), maskVolatileFields(want)
 			}
-			assertSameAnswer(t, fmt.Sprintf("start %q at %d", start, revision), got, want)
+			assertSameResponse(t, fmt.Sprintf("start %q at %d", start, revision), got, want)
 		}
 	}
 }
@@ -112,13 +112,13 @@ func TestPG12_CraftedTokenReadsNothingElse(t *testing.T) {
 // TestRL06_KindsThatCannotBeWatched compares the errors for resources that do not support list or watch.
 func TestRL06_KindsThatCannotBeWatched(t *testing.T) {
 	t.Parallel()
-	weir, upstream := through(t, cluster.AdminToken), direct(t, cluster.AdminToken)
+	weir, upstream := weirClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
 	for _, path := range []string{
 		"/api/v1/componentstatuses?watch=1", "/apis/authorization.k8s.io/v1/subjectaccessreviews?resourceVersion=0",
 		"/apis/authorization.k8s.io/v1/subjectaccessreviews?watch=1", "/api/v1/namespaces/lock/bindings?watch=1&resourceVersion=0",
 	} {
 		request := client.Request{Path: path}
-		assertSameAnswer(t, path, weir.Must(t, request), upstream.Must(t, request))
+		assertSameResponse(t, path, weir.Must(t, request), upstream.Must(t, request))
 	}
 }
 
@@ -126,7 +126,7 @@ func TestRL06_KindsThatCannotBeWatched(t *testing.T) {
 func TestRL08_DiscoveryKeepsItsTags(t *testing.T) {
 	t.Parallel()
 	const aggregated = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
-	weir := through(t, cluster.AdminToken)
+	weir := weirClient(t, cluster.AdminToken)
 	for _, r := range []client.Request{
 		{Path: "/apis", Header: http.Header{"Accept": {aggregated}}}, {Path: "/api", Header: http.Header{"Accept": {aggregated}}},
 		{Path: "/openapi/v2"}, {Path: "/openapi/v3/api/v1"},
@@ -138,8 +138,8 @@ func TestRL08_DiscoveryKeepsItsTags(t *testing.T) {
 			if accept := r.Header.Get("Accept"); accept != "" {
 				again.Header.Set("Accept", accept)
 			}
-			if answer := weir.Must(t, again); answer.Status != http.StatusNotModified {
-				return fmt.Errorf("the tag %q is answered with %d", first.Header.Get("Etag"), answer.Status)
+			if response := weir.Must(t, again); response.Status != http.StatusNotModified {
+				return fmt.Errorf("the tag %q is answered with %d", first.Header.Get("Etag"), response.Status)
 			}
 			return nil
 		})
@@ -150,7 +150,7 @@ func TestRL08_DiscoveryKeepsItsTags(t *testing.T) {
 // that contains the hash of the empty namespace.
 func TestSH07_NamespaceRangesOfClusterScopedObjects(t *testing.T) {
 	t.Parallel()
-	weir := mirrored(t, cluster.AdminToken)
+	weir := mirrorClient(t, cluster.AdminToken)
 	for _, path := range []string{"/api/v1/nodes", "/apis/metering.weir.test/v1/depots"} {
 		rv := parseList(t, getMirrored(t, weir, path+"?resourceVersion=0").Body).RV()
 		for _, field := range []string{"namespace", "uid"} {
@@ -162,8 +162,8 @@ func TestSH07_NamespaceRangesOfClusterScopedObjects(t *testing.T) {
 // TestSH10_SpellingsOfTheSelectorInTheQuery sends equivalent spellings of one shard selector.
 func TestSH10_SpellingsOfTheSelectorInTheQuery(t *testing.T) {
 	t.Parallel()
-	weir, reference := mirrored(t, cluster.AdminToken), gated(t)
-	rv := parseList(t, getMirrored(t, weir, configMaps.in("lock")+"?resourceVersion=0").Body).RV()
+	weir, reference := mirrorClient(t, cluster.AdminToken), gatedClient(t)
+	rv := parseList(t, getMirrored(t, weir, configMaps.collectionPath("lock")+"?resourceVersion=0").Body).RV()
 	half := partition("uid", 2)[1].String()
 	for _, spelling := range []string{
 		url.QueryEscape(half), url.PathEscape(half), "%20" + url.QueryEscape(half) + "%0A",
@@ -172,8 +172,8 @@ func TestSH10_SpellingsOfTheSelectorInTheQuery(t *testing.T) {
 		"shardRange(object.metadata.uid,%220x8000000000000000%22,%220x10000000000000000%22)",
 		"(shardRange(object.metadata.uid,'0x8000000000000000','0xc000000000000000')%7C%7CshardRange(object.metadata.uid,'0xc000000000000000','0x10000000000000000'))",
 	} {
-		path := fmt.Sprintf("%s?resourceVersion=%d&resourceVersionMatch=Exact&shardSelector=%s", configMaps.in("lock"), rv, spelling)
-		assertSameAnswer(t, spelling, getMirrored(t, weir, path), reference.Get(t, path))
+		path := fmt.Sprintf("%s?resourceVersion=%d&resourceVersionMatch=Exact&shardSelector=%s", configMaps.collectionPath("lock"), rv, spelling)
+		assertSameResponse(t, spelling, getMirrored(t, weir, path), reference.Get(t, path))
 	}
 }
 
@@ -181,16 +181,16 @@ func TestSH10_SpellingsOfTheSelectorInTheQuery(t *testing.T) {
 func TestCL08_ManyWatchesOfOneClient(t *testing.T) {
 	t.Parallel()
 	const watches = 300
-	space := namespace(t)
-	weir, upstream := mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken)
-	from := beginning(t, configMaps, space)
+	ns := createNamespace(t)
+	weir, upstream := mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
+	from := createFirstObject(t, configMaps, ns)
 	var streams []*client.Stream
 	for range watches {
-		streams = append(streams, watchMirrored(t, weir, fmt.Sprintf("%s?watch=1&resourceVersion=%d", configMaps.in(space), from)))
+		streams = append(streams, watchMirrored(t, weir, fmt.Sprintf("%s?watch=1&resourceVersion=%d", configMaps.collectionPath(ns), from)))
 	}
-	rv := write(t, upstream, http.MethodPost, configMaps.in(space), configMaps.object("seen", ""))
+	rv := write(t, upstream, http.MethodPost, configMaps.collectionPath(ns), configMaps.object("seen", ""))
 	for i, stream := range streams {
-		if event := stream.Must(t, patience); event.Meta().RV() != rv {
+		if event := stream.Must(t, waitTimeout); event.Meta().RV() != rv {
 			t.Errorf("watch %d got %s", i, event.Line)
 		}
 	}

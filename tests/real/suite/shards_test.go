@@ -49,8 +49,8 @@ func (r shardRange) String() string {
 
 func (r shardRange) query() string { return "&shardSelector=" + url.QueryEscape(r.String()) }
 
-// takes is the reference implementation of the selector: FNV-1a of the field's bytes.
-func (r shardRange) takes(o client.Object) bool {
+// contains is the reference implementation of the selector: FNV-1a of the field's bytes.
+func (r shardRange) contains(o client.Object) bool {
 	field := o.Metadata.UID
 	if r.field == "namespace" {
 		field = o.Metadata.Namespace
@@ -61,9 +61,9 @@ func (r shardRange) takes(o client.Object) bool {
 	return at.Cmp(r.from) >= 0 && at.Cmp(r.to) < 0
 }
 
-// gated returns a client of the apiserver with ShardedListAndWatch enabled.
-func gated(t testing.TB) *client.Client {
-	c := client.New(plane.Gated.Direct(), cluster.AdminToken, agent(t, "gated"))
+// gatedClient returns a client of the apiserver with ShardedListAndWatch enabled.
+func gatedClient(t testing.TB) *client.Client {
+	c := client.New(plane.Gated.Direct(), cluster.AdminToken, uniqueUserAgent(t, "gated"))
 	t.Cleanup(c.Close)
 	return c
 }
@@ -71,14 +71,14 @@ func gated(t testing.TB) *client.Client {
 // TestSH01_ShardedListsPartitionTheList lists every range of every partition at one revision.
 func TestSH01_ShardedListsPartitionTheList(t *testing.T) {
 	t.Parallel()
-	for _, k := range bothKinds {
-		space := namespace(t)
-		rv := populate(t, k, space, 60)
-		awaitMirror(t, mirrored(t, cluster.AdminToken), k.in(space), rv)
+	for _, k := range testResources {
+		ns := createNamespace(t)
+		rv := populate(t, k, ns, 60)
+		awaitMirror(t, mirrorClient(t, cluster.AdminToken), k.collectionPath(ns), rv)
 		for _, field := range []string{"uid", "namespace"} {
 			for _, n := range shardCounts {
-				for _, scope := range []string{space, ""} {
-					path := fmt.Sprintf("%s?resourceVersion=%d&resourceVersionMatch=Exact", k.in(scope), rv)
+				for _, scope := range []string{ns, ""} {
+					path := fmt.Sprintf("%s?resourceVersion=%d&resourceVersionMatch=Exact", k.collectionPath(scope), rv)
 					t.Run(fmt.Sprintf("%s %s in %d over %q", k.plural, field, n, scope), func(t *testing.T) {
 						t.Parallel()
 						assertPartition(t, path, partition(field, n))
@@ -90,29 +90,29 @@ func TestSH01_ShardedListsPartitionTheList(t *testing.T) {
 }
 
 // populate creates objects, whose random UIDs spread them over the hash space, and returns the last revision.
-func populate(t testing.TB, k kind, space string, objects int) uint64 {
+func populate(t testing.TB, k resource, ns string, objects int) uint64 {
 	t.Helper()
-	upstream := direct(t, cluster.AdminToken)
+	upstream := upstreamClient(t, cluster.AdminToken)
 	var rv uint64
 	for i := range objects {
-		rv = write(t, upstream, http.MethodPost, k.in(space), k.object(fmt.Sprintf("s-%02d", i), fmt.Sprintf(`"half":"%d"`, i%2)))
+		rv = write(t, upstream, http.MethodPost, k.collectionPath(ns), k.object(fmt.Sprintf("s-%02d", i), fmt.Sprintf(`"half":"%d"`, i%2)))
 	}
 	return rv
 }
 
 func assertPartition(t *testing.T, path string, ranges []shardRange) {
-	weir, upstream, reference := mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken), gated(t)
+	weir, upstream, reference := mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken), gatedClient(t)
 	var union []string
 	for _, r := range ranges {
-		answer := getMirrored(t, weir, path+r.query())
+		response := getMirrored(t, weir, path+r.query())
 		want := reference.Get(t, path+r.query())
-		assertShardInfo(t, answer, r)
-		got := answer
-		got.Body, want.Body = withoutShardInfo(answer.Body), withoutShardInfo(want.Body)
-		assertSameAnswer(t, r.String(), got, want)
-		for _, item := range parseList(t, answer.Body).Items {
+		assertShardInfo(t, response, r)
+		got := response
+		got.Body, want.Body = withoutShardInfo(response.Body), withoutShardInfo(want.Body)
+		assertSameResponse(t, r.String(), got, want)
+		for _, item := range parseList(t, response.Body).Items {
 			object, err := client.ParseObject(item)
-			if err != nil || !r.takes(object) {
+			if err != nil || !r.contains(object) {
 				t.Errorf("%s is not in %s (%v)", object.Key(), r, err)
 			}
 			union = append(union, string(item))
@@ -137,16 +137,16 @@ var shardInfo = regexp.MustCompile(`,?"shardInfo":\{"selector":"[^"]*"\}`)
 func withoutShardInfo(body []byte) []byte { return shardInfo.ReplaceAll(body, nil) }
 
 // assertShardInfo asserts that weir reports the applied selector, also for custom resources.
-func assertShardInfo(t testing.TB, answer client.Response, r shardRange) {
+func assertShardInfo(t testing.TB, response client.Response, r shardRange) {
 	t.Helper()
 	if plane.Weir.Plain {
 		return
 	}
-	info := parseList(t, answer.Body).Metadata.ShardInfo
+	info := parseList(t, response.Body).Metadata.ShardInfo
 	if info == nil || info.Selector != r.String() {
 		t.Errorf("shardInfo is %+v, want %s", info, r)
 	}
-	if header := answer.Header.Get(shardHeader); header != r.String() {
+	if header := response.Header.Get(shardHeader); header != r.String() {
 		t.Errorf("%s is %q, want %s", shardHeader, header, r)
 	}
 }
@@ -154,24 +154,24 @@ func assertShardInfo(t testing.TB, answer client.Response, r shardRange) {
 // TestSH01_ShardedPages pages through ranges.
 func TestSH01_ShardedPages(t *testing.T) {
 	t.Parallel()
-	for _, k := range bothKinds {
+	for _, k := range testResources {
 		t.Run(k.plural, func(t *testing.T) {
 			t.Parallel()
-			space := namespace(t)
-			rv := populate(t, k, space, 40)
-			weir, reference := mirrored(t, cluster.AdminToken), gated(t)
-			awaitMirror(t, weir, k.in(space), rv)
+			ns := createNamespace(t)
+			rv := populate(t, k, ns, 40)
+			weir, reference := mirrorClient(t, cluster.AdminToken), gatedClient(t)
+			awaitMirror(t, weir, k.collectionPath(ns), rv)
 			for _, r := range partition("uid", 3) {
-				path := fmt.Sprintf("%s?limit=4&labelSelector=half%s", k.in(space), r.query())
+				path := fmt.Sprintf("%s?limit=4&labelSelector=half%s", k.collectionPath(ns), r.query())
 				query := fmt.Sprintf("%s&resourceVersion=%d&resourceVersionMatch=Exact", path, rv)
 				for query != "" {
 					got, want := getMirrored(t, weir, query), reference.Get(t, query)
 					next, wanted := parseList(t, got.Body).Metadata.Continue, parseList(t, want.Body).Metadata.Continue
-					if (next == "") != (wanted == "") || next != "" && readToken(t, next) != readToken(t, wanted) {
+					if (next == "") != (wanted == "") || next != "" && decodeToken(t, next) != decodeToken(t, wanted) {
 						t.Errorf("%s: token %q, want %q", query, next, wanted)
 					}
 					got.Body, want.Body = withoutShardInfo(withoutToken(got.Body)), withoutShardInfo(withoutToken(want.Body))
-					assertSameAnswer(t, query, got, want)
+					assertSameResponse(t, query, got, want)
 					if query = ""; next != "" {
 						query = path + "&continue=" + next
 					}
@@ -189,7 +189,7 @@ func TestSH03_BrokenShardSelectorIsABadRequest(t *testing.T) {
 	if plane.Weir.Plain {
 		want = http.StatusInternalServerError
 	}
-	weir := mirrored(t, cluster.AdminToken)
+	weir := mirrorClient(t, cluster.AdminToken)
 	for _, selector := range []string{
 		"x", "shardRange()", "shardRange(object.metadata.name, '0x0000000000000000', '0x8000000000000000')",
 		"shardRange(object.metadata.uid, '0x8000000000000000', '0x0000000000000000')",
@@ -198,9 +198,9 @@ func TestSH03_BrokenShardSelectorIsABadRequest(t *testing.T) {
 		" ",
 	} {
 		for _, query := range []string{"?resourceVersion=0", "?watch=1&resourceVersion=0", "?"} {
-			path := configMaps.in("lock") + query + "&shardSelector=" + url.QueryEscape(selector)
-			if answer := weir.Must(t, client.Request{Path: path}); answer.Status != want {
-				t.Errorf("%s: %d %s, want %d", path, answer.Status, client.Excerpt(answer.Body), want)
+			path := configMaps.collectionPath("lock") + query + "&shardSelector=" + url.QueryEscape(selector)
+			if response := weir.Must(t, client.Request{Path: path}); response.Status != want {
+				t.Errorf("%s: %d %s, want %d", path, response.Status, client.Excerpt(response.Body), want)
 			}
 		}
 	}
@@ -212,13 +212,13 @@ func TestSH03_ShortBoundsAreAccepted(t *testing.T) {
 	if plane.Weir.Plain {
 		t.Skip("upstream refuses short bounds")
 	}
-	weir := mirrored(t, cluster.AdminToken)
+	weir := mirrorClient(t, cluster.AdminToken)
 	short := "&shardSelector=" + url.QueryEscape("shardRange(object.metadata.uid, '0x0', '0x8000000000000000')")
 	full := partition("uid", 2)[0]
-	answer := getMirrored(t, weir, configMaps.in("lock")+"?resourceVersion=0"+short)
-	assertShardInfo(t, answer, full)
-	for _, item := range parseList(t, answer.Body).Items {
-		if object, err := client.ParseObject(item); err != nil || !full.takes(object) {
+	response := getMirrored(t, weir, configMaps.collectionPath("lock")+"?resourceVersion=0"+short)
+	assertShardInfo(t, response, full)
+	for _, item := range parseList(t, response.Body).Items {
+		if object, err := client.ParseObject(item); err != nil || !full.contains(object) {
 			t.Errorf("%s is not in %s (%v)", object.Key(), full, err)
 		}
 	}
@@ -231,22 +231,22 @@ func TestSH02_ShardSelectorIsNeverIgnored(t *testing.T) {
 	if plane.Weir.Plain {
 		t.Skip("this apiserver applies the selector everywhere")
 	}
-	space := namespace(t)
-	populate(t, configMaps, space, 8)
-	weir := mirrored(t, cluster.AdminToken)
+	ns := createNamespace(t)
+	populate(t, configMaps, ns, 8)
+	weir := mirrorClient(t, cluster.AdminToken)
 	half := partition("uid", 2)[0].query()
 	table := http.Header{"Accept": {"application/json;as=Table;v=v1;g=meta.k8s.io"}}
 	yaml := http.Header{"Accept": {"application/yaml"}}
 	for _, r := range []client.Request{
-		{Path: configMaps.in(space) + "?resourceVersion=0" + half, Header: table},
-		{Path: configMaps.in(space) + "?resourceVersion=0" + half, Header: yaml},
-		{Path: "/api/v1/namespaces/" + space + "/events?resourceVersion=0" + half},
+		{Path: configMaps.collectionPath(ns) + "?resourceVersion=0" + half, Header: table},
+		{Path: configMaps.collectionPath(ns) + "?resourceVersion=0" + half, Header: yaml},
+		{Path: "/api/v1/namespaces/" + ns + "/events?resourceVersion=0" + half},
 	} {
-		if answer := weir.Must(t, r); answer.Status != http.StatusNotAcceptable {
-			t.Errorf("%s %v: %d %s, want 406", r.Path, r.Header, answer.Status, client.Excerpt(answer.Body))
+		if response := weir.Must(t, r); response.Status != http.StatusNotAcceptable {
+			t.Errorf("%s %v: %d %s, want 406", r.Path, r.Header, response.Status, client.Excerpt(response.Body))
 		}
 	}
-	broken := weir.Must(t, client.Request{Path: configMaps.in(space) + "?shardSelector=%zz"})
+	broken := weir.Must(t, client.Request{Path: configMaps.collectionPath(ns) + "?shardSelector=%zz"})
 	if broken.Status != http.StatusBadRequest {
 		t.Errorf("an undecodable selector: %d, want 400", broken.Status)
 	}
@@ -256,17 +256,17 @@ func TestSH02_ShardSelectorIsNeverIgnored(t *testing.T) {
 // upstream that would ignore the selector and delete everything.
 func TestSH09_ShardedDeletionDeletesNothingElse(t *testing.T) {
 	t.Parallel()
-	space := namespace(t)
-	populate(t, configMaps, space, 12)
-	upstream, weir := direct(t, cluster.AdminToken), mirrored(t, cluster.AdminToken)
+	ns := createNamespace(t)
+	populate(t, configMaps, ns, 12)
+	upstream, weir := upstreamClient(t, cluster.AdminToken), mirrorClient(t, cluster.AdminToken)
 	half := partition("uid", 2)[0]
-	answer := weir.Must(t, client.Request{Method: http.MethodDelete, Path: configMaps.in(space) + "?" + half.query()})
-	if !plane.Weir.Plain && answer.Status < 400 {
-		t.Errorf("the deletion was answered with %d", answer.Status)
+	response := weir.Must(t, client.Request{Method: http.MethodDelete, Path: configMaps.collectionPath(ns) + "?" + half.query()})
+	if !plane.Weir.Plain && response.Status < 400 {
+		t.Errorf("the deletion was answered with %d", response.Status)
 	}
 	left := 0
-	for _, item := range parseList(t, upstream.Get(t, configMaps.in(space)).Body).Items {
-		if object, err := client.ParseObject(item); err == nil && !half.takes(object) {
+	for _, item := range parseList(t, upstream.Get(t, configMaps.collectionPath(ns)).Body).Items {
+		if object, err := client.ParseObject(item); err == nil && !half.contains(object) {
 			left++
 		}
 	}

@@ -17,76 +17,76 @@ import (
 // beginning; then the history is replayed, and the state is streamed.
 func TestSH05_ShardedWatchesPartitionTheLog(t *testing.T) {
 	t.Parallel()
-	for _, k := range bothKinds {
+	for _, k := range testResources {
 		t.Run(k.plural, func(t *testing.T) {
 			t.Parallel()
-			space := namespace(t)
-			upstream, weir := direct(t, cluster.AdminToken), mirrored(t, cluster.AdminToken)
-			from := beginning(t, k, space)
-			recorder := record.StartAt(t, upstream, k.in(space), from)
+			ns := createNamespace(t)
+			upstream, weir := upstreamClient(t, cluster.AdminToken), mirrorClient(t, cluster.AdminToken)
+			from := createFirstObject(t, k, ns)
+			recorder := record.StartAt(t, upstream, k.collectionPath(ns), from)
 			live := map[shardRange]*client.Stream{}
 			for _, n := range shardCounts {
 				for _, r := range partition("uid", n) {
-					query := fmt.Sprintf("%s?watch=1&resourceVersion=%d%s", k.in(space), from, r.query())
+					query := fmt.Sprintf("%s?watch=1&resourceVersion=%d%s", k.collectionPath(ns), from, r.query())
 					live[r] = watchMirrored(t, weir, query)
 				}
 			}
-			last := shuffle(t, upstream, k, space)
-			if err := recorder.Await(last, patience); err != nil {
+			last := writeMixedHistory(t, upstream, k, ns)
+			if err := recorder.Await(last, waitTimeout); err != nil {
 				t.Fatal(err)
 			}
 			for r, stream := range live {
-				wanted := recorder.Events(r.takes, from, last)
-				events := stream.Take(t, len(wanted), patience)
-				report(t, r.String(), record.CheckWatch(recorder.History, r.takes, record.ObservedWatch{After: from, UpTo: last, Events: events}))
+				wanted := recorder.Events(r.contains, from, last)
+				events := stream.Take(t, len(wanted), waitTimeout)
+				reportViolations(t, r.String(), record.CheckWatch(recorder.History, r.contains, record.ObservedWatch{After: from, UpTo: last, Events: events}))
 			}
-			awaitMirror(t, weir, k.in(space), last)
+			awaitMirror(t, weir, k.collectionPath(ns), last)
 			for r := range live {
-				replayShard(t, recorder, k, space, r, last)
+				replayShard(t, recorder, k, ns, r, last)
 			}
 		})
 	}
 }
 
-// shuffle creates, changes, deletes and recreates objects, and returns the last revision.
-func shuffle(t testing.TB, upstream *client.Client, k kind, space string) uint64 {
+// writeMixedHistory creates, changes, deletes and recreates objects, and returns the last revision.
+func writeMixedHistory(t testing.TB, upstream *client.Client, k resource, ns string) uint64 {
 	t.Helper()
 	for i := range 24 {
 		name := fmt.Sprintf("s-%02d", i)
-		write(t, upstream, http.MethodPost, k.in(space), k.object(name, `"step":"1"`))
+		write(t, upstream, http.MethodPost, k.collectionPath(ns), k.object(name, `"step":"1"`))
 		if i%2 == 0 {
-			write(t, upstream, http.MethodPatch, k.in(space)+"/"+name, []byte(`{"metadata":{"labels":{"step":"2"}}}`))
+			write(t, upstream, http.MethodPatch, k.collectionPath(ns)+"/"+name, []byte(`{"metadata":{"labels":{"step":"2"}}}`))
 		}
 		if i%3 == 0 {
-			write(t, upstream, http.MethodDelete, k.in(space)+"/"+name, nil)
+			write(t, upstream, http.MethodDelete, k.collectionPath(ns)+"/"+name, nil)
 		}
 		if i%6 == 0 {
-			write(t, upstream, http.MethodPost, k.in(space), k.object(name, `"step":"3"`))
+			write(t, upstream, http.MethodPost, k.collectionPath(ns), k.object(name, `"step":"3"`))
 		}
 	}
-	return write(t, upstream, http.MethodPost, k.in(space), k.object("z", `"step":"4"`))
+	return write(t, upstream, http.MethodPost, k.collectionPath(ns), k.object("z", `"step":"4"`))
 }
 
 // replayShard resumes a watch from the middle of the history, and then checks a streaming list.
-func replayShard(t *testing.T, recorder *record.Recorder, k kind, space string, r shardRange, last uint64) {
+func replayShard(t *testing.T, recorder *record.Recorder, k resource, ns string, r shardRange, last uint64) {
 	t.Helper()
-	weir := mirrored(t, cluster.AdminToken)
+	weir := mirrorClient(t, cluster.AdminToken)
 	from, _ := recorder.Bounds()
 	middle := from + (last-from)/2
-	stream := watchMirrored(t, weir, fmt.Sprintf("%s?watch=1&resourceVersion=%d%s", k.in(space), middle, r.query()))
+	stream := watchMirrored(t, weir, fmt.Sprintf("%s?watch=1&resourceVersion=%d%s", k.collectionPath(ns), middle, r.query()))
 	defer stream.Close()
-	wanted := recorder.Events(r.takes, middle, last)
-	events := stream.Take(t, len(wanted), patience)
-	report(t, "resume "+r.String(), record.CheckWatch(recorder.History, r.takes, record.ObservedWatch{After: middle, UpTo: last, Events: events}))
+	wanted := recorder.Events(r.contains, middle, last)
+	events := stream.Take(t, len(wanted), waitTimeout)
+	reportViolations(t, "resume "+r.String(), record.CheckWatch(recorder.History, r.contains, record.ObservedWatch{After: middle, UpTo: last, Events: events}))
 
-	state := watchMirrored(t, weir, k.in(space)+"?watch=1&resourceVersion=0&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true"+r.query())
+	state := watchMirrored(t, weir, k.collectionPath(ns)+"?watch=1&resourceVersion=0&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true"+r.query())
 	defer state.Close()
 	events = nil
 	for len(events) == 0 || !events[len(events)-1].Meta().EndsInitialEvents() {
-		events = append(events, state.Must(t, patience))
+		events = append(events, state.Must(t, waitTimeout))
 	}
 	// The bookmark may be later than this namespace's last recorded change; the state is the same.
-	items, err := recorder.Snapshot(r.takes, last)
+	items, err := recorder.Snapshot(r.contains, last)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,9 +105,9 @@ func replayShard(t *testing.T, recorder *record.Recorder, k kind, space string, 
 // TestSH05_ShardedStreamsEqualUpstreamWithTheFeature compares frames.
 func TestSH05_ShardedStreamsEqualUpstreamWithTheFeature(t *testing.T) {
 	t.Parallel()
-	for _, k := range bothKinds {
-		recorder, space, last := story(t, k)
-		awaitMirror(t, mirrored(t, cluster.AdminToken), k.in(space), last)
+	for _, k := range testResources {
+		recorder, ns, last := recordHistory(t, k)
+		awaitMirror(t, mirrorClient(t, cluster.AdminToken), k.collectionPath(ns), last)
 		from, _ := recorder.Bounds()
 		for _, start := range []string{
 			fmt.Sprintf("resourceVersion=%d&labelSelector=color%%3Dred", from),
@@ -117,7 +117,7 @@ func TestSH05_ShardedStreamsEqualUpstreamWithTheFeature(t *testing.T) {
 			for _, r := range partition("uid", 4) {
 				t.Run(k.plural+" "+start+r.String(), func(t *testing.T) {
 					t.Parallel()
-					assertSameStream(t, k.in(space)+"?watch=1&timeoutSeconds=2&"+start+r.query(), mirrored(t, cluster.AdminToken), gated(t))
+					assertSameStream(t, k.collectionPath(ns)+"?watch=1&timeoutSeconds=2&"+start+r.query(), mirrorClient(t, cluster.AdminToken), gatedClient(t))
 				})
 			}
 		}

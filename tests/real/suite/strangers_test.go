@@ -20,14 +20,14 @@ import (
 // unauthenticated clients it runs serially, because a bug here would fail other tests too.
 func TestPF01_StrangersCostOthersNothing(t *testing.T) {
 	const writes, limit = 150, 20 * time.Second
-	space := namespace(t)
-	upstream := direct(t, cluster.AdminToken)
+	ns := createNamespace(t)
+	upstream := upstreamClient(t, cluster.AdminToken)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	var strangers sync.WaitGroup
+	var unauthenticatedClients sync.WaitGroup
 	for _, token := range []string{"", "wrong"} {
-		c := through(t, token)
-		strangers.Go(func() {
+		c := weirClient(t, token)
+		unauthenticatedClients.Go(func() {
 			for ctx.Err() == nil {
 				_, _ = c.Send(ctx, client.Request{Path: "/api/v1/namespaces/lock/pods/pump"}) // other tests check this response
 			}
@@ -35,32 +35,32 @@ func TestPF01_StrangersCostOthersNothing(t *testing.T) {
 	}
 	var callers sync.WaitGroup
 	for range 3 {
-		c := through(t, cluster.AdminToken)
+		c := weirClient(t, cluster.AdminToken)
 		callers.Go(func() {
 			for range writes {
-				once(t, c, limit, client.Request{
-					Method: http.MethodPost, Path: configMaps.in(space), Header: http.Header{"Content-Type": {"application/json"}},
+				expectStatusWithin(t, c, limit, client.Request{
+					Method: http.MethodPost, Path: configMaps.collectionPath(ns), Header: http.Header{"Content-Type": {"application/json"}},
 					Body: []byte(`{"apiVersion":"v1","kind":"ConfigMap","metadata":{"generateName":"w-"}}`),
 				}, http.StatusCreated)
-				once(t, c, limit, client.Request{Path: "/api/v1/namespaces/lock/pods/pump"}, http.StatusOK)
+				expectStatusWithin(t, c, limit, client.Request{Path: "/api/v1/namespaces/lock/pods/pump"}, http.StatusOK)
 			}
 		})
 	}
 	callers.Wait()
 	cancel()
-	strangers.Wait()
-	if made := len(parseList(t, upstream.Get(t, configMaps.in(space)).Body).Items); made != 3*writes {
-		t.Errorf("%d objects were made by %d creations", made, 3*writes)
+	unauthenticatedClients.Wait()
+	if created := len(parseList(t, upstream.Get(t, configMaps.collectionPath(ns)).Body).Items); created != 3*writes {
+		t.Errorf("%d objects were made by %d creations", created, 3*writes)
 	}
 }
 
-// once sends a request and expects status want within the limit.
-func once(t *testing.T, c *client.Client, limit time.Duration, r client.Request, want int) {
+// expectStatusWithin sends a request and expects status want within the limit.
+func expectStatusWithin(t *testing.T, c *client.Client, limit time.Duration, r client.Request, want int) {
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
-	answer, err := c.Send(ctx, r)
-	if err == nil && answer.Status != want {
-		err = fmt.Errorf("%d %s", answer.Status, client.Excerpt(answer.Body))
+	response, err := c.Send(ctx, r)
+	if err == nil && response.Status != want {
+		err = fmt.Errorf("%d %s", response.Status, client.Excerpt(response.Body))
 	}
 	if err != nil {
 		t.Errorf("%s %s: %v", r.Method, r.Path, err)

@@ -49,12 +49,12 @@ func assertSameStream(t testing.TB, query string, weir, upstream *client.Client)
 	var group errgroup.Group
 	stream := watchMirrored(t, weir, query)
 	group.Go(func() (err error) {
-		got, err = stream.ReadAll(patience)
+		got, err = stream.ReadAll(waitTimeout)
 		return err
 	})
 	reference := upstream.MustWatch(t, query)
 	group.Go(func() (err error) {
-		want, err = reference.ReadAll(patience)
+		want, err = reference.ReadAll(waitTimeout)
 		return err
 	})
 	if err := group.Wait(); err != nil {
@@ -89,7 +89,7 @@ func compareFrames(t testing.TB, query string, got, want []frame) {
 	t.Helper()
 	for i := range min(len(got), len(want)) {
 		if got[i] != want[i] {
-			g, w := fromDifference([]byte(got[i]), []byte(want[i]))
+			g, w := diffExcerpts([]byte(got[i]), []byte(want[i]))
 			t.Errorf("%s: event %d\n got: %s\nwant: %s", query, i, g, w)
 			return
 		}
@@ -102,10 +102,10 @@ func compareFrames(t testing.TB, query string, got, want []frame) {
 // TestBW01_InitialEventsAsUpstream covers the combinations of resourceVersion and sendInitialEvents.
 func TestBW01_InitialEventsAsUpstream(t *testing.T) {
 	t.Parallel()
-	for _, k := range bothKinds {
-		weir := mirrored(t, cluster.AdminToken)
-		_, space, last := story(t, k)
-		awaitMirror(t, weir, k.in(space), last)
+	for _, k := range testResources {
+		weir := mirrorClient(t, cluster.AdminToken)
+		_, ns, last := recordHistory(t, k)
+		awaitMirror(t, weir, k.collectionPath(ns), last)
 		for _, start := range []string{
 			"resourceVersion=0",
 			fmt.Sprintf("resourceVersion=%d", last),
@@ -118,8 +118,8 @@ func TestBW01_InitialEventsAsUpstream(t *testing.T) {
 			for _, rest := range []string{"", "&allowWatchBookmarks=true", "&allowWatchBookmarks=true&labelSelector=color%3Dred", "&allowWatchBookmarks=true&fieldSelector=metadata.name%3Dsecond"} {
 				t.Run(k.plural+" "+start+rest, func(t *testing.T) {
 					t.Parallel()
-					weir, upstream := mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken)
-					assertSameStream(t, k.in(space)+"?watch=1&timeoutSeconds=2&"+start+rest, weir, upstream)
+					weir, upstream := mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
+					assertSameStream(t, k.collectionPath(ns)+"?watch=1&timeoutSeconds=2&"+start+rest, weir, upstream)
 				})
 			}
 		}
@@ -141,7 +141,7 @@ func TestSE06_OldWatchPaths(t *testing.T) {
 	} {
 		t.Run(path, func(t *testing.T) {
 			t.Parallel()
-			assertSameStream(t, path, mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken))
+			assertSameStream(t, path, mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken))
 		})
 	}
 }
@@ -157,7 +157,7 @@ func TestSE08_WatchObeysTheSelectorOfTheList(t *testing.T) {
 		t.Run(path, func(t *testing.T) {
 			t.Parallel()
 			query := path + "&watch=1&timeoutSeconds=1&allowWatchBookmarks=true&resourceVersion=0"
-			assertSameStream(t, query, mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken))
+			assertSameStream(t, query, mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken))
 		})
 	}
 }
@@ -181,8 +181,8 @@ var badQueries = []string{
 // TestBadRequestsAreRefusedAsUpstreamDoes compares the complete error responses.
 func TestBadRequestsAreRefusedAsUpstreamDoes(t *testing.T) {
 	t.Parallel()
-	weir, upstream := through(t, cluster.AdminToken), direct(t, cluster.AdminToken)
-	for _, path := range []string{configMaps.in("lock"), gauges.in("lock"), "/api/v1/nodes", "/api/v1/pods"} {
+	weir, upstream := weirClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
+	for _, path := range []string{configMaps.collectionPath("lock"), gauges.collectionPath("lock"), "/api/v1/nodes", "/api/v1/pods"} {
 		for _, query := range badQueries {
 			for _, pretty := range []string{"", "&pretty=1"} {
 				request := client.Request{Path: path + "?" + query + pretty}
@@ -190,19 +190,19 @@ func TestBadRequestsAreRefusedAsUpstreamDoes(t *testing.T) {
 				if want.Status < 400 {
 					t.Fatalf("upstream took %s: %d", request.Path, want.Status)
 				}
-				assertSameRefusal(t, request.Path, weir.Must(t, request), want)
+				assertSameError(t, request.Path, weir.Must(t, request), want)
 			}
 		}
 	}
 }
 
-// assertSameRefusal compares two error responses. Kubernetes 1.31 responds to a malformed resourceVersion with 500, where
+// assertSameError compares two error responses. Kubernetes 1.31 responds to a malformed resourceVersion with 500, where
 // later releases and weir respond with 400.
-func assertSameRefusal(t testing.TB, what string, got, want client.Response) {
+func assertSameError(t testing.TB, description string, got, want client.Response) {
 	t.Helper()
 	isMalformedRevision := want.Status == http.StatusInternalServerError && bytes.Contains(want.Body, []byte("strconv.ParseUint"))
 	if !modes.IsOldest() || !isMalformedRevision || got.Status != http.StatusBadRequest {
-		assertSameAnswer(t, what, got, want)
+		assertSameResponse(t, description, got, want)
 	}
 }
 
@@ -213,7 +213,7 @@ func TestWatchWithABadRevisionIsABadRequest(t *testing.T) {
 	if plane.Weir.Plain {
 		want = 500
 	}
-	_, err := through(t, cluster.AdminToken).Watch(t.Context(), configMaps.in("lock")+"?watch=1&resourceVersion=abc")
+	_, err := weirClient(t, cluster.AdminToken).Watch(t.Context(), configMaps.collectionPath("lock")+"?watch=1&resourceVersion=abc")
 	var refused *client.StatusError
 	if !errors.As(err, &refused) || refused.Answer.Status != want {
 		t.Errorf("got %v, want %d", err, want)

@@ -11,21 +11,21 @@ import (
 	"testing"
 )
 
-// token is a decoded continue token. Upstream's start key has a leading slash if the watch cache served the
+// continueToken is a decoded continue token. Upstream's start key has a leading slash if the watch cache served the
 // page, and none if etcd did. The two are equivalent, and one paginated list may mix them.
-type token struct {
+type continueToken struct {
 	Version string `json:"v"`
 	RV      int64  `json:"rv"`
 	Start   string `json:"start"`
 }
 
-func readToken(t testing.TB, text string) token {
+func decodeToken(t testing.TB, text string) continueToken {
 	t.Helper()
 	raw, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil {
 		t.Fatalf("continue token %q: %v", text, err)
 	}
-	var read token
+	var read continueToken
 	if err := json.Unmarshal(raw, &read); err != nil {
 		t.Fatalf("continue token %s: %v", raw, err)
 	}
@@ -40,7 +40,7 @@ func withoutToken(body []byte) []byte {
 	return tokenField.ReplaceAll(body, []byte(`"continue":"…"`))
 }
 
-// writeToken forges a continue token. start must already be JSON-escaped.
-func writeToken(rv int64, start string) string {
+// encodeToken forges a continue token. start must already be JSON-escaped.
+func encodeToken(rv int64, start string) string {
 	return base64.RawURLEncoding.EncodeToString(fmt.Appendf(nil, `{"v":"meta.k8s.io/v1","rv":%d,"start":"%s"}`, rv, start))
 }

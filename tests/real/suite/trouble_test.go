@@ -19,34 +19,34 @@ import (
 	"weir.dev/tests/real/record"
 )
 
-// followed is a watch through weir together with the recorded upstream history.
-type followed struct {
-	kind   kind
-	space  string
-	truth  *record.Recorder
-	stream *client.Stream
-	from   uint64
-	client *client.Client
+// trackedWatch is a watch through weir together with the recorded upstream history.
+type trackedWatch struct {
+	kind     resource
+	ns       string
+	recorder *record.Recorder
+	stream   *client.Stream
+	from     uint64
+	client   *client.Client
 }
 
-// followBoth opens one watch per kind. The watches must survive the injected faults.
-func followBoth(t testing.TB) []*followed {
+// startTrackedWatches opens one watch per kind. The watches must survive the injected faults.
+func startTrackedWatches(t testing.TB) []*trackedWatch {
 	t.Helper()
-	var all []*followed
-	for _, k := range bothKinds {
-		f := &followed{kind: k, space: namespace(t), client: mirrored(t, cluster.AdminToken)}
-		f.from = beginning(t, k, f.space)
-		f.truth = record.StartAt(t, direct(t, cluster.AdminToken), k.in(f.space), f.from)
-		f.stream = watchMirrored(t, f.client, fmt.Sprintf("%s?watch=1&allowWatchBookmarks=true&resourceVersion=%d", k.in(f.space), f.from))
+	var all []*trackedWatch
+	for _, k := range testResources {
+		f := &trackedWatch{kind: k, ns: createNamespace(t), client: mirrorClient(t, cluster.AdminToken)}
+		f.from = createFirstObject(t, k, f.ns)
+		f.recorder = record.StartAt(t, upstreamClient(t, cluster.AdminToken), k.collectionPath(f.ns), f.from)
+		f.stream = watchMirrored(t, f.client, fmt.Sprintf("%s?watch=1&allowWatchBookmarks=true&resourceVersion=%d", k.collectionPath(f.ns), f.from))
 		all = append(all, f)
 	}
 	return all
 }
 
-// judge reads the open watch up to revision last, within the limit, and checks the events.
-func (f *followed) judge(t testing.TB, last uint64, limit time.Duration) {
+// verify reads the open watch up to revision last, within the limit, and checks the events.
+func (f *trackedWatch) verify(t testing.TB, last uint64, limit time.Duration) {
 	t.Helper()
-	if err := f.truth.Await(last, limit); err != nil {
+	if err := f.recorder.Await(last, limit); err != nil {
 		t.Fatal(err)
 	}
 	var events []client.Event
@@ -58,53 +58,53 @@ func (f *followed) judge(t testing.TB, last uint64, limit time.Duration) {
 		}
 		events = append(events, event)
 	}
-	report(t, f.kind.plural, record.CheckWatch(f.truth.History, record.All, record.ObservedWatch{After: f.from, UpTo: last, Events: events}))
+	reportViolations(t, f.kind.plural, record.CheckWatch(f.recorder.History, record.All, record.ObservedWatch{After: f.from, UpTo: last, Events: events}))
 	f.from = last
 }
 
 // touch writes n objects into each namespace and returns the last revisions.
-func touch(t testing.TB, all []*followed, n int) []uint64 {
+func touch(t testing.TB, all []*trackedWatch, n int) []uint64 {
 	t.Helper()
-	upstream := direct(t, cluster.AdminToken)
+	upstream := upstreamClient(t, cluster.AdminToken)
 	var last []uint64
 	for _, f := range all {
 		var rv uint64
 		for range n {
-			rv = write(t, upstream, http.MethodPost, f.kind.in(f.space), f.kind.object(fmt.Sprintf("t-%d", serial.Add(1)), ""))
+			rv = write(t, upstream, http.MethodPost, f.kind.collectionPath(f.ns), f.kind.object(fmt.Sprintf("t-%d", nextID.Add(1)), ""))
 		}
 		last = append(last, rv)
 	}
 	return last
 }
 
-func judgeAll(t testing.TB, all []*followed, last []uint64, limit time.Duration) {
+func verifyAll(t testing.TB, all []*trackedWatch, last []uint64, limit time.Duration) {
 	t.Helper()
 	for i, f := range all {
-		f.judge(t, last[i], limit)
+		f.verify(t, last[i], limit)
 	}
 }
 
 // feedFromA forces every feed onto instance A, and then makes B reachable again.
-func feedFromA(t testing.TB, all []*followed) {
+func feedFromA(t testing.TB, all []*trackedWatch) {
 	t.Helper()
 	plane.B.Relay.Refuse(true)
 	plane.B.Relay.Cut()
-	judgeAll(t, all, touch(t, all, 1), time.Minute)
+	verifyAll(t, all, touch(t, all, 1), time.Minute)
 	plane.B.Relay.Refuse(false)
 }
 
 // TestRF03_RestartOfOneApiserverCausesNoList restarts the instance that all feeds read from. The other
 // instance still has the watch history.
 func TestRF03_RestartOfOneApiserverCausesNoList(t *testing.T) {
-	all := followBoth(t)
+	all := startTrackedWatches(t)
 	feedFromA(t, all)
 	since := time.Now()
 	if err := plane.A.Restart(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	judgeAll(t, all, touch(t, all, 20), time.Minute)
+	verifyAll(t, all, touch(t, all, 20), time.Minute)
 	for _, f := range all {
-		for _, e := range audit.From(requests(t, audit.Filter{Since: since, Resource: f.kind.plural, Verb: "list"}), audit.Feed) {
+		for _, e := range audit.From(auditedRequests(t, audit.Filter{Since: since, Resource: f.kind.plural, Verb: "list"}), audit.Feed) {
 			if !e.IsComparison() && !strings.Contains(e.URI, "fieldSelector=metadata.name") { // single-name lists are probes, not relists
 				t.Errorf("weir listed again: %s", e)
 			}
@@ -115,7 +115,7 @@ func TestRF03_RestartOfOneApiserverCausesNoList(t *testing.T) {
 // TestCL04_CutConnectionsCostNoClientAnything repeatedly cuts all of weir's upstream connections during
 // writes.
 func TestCL04_CutConnectionsCostNoClientAnything(t *testing.T) {
-	all := followBoth(t)
+	all := startTrackedWatches(t)
 	const rounds = 6
 	var last []uint64
 	for range rounds {
@@ -124,13 +124,13 @@ func TestCL04_CutConnectionsCostNoClientAnything(t *testing.T) {
 		plane.B.Relay.Cut()
 	}
 	last = touch(t, all, 5)
-	judgeAll(t, all, last, time.Minute)
+	verifyAll(t, all, last, time.Minute)
 }
 
 // TestRF07_ChangesDuringAnOutageAreTold writes while weir can reach neither apiserver.
 func TestRF07_ChangesDuringAnOutageAreTold(t *testing.T) {
-	all := followBoth(t)
-	upstream := direct(t, cluster.AdminToken)
+	all := startTrackedWatches(t)
+	upstream := upstreamClient(t, cluster.AdminToken)
 	touch(t, all, 3)
 	for _, instance := range plane.Instances[:2] {
 		instance.Relay.Refuse(true)
@@ -138,42 +138,42 @@ func TestRF07_ChangesDuringAnOutageAreTold(t *testing.T) {
 		defer instance.Relay.Refuse(false)
 	}
 	for _, f := range all {
-		write(t, upstream, http.MethodPost, f.kind.in(f.space), f.kind.object("gone", ""))
-		write(t, upstream, http.MethodDelete, f.kind.in(f.space)+"/gone", nil)
+		write(t, upstream, http.MethodPost, f.kind.collectionPath(f.ns), f.kind.object("gone", ""))
+		write(t, upstream, http.MethodDelete, f.kind.collectionPath(f.ns)+"/gone", nil)
 	}
 	last := touch(t, all, 1)
 	for _, instance := range plane.Instances[:2] {
 		instance.Relay.Refuse(false)
 	}
-	judgeAll(t, all, last, time.Minute)
+	verifyAll(t, all, last, time.Minute)
 }
 
 // TestCS07_RevisionAheadOfWeirIsWaitedFor delays weir's upstream traffic and requests a revision it has not
 // seen yet.
 func TestCS07_RevisionAheadOfWeirIsWaitedFor(t *testing.T) {
 	const lag = 700 * time.Millisecond
-	upstream := direct(t, cluster.AdminToken)
-	for _, k := range bothKinds {
-		space := namespace(t)
-		recorder := record.Start(t, upstream, k.in(space))
-		weir := through(t, cluster.AdminToken)
+	upstream := upstreamClient(t, cluster.AdminToken)
+	for _, k := range testResources {
+		ns := createNamespace(t)
+		recorder := record.Start(t, upstream, k.collectionPath(ns))
+		weir := weirClient(t, cluster.AdminToken)
 		for _, instance := range plane.Instances[:2] {
 			instance.Relay.Delay(lag)
 			defer instance.Relay.Delay(0)
 		}
-		rv := write(t, upstream, http.MethodPost, k.in(space), k.object("ahead", ""))
-		list := parseList(t, weir.Get(t, fmt.Sprintf("%s?resourceVersion=%d&resourceVersionMatch=NotOlderThan", k.in(space), rv)).Body)
+		rv := write(t, upstream, http.MethodPost, k.collectionPath(ns), k.object("ahead", ""))
+		list := parseList(t, weir.Get(t, fmt.Sprintf("%s?resourceVersion=%d&resourceVersionMatch=NotOlderThan", k.collectionPath(ns), rv)).Body)
 		if list.RV() < rv || len(list.Items) != 1 {
 			t.Errorf("%s: not older than %d gave %d items at %d", k.plural, rv, len(list.Items), list.RV())
 		}
-		after := write(t, upstream, http.MethodPatch, k.in(space)+"/ahead", []byte(`{"metadata":{"labels":{"a":"1"}}}`))
-		stream := weir.MustWatch(t, fmt.Sprintf("%s?watch=1&resourceVersion=%d", k.in(space), after))
-		last := write(t, upstream, http.MethodPatch, k.in(space)+"/ahead", []byte(`{"metadata":{"labels":{"a":"2"}}}`))
-		events := stream.Take(t, 1, patience)
-		if err := recorder.Await(last, patience); err != nil {
+		after := write(t, upstream, http.MethodPatch, k.collectionPath(ns)+"/ahead", []byte(`{"metadata":{"labels":{"a":"1"}}}`))
+		stream := weir.MustWatch(t, fmt.Sprintf("%s?watch=1&resourceVersion=%d", k.collectionPath(ns), after))
+		last := write(t, upstream, http.MethodPatch, k.collectionPath(ns)+"/ahead", []byte(`{"metadata":{"labels":{"a":"2"}}}`))
+		events := stream.Take(t, 1, waitTimeout)
+		if err := recorder.Await(last, waitTimeout); err != nil {
 			t.Fatal(err)
 		}
-		report(t, k.plural, record.CheckWatch(recorder.History, record.All, record.ObservedWatch{After: after, UpTo: last, Events: events}))
+		reportViolations(t, k.plural, record.CheckWatch(recorder.History, record.All, record.ObservedWatch{After: after, UpTo: last, Events: events}))
 		for _, instance := range plane.Instances[:2] {
 			instance.Relay.Delay(0)
 		}
@@ -186,25 +186,25 @@ func TestCT04_SilentApiserverIsLeft(t *testing.T) {
 	if !modes.IsLong() {
 		t.Skip("takes a minute; WEIR_LONG=1 runs it")
 	}
-	all := followBoth(t)
+	all := startTrackedWatches(t)
 	feedFromA(t, all)
 	if err := plane.A.Process().Stop(); err != nil {
 		t.Fatal(err)
 	}
 	defer plane.A.Process().Continue()
 	const bound = 60 * time.Second
-	judgeAll(t, all, touch(t, all, 5), bound)
+	verifyAll(t, all, touch(t, all, 5), bound)
 	if err := plane.A.Process().Continue(); err != nil {
 		t.Fatal(err)
 	}
-	judgeAll(t, all, touch(t, all, 5), time.Minute)
+	verifyAll(t, all, touch(t, all, 5), time.Minute)
 }
 
 // TestCT04_ASilentApiserverMakesNoAnswerWrong freezes the instance that all feeds read from. The mirror must
 // keep serving resourceVersion=0, consistent lists from any source must include the latest writes, and
 // watches must continue once the instance resumes.
 func TestCT04_ASilentApiserverMakesNoAnswerWrong(t *testing.T) {
-	all := followBoth(t)
+	all := startTrackedWatches(t)
 	feedFromA(t, all)
 	if err := plane.A.Process().Stop(); err != nil {
 		t.Fatal(err)
@@ -212,16 +212,16 @@ func TestCT04_ASilentApiserverMakesNoAnswerWrong(t *testing.T) {
 	defer plane.A.Process().Continue()
 	const written = 3
 	last := touch(t, all, written)
-	var asked sync.WaitGroup
+	var requested sync.WaitGroup
 	for i, f := range all {
-		weir, path := through(t, cluster.AdminToken), f.kind.in(f.space)
-		asked.Go(func() {
-			answer, err := weir.Send(t.Context(), client.Request{Path: path})
-			if err != nil || answer.Status != http.StatusOK {
-				t.Errorf("%s: %d %v", path, answer.Status, err)
+		weir, path := weirClient(t, cluster.AdminToken), f.kind.collectionPath(f.ns)
+		requested.Go(func() {
+			response, err := weir.Send(t.Context(), client.Request{Path: path})
+			if err != nil || response.Status != http.StatusOK {
+				t.Errorf("%s: %d %v", path, response.Status, err)
 				return
 			}
-			fresh, err := client.ParseList(answer.Body)
+			fresh, err := client.ParseList(response.Body)
 			if err != nil || fresh.RV() < last[i] || len(fresh.Items) < written {
 				t.Errorf("%s: %d items at %d, the last was written at %d: %v", path, len(fresh.Items), fresh.RV(), last[i], err)
 			}
@@ -233,56 +233,56 @@ func TestCT04_ASilentApiserverMakesNoAnswerWrong(t *testing.T) {
 	if err := plane.A.Process().Continue(); err != nil {
 		t.Fatal(err)
 	}
-	asked.Wait()
-	judgeAll(t, all, last, patience)
+	requested.Wait()
+	verifyAll(t, all, last, waitTimeout)
 }
 
 // TestWR08_RF08_RevisionFromBeforeWeirsRestart kills a dedicated weir and resumes a watch on its replacement.
 // The replacement must know, or wait for, any revision that the first one served.
 func TestWR08_RF08_RevisionFromBeforeWeirsRestart(t *testing.T) {
-	upstream := direct(t, cluster.AdminToken)
-	space := namespace(t)
-	recorder := record.Start(t, upstream, configMaps.in(space))
+	upstream := upstreamClient(t, cluster.AdminToken)
+	ns := createNamespace(t)
+	recorder := record.Start(t, upstream, configMaps.collectionPath(ns))
 	before := startWeir(t, "before")
-	rv := write(t, upstream, http.MethodPost, configMaps.in(space), configMaps.object("seen", ""))
-	one := client.New(before.Endpoint(0), cluster.AdminToken, agent(t, "before"))
-	shown := awaitMirror(t, one, configMaps.in(space), rv).RV()
+	rv := write(t, upstream, http.MethodPost, configMaps.collectionPath(ns), configMaps.object("seen", ""))
+	one := client.New(before.Endpoint(0), cluster.AdminToken, uniqueUserAgent(t, "before"))
+	cert := awaitMirror(t, one, configMaps.collectionPath(ns), rv).RV()
 	before.Kill()
 	var last uint64
 	for i := range 3 {
-		last = write(t, upstream, http.MethodPost, configMaps.in(space), configMaps.object(fmt.Sprintf("missed-%d", i), ""))
+		last = write(t, upstream, http.MethodPost, configMaps.collectionPath(ns), configMaps.object(fmt.Sprintf("missed-%d", i), ""))
 	}
-	if err := recorder.Await(last, patience); err != nil {
+	if err := recorder.Await(last, waitTimeout); err != nil {
 		t.Fatal(err)
 	}
-	after := client.New(startWeir(t, "after").Endpoint(0), cluster.AdminToken, agent(t, "after"))
-	stream := after.MustWatch(t, fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=10", configMaps.in(space), rv))
+	after := client.New(startWeir(t, "after").Endpoint(0), cluster.AdminToken, uniqueUserAgent(t, "after"))
+	stream := after.MustWatch(t, fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=10", configMaps.collectionPath(ns), rv))
 	assertAllOrExpired(t, recorder, stream, rv, last)
-	list := parseList(t, after.Get(t, fmt.Sprintf("%s?resourceVersion=%d", configMaps.in(space), shown)).Body)
-	if list.RV() < shown {
-		t.Errorf("the next weir is at %d, the one before had shown %d", list.RV(), shown)
+	list := parseList(t, after.Get(t, fmt.Sprintf("%s?resourceVersion=%d", configMaps.collectionPath(ns), cert)).Body)
+	if list.RV() < cert {
+		t.Errorf("the next weir is at %d, the one before had shown %d", list.RV(), cert)
 	}
 }
 
 // TestWR01_WatchFromBeforeWeirsFirstList watches from a revision that weir itself has never seen.
 func TestWR01_WatchFromBeforeWeirsFirstList(t *testing.T) {
-	upstream := direct(t, cluster.AdminToken)
-	space := namespace(t)
-	recorder := record.Start(t, upstream, configMaps.in(space))
+	upstream := upstreamClient(t, cluster.AdminToken)
+	ns := createNamespace(t)
+	recorder := record.Start(t, upstream, configMaps.collectionPath(ns))
 	from, _ := recorder.Bounds()
-	last := write(t, upstream, http.MethodPost, configMaps.in(space), configMaps.object("early", ""))
-	if err := recorder.Await(last, patience); err != nil {
+	last := write(t, upstream, http.MethodPost, configMaps.collectionPath(ns), configMaps.object("early", ""))
+	if err := recorder.Await(last, waitTimeout); err != nil {
 		t.Fatal(err)
 	}
-	weir := client.New(startWeir(t, "late").Endpoint(0), cluster.AdminToken, agent(t, "late"))
-	stream := weir.MustWatch(t, fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=10", configMaps.in(space), from))
+	weir := client.New(startWeir(t, "late").Endpoint(0), cluster.AdminToken, uniqueUserAgent(t, "late"))
+	stream := weir.MustWatch(t, fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=10", configMaps.collectionPath(ns), from))
 	assertAllOrExpired(t, recorder, stream, from, last)
 }
 
 // startWeir starts a weir that mirrors config maps and ends with the test.
 func startWeir(t testing.TB, name string) *cluster.Weir {
 	t.Helper()
-	w, err := plane.StartWeir(t.Context(), fmt.Sprintf("%s-%d", name, serial.Add(1)), []string{"configmaps"})
+	w, err := plane.StartWeir(t.Context(), fmt.Sprintf("%s-%d", name, nextID.Add(1)), []string{"configmaps"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -294,17 +294,17 @@ func startWeir(t testing.TB, name string) *cluster.Weir {
 // relist. A silent watch fails.
 func assertAllOrExpired(t testing.TB, recorder *record.Recorder, stream *client.Stream, after, last uint64) {
 	t.Helper()
-	first := stream.Must(t, patience)
+	first := stream.Must(t, waitTimeout)
 	if first.Type == "ERROR" {
 		if status := first.Status(); status.Code != http.StatusGone || status.Reason != "Expired" {
 			t.Errorf("the watch ended with %s", first.Line)
 		}
-		if _, err := stream.Next(patience); !errors.Is(err, io.EOF) {
+		if _, err := stream.Next(waitTimeout); !errors.Is(err, io.EOF) {
 			t.Errorf("after the error came %v, want the end", err)
 		}
 		return
 	}
 	wanted := recorder.Events(record.All, after, last)
-	events := append([]client.Event{first}, stream.Take(t, len(wanted)-1, patience)...)
-	report(t, "watch", record.CheckWatch(recorder.History, record.All, record.ObservedWatch{After: after, UpTo: last, Events: events}))
+	events := append([]client.Event{first}, stream.Take(t, len(wanted)-1, waitTimeout)...)
+	reportViolations(t, "watch", record.CheckWatch(recorder.History, record.All, record.ObservedWatch{After: after, UpTo: last, Events: events}))
 }

@@ -17,27 +17,27 @@ import (
 	"weir.dev/tests/real/record"
 )
 
-// patience is the timeout for an expected event.
-const patience = 15 * time.Second
+// waitTimeout is the timeout for an expected event.
+const waitTimeout = 15 * time.Second
 
-// story writes and records every type of change in a new namespace. It returns the recorder, the namespace
+// recordHistory writes and records every type of change in a new namespace. It returns the recorder, the namespace
 // and the last revision.
-func story(t testing.TB, k kind) (*record.Recorder, string, uint64) {
+func recordHistory(t testing.TB, k resource) (*record.Recorder, string, uint64) {
 	t.Helper()
-	space := namespace(t)
-	upstream := direct(t, cluster.AdminToken)
+	ns := createNamespace(t)
+	upstream := upstreamClient(t, cluster.AdminToken)
 	post := func(name, labels string) {
-		write(t, upstream, http.MethodPost, k.in(space), k.object(name, labels))
+		write(t, upstream, http.MethodPost, k.collectionPath(ns), k.object(name, labels))
 	}
 	patch := func(name, labels string) uint64 {
-		return write(t, upstream, http.MethodPatch, k.in(space)+"/"+name, fmt.Appendf(nil, `{"metadata":{"labels":{%s}}}`, labels))
+		return write(t, upstream, http.MethodPatch, k.collectionPath(ns)+"/"+name, fmt.Appendf(nil, `{"metadata":{"labels":{%s}}}`, labels))
 	}
 	remove := func(name string) {
-		write(t, upstream, http.MethodDelete, k.in(space)+"/"+name, nil)
+		write(t, upstream, http.MethodDelete, k.collectionPath(ns)+"/"+name, nil)
 	}
 	post("first", `"color":"red"`)
 	post("second", `"color":"blue"`)
-	recorder := record.Start(t, upstream, k.in(space))
+	recorder := record.Start(t, upstream, k.collectionPath(ns))
 	post("third", `"color":"red"`)
 	patch("first", `"size":"s"`)
 	patch("first", `"color":"blue"`) // leaves color=red
@@ -51,10 +51,10 @@ func story(t testing.TB, k kind) (*record.Recorder, string, uint64) {
 	remove("first")
 	post("fourth", `"color":"red"`)
 	last := patch("third", `"size":"l"`)
-	if err := recorder.Await(last, patience); err != nil {
+	if err := recorder.Await(last, waitTimeout); err != nil {
 		t.Fatal(err)
 	}
-	return recorder, space, last
+	return recorder, ns, last
 }
 
 func labelled(color string) record.Matcher {
@@ -65,14 +65,14 @@ func labelled(color string) record.Matcher {
 // without a selector.
 func TestWR02_ResumeAtEveryRevision(t *testing.T) {
 	t.Parallel()
-	for _, k := range bothKinds {
-		recorder, space, last := story(t, k)
-		weir := mirrored(t, cluster.AdminToken)
-		awaitMirror(t, weir, k.in(space), last)
+	for _, k := range testResources {
+		recorder, ns, last := recordHistory(t, k)
+		weir := mirrorClient(t, cluster.AdminToken)
+		awaitMirror(t, weir, k.collectionPath(ns), last)
 		from, _ := recorder.Bounds()
 		for rv := from; rv < last; rv++ {
 			for _, color := range []string{"", "red"} {
-				resume(t, weir, recorder, k.in(space), color, rv, last)
+				resume(t, weir, recorder, k.collectionPath(ns), color, rv, last)
 			}
 		}
 	}
@@ -87,7 +87,7 @@ func resume(t *testing.T, weir *client.Client, recorder *record.Recorder, path, 
 	stream := watchMirrored(t, weir, query)
 	defer stream.Close()
 	wanted := recorder.Events(labelled(color), after, last)
-	events := stream.Take(t, len(wanted), patience)
+	events := stream.Take(t, len(wanted), waitTimeout)
 	for _, fault := range record.CheckWatch(recorder.History, labelled(color), record.ObservedWatch{After: after, UpTo: last, Events: events}) {
 		t.Errorf("%s: %s", query, fault)
 	}
@@ -97,18 +97,18 @@ func resume(t *testing.T, weir *client.Client, recorder *record.Recorder, path, 
 // upstream's.
 func TestSE02_SelectorTransitions(t *testing.T) {
 	t.Parallel()
-	for _, k := range bothKinds {
-		recorder, space, last := story(t, k)
-		awaitMirror(t, mirrored(t, cluster.AdminToken), k.in(space), last)
+	for _, k := range testResources {
+		recorder, ns, last := recordHistory(t, k)
+		awaitMirror(t, mirrorClient(t, cluster.AdminToken), k.collectionPath(ns), last)
 		from, _ := recorder.Bounds()
 		for _, selector := range []string{
 			"labelSelector=color%3Dred", "labelSelector=!color", "labelSelector=color+in+(blue,red),size%3Ds",
 			"fieldSelector=metadata.name%3Dsecond", "fieldSelector=metadata.name!%3Dsecond", "labelSelector=color%3Dgreen",
 		} {
-			query := fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=2&%s", k.in(space), from, selector)
+			query := fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=2&%s", k.collectionPath(ns), from, selector)
 			t.Run(query, func(t *testing.T) {
 				t.Parallel()
-				assertSameStream(t, query, mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken))
+				assertSameStream(t, query, mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken))
 			})
 		}
 	}
@@ -117,14 +117,14 @@ func TestSE02_SelectorTransitions(t *testing.T) {
 // TestSE01_DeletionsCarryTheRevisionOfTheDeletion resumes from a DELETED event's revision.
 func TestSE01_DeletionsCarryTheRevisionOfTheDeletion(t *testing.T) {
 	t.Parallel()
-	recorder, space, last := story(t, configMaps)
-	weir := mirrored(t, cluster.AdminToken)
-	path := configMaps.in(space)
+	recorder, ns, last := recordHistory(t, configMaps)
+	weir := mirrorClient(t, cluster.AdminToken)
+	path := configMaps.collectionPath(ns)
 	awaitMirror(t, weir, path, last)
 	from, _ := recorder.Bounds()
 	wanted := recorder.Events(labelled("red"), from, last)
 	stream := watchMirrored(t, weir, fmt.Sprintf("%s?watch=1&resourceVersion=%d&labelSelector=color%%3Dred", path, from))
-	for _, event := range stream.Take(t, len(wanted), patience) {
+	for _, event := range stream.Take(t, len(wanted), waitTimeout) {
 		if event.Type == "DELETED" {
 			resume(t, weir, recorder, path, "red", event.Meta().RV(), last)
 		}
@@ -135,27 +135,27 @@ func TestSE01_DeletionsCarryTheRevisionOfTheDeletion(t *testing.T) {
 func TestWR13_RecreatedObjectIsAnotherObject(t *testing.T) {
 	t.Parallel()
 	const rounds = 40
-	for _, k := range bothKinds {
-		space := namespace(t)
-		upstream, weir := direct(t, cluster.AdminToken), mirrored(t, cluster.AdminToken)
-		from := beginning(t, k, space)
-		recorder := record.StartAt(t, upstream, k.in(space), from)
-		stream := watchMirrored(t, weir, fmt.Sprintf("%s?watch=1&resourceVersion=%d", k.in(space), from))
+	for _, k := range testResources {
+		ns := createNamespace(t)
+		upstream, weir := upstreamClient(t, cluster.AdminToken), mirrorClient(t, cluster.AdminToken)
+		from := createFirstObject(t, k, ns)
+		recorder := record.StartAt(t, upstream, k.collectionPath(ns), from)
+		stream := watchMirrored(t, weir, fmt.Sprintf("%s?watch=1&resourceVersion=%d", k.collectionPath(ns), from))
 		var last uint64
 		for round := range rounds {
-			last = write(t, upstream, http.MethodPost, k.in(space), k.object("again", fmt.Sprintf(`"round":"%d"`, round)))
+			last = write(t, upstream, http.MethodPost, k.collectionPath(ns), k.object("again", fmt.Sprintf(`"round":"%d"`, round)))
 			if round < rounds-1 {
-				write(t, upstream, http.MethodDelete, k.in(space)+"/again", nil)
+				write(t, upstream, http.MethodDelete, k.collectionPath(ns)+"/again", nil)
 			}
 		}
-		if err := recorder.Await(last, patience); err != nil {
+		if err := recorder.Await(last, waitTimeout); err != nil {
 			t.Fatal(err)
 		}
-		events := stream.Take(t, 2*rounds-1, patience)
+		events := stream.Take(t, 2*rounds-1, waitTimeout)
 		for _, fault := range record.CheckWatch(recorder.History, record.All, record.ObservedWatch{After: from, UpTo: last, Events: events}) {
 			t.Error(fault)
 		}
-		list := awaitMirror(t, weir, k.in(space), last)
+		list := awaitMirror(t, weir, k.collectionPath(ns), last)
 		object, err := client.ParseObject(list.Items[0])
 		if err != nil || len(list.Items) != 2 || object.RV() != last {
 			t.Errorf("%s: the last creation was at %d, the list has %d items, the first at %d (%v)", k.plural, last, len(list.Items), object.RV(), err)
@@ -166,16 +166,16 @@ func TestWR13_RecreatedObjectIsAnotherObject(t *testing.T) {
 // TestWR07_TooOldRevisionIsExpiredInTheStream watches from a revision older than any retained history.
 func TestWR07_TooOldRevisionIsExpiredInTheStream(t *testing.T) {
 	t.Parallel()
-	weir := through(t, cluster.AdminToken)
-	for _, k := range bothKinds {
-		stream := weir.MustWatch(t, k.in("lock")+"?watch=1&resourceVersion=1&allowWatchBookmarks=true")
-		event := stream.Must(t, patience)
+	weir := weirClient(t, cluster.AdminToken)
+	for _, k := range testResources {
+		stream := weir.MustWatch(t, k.collectionPath("lock")+"?watch=1&resourceVersion=1&allowWatchBookmarks=true")
+		event := stream.Must(t, waitTimeout)
 		status := event.Status()
 		if event.Type != "ERROR" || status.Kind != "Status" || status.Code != http.StatusGone || status.Reason != "Expired" ||
 			!strings.HasPrefix(status.Message, "too old resource version: 1 (") {
 			t.Errorf("%s: %s", k.plural, event.Line)
 		}
-		if _, err := stream.Next(patience); !errors.Is(err, io.EOF) {
+		if _, err := stream.Next(waitTimeout); !errors.Is(err, io.EOF) {
 			t.Errorf("%s: after the error came %v, want the end", k.plural, err)
 		}
 	}
@@ -184,13 +184,13 @@ func TestWR07_TooOldRevisionIsExpiredInTheStream(t *testing.T) {
 // TestCT02_WatchEndsWhenItsTimeIsUp measures timeoutSeconds.
 func TestCT02_WatchEndsWhenItsTimeIsUp(t *testing.T) {
 	t.Parallel()
-	weir := mirrored(t, cluster.AdminToken)
-	rv := parseList(t, getMirrored(t, weir, configMaps.in("dry")+"?resourceVersion=0").Body).RV()
-	began := time.Now()
-	query := fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=2&allowWatchBookmarks=true", configMaps.in("dry"), rv)
-	events, err := watchMirrored(t, weir, query).ReadAll(patience)
-	if took := time.Since(began); err != nil || took < 1900*time.Millisecond || took > 4*time.Second {
-		t.Errorf("ended after %s with %v, want a clean end after 2 s", took, err)
+	weir := mirrorClient(t, cluster.AdminToken)
+	rv := parseList(t, getMirrored(t, weir, configMaps.collectionPath("dry")+"?resourceVersion=0").Body).RV()
+	startTime := time.Now()
+	query := fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=2&allowWatchBookmarks=true", configMaps.collectionPath("dry"), rv)
+	events, err := watchMirrored(t, weir, query).ReadAll(waitTimeout)
+	if elapsed := time.Since(startTime); err != nil || elapsed < 1900*time.Millisecond || elapsed > 4*time.Second {
+		t.Errorf("ended after %s with %v, want a clean end after 2 s", elapsed, err)
 	}
 	if len(events) != 0 { // with a 2 s timeout, the final bookmark would be due before the watch starts
 		t.Errorf("%d events on a watch of nothing, first %s", len(events), events[0].Line)
@@ -201,56 +201,56 @@ func TestCT02_WatchEndsWhenItsTimeIsUp(t *testing.T) {
 // expects a bookmark before the watch times out.
 func TestBW08_BW09_BookmarksComeBeforeTheEnd(t *testing.T) {
 	t.Parallel()
-	for _, k := range bothKinds {
+	for _, k := range testResources {
 		t.Run(k.plural, func(t *testing.T) {
 			t.Parallel()
-			recorder, space, last := story(t, k)
-			elsewhere := namespace(t)
-			weir, upstream := mirrored(t, cluster.AdminToken), direct(t, cluster.AdminToken)
-			awaitMirror(t, weir, k.in(space), last)
+			recorder, ns, last := recordHistory(t, k)
+			elsewhere := createNamespace(t)
+			weir, upstream := mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
+			awaitMirror(t, weir, k.collectionPath(ns), last)
 			from, _ := recorder.Bounds()
-			query := fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=6", k.in(space), from)
-			began := time.Now()
-			asked := watchMirrored(t, weir, query+"&allowWatchBookmarks=true")
-			unasked := watchMirrored(t, weir, query)
+			query := fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=6", k.collectionPath(ns), from)
+			startTime := time.Now()
+			requested := watchMirrored(t, weir, query+"&allowWatchBookmarks=true")
+			unrequested := watchMirrored(t, weir, query)
 			filtered := watchMirrored(t, weir, query+"&allowWatchBookmarks=true&labelSelector=color%3Dnone")
-			moved := write(t, upstream, http.MethodPost, k.in(elsewhere), k.object("other", ""))
+			moved := write(t, upstream, http.MethodPost, k.collectionPath(elsewhere), k.object("other", ""))
 
-			events, err := asked.ReadAll(patience)
+			events, err := requested.ReadAll(waitTimeout)
 			if err != nil {
 				t.Fatal(err)
 			}
-			bookmarks := bookmarksOf(events)
+			bookmarks := filterBookmarks(events)
 			if len(bookmarks) == 0 {
-				t.Fatalf("no bookmark among %d events in %s", len(events), time.Since(began))
+				t.Fatalf("no bookmark among %d events in %s", len(events), time.Since(startTime))
 			}
-			if due := bookmarks[0].At.Sub(began); due < 2500*time.Millisecond || due > 5750*time.Millisecond {
+			if due := bookmarks[0].At.Sub(startTime); due < 2500*time.Millisecond || due > 5750*time.Millisecond {
 				t.Errorf("the first bookmark came after %s, want 2 s before the end, give or take one", due)
 			}
-			now := parseList(t, upstream.Get(t, k.in(space)).Body).RV()
+			now := parseList(t, upstream.Get(t, k.collectionPath(ns)).Body).RV()
 			for _, bookmark := range bookmarks {
 				if rv := bookmark.Meta().RV(); rv < moved || rv > now {
 					t.Errorf("a bookmark says %d, the kind was at %d before it and upstream at %d after it", rv, moved, now)
 				}
 			}
-			if err := recorder.Await(last, patience); err != nil {
+			if err := recorder.Await(last, waitTimeout); err != nil {
 				t.Fatal(err)
 			}
 			for _, fault := range record.CheckWatch(recorder.History, record.All, record.ObservedWatch{After: from, UpTo: last, Events: events}) {
 				t.Error(fault)
 			}
-			nothing, err := filtered.ReadAll(patience)
-			if marks := bookmarksOf(nothing); err != nil || len(marks) == 0 || marks[0].Meta().RV() < moved {
+			nothing, err := filtered.ReadAll(waitTimeout)
+			if marks := filterBookmarks(nothing); err != nil || len(marks) == 0 || marks[0].Meta().RV() < moved {
 				t.Errorf("a watch that matches nothing got %d bookmarks, want one at %d or later (%v)", len(marks), moved, err)
 			}
-			quiet, err := unasked.ReadAll(patience)
-			if err != nil || len(bookmarksOf(quiet)) > 0 {
-				t.Errorf("%d bookmarks for a client that asked for none (%v)", len(bookmarksOf(quiet)), err)
+			quiet, err := unrequested.ReadAll(waitTimeout)
+			if err != nil || len(filterBookmarks(quiet)) > 0 {
+				t.Errorf("%d bookmarks for a client that asked for none (%v)", len(filterBookmarks(quiet)), err)
 			}
 		})
 	}
 }
 
-func bookmarksOf(events []client.Event) []client.Event {
+func filterBookmarks(events []client.Event) []client.Event {
 	return slices.DeleteFunc(slices.Clone(events), func(e client.Event) bool { return e.Type != "BOOKMARK" })
 }

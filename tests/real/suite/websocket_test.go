@@ -27,27 +27,27 @@ func webSocket(t testing.TB, endpoint client.Endpoint, path string, header http.
 	roots.AppendCertsFromPEM(endpoint.CA)
 	dialer := websocket.Dialer{
 		TLSClientConfig:  &tls.Config{RootCAs: roots, NextProtos: []string{"http/1.1"}},
-		HandshakeTimeout: patience,
+		HandshakeTimeout: waitTimeout,
 		Subprotocols:     protocols,
 	}
-	socket, answer, err := dialer.DialContext(t.Context(), "wss"+strings.TrimPrefix(endpoint.URL, "https")+path, header)
+	socket, response, err := dialer.DialContext(t.Context(), "wss"+strings.TrimPrefix(endpoint.URL, "https")+path, header)
 	if err == nil {
 		t.Cleanup(func() { socket.Close() })
 	}
-	return socket, answer, err
+	return socket, response, err
 }
 
-// page returns the headers of a browser request with the admin's token.
-func page() http.Header {
+// browserHeaders returns the headers of a browser request with the admin's token.
+func browserHeaders() http.Header {
 	return http.Header{"Origin": {"https://weir.test"}, "Authorization": {"Bearer " + cluster.AdminToken}}
 }
 
 // readFrames reads the given number of text frames, or until the socket closes.
-func readFrames(t testing.TB, socket *websocket.Conn, most int) ([]string, error) {
+func readFrames(t testing.TB, socket *websocket.Conn, maximum int) ([]string, error) {
 	t.Helper()
 	var read []string
-	for len(read) < most {
-		if err := socket.SetReadDeadline(time.Now().Add(patience)); err != nil {
+	for len(read) < maximum {
+		if err := socket.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 			t.Fatal(err)
 		}
 		kind, text, err := socket.ReadMessage()
@@ -66,22 +66,22 @@ func readFrames(t testing.TB, socket *websocket.Conn, most int) ([]string, error
 // send the same frame for each event and reply to pings.
 func TestUG01_WatchesOverWebSocket(t *testing.T) {
 	t.Parallel()
-	upstream := direct(t, cluster.AdminToken)
-	limitRanges := kind{"LimitRange", "v1", "/api/v1", "limitranges"}
-	for _, k := range []kind{configMaps, gauges, limitRanges} {
-		space := namespace(t)
+	upstream := upstreamClient(t, cluster.AdminToken)
+	limitRanges := resource{"LimitRange", "v1", "/api/v1", "limitranges"}
+	for _, k := range []resource{configMaps, gauges, limitRanges} {
+		ns := createNamespace(t)
 		for _, name := range []string{"one", "two"} {
-			write(t, upstream, http.MethodPost, k.in(space), k.object(name, ""))
+			write(t, upstream, http.MethodPost, k.collectionPath(ns), k.object(name, ""))
 		}
 		var sockets []*websocket.Conn
 		pongs := make(chan string, 8)
 		for _, endpoint := range []client.Endpoint{endpoint(t), plane.B.Direct()} {
-			socket, answer, err := webSocket(t, endpoint, k.in(space)+"?watch=1&resourceVersion=0", page())
+			socket, response, err := webSocket(t, endpoint, k.collectionPath(ns)+"?watch=1&resourceVersion=0", browserHeaders())
 			if err != nil {
-				t.Fatalf("%s: %v %v", endpoint.Name, err, answer)
+				t.Fatalf("%s: %v %v", endpoint.Name, err, response)
 			}
 			socket.SetPongHandler(func(text string) error { pongs <- text; return nil })
-			if err := socket.WriteControl(websocket.PingMessage, []byte(endpoint.Name), time.Now().Add(patience)); err != nil {
+			if err := socket.WriteControl(websocket.PingMessage, []byte(endpoint.Name), time.Now().Add(waitTimeout)); err != nil {
 				t.Fatal(err)
 			}
 			sockets = append(sockets, socket)
@@ -91,7 +91,7 @@ func TestUG01_WatchesOverWebSocket(t *testing.T) {
 			if number == 20 {
 				t.Fatalf("%s: %d of 2 pings were answered", k.plural, len(pongs))
 			}
-			write(t, upstream, http.MethodPost, k.in(space), k.object(fmt.Sprintf("more-%d", number), ""))
+			write(t, upstream, http.MethodPost, k.collectionPath(ns), k.object(fmt.Sprintf("more-%d", number), ""))
 			wanted := 1
 			if number == 0 {
 				wanted = 3
@@ -114,27 +114,27 @@ func TestUG01_WatchesOverWebSocket(t *testing.T) {
 // TestUG01_ErrorsOfWatchesOverWebSocket sends requests that are rejected before the upgrade.
 func TestUG01_ErrorsOfWatchesOverWebSocket(t *testing.T) {
 	t.Parallel()
-	path := configMaps.in("lock") + "?watch=1&resourceVersion=0"
-	stranger, noOrigin := page(), page()
-	stranger.Set("Authorization", "Bearer wrong")
+	path := configMaps.collectionPath("lock") + "?watch=1&resourceVersion=0"
+	unauthenticated, noOrigin := browserHeaders(), browserHeaders()
+	unauthenticated.Set("Authorization", "Bearer wrong")
 	noOrigin.Del("Origin")
-	nobody := page()
+	nobody := browserHeaders()
 	nobody.Set("Authorization", "Bearer "+cluster.BobToken)
-	for what, header := range map[string]http.Header{"a wrong token": stranger, "no origin": noOrigin, "no right": nobody, "no revision": page()} {
+	for description, header := range map[string]http.Header{"a wrong token": unauthenticated, "no origin": noOrigin, "no right": nobody, "no revision": browserHeaders()} {
 		path := path
-		if what == "no revision" {
-			path = configMaps.in("lock") + "?watch=1&resourceVersion=abc"
+		if description == "no revision" {
+			path = configMaps.collectionPath("lock") + "?watch=1&resourceVersion=abc"
 		}
 		var codes [2]int
 		for i, endpoint := range []client.Endpoint{endpoint(t), plane.B.Direct()} {
-			_, answer, err := webSocket(t, endpoint, path, header)
+			_, response, err := webSocket(t, endpoint, path, header)
 			if !errors.Is(err, websocket.ErrBadHandshake) {
-				t.Fatalf("%s, %s: %v", endpoint.Name, what, err)
+				t.Fatalf("%s, %s: %v", endpoint.Name, description, err)
 			}
-			codes[i] = answer.StatusCode
+			codes[i] = response.StatusCode
 		}
 		if codes[0] != codes[1] || codes[0] < 400 {
-			t.Errorf("%s: weir answers %d, upstream %d", what, codes[0], codes[1])
+			t.Errorf("%s: weir answers %d, upstream %d", description, codes[0], codes[1])
 		}
 	}
 }
@@ -147,9 +147,9 @@ func TestAU15_TokensAmongTheProtocols(t *testing.T) {
 		return "base64url.bearer.authorization.k8s.io." + base64.RawURLEncoding.EncodeToString([]byte(token))
 	}
 	const other = "v4.channel.k8s.io"
-	path := configMaps.in("lock") + "?watch=1&resourceVersion=0"
+	path := configMaps.collectionPath("lock") + "?watch=1&resourceVersion=0"
 	header := http.Header{"Origin": {"https://weir.test"}}
-	for what, protocols := range map[string][]string{
+	for description, protocols := range map[string][]string{
 		"a token and another":   {bearer(cluster.AdminToken), other},
 		"another and a token":   {other, bearer(cluster.AdminToken)},
 		"nothing but a token":   {bearer(cluster.AdminToken)},
@@ -158,25 +158,25 @@ func TestAU15_TokensAmongTheProtocols(t *testing.T) {
 		"a wrong token":         {bearer("wrong"), other},
 		"one without the right": {bearer(cluster.BobToken), other},
 	} {
-		var said [2]string
+		var output [2]string
 		for i, endpoint := range []client.Endpoint{endpoint(t), plane.B.Direct()} {
-			socket, answer, err := webSocket(t, endpoint, path, header, protocols...)
-			if answer == nil {
-				t.Fatalf("%s, %s: %v", endpoint.Name, what, err)
+			socket, response, err := webSocket(t, endpoint, path, header, protocols...)
+			if response == nil {
+				t.Fatalf("%s, %s: %v", endpoint.Name, description, err)
 			}
-			said[i] = fmt.Sprintf("%d %q", answer.StatusCode, answer.Header.Values("Sec-WebSocket-Protocol"))
-			if strings.Contains(fmt.Sprint(answer.Header), "base64url.bearer") {
-				t.Errorf("%s, %s: the token is said back: %v", endpoint.Name, what, answer.Header)
+			output[i] = fmt.Sprintf("%d %q", response.StatusCode, response.Header.Values("Sec-WebSocket-Protocol"))
+			if strings.Contains(fmt.Sprint(response.Header), "base64url.bearer") {
+				t.Errorf("%s, %s: the token is said back: %v", endpoint.Name, description, response.Header)
 			}
 			if err != nil {
 				continue
 			}
 			if _, err := readFrames(t, socket, 1); err != nil {
-				t.Errorf("%s, %s: no event: %v", endpoint.Name, what, err)
+				t.Errorf("%s, %s: no event: %v", endpoint.Name, description, err)
 			}
 		}
-		if said[0] != said[1] {
-			t.Errorf("%s: weir answers %s, upstream %s", what, said[0], said[1])
+		if output[0] != output[1] {
+			t.Errorf("%s: weir answers %s, upstream %s", description, output[0], output[1])
 		}
 	}
 	if process := plane.Weir.Process(); process != nil {

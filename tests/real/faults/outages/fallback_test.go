@@ -12,7 +12,7 @@ import (
 const staleGauge = "weir_mirrors_stale"
 
 // expectWatchesEnd checks that each weir ends its open watches of the resources without an error.
-func (r *rig) expectWatchesEnd(open map[*weir]watches, resources ...resource) {
+func (r *fixture) expectWatchesEnd(open map[*weir]watches, resources ...resource) {
 	r.t.Helper()
 	r.check("open watches end cleanly", func(w *weir) error {
 		return forAll(resources, func(res resource) error { return endsCleanly(open[w][res]) })
@@ -21,7 +21,7 @@ func (r *rig) expectWatchesEnd(open map[*weir]watches, resources ...resource) {
 
 // expectPassthrough checks that clients get the apiserver's responses for the resources, and 429 with a shardSelector. It
 // creates an object of the given name in each resource.
-func (r *rig) expectPassthrough(name string, resources ...resource) {
+func (r *fixture) expectPassthrough(name string, resources ...resource) {
 	r.t.Helper()
 	ctx := r.t.Context()
 	for _, res := range resources {
@@ -33,11 +33,11 @@ func (r *rig) expectPassthrough(name string, resources ...resource) {
 		}
 	}
 	// The apiserver's own cache may lag behind the write.
-	r.await("a cached list passes through", patience, each(func(w *weir, res resource) error {
+	r.await("a cached list passes through", waitTimeout, each(func(w *weir, res resource) error {
 		return r.expectList(w, res.path()+cached, passed, name)
 	}))
 	// The fallback limiter may refuse some of these concurrent lists.
-	r.await("a consistent list passes through", patience, each(func(w *weir, res resource) error {
+	r.await("a consistent list passes through", waitTimeout, each(func(w *weir, res resource) error {
 		return r.expectList(w, res.path()+consistent, passed, name)
 	}))
 	r.check("a get finds the new object", each(func(w *weir, res resource) error {
@@ -64,7 +64,7 @@ func (r *rig) expectPassthrough(name string, resources ...resource) {
 	r.check("the audit log has the clients' reads, and none with a shardSelector", each(r.auditedPassthrough))
 }
 
-func (r *rig) auditedPassthrough(w *weir, res resource) error {
+func (r *fixture) auditedPassthrough(w *weir, res resource) error {
 	for _, verb := range []string{"list", "watch"} {
 		requests, err := r.clientRequests(w, res, verb)
 		if err != nil {
@@ -84,7 +84,7 @@ func (r *rig) auditedPassthrough(w *weir, res resource) error {
 
 // expectReturn checks that mirrors answer for the resources again, with the object that was created while they did not, and
 // that they follow new writes.
-func (r *rig) expectReturn(missed string, resources ...resource) {
+func (r *fixture) expectReturn(missed string, resources ...resource) {
 	r.t.Helper()
 	r.await("the mirror returns by itself", recovery, func(w *weir) error {
 		return forAll(resources, func(res resource) error {
@@ -97,7 +97,7 @@ func (r *rig) expectReturn(missed string, resources ...resource) {
 }
 
 // expectEvents creates an object of the given name in each resource and checks that the open watches deliver it.
-func (r *rig) expectEvents(open map[*weir]watches, name string, resources ...resource) {
+func (r *fixture) expectEvents(open map[*weir]watches, name string, resources ...resource) {
 	r.t.Helper()
 	for _, res := range resources {
 		r.create(res, name)
@@ -108,9 +108,9 @@ func (r *rig) expectEvents(open map[*weir]watches, name string, resources ...res
 }
 
 // awaitGauge waits until a gauge of each proxy, summed over its labels, is positive or is zero.
-func (r *rig) awaitGauge(name string, positive bool) {
+func (r *fixture) awaitGauge(name string, positive bool) {
 	r.t.Helper()
-	r.await(fmt.Sprintf("%s is positive: %t", name, positive), patience, func(w *weir) error {
+	r.await(fmt.Sprintf("%s is positive: %t", name, positive), waitTimeout, func(w *weir) error {
 		metrics, err := w.proxy().Metrics(r.t.Context())
 		if err == nil && (metrics.Sum(name) > 0) != positive {
 			err = fmt.Errorf("its value is %g", metrics.Sum(name))

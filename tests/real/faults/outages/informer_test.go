@@ -34,7 +34,7 @@ type informer struct {
 type informers []*informer
 
 // startInformers gives each weir a number of informers for each resource, and waits until all watch a mirror.
-func (r *rig) startInformers(count int, resources ...resource) map[*weir]informers {
+func (r *fixture) startInformers(count int, resources ...resource) map[*weir]informers {
 	r.t.Helper()
 	all := map[*weir]informers{}
 	for _, w := range r.weirs {
@@ -45,7 +45,7 @@ func (r *rig) startInformers(count int, resources ...resource) map[*weir]informe
 			all[w] = append(all[w], i)
 		}
 	}
-	r.await("informers watch a mirror", patience, func(w *weir) error { return all[w].watch(mirror) })
+	r.await("informers watch a mirror", waitTimeout, func(w *weir) error { return all[w].watch(mirror) })
 	return all
 }
 
@@ -55,7 +55,7 @@ func (i *informer) run(ctx context.Context) {
 		backoff := 500 * time.Millisecond
 		i.update(func() {
 			i.watch, i.failure = nil, err
-			var refused refusal
+			var refused statusError
 			if !errors.As(err, &refused) {
 				return
 			}
@@ -91,7 +91,7 @@ func (i *informer) listAndWatch(ctx context.Context) error {
 			return err
 		}
 		if event.Type == "ERROR" {
-			return refusal{client.Response{Status: event.Status().Code, Header: stream.Header, Body: event.Object}}
+			return statusError{client.Response{Status: event.Status().Code, Header: stream.Header, Body: event.Object}}
 		}
 		i.update(func() { i.apply(event) })
 	}
@@ -144,12 +144,12 @@ func (group informers) watch(from source) error {
 		if i.watch == nil {
 			return errors.New("no open watch")
 		}
-		return from.answered(i.watch)
+		return from.checkHeader(i.watch)
 	})
 }
 
-// hold checks that every informer has the named object.
-func (group informers) hold(name string) error {
+// contain checks that every informer has the named object.
+func (group informers) contain(name string) error {
 	return group.all(func(i *informer) error {
 		if !i.names[name] {
 			return fmt.Errorf("%q is missing", name)
@@ -158,8 +158,8 @@ func (group informers) hold(name string) error {
 	})
 }
 
-// holdExactly checks that every informer has these objects and no others.
-func (group informers) holdExactly(names []string) error {
+// containExactly checks that every informer has these objects and no others.
+func (group informers) containExactly(names []string) error {
 	return group.all(func(i *informer) error { return sameNames(slices.Collect(maps.Keys(i.names)), names) })
 }
 

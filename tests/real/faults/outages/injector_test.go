@@ -23,7 +23,7 @@ type injector struct {
 type target struct{ identity, plural string }
 
 // inject puts an injector without faults in front of the apiserver. Call it before weir starts.
-func (r *rig) inject() *injector {
+func (r *fixture) inject() *injector {
 	r.t.Helper()
 	in := &injector{faults: map[string]fault{}, hits: map[target]int{}}
 	server, err := r.plane.A.Intercept(func(apiserver *httputil.ReverseProxy) http.Handler {
@@ -103,8 +103,8 @@ func status(code int) string {
 	return fmt.Sprintf(`{"kind":"Status","apiVersion":"v1","status":"Failure","message":%q,"code":%d}`, injectedMessage, code)
 }
 
-// refuse responds with an error status.
-func refuse(code int) http.HandlerFunc {
+// respondWithError responds with an error status.
+func respondWithError(code int) http.HandlerFunc {
 	return func(response http.ResponseWriter, _ *http.Request) {
 		response.Header().Set("Content-Type", "application/json")
 		response.WriteHeader(code)
@@ -116,12 +116,12 @@ func refuse(code int) http.HandlerFunc {
 func throttle(seconds int) http.HandlerFunc {
 	return func(response http.ResponseWriter, request *http.Request) {
 		response.Header().Set("Retry-After", fmt.Sprint(seconds))
-		refuse(http.StatusTooManyRequests)(response, request)
+		respondWithError(http.StatusTooManyRequests)(response, request)
 	}
 }
 
-// accept responds with 200 and a body.
-func accept(body string) http.HandlerFunc {
+// respondOK responds with 200 and a body.
+func respondOK(body string) http.HandlerFunc {
 	return func(response http.ResponseWriter, _ *http.Request) {
 		response.Header().Set("Content-Type", "application/json")
 		fmt.Fprint(response, body)

@@ -17,7 +17,7 @@ import (
 // A restarted apiserver can continue a watch only from a revision after its start. The feed of a quiet resource must reach
 // such a revision at the second apiserver before that one restarts too.
 func TestOutageApiserversRestartInTurn(t *testing.T) {
-	r := newRig(t, cluster.Options{})
+	r := newFixture(t, cluster.Options{})
 	quiet := []resource{configMaps, limitRanges} // two, since feeds are spread over the apiservers
 	r.keepBusy(secrets)
 	r.start(quiet...)
@@ -39,7 +39,7 @@ func TestOutageApiserversRestartInTurn(t *testing.T) {
 // Behind a load balancer, a feed's new connection may reach an apiserver that has just restarted and answers 410, while the
 // next one reaches an apiserver that still has the log.
 func TestOutageBalancerPicksRestartedApiserver(t *testing.T) {
-	r := newRig(t, cluster.Options{SingleAPIServer: true})
+	r := newFixture(t, cluster.Options{SingleAPIServer: true})
 	faults := r.inject()
 	r.start(configMaps)
 	group := r.startInformers(5, configMaps)
@@ -51,21 +51,21 @@ func TestOutageBalancerPicksRestartedApiserver(t *testing.T) {
 		}
 		address, _ := restarted.LoadOrStore(identityOf(request), request.RemoteAddr)
 		return address == request.RemoteAddr
-	}, accept(errorEvent(http.StatusGone))))
+	}, respondOK(errorEvent(http.StatusGone))))
 	r.cut()
 
-	r.await("the feed gets 410", patience, func(w *weir) error { return faults.hit(w, configMaps) })
+	r.await("the feed gets 410", waitTimeout, func(w *weir) error { return faults.hit(w, configMaps) })
 	r.expectNoRelist(group, configMaps)
 }
 
 // expectNoRelist checks that the informers get a new object from the mirror, and that neither they nor the feeds listed again.
-func (r *rig) expectNoRelist(group map[*weir]informers, resources ...resource) {
+func (r *fixture) expectNoRelist(group map[*weir]informers, resources ...resource) {
 	r.t.Helper()
 	for _, res := range resources {
 		r.create(res, "after")
 	}
-	r.await("informers get events from the mirror", patience, func(w *weir) error {
-		return errors.Join(group[w].hold("after"), group[w].watch(mirror))
+	r.await("informers get events from the mirror", waitTimeout, func(w *weir) error {
+		return errors.Join(group[w].contain("after"), group[w].watch(mirror))
 	})
 	r.check("no informer lists again", func(w *weir) error { return group[w].neverRelisted() })
 	r.expectOneListEach(time.Time{}, resources...)
@@ -83,9 +83,9 @@ func TestOutageApiserverIsDown(t *testing.T) {
 
 // Cached lists are served while the apiserver accepts connections but never responds.
 func TestOutageApiserverHangs(t *testing.T) {
-	pause := func(instance *cluster.Instance) error { return instance.Process().Stop() }
+	delay := func(instance *cluster.Instance) error { return instance.Process().Stop() }
 	resume := func(instance *cluster.Instance) error { return instance.Process().Continue() }
-	expectCachedReadsWithoutApiserver(t, pause, resume)
+	expectCachedReadsWithoutApiserver(t, delay, resume)
 }
 
 func expectCachedReadsWithoutApiserver(t *testing.T, remove, restore func(*cluster.Instance) error) {
@@ -98,7 +98,7 @@ func expectCachedReadsWithoutApiserver(t *testing.T, remove, restore func(*clust
 		// soon is three times the 5 s within which weir promises events.
 		soon = 15 * time.Second
 	)
-	r := newRig(t, cluster.Options{SingleAPIServer: true})
+	r := newFixture(t, cluster.Options{SingleAPIServer: true})
 	resources := []resource{configMaps, serviceAccounts, limitRanges, budgets, podTemplates} // each feed has its own backoff
 	r.create(configMaps, "before")
 	r.start(resources...)
@@ -110,7 +110,7 @@ func expectCachedReadsWithoutApiserver(t *testing.T, remove, restore func(*clust
 		if err != nil {
 			return result, err
 		}
-		return result, errors.Join(mirror.answered(result.header), sameNames(result.names, []string{"before"}))
+		return result, errors.Join(mirror.checkHeader(result.header), sameNames(result.names, []string{"before"}))
 	}
 	warns := func(want bool) func(*weir) error {
 		return func(w *weir) error {
@@ -151,7 +151,7 @@ func expectCachedReadsWithoutApiserver(t *testing.T, remove, restore func(*clust
 	for _, res := range resources {
 		r.create(res, "after")
 	}
-	r.await("events flow again", soon, func(w *weir) error { return group[w].hold("after") })
+	r.await("events flow again", soon, func(w *weir) error { return group[w].contain("after") })
 	r.write(http.MethodDelete, configMaps.path()+"/after", nil)
-	r.await("the warning is gone", patience, warns(false))
+	r.await("the warning is gone", waitTimeout, warns(false))
 }

@@ -24,7 +24,7 @@ func TestOutageAuthorizationWebhookIsDown(t *testing.T) {
 	const outage = 20 * time.Second
 	requireLong(t)
 	webhook := &authorizer{failed: map[string]int{}}
-	r := newRig(t, cluster.Options{SingleAPIServer: true, Authorization: webhook.start(t)})
+	r := newFixture(t, cluster.Options{SingleAPIServer: true, Authorization: webhook.start(t)})
 	r.start(configMaps)
 	open := collect(r, "a mirror answers a user whom the webhook allows", func(w *weir) (watches, error) {
 		user := client.New(w.proxy().Endpoint(), w.user(), w.agent())
@@ -35,7 +35,7 @@ func TestOutageAuthorizationWebhookIsDown(t *testing.T) {
 	webhook.set(down)
 	wait.Sleep(t.Context(), outage)
 
-	r.await("weir re-checks the watch during the outage", patience, webhook.failedFor)
+	r.await("weir re-checks the watch during the outage", waitTimeout, webhook.failedFor)
 	r.expectEvents(open, "during", configMaps)
 
 	webhook.set(denying)

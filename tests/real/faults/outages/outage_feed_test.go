@@ -13,14 +13,14 @@ import (
 // The liveness rule: a mirror whose feed has no working watch, while the apiserver answers other requests, is stale whatever
 // the cause. Each resource here has another cause, which lasts until the test removes it.
 func TestOutageFeedFailsForever(t *testing.T) {
-	r := newRig(t, cluster.Options{SingleAPIServer: true})
+	r := newFixture(t, cluster.Options{SingleAPIServer: true})
 	causes := map[resource]fault{
-		configMaps:      when(isWatch, refuse(http.StatusInternalServerError)),
+		configMaps:      when(isWatch, respondWithError(http.StatusInternalServerError)),
 		serviceAccounts: when(isWatch, throttle(30)),
 		limitRanges:     when(isWatch, hang),
-		budgets:         when(isWatch, accept(errorEvent(http.StatusInternalServerError))),
-		podTemplates:    when(isWatch, accept("not an event\n")),
-		endpoints:       when(isWatch, accept("")),
+		budgets:         when(isWatch, respondOK(errorEvent(http.StatusInternalServerError))),
+		podTemplates:    when(isWatch, respondOK("not an event\n")),
+		endpoints:       when(isWatch, respondOK("")),
 	}
 	failing := slices.Collect(maps.Keys(causes))
 	healthy := nodes
@@ -37,12 +37,12 @@ func TestOutageFeedFailsForever(t *testing.T) {
 
 	r.expectWatchesEnd(open, failing...)
 	r.expectPassthrough("during", failing...)
-	r.await("informers follow the apiserver", patience, func(w *weir) error {
-		return errors.Join(group[w].hold("during"), group[w].watch(passed))
+	r.await("informers follow the apiserver", waitTimeout, func(w *weir) error {
+		return errors.Join(group[w].contain("during"), group[w].watch(passed))
 	})
 	r.check("no informer lists again", func(w *weir) error { return group[w].neverRelisted() })
 	r.awaitGauge(staleGauge, true)
-	r.await("errors in the log name each resource, and the cause", patience, func(w *weir) error {
+	r.await("errors in the log name each resource, and the cause", waitTimeout, func(w *weir) error {
 		return errors.Join(
 			forAll(failing, func(res resource) error { return w.logged("ERROR", res.plural) }),
 			w.logged("ERROR", configMaps.plural, injectedMessage))
@@ -61,13 +61,13 @@ func TestOutageFeedFailsForever(t *testing.T) {
 // A feed fails at each step of its start. The watches that wait for the mirror pass through, and the mirror starts by itself
 // once the fault is gone.
 func TestOutageFeedFailsWhileLoading(t *testing.T) {
-	r := newRig(t, cluster.Options{SingleAPIServer: true})
+	r := newFixture(t, cluster.Options{SingleAPIServer: true})
 	causes := map[resource]fault{
-		configMaps:      when(isFirstPage, refuse(http.StatusInternalServerError)),
-		limitRanges:     when(isFirstPage, accept(`{"kind":"LimitRangeList","items":[`)),
+		configMaps:      when(isFirstPage, respondWithError(http.StatusInternalServerError)),
+		limitRanges:     when(isFirstPage, respondOK(`{"kind":"LimitRangeList","items":[`)),
 		podTemplates:    when(isFirstPage, throttle(1)),
-		serviceAccounts: when(isLaterPage, refuse(http.StatusInternalServerError)),
-		budgets:         when(isFullWatch, refuse(http.StatusInternalServerError)),
+		serviceAccounts: when(isLaterPage, respondWithError(http.StatusInternalServerError)),
+		budgets:         when(isFullWatch, respondWithError(http.StatusInternalServerError)),
 	}
 	failing := slices.Collect(maps.Keys(causes))
 	r.fill(serviceAccounts, pageSize+1)
@@ -81,14 +81,14 @@ func TestOutageFeedFailsWhileLoading(t *testing.T) {
 	neverLoaded := slices.DeleteFunc(slices.Clone(failing), func(res resource) bool { return res == budgets })
 	open := r.watchAll(passed, neverLoaded...)
 	r.expectEvents(open, "first", neverLoaded...)
-	r.await("a mirror whose first watch fails passes through", patience, func(w *weir) error {
+	r.await("a mirror whose first watch fails passes through", waitTimeout, func(w *weir) error {
 		stream, err := watchFrom(t.Context(), w.client, budgets.path()+watching, passed)
 		if err == nil {
 			stream.Close()
 		}
 		return err
 	})
-	r.await("every fault hits", patience, func(w *weir) error {
+	r.await("every fault hits", waitTimeout, func(w *weir) error {
 		return forAll(failing, func(res resource) error { return faults.hit(w, res) })
 	})
 	r.expectPassthrough("during", failing...)

@@ -17,7 +17,7 @@ import (
 // An apiserver with --goaway-chance closes connections while requests are on their way. It has not processed those, so weir
 // sends them again. Creations show a request that ran twice as a conflict.
 func TestOutageGoawayDuringWrites(t *testing.T) {
-	r := newRig(t, cluster.Options{SingleAPIServer: true, Flags: []string{"--goaway-chance", "0.02"}})
+	r := newFixture(t, cluster.Options{SingleAPIServer: true, Flags: []string{"--goaway-chance", "0.02"}})
 	r.start()
 	data := func(size int) string { return fmt.Sprintf(`"data":{"text":%q}`, strings.Repeat("x", size)) }
 	for _, load := range []struct {
@@ -40,7 +40,7 @@ func TestOutageGoawayDuringWrites(t *testing.T) {
 						failed.Add(1)
 						return err
 					}
-					return passed.answered(response.Header)
+					return passed.checkHeader(response.Header)
 				})
 			}
 			if err := group.Wait(); err != nil {
@@ -54,7 +54,7 @@ func TestOutageGoawayDuringWrites(t *testing.T) {
 // A feed's list continues from its token after a GOAWAY and after a 429, and waits for Retry-After.
 func TestOutageListIsInterruptedBetweenPages(t *testing.T) {
 	const retryAfter = 2
-	r := newRig(t, cluster.Options{SingleAPIServer: true})
+	r := newFixture(t, cluster.Options{SingleAPIServer: true})
 	closed, throttled := configMaps, serviceAccounts
 	r.fill(closed, pageSize+1)
 	r.fill(throttled, pageSize+1)

@@ -15,7 +15,7 @@ import (
 // The apiserver writes six bytes of JSON for each "<", so an object that fits into etcd can exceed 8 MiB on the wire. Weir
 // carries it in events, across a reconnect, from replica to replica, and in a first list.
 func TestOutageLargeObject(t *testing.T) {
-	r := newRig(t, cluster.Options{SingleAPIServer: true})
+	r := newFixture(t, cluster.Options{SingleAPIServer: true})
 	recorder := record.Start(t, r.upstream, podTemplates.path())
 	r.start(podTemplates)
 	open := r.watchAll(mirror, podTemplates)
@@ -41,7 +41,7 @@ func TestOutageLargeObject(t *testing.T) {
 	last := r.create(podTemplates, "small")
 	receive("small")
 
-	r.must(recorder.Await(last, patience))
+	r.must(recorder.Await(last, waitTimeout))
 	r.check("the events are the apiserver's", func(w *weir) error {
 		return asError(record.CheckWatch(recorder.History, record.All, record.ObservedWatch{After: from, UpTo: last, Events: *events[w]}))
 	})
@@ -56,24 +56,24 @@ func TestOutageLargeObject(t *testing.T) {
 		}
 		return nil
 	})
-	r.await("the list is exact after replicas copied each other", patience, listsExactly)
+	r.await("the list is exact after replicas copied each other", waitTimeout, listsExactly)
 
 	restarted := time.Now()
 	r.check("all processes restart together", func(w *weir) error {
 		w.fleet.Kill()
 		return startAll(t.Context(), w.fleet.Members())
 	})
-	r.await("the list is exact after a cold start", patience, listsExactly)
+	r.await("the list is exact after a cold start", waitTimeout, listsExactly)
 	r.expectOneListEach(restarted, podTemplates)
 }
 
 // expectRecordedList compares the mirror's list, byte for byte, with the record at the last write.
-func (r *rig) expectRecordedList(w *weir, recorder *record.Recorder, last uint64) error {
+func (r *fixture) expectRecordedList(w *weir, recorder *record.Recorder, last uint64) error {
 	result, err := list(r.t.Context(), w.client, podTemplates.path()+cached)
 	if err != nil {
 		return err
 	}
-	if err := mirror.answered(result.header); err != nil {
+	if err := mirror.checkHeader(result.header); err != nil {
 		return err
 	}
 	var items [][]byte

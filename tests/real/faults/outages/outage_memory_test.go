@@ -14,7 +14,7 @@ import (
 func TestOutageResourceExceedsMemoryLimit(t *testing.T) {
 	const limit = 16 << 20
 	const elsewhere = "ballast"
-	r := newRig(t, cluster.Options{SingleAPIServer: true})
+	r := newFixture(t, cluster.Options{SingleAPIServer: true})
 	r.create(namespaces, elsewhere)
 	r.fill(configMaps.in(elsewhere).with(fmt.Sprintf(`"data":{"text":%q}`, strings.Repeat("x", 500_000))), 200)
 	r.create(configMaps, "small")
@@ -32,7 +32,7 @@ func TestOutageResourceExceedsMemoryLimit(t *testing.T) {
 	// A mirror that is still loading passes through too, so the steps below must come after its end.
 	r.await("the mirror is abandoned", recovery, func(w *weir) error { return w.logged("ERROR", "configmaps", "does not fit") })
 
-	r.await("every process is within the limit", patience, func(w *weir) error {
+	r.await("every process is within the limit", waitTimeout, func(w *weir) error {
 		for _, member := range w.fleet.Members() {
 			metrics, err := member.Metrics(t.Context())
 			if err != nil {

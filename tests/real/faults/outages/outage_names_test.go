@@ -12,7 +12,7 @@ import (
 // After a reconnect a feed requests its newest object by name. Names that are special in a field selector or a URL must
 // neither stop the feed nor look like a restored backup.
 func TestOutageReconnectAfterSpecialNames(t *testing.T) {
-	r := newRig(t, cluster.Options{SingleAPIServer: true})
+	r := newFixture(t, cluster.Options{SingleAPIServer: true})
 	newest := map[resource]string{
 		budgets:      "hello world",
 		roleBindings: "cn=dev,ou=groups",

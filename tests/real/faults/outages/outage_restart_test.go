@@ -11,41 +11,41 @@ import (
 
 // A restarted `weir serve` has no log from before its list, so its clients resume below the floor.
 func TestOutageServeRestarts(t *testing.T) {
-	expectNoWatcherStranded(t, serve, func(r *rig, w *weir) {
+	expectNoWatcherStranded(t, serve, func(r *fixture, w *weir) {
 		r.must(restart(t.Context(), w.proxy()))
 	})
 }
 
 // Informers watch a mirror again after their proxy moves to a new set of shards.
 func TestOutageProxyMovesToNewShards(t *testing.T) {
-	expectNoWatcherStranded(t, processes, func(r *rig, w *weir) {
+	expectNoWatcherStranded(t, processes, func(r *fixture, w *weir) {
 		wider := processes
 		wider.shape = cluster.Topology{Shards: 3, Replicas: 1, Proxies: 1}
 		next := r.deploy(cluster.Deployment{Name: "-next", Mirrors: mirrorFlags(configMaps, serviceAccounts)}, wider)
 		r.must(next.fleet.AwaitReady(t.Context()))
 		r.must(next.proxy().Replace(w.proxy()))
-		r.must(next.proxy().AwaitReady(t.Context(), patience))
+		r.must(next.proxy().AwaitReady(t.Context(), waitTimeout))
 	})
 }
 
 // expectNoWatcherStranded replaces weir's mirrors under 200 informers, four times as many as the fallback limiter passes.
-func expectNoWatcherStranded(t *testing.T, p topology, replace func(*rig, *weir)) {
+func expectNoWatcherStranded(t *testing.T, p topology, replace func(*fixture, *weir)) {
 	quiet, busy := configMaps, serviceAccounts
-	r := newRig(t, cluster.Options{SingleAPIServer: true})
+	r := newFixture(t, cluster.Options{SingleAPIServer: true})
 	r.create(quiet, "first")
 	r.keepBusy(busy)
 	r.startWith(cluster.Deployment{Mirrors: mirrorFlags(quiet, busy)}, p)
 	w := r.weirs[0]
 	group := slices.Concat(r.startInformers(150, quiet)[w], r.startInformers(50, busy)[w])
 
-	began := time.Now()
+	startTime := time.Now()
 	replace(r, w)
 
 	r.create(quiet, "after")
 	r.create(busy, "after")
-	r.await("every informer gets events again", patience, func(*weir) error { return group.hold("after") })
-	r.await("every informer watches a mirror", patience, func(*weir) error { return group.watch(mirror) })
-	r.expectOneListEach(began, quiet, busy)
+	r.await("every informer gets events again", waitTimeout, func(*weir) error { return group.contain("after") })
+	r.await("every informer watches a mirror", waitTimeout, func(*weir) error { return group.watch(mirror) })
+	r.expectOneListEach(startTime, quiet, busy)
 	r.check("no informer lists at the apiserver", func(w *weir) error {
 		return forAll([]resource{quiet, busy}, func(res resource) error {
 			lists, err := r.clientRequests(w, res, "list")

@@ -16,7 +16,7 @@ import (
 // deletion, which the new one does not contradict, so only a comparison of all objects shows the difference.
 func TestOutageRestoreOvertakesLargeMirror(t *testing.T) {
 	const size = 1010 // above the 1,000 objects that are compared to prove a single list fresh
-	r := newRig(t, cluster.Options{SingleAPIServer: true})
+	r := newFixture(t, cluster.Options{SingleAPIServer: true})
 	r.fill(nodes, size)
 	r.create(secrets, "counter")
 	r.must(r.plane.Backup(t.Context()))
@@ -24,10 +24,10 @@ func TestOutageRestoreOvertakesLargeMirror(t *testing.T) {
 	group := r.startInformers(1, nodes)
 	r.create(nodes, "lost")
 	r.create(nodes, "deleted")
-	r.await("informers see the old history", patience, func(w *weir) error { return group[w].hold("deleted") })
+	r.await("informers see the old history", waitTimeout, func(w *weir) error { return group[w].contain("deleted") })
 	r.write(http.MethodDelete, nodes.path()+"/deleted", nil)
 	old := r.listUpstream(nodes)
-	r.await("informers see the end of the old history", patience, func(w *weir) error { return group[w].holdExactly(old.names) })
+	r.await("informers see the end of the old history", waitTimeout, func(w *weir) error { return group[w].containExactly(old.names) })
 
 	r.plane.A.Relay.Refuse(true)
 	r.cut()
@@ -42,16 +42,16 @@ func TestOutageRestoreOvertakesLargeMirror(t *testing.T) {
 	r.plane.A.Relay.Refuse(false)
 
 	r.check("no consistent list shows the old history", func(w *weir) error { return r.expectOnlyExactLists(w, want) })
-	r.await("informers and cached lists show the new history", patience, func(w *weir) error {
+	r.await("informers and cached lists show the new history", waitTimeout, func(w *weir) error {
 		result, err := list(t.Context(), w.client, nodes.path()+cached)
 		if err != nil {
 			return err
 		}
-		return errors.Join(mirror.answered(result.header), sameNames(result.names, want), group[w].holdExactly(want))
+		return errors.Join(mirror.checkHeader(result.header), sameNames(result.names, want), group[w].containExactly(want))
 	})
 }
 
-func (r *rig) listUpstream(res resource) listing {
+func (r *fixture) listUpstream(res resource) listing {
 	r.t.Helper()
 	result, err := list(r.t.Context(), r.upstream, res.path()+consistent)
 	r.must(err)
@@ -60,7 +60,7 @@ func (r *rig) listUpstream(res resource) listing {
 
 // expectOnlyExactLists repeats a consistent list of the nodes until the mirror has answered ten. A request may fail or pass
 // through meanwhile, but each list must be right.
-func (r *rig) expectOnlyExactLists(w *weir, want []string) error {
+func (r *fixture) expectOnlyExactLists(w *weir, want []string) error {
 	const wanted = 10
 	var failure error
 	deadline := time.Now().Add(recovery)
@@ -76,7 +76,7 @@ func (r *rig) expectOnlyExactLists(w *weir, want []string) error {
 		if err := sameNames(result.names, want); err != nil {
 			return fmt.Errorf("answered by %q: %w", result.header.Get(client.AnsweredByHeader), err)
 		}
-		if failure = mirror.answered(result.header); failure == nil {
+		if failure = mirror.checkHeader(result.header); failure == nil {
 			mirrored++
 		}
 	}

@@ -25,15 +25,15 @@ func TestOutageShardIsKilled(t *testing.T) {
 
 // Reads pass through while a shard's replicas keep their connections open but never respond.
 func TestOutageShardHangs(t *testing.T) {
-	pause := func(replicas []*cluster.Member) error { return errors.Join(replicas[0].Pause(), replicas[1].Pause()) }
+	delay := func(replicas []*cluster.Member) error { return errors.Join(replicas[0].Pause(), replicas[1].Pause()) }
 	resume := func(replicas []*cluster.Member) error {
 		return errors.Join(replicas[0].Continue(), replicas[1].Continue())
 	}
-	expectServiceWithoutShard(t, pause, resume)
+	expectServiceWithoutShard(t, delay, resume)
 }
 
 func expectServiceWithoutShard(t *testing.T, remove, restore func(replicas []*cluster.Member) error) {
-	r := newRig(t, cluster.Options{SingleAPIServer: true})
+	r := newFixture(t, cluster.Options{SingleAPIServer: true})
 	r.fill(configMaps, 20)
 	r.startWith(cluster.Deployment{Mirrors: mirrorFlags(configMaps)}, processes)
 	replicas := r.weirs[0].fleet.Replicas(0)
@@ -45,8 +45,8 @@ func expectServiceWithoutShard(t *testing.T, remove, restore func(replicas []*cl
 
 	r.expectWatchesEnd(open, configMaps)
 	r.expectPassthrough("during", configMaps)
-	r.await("informers follow the apiserver", patience, func(w *weir) error {
-		return errors.Join(group[w].hold("during"), group[w].watch(passed))
+	r.await("informers follow the apiserver", waitTimeout, func(w *weir) error {
+		return errors.Join(group[w].contain("during"), group[w].watch(passed))
 	})
 	r.awaitGauge(unavailableGauge, true)
 	r.check("the proxy is ready and passes writes", func(w *weir) error {
@@ -59,5 +59,5 @@ func expectServiceWithoutShard(t *testing.T, remove, restore func(replicas []*cl
 	r.expectReturn("during", configMaps)
 	r.awaitGauge(unavailableGauge, false)
 	want := r.listUpstream(configMaps).names
-	r.await("informers hold every object", patience, func(w *weir) error { return group[w].holdExactly(want) })
+	r.await("informers hold every object", waitTimeout, func(w *weir) error { return group[w].containExactly(want) })
 }

@@ -23,7 +23,7 @@ const (
 	passed source = "passed"
 )
 
-func (want source) answered(header http.Header) error {
+func (want source) checkHeader(header http.Header) error {
 	value := header.Get(client.AnsweredByHeader)
 	if got, _, _ := strings.Cut(value, ";"); source(got) != want {
 		return fmt.Errorf("answered by %q, want %q", value, want)
@@ -48,10 +48,10 @@ type listing struct {
 	names  []string
 }
 
-// refusal is a response other than 200.
-type refusal struct{ client.Response }
+// statusError is a response other than 200.
+type statusError struct{ client.Response }
 
-func (r refusal) Error() string {
+func (r statusError) Error() string {
 	return fmt.Sprintf("status %d, answered by %q: %s", r.Status, r.Header.Get(client.AnsweredByHeader), client.Excerpt(r.Body))
 }
 
@@ -59,7 +59,7 @@ func (r refusal) Error() string {
 func get(ctx context.Context, c *client.Client, path string) (client.Response, error) {
 	response, err := c.Send(ctx, client.Request{Path: path})
 	if err == nil && response.Status != http.StatusOK {
-		err = refusal{response}
+		err = statusError{response}
 	}
 	return response, err
 }
@@ -84,7 +84,7 @@ func list(ctx context.Context, c *client.Client, path string) (listing, error) {
 }
 
 // expectList checks that a list comes from the source and holds the named objects.
-func (r *rig) expectList(w *weir, path string, from source, names ...string) error {
+func (r *fixture) expectList(w *weir, path string, from source, names ...string) error {
 	result, err := list(r.t.Context(), w.client, path)
 	if err != nil {
 		return err
@@ -94,17 +94,17 @@ func (r *rig) expectList(w *weir, path string, from source, names ...string) err
 			return fmt.Errorf("the list, answered by %q, lacks %q", result.header.Get(client.AnsweredByHeader), name)
 		}
 	}
-	return from.answered(result.header)
+	return from.checkHeader(result.header)
 }
 
 // openWatch gives up if the response headers take longer than the patience.
 func openWatch(ctx context.Context, c *client.Client, path string) (*client.Stream, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	timeout := time.AfterFunc(patience, cancel)
+	timeout := time.AfterFunc(waitTimeout, cancel)
 	defer timeout.Stop()
 	stream, err := c.Watch(ctx, path)
 	if refused := new(client.StatusError); errors.As(err, &refused) {
-		return nil, refusal{refused.Answer}
+		return nil, statusError{refused.Answer}
 	}
 	return stream, err
 }
@@ -115,7 +115,7 @@ func watchFrom(ctx context.Context, c *client.Client, path string, from source) 
 	if err != nil {
 		return nil, err
 	}
-	if err := from.answered(stream.Header); err != nil {
+	if err := from.checkHeader(stream.Header); err != nil {
 		stream.Close()
 		return nil, err
 	}
@@ -126,7 +126,7 @@ func watchFrom(ctx context.Context, c *client.Client, path string, from source) 
 type watches map[resource]*client.Stream
 
 // watchAll opens a watch of each resource at each weir. The source must answer the first request.
-func (r *rig) watchAll(from source, resources ...resource) map[*weir]watches {
+func (r *fixture) watchAll(from source, resources ...resource) map[*weir]watches {
 	r.t.Helper()
 	return collect(r, fmt.Sprintf("a watch is answered by %q", from), func(w *weir) (watches, error) {
 		var mu sync.Mutex
@@ -144,7 +144,7 @@ func (r *rig) watchAll(from source, resources ...resource) map[*weir]watches {
 // readUntil reads a watch up to the next event of the named object, and returns all events read.
 func readUntil(stream *client.Stream, name string) ([]client.Event, error) {
 	var events []client.Event
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for {
 		event, err := stream.Next(time.Until(deadline))
 		switch {
@@ -169,9 +169,9 @@ func delivers(stream *client.Stream, name string) error {
 
 // endsCleanly checks that the server ends a watch without an error, so that its client resumes and does not list again.
 func endsCleanly(stream *client.Stream) error {
-	events, err := stream.ReadAll(patience)
+	events, err := stream.ReadAll(waitTimeout)
 	if errors.Is(err, client.ErrNoEvent) {
-		return fmt.Errorf("the watch is still open after %s", patience)
+		return fmt.Errorf("the watch is still open after %s", waitTimeout)
 	}
 	for _, event := range events {
 		if event.Type == "ERROR" {
@@ -183,7 +183,7 @@ func endsCleanly(stream *client.Stream) error {
 
 // isThrottled checks that a request failed with 429 and Retry-After.
 func isThrottled(err error) error {
-	var refused refusal
+	var refused statusError
 	switch {
 	case err == nil:
 		return errors.New("status 200, want 429")

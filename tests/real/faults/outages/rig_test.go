@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	// patience bounds a wait for something that weir promises within 15 s at most, with room for a busy machine.
-	patience = 45 * time.Second
+	// waitTimeout bounds a wait for something that weir promises within 15 s at most, with room for a busy machine.
+	waitTimeout = 45 * time.Second
 	// recovery bounds a wait that includes a retry backoff or a reload of files.
 	recovery = 2 * time.Minute
 	// pollInterval keeps repeated requests below weir's per-client limit on refused requests.
@@ -61,8 +61,8 @@ type weir struct {
 
 func (w *weir) proxy() *cluster.Member { return w.fleet.Proxies[0] }
 
-// rig is the control plane of one test and the weirs in front of it.
-type rig struct {
+// fixture is the control plane of one test and the weirs in front of it.
+type fixture struct {
 	t        *testing.T
 	plane    *cluster.Cluster
 	upstream *client.Client // reaches the apiserver without a relay
@@ -70,8 +70,8 @@ type rig struct {
 	weirs    []*weir
 }
 
-// newRig starts a control plane with one empty namespace and no weir.
-func newRig(t *testing.T, options cluster.Options) *rig {
+// newFixture starts a control plane with one empty namespace and no weir.
+func newFixture(t *testing.T, options cluster.Options) *fixture {
 	t.Helper()
 	requireLong(t)
 	options.NoWeir, options.Unseeded = true, true
@@ -86,7 +86,7 @@ func newRig(t *testing.T, options cluster.Options) *rig {
 	}
 	t.Cleanup(plane.Close)
 	t.Logf("logs in %s", plane.Dir)
-	r := &rig{t: t, plane: plane, audit: audit.NewLog(plane.Instances...)}
+	r := &fixture{t: t, plane: plane, audit: audit.NewLog(plane.Instances...)}
 	r.connect()
 	r.create(namespaces, namespace)
 	return r
@@ -100,13 +100,13 @@ func requireLong(t *testing.T) {
 }
 
 // connect points the upstream client at the apiserver's address, which changes with each restart.
-func (r *rig) connect() {
+func (r *fixture) connect() {
 	r.upstream = r.plane.Upstream(cluster.AdminToken, "outages-direct")
 	r.t.Cleanup(r.upstream.Close)
 }
 
 // must ends the test on an error of the fixture.
-func (r *rig) must(err error) {
+func (r *fixture) must(err error) {
 	r.t.Helper()
 	if err != nil {
 		r.t.Fatal(err)
@@ -114,13 +114,13 @@ func (r *rig) must(err error) {
 }
 
 // start runs both topologies with these mirrors and waits until they are ready.
-func (r *rig) start(mirrors ...resource) {
+func (r *fixture) start(mirroredResources ...resource) {
 	r.t.Helper()
-	r.startWith(cluster.Deployment{Mirrors: mirrorFlags(mirrors...)}, topologies...)
+	r.startWith(cluster.Deployment{Mirrors: mirrorFlags(mirroredResources...)}, topologies...)
 }
 
 // startWith runs the topologies from one template and waits until they are ready.
-func (r *rig) startWith(template cluster.Deployment, wanted ...topology) {
+func (r *fixture) startWith(template cluster.Deployment, wanted ...topology) {
 	r.t.Helper()
 	for _, p := range wanted {
 		r.weirs = append(r.weirs, r.deploy(template, p))
@@ -129,7 +129,7 @@ func (r *rig) startWith(template cluster.Deployment, wanted ...topology) {
 }
 
 // deploy starts one topology. The template's name is a suffix, and its kubeconfig defaults to the topology's identity.
-func (r *rig) deploy(template cluster.Deployment, p topology) *weir {
+func (r *fixture) deploy(template cluster.Deployment, p topology) *weir {
 	r.t.Helper()
 	template.Name, template.Topology = p.name+template.Name, p.shape
 	if template.Kubeconfig == "" {
@@ -152,7 +152,7 @@ func (r *rig) deploy(template cluster.Deployment, p topology) *weir {
 }
 
 // check is verify for a step without which the test cannot go on.
-func (r *rig) check(step string, run func(*weir) error) {
+func (r *fixture) check(step string, run func(*weir) error) {
 	r.t.Helper()
 	if !r.verify(step, run) {
 		r.t.FailNow()
@@ -160,7 +160,7 @@ func (r *rig) check(step string, run func(*weir) error) {
 }
 
 // verify runs a step for all weirs concurrently, reports every failure, and returns whether there was none.
-func (r *rig) verify(step string, run func(*weir) error) bool {
+func (r *fixture) verify(step string, run func(*weir) error) bool {
 	r.t.Helper()
 	failures := make([]error, len(r.weirs))
 	var group sync.WaitGroup
@@ -177,7 +177,7 @@ func (r *rig) verify(step string, run func(*weir) error) bool {
 }
 
 // await is check for a condition that must hold within the limit.
-func (r *rig) await(step string, limit time.Duration, condition func(*weir) error) {
+func (r *fixture) await(step string, limit time.Duration, condition func(*weir) error) {
 	r.t.Helper()
 	r.check(step, func(w *weir) error {
 		return poll(r.t.Context(), limit, func() error { return condition(w) })
@@ -185,7 +185,7 @@ func (r *rig) await(step string, limit time.Duration, condition func(*weir) erro
 }
 
 // collect is check for a step that yields a value for each weir.
-func collect[T any](r *rig, step string, run func(*weir) (T, error)) map[*weir]T {
+func collect[T any](r *fixture, step string, run func(*weir) (T, error)) map[*weir]T {
 	r.t.Helper()
 	var mu sync.Mutex
 	values := map[*weir]T{}
@@ -215,7 +215,7 @@ func poll(ctx context.Context, limit time.Duration, attempt func() error) error 
 }
 
 // write sends a request straight to the apiserver and returns the resourceVersion in the response.
-func (r *rig) write(method, path string, body []byte) uint64 {
+func (r *fixture) write(method, path string, body []byte) uint64 {
 	r.t.Helper()
 	response, err := r.upstream.Write(r.t.Context(), method, path, body)
 	r.must(err)
@@ -225,13 +225,13 @@ func (r *rig) write(method, path string, body []byte) uint64 {
 }
 
 // create makes an object at the apiserver and returns its resourceVersion.
-func (r *rig) create(res resource, name string) uint64 {
+func (r *fixture) create(res resource, name string) uint64 {
 	r.t.Helper()
 	return r.write(http.MethodPost, res.path(), res.object(name))
 }
 
 // fill creates many objects at the apiserver.
-func (r *rig) fill(res resource, count int) {
+func (r *fixture) fill(res resource, count int) {
 	r.t.Helper()
 	group, ctx := errgroup.WithContext(r.t.Context())
 	group.SetLimit(8)
@@ -245,7 +245,7 @@ func (r *rig) fill(res resource, count int) {
 }
 
 // keepBusy patches one object five times a second until the test ends, at any apiserver that responds.
-func (r *rig) keepBusy(res resource) {
+func (r *fixture) keepBusy(res resource) {
 	r.t.Helper()
 	const name = "busy"
 	r.create(res, name)
@@ -268,14 +268,14 @@ func (r *rig) keepBusy(res resource) {
 }
 
 // background runs a function whose context ends with the test, and waits for it then.
-func (r *rig) background(run func(context.Context)) {
+func (r *fixture) background(run func(context.Context)) {
 	var group sync.WaitGroup
 	group.Go(func() { run(r.t.Context()) })
 	r.t.Cleanup(group.Wait)
 }
 
 // cut closes all of weir's connections to the apiservers.
-func (r *rig) cut() {
+func (r *fixture) cut() {
 	r.t.Helper()
 	closed := 0
 	for _, instance := range r.plane.Instances {
@@ -287,13 +287,13 @@ func (r *rig) cut() {
 }
 
 // fence waits until the audit logs hold every request that has been answered.
-func (r *rig) fence() {
+func (r *fixture) fence() {
 	r.t.Helper()
 	r.audit.Fence(r.t, fmt.Sprint("outages-fence/", time.Now().UnixNano()))
 }
 
 // expectOneListEach checks in the audit logs that each weir has loaded each resource exactly once since a time.
-func (r *rig) expectOneListEach(since time.Time, resources ...resource) {
+func (r *fixture) expectOneListEach(since time.Time, resources ...resource) {
 	r.t.Helper()
 	r.fence()
 	r.check("the apiserver sees one list for each mirror", func(w *weir) error {
@@ -317,7 +317,7 @@ func (r *rig) expectOneListEach(since time.Time, resources ...resource) {
 }
 
 // clientRequests are the requests of the test's clients that a weir has passed to an apiserver.
-func (r *rig) clientRequests(w *weir, res resource, verb string) ([]audit.Entry, error) {
+func (r *fixture) clientRequests(w *weir, res resource, verb string) ([]audit.Entry, error) {
 	return r.audit.Requests(audit.Filter{AgentPrefix: w.agent(), Resource: res.plural, Verb: verb})
 }
 
