@@ -135,7 +135,7 @@ func (l list) check(r results) (problems []string) {
 	return problems
 }
 
-func TestTheListOfCasesIsTrue(t *testing.T) {
+func TestCaseListMatchesResults(t *testing.T) {
 	path := os.Getenv("WEIR_RESULTS")
 	if path == "" {
 		t.Skip("needs the results of a whole run of `make test`")

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestCheckersNotice runs each check on a correct event log and on variants with one defect.
-func TestCheckersNotice(t *testing.T) {
+// TestCheckersDetectViolations runs each check on a correct event log and on variants with one defect.
+func TestCheckersDetectViolations(t *testing.T) {
 	log := []change{
 		{"a", 11, false, true}, {"b", 12, false, false}, {"a", 13, true, true}, {"c", 14, false, true},
 		{"c", 15, true, false}, // left the selector
@@ -46,8 +46,8 @@ func TestCheckersNotice(t *testing.T) {
 	}
 }
 
-// TestExpiryIsNoticed tests checkExpired and checkWithoutList.
-func TestExpiryIsNoticed(t *testing.T) {
+// TestExpiryIsDetected tests checkExpired and checkWithoutList.
+func TestExpiryIsDetected(t *testing.T) {
 	refused, listed := clientEvent{Type: expired}, clientEvent{Type: synced}
 	if violations := checkExpired([]clientEvent{refused, listed}, true); len(violations) > 0 {
 		t.Error(violations)

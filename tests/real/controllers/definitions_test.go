@@ -23,10 +23,10 @@ var transientKind = kind{
 	GroupVersionKind: schema.GroupVersionKind{Group: "passing.weir.test", Version: "v1", Kind: "Float"}, plural: "floats",
 }
 
-// TestDefinitionsComeAndGo creates a CRD while the garbage collector runs, collects some of its objects,
+// TestCRDsAreCreatedAndDeleted creates a CRD while the garbage collector runs, collects some of its objects,
 // deletes it, and recreates it with other selectable fields. The collector's informers and their mirrors
 // start and stop with the CRD. Objects with a live owner must survive each round.
-func TestDefinitionsComeAndGo(t *testing.T) {
+func TestCRDsAreCreatedAndDeleted(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t)
 	k, surviving := transientKind, s.kinds

@@ -88,10 +88,10 @@ func (l *ownerGraph) step() {
 	}
 }
 
-// TestWhatLivesIsNotCollected creates and deletes many owners and dependents while an apiserver that weir
+// TestDependentsOfLiveOwnersAreNotCollected creates and deletes many owners and dependents while an apiserver that weir
 // reads from lags and occasionally freezes. If a mirror reported an acknowledged owner as missing, its
 // dependents would be deleted. WEIR_SEED reproduces a run.
-func TestWhatLivesIsNotCollected(t *testing.T) {
+func TestDependentsOfLiveOwnersAreNotCollected(t *testing.T) {
 	t.Parallel()
 	seed := modes.Seed()
 	s := newFixture(t)

@@ -22,9 +22,9 @@ const (
 	finalizer      = "weir.test/held"
 )
 
-// TestNamespacesGoWithTheirContents deletes namespaces with objects of every kind while a writer keeps
+// TestNamespaceDeletionRemovesContents deletes namespaces with objects of every kind while a writer keeps
 // creating more. Reporting a namespace as empty too early would leave unreachable objects.
-func TestNamespacesGoWithTheirContents(t *testing.T) {
+func TestNamespaceDeletionRemovesContents(t *testing.T) {
 	t.Parallel()
 	neighbour := newFixture(t)
 	neighbour.fill()

@@ -54,8 +54,8 @@ func (p *comparer) checkSource(ctx context.Context, r row, request compare.Reque
 	return fmt.Sprintf("answered by %q, want the mirror", by)
 }
 
-// TestWhoAnsweredIsNoticed checks wrongHand on forwarded requests that a mirror must and need not serve.
-func TestWhoAnsweredIsNoticed(t *testing.T) {
+// TestWrongResponseSourceIsDetected checks wrongHand on forwarded requests that a mirror must and need not serve.
+func TestWrongResponseSourceIsDetected(t *testing.T) {
 	if plane.Weir.Plain {
 		t.Skip("no mirror has to answer")
 	}

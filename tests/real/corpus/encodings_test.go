@@ -63,8 +63,8 @@ func write(t *testing.T, name, data string) {
 	}
 }
 
-// TestNG03_ErrorsSpeakTheLanguageOfTheirStream watches and lists at an expired revision in each encoding.
-func TestNG03_ErrorsSpeakTheLanguageOfTheirStream(t *testing.T) {
+// TestNG03_WatchErrorsUseTheStreamEncoding watches and lists at an expired revision in each encoding.
+func TestNG03_WatchErrorsUseTheStreamEncoding(t *testing.T) {
 	p := newComparer(t)
 	for accept, kind := range map[string]string{
 		"application/json": "application/json", tables: "application/json", partial: "application/json",
@@ -159,8 +159,8 @@ func assertTables(t *testing.T, body []byte, want int) {
 	}
 }
 
-// TestNG07_FramesOfProtobuf covers large frames, small frames and a bookmark.
-func TestNG07_FramesOfProtobuf(t *testing.T) {
+// TestNG07_ProtobufFraming covers large frames, small frames and a bookmark.
+func TestNG07_ProtobufFraming(t *testing.T) {
 	p := newComparer(t)
 	const large = 1<<20 - 16
 	write(t, "sack", strings.Repeat("x", large))
@@ -186,9 +186,9 @@ func TestNG07_FramesOfProtobuf(t *testing.T) {
 	}
 }
 
-// TestNG11_CBORIsUpstreams requests CBOR from an upstream that does not support it. Clients that also accept
+// TestNG11_CBORMatchesUpstream requests CBOR from an upstream that does not support it. Clients that also accept
 // JSON get JSON, others get upstream's error, and writes are forwarded unchanged.
-func TestNG11_CBORIsUpstreams(t *testing.T) {
+func TestNG11_CBORMatchesUpstream(t *testing.T) {
 	p := newComparer(t)
 	const gauges = "/apis/metering.weir.test/v1/namespaces/orchard/gauges"
 	for _, path := range []string{gauges, gauges + "?watch=1&resourceVersion=0&timeoutSeconds=1", gauges + "/barrel-a", "/api/v1/namespaces/orchard/pods"} {
@@ -214,8 +214,8 @@ func TestNG11_CBORIsUpstreams(t *testing.T) {
 	}
 }
 
-// TestBW06_ResumesWithoutAState checks that watches with sendInitialEvents=false deliver only later changes.
-func TestBW06_ResumesWithoutAState(t *testing.T) {
+// TestBW06_ResumeSendsNoInitialEvents checks that watches with sendInitialEvents=false deliver only later changes.
+func TestBW06_ResumeSendsNoInitialEvents(t *testing.T) {
 	p := newComparer(t)
 	write(t, "before", "1")
 	now, err := revision(t.Context())

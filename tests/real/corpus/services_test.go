@@ -20,8 +20,8 @@ const (
 	appProxyPath  = quayNamespace + "/services/app:main/proxy"
 )
 
-// TestPF05_ServicesAnswerThroughTheirProxy sends requests to an echo server through the proxy subresources.
-func TestPF05_ServicesAnswerThroughTheirProxy(t *testing.T) {
+// TestPF05_ServiceProxySubresource sends requests to an echo server through the proxy subresources.
+func TestPF05_ServiceProxySubresource(t *testing.T) {
 	serveApp(t)
 	p := newComparer(t)
 	direct, err := p.client(plane.A.Direct(), "admin")

@@ -32,10 +32,10 @@ const (
 	settleTimeout = 30 * time.Second
 )
 
-// TestStreamsWhileWritten compares watches event by event during writes, resuming from revisions inside and
+// TestWatchesDuringWrites compares watches event by event during writes, resuming from revisions inside and
 // below the windows. A watch with initial events starts at a revision of the server's choice, so for those it
 // compares the client's final state.
-func TestStreamsWhileWritten(t *testing.T) {
+func TestWatchesDuringWrites(t *testing.T) {
 	s := &streamTest{pair: newComparer(t), random: rand.New(rand.NewPCG(modes.Seed(), 1))}
 	s.createNamespace(t)
 	count := rounds

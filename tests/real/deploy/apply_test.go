@@ -37,8 +37,8 @@ func TestManifestsAreAcceptedWithoutWarnings(t *testing.T) {
 	}
 }
 
-// TestTheJudgeRefusesSlips checks that the dry run can fail, using mistakes that are easy to miss in review.
-func TestTheJudgeRefusesSlips(t *testing.T) {
+// TestDryRunRejectsInvalidManifests checks that the dry run can fail, using mistakes that are easy to miss in review.
+func TestDryRunRejectsInvalidManifests(t *testing.T) {
 	m, p := loadManifests(t), requireStep(t, namespaceCreated)
 	mistakes := []struct{ from, to, complaint string }{
 		{"runAsNonRoot: true", "runAsNonRoot: false", "restricted"},
@@ -83,9 +83,9 @@ func TestPodsAreAdmitted(t *testing.T) {
 	}
 }
 
-// TestWhatMayBeMirroredExists checks the roles against discovery. RBAC accepts unknown resource names, so a
+// TestResourcesInRolesExist checks the roles against discovery. RBAC accepts unknown resource names, so a
 // typo would only show as a mirror that never loads.
-func TestWhatMayBeMirroredExists(t *testing.T) {
+func TestResourcesInRolesExist(t *testing.T) {
 	m, p := loadManifests(t), requireStep(t, namespaceCreated)
 	admin := p.Upstream(cluster.AdminToken, "weir-deploy/discovery")
 	defer admin.Close()
@@ -130,8 +130,8 @@ func decode(t *testing.T, response client.Response, into any) {
 	}
 }
 
-// TestTheIdentityMayReadMirrorsAndNotSecrets checks the effective permissions with the shards' own token.
-func TestTheIdentityMayReadMirrorsAndNotSecrets(t *testing.T) {
+// TestShardsCanReadMirroredResourcesButNotSecrets checks the effective permissions with the shards' own token.
+func TestShardsCanReadMirroredResourcesButNotSecrets(t *testing.T) {
 	p := requireStep(t, installed)
 	shard := p.Upstream(accountToken(t, p), "weir-deploy/rights")
 	defer shard.Close()
@@ -164,7 +164,7 @@ func TestTheIdentityMayReadMirrorsAndNotSecrets(t *testing.T) {
 	}
 }
 
-func TestSecretsOfTheReadmeAreThoseOfThePods(t *testing.T) {
+func TestReadmeCreatesTheMountedSecrets(t *testing.T) {
 	m, p := loadManifests(t), requireStep(t, certificatesCreated)
 	for _, set := range m.sets {
 		data := secret(t, p, set.Spec.Template.Spec.Volumes[0].Secret.SecretName)

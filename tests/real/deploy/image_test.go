@@ -29,7 +29,7 @@ func find(t *testing.T, file, expression string) string {
 	return string(hit[1])
 }
 
-func TestManifestsNameTheImageOfThisVersion(t *testing.T) {
+func TestManifestsUseTheCurrentImage(t *testing.T) {
 	image := "weir:" + find(t, "Cargo.toml", `^version = "(.*)"$`)
 	for _, set := range loadManifests(t).sets {
 		if got := set.Spec.Template.Spec.Containers[0].Image; got != image {
@@ -43,7 +43,7 @@ func TestManifestsNameTheImageOfThisVersion(t *testing.T) {
 	}
 }
 
-func TestTheImageFitsThePods(t *testing.T) {
+func TestImageMatchesPodSpecs(t *testing.T) {
 	const file = "deploy/Dockerfile"
 	for _, set := range loadManifests(t).sets {
 		spec := set.Spec.Template.Spec.SecurityContext

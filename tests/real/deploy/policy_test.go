@@ -43,7 +43,7 @@ func must[T any](value T, err error) func(*testing.T) T {
 	}
 }
 
-func TestEveryShardHasOneSet(t *testing.T) {
+func TestEveryShardHasOneStatefulSet(t *testing.T) {
 	m := loadManifests(t)
 	var found []int
 	for _, set := range m.sets {
@@ -74,8 +74,8 @@ func TestEveryShardHasOneSet(t *testing.T) {
 	}
 }
 
-// TestFilesOfShardsDifferInTheirNumberAlone catches a change made to only some of the shard manifests.
-func TestFilesOfShardsDifferInTheirNumberAlone(t *testing.T) {
+// TestShardManifestsDifferOnlyInIndex catches a change made to only some of the shard manifests.
+func TestShardManifestsDifferOnlyInIndex(t *testing.T) {
 	m := loadManifests(t)
 	number := regexp.MustCompile(`(Shard |shard-|"|--shard=)(\d+)`)
 	var first string
@@ -117,7 +117,7 @@ func selectedSets(t *testing.T, m *manifests, selector *metav1.LabelSelector) []
 	return names
 }
 
-func TestSelectorsTakeThePodsThatTheyAreFor(t *testing.T) {
+func TestSelectorsMatchTheIntendedPods(t *testing.T) {
 	m := loadManifests(t)
 	var all, budgeted []string
 	for _, set := range m.sets {
@@ -198,7 +198,7 @@ func TestPortsAndNamesAgree(t *testing.T) {
 	}
 }
 
-func TestProbesAskTheAdminPort(t *testing.T) {
+func TestProbesUseTheAdminPort(t *testing.T) {
 	for _, set := range loadManifests(t).sets {
 		container := set.Spec.Template.Spec.Containers[0]
 		probes := []struct {
@@ -278,7 +278,7 @@ func TestPodsAreConfined(t *testing.T) {
 	}
 }
 
-func TestOnlyPodsOfWeirReachThePeerPort(t *testing.T) {
+func TestOnlyWeirPodsReachThePeerPort(t *testing.T) {
 	m := loadManifests(t)
 	policy := m.networks[0]
 	if len(m.networks) != 1 || len(policy.Spec.Ingress) != 2 {
@@ -313,7 +313,7 @@ func TestOnlyPodsOfWeirReachThePeerPort(t *testing.T) {
 	}
 }
 
-func TestRightsAreReadingAndNothingElse(t *testing.T) {
+func TestRolesAreReadOnly(t *testing.T) {
 	m := loadManifests(t)
 	account := m.accounts[0]
 	allowed := map[string][]string{"weir-shard": {"get", "watch"}, "weir-mirrored": {"list", "watch"}}

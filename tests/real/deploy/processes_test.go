@@ -89,8 +89,8 @@ func nodeFlags(pods []*pod) []string {
 	return flags
 }
 
-// TestShardsRunWithTheArgumentsOfTheManifests covers startup, serving and shutdown with one set of processes.
-func TestShardsRunWithTheArgumentsOfTheManifests(t *testing.T) {
+// TestShardsRunWithManifestArguments covers startup, serving and shutdown with one set of processes.
+func TestShardsRunWithManifestArguments(t *testing.T) {
 	m, p := loadManifests(t), requireStep(t, installed)
 	pods := startPods(t, p, m)
 	for _, pod := range pods {

@@ -97,7 +97,7 @@ func (m *proxyManifests) container() corev1.Container {
 	return m.deployment.Spec.Template.Spec.Containers[0]
 }
 
-func TestManifestsOfProxiesAreAcceptedAndTheirPodsAdmitted(t *testing.T) {
+func TestProxyManifestsAndPodsAreAdmitted(t *testing.T) {
 	m, p := readProxies(t), requireStep(t, namespaceCreated)
 	if out, err := p.kubectl("", append(dryRun, proxyDir)...); err != nil {
 		t.Fatalf("%v\n%s", err, out)
@@ -131,7 +131,7 @@ func TestManifestsOfProxiesAreAcceptedAndTheirPodsAdmitted(t *testing.T) {
 	}
 }
 
-func TestTheRoleOfProxiesIsTheOneThatWeirPrints(t *testing.T) {
+func TestProxyRoleMatchesGeneratedRole(t *testing.T) {
 	m := readProxies(t)
 	account := m.account.Namespace + ":" + m.account.Name
 	command := exec.Command(cluster.WeirBinary(), "rbac", "--proxy-service-account", account)
@@ -153,7 +153,7 @@ func TestTheRoleOfProxiesIsTheOneThatWeirPrints(t *testing.T) {
 	}
 }
 
-func TestWhatBelongsToProxiesSelectsThemAndNoShards(t *testing.T) {
+func TestProxySelectorsMatchOnlyProxies(t *testing.T) {
 	m := readProxies(t)
 	pods := labels.Set(m.deployment.Spec.Template.Labels)
 	affinity := m.deployment.Spec.Template.Spec.Affinity.PodAntiAffinity
@@ -274,9 +274,9 @@ func (m *proxyManifests) assertPermissionsUsed(t *testing.T, p *plane) {
 	}
 }
 
-// TestProxiesRunWithTheArgumentsOfTheManifest follows the proxy README, runs a proxy in front of the shards
+// TestProxiesRunWithManifestArguments follows the proxy README, runs a proxy in front of the shards
 // with the Deployment's token and Secrets, and stops it as a kubelet does.
-func TestProxiesRunWithTheArgumentsOfTheManifest(t *testing.T) {
+func TestProxiesRunWithManifestArguments(t *testing.T) {
 	m, p := readProxies(t), requireStep(t, installed)
 	address := loopback()
 	serving := servingPair(t, p.root, address)

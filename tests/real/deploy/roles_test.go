@@ -13,8 +13,8 @@ import (
 	"weir.dev/tests/real/roles"
 )
 
-// TestRolesAreThoseThatWeirPrints compares the base role and the mirrored-resources role with `weir rbac`.
-func TestRolesAreThoseThatWeirPrints(t *testing.T) {
+// TestRolesMatchGeneratedRoles compares the base role and the mirrored-resources role with `weir rbac`.
+func TestRolesMatchGeneratedRoles(t *testing.T) {
 	m := loadManifests(t)
 	written := map[string]rbacv1.ClusterRole{}
 	for _, role := range m.roles {

@@ -28,9 +28,9 @@ var tickResources = map[string]string{
 	"endpointslices.discovery.k8s.io": "/apis/discovery.k8s.io/v1/endpointslices",
 }
 
-// TestTicksNeedNoMoreThanTheRightsOfTheFile runs weir with the shards' identity and has it prove the
+// TestTickManifestGrantsSufficientPermissions runs weir with the shards' identity and has it prove the
 // freshness of idle resources.
-func TestTicksNeedNoMoreThanTheRightsOfTheFile(t *testing.T) {
+func TestTickManifestGrantsSufficientPermissions(t *testing.T) {
 	p := requireStep(t, installed)
 	if out, err := p.kubectl("", "apply", "--server-side", "--validate=strict", "--warnings-as-errors", "--filename", ticksFile); err != nil {
 		t.Fatalf("%v\n%s", err, out)

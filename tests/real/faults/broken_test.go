@@ -27,10 +27,10 @@ const (
 	wrecks      = "/apis/faults.weir.test/v2/wrecks"
 )
 
-// TestRF05_OneBrokenKindStopsNoOther requests an unreadable resource and restarts processes that know of it.
+// TestRF05_BrokenCRDDoesNotBlockOtherResources requests an unreadable resource and restarts processes that know of it.
 // Other resources must be served normally. The broken one must fail as it does at upstream until it is
 // repaired.
-func TestRF05_OneBrokenKindStopsNoOther(t *testing.T) {
+func TestRF05_BrokenCRDDoesNotBlockOtherResources(t *testing.T) {
 	awaitHealthy(t, fleet)
 	upstream := plane.Upstream(cluster.AdminToken, "faults-direct/"+t.Name())
 	defer upstream.Close()

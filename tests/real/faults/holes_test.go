@@ -21,9 +21,9 @@ const (
 	partials = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io"
 )
 
-// TestDS05_NoAnswerIsShortOfAShard cuts one proxy off from all replicas of a shard. The proxy must stay ready
+// TestDS05_UnavailableShardCausesNoPartialResponse cuts one proxy off from all replicas of a shard. The proxy must stay ready
 // and forward reads upstream, and never serve a partial result from the other shards.
-func TestDS05_NoAnswerIsShortOfAShard(t *testing.T) {
+func TestDS05_UnavailableShardCausesNoPartialResponse(t *testing.T) {
 	awaitHealthy(t, fleet)
 	proxy := fleet.Proxies[0]
 	l := startLoad(t, []client.Endpoint{fleet.Proxies[1].Endpoint()}, 7, lightLoad)
@@ -172,9 +172,9 @@ func (l *load) assertInitialEventsOrRejected(t *testing.T, c *client.Client, k r
 	return 0
 }
 
-// TestDS01_TwoNodesThatSeeOnlyEachOther configures each of two replicas with only the other's address.
+// TestDS01_TwoIsolatedNodes configures each of two replicas with only the other's address.
 // Neither may wait for the other to read from upstream.
-func TestDS01_TwoNodesThatSeeOnlyEachOther(t *testing.T) {
+func TestDS01_TwoIsolatedNodes(t *testing.T) {
 	own, err := plane.StartFleet(t.Context(), "pair", cluster.Topology{
 		Shards: 1, Replicas: 2, Proxies: 1,
 		KnowsNode: func(observer, node *cluster.Member) bool { return observer != node },

@@ -112,9 +112,9 @@ func TestKilledShardGap(t *testing.T) {
 	}
 }
 
-// TestDS04_HungReplicaIsLeft freezes each replica of a shard in turn. Delivery must continue meanwhile, and
+// TestDS04_HungReplicaCausesFailover freezes each replica of a shard in turn. Delivery must continue meanwhile, and
 // the replica's stale messages after it resumes must not be treated as fresh.
-func TestDS04_HungReplicaIsLeft(t *testing.T) {
+func TestDS04_HungReplicaCausesFailover(t *testing.T) {
 	const (
 		moment = 1500 * time.Millisecond // long enough for in-flight events to arrive
 		soon   = 5 * time.Second

@@ -55,8 +55,8 @@ func upstreamLists(t *testing.T, since time.Time) map[string][]audit.Entry {
 	return lists
 }
 
-// TestRF03_RollingRestartCostsNoList gracefully restarts every process in turn during writes.
-func TestRF03_RollingRestartCostsNoList(t *testing.T) {
+// TestRF03_RollingRestartCausesNoRelist gracefully restarts every process in turn during writes.
+func TestRF03_RollingRestartCausesNoRelist(t *testing.T) {
 	awaitHealthy(t, fleet)
 	l := startLoad(t, plane.Weir.Endpoints, 4, probeFreeLoad)
 	since := time.Now()

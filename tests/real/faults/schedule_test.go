@@ -53,10 +53,10 @@ func envUint(t testing.TB, name string, fallback uint64) uint64 {
 	return value
 }
 
-// TestRF03_FaultsCostNoClientAnything injects a sequence of faults during writes. No client may see lost,
+// TestRF03_RandomFaultsDoNotAffectClients injects a sequence of faults during writes. No client may see lost,
 // duplicated or inconsistent data, and no watcher may have to relist. WEIR_SEED reproduces a schedule, and
 // WEIR_FAULTS sets its length.
-func TestRF03_FaultsCostNoClientAnything(t *testing.T) {
+func TestRF03_RandomFaultsDoNotAffectClients(t *testing.T) {
 	seed := envUint(t, "WEIR_SEED", uint64(time.Now().UnixNano()))
 	ordinary, p := uint64(len(injections)), lightLoad
 	p.returnsHome = true

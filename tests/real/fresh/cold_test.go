@@ -65,8 +65,8 @@ func coldClientCount(t testing.TB) int {
 	return shortClientCount
 }
 
-// TestOV05_AColdStartIsNoHerd starts many clients against a weir that has no mirrors yet.
-func TestOV05_AColdStartIsNoHerd(t *testing.T) {
+// TestOV05_ColdStartCausesNoThunderingHerd starts many clients against a weir that has no mirrors yet.
+func TestOV05_ColdStartCausesNoThunderingHerd(t *testing.T) {
 	skipInPlainMode(t)
 	for name, topology := range topologies {
 		t.Run(name, func(t *testing.T) { coldStart(t, topology) })

@@ -61,9 +61,9 @@ type nodeWatch struct {
 	state   map[string]uint64
 }
 
-// TestKubeletsOfAFleetCostUpstreamProofsOnly opens the watches of many kubelets and kube-proxies while
+// TestKubeletWatchesSendOnlyProofsUpstream opens the watches of many kubelets and kube-proxies while
 // another resource is busy. They must sync in time, stay in sync, and be served by mirrors.
-func TestKubeletsOfAFleetCostUpstreamProofsOnly(t *testing.T) {
+func TestKubeletWatchesSendOnlyProofsUpstream(t *testing.T) {
 	skipInPlainMode(t)
 	if !modes.IsLong() {
 		t.Skip("what comes in time is for a machine that does nothing else: the long mode")

@@ -13,10 +13,10 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// TestDS04_NodesThatStoodStillAreAskedAgain freezes all shard nodes briefly during many consistent lists. The
+// TestDS04_FrozenNodesAreQueriedAgain freezes all shard nodes briefly during many consistent lists. The
 // proxies' proof requests are cancelled before the nodes see them. Mirrors must serve again once the nodes
 // resume.
-func TestDS04_NodesThatStoodStillAreAskedAgain(t *testing.T) {
+func TestDS04_FrozenNodesAreQueriedAgain(t *testing.T) {
 	skipInPlainMode(t)
 	const (
 		lists      = 60 // per proxy
@@ -53,9 +53,9 @@ func TestDS04_NodesThatStoodStillAreAskedAgain(t *testing.T) {
 	assertServedByMirror(t, weir, configMaps)
 }
 
-// TestThoseWhoLeaveCostOthersNothing cancels many consistent lists in flight, which also cancels weir's
+// TestCanceledRequestsDoNotAffectOthers cancels many consistent lists in flight, which also cancels weir's
 // requests to its shards and to upstream. Mirrors must keep serving afterwards.
-func TestThoseWhoLeaveCostOthersNothing(t *testing.T) {
+func TestCanceledRequestsDoNotAffectOthers(t *testing.T) {
 	skipInPlainMode(t)
 	const (
 		connections = 20

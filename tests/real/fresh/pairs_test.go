@@ -122,9 +122,9 @@ func (p *createDeleteTest) verify(t testing.TB, last uint64) {
 	}
 }
 
-// TestWR10_PairsBehindHeldStreamsAreTold checks that watches deliver create-delete pairs, which a proof by
+// TestWR10_CreateDeletePairsSurviveStalledFeeds checks that watches deliver create-delete pairs, which a proof by
 // comparison cannot detect.
-func TestWR10_PairsBehindHeldStreamsAreTold(t *testing.T) {
+func TestWR10_CreateDeletePairsSurviveStalledFeeds(t *testing.T) {
 	skipInPlainMode(t)
 	for _, k := range []resource{configMaps, gauges} {
 		for _, f := range deployments {

@@ -38,18 +38,18 @@ type ackedWrite struct {
 	at time.Time
 }
 
-// TestBW09_QuietKindsStayYoung leaves one resource idle while others are written. Its watches must stay open
+// TestBW09_IdleResourceBookmarksAdvance leaves one resource idle while others are written. Its watches must stay open
 // and receive recent bookmarks. After a compaction they must resume from those on new connections, without
 // reaching upstream.
-func TestBW09_QuietKindsStayYoung(t *testing.T) {
+func TestBW09_IdleResourceBookmarksAdvance(t *testing.T) {
 	skipInPlainMode(t)
 	t.Parallel()
 	checkIdleWatchesAdvance(t, nil)
 }
 
-// TestQuietKindsStayYoungWhateverIsBehindTheAddress repeats that test under each fault profile, which takes
+// TestIdleResourceBookmarksAdvanceUnderFaults repeats that test under each fault profile, which takes
 // minutes.
-func TestQuietKindsStayYoungWhateverIsBehindTheAddress(t *testing.T) {
+func TestIdleResourceBookmarksAdvanceUnderFaults(t *testing.T) {
 	skipInPlainMode(t)
 	if !modes.IsLong() {
 		t.Skip("in the long mode only")

@@ -167,9 +167,9 @@ func assertFeedsReadFromA(t testing.TB, since time.Time, kinds ...resource) {
 
 func newSeed() uint64 { return uint64(time.Now().UnixNano()) }
 
-// TestCS01_BW03_AnswersHoldWhatWasAcknowledged writes to one busy and two quiet resources while the feeds'
+// TestCS01_BW03_ReadsIncludeAcknowledgedWrites writes to one busy and two quiet resources while the feeds'
 // apiserver lags.
-func TestCS01_BW03_AnswersHoldWhatWasAcknowledged(t *testing.T) {
+func TestCS01_BW03_ReadsIncludeAcknowledgedWrites(t *testing.T) {
 	if !modes.IsLong() { // in long mode it would still be running when the quiet test cuts connections
 		t.Parallel()
 	}
@@ -198,9 +198,9 @@ func TestCS01_BW03_AnswersHoldWhatWasAcknowledged(t *testing.T) {
 	}
 }
 
-// TestCS01_AnswersAreFreshWhateverIsBehindTheAddress repeats that test with connections moving between
+// TestCS01_ReadsAreFreshBehindLoadBalancer repeats that test with connections moving between
 // instances, and with an instance that is frozen half of the time.
-func TestCS01_AnswersAreFreshWhateverIsBehindTheAddress(t *testing.T) {
+func TestCS01_ReadsAreFreshBehindLoadBalancer(t *testing.T) {
 	for name, w := range map[string]faultProfile{"balanced": balanced, "frozen": frozen} {
 		t.Run(name, func(t *testing.T) {
 			few := modes.Pick(20, 40)
@@ -221,9 +221,9 @@ func TestCS01_AnswersAreFreshWhateverIsBehindTheAddress(t *testing.T) {
 	}
 }
 
-// TestStaleAnswersAreNoticed checks that resourceVersion=0 reads do come back stale. Otherwise the other
+// TestStaleReadsAreDetected checks that resourceVersion=0 reads do come back stale. Otherwise the other
 // tests would prove nothing.
-func TestStaleAnswersAreNoticed(t *testing.T) {
+func TestStaleReadsAreDetected(t *testing.T) {
 	skipInPlainMode(t)
 	all := newSequentialWriters(t, newSeed(), configMaps)
 	plane.A.EtcdRelay.Delay(maxLag)

@@ -176,9 +176,9 @@ func (s hitRateCase) measure(t testing.TB, c *client.Client, objects *objectSet)
 	return nil
 }
 
-// TestCS03_MostAnswersCostUpstreamNothing counts in the audit logs how many client requests reached upstream.
+// TestCS03_MirrorsServeMostRequests counts in the audit logs how many client requests reached upstream.
 // No apiserver lags, and the quiet resource runs alongside a busy one.
-func TestCS03_MostAnswersCostUpstreamNothing(t *testing.T) {
+func TestCS03_MirrorsServeMostRequests(t *testing.T) {
 	skipInPlainMode(t)
 	quiet, busy := newObjectSet(t, configMaps), newObjectSet(t, gauges)
 	others := startBackgroundWriter(t, gauges)

@@ -13,9 +13,9 @@ import (
 	"weir.dev/tests/real/compare"
 )
 
-// TestAKindInAnEtcdOfItsOwn alternates between ServiceAccounts and ConfigMaps, which have a separate etcd
+// TestResourceInSeparateEtcd alternates between ServiceAccounts and ConfigMaps, which have a separate etcd
 // with independent revisions. Lists, pages and watches must match upstream's and include the latest write.
-func TestAKindInAnEtcdOfItsOwn(t *testing.T) {
+func TestResourceInSeparateEtcd(t *testing.T) {
 	t.Parallel()
 	p := newClientPair(t)
 	const namespace = "/api/v1/namespaces/apart/"

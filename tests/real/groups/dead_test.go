@@ -63,9 +63,9 @@ func getWithTimeout(t *testing.T, c *client.Client, path string) (client.Respons
 	return c.Send(ctx, client.Request{Path: path})
 }
 
-// TestRL09_ADeadGroupHoldsUpNobody registers an unresponsive aggregated API before weir starts. weir must
+// TestRL09_UnresponsiveAPIServiceBlocksNothing registers an unresponsive aggregated API before weir starts. weir must
 // start, serve the other groups normally, and return the same status as upstream for this one.
-func TestRL09_ADeadGroupHoldsUpNobody(t *testing.T) {
+func TestRL09_UnresponsiveAPIServiceBlocksNothing(t *testing.T) {
 	const group = "dead.weir.test"
 	plane, err := cluster.Start(t.Context(), cluster.Options{SingleAPIServer: true, Unseeded: true, NoWeir: true, Plain: modes.IsPlain()})
 	if err != nil {

@@ -163,9 +163,9 @@ func (p clientPair) startInformer(t *testing.T) (awaitSynced func()) {
 	}
 }
 
-// TestRL01_RL02_ACustomKindLives creates a CRD while weir runs, changes each mutable part, deletes it, and
+// TestRL01_RL02_CRDLifecycle creates a CRD while weir runs, changes each mutable part, deletes it, and
 // recreates it with another scope. Watches and an informer run throughout.
-func TestRL01_RL02_ACustomKindLives(t *testing.T) {
+func TestRL01_RL02_CRDLifecycle(t *testing.T) {
 	t.Parallel()
 	p := newClientPair(t)
 	asTables := clientPair{p.upstream.WithAccept(tables), p.weir.WithAccept(tables)}

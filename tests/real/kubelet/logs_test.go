@@ -59,9 +59,9 @@ func TestUG06_FollowedLogs(t *testing.T) {
 	}
 }
 
-// TestUG06_AReaderWhoLeavesIsGoneUpstream checks that a client's disconnect reaches the kubelet within a
+// TestUG06_ClientDisconnectReachesKubelet checks that a client's disconnect reaches the kubelet within a
 // second. It takes the best of a few attempts, to tolerate a busy machine.
-func TestUG06_AReaderWhoLeavesIsGoneUpstream(t *testing.T) {
+func TestUG06_ClientDisconnectReachesKubelet(t *testing.T) {
 	const limit, tries = time.Second, 3
 	for _, last := range []string{"half a line", "a line\n"} {
 		fastest := waitTimeout
@@ -103,9 +103,9 @@ func measureDisconnect(t *testing.T, last string) time.Duration {
 	return time.Since(since)
 }
 
-// TestUG06_OptionsOfLogsArriveAsTheyAre compares the kubelet's request and the response with and without
+// TestUG06_LogOptionsAreForwardedUnchanged compares the kubelet's request and the response with and without
 // weir.
-func TestUG06_OptionsOfLogsArriveAsTheyAre(t *testing.T) {
+func TestUG06_LogOptionsAreForwardedUnchanged(t *testing.T) {
 	name, path := createPod(t)
 	backend.Log(podNamespace, name).Write(strings.Repeat("all of this could be packed\n", 10_000))
 	weir, upstream := weirClient(t), upstreamClient(t)
@@ -134,9 +134,9 @@ func TestUG06_OptionsOfLogsArriveAsTheyAre(t *testing.T) {
 	}
 }
 
-// TestUG07_StalledReadersHoldUpNoWrite checks that creates and gets succeed while 100 log readers, each on
+// TestUG07_StalledReadersDoNotBlockWrites checks that creates and gets succeed while 100 log readers, each on
 // its own connection, have stopped reading.
-func TestUG07_StalledReadersHoldUpNoWrite(t *testing.T) {
+func TestUG07_StalledReadersDoNotBlockWrites(t *testing.T) {
 	const readers = 100
 	name, path := createPod(t)
 	log := backend.Log(podNamespace, name)

@@ -77,9 +77,9 @@ func TestUG03_ExecAttachAndPortForward(t *testing.T) {
 	}
 }
 
-// TestAU13_StreamsOfSomebodyWithACertificate runs exec and logs with a client certificate. Upstream's audit
+// TestAU13_ExecAndLogsWithClientCertificate runs exec and logs with a client certificate. Upstream's audit
 // log must name the certificate's user.
-func TestAU13_StreamsOfSomebodyWithACertificate(t *testing.T) {
+func TestAU13_ExecAndLogsWithClientCertificate(t *testing.T) {
 	for _, transport := range transports {
 		t.Run(transport.name, func(t *testing.T) {
 			user := "shown-for-" + transport.name
@@ -184,9 +184,9 @@ func TestUG07_LargeCopies(t *testing.T) {
 	}
 }
 
-// TestUG07_CopiesThatNobodyReads opens many exec sessions whose clients stop reading. weir must buffer little
+// TestUG07_StalledExecSessionsUseBoundedMemory opens many exec sessions whose clients stop reading. weir must buffer little
 // for each, other sessions must keep working, and the data must arrive intact once it is read.
-func TestUG07_CopiesThatNobodyReads(t *testing.T) {
+func TestUG07_StalledExecSessionsUseBoundedMemory(t *testing.T) {
 	const sessions, each = 20, 16 << 20
 	source := filepath.Join(t.TempDir(), "source")
 	sum := writeTestFile(t, source, each)
@@ -291,8 +291,8 @@ func digest(t *testing.T, path string) string {
 	return fmt.Sprintf("%x", hash.Sum(nil))
 }
 
-// TestAU03_ARefusedUpgradeIsAnAnswer runs exec on a nonexistent pod, and without permission.
-func TestAU03_ARefusedUpgradeIsAnAnswer(t *testing.T) {
+// TestAU03_RejectedUpgradeReturnsTheError runs exec on a nonexistent pod, and without permission.
+func TestAU03_RejectedUpgradeReturnsTheError(t *testing.T) {
 	k := kubectlWith(t, nil)
 	_, problems, err := k.run("", "exec", "absent", "--", "true")
 	if err == nil || !strings.Contains(problems, `pods "absent" not found`) {

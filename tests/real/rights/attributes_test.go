@@ -14,9 +14,9 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// TestAU05_UpstreamIsAskedAboutTheWholeRequest checks that weir's access reviews give the authorizer the same
+// TestAU05_AccessReviewsCarryAllAttributes checks that weir's access reviews give the authorizer the same
 // attributes, including selectors, as a direct request to upstream.
-func TestAU05_UpstreamIsAskedAboutTheWholeRequest(t *testing.T) {
+func TestAU05_AccessReviewsCarryAllAttributes(t *testing.T) {
 	t.Parallel()
 	if plane.Weir.Plain {
 		t.Skip("nobody is judged in an apiserver's place")
@@ -56,9 +56,9 @@ func reviewedAttributes(t *testing.T, name string) []string {
 	return found
 }
 
-// TestAU05_NodesReadByTheirSelectors checks that a kubelet can read only the pods bound to its node,
+// TestAU05_KubeletsReadOnlyTheirOwnPods checks that a kubelet can read only the pods bound to its node,
 // regardless of earlier requests and cached decisions.
-func TestAU05_NodesReadByTheirSelectors(t *testing.T) {
+func TestAU05_KubeletsReadOnlyTheirOwnPods(t *testing.T) {
 	t.Parallel()
 	weir, upstream := weirClient(t, "node"), upstreamClient(t, "node")
 	of := func(node string) string { return "&fieldSelector=spec.nodeName%3D" + node }

@@ -15,9 +15,9 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// TestAU02_ConnectionRemovesNobodysIdentity lists identity headers in Connection. They must not be stripped
+// TestAU02_ConnectionHeaderCannotStripIdentity lists identity headers in Connection. They must not be stripped
 // as hop-by-hop headers, or a gateway that forwards Connection could be authenticated in place of its client.
-func TestAU02_ConnectionRemovesNobodysIdentity(t *testing.T) {
+func TestAU02_ConnectionHeaderCannotStripIdentity(t *testing.T) {
 	t.Parallel()
 	for _, header := range []string{
 		"Authorization: Bearer " + cluster.ReaderToken + "\r\nConnection: keep-alive, Authorization\r\n",

@@ -28,9 +28,9 @@ const (
 	tokenCacheTTL = 10 * time.Second
 )
 
-// TestAU08_TokensThatWereTakenBackAreRefused keeps using a token while its service account, or the Secret it
+// TestAU08_RevokedTokensAreRejected keeps using a token while its service account, or the Secret it
 // is bound to, is deleted.
-func TestAU08_TokensThatWereTakenBackAreRefused(t *testing.T) {
+func TestAU08_RevokedTokensAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, variant := range []string{"account", "secret"} {
 		t.Run(variant, func(t *testing.T) {
@@ -92,10 +92,10 @@ func boundToken(t *testing.T, account string) (path, token string) {
 	return secrets + "/" + secret.Metadata.Name, requestToken(t, account, &secret)
 }
 
-// TestAU10_OwnTokenIsReadAgain rotates weir's token file, revokes the old token and cuts all connections.
+// TestAU10_OwnTokenFileIsReloaded rotates weir's token file, revokes the old token and cuts all connections.
 // weir must continue with the new token, without relisting or disrupting its watchers. The test runs
 // serially, because it cuts other tests' connections too.
-func TestAU10_OwnTokenIsReadAgain(t *testing.T) {
+func TestAU10_OwnTokenFileIsReloaded(t *testing.T) {
 	if plane.Weir.Plain {
 		t.Skip("an apiserver has no token of its own")
 	}

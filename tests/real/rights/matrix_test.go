@@ -18,9 +18,9 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-// TestAU12_EveryCallerGetsWhatUpstreamGives sends every request as every caller to weir and upstream. The
+// TestAU12_ResponsesMatchUpstreamForEveryCaller sends every request as every caller to weir and upstream. The
 // responses must match, and allowed reads of mirrored resources must come from a mirror.
-func TestAU12_EveryCallerGetsWhatUpstreamGives(t *testing.T) {
+func TestAU12_ResponsesMatchUpstreamForEveryCaller(t *testing.T) {
 	t.Parallel()
 	all := callers(t)
 	var grants []grant

@@ -29,10 +29,10 @@ var mirroredByRole = []string{"configmaps", "nodes", "deployments.apps", "gauges
 // clusterIdentityPermission is the only optional permission. Without it weir works but cannot detect a replaced cluster.
 var clusterIdentityPermission = roles.Permission{Verb: "get", Resource: "namespaces", Name: "kube-system"}
 
-// TestRolesThatWeirPrintsAreEnoughAndNotTooMuch starts weir with exactly the permissions that `weir rbac`
+// TestGeneratedRolesAreSufficientAndMinimal starts weir with exactly the permissions that `weir rbac`
 // prints, and then without each one in turn. weir must then be denied a request, and fail to become or stay
 // ready. The test runs serially, because it removes all users' default access to discovery.
-func TestRolesThatWeirPrintsAreEnoughAndNotTooMuch(t *testing.T) {
+func TestGeneratedRolesAreSufficientAndMinimal(t *testing.T) {
 	if plane.Weir.Plain {
 		t.Skip("an apiserver needs no roles")
 	}

@@ -14,9 +14,9 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// TestAU07_WatchesEndWithTheRightsOfTheirReaders revokes a watcher's permission or token. Its watch must end
+// TestAU07_WatchesEndWhenAccessIsRevoked revokes a watcher's permission or token. Its watch must end
 // cleanly while another user's continues.
-func TestAU07_WatchesEndWithTheRightsOfTheirReaders(t *testing.T) {
+func TestAU07_WatchesEndWhenAccessIsRevoked(t *testing.T) {
 	t.Parallel()
 	if plane.Weir.Plain {
 		t.Skip("upstream never looks again")

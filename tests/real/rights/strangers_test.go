@@ -14,10 +14,10 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// TestPF01_CredentialsThatNobodyKnowsCostOthersNothing sends a new invalid token with each request, so weir
+// TestPF01_InvalidTokensDoNotAffectOthers sends a new invalid token with each request, so weir
 // cannot recognize it before upstream closes a connection because of it. Valid clients read and write
 // meanwhile. The test runs serially.
-func TestPF01_CredentialsThatNobodyKnowsCostOthersNothing(t *testing.T) {
+func TestPF01_InvalidTokensDoNotAffectOthers(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	const path = "/api/v1/namespaces/lock/pods/pump"

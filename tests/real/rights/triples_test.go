@@ -15,9 +15,9 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// TestAU05_RandomRightsAndRequestsAgreeWithUpstream sends random requests as callers with random permissions.
+// TestAU05_RandomPermissionsAndRequestsMatchUpstream sends random requests as callers with random permissions.
 // All permissions are created before the first request, so no cached decision can be stale.
-func TestAU05_RandomRightsAndRequestsAgreeWithUpstream(t *testing.T) {
+func TestAU05_RandomPermissionsAndRequestsMatchUpstream(t *testing.T) {
 	t.Parallel()
 	t.Logf("WEIR_SEED=%d", seed())
 	all := make([]caller, randomCallers())

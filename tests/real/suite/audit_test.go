@@ -19,9 +19,9 @@ import (
 // perRequestFields are the audit event fields that are unique to each request.
 var perRequestFields = []string{"auditID", "requestReceivedTimestamp", "stageTimestamp"}
 
-// TestAuditEventsOfAMirrorAreThoseOfUpstream sends the same requests to weir, which serves them from a
+// TestMirrorAuditEventsMatchUpstream sends the same requests to weir, which serves them from a
 // mirror, and to an apiserver, and compares their audit events.
-func TestAuditEventsOfAMirrorAreThoseOfUpstream(t *testing.T) {
+func TestMirrorAuditEventsMatchUpstream(t *testing.T) {
 	t.Parallel()
 	if plane.Weir.Audit == "" {
 		t.Skip("weir has no audit log here")

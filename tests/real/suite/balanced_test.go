@@ -11,9 +11,9 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// TestPG06_PagesOfProxiesThatRestart paginates during writes as if through a load balancer: one page from
+// TestPG06_PaginationSurvivesProxyRestarts paginates during writes as if through a load balancer: one page from
 // each proxy, and the rest after a rolling restart of both.
-func TestPG06_PagesOfProxiesThatRestart(t *testing.T) {
+func TestPG06_PaginationSurvivesProxyRestarts(t *testing.T) {
 	if plane.Weir.Fleet == nil {
 		t.Skip("one process has nobody to go on for it")
 	}

@@ -77,9 +77,9 @@ var clientCertificates = map[string]cluster.ClientCertificate{
 	"of a reader": {Name: "reader", Groups: []string{"readers"}},
 }
 
-// TestAU13_CertificatesMakeTheSameUsersAsAtUpstream compares each certificate's authenticated user and
+// TestAU13_CertificateUsersMatchUpstream compares each certificate's authenticated user and
 // responses with upstream's: without a token, with a valid one, and with an invalid one.
-func TestAU13_CertificatesMakeTheSameUsersAsAtUpstream(t *testing.T) {
+func TestAU13_CertificateUsersMatchUpstream(t *testing.T) {
 	t.Parallel()
 	ns := createNamespace(t)
 	for name, cert := range clientCertificates {
@@ -105,9 +105,9 @@ func TestAU13_CertificatesMakeTheSameUsersAsAtUpstream(t *testing.T) {
 	}
 }
 
-// TestAU13_MirrorsAnswerCallersWithCertificates checks that a certificate user can list and watch from a
+// TestAU13_MirrorsServeCertificateUsers checks that a certificate user can list and watch from a
 // mirror, and that its writes reach upstream under its own name.
-func TestAU13_MirrorsAnswerCallersWithCertificates(t *testing.T) {
+func TestAU13_MirrorsServeCertificateUsers(t *testing.T) {
 	t.Parallel()
 	ns := createNamespace(t)
 	admin := clientsWithCertificate(t, clientCertificates["admin"], "")
@@ -139,9 +139,9 @@ func TestAU13_MirrorsAnswerCallersWithCertificates(t *testing.T) {
 	}
 }
 
-// TestAU02_ACertificateSaysAllOfItsHolder checks that a client's own X-Remote-* headers are ignored when weir
+// TestAU02_CertificateUserCannotSetRemoteHeaders checks that a client's own X-Remote-* headers are ignored when weir
 // forwards its request as a front proxy.
-func TestAU02_ACertificateSaysAllOfItsHolder(t *testing.T) {
+func TestAU02_CertificateUserCannotSetRemoteHeaders(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"developer", "as a proxy"} {
 		callers := clientsWithCertificate(t, clientCertificates[name], "")

@@ -39,9 +39,9 @@ func defaultRESTConfig(t testing.TB) *rest.Config {
 	}
 }
 
-// TestBW03_InformersAsShipped runs client-go's typed, dynamic and metadata informers with their defaults
+// TestBW03_DefaultInformers runs client-go's typed, dynamic and metadata informers with their defaults
 // (consistent initial read, protobuf where preferred). They must keep up, whichever source serves them.
-func TestBW03_InformersAsShipped(t *testing.T) {
+func TestBW03_DefaultInformers(t *testing.T) {
 	t.Parallel()
 	config := defaultRESTConfig(t)
 	ns := createNamespace(t)

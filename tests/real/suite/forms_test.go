@@ -96,9 +96,9 @@ func mirrorClientFor(t testing.TB, f encoding, collection string) *client.Client
 	return mirrorClient(t, cluster.AdminToken)
 }
 
-// TestNG06_ListsInOtherFormsEqualUpstreamByteForByte compares full and paginated lists with upstream's at the
+// TestNG06_ListsMatchUpstreamInOtherEncodings compares full and paginated lists with upstream's at the
 // same revision.
-func TestNG06_ListsInOtherFormsEqualUpstreamByteForByte(t *testing.T) {
+func TestNG06_ListsMatchUpstreamInOtherEncodings(t *testing.T) {
 	t.Parallel()
 	ns := createNamespace(t)
 	populate(t, configMaps, ns, 150)
@@ -138,8 +138,8 @@ func compareLists(t *testing.T, f encoding, path string) {
 	}
 }
 
-// TestNG06_ObjectsInOtherFormsEqualUpstream gets single objects with resourceVersion=0.
-func TestNG06_ObjectsInOtherFormsEqualUpstream(t *testing.T) {
+// TestNG06_GetsMatchUpstreamInOtherEncodings gets single objects with resourceVersion=0.
+func TestNG06_GetsMatchUpstreamInOtherEncodings(t *testing.T) {
 	t.Parallel()
 	upstream := upstreamClient(t, cluster.AdminToken)
 	for _, f := range encodings {
@@ -264,9 +264,9 @@ func compareWatches(t *testing.T, f encoding, k resource) {
 	}
 }
 
-// TestNG03_ErrorsOfProtobufWatchesAreFrames resumes from a revision beyond upstream's, as after an etcd
+// TestNG03_ProtobufWatchErrorsAreFramed resumes from a revision beyond upstream's, as after an etcd
 // restore, which weir rejects itself. It also sends malformed list options.
-func TestNG03_ErrorsOfProtobufWatchesAreFrames(t *testing.T) {
+func TestNG03_ProtobufWatchErrorsAreFramed(t *testing.T) {
 	t.Parallel()
 	if plane.Weir.Plain {
 		t.Skip("upstream keeps such a watch open")

@@ -124,8 +124,8 @@ func watchGzipLines(t testing.TB, c *client.Client, path string) *bufio.Reader {
 	return bufio.NewReader(members)
 }
 
-// TestNG09_StreamedListsAreChainsOfMembers reads a streaming list with gzip, as client-go does by default.
-func TestNG09_StreamedListsAreChainsOfMembers(t *testing.T) {
+// TestNG09_WatchListsUseMultiMemberGzip reads a streaming list with gzip, as client-go does by default.
+func TestNG09_WatchListsUseMultiMemberGzip(t *testing.T) {
 	t.Parallel()
 	ns := createNamespace(t)
 	last := createLargeConfigMaps(t, ns, 60, 8_000)

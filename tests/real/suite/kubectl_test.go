@@ -73,8 +73,8 @@ func (k kubectl) follow(args ...string) *bufio.Reader {
 	return bufio.NewReader(out)
 }
 
-// TestKubectlReadsTheSameThroughWeir compares kubectl's output through weir with its output against upstream.
-func TestKubectlReadsTheSameThroughWeir(t *testing.T) {
+// TestKubectlOutputMatchesUpstream compares kubectl's output through weir with its output against upstream.
+func TestKubectlOutputMatchesUpstream(t *testing.T) {
 	t.Parallel()
 	weir, upstream := kubectlFor(t, endpoint(t)), kubectlFor(t, plane.B.Direct())
 	for _, args := range []string{

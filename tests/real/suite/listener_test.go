@@ -29,9 +29,9 @@ func servedCertificateSerial(t *testing.T, at client.Endpoint) string {
 	return connection.ConnectionState().PeerCertificates[0].SerialNumber.String()
 }
 
-// TestANewCertificateIsForNewConnectionsAndOpenWatchesGoOn replaces the serving certificate files during a
+// TestServingCertificateRotationKeepsWatchesOpen replaces the serving certificate files during a
 // watch: first with a mismatched key, then with a valid pair.
-func TestANewCertificateIsForNewConnectionsAndOpenWatchesGoOn(t *testing.T) {
+func TestServingCertificateRotationKeepsWatchesOpen(t *testing.T) {
 	t.Parallel()
 	if plane.Weir.Plain {
 		t.Skip("an apiserver's own certificates are not ours to replace")

@@ -74,8 +74,8 @@ func TestEN01_ListsEqualUpstreamByteForByte(t *testing.T) {
 	}
 }
 
-// TestPG04_LimitWithResourceVersionZeroGivesTheWholeList also covers NotOlderThan lists.
-func TestPG04_LimitWithResourceVersionZeroGivesTheWholeList(t *testing.T) {
+// TestPG04_LimitIsIgnoredAtResourceVersionZero also covers NotOlderThan lists.
+func TestPG04_LimitIsIgnoredAtResourceVersionZero(t *testing.T) {
 	t.Parallel()
 	for _, path := range collections {
 		t.Run(path, func(t *testing.T) {
@@ -99,8 +99,8 @@ func TestPG04_LimitWithResourceVersionZeroGivesTheWholeList(t *testing.T) {
 	}
 }
 
-// TestListsFollowWritesAndNeverGoBack lists repeatedly from concurrent readers during writes.
-func TestListsFollowWritesAndNeverGoBack(t *testing.T) {
+// TestListsFollowWritesMonotonically lists repeatedly from concurrent readers during writes.
+func TestListsFollowWritesMonotonically(t *testing.T) {
 	t.Parallel()
 	const readers, rounds = 4, 25
 	for _, k := range testResources {

@@ -16,9 +16,9 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// TestPF04_WritesReachUpstreamAsTheyAre sends each type of write through weir and compares the response with
+// TestPF04_WritesAreForwardedUnchanged sends each type of write through weir and compares the response with
 // the object that upstream stored.
-func TestPF04_WritesReachUpstreamAsTheyAre(t *testing.T) {
+func TestPF04_WritesAreForwardedUnchanged(t *testing.T) {
 	t.Parallel()
 	ns := createNamespace(t)
 	weir, upstream := weirClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
@@ -63,9 +63,9 @@ func TestPF04_WritesReachUpstreamAsTheyAre(t *testing.T) {
 	assertSameResponse(t, "HEAD", weir.Must(t, head), upstream.Must(t, head))
 }
 
-// TestPF04_BodiesThatAreTooLargeAreUpstreamsToRefuse sends one body above upstream's 3 MiB limit and one just
+// TestPF04_UpstreamRejectsOversizedBodies sends one body above upstream's 3 MiB limit and one just
 // below the ConfigMap size limit.
-func TestPF04_BodiesThatAreTooLargeAreUpstreamsToRefuse(t *testing.T) {
+func TestPF04_UpstreamRejectsOversizedBodies(t *testing.T) {
 	t.Parallel()
 	ns := createNamespace(t)
 	weir, upstream := weirClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
@@ -114,8 +114,8 @@ var passthroughPaths = []string{
 	"/apis/metering.weir.test/v1/namespaces/lock/gauges/absent", "/api/v1/namespaces/lock/services/http:pump:80/proxy/a%2Fb?x=1&x=2&limit=5",
 }
 
-// TestPF05_PassedAnswersAreUpstreams compares responses that never come from a mirror.
-func TestPF05_PassedAnswersAreUpstreams(t *testing.T) {
+// TestPF05_PassthroughResponsesMatchUpstream compares responses that never come from a mirror.
+func TestPF05_PassthroughResponsesMatchUpstream(t *testing.T) {
 	t.Parallel()
 	for _, path := range passthroughPaths {
 		t.Run(path, func(t *testing.T) {
@@ -163,9 +163,9 @@ var forbidden = []string{
 	"/api/v1/namespaces/x/../lock/secrets?resourceVersion=0", "/api/v1//namespaces/lock/secrets?resourceVersion=0", "/api/v1/namespaces/lock/secrets/?resourceVersion=0",
 }
 
-// TestAU12_NoRightNoData sends unauthorized and unauthenticated requests, with canonical and non-canonical
+// TestAU12_UnauthorizedRequestsGetNoData sends unauthorized and unauthenticated requests, with canonical and non-canonical
 // paths.
-func TestAU12_NoRightNoData(t *testing.T) {
+func TestAU12_UnauthorizedRequestsGetNoData(t *testing.T) {
 	upstream, mirror := upstreamClient(t, cluster.BobToken), weirClient(t, cluster.BobToken)
 	for _, path := range forbidden {
 		request := client.Request{Path: path}
@@ -188,9 +188,9 @@ func TestAU12_NoRightNoData(t *testing.T) {
 	}
 }
 
-// TestReaderReadsTheMirrorAsHimself checks that an authorized user is served from the mirror, after an access
+// TestAuthorizedUserIsServedFromMirror checks that an authorized user is served from the mirror, after an access
 // review under that user's own name.
-func TestReaderReadsTheMirrorAsHimself(t *testing.T) {
+func TestAuthorizedUserIsServedFromMirror(t *testing.T) {
 	t.Parallel()
 	since := time.Now()
 	weir := mirrorClient(t, cluster.ReaderToken)
@@ -227,8 +227,8 @@ func TestAU01_AU02_IdentityHeadersChangeNothing(t *testing.T) {
 	}
 }
 
-// TestCS03_ListWithoutRevisionIsFresh checks that consistent lists and gets observe the preceding write.
-func TestCS03_ListWithoutRevisionIsFresh(t *testing.T) {
+// TestCS03_ConsistentListObservesPrecedingWrite checks that consistent lists and gets observe the preceding write.
+func TestCS03_ConsistentListObservesPrecedingWrite(t *testing.T) {
 	t.Parallel()
 	for _, k := range testResources {
 		ns := createNamespace(t)
@@ -250,8 +250,8 @@ func TestCS03_ListWithoutRevisionIsFresh(t *testing.T) {
 	}
 }
 
-// TestRL04_NewKindIsServedAtOnce creates a CRD while weir is running.
-func TestRL04_NewKindIsServedAtOnce(t *testing.T) {
+// TestRL04_NewCRDIsServedImmediately creates a CRD while weir is running.
+func TestRL04_NewCRDIsServedImmediately(t *testing.T) {
 	t.Parallel()
 	weir, upstream := weirClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
 	definition := map[string]any{

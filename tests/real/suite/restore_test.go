@@ -32,9 +32,9 @@ type restoreFixture struct {
 	upstream *client.Client
 }
 
-// TestCS05_RestoredBackupEndsTheOldHistory restores etcd from a backup. weir must end every watch with 410
+// TestCS05_EtcdRestoreExpiresOldRevisions restores etcd from a backup. weir must end every watch with 410
 // and serve only the new history, even after that passes the old one's revisions.
-func TestCS05_RestoredBackupEndsTheOldHistory(t *testing.T) {
+func TestCS05_EtcdRestoreExpiresOldRevisions(t *testing.T) {
 	plain := modes.IsPlain()
 	own, err := cluster.Start(t.Context(), cluster.Options{
 		Mirrors: []string{"configmaps", "gauges.metering.weir.test"}, Topology: cluster.TopologyFromEnv(), Plain: plain, Backup: true,

@@ -60,8 +60,8 @@ func TestSE05_NamespacesWithACommonPrefix(t *testing.T) {
 	}
 }
 
-// TestSE10_NamespacesAreObjectsToo gets and watches a Namespace object by name.
-func TestSE10_NamespacesAreObjectsToo(t *testing.T) {
+// TestSE10_GetAndWatchNamespaceByName gets and watches a Namespace object by name.
+func TestSE10_GetAndWatchNamespaceByName(t *testing.T) {
 	t.Parallel()
 	weir, upstream := mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
 	for _, query := range []string{"?resourceVersion=0", "?resourceVersion=1"} {
@@ -77,8 +77,8 @@ func TestSE10_NamespacesAreObjectsToo(t *testing.T) {
 	}
 }
 
-// TestEN04_NumbersStayAsTheyAre stores numbers in a custom resource that a float64 cannot represent.
-func TestEN04_NumbersStayAsTheyAre(t *testing.T) {
+// TestEN04_NumberPrecisionIsPreserved stores numbers in a custom resource that a float64 cannot represent.
+func TestEN04_NumberPrecisionIsPreserved(t *testing.T) {
 	t.Parallel()
 	weir, upstream := mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
 	const path = "/apis/metering.weir.test/v1/depots"
@@ -109,8 +109,8 @@ func TestPG12_CraftedTokenReadsNothingElse(t *testing.T) {
 	}
 }
 
-// TestRL06_KindsThatCannotBeWatched compares the errors for resources that do not support list or watch.
-func TestRL06_KindsThatCannotBeWatched(t *testing.T) {
+// TestRL06_UnwatchableResources compares the errors for resources that do not support list or watch.
+func TestRL06_UnwatchableResources(t *testing.T) {
 	t.Parallel()
 	weir, upstream := weirClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
 	for _, path := range []string{
@@ -122,8 +122,8 @@ func TestRL06_KindsThatCannotBeWatched(t *testing.T) {
 	}
 }
 
-// TestRL08_DiscoveryKeepsItsTags checks that discovery and OpenAPI requests with a matching ETag return 304.
-func TestRL08_DiscoveryKeepsItsTags(t *testing.T) {
+// TestRL08_DiscoveryHonorsETags checks that discovery and OpenAPI requests with a matching ETag return 304.
+func TestRL08_DiscoveryHonorsETags(t *testing.T) {
 	t.Parallel()
 	const aggregated = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
 	weir := weirClient(t, cluster.AdminToken)
@@ -159,8 +159,8 @@ func TestSH07_NamespaceRangesOfClusterScopedObjects(t *testing.T) {
 	}
 }
 
-// TestSH10_SpellingsOfTheSelectorInTheQuery sends equivalent spellings of one shard selector.
-func TestSH10_SpellingsOfTheSelectorInTheQuery(t *testing.T) {
+// TestSH10_EquivalentShardSelectorSpellings sends equivalent spellings of one shard selector.
+func TestSH10_EquivalentShardSelectorSpellings(t *testing.T) {
 	t.Parallel()
 	weir, reference := mirrorClient(t, cluster.AdminToken), gatedClient(t)
 	rv := parseList(t, getMirrored(t, weir, configMaps.collectionPath("lock")+"?resourceVersion=0").Body).RV()

@@ -181,9 +181,9 @@ func TestSH01_ShardedPages(t *testing.T) {
 	}
 }
 
-// TestSH03_BrokenShardSelectorIsABadRequest covers an intended difference: upstream with the feature returns
+// TestSH03_InvalidShardSelectorIsABadRequest covers an intended difference: upstream with the feature returns
 // 500.
-func TestSH03_BrokenShardSelectorIsABadRequest(t *testing.T) {
+func TestSH03_InvalidShardSelectorIsABadRequest(t *testing.T) {
 	t.Parallel()
 	want := http.StatusBadRequest
 	if plane.Weir.Plain {

@@ -14,11 +14,11 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// TestPF01_StrangersCostOthersNothing sends unauthenticated requests while other clients read and write.
+// TestPF01_UnauthenticatedClientsDoNotAffectOthers sends unauthenticated requests while other clients read and write.
 // After responding to an unauthenticated client, upstream sends GOAWAY on a connection that may have other
 // requests in flight. The unprocessed ones must be retried, and none may execute twice. Like all tests with
 // unauthenticated clients it runs serially, because a bug here would fail other tests too.
-func TestPF01_StrangersCostOthersNothing(t *testing.T) {
+func TestPF01_UnauthenticatedClientsDoNotAffectOthers(t *testing.T) {
 	const writes, limit = 150, 20 * time.Second
 	ns := createNamespace(t)
 	upstream := upstreamClient(t, cluster.AdminToken)

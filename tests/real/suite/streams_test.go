@@ -99,8 +99,8 @@ func compareFrames(t testing.TB, query string, got, want []frame) {
 	}
 }
 
-// TestBW01_InitialEventsAsUpstream covers the combinations of resourceVersion and sendInitialEvents.
-func TestBW01_InitialEventsAsUpstream(t *testing.T) {
+// TestBW01_InitialEventsMatchUpstream covers the combinations of resourceVersion and sendInitialEvents.
+func TestBW01_InitialEventsMatchUpstream(t *testing.T) {
 	t.Parallel()
 	for _, k := range testResources {
 		weir := mirrorClient(t, cluster.AdminToken)
@@ -126,8 +126,8 @@ func TestBW01_InitialEventsAsUpstream(t *testing.T) {
 	}
 }
 
-// TestSE06_OldWatchPaths uses the deprecated /watch/ paths.
-func TestSE06_OldWatchPaths(t *testing.T) {
+// TestSE06_DeprecatedWatchPaths uses the deprecated /watch/ paths.
+func TestSE06_DeprecatedWatchPaths(t *testing.T) {
 	t.Parallel()
 	for _, path := range []string{
 		"/api/v1/watch/namespaces/lock/pods?resourceVersion=0&timeoutSeconds=1",
@@ -146,9 +146,9 @@ func TestSE06_OldWatchPaths(t *testing.T) {
 	}
 }
 
-// TestSE08_WatchObeysTheSelectorOfTheList compares the initial events for the paths in collections. It runs
+// TestSE08_WatchAppliesListSelectors compares the initial events for the paths in collections. It runs
 // alone, because a watch over all namespaces would show another test's writes.
-func TestSE08_WatchObeysTheSelectorOfTheList(t *testing.T) {
+func TestSE08_WatchAppliesListSelectors(t *testing.T) {
 	const named = "fieldSelector=metadata.name"
 	for _, path := range collections {
 		if path == "/api/v1/configmaps?" || path == "/apis/metering.weir.test/v1/gauges?" || bytes.Contains([]byte(path), []byte(named)) {
@@ -178,8 +178,8 @@ var badQueries = []string{
 	"watch=1&limit=x", "watch=1&labelSelector=%3D", "timeout=abc&resourceVersion=0",
 }
 
-// TestBadRequestsAreRefusedAsUpstreamDoes compares the complete error responses.
-func TestBadRequestsAreRefusedAsUpstreamDoes(t *testing.T) {
+// TestValidationErrorsMatchUpstream compares the complete error responses.
+func TestValidationErrorsMatchUpstream(t *testing.T) {
 	t.Parallel()
 	weir, upstream := weirClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
 	for _, path := range []string{configMaps.collectionPath("lock"), gauges.collectionPath("lock"), "/api/v1/nodes", "/api/v1/pods"} {

@@ -93,9 +93,9 @@ func feedFromA(t testing.TB, all []*trackedWatch) {
 	plane.B.Relay.Refuse(false)
 }
 
-// TestRF03_RestartOfOneApiserverCausesNoList restarts the instance that all feeds read from. The other
+// TestRF03_APIServerRestartCausesNoRelist restarts the instance that all feeds read from. The other
 // instance still has the watch history.
-func TestRF03_RestartOfOneApiserverCausesNoList(t *testing.T) {
+func TestRF03_APIServerRestartCausesNoRelist(t *testing.T) {
 	all := startTrackedWatches(t)
 	feedFromA(t, all)
 	since := time.Now()
@@ -112,9 +112,9 @@ func TestRF03_RestartOfOneApiserverCausesNoList(t *testing.T) {
 	}
 }
 
-// TestCL04_CutConnectionsCostNoClientAnything repeatedly cuts all of weir's upstream connections during
+// TestCL04_UpstreamDisconnectsDoNotAffectClients repeatedly cuts all of weir's upstream connections during
 // writes.
-func TestCL04_CutConnectionsCostNoClientAnything(t *testing.T) {
+func TestCL04_UpstreamDisconnectsDoNotAffectClients(t *testing.T) {
 	all := startTrackedWatches(t)
 	const rounds = 6
 	var last []uint64
@@ -127,8 +127,8 @@ func TestCL04_CutConnectionsCostNoClientAnything(t *testing.T) {
 	verifyAll(t, all, last, time.Minute)
 }
 
-// TestRF07_ChangesDuringAnOutageAreTold writes while weir can reach neither apiserver.
-func TestRF07_ChangesDuringAnOutageAreTold(t *testing.T) {
+// TestRF07_ChangesDuringAnOutageAreDelivered writes while weir can reach neither apiserver.
+func TestRF07_ChangesDuringAnOutageAreDelivered(t *testing.T) {
 	all := startTrackedWatches(t)
 	upstream := upstreamClient(t, cluster.AdminToken)
 	touch(t, all, 3)
@@ -148,9 +148,9 @@ func TestRF07_ChangesDuringAnOutageAreTold(t *testing.T) {
 	verifyAll(t, all, last, time.Minute)
 }
 
-// TestCS07_RevisionAheadOfWeirIsWaitedFor delays weir's upstream traffic and requests a revision it has not
+// TestCS07_RequestWaitsForFutureRevision delays weir's upstream traffic and requests a revision it has not
 // seen yet.
-func TestCS07_RevisionAheadOfWeirIsWaitedFor(t *testing.T) {
+func TestCS07_RequestWaitsForFutureRevision(t *testing.T) {
 	const lag = 700 * time.Millisecond
 	upstream := upstreamClient(t, cluster.AdminToken)
 	for _, k := range testResources {
@@ -180,9 +180,9 @@ func TestCS07_RevisionAheadOfWeirIsWaitedFor(t *testing.T) {
 	}
 }
 
-// TestCT04_SilentApiserverIsLeft freezes the instance that all feeds read from, so connections stay open but
+// TestCT04_FeedsFailOverFromHungAPIServer freezes the instance that all feeds read from, so connections stay open but
 // idle. The bound allows for a client that pings after 30 s of silence and waits 15 s for the reply.
-func TestCT04_SilentApiserverIsLeft(t *testing.T) {
+func TestCT04_FeedsFailOverFromHungAPIServer(t *testing.T) {
 	if !modes.IsLong() {
 		t.Skip("takes a minute; WEIR_LONG=1 runs it")
 	}
@@ -200,10 +200,10 @@ func TestCT04_SilentApiserverIsLeft(t *testing.T) {
 	verifyAll(t, all, touch(t, all, 5), time.Minute)
 }
 
-// TestCT04_ASilentApiserverMakesNoAnswerWrong freezes the instance that all feeds read from. The mirror must
+// TestCT04_HungAPIServerCausesNoWrongResponse freezes the instance that all feeds read from. The mirror must
 // keep serving resourceVersion=0, consistent lists from any source must include the latest writes, and
 // watches must continue once the instance resumes.
-func TestCT04_ASilentApiserverMakesNoAnswerWrong(t *testing.T) {
+func TestCT04_HungAPIServerCausesNoWrongResponse(t *testing.T) {
 	all := startTrackedWatches(t)
 	feedFromA(t, all)
 	if err := plane.A.Process().Stop(); err != nil {

@@ -114,8 +114,8 @@ func TestSE02_SelectorTransitions(t *testing.T) {
 	}
 }
 
-// TestSE01_DeletionsCarryTheRevisionOfTheDeletion resumes from a DELETED event's revision.
-func TestSE01_DeletionsCarryTheRevisionOfTheDeletion(t *testing.T) {
+// TestSE01_DeletedEventsCarryTheDeletionRevision resumes from a DELETED event's revision.
+func TestSE01_DeletedEventsCarryTheDeletionRevision(t *testing.T) {
 	t.Parallel()
 	recorder, ns, last := recordHistory(t, configMaps)
 	weir := mirrorClient(t, cluster.AdminToken)
@@ -131,8 +131,8 @@ func TestSE01_DeletionsCarryTheRevisionOfTheDeletion(t *testing.T) {
 	}
 }
 
-// TestWR13_RecreatedObjectIsAnotherObject repeatedly deletes and recreates one name during a watch.
-func TestWR13_RecreatedObjectIsAnotherObject(t *testing.T) {
+// TestWR13_RecreatedObjectIsDistinct repeatedly deletes and recreates one name during a watch.
+func TestWR13_RecreatedObjectIsDistinct(t *testing.T) {
 	t.Parallel()
 	const rounds = 40
 	for _, k := range testResources {
@@ -181,8 +181,8 @@ func TestWR07_TooOldRevisionIsExpiredInTheStream(t *testing.T) {
 	}
 }
 
-// TestCT02_WatchEndsWhenItsTimeIsUp measures timeoutSeconds.
-func TestCT02_WatchEndsWhenItsTimeIsUp(t *testing.T) {
+// TestCT02_WatchHonorsTimeoutSeconds measures timeoutSeconds.
+func TestCT02_WatchHonorsTimeoutSeconds(t *testing.T) {
 	t.Parallel()
 	weir := mirrorClient(t, cluster.AdminToken)
 	rv := parseList(t, getMirrored(t, weir, configMaps.collectionPath("dry")+"?resourceVersion=0").Body).RV()
@@ -197,9 +197,9 @@ func TestCT02_WatchEndsWhenItsTimeIsUp(t *testing.T) {
 	}
 }
 
-// TestBW08_BW09_BookmarksComeBeforeTheEnd advances the revision with a write in another namespace, and
+// TestBW08_BW09_BookmarkPrecedesWatchTimeout advances the revision with a write in another namespace, and
 // expects a bookmark before the watch times out.
-func TestBW08_BW09_BookmarksComeBeforeTheEnd(t *testing.T) {
+func TestBW08_BW09_BookmarkPrecedesWatchTimeout(t *testing.T) {
 	t.Parallel()
 	for _, k := range testResources {
 		t.Run(k.plural, func(t *testing.T) {

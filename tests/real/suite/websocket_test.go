@@ -111,8 +111,8 @@ func TestUG01_WatchesOverWebSocket(t *testing.T) {
 	}
 }
 
-// TestUG01_ErrorsOfWatchesOverWebSocket sends requests that are rejected before the upgrade.
-func TestUG01_ErrorsOfWatchesOverWebSocket(t *testing.T) {
+// TestUG01_WebSocketWatchErrors sends requests that are rejected before the upgrade.
+func TestUG01_WebSocketWatchErrors(t *testing.T) {
 	t.Parallel()
 	path := configMaps.collectionPath("lock") + "?watch=1&resourceVersion=0"
 	unauthenticated, noOrigin := browserHeaders(), browserHeaders()
@@ -139,9 +139,9 @@ func TestUG01_ErrorsOfWatchesOverWebSocket(t *testing.T) {
 	}
 }
 
-// TestAU15_TokensAmongTheProtocols sends the token as a WebSocket subprotocol, as browsers must. It must be
+// TestAU15_BearerTokenInWebSocketSubprotocol sends the token as a WebSocket subprotocol, as browsers must. It must be
 // accepted, and appear in neither the response nor weir's log.
-func TestAU15_TokensAmongTheProtocols(t *testing.T) {
+func TestAU15_BearerTokenInWebSocketSubprotocol(t *testing.T) {
 	t.Parallel()
 	bearer := func(token string) string {
 		return "base64url.bearer.authorization.k8s.io." + base64.RawURLEncoding.EncodeToString([]byte(token))

@@ -23,7 +23,7 @@ const (
 	// exclusiveFaults measure a gap, or load every core on purpose.
 	exclusiveFaults = "^(TestKilledShardGap|TestLoadAloneCausesNoFailOver)$"
 	// exclusiveFresh counts the proofs that arrive within the default time limit.
-	exclusiveFresh = "^TestCS03_MostAnswersCostUpstreamNothing$"
+	exclusiveFresh = "^TestCS03_MirrorsServeMostRequests$"
 )
 
 // configured are the Go packages that need more than the defaults. Every other package with tests is a job as well.

@@ -1,6 +1,6 @@
-// Package liars shows that the suite can fail, by running its tests against a server with one injected fault
+// Package faulty shows that the suite can fail, by running its tests against a server with one injected fault
 // at a time.
-package liars
+package faulty
 
 import (
 	"os"
@@ -24,8 +24,8 @@ var detectedBy = map[string]string{
 	"late end":       "TestBW01",
 }
 
-// TestEachLieIsNoticed starts a control plane per fault, so it runs only in long mode.
-func TestEachLieIsNoticed(t *testing.T) {
+// TestEachFaultIsDetected starts a control plane per fault, so it runs only in long mode.
+func TestEachFaultIsDetected(t *testing.T) {
 	if !modes.IsLong() {
 		t.Skip("takes minutes; WEIR_LONG=1 runs it")
 	}
@@ -40,8 +40,8 @@ func TestEachLieIsNoticed(t *testing.T) {
 	}
 }
 
-// TestLostChangeIsNoticedByClients checks that package clients detects dropped events.
-func TestLostChangeIsNoticedByClients(t *testing.T) {
+// TestClientsDetectDroppedEvents checks that package clients detects dropped events.
+func TestClientsDetectDroppedEvents(t *testing.T) {
 	if !modes.IsLong() {
 		t.Skip("takes minutes; WEIR_LONG=1 runs it")
 	}
